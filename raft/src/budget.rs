@@ -14,7 +14,11 @@ use bytes::Bytes;
 
 /// Keys and values of a piece while there is room, bytes.
 const PIECE_BYTES: usize = 64 * 1024;
-/// The same while there is none.
+/// The same of a list while hardly anything is held: each piece costs a read, a write, and a wake-up of the client.
+const LARGE_PIECE_BYTES: usize = 256 * 1024;
+/// Hardly anything is this part of the budget.
+const HARDLY: usize = 128;
+/// The same while there is no room.
 const SMALL_PIECE_BYTES: usize = 4 * 1024;
 
 /// See the module's text. It is one for the whole member.
@@ -36,6 +40,16 @@ impl Budget {
     #[must_use]
     pub fn piece_bytes(&self) -> usize {
         if self.held.load(Ordering::Relaxed) < self.bytes { PIECE_BYTES } else { SMALL_PIECE_BYTES }
+    }
+
+    /// The same for a list that is under way.
+    #[must_use]
+    pub fn list_piece_bytes(&self) -> usize {
+        if self.held.load(Ordering::Relaxed) < self.bytes / HARDLY {
+            LARGE_PIECE_BYTES
+        } else {
+            self.piece_bytes()
+        }
     }
 
     /// Counts `bytes` for as long as the value lives.
@@ -80,6 +94,14 @@ impl AsRef<[u8]> for Piece {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_the_first_few_lists_have_large_pieces() {
+        let budget = Budget::new(HARDLY * 100);
+        assert_eq!(budget.list_piece_bytes(), LARGE_PIECE_BYTES);
+        let _held = budget.hold(100);
+        assert_eq!(budget.list_piece_bytes(), PIECE_BYTES);
+    }
 
     #[test]
     fn pieces_are_small_while_too_much_is_held() {

@@ -152,13 +152,9 @@ impl Shared {
     }
 
     /// The same; if a batch `has_changes`, the watch hubs are told too.
-    pub(crate) fn tell(&self, home: usize, replies: Vec<(Reply, Settled)>, has_changes: bool) {
+    pub(crate) fn tell(&self, home: usize, mut replies: Vec<(Reply, Settled)>, has_changes: bool) {
         let mut elsewhere: Vec<Vec<(Reply, Settled)>> = Vec::new();
-        for (reply, settled) in replies {
-            if reply.shard == home {
-                reply.send(settled);
-                continue;
-            }
+        for (reply, settled) in replies.extract_if(.., |(reply, _)| reply.shard != home) {
             if elsewhere.len() <= reply.shard {
                 elsewhere.resize_with(reply.shard + 1, Vec::new);
             }
@@ -173,6 +169,8 @@ impl Shared {
                 _ => {}
             }
         }
+        // After the hub, whose way is a step longer: a client that watches what it writes gets event and answer in one packet.
+        replies.into_iter().for_each(|(reply, settled)| reply.send(settled));
     }
 
     /// Raft index up to which this member has applied the log.

@@ -1,7 +1,7 @@
 //! The face of the store: everything that the server asks of it.
 //!
 //! A [`Store`] is a handle for one shard. The one that [`Store::open`] gives belongs to the home shard, where
-//! the evaluator and the raft group run; [`Store::on_this_shard`] makes one for another runtime. Reads run on
+//! the evaluator and the raft group run; [`Store::new_shard`] makes one for another shard. Reads run on
 //! the caller's shard; writes go to the evaluator and come back in one message per shard and batch.
 //!
 //! A handle is somebody's: the member's own may do everything, that of a client what [`Store::asked_by`] says.
@@ -20,6 +20,7 @@ use engine::check::Damage;
 use engine::disk::Disk;
 use engine::log::GroupId;
 use engine::{Engine, KeyRange, Opened, Space, Work};
+use futures_util::{FutureExt as _, future};
 use parking_lot::{Mutex, RwLock};
 use tokio::runtime::Handle;
 use tokio::sync::{Notify, mpsc, watch};
@@ -186,7 +187,8 @@ impl Store {
         let opening = Group::open_all(Arc::clone(&shared), Arc::clone(&links), wake, keep);
         let Groups { home: group, others, mut born } = Group::with_seed(seed, opening).await?;
         let (asks, queue) = mpsc::unbounded_channel();
-        let (hub, shard) = add_shard(&shared);
+        let (hub, shard, task) = add_shard(&shared);
+        tokio::spawn(task);
         let doors = Doors { links: Arc::clone(&links), others: Arc::default() };
         let evaluator = Evaluator::new(Arc::clone(&shared), group.clone(), queue, shard, doors.clone());
         tokio::spawn(evaluator.run());
@@ -306,11 +308,11 @@ impl Store {
         group.answer(&self.shared, kind, message).await
     }
 
-    /// A handle for the runtime of the calling task.
-    #[must_use]
-    pub fn on_this_shard(&self) -> Store {
-        let (hub, shard) = add_shard(&self.shared);
-        Store { hub, shard, ..self.clone() }
+    /// A handle for another shard, and a task for that shard to run. The tasks of a shard may change their thread, but never run two at
+    /// once.
+    pub fn new_shard(&self) -> (Store, impl Future<Output = ()> + Send + use<>) {
+        let (hub, shard, task) = add_shard(&self.shared);
+        (Store { hub, shard, ..self.clone() }, task)
     }
 
     // --- keys ---
@@ -983,14 +985,13 @@ fn add_group(router: &Router, id: GroupId, group: Group, shard: usize) {
     tokio::spawn(members::keep_other(router.clone(), id));
 }
 
-/// Adds a shard, with its tasks in the calling task's runtime.
-fn add_shard(shared: &Arc<Shared>) -> (Arc<Hub>, usize) {
+/// Adds a shard: its hub, its number, and the task that tells it of batches.
+fn add_shard(shared: &Arc<Shared>) -> (Arc<Hub>, usize, impl Future<Output = ()> + Send + use<>) {
     let (news, mut arriving) = mpsc::unbounded_channel::<News>();
     let port = Arc::new(HubPort::default());
     let hub = Hub::new(Arc::clone(shared), Arc::clone(&port));
-    tokio::spawn(Arc::clone(&hub).run());
     let hub_port = Arc::clone(&port);
-    tokio::spawn(async move {
+    let hand_out = async move {
         while let Some(News { replies, has_changes }) = arriving.recv().await {
             if has_changes {
                 hub_port.wake();
@@ -999,10 +1000,11 @@ fn add_shard(shared: &Arc<Shared>) -> (Arc<Hub>, usize) {
                 reply.send(settled);
             }
         }
-    });
+    };
+    let task = future::join(hand_out, Arc::clone(&hub).run()).map(drop);
     let mut shards = shared.shards.write();
     shards.push(Arc::new(ShardPort { news, hub: port }));
-    (hub, shards.len() - 1)
+    (hub, shards.len() - 1, task)
 }
 
 #[cfg(test)]

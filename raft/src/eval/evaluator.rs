@@ -217,7 +217,8 @@ impl Settled {
 struct Building {
     encoder: Encoder,
     lease_time_ms: u64,
-    keys: Vec<Bytes>,
+    /// How many keys it changes.
+    keys: usize,
     replies: Vec<(Reply, Settled)>,
     /// Whether it attaches keys to leases or detaches them.
     attaches: bool,
@@ -229,7 +230,6 @@ struct InFlight {
     /// It gives revisions to what other groups have committed.
     is_cut: bool,
     revision: i64,
-    keys: Vec<Bytes>,
     attaches: bool,
     proposed: Proposed,
 }
@@ -552,9 +552,7 @@ impl Evaluator {
     /// The oldest batch under way is applied.
     fn settle_front(&mut self) {
         let done = self.in_flight.pop_front().expect("the front was awaited");
-        for key in &done.keys {
-            self.overlay.settle(key, done.revision);
-        }
+        self.overlay.settle(done.revision);
     }
 
     /// Waits until nothing is under way.
@@ -975,7 +973,7 @@ impl Evaluator {
             let lease = row.as_ref().map_or(0, |row| row.lease);
             batch.attaches |= lease != op.old_lease;
             self.overlay.put(&op.key, self.revision, row);
-            batch.keys.push(op.key);
+            batch.keys += 1;
         }
         (WriteAnswer::Op(answer), true)
     }
@@ -1021,7 +1019,7 @@ impl Evaluator {
             batch.attaches = true;
             for op in ops {
                 self.overlay.put(&op.key, self.revision, None);
-                batch.keys.push(op.key);
+                batch.keys += 1;
             }
         }
         Ok((WriteAnswer::Done, true))
@@ -1032,7 +1030,7 @@ impl Evaluator {
         Building {
             encoder: Encoder::new(bytes),
             lease_time_ms: self.shared.lease_time_ms(),
-            keys: Vec::new(),
+            keys: 0,
             replies: Vec::new(),
             attaches: false,
             is_cut: false,
@@ -1077,7 +1075,6 @@ impl Evaluator {
         self.in_flight.push_back(InFlight {
             is_cut: batch.is_cut,
             revision: self.revision,
-            keys: batch.keys,
             attaches: batch.attaches,
             proposed,
         });
@@ -1131,7 +1128,7 @@ impl Evaluator {
                 return Ok(());
             }
             self.revoke(id, &mut batch)?;
-            if batch.encoder.len() >= BATCH_BYTES || batch.keys.len() >= self.shared.config.part_keys {
+            if batch.encoder.len() >= BATCH_BYTES || batch.keys >= self.shared.config.part_keys {
                 // However many end together, what else there is to do has its turn in between.
                 break;
             }

@@ -6,12 +6,10 @@
 //! INVARIANT: the versions of a key ascend by revision, and all are newer than anything the view below has.
 
 use std::collections::BTreeMap;
-use std::collections::btree_map::Entry;
 use std::ops::Bound;
 
 use bytes::Bytes;
 use engine::KeyRange;
-use smallvec::SmallVec;
 
 use super::view::{Row, RowValue, View};
 use crate::error::Result;
@@ -22,27 +20,27 @@ type Version = (i64, Option<Row>);
 /// Changes of keys, newest last.
 #[derive(Debug, Default)]
 pub(crate) struct Overlay {
-    keys: BTreeMap<Bytes, SmallVec<[Version; 2]>>,
+    /// Versions lie apart: the tree moves its entries at each change.
+    keys: BTreeMap<Bytes, Vec<Version>>,
 }
 
 impl Overlay {
     /// Records that `key` becomes `row` at `revision`.
     pub(crate) fn put(&mut self, key: &Bytes, revision: i64, row: Option<Row>) {
-        let versions = self.keys.entry(key.clone()).or_default();
+        let versions = self.keys.entry(key.clone()).or_insert_with(|| Vec::with_capacity(1));
         match versions.last_mut() {
             Some(last) if last.0 == revision => last.1 = row,
             _ => versions.push((revision, row)),
         }
     }
 
-    /// Forgets the changes of `key` at or below `revision`: they are applied.
-    pub(crate) fn settle(&mut self, key: &Bytes, revision: i64) {
-        if let Entry::Occupied(mut versions) = self.keys.entry(key.clone()) {
-            versions.get_mut().retain(|(at, _)| *at > revision);
-            if versions.get().is_empty() {
-                versions.remove();
-            }
-        }
+    /// Forgets the changes at or below `revision`: they are applied. Passes over all keys, of which these are about half, and compares
+    /// none.
+    pub(crate) fn settle(&mut self, revision: i64) {
+        self.keys.retain(|_, versions| {
+            versions.retain(|(at, _)| *at > revision);
+            !versions.is_empty()
+        });
     }
 
     pub(crate) fn clear(&mut self) {

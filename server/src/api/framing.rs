@@ -6,9 +6,9 @@ use bytes::{BufMut as _, Bytes, BytesMut};
 use flate2::write::GzEncoder;
 use http::{HeaderMap, HeaderValue, Response, header};
 use http_body::Frame;
-use tonic::Status;
 use tonic::body::Body;
 use tonic::codec::CompressionEncoding;
+use tonic::{Code, Status};
 
 use crate::error::Refusal;
 use crate::http::metrics::wire_bytes;
@@ -53,7 +53,7 @@ pub(super) fn packed(message: Bytes, compression: Option<CompressionEncoding>) -
 pub(super) fn response(body: Body, compression: Option<CompressionEncoding>) -> Response<Body> {
     let mut response = Response::new(body);
     let headers = response.headers_mut();
-    headers.insert(header::CONTENT_TYPE, HeaderValue::from_static("application/grpc"));
+    headers.insert(header::CONTENT_TYPE, const { HeaderValue::from_static("application/grpc") });
     if compression.is_some() {
         headers.insert("grpc-encoding", HeaderValue::from_static("gzip"));
     }
@@ -63,6 +63,10 @@ pub(super) fn response(body: Body, compression: Option<CompressionEncoding>) -> 
 /// The last frame of a body.
 pub(super) fn trailers(status: &Status) -> Result<Frame<Bytes>, Status> {
     let mut trailers = HeaderMap::new();
-    status.add_header(&mut trailers)?;
+    if status.code() == Code::Ok {
+        trailers.insert(Status::GRPC_STATUS, const { HeaderValue::from_static("0") });
+    } else {
+        status.add_header(&mut trailers)?;
+    }
     Ok(Frame::trailers(trailers))
 }

@@ -27,6 +27,8 @@ use crate::pb::etcdserverpb::{RangeResponse, ResponseHeader};
 const KVS: u32 = 2;
 /// The field `range_response` of `RangeStreamResponse`.
 const RANGE_RESPONSE: u32 = 1;
+/// Bytes of a row beside its key and value at most: three lengths and four numbers, each with its tag.
+const ROW_FIELDS_MAX: usize = 3 * 6 + 4 * 11;
 
 /// What a message is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -131,9 +133,10 @@ impl Rest {
         if self.end.is_none() {
             return Ok(None);
         }
-        let bytes = budget.piece_bytes();
+        let bytes = budget.list_piece_bytes();
         let Piece { kvs, last } = pieces.next(bytes).await.map_err(|error| status(&error))?;
-        let mut piece = BytesMut::with_capacity(bytes + bytes / 4);
+        let rows: usize = kvs.iter().map(|pair| pair.key.len() + pair.value.len() + ROW_FIELDS_MAX).sum();
+        let mut piece = BytesMut::with_capacity(rows + self.end.as_ref().map_or(0, Bytes::len));
         kvs.into_iter().for_each(|pair| put_row(pair, &mut piece));
         let len = piece.len() as u64;
         assert!(len <= self.to_come, "{len} bytes of rows where {} were told", self.to_come);

@@ -33,7 +33,7 @@ use requests::Values;
 use routes::Route;
 
 use crate::api::Readers;
-use crate::serve::timeout_of_header;
+use crate::serve::{Executor, timeout_of_header};
 
 /// What the metadata of a call is called in the headers of a request.
 const METADATA_PREFIX: &str = "grpc-metadata-";
@@ -56,6 +56,8 @@ pub(crate) struct Calls {
     pub(crate) readers: Readers,
     /// The client's certificate has a name, on which users depend, and which calls made here do not say.
     pub(crate) loses_name: bool,
+    /// Runs the tasks that may make them.
+    pub(crate) executor: Executor,
     /// Makes one.
     pub(crate) make: Arc<dyn Fn(Request<Body>) -> BoxFuture<'static, http::Response<Body>> + Send + Sync>,
 }

@@ -27,7 +27,9 @@ pub(super) fn answer(
         metadata.insert(header::AUTHORIZATION, token);
     }
     let upgrade = upgrade.max_message_size(calls.message_bytes_max.saturating_mul(2));
-    upgrade.protocols([BEARER]).on_upgrade(move |socket| talk(socket, route, calls, metadata))
+    upgrade.protocols([BEARER]).on_upgrade(async move |socket| {
+        calls.executor.clone().spawn(Box::pin(talk(socket, route, calls, metadata)));
+    })
 }
 
 /// The token among the protocols.

@@ -6,17 +6,18 @@ use std::time::Duration;
 use http::{Request, Response};
 use hyper::body::Incoming;
 use hyper::service::Service;
-use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
+use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::server::conn::auto;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tonic::body::Body;
 
+use super::executor::Executor;
 use super::gather::{Gathered, Spare};
 use super::listener::Security;
 use super::pings::Guarded;
 use super::settings::ListenSettings;
 use super::slow::Remote;
-use super::socket::{Socket, Stream};
+use super::socket::Socket;
 use crate::flag::Flag;
 use crate::tls::Session;
 
@@ -36,21 +37,23 @@ const HANDSHAKE: u8 = 0x16;
 /// A wait that never ends, for a timer that must have an end.
 const FOR_EVER: Duration = Duration::from_secs(365 * 24 * 60 * 60);
 
-/// How connections are served.
+/// How the connections of a shard are served.
 #[derive(Clone)]
 pub(super) struct Connections {
-    builder: auto::Builder<TokioExecutor>,
+    builder: auto::Builder<Executor>,
     ping_min_time: Duration,
     spare: Spare,
 }
 
 impl Connections {
-    pub(super) fn new(listen: &ListenSettings) -> Self {
-        let mut builder = auto::Builder::new(TokioExecutor::new());
+    pub(super) fn new(listen: &ListenSettings, executor: Executor) -> Self {
+        let mut builder = auto::Builder::new(executor);
         builder.http1().timer(TokioTimer::new()).header_read_timeout(HEADER_TIMEOUT);
         builder
             .http2()
             .timer(TokioTimer::new())
+            // No answer of gRPC has one.
+            .auto_date_header(false)
             .initial_stream_window_size(STREAM_WINDOW_BYTES)
             .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
             .max_concurrent_streams(listen.max_concurrent_streams)
@@ -59,11 +62,6 @@ impl Connections {
             .keep_alive_interval(listen.keepalive_interval)
             .keep_alive_timeout(listen.keepalive_timeout.unwrap_or(FOR_EVER));
         Connections { builder, ping_min_time: listen.keepalive_min_time, spare: Spare::default() }
-    }
-
-    /// The same for the connections of another shard.
-    pub(super) fn of_a_shard(&self) -> Self {
-        Connections { spare: Spare::default(), ..self.clone() }
     }
 
     /// Serves a connection until either side ends it, or `stopping` is raised and what was under way is answered. `front`
@@ -92,12 +90,11 @@ impl Connections {
                 first.is_ok_and(|first| first == HANDSHAKE).then_some(tls)
             }
         };
-        match (tls, stream) {
-            (None, Stream::Tcp(stream)) => self.serve_stream(stream, front(None), stopping).await,
-            (None, Stream::Unix(stream)) => self.serve_stream(stream, front(None), stopping).await,
-            (Some(tls), stream) => {
+        match tls {
+            None => self.serve_stream(stream, front(None), stopping).await,
+            Some(tls) => {
                 let accepted = tokio::select! {
-                    accepted = tls.accept(stream.boxed(), remote, remote.ip()) => accepted,
+                    accepted = tls.accept(stream, remote, remote.ip()) => accepted,
                     () = stopping.raised() => return,
                 };
                 if let Some((stream, session)) = accepted {

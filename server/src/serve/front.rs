@@ -26,6 +26,7 @@ use tower::Service;
 
 use super::audit::Audit;
 use super::deadline::{Deadline, Limited};
+use super::executor::Executor;
 use super::metadata;
 use super::peers;
 use super::slow::{Call, Remote, Slow};
@@ -75,6 +76,7 @@ impl Surface {
 
 /// Everything that a shard serves.
 pub(super) struct Parts {
+    pub(super) executor: Executor,
     pub(super) metrics_of_calls: Arc<Metrics>,
     pub(super) slow: Arc<Slow>,
     pub(super) traces: Option<Arc<Traces>>,
@@ -291,6 +293,7 @@ impl Front {
             message_bytes_max: self.parts.services.message_bytes_max(),
             readers: self.parts.services.readers(),
             loses_name: certified.certified().is_some() && self.parts.store.has_auth(),
+            executor: self.parts.executor.clone(),
             make: Arc::new(make),
         }
     }

@@ -1,5 +1,6 @@
 //! The home shard: opens the store, accepts connections for all shards, and ends everything in order.
 
+use std::convert::Infallible;
 use std::net::SocketAddr;
 use std::sync::{Arc, mpsc};
 use std::time::Duration;
@@ -8,16 +9,18 @@ use engine::disk::Disk;
 use http::Request;
 use hyper::body::Incoming;
 use hyper::service::service_fn;
-use tokio::runtime::Runtime;
+use tokio::runtime::Handle;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::{Semaphore, oneshot};
 use tonic::body::Body;
 
 use super::connection::Connections;
+use super::executor::Executor;
 use super::front::Surface;
 use super::life::{self, End, Start};
 use super::listener::{Listener, Security};
 use super::member::Member;
+use super::placement::Placement;
 use super::settings::{ListenSettings, Settings};
 use super::shard::{self, Arrival, Door};
 use super::thread::{self, Threads};
@@ -84,7 +87,7 @@ async fn serve(
 fn answer_probes(listeners: &[Arc<Listener>], listen: &ListenSettings) -> FlagPole {
     let has_member = FlagPole::new();
     for listener in listeners.iter().filter(|listener| listener.surface == Surface::Metrics) {
-        let (connections, over) = (Connections::new(listen), has_member.flag());
+        let (connections, over) = (Connections::new(listen, Executor::default()), has_member.flag());
         let serve = move |Arrival { socket, security, .. }| {
             let remote = socket.remote();
             let answer = async |request: Request<Incoming>| {
@@ -115,14 +118,27 @@ async fn serve_all(
     for tls in [&settings.listen.tls, &settings.listen.peer_tls].into_iter().flatten() {
         tls.keep()?;
     }
+    let cores = std::thread::available_parallelism().map_or(1, usize::from);
+    let mut threads = Vec::new();
+    for n in 1..cores.min(settings.shards_max) {
+        threads.push(start_thread(n)?);
+    }
+    let runtimes = threads.iter().map(|(runtime, _)| runtime.clone()).chain([Handle::current()]);
+    let placement = Arc::new(Placement::new(runtimes.collect()));
     let (home_door, arrivals) = shard::door();
     let mut doors = vec![home_door];
     let mut shards = Vec::new();
-    let cores = std::thread::available_parallelism().map_or(1, usize::from);
-    for n in 1..cores.min(settings.shards_max) {
-        let (door, ended) = start_shard(n, member.clone(), settings.release_memory)?;
+    for (runtime, keeps_thread) in threads {
+        let executor = Executor::movable(Arc::clone(&placement), Handle::current(), runtime.clone());
+        let (door, arrivals) = arrivals.next_door();
+        let member = member.new_shard(&settings.listen, executor.clone());
+        let served = shard::serve(&member, arrivals, settings.release_memory);
         doors.push(door);
-        shards.push(ended);
+        shards.push(runtime.spawn(async move {
+            served.await;
+            executor.end();
+            drop(keeps_thread);
+        }));
     }
     let home = shard::serve(&member, arrivals, settings.release_memory);
     let home = tokio::spawn(home);
@@ -256,22 +272,11 @@ fn giving(doors: &[Door]) -> impl Fn(Arrival) + use<> {
     move |arrival| shard::give(&doors, arrival)
 }
 
-/// Starts shard `n`.
-fn start_shard(
-    n: usize,
-    member: Member,
-    release_memory: fn(),
-) -> Result<(Door, oneshot::Receiver<()>), ServeError> {
-    let runtime: Runtime = shard::runtime()?;
-    let (door, arrivals) = shard::door();
-    let (end, ended) = oneshot::channel();
-    // Its end is told by `ended`, also if it panics; nobody joins it.
-    let _detached = thread::start(&format!("keelson-shard-{n}"), move || {
-        runtime.block_on(async {
-            let member = member.on_this_shard();
-            shard::serve(&member, arrivals, release_memory).await;
-        });
-        drop(end);
-    })?;
-    Ok((door, ended))
+/// Starts the thread of shard `n`. Gives its runtime, which ends when the other thing that it gives is dropped.
+fn start_thread(n: usize) -> Result<(Handle, oneshot::Sender<Infallible>), ServeError> {
+    let runtime = shard::runtime()?;
+    let (handle, (keep, dropped)) = (runtime.handle().clone(), oneshot::channel());
+    // Nobody joins it.
+    let _detached = thread::start(&format!("keelson-shard-{n}"), move || runtime.block_on(dropped))?;
+    Ok((handle, keep))
 }

@@ -17,8 +17,9 @@ use tonic_health::pb::health_server::HealthServer;
 use tonic_health::server::{HealthReporter, HealthService};
 
 use super::connection::Connections;
+use super::executor::Executor;
 use super::front::{Front, Parts, Surface};
-use super::settings::Settings;
+use super::settings::{ListenSettings, Settings};
 use super::slow::{Remote, Slow};
 use super::{ServeError, compactor, leader};
 use crate::api::{AskedHashes, Context, Limits, Readers, Services};
@@ -194,6 +195,7 @@ pub struct Member {
     stopping: Flag,
     leaderless: Flag,
     health: HealthReporter,
+    executor: Executor,
     connections: Connections,
     access: Arc<Access>,
     pages: Pages,
@@ -242,7 +244,8 @@ impl Member {
             stopping,
             leaderless: leaderless.flag(),
             health: HealthReporter::new(),
-            connections: Connections::new(&settings.listen),
+            executor: Executor::default(),
+            connections: Connections::new(&settings.listen, Executor::default()),
             access: Arc::new(settings.listen.access.clone()),
             pages: Pages {
                 has_gateway: settings.listen.has_gateway,
@@ -289,10 +292,11 @@ impl Member {
         }
     }
 
-    /// The same member for the runtime of the calling task.
-    #[must_use]
-    pub fn on_this_shard(&self) -> Member {
-        Member { store: self.store.on_this_shard(), ..self.clone() }
+    /// The same member for another shard, whose tasks `executor` runs.
+    pub(super) fn new_shard(&self, listen: &ListenSettings, executor: Executor) -> Member {
+        let (store, task) = self.store.new_shard();
+        executor.spawn(Box::pin(task));
+        Member { store, connections: Connections::new(listen, executor.clone()), executor, ..self.clone() }
     }
 
     /// What serves clients' connections in this runtime.
@@ -343,6 +347,7 @@ impl Member {
             leaderless: self.leaderless.clone(),
         };
         Arc::new(Parts {
+            executor: self.executor.clone(),
             metrics_of_calls: Arc::clone(&self.metrics),
             slow: Arc::clone(&self.slow),
             traces: self.traces.clone(),
@@ -359,7 +364,7 @@ impl Member {
     }
 
     pub(super) fn connections(&self) -> Connections {
-        self.connections.of_a_shard()
+        self.connections.clone()
     }
 
     /// Raised when the member ends: no connection is taken from then on.

@@ -7,7 +7,8 @@
 //!    `deadline`: when it must have ended; `unread`: what is left of its body; `slow`: whether it took too long,
 //!    with `tap`, `rows` and `describe`: what passed, in words; `traced`: its span, if somebody traces it; `audit`: whether it
 //!    administers, which is told of.
-//! 4. `connection`: one connection; `pings`: whether its client pings too often; `shard`: all connections of one core.
+//! 4. `connection`: one connection; `pings`: whether its client pings too often; `shard`: a share of the connections;
+//!    `placement` and `executor`: on which thread that runs.
 //! 5. `peers`: how other members are reached, and asked who they are, before and after a first start. `keepers`: what
 //!    writes and tidies the log and the tables; `scrubber`: what reads all again; `storage`: all three under a store, and what
 //!    they run on.
@@ -17,7 +18,8 @@
 //! 8. [`Server`]: start and stop from outside; [`run`]: the whole life of the program.
 //!
 //! THREADS
-//! * `keelson-shard-N`: one current-thread tokio runtime each, at most one per core. Shard 0 is the home shard.
+//! * `keelson-shard-N`: one current-thread tokio runtime each, at most one per core. Shard 0 is the home shard; while it has time
+//!   to spare, its thread runs the others too.
 //! * `keelson-log`: writes and syncs what the log has gathered, one frame for all that waits.
 //! * `keelson-reads`: reads the log where it is no longer in memory, for members that catch up and for a start.
 //! * `keelson-maintain`: flushes, merges, frees space, one bounded step at a time.
@@ -33,6 +35,7 @@ mod connection;
 mod data_dir;
 mod deadline;
 mod describe;
+mod executor;
 mod front;
 mod gather;
 mod home;
@@ -45,6 +48,7 @@ mod metadata;
 mod notify;
 mod peers;
 mod pings;
+mod placement;
 mod room;
 mod rows;
 mod scrubber;
@@ -68,6 +72,7 @@ use crate::tls::FileError;
 
 pub(crate) use data_dir::{clear, finish_new, make_new as new_data_dir};
 pub(crate) use deadline::duration as timeout_of_header;
+pub(crate) use executor::Executor;
 pub use life::{End, Start, live};
 pub use member::{Member, Port};
 pub use peers::dialer_over;

@@ -1,11 +1,11 @@
-//! All connections of one core.
+//! A share of the connections: as many shards as cores.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use tokio::runtime::{Builder, Handle, Runtime};
-use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot};
+use tokio::sync::{Notify, OwnedSemaphorePermit, mpsc, oneshot};
 use tokio::task::JoinSet;
 
 use super::ServeError;
@@ -48,13 +48,28 @@ pub(super) struct Door {
 pub(super) struct Arrivals {
     queue: mpsc::UnboundedReceiver<Arrival>,
     open: Arc<AtomicUsize>,
+    /// Told when a connection has ended that may have used this shard's thread, and so its memory.
+    departed: Arc<Notify>,
+    /// The home shard's, unless this is it.
+    home: Option<Arc<Notify>>,
 }
 
-/// A new door.
+impl Arrivals {
+    /// A door for another shard beside this one, the home shard.
+    pub(super) fn next_door(&self) -> (Door, Arrivals) {
+        let (door, arrivals) = door();
+        (door, Arrivals { home: Some(Arc::clone(&self.departed)), ..arrivals })
+    }
+}
+
+/// The door of a home shard.
 pub(super) fn door() -> (Door, Arrivals) {
     let (arrivals, queue) = mpsc::unbounded_channel();
     let open = Arc::new(AtomicUsize::new(0));
-    (Door { arrivals, open: Arc::clone(&open) }, Arrivals { queue, open })
+    (
+        Door { arrivals, open: Arc::clone(&open) },
+        Arrivals { queue, open, departed: Arc::default(), home: None },
+    )
 }
 
 /// Gives a connection to the shard that has fewest. On a tie it is the first, the home shard, where a request has
@@ -102,7 +117,7 @@ async fn serve_with(
         tokio::select! {
             arrival = arrivals.queue.recv() => {
                 let Some(Arrival { socket, surface, security, place }) = arrival else { break };
-                let parts = Arc::clone(&parts);
+                let (executor, parts) = (&parts.executor, Arc::clone(&parts));
                 let remote = socket.remote();
                 let (in_use, unused) = oneshot::channel();
                 let front = move |session| {
@@ -110,8 +125,17 @@ async fn serve_with(
                 };
                 let connection = connections.clone().serve(socket, security, remote, front, stopping.clone());
                 let open = Arc::clone(&arrivals.open);
+                let (mut running, ended) = oneshot::channel::<()>();
+                executor.spawn(Box::pin(async move {
+                    tokio::select! {
+                        biased;
+                        () = connection => {}
+                        // It is cut.
+                        () = running.closed() => {}
+                    }
+                }));
                 served.spawn(async move {
-                    connection.await;
+                    let _ = ended.await;
                     // It may have become a WebSocket, which goes on.
                     let _ = unused.await;
                     drop(place);
@@ -120,6 +144,9 @@ async fn serve_with(
             }
             // Ended ones are taken out, so that they are not kept.
             Some(_) = served.join_next() => {
+                arrivals.home.iter().chain([&arrivals.departed]).for_each(|shard| shard.notify_one());
+            }
+            () = arrivals.departed.notified() => {
                 some_ended = true;
                 worked_before = worked();
             }

@@ -12,7 +12,7 @@ pub(crate) struct OwnFlags {
     #[arg(long, default_value = "67108864")]
     pub(crate) memtable_bytes: Whole,
     /// Bytes of the log's newest entries kept in memory for watches and reads.
-    #[arg(long, default_value = "67108864")]
+    #[arg(long, default_value = "33554432")]
     pub(crate) log_tail_bytes: Whole,
     /// Bytes of memory for answers that clients are slow to read; while they take more, they are sent in small pieces.
     #[arg(long, default_value = "268435456")]
