@@ -39,6 +39,7 @@ use crate::mvcc::sort::{self, Scratch};
 use crate::mvcc::view::View;
 use crate::mvcc::{Digest, Direction, HistoryPages, KeyMeta, KeyRange, Write};
 use crate::table::Applied;
+use crate::table::choice::NEWEST_MAX;
 use crate::table::memtable::Memtable;
 use crate::table::reader::BlockCache;
 use crate::types::{FileId, Space, Value};
@@ -424,13 +425,14 @@ impl Engine {
     }
 
     /// Share of a core that background work should have beside requests: a quarter, and more the further it is behind:
-    /// memtables that wait for their flush, and space beyond twice what is alive.
+    /// memtables that wait for their flush, tables that wait for their merge, and space beyond twice what is alive.
     #[must_use]
     pub fn upkeep_share(&self) -> f64 {
         const LEAST: f64 = 0.25;
         let memory_waits =
             self.frozen.lock().is_some() && self.view().active.bytes() > self.options.memtable_bytes_max / 2;
-        if memory_waits || self.is_saving() {
+        let reads_wait = self.view().tables.level(0).len() > NEWEST_MAX;
+        if memory_waits || reads_wait || self.is_saving() {
             return 1.0;
         }
         let live = self.pointed_to.load(Ordering::Relaxed) + 2 * u64::from(self.options.log.segment_bytes);

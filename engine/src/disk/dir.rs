@@ -245,6 +245,11 @@ impl File for DirFile {
         Ok(())
     }
 
+    fn allocate(&self, offset: u64, len: u64) -> io::Result<()> {
+        let allocate = || rustix::fs::fallocate(&self.0, rustix::fs::FallocateFlags::empty(), offset, len);
+        Ok(rustix::io::retry_on_intr(allocate)?)
+    }
+
     fn sync(&self) -> io::Result<()> {
         self.0.sync_data()
     }

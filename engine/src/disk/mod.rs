@@ -127,6 +127,15 @@ pub trait File: Send + Sync + std::fmt::Debug + 'static {
     /// `StorageFull` and whatever the system reports; any part of the bytes may have been written.
     fn write_at(&self, offset: u64, parts: &[IoSlice<'_>]) -> io::Result<()>;
 
+    /// Extends the file, which ends at `offset`, by `len` zeros that take their room on the disk, without writing them.
+    ///
+    /// # Errors
+    /// `Unsupported` where they have to be written; `StorageFull` and whatever the system reports.
+    fn allocate(&self, offset: u64, len: u64) -> io::Result<()> {
+        let _ = (offset, len);
+        Err(io::ErrorKind::Unsupported.into())
+    }
+
     /// Makes all writes that returned before this call durable (`fdatasync`).
     ///
     /// # Errors

@@ -6,6 +6,9 @@
 //!
 //! A file that was not written before grows in steps: the frame that reaches its end carries zeros behind it, in
 //! the same write and under the same sync. So even then few syncs change metadata.
+//!
+//! A frame that reaches a new page of a file that was written before fills that page with zeros: the system would read a page that is
+//! written in part, if it has left the cache.
 
 use super::Log;
 use super::Ticket;
@@ -25,6 +28,8 @@ pub(super) struct Written {
 
 /// Step in which a new file grows, bytes.
 pub(super) const GROWTH: u64 = 1 << 20;
+/// What the system caches and writes as one, bytes.
+const PAGE: u64 = 4096;
 
 impl Log {
     /// Writes and syncs one frame with everything appended so far, up to `frame_bytes_max`; one write and
@@ -82,6 +87,9 @@ impl Log {
                 zeros -= len;
             }
             written.len = target;
+        } else if end > offset.next_multiple_of(PAGE) {
+            let zeros = end.next_multiple_of(PAGE).min(written.len) - end;
+            slices.push(IoSlice::new(&ZEROS[..zeros as usize]));
         }
         let is_full = |done: &io::Result<()>| done.as_ref().is_err_and(is_full);
         let mut done = place.file.write_at(offset, &slices);

@@ -175,7 +175,7 @@ impl Default for LogOptions {
     fn default() -> Self {
         LogOptions {
             segment_bytes: 64 << 20,
-            tail_bytes: 64 << 20,
+            tail_bytes: 32 << 20,
             frame_bytes_max: 16 << 20,
             prepare_after_bytes: 32 << 20,
             pool_files: 8,

@@ -7,7 +7,7 @@
 //! Whoever else fills the disk can take what is given up, too. So merges get the most of it and no more, and the log, without
 //! which nothing can be freed, gets the rest piece by piece.
 
-use std::io::IoSlice;
+use std::io::{ErrorKind, IoSlice};
 use std::sync::Arc;
 
 use parking_lot::Mutex;
@@ -97,7 +97,14 @@ impl Reserve {
         let mut left = budget.max(1).min(wanted - taken.len);
         while left > 0 {
             let len = left.min(ZEROS.len() as u64);
-            file.write_at(taken.len, &[IoSlice::new(&ZEROS[..len as usize])]).map_err(failed)?;
+            // Zeros that are written would stand before the log's syncs, and fill the system's cache.
+            match file.allocate(taken.len, len) {
+                Err(error) if error.kind() == ErrorKind::Unsupported => {
+                    file.write_at(taken.len, &[IoSlice::new(&ZEROS[..len as usize])])
+                }
+                allocated => allocated,
+            }
+            .map_err(failed)?;
             taken.len += len;
             left -= len;
         }
@@ -133,7 +140,17 @@ impl Reserve {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::disk::MemoryDisk;
+    use crate::disk::{DirDisk, MemoryDisk};
+    use std::os::unix::fs::MetadataExt as _;
+
+    #[test]
+    fn on_a_real_disk_it_takes_its_room() {
+        let directory = tempfile::tempdir().unwrap();
+        let reserve = Reserve::open(Arc::new(DirDisk::open(directory.path()).unwrap()), 4 << 20).unwrap();
+        while reserve.step(1 << 20, false).unwrap() {}
+        let file = directory.path().join(RESERVE).metadata().unwrap();
+        assert!(file.len() == 4 << 20 && file.blocks() * 512 >= file.len(), "{file:?}");
+    }
 
     #[test]
     fn merges_leave_the_log_a_rest_that_it_gets_in_pieces() {

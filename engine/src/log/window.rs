@@ -33,7 +33,6 @@ impl<'a> Window<'a> {
         let within = at >= self.start && at + len as u64 <= self.start + self.bytes.len() as u64;
         if !within {
             let want = (self.step as u64).min(left).max(len as u64);
-            self.bytes.clear();
             self.bytes.resize(usize::try_from(want).map_err(io::Error::other)?, 0);
             self.start = at;
             if let Err(error) = self.file.read_at(at, &mut self.bytes) {

@@ -2,11 +2,12 @@
 //!
 //! Entries of one space, keys ascending and revisions descending, in intervals: the first entry of an
 //! interval stands for itself, the others share a prefix with the key before and state their revision as a
-//! difference. The offsets of the intervals end the block, so that a search can begin in the middle.
+//! difference. The offsets of the intervals end the block, so that a search can begin in the middle; with each
+//! stands the weight of all entries before it, so that a count can too.
 //!
 //! LAYOUT (`varint` is LEB128, `zigzag` a varint of the zig-zag form)
 //! ```text
-//! | entry ... | interval offset u32 ... | n_intervals u32 |
+//! | entry ... | interval: offset u32, weight before i32 ... | n_intervals u32 |
 //! entry: | shared varint | rest_len varint | rest of the key | flags u8 | main zigzag | sub varint, if flagged |
 //!        | main - create zigzag | version varint | lease zigzag, if flagged | weight zigzag, if flagged |
 //!        | inline value: len varint, bytes; or pointer: file, offset, len varint, crc u32 |
@@ -26,6 +27,8 @@ use crate::types::{FileId, Pointer, Revision, Value};
 
 /// Entries of an interval.
 const INTERVAL_ENTRIES: usize = 16;
+/// Bytes that tell of an interval at the end of its block.
+const INTERVAL_BYTES: usize = 8;
 
 const TOMBSTONE: u8 = 1;
 const INLINE: u8 = 1 << 1;
@@ -43,7 +46,9 @@ pub(crate) fn order(a: (&[u8], Revision), b: (&[u8], Revision)) -> Ordering {
 #[derive(Debug, Default)]
 pub(crate) struct Builder {
     bytes: Vec<u8>,
-    intervals: Vec<u32>,
+    /// The offset of each, and the weight before it.
+    intervals: Vec<(u32, i32)>,
+    weight: i32,
     last_key: Vec<u8>,
     last_main: i64,
     entries: usize,
@@ -54,11 +59,13 @@ impl Builder {
     pub(crate) fn add(&mut self, key: &[u8], version: &Version) {
         let bytes = &mut self.bytes;
         if self.entries.is_multiple_of(INTERVAL_ENTRIES) {
-            self.intervals.push(u32::try_from(bytes.len()).expect("a block is far below 4 GiB"));
+            self.intervals
+                .push((u32::try_from(bytes.len()).expect("a block is far below 4 GiB"), self.weight));
             self.last_key.clear();
             self.last_main = 0;
         }
         self.entries += 1;
+        self.weight += version.weight;
         let shared = self.last_key.iter().zip(key).take_while(|(a, b)| a == b).count();
         put_varint(bytes, shared as u64);
         put_varint(bytes, (key.len() - shared) as u64);
@@ -71,7 +78,7 @@ impl Builder {
 
     /// Bytes that the block would have now.
     pub(crate) fn size(&self) -> usize {
-        self.bytes.len() + 4 * self.intervals.len() + 4
+        self.bytes.len() + INTERVAL_BYTES * self.intervals.len() + 4
     }
 
     pub(crate) fn is_empty(&self) -> bool {
@@ -81,8 +88,9 @@ impl Builder {
     /// The block's bytes; the builder is empty afterwards.
     pub(crate) fn finish(&mut self) -> Vec<u8> {
         let mut bytes = std::mem::take(&mut self.bytes);
-        for interval in &self.intervals {
-            bytes.put_u32_le(*interval);
+        for (offset, weight) in &self.intervals {
+            bytes.put_u32_le(*offset);
+            bytes.put_i32_le(*weight);
         }
         bytes.put_u32_le(u32::try_from(self.intervals.len()).expect("fewer than bytes"));
         *self = Builder::default();
@@ -176,7 +184,7 @@ impl Block {
     pub(crate) fn new(bytes: Bytes) -> Result<Self, Reason> {
         let n_at = bytes.len().checked_sub(4).ok_or("block without intervals")?;
         let n_intervals = Fields::new(&bytes, n_at).u32()? as usize;
-        let table = n_intervals.checked_mul(4).ok_or("too many intervals in a block")?;
+        let table = n_intervals.checked_mul(INTERVAL_BYTES).ok_or("too many intervals in a block")?;
         let entries_end = n_at.checked_sub(table).ok_or("too many intervals in a block")?;
         let block = Block { bytes, entries_end, n_intervals };
         let ascending = (1..n_intervals).all(|at| block.offset(at - 1) < block.offset(at));
@@ -201,6 +209,7 @@ impl Block {
     /// Decodes interval `at` into `out`.
     pub(crate) fn interval(&self, at: usize, out: &mut Interval) -> Result<(), Reason> {
         out.clear();
+        out.entries.reserve(INTERVAL_ENTRIES);
         let end = if at + 1 < self.n_intervals { self.offset(at + 1) } else { self.entries_end };
         let mut fields = Fields::new(&self.bytes[..end], self.offset(at));
         let mut last_main = 0i64;
@@ -228,6 +237,27 @@ impl Block {
         Ok(low)
     }
 
+    /// Sum of the weights of the entries with a key below `key`: decodes one interval. If only those `upto` a revision count, it decodes
+    /// all before that one too.
+    pub(crate) fn weight_below(&self, key: &[u8], upto: Option<i64>) -> Result<i64, Reason> {
+        let last = self.seek((key, Revision { main: i64::MAX, sub: u32::MAX }))?;
+        let first = if upto.is_some() { 0 } else { last };
+        let (mut sum, mut interval) = (self.weight_before(first), Interval::default());
+        for at in first..=last {
+            self.interval(at, &mut interval)?;
+            let below = interval.entries[..interval.below(key)].iter().map(|(_, version)| version);
+            let counted = below.filter(|version| upto.is_none_or(|main| version.revision.main <= main));
+            sum += counted.map(|version| i64::from(version.weight)).sum::<i64>();
+        }
+        Ok(sum)
+    }
+
+    /// Sum of the weights of the entries before an interval.
+    pub(crate) fn weight_before(&self, interval: usize) -> i64 {
+        let at = self.entries_end + INTERVAL_BYTES * interval + 4;
+        i32::from_le_bytes(self.bytes[at..at + 4].try_into().expect("4 bytes")).into()
+    }
+
     /// Key and revision of the first entry of interval `at`.
     fn first(&self, at: usize) -> Result<(&[u8], Revision), Reason> {
         let mut fields = Fields::new(&self.bytes[..self.entries_end], self.offset(at));
@@ -242,7 +272,7 @@ impl Block {
     }
 
     fn offset(&self, interval: usize) -> usize {
-        let at = self.entries_end + 4 * interval;
+        let at = self.entries_end + INTERVAL_BYTES * interval;
         u32::from_le_bytes(self.bytes[at..at + 4].try_into().expect("4 bytes")) as usize
     }
 
@@ -362,7 +392,7 @@ pub(crate) mod tests {
             n in 0u32..6,
         ) {
             let mut framed = bytes.clone();
-            framed.put_u32_le(0);
+            framed.put_u64_le(0);
             framed.put_u32_le(1);
             let mut counted = bytes.clone();
             counted.put_u32_le(n);

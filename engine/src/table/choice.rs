@@ -20,6 +20,9 @@ use super::reader::Table;
 
 /// Tables of level 0 with which a merge is due.
 pub(crate) const NEWEST_MAX: usize = 4;
+/// Tables of level 0 with which a flush waits for that merge. A long merge further down may come first, and while a flush waits the
+/// next memtable grows beyond its size.
+pub(crate) const NEWEST_CROWDED: usize = 24;
 /// How much larger each row may be than the one above it. Small, since going down several rows at once costs little more
 /// than one.
 const GROWTH: u64 = 2;

@@ -9,6 +9,7 @@
 //! the size that the keys that came deserve: with a power of two of blocks, block `i` of the half-sized
 //! filter is blocks `2i` and `2i + 1` or-ed together.
 
+use bytes::Bytes;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::fields::Reason;
@@ -30,14 +31,14 @@ pub(crate) fn hash(space: Space, key: &[u8]) -> u64 {
 /// Which keys a table holds, approximately.
 #[derive(Debug)]
 pub(crate) struct Filter {
-    /// Invariant: a power of two of them.
-    blocks: Vec<[u32; 8]>,
+    /// As in the file, so that a start copies nothing. Invariant: a power of two of blocks.
+    bytes: Bytes,
 }
 
 /// A filter being filled.
 #[derive(Debug)]
 pub(crate) struct Builder {
-    filter: Filter,
+    blocks: Vec<[u32; 8]>,
     keys: u64,
 }
 
@@ -45,14 +46,13 @@ impl Builder {
     /// A builder with room for `keys_max` keys.
     pub(crate) fn new(keys_max: u64) -> Self {
         let blocks = blocks_for(keys_max);
-        let filter = Filter { blocks: vec![[0; 8]; usize::try_from(blocks).expect("bounded")] };
-        Builder { filter, keys: 0 }
+        Builder { blocks: vec![[0; 8]; usize::try_from(blocks).expect("bounded")], keys: 0 }
     }
 
     /// Adds a key by its hash; each key once.
     pub(crate) fn insert(&mut self, hash: u64) {
-        let index = self.filter.block_of(hash);
-        for (word, mask) in self.filter.blocks[index].iter_mut().zip(masks(hash)) {
+        let index = block_of(hash, self.blocks.len());
+        for (word, mask) in self.blocks[index].iter_mut().zip(masks(hash)) {
             *word |= mask;
         }
         self.keys += 1;
@@ -60,7 +60,7 @@ impl Builder {
 
     /// The filter's bytes, folded to the size that the inserted keys need.
     pub(crate) fn finish(self) -> Vec<u8> {
-        let mut blocks = self.filter.blocks;
+        let mut blocks = self.blocks;
         let wanted = blocks_for(self.keys);
         while blocks.len() as u64 > wanted {
             blocks = blocks
@@ -74,31 +74,23 @@ impl Builder {
 
 impl Filter {
     /// Reads a filter.
-    pub(crate) fn decode(bytes: &[u8]) -> Result<Self, Reason> {
-        let blocks: Vec<[u32; 8]> = bytes
-            .chunks_exact(BLOCK_BYTES)
-            .map(|block| {
-                std::array::from_fn(|word| {
-                    u32::from_le_bytes(block[word * 4..word * 4 + 4].try_into().expect("4 bytes"))
-                })
-            })
-            .collect();
-        if !blocks.len().is_power_of_two() || blocks.len() * BLOCK_BYTES != bytes.len() {
+    pub(crate) fn decode(bytes: Bytes) -> Result<Self, Reason> {
+        if bytes.len() < BLOCK_BYTES || !bytes.len().is_power_of_two() {
             return Err("filter of a wrong size");
         }
-        Ok(Filter { blocks })
+        Ok(Filter { bytes })
     }
 
     /// Whether the key with this hash may be there.
     pub(crate) fn may_contain(&self, hash: u64) -> bool {
-        let block = &self.blocks[self.block_of(hash)];
-        block.iter().zip(masks(hash)).all(|(word, mask)| word & mask != 0)
+        let (blocks, _) = self.bytes.as_chunks::<BLOCK_BYTES>();
+        let (words, _) = blocks[block_of(hash, blocks.len())].as_chunks();
+        words.iter().zip(masks(hash)).all(|(word, mask)| u32::from_le_bytes(*word) & mask != 0)
     }
+}
 
-    fn block_of(&self, hash: u64) -> usize {
-        let index = ((hash >> 32) * self.blocks.len() as u64) >> 32;
-        usize::try_from(index).expect("below the number of blocks")
-    }
+fn block_of(hash: u64, blocks: usize) -> usize {
+    usize::try_from(((hash >> 32) * blocks as u64) >> 32).expect("below the number of blocks")
 }
 
 fn blocks_for(keys: u64) -> u64 {
@@ -128,7 +120,7 @@ mod tests {
             }
             let bytes = builder.finish();
             assert!(bytes.len() as u64 <= 4 * (u64::from(keys) * BITS_PER_KEY / 8 + 32), "{why}");
-            let filter = Filter::decode(&bytes).unwrap();
+            let filter = Filter::decode(bytes.into()).unwrap();
             for key in 0..keys {
                 assert!(filter.may_contain(hash(Space::Kv, &key.to_le_bytes())), "{why}: {key}");
             }
@@ -143,7 +135,7 @@ mod tests {
     fn spaces_differ_and_wrong_sizes_are_refused() {
         assert_ne!(hash(Space::Kv, b"a"), hash(Space::Lease, b"a"));
         for len in [0, 31, 33, 96] {
-            assert!(Filter::decode(&vec![0; len]).is_err(), "{len} bytes");
+            assert!(Filter::decode(vec![0; len].into()).is_err(), "{len} bytes");
         }
     }
 }

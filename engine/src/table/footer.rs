@@ -4,11 +4,11 @@
 //! ```text
 //! | uid | filter: offset, len, crc u32 | index: offset, len, crc u32 | compacted | base_versions | base_weight | keys
 //! | versions | weight | value_bytes | min_rev | max_rev | newest_weight | first: space u8, len, key | last: space u8, len, key
-//! | n_files | file, bytes ... | applied revision | n_groups | group, index ... |
+//! | n_files | file, bytes ... | applied revision | n_groups | group, index ... | n_slices | first, offset, len, crc u32 ... |
 //! ```
 //! and of the fixed trailer behind it: `| offset u64 | len u32 | crc u32 | magic u32 |`, the last bytes of the
 //! file. The manifest holds the table's length and the CRC of its trailer, the trailer that of the footer,
-//! the footer those of filter and index, the index those of the blocks: so every byte is covered.
+//! the footer those of filter, index and timeline, the index those of the blocks: so every byte is covered.
 
 use std::collections::BTreeMap;
 
@@ -25,7 +25,7 @@ pub(crate) const HEADER_LEN: usize = 20;
 /// Length of the trailer.
 pub(crate) const TRAILER_LEN: usize = 20;
 /// The format that this program writes and reads.
-pub(crate) const FORMAT: u16 = 2;
+pub(crate) const FORMAT: u16 = 3;
 /// Magic number of a table's header.
 pub(crate) const MAGIC: u32 = u32::from_le_bytes(*b"KTAB");
 const TRAILER_MAGIC: u32 = u32::from_le_bytes(*b"KEND");
@@ -36,6 +36,14 @@ pub(crate) struct Section {
     pub(crate) offset: u64,
     pub(crate) len: u32,
     pub(crate) crc: u32,
+}
+
+/// A slice of the timeline.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Slice {
+    /// Revision of its first change.
+    pub(crate) first: i64,
+    pub(crate) section: Section,
 }
 
 /// What a table says of itself.
@@ -62,6 +70,8 @@ pub(crate) struct Footer {
     pub(crate) files: BTreeMap<FileId, u64>,
     /// What was applied when the newest memtable in it was flushed.
     pub(crate) applied: Applied,
+    /// Oldest first; empty if no weight is above `compacted`.
+    pub(crate) timeline: Vec<Slice>,
 }
 
 /// The fixed header's bytes: of a table, or of another file that is written once.
@@ -187,6 +197,11 @@ impl Footer {
             put_varint(&mut bytes, *live);
         }
         self.applied.encode(&mut bytes);
+        put_varint(&mut bytes, self.timeline.len() as u64);
+        for slice in &self.timeline {
+            put_varint(&mut bytes, zigzag(slice.first));
+            slice.section.encode(&mut bytes);
+        }
         bytes
     }
 
@@ -212,6 +227,10 @@ impl Footer {
             files.insert(FileId::decode(fields.varint32()?), fields.varint()?);
         }
         let applied = Applied::decode(fields)?;
+        let mut timeline = Vec::new();
+        for _ in 0..fields.length()? {
+            timeline.push(Slice { first: fields.zigzag()?, section: Section::decode(fields)? });
+        }
         fields.end()?;
         Ok(Footer {
             uid,
@@ -227,6 +246,7 @@ impl Footer {
             last,
             files,
             applied,
+            timeline,
         })
     }
 }
@@ -251,6 +271,7 @@ mod tests {
             last: (Space::Lease, Bytes::from_static(b"z")),
             files: BTreeMap::from([(FileId::segment(1), 500), (FileId::run(9), 500)]),
             applied: Applied { revision: 20, groups: BTreeMap::from([(0, 44), (3, 7)]) },
+            timeline: vec![Slice { first: 6, section: Section { offset: 231, len: 40, crc: 3 } }],
         }
     }
 

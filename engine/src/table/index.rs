@@ -89,6 +89,11 @@ impl Revisions {
         }
     }
 
+    /// Whether a version with a weight may be at or below revision `main`.
+    pub(crate) fn may_weigh_at(&self, main: i64) -> bool {
+        self.min <= main.min(self.newest_weight)
+    }
+
     /// Whether a revision within `window` (both ends belong to it) may be among them.
     pub(crate) fn meet(&self, window: (i64, i64)) -> bool {
         self.min <= window.1 && self.max >= window.0

@@ -1,8 +1,7 @@
 //! The newest versions: sorted, counted, in memory, metadata and pointers only.
 //!
-//! Per space a tree of three levels ([`leaves`]); each leaf has its keys in order and the sum of their weights. A
-//! count adds up leaf sums and looks into the two leaves at its ends, and, at an older revision, into leaves that hold
-//! newer weights.
+//! Per space a tree of three levels ([`leaves`]); each leaf has its keys in order. Leaves and branches know what they
+//! weighed at each revision ([`totals`]): a count adds up branches, and looks into the two at its ends.
 //!
 //! One lock, taken once for each batch of writes, and by readers for one key or for a chunk of at most
 //! [`CHUNK`] keys. A frozen memtable is the same value that gets no more writes.
@@ -14,6 +13,7 @@
 
 mod leaves;
 mod node;
+mod totals;
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
@@ -22,6 +22,7 @@ use bytes::Bytes;
 use parking_lot::RwLock;
 
 use self::leaves::{Leaves, Slot};
+use self::totals::Totals;
 use super::{Direction, Found, KeyRange, Version, Write};
 use crate::types::{FileId, Revision, Space, Value};
 
@@ -242,11 +243,13 @@ impl Content {
             Space::Kv => &mut self.kv,
             Space::Lease => &mut self.lease,
         };
+        // In its leaf and in its branch.
+        let totals = if version.weight == 0 { 0 } else { 2 * Totals::STEP_BYTES };
         if leaves.insert(&write.key, version) {
             self.keys += 1;
-            size_of::<Slot>() + write.key.len() + inline
+            size_of::<Slot>() + write.key.len() + inline + totals
         } else {
-            size_of::<Version>() + inline
+            size_of::<Version>() + inline + totals
         }
     }
 }

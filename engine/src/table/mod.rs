@@ -3,8 +3,8 @@
 //! READING ORDER
 //! 1. `entry`, `range`: what is stored, and how a part of it is named.
 //! 2. `memtable`: the newest versions, in memory, sorted and counted.
-//! 3. `fields`, `block`, `filter`, `index`, `footer`: the parts of a table, as bytes.
-//! 4. `writer`, `reader`: a table as a file, written once, read by block.
+//! 3. `fields`, `block`, `filter`, `index`, `timeline`, `footer`: the parts of a table, as bytes.
+//! 4. `writer`, `reader`: a table as a file, written once, read by block. `weight`: what it adds to a count.
 //! 5. `walker`, `versions`, `visible`: walking a source: every version, or one per key at a revision.
 //! 6. `levels`: which table stands where. `merging`, with `row_writer` and `moving`: several tables become one row,
 //!    and values leave the files that are to be emptied. `choice`: which tables next. `verify`: reading all of one.
@@ -35,10 +35,12 @@ pub(crate) mod moving;
 mod range;
 pub(crate) mod reader;
 mod row_writer;
+mod timeline;
 pub(crate) mod verify;
 pub(crate) mod versions;
 pub(crate) mod visible;
 pub(crate) mod walker;
+mod weight;
 pub(crate) mod writer;
 
 pub use applied::Applied;

@@ -8,27 +8,38 @@ use std::sync::Arc;
 use bytes::Bytes;
 use quick_cache::Weighter;
 
+use super::Version;
 use super::block::{Block, Interval};
 use super::filter::{Filter, hash};
 use super::footer::{FORMAT, Footer, HEADER_LEN, MAGIC, Section, TRAILER_LEN, decode_header, decode_trailer};
 use super::index::BlockIndex;
 use super::verify::Verification;
 use super::writer::{TableRecord, file_name};
-use super::{KeyRange, Version};
 use crate::disk::{Disk, File};
 use crate::error::{Error, Result};
 use crate::types::{Revision, Space};
 
-/// Blocks of all tables, by table and position, weighed by their bytes.
-pub(crate) type BlockCache = quick_cache::sync::Cache<(u64, usize), Block, ByBytes>;
+/// Parts of all tables, by table and offset, weighed by their bytes.
+pub(crate) type BlockCache = quick_cache::sync::Cache<(u64, u64), Cached, ByBytes>;
 
-/// Weighs a block by its bytes.
+/// A part of a table whose checksum was verified.
+#[derive(Debug, Clone)]
+pub(crate) enum Cached {
+    Block(Block),
+    /// Of the timeline.
+    Slice(Bytes),
+}
+
+/// Weighs a part by its bytes.
 #[derive(Debug, Clone)]
 pub(crate) struct ByBytes;
 
-impl Weighter<(u64, usize), Block> for ByBytes {
-    fn weight(&self, _: &(u64, usize), block: &Block) -> u64 {
-        block.len() as u64
+impl Weighter<(u64, u64), Cached> for ByBytes {
+    fn weight(&self, _: &(u64, u64), part: &Cached) -> u64 {
+        match part {
+            Cached::Block(block) => block.len() as u64,
+            Cached::Slice(bytes) => bytes.len() as u64,
+        }
     }
 }
 
@@ -107,7 +118,7 @@ impl Table {
             return Err(corrupt(section.offset, "the file of another table"));
         }
         let filter = read_section(&*file, &name, footer.filter, trailer_at)?;
-        let filter = Filter::decode(&filter).map_err(|reason| corrupt(footer.filter.offset, reason))?;
+        let filter = Filter::decode(filter).map_err(|reason| corrupt(footer.filter.offset, reason))?;
         let index = read_section(&*file, &name, footer.index, trailer_at)?;
         let index = BlockIndex::decode(&index, HEADER_LEN as u64, footer.filter.offset)
             .map_err(|reason| corrupt(footer.index.offset, reason))?;
@@ -134,11 +145,12 @@ impl Table {
     /// # Errors
     /// [`Error::Corrupt`] if it fails its checksum, [`Error::Io`] if it cannot be read.
     pub(crate) fn block(&self, at: usize) -> Result<Block> {
-        if let Some(block) = self.cache.get(&(self.record.uid, at)) {
+        let place = (self.record.uid, self.index.blocks[at].offset);
+        if let Some(Cached::Block(block)) = self.cache.get(&place) {
             return Ok(block);
         }
         let block = self.read_block(at)?;
-        self.cache.insert((self.record.uid, at), block.clone());
+        self.cache.insert(place, Cached::Block(block.clone()));
         Ok(block)
     }
 
@@ -153,6 +165,27 @@ impl Table {
     /// The error of a block that does not decode.
     pub(crate) fn corrupt(&self, block: usize, reason: &'static str) -> Error {
         Error::Corrupt { file: self.name.clone(), offset: self.index.blocks[block].offset, reason }
+    }
+
+    /// As [`Table::block`], of the timeline's slice at `at`.
+    pub(super) fn slice(&self, at: usize) -> Result<Bytes> {
+        let place = (self.record.uid, self.footer.timeline[at].section.offset);
+        if let Some(Cached::Slice(bytes)) = self.cache.get(&place) {
+            return Ok(bytes);
+        }
+        let bytes = self.read_slice(at)?;
+        self.cache.insert(place, Cached::Slice(bytes.clone()));
+        Ok(bytes)
+    }
+
+    /// As [`Table::slice`], always from the file.
+    pub(super) fn read_slice(&self, at: usize) -> Result<Bytes> {
+        read_section(&*self.file, &self.name, self.footer.timeline[at].section, self.record.len)
+    }
+
+    /// The error of a slice that does not decode.
+    pub(super) fn corrupt_slice(&self, at: usize, reason: &'static str) -> Error {
+        Error::Corrupt { file: self.name.clone(), offset: self.footer.timeline[at].section.offset, reason }
     }
 
     /// The newest version of `key` at or below `main`. No read if the filter knows that there is none.
@@ -199,64 +232,6 @@ impl Table {
             }
         }
         Ok(None)
-    }
-
-    /// Sum of the weights of the versions at or below `main` in `range`.
-    ///
-    /// # Errors
-    /// As [`Table::block`], for at most two blocks if no weight here is newer than `main`.
-    pub(crate) fn weight(&self, space: Space, range: &KeyRange, main: i64) -> Result<i64> {
-        if range.is_empty() || self.footer.revisions.min > main {
-            return Ok(0);
-        }
-        let of = self.index.of(space);
-        let meeting = self.index.meeting(space, range);
-        let mut sum = 0i64;
-        for at in meeting {
-            let entry = &self.index.blocks[at];
-            let next = if at + 1 < of.end { Some(&self.index.blocks[at + 1].first_key) } else { None };
-            let whole = entry.first_key >= range.start
-                && match (&range.end, next) {
-                    (None, _) => true,
-                    // The next block may begin with further versions of this one's last key.
-                    (Some(end), Some(next)) => next < end,
-                    (Some(end), None) => self.is_below_end(space, end),
-                };
-            if entry.revisions.min > main {
-                continue;
-            }
-            if whole && entry.revisions.newest_weight <= main {
-                sum += self.index.own(at).weight;
-            } else {
-                sum += self.weight_in_block(at, range, main)?;
-            }
-        }
-        Ok(sum)
-    }
-
-    fn is_below_end(&self, space: Space, end: &[u8]) -> bool {
-        self.footer.last.0 == space && self.footer.last.1 < end
-    }
-
-    fn weight_in_block(&self, at: usize, range: &KeyRange, main: i64) -> Result<i64> {
-        let block = self.block(at)?;
-        let corrupt = |reason| self.corrupt(at, reason);
-        let top = Revision { main: i64::MAX, sub: u32::MAX };
-        let mut interval = Interval::default();
-        let mut sum = 0;
-        for interval_at in block.seek((&range.start, top)).map_err(corrupt)?..block.n_intervals() {
-            block.interval(interval_at, &mut interval).map_err(corrupt)?;
-            for position in interval.below(&range.start)..interval.len() {
-                let (key, version) = interval.entry(position);
-                if range.is_past(key) {
-                    return Ok(sum);
-                }
-                if version.revision.main <= main {
-                    sum += i64::from(version.weight);
-                }
-            }
-        }
-        Ok(sum)
     }
 
     /// About how many versions here are at or below `compacted`, without tombstones that a merge would keep,

@@ -5,13 +5,14 @@ use std::sync::Arc;
 use super::block::Interval;
 use super::index::{Revisions, Sums};
 use super::reader::Table;
+use super::timeline;
 use crate::error::{Error, Result};
 
-/// The verification of one table, which its opening has checked already but for the blocks.
+/// The verification of one table, which its opening has checked already but for blocks and timeline.
 #[derive(Debug)]
 pub(crate) struct Verification {
     table: Arc<Table>,
-    /// The block that is due.
+    /// The part that is due: blocks come first, then the slices of the timeline.
     at: usize,
     /// What the blocks so far add up to.
     sums: Sums,
@@ -24,25 +25,25 @@ impl Verification {
         Verification { table, at: 0, sums: Sums::default(), damaged: false }
     }
 
-    /// Offset in the file of the block that is due.
+    /// Offset in the file of the part that is due.
     pub(crate) fn position(&self) -> u64 {
-        self.table.index().blocks.get(self.at).map_or(self.table.record().len, |block| block.offset)
+        self.due().map_or(self.table.record().len, |(offset, _)| offset)
     }
 
-    /// Reads blocks of about `budget` bytes; `true` at the end. Damaged blocks go to `found`.
+    /// Reads parts of about `budget` bytes; `true` at the end. Damaged ones go to `found`.
     ///
     /// # Errors
-    /// [`Error::Io`] if a block cannot be read; the next step goes on behind it.
+    /// [`Error::Io`] if one cannot be read; the next step goes on behind it.
     pub(crate) fn step(&mut self, budget: u64, found: &mut Vec<Error>) -> Result<bool> {
-        let mut left = budget;
-        while self.at < self.table.index().blocks.len() {
+        let (mut left, n_blocks) = (budget, self.table.index().blocks.len());
+        while let Some((_, len)) = self.due() {
             if left == 0 {
                 return Ok(false);
             }
             let at = self.at;
             self.at += 1;
-            left = left.saturating_sub(u64::from(self.table.index().blocks[at].len));
-            match self.block(at) {
+            left = left.saturating_sub(u64::from(len));
+            match if at < n_blocks { self.block(at) } else { self.slice(at - n_blocks) } {
                 Ok(()) => {}
                 Err(error @ Error::Corrupt { .. }) => {
                     self.damaged = true;
@@ -55,16 +56,40 @@ impl Verification {
             }
         }
         if !self.damaged && self.sums != self.table.footer().sums {
-            found.push(self.table.corrupt(self.at.saturating_sub(1), "versions are not those of the footer"));
+            found
+                .push(self.table.corrupt(n_blocks.saturating_sub(1), "versions are not those of the footer"));
         }
         Ok(true)
+    }
+
+    /// Offset and length of the part that is due.
+    fn due(&self) -> Option<(u64, u32)> {
+        let blocks = self.table.index().blocks.iter().map(|block| (block.offset, block.len));
+        let slices =
+            self.table.footer().timeline.iter().map(|slice| (slice.section.offset, slice.section.len));
+        blocks.chain(slices).nth(self.at)
+    }
+
+    fn slice(&self, at: usize) -> Result<()> {
+        let (footer, n_blocks) = (self.table.footer(), self.table.index().blocks.len());
+        let corrupt = |reason| self.table.corrupt_slice(at, reason);
+        let slice = self.table.read_slice(at)?;
+        let weight = timeline::weight((footer.timeline[at].first, &slice), n_blocks, 0..n_blocks, i64::MAX);
+        if weight.map_err(corrupt)? != footer.sums.weight && at + 1 == footer.timeline.len() {
+            return Err(corrupt("the timeline does not end with the footer's weight"));
+        }
+        Ok(())
     }
 
     fn block(&mut self, at: usize) -> Result<()> {
         let block = self.table.read_block(at)?;
         let mut interval = Interval::default();
         let mut revisions = Revisions::NONE;
+        let before = self.sums.weight;
         for interval_at in 0..block.n_intervals() {
+            if block.weight_before(interval_at) != self.sums.weight - before {
+                return Err(self.table.corrupt(at, "weights of a block are not those of its entries"));
+            }
             block.interval(interval_at, &mut interval).map_err(|reason| self.table.corrupt(at, reason))?;
             for position in 0..interval.len() {
                 let (_, version) = interval.entry(position);

@@ -1,6 +1,6 @@
 //! Writing a table: sorted versions in, one complete and synced file out.
 //!
-//! Blocks go to the file as they fill, so a table of any size costs the memory of its index and filter.
+//! Blocks go to the file as they fill, so a table of any size costs the memory of its index, filter and timeline.
 //! The file is not part of the store until the manifest names it: a writer that is dropped leaves at worst
 //! an orphan, which the next start removes; [`Writer::abort`] removes it at once.
 
@@ -10,11 +10,10 @@ use std::sync::Arc;
 
 use bytes::{BufMut, Bytes};
 
-use super::block;
 use super::filter::{self, hash};
-use super::footer::{FORMAT, Footer, HEADER_LEN, MAGIC, Section, encode_header, encode_trailer};
+use super::footer::{FORMAT, Footer, HEADER_LEN, MAGIC, Section, Slice, encode_header, encode_trailer};
 use super::index::{BlockEntry, Revisions, Sums};
-use super::{Applied, Version};
+use super::{Applied, Version, block, timeline};
 use crate::disk::{Disk, File};
 use crate::error::{Error, Result};
 use crate::types::{FileId, Revision, Space};
@@ -74,6 +73,7 @@ pub(crate) struct Writer {
     base_versions: u64,
     base_weight: i64,
     filter: filter::Builder,
+    timeline: timeline::Builder,
     keys: u64,
     sums: Sums,
     revisions: Revisions,
@@ -105,6 +105,7 @@ impl Writer {
             base_versions: 0,
             base_weight: 0,
             filter: filter::Builder::new(plan.keys_max),
+            timeline: timeline::Builder::new(plan.compacted),
             keys: 0,
             sums: Sums::default(),
             revisions: Revisions::NONE,
@@ -114,7 +115,7 @@ impl Writer {
         })
     }
 
-    /// Bytes of its file so far, without index and filter.
+    /// Bytes of its file so far, without index, filter and timeline.
     pub(crate) fn len(&self) -> u64 {
         self.written + (self.buffer.len() + self.block.size()) as u64
     }
@@ -166,6 +167,7 @@ impl Writer {
         self.revisions.add(version);
         self.sums.add(version);
         let main = version.revision.main;
+        self.timeline.add(self.n_blocks, main, version.weight);
         if main < self.plan.compacted || main == self.plan.compacted && !version.is_tombstone() {
             self.base_versions += 1;
         }
@@ -196,6 +198,10 @@ impl Writer {
         index.put_u32_le(self.n_blocks);
         index.append(&mut self.index);
         let index = self.section(&index)?;
+        let mut timeline = Vec::new();
+        for (first, slice) in self.timeline.finish() {
+            timeline.push(Slice { first, section: self.section(&slice)? });
+        }
         let (last_space, last_key, _) = self.last.take().expect("a table is not empty");
         let footer = Footer {
             uid: self.uid,
@@ -211,6 +217,7 @@ impl Writer {
             last: (last_space, Bytes::from(last_key)),
             files: std::mem::take(&mut self.files),
             applied,
+            timeline,
         };
         let footer = self.section(&footer.encode())?;
         let trailer = encode_trailer(footer);

@@ -219,7 +219,9 @@ fn with_any_bytes_changed_a_store_tells_the_truth_or_an_error() {
         let (first, end) = text.split_once("..").expect("FIRST..END");
         first.parse().expect("a number")..end.parse().expect("a number")
     });
-    let wholes = [whole(small(), 900, 60, 900), whole(tiny(), 200, 20, 150)];
+    // Tables so short that there are several, however they were merged.
+    let small = DbOptions { engine: Options { table_bytes: 4 << 10, ..small().engine }, ..small() };
+    let wholes = [whole(small, 900, 60, 900), whole(tiny(), 200, 20, 150)];
     let seeds = wanted.unwrap_or(CASES);
     let cases = seeds.end - seeds.start;
     let mut coverage = Coverage::default();

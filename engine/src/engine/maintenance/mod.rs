@@ -31,6 +31,7 @@ use crate::error::{Error, Result};
 use crate::manifest::{Edit, Manifest};
 use crate::mvcc::view::View;
 use crate::run::{Run, RunRecord};
+use crate::table::choice::NEWEST_CROWDED;
 use crate::table::levels::Levels;
 use crate::table::memtable::Memtable;
 use crate::table::merging::{Merge, Output};
@@ -169,7 +170,7 @@ fn tables_step(engine: &Engine, maintenance: &mut Maintenance, budget: u64) -> R
     let frozen = engine.frozen.lock().clone().filter(|frozen| engine.log.durable() >= frozen.ticket);
     let Some(frozen) = frozen else { return merge::step(engine, maintenance, budget) };
     // A flush that would make too many tables that overlap waits for their merge, if there can be one.
-    let is_crowded = engine.view().tables.level(0).len() >= crate::table::choice::NEWEST_MAX;
+    let is_crowded = engine.view().tables.level(0).len() >= NEWEST_CROWDED;
     if maintenance.flush.is_none()
         && is_crowded
         && let Some(work) = merge::step(engine, maintenance, budget)?

@@ -12,6 +12,7 @@ use crate::disk::MemoryDisk;
 use crate::engine::{Engine, Options, Work};
 use crate::log::LogOptions;
 use crate::table::Applied;
+use crate::table::choice::NEWEST_CROWDED;
 use crate::types::{Revision, Space, Value};
 use crate::{KeyRange, Write};
 
@@ -24,10 +25,25 @@ fn engine() -> Engine {
     let options = Options {
         log: LogOptions { reserve_bytes: 0, ..LogOptions::default() },
         table_bytes: 16 << 10,
+        memtable_bytes_max: 32 << 10,
         block_cache_bytes: 1 << 20,
         ..Options::default()
     };
     Engine::open(Arc::new(MemoryDisk::new()), options).unwrap().engine
+}
+
+fn put(number: u64, main: i64, is_new: bool) -> Write {
+    Write {
+        space: Space::Kv,
+        key: Bytes::from(format!("/registry/pods/namespace/pod-{number:0>30}")),
+        revision: Revision { main, sub: 0 },
+        create: main,
+        version: 1,
+        lease: 0,
+        weight: i8::from(is_new),
+        // As long as a pointer.
+        value: Some(Value::Inline(Bytes::from_static(b"segment offset"))),
+    }
 }
 
 /// Writes `numbers`, flushes as often as a thousandth of a memtable is full, and merges to the end each time. Returns index
@@ -37,19 +53,7 @@ fn amplification(engine: &Engine, numbers: impl Iterator<Item = u64>) -> f64 {
     let (mut main, mut level_max) = (1, 0);
     for number in numbers {
         main += 1;
-        let key = format!("/registry/pods/namespace/pod-{number:0>30}");
-        let write = Write {
-            space: Space::Kv,
-            key: Bytes::from(key),
-            revision: Revision { main, sub: 0 },
-            create: main,
-            version: 1,
-            lease: 0,
-            weight: i8::from(exists.insert(number)),
-            // As long as a pointer.
-            value: Some(Value::Inline(Bytes::from_static(b"segment offset"))),
-        };
-        engine.apply(&[write], main);
+        engine.apply(&[put(number, main, exists.insert(number))], main);
         if main.unsigned_abs() % FLUSH_KEYS == 0 {
             engine.compact(main);
             assert!(engine.freeze(Applied { revision: main, groups: BTreeMap::new() }, Bytes::new()));
@@ -76,4 +80,27 @@ fn the_index_is_not_rewritten_again_and_again() {
         println!("{name}: {written:.1} bytes written for each byte flushed, {keys} keys");
         assert!(written <= most, "{name}: {written}");
     }
+}
+
+#[test]
+fn flushes_go_on_while_merges_fall_behind_until_tables_are_too_many() {
+    let (engine, mut overlapping) = (engine(), 0);
+    for (main, at) in (2..).zip(0..KEYS) {
+        engine.apply(&[put(at * 7919 % KEYS, main, true)], main);
+        if engine.wants_flush() {
+            assert!(engine.freeze(Applied { revision: main, groups: BTreeMap::new() }, Bytes::new()));
+        }
+        // Enough for the flushes, and too little for the merges.
+        if at % 9 == 0 {
+            engine.maintain_step(2 << 10).unwrap();
+        }
+        overlapping = overlapping.max(engine.view().tables.level(0).len());
+        let bytes = engine.stats().memtable_bytes;
+        assert!(overlapping > 20 || bytes <= 4 * (32 << 10), "{bytes} bytes of memtables after {at} keys");
+    }
+    assert_eq!(overlapping, NEWEST_CROWDED);
+    while !matches!(engine.maintain_step(1 << 20).unwrap(), Work::Idle) {}
+    assert!(engine.view().tables.level(0).len() < 4);
+    assert_eq!(engine.count(Space::Kv, &KeyRange::all(), engine.revision()).unwrap(), KEYS);
+    assert_eq!(engine.count(Space::Kv, &KeyRange::all(), 5001).unwrap(), 5000);
 }

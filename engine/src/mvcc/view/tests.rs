@@ -227,6 +227,31 @@ fn a_key_with_thousands_of_versions_between_others() {
 }
 
 #[test]
+fn a_count_reads_three_parts_of_a_table_at_any_revision() {
+    // Keys come and go in no order, so every block has weights of all times.
+    let changes: Vec<_> = (0..5000u32).map(|at| ((at * 89 % 251) as u8, at % 7 < 3)).collect();
+    let (writes, model) = writes(&changes);
+    let (disk, memtable) = (MemoryDisk::new(), Memtable::default());
+    memtable.apply(&writes);
+    let leased: Vec<_> = writes.iter().map(|write| Write { space: Space::Lease, ..write.clone() }).collect();
+    memtable.apply(&leased);
+    let record = write_table(&disk, 1, 0, Arc::new(memtable), 600).unwrap();
+    let cache = new_cache(16 << 20);
+    let table = open(&disk, record, &cache).unwrap();
+    assert!(table.index().blocks.len() > 200 && table.footer().timeline.len() > 5);
+    for range in [KeyRange::all(), KeyRange { start: key(10), end: Some(key(104)) }] {
+        for main in (0..3500).step_by(97) {
+            for space in [Space::Kv, Space::Lease] {
+                cache.clear();
+                let want = model_at(&model, &range, main).len() as i64;
+                assert_eq!(table.weight(space, &range, main).unwrap(), want, "{space:?} at {main}");
+                assert!(cache.len() <= 3, "{} reads at {main}", cache.len());
+            }
+        }
+    }
+}
+
+#[test]
 fn every_flipped_bit_of_a_table_is_found_and_named() {
     let changes: Vec<_> = (0..60).map(|at| (at % 23, at % 11 == 10)).collect();
     let (mut writes, _) = writes(&changes);
@@ -270,7 +295,7 @@ fn every_flipped_bit_of_a_table_is_found_and_named() {
     other[16..20].copy_from_slice(&crc);
     disk.put_file(&name, other);
     let error = read(&disk).unwrap_err();
-    assert_eq!(error.to_string(), "00000009.tab has table format 9, this program reads format 2");
+    assert_eq!(error.to_string(), "00000009.tab has table format 9, this program reads format 3");
     disk.remove(&name).unwrap();
     assert!(matches!(read(&disk), Err(Error::Corrupt { file, .. }) if file == name), "a missing table");
 }

@@ -3,30 +3,36 @@
 //! INVARIANTS
 //! * Keys ascend over all leaves; no leaf and no branch is empty.
 //! * The versions of a key ascend by revision.
-//! * A leaf's sums are those of its slots.
+//! * The totals of a leaf are those of its slots, and those of a branch those of its leaves.
 
 use bytes::Bytes;
 use smallvec::SmallVec;
 
 use super::node::{Keyed, Node};
+use super::totals::Totals;
 use crate::table::{KeyRange, Version};
 
 /// Keys of a leaf, and leaves of a branch; a fuller one is split. Few in tests, so that there are many of both.
 const ITEMS_MAX: usize = if cfg!(test) { 6 } else { 128 };
+/// Versions of a key that a split looks at. One that comes and goes all the time may be in every split: its leaf forgets the past instead.
+const VERSIONS_MAX: usize = if cfg!(test) { 2 } else { 256 };
 
 #[derive(Debug, Default)]
 pub(super) struct Leaves {
-    branches: Vec<Node<Leaf>>,
+    branches: Vec<Branch>,
+}
+
+#[derive(Debug)]
+struct Branch {
+    leaves: Node<Leaf>,
+    totals: Totals,
 }
 
 /// Keys that are next to each other. They are boxed: one in the middle moves half of the others, and these are pointers then.
 #[derive(Debug)]
 struct Leaf {
     slots: Node<Box<Slot>>,
-    /// Sum of the slots' weights.
-    weight: i64,
-    /// Highest revision of a version with a weight in it; 0 if there is none.
-    newest_weight: i64,
+    totals: Totals,
 }
 
 /// A key with its versions.
@@ -37,7 +43,7 @@ pub(super) struct Slot {
     pub(super) versions: SmallVec<[Version; 1]>,
     /// Sum of the versions' weights.
     weight: i32,
-    /// As in [`Leaf`].
+    /// Highest revision of a version with a weight; 0 if there is none.
     newest_weight: i64,
 }
 
@@ -60,12 +66,13 @@ impl Leaves {
     /// If the version's revision is below that of the key's newest one.
     pub(super) fn insert(&mut self, key: &[u8], version: Version) -> bool {
         if self.branches.is_empty() {
-            self.branches.push(Node::new(vec![Leaf::new(vec![Slot::new(key, version)])]));
+            self.branches.push(Branch::new(Node::new(vec![Leaf::new(vec![Slot::new(key, version)])])));
             return true;
         }
         let at = self.branch_of(key);
         let is_last = at + 1 == self.branches.len();
-        let branch = &mut self.branches[at];
+        let Branch { leaves: branch, totals } = &mut self.branches[at];
+        totals.add(version.revision.main, version.weight.into());
         let below = branch.holder(key);
         let is_last = is_last && below + 1 == branch.items().len();
         let leaf = branch.item_mut(below);
@@ -84,39 +91,30 @@ impl Leaves {
             branch.insert(below + 1, next);
             if branch.items().len() > ITEMS_MAX {
                 let upper = branch.split_off(ITEMS_MAX / 2);
-                self.branches.insert(at + 1, upper);
+                *totals = Branch::totals(branch);
+                self.branches.insert(at + 1, Branch::new(upper));
             }
         }
         true
     }
 
     pub(super) fn slot(&self, key: &[u8]) -> Option<&Slot> {
-        let branch = self.branches.get(self.branch_of(key))?;
+        let branch = &self.branches.get(self.branch_of(key))?.leaves;
         let slots = &branch.items()[branch.holder(key)].slots;
         slots.search(key).ok().map(|position| &*slots.items()[position])
     }
 
-    /// Sum of the weights of the versions at or below revision `main` in `range`.
+    /// Sum of the weights of the versions at or below revision `main` in `range`, which is not empty.
     pub(super) fn weight(&self, range: &KeyRange, main: i64) -> i64 {
-        let mut sum = 0;
-        let mut leaves = self.leaves_from(&range.start).peekable();
-        while let Some(leaf) = leaves.next() {
-            if range.is_past(leaf.key()) {
-                break;
-            }
-            let whole = *leaf.key() >= range.start
-                && match (&range.end, leaves.peek()) {
-                    (None, _) => true,
-                    (Some(end), Some(next)) => next.key() <= end,
-                    (Some(_), None) => false,
-                };
-            if whole && leaf.newest_weight <= main {
-                sum += leaf.weight;
-            } else {
-                sum += leaf.slots_in(range).iter().map(|slot| slot.weight_at(main)).sum::<i64>();
-            }
-        }
-        sum
+        // The branch in which a bound lies, and the weight before it there.
+        let bound = |key: &[u8]| {
+            let at = self.branch_of(key);
+            (at, self.branches.get(at).map_or(0, |branch| branch.weight_below(key, main)))
+        };
+        let (from, before_start) = bound(&range.start);
+        let (to, before_end) = range.end.as_deref().map_or((self.branches.len(), 0), bound);
+        let whole: i64 = self.branches[from..to].iter().map(|branch| branch.weight_at(main)).sum();
+        whole - before_start + before_end
     }
 
     /// Slots with a key at or above `start`, ascending.
@@ -129,41 +127,76 @@ impl Leaves {
     pub(super) fn slots_before(&self, end: Option<&[u8]>) -> impl Iterator<Item = &Slot> {
         let branches = match end {
             None => &self.branches[..],
-            Some(end) => &self.branches[..self.branches.partition_point(|branch| branch.first() < end)],
+            Some(end) => {
+                &self.branches[..self.branches.partition_point(|branch| branch.leaves.first() < end)]
+            }
         };
         let (mut leaves_skipped, mut slots_skipped) = (0, 0);
-        if let (Some(end), Some(branch)) = (end, branches.last()) {
+        if let (Some(end), Some(Branch { leaves: branch, .. })) = (end, branches.last()) {
             let leaves = branch.position(end);
             leaves_skipped = branch.items().len() - leaves;
             let slots = &branch.items()[leaves - 1].slots;
             slots_skipped = slots.items().len() - slots.position(end);
         }
         let leaves =
-            branches.iter().rev().flat_map(|branch| branch.items().iter().rev()).skip(leaves_skipped);
+            branches.iter().rev().flat_map(|branch| branch.leaves.items().iter().rev()).skip(leaves_skipped);
         leaves.flat_map(|leaf| leaf.slots.items().iter().rev()).skip(slots_skipped).map(|slot| &**slot)
     }
 
     /// The leaf that holds `start` if any does, and those behind it.
     fn leaves_from(&self, start: &[u8]) -> impl Iterator<Item = &Leaf> {
         let at = self.branch_of(start);
-        let skip = self.branches.get(at).map_or(0, |branch| branch.holder(start));
-        self.branches[at..].iter().flat_map(Node::items).skip(skip)
+        let skip = self.branches.get(at).map_or(0, |branch| branch.leaves.holder(start));
+        self.branches[at..].iter().flat_map(|branch| branch.leaves.items()).skip(skip)
     }
 
     /// The branch that holds `key` if any does.
     fn branch_of(&self, key: &[u8]) -> usize {
-        self.branches.partition_point(|branch| branch.first() <= key).saturating_sub(1)
+        self.branches.partition_point(|branch| branch.leaves.first() <= key).saturating_sub(1)
+    }
+}
+
+impl Branch {
+    fn new(leaves: Node<Leaf>) -> Self {
+        Branch { totals: Branch::totals(&leaves), leaves }
+    }
+
+    fn totals(leaves: &Node<Leaf>) -> Totals {
+        Totals::joined(leaves.items().iter().map(|leaf| &leaf.totals))
+    }
+
+    fn weight_at(&self, main: i64) -> i64 {
+        self.totals
+            .at(main)
+            .unwrap_or_else(|| self.leaves.items().iter().map(|leaf| leaf.weight_at(main)).sum())
+    }
+
+    /// The same of its keys below `key`.
+    fn weight_below(&self, key: &[u8], main: i64) -> i64 {
+        let (before, from) = self.leaves.items().split_at(self.leaves.holder(key));
+        let slots = &from[0].slots;
+        let slots = slots.items()[..slots.position(key)].iter().map(|slot| slot.weight_at(main));
+        before.iter().map(|leaf| leaf.weight_at(main)).chain(slots).sum()
     }
 }
 
 impl Leaf {
     #[allow(clippy::vec_box, reason = "see the type")]
     fn new(slots: Vec<Box<Slot>>) -> Self {
-        Leaf {
-            weight: slots.iter().map(|slot| i64::from(slot.weight)).sum(),
-            newest_weight: slots.iter().map(|slot| slot.newest_weight).max().unwrap_or(0),
-            slots: Node::new(slots),
+        let (mut weights, mut known_from) = (Vec::with_capacity(slots.len()), 0);
+        for slot in &slots {
+            let weighing =
+                slot.versions.partition_point(|version| version.revision.main <= slot.newest_weight);
+            if weighing > VERSIONS_MAX {
+                weights.push((slot.newest_weight, slot.weight.into()));
+                known_from = slot.newest_weight.max(known_from);
+            } else {
+                let versions = slot.versions[..weighing].iter();
+                weights.extend(versions.map(|version| (version.revision.main, version.weight.into())));
+            }
         }
+        let totals = Totals::of(weights, known_from);
+        Leaf { slots: Node::new(slots), totals }
     }
 
     /// Takes in a slot; if there are too many then, gives the leaf that comes next.
@@ -173,8 +206,7 @@ impl Leaf {
             // Ascending keys are common; they fill leaves instead of leaving halves behind.
             return Some(Leaf::new(vec![slot]));
         }
-        self.weight += i64::from(slot.weight);
-        self.newest_weight = self.newest_weight.max(slot.newest_weight);
+        self.totals.add(slot.newest_weight, slot.weight.into());
         self.slots.insert(position, slot);
         if len < ITEMS_MAX {
             return None;
@@ -187,16 +219,14 @@ impl Leaf {
 
     /// Adds a version to the slot at `position`.
     fn push(&mut self, position: usize, version: Version) {
-        self.weight += i64::from(version.weight);
-        if version.weight != 0 {
-            self.newest_weight = self.newest_weight.max(version.revision.main);
-        }
+        self.totals.add(version.revision.main, version.weight.into());
         self.slots.item_mut(position).push(version);
     }
 
-    fn slots_in(&self, range: &KeyRange) -> &[Box<Slot>] {
-        let to = range.end.as_ref().map_or(self.slots.items().len(), |end| self.slots.position(end));
-        &self.slots.items()[self.slots.position(&range.start).min(to)..to]
+    fn weight_at(&self, main: i64) -> i64 {
+        self.totals
+            .at(main)
+            .unwrap_or_else(|| self.slots.items().iter().map(|slot| slot.weight_at(main)).sum())
     }
 }
 

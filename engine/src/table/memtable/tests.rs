@@ -114,3 +114,16 @@ fn a_second_write_at_the_same_revision_replaces_the_first() {
     assert!(!found.version.is_tombstone());
     assert_eq!(found.version.weight, 0);
 }
+
+#[test]
+fn keys_that_come_in_no_order_of_revisions_are_counted_at_each() {
+    let main_of = |key: u16| i64::from(key) * 37 % 101 + 1;
+    let table = Memtable::default();
+    for key in (0..500).map(|at| at * 7 % 500) {
+        table.apply(&[write(key, main_of(key), 0, 1)]);
+    }
+    for main in 0..103 {
+        let want = (20..450).filter(|key| main_of(*key) <= main).count() as i64;
+        assert_eq!(table.weight(Space::Kv, &range(20, Some(450)), main), want, "at {main}");
+    }
+}

@@ -1,0 +1,79 @@
+//! What a part of a memtable weighed at each revision.
+//!
+//! Weights come in the order of their revisions as a rule, so their running totals are a list that grows at its end. A store that is
+//! copied comes in the order of its keys instead: then the past is forgotten, and whoever asks for it adds up the smaller parts.
+
+/// Running totals of weights.
+#[derive(Debug, Default)]
+pub(super) struct Totals {
+    /// A revision with a weight, and the total up to and with it. Revisions ascend.
+    steps: Vec<(i64, i64)>,
+    /// Below this revision the total is not known.
+    known_from: i64,
+}
+
+impl Totals {
+    /// Bytes that a weight takes here.
+    pub(super) const STEP_BYTES: usize = size_of::<(i64, i64)>();
+
+    /// Of revisions and their weights, in any order; below `known_from` some are missing.
+    pub(super) fn of(mut weights: Vec<(i64, i64)>, known_from: i64) -> Self {
+        weights.sort_unstable_by_key(|(main, _)| *main);
+        let mut totals = Totals { steps: Vec::new(), known_from };
+        weights.into_iter().for_each(|(main, weight)| totals.add(main, weight));
+        totals
+    }
+
+    /// Of several parts together.
+    pub(super) fn joined<'t>(parts: impl Iterator<Item = &'t Totals> + Clone) -> Self {
+        let known_from = parts.clone().map(|part| part.known_from).max().unwrap_or(0);
+        Totals::of(parts.flat_map(Totals::weights).collect(), known_from)
+    }
+
+    pub(super) fn add(&mut self, main: i64, weight: i64) {
+        match self.steps.last_mut() {
+            _ if weight == 0 => {}
+            Some((newest, total)) if main <= *newest => {
+                *total += weight;
+                if main < *newest {
+                    self.known_from = self.known_from.max(*newest);
+                }
+            }
+            Some(&mut (_, total)) => self.steps.push((main, total + weight)),
+            None => self.steps.push((main, weight)),
+        }
+    }
+
+    /// Sum of the weights at or below revision `main`, if it is known.
+    pub(super) fn at(&self, main: i64) -> Option<i64> {
+        let step = match self.steps.last() {
+            Some((newest, _)) if main < *newest => {
+                self.steps[..self.steps.partition_point(|(at, _)| *at <= main)].last()
+            }
+            last => last,
+        };
+        (main >= self.known_from).then(|| step.map_or(0, |(_, total)| *total))
+    }
+
+    fn weights(&self) -> impl Iterator<Item = (i64, i64)> {
+        self.steps
+            .iter()
+            .scan(0, |before, &(main, total)| Some((main, total - std::mem::replace(before, total))))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_weight_that_comes_late_hides_the_past_and_no_more() {
+        let mut totals = Totals::of(vec![(6, -1), (2, 1), (4, 1), (4, 1), (5, 0)], 0);
+        assert_eq!([1, 2, 3, 4, 6, 9].map(|main| totals.at(main)), [0, 1, 1, 3, 2, 2].map(Some));
+        totals.add(3, 1);
+        totals.add(8, 1);
+        assert_eq!([5, 6, 8].map(|main| totals.at(main)), [None, Some(3), Some(4)]);
+        let both = Totals::joined([&totals, &Totals::of(vec![(1, 1), (7, 1)], 0)].into_iter());
+        assert_eq!([5, 6, 7, 8].map(|main| both.at(main)), [None, Some(4), Some(5), Some(6)]);
+    }
+}

@@ -1,0 +1,173 @@
+//! The timeline of a table: its weights in the order of their revisions, for counts at an older revision.
+//!
+//! The block index has the running total of the weights up to each block, but only as of the table's newest revision. The timeline has
+//! those totals for every revision. It is cut into *slices*: each begins with the totals as they were before it, and goes on with the
+//! changes that follow. So the weight of any row of blocks at any revision costs one read, and a pass over one slice at most.
+//!
+//! Only creations and deletions above the table's compaction revision are changes, at some five bytes each. A table without any has no
+//! timeline.
+//!
+//! LAYOUT of a slice (`varint` is LEB128, `zigzag` a varint of the zig-zag form)
+//! ```text
+//! | total i32, for each block | change ... |
+//! change: | main varint, above that of the change before or the slice's first | block * 4 + code varint | weight zigzag, if code is 0 |
+//! code: 1 is a weight of +1, 2 one of -1
+//! ```
+//!
+//! INVARIANT: revisions never descend from one change to the next, over all slices; one revision may go on in the next slice.
+
+use std::ops::Range;
+
+use bytes::BufMut;
+
+use super::fields::{Fields, Reason};
+use crate::batch::{put_varint, zigzag};
+
+/// Changes in a slice for each block of the table: the totals then take two bytes a change.
+const CHANGES_PER_BLOCK: usize = 2;
+/// Changes in a slice at least, so that a small table has few. Fewer in tests, so that it has many.
+const CHANGES_MIN: usize = if cfg!(test) { 4 } else { 1024 };
+const TOTAL_BYTES: usize = size_of::<i32>();
+
+/// What a revision adds to the weight of a block.
+#[derive(Debug, Clone, Copy)]
+struct Change {
+    main: i64,
+    block: u32,
+    weight: i32,
+}
+
+/// Collects the weights of a table, block by block: 16 bytes of memory a change.
+#[derive(Debug)]
+pub(super) struct Builder {
+    compacted: i64,
+    /// Weight of each block at `compacted`.
+    base: Vec<i32>,
+    changes: Vec<Change>,
+}
+
+impl Builder {
+    /// For a table that is not read below revision `compacted`.
+    pub(super) fn new(compacted: i64) -> Self {
+        Builder { compacted, base: Vec::new(), changes: Vec::new() }
+    }
+
+    /// Takes in a version of `block`, which is the last one so far.
+    pub(super) fn add(&mut self, block: u32, main: i64, weight: i32) {
+        self.base.resize(block as usize + 1, 0);
+        match self.changes.last_mut() {
+            _ if weight == 0 => {}
+            _ if main <= self.compacted => self.base[block as usize] += weight,
+            // A deletion of many keys is one change a block.
+            Some(last) if (last.main, last.block) == (main, block) => last.weight += weight,
+            _ => self.changes.push(Change { main, block, weight }),
+        }
+    }
+
+    /// The slices, each with the revision of its first change; the builder is empty afterwards.
+    pub(super) fn finish(&mut self) -> impl Iterator<Item = (i64, Vec<u8>)> + use<> {
+        let (mut weights, mut changes) = (std::mem::take(&mut self.base), std::mem::take(&mut self.changes));
+        changes.sort_unstable_by_key(|change| (change.main, change.block, change.weight));
+        let len = (CHANGES_PER_BLOCK * weights.len()).max(CHANGES_MIN);
+        (0..changes.len()).step_by(len).map(move |from| {
+            let changes = &changes[from..changes.len().min(from + len)];
+            (changes[0].main, encode(&mut weights, changes))
+        })
+    }
+}
+
+/// The weight of `blocks` at revision `main`, in a table of `n_blocks`. `slice` begins with revision `first`; it is the last one that
+/// begins at or below `main`, or else the first of all.
+pub(super) fn weight(
+    (first, slice): (i64, &[u8]),
+    n_blocks: usize,
+    blocks: Range<usize>,
+    main: i64,
+) -> Result<i64, Reason> {
+    let mut fields = Fields::new(slice, 0);
+    let totals = fields.take(n_blocks * TOTAL_BYTES)?;
+    let before = |block: usize| match block.checked_sub(1) {
+        None => Ok(0),
+        Some(last) => {
+            Fields::new(totals, last * TOTAL_BYTES).u32().map(|total| i64::from(total.cast_signed()))
+        }
+    };
+    let (mut sum, mut at) = (before(blocks.end)? - before(blocks.start)?, first);
+    while fields.left() > 0 {
+        at = at.checked_add_unsigned(fields.varint()?).ok_or("revision out of range")?;
+        if at > main {
+            break;
+        }
+        let coded = fields.varint32()?;
+        let weight = match coded % 4 {
+            0 => i32::try_from(fields.zigzag()?).map_err(|_| "weight out of range")?,
+            1 => 1,
+            2 => -1,
+            _ => return Err("unknown code of a weight"),
+        };
+        sum += i64::from(weight) * i64::from(blocks.contains(&(coded as usize / 4)));
+    }
+    Ok(sum)
+}
+
+/// A slice's bytes. `weights` are those of the blocks before it, and then behind it.
+fn encode(weights: &mut [i32], changes: &[Change]) -> Vec<u8> {
+    let mut bytes = Vec::with_capacity(TOTAL_BYTES * (weights.len() + changes.len()));
+    let mut total = 0;
+    for weight in &*weights {
+        total += weight;
+        bytes.put_i32_le(total);
+    }
+    let mut last = changes[0].main;
+    for &Change { main, block, weight } in changes {
+        let code = match weight {
+            1 => 1,
+            -1 => 2,
+            _ => 0,
+        };
+        put_varint(&mut bytes, main.abs_diff(last));
+        put_varint(&mut bytes, u64::from(block) * 4 + code);
+        if code == 0 {
+            put_varint(&mut bytes, zigzag(weight.into()));
+        }
+        weights[block as usize] += weight;
+        last = main;
+    }
+    bytes
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use proptest::collection::vec;
+    use proptest::prelude::*;
+
+    proptest! {
+        #[test]
+        fn any_blocks_weigh_what_their_versions_do(
+            blocks in vec(vec((1i64..20, -2i32..3), 1..30), 1..6),
+            compacted in 0i64..10,
+        ) {
+            let mut builder = Builder::new(compacted);
+            for (block, versions) in (0..).zip(&blocks) {
+                versions.iter().for_each(|(main, weight)| builder.add(block, *main, *weight));
+            }
+            let slices: Vec<_> = builder.finish().collect();
+            let has_changes = blocks.iter().flatten().any(|(main, weight)| *main > compacted && *weight != 0);
+            prop_assert_eq!(!slices.is_empty(), has_changes);
+            for main in (compacted..21).filter(|_| has_changes) {
+                let (first, slice) = slices.iter().rfind(|(first, _)| *first <= main).unwrap_or(&slices[0]);
+                for row in (0..=blocks.len()).flat_map(|end| (0..=end).map(move |start| start..end)) {
+                    let older = blocks[row.clone()].iter().flatten().filter(|(at, _)| *at <= main);
+                    let want = older.map(|(_, weight)| i64::from(*weight)).sum();
+                    prop_assert_eq!(weight((*first, slice), blocks.len(), row, main), Ok(want));
+                }
+            }
+        }
+
+        #[test]
+        fn any_bytes_are_refused_or_read_without_panic(bytes in vec(any::<u8>(), 0..100), first: i64) {
+            let _ = weight((first, &bytes), 3, 1..3, i64::MAX);
+        }
+    }
+}
