@@ -52,6 +52,8 @@ pub(crate) enum Kind {
     Defragment,
     /// Take a snapshot, as a backup does, with --amount keys in the store.
     Snapshot,
+    /// Make a checkpoint each second, as `keelson backup` does first, with --amount keys in the store. etcd has none.
+    Checkpoint,
     /// Nothing: what the two windows differ by themselves.
     Nothing,
 }
@@ -68,6 +70,7 @@ impl Kind {
             Kind::Compact => "compact",
             Kind::Defragment => "defragment",
             Kind::Snapshot => "snapshot",
+            Kind::Checkpoint => "checkpoint",
             Kind::Nothing => "nothing",
         }
     }
@@ -103,6 +106,7 @@ enum Piece {
     Compact { revision: i64 },
     Defragment,
     Snapshot,
+    Checkpoint,
     Nothing,
 }
 
@@ -130,6 +134,7 @@ async fn write(
         values: values.clone(),
         random: slot_random(amount.seed, slot),
         keys_per_txn: KEYS_PER_TXN,
+        is_scattered: false,
         lease,
         next: Rc::clone(&next),
     };
@@ -191,12 +196,13 @@ pub(crate) async fn prepare(endpoint: &Endpoint, amount: &Amount) -> Result<Back
             let piece = |step| Piece::Compact { revision: before + span * step / steps };
             ((1..=steps).rev().map(piece).collect(), false)
         }
-        Kind::List | Kind::Stream | Kind::Defragment | Kind::Snapshot => {
+        Kind::List | Kind::Stream | Kind::Defragment | Kind::Snapshot | Kind::Checkpoint => {
             write(endpoint, amount, &all, amount.amount, 0).await?;
             let piece = match amount.kind {
                 Kind::List => Piece::Read { path: path::RANGE },
                 Kind::Stream => Piece::Read { path: path::RANGE_STREAM },
                 Kind::Snapshot => Piece::Snapshot,
+                Kind::Checkpoint => Piece::Checkpoint,
                 _ => Piece::Defragment,
             };
             (vec![piece], true)
@@ -240,6 +246,11 @@ impl Background {
             }
             Piece::Snapshot => {
                 connection.drain(path::SNAPSHOT, frame(&wire::SnapshotRequest {})).await?;
+            }
+            Piece::Checkpoint => {
+                connection.drain(path::CHECKPOINT, frame(&())).await?;
+                // What it leaves to be done, such as the next segment's file, belongs to it.
+                tokio::time::sleep(IDLE_PIECE).await;
             }
             Piece::Nothing => tokio::time::sleep(IDLE_PIECE).await,
         }

@@ -26,6 +26,9 @@ pub(crate) struct CompareArgs {
     /// One more flag of Keelson.
     #[arg(long, value_name = "FLAG", allow_hyphen_values = true)]
     pub(crate) keelson_flag: Vec<String>,
+    /// Run Keelson alone: for stores on which etcd would take hours.
+    #[arg(long)]
+    pub(crate) without_etcd: bool,
     /// Rounds; which one goes first changes by round.
     #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u32).range(1..))]
     pub(crate) rounds: u32,

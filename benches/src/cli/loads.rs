@@ -124,6 +124,19 @@ pub(crate) struct ListArgs {
     pub(crate) random_start: bool,
 }
 
+/// Options of `count`.
+#[derive(Debug, Args)]
+pub(crate) struct CountArgs {
+    #[command(flatten)]
+    pub(crate) load: LoadArgs,
+    /// Count from a random key on, as each page of a list does.
+    #[arg(long)]
+    pub(crate) random_start: bool,
+    /// Count at a random revision, in a store that was never compacted.
+    #[arg(long)]
+    pub(crate) random_revision: bool,
+}
+
 /// Options of `page`.
 #[derive(Debug, Args)]
 pub(crate) struct PageArgs {
@@ -175,6 +188,9 @@ pub(crate) struct FillArgs {
     /// Keys of one transaction; etcd allows 128.
     #[arg(long, default_value_t = 64, value_parser = clap::value_parser!(u64).range(1..))]
     pub(crate) keys_per_txn: u64,
+    /// Write the keys in no order, so that neighbours have revisions and values far apart.
+    #[arg(long)]
+    pub(crate) scattered: bool,
 }
 
 /// Checks what one option alone cannot say.

@@ -14,7 +14,7 @@ pub(crate) use beside::BesideArgs;
 pub(crate) use compare::CompareArgs;
 pub(crate) use kube::KubeArgs;
 pub(crate) use loads::{
-    FillArgs, GetArgs, ListArgs, LoadArgs, LoginArgs, MixedArgs, PageArgs, StreamArgs, check_slots,
+    CountArgs, FillArgs, GetArgs, ListArgs, LoadArgs, LoginArgs, MixedArgs, PageArgs, StreamArgs, check_slots,
 };
 pub(crate) use servers::{KillRoundsArgs, StartTimeArgs, VerifyArgs};
 pub(crate) use unread::UnreadArgs;
@@ -71,7 +71,7 @@ pub(crate) enum Command {
     /// List all keys, or a page; answers are counted in bytes, not decoded.
     List(ListArgs),
     /// Count all keys and print the count.
-    Count(LoadArgs),
+    Count(CountArgs),
     /// Write every key once.
     Load(FillArgs),
     /// Pages of a list: first pages, whole walks, or pages from anywhere.
@@ -133,7 +133,9 @@ mod tests {
             ("count", Some(1), Limit::Operations(1), "once if nothing is said"),
             ("count --seconds 2", Some(1), Limit::Time(Duration::from_secs(2)), "said"),
         ] {
-            let (Command::Put(args) | Command::Count(args)) = parse(line).expect(line) else {
+            let (Command::Put(args) | Command::Count(CountArgs { load: args, .. })) =
+                parse(line).expect(line)
+            else {
                 panic!("{line}")
             };
             assert_eq!(args.plan(total).limit, want, "{why}");

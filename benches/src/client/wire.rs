@@ -19,6 +19,7 @@ pub(crate) mod path {
     pub(crate) const LEASE_REVOKE: &str = "/etcdserverpb.Lease/LeaseRevoke";
     pub(crate) const DEFRAGMENT: &str = "/etcdserverpb.Maintenance/Defragment";
     pub(crate) const SNAPSHOT: &str = "/etcdserverpb.Maintenance/Snapshot";
+    pub(crate) const CHECKPOINT: &str = "/keelsonpb.Backups/Checkpoint";
     pub(crate) const STATUS: &str = "/etcdserverpb.Maintenance/Status";
     pub(crate) const WATCH: &str = "/etcdserverpb.Watch/Watch";
 }

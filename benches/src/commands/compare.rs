@@ -14,6 +14,7 @@ use crate::compare::{plot, table};
 /// Figures plotted by the size of the store: case, figure.
 const BY_SIZE: &[(&str, &str)] = &[
     ("count", "p50 ms"),
+    ("count-old", "p50 ms"),
     ("page-any", "p50 ms"),
     ("list-stream", "RSS MiB after"),
     ("restart", "ms to the first read"),
@@ -67,7 +68,7 @@ fn kept(args: &CompareArgs) -> Result<Comparison, Failure> {
 
 pub(super) async fn compare(args: &CompareArgs) -> Result<bool, Failure> {
     if args.list_cases {
-        cases::list().iter().for_each(|(name, title)| println!("{name:<16} {title}"));
+        cases::list().iter().for_each(|(name, title)| println!("{name:<20} {title}"));
         return Ok(true);
     }
     if args.render {
@@ -89,6 +90,7 @@ pub(super) async fn compare(args: &CompareArgs) -> Result<bool, Failure> {
         directory: fs::canonicalize(&args.directory)?,
         port: args.port,
         members: args.members,
+        without_etcd: args.without_etcd,
     };
     let keep = |comparison: &Comparison| write(&args.out, &args.name, comparison, &groups).map(drop);
     let begun = if args.resume { Some(kept(args)?) } else { None };

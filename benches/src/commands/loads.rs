@@ -6,7 +6,7 @@ use std::rc::Rc;
 
 use super::measure;
 use crate::cli::{
-    FillArgs, GetArgs, ListArgs, LoadArgs, LoginArgs, MixedArgs, PageArgs, StreamArgs, check_slots,
+    CountArgs, FillArgs, GetArgs, ListArgs, LoadArgs, LoginArgs, MixedArgs, PageArgs, StreamArgs, check_slots,
 };
 use crate::client::Failure;
 use crate::client::wire::{self, Framer, frame, path, prefix_end};
@@ -16,6 +16,7 @@ use crate::load::mixture::{self, Mixture};
 use crate::load::pages::{Pages, Read};
 use crate::load::payload::{Keys, Values, slot_random};
 use crate::load::work::{Count, Fill, Get, List, Login, Put, Update};
+use crate::rounds::server::head_revision;
 
 fn keys(args: &LoadArgs) -> Result<Keys, Failure> {
     Keys::new(&args.prefix, args.key_size, args.keys)
@@ -91,11 +92,19 @@ pub(super) async fn list(args: &ListArgs) -> Result<bool, Failure> {
     measure("list", load, &load.plan(Some(1)), make, BTreeMap::new).await
 }
 
-pub(super) async fn count(args: &LoadArgs) -> Result<bool, Failure> {
-    let request = wire::RangeRequest { count_only: true, ..all_keys(args) };
+pub(super) async fn count(args: &CountArgs) -> Result<bool, Failure> {
+    let load = &args.load;
+    let starts = args.random_start.then(|| keys(load)).transpose()?;
+    let newest = if args.random_revision { Some(head_revision(&load.endpoint).await?) } else { None };
     let last = Rc::new(Cell::new(0));
-    let make = |_| Count { framed: frame(&request), last: Rc::clone(&last) };
-    measure("count", args, &args.plan(Some(1)), make, || BTreeMap::from([("count", last.get())])).await
+    let make = |slot| Count {
+        range: all_keys(load),
+        starts: starts.clone(),
+        newest,
+        random: slot_random(load.seed, slot),
+        last: Rc::clone(&last),
+    };
+    measure("count", load, &load.plan(Some(1)), make, || BTreeMap::from([("count", last.get())])).await
 }
 
 pub(super) async fn page(args: &PageArgs) -> Result<bool, Failure> {
@@ -176,7 +185,10 @@ pub(super) async fn mixed(args: &MixedArgs) -> Result<bool, Failure> {
             page: List::new(page, path::RANGE, Some((keys.clone(), random(slot, 5)))),
             list: List::new(all.clone(), path::RANGE_STREAM, None),
             count: Count {
-                framed: frame(&wire::RangeRequest { count_only: true, ..all.clone() }),
+                range: all.clone(),
+                starts: None,
+                newest: None,
+                random: random(slot, 6),
                 last: Rc::clone(&last),
             },
             drawn: mixture::Kind::Get,
@@ -201,6 +213,7 @@ pub(super) async fn fill(args: &FillArgs) -> Result<bool, Failure> {
         values: values.clone(),
         random: slot_random(load.seed, slot),
         keys_per_txn: args.keys_per_txn,
+        is_scattered: args.scattered,
         lease: 0,
         next: Rc::clone(&next),
     };

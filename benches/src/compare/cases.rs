@@ -15,13 +15,15 @@ pub(crate) enum Run {
     Rest,
     /// kill -9, and the time to the first linearizable read.
     Restart,
+    /// The same ten times, each at a random moment of a subcommand.
+    Kills(Vec<String>),
 }
 
 impl Run {
     /// The subcommand, if one runs.
     fn words(&self) -> Vec<String> {
         match self {
-            Run::Load(words) | Run::Cold(words) | Run::Churn(words) => words.clone(),
+            Run::Load(words) | Run::Cold(words) | Run::Churn(words) | Run::Kills(words) => words.clone(),
             Run::Rest | Run::Restart => Vec::new(),
         }
     }
@@ -52,10 +54,27 @@ impl Case {
 /// Cases that share a server.
 #[derive(Clone)]
 pub(crate) struct Group {
-    /// Keys that it holds beforehand.
-    pub(crate) fill: Option<u64>,
+    /// What they begin with.
+    pub(crate) store: Store,
     /// The cases in order.
     pub(crate) cases: Vec<Case>,
+}
+
+/// A server as a group's first case finds it.
+#[derive(Clone, Default)]
+pub(crate) struct Store {
+    /// Keys that it holds.
+    pub(crate) keys: Option<u64>,
+    /// Whether they were written in no order.
+    pub(crate) is_scattered: bool,
+    /// For work that etcd has nothing like: Keelson runs alone, with these flags.
+    pub(crate) own_flags: Option<&'static [&'static str]>,
+}
+
+impl Store {
+    fn of(keys: u64) -> Store {
+        Store { keys: Some(keys), ..Store::default() }
+    }
 }
 
 /// A count of keys in few letters.
@@ -116,12 +135,13 @@ fn all(seconds: f64, sizes: &[u64]) -> Vec<Group> {
         }
         Case { name, title: title.to_owned(), keys: None, run: Run::Load(words), figures }
     };
-    let alone = |case| Group { fill: None, cases: vec![case] };
+    let alone = |case| Group { store: Store::default(), cases: vec![case] };
     let cold = |case: Case| Case { run: Run::Cold(case.run.words()), ..case };
     let churn = |case: Case| Case { run: Run::Churn(case.run.words()), ..case };
+    let kills = |case: Case| Case { run: Run::Kills(case.run.words()), ..case };
     let mut groups = vec![
         Group {
-            fill: None,
+            store: Store::default(),
             cases: vec![
                 case("put-1", "puts by one caller", "put", figures::WRITES),
                 case("put-64", "puts by 64 callers", "put --connections 8 --calls 8", figures::WRITES),
@@ -135,7 +155,7 @@ fn all(seconds: f64, sizes: &[u64]) -> Vec<Group> {
             ],
         },
         Group {
-            fill: Some(KEYS),
+            store: Store::of(KEYS),
             cases: vec![
                 case("get-1", "linearizable gets by one caller", "get", figures::READS),
                 case(
@@ -178,7 +198,7 @@ fn all(seconds: f64, sizes: &[u64]) -> Vec<Group> {
         };
         let list = "--prefix /load/";
         groups.push(Group {
-            fill: Some(*keys),
+            store: Store::of(*keys),
             cases: vec![
                 sized(
                     "get-absent",
@@ -224,10 +244,39 @@ fn all(seconds: f64, sizes: &[u64]) -> Vec<Group> {
                 )),
             ],
         });
+        groups.push(Group {
+            store: Store { is_scattered: true, ..Store::of(*keys) },
+            cases: vec![
+                sized(
+                    "count-any",
+                    "a count from any key on, of keys that were written in no order",
+                    "count --random-start",
+                    figures::SMALL,
+                ),
+                sized(
+                    "count-old",
+                    "the same at any revision",
+                    "count --random-start --random-revision",
+                    figures::SMALL,
+                ),
+                sized(
+                    "long-puts",
+                    "half a minute of puts by 64 callers, all over the store",
+                    "put --connections 8 --calls 8 --seconds 30",
+                    figures::STEADY,
+                ),
+                kills(sized(
+                    "long-kills",
+                    "ten times kill -9 at a random moment of such puts, then a linearizable read",
+                    "put --connections 8 --calls 8 --seconds 60",
+                    figures::KILLS,
+                )),
+            ],
+        });
     }
     groups.extend([
         Group {
-            fill: None,
+            store: Store::default(),
             cases: vec![
                 case(
                     "watch-100",
@@ -285,14 +334,32 @@ fn all(seconds: f64, sizes: &[u64]) -> Vec<Group> {
             "beside --background snapshot --background-value-size 1024",
             figures::BESIDE,
         )),
+        Group {
+            store: Store { own_flags: Some(&[]), ..Store::default() },
+            cases: vec![case(
+                "beside-checkpoint",
+                "2,000 puts a second and a checkpoint of 100,000 keys each second; Keelson alone",
+                "beside --background checkpoint --background-value-size 1024",
+                figures::BESIDE,
+            )],
+        },
+        Group {
+            store: Store { own_flags: Some(&["--scrub-interval=1s"]), ..Store::of(KEYS) },
+            cases: vec![case(
+                "beside-scrub",
+                "put-2k while the scrub reads as fast as it ever does; Keelson alone",
+                "put --connections 8 --calls 8 --rate 2000",
+                figures::AT_RATE,
+            )],
+        },
         alone(case(
             "kubemix",
-            "a Kubernetes cluster of 2,000 nodes, two API servers",
-            "kubemix --nodes 2000 --apiservers 2 --scan-seconds 60 --compact-seconds 10",
+            "a Kubernetes cluster of 3,000 nodes, two API servers",
+            "kubemix --nodes 3000 --apiservers 2 --scan-seconds 60 --compact-seconds 10",
             figures::CLUSTER,
         )),
         Group {
-            fill: None,
+            store: Store::default(),
             cases: vec![
                 case(
                     "long-steady",
@@ -309,7 +376,7 @@ fn all(seconds: f64, sizes: &[u64]) -> Vec<Group> {
             ],
         },
         Group {
-            fill: Some(MILLION),
+            store: Store::of(MILLION),
             cases: vec![
                 case(
                     "long-list",
@@ -326,7 +393,7 @@ fn all(seconds: f64, sizes: &[u64]) -> Vec<Group> {
             ],
         },
         Group {
-            fill: Some(2 * KEYS),
+            store: Store::of(2 * KEYS),
             cases: vec![churn(case(
                 "long-overwrites",
                 "200,000 keys, overwritten ten times each",
@@ -335,7 +402,7 @@ fn all(seconds: f64, sizes: &[u64]) -> Vec<Group> {
             ))],
         },
         Group {
-            fill: None,
+            store: Store::default(),
             cases: vec![
                 case(
                     "long-cluster",

@@ -194,6 +194,17 @@ pub(crate) const RESTART: &[Figure] = &[
     ON_DISK,
     plotted("RSS MiB before", Better::Less, |report| mib(report, "/resident_bytes")),
 ];
+/// Restarts, sorted by their times.
+pub(crate) const KILLS: &[Figure] = &[
+    plotted("ms to the first read, median", Better::Less, |report| {
+        let times = report["start_ms"].as_array()?;
+        Some(times.get(times.len() / 2)?.as_f64()?.midpoint(times[(times.len() - 1) / 2].as_f64()?))
+    }),
+    figure("ms to the first read, slowest", Better::Less, |report| {
+        report["start_ms"].as_array()?.last()?.as_f64()
+    }),
+    ON_DISK,
+];
 
 #[cfg(test)]
 mod tests {
@@ -202,6 +213,7 @@ mod tests {
     #[test]
     fn figures_are_read_in_their_units() {
         let report = serde_json::json!({
+            "start_ms": [1.0, 2.0, 4.0, 9.0],
             "operations": 100, "operations_per_second": 50.0, "latency_us": {"p50": 2500.0, "p99": 9000.0},
             "client_cpu_us_per_operation": 7.0, "row_bytes": 1000, "device_written_bytes": 400_000,
             "server": {"cpu_us_per_operation": 30.0, "written_bytes": 1,
@@ -211,6 +223,7 @@ mod tests {
             figures.iter().map(|figure| (figure.read)(&report).expect(figure.name)).collect()
         };
         assert_eq!(read(WRITES), [50.0, 2.5, 9.0, 30.0, 7.0]);
+        assert_eq!(read(&KILLS[..2]), [3.0, 9.0]);
         assert_eq!(read(&[WRITTEN]), [4.0]);
         assert_eq!(read(&[GROWTH, RESIDENT]), [4.0, 3.0]);
         assert_eq!((CPU.read)(&serde_json::json!({"server": null})), None, "no server was watched");

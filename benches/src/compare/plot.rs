@@ -163,7 +163,7 @@ mod tests {
             run: Run::Restart,
             figures: F,
         };
-        vec![Group { fill: None, cases: keys.iter().map(case).collect() }]
+        vec![Group { store: Default::default(), cases: keys.iter().map(case).collect() }]
     }
 
     #[test]

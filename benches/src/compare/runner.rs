@@ -42,11 +42,17 @@ pub(crate) struct Options {
     pub(crate) port: u16,
     /// Members of either side.
     pub(crate) members: u8,
+    /// Keelson runs alone.
+    pub(crate) without_etcd: bool,
 }
 
 impl Options {
     pub(super) fn program(&self, side: Side) -> &Program {
         if side == Side::Etcd { &self.etcd } else { &self.keelson }
+    }
+
+    fn sides(&self, group: &Group) -> &'static [Side] {
+        if self.without_etcd || group.store.own_flags.is_some() { &[Side::Keelson] } else { &Side::ALL }
     }
 
     pub(super) fn data(&self, side: Side) -> PathBuf {
@@ -75,11 +81,12 @@ fn version(program: &Program) -> Result<String, Failure> {
 /// [`Failure`] if it does not start or cannot be filled: nothing further makes sense then.
 async fn started(options: &Options, side: Side, group: &Group) -> Result<Members, Failure> {
     let members = Members::start(options, side).await?;
-    if let Some(keys) = group.fill {
+    if let Some(keys) = group.store.keys {
         let keys = keys.to_string();
         let words = ["load", "--keys", &keys, "--connections", "4", "--calls", "2", "--json", "--endpoint"];
         let mut words: Vec<String> = words.map(str::to_owned).to_vec();
         words.push(format!("http://127.0.0.1:{}", members.leader().await?));
+        words.extend(group.store.is_scattered.then(|| "--scattered".to_owned()));
         if let Some(failure) = trial::failure(&trial::load(&options.directory, &words).await?) {
             return Err(Failure::Transport(format!("filling {}: {failure}", side.name())));
         }
@@ -95,20 +102,22 @@ async fn run_group(options: &Options, group: &Group, round: u32) -> Result<Vec<S
     // What earlier servers have left to be written should not meet these loads.
     let _ = Command::new("sync").status();
     let mut servers = BTreeMap::new();
-    for side in Side::ALL {
+    let options = &mut options.clone();
+    options.keelson.flags.extend(group.store.own_flags.into_iter().flatten().map(|flag| (*flag).to_owned()));
+    for &side in options.sides(group) {
         remove(&options.data(side))?;
         servers.insert(side, started(options, side, group).await?);
     }
     let mut samples = Vec::new();
     for (at, case) in group.cases.iter().enumerate() {
-        let mut sides = Side::ALL;
+        let mut sides = options.sides(group).to_vec();
         if (round as usize + at).is_multiple_of(2) {
             sides.reverse();
         }
         for side in sides {
             let all: Vec<_> = servers.values().map(Members::processes).collect();
             trial::idle(&all).await;
-            let members = servers.get_mut(&side).expect("both are there");
+            let members = servers.get_mut(&side).expect("it was started");
             let (figures, failure, others_cores) = match trial::run(options, side, members, case).await {
                 Ok((report, others)) => match trial::failure(&report) {
                     Some(failure) => (BTreeMap::new(), Some(failure), others),
@@ -161,8 +170,8 @@ pub(crate) async fn run(
     fs::create_dir_all(&options.directory)?;
     for round in 1..=options.rounds {
         for group in groups {
-            let mut group = group.clone();
-            group.cases.retain(|case| !comparison.has(&case.id(), round));
+            let (sides, mut group) = (options.sides(group), group.clone());
+            group.cases.retain(|case| !comparison.has(&case.id(), round, sides));
             if group.cases.is_empty() {
                 continue;
             }

@@ -136,15 +136,16 @@ impl Comparison {
         Spread::of(samples.filter_map(|sample| sample.others_cores))
     }
 
-    /// Whether a case has run in a round, on both sides.
-    pub(crate) fn has(&self, case: &str, round: u32) -> bool {
-        let sides = |side: &Side| self.of(case, *side).any(|sample| sample.round == round);
-        Side::ALL.iter().all(sides)
+    /// Whether a case has run in a round, on all of `sides`.
+    pub(crate) fn has(&self, case: &str, round: u32, sides: &[Side]) -> bool {
+        sides.iter().all(|side| self.of(case, *side).any(|sample| sample.round == round))
     }
 
-    /// In how many rounds a case has run on both sides.
+    /// In how many rounds a case has run on all sides that it has run on.
     pub(crate) fn rounds_of(&self, case: &str) -> u32 {
-        (1..=self.rounds).filter(|round| self.has(case, *round)).count() as u32
+        let has_etcd = self.of(case, Side::Etcd).next().is_some();
+        let sides: &[Side] = if has_etcd { &Side::ALL } else { &[Side::Keelson] };
+        (1..=self.rounds).filter(|round| self.has(case, *round, sides)).count() as u32
     }
 
     /// Whether samples of `other` can stand beside those here.
@@ -216,7 +217,7 @@ pub(crate) mod tests {
     #[test]
     fn what_has_run_on_both_sides_need_not_run_again() {
         let comparison = comparison(&[10.0, 11.0], &[5.0]);
-        assert_eq!([1, 2, 3].map(|round| comparison.has("c", round)), [true, false, false]);
+        assert_eq!([1, 2, 3].map(|round| comparison.has("c", round, &Side::ALL)), [true, false, false]);
         assert_eq!(comparison.rounds_of("c"), 1);
         assert!(comparison.is_like(&comparison.clone()));
         assert!(!comparison.is_like(&Comparison { seconds: 9.0, ..comparison.clone() }));

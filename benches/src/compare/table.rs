@@ -122,7 +122,7 @@ mod tests {
         let mut comparison = comparison(&[10.0, 20.0, 12.0], &[5.0, 10.0, 4.0]);
         comparison.samples[0].failure = Some("1 x status 14: gone".to_owned());
         let case = Case { name: "c", title: "a case".to_owned(), keys: None, run: Run::Restart, figures: F };
-        let page = page(&comparison, &[Group { fill: None, cases: vec![case] }], &[]);
+        let page = page(&comparison, &[Group { store: Default::default(), cases: vec![case] }], &[]);
         let row = "| c | f | 12.0 (10.0–20.0) | 5.00 (4.00–10.0) | 41.7 % | 2.00 (2.00–3.00) | 0.25 |";
         assert!(page.contains(row), "{page}");
         assert!(page.contains("* c of etcd, round 1: 1 x status 14: gone"), "{page}");

@@ -9,6 +9,7 @@ use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
+use rand::Rng as _;
 use serde_json::{Value, json};
 
 use super::cases::{Case, Run};
@@ -21,6 +22,7 @@ use crate::beside::background::space_is_back;
 use crate::client::wire::{CompactionRequest, frame, path};
 use crate::client::{Connection, Failure};
 use crate::clock;
+use crate::load::payload::slot_random;
 use crate::load::process::{Processes, device_written_bytes};
 use crate::rounds::server::head_revision;
 
@@ -34,6 +36,10 @@ const REST_PATIENCE: Duration = Duration::from_secs(60);
 const IDLENESS: Duration = Duration::from_secs(10);
 /// How often a load's end is looked for.
 const GLANCE: Duration = Duration::from_millis(20);
+/// Kills of one case.
+const KILLS: usize = 10;
+/// Seconds of load before each: long enough to fall anywhere between two flushes.
+const KILL_AFTER: std::ops::Range<f64> = 0.5..5.0;
 
 /// Waits until servers do nothing any more, but not for ever. One that was killed does nothing.
 pub(super) async fn idle(servers: &[Processes]) {
@@ -143,6 +149,10 @@ pub(super) async fn run(
             let percent = 100.0 * used as f64 / IDLENESS.as_nanos() as f64;
             Ok((json!({"cpu_percent": percent, "resident_bytes": before.resident_bytes}), others.cores()))
         }
+        Run::Kills(words) => {
+            let times = kills(options, side, members, words).await?;
+            Ok((json!({"start_ms": times, "data_bytes": disk_bytes(&options.data(side))}), None))
+        }
         Run::Restart => {
             let resident = members.processes().sample()?.resident_bytes;
             let mut report = restart(options, side, members).await?;
@@ -193,6 +203,32 @@ async fn restart(options: &Options, side: Side, members: &mut Members) -> Result
         &options.command(side, port),
     ];
     load(&options.directory, &words.map(str::to_owned)).await
+}
+
+/// Kills all members in the middle of a load, again and again; the milliseconds until they answered, sorted.
+async fn kills(
+    options: &Options,
+    side: Side,
+    members: &mut Members,
+    words: &[String],
+) -> Result<Vec<f64>, Failure> {
+    let mut times = Vec::new();
+    for kill in 0..KILLS {
+        let endpoint = format!("--endpoint=http://127.0.0.1:{}", members.leader().await?);
+        let words = [words, &[endpoint, format!("--seed={kill}"), "--json".to_owned()]].concat();
+        let moment = Duration::from_secs_f64(slot_random(1, kill).random_range(KILL_AFTER));
+        let mut load = Box::pin(load(&options.directory, &words));
+        if let Ok(ended) = tokio::time::timeout(moment, &mut load).await {
+            return Err(Failure::Transport(format!("the load ended before the kill: {}", ended?)));
+        }
+        members.kill()?;
+        drop(load);
+        let begun = clock::now();
+        *members = Members::start(options, side).await?;
+        times.push(clock::nanos_between(begun, clock::now()) as f64 / 1e6);
+    }
+    times.sort_by(f64::total_cmp);
+    Ok(times)
 }
 
 /// Compacts all history away, and waits until its space is back.

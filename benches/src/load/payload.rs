@@ -43,6 +43,13 @@ impl Keys {
         (index < self.count).then(|| usize::try_from(index).ok())?
     }
 
+    /// The index at `place` in an order that has each once, and neighbours far apart.
+    pub(crate) fn scattered(&self, place: u64) -> u64 {
+        /// Above any count, so it shares no factor with it.
+        const PRIME: u128 = (1 << 64) + 13;
+        (u128::from(place) * (PRIME % u128::from(self.count)) % u128::from(self.count)) as u64
+    }
+
     /// The key of `index`.
     pub(crate) fn key(&self, index: u64) -> Bytes {
         let mut key = Vec::with_capacity(self.prefix.len() + self.digits);
@@ -102,6 +109,15 @@ mod tests {
         assert_eq!(&keys.key(0)[..], b"/load/000000");
         assert_eq!(&keys.key(999)[..], b"/load/000999");
         assert!(keys.key(9) < keys.key(10));
+    }
+
+    #[test]
+    fn scattered_keys_come_once_each() {
+        let keys = Keys::new("/load/", 12, 1000).expect("there is room");
+        let mut order: Vec<u64> = (0..1000).map(|place| keys.scattered(place)).collect();
+        assert!(order.windows(2).all(|pair| pair[0].abs_diff(pair[1]) > 100));
+        order.sort_unstable();
+        assert!(order.into_iter().eq(0..1000));
     }
 
     #[test]

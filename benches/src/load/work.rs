@@ -158,14 +158,24 @@ impl Work for List {
 
 /// A count of the keys of a range.
 pub(crate) struct Count {
-    pub(crate) framed: Bytes,
+    pub(crate) range: wire::RangeRequest,
+    /// Begin each count at one of these keys instead.
+    pub(crate) starts: Option<Keys>,
+    /// Count at a random revision up to this one.
+    pub(crate) newest: Option<i64>,
+    pub(crate) random: StdRng,
     /// The last count answered.
     pub(crate) last: Rc<Cell<i64>>,
 }
 
 impl Work for Count {
     async fn call(&mut self, connection: &mut Connection) -> Result<u64, Failure> {
-        let answer = connection.unary(path::RANGE, self.framed.clone()).await?;
+        let revision = self.newest.map_or(0, |newest| self.random.random_range(1..=newest));
+        let mut request = wire::RangeRequest { count_only: true, revision, ..self.range.clone() };
+        if let Some(keys) = &self.starts {
+            request.key = keys.key(self.random.random_range(0..keys.count));
+        }
+        let answer = connection.unary(path::RANGE, frame(&request)).await?;
         let bytes = answer.len() as u64;
         self.last.set(wire::RangeResponse::decode(answer)?.count);
         Ok(bytes)
@@ -179,6 +189,8 @@ pub(crate) struct Fill {
     pub(crate) random: StdRng,
     /// Keys of one transaction.
     pub(crate) keys_per_txn: u64,
+    /// In the order of [`Keys::scattered`].
+    pub(crate) is_scattered: bool,
     /// The lease of the keys; 0 is none.
     pub(crate) lease: i64,
     /// The first key not yet taken by any slot.
@@ -190,7 +202,8 @@ impl Work for Fill {
         let from = self.next.get();
         let to = (from + self.keys_per_txn).min(self.keys.count);
         self.next.set(to);
-        let mut put = |index| {
+        let mut put = |place| {
+            let index = if self.is_scattered { self.keys.scattered(place) } else { place };
             let value = self.values.pick(&mut self.random);
             wire::RequestOp::put(wire::PutRequest { key: self.keys.key(index), value, lease: self.lease })
         };
