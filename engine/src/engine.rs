@@ -54,6 +54,8 @@ pub use scrub::ScrubStep;
 
 /// Memtables that wait for their flush, at most: every read looks into each.
 const WAITING_MAX: usize = 8;
+/// By so many bytes a memtable outgrows its size before a flush is overdue: some seconds of writing at full speed.
+const OVERDUE_BYTES: u64 = 64 << 20;
 
 /// Sizes of an engine.
 #[derive(Debug, Clone)]
@@ -343,6 +345,14 @@ impl Engine {
                 || self.log.appended_bytes() >= self.flush_due_at.load(Ordering::Acquire)
                 || self.flush_asked.load(Ordering::Acquire)
                 || self.compacted() > self.compacted_at_freeze.load(Ordering::Acquire))
+    }
+
+    /// Whether the memtable is far beyond its size because the flush before has not ended: the owner should add nothing that can wait.
+    /// It ends with that flush, without another write.
+    #[must_use]
+    pub fn is_flush_overdue(&self) -> bool {
+        let bytes_max = self.options.memtable_bytes_max.saturating_add(OVERDUE_BYTES);
+        self.view().active.bytes() >= bytes_max && self.frozen.lock().is_some()
     }
 
     /// Ends the memtable and starts a new one; the maintaining thread flushes what is there.

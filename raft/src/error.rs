@@ -160,7 +160,7 @@ pub enum Error {
     /// No leader is known.
     #[error("no leader")]
     NoLeader,
-    /// More waits than the store admits.
+    /// More waits than the store admits, or the disk is too far behind.
     #[error("too many requests")]
     TooManyRequests,
     /// This member is shutting down.

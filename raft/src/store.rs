@@ -757,6 +757,12 @@ impl Store {
         if self.shared.waiting.load(Ordering::Relaxed) == 0 { 1.0 } else { self.shared.engine.upkeep_share() }
     }
 
+    /// The member that leads the home group, unless it has been silent for an election timeout. Unlike [`Store::status`], this walks no files.
+    #[must_use]
+    pub fn leader(&self) -> Option<u64> {
+        Some(self.group.status().leader).filter(|leader| *leader != 0)
+    }
+
     /// State of this member, from its own memory.
     #[must_use]
     pub fn status(&self) -> Status {

@@ -17,6 +17,12 @@ const LOCK: &str = "LOCK";
 /// Most parts that one `pwritev` takes (Linux's `UIO_MAXIOV`).
 const PARTS_MAX: usize = 1024;
 
+/// A `pwritev` takes no further part once it has so many bytes.
+///
+/// Linux caches a file in folios as long as the writes that made it. Each later write into one, and its sync, walks all pages of that folio, and
+/// counts as all of it in `/proc/PID/io`. So whoever writes ahead hands over short parts.
+const CALL_BYTES: u64 = 32 << 10;
+
 /// Writes of this length and more wait until the disk has them.
 ///
 /// Background work writes so much at once, and syncs later. If the system kept all back until then, tens of megabytes would go out
@@ -216,6 +222,18 @@ impl DirFile {
     }
 }
 
+/// `parts` in rows, each for one system call.
+fn calls<'p, 'b>(mut parts: &'p [IoSlice<'b>]) -> impl Iterator<Item = &'p [IoSlice<'b>]> {
+    std::iter::from_fn(move || {
+        let (mut count, mut bytes) = (0, 0);
+        while count < parts.len().min(PARTS_MAX) && bytes < CALL_BYTES {
+            bytes += parts[count].len() as u64;
+            count += 1;
+        }
+        parts.split_off(..count).filter(|row| !row.is_empty())
+    })
+}
+
 impl File for DirFile {
     fn read_at(&self, offset: u64, buf: &mut [u8]) -> io::Result<()> {
         self.0.read_exact_at(buf, offset)
@@ -223,7 +241,7 @@ impl File for DirFile {
 
     fn write_at(&self, mut offset: u64, parts: &[IoSlice<'_>]) -> io::Result<()> {
         let start = offset;
-        for parts in parts.chunks(PARTS_MAX) {
+        for parts in calls(parts) {
             let len: u64 = parts.iter().map(|part| part.len() as u64).sum();
             let mut written =
                 rustix::io::retry_on_intr(|| rustix::io::pwritev(&self.0, parts, offset))? as u64;
@@ -293,6 +311,21 @@ mod tests {
         assert!(disk.free_bytes().unwrap() > 0);
         disk.remove("b").unwrap();
         assert_eq!(disk.open("b").unwrap_err().kind(), io::ErrorKind::NotFound);
+    }
+
+    #[test]
+    fn a_system_call_takes_few_bytes_but_whole_parts() {
+        let bytes = vec![0; 1 << 20];
+        for (lens, want, why) in [
+            (vec![], vec![], "nothing, no call"),
+            (vec![64, 1300, 2732], vec![3], "a small frame"),
+            (vec![64, 1 << 20, 100], vec![2, 1], "a long part is not cut"),
+            (vec![32 << 10; 3], vec![1, 1, 1], "zeros"),
+            (vec![0; 1025], vec![1024, 1], "the system's limit"),
+        ] {
+            let parts: Vec<IoSlice<'_>> = lens.iter().map(|len| IoSlice::new(&bytes[..*len])).collect();
+            assert_eq!(calls(&parts).map(<[_]>::len).collect::<Vec<_>>(), want, "{why}");
+        }
     }
 
     #[test]

@@ -14,7 +14,7 @@ use super::Log;
 use super::Ticket;
 use super::format::HEADER_PAGE;
 use super::frame::Frame;
-use super::prepare::ZEROS;
+use super::prepare::zeros;
 use crate::error::{Error, Result, is_full};
 use std::io::{self, IoSlice};
 use std::sync::atomic::Ordering;
@@ -80,16 +80,10 @@ impl Log {
         let (mut target, alone) = (end, slices.len());
         if end > written.len {
             target = end.next_multiple_of(GROWTH).min(u64::from(self.options.segment_bytes)).max(end);
-            let mut zeros = target - end;
-            while zeros > 0 {
-                let len = zeros.min(ZEROS.len() as u64);
-                slices.push(IoSlice::new(&ZEROS[..len as usize]));
-                zeros -= len;
-            }
+            slices.extend(zeros(target - end));
             written.len = target;
         } else if end > offset.next_multiple_of(PAGE) {
-            let zeros = end.next_multiple_of(PAGE).min(written.len) - end;
-            slices.push(IoSlice::new(&ZEROS[..zeros as usize]));
+            slices.extend(zeros(end.next_multiple_of(PAGE).min(written.len) - end));
         }
         let is_full = |done: &io::Result<()>| done.as_ref().is_err_and(is_full);
         let mut done = place.file.write_at(offset, &slices);

@@ -12,8 +12,14 @@ use super::state::PendingFooter;
 use crate::error::{Error, Result};
 use std::io::IoSlice;
 
-/// Zeros written at once.
-pub(super) static ZEROS: [u8; 256 << 10] = [0; 256 << 10];
+/// Zeros written at once, bytes.
+pub(super) const AHEAD_BYTES: u64 = 256 << 10;
+
+/// `len` zeros in short parts: a frame that goes there later costs more the longer they were.
+pub(super) fn zeros<'a>(len: u64) -> impl Iterator<Item = IoSlice<'a>> {
+    static ZEROS: [u8; 32 << 10] = [0; 32 << 10];
+    (0..len).step_by(ZEROS.len()).map(move |at| IoSlice::new(&ZEROS[..ZEROS.len().min((len - at) as usize)]))
+}
 
 /// What the background work remembers.
 #[derive(Debug, Default)]
@@ -158,8 +164,8 @@ impl Log {
         let target = u64::from(self.options.segment_bytes);
         let mut left = budget.max(1);
         while file.len < target && left > 0 {
-            let len = left.min(target - file.len).min(ZEROS.len() as u64);
-            file.file.write_at(file.len, &[IoSlice::new(&ZEROS[..len as usize])]).map_err(failed)?;
+            let len = left.min(target - file.len).min(AHEAD_BYTES);
+            file.file.write_at(file.len, &zeros(len).collect::<Vec<_>>()).map_err(failed)?;
             file.len += len;
             left -= len;
         }

@@ -7,12 +7,12 @@
 //! Whoever else fills the disk can take what is given up, too. So merges get the most of it and no more, and the log, without
 //! which nothing can be freed, gets the rest piece by piece.
 
-use std::io::{ErrorKind, IoSlice};
+use std::io::ErrorKind;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
 
-use super::prepare::ZEROS;
+use super::prepare::{AHEAD_BYTES, zeros};
 use crate::disk::{Disk, File};
 use crate::error::{Error, Result};
 
@@ -96,11 +96,11 @@ impl Reserve {
         };
         let mut left = budget.max(1).min(wanted - taken.len);
         while left > 0 {
-            let len = left.min(ZEROS.len() as u64);
+            let len = left.min(AHEAD_BYTES);
             // Zeros that are written would stand before the log's syncs, and fill the system's cache.
             match file.allocate(taken.len, len) {
                 Err(error) if error.kind() == ErrorKind::Unsupported => {
-                    file.write_at(taken.len, &[IoSlice::new(&ZEROS[..len as usize])])
+                    file.write_at(taken.len, &zeros(len).collect::<Vec<_>>())
                 }
                 allocated => allocated,
             }

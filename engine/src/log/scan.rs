@@ -93,7 +93,8 @@ pub(super) fn footer(
     header: &SegmentHeader,
     offset: u64,
 ) -> Result<Option<(FrameHeader, Vec<u8>)>> {
-    let mut window = window(place);
+    // Not ahead: what follows a footer is of no use, and a start reads them all.
+    let mut window = Window::new(place.file.as_ref(), place.len, 0, 0);
     let frame = read(place, &mut window, offset, FRAME_HEADER)?.and_then(FrameHeader::decode);
     let belongs =
         |frame: &FrameHeader| frame.flags == FOOTER && frame.belongs(header.uid, header.incarnation, offset);

@@ -213,6 +213,14 @@ impl Settled {
     }
 }
 
+/// How full the engine is; looked at once for all requests of a turn.
+#[derive(Clone, Copy)]
+struct Fill {
+    /// Bytes that count against the quota.
+    db_size: u64,
+    is_flush_overdue: bool,
+}
+
 /// A batch being made.
 struct Building {
     encoder: Encoder,
@@ -565,7 +573,7 @@ impl Evaluator {
     }
 
     async fn turn(&mut self, asks: &mut Vec<Asked>) -> Result<()> {
-        let db_size = self.shared.engine.db_size_bytes();
+        let fill = self.fill();
         // Just the room that is needed: the log's tail keeps the batch in memory for a while.
         let expected = asks.iter().map(|(ask, _)| cost(ask)).sum::<usize>().min(BATCH_BYTES);
         let mut batch = self.building(expected);
@@ -629,7 +637,7 @@ impl Evaluator {
                 batch = self.building(0);
             }
             let mut notes = Vec::new();
-            let evaluated = match (self.refusal(&ask, db_size, &mut notes), ask) {
+            let evaluated = match (self.refusal(&ask, fill, &mut notes), ask) {
                 (Some(error), _) => Err(error),
                 (None, Ask::Write(write)) => match self.outcome(&write) {
                     Ok(outcome)
@@ -706,8 +714,14 @@ impl Evaluator {
         }
     }
 
-    /// Whether an alarm or the quota forbids the request.
-    fn refusal(&mut self, ask: &Ask, db_size: u64, notes: &mut Vec<Note>) -> Option<Error> {
+    fn fill(&self) -> Fill {
+        let engine = &self.shared.engine;
+        Fill { db_size: engine.db_size_bytes(), is_flush_overdue: engine.is_flush_overdue() }
+    }
+
+    /// Whether an alarm, the quota or want of memory forbids the request.
+    fn refusal(&mut self, ask: &Ask, fill: Fill, notes: &mut Vec<Note>) -> Option<Error> {
+        let Fill { db_size, is_flush_overdue } = fill;
         let corrupt = self.alarms.iter().any(|alarm| alarm.kind == AlarmKind::Corrupt);
         if corrupt
             && !matches!(
@@ -750,7 +764,7 @@ impl Evaluator {
             notes.push(Note::Short { member: alarm.member });
             return Some(Error::NoSpace);
         }
-        None
+        is_flush_overdue.then_some(Error::TooManyRequests)
     }
 
     /// The answer, and whether keys change.

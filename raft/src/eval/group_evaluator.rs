@@ -354,7 +354,8 @@ impl GroupEvaluator {
         if no_space && cost(&write) > 0 {
             return Err(Err(Error::NoSpace));
         }
-        if self.backlog_bytes > BACKLOG_BYTES_MAX {
+        if self.backlog_bytes > BACKLOG_BYTES_MAX || cost(&write) > 0 && self.shared.engine.is_flush_overdue()
+        {
             return Err(Err(Error::TooManyRequests));
         }
         let Ask::Write(write) = write else { unreachable!("it was made so") };

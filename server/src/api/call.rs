@@ -85,7 +85,7 @@ impl Context {
             return Err(Refusal::NotForLearner);
         }
         let needs_leader = metadata.get("hasleader").is_some_and(|value| value.as_bytes() == b"true");
-        if needs_leader && self.store.status().leader == 0 {
+        if needs_leader && self.store.leader().is_none() {
             return Err(Refusal::NoLeader);
         }
         Ok(needs_leader)

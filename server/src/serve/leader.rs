@@ -17,7 +17,7 @@ pub(super) async fn watch(store: Store, election_ms: u64, leaderless: FlagPole) 
     let mut count = Count::default();
     loop {
         tokio::time::sleep(Duration::from_millis(election_ms)).await;
-        leaderless.set(count.look(store.status().leader != 0));
+        leaderless.set(count.look(store.leader().is_some()));
     }
 }
 

@@ -323,10 +323,10 @@ impl Evaluator {
         if is_locked {
             Counters::add(&self.shared.counters.across_decided, 1);
             let mut notes = Vec::new();
-            let db_size = self.shared.engine.db_size_bytes();
+            let fill = self.fill();
             // Users may have changed while it waited.
             let forbidden = if self.auth.is_enabled() { self.permit(&caller, &ask).err() } else { None };
-            let refused = forbidden.or_else(|| self.refusal(&ask, db_size, &mut notes));
+            let refused = forbidden.or_else(|| self.refusal(&ask, fill, &mut notes));
             let evaluated = match (refused, ask) {
                 (Some(error), _) => Err(error),
                 (None, Ask::Write(write)) => {

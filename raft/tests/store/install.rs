@@ -1,0 +1,266 @@
+//! Members that were away for longer than the log is kept for them: who is given up, and what they get instead.
+
+use std::time::Duration;
+
+use engine::Engine;
+use raft::auth::AuthChange;
+use raft::request::Range;
+use raft::{MemberRules, WatchCreate};
+
+use crate::harness::cluster::Cluster;
+use crate::harness::{bytes, events, next, small};
+
+/// Three segments.
+const KEPT_BYTES: u64 = 200_000;
+
+async fn start(members: u64) -> Cluster {
+    let mut cluster = Cluster::new(members);
+    cluster.kept_log_bytes = KEPT_BYTES;
+    for id in 1..=members {
+        cluster.open(id).await;
+    }
+    for id in 1..=members {
+        cluster.joined(id).await;
+    }
+    cluster
+}
+
+/// Writes `n` values of 1 kB, and compacts, so that nobody here needs the log any more.
+async fn write(cluster: &Cluster, at: u64, n: u64) {
+    for n in 0..n {
+        cluster.server(at).put(&format!("k{:02}", n % 50), &"v".repeat(1_000)).await;
+    }
+    cluster.store(at).compact(cluster.store(at).revision()).await.expect("compacted");
+    // Flushes follow what is written.
+    for n in 0..100 {
+        cluster.server(at).put(&format!("l{n:02}"), &"v".repeat(1_000)).await;
+    }
+}
+
+/// The store that a member was given, and has not opened yet.
+fn copied(cluster: &Cluster, id: u64) -> Engine {
+    let disk = cluster.disks[usize::try_from(id - 1).expect("small")].clone();
+    Engine::open(std::sync::Arc::new(disk), small()).expect("it is whole").engine
+}
+
+/// Waits until the log is no longer kept for a member that is away.
+async fn forgotten(cluster: &Cluster) {
+    let leader = cluster.leader().await;
+    for _ in 0..1_000 {
+        if cluster.store(leader).status().log_held_bytes < KEPT_BYTES {
+            return;
+        }
+        tokio::time::sleep(Duration::from_millis(20)).await;
+    }
+    panic!("{:?}", cluster.store(leader).status());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_member_that_was_away_for_too_long_gets_a_new_store() {
+    let mut cluster = start(3).await;
+    let leader = cluster.leader().await;
+    let [other, away] = [leader % 3 + 1, (leader + 1) % 3 + 1];
+    cluster.server(leader).put("old", "1").await;
+    let vote = cluster.store(away).engine().log().vote(0);
+    assert!(vote.is_some());
+    cluster.kill(away).await;
+    write(&cluster, leader, 1_000).await;
+    forgotten(&cluster).await;
+
+    cluster.open(away).await;
+    cluster.give_up(away).await;
+    cluster.copy_to(away).await;
+    let engine = copied(&cluster, away);
+    assert_eq!(engine.log().vote(0), vote, "it keeps its word");
+    drop(engine);
+
+    cluster.open(away).await;
+    cluster.joined(away).await;
+    let all = || Range { key: bytes("a"), range_end: bytes("z"), ..Range::default() };
+    let got = cluster.store(away).range(all()).await.expect("read");
+    assert_eq!(got, cluster.store(leader).range(all()).await.expect("read"));
+    assert_eq!(got.answer.count, 151);
+    // Its history goes as far back as that of the others.
+    let mut stream = cluster.store(away).watch_stream();
+    let start_revision = cluster.store(leader).status().compacted + 1;
+    stream.create(WatchCreate { key: bytes("l00"), start_revision, ..WatchCreate::default() });
+    assert!(next(&mut stream).await.created);
+    assert!(events(&next(&mut stream).await)[0].starts_with("put l00="));
+    // It counts as before.
+    cluster.kill(other).await;
+    let revision = cluster.server(leader).put("new", "2").await;
+    assert_eq!(cluster.server(away).get("new", 0).await.expect("there").mod_revision, revision);
+}
+
+/// They stand in the log as changes of users that the newcomer has not heard of.
+#[tokio::test(start_paused = true)]
+async fn users_that_are_older_than_the_history_keep_nobody_out() {
+    let mut cluster = start(3).await;
+    let leader = cluster.leader().await;
+    let change = async |cluster: &Cluster, change| {
+        cluster.store(leader).auth_change(change).await.expect("changed");
+    };
+    change(&cluster, AuthChange::AddUser { name: "ann".to_owned(), password: None }).await;
+    change(&cluster, AuthChange::AddRole { name: "reader".to_owned() }).await;
+    write(&cluster, leader, 400).await;
+    change(&cluster, AuthChange::GrantRole { user: "ann".to_owned(), role: "reader".to_owned() }).await;
+    // Long enough for the others to count as healthy.
+    tokio::time::sleep(Duration::from_secs(6)).await;
+    let added = cluster.add(false).await.expect("added");
+    tokio::time::timeout(Duration::from_secs(60), cluster.join(added)).await.expect("it gets a store");
+    cluster.joined(added).await;
+    assert_eq!(cluster.store(added).user_roles("ann").await.expect("known").answer, ["reader"]);
+}
+
+/// What went wrong elsewhere: the member stood for election meanwhile, and refused the store for its older term, for ever
+/// (nebula#1769); what was left of its old log was trusted afterwards (RedisLabs/raft#49).
+#[tokio::test(start_paused = true)]
+async fn who_waits_for_a_store_raises_no_term_and_keeps_no_log() {
+    let mut cluster = start(3).await;
+    let leader = cluster.leader().await;
+    let away = leader % 3 + 1;
+    cluster.server(leader).put("old", "1").await;
+    let term = cluster.store(leader).status().raft_term;
+    cluster.kill(away).await;
+    write(&cluster, leader, 400).await;
+    forgotten(&cluster).await;
+    // For many election timeouts it hears nobody.
+    cluster.network.cut(away, true);
+    cluster.open(away).await;
+    tokio::time::sleep(Duration::from_secs(10)).await;
+    let old = cluster.store(away).engine().log().bounds(0).expect("a log").last;
+    cluster.network.cut(away, false);
+    cluster.give_up(away).await;
+    cluster.join(away).await;
+    cluster.joined(away).await;
+    assert_eq!(cluster.store(leader).status().raft_term, term);
+    let log = cluster.store(away).engine().log();
+    assert!(log.bounds(0).expect("a log").purged.1 >= old.1, "it begins behind the end of the old one");
+    assert_eq!(log.entries(0, old.1, old.1 + 1, 1).expect("read"), []);
+}
+
+#[tokio::test(start_paused = true)]
+async fn one_that_restarts_is_not_given_up_for_another() {
+    let mut cluster = start(5).await;
+    let leader = cluster.leader().await;
+    let [lost, restarts] = [leader % 5 + 1, (leader + 1) % 5 + 1];
+    cluster.kill(lost).await;
+    write(&cluster, leader, 400).await;
+    cluster.kill(restarts).await;
+    write(&cluster, leader, 50).await;
+    forgotten(&cluster).await;
+    cluster.open(restarts).await;
+    cluster.joined(restarts).await;
+    assert_eq!(cluster.server(restarts).get("l00", 0).await.expect("there").value.len(), 1_000);
+    cluster.open(lost).await;
+    cluster.give_up(lost).await;
+    cluster.join(lost).await;
+    cluster.joined(lost).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_install_waits_for_space() {
+    let mut cluster = start(3).await;
+    let leader = cluster.leader().await;
+    let away = leader % 3 + 1;
+    cluster.kill(away).await;
+    write(&cluster, leader, 400).await;
+    forgotten(&cluster).await;
+    cluster.open(away).await;
+    cluster.give_up(away).await;
+    let disk = cluster.disks[usize::try_from(away - 1).expect("small")].clone();
+    disk.set_free_bytes(Some(100_000));
+    let copied = tokio::time::timeout(Duration::from_secs(30), cluster.copy_to(away)).await;
+    assert!(copied.is_err(), "it does not fit");
+    disk.set_free_bytes(None);
+    cluster.join(away).await;
+    cluster.joined(away).await;
+    assert_eq!(cluster.server(away).get("l99", 0).await.expect("there").value.len(), 1_000);
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_install_may_be_cut_off_at_any_step() {
+    for delay in [0, 1, 4, 15, 60] {
+        let mut cluster = start(3).await;
+        let leader = cluster.leader().await;
+        let away = leader % 3 + 1;
+        cluster.kill(away).await;
+        write(&cluster, leader, 400).await;
+        forgotten(&cluster).await;
+        cluster.open(away).await;
+        cluster.give_up(away).await;
+        let _ = tokio::time::timeout(Duration::from_millis(delay), cluster.copy_to(away)).await;
+        // Whoever gave it may be gone, and the log goes on.
+        cluster.kill(leader).await;
+        cluster.open(leader).await;
+        cluster.joined(leader).await;
+        write(&cluster, leader, 100).await;
+        cluster.join(away).await;
+        cluster.joined(away).await;
+        assert_eq!(cluster.server(away).get("l99", 0).await.expect("there").value.len(), 1_000);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_copy_goes_on_while_the_cluster_compacts() {
+    let mut cluster = start(3).await;
+    let leader = cluster.leader().await;
+    // They come in ten pieces.
+    for n in 0..200 {
+        cluster.server(leader).put(&format!("k{n:03}"), &"v".repeat(50_000)).await;
+    }
+    cluster.store(leader).compact(cluster.store(leader).revision()).await.expect("compacted");
+    // What happened since is copied from the log, and no compaction may take that either.
+    for n in 0..20 {
+        cluster.server(leader).put(&format!("k{n:03}"), &"u".repeat(50_000)).await;
+    }
+    // Long enough for the others to count as healthy.
+    tokio::time::sleep(Duration::from_secs(6)).await;
+    let added = cluster.add(false).await.expect("added");
+    let hold = |hold| (1..=3).for_each(|member| cluster.network.hold(member, added, hold));
+    let compacting = async {
+        for n in 0..100 {
+            hold(true);
+            let server = cluster.server(leader);
+            server.put(&format!("k{:03}", n * 7 % 200), &"w".repeat(50_000)).await;
+            server.put("l", "").await;
+            let revision = server.delete("l").await;
+            server.store.compact(revision).await.expect("compacted");
+            hold(false);
+            // Enough for a piece, and not for all.
+            for _ in 0..3 {
+                tokio::task::yield_now().await;
+            }
+        }
+    };
+    tokio::select! {
+        () = cluster.copy_to(added) => {}
+        () = compacting => panic!("it begins anew for ever"),
+    }
+    hold(false);
+    cluster.open(added).await;
+    cluster.joined(added).await;
+    let all = || Range { key: bytes("a"), range_end: bytes("z"), ..Range::default() };
+    let got = cluster.store(added).range(all()).await.expect("read");
+    assert_eq!(got, cluster.store(leader).range(all()).await.expect("read"));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_newcomer_copies_from_nobody_who_has_not_heard_of_it() {
+    // It has to be let in while a member is out of reach.
+    let rules = MemberRules { strict: false, ..MemberRules::default() };
+    let mut cluster = Cluster::start_with(3, rules).await;
+    if cluster.leader().await == 1 {
+        cluster.store(1).move_leader(3).await.expect("moved");
+    }
+    // The one that is asked first.
+    for from in [2, 3] {
+        cluster.network.hold(from, 1, true);
+    }
+    let leader = cluster.store(2).status().leader;
+    let revision = cluster.server(leader).put("new", "1").await;
+    let id = cluster.add(true).await.expect("added");
+    cluster.copy_to(id).await;
+    let engine = copied(&cluster, id);
+    assert_eq!(engine.revision(), revision, "from one that is not behind");
+}

@@ -1,0 +1,20 @@
+//! The store as its server uses it: one member or several, on disks in memory and in virtual time.
+//!
+//! One program, since each would have much of raft compiled anew.
+
+mod harness;
+
+mod cluster;
+mod groups;
+mod install;
+mod kv;
+mod lease;
+mod members;
+mod ordering;
+mod partitions;
+mod parts;
+mod read;
+mod repair;
+mod reports;
+mod space;
+mod watch;

@@ -1,0 +1,563 @@
+//! What several groups, and ranges that go from one to another, could break. Other stores had these faults, or a model of the
+//! order of revisions was made to have them (`simtest/models`).
+
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::future::{join, join_all};
+use raft::auth::{Access, AuthChange, Permission};
+use raft::request::{CompareResult, CompareTarget, MemberChange, Put, Range, RangeChange, TxnOp};
+use raft::{Error, MemberRules, WatchStream};
+use tokio::time::Instant;
+
+use crate::harness::cluster::Cluster;
+use crate::harness::division::{owners, spread, started, three, to, told, watch_all};
+use crate::harness::{Server, bytes, compare, events, next, put, silent, txn};
+
+/// Reads one key until that succeeds: a member that was cut off needs a moment.
+async fn get_at_last(server: &Server, key: &str) -> String {
+    for _ in 0..100 {
+        if let Ok(read) = server.store.range(Range { key: bytes(key), ..Range::default() }).await {
+            return String::from_utf8_lossy(&read.answer.kvs[0].value).into_owned();
+        }
+    }
+    panic!("no read succeeds")
+}
+
+/// The events up to an answer that says how far the whole stream is, and that answer's revision.
+async fn progress(stream: &mut WatchStream) -> (Vec<String>, i64) {
+    stream.progress();
+    let mut told = Vec::new();
+    loop {
+        let answer = next(stream).await;
+        told.extend(events(&answer));
+        if answer.watch_id == -1 {
+            return (told, answer.revision);
+        }
+    }
+}
+
+/// Resumed after its ranges had become one, a watch lost the right half (cockroach#43967); after a split it began at its first
+/// revision again (cockroach#35963), or one off (cockroach#91116).
+#[tokio::test]
+async fn a_watch_is_resumed_right_behind_what_it_was_told() {
+    let cluster = started().await;
+    let mut whole = watch_all(cluster.server(2), 2);
+    let mut last = 1;
+    for (round, change) in (0..).zip([
+        RangeChange::Split(bytes("b5")),
+        to("b5", 2),
+        to("b1", 2),
+        RangeChange::Merge(bytes("b5")),
+        RangeChange::Merge(bytes("c")),
+        to("c", 0),
+        RangeChange::Merge(bytes("b")),
+    ]) {
+        let (here, there) = (cluster.server(round % 3 + 1), cluster.server((round + 1) % 3 + 1));
+        here.put("b1", "before").await;
+        here.store.range_change(change.clone()).await.unwrap_or_else(|error| panic!("{change:?}: {error}"));
+        here.put("b9", "after").await;
+        let want = [format!("put b1=before@{}", last + 1), format!("put b9=after@{}", last + 2)];
+        assert_eq!(told(&mut watch_all(there, last + 1), 2).await, want, "{change:?}");
+        assert_eq!(told(&mut whole, 2).await, want, "{change:?}: one that goes on");
+        last += 2;
+    }
+    cluster.store(1).compact(last).await.expect("compacted");
+    cluster.store(3).linearizable_barrier().await.expect("it is there too");
+    let mut late = watch_all(cluster.server(3), 2);
+    assert!(next(&mut late).await.created);
+    assert_eq!(next(&mut late).await.compact_revision, last);
+}
+
+/// Progress claimed more keys than had been waited for (cockroach#44077).
+#[tokio::test(start_paused = true)]
+async fn progress_claims_nothing_that_a_group_still_owes() {
+    let cluster = started().await;
+    spread(&cluster).await;
+    let mut watching = watch_all(cluster.server(3), 2);
+    assert!(next(&mut watching).await.created);
+    // The home leader's word gets there, that of the leader of `b` does not.
+    cluster.network.hold(2, 3, true);
+    assert_eq!(cluster.server(1).put("b", "x").await, 2);
+    watching.progress();
+    silent(&mut watching).await;
+    cluster.network.hold(2, 3, false);
+    assert_eq!(progress(&mut watching).await, (vec!["put b=x@2".to_owned()], 2));
+}
+
+/// A new leader had not applied what the old one wrote, and claimed it (tikv#7360); progress went back after a merge (tiflow#873), or
+/// stood still for ever after a change of members (tikv#19768) or behind an old route (cockroach#119543).
+#[tokio::test(start_paused = true)]
+async fn progress_goes_on_through_every_change_and_never_back() {
+    let mut cluster = started().await;
+    spread(&cluster).await;
+    let mut watching = watch_all(cluster.server(3), 2);
+    let mut last = 1;
+    for step in ["move", "merge", "no leader of `c`", "no home leader", "another member"] {
+        match step {
+            "move" => drop(cluster.store(1).range_change(to("b", 2)).await.expect("moved")),
+            "merge" => {
+                drop(cluster.store(1).range_change(RangeChange::Merge(bytes("c"))).await.expect("merged"))
+            }
+            "no leader of `c`" => {
+                cluster.store(1).group_lead(2, 2).await.expect("told");
+                while cluster.store(1).groups().expect("they are known")[2].leader != 2 {
+                    tokio::time::sleep(Duration::from_millis(20)).await;
+                }
+                cluster.network.cut(2, true);
+            }
+            "no home leader" => {
+                cluster.network.cut(2, false);
+                get_at_last(cluster.server(2), "b").await;
+                cluster.network.cut(cluster.leader().await, true);
+            }
+            _ => {
+                (1..=2).for_each(|id| cluster.network.cut(id, false));
+                get_at_last(cluster.server(1), "b").await;
+                // Nobody comes before all have been connected for a while.
+                tokio::time::sleep(Duration::from_secs(10)).await;
+                let id = cluster.add(false).await.expect("added");
+                cluster.join(id).await;
+                cluster.joined(id).await;
+            }
+        }
+        // A write that meets the change may have to be said again.
+        let mut revision = Err(Error::Timeout);
+        while revision.is_err() {
+            revision = cluster.store(3).put(put("b", step)).await.map(|put| put.revision);
+        }
+        let (told, reached) = progress(&mut watching).await;
+        assert_eq!(Ok(reached), revision, "{step}");
+        assert!(reached > last, "{step}");
+        assert_eq!(told.last(), Some(&format!("put b={step}@{reached}")), "before that is claimed");
+        last = reached;
+    }
+}
+
+/// Who had owned a range read on after it was gone (tikv#8034).
+#[tokio::test(start_paused = true)]
+async fn a_former_owner_that_knows_nothing_answers_nothing() {
+    let cluster = started().await;
+    spread(&cluster).await;
+    cluster.server(1).put("b", "old").await;
+    cluster.store(2).linearizable_barrier().await.expect("it has it too");
+    cluster.network.cut(2, true);
+    cluster.store(1).range_change(to("b", 2)).await.expect("moved, once another leads its group");
+    cluster.server(1).put("b", "new").await;
+    let get = Range { key: bytes("b"), ..Range::default() };
+    cluster.store(2).range(get.clone()).await.expect_err("nobody confirms it");
+    let local = cluster.store(2).range(Range { serializable: true, ..get }).await.expect("as it was");
+    assert_eq!(&local.answer.kvs[0].value[..], b"old");
+    cluster.network.cut(2, false);
+    assert_eq!(get_at_last(cluster.server(2), "b").await, "new");
+}
+
+/// A merge that had failed left a mark, which a slow replica took for the next one's (tikv#6460).
+#[tokio::test(start_paused = true)]
+async fn what_a_lost_leader_had_locked_is_free_with_the_next() {
+    let cluster = started().await;
+    spread(&cluster).await;
+    cluster.server(1).put("b", "1").await;
+    // The home leader never hears that `b` is locked.
+    cluster.network.hold(2, 1, true);
+    let lost = async {
+        tokio::time::sleep(Duration::from_millis(200)).await;
+        cluster.network.cut(1, true);
+    };
+    let (moved, ()) = join(cluster.store(1).range_change(to("b", 2)), lost).await;
+    moved.expect_err("its leader is lost");
+    assert_eq!(cluster.server(3).put("b", "2").await, 3);
+    assert_eq!(owners(cluster.server(3))[1], ("b".to_owned(), 1), "nothing has moved");
+    cluster.store(3).range_change(to("b", 2)).await.expect("moved");
+    assert_eq!(cluster.server(3).put("b", "3").await, 4);
+    cluster.network.hold(2, 1, false);
+    cluster.network.cut(1, false);
+    assert_eq!(get_at_last(cluster.server(1), "b").await, "3");
+    assert_eq!(owners(cluster.server(1)), owners(cluster.server(3)));
+}
+
+/// Nobody asked again for a lock once who was to take it had died (model: `noresend`).
+#[tokio::test(start_paused = true)]
+async fn a_transaction_outlives_the_leader_of_its_group() {
+    let cluster = started().await;
+    spread(&cluster).await;
+    cluster.network.cut(2, true);
+    let puts = ["a", "b", "c"].map(|key| TxnOp::Put(put(key, "x"))).to_vec();
+    let answer = cluster.store(1).txn(txn(Vec::new(), puts, Vec::new())).await;
+    assert_eq!(answer.map(|answer| answer.revision), Ok(2));
+}
+
+/// A lock counted before its group had agreed on it (model: `early`).
+#[tokio::test(start_paused = true)]
+async fn a_lock_that_its_group_never_agreed_on_holds_nobody() {
+    let cluster = started().await;
+    spread(&cluster).await;
+    cluster.server(1).put("b", "1").await;
+    // The leader of `b` hears all and is heard by nobody: it locks, and will be replaced.
+    for to in [1, 3] {
+        cluster.network.hold(2, to, true);
+    }
+    let is_first = compare("b", CompareResult::Equal, CompareTarget::Version(1));
+    let both = ["a", "b"].map(|key| TxnOp::Put(put(key, "both"))).to_vec();
+    let both = cluster.store(1).txn(txn(vec![is_first], both, Vec::new()));
+    let alone = async {
+        // Who asks a leader that is being replaced may not hear what became of it.
+        while cluster.store(3).put(put("b", "alone")).await.is_err() {}
+    };
+    let (both, ()) = join(both, alone).await;
+    let both = both.expect("it runs");
+    let puts = cluster.server(3).get("b", 0).await.expect("written").version;
+    let told = told(&mut watch_all(cluster.server(3), 2), usize::try_from(puts).expect("few")).await;
+    let want = format!("put b=both@{}", both.revision);
+    let of_b: Vec<_> = told.iter().filter(|event| event.starts_with("put b=")).collect();
+    assert_eq!(of_b.iter().position(|event| **event == want), both.answer.succeeded.then_some(1), "{told:?}");
+}
+
+/// Has a member lead a group, and waits until it does.
+async fn lead(cluster: &Cluster, group: usize, member: u64) {
+    cluster.store(2).group_lead(u32::try_from(group).expect("small"), member).await.expect("told");
+    while cluster.store(2).groups().expect("they are known")[group].leader != member {
+        tokio::time::sleep(Duration::from_millis(20)).await;
+    }
+}
+
+/// A new leader of a group judged by a state that was older than what its predecessor had known (model: `nofloor`).
+#[tokio::test(start_paused = true)]
+async fn a_leader_that_is_behind_decides_nothing() {
+    let cluster = started().await;
+    spread(&cluster).await;
+    cluster.server(1).put("b", "1").await;
+    cluster.store(3).linearizable_barrier().await.expect("it has that");
+    // The third member hears of nothing that the home leader says, and so not of this one.
+    cluster.network.hold(1, 3, true);
+    let both = ["a", "b"].map(|key| TxnOp::Put(put(key, "2"))).to_vec();
+    cluster.store(2).txn(txn(Vec::new(), both, Vec::new())).await.expect("it runs");
+    lead(&cluster, 1, 3).await;
+    let late = cluster.store(2).put(put("b", "3"));
+    tokio::pin!(late);
+    tokio::time::timeout(Duration::from_millis(300), &mut late).await.expect_err("it knows too little");
+    cluster.network.hold(1, 3, false);
+    assert_eq!(late.await.map(|put| put.revision), Ok(4));
+    assert_eq!(cluster.server(1).get("b", 0).await.expect("written").version, 3);
+}
+
+/// A new leader of a group had forgotten what was locked (model: `forget`).
+#[tokio::test(start_paused = true)]
+async fn a_lock_outlives_the_leader_that_took_it() {
+    let cluster = started().await;
+    spread(&cluster).await;
+    cluster.server(1).put("b", "1").await;
+    // The leader of `c` is not asked for its lock.
+    cluster.network.hold(1, 3, true);
+    let is_first = compare("b", CompareResult::Equal, CompareTarget::Version(1));
+    let both = ["b", "c"].map(|key| TxnOp::Put(put(key, "2"))).to_vec();
+    let both = cluster.store(1).txn(txn(vec![is_first], both, Vec::new()));
+    let late = async {
+        tokio::time::sleep(Duration::from_millis(100)).await;
+        lead(&cluster, 1, 1).await;
+        let late = cluster.store(2).put(put("b", "3"));
+        tokio::pin!(late);
+        tokio::time::timeout(Duration::from_millis(300), &mut late).await.expect_err("the key is locked");
+        cluster.network.hold(1, 3, false);
+        late.await.expect("the transaction is over").revision
+    };
+    let (both, late) = join(both, late).await;
+    let both = both.expect("it runs");
+    assert_eq!((both.answer.succeeded, both.revision, late), (true, 3, 4));
+}
+
+/// Keys were attached between the steps by which their lease ended, and stayed (model: `openrace`, `onephase`).
+#[tokio::test(start_paused = true)]
+async fn no_key_is_attached_to_a_lease_that_is_ending() {
+    let cluster = started().await;
+    spread(&cluster).await;
+    let lease = cluster.server(1).grant(7, 60).await;
+    for key in ["a", "b", "c"] {
+        cluster.store(1).put(Put { lease, ..put(key, "x") }).await.expect("attached");
+    }
+    // Its end takes until `b` has another leader.
+    cluster.network.cut(2, true);
+    let attached = async {
+        tokio::time::sleep(Duration::from_millis(100)).await;
+        let [home, other] = ["a1", "c1"].map(|key| cluster.store(3).put(Put { lease, ..put(key, "late") }));
+        join(home, other).await
+    };
+    let (ended, (home, other)) = join(cluster.store(1).lease_revoke(lease), attached).await;
+    assert_eq!(ended.map(|ended| ended.revision), Ok(5), "all keys at once");
+    assert_eq!(
+        [home, other].map(|put| put.map(drop)),
+        [Err(Error::LeaseNotFound), Err(Error::LeaseNotFound)]
+    );
+    let all = Range { key: bytes("a"), range_end: bytes("d"), ..Range::default() };
+    assert_eq!(cluster.store(3).range(all).await.expect("read").answer.count, 0);
+}
+
+/// What a group had committed, and no cut had named yet, was lost or came twice after a flush and a crash (models: `wnoflush`,
+/// `applied_state`).
+#[tokio::test(start_paused = true)]
+async fn what_has_no_revision_yet_outlives_a_crash_of_all() {
+    let mut cluster = started().await;
+    spread(&cluster).await;
+    let keys = ["b", "b1", "b2", "b3"];
+    let put_all = |at: &Server, value: &str| {
+        join_all(keys.map(|key| {
+            let (store, put) = (at.store.clone(), put(key, value));
+            async move { store.put(put).await }
+        }))
+    };
+    // So much that tables are written meanwhile.
+    for _ in 0..10 {
+        let done = put_all(cluster.server(1), &"1".repeat(10_000)).await;
+        assert!(done.iter().all(Result::is_ok), "{done:?}");
+    }
+    assert!(cluster.store(2).engine().stats().flushes > 0);
+    cluster.network.cut(1, true);
+    let unnumbered = put_all(cluster.server(2), "2");
+    tokio::time::timeout(Duration::from_millis(300), unnumbered).await.expect_err("nobody gives revisions");
+    assert!(cluster.store(2).groups().expect("they are known")[1].waiting > 0);
+    for id in 1..=3 {
+        cluster.kill(id).await;
+    }
+    for id in 1..=3 {
+        cluster.open(id).await;
+    }
+    for id in 1..=3 {
+        cluster.joined(id).await;
+    }
+    let last = put_all(cluster.server(1), "3").await;
+    let last = last.iter().map(|put| put.as_ref().expect("put").revision).max();
+    assert_eq!(last, Some(1 + 12 * 4), "each once");
+    for key in keys {
+        assert_eq!(cluster.server(3).get(key, 0).await.expect("written").version, 12, "{key}");
+    }
+}
+
+/// Terms of all groups, as a member knows them.
+fn terms(cluster: &Cluster) -> Vec<u64> {
+    cluster.store(1).groups().expect("they are known").iter().map(|group| group.term).collect()
+}
+
+/// A member that came back with a thousand idle groups began a thousand elections (cockroach#37906).
+#[tokio::test(start_paused = true)]
+async fn a_member_that_comes_back_disturbs_no_group() {
+    let mut cluster = started().await;
+    for _ in 3..8 {
+        cluster.store(1).group_add().await.expect("it begins");
+    }
+    spread_to_first(&cluster).await;
+    let before = terms(&cluster);
+    for _ in 0..3 {
+        cluster.kill(3).await;
+        tokio::time::sleep(Duration::from_secs(3)).await;
+        cluster.open(3).await;
+        cluster.joined(3).await;
+        tokio::time::sleep(Duration::from_secs(3)).await;
+    }
+    assert_eq!(terms(&cluster), before);
+}
+
+/// Has the first member lead all groups.
+async fn spread_to_first(cluster: &Cluster) {
+    let leads = |cluster: &Cluster| {
+        let groups = cluster.store(1).groups().expect("they are known");
+        groups.iter().map(|group| group.leader).collect::<Vec<_>>()
+    };
+    for group in 1..leads(cluster).len() {
+        cluster.store(1).group_lead(u32::try_from(group).expect("small"), 1).await.expect("told");
+    }
+    for _ in 0..1_000 {
+        let leaders = leads(cluster);
+        if leaders.iter().all(|leader| *leader == 1) {
+            return;
+        }
+        if leaders[0] > 1 {
+            // If it fails, another look tells.
+            let _ = cluster.store(leaders[0]).move_leader(1).await;
+        }
+        tokio::time::sleep(Duration::from_millis(20)).await;
+    }
+    panic!("{:?}", leads(cluster));
+}
+
+/// A member that had everything took seconds to apply it: each cut was read from the disk by itself.
+#[tokio::test]
+async fn whoever_is_behind_reads_the_disk_once_for_many_cuts() {
+    let cluster = started().await;
+    spread(&cluster).await;
+    cluster.network.hold(1, 3, true);
+    let mut last = 0;
+    for n in 0..300 {
+        last = cluster.server(1).put(&format!("b{n}"), &"x".repeat(500)).await;
+    }
+    cluster.network.hold(1, 3, false);
+    while cluster.store(3).revision() < last {
+        tokio::time::sleep(Duration::from_millis(10)).await;
+    }
+    let reads = cluster.server(3).reads.load(Ordering::Relaxed);
+    assert!((1..100).contains(&reads), "{reads} reads of the disk for 300 cuts");
+}
+
+/// A member that had just caught up told its watches nothing any more: it had not gathered the changes, since nobody watched when
+/// it began, and they had been compacted since.
+#[tokio::test]
+async fn watches_go_on_behind_what_was_compacted_before_they_were_told() {
+    let cluster = started().await;
+    spread(&cluster).await;
+    // What the home group has comes in one go, and waits for the log of `b`.
+    (1..=2).for_each(|id| cluster.network.hold(id, 3, true));
+    assert_eq!(cluster.server(1).put("b", "x").await, 2);
+    assert_eq!(cluster.server(1).put("a", "x").await, 3);
+    cluster.store(1).compact(3).await.expect("compacted");
+    cluster.network.hold(1, 3, false);
+    tokio::time::sleep(Duration::from_millis(100)).await;
+    let mut watching = watch_all(cluster.server(3), 4);
+    assert_eq!(next(&mut watching).await.revision, 1, "it is behind");
+    cluster.network.hold(2, 3, false);
+    for revision in 4..8 {
+        assert_eq!(cluster.server(1).put("a", "y").await, revision);
+        assert_eq!(told(&mut watching, 1).await, [format!("put a=y@{revision}")]);
+    }
+    assert_eq!(
+        cluster.store(3).metrics().slow_watchers,
+        0,
+        "each that was behind is counted once, and no longer"
+    );
+}
+
+/// Two members that did not hear each other, though the third heard both, led their groups on, and nobody could write there.
+#[tokio::test(start_paused = true)]
+async fn no_group_stands_still_while_two_members_do_not_hear_each_other() {
+    let cluster = started().await;
+    for (one, other) in [(1, 2), (2, 3), (1, 3)] {
+        spread(&cluster).await;
+        let hold = |hold| [(one, other), (other, one)].map(|(from, to)| cluster.network.hold(from, to, hold));
+        hold(true);
+        // It hears both, or is the home leader.
+        let at = cluster.server(if one == 1 { 5 - other } else { 1 });
+        for key in ["a", "b", "c"] {
+            // Until others lead, nobody may hear what became of a write.
+            while at.store.put(put(key, "x")).await.is_err() {}
+        }
+        let began = Instant::now();
+        for _ in 0..20 {
+            for key in ["a", "b", "c"] {
+                at.put(key, "y").await;
+            }
+            tokio::time::sleep(Duration::from_millis(500)).await;
+        }
+        let took = began.elapsed();
+        assert!(took < Duration::from_secs(11), "{one} and {other}: {took:?}");
+        hold(false);
+    }
+}
+
+/// What was attached between the question to end a lease and its turn was not locked: a transaction of another group still saw it after it had
+/// been deleted.
+#[tokio::test(start_paused = true)]
+async fn what_was_attached_before_a_lease_ended_stands_still_for_that_too() {
+    let cluster = started().await;
+    spread(&cluster).await;
+    let lease = cluster.server(1).grant(7, 60).await;
+    cluster.store(1).put(Put { lease, ..put("b", "x") }).await.expect("attached");
+    let pause = || tokio::time::sleep(Duration::from_millis(100));
+    // Neither is asked for its lock.
+    (2..=3).for_each(|id| cluster.network.hold(1, id, true));
+    let attached = cluster.store(1).put(Put { lease, ..put("c", "x") });
+    let ended = async {
+        pause().await;
+        cluster.store(1).lease_revoke(lease).await.expect("it ends").revision
+    };
+    let late = async {
+        pause().await;
+        pause().await;
+        cluster.network.hold(1, 3, false);
+        pause().await;
+        // The home leader does not hear what the group of `c` commits.
+        cluster.network.hold(3, 1, true);
+        let is_there = compare("c", CompareResult::Equal, CompareTarget::Version(1));
+        let ops = vec![TxnOp::Put(put("c1", "c is there"))];
+        let late = cluster.store(3).txn(txn(vec![is_there], ops, Vec::new()));
+        let release = async {
+            pause().await;
+            cluster.network.hold(1, 2, false);
+            pause().await;
+            pause().await;
+            cluster.network.hold(3, 1, false);
+        };
+        join(late, release).await.0.expect("it runs")
+    };
+    let (attached, (ended, late)) = join(attached, join(ended, late)).await;
+    attached.expect("attached");
+    assert!(
+        !late.answer.succeeded || late.revision < ended,
+        "it saw at {} what ended at {ended}",
+        late.revision
+    );
+}
+
+/// A key whose group had no leader held up all others that were to be attached to the same lease.
+#[tokio::test(start_paused = true)]
+async fn keys_are_attached_to_a_lease_side_by_side() {
+    let cluster = started().await;
+    spread(&cluster).await;
+    let lease = cluster.server(1).grant(7, 60).await;
+    let attach = |key| cluster.store(1).put(Put { lease, ..put(key, "x") });
+    cluster.network.cut(3, true);
+    let other = async {
+        tokio::time::sleep(Duration::from_millis(10)).await;
+        tokio::time::timeout(Duration::from_millis(100), attach("b"))
+            .await
+            .expect("at once")
+            .expect("attached")
+    };
+    let (late, other) = join(attach("c"), other).await;
+    assert_eq!((other.revision, late.map(|late| late.revision)), (2, Ok(3)));
+}
+
+/// Who had led a group, and was cut off, still forbade what had been permitted since.
+#[tokio::test(start_paused = true)]
+async fn a_former_leader_forbids_nothing() {
+    let cluster = started().await;
+    spread(&cluster).await;
+    let (root, bob, role) = ("root".to_owned(), "bob".to_owned(), "r".to_owned());
+    for change in [
+        AuthChange::AddUser { name: root.clone(), password: Some(bytes("1")) },
+        AuthChange::GrantRole { user: root.clone(), role: root },
+        AuthChange::AddUser { name: bob.clone(), password: Some(bytes("2")) },
+        AuthChange::AddRole { name: role.clone() },
+        AuthChange::GrantRole { user: bob.clone(), role: role.clone() },
+        AuthChange::Enable,
+    ] {
+        cluster.store(1).auth_change(change).await.expect("changed");
+    }
+    let put_by_bob = async |at: u64| {
+        let store = cluster.store(at);
+        store.asked_by(store.certified(bob.clone())).put(put("b", "x")).await.map(drop)
+    };
+    assert_eq!(put_by_bob(2).await, Err(Error::PermissionDenied));
+    cluster.network.cut(2, true);
+    let permission = Permission { access: Access::ReadWrite, key: bytes("b"), range_end: Bytes::new() };
+    cluster.store(1).auth_change(AuthChange::GrantPermission { role, permission }).await.expect("granted");
+    assert_eq!(put_by_bob(1).await, Ok(()));
+    assert_eq!(put_by_bob(2).await, Err(Error::Timeout), "nobody knows here");
+}
+
+/// A member that was removed led its group on until the one came back that was meant to lead it next.
+#[tokio::test(start_paused = true)]
+async fn whoever_leaves_lets_anybody_lead() {
+    let mut cluster = Cluster::divided(4, &three());
+    cluster.rules = MemberRules { strict: false, ..MemberRules::default() };
+    for id in 1..=4 {
+        cluster.open(id).await;
+    }
+    for id in 1..=4 {
+        cluster.joined(id).await;
+    }
+    spread(&cluster).await;
+    cluster.kill(3).await;
+    cluster.store(1).member_change(MemberChange::Remove(2)).await.expect("removed");
+    let left = tokio::time::timeout(Duration::from_secs(20), cluster.store(2).failed()).await;
+    assert_eq!(left, Ok(Error::Removed));
+    cluster.server(1).put("b", "x").await;
+}

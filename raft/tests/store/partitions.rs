@@ -1,0 +1,293 @@
+//! Three members whose network plays tricks: who may lead, what is lost, and what a peer may say.
+
+use std::time::Duration;
+
+use raft::request::{LeaseGrant, Range};
+use raft::{Error, WatchCreate};
+use tokio::time::Instant;
+
+use crate::harness::cluster::Cluster;
+use crate::harness::{bytes, events, next, put, silent};
+
+/// The two members that do not lead.
+fn others(leader: u64) -> [u64; 2] {
+    [leader % 3 + 1, (leader + 1) % 3 + 1]
+}
+
+/// Three members of whom every word is kept.
+async fn recorded() -> Cluster {
+    let mut cluster = Cluster::new(3);
+    cluster.network.record();
+    for id in 1..=3 {
+        cluster.open(id).await;
+    }
+    for id in 1..=3 {
+        cluster.joined(id).await;
+    }
+    cluster
+}
+
+/// Puts at `id` until one is taken; gives how long that took.
+async fn until_written(cluster: &Cluster, id: u64) -> Duration {
+    let began = Instant::now();
+    loop {
+        match cluster.store(id).put(put("until", "written")).await {
+            Ok(_) => return began.elapsed(),
+            Err(Error::LeaderChanged | Error::Timeout) => {}
+            Err(error) => panic!("{error}"),
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_leader_that_hears_nobody_is_replaced() {
+    let cluster = Cluster::start(3).await;
+    let leader = cluster.leader().await;
+    // They hear it, but it does not hear them: its heartbeats alone must not keep them from choosing another one.
+    for other in others(leader) {
+        cluster.network.hold(other, leader, true);
+    }
+    let took = until_written(&cluster, others(leader)[0]).await;
+    assert!(took < Duration::from_secs(5), "it took {took:?}");
+    let next = cluster.store(others(leader)[0]).status().leader;
+    assert_ne!(next, leader);
+    for other in others(leader) {
+        cluster.network.hold(other, leader, false);
+    }
+    // What it still takes for its own it has to give up first.
+    until_written(&cluster, leader).await;
+    assert_eq!(cluster.store(leader).status().leader, next, "it follows");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_member_that_hears_nobody_disturbs_nobody() {
+    let cluster = Cluster::start(3).await;
+    let leader = cluster.leader().await;
+    let deaf = others(leader)[0];
+    let term = cluster.store(leader).raft_term();
+    for other in others(deaf) {
+        cluster.network.hold(other, deaf, true);
+    }
+    for round in 0..100 {
+        let began = Instant::now();
+        cluster.server(leader).put("a", "1").await;
+        assert!(began.elapsed() < Duration::from_millis(100), "put {round} took {:?}", began.elapsed());
+        tokio::time::sleep(Duration::from_millis(100)).await;
+    }
+    for other in others(deaf) {
+        cluster.network.hold(other, deaf, false);
+    }
+    cluster.server(deaf).put("a", "2").await;
+    assert_eq!(cluster.store(leader).status().leader, leader, "nobody had a reason to choose another one");
+    assert_eq!(cluster.store(deaf).raft_term(), term);
+}
+
+#[tokio::test(start_paused = true)]
+async fn who_is_behind_but_hears_its_leader_does_not_stand() {
+    let mut cluster = Cluster::start(3).await;
+    let leader = cluster.leader().await;
+    let behind = others(leader)[0];
+    let term = cluster.store(leader).raft_term();
+    cluster.kill(behind).await;
+    // What it lacks can be read only from the leader's disk, which takes its time.
+    cluster.server(leader).disk_reads.send_replace(false);
+    for n in 0..100 {
+        cluster.server(leader).put(&format!("k{n}"), &"v".repeat(1_000)).await;
+    }
+    cluster.open(behind).await;
+    tokio::time::sleep(Duration::from_secs(10)).await;
+    assert!(cluster.store(behind).revision() < cluster.store(leader).revision(), "it is behind");
+    cluster.server(leader).disk_reads.send_replace(true);
+    cluster.joined(behind).await;
+    for id in 1..=3 {
+        let status = cluster.store(id).status();
+        assert_eq!((status.leader, status.raft_term), (leader, term), "member {id}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_hand_over_whose_votes_are_lost_ends_well() {
+    let cluster = Cluster::start(3).await;
+    for round in 0..6 {
+        let leader = cluster.leader().await;
+        let [to, third] = others(leader);
+        // It is asked to lead, stands a term above everybody, and nobody hears of it, for a while.
+        cluster.network.hold(to, leader, true);
+        cluster.network.hold(to, third, true);
+        let moved = cluster.store(leader).move_leader(to).await;
+        assert_eq!(moved, Err(Error::Timeout), "round {round}");
+        tokio::time::sleep(Duration::from_millis(500 * round)).await;
+        let took = until_written(&cluster, third).await;
+        assert!(took < Duration::from_secs(5), "round {round}: {took:?} without it");
+        cluster.network.hold(to, leader, false);
+        cluster.network.hold(to, third, false);
+        let took = until_written(&cluster, to).await;
+        assert!(took < Duration::from_secs(3), "round {round}: {took:?} after it was heard again");
+        let term = cluster.store(cluster.leader().await).raft_term();
+        tokio::time::sleep(Duration::from_secs(5)).await;
+        assert_eq!(cluster.store(third).raft_term(), term, "round {round}: they are at peace");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn leases_kept_alive_by_others_outlive_a_leader_that_was_away() {
+    let cluster = Cluster::start(3).await;
+    let leader = cluster.leader().await;
+    let other = others(leader)[0];
+    let store = cluster.store(other).clone();
+    let id = store.lease_grant(LeaseGrant { id: 5, ttl_seconds: 5 }).await.expect("granted").answer.id;
+    store.put(raft::request::Put { lease: id, ..put("a", "v") }).await.expect("put");
+    cluster.network.cut(leader, true);
+    for _ in 0..20 {
+        tokio::time::sleep(Duration::from_secs(1)).await;
+        assert_eq!(store.lease_keep_alive(id).await.expect("renewed").answer, 5);
+    }
+    cluster.network.cut(leader, false);
+    tokio::time::sleep(Duration::from_secs(3)).await;
+    for id in 1..=3 {
+        assert!(cluster.server(id).get("a", 0).await.is_some(), "member {id}: it was renewed 3 s ago");
+    }
+    tokio::time::sleep(Duration::from_secs(4)).await;
+    assert_eq!(cluster.server(leader).get("a", 0).await, None, "it ended");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_watch_at_a_member_that_is_behind_tells_nothing_below_its_start() {
+    let cluster = Cluster::start(3).await;
+    let leader = cluster.leader().await;
+    let behind = others(leader)[0];
+    cluster.network.hold(leader, behind, true);
+    for n in 0..5 {
+        cluster.server(leader).put("k", &n.to_string()).await;
+    }
+    let start_revision = cluster.store(leader).revision() + 1;
+    let mut stream = cluster.store(behind).watch_stream();
+    let watch =
+        WatchCreate { key: bytes("k"), progress_notify: true, start_revision, ..WatchCreate::default() };
+    stream.create(watch);
+    assert!(next(&mut stream).await.created);
+    stream.progress();
+    silent(&mut stream).await;
+    cluster.network.hold(leader, behind, false);
+    while cluster.store(behind).revision() < start_revision - 1 {
+        tokio::time::sleep(Duration::from_millis(10)).await;
+    }
+    stream.progress();
+    silent(&mut stream).await;
+    cluster.server(leader).put("k", "5").await;
+    assert_eq!(events(&next(&mut stream).await), [format!("put k=5@{start_revision}")]);
+    stream.progress();
+    assert_eq!(next(&mut stream).await.revision, start_revision);
+}
+
+#[tokio::test(start_paused = true)]
+async fn progress_of_a_quiet_watch_is_answered_at_once_at_any_member() {
+    let cluster = Cluster::start(3).await;
+    for id in 1..=3 {
+        let revision = cluster.server(id).put("busy", "1").await;
+        let mut stream = cluster.store(id).watch_stream();
+        stream.create(WatchCreate { key: bytes("quiet"), ..WatchCreate::default() });
+        assert!(next(&mut stream).await.created);
+        stream.progress();
+        let progress = next(&mut stream).await;
+        assert_eq!((progress.watch_id, progress.revision), (-1, revision), "at {id}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn what_a_peer_says_again_changes_nothing() {
+    let cluster = recorded().await;
+    let first = cluster.leader().await;
+    cluster.server(first).put("a", "1").await;
+    let second = others(first)[0];
+    cluster.store(first).move_leader(second).await.expect("moved");
+    let third = others(second)[0];
+    let revision = cluster.server(second).put("a", "2").await;
+    let term = cluster.store(second).raft_term();
+    // Votes, entries and heartbeats of the leader that was, word for word, to both others.
+    for to in others(first) {
+        let said = cluster.network.said(first, to);
+        assert!(said.iter().map(Vec::len).sum::<usize>() > 1_000, "it has led: {said:?}");
+        for said in said {
+            let (hello, rest) = said.split_at(frame_len(&said));
+            let (ended, answered) = cluster.network.say(to, hello, rest, Duration::from_secs(1)).await;
+            assert!(!ended && answered > 50, "it is answered as anybody is: {answered} bytes");
+        }
+    }
+    for id in 1..=3 {
+        assert_eq!(cluster.server(id).get("a", 0).await.expect("there").mod_revision, revision, "at {id}");
+    }
+    let status = cluster.store(third).status();
+    assert_eq!((status.leader, status.raft_term), (second, term));
+}
+
+/// Length of the first frame.
+fn frame_len(bytes: &[u8]) -> usize {
+    17 + u32::from_le_bytes(bytes[..4].try_into().expect("four bytes")) as usize
+}
+
+/// A frame as peers write them.
+fn frame(id: u64, kind: u8, body: &[u8]) -> Vec<u8> {
+    let checked = [&id.to_le_bytes()[..], &[kind], body].concat();
+    let len = u32::try_from(body.len()).expect("short");
+    [&len.to_le_bytes()[..], &crc32fast::hash(&checked).to_le_bytes(), &checked].concat()
+}
+
+#[tokio::test(start_paused = true)]
+async fn nonsense_from_a_peer_is_dropped_and_counted() {
+    let cluster = recorded().await;
+    let leader = cluster.leader().await;
+    let victim = others(leader)[0];
+    let said = cluster.network.said(leader, victim).concat();
+    let hello = &said[..frame_len(&said)];
+    let refused = || cluster.store(victim).metrics().peer_refusals;
+    let mut damaged = frame(1, 1, b"entries");
+    damaged[20] ^= 1;
+    let endless = [&u32::MAX.to_le_bytes()[..], &[0; 64]].concat();
+    let early = [hello, &frame(1, 2, &[])].concat();
+    for (hello, rest, ends, why) in [
+        (&b"GET / HTTP/1.1\r\n\r\n and so on"[..], vec![], true, "no peer at all"),
+        (&frame(0, 0, b"hello"), vec![], true, "a hello that is none"),
+        (&early, vec![], true, "more than a hello"),
+        (hello, damaged, true, "a frame that was damaged"),
+        (hello, endless, true, "a frame without end"),
+        (hello, frame(1, 1, &[255; 40]), false, "entries that are none"),
+        (hello, frame(1, 2, &[]), false, "a vote that is none"),
+        (hello, frame(1, 16, &[255; 99]), false, "a request that is none"),
+        (hello, frame(1, 99, &[]), false, "a kind that there is not"),
+    ] {
+        let before = refused();
+        let (ended, _) = cluster.network.say(victim, hello, &rest, Duration::from_millis(300)).await;
+        assert_eq!(ended, ends, "{why}");
+        assert_eq!(refused(), before + 1, "{why}: it is counted");
+    }
+    cluster.server(victim).put("a", "1").await;
+    assert_eq!(cluster.store(victim).status().leader, leader, "nobody else noticed");
+}
+
+#[tokio::test(start_paused = true)]
+async fn whoever_asked_a_leader_and_takes_its_place_does_not_wait_for_it() {
+    let cluster = Cluster::start(3).await;
+    for round in 0..6 {
+        let leader = cluster.leader().await;
+        let others = others(leader);
+        // It hears that both others want to read, and cannot tell them anything.
+        for other in others {
+            cluster.network.hold(leader, other, true);
+        }
+        let read = |id: u64| {
+            let store = cluster.store(id).clone();
+            tokio::spawn(async move { store.range(Range { key: bytes("a"), ..Range::default() }).await })
+        };
+        let reads = others.map(read);
+        while !others.contains(&cluster.store(others[0]).status().leader) {
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
+        for other in others {
+            cluster.network.hold(leader, other, false);
+        }
+        for read in reads {
+            read.await.expect("no panic").unwrap_or_else(|error| panic!("round {round}: {error}"));
+        }
+    }
+}

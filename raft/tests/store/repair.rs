@@ -1,0 +1,210 @@
+//! Damage on one member's disk, and how the others help.
+
+use std::time::Duration;
+
+use engine::check::Damage;
+use engine::{KeyRange, Place, Space, Value};
+use raft::request::Range;
+use raft::{Division, Store};
+
+use crate::harness::cluster::Cluster;
+use crate::harness::{bytes, small};
+
+/// A value that is found again on the disk.
+fn value(n: usize) -> String {
+    format!("<{n:04}>").repeat(150)
+}
+
+/// Writes so much that most of it lies in sealed segments.
+async fn write(cluster: &Cluster) {
+    let leader = cluster.leader().await;
+    for n in 0..300 {
+        cluster.server(leader).put(&format!("k{n:04}"), &value(n)).await;
+    }
+}
+
+/// Reads a value from the member's own disk.
+async fn read(store: &Store, n: usize) -> raft::Result<String> {
+    let range = Range { key: bytes(&format!("k{n:04}")), serializable: true, ..Range::default() };
+    let answer = store.range(range).await?.answer;
+    Ok(String::from_utf8(answer.kvs[0].value.to_vec()).expect("text"))
+}
+
+#[tokio::test(start_paused = true)]
+async fn who_differs_from_the_others_gets_what_they_have() {
+    get_what_they_have(&Division::default()).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn who_differs_gets_the_logs_of_all_groups() {
+    // What is written lies in the logs of two other groups than home.
+    get_what_they_have(&Division { groups: 3, boundaries: ["k", "k0150", "l"].map(str::to_owned).into() })
+        .await;
+}
+
+async fn get_what_they_have(division: &Division) {
+    let mut cluster = Cluster::divided(3, division);
+    cluster.compare_ms = 5_000;
+    for id in 1..=3 {
+        cluster.open(id).await;
+    }
+    for id in 1..=3 {
+        cluster.joined(id).await;
+    }
+    write(&cluster).await;
+    let leader = cluster.leader().await;
+    cluster.store(leader).compact(cluster.store(leader).revision() - 10).await.expect("compacted");
+    tokio::time::sleep(Duration::from_secs(30)).await;
+    assert_eq!(cluster.store(leader).damages(), (0, 0), "all have the same");
+    // Once the leader itself, once another one.
+    for id in [leader % 3 + 1, leader] {
+        let engine = cluster.store(id).engine();
+        let main = engine.revision();
+        let ghost = engine::Write {
+            space: Space::Kv,
+            key: bytes("ghost"),
+            revision: engine::Revision { main, sub: 9 },
+            create: main,
+            version: 1,
+            lease: 0,
+            weight: 1,
+            value: Some(Value::Inline(bytes("boo"))),
+        };
+        engine.apply(&[ghost], main);
+        cluster.give_up(id).await;
+        cluster.join(id).await;
+        cluster.joined(id).await;
+        assert_eq!(cluster.server(id).get("ghost", 0).await, None);
+    }
+}
+
+/// Flips a bit of `pattern` in every file of a member that has it; gives their names.
+fn rot(cluster: &Cluster, id: u64, pattern: &[u8], ends: &str) -> Vec<String> {
+    let disk = &cluster.disks[usize::try_from(id - 1).expect("small")];
+    let mut hit = Vec::new();
+    for name in engine::disk::Disk::list(disk).expect("names") {
+        let bytes = disk.file_bytes(&name).expect("there");
+        if name.ends_with(ends)
+            && let Some(at) = bytes.windows(pattern.len()).position(|window| window == pattern)
+        {
+            disk.flip_bit(&name, at as u64 + 3, 2);
+            hit.push(name);
+        }
+    }
+    hit
+}
+
+async fn healed(store: &Store, what: impl AsyncFn(&Store) -> bool) {
+    for _ in 0..2_000 {
+        if what(store).await {
+            return;
+        }
+        tokio::time::sleep(Duration::from_millis(10)).await;
+    }
+    panic!("it is not healed in 20 s");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_value_that_rots_is_brought_back_by_the_others() {
+    let cluster = Cluster::start(3).await;
+    write(&cluster).await;
+    let id = cluster.leader().await;
+    let store = cluster.store(id);
+    assert_eq!(rot(&cluster, id, value(7).as_bytes(), ".seg").len(), 1);
+    let error = read(store, 7).await.expect_err("it is never served");
+    assert!(error.to_string().contains("corrupt data in"), "{error}");
+    healed(store, async |store| read(store, 7).await.is_ok_and(|found| found == value(7))).await;
+    assert!(store.metrics().mended > 0);
+    // All that the log has can be read too.
+    let log = store.engine().log();
+    for segment in log.sealed() {
+        let (_, first, last) = segment.groups[0];
+        assert_eq!(
+            log.entries(0, first, last + 1, usize::MAX).expect("whole").len() as u64,
+            last + 1 - first
+        );
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_value_in_a_run_is_brought_back_too() {
+    let cluster = Cluster::start(3).await;
+    write(&cluster).await;
+    let id = cluster.leader().await % 3 + 1;
+    let store = cluster.store(id);
+    store.compact(store.revision()).await.expect("compacted");
+    store.defragment().await.expect("given back");
+    // Every third stays, so that the rest moves.
+    for n in (0..300).filter(|n| n % 3 != 0) {
+        cluster.server(id).delete(&format!("k{n:04}")).await;
+    }
+    store.compact(store.revision()).await.expect("compacted");
+    store.defragment().await.expect("given back");
+    let mut keys = Vec::new();
+    let at = store.engine().revision();
+    let all = KeyRange::all();
+    store.engine().scan(Space::Kv, &all, at, engine::Direction::Forward, 1_000, &mut keys).expect("read");
+    let is_in_run =
+        |value: &Option<Value>| matches!(value, Some(Value::Pointer(at)) if at.file.as_run().is_some());
+    let moved = keys.iter().find(|key| is_in_run(&key.value)).expect("some values have moved");
+    let n: usize = String::from_utf8_lossy(&moved.key[1..]).parse().expect("a number");
+    assert_eq!(rot(&cluster, id, value(n).as_bytes(), ".run").len(), 1);
+    read(store, n).await.expect_err("it is never served");
+    healed(store, async |store| read(store, n).await.is_ok_and(|found| found == value(n))).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_damaged_table_costs_the_store_once_the_others_agree() {
+    let mut cluster = Cluster::start(3).await;
+    write(&cluster).await;
+    let id = cluster.leader().await % 3 + 1;
+    let other = id % 3 + 1;
+    let table = |cluster: &Cluster| {
+        let disk = &cluster.disks[usize::try_from(id - 1).expect("small")];
+        let names = engine::disk::Disk::list(disk).expect("names");
+        names.into_iter().rfind(|name| name.ends_with(".tab")).expect("a table")
+    };
+    let name = table(&cluster);
+    assert_eq!(cluster.store(id).engine().place_of(&name), Place::Table);
+    let damage = |reason: &str| Damage { file: name.clone(), offset: 100, reason: reason.to_owned() };
+    // Two members alone would have nothing left if one of them went too.
+    cluster.kill(other).await;
+    cluster.store(id).heal(&damage("first"));
+    let ends = tokio::time::timeout(Duration::from_secs(20), cluster.store(id).failed()).await;
+    assert!(ends.is_err(), "one of the others is not there to agree: {ends:?}");
+    cluster.open(other).await;
+    cluster.joined(other).await;
+    let vote = cluster.store(id).engine().log().vote(0);
+    cluster.give_up(id).await;
+    cluster.join(id).await;
+    cluster.joined(id).await;
+    assert!(cluster.store(id).engine().log().vote(0) >= vote, "it keeps to its votes");
+    for n in [0, 150, 299] {
+        assert_eq!(read(cluster.store(id), n).await.as_deref(), Ok(&*value(n)));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_store_that_cannot_be_opened_is_made_anew_once_the_others_agree() {
+    let mut cluster = Cluster::start(3).await;
+    write(&cluster).await;
+    let id = cluster.leader().await;
+    cluster.kill(id).await;
+    let disk = cluster.disks[usize::try_from(id - 1).expect("small")].clone();
+    let names = engine::disk::Disk::list(&disk).expect("names");
+    let table = names.into_iter().find(|name| name.ends_with(".tab")).expect("a table");
+    let end = disk.file_bytes(&table).expect("there").len() as u64;
+    disk.flip_bit(&table, end - 5, 1);
+    let reason = engine::Engine::open(std::sync::Arc::new(disk), small()).expect_err("it is damaged");
+    // As long as one of the others is away, nothing is given up.
+    let other = id % 3 + 1;
+    cluster.kill(other).await;
+    let early = tokio::time::timeout(Duration::from_secs(10), cluster.renew(id, &reason)).await;
+    assert!(early.is_err(), "nobody agreed: {early:?}");
+    cluster.open(other).await;
+    cluster.joined(other).await;
+    assert_eq!(cluster.renew(id, &reason).await, Ok(true));
+    cluster.join(id).await;
+    cluster.joined(id).await;
+    assert_eq!(read(cluster.store(id), 299).await.as_deref(), Ok(&*value(299)));
+}

@@ -1,0 +1,167 @@
+//! Space of one member: quota, full disk, alarm, and giving back.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use engine::disk::MemoryDisk;
+use raft::request::{Alarm, AlarmKind};
+use raft::{Error, StoreConfig, WatchCreate};
+
+use crate::harness::{Server, bytes, config, events, next, put, small};
+
+/// Overwrites ten keys until there is no space; gives the number of the last put that was taken.
+async fn fill(server: &Server, from: u32) -> u32 {
+    for number in from..from + 100_000 {
+        let key = format!("k{}", number % 10);
+        match server.store.put(put(&key, &format!("{number:0>2000}"))).await {
+            // Background work has its turn.
+            Ok(_) => tokio::time::sleep(Duration::from_millis(1)).await,
+            Err(Error::NoSpace) => return number - 1,
+            Err(error) => panic!("put {number}: {error}"),
+        }
+    }
+    panic!("space never ends");
+}
+
+/// Whether every one of the last ten puts is there.
+async fn check(server: &Server, last: u32) {
+    for number in last - 9..=last {
+        let pair = server.get(&format!("k{}", number % 10), 0).await.expect("there");
+        assert_eq!(pair.value, format!("{number:0>2000}"));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_small_quota_comes_free_by_a_compaction_and_the_alarm_ends_by_itself() {
+    let small_quota = StoreConfig { quota_bytes: 100_000, ..config() };
+    let server = Server::open_with(&MemoryDisk::new(), small(), small_quota).await;
+    let mut last = 0;
+    for round in 0..5 {
+        last = fill(&server, last + 1).await;
+        assert_eq!(server.store.alarms().len(), 1, "round {round}");
+        let refused = server.store.put(put("more", "x")).await;
+        assert!(matches!(refused, Err(Error::NoSpace)), "while the alarm is on: {refused:?}");
+        server.delete("k-none").await;
+        server.store.compact(server.store.revision()).await.expect("compaction goes on");
+        tokio::time::sleep(Duration::from_secs(5)).await;
+        assert_eq!(server.store.alarms(), [], "round {round}: {:?}", server.store.engine().stats());
+        check(&server, last).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_alarm_raised_by_hand_stays() {
+    let server = Server::open(&MemoryDisk::new()).await;
+    let alarm = Alarm { member: server.store.member_id(), kind: AlarmKind::NoSpace };
+    server.store.alarm_raise(alarm).await.expect("raised");
+    tokio::time::sleep(Duration::from_secs(10)).await;
+    assert_eq!(server.store.alarms(), [alarm]);
+    assert_eq!(server.store.alarm_clear(alarm).await.expect("cleared"), [alarm]);
+    assert_eq!(server.store.alarm_clear(alarm).await.expect("nothing to clear is fine"), []);
+    server.put("a", "1").await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn defragmenting_gives_back_what_is_dead_and_a_watch_still_begins_at_the_compaction() {
+    let disk = MemoryDisk::new();
+    let server = Server::open(&disk).await;
+    for number in 0..200 {
+        server.put(&format!("k{}", number % 10), &format!("{number:0>2000}")).await;
+    }
+    let revision = server.store.revision();
+    server.store.compact(revision).await.expect("compacted");
+    server.store.defragment().await.expect("defragmented");
+    let stats = server.store.engine().stats();
+    assert!(stats.db_size_bytes < 2 * 10 * 2000, "twenty kilobytes are alive: {stats:?}");
+    watch_from_the_compaction(&server, revision).await;
+    server.kill().await;
+    watch_from_the_compaction(&Server::open(&disk).await, revision).await;
+}
+
+/// The last put is told of, made at the compaction revision, and nothing before it.
+async fn watch_from_the_compaction(server: &Server, revision: i64) {
+    let mut stream = server.store.watch_stream();
+    let all = |start_revision| WatchCreate {
+        key: bytes("\0"),
+        range_end: bytes("\0"),
+        start_revision,
+        ..WatchCreate::default()
+    };
+    stream.create(all(revision));
+    assert!(next(&mut stream).await.created);
+    assert_eq!(events(&next(&mut stream).await), [format!("put k9={:0>2000}@{revision}", 199)]);
+    stream.create(all(revision - 1));
+    assert!(next(&mut stream).await.created);
+    assert_eq!(next(&mut stream).await.compact_revision, revision);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_full_disk_refuses_puts_and_comes_free_by_compaction_again_and_again() {
+    let disk = MemoryDisk::new();
+    let server = Server::open(&disk).await;
+    server.put("a", "1").await;
+    server.grant(7, 3600).await;
+    disk.set_room(1 << 20);
+    let mut last = 0;
+    for round in 0..3 {
+        last = fill(&server, last + 1).await;
+        assert_eq!(server.store.alarms().len(), 1, "round {round}");
+        server.delete("a").await;
+        assert_eq!(server.store.lease_keep_alive(7).await.expect("renewed").answer, 3600);
+        server.store.compact(server.store.revision()).await.expect("compaction goes on");
+        tokio::time::sleep(Duration::from_secs(10)).await;
+        let stats = server.store.engine().stats();
+        assert_eq!(server.store.alarms(), [], "round {round}: {stats:?}");
+        check(&server, last).await;
+    }
+    server.kill().await;
+    let server = Server::open(&disk).await;
+    check(&server, last).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_start_that_has_much_to_read_leaves_little_to_the_next() {
+    let (disk, mut options) = (MemoryDisk::new(), small());
+    (options.log.segment_bytes, options.memtable_bytes_max) = (512 << 10, 1 << 20);
+    let value = "v".repeat(100_000);
+    for run in 0..4 {
+        // The first one ends before its flush does.
+        options.log_bytes_max_since_flush = if run == 0 { 1 << 30 } else { 4 << 20 };
+        let server = Server::open_with(&disk, options.clone(), config()).await;
+        // Too little for a flush of its own.
+        for n in 0..if run == 0 { 60 } else { 36 } {
+            server.put(&format!("{run} {n}"), &value).await;
+            tokio::time::sleep(Duration::from_millis(20)).await;
+        }
+        let revision = server.store.revision();
+        server.kill().await;
+        let flushed = engine::check::inspect(&(Arc::new(disk.clone()) as _)).expect("whole").applied.revision;
+        let behind = (revision - flushed) * 100_000;
+        assert!(run == 0 || behind <= 5 << 20, "run {run}: {behind} bytes behind the last flush");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn puts_are_refused_while_a_flush_is_overdue_and_taken_again_behind_it() {
+    let options = engine::Options { memtable_bytes_max: 1 << 20, ..engine::Options::default() };
+    let server = Server::open_with(&MemoryDisk::new(), options, config()).await;
+    server.put("a", "1").await;
+    server.upkeep.send_replace(false);
+    let (long, mut taken) = ("k".repeat(50_000), 0);
+    let refusal = loop {
+        match server.store.put(put(&format!("{taken}{long}"), "")).await {
+            Ok(_) => taken += 1,
+            Err(refusal) => break refusal,
+        }
+        let bytes = server.store.engine().stats().memtable_bytes;
+        assert!(bytes < 70 << 20, "memtables of {bytes} bytes");
+    };
+    assert!(matches!(refusal, Error::TooManyRequests), "{refusal:?}");
+    assert_eq!(server.delete("a").await, taken + 3, "the refused put took no revision, a deletion goes on");
+    server.upkeep.send_replace(true);
+    while server.store.engine().stats().flushes == 0 {
+        tokio::time::sleep(Duration::from_millis(10)).await;
+    }
+    server.put("a", "2").await;
+    server.kill().await;
+}

@@ -1,0 +1,577 @@
+//! Who may call what: every method, by every kind of caller, with every shape of request that names a key.
+
+#![allow(clippy::disallowed_methods, reason = "servers run beside the test, which waits for them")]
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use bytes::Bytes;
+use prost::Message;
+use prost_types::FileDescriptorSet;
+use server::auth::AuthSettings;
+use server::auth::jwt::{Jwt, JwtSettings};
+use server::pb::authpb::{Permission, UserAddOptions, permission::Type};
+use server::pb::etcdserverpb::{self as pb, compare, request_op, watch_request};
+use server::pb::keelsonpb as groups;
+use server::pb::v3electionpb::{CampaignRequest, LeaderKey, LeaderRequest, ProclaimRequest, ResignRequest};
+use server::pb::v3lockpb::{LockRequest, UnlockRequest};
+use server::serve::Server;
+use tonic::metadata::MetadataValue;
+use tonic::{Code, Request, Status};
+
+use crate::common::clients::etcdserverpb::auth_client::AuthClient;
+use crate::common::clients::etcdserverpb::kv_client::KvClient;
+use crate::common::clients::etcdserverpb::lease_client::LeaseClient;
+use crate::common::clients::etcdserverpb::maintenance_client::MaintenanceClient;
+use crate::common::{Connection, RawCodec, Running, served_with, settings, soon};
+
+/// The calendar of a server whose logins end, milliseconds.
+static CALENDAR: AtomicU64 = AtomicU64::new(1_000_000);
+const TTL: Duration = Duration::from_secs(300);
+
+const NO_NAME: &str = "etcdserver: user name is empty";
+const BAD_TOKEN: &str = "etcdserver: invalid auth token";
+const DENIED: &str = "etcdserver: permission denied";
+const REFUSALS: [&str; 3] = [NO_NAME, BAD_TOKEN, DENIED];
+
+/// What a role permits: how, and from which key up to which.
+type Permits = &'static [(Type, &'static str, &'static str)];
+
+/// Users beside root, with the role of the same name and what that permits. Of all keys `own/…` concern us.
+const USERS: [(&str, Permits); 4] = [
+    ("owner", &[(Type::Readwrite, "own/", "own/m"), (Type::Readwrite, "own/m", "own0")]),
+    ("writer", &[(Type::Write, "own/", "own0")]),
+    ("reader", &[(Type::Read, "own/a", "")]),
+    ("other", &[(Type::Readwrite, "other/", "other0")]),
+];
+
+/// Sends `message` to a method, with a token; gives its first answer.
+async fn call(
+    connection: &Connection,
+    token: Option<&str>,
+    path: &'static str,
+    message: Vec<u8>,
+) -> Result<Bytes, Status> {
+    let mut client = tonic::client::Grpc::new(connection.clone());
+    client.ready().await.expect("connected");
+    let mut request = Request::new(tokio_stream::once(Bytes::from(message)));
+    if let Some(token) = token {
+        request.metadata_mut().insert("token", token.parse().expect("text"));
+    }
+    let path = http::uri::PathAndQuery::from_static(path);
+    let mut answers = soon(client.streaming(request, path, RawCodec)).await?.into_inner();
+    Ok(soon(answers.message()).await?.unwrap_or_default())
+}
+
+/// How a call ended for whoever wants to know whether it was allowed: the refusal, or nothing.
+async fn refusal(
+    connection: &Connection,
+    token: Option<&str>,
+    path: &'static str,
+    message: Vec<u8>,
+) -> Option<String> {
+    let text = match call(connection, token, path, message).await {
+        Err(status) => status.message().to_owned(),
+        // A watch is refused in its answer.
+        Ok(answer) if path == "/etcdserverpb.Watch/Watch" => {
+            let answer = pb::WatchResponse::decode(answer).expect("an answer");
+            assert_eq!((answer.created, answer.canceled), (true, !answer.cancel_reason.is_empty()));
+            assert_eq!(answer.watch_id, if answer.canceled { -1 } else { 0 }, "clients look at it");
+            let reason = answer.cancel_reason.rsplit_once("desc = ").map(|(_, text)| text.to_owned());
+            reason.unwrap_or(answer.cancel_reason)
+        }
+        Ok(_) => return None,
+    };
+    REFUSALS.contains(&&*text).then_some(text)
+}
+
+async fn log_in(connection: &Connection, name: &str) -> String {
+    let request = pb::AuthenticateRequest { name: name.to_owned(), password: format!("{name}'s") };
+    let answer = soon(AuthClient::new(connection.clone()).authenticate(request)).await;
+    answer.expect("logged in").into_inner().token
+}
+
+/// Makes the users, then turns authentication on.
+async fn introduce(connection: &Connection) {
+    let mut auth = AuthClient::new(connection.clone());
+    let user = |name: &str| pb::AuthUserAddRequest {
+        name: name.to_owned(),
+        password: format!("{name}'s"),
+        ..Default::default()
+    };
+    soon(auth.user_add(user("root"))).await.expect("added");
+    let grant = |name: &str| pb::AuthUserGrantRoleRequest { user: name.to_owned(), role: name.to_owned() };
+    soon(auth.user_grant_role(grant("root"))).await.expect("granted");
+    for (name, permissions) in USERS {
+        soon(auth.user_add(user(name))).await.expect("added");
+        soon(auth.role_add(pb::AuthRoleAddRequest { name: name.to_owned() })).await.expect("added");
+        for (kind, key, range_end) in permissions {
+            let perm =
+                Permission { perm_type: *kind as i32, key: (*key).into(), range_end: (*range_end).into() };
+            let request = pb::AuthRoleGrantPermissionRequest { name: name.to_owned(), perm: Some(perm) };
+            soon(auth.role_grant_permission(request)).await.expect("granted");
+        }
+        soon(auth.user_grant_role(grant(name))).await.expect("granted");
+    }
+    soon(auth.auth_enable(pb::AuthEnableRequest {})).await.expect("enabled");
+}
+
+fn with_auth(wall_clock: fn() -> u64, test: impl AsyncFnOnce(&mut Running)) {
+    let dir = tempfile::tempdir().expect("a directory");
+    let mut settings = settings(dir.path());
+    settings.wall_clock = wall_clock;
+    settings.auth = AuthSettings { bcrypt_cost: 4, token_ttl: TTL, jwt: None };
+    served_with(settings, dir, test);
+}
+
+fn new_password(name: &str, password: &str) -> pb::AuthUserChangePasswordRequest {
+    pb::AuthUserChangePasswordRequest {
+        name: name.to_owned(),
+        password: password.to_owned(),
+        ..Default::default()
+    }
+}
+
+fn range(key: &'static str, end: &'static str) -> pb::RangeRequest {
+    pb::RangeRequest { key: key.into(), range_end: end.into(), ..Default::default() }
+}
+
+fn put(key: &'static str) -> pb::PutRequest {
+    pb::PutRequest { key: key.into(), ..Default::default() }
+}
+
+fn delete(key: &'static str, end: &'static str) -> pb::DeleteRangeRequest {
+    pb::DeleteRangeRequest { key: key.into(), range_end: end.into(), prev_kv: false }
+}
+
+fn op(request: request_op::Request) -> pb::RequestOp {
+    pb::RequestOp { request: Some(request) }
+}
+
+/// A transaction that does this if a compare of `key` holds, which never does.
+fn txn(key: &'static str, success: Vec<pb::RequestOp>) -> pb::TxnRequest {
+    let target_union = Some(compare::TargetUnion::Version(-1));
+    let compare = pb::Compare { key: key.into(), target_union, target: 0, ..Default::default() };
+    pb::TxnRequest { compare: vec![compare], success, failure: Vec::new() }
+}
+
+fn watch(key: &'static str, end: &'static str) -> pb::WatchRequest {
+    let create = pb::WatchCreateRequest { key: key.into(), range_end: end.into(), ..Default::default() };
+    pb::WatchRequest { request_union: Some(watch_request::RequestUnion::CreateRequest(create)) }
+}
+
+/// Who may do it beside root.
+type Allowed = &'static [&'static str];
+const NOBODY: Allowed = &[];
+const ANYBODY: Allowed = &["owner", "writer", "reader", "other"];
+
+/// Leases of the test: 1 holds `own/l`, 2 holds `foreign/l`, 3 what is made of it, 4 the same of others.
+fn calls() -> Vec<(&'static str, Vec<u8>, Allowed, &'static str)> {
+    use request_op::Request::{RequestDeleteRange, RequestPut, RequestRange, RequestTxn};
+    let mut calls: Vec<(&'static str, Vec<u8>, Allowed, &'static str)> = Vec::new();
+    let mut add =
+        |path, message: &dyn Fn() -> Vec<u8>, allowed, why| calls.push((path, message(), allowed, why));
+    macro_rules! calls {
+        ($package:literal: $($path:literal, $message:expr, $allowed:expr, $why:literal;)*) => {
+            $(add(concat!("/", $package, ".", $path), &|| $message.encode_to_vec(), $allowed, $why);)*
+        };
+    }
+    let lock = |name: &'static str, lease| LockRequest { name: name.into(), lease };
+    calls! {
+        "v3lockpb":
+        "Lock/Lock", lock("own/lock", 3), &["owner"], "a lock";
+        "Lock/Lock", lock("foreign/lock", 4), NOBODY, "another's";
+        "Lock/Unlock", UnlockRequest { key: "own/lock/3".into() }, &["owner", "writer"], "a lock";
+        "Lock/Unlock", UnlockRequest { key: "foreign/lock/4".into() }, NOBODY, "another's";
+    }
+    let campaign =
+        |name: &'static str, lease| CampaignRequest { name: name.into(), lease, value: "v".into() };
+    let election = |name: &'static str| LeaderRequest { name: name.into() };
+    let leader =
+        |key: &'static str| Some(LeaderKey { key: key.into(), rev: 1, lease: 3, ..Default::default() });
+    calls! {
+        "v3electionpb":
+        "Election/Campaign", campaign("own/leader", 3), &["owner"], "an election";
+        "Election/Campaign", campaign("foreign/leader", 4), NOBODY, "another's";
+        "Election/Proclaim", ProclaimRequest { leader: leader("own/leader/3"), value: "w".into() }, &["owner"],
+            "who proclaims looks whether it leads";
+        "Election/Proclaim", ProclaimRequest { leader: leader("foreign/leader/4"), value: "w".into() }, NOBODY,
+            "another's";
+        "Election/Leader", election("own/leader"), &["owner"], "an election";
+        "Election/Leader", election("foreign/leader"), NOBODY, "another's";
+        "Election/Observe", election("own/leader"), &["owner"], "an election";
+        "Election/Observe", election("foreign/leader"), NOBODY, "another's";
+        "Election/Resign", ResignRequest { leader: leader("own/leader/3") }, &["owner"], "the same";
+        "Election/Resign", ResignRequest { leader: leader("foreign/leader/4") }, NOBODY, "another's";
+    }
+    calls! {
+        "keelsonpb":
+        "Groups/RangeList", groups::RangeListRequest {}, NOBODY, "who has which keys";
+        "Groups/RangeSplit", groups::RangeSplitRequest { key: "own/a".into() }, NOBODY, "ranges";
+        "Groups/RangeMerge", groups::RangeMergeRequest { key: "own/a".into() }, NOBODY, "ranges";
+        "Groups/RangeMove", groups::RangeMoveRequest { key: "own/a".into(), group: 0 }, NOBODY, "ranges";
+        "Groups/GroupList", groups::GroupListRequest {}, NOBODY, "who leads what";
+        "Groups/GroupLead", groups::GroupLeadRequest { group: 1, member: 0 }, NOBODY, "who leads what";
+        "Groups/GroupAdd", groups::GroupAddRequest {}, NOBODY, "how many groups there are";
+        "Backups/Checkpoint", groups::CheckpointRequest::default(), NOBODY, "all that there is";
+    }
+    let lease = |key, lease| pb::PutRequest { lease, ..put(key) };
+    calls! {
+        "etcdserverpb":
+        "KV/Range", range("own/a", ""), &["owner", "reader"], "a key";
+        "KV/Range", range("own/a", "own/b"), &["owner"], "an interval";
+        "KV/Range", range("own/", "own0"), &["owner"], "one that two permissions make up";
+        "KV/Range", range("own/", "own1"), NOBODY, "one that ends too late";
+        "KV/Range", range("own/a", "\0"), NOBODY, "from a key on";
+        "KV/Range", range("\0", "\0"), NOBODY, "everything";
+        "KV/Range", pb::RangeRequest { serializable: true, count_only: true, ..range("foreign/a", "") },
+            NOBODY, "a count that is local";
+        "KV/RangeStream", range("own/a", ""), &["owner", "reader"], "a key";
+        "KV/RangeStream", range("own/a", "\0"), NOBODY, "from a key on";
+        "KV/Put", put("own/a"), &["owner", "writer"], "a key";
+        "KV/Put", put("foreign/a"), NOBODY, "another's";
+        "KV/Put", pb::PutRequest { prev_kv: true, ..put("own/a") }, &["owner"], "who sees the old value reads";
+        "KV/Put", lease("own/l", 1), &["owner", "writer"], "on a lease with keys of theirs";
+        "KV/Put", lease("own/a", 2), NOBODY, "on a lease with others' keys";
+        "KV/Put", lease("own/b", 3), &["owner", "writer"], "on a lease without any";
+        "KV/DeleteRange", delete("own/x", ""), &["owner", "writer"], "a key";
+        "KV/DeleteRange", delete("own/x", "own/z"), &["owner", "writer"], "an interval";
+        "KV/DeleteRange", delete("own/x", "\0"), NOBODY, "from a key on";
+        "KV/DeleteRange", pb::DeleteRangeRequest { prev_kv: true, ..delete("own/x", "own/z") },
+            &["owner"], "who sees the old values reads";
+        "KV/Txn", pb::TxnRequest::default(), ANYBODY, "nothing";
+        "KV/Txn", txn("own/a", vec![]), &["owner", "reader"], "a compare reads";
+        "KV/Txn", txn("foreign/a", vec![]), NOBODY, "of another's";
+        "KV/Txn", txn("own/a", vec![op(RequestRange(range("own/a", "")))]), &["owner", "reader"], "a range";
+        "KV/Txn", txn("own/a", vec![op(RequestRange(range("own/a", "\0")))]), NOBODY, "one that will not run";
+        "KV/Txn", txn("own/a", vec![op(RequestPut(put("own/a")))]), &["owner"], "a put";
+        "KV/Txn", txn("own/a", vec![op(RequestPut(put("foreign/a")))]), NOBODY, "one that will not run";
+        "KV/Txn", txn("own/a", vec![op(RequestPut(lease("own/a", 2)))]), NOBODY, "on a lease with others' keys";
+        "KV/Txn", txn("own/a", vec![op(RequestDeleteRange(delete("own/x", "")))]), &["owner"], "a deletion";
+        "KV/Txn", txn("own/a", vec![op(RequestDeleteRange(delete("own/x", "\0")))]), NOBODY, "of too much";
+        "KV/Txn", pb::TxnRequest { failure: vec![op(RequestPut(put("own/a")))], ..Default::default() },
+            &["owner", "writer"], "the other branch";
+        "KV/Txn", pb::TxnRequest { failure: vec![op(RequestPut(put("foreign/a")))], ..Default::default() },
+            NOBODY, "the other branch, of another's";
+        "KV/Txn", txn("own/a", vec![op(RequestTxn(txn("own/a", vec![op(RequestPut(put("own/a")))])))]),
+            &["owner"], "a transaction within";
+        "KV/Txn", txn("own/a", vec![op(RequestTxn(txn("own/a", vec![op(RequestPut(put("foreign/a")))])))]),
+            NOBODY, "a transaction within, of another's";
+        "KV/Txn", txn("own/a", vec![op(RequestTxn(txn("foreign/a", vec![])))]), NOBODY, "a compare within";
+        "KV/Compact", pb::CompactionRequest { revision: 1, physical: false }, NOBODY, "everybody's history";
+        "Watch/Watch", watch("own/a", ""), &["owner", "reader"], "a key";
+        "Watch/Watch", watch("own/a", "own/b"), &["owner"], "an interval";
+        "Watch/Watch", watch("own/a", "\0"), NOBODY, "from a key on";
+        "Watch/Watch", watch("", "\0"), NOBODY, "everything";
+        "Watch/Watch", watch("", ""), NOBODY, "the first of all keys";
+        "Lease/LeaseGrant", pb::LeaseGrantRequest { ttl: 60, id: 0 }, ANYBODY, "a lease without keys";
+        "Lease/LeaseKeepAlive", pb::LeaseKeepAliveRequest { id: 1 }, &["owner", "writer"], "keys of theirs";
+        "Lease/LeaseKeepAlive", pb::LeaseKeepAliveRequest { id: 2 }, NOBODY, "others' keys";
+        "Lease/LeaseKeepAlive", pb::LeaseKeepAliveRequest { id: 9 }, ANYBODY, "no lease";
+        "Lease/LeaseTimeToLive", pb::LeaseTimeToLiveRequest { id: 2, keys: false }, ANYBODY, "a time";
+        "Lease/LeaseTimeToLive", pb::LeaseTimeToLiveRequest { id: 1, keys: true }, &["owner"], "with keys";
+        "Lease/LeaseTimeToLive", pb::LeaseTimeToLiveRequest { id: 2, keys: true }, NOBODY, "with others' keys";
+        "Lease/LeaseLeases", pb::LeaseLeasesRequest {}, NOBODY, "some hold others' keys";
+        "Lease/LeaseRevoke", pb::LeaseRevokeRequest { id: 2 }, NOBODY, "which would delete others' keys";
+        "Lease/LeaseRevoke", pb::LeaseRevokeRequest { id: 9 }, ANYBODY, "no lease";
+        "Cluster/MemberList", pb::MemberListRequest { linearizable: true }, ANYBODY, "clients look for members";
+        "Cluster/MemberAdd", pb::MemberAddRequest::default(), NOBODY, "a change of the cluster";
+        "Cluster/MemberRemove", pb::MemberRemoveRequest { id: 1 }, NOBODY, "the same";
+        "Cluster/MemberUpdate", pb::MemberUpdateRequest { id: 1, peer_ur_ls: vec![] }, NOBODY, "the same";
+        "Cluster/MemberPromote", pb::MemberPromoteRequest { id: 1 }, NOBODY, "the same";
+        "Maintenance/Alarm", pb::AlarmRequest::default(), ANYBODY, "which are on";
+        "Maintenance/Alarm", pb::AlarmRequest { action: 2, member_id: 1, alarm: 1 }, NOBODY, "one off";
+        "Maintenance/Status", pb::StatusRequest {}, ANYBODY, "clients look for the leader";
+        "Maintenance/Defragment", pb::DefragmentRequest {}, NOBODY, "costs much";
+        "Maintenance/Hash", pb::HashRequest {}, NOBODY, "of all keys";
+        "Maintenance/HashKV", pb::HashKvRequest { revision: 0 }, NOBODY, "of all keys";
+        "Maintenance/Snapshot", pb::SnapshotRequest {}, NOBODY, "all keys";
+        "Maintenance/MoveLeader", pb::MoveLeaderRequest { target_id: 1 }, NOBODY, "a change of the cluster";
+        "Maintenance/Downgrade", pb::DowngradeRequest::default(), NOBODY, "the same";
+        "Auth/AuthEnable", pb::AuthEnableRequest {}, NOBODY, "though it is on";
+        "Auth/UserAdd", pb::AuthUserAddRequest { name: "new".into(), ..Default::default() }, NOBODY, "a user";
+        "Auth/UserGet", pb::AuthUserGetRequest { name: "owner".into() }, &["owner"], "oneself";
+        "Auth/UserList", pb::AuthUserListRequest {}, NOBODY, "all users";
+        "Auth/UserChangePassword", pb::AuthUserChangePasswordRequest { name: "new".into(), ..Default::default() },
+            NOBODY, "another's password";
+        "Auth/UserGrantRole", pb::AuthUserGrantRoleRequest { user: "new".into(), role: "other".into() },
+            NOBODY, "a role";
+        "Auth/UserRevokeRole", pb::AuthUserRevokeRoleRequest { name: "new".into(), role: "other".into() },
+            NOBODY, "a role";
+        "Auth/UserDelete", pb::AuthUserDeleteRequest { name: "new".into() }, NOBODY, "a user";
+        "Auth/RoleAdd", pb::AuthRoleAddRequest { name: "new".into() }, NOBODY, "a role";
+        "Auth/RoleGet", pb::AuthRoleGetRequest { role: "reader".into() }, &["reader"], "one's own role";
+        "Auth/RoleList", pb::AuthRoleListRequest {}, NOBODY, "all roles";
+        "Auth/RoleGrantPermission", pb::AuthRoleGrantPermissionRequest { name: "new".into(), perm: None },
+            NOBODY, "a permission";
+        "Auth/RoleRevokePermission", pb::AuthRoleRevokePermissionRequest { role: "new".into(), ..Default::default() },
+            NOBODY, "a permission";
+        "Auth/RoleDelete", pb::AuthRoleDeleteRequest { role: "new".into() }, NOBODY, "a role";
+        "Auth/AuthDisable", pb::AuthDisableRequest {}, NOBODY, "the last";
+    }
+    calls
+}
+
+/// Methods that need no credentials.
+const OPEN: [&str; 2] = ["/etcdserverpb.Auth/Authenticate", "/etcdserverpb.Auth/AuthStatus"];
+
+#[test]
+fn every_method_looks_at_who_calls() {
+    let calls = calls();
+    let descriptors: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/descriptors.bin"));
+    let files = FileDescriptorSet::decode(descriptors).expect("build.rs wrote it").file;
+    let services = files.iter().flat_map(|file| file.service.iter().map(|service| (file.package(), service)));
+    let methods: BTreeSet<String> = services
+        .flat_map(|(package, service)| {
+            let path = move |method: &str| format!("/{package}.{}/{method}", service.name());
+            service.method.iter().map(move |method| path(method.name()))
+        })
+        .collect();
+    let known = calls.iter().map(|(path, ..)| *path).chain(OPEN).map(str::to_owned);
+    assert_eq!(known.collect::<BTreeSet<_>>(), methods, "every method has its lines here");
+
+    with_auth(
+        || CALENDAR.load(Ordering::SeqCst),
+        async |running| {
+            let connection = Connection::new(running.client).await;
+            for (id, key) in [(1, Some("own/l")), (2, Some("foreign/l")), (3, None), (4, None)] {
+                let grant = pb::LeaseGrantRequest { ttl: 3600, id };
+                soon(LeaseClient::new(connection.clone()).lease_grant(grant)).await.expect("granted");
+                if let Some(key) = key {
+                    let put = pb::PutRequest { lease: id, ..put(key) };
+                    soon(KvClient::new(connection.clone()).put(put)).await.expect("put");
+                }
+            }
+            introduce(&connection).await;
+            let expired = log_in(&connection, "root").await;
+            CALENDAR.fetch_add(2 * TTL.as_millis() as u64, Ordering::SeqCst);
+            let mut tokens = Vec::new();
+            for (name, _) in USERS {
+                tokens.push((name, log_in(&connection, name).await));
+            }
+            let root = log_in(&connection, "root").await;
+            for (path, message, allowed, why) in calls {
+                let refused = async |token| refusal(&connection, token, path, message.clone()).await;
+                assert_eq!(refused(None).await.as_deref(), Some(NO_NAME), "{path}: {why}: no credentials");
+                for (token, kind) in
+                    [("", "an empty token"), ("abc.1", "a wrong one"), (&*expired, "an expired one")]
+                {
+                    assert_eq!(
+                        refused(Some(token)).await.as_deref(),
+                        Some(BAD_TOKEN),
+                        "{path}: {why}: {kind}"
+                    );
+                }
+                for (name, token) in &tokens {
+                    let want = (!allowed.contains(name)).then_some(DENIED);
+                    assert_eq!(refused(Some(token)).await.as_deref(), want, "{path}: {why}: {name}");
+                }
+                assert_eq!(refused(Some(&root)).await, None, "{path}: {why}: root");
+            }
+            // It is off now.
+            assert_eq!(
+                refusal(&connection, None, "/etcdserverpb.KV/Put", put("a").encode_to_vec()).await,
+                None
+            );
+        },
+    );
+}
+
+/// The request as somebody with a token sends it.
+fn by<T>(token: &str, message: T) -> Request<T> {
+    let mut request = Request::new(message);
+    let token = MetadataValue::try_from(format!("Bearer {token}")).expect("text");
+    request.metadata_mut().insert("authorization", token);
+    request
+}
+
+#[test]
+fn logins_end_with_their_reason_and_survive_a_restart() {
+    with_auth(
+        || 0,
+        async |running| {
+            let connection = Connection::new(running.client).await;
+            introduce(&connection).await;
+            let mut auth = AuthClient::new(connection.clone());
+            let (root, owner, writer) = (
+                log_in(&connection, "root").await,
+                log_in(&connection, "owner").await,
+                log_in(&connection, "writer").await,
+            );
+            let may = async |connection: &Connection, token: &str| {
+                let mut kv = KvClient::new(connection.clone());
+                soon(kv.put(by(token, put("own/a"))))
+                    .await
+                    .map_err(|status| status.message().to_owned())
+                    .map(drop)
+            };
+            assert_eq!(may(&connection, &owner).await, Ok(()));
+
+            // Changes of others end nobody's login, and a role's permissions count at once.
+            let permission = pb::AuthRoleRevokePermissionRequest {
+                role: "writer".into(),
+                key: "own/".into(),
+                range_end: "own0".into(),
+            };
+            soon(auth.role_revoke_permission(by(&root, permission))).await.expect("revoked");
+            assert_eq!(may(&connection, &writer).await, Err(DENIED.to_owned()));
+            assert_eq!(may(&connection, &owner).await, Ok(()));
+
+            running.restart().await;
+            let connection = Connection::new(running.client).await;
+            let mut auth = AuthClient::new(connection.clone());
+            assert_eq!(may(&connection, &owner).await, Ok(()), "it is still logged in");
+
+            let change = new_password("owner", "another");
+            soon(auth.user_change_password(by(&root, change))).await.expect("changed");
+            assert_eq!(may(&connection, &owner).await, Err(BAD_TOKEN.to_owned()), "the password is another");
+            // One of before the cluster was restored: its log was longer.
+            let token = format!("{}.{}", "a".repeat(16), u64::MAX);
+            let refused = tokio::time::timeout(Duration::from_secs(2), may(&connection, &token)).await;
+            assert_eq!(refused.expect("told at once, so that it logs in again"), Err(BAD_TOKEN.to_owned()));
+            for (name, password, code, text, why) in [
+                ("owner", "owner's", Code::InvalidArgument, "the old password"),
+                ("eve", "eve's", Code::InvalidArgument, "nobody"),
+                ("cert", "", Code::Unknown, "who has no password"),
+            ]
+            .map(|(name, password, code, why)| {
+                let text = match code {
+                    Code::Unknown => "auth: authentication failed, password was given for no password user",
+                    _ => "etcdserver: authentication failed, invalid user ID or password",
+                };
+                (name, password, code, text, why)
+            }) {
+                if name == "cert" {
+                    let options = Some(UserAddOptions { no_password: true });
+                    let add = pb::AuthUserAddRequest { name: name.into(), options, ..Default::default() };
+                    soon(auth.user_add(by(&root, add))).await.expect("added");
+                }
+                let request = pb::AuthenticateRequest { name: name.into(), password: password.into() };
+                let refused = soon(auth.authenticate(request)).await.expect_err(why);
+                assert_eq!((refused.code(), refused.message()), (code, text), "{why}");
+            }
+            soon(auth.auth_disable(by(&root, pb::AuthDisableRequest {}))).await.expect("disabled");
+            soon(auth.auth_enable(pb::AuthEnableRequest {})).await.expect("enabled");
+            assert_eq!(may(&connection, &root).await, Err(BAD_TOKEN.to_owned()), "it was off since");
+        },
+    );
+}
+
+#[test]
+fn a_lease_ends_whatever_becomes_of_who_granted_it() {
+    with_auth(
+        || 0,
+        async |running| {
+            let connection = Connection::new(running.client).await;
+            introduce(&connection).await;
+            let root = log_in(&connection, "root").await;
+            let mut leases = LeaseClient::new(connection.clone());
+            soon(leases.lease_grant(by(&root, pb::LeaseGrantRequest { ttl: 1, id: 7 })))
+                .await
+                .expect("granted");
+            let mut kv = KvClient::new(connection.clone());
+            let leased = pb::PutRequest { lease: 7, ..put("own/a") };
+            soon(kv.put(by(&root, leased))).await.expect("put");
+            let change = new_password("root", "another");
+            soon(AuthClient::new(connection).user_change_password(by(&root, change))).await.expect("changed");
+            running.restart().await;
+
+            let connection = Connection::new(running.client).await;
+            let owner = log_in(&connection, "owner").await;
+            let mut kv = KvClient::new(connection);
+            let ended = async {
+                while soon(kv.range(by(&owner, range("own/a", "")))).await.expect("read").into_inner().count
+                    > 0
+                {
+                    tokio::time::sleep(Duration::from_millis(50)).await;
+                }
+            };
+            soon(ended).await;
+        },
+    );
+}
+
+#[test]
+fn signed_tokens_are_good_until_their_user_changes() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let secret = dir.path().join("secret");
+    std::fs::write(&secret, "known to the members").expect("written");
+    let jwt = JwtSettings {
+        method: "HS256".parse().expect("a method"),
+        public_key: None,
+        private_key: Some(secret),
+        ttl: TTL,
+    };
+    let mut settings = settings(&dir.path().join("data"));
+    settings.auth.jwt = Some(Arc::new(Jwt::open(&jwt).expect("a secret")));
+    served_with(settings, dir, async |running| {
+        let connection = Connection::new(running.client).await;
+        introduce(&connection).await;
+        let (root, owner) = (log_in(&connection, "root").await, log_in(&connection, "owner").await);
+        assert_eq!(owner.split('.').count(), 3, "a signed one");
+        let may = async |token: &str| {
+            let answer = soon(KvClient::new(connection.clone()).put(by(token, put("own/a")))).await;
+            answer.map(drop).map_err(|status| (status.code(), status.message().to_owned()))
+        };
+        let mut auth = AuthClient::new(connection.clone());
+        soon(auth.user_delete(by(&root, pb::AuthUserDeleteRequest { name: "other".into() })))
+            .await
+            .expect("gone");
+        assert_eq!(may(&owner).await, Ok(()), "others do not concern it");
+        assert_eq!(may(&owner[1..]).await, Err((Code::Unauthenticated, BAD_TOKEN.to_owned())));
+        let change = new_password("owner", "owner's");
+        soon(auth.user_change_password(by(&root, change))).await.expect("changed");
+        // Clients log in again when they hear that.
+        let old = "etcdserver: revision of auth store is old".to_owned();
+        assert_eq!(may(&owner).await, Err((Code::InvalidArgument, old)));
+        assert_eq!(may(&log_in(&connection, "owner").await).await, Ok(()));
+    });
+}
+
+#[test]
+fn a_backup_has_the_users() {
+    with_auth(
+        || 0,
+        async |running| {
+            let connection = Connection::new(running.client).await;
+            introduce(&connection).await;
+            let root = log_in(&connection, "root").await;
+            let mut maintenance = MaintenanceClient::new(connection.clone());
+            let snapshot = soon(maintenance.snapshot(by(&root, pb::SnapshotRequest {}))).await;
+            let mut blobs = snapshot.expect("begun").into_inner();
+            let mut copy = Vec::new();
+            while let Some(part) = soon(blobs.message()).await.expect("a part") {
+                copy.extend_from_slice(&part.blob);
+            }
+            let folder = tempfile::tempdir().expect("a directory");
+            let file = folder.path().join("copy.db");
+            std::fs::write(&file, copy).expect("written");
+
+            let other = settings(&folder.path().join("data"));
+            server::import::run(&file, &other, &mut |_| ()).expect("imported");
+            let started = tokio::task::spawn_blocking(move || Server::start(other)).await.expect("no panic");
+            let server = started.expect("it starts");
+            let connection = Connection::new(server.addresses()[0]).await;
+            assert_eq!(
+                refusal(&connection, None, "/etcdserverpb.KV/Put", put("own/a").encode_to_vec())
+                    .await
+                    .as_deref(),
+                Some(NO_NAME),
+                "authentication is on"
+            );
+            let writer = log_in(&connection, "writer").await;
+            for (key, want) in [("own/a", None), ("foreign/a", Some(DENIED))] {
+                let refused =
+                    refusal(&connection, Some(&writer), "/etcdserverpb.KV/Put", put(key).encode_to_vec());
+                assert_eq!(refused.await.as_deref(), want, "{key}");
+            }
+            server.stop();
+            tokio::task::spawn_blocking(move || server.wait())
+                .await
+                .expect("no panic")
+                .expect("it ends well");
+        },
+    );
+}

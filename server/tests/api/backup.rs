@@ -1,0 +1,535 @@
+//! Backups of a member that serves, and what is made from them.
+
+#![allow(clippy::disallowed_methods, reason = "the real calendar, and somebody beside the test")]
+
+use std::path::Path;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use server::backup::{At, BackupError, Catalogue, PutBack, Saved, put_back, restore, save};
+use server::client::{Client, ClientOptions};
+use server::diff::{Change, Counts};
+use server::pb::etcdserverpb as pb;
+use server::serve::Settings;
+
+use crate::common::clients::etcdserverpb::kv_client::KvClient;
+use crate::common::clients::etcdserverpb::lease_client::LeaseClient;
+use crate::common::clients::etcdserverpb::maintenance_client::MaintenanceClient;
+use crate::common::{Connection, Running, served_with, settings, soon};
+
+fn now_ms() -> u64 {
+    let now = SystemTime::now().duration_since(UNIX_EPOCH).expect("after 1970");
+    u64::try_from(now.as_millis()).expect("before long")
+}
+
+/// A member whose files are so small that it has many.
+fn small(dir: &Path) -> Settings {
+    let mut settings = settings(dir);
+    settings.wall_clock = now_ms;
+    settings.engine.log.segment_bytes = 256 * 1024;
+    settings.engine.log.prepare_after_bytes = 0;
+    settings.engine.memtable_bytes_max = 64 * 1024;
+    settings
+}
+
+fn served(test: impl AsyncFnOnce(&mut Running)) {
+    let dir = tempfile::tempdir().expect("a directory");
+    served_with(small(dir.path()), dir, test);
+}
+
+async fn client(running: &Running) -> Client {
+    let endpoints = vec![running.client.to_string()];
+    Client::connect(&ClientOptions { endpoints, ..ClientOptions::default() }).await.expect("connected")
+}
+
+async fn backup(running: &Running, folder: &Path) -> Saved {
+    let mut catalogue = Catalogue::open(folder).expect("a folder");
+    let client = client(running).await;
+    loop {
+        match soon(save(&client, &mut catalogue, None, &mut |_| ())).await {
+            Ok(saved) => return saved,
+            // The member hears a little later that the one before has ended.
+            Err(error) => assert!(error.to_string().contains("another backup"), "{error}"),
+        }
+        tokio::time::sleep(Duration::from_millis(10)).await;
+    }
+}
+
+/// Puts `count` values of 3 KB on 200 keys, every seventh on lease 7; gives the last revision.
+async fn write(running: &Running, count: usize) -> i64 {
+    let mut kv = KvClient::new(Connection::new(running.client).await);
+    let mut revision = 0;
+    for n in 0..count {
+        let put = pb::PutRequest {
+            key: format!("k{:03}", n * 7 % 200).into(),
+            value: vec![b'a' + (n % 26) as u8; 3000].into(),
+            lease: if n % 7 == 0 { 7 } else { 0 },
+            ..Default::default()
+        };
+        revision = kv.put(put).await.expect("put").into_inner().header.expect("a header").revision;
+    }
+    revision
+}
+
+async fn grant(running: &Running) {
+    let mut leases = LeaseClient::new(Connection::new(running.client).await);
+    leases.lease_grant(pb::LeaseGrantRequest { ttl: 1234, id: 7 }).await.expect("granted");
+}
+
+async fn compact(running: &Running, revision: i64) {
+    let mut kv = KvClient::new(Connection::new(running.client).await);
+    kv.compact(pb::CompactionRequest { revision, physical: true }).await.expect("compacted");
+}
+
+/// The hash of the history up to `revision`.
+async fn hash(running: &Running, revision: i64) -> (u32, i64, i64) {
+    let mut maintenance = MaintenanceClient::new(Connection::new(running.client).await);
+    let hash = maintenance.hash_kv(pb::HashKvRequest { revision }).await.expect("hashed").into_inner();
+    (hash.hash, hash.compact_revision, hash.header.expect("a header").revision)
+}
+
+/// Restores a moment, and holds the new member against what the old one had.
+fn check(folder: &Path, at: At, (revision, want): (i64, u32)) {
+    let dir = tempfile::tempdir().expect("a directory");
+    let restored = restore(folder, at, &small(dir.path()), &mut |_| ()).expect("restored");
+    assert_eq!(restored.revision, revision, "{at:?}");
+    served_with(small(dir.path()), dir, async |running| {
+        let (found, _, newest) = hash(running, 0).await;
+        assert_eq!((found, newest), (want, revision), "{at:?}");
+        let asked = pb::LeaseTimeToLiveRequest { id: 7, keys: true };
+        let mut leases = LeaseClient::new(Connection::new(running.client).await);
+        let lease = leases.lease_time_to_live(asked).await.expect("told").into_inner();
+        assert_eq!((lease.granted_ttl, lease.keys.len() > 10), (1234, true), "{at:?}");
+        assert_eq!(write(running, 1).await, revision + 1, "it goes on");
+    });
+}
+
+#[test]
+fn every_moment_since_the_compaction_comes_back_and_only_new_files_are_copied() {
+    let folder = tempfile::tempdir().expect("a directory");
+    let mut moments = Vec::new();
+    served(async |running| {
+        grant(running).await;
+        write(running, 900).await;
+        compact(running, 300).await;
+        let first = backup(running, folder.path()).await;
+        assert_eq!((first.backup.oldest, first.backup.revision), (300, 901));
+        assert_eq!(first.copied_bytes, first.backup.bytes());
+        moments.push((At::Revision(300), (300, hash(running, 300).await.0)));
+        moments.push((At::Revision(555), (555, hash(running, 555).await.0)));
+        let revision = write(running, 40).await;
+        moments.push((At::Time(now_ms()), (revision, hash(running, revision).await.0)));
+        tokio::time::sleep(Duration::from_millis(5)).await;
+        // The lease's end is no part of what was before.
+        let mut leases = LeaseClient::new(Connection::new(running.client).await);
+        leases.lease_revoke(pb::LeaseRevokeRequest { id: 7 }).await.expect("revoked");
+        grant(running).await;
+        let revision = write(running, 100).await;
+        let second = backup(running, folder.path()).await;
+        assert_eq!((second.backup.oldest, second.backup.revision), (300, revision));
+        let (copied, all) = (second.copied_bytes, second.backup.bytes());
+        assert!(copied * 3 < all, "{copied} bytes of {all} were copied");
+        moments.push((At::Newest, (revision, hash(running, revision).await.0)));
+        // What is written later, and what is no more, is nothing to the backups.
+        compact(running, revision).await;
+        write(running, 500).await;
+        MaintenanceClient::new(Connection::new(running.client).await)
+            .defragment(pb::DefragmentRequest {})
+            .await
+            .expect("defragmented");
+    });
+    for (at, want) in moments {
+        check(folder.path(), at, want);
+    }
+    let dir = tempfile::tempdir().expect("a directory");
+    for (at, text) in [
+        (At::Revision(299), "no backup has that revision"),
+        (At::Revision(5000), "no backup has that revision"),
+        (At::Time(now_ms() + 1000), "no backup has that time"),
+        (At::Time(5), "no backup has that time"),
+    ] {
+        let error = restore(folder.path(), at, &small(dir.path()), &mut |_| ()).expect_err(text).to_string();
+        assert!(error.contains(text) && error.contains("revisions 300 to 901"), "{at:?}: {error}");
+        assert_eq!(std::fs::read_dir(dir.path()).expect("there").count(), 0, "{at:?}: nothing was begun");
+    }
+}
+
+#[test]
+fn a_backup_that_was_cut_off_is_none_and_the_next_one_goes_on() {
+    let folder = tempfile::tempdir().expect("a directory");
+    served(async |running| {
+        grant(running).await;
+        write(running, 600).await;
+        let mut catalogue = Catalogue::open(folder.path()).expect("a folder");
+        let client = client(running).await;
+        let (halfway, is_halfway) = tokio::sync::oneshot::channel();
+        let mut halfway = Some(halfway);
+        let mut told = |at: server::backup::Progress| {
+            if at.copied > at.new / 2
+                && let Some(halfway) = halfway.take()
+            {
+                halfway.send(()).expect("awaited");
+            }
+        };
+        // Slow enough to be caught.
+        tokio::select! {
+            saved = save(&client, &mut catalogue, Some(3_000_000), &mut told) => panic!("not cut off: {saved:?}"),
+            told = soon(is_halfway) => told.expect("it goes on"),
+        }
+        let busy = Catalogue::open(folder.path()).expect_err("one at a time").to_string();
+        assert!(busy.contains("folder of backups") && busy.contains("in use by another process"), "{busy}");
+        let reader = Catalogue::open_read_only(folder.path()).expect("who reads keeps nobody out");
+        assert!(reader.backups().is_empty());
+        drop(catalogue);
+        // The member hears of it soon.
+        let saved = loop {
+            let mut catalogue = Catalogue::open(folder.path()).expect("a folder");
+            match soon(save(&client, &mut catalogue, None, &mut |_| ())).await {
+                Ok(saved) => break saved,
+                Err(error) => assert!(error.to_string().contains("another backup"), "{error}"),
+            }
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        };
+        assert_eq!(saved.backup.revision, 601);
+    });
+}
+
+#[test]
+fn damage_is_found_and_old_backups_go_with_their_files() {
+    let folder = tempfile::tempdir().expect("a directory");
+    served(async |running| {
+        grant(running).await;
+        write(running, 300).await;
+        backup(running, folder.path()).await;
+        write(running, 300).await;
+        compact(running, 600).await;
+        MaintenanceClient::new(Connection::new(running.client).await)
+            .defragment(pb::DefragmentRequest {})
+            .await
+            .expect("defragmented");
+        backup(running, folder.path()).await;
+    });
+    std::fs::write(folder.path().join("notes"), "mine").expect("written");
+    let size = || -> u64 {
+        let files = std::fs::read_dir(folder.path()).expect("there").map(|entry| entry.expect("read"));
+        files.map(|entry| entry.metadata().expect("read").len()).sum()
+    };
+    let before = size();
+    let mut catalogue = Catalogue::open(folder.path()).expect("a folder");
+    assert_eq!(catalogue.prune(1).expect("pruned"), 1);
+    assert!(size() < before, "{} bytes of {before}", size());
+    assert!(folder.path().join("notes").exists());
+    let newest = catalogue.backups()[0].clone();
+    assert_eq!(newest.revision, 601);
+    catalogue.check(&newest, &mut |_| ()).expect("whole");
+    let files = std::fs::read_dir(folder.path()).expect("there").map(|entry| entry.expect("read").path());
+    let largest = files.max_by_key(|path| path.metadata().expect("read").len()).expect("there are files");
+    let mut bytes = std::fs::read(&largest).expect("read");
+    let middle = bytes.len() / 2;
+    bytes[middle] ^= 1;
+    std::fs::write(&largest, &bytes).expect("written");
+    let error = catalogue.check(&newest, &mut |_| ()).expect_err("damaged");
+    let name = largest.display().to_string();
+    assert!(matches!(&error, BackupError::Damaged { file, .. } if *file == name), "{name}: {error}");
+    std::fs::write(&largest, &bytes[..middle]).expect("written");
+    let error = catalogue.check(&newest, &mut |_| ()).expect_err("cut short").to_string();
+    assert!(error.contains("bytes of"), "{error}");
+}
+
+#[test]
+fn a_revision_is_that_of_the_time_since_the_last_restore() {
+    let folder = tempfile::tempdir().expect("a directory");
+    let mut before = 0;
+    served(async |running| {
+        for value in ["old2", "old3", "old4", "old5", "old6", "old7", "old8", "old9"] {
+            put(running.client, "own/k", value, 0).await;
+        }
+        before = now_ms();
+        tokio::time::sleep(Duration::from_millis(5)).await;
+        backup(running, folder.path()).await;
+    });
+    std::thread::sleep(Duration::from_millis(5));
+    let dir = tempfile::tempdir().expect("a directory");
+    restore(folder.path(), At::Revision(3), &small(dir.path()), &mut |_| ()).expect("restored");
+    let between = now_ms();
+    std::thread::sleep(Duration::from_millis(5));
+    served_with(small(dir.path()), dir, async |running| {
+        for value in ["new4", "new5", "new6", "new7"] {
+            put(running.client, "own/k", value, 0).await;
+        }
+        backup(running, folder.path()).await;
+        put(running.client, "own/k", "new8", 0).await;
+        let client = client(running).await;
+        for (at, want, why) in [
+            (At::Revision(3), Ok("old3"), "both pasts have it"),
+            (At::Revision(5), Ok("new5"), "another one had that number before"),
+            (At::Revision(9), Err("name the time"), "nobody knows whether it will come again"),
+            (At::Time(before), Ok("old9"), "a time is of one past alone"),
+            (At::Time(between), Err("no backup has that time"), "nothing served then"),
+        ] {
+            let back =
+                put_back(&client, folder.path(), b"own/", PutBack { at, ..PutBack::default() }, &mut |_| ())
+                    .await;
+            match want {
+                Ok(want) => {
+                    back.expect(why);
+                    assert_eq!(own(running).await[0].1, want, "{at:?}: {why}");
+                }
+                Err(want) => {
+                    let error = back.expect_err(why).to_string();
+                    assert!(error.contains(want), "{at:?}: {why}: {error}");
+                }
+            }
+        }
+    });
+}
+
+#[test]
+fn a_moment_that_was_restored_twice_has_two_futures() {
+    let folder = tempfile::tempdir().expect("a directory");
+    let mut moment = 0;
+    served(async |running| {
+        put(running.client, "own/k", "old2", 0).await;
+        moment = now_ms();
+        tokio::time::sleep(Duration::from_millis(5)).await;
+        backup(running, folder.path()).await;
+    });
+    for (future, values) in [("first", 5), ("second", 7)] {
+        let dir = tempfile::tempdir().expect("a directory");
+        restore(folder.path(), At::Time(moment), &small(dir.path()), &mut |_| ()).expect("restored");
+        served_with(small(dir.path()), dir, async |running| {
+            let mut revision = 2;
+            for value in 0..values {
+                put(running.client, "own/k", &format!("{future}{value}"), 0).await;
+                revision += 1;
+            }
+            // What the first one had is no longer in this one.
+            compact(running, revision).await;
+            backup(running, folder.path()).await;
+        });
+    }
+    let dir = tempfile::tempdir().expect("a directory");
+    let error = restore(folder.path(), At::Revision(7), &small(dir.path()), &mut |_| ());
+    let error = error.expect_err("the first future's, and none of the second").to_string();
+    assert!(error.contains("name the time"), "{error}");
+}
+
+/// All keys that begin with `own/`, with value and lease.
+async fn own(running: &Running) -> Vec<(String, String, i64)> {
+    let all = pb::RangeRequest { key: "own/".into(), range_end: "own0".into(), ..Default::default() };
+    let mut kv = KvClient::new(Connection::new(running.client).await);
+    let found = kv.range(all).await.expect("read").into_inner().kvs;
+    let text = |bytes: &[u8]| String::from_utf8(bytes.to_vec()).expect("text");
+    found.into_iter().map(|pair| (text(&pair.key), text(&pair.value), pair.lease)).collect()
+}
+
+async fn put(address: std::net::SocketAddr, key: &str, value: &str, lease: i64) {
+    let request = pb::PutRequest {
+        key: key.to_owned().into(),
+        value: value.to_owned().into(),
+        lease,
+        ..Default::default()
+    };
+    KvClient::new(Connection::new(address).await).put(request).await.expect("put");
+}
+
+#[test]
+fn keys_go_back_into_a_store_that_serves_but_not_over_somebody_elses_change() {
+    let folder = tempfile::tempdir().expect("a directory");
+    served(async |running| {
+        grant(running).await;
+        let address = running.client;
+        for key in ["other", "own/changed", "own/contested", "own/gone", "own/same"] {
+            put(address, key, "old", 0).await;
+        }
+        backup(running, folder.path()).await;
+        for key in ["other", "own/changed", "own/contested", "own/new"] {
+            put(address, key, "new", 7).await;
+        }
+        let delete = pb::DeleteRangeRequest { key: "own/gone".into(), ..Default::default() };
+        KvClient::new(Connection::new(address).await).delete_range(delete).await.expect("deleted");
+        let before = own(running).await;
+        let client = client(running).await;
+
+        let rehearsal = PutBack { is_rehearsal: true, deletes: true, ..PutBack::default() };
+        let back = put_back(&client, folder.path(), b"own/", rehearsal, &mut |_| ()).await.expect("told");
+        assert_eq!(back.counts, Counts { created: 1, changed: 2, deleted: 1 });
+        assert_eq!(own(running).await, before, "nothing was done");
+
+        let mut each = |change: &Change| {
+            if matches!(change, Change::Changed(there, _) if there.key == "own/contested") {
+                // Somebody else is faster.
+                let other = std::thread::spawn(move || {
+                    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+                    runtime.expect("a runtime").block_on(put(address, "own/contested", "theirs", 0));
+                });
+                other.join().expect("put");
+            }
+        };
+        let how = PutBack::default();
+        let back = soon(put_back(&client, folder.path(), b"own/", how, &mut each)).await.expect("put back");
+        assert_eq!((back.counts.created, back.counts.changed, back.counts.deleted), (1, 2, 0));
+        assert_eq!(back.left, ["own/contested"]);
+        let want = [
+            ("own/changed", "old", 7),
+            ("own/contested", "theirs", 0),
+            ("own/gone", "old", 0),
+            ("own/new", "new", 7),
+            ("own/same", "old", 0),
+        ];
+        let now = own(running).await;
+        let now: Vec<_> = now.iter().map(|(key, value, lease)| (&**key, &**value, *lease)).collect();
+        assert_eq!(now, want);
+
+        let how = PutBack { deletes: true, at: At::Revision(6), ..PutBack::default() };
+        put_back(&client, folder.path(), b"", how, &mut |_| ()).await.expect("put back");
+        let now: Vec<_> = own(running).await.into_iter().map(|(key, value, _)| (key, value)).collect();
+        let old = ["own/changed", "own/contested", "own/gone", "own/same"];
+        assert_eq!(now, old.map(|key| (key.to_owned(), "old".to_owned())));
+    });
+}
+
+/// Files in `folder` that may belong to several backups.
+fn shared(folder: &Path) -> Vec<std::path::PathBuf> {
+    let files = std::fs::read_dir(folder).expect("there").map(|entry| entry.expect("read").path());
+    let is_shared = |path: &std::path::PathBuf| {
+        let name = path.file_name().expect("a name").to_string_lossy().into_owned();
+        name.ends_with(".seg") && !name.contains('T')
+    };
+    files.filter(is_shared).collect()
+}
+
+#[test]
+fn what_was_lost_in_the_folder_is_copied_anew() {
+    let folder = tempfile::tempdir().expect("a directory");
+    served(async |running| {
+        grant(running).await;
+        write(running, 300).await;
+        backup(running, folder.path()).await;
+        let files = shared(folder.path());
+        assert!(files.len() > 1, "{files:?}");
+        for (n, file) in files.iter().enumerate() {
+            if n == 0 {
+                std::fs::remove_file(file).expect("removed");
+            } else {
+                std::fs::write(file, "cut short").expect("written");
+            }
+        }
+        backup(running, folder.path()).await;
+    });
+    let catalogue = Catalogue::open_read_only(folder.path()).expect("a folder");
+    assert_eq!(catalogue.backups().len(), 2);
+    for backup in catalogue.backups() {
+        catalogue.check(backup, &mut |_| ()).expect("whole again");
+    }
+}
+
+#[test]
+fn what_a_backup_that_was_cut_off_cannot_pass_on_goes_with_the_next() {
+    let folder = tempfile::tempdir().expect("a directory");
+    let left = ["20200101T000000.000Z-MANIFEST-000001", "20200101T000000.000Z-00000009.seg.part"];
+    for name in left.into_iter().chain(["0badcafe-00000099.tab", "notes.part"]) {
+        std::fs::write(folder.path().join(name), "left").expect("written");
+    }
+    served(async |running| {
+        grant(running).await;
+        write(running, 10).await;
+        backup(running, folder.path()).await;
+    });
+    assert!(left.iter().all(|name| !folder.path().join(name).exists()));
+    assert!(folder.path().join("0badcafe-00000099.tab").exists(), "the member may still have it");
+    assert!(folder.path().join("notes.part").exists(), "somebody's");
+}
+
+#[test]
+fn a_backup_by_a_clock_that_was_ahead_is_not_the_newest_for_ever() {
+    let folder = tempfile::tempdir().expect("a directory");
+    served(async |running| {
+        grant(running).await;
+        write(running, 10).await;
+        backup(running, folder.path()).await;
+        let mut catalogue = Catalogue::open(folder.path()).expect("a folder");
+        // As if the clock had said another year.
+        let mut early = serde_json::to_value(&catalogue.backups()[0]).expect("plain data");
+        early["made_ms"] = 4_102_444_800_123u64.into();
+        let disk = engine::disk::MemoryDisk::new();
+        raft::sealed_json::store(&disk, "x", &early).expect("written");
+        catalogue.prune(1).expect("nothing to remove");
+        drop(catalogue);
+        let mut files =
+            std::fs::read_dir(folder.path()).expect("there").map(|entry| entry.expect("read").path());
+        let old = files.find(|path| path.extension().is_some_and(|end| end == "backup")).expect("one");
+        std::fs::remove_file(old).expect("removed");
+        let file = engine::disk::Disk::open(&disk, "x").expect("there");
+        let mut text = vec![0; file.len().expect("known") as usize];
+        file.read_at(0, &mut text).expect("read");
+        std::fs::write(folder.path().join("21000101T000000.123Z.backup"), text).expect("written");
+
+        write(running, 10).await;
+        let saved = backup(running, folder.path()).await;
+        let mut catalogue = Catalogue::open(folder.path()).expect("a folder");
+        assert_eq!(catalogue.backups().last(), Some(&saved.backup), "the last one made is the newest");
+        assert_eq!(catalogue.prune(1).expect("pruned"), 1);
+        assert_eq!(catalogue.backups(), [saved.backup]);
+    });
+}
+
+#[test]
+fn large_values_go_back_too() {
+    let folder = tempfile::tempdir().expect("a directory");
+    served(async |running| {
+        let old = "o".repeat(900_000);
+        for key in ["own/a", "own/b", "own/c"] {
+            put(running.client, key, &old, 0).await;
+        }
+        backup(running, folder.path()).await;
+        for key in ["own/a", "own/b", "own/c"] {
+            put(running.client, key, "new", 0).await;
+        }
+        let client = client(running).await;
+        put_back(&client, folder.path(), b"own/", PutBack::default(), &mut |_| ()).await.expect("put back");
+        assert!(own(running).await.iter().all(|(_, value, _)| *value == old));
+    });
+}
+
+#[test]
+fn one_backup_that_cannot_be_read_does_not_keep_anybody_from_the_others() {
+    let folder = tempfile::tempdir().expect("a directory");
+    let newest = |folder: &Path| {
+        let files = std::fs::read_dir(folder).expect("there").map(|entry| entry.expect("read").path());
+        files.filter(|path| path.extension().is_some_and(|end| end == "backup")).max().expect("one")
+    };
+    served(async |running| {
+        grant(running).await;
+        write(running, 10).await;
+        backup(running, folder.path()).await;
+        write(running, 10).await;
+        backup(running, folder.path()).await;
+        std::fs::write(newest(folder.path()), "").expect("written");
+        let dir = tempfile::tempdir().expect("a directory");
+        let error = restore(folder.path(), At::Newest, &small(dir.path()), &mut |_| ())
+            .expect_err("is it the newest?");
+        assert!(error.to_string().contains("damaged"), "{error}");
+        restore(folder.path(), At::Revision(11), &small(dir.path()), &mut |_| ())
+            .expect("the first one has it");
+        backup(running, folder.path()).await;
+        let dir = tempfile::tempdir().expect("a directory");
+        restore(folder.path(), At::Newest, &small(dir.path()), &mut |_| ()).expect("a newer one is whole");
+    });
+}
+
+#[test]
+fn a_new_directory_may_be_the_root_of_a_file_system() {
+    let folder = tempfile::tempdir().expect("a directory");
+    served(async |running| {
+        grant(running).await;
+        write(running, 10).await;
+        backup(running, folder.path()).await;
+    });
+    let dir = tempfile::tempdir().expect("a directory");
+    std::fs::create_dir(dir.path().join("lost+found")).expect("made");
+    std::fs::write(dir.path().join("LOCK"), "").expect("a start that was refused leaves it");
+    restore(folder.path(), At::Newest, &small(dir.path()), &mut |_| ()).expect("restored");
+    served_with(small(dir.path()), dir, async |running| {
+        assert_eq!(hash(running, 0).await.2, 11);
+    });
+}

@@ -1,0 +1,245 @@
+//! What surrounds a call: compression, deadlines, metadata, and streams that are given up.
+
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use bytes::Bytes;
+use server::pb::etcdserverpb::watch_request::RequestUnion;
+use server::pb::etcdserverpb::{
+    LeaseKeepAliveRequest, PutRequest, RangeRequest, TxnRequest, WatchCreateRequest, WatchRequest,
+    WatchResponse,
+};
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::TcpStream;
+use tokio::sync::mpsc;
+use tokio_stream::wrappers::UnboundedReceiverStream;
+use tonic::codec::CompressionEncoding::Gzip;
+use tonic::{Code, Request, Streaming};
+
+use crate::common::clients::etcdserverpb::kv_client::KvClient;
+use crate::common::clients::etcdserverpb::lease_client::LeaseClient;
+use crate::common::clients::etcdserverpb::watch_client::WatchClient;
+use crate::common::{Connection, Running, page, served, soon};
+
+fn put(key: &str, len: usize) -> PutRequest {
+    PutRequest {
+        key: Bytes::copy_from_slice(key.as_bytes()),
+        value: vec![b'v'; len].into(),
+        ..Default::default()
+    }
+}
+
+fn range(key: &str, range_end: &str) -> RangeRequest {
+    let bytes = |text: &str| Bytes::copy_from_slice(text.as_bytes());
+    RangeRequest { key: bytes(key), range_end: bytes(range_end), ..Default::default() }
+}
+
+/// A stream of watches; it ends once what it is asked with is dropped.
+struct Watching {
+    _requests: mpsc::UnboundedSender<WatchRequest>,
+    answers: Streaming<WatchResponse>,
+}
+
+/// Watches the keys from `key` on.
+async fn watch(client: &mut WatchClient<Connection>, key: &str) -> Watching {
+    let (requests, queue) = mpsc::unbounded_channel();
+    let create = WatchCreateRequest {
+        key: Bytes::copy_from_slice(key.as_bytes()),
+        range_end: Bytes::from_static(b"\0"),
+        ..Default::default()
+    };
+    let request_union = Some(RequestUnion::CreateRequest(create));
+    requests.send(WatchRequest { request_union }).expect("the queue is open");
+    let answers = soon(client.watch(UnboundedReceiverStream::new(queue))).await.expect("begun").into_inner();
+    let mut watching = Watching { _requests: requests, answers };
+    assert!(watching.next().await.created);
+    watching
+}
+
+impl Watching {
+    async fn next(&mut self) -> WatchResponse {
+        soon(self.answers.message()).await.expect("it goes on").expect("it goes on")
+    }
+}
+
+/// The number after `name` on the page of metrics.
+async fn metric(running: &Running, name: &str) -> f64 {
+    let text = page(running.metrics, "GET", "/metrics").await.text;
+    let line = text.lines().find_map(|line| line.strip_prefix(name)).unwrap_or_else(|| panic!("no {name}"));
+    line.trim().parse().expect("a number")
+}
+
+#[test]
+fn calls_may_be_compressed_both_ways() {
+    served(async |running| {
+        let connection = Connection::new(running.client).await;
+        let mut kv = KvClient::new(connection.clone()).send_compressed(Gzip).accept_compressed(Gzip);
+        let mut watches = WatchClient::new(connection.clone()).send_compressed(Gzip).accept_compressed(Gzip);
+        let mut watching = watch(&mut watches, "a").await;
+        for n in 0..40 {
+            kv.put(put(&format!("k{n:02}"), 10_000)).await.expect("put");
+        }
+        assert_eq!(watching.next().await.events[0].kv.as_ref().expect("a pair").value.len(), 10_000);
+        let small = kv.range(range("k00", "")).await.expect("range");
+        assert_eq!(small.metadata().get("grpc-encoding").expect("compressed"), "gzip");
+        assert_eq!(small.into_inner().kvs[0].value.len(), 10_000);
+        let large = kv.range(range("k", "l")).await.expect("range").into_inner();
+        assert_eq!(large.kvs.len(), 40, "what comes in pieces comes as it is");
+        kv.txn(TxnRequest::default()).await.expect("txn");
+        let mut leases = LeaseClient::new(connection.clone()).send_compressed(Gzip).accept_compressed(Gzip);
+        let once = tokio_stream::once(LeaseKeepAliveRequest { id: 7 });
+        let mut kept = leases.lease_keep_alive(once).await.expect("begun").into_inner();
+        assert_eq!(kept.message().await.expect("answered").expect("answered").ttl, 0);
+
+        let mut plain = KvClient::new(connection).accept_compressed(Gzip);
+        let answer = plain.put(put("a", 1)).await.expect("put");
+        assert!(answer.metadata().get("grpc-encoding").is_none(), "nobody compressed the request");
+        let bomb = kv.put(put("a", 200 << 20)).await.expect_err("200 MiB in 200 kB");
+        assert_eq!(bomb.code(), Code::ResourceExhausted);
+        assert_eq!(bomb.message(), "grpc: received message after decompression larger than max 2097152");
+    });
+}
+
+#[test]
+fn calls_end_at_the_clients_deadline() {
+    served(async |running| {
+        let connection = Connection::new(running.client).await;
+        let mut kv = KvClient::new(connection.clone());
+        // Set as metadata, since a client's own clock would end the call first.
+        for (timeout, want, why) in [
+            ("1n", Some(Code::DeadlineExceeded), "over before it began"),
+            ("10S", None, "time enough"),
+            ("99999999H", None, "more than a clock has"),
+            ("1x", Some(Code::Internal), "no timeout at all"),
+        ] {
+            let mut request = Request::new(range("a", ""));
+            request.metadata_mut().insert("grpc-timeout", timeout.parse().expect("text"));
+            assert_eq!(kv.range(request).await.err().map(|status| status.code()), want, "{timeout}: {why}");
+        }
+        let mut watches = WatchClient::new(connection.clone());
+        let (requests, queue) = mpsc::unbounded_channel();
+        let create = WatchCreateRequest { key: Bytes::from("a"), ..Default::default() };
+        let request_union = Some(RequestUnion::CreateRequest(create));
+        requests.send(WatchRequest { request_union }).expect("the queue is open");
+        let mut request = Request::new(UnboundedReceiverStream::new(queue));
+        request.metadata_mut().insert("grpc-timeout", "500m".parse().expect("text"));
+        let mut answers = watches.watch(request).await.expect("begun").into_inner();
+        assert!(soon(answers.message()).await.expect("created").expect("created").created);
+        assert_eq!(metric(running, "etcd_debugging_mvcc_watcher_total").await, 1.0);
+        let ended = soon(answers.message()).await.expect_err("half a second is over");
+        assert_eq!((ended.code(), ended.message()), (Code::DeadlineExceeded, "context deadline exceeded"));
+        assert_eq!(metric(running, "etcd_debugging_mvcc_watcher_total").await, 0.0, "nothing is left of it");
+    });
+}
+
+#[test]
+fn metadata_may_be_long() {
+    served(async |running| {
+        let connection = Connection::new(running.client).await;
+        let mut kv = KvClient::new(connection.clone());
+        for (fields, len) in [(1, 4 << 10), (1, 64 << 10), (1, 256 << 10), (300, 20)] {
+            let mut request = Request::new(put("a", 1));
+            for n in 0..fields {
+                let name: tonic::metadata::MetadataKey<_> = format!("trace-{n}").parse().expect("a name");
+                request.metadata_mut().insert(name, "t".repeat(len).parse().expect("text"));
+            }
+            kv.put(request).await.unwrap_or_else(|refused| panic!("{fields} of {len}: {refused}"));
+        }
+    });
+}
+
+/// Begins 100 watches and 25 ranges, and gives all of them up at once.
+async fn burst(connection: &Connection) {
+    let mut calls = tokio::task::JoinSet::new();
+    for n in 0..125 {
+        let connection = connection.clone();
+        calls.spawn(async move {
+            if n % 5 == 4 {
+                drop(KvClient::new(connection).range(range("a", "z")).await);
+            } else {
+                watch(&mut WatchClient::new(connection), "a").await;
+                std::future::pending::<()>().await;
+            }
+        });
+    }
+    tokio::task::yield_now().await;
+    drop(calls);
+    tokio::task::yield_now().await;
+}
+
+#[test]
+fn a_watch_outlives_bursts_of_others_on_its_connection() {
+    served(async |running| {
+        let connection = Connection::new(running.client).await;
+        let mut watching = watch(&mut WatchClient::new(connection.clone()), "a").await;
+        let mut other = KvClient::new(Connection::new(running.client).await);
+        for n in 0..30 {
+            burst(&connection).await;
+            soon(other.put(put(&format!("k{n}"), 1))).await.expect("put");
+            let told = watching.next().await;
+            assert_eq!(told.events[0].kv.as_ref().expect("a pair").key, format!("k{n}"));
+        }
+        for _ in 0..100 {
+            if metric(running, "etcd_debugging_mvcc_watcher_total").await == 1.0 {
+                return;
+            }
+            tokio::time::sleep(Duration::from_millis(50)).await;
+        }
+        panic!("watchers are left of those that were given up");
+    });
+}
+
+/// A frame of HTTP/2.
+fn frame(kind: u8, flags: u8, stream: u32, body: &[u8]) -> Vec<u8> {
+    let len = u32::try_from(body.len()).expect("short").to_be_bytes();
+    [&len[1..], &[kind, flags], &stream.to_be_bytes(), body].concat()
+}
+
+/// What begins a watch and resets it at once, on one stream after the other.
+fn given_up(streams: std::ops::Range<u32>) -> Vec<u8> {
+    let path = b"/etcdserverpb.Watch/Watch";
+    let kind = b"application/grpc";
+    // POST, http, a path and a content type, by their numbers in HPACK's table.
+    let headers = [&[0x83, 0x86, 0x04, 25][..], path, &[0x0f, 0x10, 16], kind].concat();
+    let both = |n: u32| [frame(1, 4, 2 * n + 1, &headers), frame(3, 0, 2 * n + 1, &[0, 0, 0, 8])].concat();
+    streams.flat_map(both).collect()
+}
+
+const RESETS: u32 = 200_000;
+
+/// Resets streams as fast as they are read.
+async fn attack(server: SocketAddr) {
+    let mut attack = TcpStream::connect(server).await.expect("it listens");
+    attack.write_all(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n").await.expect("sent");
+    attack.write_all(&frame(4, 0, 0, &[])).await.expect("sent");
+    let (mut from, mut to) = attack.into_split();
+    tokio::spawn(async move { while from.read(&mut [0; 65_536]).await.is_ok_and(|len| len > 0) {} });
+    for first in (0..RESETS).step_by(1000) {
+        to.write_all(&given_up(first..first + 1000)).await.expect("it is read");
+    }
+}
+
+#[test]
+fn endless_resets_harm_nobody_else() {
+    served(async |running| {
+        let attackers = tokio::runtime::Builder::new_multi_thread()
+            .worker_threads(1)
+            .enable_all()
+            .build()
+            .expect("a runtime");
+        let attack = attackers.spawn(attack(running.client));
+        let mut kv = KvClient::new(Connection::new(running.client).await);
+        let mut slowest = Duration::ZERO;
+        let mut puts = 0;
+        while !attack.is_finished() {
+            let began = tokio::time::Instant::now();
+            soon(kv.put(put("a", 100))).await.expect("put");
+            slowest = slowest.max(began.elapsed());
+            puts += 1;
+        }
+        attack.await.expect("it was not sent away");
+        attackers.shutdown_background();
+        println!("{puts} puts beside {RESETS} streams that were reset, the slowest took {slowest:?}");
+        assert!(slowest < Duration::from_secs(2), "{slowest:?}");
+    });
+}

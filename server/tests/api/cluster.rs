@@ -1,0 +1,595 @@
+//! Three servers on ports of their own, as `--initial-cluster` starts them.
+
+use std::collections::BTreeSet;
+use std::net::TcpListener;
+use std::path::Path;
+use std::time::Duration;
+
+use futures_util::StreamExt as _;
+use server::auth::AuthSettings;
+use server::backup::{At, Catalogue, restore, save};
+use server::client::{Client, ClientOptions};
+use server::config::{Invocation, load};
+use server::pb::authpb::{Permission, permission::Type};
+use server::pb::etcdserverpb::{
+    AuthEnableRequest, AuthRoleAddRequest, AuthRoleGrantPermissionRequest, AuthRoleRevokePermissionRequest,
+    AuthStatusRequest, AuthUserAddRequest, AuthUserGrantRoleRequest, AuthenticateRequest, CompactionRequest,
+    HashKvRequest, MemberAddRequest, MemberListRequest, MemberPromoteRequest, MemberRemoveRequest,
+    MoveLeaderRequest, PutRequest, RangeRequest, RequestOp, StatusRequest, StatusResponse, TxnRequest,
+    WatchCreateRequest, WatchRequest, request_op, watch_request,
+};
+use server::serve::{Server, Settings};
+use tokio::runtime::Runtime;
+use tonic::Code;
+
+use crate::common::clients::etcdserverpb::auth_client::AuthClient;
+use crate::common::clients::etcdserverpb::cluster_client::ClusterClient;
+use crate::common::clients::etcdserverpb::kv_client::KvClient;
+use crate::common::clients::etcdserverpb::maintenance_client::MaintenanceClient;
+use crate::common::clients::etcdserverpb::watch_client::WatchClient;
+use crate::common::scrape::{QUERIES, QUERIES_OF_SEVERAL, Scrape, selectors, traffic};
+use crate::common::{Connection, page, soon};
+
+/// Ports that were free a moment ago: for the clients and the peers of each member.
+fn ports() -> [[u16; 2]; 3] {
+    let free = || TcpListener::bind("127.0.0.1:0").expect("some port is free");
+    let held = [[free(), free()], [free(), free()], [free(), free()]];
+    held.each_ref().map(|pair| pair.each_ref().map(|held| held.local_addr().expect("an address").port()))
+}
+
+fn settings(ports: &[[u16; 2]; 3], n: usize, dir: &Path, state: &str) -> Settings {
+    settings_among(ports, 3, n, dir, state, &[])
+}
+
+/// Member `n` in a cluster of the first `members`, with more flags.
+fn settings_among(
+    ports: &[[u16; 2]; 3],
+    members: usize,
+    n: usize,
+    dir: &Path,
+    state: &str,
+    flags: &[&str],
+) -> Settings {
+    let members = ports[..members].iter().enumerate();
+    let members = members.map(|(n, [_, peer])| format!("m{n}=http://127.0.0.1:{peer}"));
+    let cluster = members.collect::<Vec<_>>().join(",");
+    let [client, peer] = ports[n].map(|port| format!("http://127.0.0.1:{port}"));
+    let args = [
+        format!("--name=m{n}"),
+        format!("--data-dir={}", dir.join(format!("m{n}")).display()),
+        format!("--listen-client-urls={client}"),
+        format!("--advertise-client-urls={client}"),
+        format!("--listen-peer-urls={peer}"),
+        format!("--initial-advertise-peer-urls={peer}"),
+        format!("--initial-cluster={cluster}"),
+        format!("--initial-cluster-state={state}"),
+    ];
+    let args = args.into_iter().chain(flags.iter().map(|flag| (*flag).to_owned()));
+    let Ok(Invocation::Serve(config)) = load(args.map(Into::into), std::iter::empty()) else {
+        panic!("these flags fit");
+    };
+    Settings { signals: false, shards_max: 2, ..Settings::from_config(&config).expect("they do") }
+}
+
+/// Starts members together: none of them is ready alone.
+fn start(settings: Vec<Settings>) -> Vec<Server> {
+    std::thread::scope(|scope| {
+        let starting: Vec<_> =
+            settings.into_iter().map(|settings| scope.spawn(|| Server::start(settings))).collect();
+        starting.into_iter().map(|started| started.join().expect("no panic").expect("it starts")).collect()
+    })
+}
+
+async fn status(port: u16) -> StatusResponse {
+    let connection = Connection::new(([127, 0, 0, 1], port).into()).await;
+    soon(MaintenanceClient::new(connection).status(StatusRequest {})).await.expect("a status").into_inner()
+}
+
+async fn put_and_get(ports: &[[u16; 2]; 3], up: &[usize], value: &str) {
+    for &writer in up {
+        let connection = Connection::new(([127, 0, 0, 1], ports[writer][0]).into()).await;
+        let value = format!("{value} by {writer}");
+        let put = PutRequest { key: "k".into(), value: value.clone().into(), ..PutRequest::default() };
+        soon(KvClient::new(connection).put(put)).await.expect("put");
+        for &reader in up {
+            let connection = Connection::new(([127, 0, 0, 1], ports[reader][0]).into()).await;
+            let get = RangeRequest { key: "k".into(), ..RangeRequest::default() };
+            let got = soon(KvClient::new(connection).range(get)).await.expect("get").into_inner();
+            assert_eq!(got.kvs[0].value, value.as_bytes(), "at {reader}");
+        }
+    }
+}
+
+#[test]
+fn three_members_serve_and_go_on_without_one() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let ports = ports();
+    let mut servers: Vec<Option<Server>> =
+        start((0..3).map(|n| settings(&ports, n, dir.path(), "new")).collect())
+            .into_iter()
+            .map(Some)
+            .collect();
+    let runtime: Runtime =
+        tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
+    let leader = runtime.block_on(async {
+        put_and_get(&ports, &[0, 1, 2], "first").await;
+        let connection = Connection::new(([127, 0, 0, 1], ports[1][0]).into()).await;
+        let mut client = ClusterClient::new(connection);
+        let list = client.member_list(MemberListRequest { linearizable: true });
+        let members = soon(list).await.expect("listed").into_inner().members;
+        let mut names: Vec<_> = members.iter().map(|member| member.name.as_str()).collect();
+        names.sort_unstable();
+        assert_eq!(names, ["m0", "m1", "m2"]);
+
+        let leader = status(ports[0][0]).await.leader;
+        let mut ids = Vec::new();
+        for [client, _] in ports {
+            ids.push(status(client).await.header.expect("a header").member_id);
+        }
+        let at = ids.iter().position(|id| *id == leader).expect("one of them leads");
+        let next = (at + 1) % 3;
+        let connection = Connection::new(([127, 0, 0, 1], ports[at][0]).into()).await;
+        let request = MoveLeaderRequest { target_id: ids[next] };
+        soon(MaintenanceClient::new(connection).move_leader(request)).await.expect("moved");
+        assert_eq!(status(ports[next][0]).await.leader, ids[next]);
+        next
+    });
+
+    // It hands over and goes; the others serve on.
+    let gone = servers[leader].take().expect("it runs");
+    gone.stop();
+    gone.wait().expect("it ends well");
+    let up: Vec<usize> = (0..3).filter(|n| *n != leader).collect();
+    runtime.block_on(put_and_get(&ports, &up, "second"));
+
+    // Without its data it is not let in again, whatever it says.
+    let data = dir.path().join(format!("m{leader}"));
+    let kept = dir.path().join("kept");
+    std::fs::rename(&data, &kept).expect("moved away");
+    for state in ["new", "existing"] {
+        let refused =
+            Server::start(settings(&ports, leader, dir.path(), state)).expect_err("it has been there");
+        assert!(refused.to_string().contains("has already been bootstrapped"), "{state}: {refused}");
+        assert!(!data.exists(), "{state}: nothing was made");
+    }
+    // With it, it is, although the flags say that the cluster is new.
+    std::fs::rename(&kept, &data).expect("moved back");
+    servers[leader] = start(vec![settings(&ports, leader, dir.path(), "new")]).pop();
+    runtime.block_on(put_and_get(&ports, &[0, 1, 2], "third"));
+    for server in servers.into_iter().flatten() {
+        server.stop();
+        server.wait().expect("it ends well");
+    }
+}
+
+#[test]
+fn every_panel_has_its_series() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let ports = ports();
+    let member = |n| settings_among(&ports, 3, n, dir.path(), "new", &["--metrics=extensive"]);
+    let servers = start((0..3).map(member).collect());
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
+    runtime.block_on(async {
+        let address = |n: usize| ([127, 0, 0, 1], ports[n][0]).into();
+        traffic(address(0), address(0)).await;
+        put_and_get(&ports, &[0, 1, 2], "anything").await;
+        let mut scrapes = Vec::new();
+        for n in 0..3 {
+            scrapes.push(Scrape::new(&page(address(n), "GET", "/metrics").await.text));
+        }
+        // Each member has its own; what only one was asked for, one shows.
+        for (place, query) in QUERIES {
+            for selector in selectors(query) {
+                let shown = scrapes.iter().any(|scrape| !scrape.select(selector).is_empty());
+                assert!(shown, "{place}: no series of {selector}");
+            }
+        }
+        for (place, query) in QUERIES_OF_SEVERAL {
+            for selector in selectors(query) {
+                for (n, scrape) in scrapes.iter().enumerate() {
+                    let series = scrape.select(selector);
+                    let peers: BTreeSet<_> = series
+                        .iter()
+                        .filter_map(|one| one.labels.get("To").or(one.labels.get("From")))
+                        .collect();
+                    assert_eq!(peers.len(), 2, "{place}: {selector} of both others at {n}");
+                }
+            }
+        }
+        let bytes = |scrape: &Scrape, way| scrape.value(&format!("etcd_network_peer_{way}_bytes_total"));
+        for scrape in &scrapes {
+            assert!(bytes(scrape, "sent") > 0.0 && bytes(scrape, "received") > 0.0);
+        }
+    });
+    for server in servers {
+        server.stop();
+        server.wait().expect("it ends well");
+    }
+}
+
+#[test]
+fn a_new_cluster_is_made_of_one_member_that_has_data() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let ports = ports();
+    let settings = |n| settings_among(&ports, 3, n, dir.path(), "new", &["--force-new-cluster"]);
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
+    // With those that have none yet they begin as always.
+    for (started, up) in [(vec![0, 1, 2], vec!["m0", "m1", "m2"]), (vec![1], vec!["m1"])] {
+        let servers = start(started.iter().copied().map(settings).collect());
+        let names = runtime.block_on(async {
+            put_and_get(&ports, &started, "here").await;
+            let mut client = ClusterClient::new(Connection::new(([127, 0, 0, 1], ports[1][0]).into()).await);
+            let list = client.member_list(MemberListRequest { linearizable: true });
+            let members = soon(list).await.expect("listed").into_inner().members;
+            let mut names: Vec<_> = members.into_iter().map(|member| member.name).collect();
+            names.sort_unstable();
+            names
+        });
+        assert_eq!(names, up);
+        servers.iter().for_each(Server::stop);
+        servers.into_iter().for_each(|server| server.wait().expect("it ends well"));
+    }
+}
+
+#[test]
+fn members_come_and_go_by_etcds_commands() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let ports = ports();
+    // Otherwise each change waits until the one before has been healthy for 5 s.
+    let settings = |members, n, state| {
+        settings_among(&ports, members, n, dir.path(), state, &["--strict-reconfig-check=false"])
+    };
+    let mut servers = start(vec![settings(1, 0, "new")]);
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
+    let cluster =
+        async |n: usize| ClusterClient::new(Connection::new(([127, 0, 0, 1], ports[n][0]).into()).await);
+    let add = |n: usize, is_learner| MemberAddRequest {
+        peer_ur_ls: vec![format!("http://127.0.0.1:{}", ports[n][1])],
+        is_learner,
+    };
+    let refused = Server::start(settings(2, 1, "existing")).expect_err("nobody knows it");
+    assert!(refused.to_string().contains("member count is unequal"), "{refused}");
+
+    // A voter.
+    let added = runtime.block_on(async {
+        put_and_get(&ports, &[0], "alone").await;
+        let added = soon(cluster(0).await.member_add(add(1, false))).await.expect("added").into_inner();
+        // With another URL too it has another id, also within the same second.
+        let mut again = add(1, false);
+        again.peer_ur_ls.push("http://127.0.0.1:1".to_owned());
+        let refused = soon(cluster(0).await.member_add(again)).await.expect_err("it is there");
+        assert_eq!(
+            (refused.code(), refused.message()),
+            (Code::FailedPrecondition, "etcdserver: Peer URLs already exists")
+        );
+        // It is not there yet, and nobody waits for it.
+        put_and_get(&ports, &[0], "still alone").await;
+        added
+    });
+    let new = added.member.expect("the new one");
+    assert!(new.id != 0 && new.name.is_empty() && !new.is_learner, "{new:?}");
+    assert_eq!(added.members.len(), 2);
+    servers.extend(start(vec![settings(2, 1, "existing")]));
+    runtime.block_on(put_and_get(&ports, &[0, 1], "two"));
+
+    // A learner, which answers little until it is promoted.
+    let learner = runtime.block_on(async {
+        let added = soon(cluster(1).await.member_add(add(2, true))).await.expect("added").into_inner();
+        added.member.expect("the new one").id
+    });
+    servers.extend(start(vec![settings(3, 2, "existing")]));
+    runtime.block_on(async {
+        let connect = async || Connection::new(([127, 0, 0, 1], ports[2][0]).into()).await;
+        assert!(status(ports[2][0]).await.is_learner);
+        let get = RangeRequest { key: "k".into(), ..RangeRequest::default() };
+        let here = RangeRequest { serializable: true, ..get.clone() };
+        let got = soon(KvClient::new(connect().await).range(here)).await.expect("what it has").into_inner();
+        assert_eq!(got.count, 1);
+        let put = PutRequest { key: "k".into(), ..PutRequest::default() };
+        let list = MemberListRequest { linearizable: false };
+        for refused in [
+            soon(KvClient::new(connect().await).range(get)).await.err(),
+            soon(KvClient::new(connect().await).put(put)).await.err(),
+            soon(cluster(2).await.member_list(list)).await.err(),
+        ] {
+            let refused = refused.expect("a learner refuses it");
+            assert_eq!(
+                (refused.code(), refused.message()),
+                (Code::FailedPrecondition, "etcdserver: rpc not supported for learner")
+            );
+        }
+        // It may still lack the last entries.
+        let promoted = async {
+            loop {
+                match cluster(0).await.member_promote(MemberPromoteRequest { id: learner }).await {
+                    Err(status) if status.message().contains("in sync with leader") => {
+                        tokio::time::sleep(Duration::from_millis(50)).await;
+                    }
+                    promoted => return promoted,
+                }
+            }
+        };
+        let members = soon(promoted).await.expect("promoted").into_inner().members;
+        assert!(members.iter().all(|member| !member.is_learner && !member.name.is_empty()), "{members:?}");
+        put_and_get(&ports, &[0, 1, 2], "three").await;
+        // The first one goes; it is told, and ends.
+        let first = status(ports[0][0]).await.header.expect("a header").member_id;
+        let members = soon(cluster(1).await.member_remove(MemberRemoveRequest { id: first })).await;
+        assert_eq!(members.expect("removed").into_inner().members.len(), 2);
+    });
+    servers.remove(0).wait().expect("it ends well, by itself");
+    runtime.block_on(put_and_get(&ports, &[1, 2], "two again"));
+    drop(runtime);
+    for server in servers {
+        server.stop();
+        server.wait().expect("it ends well");
+    }
+}
+
+fn with_leader<T>(message: T) -> tonic::Request<T> {
+    let mut request = tonic::Request::new(message);
+    request.metadata_mut().insert("hasleader", "true".parse().expect("text"));
+    request
+}
+
+#[test]
+fn members_agree_on_what_was_refused_and_one_that_is_left_says_so() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let ports = ports();
+    let mut servers = start((0..3).map(|n| settings(&ports, n, dir.path(), "new")).collect());
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
+    let connect = async |n: usize| Connection::new(([127, 0, 0, 1], ports[n][0]).into()).await;
+
+    // A transaction with a put and a range that cannot be: none of it is done anywhere.
+    runtime.block_on(async {
+        put_and_get(&ports, &[0, 1, 2], "first").await;
+        let newest = status(ports[0][0]).await.header.expect("a header").revision;
+        soon(
+            KvClient::new(connect(0).await)
+                .compact(CompactionRequest { revision: newest - 1, physical: false }),
+        )
+        .await
+        .expect("compacted");
+        for n in 0..3 {
+            for (revision, code) in [(newest + 10, Code::OutOfRange), (1, Code::OutOfRange)] {
+                let put = PutRequest { key: "refused".into(), ..PutRequest::default() };
+                let range = RangeRequest { key: "k".into(), revision, ..RangeRequest::default() };
+                let ops = [request_op::Request::RequestPut(put), request_op::Request::RequestRange(range)];
+                let success = ops.map(|op| RequestOp { request: Some(op) }).into();
+                let txn = TxnRequest { success, ..TxnRequest::default() };
+                let refused =
+                    soon(KvClient::new(connect(n).await).txn(txn)).await.expect_err("a bad revision");
+                assert_eq!(refused.code(), code, "{refused}");
+            }
+        }
+        let mut hashes = Vec::new();
+        for n in 0..3 {
+            let get = RangeRequest { key: "refused".into(), ..RangeRequest::default() };
+            let got = soon(KvClient::new(connect(n).await).range(get)).await.expect("get").into_inner();
+            assert_eq!((got.count, got.header.expect("a header").revision), (0, newest), "at {n}");
+            let hash = MaintenanceClient::new(connect(n).await);
+            let hash = soon({ hash }.hash_kv(HashKvRequest { revision: newest })).await.expect("a hash");
+            hashes.push(hash.into_inner().hash);
+        }
+        assert!(hashes.iter().all(|hash| *hash == hashes[0]), "{hashes:?}");
+    });
+
+    // Streams and calls that ask for a leader are told when there is none; others wait, or are served what is here.
+    let mut watching = runtime.block_on(async {
+        let create = WatchCreateRequest { key: "k".into(), ..WatchCreateRequest::default() };
+        let create = watch_request::RequestUnion::CreateRequest(create);
+        let requests = futures_util::stream::iter([WatchRequest { request_union: Some(create) }])
+            .chain(futures_util::stream::pending());
+        let mut watching = soon(WatchClient::new(connect(2).await).watch(with_leader(requests)))
+            .await
+            .expect("watched")
+            .into_inner();
+        assert!(soon(watching.message()).await.expect("an answer").expect("one").created);
+        watching
+    });
+    for gone in servers.drain(..2) {
+        gone.stop();
+        gone.wait().expect("it ends well");
+    }
+    runtime.block_on(async {
+        let began = tokio::time::Instant::now();
+        let ended = soon(watching.message()).await.expect_err("nobody leads");
+        assert_eq!((ended.code(), ended.message()), (Code::Unavailable, "etcdserver: no leader"));
+        assert!(began.elapsed() < Duration::from_secs(6), "it was told after {:?}", began.elapsed());
+        let get = RangeRequest { key: "k".into(), ..RangeRequest::default() };
+        let refused = soon(KvClient::new(connect(2).await).range(with_leader(get.clone()))).await;
+        assert_eq!(refused.expect_err("nobody leads").message(), "etcdserver: no leader");
+        let here = RangeRequest { serializable: true, ..get };
+        soon(KvClient::new(connect(2).await).range(here)).await.expect("what this member has");
+    });
+    // A connection that nobody drives would be waited for.
+    drop(runtime);
+    let last = servers.pop().expect("one is left");
+    last.stop();
+    last.wait().expect("it ends well");
+}
+
+#[test]
+fn users_are_the_same_at_every_member() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let ports = ports();
+    let auth = AuthSettings { bcrypt_cost: 4, ..AuthSettings::default() };
+    let settings = |n| Settings { auth: auth.clone(), ..settings(&ports, n, dir.path(), "new") };
+    let servers = start((0..3).map(settings).collect());
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
+    let connect = async |n: usize| Connection::new(([127, 0, 0, 1], ports[n][0]).into()).await;
+    runtime.block_on(async {
+        let mut members = Vec::new();
+        for n in 0..3 {
+            members.push(AuthClient::new(connect(n).await));
+        }
+        for (n, name) in ["root", "bob"].into_iter().enumerate() {
+            let add = AuthUserAddRequest { name: name.into(), password: "x".into(), ..Default::default() };
+            soon(members[n].user_add(add)).await.expect("added");
+            soon(members[n].role_add(AuthRoleAddRequest { name: name.into() })).await.expect("added");
+            let grant = AuthUserGrantRoleRequest { user: name.into(), role: name.into() };
+            soon(members[n + 1].user_grant_role(grant)).await.expect("granted");
+        }
+        soon(members[2].auth_enable(AuthEnableRequest {})).await.expect("enabled");
+        let mut tokens = Vec::new();
+        for (n, name) in ["root", "bob"].into_iter().enumerate() {
+            let log_in = AuthenticateRequest { name: name.into(), password: "x".into() };
+            tokens.push(soon(members[n].authenticate(log_in)).await.expect("logged in").into_inner().token);
+        }
+        let refusal = async |n: usize, token: Option<&str>, writes: bool| {
+            // One that has not heard that it is on takes no token for what it is, as in etcd.
+            soon(AuthClient::new(connect(n).await).auth_status(AuthStatusRequest {})).await.expect("told");
+            let mut kv = KvClient::new(connect(n).await);
+            let key = bytes::Bytes::from("k");
+            let refused = if writes {
+                let put = PutRequest { key, ..PutRequest::default() };
+                soon(kv.put(by(token, put))).await.err()
+            } else {
+                let range = RangeRequest { key, ..RangeRequest::default() };
+                soon(kv.range(by(token, range))).await.err()
+            };
+            refused.map(|status| status.code())
+        };
+        let permission =
+            Permission { perm_type: Type::Readwrite as i32, key: "k".into(), range_end: Default::default() };
+        let (root, bob) = (Some(&*tokens[0]), Some(&*tokens[1]));
+        for member in &mut members {
+            for n in 0..3 {
+                for writes in [true, false] {
+                    assert_eq!(refusal(n, None, writes).await, Some(Code::InvalidArgument), "{n} {writes}");
+                    assert_eq!(refusal(n, root, writes).await, None, "{n} {writes}");
+                    assert_eq!(refusal(n, bob, writes).await, Some(Code::PermissionDenied), "{n} {writes}");
+                }
+            }
+            let (name, perm) = ("bob".to_owned(), Some(permission.clone()));
+            let grant = AuthRoleGrantPermissionRequest { name, perm };
+            soon(member.role_grant_permission(by(root, grant))).await.expect("granted");
+            for n in 0..3 {
+                for writes in [true, false] {
+                    assert_eq!(refusal(n, bob, writes).await, None, "at once, at {n}: {writes}");
+                }
+            }
+            let revoke = AuthRoleRevokePermissionRequest {
+                role: "bob".into(),
+                key: "k".into(),
+                ..AuthRoleRevokePermissionRequest::default()
+            };
+            soon(member.role_revoke_permission(by(root, revoke))).await.expect("revoked");
+        }
+    });
+    drop(runtime);
+    for server in &servers {
+        server.stop();
+    }
+    for server in servers {
+        server.wait().expect("it ends well");
+    }
+}
+
+fn by<T>(token: Option<&str>, message: T) -> tonic::Request<T> {
+    let mut request = tonic::Request::new(message);
+    if let Some(token) = token {
+        request.metadata_mut().insert("token", token.parse().expect("text"));
+    }
+    request
+}
+
+#[test]
+fn members_found_a_cluster_only_with_the_same_data() {
+    let (dir, folder) =
+        (tempfile::tempdir().expect("a directory"), tempfile::tempdir().expect("a directory"));
+    crate::common::served(async |running| {
+        let mut catalogue = Catalogue::open(folder.path()).expect("a folder");
+        let endpoints = vec![running.client.to_string()];
+        let client = ClientOptions { endpoints, ..ClientOptions::default() };
+        let client = Client::connect(&client).await.expect("connected");
+        soon(save(&client, &mut catalogue, None, &mut |_| ())).await.expect("saved");
+    });
+    let ports = ports();
+    let member = |n| settings_among(&ports, 2, n, dir.path(), "new", &[]);
+    let make = |n| restore(folder.path(), At::Newest, &member(n), &mut |_| ()).expect("restored");
+    make(0);
+    std::thread::scope(|scope| {
+        let first = scope.spawn(|| Server::start(member(0)));
+        let peer = ([127, 0, 0, 1], ports[0][1]).into();
+        while std::net::TcpStream::connect(peer).is_err() {
+            std::thread::sleep(Duration::from_millis(10));
+        }
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
+        runtime.block_on(soon(page(peer, "GET", "/members")));
+        let error = Server::start(member(1)).expect_err("it has no data").to_string();
+        assert!(error.contains("`keelson restore`"), "{error}");
+        make(1);
+        let second = Server::start(member(1)).expect("it starts");
+        for server in [first.join().expect("no panic").expect("it starts"), second] {
+            server.stop();
+            server.wait().expect("it ends well");
+        }
+    });
+}
+
+#[test]
+fn a_command_asks_a_member_that_has_a_leader() {
+    let (dir, other) = (tempfile::tempdir().expect("a directory"), tempfile::tempdir().expect("a directory"));
+    let (ports, free) = (ports(), self::ports());
+    let mut servers = start((0..3).map(|n| settings(&ports, n, dir.path(), "new")).collect());
+    servers.extend(start(vec![settings_among(&free, 1, 0, other.path(), "new", &[])]));
+    for gone in servers.drain(1..3) {
+        gone.stop();
+        gone.wait().expect("it ends well");
+    }
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
+    runtime.block_on(async {
+        while status(ports[0][0]).await.leader != 0 {
+            tokio::time::sleep(Duration::from_millis(50)).await;
+        }
+        let at = |ports: &[[u16; 2]; 3]| format!("127.0.0.1:{}", ports[0][0]);
+        for (endpoints, want, why) in [
+            (vec![at(&ports), at(&free)], at(&free), "the first one is cut off"),
+            (vec![at(&ports)], at(&ports), "nobody else was named"),
+            (vec!["127.0.0.1:1".to_owned(), at(&ports)], at(&ports), "nobody else answers"),
+        ] {
+            let options = ClientOptions { endpoints, ..ClientOptions::default() };
+            assert_eq!(soon(Client::connect(&options)).await.expect("connected").endpoint(), want, "{why}");
+        }
+    });
+    servers.iter().for_each(Server::stop);
+    servers.into_iter().for_each(|server| server.wait().expect("it ends well"));
+}
+
+#[test]
+fn what_the_last_member_has_is_saved_without_the_others() {
+    let (dir, folder) =
+        (tempfile::tempdir().expect("a directory"), tempfile::tempdir().expect("a directory"));
+    let (ports, free) = (ports(), self::ports());
+    let mut servers = start((0..3).map(|n| settings(&ports, n, dir.path(), "new")).collect());
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
+    runtime.block_on(put_and_get(&ports, &[0], "last"));
+    let last = servers.remove(0);
+    for gone in servers {
+        gone.stop();
+        gone.wait().expect("it ends well");
+    }
+    runtime.block_on(async {
+        while status(ports[0][0]).await.leader != 0 {
+            tokio::time::sleep(Duration::from_millis(50)).await;
+        }
+        let endpoints = vec![format!("127.0.0.1:{}", ports[0][0])];
+        let client = Client::connect(&ClientOptions { endpoints, ..ClientOptions::default() }).await;
+        let mut catalogue = Catalogue::open(folder.path()).expect("a folder");
+        soon(save(&client.expect("connected"), &mut catalogue, None, &mut |_| ())).await.expect("saved");
+    });
+    last.stop();
+    last.wait().expect("it ends well");
+    let alone = || settings_among(&free, 1, 0, folder.path(), "new", &[]);
+    restore(folder.path(), At::Newest, &alone(), &mut |_| ()).expect("restored");
+    let restored = start(vec![alone()]).remove(0);
+    runtime.block_on(async {
+        let mut kv = KvClient::new(Connection::new(([127, 0, 0, 1], free[0][0]).into()).await);
+        let get = RangeRequest { key: "k".into(), ..RangeRequest::default() };
+        let got = soon(kv.range(get)).await.expect("get").into_inner();
+        assert_eq!(got.kvs[0].value, "last by 0".as_bytes());
+    });
+    restored.stop();
+    restored.wait().expect("it ends well");
+}

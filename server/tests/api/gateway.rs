@@ -1,0 +1,311 @@
+//! The JSON gateway, as curl and web pages use it.
+//!
+//! With GATEWAY=HOST:PORT a test asks that server instead: an etcd, say. It must be new for each test.
+
+use std::convert::Infallible;
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::{SinkExt as _, StreamExt as _};
+use http_body::Frame;
+use http_body_util::{BodyExt as _, Full, StreamBody};
+use hyper::body::Incoming;
+use hyper::client::conn::http1;
+use hyper_util::rt::TokioIo;
+use serde_json::{Value, json};
+use tokio::net::TcpStream;
+use tokio_tungstenite::tungstenite::{Message, client::IntoClientRequest as _};
+
+use crate::common::{served, soon};
+
+fn with_gateway(test: impl AsyncFnOnce(SocketAddr)) {
+    match std::env::var("GATEWAY") {
+        Ok(address) => {
+            let runtime =
+                tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
+            runtime.block_on(test(address.parse().expect("HOST:PORT")));
+        }
+        Err(_) => served(async |running| test(running.client).await),
+    }
+}
+
+async fn ask<B>(
+    address: SocketAddr,
+    method: &str,
+    path: &str,
+    headers: &[(&str, &str)],
+    body: B,
+) -> http::Response<Incoming>
+where
+    B: http_body::Body<Data = Bytes> + Send + Unpin + 'static,
+    B::Error: Into<Box<dyn std::error::Error + Send + Sync>>,
+{
+    let stream = TcpStream::connect(address).await.expect("it listens");
+    let (mut sender, connection) = http1::handshake(TokioIo::new(stream)).await.expect("HTTP/1");
+    tokio::spawn(connection);
+    let request = http::Request::builder().method(method).uri(path).header("host", "localhost");
+    let request = headers.iter().fold(request, |request, (name, value)| request.header(*name, *value));
+    soon(sender.send_request(request.body(body).expect("a request"))).await.expect("an answer")
+}
+
+/// What is answered, without headers of messages, which are never the same.
+async fn post(address: SocketAddr, path: &str, body: impl ToString) -> (u16, Value) {
+    let answer = ask(address, "POST", path, &[], Full::new(Bytes::from(body.to_string()))).await;
+    let status = answer.status().as_u16();
+    assert_eq!(answer.headers()["content-type"], "application/json");
+    let text = soon(answer.into_body().collect()).await.expect("a body").to_bytes();
+    let mut value: Value = serde_json::from_slice(&text).unwrap_or_else(|_| panic!("{path}: {text:?}"));
+    without_header(&mut value);
+    (status, value)
+}
+
+fn without_header(value: &mut Value) {
+    if let Some(header) = value.as_object_mut().and_then(|fields| fields.remove("header")) {
+        assert!(header["revision"].is_string() || header["cluster_id"].is_string(), "{header}");
+    }
+}
+
+/// The next line of a stream.
+async fn line(body: &mut Incoming) -> Value {
+    let mut line = Vec::new();
+    while !line.ends_with(b"\n") {
+        let frame = soon(body.frame()).await.expect("it goes on").expect("a frame");
+        line.extend_from_slice(&frame.into_data().expect("data"));
+    }
+    let mut line: Value = serde_json::from_slice(&line).expect("a line of JSON");
+    without_header(&mut line["result"]);
+    line
+}
+
+#[test]
+fn requests_and_answers_are_json() {
+    with_gateway(async |address| {
+        let long = "x".repeat(1000);
+        for (path, body, status, want) in [
+            ("kv/put", json!({"key": "Zm9v", "value": "YmFy"}), 200, json!({})),
+            (
+                "kv/range",
+                json!({"key": "Zm9v", "no_such_field": [{}]}),
+                200,
+                json!({"kvs": [{"key": "Zm9v", "create_revision": "2", "mod_revision": "2", "version": "1", "value": "YmFy"}], "count": "1"}),
+            ),
+            (
+                "kv/range",
+                json!({"key": "AA==", "rangeEnd": "AA==", "count_only": true}),
+                200,
+                json!({"count": "1"}),
+            ),
+            (
+                "kv/txn",
+                json!({
+                    "compare": [{"key": "Zm9v", "target": "VERSION", "result": "EQUAL", "version": 1}],
+                    "success": [{"request_put": {"key": "Zm9v", "value": "Yg==", "prev_kv": true}}],
+                }),
+                200,
+                json!({"succeeded": true, "responses": [{"response_put": {
+                    "header": {"revision": "3"},
+                    "prev_kv": {"key": "Zm9v", "create_revision": "2", "mod_revision": "2", "version": "1", "value": "YmFy"},
+                }}]}),
+            ),
+            (
+                "kv/range",
+                json!({"key": "Zm9v", "revision": "99"}),
+                400,
+                json!({"code": 11, "message": "etcdserver: mvcc: required revision is a future revision"}),
+            ),
+            ("kv/put", json!({}), 400, json!({"code": 3, "message": "etcdserver: key is not provided"})),
+            ("lease/grant", json!({"ID": "7", "TTL": 100}), 200, json!({"ID": "7", "TTL": "100"})),
+            (
+                "lease/grant",
+                json!({"ID": "7", "TTL": 100}),
+                400,
+                json!({"code": 9, "message": "etcdserver: lease already exists"}),
+            ),
+            ("kv/lease/leases", json!({}), 200, json!({"leases": [{"ID": "7"}]})),
+            (
+                "kv/lease/revoke",
+                json!({"ID": 8}),
+                404,
+                json!({"code": 5, "message": "etcdserver: requested lease not found"}),
+            ),
+            ("maintenance/alarm", json!({"action": "GET", "alarm": "NONE"}), 200, json!({})),
+            ("auth/status", json!({}), 200, json!({"authRevision": "1"})),
+            (
+                "auth/user/add",
+                json!({"name": ""}),
+                400,
+                json!({"code": 3, "message": "etcdserver: user name is empty"}),
+            ),
+            ("kv/compaction", json!({"revision": long}), 400, json!({"code": 3})),
+            ("no/such/path", json!({}), 404, json!({"code": 5, "message": "Not Found"})),
+        ] {
+            let (got, mut answer) = post(address, &format!("/v3/{path}"), &body).await;
+            // Which value a number cannot have is told in other words.
+            if want == json!({"code": 3}) {
+                answer.as_object_mut().expect("fields").remove("message");
+            }
+            assert_eq!((got, answer), (status, want), "{path} {body}");
+        }
+        let get = ask(address, "GET", "/v3/kv/range", &[], Full::new(Bytes::new())).await;
+        assert_eq!(get.status(), 501);
+        let text = get.into_body().collect().await.expect("a body").to_bytes();
+        let refused: Value = serde_json::from_slice(&text).expect("JSON");
+        assert_eq!(refused, json!({"code": 12, "message": "Method Not Allowed"}));
+        for (body, message) in [("{\"key\":", "unexpected EOF"), ("", "etcdserver: key is not provided")] {
+            let refused = post(address, "/v3beta/kv/put", body).await;
+            assert_eq!(refused, (400, json!({"code": 3, "message": message})), "{body:?}");
+        }
+        let broken = post(address, "/v3/kv/put", "{]").await;
+        assert_eq!((broken.0, &broken.1["code"]), (400, &json!(3)));
+    });
+}
+
+#[test]
+fn a_stream_is_a_line_for_each_message() {
+    with_gateway(async |address| {
+        let create = json!({"create_request": {"key": "dw==", "range_end": "eA=="}}).to_string();
+        let watch = ask(address, "POST", "/v3/watch", &[], Full::new(Bytes::from(create))).await;
+        assert_eq!(watch.status(), 200);
+        let mut watch = watch.into_body();
+        assert_eq!(line(&mut watch).await, json!({"result": {"created": true}}));
+        post(address, "/v3/kv/put", json!({"key": "dzE="})).await;
+        post(address, "/v3/kv/deleterange", json!({"key": "dzE="})).await;
+        let put = line(&mut watch).await;
+        assert_eq!(put["result"]["events"][0]["kv"]["key"], "dzE=", "{put}");
+        assert_eq!(put["result"]["events"][0]["type"], Value::Null, "a put is what is not said");
+        assert_eq!(line(&mut watch).await["result"]["events"][0]["type"], "DELETE");
+
+        // Several requests, cut anywhere.
+        post(address, "/v3/lease/grant", json!({"ID": "9", "TTL": "60"})).await;
+        let pieces = ["{\"ID\":", "9}", "{\"ID\":9}\n {\"ID\"", ":\"9\"}"];
+        let frames = pieces.map(|text| Ok::<_, Infallible>(Frame::data(Bytes::from(text))));
+        let requests = StreamBody::new(futures_util::stream::iter(frames));
+        let mut renewals = ask(address, "POST", "/v3/lease/keepalive", &[], requests).await.into_body();
+        for _ in 0..3 {
+            assert_eq!(line(&mut renewals).await, json!({"result": {"ID": "9", "TTL": "60"}}));
+        }
+        assert!(soon(renewals.frame()).await.is_none(), "it ends with the requests");
+    });
+}
+
+#[test]
+fn a_web_page_has_a_socket() {
+    with_gateway(async |address| {
+        let request = format!("ws://{address}/v3/watch").into_client_request().expect("a URL");
+        let stream = TcpStream::connect(address).await.expect("it listens");
+        let (mut socket, _) =
+            soon(tokio_tungstenite::client_async(request, stream)).await.expect("it upgrades");
+        let create = json!({"create_request": {"key": "cw==", "range_end": "dA=="}}).to_string();
+        socket.send(Message::text(create)).await.expect("sent");
+        let next = async |socket: &mut tokio_tungstenite::WebSocketStream<TcpStream>| -> Value {
+            let message = soon(socket.next()).await.expect("it is open").expect("a message");
+            serde_json::from_str(message.to_text().expect("text")).expect("JSON")
+        };
+        assert_eq!(next(&mut socket).await["result"]["created"], true);
+        post(address, "/v3/kv/put", json!({"key": "czE="})).await;
+        assert_eq!(next(&mut socket).await["result"]["events"][0]["kv"]["key"], "czE=");
+        socket.close(None).await.expect("closed");
+    });
+}
+
+#[test]
+fn long_answers_come_and_long_requests_do_not() {
+    with_gateway(async |address| {
+        let value = "eHh4".repeat(300_000);
+        for n in 0..6 {
+            let key = format!("bG9uZ{n}==").replace('=', "A");
+            let put = post(address, "/v3/kv/put", json!({"key": key, "value": value})).await;
+            assert_eq!(put, (200, json!({})));
+        }
+        let (status, all) = post(address, "/v3/kv/range", json!({"key": "bG8=", "range_end": "bHA="})).await;
+        assert_eq!((status, all["kvs"].as_array().expect("keys").len()), (200, 6));
+        assert_eq!(all["kvs"][5]["value"].as_str().map(str::len), Some(value.len()));
+        let refused = post(address, "/v3/kv/put", json!({"key": "eA==", "value": value.repeat(3)})).await;
+        assert_eq!((refused.0, &refused.1["code"]), (429, &json!(8)));
+    });
+}
+
+#[test]
+fn a_time_for_the_call_is_a_number_and_a_unit() {
+    with_gateway(async |address| {
+        for (timeout, status, want) in [
+            ("5S", 200, ""),
+            ("soon", 400, "invalid grpc-timeout: soon"),
+            ("5", 400, "invalid grpc-timeout: 5"),
+        ] {
+            let body = Full::new(Bytes::from(r#"{"key": "Zm9v"}"#));
+            let answer = ask(address, "POST", "/v3/kv/range", &[("grpc-timeout", timeout)], body).await;
+            assert_eq!(answer.status(), status, "{timeout}");
+            let text = soon(answer.into_body().collect()).await.expect("a body").to_bytes();
+            assert!(String::from_utf8_lossy(&text).contains(want), "{timeout}: {text:?}");
+        }
+    });
+}
+
+#[test]
+fn a_token_goes_where_http_has_it() {
+    with_gateway(async |address| {
+        for (path, body) in [
+            ("user/add", json!({"name": "root", "password": "r"})),
+            ("role/add", json!({"name": "root"})),
+            ("user/grant", json!({"user": "root", "role": "root"})),
+            ("enable", json!({})),
+        ] {
+            assert_eq!(post(address, &format!("/v3/auth/{path}"), body).await, (200, json!({})), "{path}");
+        }
+        let refused = post(address, "/v3/kv/range", json!({"key": "YQ=="})).await;
+        assert_eq!(refused, (400, json!({"code": 3, "message": "etcdserver: user name is empty"})));
+        let (_, login) =
+            post(address, "/v3/auth/authenticate", json!({"name": "root", "password": "r"})).await;
+        let token = login["token"].as_str().expect("a token");
+        let body = || Full::new(Bytes::from(json!({"key": "YQ=="}).to_string()));
+        for (token, status) in [(token, 200), ("wrong", 401)] {
+            let answer = ask(address, "POST", "/v3/kv/range", &[("authorization", token)], body()).await;
+            assert_eq!(answer.status(), status, "{token}");
+        }
+        let off = ask(address, "POST", "/v3/auth/disable", &[("authorization", token)], body()).await;
+        assert_eq!(off.status(), 200);
+    });
+}
+
+/// Some clients send a request's body after its headers.
+#[test]
+fn a_connection_goes_on_after_a_body_that_nobody_read() {
+    with_gateway(async |address| {
+        let stream = TcpStream::connect(address).await.expect("it listens");
+        let (mut sender, connection) = http1::handshake(TokioIo::new(stream)).await.expect("HTTP/1");
+        tokio::spawn(connection);
+        let long = json!({"key": "eA==", "value": "eHh4".repeat(3 << 20)}).to_string();
+        for (method, path, body, status) in [
+            ("POST", "/v3/nope", "{}", 404),
+            ("PUT", "/v3/kv/range", "{}", 501),
+            ("POST", "/health", "{}", 405),
+            ("POST", "/v3/kv/put", long.as_str(), 429),
+            ("GET", "/version", "", 200),
+        ] {
+            let request = http::Request::builder().method(method).uri(path).header("host", "localhost");
+            let request = request.header("content-length", body.len());
+            let body = Bytes::from(body.to_owned());
+            let late = futures_util::stream::once(async {
+                tokio::time::sleep(Duration::from_millis(50)).await;
+                Ok::<_, Infallible>(Frame::data(body))
+            });
+            let request = request.body(StreamBody::new(late.boxed())).expect("a request");
+            soon(sender.ready()).await.expect("it is open");
+            let answer = soon(sender.send_request(request)).await.expect(path);
+            assert_eq!(
+                (answer.status().as_u16(), answer.headers().get("connection")),
+                (status, None),
+                "{path}"
+            );
+            soon(answer.into_body().collect()).await.expect("a body");
+        }
+        let never = StreamBody::new(futures_util::stream::pending::<Result<Frame<Bytes>, Infallible>>());
+        let answer = ask(address, "POST", "/v3/nope", &[("content-length", "1000000000")], never).await;
+        assert_eq!(
+            (answer.status().as_u16(), &answer.headers()["connection"]),
+            (404, &"close".parse().expect("text"))
+        );
+    });
+}

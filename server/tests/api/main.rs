@@ -1,0 +1,25 @@
+//! Servers inside the test's process, asked over real connections.
+//!
+//! One program, since each would have the clients compiled anew. `lists` and `vanished` weigh their process, and so have their own.
+
+#[path = "../common/mod.rs"]
+mod common;
+#[path = "../differential/etcd.rs"]
+mod etcd;
+
+mod auth;
+mod backup;
+mod calls;
+mod cluster;
+mod end_to_end;
+mod gateway;
+mod limits;
+mod member_folder;
+mod metrics;
+mod migrate;
+mod pages;
+mod proto_fields;
+mod recipes;
+mod snapshot;
+mod surfaces;
+mod transactions;

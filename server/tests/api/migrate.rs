@@ -1,0 +1,322 @@
+//! Moving in from a store that goes on serving, and what changed in one.
+
+#![allow(clippy::disallowed_methods, reason = "servers beside the test, whose start blocks")]
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use server::client::{Client, ClientOptions};
+use server::diff::{Change, Counts, diff};
+use server::import;
+use server::migrate::{self, HandOver, MigrateError, Migrated, Progress};
+use server::mirror::{self, MirrorError};
+use server::pb::etcdserverpb as pb;
+use server::pb::etcdserverpb::request_op::Request;
+use server::serve::{Server, Settings};
+
+use crate::common::bolt::{saved, seen};
+use crate::common::clients::etcdserverpb::kv_client::KvClient;
+use crate::common::clients::etcdserverpb::lease_client::LeaseClient;
+use crate::common::clients::etcdserverpb::maintenance_client::MaintenanceClient;
+use crate::common::{Connection, Running, served, served_with, settings, soon};
+
+fn source(running: &Running) -> ClientOptions {
+    // The first is nobody's.
+    let endpoints = vec!["http://127.0.0.1:1".to_owned(), running.client.to_string()];
+    ClientOptions { endpoints, ..ClientOptions::default() }
+}
+
+async fn put(kv: &mut KvClient<Connection>, key: String, len: usize, lease: i64) -> i64 {
+    let request =
+        pb::PutRequest { key: key.into(), value: vec![b'v'; len].into(), lease, ..Default::default() };
+    kv.put(request).await.expect("put").into_inner().header.expect("a header").revision
+}
+
+async fn delete(kv: &mut KvClient<Connection>, key: &'static str, range_end: &'static str) {
+    let request =
+        pb::DeleteRangeRequest { key: key.into(), range_end: range_end.into(), ..Default::default() };
+    kv.delete_range(request).await.expect("deleted");
+}
+
+/// A past with all that a past may have.
+async fn live(connection: &Connection) {
+    let mut kv = KvClient::new(connection.clone());
+    let grant = pb::LeaseGrantRequest { ttl: 1000, id: 7 };
+    LeaseClient::new(connection.clone()).lease_grant(grant).await.expect("granted");
+    for n in 0..60usize {
+        put(&mut kv, format!("k{:02}", n % 13), n * 9, if n % 5 == 0 { 7 } else { 0 }).await;
+    }
+    delete(&mut kv, "k03", "k05").await;
+    kv.compact(pb::CompactionRequest { revision: 25, physical: true }).await.expect("compact");
+}
+
+#[test]
+fn a_store_moves_while_it_is_written_to() {
+    let target = tempfile::tempdir().expect("a directory");
+    let new = settings(target.path());
+    let mut before = Vec::new();
+    let mut migrated = None;
+    served(async |running| {
+        let connection = Connection::new(running.client).await;
+        live(&connection).await;
+        let is_over = Arc::new(AtomicBool::new(false));
+        let writer = tokio::spawn({
+            let (mut kv, is_over) = (KvClient::new(connection.clone()), Arc::clone(&is_over));
+            async move {
+                let (mut count, mut last) = (0, 0);
+                while !is_over.load(Ordering::Relaxed) || count < 100 {
+                    last = put(&mut kv, format!("w{:02}", count % 31), count % 700, 7).await;
+                    if count % 10 == 9 {
+                        delete(&mut kv, "w05", "w09").await;
+                    }
+                    count += 1;
+                }
+                last
+            }
+        });
+        let (in_step, is_in_step) = tokio::sync::oneshot::channel();
+        let mut in_step = Some(in_step);
+        let mut told = |progress| {
+            if let Progress::InStep(revision) = progress {
+                in_step.take().expect("told once").send(revision).expect("awaited");
+            }
+        };
+        // The source rests before the hand-over is asked for.
+        let asked = async {
+            let revision = is_in_step.await.expect("it comes to be in step");
+            is_over.store(true, Ordering::Relaxed);
+            assert!(writer.await.expect("it writes") >= revision);
+        };
+        let source = source(running);
+        let run = migrate::run(&source, &new, HandOver::default(), asked, &mut told);
+        migrated = Some(soon(run).await.expect("migrated"));
+        before = seen(connection).await;
+    });
+    let Migrated { revision, written_since, .. } = migrated.expect("just set");
+    assert_eq!(written_since, None);
+    served_with(new, target, async |running| {
+        let connection = Connection::new(running.client).await;
+        assert_eq!(seen(connection.clone()).await, before);
+        assert_eq!(put(&mut KvClient::new(connection), "new".to_owned(), 1, 0).await, revision + 1);
+    });
+}
+
+#[test]
+fn a_migration_that_was_cut_off_leaves_no_member_and_the_next_one_starts_over() {
+    let target = tempfile::tempdir().expect("a directory");
+    let new = settings(target.path());
+    served(async |running| {
+        let connection = Connection::new(running.client).await;
+        live(&connection).await;
+        let source = source(running);
+        let (in_step, is_in_step) = tokio::sync::oneshot::channel();
+        let mut in_step = Some(in_step);
+        let mut told = |progress| {
+            if let Progress::InStep(_) = progress {
+                in_step.take().expect("told once").send(()).expect("awaited");
+            }
+        };
+        tokio::select! {
+            ended = migrate::run(&source, &new, HandOver::default(), std::future::pending(), &mut told) => {
+                panic!("nobody asked for its end: {ended:?}");
+            }
+            told = soon(is_in_step) => told.expect("it comes to be in step"),
+        }
+        let start = settings(target.path());
+        let started = tokio::task::spawn_blocking(move || Server::start(start).map(drop)).await;
+        started.expect("no panic").expect_err("it is no member's");
+        let now = HandOver { until_in_step: true, ..HandOver::default() };
+        let again = soon(migrate::run(&source, &new, now, std::future::pending(), &mut |_| ())).await;
+        assert_eq!(again.expect("migrated").revision, 62);
+        let once_more = migrate::run(&source, &new, now, std::future::pending(), &mut |_| ()).await;
+        assert!(matches!(once_more, Err(MigrateError::Target(_))), "a member's directory: {once_more:?}");
+    });
+}
+
+#[test]
+fn the_source_can_be_made_to_stand_still() {
+    let target = tempfile::tempdir().expect("a directory");
+    served(async |running| {
+        let connection = Connection::new(running.client).await;
+        live(&connection).await;
+        let hand_over = HandOver { until_in_step: true, stops_writes: true };
+        let new = settings(target.path());
+        let source = source(running);
+        let run = soon(migrate::run(&source, &new, hand_over, std::future::pending(), &mut |_| ())).await;
+        run.expect("migrated");
+        let put = pb::PutRequest { key: "late".into(), ..Default::default() };
+        let refused = KvClient::new(connection.clone()).put(put).await.expect_err("it stands still");
+        assert_eq!(refused.message(), "etcdserver: mvcc: database space exceeded");
+        let alarms = pb::AlarmRequest::default();
+        let on = MaintenanceClient::new(connection).alarm(alarms).await.expect("told").into_inner();
+        assert_eq!(on.alarms.len(), 1);
+    });
+}
+
+#[test]
+fn a_hand_over_that_fails_lets_the_source_take_puts_again() {
+    let target = tempfile::tempdir().expect("a directory");
+    served(async |running| {
+        let connection = Connection::new(running.client).await;
+        live(&connection).await;
+        let (in_step, is_in_step) = tokio::sync::oneshot::channel();
+        let mut in_step = Some(in_step);
+        let mut told = |progress| {
+            if let Progress::InStep(_) = progress {
+                in_step.take().expect("told once").send(()).expect("awaited");
+            }
+        };
+        let source = source(running);
+        let client = Client::connect(&source).await.expect("connected");
+        let asked = async {
+            is_in_step.await.expect("it comes to be in step");
+            // What a copy has not, no hand-over can bring.
+            let user =
+                pb::AuthUserAddRequest { name: "late".into(), password: "x".into(), ..Default::default() };
+            client.auth().user_add(user).await.expect("added");
+        };
+        let hand_over = HandOver { until_in_step: false, stops_writes: true };
+        let failed = soon(migrate::run(&source, &settings(target.path()), hand_over, asked, &mut told)).await;
+        assert!(matches!(failed, Err(MigrateError::Users)), "{failed:?}");
+        put(&mut KvClient::new(connection), "after".to_owned(), 1, 0).await;
+    });
+}
+
+/// A second server, which lives until the sender goes.
+fn beside(
+    new: Settings,
+    dir: tempfile::TempDir,
+) -> (SocketAddr, tokio::sync::oneshot::Sender<()>, std::thread::JoinHandle<()>) {
+    let (tell, told) = std::sync::mpsc::channel();
+    let (stop, stopped) = tokio::sync::oneshot::channel::<()>();
+    let run = move || {
+        served_with(new, dir, async |running| {
+            tell.send(running.client).expect("awaited");
+            let _ = stopped.await;
+        });
+    };
+    let thread = std::thread::spawn(run);
+    (told.recv().expect("it starts"), stop, thread)
+}
+
+#[test]
+fn a_copy_follows_revision_by_revision_until_somebody_else_writes_there() {
+    let folder = tempfile::tempdir().expect("a directory");
+    served(async |running| {
+        let connection = Connection::new(running.client).await;
+        live(&connection).await;
+        let copy = folder.path().join("copy.db");
+        std::fs::write(&copy, saved(connection.clone()).await).expect("written");
+        let dir = tempfile::tempdir().expect("a directory");
+        import::run(&copy, &settings(dir.path()), &mut |_| ()).expect("imported");
+        let new = settings(dir.path());
+        let (address, stop, thread) = beside(new, dir);
+        let target = ClientOptions { endpoints: vec![address.to_string()], ..ClientOptions::default() };
+
+        let mut kv = KvClient::new(connection.clone());
+        let mut leases = LeaseClient::new(connection.clone());
+        leases.lease_grant(pb::LeaseGrantRequest { ttl: 500, id: 8 }).await.expect("granted");
+        for n in 0..40usize {
+            put(&mut kv, format!("m{:02}", n % 17), n * 9, if n % 3 == 0 { 8 } else { 7 }).await;
+        }
+        // More keys than the target takes operations: an interval, and what a lease holds among others.
+        delete(&mut kv, "m02", "m09").await;
+        leases.lease_revoke(pb::LeaseRevokeRequest { id: 8 }).await.expect("revoked");
+        let op = |request| pb::RequestOp { request: Some(request) };
+        let txn = vec![
+            op(Request::RequestPut(pb::PutRequest { key: "z".into(), ..Default::default() })),
+            op(Request::RequestDeleteRange(pb::DeleteRangeRequest {
+                key: "k00".into(),
+                ..Default::default()
+            })),
+            op(Request::RequestPut(pb::PutRequest { key: "a".into(), ..Default::default() })),
+        ];
+        kv.txn(pb::TxnRequest { success: txn, ..Default::default() }).await.expect("done");
+        kv.compact(pb::CompactionRequest { revision: 45, physical: true }).await.expect("compacted");
+        let source = source(running);
+        let now = std::future::ready(());
+        let mirrored = soon(mirror::run(&source, &target, 3, now, &mut |_| ())).await.expect("followed");
+        assert_eq!(
+            mirrored.revision,
+            Client::connect(&source).await.expect("there").revision().await.expect("told")
+        );
+        let there = Connection::new(address).await;
+        assert_eq!(seen(there.clone()).await, seen(connection.clone()).await);
+        let all = pb::LeaseLeasesRequest {};
+        let left = LeaseClient::new(there.clone()).lease_leases(all).await.expect("told").into_inner().leases;
+        assert_eq!(left.iter().map(|lease| lease.id).collect::<Vec<_>>(), [7]);
+
+        put(&mut KvClient::new(there), "stray".to_owned(), 1, 0).await;
+        let ahead = soon(mirror::run(&source, &target, 3, std::future::pending(), &mut |_| ())).await;
+        assert!(matches!(ahead, Err(MirrorError::Ahead { .. })), "{ahead:?}");
+        put(&mut kv, "other".to_owned(), 1, 0).await;
+        let strayed = soon(mirror::run(&source, &target, 3, std::future::pending(), &mut |_| ())).await;
+        assert!(matches!(strayed, Err(MirrorError::NoCopy { .. })), "{strayed:?}");
+        drop(stop);
+        thread.join().expect("it ends well");
+    });
+}
+
+#[test]
+fn two_revisions_are_compared_key_by_key() {
+    served(async |running| {
+        let connection = Connection::new(running.client).await;
+        let mut kv = KvClient::new(connection.clone());
+        // More than come at once.
+        for n in 0..1200 {
+            put(&mut kv, format!("a{n:04}"), 1, 0).await;
+        }
+        let mut from = 0;
+        for key in ["b/gone", "b/new again", "b/same", "b/written"] {
+            from = put(&mut kv, key.to_owned(), 1, 0).await;
+        }
+        delete(&mut kv, "b/gone", "").await;
+        delete(&mut kv, "b/new again", "").await;
+        delete(&mut kv, "a0000", "a1150").await;
+        for key in ["b/new", "b/new again", "b/written", "c"] {
+            put(&mut kv, key.to_owned(), 1, 0).await;
+        }
+        let client = Client::connect(&source(running)).await.expect("connected");
+        let to = client.revision().await.expect("told");
+        let mut told = Vec::new();
+        let mut each = |change: &Change| {
+            told.push(match change {
+                Change::Created(after) => format!("+{}", after.key.escape_ascii()),
+                Change::Changed(before, after) => {
+                    format!("~{} {}", after.key.escape_ascii(), after.version - before.version)
+                }
+                Change::Deleted(before) => format!("-{}", before.key.escape_ascii()),
+            });
+        };
+        let counts = diff(&client, b"b/", (from, to), &mut each).await.expect("compared");
+        assert_eq!(told, ["-b/gone", "+b/new", "~b/new again 0", "~b/written 1"]);
+        assert_eq!(counts, Counts { created: 1, changed: 2, deleted: 1 });
+        let all = diff(&client, b"", (from, to), &mut |_| ()).await.expect("compared");
+        assert_eq!(all, Counts { created: 2, changed: 2, deleted: 1151 });
+        let back = diff(&client, b"", (to, from), &mut |_| ()).await.expect("compared");
+        assert_eq!(back, Counts { created: 1151, changed: 2, deleted: 2 }, "the same the other way round");
+        let error = diff(&client, b"", (from, to + 1), &mut |_| ()).await.expect_err("to come");
+        assert!(error.to_string().contains("future revision"), "{error}");
+    });
+}
+
+/// More comes than a store may send ahead of what is read.
+#[test]
+fn a_watch_that_nobody_reads_holds_nothing_else_up() {
+    served(async |running| {
+        let client = Client::connect(&source(running)).await.expect("there");
+        let all = pb::WatchCreateRequest { key: "k".into(), ..Default::default() };
+        let create =
+            pb::WatchRequest { request_union: Some(pb::watch_request::RequestUnion::CreateRequest(all)) };
+        let asked = futures_util::stream::once(std::future::ready(create));
+        let mut unread = client.watch().watch(asked).await.expect("watched").into_inner();
+        unread.message().await.expect("created");
+        let mut kv = KvClient::new(Connection::new(running.client).await);
+        for _ in 0..8 {
+            put(&mut kv, "k".to_owned(), 1 << 20, 0).await;
+        }
+        assert_eq!(soon(client.revision()).await.expect("told"), 9);
+        drop(unread);
+    });
+}

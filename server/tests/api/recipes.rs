@@ -1,0 +1,330 @@
+//! Locks and elections: the same calls, with the same answers, to Keelson and to etcd.
+//!
+//! `cargo test` asks Keelson; `ETCD=PROGRAM cargo test --test api recipes -- --ignored` asks an etcd the same.
+
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use bytes::Bytes;
+use server::pb::etcdserverpb::{
+    CompactionRequest, LeaseGrantRequest, LeaseRevokeRequest, LeaseTimeToLiveRequest, PutRequest,
+    RangeRequest,
+};
+use server::pb::v3electionpb::{
+    CampaignRequest, LeaderKey, LeaderRequest, LeaderResponse, ProclaimRequest, ResignRequest,
+};
+use server::pb::v3lockpb::{LockRequest, UnlockRequest};
+use tokio::sync::mpsc;
+use tokio::task::JoinHandle;
+use tonic::{Code, Status};
+
+use crate::common::clients::etcdserverpb::kv_client::KvClient;
+use crate::common::clients::etcdserverpb::lease_client::LeaseClient;
+use crate::common::clients::v3electionpb::election_client::ElectionClient;
+use crate::common::clients::v3lockpb::lock_client::LockClient;
+use crate::common::{Connection, served, soon};
+
+/// A server and what is asked of it.
+#[derive(Clone)]
+struct Asked {
+    connection: Connection,
+}
+
+type Locked = Result<Bytes, Status>;
+
+impl Asked {
+    async fn new(address: SocketAddr) -> Asked {
+        Asked { connection: Connection::new(address).await }
+    }
+
+    fn elections(&self) -> ElectionClient<Connection> {
+        ElectionClient::new(self.connection.clone())
+    }
+
+    async fn lease(&self, id: i64, ttl: i64) {
+        let grant = LeaseGrantRequest { id, ttl };
+        soon(LeaseClient::new(self.connection.clone()).lease_grant(grant)).await.expect("granted");
+    }
+
+    async fn revoke(&self, id: i64) {
+        let revoke = LeaseRevokeRequest { id };
+        soon(LeaseClient::new(self.connection.clone()).lease_revoke(revoke)).await.expect("revoked");
+    }
+
+    /// The key with which a lock is held.
+    async fn lock(&self, name: &'static str, lease: i64) -> Locked {
+        let request = LockRequest { name: name.into(), lease };
+        let answer = soon(LockClient::new(self.connection.clone()).lock(request)).await?;
+        Ok(answer.into_inner().key)
+    }
+
+    async fn unlock(&self, key: Bytes) -> Result<(), Status> {
+        soon(LockClient::new(self.connection.clone()).unlock(UnlockRequest { key })).await.map(drop)
+    }
+
+    /// Begins to wait for a lock; ends once its key, the last of `count`, is there.
+    async fn wait_for(&self, name: &'static str, lease: i64, count: i64) -> JoinHandle<Locked> {
+        let asked = self.clone();
+        let waiting = tokio::spawn(async move { asked.lock(name, lease).await });
+        self.until_count(name, count).await;
+        waiting
+    }
+
+    async fn until_count(&self, name: &str, want: i64) {
+        let range = RangeRequest {
+            key: format!("{name}/").into(),
+            range_end: format!("{name}0").into(),
+            count_only: true,
+            ..RangeRequest::default()
+        };
+        soon(async {
+            let mut kv = KvClient::new(self.connection.clone());
+            while kv.range(range.clone()).await.expect("read").into_inner().count != want {
+                tokio::time::sleep(Duration::from_millis(5)).await;
+            }
+        })
+        .await;
+    }
+
+    async fn campaign(
+        &self,
+        name: &'static str,
+        lease: i64,
+        value: &'static str,
+    ) -> Result<LeaderKey, Status> {
+        let request = CampaignRequest { name: name.into(), lease, value: value.into() };
+        let answer = soon(self.elections().campaign(request)).await?;
+        Ok(answer.into_inner().leader.expect("a leader"))
+    }
+
+    async fn proclaim(&self, leader: Option<LeaderKey>, value: &'static str) -> Result<(), Status> {
+        let request = ProclaimRequest { leader, value: value.into() };
+        soon(self.elections().proclaim(request)).await.map(drop)
+    }
+
+    async fn resign(&self, leader: Option<LeaderKey>) -> Result<(), Status> {
+        soon(self.elections().resign(ResignRequest { leader })).await.map(drop)
+    }
+
+    async fn leader(&self, name: &'static str) -> Result<Bytes, Status> {
+        let answer = soon(self.elections().leader(LeaderRequest { name: name.into() })).await?;
+        Ok(answer.into_inner().kv.expect("a leader").value)
+    }
+
+    /// Begins to listen to who leads. etcd does not answer before there is somebody.
+    fn observe(&self, name: &'static str) -> mpsc::UnboundedReceiver<LeaderResponse> {
+        let (told, leaders) = mpsc::unbounded_channel();
+        let mut elections = self.elections();
+        tokio::spawn(async move {
+            let observed = elections.observe(LeaderRequest { name: name.into() }).await;
+            let mut answers = observed.expect("begun").into_inner();
+            while let Ok(Some(answer)) = answers.message().await {
+                let _ = told.send(answer);
+            }
+        });
+        leaders
+    }
+}
+
+/// The next leader that is told: its key, and what it proclaims.
+async fn told(leaders: &mut mpsc::UnboundedReceiver<LeaderResponse>) -> (Bytes, Bytes) {
+    let answer = soon(leaders.recv()).await.expect("more");
+    assert!(answer.header.is_some_and(|header| header.revision > 1), "the header says when");
+    let leader = answer.kv.expect("a leader");
+    (leader.key, leader.value)
+}
+
+fn refused<T: std::fmt::Debug>(answer: Result<T, Status>) -> (Code, String) {
+    let status = answer.expect_err("it is refused");
+    (status.code(), status.message().to_owned())
+}
+
+/// Who asks what there is not, or says too little.
+async fn refusals(address: SocketAddr) {
+    let asked = Asked::new(address).await;
+    asked.lease(5, 60).await;
+    let gone = asked.campaign("gone", 5, "").await.expect("elected");
+    asked.resign(Some(gone.clone())).await.expect("resigned");
+    asked.resign(Some(gone.clone())).await.expect("who does not lead any more may resign again");
+    for (answer, want, why) in [
+        (asked.lock("a", 404).await.map(drop), "etcdserver: requested lease not found", "no such lease"),
+        (asked.unlock(Bytes::new()).await, "etcdserver: key is not provided", "no key"),
+        (
+            asked.campaign("a", 404, "").await.map(drop),
+            "etcdserver: requested lease not found",
+            "no such lease",
+        ),
+        (asked.leader("a").await.map(drop), "election: no leader", "nobody stands"),
+        (asked.proclaim(None, "").await, "\"leader\" field must be provided", "who?"),
+        (asked.resign(None).await, "\"leader\" field must be provided", "who?"),
+        (asked.proclaim(Some(gone), "").await, "election: not leader", "it has resigned"),
+    ] {
+        assert_eq!(refused(answer), (Code::Unknown, want.to_owned()), "{why}");
+    }
+    asked.unlock("nothing".into()).await.expect("a lock that nobody holds may be released");
+}
+
+/// What keys are called, and whose lease they are on.
+async fn keys(address: SocketAddr) {
+    let asked = Asked::new(address).await;
+    for (lease, want) in [(0x7b, "a/7b"), (-0x7b, "b/-7b")] {
+        asked.lease(lease, 60).await;
+        let name = if lease < 0 { "b" } else { "a" };
+        assert_eq!(asked.lock(name, lease).await.expect("locked"), want);
+        assert_eq!(asked.lock(name, lease).await.expect("it has it already"), want);
+    }
+    let key = asked.lock("c", 0).await.expect("locked");
+    let lease = std::str::from_utf8(&key).expect("text").strip_prefix("c/").expect("its name");
+    let id = i64::from_str_radix(lease, 16).expect("a lease");
+    let request = LeaseTimeToLiveRequest { id, keys: true };
+    let lease = soon(LeaseClient::new(asked.connection.clone()).lease_time_to_live(request)).await;
+    let lease = lease.expect("told").into_inner();
+    assert_eq!((lease.granted_ttl, &lease.keys[..]), (60, &[key][..]), "who has no lease gets one");
+}
+
+/// Fifty wait, and each has its turn in the order in which they came.
+async fn order(address: SocketAddr) {
+    let asked = Asked::new(address).await;
+    const WAITERS: i64 = 50;
+    for lease in 1..=WAITERS + 1 {
+        asked.lease(1000 + lease, 60).await;
+    }
+    let mut held = asked.lock("many", 1001).await.expect("free");
+    let mut waiting = Vec::new();
+    // Neither by their ids nor by their keys.
+    for n in 0..WAITERS {
+        let lease = 1002 + (n * 7) % WAITERS;
+        waiting.push((lease, asked.wait_for("many", lease, n + 2).await));
+    }
+    for (lease, next) in waiting {
+        tokio::time::sleep(Duration::from_millis(1)).await;
+        assert!(!next.is_finished(), "{lease:x} before its turn: {:?}", next.await);
+        asked.unlock(held).await.expect("released");
+        held = soon(next).await.expect("no panic").expect("it is its turn");
+        assert_eq!(held, format!("many/{lease:x}"));
+    }
+}
+
+/// Those who die, whose lease ends, and who give up.
+async fn departures(address: SocketAddr) {
+    let asked = Asked::new(address).await;
+    asked.lease(1, 2).await;
+    for lease in 2..=5 {
+        asked.lease(lease, 60).await;
+    }
+    asked.lock("l", 1).await.expect("free");
+    let second = asked.wait_for("l", 2, 2).await;
+    let third = asked.wait_for("l", 3, 3).await;
+    let fourth = asked.wait_for("l", 4, 4).await;
+    // Nobody keeps the first lease alive.
+    let held = soon(second).await.expect("no panic").expect("the holder died");
+    assert_eq!(held, "l/2");
+    asked.revoke(3).await;
+    fourth.abort();
+    asked.until_count("l", 1).await;
+    let fifth = asked.wait_for("l", 5, 2).await;
+    asked.unlock(held).await.expect("released");
+    assert_eq!(
+        refused(soon(third).await.expect("no panic")),
+        (Code::Unknown, "mutex: session is expired".to_owned())
+    );
+    assert_eq!(soon(fifth).await.expect("no panic").expect("nobody is left before it"), "l/5");
+}
+
+async fn elections(address: SocketAddr) {
+    let asked = Asked::new(address).await;
+    for lease in 1..=3 {
+        asked.lease(lease, 60).await;
+    }
+    let mut before = asked.observe("e");
+    let leader = asked.campaign("e", 1, "one").await.expect("elected");
+    assert_eq!((&leader.name[..], &leader.key[..], leader.lease), (&b"e"[..], &b"e/1"[..], 1));
+    assert_eq!(told(&mut before).await, ("e/1".into(), "one".into()), "who waits hears of the first");
+    let mut after = asked.observe("e");
+    assert_eq!(told(&mut after).await, ("e/1".into(), "one".into()), "who comes later too");
+
+    let again = asked.campaign("e", 1, "uno").await.expect("it leads already");
+    assert_eq!(again, leader, "the same leader, with another value");
+    asked.proclaim(Some(leader.clone()), "eins").await.expect("it leads");
+    let candidate = asked.clone();
+    let second = tokio::spawn(async move { candidate.campaign("e", 2, "two").await });
+    asked.until_count("e", 2).await;
+    assert_eq!(asked.leader("e").await.expect("there is one"), "eins");
+    asked.resign(Some(leader.clone())).await.expect("resigned");
+    let next = soon(second).await.expect("no panic").expect("elected");
+    assert_eq!(next.key, "e/2");
+    assert_eq!(refused(asked.proclaim(Some(leader), "zero").await).1, "election: not leader");
+    for leaders in [&mut before, &mut after] {
+        for want in [("e/1", "uno"), ("e/1", "eins"), ("e/2", "two")] {
+            assert_eq!(told(leaders).await, (want.0.into(), want.1.into()));
+        }
+    }
+    // A leader that dies.
+    asked.revoke(2).await;
+    asked.campaign("e", 3, "three").await.expect("elected");
+    assert_eq!(told(&mut before).await, ("e/3".into(), "three".into()));
+}
+
+/// Each part as a test of Keelson and as one of etcd, on a server of its own.
+macro_rules! asked_of_both {
+    ($($part:ident),*) => {
+        mod keelson {
+            $(#[test]
+            fn $part() {
+                crate::common::served(async |running| super::$part(running.client).await);
+            })*
+        }
+
+        mod etcd_too {
+            $(#[test]
+            #[ignore = "needs etcd, which ETCD names"]
+            fn $part() {
+                let etcd = crate::etcd::Etcd::start(&crate::etcd::program().expect("ETCD names the program"));
+                let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+                runtime.expect("a runtime").block_on(super::$part(etcd.address));
+            })*
+        }
+    };
+}
+
+asked_of_both!(refusals, keys, order, departures, elections);
+
+#[test]
+fn nobody_loses_a_place_to_a_compaction() {
+    served(async |running| {
+        let asked = Asked::new(running.client).await;
+        for lease in 1..=3 {
+            asked.lease(lease, 60).await;
+        }
+        let held = asked.lock("l", 1).await.expect("free");
+        let second = asked.wait_for("l", 2, 2).await;
+        let third = asked.wait_for("l", 3, 3).await;
+        let mut kv = KvClient::new(asked.connection.clone());
+        let put = PutRequest { key: "x".into(), ..Default::default() };
+        let revision =
+            soon(kv.put(put)).await.expect("written").into_inner().header.expect("a header").revision;
+        soon(kv.compact(CompactionRequest { revision, physical: true })).await.expect("compacted");
+        asked.unlock(held).await.expect("released");
+        asked.unlock(soon(second).await.expect("no panic").expect("its turn")).await.expect("released");
+        assert_eq!(soon(third).await.expect("no panic").expect("its turn"), "l/3");
+    });
+}
+
+#[test]
+fn nobody_leads_without_a_key() {
+    served(async |running| {
+        let asked = Asked::new(running.client).await;
+        for lease in 1..=2 {
+            asked.lease(lease, 60).await;
+        }
+        let leader = asked.campaign("e", 1, "one").await.expect("elected");
+        let candidate = asked.clone();
+        let second = tokio::spawn(async move { candidate.campaign("e", 2, "two").await });
+        asked.until_count("e", 2).await;
+        asked.revoke(2).await;
+        asked.resign(Some(leader)).await.expect("resigned");
+        // etcd says that it is elected.
+        let answer = soon(second).await.expect("no panic");
+        assert_eq!(refused(answer), (Code::Unknown, "election: not leader".to_owned()));
+    });
+}

@@ -1,0 +1,167 @@
+//! A copy of the store as etcd's database file.
+
+use server::import;
+use server::pb::etcdserverpb as pb;
+use server::pb::mvccpb::KeyValue;
+use sha2::{Digest as _, Sha256};
+
+use crate::common::bolt::{PAGE_BYTES, items, number, saved, seen};
+use crate::common::clients::etcdserverpb::kv_client::KvClient;
+use crate::common::clients::etcdserverpb::lease_client::LeaseClient;
+use crate::common::clients::etcdserverpb::maintenance_client::MaintenanceClient;
+use crate::common::{Connection, served, served_with, settings, soon};
+
+#[test]
+fn a_copy_is_whole_and_of_one_moment() {
+    served(async |running| {
+        let connection = Connection::new(running.client).await;
+        let mut kv = KvClient::new(connection.clone());
+        let put = |n: usize, len| pb::PutRequest {
+            key: format!("k{:03}", n % 300).into(),
+            value: vec![b'v'; len].into(),
+            ..Default::default()
+        };
+        for n in 0..900 {
+            kv.put(put(n, n * 3)).await.expect("put");
+        }
+        kv.compact(pb::CompactionRequest { revision: 500, physical: false }).await.expect("compact");
+        let asked = MaintenanceClient::new(connection).snapshot(pb::SnapshotRequest {}).await;
+        let mut told = asked.expect("taken").into_inner();
+        let mut file = soon(told.message()).await.expect("told").expect("it begins");
+        let len = file.blob.len() as u64 + file.remaining_bytes;
+        // What happens now is no part of it, and takes nothing from it.
+        for n in 0..300 {
+            kv.put(put(n, 10)).await.expect("put");
+        }
+        kv.compact(pb::CompactionRequest { revision: 1201, physical: true }).await.expect("compact");
+        let mut bytes = Vec::new();
+        while file.remaining_bytes > 0 {
+            bytes.extend_from_slice(&file.blob);
+            assert_eq!(bytes.len() as u64 + file.remaining_bytes, len, "it tells how much is to come");
+            file = soon(told.message()).await.expect("told").expect("there is more");
+        }
+        bytes.extend_from_slice(&file.blob);
+        assert_eq!((bytes.len() as u64, bytes.len() % PAGE_BYTES), (len, 0));
+        let sum = soon(told.message()).await.expect("told").expect("the sum");
+        assert_eq!((&sum.blob[..], sum.remaining_bytes), (&Sha256::digest(&bytes)[..], 0));
+        assert!(soon(told.message()).await.expect("told").is_none(), "nothing after the sum");
+
+        let mut buckets = Vec::new();
+        items(&bytes, number(&bytes, 16 + 16, 8), &mut buckets);
+        let names: Vec<_> = buckets.iter().map(|(name, _)| String::from_utf8_lossy(name)).collect();
+        let all = [
+            "alarm",
+            "auth",
+            "authRoles",
+            "authUsers",
+            "cluster",
+            "key",
+            "lease",
+            "members",
+            "members_removed",
+            "meta",
+        ];
+        assert_eq!(names, all);
+        let mut changes = Vec::new();
+        items(&bytes, number(&buckets[5].1, 0, 8), &mut changes);
+        let revisions: Vec<_> = changes
+            .iter()
+            .map(|(key, _)| number(&key[4..8].iter().rev().copied().collect::<Vec<_>>(), 0, 4))
+            .collect();
+        // Of each key the newest at revision 500, and all since.
+        assert_eq!(revisions, (201..=901).collect::<Vec<_>>());
+        let last: KeyValue = prost::Message::decode(&changes[700].1[..]).expect("a pair");
+        assert_eq!((&last.key[..], last.value.len(), last.version), (&b"k299"[..], 899 * 3, 3));
+    });
+}
+
+/// A copy of a store with a past, and what clients saw in that.
+fn example() -> (Vec<u8>, Vec<String>) {
+    let mut example = None;
+    served(async |running| {
+        let connection = Connection::new(running.client).await;
+        let mut kv = KvClient::new(connection.clone());
+        let grant = pb::LeaseGrantRequest { ttl: 1000, id: 7 };
+        LeaseClient::new(connection.clone()).lease_grant(grant).await.expect("granted");
+        for n in 0..60usize {
+            let key = format!("k{:02}", n % 13);
+            if n % 7 == 6 {
+                let delete = pb::DeleteRangeRequest { key: key.into(), ..Default::default() };
+                kv.delete_range(delete).await.expect("deleted");
+                continue;
+            }
+            let lease = if n % 5 == 0 { 7 } else { 0 };
+            let value = vec![b'v'; n * 9].into();
+            kv.put(pb::PutRequest { key: key.into(), value, lease, ..Default::default() })
+                .await
+                .expect("put");
+        }
+        kv.compact(pb::CompactionRequest { revision: 25, physical: true }).await.expect("compact");
+        example = Some((saved(connection.clone()).await, seen(connection).await));
+    });
+    example.expect("just made")
+}
+
+#[test]
+fn a_copy_becomes_the_same_store() {
+    let (copy, before) = example();
+    let folder = tempfile::tempdir().expect("a directory");
+    let file = folder.path().join("copy.db");
+    std::fs::write(&file, copy).expect("written");
+    let dir = tempfile::tempdir().expect("a directory");
+    let imported = import::run(&file, &settings(dir.path()), &mut |_| ()).expect("imported");
+    assert_eq!(imported.leases, 1);
+    served_with(settings(dir.path()), dir, async |running| {
+        let connection = Connection::new(running.client).await;
+        assert_eq!(seen(connection.clone()).await, before);
+        let put = pb::PutRequest { key: "new".into(), ..Default::default() };
+        let header = KvClient::new(connection).put(put).await.expect("put").into_inner().header;
+        assert_eq!(header.expect("a header").revision, imported.revision + 1, "it goes on");
+        running.restart().await;
+        let connection = Connection::new(running.client).await;
+        assert_eq!(seen(connection).await[1..4], before[1..4], "also after a restart");
+    });
+}
+
+#[test]
+fn what_is_no_copy_is_refused() {
+    let (copy, _) = example();
+    let folder = tempfile::tempdir().expect("a directory");
+    let file = folder.path().join("copy.db");
+    let summed = |mut bytes: Vec<u8>| {
+        let sum = Sha256::digest(&bytes);
+        bytes.extend_from_slice(&sum);
+        bytes
+    };
+    let import = |bytes: &[u8]| {
+        std::fs::write(&file, bytes).expect("written");
+        let dir = tempfile::tempdir().expect("a directory");
+        let imported = import::run(&file, &settings(dir.path()), &mut |_| ());
+        (imported.map_err(|error| error.to_string()), dir)
+    };
+    let database = &copy[..copy.len() - 32];
+    let mut flipped = copy.clone();
+    flipped[9_000] ^= 1;
+    for (bytes, reason) in [
+        (Vec::new(), "has no checksum"),
+        (database.to_vec(), "has no checksum"),
+        (copy[..copy.len() - 512].to_vec(), "does not match"),
+        (flipped, "does not match"),
+        (summed(vec![7; 8192]), "no database of etcd"),
+    ] {
+        let (refused, dir) = import(&bytes);
+        let refused = refused.expect_err(reason);
+        assert!(refused.contains(reason), "{refused}");
+        assert_eq!(std::fs::read_dir(dir.path()).expect("there").count(), 0, "{reason}: nothing was written");
+    }
+    // Whatever is in it, it is imported or refused.
+    let mut refusals = 0;
+    for n in 0..60usize {
+        let mut bytes = database.to_vec();
+        // Where pages say what is in them.
+        let at = n % (bytes.len() / PAGE_BYTES) * PAGE_BYTES + n * 13 % 100;
+        bytes[at..].iter_mut().take(4).for_each(|byte| *byte = byte.wrapping_add(n as u8 + 1));
+        refusals += usize::from(import(&summed(bytes)).0.is_err());
+    }
+    assert!(refusals > 5, "only {refusals} were found damaged");
+}

@@ -1,0 +1,193 @@
+//! The crate `client` against a store with one raft group and with three: what is allowed, and what is refused.
+//!
+//! With ENDPOINT=URL they run against that store instead; it may be etcd, and loses its keys.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use client::{Client, Error, Isolation};
+use raft::Division;
+use tonic::transport::Channel;
+
+use crate::common::{served_with, settings};
+
+/// Runs `test` against each kind of store.
+fn everywhere(test: impl AsyncFn(Client)) {
+    if let Ok(url) = std::env::var("ENDPOINT") {
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
+        return runtime.block_on(async { test(empty(url).await).await });
+    }
+    for groups in [1, 3] {
+        let dir = tempfile::tempdir().expect("a directory");
+        let mut settings = settings(dir.path());
+        let origin = settings.bootstrap.as_mut().expect("it founds a cluster");
+        origin.division = match groups {
+            1 => Division::default(),
+            _ => Division { groups, boundaries: ["b", "c", "d"].map(str::to_owned).into() },
+        };
+        served_with(settings, dir, async |running| {
+            test(empty(format!("http://{}", running.client)).await).await
+        });
+    }
+}
+
+async fn empty(url: String) -> Client {
+    let channel = Channel::from_shared(url).expect("a URL").connect().await.expect("it listens");
+    let client = Client::new(channel);
+    let cleared = client.transact(Isolation::Snapshot, async |transaction| {
+        for key in transaction.prefix("").await?.into_keys() {
+            transaction.delete(key);
+        }
+        Ok::<_, Error>(())
+    });
+    cleared.await.expect("empty");
+    client
+}
+
+/// Gives keys their values, in one transaction.
+async fn put(client: &Client, pairs: &[(&'static str, &'static str)]) {
+    let mut transaction = client.begin(Isolation::Snapshot);
+    for (key, value) in pairs {
+        transaction.put(*key, *value);
+    }
+    transaction.commit().await.expect("nobody is in the way");
+}
+
+async fn all(client: &Client) -> BTreeMap<Bytes, Bytes> {
+    client.begin(Isolation::Snapshot).prefix("").await.expect("read")
+}
+
+fn pairs(pairs: &[(&'static str, &'static str)]) -> BTreeMap<Bytes, Bytes> {
+    pairs.iter().map(|(key, value)| (Bytes::from(*key), Bytes::from(*value))).collect()
+}
+
+#[test]
+fn it_reads_one_moment_and_its_own_changes() {
+    everywhere(async |client| {
+        put(&client, &[("a1", "old"), ("b1", "old"), ("c1", "old")]).await;
+        let mut transaction = client.begin(Isolation::Snapshot);
+        assert_eq!(transaction.revision(), None);
+        assert_eq!(transaction.get("a1").await.expect("read").as_deref(), Some(&b"old"[..]));
+        put(&client, &[("b1", "new"), ("d1", "new")]).await;
+        assert_eq!(transaction.get("b1").await.expect("read").as_deref(), Some(&b"old"[..]));
+        assert_eq!(transaction.get("d1").await.expect("read"), None);
+        transaction.put("c2", "mine");
+        transaction.delete("c1");
+        assert_eq!(transaction.get("c1").await.expect("read"), None);
+        let seen = transaction.prefix("").await.expect("read");
+        assert_eq!(seen, pairs(&[("a1", "old"), ("b1", "old"), ("c2", "mine")]));
+        assert_eq!(all(&client).await.len(), 4, "nothing is written before the commit");
+        let read = transaction.revision().expect("it has read");
+        let written = transaction.commit().await.expect("nobody else wrote these");
+        assert!(written > read + 1, "{written} after {read}");
+        assert_eq!(all(&client).await, pairs(&[("a1", "old"), ("b1", "new"), ("c2", "mine"), ("d1", "new")]));
+    });
+}
+
+#[test]
+fn the_first_committer_wins() {
+    everywhere(async |client| {
+        for isolation in [Isolation::Snapshot, Isolation::Serializable] {
+            for has_read in [false, true] {
+                put(&client, &[("a1", "0"), ("b1", "0"), ("c1", "0")]).await;
+                let (mut first, mut second) = (client.begin(isolation), client.begin(isolation));
+                for transaction in [&mut first, &mut second] {
+                    transaction.get("a1").await.expect("read");
+                    if has_read {
+                        transaction.get("b1").await.expect("read");
+                    }
+                }
+                first.put("b1", "first");
+                second.put("b1", "second");
+                second.put("c1", "second");
+                first.commit().await.expect("nobody was before it");
+                let late = second.commit().await;
+                assert!(matches!(late, Err(Error::Conflict)), "{isolation:?}, {has_read}: {late:?}");
+                assert_eq!(all(&client).await, pairs(&[("a1", "0"), ("b1", "first"), ("c1", "0")]));
+            }
+        }
+    });
+}
+
+/// Two doctors are on call, and each may leave if the other one stays.
+#[test]
+fn write_skew_is_allowed_or_refused_as_chosen() {
+    everywhere(async |client| {
+        for (isolation, may_both_leave) in [(Isolation::Snapshot, true), (Isolation::Serializable, false)] {
+            put(&client, &[("a1", "on call"), ("b1", "on call")]).await;
+            let (mut first, mut second) = (client.begin(isolation), client.begin(isolation));
+            for transaction in [&mut first, &mut second] {
+                assert_eq!(transaction.prefix("").await.expect("read").len(), 2);
+            }
+            first.delete("a1");
+            second.delete("b1");
+            first.commit().await.expect("nobody was before it");
+            let late = second.commit().await;
+            assert_eq!(late.is_ok(), may_both_leave, "{isolation:?}: {late:?}");
+            assert_eq!(all(&client).await.is_empty(), may_both_leave);
+        }
+    });
+}
+
+#[test]
+fn what_came_into_a_range_or_left_it_is_noticed() {
+    everywhere(async |client| {
+        for (isolation, is_refused) in [(Isolation::Snapshot, false), (Isolation::Serializable, true)] {
+            for gone in [false, true] {
+                put(&client, &[("b1", "0"), ("b2", "0")]).await;
+                let mut transaction = client.begin(isolation);
+                let count = transaction.prefix("b").await.expect("read").len();
+                transaction.put("c1", count.to_string());
+                let mut other = client.begin(Isolation::Snapshot);
+                if gone {
+                    other.delete("b2")
+                } else {
+                    other.put("b3", "0")
+                }
+                other.commit().await.expect("nobody is in the way");
+                let late = transaction.commit().await;
+                assert_eq!(late.is_err(), is_refused, "{isolation:?}, {gone}: {late:?}");
+                let mut tidy = client.begin(Isolation::Snapshot);
+                tidy.delete("b3");
+                tidy.commit().await.expect("nobody is in the way");
+            }
+        }
+    });
+}
+
+/// Four clients move what there is between accounts in all groups, and count how often.
+#[test]
+fn no_update_is_lost_and_the_sum_stays() {
+    const ACCOUNTS: [&str; 4] = ["a1", "b1", "c1", "d1"];
+    let number = |text: Option<Bytes>| {
+        text.map_or(0, |text| str::from_utf8(&text).expect("text").parse().expect("a number"))
+    };
+    everywhere(async |client| {
+        put(&client, &ACCOUNTS.map(|account| (account, "100"))).await;
+        for isolation in [Isolation::Snapshot, Isolation::Serializable] {
+            put(&client, &[("count", "0")]).await;
+            let one = async |first: usize| {
+                for turn in 0..25 {
+                    let (from, to) =
+                        (ACCOUNTS[(first + turn) % 4], ACCOUNTS[(first + turn + 1 + turn % 3) % 4]);
+                    let moved = client.transact(isolation, async |transaction| {
+                        let amount = turn as i64 % 7;
+                        let (left, had): (i64, i64) =
+                            (number(transaction.get(from).await?), number(transaction.get(to).await?));
+                        transaction.put(from, (left - amount).to_string());
+                        transaction.put(to, (had + amount).to_string());
+                        let count = number(transaction.get("count").await?);
+                        transaction.put("count", (count + 1).to_string());
+                        Ok::<_, Error>(())
+                    });
+                    moved.await.expect("committed in the end");
+                }
+            };
+            tokio::join!(one(0), one(1), one(2), one(3));
+            let all = all(&client).await;
+            assert_eq!(number(all.get(&b"count"[..]).cloned()), 100, "{isolation:?}");
+            let sum: i64 = ACCOUNTS.iter().map(|account| number(all.get(account.as_bytes()).cloned())).sum();
+            assert_eq!(sum, 400, "{isolation:?}");
+        }
+    });
+}

@@ -1,0 +1,15 @@
+//! The program `keelson`, started as a process and seen from outside.
+//!
+//! Apart from `api`: for a moment a child has all files of its parent open, and with them the locks of data directories.
+
+#[path = "../common/mod.rs"]
+mod common;
+
+mod discovery;
+mod logs;
+mod observed;
+mod peer_tls;
+mod process;
+mod ranges;
+mod secrets;
+mod tls;

@@ -1,0 +1,180 @@
+//! What others see of the program at work: traces at a collector, and a profile of its CPU time.
+//!
+//! With TRACED=HOST:PORT the traces of that server are looked at, which must send them to 127.0.0.1:4317: an etcd started with
+//! `--enable-distributed-tracing`, say.
+
+use std::io::Read as _;
+use std::net::SocketAddr;
+
+use flate2::read::GzDecoder;
+use http_body_util::{BodyExt as _, Empty};
+use hyper_util::rt::{TokioExecutor, TokioIo};
+use hyper_util::service::TowerToHyperService;
+use opentelemetry_proto::tonic::collector::trace::v1::trace_service_server::{
+    TraceService, TraceServiceServer,
+};
+use opentelemetry_proto::tonic::collector::trace::v1::{
+    ExportTraceServiceRequest, ExportTraceServiceResponse,
+};
+use opentelemetry_proto::tonic::common::v1::any_value::Value;
+use opentelemetry_proto::tonic::trace::v1::Span;
+use pprof::protos::{Message as _, Profile};
+use server::pb::etcdserverpb::{PutRequest, RangeRequest};
+use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::mpsc;
+use tonic::{Request, Response, Status};
+
+use crate::common::clients::etcdserverpb::kv_client::KvClient;
+use crate::common::program::{Running, keelson, member, port};
+use crate::common::{Connection, soon};
+
+/// A collector that gives away what comes.
+#[derive(Clone)]
+struct Collector(mpsc::UnboundedSender<Span>);
+
+#[tonic::async_trait]
+impl TraceService for Collector {
+    async fn export(
+        &self,
+        request: Request<ExportTraceServiceRequest>,
+    ) -> Result<Response<ExportTraceServiceResponse>, Status> {
+        for resource in request.into_inner().resource_spans {
+            for span in resource.scope_spans.into_iter().flat_map(|scope| scope.spans) {
+                let _ = self.0.send(span);
+            }
+        }
+        Ok(Response::new(ExportTraceServiceResponse::default()))
+    }
+}
+
+/// A collector at `address`, and where its spans come out.
+async fn collector(address: &str) -> (SocketAddr, mpsc::UnboundedReceiver<Span>) {
+    let (sender, spans) = mpsc::unbounded_channel();
+    let listener = TcpListener::bind(address).await.expect("a port");
+    let address = listener.local_addr().expect("it is bound");
+    tokio::spawn(async move {
+        while let Ok((stream, _)) = listener.accept().await {
+            let service = TowerToHyperService::new(TraceServiceServer::new(Collector(sender.clone())));
+            let builder = hyper::server::conn::http2::Builder::new(TokioExecutor::new());
+            tokio::spawn(builder.serve_connection(TokioIo::new(stream), service));
+        }
+    });
+    (address, spans)
+}
+
+/// Name and attributes of a span, as text.
+fn text(span: &Span) -> String {
+    let value = |value: &Value| match value {
+        Value::StringValue(text) => text.clone(),
+        Value::BoolValue(on) => on.to_string(),
+        Value::IntValue(number) => number.to_string(),
+        other => format!("{other:?}"),
+    };
+    let mut attributes: Vec<String> = span
+        .attributes
+        .iter()
+        // The address that the client connected to is the test's own affair.
+        .filter(|attribute| !attribute.key.starts_with("server."))
+        .map(|attribute| {
+            let known = attribute.value.as_ref().and_then(|known| known.value.as_ref());
+            format!("{}={}", attribute.key, known.map(value).unwrap_or_default())
+        })
+        .collect();
+    attributes.sort();
+    format!("{} {}", span.name, attributes.join(" "))
+}
+
+async fn is_traced(server: SocketAddr, mut spans: mpsc::UnboundedReceiver<Span>) {
+    const TRACE: &str = "0af7651916cd43dd8448eb211c80319c";
+    let mut kv = KvClient::new(Connection::new(server).await);
+    let traced = |message: RangeRequest, flags: &str| {
+        let mut request = Request::new(message);
+        let parent = format!("00-{TRACE}-b7ad6b7169203331-{flags}");
+        request.metadata_mut().insert("traceparent", parent.parse().expect("text"));
+        request
+    };
+    // Its client does not want it traced.
+    soon(kv.range(traced(RangeRequest { key: "no".into(), ..Default::default() }, "00")))
+        .await
+        .expect("read");
+    soon(kv.range(traced(RangeRequest { key: "k".into(), limit: 5, ..Default::default() }, "01")))
+        .await
+        .expect("read");
+    let mut put = Request::new(PutRequest { lease: 9, key: "k".into(), ..PutRequest::default() });
+    let parent = format!("00-{TRACE}-b7ad6b7169203331-01");
+    put.metadata_mut().insert("traceparent", parent.parse().expect("text"));
+    soon(kv.put(put)).await.expect_err("there is no such lease");
+
+    let mut found = Vec::new();
+    for _ in 0..4 {
+        let span = soon(spans.recv()).await.expect("the collector is there");
+        assert_eq!(span.trace_id, u128::from_str_radix(TRACE, 16).expect("hexadecimal").to_be_bytes());
+        assert!(span.end_time_unix_nano >= span.start_time_unix_nano);
+        found.push(text(&span));
+    }
+    found.sort();
+    assert_eq!(
+        found,
+        [
+            "etcdserverpb.KV/Put rpc.method=etcdserverpb.KV/Put rpc.response.status_code=NOT_FOUND rpc.system.name=grpc",
+            "etcdserverpb.KV/Range rpc.method=etcdserverpb.KV/Range rpc.response.status_code=OK rpc.system.name=grpc",
+            "put key=k",
+            "range count_only=false keys_only=false limit=5 range_begin=k range_end= rev=0",
+        ]
+    );
+}
+
+#[tokio::test]
+async fn calls_are_traced_where_their_clients_are() {
+    if let Ok(server) = std::env::var("TRACED") {
+        let (_, spans) = collector("127.0.0.1:4317").await;
+        return is_traced(server.parse().expect("HOST:PORT"), spans).await;
+    }
+    let dir = tempfile::tempdir().expect("a directory");
+    let (collector, spans) = collector("127.0.0.1:0").await;
+    let client = port();
+    let mut args = member(dir.path(), client, port());
+    args.push("--enable-distributed-tracing".to_owned());
+    args.push(format!("--distributed-tracing-address={collector}"));
+    let (running, _) = Running::ready(&mut keelson(&args));
+    is_traced(([127, 0, 0, 1], client).into(), spans).await;
+    running.end("TERM");
+}
+
+#[tokio::test]
+async fn a_profile_names_functions() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let client = port();
+    let mut args = member(dir.path(), client, port());
+    args.push("--enable-pprof".to_owned());
+    let (running, _) = Running::ready(&mut keelson(&args));
+    let server = SocketAddr::from(([127, 0, 0, 1], client));
+    let busy = tokio::spawn(async move {
+        let mut kv = KvClient::new(Connection::new(server).await);
+        loop {
+            kv.range(RangeRequest { key: "k".into(), ..RangeRequest::default() }).await.expect("read");
+        }
+    });
+
+    let stream = TcpStream::connect(server).await.expect("it listens");
+    let connecting = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await;
+    let (mut sender, connection) = connecting.expect("HTTP/1");
+    tokio::spawn(connection);
+    let request = http::Request::get("/debug/pprof/profile?seconds=2").header("host", "localhost");
+    let request = request.body(Empty::<bytes::Bytes>::new()).expect("a request");
+    let answer = soon(sender.send_request(request)).await.expect("an answer");
+    assert_eq!(answer.status(), 200);
+    let packed = soon(answer.into_body().collect()).await.expect("a body").to_bytes();
+    busy.abort();
+    let mut profile = Vec::new();
+    GzDecoder::new(&packed[..]).read_to_end(&mut profile).expect("gzip");
+    let profile = Profile::decode(&profile[..]).expect("a profile");
+    assert!(!profile.sample.is_empty());
+    let names = profile.function.iter().filter_map(|function| {
+        let name = usize::try_from(function.name).ok()?;
+        profile.string_table.get(name)
+    });
+    let names: Vec<&String> = names.collect();
+    assert!(names.iter().any(|name| name.contains("tokio")), "{names:?}");
+    running.end("TERM");
+}

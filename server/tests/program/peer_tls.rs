@@ -1,0 +1,146 @@
+//! Three members over mutual TLS, and whom they turn away.
+
+use std::path::Path;
+
+use rcgen::{CertificateParams, date_time_ymd};
+use server::pb::etcdserverpb::{PutRequest, RangeRequest};
+
+use crate::common::authority::{Authority, Pair};
+use crate::common::clients::etcdserverpb::kv_client::KvClient;
+use crate::common::program::{Lines, Running, keelson, port};
+use crate::common::{Connection, page_with, soon};
+
+/// A cluster whose members are reached at ports of their own.
+struct Cluster<'a> {
+    dir: &'a Path,
+    /// For clients and for peers, of each member.
+    ports: Vec<[u16; 2]>,
+}
+
+impl Cluster<'_> {
+    fn new(dir: &Path) -> Cluster<'_> {
+        Cluster { dir, ports: (0..3).map(|_| [port(), port()]).collect() }
+    }
+
+    /// Starts member `n` with more flags; others may have to be started before it is ready.
+    fn start(&self, n: usize, more: &[String]) -> (Running, Lines) {
+        let peers = self.ports.iter().enumerate();
+        let cluster: Vec<_> = peers.map(|(n, [_, peer])| format!("m{n}=https://127.0.0.1:{peer}")).collect();
+        let [client, peer] = self.ports[n];
+        let mut args = vec![
+            format!("--name=m{n}"),
+            format!("--data-dir={}", self.dir.join(format!("m{n}")).display()),
+            format!("--listen-client-urls=http://127.0.0.1:{client}"),
+            format!("--advertise-client-urls=http://127.0.0.1:{client}"),
+            format!("--listen-peer-urls=https://127.0.0.1:{peer}"),
+            format!("--initial-advertise-peer-urls=https://127.0.0.1:{peer}"),
+            format!("--initial-cluster={}", cluster.join(",")),
+        ];
+        args.extend_from_slice(more);
+        Running::begin(&mut keelson(&args))
+    }
+
+    /// The flags of a member that shows `pair` and trusts what is in `ca.crt`.
+    fn files(&self, name: &str, pair: &Pair) -> Vec<String> {
+        let (certificate, key) = pair.write(self.dir, name);
+        vec![
+            "--peer-client-cert-auth".to_owned(),
+            format!("--peer-trusted-ca-file={}", self.dir.join("ca.crt").display()),
+            format!("--peer-cert-file={}", certificate.display()),
+            format!("--peer-key-file={}", key.display()),
+        ]
+    }
+
+    /// Writes at each of `members` and reads it at all of them.
+    async fn agree(&self, members: &[usize], value: &'static str) {
+        for &writer in members {
+            let put = PutRequest { key: "k".into(), value: value.into(), ..PutRequest::default() };
+            soon(KvClient::new(self.connect(writer).await).put(put)).await.expect("written");
+            for &reader in members {
+                let get = RangeRequest { key: "k".into(), ..RangeRequest::default() };
+                let got = soon(KvClient::new(self.connect(reader).await).range(get)).await.expect("read");
+                assert_eq!(got.into_inner().kvs[0].value, value, "written at {writer}, read at {reader}");
+            }
+        }
+    }
+
+    async fn connect(&self, n: usize) -> Connection {
+        Connection::new(([127, 0, 0, 1], self.ports[n][0]).into()).await
+    }
+}
+
+fn run(test: impl Future<Output = ()>) {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
+    runtime.block_on(test);
+}
+
+#[test]
+fn members_speak_only_to_those_who_belong_to_them() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let (ours, theirs) = (Authority::new("ours"), Authority::new("theirs"));
+    std::fs::write(dir.path().join("ca.crt"), &ours.pem).expect("written");
+    let cluster = Cluster::new(dir.path());
+    let good = |name: &str| ours.issue(name, "127.0.0.1", |_| {});
+    let first = cluster.start(0, &cluster.files("m0", &good("m0")));
+    let second = cluster.start(1, &cluster.files("m1", &good("m1")));
+    for (_, lines) in [&first, &second] {
+        lines.find("ready to serve client requests");
+    }
+    run(cluster.agree(&[0, 1], "two"));
+
+    let expired = |params: &mut CertificateParams| params.not_after = date_time_ymd(2020, 1, 1);
+    for (pair, want, why) in [
+        (theirs.issue("m2", "127.0.0.1", |_| {}), "x509: certificate signed by unknown authority", "foreign"),
+        (ours.issue("m2", "127.0.0.1", expired), "certificate has expired or is not yet valid", "expired"),
+        (
+            ours.issue("m2", "10.9.8.7", |_| {}),
+            "x509: certificate is valid for 10.9.8.7, not 127.0.0.1",
+            "moved",
+        ),
+    ] {
+        let (refused, lines) = cluster.start(2, &cluster.files("m2", &pair));
+        let line = first.1.find(want);
+        assert!(line.contains("rejected connection on peer endpoint"), "{why}: {line}");
+        assert!(line.contains(r#""ip-addresses":"["#), "{why}: {line}");
+        lines.find("cannot reach a peer");
+        drop(refused);
+    }
+
+    // Its files are replaced while it tries.
+    let pair = theirs.issue("m2", "127.0.0.1", |_| {});
+    let (third, lines) = cluster.start(2, &cluster.files("m2", &pair));
+    lines.find("cannot reach a peer");
+    good("m2").write(dir.path(), "m2");
+    lines.find("ready to serve client requests");
+    run(async {
+        cluster.agree(&[0, 1, 2], "three").await;
+        let (client, peer) = (ours.client(Some(&good("curl"))), cluster.ports[0][1]);
+        let stream = client.connect(peer, "http/1.1").await.expect("let in");
+        let page = page_with(stream, "GET", "/members", &[("host", "a")]).await;
+        assert!(page.text.contains(r#""name":"m2""#), "{page:?}");
+        soon(async {
+            let stream = ours.client(None).connect(peer, "http/1.1").await;
+            // With TLS 1.3 who is turned away hears of it with the first answer.
+            if let Ok(mut stream) = stream {
+                use tokio::io::AsyncReadExt as _;
+                stream.read_u8().await.expect_err("nobody without a certificate");
+            }
+        })
+        .await;
+    });
+    for (running, _) in [first, second, (third, lines)] {
+        running.end("TERM");
+    }
+}
+
+#[test]
+fn members_can_make_their_certificates_themselves() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let cluster = Cluster::new(dir.path());
+    let members: Vec<_> = (0..3).map(|n| cluster.start(n, &["--peer-auto-tls".to_owned()])).collect();
+    for (_, lines) in &members {
+        lines.find("ready to serve client requests");
+    }
+    run(cluster.agree(&[0, 1, 2], "own"));
+    assert!(dir.path().join("m0/fixtures/peer/cert.pem").exists());
+}

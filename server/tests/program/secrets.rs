@@ -1,0 +1,159 @@
+//! What must stay secret does: it is in no log line, no error and no metric, whatever goes wrong and however much is logged.
+
+use bytes::Bytes;
+use server::pb::authpb::{Permission, permission::Type};
+use server::pb::etcdserverpb::{
+    AuthEnableRequest, AuthRoleAddRequest, AuthRoleGrantPermissionRequest, AuthUserAddRequest,
+    AuthUserChangePasswordRequest, AuthUserGrantRoleRequest, AuthenticateRequest, DefragmentRequest,
+    PutRequest, RangeRequest,
+};
+use tonic::{Request, Status};
+
+use crate::common::authority::Authority;
+use crate::common::clients::etcdserverpb::auth_client::AuthClient;
+use crate::common::clients::etcdserverpb::kv_client::KvClient;
+use crate::common::clients::etcdserverpb::maintenance_client::MaintenanceClient;
+use crate::common::program::{Running, keelson, member, port};
+use crate::common::{Connection, page_with, soon};
+
+const SIGNING: &str = "what-tokens-are-signed-with";
+const PASSWORDS: [&str; 4] =
+    ["roots-password", "alices-password", "alices-second-password", "a-wrong-password"];
+const VALUE: &str = "a-value-that-is-nobodys-business";
+
+fn by<T>(token: &str, message: T) -> Request<T> {
+    let mut request = Request::new(message);
+    request.metadata_mut().insert("token", token.parse().expect("text"));
+    request
+}
+
+/// Runs a member with `more` flags; gives what it told, and the secrets that it was told.
+fn told(more: &[String]) -> (Vec<String>, Vec<String>) {
+    let dir = tempfile::tempdir().expect("a directory");
+    let (authority, client, metrics) = (Authority::new("ours"), port(), port());
+    let ca = dir.path().join("ca.crt");
+    std::fs::write(&ca, &authority.pem).expect("written");
+    let (own, alices) = (authority.issue("", "127.0.0.1", |_| {}), authority.issue("", "a", |_| {}));
+    let (certificate, key) = own.write(dir.path(), "server");
+    let mut args = member(dir.path(), 1, port());
+    args.extend([
+        format!("--listen-client-urls=https://127.0.0.1:{client}"),
+        format!("--listen-metrics-urls=http://127.0.0.1:{metrics}"),
+        format!("--trusted-ca-file={}", ca.display()),
+        format!("--cert-file={}", certificate.display()),
+        format!("--key-file={}", key.display()),
+        "--bcrypt-cost=4".to_owned(),
+        // Every call is a slow one, and told of.
+        "--log-level=debug".to_owned(),
+        "--metrics=extensive".to_owned(),
+        "--warning-apply-duration=1ns".to_owned(),
+        "--warning-unary-request-duration=1ns".to_owned(),
+    ]);
+    args.extend_from_slice(more);
+    let (running, lines) = Running::ready(&mut keelson(&args));
+    let mut secrets: Vec<String> =
+        PASSWORDS.iter().chain([&SIGNING, &VALUE]).map(|&s| s.to_owned()).collect();
+    // A line of each key is enough to find it, and what a hash of bcrypt begins with.
+    secrets.extend([&own, &alices].map(|pair| pair.key.lines().nth(1).expect("a line").to_owned()));
+    secrets.extend(["PRIVATE KEY", "$2b$", "$2a$"].map(str::to_owned));
+    let mut told = Vec::new();
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
+    runtime.block_on(async {
+        let stream = authority.client(Some(&alices)).connect(client, "h2").await.expect("let in");
+        let connection = Connection::over(stream).await;
+        let (mut auth, mut kv) = (AuthClient::new(connection.clone()), KvClient::new(connection.clone()));
+        let [roots, first, second, wrong] = PASSWORDS.map(str::to_owned);
+        for (name, password) in [("root", roots.clone()), ("alice", first.clone())] {
+            let add = AuthUserAddRequest { name: name.to_owned(), password, ..Default::default() };
+            soon(auth.user_add(add)).await.expect("added");
+        }
+        let grant =
+            |user: &str, role: &str| AuthUserGrantRoleRequest { user: user.into(), role: role.into() };
+        soon(auth.user_grant_role(grant("root", "root"))).await.expect("granted");
+        soon(auth.role_add(AuthRoleAddRequest { name: "app".into() })).await.expect("added");
+        let perm = Permission { perm_type: Type::Readwrite as i32, key: "k".into(), range_end: Bytes::new() };
+        let permission = AuthRoleGrantPermissionRequest { name: "app".into(), perm: Some(perm) };
+        soon(auth.role_grant_permission(permission)).await.expect("granted");
+        soon(auth.user_grant_role(grant("alice", "app"))).await.expect("granted");
+        soon(auth.auth_enable(AuthEnableRequest {})).await.expect("enabled");
+
+        let mut errors: Vec<Status> = Vec::new();
+        let log_in =
+            |name: &str, password: &str| AuthenticateRequest { name: name.into(), password: password.into() };
+        errors.extend(soon(auth.authenticate(log_in("alice", &wrong))).await.err());
+        let mut tokens = Vec::new();
+        for (name, password) in [("root", &roots), ("alice", &first)] {
+            let answer = soon(auth.authenticate(log_in(name, password))).await.expect("logged in");
+            tokens.push(answer.into_inner().token);
+        }
+        let (root, alice) = (&tokens[0], &tokens[1]);
+        let put =
+            |key: &'static str| PutRequest { key: key.into(), value: VALUE.into(), ..Default::default() };
+        soon(kv.put(by(alice, put("k")))).await.expect("hers");
+        errors.extend(soon(kv.put(by(alice, put("other")))).await.err());
+        // A token with its last letter changed is a secret nearly as good.
+        let mut bent = alice.clone();
+        bent.pop();
+        bent.push('~');
+        errors.extend(soon(kv.put(by(&bent, put("k")))).await.err());
+        errors.extend(soon(kv.put(put("k"))).await.err());
+        let get = RangeRequest { key: "k".into(), ..Default::default() };
+        soon(kv.range(by(alice, get))).await.expect("hers");
+        let change =
+            AuthUserChangePasswordRequest { name: "alice".into(), password: second, ..Default::default() };
+        errors.extend(soon(auth.user_change_password(by(alice, change.clone()))).await.err());
+        soon(auth.user_change_password(by(root, change))).await.expect("changed");
+        errors.extend(soon(kv.put(by(alice, put("k")))).await.err());
+        let mut maintenance = MaintenanceClient::new(connection.clone());
+        errors.extend(soon(maintenance.defragment(by(alice, DefragmentRequest {}))).await.err());
+        assert_eq!(errors.len(), 7, "{errors:?}");
+        told.extend(errors.iter().map(|error| format!("{error:?}")));
+
+        let stream = tokio::net::TcpStream::connect(("127.0.0.1", metrics)).await.expect("it listens");
+        let page = page_with(stream, "GET", "/metrics", &[("host", "a")]).await;
+        assert!(page.text.contains("grpc_server_handling_seconds"), "all that there is");
+        told.extend(page.text.lines().map(str::to_owned));
+        for token in tokens {
+            // The first part of a signed one is no secret, nor is the number at the end of a simple one.
+            let secret = token.split('.').max_by_key(|part| part.len()).expect("a part");
+            secrets.push(secret.to_owned());
+        }
+    });
+    running.end("TERM");
+    told.extend(lines.rest());
+    (told, secrets)
+}
+
+#[test]
+fn no_secret_is_told() {
+    let file = tempfile::NamedTempFile::new().expect("a file");
+    std::fs::write(file.path(), SIGNING).expect("written");
+    let signed = format!("--auth-token=jwt,sign-method=HS256,priv-key={}", file.path().display());
+    for more in [vec![], vec![signed]] {
+        let (told, secrets) = told(&more);
+        for secret in &secrets {
+            let line = told.iter().find(|line| line.contains(secret.as_str()));
+            assert!(line.is_none(), "{secret:?} is told: {}", line.expect("it is"));
+        }
+
+        // What administers leaves its line, whether it was allowed or not.
+        let lines: Vec<&String> =
+            told.iter().filter(|line| line.contains("administrative request")).collect();
+        for (user, method, request, code) in [
+            ("", "Auth/UserAdd", r#"user:\"root\""#, "Ok"),
+            ("", "Auth/RoleGrantPermission", r#"role:\"app\" permission:READWRITE key:\"k\""#, "Ok"),
+            ("alice", "Auth/UserChangePassword", "", "PermissionDenied"),
+            ("root", "Auth/UserChangePassword", r#"user:\"alice\""#, "Ok"),
+        ] {
+            let wanted = [
+                format!(r#""user-name":"{user}""#),
+                format!(r#""method":"/etcdserverpb.{method}""#),
+                format!(r#""request":"{request}""#),
+                format!(r#""code":"{code}""#),
+                r#""remote-addr":"127.0.0.1:"#.to_owned(),
+            ];
+            let is_there = lines.iter().any(|line| wanted.iter().all(|part| line.contains(part)));
+            assert!(is_there, "{wanted:?} is not among {lines:#?}");
+        }
+    }
+}
