@@ -21,15 +21,22 @@ RUSTFLAGS="-Ctarget-feature=+crt-static -Cprofile-generate=/tmp/pgo-raw" \
 # In place of the folder that the build names.
 export LLVM_PROFILE_FILE=$DIR/%p.profraw
 url=http://127.0.0.1:$PORT
-target/pgo/$TARGET/dist/keelson --data-dir "$DIR/data" --listen-client-urls "$url" --advertise-client-urls "$url" \
-  --listen-peer-urls "http://127.0.0.1:$((PORT + 1))" >"$DIR/log" 2>&1 &
-SERVER=$!
-until curl -sf "$url/health" >/dev/null; do kill -0 $SERVER; sleep 0.2; done
+start() {
+  target/pgo/$TARGET/dist/keelson --data-dir "$DIR/data" --listen-client-urls "$url" --advertise-client-urls "$url" \
+    --listen-peer-urls "http://127.0.0.1:$((PORT + 1))" >"$DIR/log" 2>&1 &
+  SERVER=$!
+  until curl -sf "$url/health" >/dev/null; do kill -0 $SERVER; sleep 0.2; done
+}
+stop() { kill $SERVER; wait $SERVER; SERVER=; }
+start
 while read -r load; do
   echo "== $load" >&2
+  if [ "$load" = restart ]; then stop; start; continue; fi
   # shellcheck disable=SC2086
   "$LOAD" $load --endpoint "$url" >"$DIR/report" || { cat "$DIR/report" >&2; exit 1; }
 done <<'LOADS'
+load --keys 200000 --connections 4 --calls 2
+restart
 put --seconds 8
 put --connections 8 --calls 8 --seconds 8
 put --connections 10 --calls 100 --seconds 4
@@ -39,13 +46,12 @@ get --connections 8 --calls 8 --seconds 3
 mixed --connections 8 --calls 8 --rate 2000 --seconds 4
 watch --watchers 100 --connections 10 --rate 2000 --seconds 8
 count --seconds 1
+count --random-start --random-revision --seconds 1
 page --seconds 2
 range-stream --seconds 2
-kubemix --nodes 1000 --apiservers 2 --seconds 15
+kubemix --nodes 3000 --apiservers 2 --churn 100 --compact-seconds 5 --seconds 20
 LOADS
-kill $SERVER
-wait $SERVER
-SERVER=
+stop
 # Not --sparse: of code that never ran the compiler is to know just that, and makes it small.
 "$merge" merge -o "$DIR/profdata" "$DIR"/*.profraw
 xz -9c "$DIR/profdata" >"$FILE"
