@@ -72,7 +72,12 @@ impl Tail {
     /// The first entry of `group` here with an index of at least `from`, and those that follow it directly.
     pub(super) fn entries(&self, group: GroupId, from: u64) -> Option<(u64, impl Iterator<Item = &Entry>)> {
         let entries = self.groups.get(&group)?;
-        let at = entries.partition_point(|(index, _)| *index < from);
+        // Indexes have no gap as a rule, and a search would meet a dozen places that no cache has.
+        let behind = usize::try_from(entries.back()?.0.checked_sub(from)?).ok();
+        let guess = behind.and_then(|behind| (entries.len() - 1).checked_sub(behind));
+        let at = guess
+            .filter(|at| entries[*at].0 == from)
+            .unwrap_or_else(|| entries.partition_point(|(index, _)| *index < from));
         let first = entries.get(at)?.0;
         let row = entries.range(at..).zip(first..).take_while(|((index, _), want)| index == want);
         Some((first, row.map(|((_, number), _)| &self.records[(number - self.base) as usize].entry)))

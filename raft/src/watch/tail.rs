@@ -256,8 +256,9 @@ impl Tail {
         if after < kept.after {
             return Recent::Gone(kept.after);
         }
-        let first = kept.batches.partition_point(|batch| batch.last <= after);
-        Recent::Batches(kept.batches.range(first..).cloned().collect())
+        // From the end: a hub wants the last one, and a search would meet a dozen that no cache has.
+        let newer = kept.batches.iter().rev().take_while(|batch| batch.last > after).count();
+        Recent::Batches(kept.batches.range(kept.batches.len() - newer..).cloned().collect())
     }
 }
 
