@@ -5,6 +5,9 @@
 //! until their batch is applied. Meanwhile the next batch is evaluated: at most [`IN_FLIGHT_MAX`] are under
 //! way, one being synced and one waiting for that, so that requests gather into batches by themselves.
 //!
+//! A MEMBER THAT DECIDES ALONE makes no small batch behind a large one: those who come a moment later would wait for both syncs, and have a
+//! third. Among members a second batch is always worth it, since it travels while the first is synced.
+//!
 //! WHAT DOES NOT WRITE (a failed compare, a deletion of nothing, a refusal that depends on state) is answered
 //! once what it was evaluated on is applied and leadership in that same term is confirmed afterwards: nobody
 //! else can then have acknowledged a write in between.
@@ -68,6 +71,10 @@ use large::LargeDeletion;
 pub(super) const IN_FLIGHT_MAX: usize = 2;
 /// A batch is proposed once it has this many bytes.
 pub(super) const BATCH_BYTES: usize = 1024 * 1024;
+/// A batch that answers so many requests is taken for a sign that more are about to come.
+const CROWD: usize = 8;
+/// So many requests, or so many bytes of them, are worth a batch behind such a one: evaluating them takes about as long as a quick sync.
+const WORTH_A_BATCH: (usize, usize) = (32, 64 * 1024);
 /// Leases revoked in one turn at most.
 const EXPIRED_MAX: usize = 1000;
 /// While there are leases, lease time is recorded at least this often: a crash loses at most so much of it.
@@ -239,6 +246,8 @@ struct InFlight {
     is_cut: bool,
     revision: i64,
     attaches: bool,
+    /// How many it answers.
+    requests: usize,
     proposed: Proposed,
 }
 
@@ -485,6 +494,10 @@ impl Evaluator {
                     }
                 },
                 applied = front(self.in_flight.front_mut().map(|batch| &mut batch.proposed)) => applied.map(|()| self.settle_front()),
+                () = std::future::ready(()), if room && self.is_due(&asks) => {
+                    self.asks.take_waiting(&mut asks);
+                    self.turn(&mut asks).await
+                }
                 () = std::future::ready(()), if decidable.is_some() => {
                     self.decide(decidable.expect("it was looked at")).await
                 }
@@ -499,7 +512,7 @@ impl Evaluator {
                     if taken == 0 {
                         return Lost::Callers;
                     }
-                    self.turn(&mut asks).await
+                    if self.is_due(&asks) { self.turn(&mut asks).await } else { Ok(()) }
                 }
                 now = look.tick(), if !standing.is_alone || !room => {
                     if !room {
@@ -524,6 +537,17 @@ impl Evaluator {
                 return Lost::Leadership(error);
             }
         }
+    }
+
+    /// Whether requests that were taken are to be evaluated now, and not with those that come until the batch under way is applied.
+    fn is_due(&self, asks: &[Asked]) -> bool {
+        // Cuts and parts follow each other without a pause: nobody could wait for their end.
+        let gathers = self.standing.decides_alone && self.groups.is_empty() && self.large.is_none();
+        let is_crowded = self.in_flight.front().is_some_and(|batch| batch.requests >= CROWD);
+        let (requests, bytes) = WORTH_A_BATCH;
+        let is_worth_it =
+            || asks.len() >= requests || asks.iter().map(|(ask, _)| cost(ask)).sum::<usize>() >= bytes;
+        !asks.is_empty() && (!gathers || !is_crowded || is_worth_it())
     }
 
     /// Gives revisions to what other groups have committed.
@@ -1081,6 +1105,7 @@ impl Evaluator {
         self.order.seq += 1;
         let header = self.header(self.order.seq, batch.lease_time_ms);
         let body = batch.encoder.finish(&header);
+        let requests = batch.replies.len();
         let pending = Pending { order: self.order, revision: self.revision, replies: batch.replies };
         self.shared.pending.lock().push_back(pending);
         Counters::add(&self.shared.counters.proposals_pending, 1);
@@ -1090,6 +1115,7 @@ impl Evaluator {
             is_cut: batch.is_cut,
             revision: self.revision,
             attaches: batch.attaches,
+            requests,
             proposed,
         });
         Ok(())

@@ -47,6 +47,13 @@ impl Inbox {
         count
     }
 
+    /// Adds those that wait right now to `asks`, until it has [`ASKS_MAX`].
+    pub(super) fn take_waiting(&mut self, asks: &mut Vec<Asked>) {
+        let next = || self.kept.pop_front().or_else(|| self.arriving.try_recv().ok());
+        let room = ASKS_MAX.saturating_sub(asks.len());
+        asks.extend(std::iter::from_fn(next).take(room));
+    }
+
     /// Drops the requests that were given up.
     pub(super) fn forget_given_up(&mut self) {
         while let Ok(asked) = self.arriving.try_recv() {

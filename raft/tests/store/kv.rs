@@ -273,3 +273,35 @@ async fn a_transaction_that_writes_does_not_read_for_long() {
     );
     assert_eq!(run(true, true).await, Ok(72), "keys are short");
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_few_puts_behind_a_crowd_wait_for_its_sync_and_share_the_next() {
+    let server = Server::open(&MemoryDisk::new()).await;
+    let long = "x".repeat(64 * 1024);
+    // Puts that come together, one lot after the other while the disk is busy; batches under way then, and in all.
+    for (lots, value, want, why) in [
+        (&[1, 1, 1, 1][..], "x", (2, 3), "two callers do not wait for each other"),
+        (&[8, 1, 1, 1], "x", (1, 2), "a few wait"),
+        (&[8, 30, 1, 1], "x", (2, 2), "until they are many"),
+        (&[8, 1], &long, (2, 2), "or long"),
+    ] {
+        let before = server.store.status().raft_index;
+        server.syncs.send_replace(false);
+        let mut puts = Vec::new();
+        for (place, lot) in lots.iter().enumerate() {
+            for _ in 0..*lot {
+                let (store, put) = (server.store.clone(), put("key", if place == 0 { "x" } else { value }));
+                puts.push(tokio::spawn(async move { store.put(put).await }));
+            }
+            tokio::time::sleep(Duration::from_millis(1)).await;
+        }
+        let under_way = server.store.metrics().proposals_pending;
+        server.syncs.send_replace(true);
+        let mut revisions = Vec::new();
+        for put in puts {
+            revisions.push(put.await.expect("no panic").expect(why).revision);
+        }
+        assert!(revisions.is_sorted(), "{why}: nobody is overtaken");
+        assert_eq!((under_way, server.store.status().raft_index - before), want, "{why}");
+    }
+}

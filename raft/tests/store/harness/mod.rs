@@ -66,6 +66,8 @@ pub(crate) struct Server {
     /// Whether the disk gives what is no longer in memory, and how often it did.
     pub(crate) disk_reads: watch::Sender<bool>,
     pub(crate) reads: Arc<AtomicU64>,
+    /// Whether the log is written.
+    pub(crate) syncs: watch::Sender<bool>,
     /// Whether flushes and merges go on.
     pub(crate) upkeep: watch::Sender<bool>,
     tasks: Vec<tokio::task::JoinHandle<()>>,
@@ -89,9 +91,10 @@ impl Server {
         let wake = Arc::clone(&work);
         let (sender, mut committers) = tokio::sync::mpsc::unbounded_channel::<Arc<Committer>>();
         let mut tasks = Vec::new();
+        let (syncs, mut may_sync) = watch::channel(true);
         tasks.push(tokio::spawn(async move {
             let committer = committers.recv().await.expect("a committer");
-            loop {
+            while may_sync.wait_for(|may_sync| *may_sync).await.is_ok() {
                 while committer.step().expect("the disk works") {}
                 work.notified().await;
             }
@@ -123,7 +126,7 @@ impl Server {
                 tokio::time::sleep(Duration::from_millis(5)).await;
             }
         }));
-        Server { store, disk_reads, reads, upkeep, tasks }
+        Server { store, disk_reads, reads, syncs, upkeep, tasks }
     }
 
     /// Ends the process at once: nothing more is written.
