@@ -8,7 +8,8 @@
 //! from one that has reset a stream before hyper has looked at what came, so none gathers streams that nobody saw.
 //!
 //! INVARIANTS
-//! * Bytes pass unchanged, in both directions, until a client is sent away; then nothing follows the GOAWAY.
+//! * Bytes pass unchanged, in both directions, until a client is sent away; then nothing follows the GOAWAY. Only a `probe` may
+//!   pass later than it came, between two other frames.
 //! * The GOAWAY stands between two frames, after the answers to all pings.
 //! * HTTP/1 passes unread.
 
@@ -20,6 +21,8 @@ use std::time::Duration;
 
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::Instant;
+
+use super::probe::{self, Probe};
 
 /// What an HTTP/2 client begins with.
 const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
@@ -54,6 +57,7 @@ pub(super) struct Guarded<S> {
     incoming: Frames,
     outgoing: Frames,
     pings: Pings,
+    probe: Probe,
     /// Streams were reset in what was read last.
     has_reset: bool,
     /// The next read is a short one.
@@ -78,10 +82,27 @@ impl<S> Guarded<S> {
             incoming: Frames::default(),
             outgoing: Frames::default(),
             pings: Pings::new(min_time),
+            probe: Probe::default(),
             has_reset: false,
             is_wary: false,
             farewell: None,
         }
+    }
+
+    /// Takes what was read; gives how much of it passes now.
+    fn sift(&mut self, bytes: &[u8]) -> usize {
+        // One that more follows, or that comes in pieces, is rare enough to be answered.
+        let before = bytes.strip_suffix(probe::FRAME).unwrap_or(bytes);
+        self.came(before);
+        if before.len() < bytes.len() && self.is_between_frames() && self.probe.keeps() {
+            return before.len();
+        }
+        self.came(&bytes[before.len()..]);
+        bytes.len()
+    }
+
+    fn is_between_frames(&self) -> bool {
+        matches!(self.speaks, Speaks::Http2) && self.farewell.is_none() && self.incoming.is_between()
     }
 
     fn came(&mut self, mut bytes: &[u8]) {
@@ -104,14 +125,20 @@ impl<S> Guarded<S> {
                 is_too_much |= pings.incoming(frame, Instant::now);
                 has_reset |= frame.kind == RST_STREAM;
             });
-            self.has_reset = has_reset;
+            self.has_reset |= has_reset;
             if is_too_much {
                 self.farewell = Some(goaway(self.pings.newest));
             }
         }
     }
 
-    fn went(&mut self, bytes: &[u8]) {
+    fn went(&mut self, bytes: &[u8], context: &Context<'_>) {
+        let was_due = self.probe.is_due();
+        self.probe.went(bytes.len());
+        if self.probe.is_due() && !was_due {
+            // The task that writes is the one that reads.
+            context.waker().wake_by_ref();
+        }
         if !matches!(self.speaks, Speaks::SomethingElse) {
             let pings = &mut self.pings;
             self.outgoing.pass(bytes, |frame| pings.outgoing(frame));
@@ -153,6 +180,21 @@ fn goaway(newest: u32) -> Vec<u8> {
     frame
 }
 
+impl<S: AsyncRead + Unpin> Guarded<S> {
+    fn poll_stream(&mut self, context: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+        if !self.is_wary {
+            return Pin::new(&mut self.stream).poll_read(context, buffer);
+        }
+        let room = buffer.remaining().min(WARY_READ_BYTES);
+        let mut little = ReadBuf::new(buffer.initialize_unfilled_to(room));
+        ready!(Pin::new(&mut self.stream).poll_read(context, &mut little))?;
+        let read = little.filled().len();
+        buffer.advance(read);
+        self.is_wary = false;
+        Poll::Ready(Ok(()))
+    }
+}
+
 impl<S: AsyncRead + Unpin> AsyncRead for Guarded<S> {
     fn poll_read(
         mut self: Pin<&mut Self>,
@@ -164,19 +206,23 @@ impl<S: AsyncRead + Unpin> AsyncRead for Guarded<S> {
             context.waker().wake_by_ref();
             return Poll::Pending;
         }
-        let before = buffer.filled().len();
-        if self.is_wary {
-            let room = buffer.remaining().min(WARY_READ_BYTES);
-            let mut little = ReadBuf::new(buffer.initialize_unfilled_to(room));
-            ready!(Pin::new(&mut self.stream).poll_read(context, &mut little))?;
-            let read = little.filled().len();
-            buffer.advance(read);
-            self.is_wary = false;
-        } else {
-            ready!(Pin::new(&mut self.stream).poll_read(context, buffer))?;
+        let is_between_frames = self.is_between_frames();
+        if let Some(probe) = self.probe.pass(buffer.remaining(), is_between_frames) {
+            buffer.put_slice(probe);
+            self.came(probe);
+            return Poll::Ready(Ok(()));
         }
-        self.came(&buffer.filled()[before..]);
-        Poll::Ready(Ok(()))
+        let before = buffer.filled().len();
+        loop {
+            ready!(self.poll_stream(context, buffer))?;
+            let read = buffer.filled().len() - before;
+            let passing = self.sift(&buffer.filled()[before..]);
+            buffer.set_filled(before + passing);
+            // To give nothing would say that the stream has ended.
+            if passing > 0 || read == 0 {
+                return Poll::Ready(Ok(()));
+            }
+        }
     }
 }
 
@@ -190,7 +236,7 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for Guarded<S> {
             return self.poll_end(context);
         }
         let sent = ready!(Pin::new(&mut self.stream).poll_write(context, bytes))?;
-        self.went(&bytes[..sent]);
+        self.went(&bytes[..sent], context);
         Poll::Ready(Ok(sent))
     }
 
@@ -206,7 +252,7 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for Guarded<S> {
         let mut left = sent;
         for part in parts {
             let len = part.len().min(left);
-            self.went(&part[..len]);
+            self.went(&part[..len], context);
             left -= len;
         }
         Poll::Ready(Ok(sent))
@@ -463,6 +509,44 @@ mod tests {
         client.read_to_end(&mut sent).await.expect("closed");
         assert_eq!(sent, [pong.repeat(4), goaway(0)].concat());
         assert!(sent.ends_with(b"\0\0\0\x0btoo_many_pings"), "ENHANCE_YOUR_CALM");
+    }
+
+    #[tokio::test]
+    async fn a_probe_passes_between_two_frames_once_enough_was_sent() {
+        use futures_util::FutureExt as _;
+        use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+        let keepalive = [0, 0, 8, PING, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0];
+        let head = [0, 0, 17, DATA, 0, 0, 0, 0, 1];
+        let (probe, none) = (probe::FRAME, &[][..]);
+        let (mut client, server) = tokio::io::duplex(1 << 20);
+        let mut guarded = Guarded::new(server, SECOND);
+        // KiB that the server sends, what the client sends then, and what passes.
+        for (kib, comes, passes, why) in [
+            (0, [PREFACE, probe].concat(), [PREFACE, none], "nothing to measure"),
+            (0, keepalive.to_vec(), [&keepalive, none], "other pings overtake it"),
+            (31, Vec::new(), [none, none], "not yet"),
+            (1, Vec::new(), [probe, none], "now, though nothing comes"),
+            (1, probe.to_vec(), [none, none], "it is no end of the stream"),
+            (0, head.to_vec(), [&head, none], "a frame begins"),
+            (40, Vec::new(), [none, none], "not within a frame"),
+            (0, probe.to_vec(), [probe, probe], "a value that looks like one, and then the probe"),
+            (32, probe.to_vec(), [probe, none], "a long answer is probed at once"),
+            (1, probe.to_vec(), [none, none], "and counted anew"),
+            (1, probe.to_vec(), [probe, none], "only one is kept"),
+        ] {
+            let sent = [&[0, 3, 247, DATA, 0, 0, 0, 0, 1][..], &[0; 1015]].concat().repeat(kib);
+            guarded.write_all(&sent).await.expect("there is room");
+            client.write_all(&comes).await.expect("there is room");
+            let mut passed = Vec::<u8>::new();
+            // A buffer may have room for less than a probe.
+            let mut buffer = vec![0; if comes.is_empty() { 5 } else { 100 }];
+            while let Some(read) = guarded.read(&mut buffer).now_or_never() {
+                let read = read.expect("open");
+                assert!(read > 0, "{why}");
+                passed.extend(&buffer[..read]);
+            }
+            assert_eq!(passed, passes.concat(), "{why}");
+        }
     }
 
     #[tokio::test]

@@ -176,6 +176,33 @@ fn who_pings_too_often_is_sent_away() {
 }
 
 #[test]
+fn a_probe_of_the_bandwidth_is_answered_behind_a_long_answer() {
+    const PROBE: &[u8] = &[0, 0, 8, 6, 0, 0, 0, 0, 0, 2, 4, 16, 16, 9, 14, 7, 7];
+    let has_answer = |came: &[u8], ping: &[u8]| {
+        let answer = [&ping[..4], &[1], &ping[5..]].concat();
+        came.windows(answer.len()).any(|frame| frame == answer)
+    };
+    served(async |running| {
+        let mut client = TcpStream::connect(running.client).await.expect("it listens");
+        let mut came = Vec::new();
+        let mut until = async |sent: &[u8], is_there: &dyn Fn(&[u8]) -> bool| {
+            client.write_all(sent).await.expect("sent");
+            while !is_there(&came) {
+                assert!(soon(client.read_buf(&mut came)).await.expect("open") > 0);
+            }
+            came.clone()
+        };
+        let settings_are_taken = |came: &[u8]| came.windows(5).any(|frame| frame == [0, 0, 0, 4, 1]);
+        until(&[BEGINNING, PROBE].concat(), &settings_are_taken).await;
+        assert!(!has_answer(&until(PING, &|came| has_answer(came, PING)).await, PROBE));
+        let get =
+            |stream| [&[0, 0, 15, 1, 5, 0, 0, 0, stream][..], b"\x82\x86\x04\x08/metrics\x01\x01k"].concat();
+        let came = until(&[1, 3, 5, 7, 9].map(get).concat(), &|came| has_answer(came, PROBE)).await;
+        assert!(came.len() > 32 * 1024, "after {} bytes", came.len());
+    });
+}
+
+#[test]
 fn the_cluster_remembers_where_peers_reach_a_member() {
     let dir = tempfile::tempdir().expect("a directory");
     let first = settings(dir.path());
