@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # What a store costs a real control plane: CPU time of etcd and of Keelson below the same Kubernetes, in turn.
 #
-#   scripts/kube-figures.sh [--rounds 2] [--nodes 150] [--pods 600] [--restarts 3] [--rest 60]
+#   scripts/kube-figures.sh [--rounds 2] [--nodes 150] [--pods 600] [--restarts 3] [--rest 60] [--without-etcd]
 #
 # Each round runs kube-apiserver, controller-manager, scheduler and kwok on one store after the other, and prints a line for each phase:
 # pods are started; the deployment is restarted, that is, all pods are replaced, so many times; nothing happens for so many seconds. A line has
@@ -11,7 +11,7 @@
 set -euo pipefail
 cd "$(dirname "$0")/.."
 export APIPORT=${APIPORT:-26643}
-PORT=${PORT:-24790} ROUNDS=2 NODE_COUNT=150 PODS=600 RESTARTS=3 REST=60
+PORT=${PORT:-24790} ROUNDS=2 NODE_COUNT=150 PODS=600 RESTARTS=3 REST=60 WITHOUT_ETCD=
 while [ $# -gt 0 ]; do
   case $1 in
   --rounds) ROUNDS=$2; shift 2 ;;
@@ -19,7 +19,8 @@ while [ $# -gt 0 ]; do
   --pods) PODS=$2; shift 2 ;;
   --restarts) RESTARTS=$2; shift 2 ;;
   --rest) REST=$2; shift 2 ;;
-  *) sed -n '2,11p' "$0" | sed 's/^# \{0,1\}//'; exit 2 ;;
+  --without-etcd) WITHOUT_ETCD=1; shift ;;
+  *) sed -n '2,10p' "$0" | sed 's/^# \{0,1\}//'; exit 2 ;;
   esac
 done
 . scripts/kube/common.sh
@@ -59,6 +60,7 @@ for round in $(seq "$ROUNDS"); do
   echo "round $round"
   stores=(etcd keelson)
   [ $((round % 2)) = 1 ] || stores=(keelson etcd)
+  [ -z "$WITHOUT_ETCD" ] || stores=(keelson)
   for store in "${stores[@]}"; do
     binary=$SERVER
     [ "$store" = keelson ] || binary=$PEERS/bin/etcd

@@ -1,11 +1,12 @@
 #!/usr/bin/env bash
-# Finds out which code of the server is hot, for the compiler: an instrumented build serves loads as benchmarks and Kubernetes do.
+# Finds out which code of the server is hot, for the compiler: an instrumented build serves the loads of the benchmarks, alone and as
+# three members with TLS, and a real control plane. What none of them runs is made small, not fast.
 #
 #   scripts/profile.sh [FILE, default server/keelson.profdata.xz]
 #
 # scripts/release.sh builds with that file. It is in the repository, so that a release has the same bytes wherever it is built; code that
 # has changed since is built without it, and so is a whole crate whose dependencies have changed: its functions have other names then. Make it
-# anew when either has happened. Needs `rustup component add llvm-tools`.
+# anew when either has happened. Needs `rustup component add llvm-tools`, and the peers of kube-figures.sh.
 # env: LOAD (target/release/keelson-load), PORT=25390.
 set -euo pipefail
 cd "$(dirname "$0")/.."
@@ -20,21 +21,25 @@ RUSTFLAGS="-Ctarget-feature=+crt-static -Cprofile-generate=/tmp/pgo-raw" \
   cargo build --profile dist --locked --target "$TARGET" --target-dir target/pgo -p server
 # In place of the folder that the build names.
 export LLVM_PROFILE_FILE=$DIR/%p.profraw
-url=http://127.0.0.1:$PORT
+url=http://127.0.0.1:$PORT instrumented=target/pgo/$TARGET/dist/keelson
 start() {
-  target/pgo/$TARGET/dist/keelson --data-dir "$DIR/data" --listen-client-urls "$url" --advertise-client-urls "$url" \
+  $instrumented --data-dir "$DIR/data" --listen-client-urls "$url" --advertise-client-urls "$url" \
     --listen-peer-urls "http://127.0.0.1:$((PORT + 1))" >"$DIR/log" 2>&1 &
   SERVER=$!
   until curl -sf "$url/health" >/dev/null; do kill -0 $SERVER; sleep 0.2; done
 }
 stop() { kill $SERVER; wait $SERVER; SERVER=; }
+# run ENDPOINT: the loads on its input.
+run() {
+  while read -r load; do
+    echo "== $load" >&2
+    if [ "$load" = restart ]; then stop; start; continue; fi
+    # shellcheck disable=SC2086
+    "$LOAD" $load --endpoint "$1" >"$DIR/report" || { cat "$DIR/report" >&2; exit 1; }
+  done
+}
 start
-while read -r load; do
-  echo "== $load" >&2
-  if [ "$load" = restart ]; then stop; start; continue; fi
-  # shellcheck disable=SC2086
-  "$LOAD" $load --endpoint "$url" >"$DIR/report" || { cat "$DIR/report" >&2; exit 1; }
-done <<'LOADS'
+run "$url" <<'LOADS'
 load --keys 200000 --connections 4 --calls 2
 restart
 put --seconds 8
@@ -51,6 +56,22 @@ page --seconds 2
 range-stream --seconds 2
 kubemix --nodes 3000 --apiservers 2 --churn 100 --compact-seconds 5 --seconds 20
 LOADS
+stop
+
+SERVER=$instrumented PORT=$PORT scripts/kube-figures.sh --without-etcd --rounds 1 --restarts 1 --rest 1 >&2
+
+scripts/cluster.sh --tls --bin "$instrumented" --dir "$DIR/cluster" --port "$PORT" >/dev/null &
+SERVER=$!
+export ETCDCTL_CACERT=$DIR/cluster/tls/ca.crt ETCDCTL_CERT=$DIR/cluster/tls/root.crt ETCDCTL_KEY=$DIR/cluster/tls/root.key
+# Each in turn: one leads, two forward.
+for url in https://127.0.0.1:{$PORT,$((PORT + 10)),$((PORT + 20))}; do
+  until curl -sf --cacert "$ETCDCTL_CACERT" --cert "$ETCDCTL_CERT" --key "$ETCDCTL_KEY" "$url/health" >/dev/null; do kill -0 $SERVER; sleep 0.2; done
+  run "$url" <<'LOADS'
+txn-update --connections 8 --calls 8 --keys 10000 --seconds 2
+get --connections 8 --calls 8 --keys 10000 --seconds 1
+kubemix --nodes 500 --apiservers 2 --churn 50 --scan-seconds 3 --seconds 4
+LOADS
+done
 stop
 # Not --sparse: of code that never ran the compiler is to know just that, and makes it small.
 "$merge" merge -o "$DIR/profdata" "$DIR"/*.profraw

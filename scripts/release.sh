@@ -37,8 +37,12 @@ packages=()
 for name in "${NAMES[@]}"; do packages+=(-p "${PACKAGE[$name]}"); done
 # What scripts/profile.sh has found out. Its path goes into the names of functions, so it is the same wherever this runs.
 PROFILE=/tmp/keelson.profdata
-xz -dc server/keelson.profdata.xz >"$PROFILE"
-RUSTFLAGS="-Ctarget-feature=+crt-static -Cprofile-use=$PROFILE --remap-path-prefix=$PWD=/keelson --remap-path-prefix=$CARGO_HOME=/cargo" \
+xz -dc server/keelson.profdata.xz >"$WORK/profdata"
+# A newer file makes cargo build every crate anew.
+cmp -s "$WORK/profdata" "$PROFILE" || cp "$WORK/profdata" "$PROFILE"
+# Packed relocations take a fiftieth of the room; they need glibc 2.36 where this runs.
+STATIC="-Ctarget-feature=+crt-static -Clink-arg=-Wl,-z,pack-relative-relocs"
+RUSTFLAGS="$STATIC -Cprofile-use=$PROFILE --remap-path-prefix=$PWD=/keelson --remap-path-prefix=$CARGO_HOME=/cargo" \
   cargo build --profile dist --locked --offline --target "$TARGET" "${packages[@]}"
 
 # lay_out NAME: the root of the image. containers/NAME.Containerfile copies the same.
