@@ -23,6 +23,7 @@ pub mod db;
 pub mod disk;
 mod engine;
 mod error;
+mod file_names;
 mod keep;
 pub mod log;
 mod manifest;
@@ -39,6 +40,7 @@ pub use engine::{
     Stats, Work,
 };
 pub use error::{Error, Result};
+pub use file_names::is_store_file;
 pub use mvcc::{Digest, Direction, HistoryPages, KeyMeta, KeyRange, PageStep, PastVersion, Write};
 pub use table::Applied;
 pub use types::{FileId, Pointer, Revision, Space, Value};

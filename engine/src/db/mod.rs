@@ -205,11 +205,19 @@ impl Db {
     ///
     /// It takes as long as reading the log behind the last flush: 256 MiB at most, unless the options say otherwise.
     ///
+    /// The store's files get mode 0600 and the directory 0700, also if they exist. A directory that is shared or that another user owns
+    /// keeps its mode, with a warning through the `log` crate.
+    ///
     /// # Errors
     /// [`Error::Refused`] if another process has it, or if it holds anything else; [`Error::Corrupt`] if durable bytes are
     /// damaged or gone: nothing was changed then. [`Error::Full`] and [`Error::Io`] from the disk.
     pub fn open(path: impl AsRef<Path>, options: DbOptions) -> Result<Self> {
-        Db::open_on(Arc::new(DirDisk::open_or_create(path.as_ref())?), options)
+        let disk = Arc::new(DirDisk::open_or_create(path.as_ref())?);
+        let db = Db::open_on(Arc::clone(&disk) as Arc<dyn Disk>, options)?;
+        for warning in disk.restrict_permissions(&crate::is_store_file) {
+            ::log::warn!("{warning}");
+        }
+        Ok(db)
     }
 
     /// As [`Db::open`], on any disk: on a [`MemoryDisk`](crate::disk::MemoryDisk) a store in memory.

@@ -1,18 +1,21 @@
 //! Real files in one directory of the operating system, locked against a second process.
+//!
+//! Files are created 0600 and directories 0700. Every operation rejects a name that fails [`check_name`].
 
 #![allow(clippy::disallowed_methods, reason = "this is the real disk")]
 
-use super::{Disk, File, direct};
+use super::permissions::{self, DIRECTORY_MODE, FILE_MODE, PermissionWarning};
+use super::{Disk, File, check_name, direct};
 use crate::error::Error;
-use std::fs::{OpenOptions, TryLockError};
+use std::fs::{DirBuilder, OpenOptions, TryLockError};
 use std::io::{self, IoSlice};
 use std::os::fd::AsRawFd;
-use std::os::unix::fs::{FileExt, MetadataExt};
+use std::os::unix::fs::{DirBuilderExt, FileExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 /// Name of the file whose lock says that a process uses the directory.
-const LOCK: &str = "LOCK";
+pub(super) const LOCK: &str = "LOCK";
 
 /// Most parts that one `pwritev` takes (Linux's `UIO_MAXIOV`).
 const PARTS_MAX: usize = 1024;
@@ -59,6 +62,7 @@ impl DirDisk {
             .write(true)
             .create(true)
             .truncate(false)
+            .mode(FILE_MODE)
             .open(path.join(LOCK))
             .map_err(|error| refused("cannot write to directory", path, &error))?;
         held(lock.try_lock(), path)?;
@@ -73,7 +77,7 @@ impl DirDisk {
         let failed = |error| Error::io(&path.display().to_string(), &error);
         let missing: Vec<&Path> = path.ancestors().take_while(|path| !path.exists()).collect();
         for path in missing.into_iter().rev().filter(|path| !path.as_os_str().is_empty()) {
-            std::fs::create_dir(path).map_err(failed)?;
+            DirBuilder::new().mode(DIRECTORY_MODE).create(path).map_err(failed)?;
             // Its name is in the directory above.
             let above = path.parent().filter(|above| !above.as_os_str().is_empty()).unwrap_or(Path::new("."));
             OpenOptions::new().read(true).open(above).and_then(|above| above.sync_all()).map_err(failed)?;
@@ -114,9 +118,24 @@ impl DirDisk {
         Ok(DirDisk { path: path.to_owned(), directory, _lock: None, read_only: true })
     }
 
+    /// Removes group and other access from the files whose names `is_own` accepts, and from the directory unless it is shared: sticky,
+    /// or with other files in it. Call it once the directory is known to be the right one.
+    ///
+    /// Never fails: what cannot be changed, such as a volume root that another user owns, is returned for the caller to report.
+    #[must_use]
+    pub fn restrict_permissions(&self, is_own: &dyn Fn(&str) -> bool) -> Vec<PermissionWarning> {
+        permissions::restrict(&self.directory, &self.path, is_own)
+    }
+
+    /// The only place where a name becomes a path.
+    fn path_of(&self, name: &str) -> io::Result<PathBuf> {
+        check_name(name)?;
+        Ok(self.path.join(name))
+    }
+
     fn options(&self) -> OpenOptions {
         let mut options = OpenOptions::new();
-        options.read(true).write(!self.read_only);
+        options.read(true).write(!self.read_only).mode(FILE_MODE);
         options
     }
 }
@@ -140,23 +159,23 @@ fn held(taken: Result<(), TryLockError>, path: &Path) -> Result<(), Error> {
 
 impl Disk for DirDisk {
     fn create(&self, name: &str) -> io::Result<Arc<dyn File>> {
-        Ok(Arc::new(DirFile(self.options().create_new(true).open(self.path.join(name))?)))
+        Ok(Arc::new(DirFile(self.options().create_new(true).open(self.path_of(name)?)?)))
     }
 
     fn open(&self, name: &str) -> io::Result<Arc<dyn File>> {
-        Ok(Arc::new(DirFile(self.options().open(self.path.join(name))?)))
+        Ok(Arc::new(DirFile(self.options().open(self.path_of(name)?)?)))
     }
 
     fn open_uncached(&self, name: &str) -> io::Result<Arc<dyn File>> {
-        direct::open(&self.path.join(name))
+        direct::open(&self.path_of(name)?)
     }
 
     fn rename(&self, from: &str, to: &str) -> io::Result<()> {
-        std::fs::rename(self.path.join(from), self.path.join(to))
+        std::fs::rename(self.path_of(from)?, self.path_of(to)?)
     }
 
     fn remove(&self, name: &str) -> io::Result<()> {
-        std::fs::remove_file(self.path.join(name))
+        std::fs::remove_file(self.path_of(name)?)
     }
 
     fn list(&self) -> io::Result<Vec<String>> {
@@ -190,11 +209,14 @@ impl Disk for DirDisk {
         if !directory.list()?.is_empty() {
             return Err(io::ErrorKind::AlreadyExists.into());
         }
+        for warning in directory.restrict_permissions(&|_| false) {
+            ::log::warn!("{warning}");
+        }
         Ok(Arc::new(directory))
     }
 
     fn link(&self, name: &str, path: &Path) -> io::Result<()> {
-        std::fs::hard_link(self.path.join(name), path.join(name))
+        std::fs::hard_link(self.path_of(name)?, path.join(name))
     }
 }
 

@@ -19,7 +19,9 @@ pub(crate) mod cut;
 mod dir;
 mod direct;
 mod memory;
+mod name;
 pub(crate) mod near;
+mod permissions;
 mod shadow;
 
 use std::io::{self, IoSlice};
@@ -28,6 +30,8 @@ use std::sync::Arc;
 
 pub use dir::DirDisk;
 pub use memory::MemoryDisk;
+pub use name::check_name;
+pub use permissions::PermissionWarning;
 pub use shadow::ShadowDisk;
 
 /// One flat directory of files, owned by this process alone.

@@ -1,0 +1,234 @@
+//! File permissions: data is accessible to its owner only, in 0600 files in a 0700 directory.
+//!
+//! New files and directories are created with these modes. [`restrict`] removes group and other access from existing ones.
+//!
+//! INVARIANTS
+//! * Only files that the caller recognises are changed, and symbolic links to files are never followed.
+//! * A shared directory (sticky, or with other files in it) keeps its mode: it may be `/tmp` or a home directory.
+//! * What another user owns keeps its mode, even for root: this process may have access only through the group.
+
+#![allow(clippy::disallowed_methods, reason = "this is the real disk")]
+
+use std::fmt;
+use std::fs::{DirEntry, File, Metadata, OpenOptions, Permissions};
+use std::io;
+use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _, PermissionsExt as _};
+use std::path::{Path, PathBuf};
+
+use super::dir::LOCK;
+
+/// Mode of new files.
+pub(super) const FILE_MODE: u32 = 0o600;
+/// Mode of new directories.
+pub(super) const DIRECTORY_MODE: u32 = 0o700;
+const GROUP_AND_OTHER: u32 = 0o077;
+const STICKY: u32 = 0o1000;
+/// File systems create this in their root; it does not make a directory shared.
+const LOST_AND_FOUND: &str = "lost+found";
+
+/// A file or directory that may remain accessible to other users. Its text is a warning for the operator.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct PermissionWarning {
+    path: PathBuf,
+    reason: String,
+}
+
+impl fmt::Display for PermissionWarning {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let PermissionWarning { path, reason } = self;
+        write!(
+            f,
+            "cannot restrict {path:?} to its owner: {reason}; use `chmod go=` on it if no other user needs it"
+        )
+    }
+}
+
+/// Restricts `directory`, which is at `path`, and its files that `is_own` accepts. Returns at most one warning for the directory and
+/// one for all files.
+pub(super) fn restrict(
+    directory: &File,
+    path: &Path,
+    is_own: &dyn Fn(&str) -> bool,
+) -> Vec<PermissionWarning> {
+    let warning = |path: PathBuf, error: io::Error| PermissionWarning { path, reason: error.to_string() };
+    let entries = match std::fs::read_dir(path).and_then(Iterator::collect::<io::Result<Vec<_>>>) {
+        Ok(entries) => entries,
+        Err(error) => return vec![warning(path.to_owned(), error)],
+    };
+    let (own, others): (Vec<_>, Vec<_>) = entries
+        .into_iter()
+        .filter(|entry| entry.file_name() != LOST_AND_FOUND)
+        .partition(|entry| entry.file_name().to_str().is_some_and(|name| name == LOCK || is_own(name)));
+    let mut warnings = Vec::new();
+    if let Err(error) = restrict_directory(directory, others.first()) {
+        warnings.push(warning(path.to_owned(), error));
+    }
+    let mut failures =
+        own.iter().filter_map(|entry| Some(warning(entry.path(), restrict_file(entry).err()?)));
+    if let Some(mut first) = failures.next() {
+        let more = failures.count();
+        if more > 0 {
+            first.reason += &format!(" ({more} more files in that directory are affected)");
+        }
+        warnings.push(first);
+    }
+    warnings
+}
+
+fn restrict_directory(directory: &File, other_entry: Option<&DirEntry>) -> io::Result<()> {
+    let metadata = directory.metadata()?;
+    if is_private(&metadata) {
+        return Ok(());
+    }
+    if metadata.mode() & STICKY != 0 {
+        return Err(io::Error::other("it is a shared directory (sticky bit)"));
+    }
+    if let Some(entry) = other_entry {
+        return Err(io::Error::other(format!(
+            "it also contains other files, such as {:?}",
+            entry.file_name()
+        )));
+    }
+    remove_access(directory)
+}
+
+fn restrict_file(entry: &DirEntry) -> io::Result<()> {
+    let restrict = || {
+        let metadata = entry.metadata()?;
+        if !metadata.is_file() || is_private(&metadata) {
+            return Ok(());
+        }
+        // The flags matter if the name has been replaced by a link or a pipe since it was listed.
+        let flags = libc::O_NOFOLLOW | libc::O_NONBLOCK;
+        remove_access(&OpenOptions::new().read(true).custom_flags(flags).open(entry.path())?)
+    };
+    match restrict() {
+        // Background work has removed it.
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        result => result,
+    }
+}
+
+fn remove_access(file: &File) -> io::Result<()> {
+    let metadata = file.metadata()?;
+    if metadata.uid() != rustix::process::geteuid().as_raw() {
+        return Err(io::Error::other(format!("it is owned by user {}", metadata.uid())));
+    }
+    file.set_permissions(Permissions::from_mode(metadata.mode() & 0o7777 & !GROUP_AND_OTHER))?;
+    // Some file systems, such as FAT and SMB mounts, accept the call and ignore it.
+    if is_private(&file.metadata()?) {
+        Ok(())
+    } else {
+        Err(io::Error::other("the file system ignores modes"))
+    }
+}
+
+fn is_private(metadata: &Metadata) -> bool {
+    metadata.mode() & GROUP_AND_OTHER == 0
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::disk::DirDisk;
+    use crate::{Db, DbOptions};
+
+    fn mode(path: &Path) -> u32 {
+        path.metadata().unwrap().mode() & 0o7777
+    }
+
+    fn chmod(path: &Path, mode: u32) {
+        std::fs::set_permissions(path, Permissions::from_mode(mode)).unwrap();
+    }
+
+    fn files(path: &Path) -> impl Iterator<Item = PathBuf> {
+        std::fs::read_dir(path).unwrap().map(|entry| entry.unwrap().path())
+    }
+
+    fn assert_private(path: &Path) {
+        assert_eq!(mode(path), 0o700, "{path:?}");
+        assert!(files(path).count() > 3, "{path:?} holds a store");
+        files(path).for_each(|file| assert_eq!(mode(&file), 0o600, "{file:?}"));
+    }
+
+    /// Creates the 0644 files `names` in `path` and restricts those that end with `.own`.
+    fn restricted(path: &Path, directory_mode: u32, names: &[&str]) -> Vec<String> {
+        for name in names {
+            std::fs::write(path.join(name), "").unwrap();
+            chmod(&path.join(name), 0o644);
+        }
+        chmod(path, directory_mode);
+        let warnings = DirDisk::open(path).unwrap().restrict_permissions(&|name| name.ends_with(".own"));
+        warnings.iter().map(ToString::to_string).collect()
+    }
+
+    #[test]
+    fn the_library_keeps_stores_and_checkpoints_private() {
+        let root = tempfile::tempdir().unwrap();
+        let [store, new, existing] = ["parent/store", "new", "existing"].map(|name| root.path().join(name));
+        let db = Db::open(&store, DbOptions::default()).unwrap();
+        db.put("key", "secret").unwrap();
+        db.checkpoint(&new).unwrap();
+        drop(db);
+        assert_private(&store);
+        assert_private(&new);
+
+        // The modes that earlier versions left.
+        chmod(&store, 0o755);
+        files(&store).for_each(|file| chmod(&file, 0o644));
+        std::fs::create_dir(&existing).unwrap();
+        chmod(&existing, 0o755);
+        Db::open(&store, DbOptions::default()).unwrap().checkpoint(&existing).unwrap();
+        assert_private(&store);
+        assert_private(&existing);
+    }
+
+    #[test]
+    fn only_a_dedicated_directory_is_restricted() {
+        for (before, other, after, warning, why) in [
+            (0o755, None, 0o700, None, "dedicated"),
+            (0o2775, Some(LOST_AND_FOUND), 0o2700, None, "the root of a volume"),
+            (0o1777, None, 0o1777, Some("sticky bit"), "like /tmp"),
+            (0o755, Some("notes"), 0o755, Some("such as \"notes\""), "like a home directory"),
+            (0o700, Some("notes"), 0o700, None, "already private"),
+        ] {
+            let root = tempfile::tempdir().unwrap();
+            let path = root.path();
+            let names: Vec<&str> = other.into_iter().chain(["a.own"]).collect();
+            let warnings = restricted(path, before, &names);
+            assert_eq!((mode(path), mode(&path.join("a.own"))), (after, 0o600), "{why}");
+            assert!(other.is_none_or(|name| mode(&path.join(name)) == 0o644), "{why}");
+            assert_eq!(warnings.len(), usize::from(warning.is_some()), "{why}: {warnings:?}");
+            assert!(warning.is_none_or(|text| warnings[0].contains(text)), "{why}: {warnings:?}");
+        }
+    }
+
+    #[test]
+    fn symbolic_links_are_not_followed() {
+        let (root, outside) = (tempfile::tempdir().unwrap(), tempfile::NamedTempFile::new().unwrap());
+        chmod(outside.path(), 0o644);
+        std::os::unix::fs::symlink(outside.path(), root.path().join("a.own")).unwrap();
+        assert_eq!(restricted(root.path(), 0o755, &[]), [""; 0]);
+        assert_eq!(mode(outside.path()), 0o644);
+    }
+
+    #[test]
+    fn what_another_user_owns_gives_a_warning() {
+        if !rustix::process::geteuid().is_root() {
+            eprintln!("skipped: only root can give a file to another user");
+            return;
+        }
+        let root = tempfile::tempdir().unwrap();
+        for name in ["a.own", "b.own"] {
+            std::fs::write(root.path().join(name), "").unwrap();
+        }
+        for name in ["", "a.own", "b.own"] {
+            std::os::unix::fs::chown(root.path().join(name), Some(1234), None).unwrap();
+        }
+        let warnings = restricted(root.path(), 0o775, &["a.own", "b.own", "c.own"]);
+        assert_eq!(warnings.len(), 2, "{warnings:?}");
+        assert!(warnings.iter().all(|text| text.contains("owned by user 1234")), "{warnings:?}");
+        assert!(warnings[1].contains("1 more files"), "{warnings:?}");
+        assert_eq!(["", "a.own", "c.own"].map(|name| mode(&root.path().join(name))), [0o775, 0o644, 0o600]);
+    }
+}
