@@ -1,7 +1,7 @@
 //! A whole file: one planned tree, and buckets that are small enough to be made at once.
 
 use super::layout::{fill, write_items};
-use super::{HEAD_BYTES, Kind, Layout, PAGE_BYTES, Plan, head};
+use super::{HEAD_BYTES, KEY_BYTES_MAX, Kind, Layout, PAGE_BYTES, Plan, head};
 
 /// What `meta` begins with.
 pub(super) const MAGIC: u32 = 0xED0C_DAED;
@@ -17,6 +17,13 @@ const IS_BUCKET: u32 = 0x01;
 pub(crate) struct Bucket {
     pub(crate) name: &'static str,
     pub(crate) items: Vec<(Vec<u8>, Vec<u8>)>,
+}
+
+impl Bucket {
+    /// Whether a key is longer than bbolt lets anyone write. bbolt can still read and delete it.
+    pub(crate) fn has_oversized_key(&self) -> bool {
+        self.items.iter().any(|(key, _)| key.len() > KEY_BYTES_MAX)
+    }
 }
 
 /// A file with one large bucket, which is written leaf by leaf, and what stands around it.
@@ -101,86 +108,4 @@ pub(super) fn fnv(bytes: &[u8]) -> u64 {
     bytes
         .iter()
         .fold(0xcbf2_9ce4_8422_2325, |sum, byte| (sum ^ u64::from(*byte)).wrapping_mul(0x0100_0000_01b3))
-}
-
-#[cfg(test)]
-mod tests {
-    use std::collections::BTreeMap;
-
-    use super::*;
-
-    fn number<const N: usize>(bytes: &[u8], at: usize) -> u64 {
-        let mut number = [0; 8];
-        number[..N].copy_from_slice(&bytes[at..at + N]);
-        u64::from_le_bytes(number)
-    }
-
-    /// The items below page `id`, read as bbolt does; each page may be met once.
-    fn read(file: &[u8], id: u64, seen: &mut Vec<u64>, out: &mut Vec<(u64, Vec<u8>, Vec<u8>)>) {
-        let page = &file[id as usize * PAGE_BYTES..];
-        assert_eq!(number::<8>(page, 0), id, "a page knows its number");
-        seen.extend(id..=id + number::<4>(page, 12));
-        for item in 0..number::<2>(page, 10) as usize {
-            let at = HEAD_BYTES + item * 16;
-            if number::<2>(page, 8) == Kind::Branch as u64 {
-                let key = at + number::<4>(page, at) as usize;
-                let key = &page[key..key + number::<4>(page, at + 4) as usize];
-                let before = out.len();
-                read(file, number::<8>(page, at + 8), seen, out);
-                assert_eq!(out[before].1, key, "a branch has the first key of what is below");
-            } else {
-                let key = at + number::<4>(page, at + 4) as usize;
-                let value = key + number::<4>(page, at + 8) as usize;
-                let end = value + number::<4>(page, at + 12) as usize;
-                out.push((number::<4>(page, at), page[key..value].to_vec(), page[value..end].to_vec()));
-            }
-        }
-    }
-
-    #[test]
-    fn everything_is_found_again_and_no_page_is_lost() {
-        let items = |count: usize, len: fn(usize) -> usize| -> Vec<(Vec<u8>, Vec<u8>)> {
-            (0..count).map(|n| (format!("key {n:06}").into_bytes(), vec![n as u8; len(n)])).collect()
-        };
-        for (large, small, why) in [
-            (items(0, |_| 0), items(0, |_| 0), "nothing"),
-            (items(1, |_| 10_000), items(1, |_| 0), "an item over several pages"),
-            (items(5_000, |n| n % 1_500), items(300, |n| n % 90), "two rows of branches"),
-            (
-                items(30_000, |n| if n % 1_000 == 0 { 9_000 } else { 100 }),
-                items(3, |_| 3),
-                "long ones in between",
-            ),
-        ] {
-            let mut plan = Plan::default();
-            large.iter().for_each(|(key, value)| plan.add(key, value.len()));
-            let other = Bucket { name: "aside", items: small.clone() };
-            let file = Database::new("large", plan, vec![other, Bucket { name: "z", items: Vec::new() }]);
-            let mut bytes = file.head;
-            let (mut page, mut rest) = (FIRST_TREE, &large[..]);
-            for leaf in 0..file.large.leaves() {
-                let (of_leaf, behind) = rest.split_at(file.large.items(leaf));
-                page = file.large.write_leaf(leaf, page, of_leaf, &mut bytes);
-                rest = behind;
-            }
-            bytes.extend_from_slice(&file.tail);
-            assert_eq!(bytes.len() as u64, file.len, "{why}");
-            let meta = &bytes[HEAD_BYTES..];
-            assert_eq!(number::<8>(meta, 56), fnv(&meta[..56]), "{why}: the sum");
-            let mut seen = vec![0, 1, FREE_LIST];
-            let mut buckets = Vec::new();
-            read(&bytes, number::<8>(meta, 16), &mut seen, &mut buckets);
-            let mut found = BTreeMap::new();
-            for (flags, name, value) in buckets {
-                let mut items = Vec::new();
-                assert_eq!(flags, u64::from(IS_BUCKET));
-                read(&bytes, number::<8>(&value, 0), &mut seen, &mut items);
-                let items: Vec<_> = items.into_iter().map(|(_, key, value)| (key, value)).collect();
-                found.insert(String::from_utf8(name).expect("a name"), items);
-            }
-            assert!(found["large"] == large && found["aside"] == small && found["z"].is_empty(), "{why}");
-            seen.sort_unstable();
-            assert!(seen.into_iter().eq(0..number::<8>(meta, 40)), "{why}: each page belongs to something");
-        }
-    }
 }

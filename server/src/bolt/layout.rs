@@ -1,8 +1,13 @@
 //! A tree that is planned first and written then.
 //!
-//! INVARIANT: what is written has the keys and lengths that were planned, in the same order.
+//! INVARIANTS
+//! * What is written has the keys and lengths that were planned, in the same order.
+//! * Every branch has at least two children; it takes overflow pages if their keys need them. bbolt panics when it rebalances below a
+//!   branch with one child. It also makes each row at most half as long as the one below, so the tree ends in one root.
 
 use super::{HEAD_BYTES, ITEM_BYTES, Kind, PAGE_BYTES, head};
+
+const BRANCH_CHILDREN_MIN: usize = 2;
 
 /// The items of a tree, by their keys and lengths.
 #[derive(Debug, Clone, Default)]
@@ -60,8 +65,16 @@ impl Plan {
 pub(crate) struct Layout {
     plan: Plan,
     first: u64,
-    /// For each row of branches, from the lowest, where the children of each page end.
-    branches: Vec<Vec<usize>>,
+    /// The rows of branches, from the lowest.
+    branches: Vec<Vec<Branch>>,
+}
+
+#[derive(Debug, Clone, Copy)]
+struct Branch {
+    /// Where its children end in the row below.
+    children_end: usize,
+    /// Its pages, overflow included.
+    pages: usize,
 }
 
 /// A page's first key and number.
@@ -85,14 +98,12 @@ impl Layout {
 
     /// The number behind its last page.
     pub(crate) fn end(&self) -> u64 {
-        let leaves: u64 = self.plan.leaves.iter().map(|leaf| u64::from(leaf.pages)).sum();
-        self.first + leaves + self.branches.iter().map(|row| row.len() as u64).sum::<u64>()
+        self.leaves_end() + self.branches.iter().flatten().map(|branch| branch.pages as u64).sum::<u64>()
     }
 
     /// The number of its root.
     pub(crate) fn root(&self) -> u64 {
-        // A lone leaf may have several pages.
-        if self.branches.is_empty() { self.first } else { self.end() - 1 }
+        self.branches.last().map_or(self.first, |top| self.end() - top[0].pages as u64)
     }
 
     /// Appends leaf `at`, which stands on page `page`; gives the number of the page behind it.
@@ -117,14 +128,14 @@ impl Layout {
 
     /// All pages above the leaves.
     pub(crate) fn write_branches(&self, out: &mut Vec<u8>) {
-        let mut page = self.end() - self.branches.iter().map(|row| row.len() as u64).sum::<u64>();
+        let mut page = self.leaves_end();
         for row in 0..self.branches.len() {
             let children = self.children(row);
             let mut from = 0;
-            for to in &self.branches[row] {
+            for &Branch { children_end, pages } in &self.branches[row] {
                 let begin = out.len();
-                let children = &children[from..*to];
-                out.extend_from_slice(&head(page, Kind::Branch, children.len(), 0));
+                let children = &children[from..children_end];
+                out.extend_from_slice(&head(page, Kind::Branch, children.len(), pages - 1));
                 let mut at = children.len() * ITEM_BYTES;
                 for (n, (key, child)) in children.iter().enumerate() {
                     out.extend_from_slice(&offset(at - n * ITEM_BYTES));
@@ -133,28 +144,40 @@ impl Layout {
                     at += key.len();
                 }
                 children.iter().for_each(|(key, _)| out.extend_from_slice(key));
-                fill(begin, 1, out);
-                page += 1;
-                from = *to;
+                fill(begin, pages, out);
+                page += pages as u64;
+                from = children_end;
             }
         }
     }
 
-    /// The next row of branches over what there is.
-    fn branch_row(&self) -> Vec<usize> {
-        let mut ends = Vec::new();
-        let mut filled = HEAD_BYTES;
+    /// The number behind the last page of its leaves.
+    fn leaves_end(&self) -> u64 {
+        self.first + self.plan.leaves.iter().map(|leaf| u64::from(leaf.pages)).sum::<u64>()
+    }
+
+    /// The next row of branches over the top row, which has at least two pages.
+    fn branch_row(&self) -> Vec<Branch> {
         let children = self.children(self.branches.len());
-        for (n, (key, _)) in children.iter().enumerate() {
-            let len = ITEM_BYTES + key.len();
-            if filled + len > PAGE_BYTES {
-                ends.push(n);
-                filled = HEAD_BYTES;
+        let bytes = |(key, _): &Child<'_>| ITEM_BYTES + key.len();
+        let (mut row, mut rest) = (Vec::new(), &children[..]);
+        while !rest.is_empty() {
+            let mut filled = HEAD_BYTES;
+            let fitting = rest.iter().take_while(|child| {
+                filled += bytes(child);
+                filled <= PAGE_BYTES
+            });
+            let mut count = fitting.count().max(BRANCH_CHILDREN_MIN);
+            if rest.len() == count + 1 {
+                // One child would be left over: leave it a sibling if this branch can spare one, else take it too.
+                count = if count > BRANCH_CHILDREN_MIN { count - 1 } else { count + 1 };
             }
-            filled += len;
+            let (taken, behind) = rest.split_at(count);
+            let pages = (HEAD_BYTES + taken.iter().map(bytes).sum::<usize>()).div_ceil(PAGE_BYTES);
+            row.push(Branch { children_end: children.len() - behind.len(), pages });
+            rest = behind;
         }
-        ends.push(children.len());
-        ends
+        row
     }
 
     /// What the branches of `row` point to.
@@ -166,12 +189,12 @@ impl Layout {
             children.push((&self.plan.keys[begin..leaf.key_end], page));
             (begin, page) = (leaf.key_end, page + u64::from(leaf.pages));
         }
-        for ends in &self.branches[..row] {
+        for branches in &self.branches[..row] {
             let mut from = 0;
-            let mut above = Vec::with_capacity(ends.len());
-            for to in ends {
+            let mut above = Vec::with_capacity(branches.len());
+            for branch in branches {
                 above.push((children[from].0, page));
-                (from, page) = (*to, page + 1);
+                (from, page) = (branch.children_end, page + branch.pages as u64);
             }
             children = above;
         }

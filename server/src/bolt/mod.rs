@@ -5,13 +5,15 @@
 //!
 //! LAYOUT, in pages of 4 KiB and little endian: two copies of `meta`, a free list (empty), the planned tree, the trees of
 //! the other buckets, and last the leaf that names all buckets. An item longer than a page has a leaf of its own that goes
-//! on over the pages behind it.
+//! on over the pages behind it; so does a branch with long keys.
 //!
 //! SOURCE: go.etcd.io/bbolt, internal/common (page.go, meta.go, bucket.go), version 2 of the format.
 
 mod file;
 mod layout;
 mod reader;
+#[cfg(test)]
+mod writer_tests;
 
 pub(crate) use file::{Bucket, Database};
 pub(crate) use layout::{Layout, Plan};
@@ -19,6 +21,8 @@ pub(crate) use reader::{Items, ReadError, Reader};
 
 /// Bytes of a page.
 pub(crate) const PAGE_BYTES: usize = 4096;
+/// Longest key that bbolt accepts, bytes.
+pub(crate) const KEY_BYTES_MAX: usize = 32_768;
 /// Bytes before the items of a page.
 const HEAD_BYTES: usize = 16;
 /// Bytes that an item has beside its key and value.

@@ -6,6 +6,7 @@ use server::pb::mvccpb::KeyValue;
 use sha2::{Digest as _, Sha256};
 
 use crate::common::bolt::{PAGE_BYTES, items, number, saved, seen};
+use crate::common::clients::etcdserverpb::auth_client::AuthClient;
 use crate::common::clients::etcdserverpb::kv_client::KvClient;
 use crate::common::clients::etcdserverpb::lease_client::LeaseClient;
 use crate::common::clients::etcdserverpb::maintenance_client::MaintenanceClient;
@@ -72,6 +73,29 @@ fn a_copy_is_whole_and_of_one_moment() {
         assert_eq!(revisions, (201..=901).collect::<Vec<_>>());
         let last: KeyValue = prost::Message::decode(&changes[700].1[..]).expect("a pair");
         assert_eq!((&last.key[..], last.value.len(), last.version), (&b"k299"[..], 899 * 3, 3));
+    });
+}
+
+/// Two such names do not fit into one branch page. HashKV shares its thread with snapshots.
+#[test]
+fn long_user_names_block_neither_snapshots_nor_hashes() {
+    served(async |running| {
+        let connection = Connection::new(running.client).await;
+        let names = ["a", "b"].map(|letter| letter.repeat(2100));
+        for name in names.clone() {
+            let request =
+                pb::AuthUserAddRequest { name, password: "password".to_owned(), ..Default::default() };
+            AuthClient::new(connection.clone()).user_add(request).await.expect("added");
+        }
+        let file = saved(connection.clone()).await;
+        let (mut buckets, mut users) = (Vec::new(), Vec::new());
+        items(&file, number(&file, 16 + 16, 8), &mut buckets);
+        let (_, bucket) = buckets.iter().find(|(name, _)| name == b"authUsers").expect("a bucket of users");
+        items(&file, number(bucket, 0, 8), &mut users);
+        assert!(users.into_iter().map(|(name, _)| name).eq(names.map(String::into_bytes)));
+        soon(MaintenanceClient::new(connection).hash_kv(pb::HashKvRequest { revision: 0 }))
+            .await
+            .expect("hashed");
     });
 }
 

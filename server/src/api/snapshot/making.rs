@@ -11,7 +11,7 @@ use tokio::sync::mpsc;
 use super::super::hash::put_stored_key;
 use super::super::{rows, translate};
 use super::buckets;
-use crate::bolt::{Database, PAGE_BYTES, Plan};
+use crate::bolt::{Database, KEY_BYTES_MAX, PAGE_BYTES, Plan};
 use crate::http::version;
 use crate::pb::etcdserverpb::SnapshotResponse;
 use crate::taken::is_taken;
@@ -67,7 +67,16 @@ impl Making {
             plan.add(&key, rows::pair_len(size));
         });
         measured.await?;
-        let file = Database::new("key", plan, buckets(&whole));
+        let buckets = buckets(&whole);
+        // Not an error: the snapshot is complete, and it may be the only backup.
+        for bucket in buckets.iter().filter(|bucket| bucket.has_oversized_key()) {
+            tracing::warn!(
+                bucket = bucket.name,
+                limit_bytes = KEY_BYTES_MAX,
+                "snapshot has a user or role name above etcd's limit; delete that user or role before moving to etcd"
+            );
+        }
+        let file = Database::new("key", plan, buckets);
         Ok(Making {
             left: file.len,
             ready: BytesMut::from(&file.head[..]),
