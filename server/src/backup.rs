@@ -4,11 +4,12 @@
 //! them, so that the next backup copies only what is new. Each backup has the whole history from the compaction on: what was there at any
 //! revision or time in between can be had again.
 //!
-//! * `catalogue`: the folder and what is in it.
+//! * `catalogue`: the folder and what is in it; `names`: which file names are valid there.
 //! * `save`: one more backup.
 //! * `restore`: a data directory from one; `put_back`: some keys of a store that serves.
 
 mod catalogue;
+mod names;
 mod put_back;
 mod restore;
 mod save;
@@ -16,7 +17,7 @@ mod save;
 use crate::client::ClientError;
 use crate::serve::ServeError;
 pub use catalogue::{Backup, Catalogue};
-pub use put_back::{Back, PutBack, put_back};
+pub use put_back::{Back, ExpiredKeys, PutBack, put_back, put_back_with};
 pub use restore::{At, Restored, restore};
 pub use save::{Progress, Saved, save};
 

@@ -10,18 +10,15 @@ use std::io::IoSlice;
 use std::path::Path;
 use std::sync::Arc;
 
-use engine::disk::{DirDisk, Disk as _, File, ShadowDisk};
+use engine::disk::{DirDisk, Disk as _, File, PermissionWarning, ShadowDisk};
 use jiff::Timestamp;
 use raft::{Archive, sealed_json};
 use serde::{Deserialize, Serialize};
 
+use super::names::{self, ENDING, Listed, PART, TIME, is_entry, is_ours, is_own};
 use super::{BackupError, Result};
 
 const FORMAT: u32 = 1;
-const ENDING: &str = ".backup";
-const PART: &str = ".part";
-/// How a time stands in names.
-const TIME: &str = "%Y%m%dT%H%M%S%.3fZ";
 /// Bytes read at once.
 const READ_BYTES: u64 = 1024 * 1024;
 
@@ -72,6 +69,16 @@ impl Backup {
         self.made().to_string()
     }
 
+    /// Validates the files that it lists.
+    fn validate(&self) -> std::result::Result<(), String> {
+        let files = self.files.iter();
+        names::validate(files.map(|file| Listed {
+            name: &file.name,
+            stored: &file.stored,
+            bytes: file.bytes,
+        }))
+    }
+
     /// Whether nothing was restored between an older backup and this one, as far as they tell.
     fn goes_on_from(&self, older: &Backup) -> bool {
         // Who restores the same moment twice has the same id again, but members with new stores.
@@ -108,15 +115,19 @@ pub struct Catalogue {
     backups: Vec<Backup>,
     /// Names of `.backup` files that cannot be read, and why.
     unreadable: Vec<(String, String)>,
+    permission_warnings: Vec<PermissionWarning>,
 }
 
 impl Catalogue {
-    /// Takes the folder for this process alone, and makes it if there is none.
+    /// Takes the folder for this process alone, and makes it if there is none. Restricts it and the backups in it to their owner.
     ///
     /// # Errors
     /// [`BackupError::Folder`], [`BackupError::Damaged`].
     pub fn open(path: &Path) -> Result<Catalogue> {
-        Catalogue::read(DirDisk::open_or_create(path), path)
+        let mut catalogue = Catalogue::read(DirDisk::open_or_create(path), path)?;
+        catalogue.permission_warnings =
+            catalogue.disk.restrict_permissions(&|name| is_ours(name) || is_entry(name));
+        Ok(catalogue)
     }
 
     /// Opens a folder in which nothing is written, also while somebody else does: what is in it now is whole.
@@ -140,14 +151,23 @@ impl Catalogue {
         let (mut backups, mut unreadable) = (Vec::new(), Vec::new());
         for name in names.into_iter().filter(|name| name.ends_with(ENDING)) {
             match sealed_json::load::<Backup>(&disk, &name) {
-                Ok(Some(backup)) if backup.format == FORMAT => backups.push(backup),
+                Ok(Some(backup)) if backup.format == FORMAT => match backup.validate() {
+                    Ok(()) => backups.push(backup),
+                    Err(reason) => unreadable.push((name, reason)),
+                },
                 Ok(Some(_)) => unreadable.push((name, "it is of another version of the format".to_owned())),
                 Ok(None) => {}
                 Err(error) => unreadable.push((name, error.to_string())),
             }
         }
         backups.sort_by_key(|backup| (backup.number, backup.made_ms, backup.revision));
-        Ok(Catalogue { disk: Arc::new(disk), path, backups, unreadable })
+        Ok(Catalogue { disk: Arc::new(disk), path, backups, unreadable, permission_warnings: Vec::new() })
+    }
+
+    /// What [`Catalogue::open`] could not restrict to its owner.
+    #[must_use]
+    pub fn permission_warnings(&self) -> &[PermissionWarning] {
+        &self.permission_warnings
     }
 
     /// All backups, the oldest first.
@@ -268,6 +288,12 @@ impl Catalogue {
         Some(Stored { crc, ..left })
     }
 
+    /// Whether a backup has a file of this name with another length. Replacing that file would corrupt the backup.
+    pub(super) fn conflicts(&self, stored: &str, bytes: u64) -> bool {
+        let mut all = self.backups.iter().flat_map(|backup| &backup.files);
+        all.any(|file| file.stored == stored && file.bytes != bytes)
+    }
+
     /// Begins a file of the next backup.
     pub(super) fn create(&self, stored: &str) -> Result<Part> {
         let name = format!("{stored}{PART}");
@@ -374,35 +400,6 @@ impl Catalogue {
     fn unwritten(&self, name: &str, error: &std::io::Error) -> BackupError {
         BackupError::Folder(format!("{}/{name}: {error}", self.path))
     }
-}
-
-/// Whether a name is one that backups give: others are somebody's.
-fn is_ours(name: &str) -> bool {
-    let whole = name.strip_suffix(PART).unwrap_or(name);
-    let is_content = is_like(whole, "ffffffff-00000000.tab")
-        || is_like(whole, "ffffffff-00000000.run")
-        || is_like(whole, "ffffffffffffffff-00000000.seg");
-    is_content || is_own(whole)
-}
-
-/// Whether a name is that of a file of one backup alone.
-fn is_own(name: &str) -> bool {
-    name.split_once('-').is_some_and(|(time, _)| is_time(time))
-}
-
-/// Whether this is a time as [`TIME`] gives it.
-fn is_time(text: &str) -> bool {
-    is_like(text, "00000000T000000.000Z")
-}
-
-/// Whether a name is made like another one, in which `0` stands for any digit, and `f` for a hexadecimal one.
-fn is_like(text: &str, like: &str) -> bool {
-    let fits = |(byte, like): (u8, u8)| match like {
-        b'0' => byte.is_ascii_digit(),
-        b'f' => byte.is_ascii_hexdigit(),
-        _ => byte == like,
-    };
-    text.len() == like.len() && text.bytes().zip(like.bytes()).all(fits)
 }
 
 /// A file on its way.

@@ -2,9 +2,12 @@
 //!
 //! Backup and store are walked side by side in the order of keys. What is not the same goes back in transactions, each of which names the
 //! revisions that its keys were seen with: a key that somebody changes meanwhile is left to him, and told. Values and keys go back, not their
-//! past; a key that is there keeps its lease, one that comes back has none.
+//! past.
+//!
+//! LEASES: a key that exists keeps its current lease; a deleted key is attached to the lease that it had. If that lease no longer exists, the
+//! key is skipped in both cases: a lock or a registration of a dead client must not come back for good. See [`ExpiredKeys`].
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::path::Path;
 
 use bytes::Bytes;
@@ -43,11 +46,23 @@ pub struct Back {
     pub revision: i64,
     /// What was, or would have been, done.
     pub counts: Counts,
-    /// Keys that somebody changed meanwhile; they were left alone.
+    /// Keys that were left alone: somebody changed them meanwhile, or, from [`put_back`] only, their lease no longer exists.
     pub left: Vec<Bytes>,
 }
 
+/// What to do with a key whose lease in the backup has since expired or been revoked.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+#[non_exhaustive]
+pub enum ExpiredKeys {
+    /// Do not restore it.
+    #[default]
+    Skip,
+    /// Restore it without that lease: a deleted key comes back permanent.
+    Restore,
+}
+
 /// Makes the keys that begin with `prefix` what they were, from the backups in `folder`. `each` hears what is done, in the order of keys.
+/// Keys whose lease no longer exists are skipped and listed in [`Back::left`].
 ///
 /// # Errors
 /// [`BackupError`]; what was told until then was done.
@@ -58,11 +73,29 @@ pub async fn put_back(
     how: PutBack,
     each: &mut dyn FnMut(&Change),
 ) -> Result<Back> {
+    let (mut back, skipped) = put_back_with(client, folder, prefix, how, ExpiredKeys::Skip, each).await?;
+    back.left.extend(skipped);
+    Ok(back)
+}
+
+/// As [`put_back`], with a choice for keys whose lease no longer exists. Returns those keys separately, whether skipped or restored.
+///
+/// # Errors
+/// As [`put_back`].
+pub async fn put_back_with(
+    client: &Client,
+    folder: &Path,
+    prefix: &[u8],
+    how: PutBack,
+    expired_keys: ExpiredKeys,
+    each: &mut dyn FnMut(&Change),
+) -> Result<(Back, Vec<Bytes>)> {
     let catalogue = Catalogue::open_read_only(folder)?;
     let (_, archive, revision) = catalogue.find_moment(how.at)?;
     let mut then = Then::new(&archive, prefix, revision);
     let mut now = Keys::with_values(client, prefix, client.revision().await?);
-    let mut back = Back { revision, ..Back::default() };
+    let back = Back { revision, ..Back::default() };
+    let mut target = Target { client, expired_keys, leases: BTreeMap::new(), back, expired: Vec::new() };
     let mut batch = Vec::new();
     loop {
         then.fill()?;
@@ -78,42 +111,98 @@ pub async fn put_back(
             }
             _ => then.page.pop_front().map(Change::Created),
         };
-        let change = match change {
+        let mut change = match change {
             Some(Change::Changed(there, was)) if there.value == was.value => continue,
             Some(Change::Deleted(_)) if !how.deletes => continue,
             Some(change) => change,
             None => unreachable!("one of them has a key"),
         };
-        back.counts.add(&change);
+        if !target.admit(&mut change).await? {
+            continue;
+        }
+        target.back.counts.add(&change);
         each(&change);
         if how.is_rehearsal {
             continue;
         }
         let bytes = size(&change) + batch.iter().map(size).sum::<usize>();
         if batch.len() >= TXN_KEYS || bytes > TXN_BYTES {
-            send(client, std::mem::take(&mut batch), &mut back.left).await?;
+            target.send(std::mem::take(&mut batch)).await?;
         }
         batch.push(change);
     }
-    send(client, batch, &mut back.left).await?;
-    Ok(back)
+    target.send(batch).await?;
+    Ok((target.back, target.expired))
 }
 
-/// Makes these changes at once, or, if any of the keys is another one by now, one by one; adds those that could not be made to `left`.
-async fn send(client: &Client, batch: Vec<Change>, left: &mut Vec<Bytes>) -> Result<()> {
-    if batch.is_empty() || txn(client, &batch).await? {
-        return Ok(());
-    }
-    for change in batch {
-        if !txn(client, std::slice::from_ref(&change)).await? {
-            left.push(key(&change).clone());
+/// The store that is written to, and the results so far.
+struct Target<'a> {
+    client: &'a Client,
+    expired_keys: ExpiredKeys,
+    /// Whether each lease that was looked up exists.
+    leases: BTreeMap<i64, bool>,
+    back: Back,
+    /// Keys whose lease no longer exists.
+    expired: Vec<Bytes>,
+}
+
+impl Target<'_> {
+    /// Whether the change is to be made. Records a key whose lease no longer exists, and removes that lease from the change.
+    async fn admit(&mut self, change: &mut Change) -> Result<bool> {
+        let (Change::Created(was) | Change::Changed(_, was)) = change else { return Ok(true) };
+        if was.lease == 0 || self.has_lease(was.lease).await? {
+            return Ok(true);
         }
+        was.lease = 0;
+        self.expired.push(was.key.clone());
+        Ok(self.expired_keys == ExpiredKeys::Restore)
     }
-    Ok(())
+
+    async fn has_lease(&mut self, id: i64) -> Result<bool> {
+        if let Some(exists) = self.leases.get(&id) {
+            return Ok(*exists);
+        }
+        let request = pb::LeaseTimeToLiveRequest { id, keys: false };
+        let response = self.client.lease().lease_time_to_live(request).await.map_err(ClientError::from)?;
+        let exists = response.get_ref().ttl >= 0;
+        self.leases.insert(id, exists);
+        Ok(exists)
+    }
+
+    /// Makes these changes at once, or, if a key or a lease has changed since it was read, one by one.
+    async fn send(&mut self, batch: Vec<Change>) -> Result<()> {
+        if batch.is_empty() || txn(self.client, &batch).await? == Outcome::Applied {
+            return Ok(());
+        }
+        for mut change in batch {
+            let mut outcome = txn(self.client, std::slice::from_ref(&change)).await?;
+            if let (Outcome::LeaseNotFound, Change::Created(was)) = (outcome, &change) {
+                self.leases.insert(was.lease, false);
+                if !self.admit(&mut change).await? {
+                    self.back.counts.created -= 1;
+                    continue;
+                }
+                outcome = txn(self.client, std::slice::from_ref(&change)).await?;
+            }
+            if outcome != Outcome::Applied {
+                self.back.left.push(key(&change).clone());
+            }
+        }
+        Ok(())
+    }
 }
 
-/// Whether the keys were still as they had been seen, and so the changes were made.
-async fn txn(client: &Client, changes: &[Change]) -> Result<bool> {
+/// The result of a transaction.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Outcome {
+    Applied,
+    /// A key has changed since it was read.
+    Conflict,
+    LeaseNotFound,
+}
+
+/// Makes the changes if the keys are still as they had been seen.
+async fn txn(client: &Client, changes: &[Change]) -> Result<Outcome> {
     let compare = changes.iter().map(|change| {
         let seen = match change {
             Change::Created(_) => 0,
@@ -129,7 +218,14 @@ async fn txn(client: &Client, changes: &[Change]) -> Result<bool> {
     let success = changes.iter().map(|change| {
         let put = |was: &KeyValue, ignore_lease| {
             let (key, value) = (was.key.clone(), was.value.clone());
-            Request::RequestPut(pb::PutRequest { key, value, ignore_lease, ..pb::PutRequest::default() })
+            let lease = if ignore_lease { 0 } else { was.lease };
+            Request::RequestPut(pb::PutRequest {
+                key,
+                value,
+                lease,
+                ignore_lease,
+                ..pb::PutRequest::default()
+            })
         };
         let request = match change {
             Change::Created(was) => put(was, false),
@@ -143,8 +239,13 @@ async fn txn(client: &Client, changes: &[Change]) -> Result<bool> {
     });
     let request =
         pb::TxnRequest { compare: compare.collect(), success: success.collect(), failure: Vec::new() };
-    let answer = client.kv().txn(request).await.map_err(ClientError::from)?;
-    Ok(answer.into_inner().succeeded)
+    match client.kv().txn(request).await {
+        Ok(response) if response.get_ref().succeeded => Ok(Outcome::Applied),
+        Ok(_) => Ok(Outcome::Conflict),
+        // In etcd's API no other error of a transaction has this code.
+        Err(status) if status.code() == tonic::Code::NotFound => Ok(Outcome::LeaseNotFound),
+        Err(status) => Err(ClientError::from(status).into()),
+    }
 }
 
 fn key(change: &Change) -> &Bytes {

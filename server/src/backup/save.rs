@@ -9,6 +9,7 @@ use tokio::time::Instant;
 use tonic::Streaming;
 
 use super::catalogue::{Backup, Catalogue, empty};
+use super::names::{self, Listed};
 use super::{BackupError, Result};
 use crate::client::{Client, ClientError};
 use crate::clock;
@@ -53,26 +54,36 @@ pub async fn save(
             header.cluster_id
         )));
     }
-    catalogue.tidy()?;
     let number = catalogue.backups().last().map_or(0, |newest| newest.number) + 1;
     let mut backup = empty(number, clock::wall_time_ms(), header.cluster_id);
+    let files = with_stored_names(std::mem::take(&mut source.files), &backup)?;
+    catalogue.tidy()?;
     let mut wanted = Vec::new();
-    for file in std::mem::take(&mut source.files) {
+    for (file, stored) in files {
         match catalogue.find(&file.name, &file.content, file.bytes) {
             Some(known) => backup.files.push(known),
-            None => wanted.push(file),
+            None if catalogue.conflicts(&stored, file.bytes) => {
+                wanted.push((backup.own_name(&file.name), file))
+            }
+            None => wanted.push((stored, file)),
         }
     }
-    let new = wanted.iter().map(|file| file.bytes).sum();
+    let new = wanted.iter().map(|(_, file)| file.bytes).sum();
     let (mut copied, begun) = (0, Instant::now());
-    for file in wanted {
-        let stored = if file.content.is_empty() { backup.own_name(&file.name) } else { file.content };
+    for (stored, file) in wanted {
+        let end = copied + file.bytes;
         let mut part = catalogue.create(&stored)?;
         source.ask(&file.name)?;
         let crc = loop {
             let pb::CheckpointResponse { data, ends, crc, .. } = source.next().await?;
-            catalogue.write(&mut part, &data)?;
             copied += data.len() as u64;
+            if copied > end || ends && copied < end {
+                return Err(invalid(&format!(
+                    "file {:?} is not {} bytes long, as listed",
+                    file.name, file.bytes
+                )));
+            }
+            catalogue.write(&mut part, &data)?;
             told(Progress { copied, new });
             if let Some(rate) = rate {
                 tokio::time::sleep_until(begun + Duration::from_secs_f64(copied as f64 / rate as f64)).await;
@@ -92,6 +103,32 @@ pub async fn save(
     drop(archive);
     catalogue.add(backup.clone())?;
     Ok(Saved { backup, copied_bytes: copied })
+}
+
+/// Validates the endpoint's file list; pairs each file with its name in the backup directory.
+fn with_stored_names(
+    files: Vec<pb::CheckpointFile>,
+    backup: &Backup,
+) -> Result<Vec<(pb::CheckpointFile, String)>> {
+    let name = |file: pb::CheckpointFile| {
+        let stored = if file.content.is_empty() { backup.own_name(&file.name) } else { file.content.clone() };
+        (file, stored)
+    };
+    let named: Vec<_> = files.into_iter().map(name).collect();
+    let listed = named.iter().map(|(file, stored)| Listed { name: &file.name, stored, bytes: file.bytes });
+    names::validate(listed).map_err(|reason| invalid(&reason))?;
+    if let Some((_, stored)) = named.iter().find(|(file, _)| names::is_own(&file.content)) {
+        return Err(invalid(&format!("invalid file name {stored:?}: it belongs to another backup")));
+    }
+    Ok(named)
+}
+
+/// The endpoint has violated the protocol.
+fn invalid(reason: &str) -> BackupError {
+    let text = format!(
+        "the endpoint sent an invalid checkpoint: {reason}; check that --endpoints names a Keelson member"
+    );
+    ClientError::from(tonic::Status::invalid_argument(text)).into()
 }
 
 /// A checkpoint of the member, for as long as this lives.

@@ -75,8 +75,11 @@ pub(super) fn run(words: &[OsString]) -> Result<String, Failure> {
     Ok(text)
 }
 
-/// Names what cannot be read, which does not keep anybody from the rest.
+/// Names what cannot be read, which does not keep anybody from the rest, and what other users can access.
 fn warn(catalogue: &Catalogue) {
+    for warning in catalogue.permission_warnings() {
+        eprintln!("keelson: warning: {warning}");
+    }
     for error in catalogue.unreadable() {
         eprintln!(
             "keelson: {error}. Remove it if it cannot be had again: until then no file is removed that may be its own"

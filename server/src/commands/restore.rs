@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use clap::Parser;
 use jiff::Timestamp;
-use server::backup::{self, At, Back, PutBack, Restored};
+use server::backup::{self, At, Back, ExpiredKeys, PutBack, Restored};
 use server::client::Client;
 use server::config::{self, Invocation};
 use server::diff::{Change, Counts};
@@ -53,6 +53,9 @@ struct Flags {
     /// Delete keys that came later, too
     #[arg(long, requires = "prefix")]
     delete_new: bool,
+    /// Also restore keys whose lease has expired or been revoked, without that lease. By default they are skipped and listed
+    #[arg(long, requires = "prefix")]
+    include_expired: bool,
     #[command(flatten)]
     store: StoreFlags,
 }
@@ -94,9 +97,16 @@ fn put_back(flags: &Flags, prefix: &str) -> Result<String, Failure> {
     let how =
         PutBack { at: flags.at.unwrap_or_default(), deletes: flags.delete_new, is_rehearsal: flags.dry_run };
     let mut each = |change: &Change| println!("{}", diff::for_people(change));
-    let back = super::block_on(async {
+    let (expired_keys, action) = if flags.include_expired {
+        (ExpiredKeys::Restore, "without its lease, which no longer exists")
+    } else {
+        (ExpiredKeys::Skip, "skipped, its lease no longer exists (see --include-expired)")
+    };
+    let (back, expired) = super::block_on(async {
         let client = Client::connect(&flags.store.store()).await?;
-        let back = backup::put_back(&client, &flags.from, prefix.as_bytes(), how, &mut each).await;
+        let back =
+            backup::put_back_with(&client, &flags.from, prefix.as_bytes(), how, expired_keys, &mut each)
+                .await;
         back.map_err(|error| Failure::failed(&error))
     })??;
     let Back { revision, counts: Counts { created, changed, deleted }, left } = back;
@@ -104,6 +114,9 @@ fn put_back(flags: &Flags, prefix: &str) -> Result<String, Failure> {
     let mut text = format!(
         "as of revision {revision}: {created} {would}come back, {changed} {would}get their old value, {deleted} {would}go\n"
     );
+    for key in expired {
+        text += &format!("{action}: {}\n", key.escape_ascii());
+    }
     for key in left {
         text += &format!("left alone, since somebody has changed it meanwhile: {}\n", key.escape_ascii());
     }

@@ -119,7 +119,7 @@ pub(crate) fn make_new(path: &Path) -> Result<DirDisk, ServeError> {
             path.display()
         )));
     }
-    let disk = make(path)?;
+    let disk = super::permissions::restrict_for_command(make(path)?);
     let marked = disk.create(UNFINISHED).and_then(|_| disk.sync_dir());
     marked.map_err(|error| failed(path, &error))?;
     Ok(disk)

@@ -20,6 +20,7 @@ use super::front::Surface;
 use super::life::{self, End, Start};
 use super::listener::{Listener, Security};
 use super::member::Member;
+use super::permissions::restrict_for_server;
 use super::placement::Placement;
 use super::settings::{ListenSettings, Settings};
 use super::shard::{self, Arrival, Door};
@@ -65,8 +66,8 @@ async fn serve(
     let taken = data_dir::take_existing(&settings.data_dir)?;
     let listeners: Vec<_> = bind(&settings.listen)?.into_iter().map(Arc::new).collect();
     let disk: Arc<dyn Disk> = match taken {
-        Some(disk) => Arc::new(disk),
-        None => Arc::new(data_dir::make(&settings.data_dir)?),
+        Some(disk) => Arc::new(restrict_for_server(disk)),
+        None => Arc::new(restrict_for_server(data_dir::make(&settings.data_dir)?)),
     };
     // Second names of files, which a killed process left.
     let _ = std::fs::remove_dir_all(settings.data_dir.join(checkpoints::FOLDER));

@@ -47,6 +47,7 @@ mod member;
 mod metadata;
 mod notify;
 mod peers;
+mod permissions;
 mod pings;
 mod placement;
 mod probe;

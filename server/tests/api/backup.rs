@@ -5,7 +5,9 @@
 use std::path::Path;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use server::backup::{At, BackupError, Catalogue, PutBack, Saved, put_back, restore, save};
+use server::backup::{
+    At, BackupError, Catalogue, ExpiredKeys, PutBack, Saved, put_back, put_back_with, restore, save,
+};
 use server::client::{Client, ClientOptions};
 use server::diff::{Change, Counts};
 use server::pb::etcdserverpb as pb;
@@ -386,6 +388,84 @@ fn keys_go_back_into_a_store_that_serves_but_not_over_somebody_elses_change() {
         let old = ["own/changed", "own/contested", "own/gone", "own/same"];
         assert_eq!(now, old.map(|key| (key.to_owned(), "old".to_owned())));
     });
+}
+
+async fn revoke(address: std::net::SocketAddr, id: i64) {
+    let mut leases = LeaseClient::new(Connection::new(address).await);
+    leases.lease_revoke(pb::LeaseRevokeRequest { id }).await.expect("revoked");
+}
+
+#[test]
+fn keys_whose_lease_is_gone_are_skipped_and_listed() {
+    for (expired_keys, created, want) in [
+        (ExpiredKeys::Skip, 2, "alive=old@7 plain=old@0 taken=new@7"),
+        (ExpiredKeys::Restore, 4, "alive=old@7 expired=old@0 late=old@0 plain=old@0 taken=old@7"),
+    ] {
+        let folder = tempfile::tempdir().expect("a directory");
+        served(async |running| {
+            let (address, client) = (running.client, client(running).await);
+            for id in [7, 8, 9] {
+                client.lease().lease_grant(pb::LeaseGrantRequest { ttl: 1234, id }).await.expect("granted");
+            }
+            for (key, lease) in [("alive", 7), ("expired", 8), ("late", 9), ("plain", 0), ("taken", 8)] {
+                put(address, &format!("own/{key}"), "old", lease).await;
+            }
+            backup(running, folder.path()).await;
+            let all =
+                pb::DeleteRangeRequest { key: "own/".into(), range_end: "own0".into(), ..Default::default() };
+            client.kv().delete_range(all).await.expect("deleted");
+            revoke(address, 8).await;
+            put(address, "own/taken", "new", 7).await;
+
+            let dry_run = PutBack { is_rehearsal: true, ..PutBack::default() };
+            let back = put_back(&client, folder.path(), b"own/", dry_run, &mut |_| ()).await.expect("listed");
+            assert_eq!(back.left, ["own/expired", "own/taken"]);
+
+            // Lease 9 ends after it was looked up, before the write.
+            let mut each = |change: &Change| {
+                if matches!(change, Change::Created(was) if was.key == "own/late") {
+                    let other = std::thread::spawn(move || {
+                        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+                        runtime.expect("a runtime").block_on(revoke(address, 9));
+                    });
+                    other.join().expect("revoked");
+                }
+            };
+            let back =
+                put_back_with(&client, folder.path(), b"own/", PutBack::default(), expired_keys, &mut each);
+            let (back, expired) = soon(back).await.expect("put back");
+            assert_eq!(expired, ["own/expired", "own/taken", "own/late"], "{expired_keys:?}");
+            assert_eq!((back.counts.created, back.left.len()), (created, 0), "{expired_keys:?}");
+            let now = own(running).await;
+            let now: Vec<_> =
+                now.iter().map(|(key, value, lease)| format!("{}={value}@{lease}", &key[4..])).collect();
+            assert_eq!(now.join(" "), want, "{expired_keys:?}");
+        });
+    }
+}
+
+#[test]
+fn a_catalogue_entry_with_a_path_in_it_is_not_used() {
+    let root = tempfile::tempdir().expect("a directory");
+    let folder = root.path().join("backups");
+    served(async |running| {
+        put(running.client, "own/k", "v", 0).await;
+        backup(running, &folder).await;
+    });
+    let mut entry =
+        serde_json::to_value(&Catalogue::open(&folder).expect("opened").backups()[0]).expect("JSON");
+    // The file is intact, but outside.
+    let stored = entry["files"][0]["stored"].as_str().expect("a name");
+    std::fs::rename(folder.join(stored), root.path().join("outside")).expect("moved");
+    entry["files"][0]["stored"] = "../outside".into();
+    let disk = engine::disk::DirDisk::open(&folder).expect("opened");
+    let names = engine::disk::Disk::list(&disk).expect("listed");
+    let name = names.iter().find(|name| name.ends_with(".backup")).expect("one entry");
+    raft::sealed_json::store(&disk, name, &entry).expect("written");
+    let dir = tempfile::tempdir().expect("a directory");
+    let error =
+        restore(&folder, At::Newest, &small(dir.path()), &mut |_| ()).expect_err("rejected").to_string();
+    assert!(error.contains(name) && error.contains("invalid file name \"../outside\""), "{error}");
 }
 
 /// Files in `folder` that may belong to several backups.

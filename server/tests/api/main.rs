@@ -9,6 +9,7 @@ mod etcd;
 
 mod auth;
 mod backup;
+mod backup_names;
 mod calls;
 mod cluster;
 mod end_to_end;

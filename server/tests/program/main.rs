@@ -6,6 +6,7 @@
 mod common;
 
 mod discovery;
+mod files;
 mod logs;
 mod observed;
 mod peer_tls;

@@ -1,0 +1,139 @@
+//! File names in a backup directory, and the validation of those that an endpoint or a catalogue supplies.
+//!
+//! [`check_name`] keeps a name inside the directory. The rules here also keep it from replacing the catalogue, the lock or an unrelated
+//! file there.
+
+use std::collections::BTreeSet;
+
+use engine::disk::check_name;
+
+/// Suffix of a catalogue entry.
+pub(super) const ENDING: &str = ".backup";
+/// Suffix of a file that is being copied.
+pub(super) const PART: &str = ".part";
+/// How a time stands in names.
+pub(super) const TIME: &str = "%Y%m%dT%H%M%S%.3fZ";
+/// Longest name of a member's file, bytes; leaves room for a time before it and [`PART`] behind it.
+const MEMBER_NAME_BYTES_MAX: usize = 200;
+
+/// A file of a backup, as an endpoint or a catalogue describes it.
+pub(super) struct Listed<'a> {
+    /// Its name on the member.
+    pub(super) name: &'a str,
+    /// Its name in the backup directory.
+    pub(super) stored: &'a str,
+    pub(super) bytes: u64,
+}
+
+/// Validates the file list of one backup.
+///
+/// # Errors
+/// The first problem, with the escaped name.
+pub(super) fn validate<'a>(files: impl IntoIterator<Item = Listed<'a>>) -> Result<(), String> {
+    let (mut names, mut stored_names, mut total) = (BTreeSet::new(), BTreeSet::new(), 0u64);
+    for Listed { name, stored, bytes } in files {
+        check_name(name).and_then(|()| check_name(stored)).map_err(|error| error.to_string())?;
+        if !is_member_name(name) {
+            return Err(format!("invalid file name {name:?}: a store has no such file"));
+        }
+        if !is_content(stored) && own_suffix(stored) != Some(name) {
+            return Err(format!("invalid file name {stored:?}: a backup has no such file"));
+        }
+        if !names.insert(name) || !stored_names.insert(stored) {
+            return Err(format!("file {name:?} is listed twice"));
+        }
+        total = total.checked_add(bytes).ok_or_else(|| format!("file {name:?} has an impossible size"))?;
+    }
+    Ok(())
+}
+
+/// Whether a name is one that backups give: others are somebody's.
+pub(super) fn is_ours(name: &str) -> bool {
+    let whole = name.strip_suffix(PART).unwrap_or(name);
+    is_content(whole) || is_own(whole)
+}
+
+/// Whether a name is that of a file of one backup alone.
+pub(super) fn is_own(name: &str) -> bool {
+    own_suffix(name).is_some()
+}
+
+/// Whether a name is that of a catalogue entry, complete or being written.
+pub(super) fn is_entry(name: &str) -> bool {
+    name.strip_suffix(".new").unwrap_or(name).strip_suffix(ENDING).is_some_and(is_time)
+}
+
+/// Whether a name is that of a file which backups share: `CHECKSUM-NUMBER.tab` or `.run`, or `INCARNATION-NUMBER.seg`.
+fn is_content(name: &str) -> bool {
+    let Some((id, rest)) = name.split_once('-') else { return false };
+    let (id_like, number) = match rest.split_once('.') {
+        Some((number, "tab" | "run")) => ("ffffffff", number),
+        Some((number, "seg")) => ("ffffffffffffffff", number),
+        _ => return false,
+    };
+    is_like(id, id_like)
+        && (8..=20).contains(&number.len())
+        && number.bytes().all(|byte| byte.is_ascii_digit())
+}
+
+/// `NAME` of `TIME-NAME`.
+fn own_suffix(name: &str) -> Option<&str> {
+    name.split_once('-').filter(|(time, _)| is_time(time)).map(|(_, suffix)| suffix)
+}
+
+/// Not a list of the known files, so that a newer member with another kind of file can still be backed up.
+fn is_member_name(name: &str) -> bool {
+    name.len() <= MEMBER_NAME_BYTES_MAX
+        && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"._-".contains(&byte))
+        && !name.ends_with(ENDING)
+        && !name.ends_with(PART)
+}
+
+/// Whether this is a time as [`TIME`] gives it.
+fn is_time(text: &str) -> bool {
+    is_like(text, "00000000T000000.000Z")
+}
+
+/// Whether a name is made like another one, in which `0` stands for any digit, and `f` for a hexadecimal one.
+fn is_like(text: &str, like: &str) -> bool {
+    let fits = |(byte, like): (u8, u8)| match like {
+        b'0' => byte.is_ascii_digit(),
+        b'f' => byte.is_ascii_hexdigit(),
+        _ => byte == like,
+    };
+    text.len() == like.len() && text.bytes().zip(like.bytes()).all(fits)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_file_list_is_validated() {
+        const TABLE: &str = "0badcafe-00000012.tab";
+        const OWN: &str = "20270101T010352.123Z-CURRENT";
+        let long = "x".repeat(MEMBER_NAME_BYTES_MAX + 1);
+        for (files, want, why) in [
+            (vec![("00000012.tab", TABLE, 1), ("CURRENT", OWN, 1)], None, "shared and own"),
+            (vec![("123456789.run", "0badcafe-123456789.run", 1)], None, "numbers outgrow eight digits"),
+            (vec![("../a", TABLE, 1)], Some("slash"), "a path as the member's name"),
+            (vec![("a", "../a", 1)], Some("slash"), "a path as the stored name"),
+            (vec![("", TABLE, 1)], Some("empty"), "no name"),
+            (vec![("a\nb", TABLE, 1)], Some("\"a\\nb\""), "control characters are escaped"),
+            (vec![(&long, TABLE, 1)], Some("a store has no"), "too long"),
+            (vec![("a.backup", TABLE, 1)], Some("a store has no"), "it would be read as a catalogue entry"),
+            (vec![("a.part", TABLE, 1)], Some("a store has no"), "it would collide with a partial copy"),
+            (vec![("a", "LOCK", 1)], Some("a backup has no"), "the lock"),
+            (vec![("a", "20270101T010352.123Z.backup", 1)], Some("a backup has no"), "a catalogue entry"),
+            (vec![("a", OWN, 1)], Some("a backup has no"), "the own name of another file"),
+            (vec![("CURRENT", TABLE, 1), ("CURRENT", OWN, 1)], Some("twice"), "one name, two files"),
+            (vec![("a", TABLE, 1), ("b", TABLE, 1)], Some("twice"), "two names, one file"),
+            (vec![("a", TABLE, u64::MAX), ("CURRENT", OWN, 1)], Some("size"), "the total overflows"),
+        ] {
+            let got =
+                validate(files.iter().map(|&(name, stored, bytes)| Listed { name, stored, bytes })).err();
+            assert_eq!(got.is_some(), want.is_some(), "{why}: {got:?}");
+            assert!(got.iter().zip(want).all(|(got, want)| got.contains(want)), "{why}: {got:?}");
+        }
+    }
+}

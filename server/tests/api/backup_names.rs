@@ -1,0 +1,116 @@
+//! Backups from a mock endpoint that sends invalid file lists.
+
+use std::path::Path;
+
+use futures_util::stream::{self, BoxStream, StreamExt as _};
+use hyper::server::conn::http2;
+use hyper_util::rt::{TokioExecutor, TokioIo};
+use hyper_util::service::TowerToHyperService;
+use server::backup::{Catalogue, save};
+use server::client::{Client, ClientOptions};
+use server::pb::keelsonpb as pb;
+use server::pb::keelsonpb::backups_server::{Backups, BackupsServer};
+use tokio::net::TcpListener;
+use tonic::{Request, Response, Status, Streaming};
+
+use crate::common::soon;
+
+const DATA: &[u8] = b"overwritten";
+
+/// Lists one file, and sends [`DATA`] for it.
+struct Mock(pb::CheckpointFile);
+
+#[tonic::async_trait]
+impl Backups for Mock {
+    type CheckpointStream = BoxStream<'static, Result<pb::CheckpointResponse, Status>>;
+
+    async fn checkpoint(
+        &self,
+        request: Request<Streaming<pb::CheckpointRequest>>,
+    ) -> Result<Response<Self::CheckpointStream>, Status> {
+        let list = pb::CheckpointResponse { files: vec![self.0.clone()], ..Default::default() };
+        let crc = crc32fast::hash(DATA);
+        let file = pb::CheckpointResponse { data: DATA.into(), ends: true, crc, ..Default::default() };
+        let responses = request.into_inner().zip(stream::iter([list, file]));
+        Ok(Response::new(responses.map(|(_, response)| Ok(response)).boxed()))
+    }
+}
+
+/// The error of a backup into `directory` from an endpoint that lists `file`.
+async fn rejected(directory: &Path, file: pb::CheckpointFile) -> String {
+    let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
+    let endpoints = vec![listener.local_addr().expect("an address").to_string()];
+    tokio::spawn(async move {
+        let (socket, _) = listener.accept().await.expect("a client");
+        let service = TowerToHyperService::new(BackupsServer::new(Mock(file)));
+        http2::Builder::new(TokioExecutor::new()).serve_connection(TokioIo::new(socket), service).await
+    });
+    let client =
+        Client::connect(&ClientOptions { endpoints, ..ClientOptions::default() }).await.expect("connected");
+    let mut catalogue = Catalogue::open(directory).expect("a directory");
+    soon(save(&client, &mut catalogue, None, &mut |_| ())).await.expect_err("no backup").to_string()
+}
+
+#[tokio::test]
+async fn an_endpoint_cannot_choose_which_file_is_written() {
+    const OLDER: &str = "20200101T000000.000Z-CURRENT";
+    let root = tempfile::tempdir().expect("a directory");
+    let directory = root.path().join("backups");
+    std::fs::create_dir(&directory).expect("created");
+    let precious = [root.path().join("outside.txt"), directory.join("notes"), directory.join(OLDER)];
+    precious.iter().for_each(|path| std::fs::write(path, "precious").expect("written"));
+    for (name, content) in [
+        ("a", "../outside.txt"),
+        ("a", precious[0].to_str().expect("text")),
+        ("../outside.txt", ""),
+        ("a", "notes"),
+        ("a", "LOCK"),
+        ("CURRENT", OLDER),
+        ("a.backup", ""),
+    ] {
+        let file = pb::CheckpointFile {
+            name: name.to_owned(),
+            bytes: DATA.len() as u64,
+            content: content.to_owned(),
+        };
+        let error = rejected(&directory, file).await;
+        assert!(error.contains("invalid file name"), "{name} as {content}: {error}");
+        for path in &precious {
+            assert_eq!(std::fs::read_to_string(path).expect("kept"), "precious", "{name} as {content}");
+        }
+        let counts = [root.path(), &directory].map(|path| std::fs::read_dir(path).expect("listed").count());
+        assert_eq!(counts, [2, 3], "{name} as {content}: only the lock is new");
+    }
+}
+
+#[tokio::test]
+async fn a_file_must_have_its_listed_length() {
+    let directory = tempfile::tempdir().expect("a directory");
+    for bytes in [3, 300] {
+        let file = pb::CheckpointFile { name: "CURRENT".to_owned(), bytes, content: String::new() };
+        let error = rejected(directory.path(), file).await;
+        assert!(error.contains(&format!("is not {bytes} bytes long")), "{error}");
+    }
+}
+
+#[tokio::test]
+async fn a_file_of_an_older_backup_is_not_replaced_by_other_content() {
+    const TABLE: &str = "0badcafe-00000012.tab";
+    let directory = tempfile::tempdir().expect("a directory");
+    std::fs::write(directory.path().join(TABLE), "precious").expect("written");
+    let entry = serde_json::json!({
+        "format": 1, "made_ms": 0, "changed_ms": 0, "cluster_id": 0, "revision": 1, "oldest": 1,
+        "files": [{"name": "00000012.tab", "stored": TABLE, "bytes": 8, "crc": crc32fast::hash(b"precious")}],
+    });
+    let disk = engine::disk::DirDisk::open(directory.path()).expect("opened");
+    raft::sealed_json::store(&disk, "19700101T000000.000Z.backup", &entry).expect("written");
+    drop(disk);
+    let file = pb::CheckpointFile {
+        name: "00000012.tab".to_owned(),
+        bytes: DATA.len() as u64,
+        content: TABLE.to_owned(),
+    };
+    let error = rejected(directory.path(), file).await;
+    assert!(error.contains("CURRENT"), "it is copied, and then found to be no store: {error}");
+    assert_eq!(std::fs::read_to_string(directory.path().join(TABLE)).expect("kept"), "precious");
+}
