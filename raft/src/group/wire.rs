@@ -27,6 +27,9 @@ pub(super) const TRANSFER_LEADER: u8 = 4;
 /// nothing: it will.
 pub(super) const GONE: u8 = 5;
 
+/// Largest index that a request to append may name: no log gets there, and counting on from it cannot overflow.
+const INDEX_MAX: u64 = i64::MAX as u64;
+
 /// A request to append, without the bodies of its entries.
 #[derive(Debug, serde::Serialize, serde::Deserialize)]
 struct AppendHead {
@@ -81,6 +84,13 @@ pub(super) fn decode_append(mut message: Bytes) -> io::Result<AppendEntriesReque
         return Err(ends_early());
     }
     let AppendHead { vote, previous, committed, entries: places } = decode(&message.split_to(head_len))?;
+    if previous.iter().chain(&committed).any(|id| id.index() > INDEX_MAX) {
+        return Err(invalid("a request to append with an index out of range"));
+    }
+    // Each entry has at least one byte.
+    if places.len() > message.len() {
+        return Err(ends_early());
+    }
     let mut entries = Vec::with_capacity(places.len());
     for ((term, len), index) in places.into_iter().zip(index_after(previous.as_ref())..) {
         if len as usize > message.len() {
@@ -146,6 +156,25 @@ mod tests {
             assert!(decode_append(Bytes::copy_from_slice(&bytes[..cut])).is_err(), "cut at {cut}");
         }
         assert!(decode_append(Bytes::from([&bytes[..], b"x"].concat())).is_err(), "a byte too many");
+    }
+
+    #[test]
+    fn an_index_that_would_overflow_is_rejected() {
+        for index in [u64::MAX - 2, u64::MAX - 1, u64::MAX] {
+            let id = Some(LogIdOf::<TypeConfig>::new(*log_id(6, 1).committed_leader_id(), index));
+            for (previous, committed) in [(id, None), (None, id)] {
+                let head = encode(&AppendHead {
+                    vote: request().vote,
+                    previous,
+                    committed,
+                    entries: vec![(7, 1); 2],
+                });
+                let len = u32::try_from(head.len()).expect("a head is small").to_le_bytes();
+                let error =
+                    decode_append([&len[..], &head, &[0, 0]].concat().into()).expect_err("out of range");
+                assert!(error.to_string().contains("index out of range"), "{index}: {error}");
+            }
+        }
     }
 
     #[test]
