@@ -29,6 +29,9 @@ mod config;
 mod confirm;
 mod error;
 mod eval;
+#[cfg(any(test, feature = "fuzzing"))]
+#[doc(hidden)]
+pub mod fuzz;
 mod group;
 mod identity;
 mod import;

@@ -31,6 +31,8 @@ pub mod discovery;
 pub mod error;
 pub mod flag;
 pub mod follow;
+#[cfg(test)]
+mod fuzz;
 mod gateway;
 pub mod http;
 pub mod import;

@@ -12,6 +12,8 @@
 
 mod births;
 mod committed;
+#[cfg(any(test, feature = "fuzzing"))]
+pub(crate) mod fuzz;
 mod handle;
 mod home;
 mod log_store;

@@ -72,7 +72,7 @@ pub(crate) struct Us {
     pub(crate) shut_out: Arc<dyn Fn(&Refused) + Send + Sync>,
 }
 
-#[cfg(test)]
+#[cfg(any(test, feature = "fuzzing"))]
 impl Us {
     /// A member that takes everybody for what they say, and tells nobody anything.
     pub(super) fn trusting(cluster_id: u64, member_id: u64, store_id: u64) -> Us {

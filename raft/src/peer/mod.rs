@@ -20,6 +20,8 @@
 
 mod dialer;
 mod frame;
+#[cfg(any(test, feature = "fuzzing"))]
+pub(crate) mod fuzz;
 mod hello;
 mod link;
 mod links;

@@ -1,8 +1,12 @@
 //! Reading a file of bbolt's, item by item, in the order of keys.
 //!
-//! Nothing in it is trusted: every length and page number is held against the file, and a tree that leads back to itself
-//! ends. What is wrong is told with the page.
+//! Nothing in it is trusted: every length and page number is checked against the file, and errors name the page.
+//!
+//! LIMITS. A walk of a bucket visits each page at most once, so it reads and returns no more bytes than the file has. A cycle, a
+//! shared subtree or overlapping pages are rejected at the first repeated page. See also [`DEPTH_MAX`], [`BRANCH_BYTES_MAX`]
+//! and [`LEAF_BYTES_MAX`].
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use engine::disk::File;
@@ -10,12 +14,18 @@ use engine::disk::File;
 use super::file::{MAGIC, VERSION, fnv};
 use super::{HEAD_BYTES, ITEM_BYTES, Kind};
 
+/// Smallest page that bbolt is used with, bytes.
+const PAGE_BYTES_MIN: u64 = 1024;
 /// Largest page that bbolt is used with, bytes.
 const PAGE_BYTES_MAX: u64 = 64 * 1024;
 /// Longest run of pages that one item may take, bytes: etcd's largest request and more.
 const LEAF_BYTES_MAX: u64 = 1 << 30;
-/// Rows of branches that a file can have, however long it is.
+/// Longest run of pages that a branch may take, bytes. bbolt splits a branch of more than four keys of at most 32 KiB.
+const BRANCH_BYTES_MAX: u64 = 16 << 20;
+/// Most levels of a tree, leaves included. With etcd's keys, a terabyte needs six.
 const DEPTH_MAX: usize = 32;
+/// Bytes of a meta page that are used.
+const META_BYTES: u64 = 80;
 
 /// Why a file cannot be read.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -53,36 +63,26 @@ impl Reader {
     /// # Errors
     /// [`ReadError::Foreign`] if neither copy of its head is whole.
     pub(crate) fn open(file: Arc<dyn File>, len: u64) -> Result<Reader> {
-        let mut found: Option<(u64, Reader)> = None;
-        let mut why = "it is too short";
-        // The second copy stands on the second page, whose place only the first copy tells: so all sizes are tried.
-        for page_bytes in [0, 4096, 8192, 16_384, 32_768, PAGE_BYTES_MAX] {
-            if page_bytes + 80 > len {
-                continue;
-            }
-            let bytes = read(&file, page_bytes, 80)?;
-            let meta = &bytes[HEAD_BYTES..];
-            if number::<4>(meta, 0) != u64::from(MAGIC) {
-                why = "its head is not bbolt's";
-                continue;
-            }
-            if number::<4>(meta, 4) != u64::from(VERSION) || number::<8>(meta, 56) != fnv(&meta[..56]) {
-                why = "its head is damaged, or of another version";
-                continue;
-            }
-            let (size, transaction) = (number::<4>(meta, 8), number::<8>(meta, 48));
-            let is_sane = size.is_power_of_two() && (1024..=PAGE_BYTES_MAX).contains(&size);
-            if is_sane && found.as_ref().is_none_or(|(newest, _)| *newest < transaction) {
-                let reader = Reader {
-                    file: Arc::clone(&file),
-                    page_bytes: size,
-                    pages: number::<8>(meta, 40).min(len / size),
-                    root: number::<8>(meta, 16),
-                };
-                found = Some((transaction, reader));
+        let first = Meta::read(&file, len, 0)?;
+        // The second copy is on page 1. Other offsets hold users' values, which may look like a meta page: they are tried only
+        // if the first copy is corrupt, so that the page size is unknown.
+        let sizes = match first {
+            Ok(first) => first.page_bytes..=first.page_bytes,
+            Err(_) => PAGE_BYTES_MIN..=PAGE_BYTES_MAX,
+        };
+        let mut newest = first;
+        for size in (0..=PAGE_BYTES_MAX.ilog2()).map(|bits| 1 << bits).filter(|size| sizes.contains(size)) {
+            if let Ok(second) = Meta::read(&file, len, size)?
+                && second.page_bytes == size
+            {
+                if !first.is_ok_and(|first| first.transaction >= second.transaction) {
+                    newest = Ok(second);
+                }
+                break;
             }
         }
-        found.map(|(_, reader)| reader).ok_or(ReadError::Foreign(why))
+        let Meta { page_bytes, pages, root, .. } = newest.map_err(ReadError::Foreign)?;
+        Ok(Reader { file, page_bytes, pages: pages.min(len / page_bytes), root })
     }
 
     /// The names of all buckets.
@@ -113,8 +113,14 @@ impl Reader {
             let root = number::<8>(&value, 0);
             // A small bucket lies in its leaf, as a page behind the root's number.
             return if root == 0 {
-                let page = Page { number: self.root, bytes: value[16..].to_vec(), at: 0 };
-                Ok(Some(Items { reader: self.clone(), next: None, path: vec![page] }))
+                let page = Page::new(self.root, value[16..].to_vec())?;
+                if page.kind != Kind::Leaf {
+                    return Err(ReadError::Damaged {
+                        page: self.root,
+                        reason: "an inline bucket is not a leaf",
+                    });
+                }
+                Ok(Some(Items { next: None, path: vec![page], ..self.items(root) }))
             } else {
                 Ok(Some(self.items(root)))
             };
@@ -123,10 +129,10 @@ impl Reader {
     }
 
     fn items(&self, root: u64) -> Items {
-        Items { reader: self.clone(), next: Some(root), path: Vec::new() }
+        Items { reader: self.clone(), next: Some(root), path: Vec::new(), visited: Visited::default() }
     }
 
-    fn page(&self, number_of: u64) -> Result<Page> {
+    fn page(&self, number_of: u64, visited: &mut Visited) -> Result<Page> {
         let damaged = |reason| ReadError::Damaged { page: number_of, reason };
         if number_of >= self.pages {
             return Err(damaged("it lies behind the end of the file"));
@@ -137,19 +143,103 @@ impl Reader {
         }
         let behind = number::<4>(&head, 12);
         let bytes = (behind + 1).saturating_mul(self.page_bytes);
-        if number_of + behind >= self.pages || bytes > LEAF_BYTES_MAX {
+        if number_of + behind >= self.pages {
             return Err(damaged("it goes on behind the end of the file"));
         }
-        Ok(Page { number: number_of, bytes: read(&self.file, number_of * self.page_bytes, bytes)?, at: 0 })
+        match kind_of(&head).map_err(damaged)? {
+            Kind::Branch if bytes > BRANCH_BYTES_MAX => {
+                return Err(damaged("a branch exceeds the limit of 16 MiB"));
+            }
+            Kind::Leaf if bytes > LEAF_BYTES_MAX => return Err(damaged("a leaf exceeds the limit of 1 GiB")),
+            _ => {}
+        }
+        if !(number_of..=number_of + behind).all(|page| visited.insert(page)) {
+            return Err(damaged("it is referenced twice, or overlaps another page"));
+        }
+        Page::new(number_of, read(&self.file, number_of * self.page_bytes, bytes)?)
+    }
+}
+
+/// One of the two copies of the page that describes the file.
+#[derive(Clone, Copy)]
+struct Meta {
+    page_bytes: u64,
+    pages: u64,
+    root: u64,
+    transaction: u64,
+}
+
+impl Meta {
+    /// The copy at byte `at` of a file of `len` bytes, or why there is none.
+    fn read(file: &Arc<dyn File>, len: u64, at: u64) -> Result<std::result::Result<Meta, &'static str>> {
+        if at + META_BYTES > len {
+            return Ok(Err("it is too short"));
+        }
+        let bytes = read(file, at, META_BYTES)?;
+        let meta = &bytes[HEAD_BYTES..];
+        let page_bytes = number::<4>(meta, 8);
+        Ok(if number::<4>(meta, 0) != u64::from(MAGIC) {
+            Err("its head is not bbolt's")
+        } else if number::<4>(meta, 4) != u64::from(VERSION) || number::<8>(meta, 56) != fnv(&meta[..56]) {
+            Err("its head is damaged, or of another version")
+        } else if !page_bytes.is_power_of_two() || !(PAGE_BYTES_MIN..=PAGE_BYTES_MAX).contains(&page_bytes) {
+            Err("its page size is not a power of two from 1 to 64 KiB")
+        } else {
+            let (root, pages, transaction) =
+                (number::<8>(meta, 16), number::<8>(meta, 40), number::<8>(meta, 48));
+            Ok(Meta { page_bytes, pages, root, transaction })
+        })
     }
 }
 
 /// A page on the way to the next item.
 struct Page {
     number: u64,
+    /// Branch or leaf.
+    kind: Kind,
     bytes: Vec<u8>,
+    /// How many items it has. Their headers fit into `bytes`.
+    items: usize,
     /// The next of its items.
     at: usize,
+    /// Bytes left for the keys and values from `at` on.
+    room: usize,
+}
+
+impl Page {
+    fn new(number_of: u64, bytes: Vec<u8>) -> Result<Page> {
+        let damaged = |reason| ReadError::Damaged { page: number_of, reason };
+        if bytes.len() < HEAD_BYTES {
+            return Err(damaged("it is shorter than its head"));
+        }
+        let (kind, items) = (kind_of(&bytes).map_err(damaged)?, number::<2>(&bytes, 10) as usize);
+        if kind == Kind::Branch && items == 0 {
+            return Err(damaged("a branch has no children"));
+        }
+        let room = bytes.len().checked_sub(HEAD_BYTES + items * ITEM_BYTES);
+        let room = room.ok_or(damaged("its items do not fit"))?;
+        Ok(Page { number: number_of, kind, bytes, items, at: 0, room })
+    }
+}
+
+/// The kind of a page of a tree, from its header.
+fn kind_of(head: &[u8]) -> std::result::Result<Kind, &'static str> {
+    let kind = [Kind::Branch, Kind::Leaf].into_iter().find(|kind| *kind as u64 == number::<2>(head, 8));
+    kind.ok_or("it is neither branch nor leaf")
+}
+
+/// A sparse bitmap of page numbers: it grows with the pages that were read, not with the size that a file claims.
+#[derive(Default)]
+struct Visited(BTreeMap<u64, u64>);
+
+impl Visited {
+    /// Adds a page; false if it was there already.
+    fn insert(&mut self, page: u64) -> bool {
+        let (word, bit) = (self.0.entry(page / 64).or_default(), 1 << (page % 64));
+        let is_new = *word & bit == 0;
+        *word |= bit;
+        is_new
+    }
 }
 
 /// The items of a bucket, in the order of their keys.
@@ -159,6 +249,7 @@ pub(crate) struct Items {
     next: Option<u64>,
     /// From the root to the leaf.
     path: Vec<Page>,
+    visited: Visited,
 }
 
 impl Items {
@@ -170,32 +261,25 @@ impl Items {
         loop {
             if let Some(page) = self.next.take() {
                 if self.path.len() >= DEPTH_MAX {
-                    return Err(ReadError::Damaged { page, reason: "the tree leads back to itself" });
+                    return Err(ReadError::Damaged {
+                        page,
+                        reason: "the tree exceeds the limit of 32 levels",
+                    });
                 }
-                self.path.push(self.reader.page(page)?);
+                self.path.push(self.reader.page(page, &mut self.visited)?);
             }
             let Some(page) = self.path.last_mut() else { return Ok(None) };
             let (number_of, bytes) = (page.number, &page.bytes);
             let damaged = |reason| ReadError::Damaged { page: number_of, reason };
-            if bytes.len() < HEAD_BYTES {
-                return Err(damaged("it is shorter than its head"));
-            }
-            if page.at >= number::<2>(bytes, 10) as usize {
+            if page.at >= page.items {
                 self.path.pop();
                 continue;
             }
             let item = HEAD_BYTES + page.at * ITEM_BYTES;
             page.at += 1;
-            if item + ITEM_BYTES > bytes.len() {
-                return Err(damaged("its items do not fit"));
-            }
-            let kind = number::<2>(bytes, 8);
-            if kind == Kind::Branch as u64 {
+            if page.kind == Kind::Branch {
                 self.next = Some(number::<8>(bytes, item + 8));
                 continue;
-            }
-            if kind != Kind::Leaf as u64 {
-                return Err(damaged("it is neither branch nor leaf"));
             }
             let place = |at: usize, len: u64| {
                 let end = at.checked_add(usize::try_from(len).ok()?)?;
@@ -205,6 +289,7 @@ impl Items {
             let key = place(key_at, number::<4>(bytes, item + 8));
             let value = key.and_then(|key| place(key_at + key.len(), number::<4>(bytes, item + 12)));
             let (Some(key), Some(value)) = (key, value) else { return Err(damaged("an item does not fit")) };
+            page.room = page.room.checked_sub(key.len() + value.len()).ok_or(damaged("its items overlap"))?;
             return Ok(Some((key.to_vec(), value.to_vec())));
         }
     }
@@ -222,3 +307,6 @@ fn number<const N: usize>(bytes: &[u8], at: usize) -> u64 {
     number[..N].copy_from_slice(&bytes[at..at + N]);
     u64::from_le_bytes(number)
 }
+
+#[cfg(test)]
+mod tests;

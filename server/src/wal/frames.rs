@@ -16,7 +16,7 @@ use super::record::{Kind, Record, Stored};
 use super::{LogError, Result};
 
 /// Bytes of a frame's head, and what frames are aligned to.
-const HEAD_BYTES: u64 = 8;
+pub(super) const HEAD_BYTES: u64 = 8;
 /// What of the head is the record's length.
 const LENGTH: u64 = (1 << 56) - 1;
 /// Longest record that is believed, bytes: far more than etcd takes from a client.
@@ -25,8 +25,9 @@ const RECORD_BYTES_MAX: u64 = 1 << 29;
 const SECTOR_BYTES: u64 = 512;
 /// Bytes read at once at least.
 const READ_BYTES: u64 = 1024 * 1024;
-/// Places behind the end that look like a record and are read, before the end is believed.
-const TRIES_MAX: u32 = 10_000;
+/// The search for records behind the end may read and decode this many times the file's length, or [`READ_BYTES`]'s if that is
+/// more. A torn end needs one pass; only data made to look like many overlapping records needs more.
+const SEARCH_PASSES_MAX: u64 = 16;
 
 /// What comes next.
 pub(super) enum Next {
@@ -34,8 +35,8 @@ pub(super) enum Next {
     Record {
         /// It.
         record: Record,
-        /// Where its data lies in the file.
-        data_at: u64,
+        /// Its encoded length, bytes.
+        len: u64,
         /// Where its frame begins.
         frame_at: u64,
     },
@@ -45,8 +46,8 @@ pub(super) enum Next {
 
 /// What stands at a place.
 enum Found {
-    /// A frame, its record, and where the record and the frame end.
-    Frame { stored: Stored, record_end: u64, end: u64 },
+    /// A frame: its record, the record's encoded length, and where the frame ends.
+    Frame { stored: Stored, len: u64, end: u64 },
     /// A frame whose record does not decode.
     Garbled { end: u64 },
     /// The head of a frame that would be longer than the file.
@@ -67,13 +68,15 @@ pub(super) struct Frames {
     /// A part of the file, and where it begins.
     window: Vec<u8>,
     window_at: u64,
+    /// Bytes read from the file plus bytes decoded.
+    work_bytes: u64,
 }
 
 impl Frames {
     /// `crc` is that of the file before, 0 if there was none.
     pub(super) fn open(name: String, file: Arc<dyn File>, crc: u32, is_last: bool) -> Result<Frames> {
         let len = file.len().map_err(|error| LogError::Io(error.to_string()))?;
-        Ok(Frames { name, file, len, is_last, at: 0, crc, window: Vec::new(), window_at: 0 })
+        Ok(Frames { name, file, len, is_last, at: 0, crc, window: Vec::new(), window_at: 0, work_bytes: 0 })
     }
 
     /// The checksum so far.
@@ -92,8 +95,8 @@ impl Frames {
     /// [`LogError::Damaged`], [`LogError::Io`].
     pub(super) fn next(&mut self) -> Result<Next> {
         let frame_at = self.at;
-        let (stored, record_end, end) = match self.find(frame_at)? {
-            Found::Frame { stored, record_end, end } => (stored, record_end, end),
+        let (stored, len, end) = match self.find(frame_at)? {
+            Found::Frame { stored, len, end } => (stored, len, end),
             Found::Garbled { end } => return self.torn(frame_at, end, "its record does not decode"),
             Found::Cut => return Err(self.damaged(frame_at, "the file is cut there")),
             Found::Nothing => return self.end(frame_at),
@@ -112,8 +115,6 @@ impl Frames {
             }
             self.crc = sum;
         }
-        // Data is the record's last field.
-        let data_at = record_end - data.len() as u64;
         let record = match kind {
             None => return Err(self.damaged(frame_at, "a record of an unknown kind")),
             Some(Kind::Entry) => Record::Entry(data),
@@ -121,7 +122,7 @@ impl Frames {
             Some(Kind::Metadata | Kind::Crc | Kind::Snapshot) => Record::Other,
         };
         self.at = end;
-        Ok(Next::Record { record, data_at, frame_at })
+        Ok(Next::Record { record, len, frame_at })
     }
 
     /// The file ends at `at`, unless something was lost there.
@@ -148,13 +149,13 @@ impl Frames {
         }
         let len = head & LENGTH;
         let padding = if head >> 63 == 1 { head >> 56 & 0x7 } else { 0 };
-        let record_end = at + HEAD_BYTES + len;
-        let end = record_end + padding;
+        let end = at + HEAD_BYTES + len + padding;
         if len > RECORD_BYTES_MAX || end > self.len {
             return Ok(Found::Cut);
         }
+        self.work_bytes += len;
         Ok(match Stored::decode(self.read(at + HEAD_BYTES, len)?) {
-            Ok(stored) => Found::Frame { stored, record_end, end },
+            Ok(stored) => Found::Frame { stored, len, end },
             Err(_) => Found::Garbled { end },
         })
     }
@@ -186,19 +187,21 @@ impl Frames {
 
     /// Whether a record that another one follows, by its checksum, stands behind `at`.
     fn goes_on_after(&mut self, at: u64) -> Result<bool> {
-        let (mut from, mut tries) = (at + HEAD_BYTES, 0);
-        while from + HEAD_BYTES <= self.len && tries < TRIES_MAX {
+        let work_bytes_max = self.work_bytes + SEARCH_PASSES_MAX * self.len.max(READ_BYTES);
+        let mut from = at + HEAD_BYTES;
+        while from + HEAD_BYTES <= self.len {
             let to = self.len.min((from / SECTOR_BYTES + 1) * SECTOR_BYTES);
             if self.is_zero(from, to)? {
                 from = to;
                 continue;
             }
             while from < to {
-                if self.begins_record(from)? {
-                    tries += 1;
-                    if self.is_followed(from)? {
-                        return Ok(true);
-                    }
+                if self.begins_record(from)? && self.is_followed(from)? {
+                    return Ok(true);
+                }
+                if self.work_bytes > work_bytes_max {
+                    return Err(self
+                        .damaged(at, "too much of what follows looks like records to take it for the end"));
                 }
                 from += HEAD_BYTES;
             }
@@ -228,6 +231,7 @@ impl Frames {
             let wanted = len.max(READ_BYTES).min(self.len - at);
             self.window.resize(usize::try_from(wanted).expect("at most 512 MiB"), 0);
             self.window_at = at;
+            self.work_bytes += wanted;
             let read = self.file.read_at(at, &mut self.window);
             read.map_err(|error| LogError::Io(error.to_string()))?;
         }

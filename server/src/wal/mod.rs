@@ -16,11 +16,11 @@ mod record;
 use std::path::Path;
 use std::sync::Arc;
 
-use engine::disk::{DirDisk, Disk as _, File};
+use engine::disk::{DirDisk, Disk, File};
 use prost::Message as _;
 
-use frames::{Frames, Next};
-use record::{ConfChange, Entry, HardState};
+use frames::{Frames, HEAD_BYTES, Next};
+use record::{ConfChange, Entry, HardState, Stored};
 pub(crate) use record::{ConfChangeKind, EntryKind};
 
 /// Why a log cannot be used.
@@ -50,7 +50,9 @@ type Result<T> = std::result::Result<T, LogError>;
 #[derive(Debug, Clone, Copy)]
 struct Place {
     file: usize,
+    /// Where its frame begins.
     at: u64,
+    /// Bytes of its record.
     len: u64,
     /// Of its bytes, as they were when the log was checked.
     crc: u32,
@@ -84,8 +86,13 @@ impl Log {
     /// # Errors
     /// [`LogError`], also if the log begins later, or its entry `after` is another one.
     pub(crate) fn open(folder: &Path, after: u64, term: u64) -> Result<Log> {
+        let disk = DirDisk::open_read_only(folder).map_err(|error| LogError::Io(error.to_string()))?;
+        Log::open_on(&disk, after, term)
+    }
+
+    /// As [`Log::open`], for the files on `disk`.
+    pub(crate) fn open_on(disk: &dyn Disk, after: u64, term: u64) -> Result<Log> {
         let io = |error: &dyn std::fmt::Display| LogError::Io(error.to_string());
-        let disk = DirDisk::open_read_only(folder).map_err(|error| io(&error))?;
         let names = disk.list().map_err(|error| io(&error))?;
         let names = files_from(names, after)?;
         let mut files = Vec::with_capacity(names.len());
@@ -117,10 +124,10 @@ impl Log {
         let (name, file) = &self.files[place.file];
         let damaged = |reason| LogError::Damaged { file: name.clone(), at: place.at, reason };
         let mut bytes = vec![0; usize::try_from(place.len).expect("it was read before")];
-        file.read_at(place.at, &mut bytes).map_err(|error| LogError::Io(error.to_string()))?;
-        if crc32c::crc32c(&bytes) != place.crc {
-            return Err(damaged("it has changed since it was checked"));
-        }
+        file.read_at(place.at + HEAD_BYTES, &mut bytes).map_err(|error| LogError::Io(error.to_string()))?;
+        let stored =
+            Stored::decode(&bytes[..]).ok().filter(|stored| crc32c::crc32c(&stored.data) == place.crc);
+        let bytes = stored.ok_or_else(|| damaged("it has changed since it was checked"))?.data;
         let entry = Entry::decode(&bytes[..]).map_err(|_| damaged("it is no entry"))?;
         match EntryKind::try_from(entry.kind) {
             Ok(EntryKind::Normal) => Ok(Logged::Request(entry.data)),
@@ -143,17 +150,12 @@ impl Log {
         for number in 0..count {
             let (name, file) = self.files[number].clone();
             let mut frames = Frames::open(name, file, crc, number + 1 == count)?;
-            while let Next::Record { record, data_at, frame_at } = frames.next()? {
+            while let Next::Record { record, len, frame_at } = frames.next()? {
                 let damaged = |reason| frames.damaged(frame_at, reason);
                 match record {
                     record::Record::Entry(data) => {
                         let entry = Entry::decode(&data[..]).map_err(|_| damaged("it is no entry"))?;
-                        let place = Place {
-                            file: number,
-                            at: data_at,
-                            len: data.len() as u64,
-                            crc: crc32c::crc32c(&data),
-                        };
+                        let place = Place { file: number, at: frame_at, len, crc: crc32c::crc32c(&data) };
                         if entry.index <= self.after {
                             let is_foreign = entry.index == self.after && entry.term != term;
                             foreign = is_foreign.then(|| damaged("the database was written by another log"));
@@ -208,7 +210,10 @@ fn files_from(names: Vec<String>, after: u64) -> Result<Vec<String>> {
         })
         .collect();
     files.sort_unstable();
-    let Some(begin) = files.iter().rposition(|(_, first, _)| *first <= after + 1) else {
+    let Some(next) = after.checked_add(1) else {
+        return Err(LogError::Gap(format!("the database ends at {after}, which no entry can follow")));
+    };
+    let Some(begin) = files.iter().rposition(|(_, first, _)| *first <= next) else {
         let first = files.first().map(|(_, first, _)| *first);
         return Err(LogError::Gap(match first {
             None => "there is no file of it".to_owned(),
@@ -216,7 +221,7 @@ fn files_from(names: Vec<String>, after: u64) -> Result<Vec<String>> {
         }));
     };
     let files = files.split_off(begin);
-    if let Some(pair) = files.windows(2).find(|pair| pair[0].0 + 1 != pair[1].0) {
+    if let Some(pair) = files.windows(2).find(|pair| pair[1].0 - pair[0].0 != 1) {
         return Err(LogError::Gap(format!("a file is missing between {} and {}", pair[0].2, pair[1].2)));
     }
     Ok(files.into_iter().map(|(_, _, name)| name).collect())

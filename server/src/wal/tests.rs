@@ -1,10 +1,7 @@
 //! What is found in logs that are whole, and what is said of others.
 
 use super::*;
-use fixture::{WalFile, name};
-
-#[path = "../../tests/common/wal.rs"]
-mod fixture;
+use crate::fuzz::wal::fixture::{WalFile, name};
 
 /// Opens a log of these files behind entry `after` of term 1.
 fn open(files: &[(String, Vec<u8>)], after: u64) -> Result<Log> {
@@ -141,4 +138,46 @@ fn any_bytes_are_read_or_refused() {
         }
     }
     assert!(refused > 350, "only {refused} were found damaged");
+}
+
+#[test]
+fn the_largest_numbers_are_rejected() {
+    let file = WalFile::after(0).allocated();
+    let error =
+        open(&[(name(0, 0), file.clone())], u64::MAX).map(|log| log.last()).expect_err("no next index");
+    assert!(error.to_string().contains("no entry can follow"), "{error}");
+    let twice = [(name(u64::MAX, 0), file.clone()), (name(u64::MAX, 9), file)];
+    assert!(matches!(open(&twice, 1), Err(LogError::Gap(_))), "two files have the last number");
+}
+
+#[test]
+fn the_fields_of_a_record_may_come_in_any_order() {
+    let mut file = WalFile::after(0);
+    let at = file.bytes.len();
+    file.entry(1, 1, b"a");
+    // Moves the first field, the kind, to the end.
+    let len = usize::from(file.bytes[at]);
+    file.bytes[at + 8..][..len].rotate_left(2);
+    assert_eq!(texts(&open(&[(name(0, 0), file.allocated())], 0).expect("intact")), ["a"]);
+}
+
+#[test]
+fn the_search_behind_the_end_is_complete_or_fails() {
+    // A zeroed frame header, `count` frames of `len` bytes that only begin like records, and perhaps real ones.
+    let log = |count: usize, len: u64, has_records: bool| {
+        let mut file = WalFile::after(0);
+        file.entry(1, 1, b"a");
+        file.bytes.extend([0; 8]);
+        file.bytes
+            .extend([len.to_le_bytes(), [8, 2, 0x10, 0, 0xff, 0xff, 0xff, 0xff]].concat().repeat(count));
+        if has_records {
+            file.entry(1, 3, b"c").entry(1, 4, b"d");
+        }
+        open(&[(name(0, 0), file.allocated())], 0).map(|log| log.last()).map_err(|error| error.to_string())
+    };
+    assert_eq!(log(20_000, 8, false), Ok(1), "a torn end");
+    let error = log(20_000, 8, true).expect_err("records behind many false starts");
+    assert!(error.contains("something was lost there"), "{error}");
+    let error = log(200_000, 1 << 20, false).expect_err("each false start covers a MiB");
+    assert!(error.contains("too much of what follows"), "{error}");
 }

@@ -18,6 +18,7 @@ mod limits;
 mod member_folder;
 mod metrics;
 mod migrate;
+mod mutations;
 mod pages;
 mod proto_fields;
 mod recipes;

@@ -45,10 +45,15 @@ pub struct WalFile {
 impl WalFile {
     /// Begins a file behind one that ended with `crc`.
     pub fn after(crc: u32) -> WalFile {
-        let mut file = WalFile { bytes: Vec::new(), crc };
+        let mut file = WalFile::empty(crc);
         file.record(4, None);
         file.record(1, Some(b"whose".to_vec()));
         file
+    }
+
+    /// The same without the records that etcd begins a file with.
+    pub fn empty(crc: u32) -> WalFile {
+        WalFile { bytes: Vec::new(), crc }
     }
 
     pub fn record(&mut self, kind: i64, data: Option<Vec<u8>>) -> &mut Self {

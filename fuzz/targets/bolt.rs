@@ -1,0 +1,12 @@
+//! bbolt files: etcd's database and its snapshots.
+
+#![no_main]
+
+#[path = "../../server/src/fuzz/bolt.rs"]
+mod body;
+#[path = "../../server/src/bolt/mod.rs"]
+mod bolt;
+#[macro_use]
+mod target;
+
+target!(body);

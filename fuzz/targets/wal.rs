@@ -1,0 +1,12 @@
+//! etcd's write-ahead log.
+
+#![no_main]
+
+#[path = "../../server/src/fuzz/wal.rs"]
+mod body;
+#[path = "../../server/src/wal/mod.rs"]
+mod wal;
+#[macro_use]
+mod target;
+
+target!(body);
