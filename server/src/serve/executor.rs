@@ -56,12 +56,6 @@ impl Executor {
     }
 }
 
-impl<F: Future<Output = ()> + Send + 'static> hyper::rt::Executor<F> for Executor {
-    fn execute(&self, task: F) {
-        self.spawn(Box::pin(task));
-    }
-}
-
 impl Movable {
     fn spawn(self: &Arc<Self>, task: BoxFuture<'static, ()>) {
         let (shard, is_spread, mut task) = (Arc::clone(self), self.placement.is_spread(), Some(task));

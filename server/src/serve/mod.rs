@@ -7,8 +7,8 @@
 //!    `deadline`: when it must have ended; `unread`: what is left of its body; `slow`: whether it took too long,
 //!    with `tap`, `rows` and `describe`: what passed, in words; `traced`: its span, if somebody traces it; `audit`: whether it
 //!    administers, which is told of.
-//! 4. `connection`: one connection; `pings`: whether its client pings too often; `probe`: which ping can wait; `shard`: a share of
-//!    the connections; `placement` and `executor`: on which thread that runs.
+//! 4. `connection`: one connection; `pings`: whether its client pings too often; `probe`: which ping can wait; `intake` and
+//!    `streams`: its share of the thread; `shard`: a share of the connections; `placement` and `executor`: on which thread that runs.
 //! 5. `peers`: how other members are reached, and asked who they are, before and after a first start. `keepers`: what
 //!    writes and tidies the log and the tables; `scrubber`: what reads all again; `storage`: all three under a store, and what
 //!    they run on.
@@ -39,6 +39,7 @@ mod executor;
 mod front;
 mod gather;
 mod home;
+mod intake;
 mod keepers;
 mod leader;
 mod life;
@@ -59,6 +60,7 @@ mod shard;
 mod slow;
 mod socket;
 mod storage;
+mod streams;
 mod tap;
 mod thread;
 mod traced;

@@ -4,12 +4,12 @@
 //! third ping in a row that comes too early is one too many. Too early is within `--grpc-keepalive-min-time` of the one
 //! before, or within two hours if no stream is open; whatever the server has sent of an answer since excuses the next ping.
 //!
-//! Clients that reset many streams are not sent away: some cancel hundreds of watches at once. But nothing more is read
-//! from one that has reset a stream before hyper has looked at what came, so none gathers streams that nobody saw.
+//! Clients that reset many streams are not sent away: some cancel hundreds of watches at once. What is read is counted against the
+//! connection's `intake`, which pauses reading.
 //!
 //! INVARIANTS
 //! * Bytes pass unchanged, in both directions, until a client is sent away; then nothing follows the GOAWAY. Only a `probe` may
-//!   pass later than it came, between two other frames.
+//!   pass later than it came, between two other frames and never inside a header block.
 //! * The GOAWAY stands between two frames, after the answers to all pings.
 //! * HTTP/1 passes unread.
 
@@ -22,6 +22,7 @@ use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::Instant;
 
+use super::intake::Intake;
 use super::probe::{self, Probe};
 
 /// What an HTTP/2 client begins with.
@@ -32,9 +33,6 @@ const HEADER_BYTES: usize = 9;
 const IDLE_MIN_TIME: Duration = Duration::from_secs(2 * 60 * 60);
 /// Least time if none is set, which in gRPC does not mean none.
 const DEFAULT_MIN_TIME: Duration = Duration::from_secs(5 * 60);
-/// Bytes that are read at once from a client that resets streams: what it begins and gives up takes little of the time of
-/// others.
-const WARY_READ_BYTES: usize = 2048;
 /// Early pings in a row that are let pass.
 const STRIKES_MAX: u32 = 2;
 const TOO_MANY_PINGS: &[u8] = b"too_many_pings";
@@ -45,8 +43,11 @@ const HEADERS: u8 = 1;
 const RST_STREAM: u8 = 3;
 const PING: u8 = 6;
 const GOAWAY: u8 = 7;
+const CONTINUATION: u8 = 9;
 /// Of DATA and HEADERS.
 const END_STREAM: u8 = 1;
+/// Of HEADERS and CONTINUATION.
+const END_HEADERS: u8 = 4;
 /// Of PING.
 const ACK: u8 = 1;
 
@@ -58,10 +59,7 @@ pub(super) struct Guarded<S> {
     outgoing: Frames,
     pings: Pings,
     probe: Probe,
-    /// Streams were reset in what was read last.
-    has_reset: bool,
-    /// The next read is a short one.
-    is_wary: bool,
+    intake: Intake,
     /// What is left to send before the end, once the client is sent away.
     farewell: Option<Vec<u8>>,
 }
@@ -75,7 +73,7 @@ enum Speaks {
 }
 
 impl<S> Guarded<S> {
-    pub(super) fn new(stream: S, min_time: Duration) -> Guarded<S> {
+    pub(super) fn new(stream: S, min_time: Duration, intake: Intake) -> Guarded<S> {
         Guarded {
             stream,
             speaks: Speaks::Perhaps(0),
@@ -83,8 +81,7 @@ impl<S> Guarded<S> {
             outgoing: Frames::default(),
             pings: Pings::new(min_time),
             probe: Probe::default(),
-            has_reset: false,
-            is_wary: false,
+            intake,
             farewell: None,
         }
     }
@@ -120,12 +117,13 @@ impl<S> Guarded<S> {
         }
         if matches!(self.speaks, Speaks::Http2) && self.farewell.is_none() {
             let pings = &mut self.pings;
-            let (mut is_too_much, mut has_reset) = (false, false);
+            let (mut is_too_much, mut has_reset, mut frames) = (false, false, 0);
             self.incoming.pass(bytes, |frame| {
                 is_too_much |= pings.incoming(frame, Instant::now);
                 has_reset |= frame.kind == RST_STREAM;
+                frames += 1;
             });
-            self.has_reset |= has_reset;
+            self.intake.record(bytes.len(), frames, has_reset);
             if is_too_much {
                 self.farewell = Some(goaway(self.pings.newest));
             }
@@ -181,16 +179,16 @@ fn goaway(newest: u32) -> Vec<u8> {
 }
 
 impl<S: AsyncRead + Unpin> Guarded<S> {
+    /// Reads; while a probe is due, no further than to the next place where it may pass.
     fn poll_stream(&mut self, context: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
-        if !self.is_wary {
+        if !self.probe.is_due() || self.farewell.is_some() {
             return Pin::new(&mut self.stream).poll_read(context, buffer);
         }
-        let room = buffer.remaining().min(WARY_READ_BYTES);
+        let room = buffer.remaining().min(self.incoming.bytes_to_boundary());
         let mut little = ReadBuf::new(buffer.initialize_unfilled_to(room));
         ready!(Pin::new(&mut self.stream).poll_read(context, &mut little))?;
         let read = little.filled().len();
         buffer.advance(read);
-        self.is_wary = false;
         Poll::Ready(Ok(()))
     }
 }
@@ -201,19 +199,17 @@ impl<S: AsyncRead + Unpin> AsyncRead for Guarded<S> {
         context: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        if std::mem::take(&mut self.has_reset) {
-            self.is_wary = true;
-            context.waker().wake_by_ref();
-            return Poll::Pending;
-        }
-        let is_between_frames = self.is_between_frames();
-        if let Some(probe) = self.probe.pass(buffer.remaining(), is_between_frames) {
-            buffer.put_slice(probe);
-            self.came(probe);
-            return Poll::Ready(Ok(()));
-        }
+        // Only HTTP/2 is counted, so nothing else ever pauses.
+        ready!(self.intake.poll_ready(context));
         let before = buffer.filled().len();
         loop {
+            self.probe.poll_timer(context);
+            let is_between_frames = self.is_between_frames();
+            if let Some(probe) = self.probe.pass(buffer.remaining(), is_between_frames) {
+                buffer.put_slice(probe);
+                self.came(probe);
+                return Poll::Ready(Ok(()));
+            }
             ready!(self.poll_stream(context, buffer))?;
             let read = buffer.filled().len() - before;
             let passing = self.sift(&buffer.filled()[before..]);
@@ -290,11 +286,19 @@ struct Frames {
     have: usize,
     /// Bytes of the frame still to come.
     rest: usize,
+    /// A header block has begun and not ended: only CONTINUATION may follow (RFC 9113, 4.3).
+    in_header_block: bool,
 }
 
 impl Frames {
+    /// Whether another frame may be inserted here.
     fn is_between(&self) -> bool {
-        self.have == 0 && self.rest == 0
+        self.have == 0 && self.rest == 0 && !self.in_header_block
+    }
+
+    /// Bytes up to the end of the current frame, or of the next header; never 0.
+    fn bytes_to_boundary(&self) -> usize {
+        if self.rest > 0 { self.rest } else { HEADER_BYTES - self.have }
     }
 
     fn pass(&mut self, mut bytes: &[u8], mut seen: impl FnMut(Frame)) {
@@ -312,6 +316,7 @@ impl Frames {
             if self.have == HEADER_BYTES {
                 let [a, b, c, kind, flags, stream @ ..] = self.header;
                 (self.rest, self.have) = (u32::from_be_bytes([0, a, b, c]) as usize, 0);
+                self.in_header_block = matches!(kind, HEADERS | CONTINUATION) && flags & END_HEADERS == 0;
                 // The highest bit is reserved.
                 seen(Frame { kind, flags, stream: u32::from_be_bytes(stream) & !(1 << 31) });
             }
@@ -466,7 +471,7 @@ mod tests {
     fn headers_are_read_whatever_the_pieces() {
         let mut bytes = Vec::new();
         for (len, kind, stream) in [(0u8, PING, 0u32), (200, DATA, 1), (3, HEADERS, 1 << 31 | 5)] {
-            bytes.extend([0, 0, len, kind, 0]);
+            bytes.extend([0, 0, len, kind, END_HEADERS]);
             bytes.extend(stream.to_be_bytes());
             bytes.extend(vec![9; len.into()]);
         }
@@ -488,7 +493,7 @@ mod tests {
     async fn the_goaway_stands_between_two_frames_and_ends_it() {
         use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
         let (mut client, server) = tokio::io::duplex(4096);
-        let mut guarded = Guarded::new(server, SECOND);
+        let mut guarded = Guarded::new(server, SECOND, Intake::default());
         let ping = [0, 0, 8, PING, 0, 0, 0, 0, 0, 1, 2, 3, 4, 5, 6, 7, 8];
         client.write_all(&[PREFACE, &ping, &ping, &ping, &ping].concat()).await.expect("sent");
         let mut read = vec![0; PREFACE.len() + 4 * ping.len()];
@@ -511,7 +516,7 @@ mod tests {
         assert!(sent.ends_with(b"\0\0\0\x0btoo_many_pings"), "ENHANCE_YOUR_CALM");
     }
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn a_probe_passes_between_two_frames_once_enough_was_sent() {
         use futures_util::FutureExt as _;
         use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
@@ -519,7 +524,7 @@ mod tests {
         let head = [0, 0, 17, DATA, 0, 0, 0, 0, 1];
         let (probe, none) = (probe::FRAME, &[][..]);
         let (mut client, server) = tokio::io::duplex(1 << 20);
-        let mut guarded = Guarded::new(server, SECOND);
+        let mut guarded = Guarded::new(server, SECOND, Intake::default());
         // KiB that the server sends, what the client sends then, and what passes.
         for (kib, comes, passes, why) in [
             (0, [PREFACE, probe].concat(), [PREFACE, none], "nothing to measure"),
@@ -549,11 +554,53 @@ mod tests {
         }
     }
 
+    #[tokio::test(start_paused = true)]
+    async fn a_probe_waits_for_the_end_of_a_header_block() {
+        use futures_util::FutureExt as _;
+        use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+        let frame = |kind, flags| [0, 0, 1, kind, flags, 0, 0, 0, 1, 7];
+        let (first, middle, last) =
+            (frame(HEADERS, 0), frame(CONTINUATION, 0), frame(CONTINUATION, END_HEADERS));
+        let data = frame(DATA, 0);
+        let (mut client, server) = tokio::io::duplex(1 << 20);
+        let mut guarded = Guarded::new(server, SECOND, Intake::default());
+        for (comes, wait, passes, why) in [
+            ([PREFACE, probe::FRAME].concat(), 0, PREFACE.to_vec(), "it is held"),
+            (first.to_vec(), 2, first.to_vec(), "it becomes due after HEADERS"),
+            (middle.to_vec(), 0, middle.to_vec(), "the block goes on"),
+            ([last, data].concat(), 0, [&last, probe::FRAME, &data].concat(), "at the first place allowed"),
+        ] {
+            client.write_all(&comes).await.expect("there is room");
+            let mut passed = Vec::new();
+            for wait in [wait, 0] {
+                while guarded.read_buf(&mut passed).now_or_never().is_some() {}
+                tokio::time::sleep(wait * SECOND).await;
+            }
+            assert_eq!(passed, passes, "{why}");
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_probe_passes_on_a_quiet_connection_after_a_second() {
+        use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+        let (mut client, server) = tokio::io::duplex(4096);
+        let mut guarded = Guarded::new(server, SECOND, Intake::default());
+        client.write_all(PREFACE).await.expect("there is room");
+        guarded.read_exact(&mut [0; PREFACE.len()]).await.expect("it passes");
+        for _ in 0..2 {
+            let (sent, mut passed) = (Instant::now(), [0; probe::FRAME.len()]);
+            client.write_all(probe::FRAME).await.expect("there is room");
+            let read = tokio::time::timeout(60 * SECOND, guarded.read_exact(&mut passed));
+            read.await.expect("the timer wakes the reader").expect("open");
+            assert_eq!((&passed[..], sent.elapsed()), (probe::FRAME, SECOND));
+        }
+    }
+
     #[tokio::test]
     async fn what_is_not_http2_passes() {
         use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
         let (mut client, server) = tokio::io::duplex(4096);
-        let mut guarded = Guarded::new(server, SECOND);
+        let mut guarded = Guarded::new(server, SECOND, Intake::default());
         let ping = [0, 0, 0, PING, 0, 0, 0, 0, 0];
         let text = [b"PRI sm ", ping.repeat(9).as_slice()].concat();
         client.write_all(&text).await.expect("sent");

@@ -5,15 +5,24 @@
 //! answer and event, and each ping wakes both sides once more. So a probe is kept from HTTP/2 until half of the smallest window was sent since
 //! the last one. Less would have changed nothing at the client; a long list is probed as ever.
 //!
-//! Nothing waits for that answer, and keepalives are other pings, which are never kept back.
+//! HTTP/2 requires an acknowledgement for every PING, so a probe is held for one second at most. Keepalives are other pings, which are never
+//! held.
 //!
 //! Does not know: where frames begin.
+
+use std::pin::Pin;
+use std::task::Context;
+use std::time::Duration;
+
+use tokio::time::{Sleep, sleep};
 
 /// The frame: a PING with what grpc-go writes into its probes.
 pub(super) const FRAME: &[u8] = &[0, 0, 8, 6, 0, 0, 0, 0, 0, 2, 4, 16, 16, 9, 14, 7, 7];
 
 /// Bytes that are sent between two probes that are answered.
 const WORTH_A_PROBE: usize = 32 * 1024;
+/// Time after which a held probe is due, however little was sent.
+const HOLD_MAX: Duration = Duration::from_secs(1);
 
 /// The probes of one connection.
 #[derive(Debug, Default)]
@@ -22,6 +31,8 @@ pub(super) struct Probe {
     sent: usize,
     /// What has still to pass of the one that was kept back.
     kept: &'static [u8],
+    /// Runs from when a probe is held until `HOLD_MAX` is over or it has passed.
+    timer: Option<Pin<Box<Sleep>>>,
 }
 
 impl Probe {
@@ -33,6 +44,7 @@ impl Probe {
         }
         if self.sent < WORTH_A_PROBE {
             self.kept = FRAME;
+            self.timer = Some(Box::pin(sleep(HOLD_MAX)));
         } else {
             self.sent = 0;
         }
@@ -44,9 +56,14 @@ impl Probe {
         self.sent = self.sent.saturating_add(bytes);
     }
 
+    /// Makes the held probe due if its time is over; else the task is woken when it is.
+    pub(super) fn poll_timer(&mut self, context: &mut Context<'_>) {
+        self.timer.take_if(|timer| timer.as_mut().poll(context).is_ready());
+    }
+
     /// Whether one was kept back and is to pass now.
     pub(super) fn is_due(&self) -> bool {
-        !self.kept.is_empty() && self.sent >= WORTH_A_PROBE
+        !self.kept.is_empty() && (self.sent >= WORTH_A_PROBE || self.timer.is_none())
     }
 
     /// The next bytes of the one that is due, `room` at most. It begins only `between_frames`.
@@ -56,7 +73,7 @@ impl Probe {
         }
         let bytes = self.kept.split_off(..room.min(self.kept.len()));
         if self.kept.is_empty() {
-            self.sent = 0;
+            (self.sent, self.timer) = (0, None);
         }
         bytes
     }

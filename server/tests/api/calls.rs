@@ -205,6 +205,35 @@ fn given_up(streams: std::ops::Range<u32>) -> Vec<u8> {
     streams.flat_map(both).collect()
 }
 
+#[test]
+fn ranges_that_are_reset_before_they_start_are_not_executed() {
+    const RANGES: u32 = 20_000;
+    let headers = [b"\x83\x86\x04\x16/etcdserverpb.KV/Range", &b"\x0f\x10\x10application/grpc"[..]].concat();
+    let get = |id| [frame(1, 4, id, &headers), frame(0, 1, id, b"\0\0\0\0\x03\x0a\x01a")].concat();
+    let mut sent = [&b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"[..], &frame(4, 0, 0, &[])].concat();
+    for id in (0..RANGES).map(|n| 2 * n + 1) {
+        sent.extend([get(id), frame(3, 0, id, &[0, 0, 0, 8])].concat());
+    }
+    let last = 2 * RANGES + 1;
+    sent.extend(get(last));
+    served(async |running| {
+        let (mut from, mut to) = TcpStream::connect(running.client).await.expect("it listens").into_split();
+        // DATA on the last stream.
+        let response = [&[0, 0][..], &last.to_be_bytes()].concat();
+        let read = async {
+            let mut came = Vec::new();
+            while !came.windows(response.len()).any(|bytes| bytes == response) {
+                assert!(from.read_buf(&mut came).await.expect("open") > 0, "the connection is kept");
+            }
+        };
+        soon(async { tokio::join!(to.write_all(&sent), read) }).await.0.expect("sent");
+        let name = r#"grpc_server_started_total{grpc_method="Range",grpc_service="etcdserverpb.KV",grpc_type="unary"}"#;
+        let started = metric(running, name).await;
+        // A request starts if a read ends between it and its reset.
+        assert!(started < f64::from(RANGES / 10), "{started}");
+    });
+}
+
 const RESETS: u32 = 200_000;
 
 /// Resets streams as fast as they are read.

@@ -1,0 +1,107 @@
+//! How much is read from an HTTP/2 connection before other tasks run.
+//!
+//! hyper reads and accepts streams for as long as the socket has data. So reading pauses after a bounded number of frames in one *turn* (one
+//! poll of the connection's task), and while many accepted requests have not started. A client that sends faster than it is served fills
+//! its own socket buffer, and no queue that other clients wait in.
+//!
+//! hyper polls a request once before it checks whether its stream was reset. So after a reset, queued requests yield once before they
+//! start, and the cancelled ones are dropped without being executed.
+//!
+//! Does not know: how requests share the thread once they have started, which is in `streams`.
+//!
+//! INVARIANT: a request starts without any further read, so a pause always ends.
+
+use std::pin::pin;
+use std::sync::Arc;
+use std::task::{Context, Poll, Waker};
+
+use parking_lot::Mutex;
+use tokio::task::yield_now;
+
+/// Frames after which a turn reads no more.
+const TURN_FRAMES_MAX: usize = 256;
+/// Bytes after which a turn reads no more.
+const TURN_BYTES_MAX: usize = 256 * 1024;
+/// Accepted requests that have not started, at which reading pauses.
+const QUEUED_MAX: usize = 256;
+
+/// The read budget of one connection; a clone is the same budget.
+#[derive(Debug, Clone, Default)]
+pub(super) struct Intake(Arc<Mutex<State>>);
+
+#[derive(Debug, Default)]
+struct State {
+    /// Frames read in this turn.
+    frames: usize,
+    /// Bytes read in this turn.
+    bytes: usize,
+    /// Requests that were accepted and have not started.
+    queued: usize,
+    /// A stream was reset since `queued` last fell to 0.
+    has_resets: bool,
+    /// The connection's task, while it waits for `queued` to fall below `QUEUED_MAX`.
+    reader: Option<Waker>,
+}
+
+impl Intake {
+    /// Renews the budget.
+    pub(super) fn begin_turn(&self) {
+        let mut state = self.0.lock();
+        (state.frames, state.bytes) = (0, 0);
+    }
+
+    /// Ready if the connection may read now.
+    pub(super) fn poll_ready(&self, context: &mut Context<'_>) -> Poll<()> {
+        let mut state = self.0.lock();
+        if state.queued >= QUEUED_MAX {
+            state.reader = Some(context.waker().clone());
+            Poll::Pending
+        } else if state.frames >= TURN_FRAMES_MAX || state.bytes >= TURN_BYTES_MAX {
+            // Schedules the next turn after the runtime has polled the other sockets.
+            pin!(yield_now()).poll(context)
+        } else {
+            Poll::Ready(())
+        }
+    }
+
+    /// Counts a read.
+    pub(super) fn record(&self, bytes: usize, frames: usize, has_resets: bool) {
+        let mut state = self.0.lock();
+        state.bytes += bytes;
+        state.frames += frames;
+        state.has_resets |= has_resets;
+    }
+
+    /// Counts a request as queued until the result has started or is dropped.
+    pub(super) fn queue(&self) -> Queued {
+        self.0.lock().queued += 1;
+        Queued(self.clone())
+    }
+}
+
+/// A request that was accepted and has not started.
+pub(super) struct Queued(Intake);
+
+impl Queued {
+    /// Resolves when the request may start.
+    pub(super) async fn start(self) {
+        let has_resets = self.0.0.lock().has_resets;
+        if has_resets {
+            yield_now().await;
+        }
+    }
+}
+
+impl Drop for Queued {
+    fn drop(&mut self) {
+        let mut state = self.0.0.lock();
+        state.queued -= 1;
+        state.has_resets &= state.queued > 0;
+        if state.queued < QUEUED_MAX
+            && let Some(reader) = state.reader.take()
+        {
+            drop(state);
+            reader.wake();
+        }
+    }
+}
