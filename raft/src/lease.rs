@@ -37,6 +37,10 @@ impl Leases {
         self.leases.get(&id)
     }
 
+    pub(crate) fn len(&self) -> usize {
+        self.leases.len()
+    }
+
     /// Begins or renews a lease at `now_ms` of lease time.
     pub(crate) fn start(&mut self, id: i64, ttl_seconds: i64, now_ms: u64) {
         self.end(id);

@@ -67,4 +67,6 @@ pub use install::{join, renew_damaged, unfinished};
 pub use peer::{Connection, Dialer, Dialing, PeerTraffic};
 pub use read::{GrantedLease, HistoryRead, PastChange, Piece, RangePieces, RangeRead, RowSize, WholeRead};
 pub use store::{Metrics, Store};
-pub use watch::{Event, EventPieces, Events, SharedEvents, WatchAnswer, WatchCreate, WatchStream};
+pub use watch::{
+    Event, EventPieces, Events, SharedEvents, WatchAnswer, WatchCreate, WatchQuota, WatchStream,
+};

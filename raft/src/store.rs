@@ -544,6 +544,12 @@ impl Store {
         Ok(At { revision: self.shared.engine.revision(), answer: ids })
     }
 
+    /// The number of leases that this member has applied.
+    #[must_use]
+    pub fn lease_count(&self) -> usize {
+        self.shared.state.lock().leases.len()
+    }
+
     // --- watches ---
 
     /// A stream for watchers, to be used by one task of this shard.

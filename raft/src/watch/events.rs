@@ -7,8 +7,21 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::tail::{Batch, Change};
+use super::tail::{Batch, CHANGE_OVERHEAD, Change};
 use crate::request::KeyValue;
+
+/// Upper bound of what protobuf adds to a pair's key and value, bytes: three lengths and four numbers, each with its tag.
+const PAIR_OVERHEAD: usize = 3 * 6 + 4 * 11;
+/// Upper bound of what it adds to an event's pairs, bytes: a length and the type, each with its tag.
+const EVENT_OVERHEAD: usize = 6 + 2;
+
+/// Upper bound of the encoded size of a pair, bytes.
+pub(super) fn encoded_pair_max(pair: &KeyValue) -> usize {
+    pair.key.len() + pair.value.len() + PAIR_OVERHEAD
+}
+
+// `Change::size` is used as an upper bound of the encoded size of an event without a previous pair.
+const _: () = assert!(PAIR_OVERHEAD + EVENT_OVERHEAD <= CHANGE_OVERHEAD);
 
 /// A change of a key.
 #[derive(Debug, Clone)]
@@ -26,6 +39,11 @@ impl Event {
     pub(super) fn size(&self) -> usize {
         let size = |pair: &KeyValue| pair.key.len() + pair.value.len();
         size(&self.kv) + self.prev_kv.as_ref().map_or(0, size)
+    }
+
+    /// Upper bound of its encoded size within a response, bytes.
+    pub(super) fn encoded_max(&self) -> usize {
+        EVENT_OVERHEAD + encoded_pair_max(&self.kv) + self.prev_kv.as_ref().map_or(0, encoded_pair_max)
     }
 
     pub(super) fn of(change: &Change) -> Event {

@@ -7,6 +7,7 @@
 //! * `interest`: the index of live watchers by what they watch.
 //! * `events`: the changes that an answer tells, encoded once for all that are told the same.
 //! * `queue`: one gRPC stream's watchers, and what waits for its reader.
+//! * `quota`: how many watches a stream and a connection may have.
 //! * `stream`: its requests and answers: ids, answers in order, catching up, progress.
 //!
 //! A watcher is a cursor: the next revision it must see. While it keeps up it is *live*, and the hub queues
@@ -25,6 +26,7 @@ mod hub;
 mod interest;
 mod large;
 mod queue;
+mod quota;
 mod stream;
 mod tail;
 
@@ -32,5 +34,6 @@ pub use events::{Event, Events, SharedEvents};
 pub(crate) use hub::{Hub, HubPort};
 pub use large::EventPieces;
 pub(crate) use large::LargeChange;
+pub use quota::WatchQuota;
 pub use stream::{WatchAnswer, WatchCreate, WatchStream};
 pub(crate) use tail::{Change, Tail};

@@ -12,7 +12,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use engine::KeyRange;
-use tokio::sync::Notify;
+use tokio::sync::{Notify, OwnedSemaphorePermit};
 
 use super::large::LargeChange;
 use super::stream::WatchAnswer;
@@ -43,6 +43,8 @@ pub(super) struct Watcher {
     pub(super) manner: Manner,
     /// `Some` if it wants progress at intervals: whether it was told anything since the last time.
     pub(super) told: Option<bool>,
+    /// Its share of the connection's quota.
+    pub(super) _permit: OwnedSemaphorePermit,
 }
 
 impl Watcher {
@@ -335,8 +337,17 @@ mod tests {
     fn watcher(state: &mut StreamState, id: i64) {
         let manner = Manner { prev_kv: false, fragment: false, compacted: 0 };
         let range = KeyRange::all();
-        let watcher =
-            Watcher { range, next: 1, start: 0, no_put: false, no_delete: false, manner, told: None };
+        let _permit = crate::WatchQuota::default().admit(0).expect("no limit");
+        let watcher = Watcher {
+            range,
+            next: 1,
+            start: 0,
+            no_put: false,
+            no_delete: false,
+            manner,
+            told: None,
+            _permit,
+        };
         state.watchers.insert(id, watcher);
     }
 

@@ -14,11 +14,12 @@ use rand::{Rng, SeedableRng};
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
-use super::events::{Event, Events, SharedEvents};
+use super::events::{Event, Events, SharedEvents, encoded_pair_max};
 use super::history;
 use super::hub::Hub;
 use super::large::EventPieces;
 use super::queue::{Changes, Manner, Queued, Watcher};
+use super::quota::WatchQuota;
 use super::tail::Change;
 use crate::confirm::{Confirmation, Confirmer};
 use crate::error::{Error, Result};
@@ -31,6 +32,8 @@ use crate::state::HistoryPoint;
 const ANSWER_BYTES: usize = 32 * 1024;
 /// What fragments may exceed the request limit by, bytes, as etcd's.
 const FRAGMENT_OVERHEAD: usize = 512 * 1024;
+/// Upper bound of the encoded size of a fragment without its events, bytes: the header, the watch id and the flag.
+const FRAGMENT_FIELDS_BYTES: usize = 64;
 
 /// Begins a watch.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -92,9 +95,28 @@ struct GivingLarge {
     watch_id: i64,
     fragment: bool,
     pieces: EventPieces,
-    /// For the next answer, and their bytes.
+    /// For the next answer, and their bytes: as encoded if the watcher takes fragments, else of keys and values.
     events: Vec<Event>,
     bytes: usize,
+}
+
+impl GivingLarge {
+    /// Takes a full fragment, if there are more events than fit into `bytes_max`. It has at least one event, and leaves at least one.
+    fn take_fragment(&mut self, bytes_max: usize) -> Option<Vec<Event>> {
+        if self.bytes <= bytes_max || self.events.len() < 2 {
+            return None;
+        }
+        let (mut count, mut bytes) = (0, 0);
+        for size in self.events.iter().map(Event::encoded_max) {
+            if count > 0 && bytes + size > bytes_max {
+                break;
+            }
+            (count, bytes) = (count + 1, bytes + size);
+        }
+        self.bytes -= bytes;
+        let rest = self.events.split_off(count);
+        Some(std::mem::replace(&mut self.events, rest))
+    }
 }
 
 /// How full an answer is.
@@ -143,6 +165,7 @@ pub struct WatchStream {
     /// The quorum's word that is waited for before progress is told.
     confirming: Option<Confirmation>,
     id: u64,
+    quota: WatchQuota,
     changed: Arc<Notify>,
     /// Goes before anything else.
     giving_large: Option<GivingLarge>,
@@ -174,6 +197,7 @@ impl WatchStream {
             confirmer,
             confirming: None,
             id,
+            quota: WatchQuota::default(),
             changed,
             giving_large: None,
             catch_up_next: false,
@@ -182,6 +206,13 @@ impl WatchStream {
             next_note,
             random,
         }
+    }
+
+    /// Limits the watches that are created from now on; one beyond the quota is created and cancelled in one response.
+    #[must_use]
+    pub fn with_quota(mut self, quota: WatchQuota) -> Self {
+        self.quota = quota;
+        self
     }
 
     /// Begins a watch; the answer comes with [`WatchStream::next`].
@@ -209,11 +240,15 @@ impl WatchStream {
         } else {
             None
         };
-        if let Some(reason) = refusal {
-            let answer = refused(reason);
-            self.hub.lock().streams.get_mut(&self.id).expect("an open stream").answer(answer);
-            return;
-        }
+        let watches = self.hub.lock().streams[&self.id].watchers.len();
+        let permit = match refusal.map_or_else(|| self.quota.admit(watches), Err) {
+            Ok(permit) => permit,
+            Err(reason) => {
+                let answer = refused(reason);
+                self.hub.lock().streams.get_mut(&self.id).expect("an open stream").answer(answer);
+                return;
+            }
+        };
         let compacted = self.hub.shared.engine.compacted();
         let revision = self.hub.add();
         let mut inner = self.hub.lock();
@@ -236,6 +271,7 @@ impl WatchStream {
             no_delete: create.no_delete,
             manner: Manner { prev_kv: create.prev_kv, fragment: create.fragment, compacted },
             told: create.progress_notify.then_some(false),
+            _permit: permit,
         };
         state.watchers.insert(watch_id, watcher);
         state.answer(WatchAnswer { watch_id, revision, created: true, ..WatchAnswer::default() });
@@ -335,6 +371,11 @@ impl WatchStream {
     /// nobody reads.
     fn history_bytes(&self) -> usize {
         self.hub.shared.config.answers.piece_bytes().min(ANSWER_BYTES)
+    }
+
+    /// Encoded bytes of a fragment's events at most, unless it has only one.
+    fn fragment_bytes(&self) -> usize {
+        self.hub.shared.config.max_request_bytes.saturating_add(FRAGMENT_OVERHEAD - FRAGMENT_FIELDS_BYTES)
     }
 
     /// Takes up a request for progress; leadership is confirmed.
@@ -468,8 +509,7 @@ impl WatchStream {
     /// compaction was quicker than the watcher, it ends: clients take a change without that pair for a new key.
     fn give(&mut self, mut changes: Changes) -> Result<Option<WatchAnswer>> {
         let (watch_id, manner, first) = (changes.watch_id, changes.manner, changes.told);
-        let fragment_bytes = self.hub.shared.config.max_request_bytes + FRAGMENT_OVERHEAD;
-        let mut filling = Filling::new(manner.fragment.then_some(fragment_bytes));
+        let mut filling = Filling::new(manner.fragment.then_some(self.fragment_bytes()));
         let is_shared = !manner.prev_kv && changes.batch.encodings.are_wanted();
         let (mut own, mut bytes) = (Vec::new(), 0);
         let mut end = None;
@@ -484,7 +524,7 @@ impl WatchStream {
                     }
                     previous => previous?,
                 };
-                size += previous.as_ref().map_or(0, |pair| pair.key.len() + pair.value.len());
+                size += previous.as_ref().map_or(0, encoded_pair_max);
                 own.push(Event { prev_kv: previous, ..Event::of(change) });
             }
             end = filling.add(change.revision, size);
@@ -516,12 +556,21 @@ impl WatchStream {
     /// One step towards the next answer with a large change. All of it is one answer, of which what does not fit into a piece is
     /// read as it is sent, unless the watcher takes fragments.
     fn give_large(&mut self) -> Result<Option<WatchAnswer>> {
-        let config = &self.hub.shared.config;
+        let (piece_bytes, fragment_bytes) =
+            (self.hub.shared.config.answers.piece_bytes(), self.fragment_bytes());
         let giving = self.giving_large.as_mut().expect("it was looked at");
         let (watch_id, revision) = (giving.watch_id, giving.pieces.revision());
-        let piece_bytes = config.answers.piece_bytes();
-        let answer_bytes =
-            if giving.fragment { config.max_request_bytes + FRAGMENT_OVERHEAD } else { piece_bytes };
+        let answer = |events| WatchAnswer {
+            watch_id,
+            revision,
+            events: Events::Own(events),
+            ..WatchAnswer::default()
+        };
+        if giving.fragment
+            && let Some(full) = giving.take_fragment(fragment_bytes)
+        {
+            return Ok(Some(WatchAnswer { fragment: true, ..answer(full) }));
+        }
         let piece = match giving.pieces.step(piece_bytes) {
             Err(Error::Compacted) => {
                 self.giving_large = None;
@@ -529,12 +578,6 @@ impl WatchStream {
                 return Ok(None);
             }
             piece => piece?,
-        };
-        let answer = |events| WatchAnswer {
-            watch_id,
-            revision,
-            events: Events::Own(events),
-            ..WatchAnswer::default()
         };
         let Some(events) = piece else {
             let events = self.giving_large.take().expect("it is there").events;
@@ -544,15 +587,10 @@ impl WatchStream {
             return Ok(None);
         }
         Counters::add(&self.hub.shared.counters.events, events.len() as u64);
-        let bytes = events.iter().map(Event::size).sum::<usize>();
-        if giving.fragment && giving.bytes >= answer_bytes {
-            giving.bytes = bytes;
-            let full = std::mem::replace(&mut giving.events, events);
-            return Ok(Some(WatchAnswer { fragment: true, ..answer(full) }));
-        }
-        giving.bytes += bytes;
+        let size = if giving.fragment { Event::encoded_max } else { Event::size };
+        giving.bytes += events.iter().map(size).sum::<usize>();
         giving.events.extend(events);
-        if giving.fragment || giving.bytes < answer_bytes {
+        if giving.fragment || giving.bytes < piece_bytes {
             return Ok(None);
         }
         let GivingLarge { events, pieces, .. } = self.giving_large.take().expect("it is there");

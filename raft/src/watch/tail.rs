@@ -18,7 +18,7 @@ const TAIL_BYTES_MAX: usize = 16 * 1024 * 1024;
 /// Changes of batches that are made one, at most.
 const JOINED_CHANGES_MAX: usize = 64;
 /// What a change costs beside its key and value, bytes.
-const CHANGE_OVERHEAD: usize = 96;
+pub(super) const CHANGE_OVERHEAD: usize = 96;
 
 /// One change of one key, as watches see it.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use engine::disk::MemoryDisk;
 use raft::request::TxnOp;
-use raft::{Budget, WatchCreate};
+use raft::{Budget, WatchCreate, WatchQuota, WatchStream};
 
 use crate::harness::{Server, bytes, events, next, put, silent, txn};
 
@@ -28,6 +28,33 @@ async fn a_watch_gets_what_comes_and_nothing_else() {
     let last = next(&mut stream).await;
     assert_eq!((events(&last), last.revision), (vec!["del a@5".to_owned()], 5));
     silent(&mut stream).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn watches_beyond_the_quota_are_cancelled_until_others_end() {
+    async fn create(stream: &mut WatchStream, start_revision: i64) -> &'static str {
+        stream.create(watch("a", "", start_revision));
+        let response = next(stream).await;
+        assert_eq!((response.created, response.canceled), (true, response.watch_id == -1));
+        response.cancel_reason
+    }
+    let server = Server::open(&MemoryDisk::new()).await;
+    server.put("b", "1").await;
+    let revision = server.put("b", "2").await;
+    server.store.compact(revision).await.expect("compacted");
+    let quota = WatchQuota::new(2, 3);
+    let [mut first, mut second] = [(); 2].map(|()| server.store.watch_stream().with_quota(quota.clone()));
+    assert_eq!([create(&mut first, 0).await, create(&mut first, 0).await], ["", ""]);
+    assert!(create(&mut first, 0).await.contains("too many watches on this stream"));
+    assert_eq!(create(&mut second, 1).await, "");
+    assert_eq!(next(&mut second).await.compact_revision, revision);
+    assert_eq!(create(&mut second, 0).await, "", "a compacted watch frees its place");
+    assert!(create(&mut second, 0).await.contains("too many watches on this connection"));
+    first.cancel(0);
+    assert!(next(&mut first).await.canceled);
+    assert_eq!(create(&mut first, 0).await, "", "so does a cancelled one");
+    drop(first);
+    assert_eq!(create(&mut second, 0).await, "", "and a closed stream");
 }
 
 #[tokio::test(start_paused = true)]

@@ -1,0 +1,40 @@
+//! How many watches a stream, and all streams of a client connection together, may have.
+
+use std::sync::Arc;
+
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+
+/// The limits of one connection; a clone shares its count. The default has no limits.
+#[derive(Debug, Clone)]
+pub struct WatchQuota {
+    stream_max: usize,
+    /// Every watcher holds one permit, however it ends.
+    connection: Arc<Semaphore>,
+}
+
+impl Default for WatchQuota {
+    fn default() -> Self {
+        WatchQuota::new(usize::MAX, usize::MAX)
+    }
+}
+
+impl WatchQuota {
+    /// Allows `stream_max` watches on each stream, and `connection_max` on all of them together.
+    #[must_use]
+    pub fn new(stream_max: usize, connection_max: usize) -> Self {
+        let connection = Arc::new(Semaphore::new(connection_max.min(Semaphore::MAX_PERMITS)));
+        WatchQuota { stream_max, connection }
+    }
+
+    /// Admits another watch on a stream that has `watches`.
+    ///
+    /// # Errors
+    /// The cancel reason for the client.
+    pub(super) fn admit(&self, watches: usize) -> Result<OwnedSemaphorePermit, &'static str> {
+        if watches >= self.stream_max {
+            return Err("keelson: too many watches on this stream; cancel some, or open another stream");
+        }
+        let permit = Arc::clone(&self.connection).try_acquire_owned();
+        permit.map_err(|_| "keelson: too many watches on this connection; cancel some, or open another one")
+    }
+}
