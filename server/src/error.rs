@@ -4,7 +4,7 @@
 //! `too many requests` comes as Unknown, and some texts carry no `etcdserver: ` before them.
 //!
 //! Everything that refuses a request passes here: what the store says ([`raft::Error`]) and what the server
-//! itself finds ([`Refusal`]).
+//! itself finds ([`Refusal`]). Limits that etcd does not have are in `limits`, with their texts.
 
 use std::borrow::Cow;
 

@@ -3,7 +3,7 @@
 //! READING ORDER
 //! 1. [`config`]: flags, environment and file; [`logging`]: log lines.
 //! 2. [`pb`]: what is generated from `proto/`.
-//! 3. [`error`]: the one table of codes and texts.
+//! 3. [`error`]: the one table of codes and texts; `limits`: limits on requests that etcd does not have.
 //! 4. [`api`]: the gRPC services. [`http`]: health, version, metrics; `gateway`: the services as JSON.
 //! 5. [`flag`]: telling many tasks that something ends; `clock`: the calendar.
 //! 6. [`tls`]: certificates, and who shows which. [`auth`]: who is calling, by a password, a token or a certificate.
@@ -36,6 +36,7 @@ mod fuzz;
 mod gateway;
 pub mod http;
 pub mod import;
+mod limits;
 pub mod logging;
 pub mod migrate;
 pub mod mirror;

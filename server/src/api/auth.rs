@@ -14,6 +14,7 @@ use super::Context;
 use crate::auth::LoginError;
 use crate::error::{Refusal, status};
 use crate::http::metrics::grpc::Method;
+use crate::limits::check_name;
 use crate::pb::authpb::{self, permission::Type};
 use crate::pb::etcdserverpb::auth_server::Auth;
 use crate::pb::etcdserverpb::{
@@ -125,8 +126,6 @@ impl AuthApi {
             |AuthUserGrantRoleRequest { user, role }| AuthChange::GrantRole { user, role };
         revoke_role = AuthUserRevokeRole: AuthUserRevokeRoleRequest -> AuthUserRevokeRoleResponse,
             |AuthUserRevokeRoleRequest { name, role }| AuthChange::RevokeRole { user: name, role };
-        add_role = AuthRoleAdd: AuthRoleAddRequest -> AuthRoleAddResponse,
-            |AuthRoleAddRequest { name }| AuthChange::AddRole { name };
         delete_role = AuthRoleDelete: AuthRoleDeleteRequest -> AuthRoleDeleteResponse,
             |AuthRoleDeleteRequest { role }| AuthChange::DeleteRole { name: role };
         revoke_permission =
@@ -186,6 +185,7 @@ impl Auth for AuthApi {
         let store = self.0.asked_by(request.extensions());
         let mut request = request.into_inner();
         let added = async {
+            check_name("user", &request.name)?;
             let password = self.first_password(&mut request).await?;
             change(&store, AuthChange::AddUser { name: request.name, password }).await
         };
@@ -258,7 +258,14 @@ impl Auth for AuthApi {
         &self,
         request: Request<AuthRoleAddRequest>,
     ) -> Result<Response<AuthRoleAddResponse>, Status> {
-        self.add_role(request).await
+        let call = self.0.begin(Method::AuthRoleAdd, request.metadata())?;
+        let store = self.0.asked_by(request.extensions());
+        let AuthRoleAddRequest { name } = request.into_inner();
+        let added = async {
+            check_name("role", &name)?;
+            change(&store, AuthChange::AddRole { name }).await
+        };
+        call.answer(added.await.map(|revision| AuthRoleAddResponse { header: self.0.header(revision) }))
     }
 
     async fn role_get(

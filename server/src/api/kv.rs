@@ -11,11 +11,12 @@ use raft::request::{Txn, TxnOp};
 use tonic::Status;
 
 use super::unary::{Answered, Received, Unary, encoded};
-use super::{Context, range, translate, unary};
+use super::{Context, NestedTxn, range, translate, unary};
 use crate::error::{Refusal, status};
 use crate::http::metrics::grpc::Method;
+use crate::limits::Exceeded;
 use crate::pb::etcdserverpb::{
-    CompactionRequest, CompactionResponse, DeleteRangeRequest, PutRequest, TxnRequest, TxnResponse,
+    CompactionRequest, CompactionResponse, DeleteRangeRequest, PutRequest, TxnResponse,
 };
 
 /// What etcd's log has of a request beside itself and its length, bytes: a number of ten bytes, three tags, a length.
@@ -33,7 +34,7 @@ pub(super) fn answer<B: Received>(
         "RangeStream" => Box::pin(range::answer_stream(context, request, largest)),
         "Put" => Box::pin(unary::answer::<PutRequest, B>(context, request, largest)),
         "DeleteRange" => Box::pin(unary::answer::<DeleteRangeRequest, B>(context, request, largest)),
-        "Txn" => Box::pin(unary::answer::<TxnRequest, B>(context, request, largest)),
+        "Txn" => Box::pin(unary::answer::<NestedTxn, B>(context, request, largest)),
         "Compact" => Box::pin(unary::answer::<CompactionRequest, B>(context, request, largest)),
         _ => return None,
     })
@@ -74,12 +75,17 @@ impl Unary for DeleteRangeRequest {
     }
 }
 
-impl Unary for TxnRequest {
+impl Unary for NestedTxn {
     const METHOD: Method = Method::KvTxn;
 
     async fn answer(self, context: &Arc<Context>, store: &Store) -> Result<Bytes, Status> {
         let len = self.encoded_len();
-        let txn = translate::txn(self);
+        let txn = translate::txn(self.request);
+        if self.is_too_deep {
+            // Unless `--max-txn-ops` was raised, etcd rejects it too, for its number of operations.
+            context.store.check(&TxnOp::Txn(txn)).map_err(|error| status(&error))?;
+            return Err(Exceeded::TxnDepth.into());
+        }
         if !txn.is_read_only() {
             context.refuse_large(len, || TxnOp::Txn(txn.clone()))?;
         }

@@ -13,6 +13,7 @@ use super::call::{Call, Endings};
 use crate::auth::Credentials;
 use crate::error::{status, worded_by_tonic};
 use crate::http::metrics::grpc::Method;
+use crate::limits::check_lease_grant;
 use crate::pb::etcdserverpb::lease_server::Lease;
 use crate::pb::etcdserverpb::{
     LeaseGrantRequest, LeaseGrantResponse, LeaseKeepAliveRequest, LeaseKeepAliveResponse, LeaseLeasesRequest,
@@ -29,6 +30,7 @@ pub(crate) struct LeaseApi(pub(super) Arc<Context>);
 
 impl LeaseApi {
     async fn grant(&self, store: &Store, request: LeaseGrantRequest) -> Result<LeaseGrantResponse, Status> {
+        check_lease_grant(store)?;
         let grant = LeaseGrant { id: request.id, ttl_seconds: request.ttl };
         let at = store.lease_grant(grant).await.map_err(|error| status(&error))?;
         Ok(LeaseGrantResponse {

@@ -1,6 +1,6 @@
 //! etcd's gRPC services: protobuf in, typed requests to the store, protobuf out. Nothing is decided here.
 //!
-//! * [`codec`]: messages on the wire.
+//! * [`codec`]: messages on the wire; `nested`: transactions inside transactions.
 //! * `translate`: protobuf ↔ typed, field by field.
 //! * `call`: what every call passes: counted, metadata checked, header of the answer.
 //! * `unary`: one request, one answer, for what is called most: KV. All else passes through tonic.
@@ -27,6 +27,7 @@ mod hash;
 mod kv;
 mod lease;
 mod maintenance;
+mod nested;
 mod range;
 mod readers;
 mod recipes;
@@ -39,7 +40,7 @@ mod watch;
 use std::pin::Pin;
 use std::sync::Arc;
 
-use raft::Store;
+use raft::{Store, WatchQuota};
 use tonic::body::Body;
 use tonic::codec::CompressionEncoding;
 
@@ -65,6 +66,7 @@ pub use hash::AskedHashes;
 pub(crate) use hash::Hasher;
 use lease::LeaseApi;
 use maintenance::MaintenanceApi;
+pub(crate) use nested::NestedTxn;
 pub(crate) use readers::Readers;
 use recipes::{ElectionApi, LockApi};
 pub(crate) use snapshot::StoredLease;
@@ -160,16 +162,17 @@ impl Services {
         self.context.readers.clone()
     }
 
-    /// Serves a stream of Watch.
+    /// Serves a stream of Watch, within the `quota` of its connection.
     pub(crate) fn watch<B>(
         &self,
         request: http::Request<B>,
+        quota: WatchQuota,
     ) -> impl Future<Output = http::Response<Body>> + use<B>
     where
         B: http_body::Body + Send + 'static,
         B::Error: Into<Box<dyn std::error::Error + Send + Sync>> + Send,
     {
-        watch::answer(Arc::clone(&self.context), request, self.largest)
+        watch::answer(Arc::clone(&self.context), request, self.largest, quota)
     }
 
     /// Answers a call of KV; `None` if it has no such method.

@@ -17,7 +17,7 @@ use http_body::{Body as HttpBody, Frame};
 use http_body_util::StreamBody;
 use prost::Message as _;
 use prost::encoding;
-use raft::{Budget, Event, EventPieces, Events, WatchAnswer, WatchCreate, WatchStream};
+use raft::{Budget, Event, EventPieces, Events, WatchAnswer, WatchCreate, WatchQuota, WatchStream};
 use tonic::body::Body;
 use tonic::codec::{Codec as _, CompressionEncoding};
 use tonic::metadata::MetadataMap;
@@ -46,12 +46,13 @@ pub(super) async fn answer<B>(
     context: Arc<Context>,
     request: http::Request<B>,
     largest: usize,
+    quota: WatchQuota,
 ) -> http::Response<Body>
 where
     B: HttpBody + Send + 'static,
     B::Error: Into<Box<dyn std::error::Error + Send + Sync>> + Send,
 {
-    match begin(&context, request, largest) {
+    match begin(&context, request, largest, quota) {
         Ok((session, compression)) => {
             let items = stream::unfold(Some(session), Session::answer).boxed();
             let frames = frames(items, compression, Arc::clone(context.store.answers()));
@@ -65,6 +66,7 @@ fn begin<B>(
     context: &Arc<Context>,
     request: http::Request<B>,
     largest: usize,
+    quota: WatchQuota,
 ) -> Result<(Session, Option<CompressionEncoding>), Status>
 where
     B: HttpBody + Send + 'static,
@@ -82,7 +84,7 @@ where
         call,
         credentials,
         requests: Some(requests),
-        watch: context.store.watch_stream(),
+        watch: context.store.watch_stream().with_quota(quota),
         rest: None,
     };
     Ok((session, compression))
@@ -303,6 +305,8 @@ impl Session {
                 },
                 ending = self.endings.reached() => return Err(ending.into()),
             }
+            // A request may have no response, and a stream's window holds 100,000 of them.
+            tokio::task::coop::consume_budget().await;
         }
     }
 

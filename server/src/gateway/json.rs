@@ -1,18 +1,24 @@
 //! Messages as JSON: names as in the `.proto` files, 64-bit numbers as strings, bytes in base64, nothing that is empty.
+//!
+//! Transactions may be nested deeper than serde_json and prost allow by themselves, so the recursion into messages is done here.
 
 use std::sync::LazyLock;
 
-use bytes::Bytes;
-use prost::Message as _;
+use bytes::{Buf as _, Bytes};
+use prost::encoding::{self, DecodeContext};
+use prost::{DecodeError, Message as _};
 use prost_reflect::{
-    DescriptorPool, DeserializeOptions, DynamicMessage, Kind, MessageDescriptor, SerializeOptions,
+    DescriptorPool, DeserializeOptions, DynamicMessage, FieldDescriptor, Kind, MessageDescriptor,
+    ReflectMessage as _, SerializeOptions, Value as FieldValue,
 };
 use serde::Deserialize as _;
 use serde::de::{DeserializeSeed, Deserializer, Error, IgnoredAny, MapAccess, SeqAccess, Visitor};
+use serde_json::value::RawValue;
 use serde_json::{Map, Number, Value};
 use tonic::Status;
 
 use crate::http::metrics::grpc::Method;
+use crate::limits::{Exceeded, TXN_DEPTH_MAX};
 use crate::pb::DESCRIPTORS;
 
 static POOL: LazyLock<DescriptorPool> =
@@ -20,6 +26,11 @@ static POOL: LazyLock<DescriptorPool> =
 
 const READING: DeserializeOptions = DeserializeOptions::new().deny_unknown_fields(false);
 const WRITING: SerializeOptions = SerializeOptions::new().use_proto_field_name(true);
+
+/// Objects and arrays around a message at most. An operation of a transaction is three levels below it: list, `RequestOp`, request.
+const DEPTH_MAX: usize = 3 * (TXN_DEPTH_MAX + 1);
+/// Levels after which parsing continues with a new parser; one parser stops at 128.
+const PARSER_DEPTH: usize = 100;
 
 /// The messages of a method.
 pub(super) fn method(method: Method) -> prost_reflect::MethodDescriptor {
@@ -46,23 +57,76 @@ pub(super) fn first_value(text: &[u8]) -> Result<Option<usize>, Status> {
 /// # Errors
 /// [`tonic::Code::InvalidArgument`]: a field has a value that it cannot have.
 pub(super) fn read(kind: &MessageDescriptor, value: &[u8]) -> Result<Vec<u8>, Status> {
-    let value =
-        Fitting(&Kind::Message(kind.clone())).deserialize(&mut serde_json::Deserializer::from_slice(value));
+    let value = Fitting { kind: &Kind::Message(kind.clone()), depth: 0 }
+        .deserialize(&mut serde_json::Deserializer::from_slice(value));
     let message =
         value.and_then(|value| DynamicMessage::deserialize_with_options(kind.clone(), value, &READING));
     let message = message.map_err(|error| Status::invalid_argument(format!("proto: {error}")))?;
-    Ok(message.encode_to_vec())
+    Ok(encode(message))
+}
+
+/// Encodes inner messages first. prost would measure each of them again for every message around it.
+fn encode(mut message: DynamicMessage) -> Vec<u8> {
+    let mut encoded = Vec::new();
+    for field in message.descriptor().fields().filter(has_messages) {
+        let values = match message.take_field(&field) {
+            Some(FieldValue::List(values)) => values,
+            value => Vec::from_iter(value),
+        };
+        for value in values {
+            let FieldValue::Message(inner) = value else { unreachable!("{} has messages", field.name()) };
+            encoding::bytes::encode(field.number(), &encode(inner), &mut encoded);
+        }
+    }
+    message.encode_raw(&mut encoded);
+    encoded
+}
+
+/// Decodes a response of this server, which is nested no deeper than its request.
+fn decode(kind: &MessageDescriptor, mut encoded: Bytes) -> Result<DynamicMessage, DecodeError> {
+    let mut message = DynamicMessage::new(kind.clone());
+    while encoded.has_remaining() {
+        let (number, wire_type) = encoding::decode_key(&mut encoded)?;
+        let Some(field) = kind.get_field(number).filter(has_messages) else {
+            message.merge_field(number, wire_type, &mut encoded, DecodeContext::default())?;
+            continue;
+        };
+        let mut inner = Bytes::new();
+        encoding::bytes::merge(wire_type, &mut inner, &mut encoded, DecodeContext::default())?;
+        let inner = FieldValue::Message(decode(field.kind().as_message().expect("it has messages"), inner)?);
+        if field.is_list() {
+            message.get_field_mut(&field).as_list_mut().expect("it is a list").push(inner);
+        } else {
+            message.set_field(&field, inner);
+        }
+    }
+    Ok(message)
+}
+
+/// Whether a field is a message or a list of them.
+fn has_messages(field: &FieldDescriptor) -> bool {
+    matches!(field.kind(), Kind::Message(_)) && !field.is_map()
 }
 
 /// A JSON value for a field of this kind, or for a list of them. Protobuf's rules that nobody else checks: no field comes twice, under
 /// either of its names, and a number in quotes is any that JSON has.
-struct Fitting<'a>(&'a Kind);
+struct Fitting<'a> {
+    kind: &'a Kind,
+    /// Objects and arrays around the value.
+    depth: usize,
+}
 
 impl<'de> DeserializeSeed<'de> for Fitting<'_> {
     type Value = Value;
 
     fn deserialize<D: Deserializer<'de>>(self, value: D) -> Result<Value, D::Error> {
-        match self.0 {
+        match self.kind {
+            Kind::Message(_) if self.depth > DEPTH_MAX => Err(Error::custom(Exceeded::TxnDepth)),
+            Kind::Message(_) if self.depth % PARSER_DEPTH == PARSER_DEPTH - 1 => {
+                // Finding the end of a raw value takes no recursion.
+                let text = <&RawValue>::deserialize(value)?.get();
+                serde_json::Deserializer::from_str(text).deserialize_any(self).map_err(Error::custom)
+            }
             Kind::Message(_) => value.deserialize_any(self),
             Kind::String | Kind::Bytes | Kind::Enum(_) => Value::deserialize(value),
             _ => Ok(match Value::deserialize(value)? {
@@ -89,14 +153,14 @@ impl<'de> Visitor<'de> for Fitting<'_> {
 
     fn visit_seq<A: SeqAccess<'de>>(self, mut list: A) -> Result<Value, A::Error> {
         let mut values = Vec::new();
-        while let Some(value) = list.next_element_seed(Fitting(self.0))? {
+        while let Some(value) = list.next_element_seed(Fitting { depth: self.depth + 1, ..self })? {
             values.push(value);
         }
         Ok(Value::Array(values))
     }
 
     fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Value, A::Error> {
-        let kind = self.0.as_message().expect("others are not visited");
+        let kind = self.kind.as_message().expect("others are not visited");
         let mut fields = Map::new();
         while let Some(name) = map.next_key::<String>()? {
             let field = kind.get_field_by_json_name(&name).or_else(|| kind.get_field_by_name(&name));
@@ -107,7 +171,8 @@ impl<'de> Visitor<'de> for Fitting<'_> {
             if fields.contains_key(field.name()) {
                 return Err(Error::custom(format_args!("duplicate field {name:?}")));
             }
-            fields.insert(field.name().to_owned(), map.next_value_seed(Fitting(&field.kind()))?);
+            let value = map.next_value_seed(Fitting { kind: &field.kind(), depth: self.depth + 1 })?;
+            fields.insert(field.name().to_owned(), value);
         }
         Ok(Value::Object(fields))
     }
@@ -118,8 +183,7 @@ impl<'de> Visitor<'de> for Fitting<'_> {
 /// # Errors
 /// [`tonic::Code::Internal`]: the bytes are none.
 pub(super) fn write(kind: &MessageDescriptor, message: Bytes, text: &mut Vec<u8>) -> Result<(), Status> {
-    let message = DynamicMessage::decode(kind.clone(), message);
-    let message = message.map_err(|error| Status::internal(error.to_string()))?;
+    let message = decode(kind, message).map_err(|error| Status::internal(error.to_string()))?;
     let written = message.serialize_with_options(&mut serde_json::Serializer::new(text), &WRITING);
     written.map_err(|error| Status::internal(error.to_string()))
 }

@@ -26,7 +26,7 @@ struct Stored {
     #[prost(message, optional, tag = "5")]
     delete_range: Option<pb::DeleteRangeRequest>,
     #[prost(message, optional, tag = "6")]
-    txn: Option<pb::TxnRequest>,
+    txn: Option<api::NestedTxn>,
     #[prost(message, optional, tag = "7")]
     compaction: Option<pb::CompactionRequest>,
     #[prost(message, optional, tag = "8")]
@@ -133,7 +133,10 @@ pub(super) fn meaning(data: &[u8]) -> Result<Meaning, &'static str> {
         return request(LoggedRequest::DeleteRange(api::delete_range(delete)));
     }
     if let Some(txn) = stored.txn {
-        let txn = api::txn(txn);
+        if txn.is_too_deep {
+            return Err("a transaction that is nested too deeply");
+        }
+        let txn = api::txn(txn.request);
         return if is_known(&txn) {
             request(LoggedRequest::Txn(txn))
         } else {
@@ -239,4 +242,25 @@ fn second_api(data: &[u8]) -> Result<Meaning, &'static str> {
     // What members tell of themselves lies below a path that no client reaches.
     let is_of_members = request.path.starts_with("/0/") || request.method == "SYNC";
     if is_of_members { Ok(Meaning::Nothing) } else { Err("a request of etcd's API v2") }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::limits::TXN_DEPTH_MAX;
+
+    #[test]
+    fn a_logged_transaction_may_be_nested_up_to_the_limit() {
+        for (depth, want) in
+            [(TXN_DEPTH_MAX, None), (TXN_DEPTH_MAX + 1, Some("a transaction that is nested too deeply"))]
+        {
+            let request = (0..depth).fold(pb::TxnRequest::default(), |inner, _| pb::TxnRequest {
+                failure: vec![pb::RequestOp { request: Some(pb::request_op::Request::RequestTxn(inner)) }],
+                ..pb::TxnRequest::default()
+            });
+            let stored =
+                Stored { txn: Some(api::NestedTxn { request, is_too_deep: false }), ..Stored::default() };
+            assert_eq!(meaning(&stored.encode_to_vec()).err(), want, "{depth}");
+        }
+    }
 }

@@ -6,6 +6,7 @@ use std::fmt::Write as _;
 use bytes::Bytes;
 use prost::Message as _;
 
+use crate::api::NestedTxn;
 use crate::pb::etcdserverpb::{
     AlarmRequest, CompactionRequest, Compare, DeleteRangeRequest, DeleteRangeResponse, LeaseGrantRequest,
     LeaseRevokeRequest, PutRequest, RangeRequest, RequestOp, TxnRequest, TxnResponse, compare, request_op,
@@ -74,7 +75,7 @@ impl Asked {
             "/etcdserverpb.KV/Range" => Asked::Range(RangeRequest::decode(message).ok()?),
             "/etcdserverpb.KV/Put" => Asked::Put(PutRequest::decode(message).ok()?),
             "/etcdserverpb.KV/DeleteRange" => Asked::DeleteRange(DeleteRangeRequest::decode(message).ok()?),
-            "/etcdserverpb.KV/Txn" => Asked::Txn(TxnRequest::decode(message).ok()?),
+            "/etcdserverpb.KV/Txn" => Asked::Txn(NestedTxn::decode(message).ok()?.request),
             "/etcdserverpb.KV/Compact" => Asked::Compact(CompactionRequest::decode(message).ok()?),
             "/etcdserverpb.Lease/LeaseGrant" => Asked::LeaseGrant(LeaseGrantRequest::decode(message).ok()?),
             "/etcdserverpb.Lease/LeaseRevoke" => {

@@ -15,8 +15,8 @@ use http::{HeaderMap, HeaderValue, Request, Response, StatusCode, header};
 use http_body::Body as _;
 use hyper::body::Incoming;
 use parking_lot::Mutex;
-use raft::Store;
 use raft::auth::Caller;
+use raft::{Store, WatchQuota};
 use tokio::sync::oneshot;
 use tonic::Status;
 use tonic::body::Body;
@@ -98,6 +98,8 @@ pub(super) struct Front {
     pub(super) remote: Remote,
     /// What TLS tells of the other end: with a client's certificate, who it is. `None` in the clear.
     pub(super) session: Option<Session>,
+    /// Shared by all watch streams of the connection.
+    pub(super) watches: WatchQuota,
     /// Dropped with the last clone: the connection is then no longer in use, nor a WebSocket that it became.
     #[expect(dead_code, reason = "only its end is of interest")]
     pub(super) in_use: Option<Arc<oneshot::Sender<Infallible>>>,
@@ -224,7 +226,7 @@ impl Front {
                 None => return refused(Refusal::UnknownMethod("etcdserverpb.KV")),
             },
             "etcdserverpb.Watch" if method == "Watch" => {
-                let answer = parts.services.watch(request);
+                let answer = parts.services.watch(request, self.watches.clone());
                 ("etcdserverpb.Watch", Box::pin(async move { Ok(answer.await) }))
             }
             "etcdserverpb.Watch" => return refused(Refusal::UnknownMethod("etcdserverpb.Watch")),

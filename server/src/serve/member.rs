@@ -309,6 +309,7 @@ impl Member {
                 surface: Surface::Client,
                 remote: Remote::Unknown,
                 session: None,
+                watches: crate::limits::watch_quota(),
                 in_use: None,
             },
             stopping: self.stopping.clone(),
@@ -394,6 +395,7 @@ impl Port {
     where
         S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
     {
-        self.connections.serve_stream(stream, self.front, self.stopping).await;
+        let front = Front { watches: crate::limits::watch_quota(), ..self.front };
+        self.connections.serve_stream(stream, front, self.stopping).await;
     }
 }

@@ -15,6 +15,7 @@ use super::listener::Security;
 use super::member::Member;
 use super::socket::Socket;
 use crate::flag::Flag;
+use crate::limits::watch_quota;
 
 /// Time that what is under way has to be answered once the server ends.
 const DRAIN: Duration = Duration::from_secs(3);
@@ -121,7 +122,7 @@ async fn serve_with(
                 let remote = socket.remote();
                 let (in_use, unused) = oneshot::channel();
                 let front = move |session| {
-                    Front { parts, surface, remote, session, in_use: Some(Arc::new(in_use)) }
+                    Front { parts, surface, remote, session, watches: watch_quota(), in_use: Some(Arc::new(in_use)) }
                 };
                 let connection = connections.clone().serve(socket, security, remote, front, stopping.clone());
                 let open = Arc::clone(&arrivals.open);

@@ -9,6 +9,10 @@ use tokio::runtime::Builder;
 use super::ServeError;
 use super::storage::{Host, Keeper, Urgency};
 
+/// Stack of each thread, bytes; only what is used takes memory. The deepest transaction needs nearly all of Rust's default of 2 MiB in a
+/// build without optimization.
+const STACK_BYTES: usize = 8 * 1024 * 1024;
+
 /// Starts a named thread.
 ///
 /// # Errors
@@ -18,7 +22,7 @@ pub(crate) fn start<T: Send + 'static>(
     name: &str,
     body: impl FnOnce() -> T + Send + 'static,
 ) -> Result<JoinHandle<T>, ServeError> {
-    let builder = std::thread::Builder::new().name(name.to_owned());
+    let builder = std::thread::Builder::new().name(name.to_owned()).stack_size(STACK_BYTES);
     builder.spawn(body).map_err(|source| ServeError::Thread { what: name.to_owned(), source })
 }
 

@@ -113,6 +113,10 @@ fn three_members_serve_and_go_on_without_one() {
         tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
     let leader = runtime.block_on(async {
         put_and_get(&ports, &[0, 1, 2], "first").await;
+        for [client, _] in ports {
+            let (is_written, outcome) = crate::nested::over_grpc(([127, 0, 0, 1], client).into(), 127).await;
+            assert!(is_written && outcome.is_ok(), "followers forward a deep transaction: {outcome:?}");
+        }
         let connection = Connection::new(([127, 0, 0, 1], ports[1][0]).into()).await;
         let mut client = ClusterClient::new(connection);
         let list = client.member_list(MemberListRequest { linearizable: true });

@@ -60,6 +60,14 @@ async fn post(address: SocketAddr, path: &str, body: impl ToString) -> (u16, Val
     (status, value)
 }
 
+/// The status and the body as text, which may be nested too deeply to parse.
+pub(crate) async fn post_text(address: SocketAddr, path: &str, body: String) -> (u16, String) {
+    let response = ask(address, "POST", path, &[], Full::new(Bytes::from(body))).await;
+    let status = response.status().as_u16();
+    let text = soon(response.into_body().collect()).await.expect("a body").to_bytes();
+    (status, String::from_utf8_lossy(&text).into_owned())
+}
+
 fn without_header(value: &mut Value) {
     if let Some(header) = value.as_object_mut().and_then(|fields| fields.remove("header")) {
         assert!(header["revision"].is_string() || header["cluster_id"].is_string(), "{header}");

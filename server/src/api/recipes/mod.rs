@@ -21,6 +21,7 @@ use raft::{Error, Store};
 use tonic::Status;
 
 use crate::error::answer;
+use crate::limits::check_lease_grant;
 
 pub(crate) use election::ElectionApi;
 pub(crate) use lock::LockApi;
@@ -33,6 +34,7 @@ async fn session(store: &Store, lease: i64) -> Result<i64, Status> {
     if lease != 0 {
         return Ok(lease);
     }
+    check_lease_grant(store)?;
     let grant = LeaseGrant { id: 0, ttl_seconds: OWN_LEASE_SECONDS };
     let granted = store.lease_grant(grant).await.map_err(|error| failed(&error))?;
     Ok(granted.answer.id)

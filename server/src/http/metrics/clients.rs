@@ -10,6 +10,9 @@ use super::register;
 
 /// Versions that are told apart; requests of more count under `other`.
 const VERSIONS_MAX: usize = 32;
+/// Bytes of a version; requests with a longer one count under `other`.
+const VERSION_BYTES_MAX: usize = 64;
+const OTHER: &str = "other";
 
 /// What is counted of one version: unary calls and streams.
 #[derive(Debug, Clone)]
@@ -39,12 +42,13 @@ impl ClientMetrics {
 
     /// Counts a call from a client of `version`.
     pub fn count(&self, is_unary: bool, version: &str) {
+        let version = if version.len() > VERSION_BYTES_MAX { OTHER } else { version };
         let count = |version: &Version| if is_unary { version.unary.inc() } else { version.stream.inc() };
         if let Some(known) = self.versions.read().iter().find(|known| known.name == version) {
             return count(known);
         }
         let mut versions = self.versions.write();
-        let name = if versions.len() < VERSIONS_MAX { version } else { "other" };
+        let name = if versions.len() < VERSIONS_MAX { version } else { OTHER };
         let of = |kind| self.counters.with_label_values(&[kind, name]);
         let new = Version { name: name.to_owned(), unary: of("unary"), stream: of("stream") };
         count(&new);

@@ -1,0 +1,60 @@
+//! Limits on client requests that etcd does not have. `docs/limits.md` lists them with all others.
+//!
+//! INVARIANT: limits on stored state are checked where a request is admitted, never when an entry is applied or data is imported. Data that
+//! exceeds them still opens, and can be used and deleted.
+
+use raft::{Store, WatchQuota};
+use tonic::{Code, Status};
+
+/// Levels of transactions inside a transaction: as many as etcd accepts with its default `--max-txn-ops`.
+pub(crate) const TXN_DEPTH_MAX: usize = 128;
+/// Bytes of the name of a new user or role.
+const NAME_BYTES_MAX: usize = 4096;
+/// Leases of a cluster.
+const LEASES_MAX: usize = 1_000_000;
+/// Watches of one gRPC stream.
+const STREAM_WATCHES_MAX: usize = 500_000;
+/// Watches of all streams of one connection.
+const CONNECTION_WATCHES_MAX: usize = 1_000_000;
+
+/// A limit that a request exceeds.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum Exceeded {
+    #[error("keelson: txn request is nested more than {TXN_DEPTH_MAX} levels deep; flatten it")]
+    TxnDepth,
+    #[error("keelson: {kind} name is too long: {bytes} bytes, the limit is {NAME_BYTES_MAX}")]
+    Name { kind: &'static str, bytes: usize },
+    #[error("keelson: too many leases: the limit is {LEASES_MAX}; revoke some, or share leases among keys")]
+    Leases,
+}
+
+impl From<Exceeded> for Status {
+    fn from(exceeded: Exceeded) -> Status {
+        let code = match exceeded {
+            Exceeded::TxnDepth | Exceeded::Name { .. } => Code::InvalidArgument,
+            Exceeded::Leases => Code::ResourceExhausted,
+        };
+        Status::new(code, exceeded.to_string())
+    }
+}
+
+/// Checks the name of a new user or role; `kind` says which.
+///
+/// # Errors
+/// [`Exceeded::Name`].
+pub(crate) fn check_name(kind: &'static str, name: &str) -> Result<(), Exceeded> {
+    if name.len() > NAME_BYTES_MAX { Err(Exceeded::Name { kind, bytes: name.len() }) } else { Ok(()) }
+}
+
+/// Checks that another lease may be granted. Grants that this member has not applied yet are not counted.
+///
+/// # Errors
+/// [`Exceeded::Leases`].
+pub(crate) fn check_lease_grant(store: &Store) -> Result<(), Exceeded> {
+    if store.lease_count() >= LEASES_MAX { Err(Exceeded::Leases) } else { Ok(()) }
+}
+
+/// The watch quota of a new connection.
+pub(crate) fn watch_quota() -> WatchQuota {
+    WatchQuota::new(STREAM_WATCHES_MAX, CONNECTION_WATCHES_MAX)
+}
