@@ -43,6 +43,9 @@ pub struct Backup {
     #[serde(default)]
     pub(super) stores: BTreeMap<u64, u64>,
     pub(super) files: Vec<Stored>,
+    /// The name of its entry, if that was renamed or copied and no longer follows from `made_ms`.
+    #[serde(skip)]
+    renamed: Option<String>,
 }
 
 /// A file of a backup.
@@ -152,7 +155,9 @@ impl Catalogue {
         for name in names.into_iter().filter(|name| name.ends_with(ENDING)) {
             match sealed_json::load::<Backup>(&disk, &name) {
                 Ok(Some(backup)) if backup.format == FORMAT => match backup.validate() {
-                    Ok(()) => backups.push(backup),
+                    Ok(()) => {
+                        backups.push(Backup { renamed: (name != backup.name()).then_some(name), ..backup })
+                    }
                     Err(reason) => unreadable.push((name, reason)),
                 },
                 Ok(Some(_)) => unreadable.push((name, "it is of another version of the format".to_owned())),
@@ -350,7 +355,8 @@ impl Catalogue {
             return Ok(0);
         }
         let old: Vec<Backup> = self.backups.drain(..gone).collect();
-        let mut names: Vec<String> = old.iter().map(Backup::name).collect();
+        let mut names: Vec<String> =
+            old.iter().map(|backup| backup.renamed.clone().unwrap_or_else(|| backup.name())).collect();
         if let Some(oldest) = self.backups.first().map(Backup::name) {
             let too_old = |(name, _): &mut (String, String)| *name < oldest;
             names.extend(self.unreadable.extract_if(.., too_old).map(|(name, _)| name));
@@ -423,12 +429,27 @@ pub(super) fn empty(number: u64, made_ms: u64, cluster_id: u64) -> Backup {
         oldest: 0,
         stores: BTreeMap::new(),
         files: Vec::new(),
+        renamed: None,
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn pruning_removes_the_entry_that_was_read() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let mut catalogue = Catalogue::open(dir.path()).expect("it opens");
+        let (old, new) = (empty(1, 1000, 1), empty(2, 2000, 1));
+        for backup in [&old, &new] {
+            catalogue.add(backup.clone()).expect("added");
+        }
+        drop(catalogue);
+        std::fs::copy(dir.path().join(old.name()), dir.path().join("copy.backup")).expect("copied");
+        assert_eq!(Catalogue::open(dir.path()).expect("it opens").prune(1).expect("it is pruned"), 2);
+        assert_eq!(Catalogue::open(dir.path()).expect("it opens").backups(), [new]);
+    }
 
     #[test]
     fn only_what_backups_write_is_theirs() {

@@ -54,7 +54,7 @@ pub async fn save(
             header.cluster_id
         )));
     }
-    let number = catalogue.backups().last().map_or(0, |newest| newest.number) + 1;
+    let number = catalogue.backups().last().map_or(0, |newest| newest.number).saturating_add(1);
     let mut backup = empty(number, clock::wall_time_ms(), header.cluster_id);
     let files = with_stored_names(std::mem::take(&mut source.files), &backup)?;
     catalogue.tidy()?;
