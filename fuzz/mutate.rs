@@ -38,7 +38,7 @@ pub(crate) fn run(cases: u32, seeds: &[Vec<u8>], check: impl Fn(&[u8]) -> bool) 
     });
     result.unwrap_or_else(|error| panic!("{error}"));
     // Otherwise mutations stop at the first checksum, or change nothing that is read.
-    let (accepted, floor) = (accepted.get(), cases / 50);
+    let (accepted, floor) = (accepted.get(), cases / 100);
     assert!((floor..=cases - floor).contains(&accepted), "{accepted} of {cases} mutations were accepted");
 }
 

@@ -37,6 +37,8 @@ mod deadline;
 mod describe;
 mod executor;
 mod front;
+#[cfg(test)]
+mod fuzz;
 mod gather;
 mod home;
 mod intake;
