@@ -47,7 +47,9 @@ fn assert_private(directory: &Path) {
     assert_eq!(mode(directory), 0o700, "{directory:?}");
     let files = files(directory);
     assert!(files.len() > 3, "{directory:?} has data");
-    files.iter().for_each(|file| assert_eq!(mode(file), 0o600, "{file:?}"));
+    for file in files {
+        assert_eq!(mode(&file), if file.is_dir() { 0o700 } else { 0o600 }, "{file:?}");
+    }
 }
 
 #[test]
@@ -102,7 +104,9 @@ fn a_shared_directory_keeps_its_mode_with_a_warning() {
     for directory in [&data, &backups] {
         assert_eq!(mode(directory), 0o755);
         for file in files(directory) {
-            assert_eq!(mode(&file), if file.ends_with("notes") { 0o644 } else { 0o600 }, "{file:?}");
+            // The backup's checkpoint stays if the member stops before it is removed.
+            let private = if file.is_dir() { 0o700 } else { 0o600 };
+            assert_eq!(mode(&file), if file.ends_with("notes") { 0o644 } else { private }, "{file:?}");
         }
     }
 }
