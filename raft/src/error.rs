@@ -213,6 +213,17 @@ pub enum Error {
     /// never succeeds; what it deletes may be deleted by itself.
     #[error("a transaction that reads or deletes too much")]
     TxnTooLarge,
+
+    // Never sent to another member. Nothing was done; another member may serve the request.
+    /// This member has restarted, and its log ends with changes that it may have served, but does not know to be committed.
+    #[error(
+        "member restarted and cannot tell whether the end of its log was committed; it serves once a majority of members is up \
+         (if the majority is lost for good, copy its data directory, then restart it with --force-new-cluster)"
+    )]
+    Unconfirmed,
+    /// This member does not replicate until its disk has free space; the others go on.
+    #[error("member's disk is full and it has stopped replicating; free space on it, or use another member")]
+    DiskFull,
 }
 
 impl From<engine::Error> for Error {

@@ -13,6 +13,7 @@
 //! 7. `read`: large ranges, bit by bit; `budget`: how large a bit.
 //! 8. [`Store`]: the face of it all. [`Import`]: a store made from what another one had, as [`Archive`] does of a backup. `install`: a member's, from what
 //!    the others have; `repair`: what is damaged, from there too; `compare`: whether all have the same.
+//! 9. `availability`: when a running member does not serve: after a restart (`commit_file`), or with a full disk (`disk_guard`).
 //!
 //! A write walks: [`Store`] → route → evaluator (effects, revision, answer) → raft group → log, one sync for all that
 //! waits → applied to the index → watches and answers. Followers apply effects and read nothing.
@@ -23,10 +24,13 @@
 
 mod archive;
 pub mod auth;
+mod availability;
 mod budget;
+mod commit_file;
 mod compare;
 mod config;
 mod confirm;
+mod disk_guard;
 mod error;
 mod eval;
 #[cfg(any(test, feature = "fuzzing"))]

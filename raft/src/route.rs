@@ -21,6 +21,7 @@ use tokio::sync::{mpsc, oneshot};
 
 use crate::auth::Caller;
 use crate::confirm::Confirmer;
+use crate::disk_guard::DiskReport;
 use crate::error::{Error, Result};
 use crate::eval::{
     Ask, Context, EngineView, Permit, Reply, Touched, View as _, Write, WriteAnswer, attached_keys, evaluate,
@@ -150,6 +151,8 @@ impl Reach {
         let mut others: Vec<u64> = shared.state.lock().members.keys().copied().collect();
         others.retain(|member| *member != shared.config.member.id);
         let missed = others.iter().filter(|member| links.connected_since(**member).is_none()).count();
+        // A member that is about to stop replicating is the worst choice.
+        let missed = if shared.availability.participation().is_withdrawn() { usize::MAX } else { missed };
         Reach { missed, applied: shared.applied() }
     }
 
@@ -414,6 +417,7 @@ impl Router {
                 wire::encode(&self.confirm_here(from, term).await)
             }
             wire::REACH => wire::encode(&Reach::of(&self.shared, &self.links)),
+            wire::DISK => wire::encode(&DiskReport::of(self)),
             wire::IMAGE => {
                 let want = wire::decode(&request).ok_or_else(malformed)?;
                 wire::encode(&install::give(self, from, want).await)

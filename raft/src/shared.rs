@@ -13,6 +13,8 @@ use tokio::sync::{Notify, mpsc, oneshot, watch};
 use tokio::time::Instant;
 
 use crate::auth::Published;
+use crate::availability::Availability;
+use crate::commit_file::CommitFile;
 use crate::config::StoreConfig;
 use crate::error::Error;
 use crate::eval::{Reply, Settled};
@@ -77,6 +79,10 @@ pub(crate) struct Shared {
     pub(crate) holds: Holds,
     /// Where damage was found.
     pub(crate) damaged: Damaged,
+    /// Whether this member may serve.
+    pub(crate) availability: Availability,
+    /// How far the home group's log is committed, for the next start.
+    pub(crate) commit_file: CommitFile,
     /// The stores of members as they were first met.
     pub(crate) met: Met,
     /// Where members that dialled this one say that they are reached. The log may not tell yet.

@@ -1,11 +1,12 @@
 //! A member's space: when it is short, when it is back, and giving back all of it at once.
 //!
 //! Who asks for more than the leader has, is refused by its evaluator, which raises the alarm NOSPACE. Here each member looks
-//! after its own: a follower whose quota or disk is used up raises the alarm in its own name, and the leader obeys; a member
-//! whose alarm is on ends log segment and memtable early after a compaction, so that even a small quota comes free, and
-//! clears the alarm once a tenth of the quota is free again. An alarm that somebody raised by hand stays until it is cleared
-//! by hand.
+//! after its own: a follower whose quota is used up raises the alarm in its own name, and the leader obeys; a full disk raises it only
+//! if the cluster cannot go on without the member (see `disk_guard`). A member whose alarm is on ends log segment and memtable early
+//! after a compaction, so that even a small quota comes free, and clears the alarm once a tenth of the quota has been free for some
+//! seconds. An alarm that somebody raised by hand stays until it is cleared by hand.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -20,6 +21,8 @@ use crate::shared::Shared;
 
 /// How often a member looks after its space.
 const EVERY: Duration = Duration::from_secs(1);
+/// Checks in a row that must find the reason for an alarm gone: whoever reacts to the alarm gets to see it, and it does not flap.
+const CHECKS_BEFORE_CLEARING: u32 = 6;
 /// How long to wait for a flush before it is asked for again.
 const FLUSH_WAIT: Duration = Duration::from_millis(200);
 /// How long to wait until all voters are known to have the log.
@@ -27,47 +30,58 @@ const FLOOR_WAIT: Duration = Duration::from_secs(2);
 /// Rounds of background work without anything to do, after which all is given back that can be.
 const RESTS: u64 = 4;
 
-/// Whether the quota or the disk is used up.
-fn is_full(shared: &Shared) -> bool {
+/// Whether the quota is used up.
+fn is_over_quota(shared: &Shared) -> bool {
     let quota = u64::try_from(shared.config.quota_bytes).unwrap_or(0);
-    quota > 0 && shared.engine.db_size_bytes() >= quota || shared.engine.is_short_of_space()
+    quota > 0 && shared.engine.db_size_bytes() >= quota
+}
+
+/// Whether a tenth of the quota is free.
+fn has_quota_left(shared: &Shared) -> bool {
+    let quota = u64::try_from(shared.config.quota_bytes).unwrap_or(0);
+    quota == 0 || shared.engine.db_size_bytes() < quota - quota / 10
 }
 
 /// Whether a tenth of the quota is free, and the disk has room.
 fn has_room(shared: &Shared) -> bool {
-    let quota = u64::try_from(shared.config.quota_bytes).unwrap_or(0);
-    let is_below = quota == 0 || shared.engine.db_size_bytes() < quota - quota / 10;
-    is_below && !shared.engine.is_short_of_space()
+    has_quota_left(shared) && !shared.engine.is_short_of_space()
+}
+
+fn own_alarm(shared: &Shared) -> Alarm {
+    Alarm { member: shared.config.member.id, kind: AlarmKind::NoSpace }
 }
 
 /// Looks after the space of this member for as long as it lives.
 pub(crate) async fn keep(shared: Arc<Shared>, router: Router, shard: usize) {
-    let alarm = Alarm { member: shared.config.member.id, kind: AlarmKind::NoSpace };
+    let alarm = own_alarm(&shared);
     // Held while there is too little.
     let mut saving: Option<Saving> = None;
-    let mut ended_at = 0;
+    let (mut ended_at, mut checks_with_room) = (0, 0);
+    let mut absent = BTreeMap::new();
     while !shared.stopping.load(Ordering::SeqCst) {
         tokio::time::sleep(EVERY).await;
-        let (is_on, is_by_itself, compacted) = {
+        if shared.availability.participation().is_withdrawn() {
+            continue;
+        }
+        let (is_on, compacted) = {
             let state = shared.state.lock();
-            (state.alarms.contains(&alarm), state.short.contains(&alarm.member), state.compacted)
+            (state.alarms.contains(&alarm), state.compacted)
         };
-        forgive(&shared, &router, shard).await;
+        clear_for_absent(&router, shard, &mut absent).await;
+        checks_with_room = if is_on && has_room(&shared) { checks_with_room + 1 } else { 0 };
         if !is_on {
             saving = None;
+            // The home leader looks before each put of its own; of others, and of a follower's space, it must be told.
             let looks_before_puts = router.group.leads_in().is_some() && shared.others.is_empty();
-            if !looks_before_puts && is_full(&shared) {
-                // The home leader looks before each put of its own; of others, and of a follower's space, it must be told. If that fails, the next look tells.
-                let _ = router.ask(Ask::Short(alarm.member), shard).await;
+            if !looks_before_puts && is_over_quota(&shared) {
+                raise_alarm(&router, shard).await;
             }
             continue;
         }
         saving.get_or_insert_with(|| shared.engine.save_space());
-        if has_room(&shared) {
-            if is_by_itself
-                && shared.config.clears_alarms
-                && router.ask(Ask::AlarmClear(alarm), shard).await.is_ok()
-            {
+        if checks_with_room > 0 {
+            if checks_with_room >= CHECKS_BEFORE_CLEARING && clear_alarm(&router, shard).await {
+                checks_with_room = 0;
                 tracing::info!("there is space again: alarm cleared");
             }
             continue;
@@ -83,15 +97,47 @@ pub(crate) async fn keep(shared: Arc<Shared>, router: Router, shard: usize) {
     }
 }
 
-/// Clears the alarms of members that are away, if this one leads: nothing is written there, and whoever comes back without space
-/// says so again.
-async fn forgive(shared: &Shared, router: &Router, shard: usize) {
-    if router.group.leads_in().is_none() || !shared.config.clears_alarms {
+/// Raises this member's alarm, unless it is on. If that fails, the caller's next check retries.
+pub(crate) async fn raise_alarm(router: &Router, shard: usize) {
+    let alarm = own_alarm(&router.shared);
+    let is_on = router.shared.state.lock().alarms.contains(&alarm);
+    if !is_on {
+        let _ = router.ask(Ask::Short(alarm.member), shard).await;
+    }
+}
+
+/// Clears this member's alarm if only its disk is to blame: the cluster goes on without it. If that fails, the leader clears it later.
+pub(crate) async fn withdraw_alarm(router: &Router, shard: usize) {
+    if has_quota_left(&router.shared) && clear_alarm(router, shard).await {
+        tracing::info!("a majority of members has free space: alarm cleared");
+    }
+}
+
+/// Clears this member's alarm if it may end by itself; whether it did.
+async fn clear_alarm(router: &Router, shard: usize) -> bool {
+    let alarm = own_alarm(&router.shared);
+    let is_automatic = router.shared.state.lock().short.contains(&alarm.member);
+    is_automatic
+        && router.shared.config.clears_alarms
+        && router.ask(Ask::AlarmClear(alarm), shard).await.is_ok()
+}
+
+/// Clears the alarms of other members that are down, if this one leads and has room: nothing is written there, and a member that comes back
+/// without space reports it again. `absent` counts the checks in a row at which each was down.
+async fn clear_for_absent(router: &Router, shard: usize, absent: &mut BTreeMap<u64, u32>) {
+    let shared = &router.shared;
+    if router.group.leads_in().is_none() || !shared.config.clears_alarms || !has_room(shared) {
+        absent.clear();
         return;
     }
-    let short: Vec<u64> = shared.state.lock().short.iter().copied().collect();
-    let is_away = |member: &u64| router.group.progress(*member).is_some_and(|progress| !progress.answers);
-    for member in short.into_iter().filter(is_away) {
+    let is_down = |member: &&u64| {
+        **member != router.group.member()
+            && router.group.progress(**member).is_some_and(|progress| !progress.answers)
+    };
+    let short = shared.state.lock().short.clone();
+    let counted = |member: &u64| (*member, absent.get(member).map_or(1, |checks| checks + 1));
+    *absent = short.iter().filter(is_down).map(counted).collect();
+    for (&member, _) in absent.iter().filter(|(_, checks)| **checks >= CHECKS_BEFORE_CLEARING) {
         let alarm = Alarm { member, kind: AlarmKind::NoSpace };
         if router.ask(Ask::AlarmClear(alarm), shard).await.is_ok() {
             tracing::info!(member = %format_args!("{member:x}"), "a member without space is away: alarm cleared");
@@ -126,7 +172,7 @@ pub(crate) async fn flush(shared: &Shared, router: &Router, shard: usize) -> Res
     let mut flushed = shared.flushed.subscribe();
     shared.engine.end_early();
     // The next segment begins with an entry.
-    if router.group.leader().is_some()
+    if router.group.status().leader != 0
         && let Err(error) = router.ask(Ask::Mark, shard).await
     {
         tracing::debug!(%error, "the log's segment has not ended");

@@ -8,6 +8,7 @@
 
 mod auth;
 mod groups;
+mod recovery;
 
 use std::collections::BTreeSet;
 use std::io;
@@ -26,10 +27,13 @@ use tokio::runtime::Handle;
 use tokio::sync::{Notify, mpsc, watch};
 
 use crate::auth::{Caller, Published};
+use crate::availability::Availability;
 use crate::budget::Budget;
+use crate::commit_file::CommitFile;
 use crate::compare;
 use crate::config::StoreConfig;
 use crate::confirm::Confirmer;
+use crate::disk_guard;
 use crate::error::{Error, Result};
 use crate::eval::{
     Ask, EngineView, Evaluator, GroupEvaluator, View, Write, WriteAnswer, check_delete_range, check_put,
@@ -151,6 +155,7 @@ impl Store {
             (id, Arc::new(Other::new(known.numbered, membership, flushed, known.log_floor)))
         });
         let others = others.collect();
+        let commit_file = CommitFile::open(Arc::clone(engine.disk()));
         let shared = Arc::new(Shared {
             engine,
             config,
@@ -178,13 +183,15 @@ impl Store {
             lease_clock: Mutex::new(None),
             holds: Holds::default(),
             damaged: Damaged::default(),
+            availability: Availability::default(),
+            commit_file,
             met,
             callers: Mutex::default(),
             refusal_told: Mutex::default(),
         });
         let seed = shared.config.seed;
         let links = Arc::new(links(&shared));
-        let opening = Group::open_all(Arc::clone(&shared), Arc::clone(&links), wake, keep);
+        let opening = Groups::open(Arc::clone(&shared), Arc::clone(&links), wake, keep);
         let Groups { home: group, others, mut born } = Group::with_seed(seed, opening).await?;
         let (asks, queue) = mpsc::unbounded_channel();
         let (hub, shard, task) = add_shard(&shared);
@@ -210,6 +217,7 @@ impl Store {
             }
         });
         tokio::spawn(space::keep(Arc::clone(&shared), router.clone(), shard));
+        tokio::spawn(disk_guard::keep(router.clone(), shard));
         tokio::spawn(members::keep(router.clone()));
         tokio::spawn(repair::keep(router.clone()));
         tokio::spawn(compare::keep(router.clone(), shard));
@@ -252,6 +260,7 @@ impl Store {
             }
             tokio::time::sleep(PAUSE_BEFORE_JOINING).await;
         }
+        self.shared.availability.until(|now| now.check_recovered().is_ok()).await;
         while !self.is_learner() && !self.votes() {
             tokio::time::sleep(PAUSE_BEFORE_JOINING).await;
         }
@@ -324,9 +333,7 @@ impl Store {
     /// confirmed [`Error::NoLeader`].
     pub async fn range(&self, request: Range) -> Result<At<RangeAnswer>> {
         check_range(&request)?;
-        if !request.serializable {
-            self.confirm().await?;
-        }
+        self.before_read(request.serializable).await?;
         Counters::add(&self.shared.counters.ranges, 1);
         let engine = &self.shared.engine;
         read_newest(engine, |view| {
@@ -345,9 +352,7 @@ impl Store {
             return Ok(At { revision, answer: RangeRead::Whole(answer) });
         }
         check_range(&request)?;
-        if !request.serializable {
-            self.confirm().await?;
-        }
+        self.before_read(request.serializable).await?;
         Counters::add(&self.shared.counters.ranges, 1);
         let view = EngineView::latest(&self.shared.engine);
         self.check_read(&request.key, &request.range_end)?;
@@ -398,8 +403,9 @@ impl Store {
     /// Opens the history up to `revision` (0: the newest), as this member has it, for a hash of it.
     ///
     /// # Errors
-    /// [`Error::FutureRevision`], [`Error::Compacted`].
+    /// [`Error::FutureRevision`], [`Error::Compacted`], [`Error::Unconfirmed`].
     pub fn history_read(&self, revision: i64) -> Result<HistoryRead> {
+        self.check_complete()?;
         self.check_root()?;
         HistoryRead::new(Arc::clone(&self.shared), revision)
     }
@@ -407,8 +413,10 @@ impl Store {
     /// Opens all that this member has now, for a copy of it.
     ///
     /// # Errors
-    /// [`Error::Storage`].
+    /// [`Error::Storage`]; [`Error::Unconfirmed`] if it could lack what this member has served, [`Error::NoLeader`] if the member has never
+    /// heard a leader.
     pub async fn whole_read(&self) -> Result<WholeRead> {
+        self.check_complete()?;
         self.check_root()?;
         WholeRead::new(Arc::clone(&self.shared)).await
     }
@@ -463,9 +471,7 @@ impl Store {
         if !txn.is_read_only() {
             return self.write(Write::Txn(txn), wanted).await;
         }
-        if !txn.is_serializable() {
-            self.confirm().await?;
-        }
+        self.before_read(txn.is_serializable()).await?;
         // Not the engine's, which is 0 also if there was no compaction. What is compacted from now on the engine tells.
         let compacted = self.shared.state.lock().compacted;
         read_newest(&self.shared.engine, |view| {
@@ -525,6 +531,7 @@ impl Store {
     /// # Errors
     /// [`Error::NoLeader`].
     pub async fn lease_time_to_live(&self, id: i64, keys: bool) -> Result<At<LeaseStatus>> {
+        self.shared.availability.check_replicating()?;
         self.check_somebody()?;
         let status = self.router.time_to_live(id, keys).await?;
         if keys {
@@ -603,8 +610,9 @@ impl Store {
     /// and little that the next one will not have too. Without a leader the segment goes on.
     ///
     /// # Errors
-    /// [`Error::Storage`] if the store has ended.
+    /// [`Error::Storage`] if the store has ended; else as [`Store::whole_read`].
     pub async fn flush(&self) -> Result<()> {
+        self.check_complete()?;
         self.check_root()?;
         space::flush(&self.shared, &self.router, self.shard).await.map(drop)
     }
@@ -739,8 +747,14 @@ impl Store {
         for damage in self.shared.engine.take_damages() {
             self.heal(&damage.into());
         }
-        self.shared.holds.let_go(self.shared.engine.is_short_of_space());
-        let work = self.shared.engine.maintain_step(budget_bytes)?;
+        self.save_commit_position();
+        let was_full = self.shared.engine.is_short_of_space();
+        self.shared.holds.let_go(was_full);
+        let work = self.shared.engine.maintain_step(budget_bytes);
+        if self.shared.engine.is_short_of_space() != was_full {
+            self.shared.availability.space_changed.notify_one();
+        }
+        let work = work?;
         match &work {
             Work::Flushed(applied) => {
                 let index = applied.groups.get(&HOME).copied().unwrap_or(0);
@@ -865,6 +879,7 @@ impl Store {
         }
         self.group.shutdown(&self.shared).await;
         self.router.links.close();
+        self.sync_commit_position();
     }
 
     /// Tells of damage that was found. It is healed in the background, if other members have what was there.
@@ -890,7 +905,13 @@ impl Store {
     }
 
     async fn confirm(&self) -> Result<()> {
+        self.shared.availability.check_replicating()?;
         self.router.confirm().await
+    }
+
+    /// Waits until the applied state is new enough for a read.
+    async fn before_read(&self, is_serializable: bool) -> Result<()> {
+        if is_serializable { self.check_complete() } else { self.confirm().await }
     }
 
     async fn write<T>(&self, write: Write, wanted: impl Fn(TxnOpAnswer) -> Option<T>) -> Result<At<T>> {
@@ -904,6 +925,7 @@ impl Store {
         if self.shared.stopping.load(Ordering::SeqCst) {
             return Err(Error::Stopped);
         }
+        self.shared.availability.check_replicating()?;
         let waiting = &self.shared.waiting;
         // Counted down when this future ends or is dropped.
         let _counted = Counted(waiting);

@@ -17,6 +17,8 @@ pub(crate) const IMAGE: u8 = 19;
 pub(crate) const ASK_GROUP: u8 = 20;
 /// Whom do you hear, and how much of the home group's log have you applied? The answer is a `Reach`.
 pub(crate) const REACH: u8 = 21;
+/// Does your disk have free space? The response is a `DiskReport`; an older member responds with nothing.
+pub(crate) const DISK: u8 = 22;
 
 /// Transactions within transactions, at most; what clients send is held to fewer.
 const DEPTH_MAX: u32 = 200;

@@ -93,6 +93,9 @@ pub fn answer(error: &Error) -> (Code, Cow<'static, str>) {
         Error::Stopped | Error::Removed | Error::Wiped | Error::Behind { .. } | Error::Damaged => {
             (Code::Unavailable, "etcdserver: server stopped")
         }
+        Error::Unconfirmed | Error::DiskFull => {
+            return (Code::Unavailable, Cow::Owned(format!("keelson: {error}")));
+        }
         Error::Timeout => (Code::Unavailable, "etcdserver: request timed out"),
         Error::LeaderChanged => {
             (Code::Unavailable, "etcdserver: request timed out, possibly due to previous leader failure")

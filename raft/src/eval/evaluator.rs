@@ -49,6 +49,7 @@ use super::permit::Permit;
 use super::view::EngineView;
 use super::write::{Context, Outcome, Write, evaluate};
 use crate::auth::{Access, Auth, AuthChange, Caller};
+use crate::availability::Participation;
 use crate::error::{Error, Result};
 use crate::group::{Group, Proposed, Standing};
 use crate::identity::Division;
@@ -780,6 +781,11 @@ impl Evaluator {
         }
         let quota = u64::try_from(self.shared.config.quota_bytes).unwrap_or(0);
         let is_short = self.shared.engine.is_short_of_space();
+        let is_required = self.shared.availability.participation() == Participation::Required;
+        if is_short && !is_required && !self.standing.decides_alone {
+            // Another member may have space and take over (see `disk_guard`); the request is retried until that is decided.
+            return Some(Error::NoLeader);
+        }
         if quota > 0 && db_size + cost as u64 >= quota || is_short {
             let alarm = Alarm { member: self.shared.config.member.id, kind: AlarmKind::NoSpace };
             let reason = if is_short { "the disk is full" } else { "the space quota is used up" };

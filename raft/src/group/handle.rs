@@ -16,25 +16,22 @@ use openraft::raft::{AppendEntriesRequest, ClientWriteResult, StreamAppendError}
 use openraft::type_config::alias::{LogIdOf, VoteOf, WatchReceiverOf};
 use openraft::{
     Config, EmptyNode, EntryPayload, Instant as _, Membership, Precondition, ReadPolicy, ServerState,
-    SnapshotPolicy,
 };
 use openraft_rt::deterministic_rng::DeterministicRng;
 use openraft_rt_tokio::TokioRuntime;
 use parking_lot::Mutex;
-use tokio::sync::{mpsc, oneshot, watch};
+use tokio::sync::{oneshot, watch};
 use tokio::time::{Instant, MissedTickBehavior};
 
-use super::births::Births;
-use super::committed::Committed;
-use super::home::Home;
-use super::log_store::{Committer, LogReads, LogStore, LogView, Wake};
+use super::births::Prepared;
+use super::log_store::LogView;
 use super::machine::Machine;
 use super::network::Network;
-use super::other_log::OtherLog;
-use super::replay::replay;
+use super::reversions::Reversions;
 use super::snapshots::Snapshots;
 use super::types::{Command, CommittedLeaderId, HOME, StoredMembership, TypeConfig, position};
 use super::wire;
+use crate::availability::Participation;
 use crate::error::{Error, Result};
 use crate::install;
 use crate::peer::Links;
@@ -42,8 +39,6 @@ use crate::shared::{Counters, Shared};
 
 /// How long a snapshot, which is only a position, may take.
 const SNAPSHOT_WAIT: Duration = Duration::from_secs(5);
-/// Where the home group's tasks run.
-const HOME_SHARD: usize = 0;
 /// How long a leader that lost a proposal waits before it proposes a fence again.
 const PAUSE_AFTER_LOSS: Duration = Duration::from_millis(10);
 
@@ -125,20 +120,12 @@ impl Progress {
     }
 }
 
-/// All groups of a member.
-pub(crate) struct Groups {
-    pub(crate) home: Group,
-    pub(crate) others: BTreeMap<GroupId, Group>,
-    /// Those that begin later.
-    pub(crate) born: mpsc::UnboundedReceiver<(GroupId, Group)>,
-}
-
 /// What every group of a member is opened with.
 #[derive(Clone)]
 pub(super) struct Opening {
     pub(super) shared: Arc<Shared>,
-    links: Arc<Links>,
-    config: Arc<Config>,
+    pub(super) links: Arc<Links>,
+    pub(super) config: Arc<Config>,
 }
 
 /// A proposal under way.
@@ -167,86 +154,19 @@ impl Group {
         DeterministicRng::<TokioRuntime>::scope(seed, opening).await
     }
 
-    /// Opens all groups on the engine's log. New ones are given the members that found the cluster, by each of them.
+    /// Starts raft on a group's log. A new group is given the members that found it, by each of them.
     ///
     /// # Errors
     /// [`Error::Storage`].
-    pub(crate) async fn open_all(
-        shared: Arc<Shared>,
-        links: Arc<Links>,
-        wake: Wake,
-        keep: impl FnOnce(Arc<Committer>, LogReads),
-    ) -> Result<Groups> {
-        let config = Config {
-            cluster_name: format!("{:x}", shared.config.identity.origin.cluster_id),
-            heartbeat_interval: shared.config.heartbeat_ms,
-            // openraft waits a leader lease first, then the drawn timeout: so a candidate stands 0.75 to 1
-            // election timeouts after the last heartbeat.
-            election_timeout_min: shared.config.election_ms / 4,
-            election_timeout_max: shared.config.election_ms / 2,
-            snapshot_policy: SnapshotPolicy::Never,
-            // Only `purge` knows what may go.
-            max_in_snapshot_log_to_keep: u64::MAX,
-            enable_pre_vote: Some(true),
-            // Followers may hold entries that a leader lost with its last moments. Were it to lead the same term
-            // again, it would write others under their names.
-            enable_leader_restore: Some(false),
-            ..Config::default()
-        };
-        let config = config.validate().map_err(|error| Error::Storage(format!("raft: {error}")))?;
-        let log = Arc::clone(shared.engine.log());
-        let committer = Committer::new(Arc::clone(&log), wake);
-        let (store, reads) = LogStore::new(log, Arc::clone(&committer));
-        keep(committer, reads);
-        let opening = Opening { shared: Arc::clone(&shared), links, config: Arc::new(config) };
-        // The home group applies what is in the logs of the others, so they come first.
-        let (mut others, mut logs) = (BTreeMap::new(), BTreeMap::new());
-        for (id, _) in shared.others.all() {
-            let (group, log) = Group::open_other(&opening, &store, id).await?;
-            logs.insert(id, log);
-            others.insert(id, group);
-        }
-        let (told, born) = mpsc::unbounded_channel();
-        let births = Births::start(opening.clone(), store.clone(), told);
-        let machine = Machine::Home(Box::new(Home::new(Arc::clone(&shared), HOME_SHARD, logs, births)));
-        let home = Group::open(&opening, HOME, store, machine).await?;
-        tokio::spawn(count_leaders(home.clone(), Arc::clone(&shared)));
-        Ok(Groups { home, others, born })
-    }
-
-    /// Opens another group than home, which is in [`Shared::others`]; gives what the home group applies from, too.
-    ///
-    /// # Errors
-    /// [`Error::Storage`].
-    pub(super) async fn open_other(
-        opening: &Opening,
-        store: &LogStore,
-        id: GroupId,
-    ) -> Result<(Group, OtherLog)> {
-        let other = opening.shared.others.get(id).expect("it was added");
-        let store = store.of(id, Arc::clone(&other));
-        let log = store.view();
-        let machine = Committed::new(Arc::clone(&opening.shared), Arc::clone(&other));
-        let snapshots = machine.snapshots().clone();
-        let group = Group::open(opening, id, store, Machine::Other(machine)).await?;
-        Ok((group, OtherLog::new(log, other, snapshots)))
-    }
-
-    async fn open(
-        opening: &Opening,
-        id: GroupId,
-        mut store: LogStore,
-        mut machine: Machine,
-    ) -> Result<Group> {
+    pub(super) async fn start(opening: &Opening, prepared: Prepared) -> Result<Group> {
+        let Prepared { id, store, machine } = prepared;
         let shared = &opening.shared;
         let member = shared.config.member.id;
         let view = store.view();
-        if shared.config.forces_new_cluster {
-            store.leave_to(member)?;
-        }
-        replay(&mut machine, &mut store, member).await.map_err(|error| Error::Storage(error.to_string()))?;
         let snapshots = machine.snapshots().clone();
-        let network = Network { links: Arc::clone(&opening.links), group: id };
+        let reversions = Arc::new(Reversions::default());
+        let network =
+            Network { links: Arc::clone(&opening.links), group: id, reversions: Arc::clone(&reversions) };
         let raft = Raft::new(member, Arc::clone(&opening.config), network, store, machine).await;
         let raft = raft.map_err(fatal)?;
         let group = Group {
@@ -276,6 +196,10 @@ impl Group {
         tokio::spawn(purge(group.clone(), Arc::clone(shared), snapshots, flushed, floor));
         tokio::spawn(keep_time(group.clone(), Duration::from_millis(shared.config.heartbeat_ms)));
         tokio::spawn(watch_over(group.clone(), Arc::clone(shared)));
+        tokio::spawn(readmit(group.clone(), Arc::clone(shared), reversions));
+        if id == HOME {
+            tokio::spawn(count_leaders(group.clone(), Arc::clone(shared)));
+        }
         Ok(group)
     }
 
@@ -302,12 +226,15 @@ impl Group {
         Ok(read.into_iter().map(|entry| (entry.term, entry.body)).collect())
     }
 
-    /// Answers another member's message of raft; with nothing if raft has ended.
+    /// Answers another member's message of raft; with nothing if raft has ended, or replication is suspended.
     ///
     /// # Errors
     /// [`io::ErrorKind::InvalidData`] if it is malformed.
     pub(crate) async fn answer(&self, shared: &Shared, kind: u8, message: Bytes) -> io::Result<Bytes> {
+        let participation = shared.availability.participation();
         let answer = match kind {
+            _ if participation == Participation::Suspended => None,
+            wire::TRANSFER_LEADER if participation == Participation::Leaving => None,
             wire::APPEND => self.append(wire::decode_append(message)?).await,
             wire::VOTE => {
                 self.raft.vote(wire::decode(&message)?).await.ok().map(|answer| wire::encode(&answer))
@@ -361,6 +288,16 @@ impl Group {
             *self.heard.lock() = Some(Instant::now());
         }
         Some(wire::encode(&answer))
+    }
+
+    /// The group's number.
+    pub(crate) fn id(&self) -> GroupId {
+        self.log.group()
+    }
+
+    /// Whether this member starts elections when it hears no leader.
+    pub(crate) fn allow_campaigns(&self, allow: bool) {
+        self.raft.runtime_config().elect(allow);
     }
 
     /// This member's id.
@@ -691,6 +628,29 @@ async fn count_leaders(mut group: Group, shared: Arc<Shared>) {
         if group.server.changed().await.is_err() {
             return;
         }
+    }
+}
+
+/// Lets followers that lost entries catch up as soon as that is safe.
+async fn readmit(group: Group, shared: Arc<Shared>, reversions: Arc<Reversions>) {
+    let confirmed_at = |voter| {
+        let sent = (*group.data.borrow_watched().heartbeat.as_ref()?.get(&voter)?)?;
+        Instant::now().checked_sub(sent.into_inner().elapsed())
+    };
+    let readmitting = async {
+        loop {
+            reversions.found.notified().await;
+            while let Some(term) = group.leads_in()
+                && reversions.readmit((group.member, term), &group.configuration().voters, confirmed_at)
+            {
+                tokio::time::sleep(Duration::from_millis(shared.config.heartbeat_ms)).await;
+            }
+        }
+    };
+    tokio::select! {
+        biased;
+        () = shared.until_stopped() => {}
+        () = readmitting => {}
     }
 }
 

@@ -7,7 +7,10 @@
 //! A CUT gives revisions to what other groups have committed. What that is stands in the logs of those groups on this member. An
 //! entry that has not come yet is waited for: then everything before the cut is made visible first.
 //!
-//! INVARIANT: the revision after a batch is the one that its evaluator predicted.
+//! INVARIANTS
+//! * The revision after a batch is the one that its evaluator predicted.
+//! * An entry is applied only once it is durable on this member, also if the others have committed it: so a restarted member still has
+//!   all that it served.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -23,7 +26,8 @@ use openraft::EntryPayload;
 use openraft::storage::EntryResponder;
 use openraft::type_config::alias::{LogIdOf, StoredMembershipOf};
 
-use super::births::Births;
+use super::births::{Births, Prepared};
+use super::log_store::Committer;
 use super::other_log::OtherLog;
 use super::snapshots::Snapshots;
 use super::types::{Command, HOME, StoredMembership, StoredState, TypeConfig, log_id, payload_of, position};
@@ -45,6 +49,15 @@ pub(super) struct Home {
     snapshots: Snapshots,
     others: BTreeMap<GroupId, OtherLog>,
     births: Births,
+    committer: Arc<Committer>,
+}
+
+/// What to do at a cut of entries that have not reached this member.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Missing {
+    Wait,
+    /// Before raft starts, none can arrive.
+    Stop,
 }
 
 /// What one call of apply has gathered.
@@ -72,6 +85,7 @@ impl Home {
         shard: usize,
         others: BTreeMap<GroupId, OtherLog>,
         births: Births,
+        committer: Arc<Committer>,
     ) -> Self {
         let membership = shared.membership.lock().clone();
         shared.note_members();
@@ -80,7 +94,12 @@ impl Home {
             (state.term, state.index)
         };
         let snapshots = Snapshots::new(shared.flushed.subscribe(), None, at, &membership);
-        Home { shared, shard, membership, snapshots, others, births }
+        Home { shared, shard, membership, snapshots, others, births, committer }
+    }
+
+    /// See [`Births::end_replay`].
+    pub(super) fn end_replay(&mut self) -> Vec<Prepared> {
+        self.births.end_replay()
     }
 
     pub(super) fn snapshots(&self) -> &Snapshots {
@@ -131,17 +150,44 @@ impl Home {
         Ok(())
     }
 
-    /// Waits until the logs of other groups have what a cut names; what was gathered is visible before.
-    async fn until_all_is_here(&mut self, body: &Bytes, gathered: &mut Gathered) -> io::Result<()> {
+    /// Waits until the logs of other groups have what a cut names, durably; what was gathered is visible before. `false` if an entry is
+    /// missing and not to be waited for.
+    async fn until_all_is_here(
+        &mut self,
+        body: &Bytes,
+        gathered: &mut Gathered,
+        missing: Missing,
+    ) -> io::Result<bool> {
         for cut in cuts_in(body).unwrap_or_default() {
             let Some(log) = self.others.get(&cut.group) else { continue };
             if cut.to.index > cut.from.index && !log.has(cut.to).await? {
+                if missing == Missing::Stop {
+                    return Ok(false);
+                }
                 let next = Gathered::new(&self.shared);
                 self.publish(std::mem::replace(gathered, next));
                 self.others[&cut.group].until_at(cut.to, &self.shared.stopping).await?;
             }
+            self.until_durable(cut.group, cut.to.index, gathered).await?;
         }
-        Ok(())
+        Ok(true)
+    }
+
+    /// Waits until a group's log is durable here up to raft index `index`; what was gathered is visible before.
+    async fn until_durable(&mut self, group: GroupId, index: u64, gathered: &mut Gathered) -> io::Result<()> {
+        let Some(sync) = self.committer.pending_sync(group, index) else { return Ok(()) };
+        if gathered.entries > 0 {
+            let next = Gathered::new(&self.shared);
+            self.publish(std::mem::replace(gathered, next));
+        }
+        self.shared.availability.set_syncing(true);
+        let synced = tokio::select! {
+            biased;
+            synced = sync => synced.ok(),
+            () = self.shared.until_stopped() => None,
+        };
+        self.shared.availability.set_syncing(false);
+        synced.unwrap_or_else(|| Err(io::Error::other("the store has ended")))
     }
 
     /// Takes in what a cut names, and gives it its revisions.
@@ -193,14 +239,14 @@ impl Home {
     fn publish(&mut self, gathered: Gathered) {
         let Gathered { want_events, mut effects, replies, entries, bytes: _, numbered } = gathered;
         let shared = &self.shared;
-        let (revision, applied, log_floor, group_floors) = {
+        let (revision, (term, applied), log_floor, group_floors) = {
             let state = shared.state.lock();
             for (group, floor) in state.history_floors() {
                 shared.engine.set_history_floor(group, floor);
             }
             let floors: Vec<(GroupId, u64)> =
                 state.groups.iter().map(|(group, state)| (*group, state.log_floor)).collect();
-            (state.revision, state.index, state.log_floor, floors)
+            (state.revision, (state.term, state.index), state.log_floor, floors)
         };
         let count = |live: bool| {
             let kv = effects.writes.iter().filter(|write| write.space == engine::Space::Kv);
@@ -238,6 +284,7 @@ impl Home {
             shared.note_members();
         }
         Counters::add(&shared.counters.proposals_applied, entries);
+        shared.availability.note_applied((term, applied));
         shared.applied.send_replace(applied);
         if log_floor > *shared.log_floor.borrow() {
             shared.log_floor.send_replace(log_floor);
@@ -293,20 +340,25 @@ impl Home {
         }
     }
 
-    pub(super) async fn apply<S>(&mut self, mut entries: S) -> io::Result<()>
+    /// Applies entries; `false` if it stopped before their end, as `missing` allows.
+    pub(super) async fn apply<S>(&mut self, mut entries: S, missing: Missing) -> io::Result<bool>
     where
         S: Stream<Item = io::Result<EntryResponder<TypeConfig>>> + Unpin + Send,
     {
         let mut gathered = Gathered::new(&self.shared);
-        let mut responders = Vec::new();
+        let (mut responders, mut is_complete) = (Vec::new(), true);
         while let Some(next) = entries.next().await {
             let (entry, responder) = next?;
             let id = position(&entry.log_id);
+            self.until_durable(HOME, id.1, &mut gathered).await?;
             match entry.payload {
                 EntryPayload::Normal(command) => {
                     gathered.bytes += command.body.len();
-                    if !self.others.is_empty() {
-                        self.until_all_is_here(&command.body, &mut gathered).await?;
+                    if !self.others.is_empty()
+                        && !self.until_all_is_here(&command.body, &mut gathered, missing).await?
+                    {
+                        is_complete = false;
+                        break;
                     }
                     self.apply_batch(id, command, &mut gathered)?;
                     for group in std::mem::take(&mut gathered.effects.born) {
@@ -342,7 +394,7 @@ impl Home {
             responder.send(());
         }
         self.freeze_if_due();
-        Ok(())
+        Ok(is_complete)
     }
 }
 

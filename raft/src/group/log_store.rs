@@ -35,16 +35,17 @@ pub(crate) type Wake = Arc<dyn Fn() + Send + Sync>;
 
 /// Who waits for records to be durable.
 enum Waiter {
-    Append(IOFlushed<TypeConfig>),
-    Vote(oneshot::Sender<io::Result<()>>),
+    /// With the group and the raft index of the first entry, if there are entries.
+    Append(IOFlushed<TypeConfig>, Option<(GroupId, u64)>),
+    Task(oneshot::Sender<io::Result<()>>),
 }
 
 impl Waiter {
     fn complete(self, result: io::Result<()>) {
         match self {
-            Waiter::Append(flushed) => flushed.io_completed(result),
-            // openraft is shutting down if it no longer waits for its vote.
-            Waiter::Vote(sender) => drop(sender.send(result)),
+            Waiter::Append(flushed, _) => flushed.io_completed(result),
+            // A task that no longer waits is shutting down.
+            Waiter::Task(sender) => drop(sender.send(result)),
         }
     }
 }
@@ -96,6 +97,20 @@ impl Committer {
     /// The log's error.
     pub fn end(&self) -> engine::Result<()> {
         self.log.note_end()
+    }
+
+    /// The outcome of the sync that makes a group's log durable up to raft index `index`; `None` if it is durable already.
+    pub(super) fn pending_sync(
+        &self,
+        group: GroupId,
+        index: u64,
+    ) -> Option<oneshot::Receiver<io::Result<()>>> {
+        let mut waiters = self.waiters.lock();
+        let covers = |(_, waiter): &(Ticket, Waiter)| matches!(waiter, Waiter::Append(_, Some((of, first))) if *of == group && *first <= index);
+        let at = waiters.iter().rposition(covers)?;
+        let (ticket, (sender, synced)) = (waiters[at].0, oneshot::channel());
+        waiters.insert(at + 1, (ticket, Waiter::Task(sender)));
+        Some(synced)
     }
 
     fn take(&self, done: impl Fn(Ticket) -> bool) -> Vec<Waiter> {
@@ -185,11 +200,10 @@ impl LogStore {
         }
     }
 
-    /// Ends the log with an entry that makes `member` the only one that decides. Nothing if the log never began. To be called
-    /// before raft starts: the entry is durable before the first vote is.
-    pub(super) fn leave_to(&self, member: u64) -> Result<()> {
-        let Some(bounds) = self.log.bounds(self.group) else { return Ok(()) };
-        let (term, index) = (bounds.last.0, bounds.last.1 + 1);
+    /// Ends the log behind the entry at `(term, index)` with one that makes `member` the only one that decides. To be called before
+    /// raft starts: the entry is durable before the first vote is.
+    pub(super) fn leave_to(&self, member: u64, (term, index): (u64, u64)) -> Result<()> {
+        let index = index + 1;
         let (body, _) = founding(&[member], (term, index))?;
         self.log.append([Record { group: self.group, kind: Kind::Entry, term, index, body }])?;
         Ok(())
@@ -312,7 +326,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         let record =
             Record { group: self.group, kind: Kind::Vote, term: vote.leader_id.term, index: 0, body };
         let (sender, durable) = oneshot::channel();
-        self.committer.append([record], Waiter::Vote(sender))?;
+        self.committer.append([record], Waiter::Task(sender))?;
         durable.await.map_err(|_| io::Error::other("the log was closed"))?
     }
 
@@ -323,7 +337,8 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     {
         let record = |entry| record_of(self.group, entry);
         let records = entries.into_iter().map(record).collect::<io::Result<Vec<_>>>()?;
-        self.committer.append(records, Waiter::Append(callback))?;
+        let first = records.first().map(|record| (record.group, record.index));
+        self.committer.append(records, Waiter::Append(callback, first))?;
         self.note_change();
         Ok(())
     }

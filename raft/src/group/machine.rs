@@ -2,12 +2,13 @@
 
 use std::io;
 
-use futures_util::Stream;
+use futures_util::{Stream, stream};
 use openraft::storage::{EntryResponder, RaftStateMachine};
-use openraft::type_config::alias::{LogIdOf, SnapshotMetaOf, SnapshotOf, StoredMembershipOf};
+use openraft::type_config::alias::{EntryOf, LogIdOf, SnapshotMetaOf, SnapshotOf, StoredMembershipOf};
 
+use super::births::Prepared;
 use super::committed::Committed;
-use super::home::Home;
+use super::home::{Home, Missing};
 use super::snapshots::Snapshots;
 use super::types::TypeConfig;
 
@@ -22,6 +23,23 @@ impl Machine {
         match self {
             Machine::Home(home) => home.snapshots(),
             Machine::Other(other) => other.snapshots(),
+        }
+    }
+
+    /// Applies entries before raft starts. `false` if it stopped at a cut of entries that this member lacks.
+    pub(super) async fn replay(&mut self, entries: Vec<EntryOf<TypeConfig>>) -> io::Result<bool> {
+        let entries = stream::iter(entries.into_iter().map(|entry| Ok((entry, None))));
+        match self {
+            Machine::Home(home) => home.apply(entries, Missing::Stop).await,
+            Machine::Other(other) => other.apply(entries).await.map(|()| true),
+        }
+    }
+
+    /// Ends the replay; gives the groups that wait for their raft to start.
+    pub(super) fn end_replay(&mut self) -> Vec<Prepared> {
+        match self {
+            Machine::Home(home) => home.end_replay(),
+            Machine::Other(_) => Vec::new(),
         }
     }
 
@@ -51,7 +69,7 @@ impl RaftStateMachine<TypeConfig> for Machine {
         S: Stream<Item = io::Result<EntryResponder<TypeConfig>>> + Unpin + Send,
     {
         match self {
-            Machine::Home(home) => home.apply(entries).await,
+            Machine::Home(home) => home.apply(entries, Missing::Wait).await.map(drop),
             Machine::Other(other) => other.apply(entries).await,
         }
     }

@@ -6,8 +6,8 @@
 //! * `machine`: openraft's state machine. `home`: that of the home group applies batches to home state and engine, and answers
 //!   who waits; `other_log` is what it reads of the others. `committed`: that of another group. `snapshots`: what openraft takes
 //!   for such.
-//! * `replay`: what a lone member applies before raft starts.
-//! * `wire`, `network`: how openraft's messages look between members, and reach them.
+//! * `replay`: what a member applies before raft starts. `startup`: the order in which all groups are opened.
+//! * `wire`, `network`: how openraft's messages look between members, and reach them. `reversions`: followers that lost entries.
 //! * `handle`: proposing, confirming leadership, status. `births`: groups that begin later than their member.
 
 mod births;
@@ -21,13 +21,16 @@ mod machine;
 mod network;
 mod other_log;
 mod replay;
+mod reversions;
 mod snapshots;
+mod startup;
 mod types;
 mod wire;
 
 pub use log_store::{Committer, LogRead, LogReads};
 
-pub(crate) use handle::{Configuration, Group, Groups, Progress, Proposed, Standing};
+pub(crate) use handle::{Configuration, Group, Progress, Proposed, Standing};
 pub(crate) use log_store::vote_record;
+pub(crate) use startup::Groups;
 pub(crate) use types::{HOME, StoredMembership, StoredState, founding};
 pub(crate) use wire::group_of;

@@ -23,6 +23,7 @@ use openraft::type_config::alias::{SnapshotOf, VoteOf};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+use super::reversions::{Reversions, Sent};
 use super::types::TypeConfig;
 use super::wire;
 use crate::peer::{Answer, CallError, Lane, Link, Links};
@@ -34,11 +35,14 @@ const IN_FLIGHT: (usize, usize) = (16, 8 * 1024 * 1024);
 pub(super) struct Network {
     pub(super) links: Arc<Links>,
     pub(super) group: GroupId,
+    pub(super) reversions: Arc<Reversions>,
 }
 
 /// What openraft sends to a peer with.
 pub(super) struct Peer {
     group: GroupId,
+    target: u64,
+    reversions: Arc<Reversions>,
     /// For entries, and for heartbeats if it was made for them.
     appends: Link,
     control: Link,
@@ -49,12 +53,13 @@ impl RaftNetworkFactory<TypeConfig> for Network {
 
     async fn new_client(&mut self, target: u64, _: &EmptyNode) -> Peer {
         let (appends, control) = (self.links.to(target, Lane::Data), self.links.to(target, Lane::Control));
-        Peer { group: self.group, appends, control }
+        Peer { group: self.group, target, reversions: Arc::clone(&self.reversions), appends, control }
     }
 
     async fn new_heartbeat_client(&mut self, target: u64, _: &EmptyNode) -> Peer {
         let control = self.links.to(target, Lane::Control);
-        Peer { group: self.group, appends: control.clone(), control }
+        let reversions = Arc::clone(&self.reversions);
+        Peer { group: self.group, target, reversions, appends: control.clone(), control }
     }
 }
 
@@ -81,10 +86,12 @@ fn unanswered(error: CallError) -> RPCError<TypeConfig> {
 /// Requests to append that were sent, and where the next come from.
 struct Session<S> {
     group: GroupId,
+    target: u64,
+    reversions: Arc<Reversions>,
     link: Link,
     /// `None` at its end.
     input: Option<S>,
-    sent: VecDeque<(usize, Answer)>,
+    sent: VecDeque<(usize, Sent, Answer)>,
     sent_bytes: usize,
 }
 
@@ -96,12 +103,9 @@ impl<S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Unpin> Session<S> {
             tokio::select! {
                 biased;
                 answer = front(&mut self.sent), if !self.sent.is_empty() => {
-                    let (bytes, _) = self.sent.pop_front().expect("it was waited for");
+                    let (bytes, sent, _) = self.sent.pop_front().expect("it was waited for");
                     self.sent_bytes -= bytes;
-                    let answer = answer.map_err(unanswered);
-                    return Some(answer.and_then(|answer| {
-                        wire::decode(&answer).map_err(|error| NetworkError::new(&error).into())
-                    }));
+                    return Some(answer.map_err(unanswered).and_then(|answer| self.response(sent, &answer)));
                 }
                 request = input(&mut self.input), if has_room && self.input.is_some() => {
                     let Some(request) = request else {
@@ -112,22 +116,40 @@ impl<S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Unpin> Session<S> {
                         // It tells only what is committed; those who wait for that here are answered first.
                         tokio::task::yield_now().await;
                     }
+                    let sent = self.reversions.sending(self.target, &request);
                     let pieces = match wire::encode_append(self.group, request) {
                         Ok(pieces) => pieces,
                         Err(error) => return Some(Err(NetworkError::new(&error).into())),
                     };
                     let bytes = pieces.iter().map(Bytes::len).sum();
-                    self.sent.push_back((bytes, self.link.send(wire::APPEND, pieces)));
+                    self.sent.push_back((bytes, sent, self.link.send(wire::APPEND, pieces)));
                     self.sent_bytes += bytes;
                 }
                 else => return None,
             }
         }
     }
+
+    /// What openraft is to see of a response. It retries a member that is unreachable after a pause, and others at once.
+    fn response(
+        &self,
+        sent: Sent,
+        bytes: &[u8],
+    ) -> Result<StreamAppendResult<TypeConfig>, RPCError<TypeConfig>> {
+        let unreachable = |reason| Err(Unreachable::new(&std::io::Error::other(reason)).into());
+        if bytes.is_empty() {
+            return unreachable("the member does not replicate this group now");
+        }
+        let response = wire::decode(bytes).map_err(|error| NetworkError::new(&error))?;
+        if !self.reversions.admits(self.target, sent, &response) {
+            return unreachable("the member has lost entries");
+        }
+        Ok(response)
+    }
 }
 
-async fn front(sent: &mut VecDeque<(usize, Answer)>) -> Result<Bytes, CallError> {
-    let (_, answer) = sent.front_mut().expect("something was sent");
+async fn front(sent: &mut VecDeque<(usize, Sent, Answer)>) -> Result<Bytes, CallError> {
+    let (.., answer) = sent.front_mut().expect("something was sent");
     answer.await.unwrap_or(Err(CallError::Unanswered))
 }
 
@@ -163,8 +185,15 @@ impl RaftNetworkV2<TypeConfig> for Peer {
     where
         S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Send + Unpin + 'static,
     {
-        let (group, link) = (self.group, self.appends.clone());
-        let session = Session { group, link, input: Some(input), sent: VecDeque::new(), sent_bytes: 0 };
+        let session = Session {
+            group: self.group,
+            target: self.target,
+            reversions: Arc::clone(&self.reversions),
+            link: self.appends.clone(),
+            input: Some(input),
+            sent: VecDeque::new(),
+            sent_bytes: 0,
+        };
         let answers = futures_util::stream::unfold(Some(session), async |session| {
             let mut session = session?;
             let answer = session.next().await?;

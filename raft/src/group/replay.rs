@@ -1,14 +1,21 @@
-//! What a lone member does before raft starts: it applies all that its log has.
+//! Applies, before raft starts, every entry of a group's log that is known to be committed.
 //!
-//! Nobody else can have written another entry in place of one that is durable here: so all of them are committed, which
-//! openraft would learn only after it has read the whole log once for memberships, and would then read it again. While one
-//! piece is applied, the next is read.
+//! An entry is known to be committed if
+//! * the member was the only voter up to it, so that no other entry can have taken its place;
+//! * a later batch of the home group names it as applied by its leader: by log matching (Raft, 5.3) it is the same entry here; or
+//! * it is at or before the position that the caller knows.
 //!
-//! It ends before the first entry with which the member is no longer the only voter; the rest is raft's.
+//! The rest is the TAIL. A member applies only entries that it has synced, so all that it ever served is in the replayed log or in the
+//! tail. If the tail changes anything that clients can see, the member must not serve until a leader has settled it.
+//!
+//! While one chunk is applied, the next is read.
 
+use std::collections::VecDeque;
 use std::io;
 
-use futures_util::{future, stream};
+use bytes::Bytes;
+use engine::batch::{Decoder, Item};
+use futures_util::future;
 use openraft::EntryPayload;
 use openraft::storage::{RaftLogStorage as _, RaftStateMachine as _};
 use openraft::type_config::alias::EntryOf;
@@ -16,35 +23,106 @@ use openraft::type_config::alias::EntryOf;
 use super::log_store::LogStore;
 use super::machine::Machine;
 use super::types::{TypeConfig, position};
+use crate::note::Note;
 
-/// Applies the entries behind what `machine` has, if `member` was the only voter all along.
+/// What the caller knows to be committed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Known {
+    /// The entry with this term and raft index, and all before it.
+    UpTo((u64, u64)),
+    /// All that can be applied: the member goes on as a new cluster.
+    All,
+}
+
+/// Positions are terms and raft indexes.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Replayed {
+    /// The last entry that the machine has now; zeros if it has none.
+    pub(super) applied: (u64, u64),
+    /// Of the home group: the last entry behind `applied` that changes what clients can see.
+    pub(super) unconfirmed: Option<(u64, u64)>,
+}
+
+/// Applies the committed entries behind those that `machine` has. Stops at a cut of entries that have not reached this member.
 ///
 /// # Errors
-/// As reading the log and [`Machine::apply`].
-pub(super) async fn replay(machine: &mut Machine, log: &mut LogStore, member: u64) -> io::Result<()> {
+/// As reading the log and applying.
+pub(super) async fn replay(
+    machine: &mut Machine,
+    log: &mut LogStore,
+    member: u64,
+    known: Known,
+) -> io::Result<Replayed> {
+    let is_home = matches!(machine, Machine::Home(_));
     let (applied, membership) = machine.applied_state().await?;
     // Before the first membership there is no other entry.
-    let mut goes_on = applied.is_none() || membership.voter_ids().eq([member]);
+    let mut is_alone = applied.is_none() || membership.voter_ids().eq([member]);
     let mut next = applied.map_or(0, |applied| position(&applied).1);
     let end = log.get_log_state().await?.last_log_id.map_or(0, |last| position(&last).1);
     let log = &*log;
     let read = async |from| if from < end { log.entries(from, end).await } else { Ok(Vec::new()) };
-    let mut piece = if goes_on { read(next).await? } else { Vec::new() };
-    while goes_on && !piece.is_empty() {
-        let ends = |entry: &EntryOf<TypeConfig>| match &entry.payload {
-            EntryPayload::Membership(membership) => !membership.voter_ids().eq([member]),
+    let (mut committed, mut last_visible, mut is_blocked) = (0, (0, 0), false);
+    let mut waiting: VecDeque<EntryOf<TypeConfig>> = VecDeque::new();
+    let mut chunk = read(next).await?;
+    while !chunk.is_empty() {
+        next += chunk.len() as u64;
+        for entry in chunk {
+            let at = position(&entry.log_id);
+            match &entry.payload {
+                EntryPayload::Membership(membership) => is_alone &= membership.voter_ids().eq([member]),
+                EntryPayload::Normal(command) if is_home && !is_alone => {
+                    let (leader_applied, is_visible) = inspect(&command.body);
+                    committed = committed.max(leader_applied.min(at.1 - 1));
+                    if is_visible {
+                        last_visible = at;
+                    }
+                }
+                EntryPayload::Normal(_) | EntryPayload::Blank => {}
+            }
+            if is_alone || known == Known::All || known == Known::UpTo(at) {
+                committed = at.1;
+            }
+            if !is_blocked {
+                waiting.push_back(entry);
+            }
+        }
+        let count = waiting.partition_point(|entry| position(&entry.log_id).1 <= committed);
+        let ready = waiting.drain(..count).collect();
+        // The read is requested first, and goes on in a thread of its own.
+        let (ahead, applied_all) = future::join(read(next), machine.replay(ready)).await;
+        if !applied_all? {
+            is_blocked = true;
+            waiting.clear();
+        }
+        chunk = ahead?;
+    }
+    let applied = machine.applied_state().await?.0.map_or((0, 0), |applied| position(&applied));
+    // A log that ends before a position which was once applied has lost entries that may have been served.
+    let lost = match known {
+        Known::UpTo(saved) if is_home && saved.1 > end => saved,
+        _ => (0, 0),
+    };
+    let unconfirmed = [last_visible, lost].into_iter().filter(|at| at.1 > applied.1).max_by_key(|at| at.1);
+    Ok(Replayed { applied, unconfirmed })
+}
+
+/// The raft index that the leader had applied when it proposed a batch, and whether the batch changes what a client can read from one
+/// member alone. One that cannot be decoded counts as such a change.
+fn inspect(body: &Bytes) -> (u64, bool) {
+    let Ok(mut batch) = Decoder::new(body.clone()) else { return (0, true) };
+    let leader_applied = batch.header().s0_seen;
+    while batch.is_at_note() {
+        let Ok(Some(Item::Note(bytes))) = batch.next_item(&mut Vec::new()) else { return (0, true) };
+        let is_bookkeeping = match Note::decode(&bytes) {
+            Ok(Note::Fence | Note::Mark | Note::LogFloor(_) | Note::GroupLogFloor { .. }) => true,
+            // Only a leader reports the time that a lease has left.
+            Ok(Note::LeaseRenew { .. }) => true,
+            Ok(Note::Cuts(cuts)) => cuts.iter().all(|cut| cut.revisions() == 0),
             _ => false,
         };
-        if let Some(end) = piece.iter().position(ends) {
-            piece.truncate(end);
-            goes_on = false;
+        if !is_bookkeeping {
+            return (leader_applied, true);
         }
-        next += piece.len() as u64;
-        let entries = stream::iter(piece.into_iter().map(|entry| Ok((entry, None))));
-        // The read is asked for first, and goes on in a thread of its own.
-        let (ahead, applied) = future::join(read(next), machine.apply(entries)).await;
-        applied?;
-        piece = ahead?;
     }
-    Ok(())
+    (leader_applied, batch.items_left() > 0)
 }

@@ -79,6 +79,9 @@ pub(crate) async fn until_followed(router: &Router, change: &MemberChange, at_mo
 }
 
 async fn reconcile(router: &Router, id: GroupId) {
+    if router.shared.config.forces_new_cluster && router.group.standing().is_alone {
+        until_lost_are_removed(router).await;
+    }
     let mut group = router.group_of(id).expect("it was asked for").clone();
     loop {
         let term = group.until_leader().await;
@@ -91,6 +94,16 @@ async fn reconcile(router: &Router, id: GroupId) {
             take_step(router, id, &mut group).await;
         }
     }
+}
+
+/// Waits until the members that a forced new cluster leaves behind are removed, so that raft never replicates to them.
+async fn until_lost_are_removed(router: &Router) {
+    let state = &router.shared.state;
+    let lost: Vec<u64> =
+        state.lock().members.keys().copied().filter(|id| *id != router.group.member()).collect();
+    let are_removed = |_: &u64| lost.iter().all(|id| !state.lock().members.contains_key(id));
+    // The sender lives as long as the router.
+    let _ = router.shared.members_changed.subscribe().wait_for(are_removed).await;
 }
 
 /// Does what is to be done next, or waits until there is something.

@@ -162,9 +162,14 @@ impl Store {
         })
     }
 
-    /// Costs a look at a flag while authentication is off.
+    /// Costs a look at two flags while authentication is off.
     fn look(&self, check: impl FnOnce(Permit<'_>) -> Result<()>) -> Result<()> {
-        if !self.shared.auth.is_enabled() || self.caller == Caller::Member {
+        if self.caller == Caller::Member {
+            return Ok(());
+        }
+        // The unconfirmed tail may turn authentication on.
+        self.check_recovered()?;
+        if !self.shared.auth.is_enabled() {
             return Ok(());
         }
         // Others may go on while this one looks at many keys.

@@ -209,7 +209,7 @@ async fn a_follower_without_space_stops_puts_in_its_own_name() {
         assert_eq!(store.alarms(), [alarm], "round {round}");
         store.delete_range(crate::harness::delete("b", "")).await.expect("deletions go on");
         store.compact(store.revision()).await.expect("compactions go on");
-        tokio::time::sleep(Duration::from_secs(5)).await;
+        tokio::time::sleep(Duration::from_secs(10)).await;
         assert_eq!(store.alarms(), [], "round {round}: {:?}", cluster.store(follower).status());
     }
     // One raised by hand is nobody's to clear, wherever it was asked for.
@@ -250,7 +250,7 @@ async fn a_follower_gets_its_space_back_though_its_leader_has_plenty() {
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
     store.compact(store.revision()).await.expect("compactions go on");
-    tokio::time::sleep(Duration::from_secs(5)).await;
+    tokio::time::sleep(Duration::from_secs(10)).await;
     assert_eq!(store.alarms(), [], "{:?}", cluster.store(follower).engine().stats());
 }
 

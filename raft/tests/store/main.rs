@@ -14,6 +14,7 @@ mod ordering;
 mod partitions;
 mod parts;
 mod read;
+mod recovery;
 mod repair;
 mod reports;
 mod space;

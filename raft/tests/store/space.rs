@@ -43,7 +43,7 @@ async fn a_small_quota_comes_free_by_a_compaction_and_the_alarm_ends_by_itself()
         assert!(matches!(refused, Err(Error::NoSpace)), "while the alarm is on: {refused:?}");
         server.delete("k-none").await;
         server.store.compact(server.store.revision()).await.expect("compaction goes on");
-        tokio::time::sleep(Duration::from_secs(5)).await;
+        tokio::time::sleep(Duration::from_secs(10)).await;
         assert_eq!(server.store.alarms(), [], "round {round}: {:?}", server.store.engine().stats());
         check(&server, last).await;
     }
@@ -164,4 +164,21 @@ async fn puts_are_refused_while_a_flush_is_overdue_and_taken_again_behind_it() {
     }
     server.put("a", "2").await;
     server.kill().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_alarm_stays_until_there_has_been_room_for_some_seconds() {
+    let small_quota = StoreConfig { quota_bytes: 100_000, ..config() };
+    let server = Server::open_with(&MemoryDisk::new(), small(), small_quota).await;
+    fill(&server, 1).await;
+    for second in 0..20 {
+        tokio::time::sleep(Duration::from_secs(1)).await;
+        assert_eq!(server.store.alarms().len(), 1, "nothing was deleted, second {second}");
+    }
+    server.store.compact(server.store.revision()).await.expect("compaction goes on");
+    server.store.defragment().await.expect("defragmented");
+    tokio::time::sleep(Duration::from_secs(3)).await;
+    assert_eq!(server.store.alarms().len(), 1, "a runbook still finds the alarm to disarm");
+    tokio::time::sleep(Duration::from_secs(7)).await;
+    assert_eq!(server.store.alarms(), []);
 }

@@ -8,7 +8,7 @@ use tonic::{Request, Response, Status};
 use super::hash::{self, HashOfRevision};
 use super::snapshot::Blobs;
 use super::{Context, downgrade, snapshot};
-use crate::error::{Refusal, status};
+use crate::error::{Refusal, answer, status};
 use crate::http::metrics::grpc::Method;
 use crate::http::version;
 use crate::pb::etcdserverpb::alarm_request::AlarmAction;
@@ -61,7 +61,8 @@ impl MaintenanceApi {
 
     fn status(&self) -> StatusResponse {
         let status = self.0.store.status();
-        let errors = errors(&status);
+        let mut errors = errors(&status);
+        errors.extend(self.0.store.check_available().err().map(|error| answer(&error).1.into_owned()));
         let quota = self.0.limits.quota_bytes;
         StatusResponse {
             header: self.0.header(status.revision),

@@ -21,11 +21,13 @@ const DISK_WAIT_MAX: Duration = Duration::from_secs(5);
 enum Check {
     DataCorruption,
     SerializableRead,
+    /// The same for liveness: a restart does not help a member that waits for its first leader, or for one to confirm its log.
+    Alive,
     LinearizableRead,
     NonLearner,
 }
 
-const LIVEZ: &[Check] = &[Check::SerializableRead];
+const LIVEZ: &[Check] = &[Check::Alive];
 const READYZ: &[Check] =
     &[Check::DataCorruption, Check::SerializableRead, Check::LinearizableRead, Check::NonLearner];
 
@@ -33,7 +35,7 @@ impl Check {
     fn name(self) -> &'static str {
         match self {
             Check::DataCorruption => "data_corruption",
-            Check::SerializableRead => "serializable_read",
+            Check::SerializableRead | Check::Alive => "serializable_read",
             Check::LinearizableRead => "linearizable_read",
             Check::NonLearner => "non_learner",
         }
@@ -45,7 +47,10 @@ impl Check {
                 let corrupt = view.store.alarms().iter().any(|alarm| alarm.kind == AlarmKind::Corrupt);
                 if corrupt { Err("alarm activated: CORRUPT".to_owned()) } else { Ok(()) }
             }
-            Check::SerializableRead => read(view, true).await,
+            Check::Alive if view.store.check_recovered().is_err() || view.store.applied_index() == 0 => {
+                Ok(())
+            }
+            Check::SerializableRead | Check::Alive => read(view, true).await,
             Check::LinearizableRead => {
                 let waits_for = view.metrics.disk.waits_for();
                 if waits_for > DISK_WAIT_MAX {
@@ -67,8 +72,15 @@ impl Check {
     }
 }
 
+/// Why the member rejects such reads without trying, if it does.
+fn available(view: &View, serializable: bool) -> Result<(), String> {
+    let checked = if serializable { view.store.check_recovered() } else { view.store.check_available() };
+    checked.map_err(|error| crate::error::answer(&error).1.into_owned())
+}
+
 /// Reads the first key there is; gives the text of what went wrong.
 async fn read(view: &View, serializable: bool) -> Result<(), String> {
+    available(view, serializable)?;
     let first = Bytes::from_static(&[0]);
     let range = Range {
         key: first.clone(),
@@ -156,6 +168,9 @@ pub(super) async fn health(State(view): State<View>, RawQuery(query): RawQuery, 
 }
 
 async fn unhealthy(view: &View, query: &Query, serializable: bool) -> Option<String> {
+    if let Err(reason) = available(view, serializable) {
+        return Some(reason);
+    }
     for alarm in view.store.alarms() {
         let name = match alarm.kind {
             AlarmKind::NoSpace => "NOSPACE",

@@ -182,10 +182,10 @@ fn subscriber(
     };
     let filter = Targets::new()
         .with_default(level.min(LevelFilter::WARN))
-        // It warns at each heartbeat to a peer that is down; `raft::peer` says so once.
+        // It warns at each heartbeat to a peer that is down, and logs errors at a clean stop. `raft` reports real failures itself.
         .with_target(
             "openraft",
-            level.min(if config.level == Level::Debug { LevelFilter::WARN } else { LevelFilter::ERROR }),
+            if config.level == Level::Debug { LevelFilter::WARN } else { LevelFilter::OFF },
         )
         .with_targets(OWN_CRATES.map(|own| (own, level)));
     tracing_subscriber::registry().with(filter).with(Lines { format: config.format, sinks, clock })
@@ -319,7 +319,7 @@ mod tests {
         for (level, want, why) in [
             (
                 Level::Debug,
-                "own-debug own-info own-warn own-error other-warn other-error",
+                "own-debug own-info own-warn own-error other-warn other-error openraft-error",
                 "others from warn up",
             ),
             (Level::Info, "own-info own-warn own-error other-warn other-error", "the usual"),
@@ -336,7 +336,8 @@ mod tests {
                 tracing::error!(target: "keelson", "own-error");
                 tracing::info!(target: "hyper::proto", "other-info");
                 tracing::warn!(target: "hyper::proto", "other-warn");
-                tracing::error!(target: "openraft::core", "other-error");
+                tracing::error!(target: "hyper::proto", "other-error");
+                tracing::error!(target: "openraft::core", "openraft-error");
             });
             let messages: Vec<String> =
                 text.lines().map(|line| parsed(line)["msg"].as_str().expect("text").to_owned()).collect();

@@ -131,6 +131,12 @@ impl Front {
             Err(refusal) => return refused(refusal),
         };
         let method = Method::at(request.uri().path());
+        // Before anything is decided from replicated state, authentication included.
+        if let (Some(method), Err(error)) = (method, self.parts.store.check_recovered()) {
+            let rejected = status(&error);
+            self.parts.metrics_of_calls.grpc.begin(method).end(rejected.code());
+            return Answering::new(Box::pin(std::future::ready(Ok(rejected.into_http()))), None);
+        }
         let mut traced = match (&self.parts.traces, method) {
             (Some(traces), Some(method)) => Traced::begin(traces, method.path(), request.headers()),
             _ => None,

@@ -77,14 +77,6 @@ pub(super) async fn open_store(
             settings.raft_groups
         )));
     }
-    let groups = if forces_new_cluster { Store::groups_in(&opened)?.max(began as usize) } else { 1 };
-    if groups > 1 {
-        // What other groups had may have its place in the order here, and be on lost members alone.
-        return Err(ServeError::Config(format!(
-            "--force-new-cluster: this cluster has {groups} raft groups, and one member may not have all that they committed; \
-             restore a backup"
-        )));
-    }
     let config = StoreConfig {
         member: MemberFacts {
             id: identity.origin.member_id,
@@ -253,6 +245,7 @@ impl Member {
             },
             store: store.clone(),
         };
+        tokio::spawn(report_health(store.clone(), member.health.clone(), member.stopping()));
         tokio::spawn(leader::watch(store, settings.election_ms, leaderless));
         member
     }
@@ -279,6 +272,9 @@ impl Member {
             () = stopping.raised() => {}
             () = tokio::time::sleep(JOINING_MAX) => {
                 tracing::warn!("timed out waiting for the ready notification: no quorum of members answers, or this one has no vote yet");
+                if let Err(error) = self.store.check_recovered() {
+                    tracing::warn!(%error, "rejecting client requests until a leader confirms the log");
+                }
                 // The cluster is told its name and URLs as soon as it can hear them.
                 let (store, mut stopping) = (self.store.clone(), self.stopping.clone());
                 tokio::spawn(async move {
@@ -372,6 +368,19 @@ impl Member {
     #[must_use]
     pub fn stopping(&self) -> Flag {
         self.stopping.clone()
+    }
+}
+
+/// Keeps gRPC's health service in step with the store's availability until the member stops.
+async fn report_health(store: Store, health: HealthReporter, mut stopping: Flag) {
+    for (is_available, status) in
+        [(false, ServingStatus::NotServing), (true, ServingStatus::Serving)].into_iter().cycle()
+    {
+        tokio::select! {
+            biased;
+            () = stopping.raised() => return,
+            () = store.until_available(is_available) => health.set_service_status("", status).await,
+        }
     }
 }
 

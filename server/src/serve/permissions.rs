@@ -3,8 +3,16 @@
 use engine::disk::{DirDisk, PermissionWarning};
 
 /// What a member keeps in its data directory besides the engine's files. Small files are replaced through `NAME.new`.
-const MEMBER_FILES: [&str; 7] =
-    ["IDENTITY", "PEERS", "JOINING", "UNFINISHED", "MIGRATING", "fixtures", crate::checkpoints::FOLDER];
+const MEMBER_FILES: [&str; 8] = [
+    "IDENTITY",
+    "PEERS",
+    "COMMITTED",
+    "JOINING",
+    "UNFINISHED",
+    "MIGRATING",
+    "fixtures",
+    crate::checkpoints::FOLDER,
+];
 
 /// Restricts the directory of a starting member; logs what cannot be restricted.
 pub(super) fn restrict_for_server(disk: DirDisk) -> DirDisk {

@@ -12,5 +12,6 @@ mod observed;
 mod peer_tls;
 mod process;
 mod ranges;
+mod recovery;
 mod secrets;
 mod tls;

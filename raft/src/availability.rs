@@ -1,0 +1,138 @@
+//! Whether this member may serve clients: two conditions keep it from that although it runs.
+//!
+//! AN UNCONFIRMED TAIL. After a restart the log may end with entries that are not known to be committed. The member may have served
+//! them before, and they may revoke access. Until a leader has settled them it serves nothing (see `group::replay`).
+//!
+//! A FULL DISK. While a majority has free space, a member without any stops replicating, and so cannot serve requests that need the
+//! newest state (see `disk_guard`).
+
+use std::sync::OnceLock;
+use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tokio::sync::{Notify, watch};
+use tokio::time::Instant;
+
+use crate::error::{Error, Result};
+
+/// How a member takes part in its groups, given its disk.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[repr(u8)]
+pub(crate) enum Participation {
+    /// As usual. Its disk has space, or it is still asking the others about theirs.
+    Normal,
+    /// Its disk is full, and there is no majority without it: it replicates from its reserve, under the NOSPACE alarm.
+    Required,
+    /// Its disk is full: it hands over leadership, and finishes the requests that it has accepted.
+    Leaving,
+    /// Its disk is full: to raft it is down.
+    Suspended,
+}
+
+impl Participation {
+    /// Whether the cluster goes on without the member.
+    pub(crate) fn is_withdrawn(self) -> bool {
+        matches!(self, Participation::Leaving | Participation::Suspended)
+    }
+}
+
+/// See the module's text.
+#[derive(Debug, Default)]
+pub(crate) struct Availability {
+    /// Term and raft index of the last entry of the unconfirmed tail.
+    tail: OnceLock<(u64, u64)>,
+    is_unconfirmed: AtomicBool,
+    /// A [`Participation`].
+    participation: AtomicU8,
+    /// Since when a committed entry has been waiting for this member's sync.
+    syncing_since: Mutex<Option<Instant>>,
+    /// Signalled when the disk becomes full, or has space again.
+    pub(crate) space_changed: Notify,
+    changes: watch::Sender<()>,
+}
+
+impl Availability {
+    /// Whether the applied state may be served at all.
+    ///
+    /// # Errors
+    /// [`Error::Unconfirmed`].
+    pub(crate) fn check_recovered(&self) -> Result<()> {
+        if self.is_unconfirmed.load(Ordering::Acquire) { Err(Error::Unconfirmed) } else { Ok(()) }
+    }
+
+    /// Whether the member follows the log.
+    ///
+    /// # Errors
+    /// [`Error::DiskFull`].
+    pub(crate) fn check_replicating(&self) -> Result<()> {
+        if self.participation().is_withdrawn() { Err(Error::DiskFull) } else { Ok(()) }
+    }
+
+    /// Waits until `holds` does.
+    pub(crate) async fn until(&self, holds: impl Fn(&Availability) -> bool) {
+        // The sender lives as long as this.
+        let _ = self.changes.subscribe().wait_for(|()| holds(self)).await;
+    }
+
+    /// Fails closed until the home group's log is settled up to `tail`. Called at most once, before raft starts.
+    pub(crate) fn await_confirmation(&self, tail: (u64, u64)) {
+        self.tail.set(tail).expect("the log is replayed once");
+        self.is_unconfirmed.store(true, Ordering::Release);
+    }
+
+    /// Notes that the home group's log is applied and visible up to this term and raft index.
+    pub(crate) fn note_applied(&self, (term, index): (u64, u64)) {
+        if self.check_recovered().is_ok() {
+            return;
+        }
+        // Terms never decrease along the committed log: behind an entry of a later term, the rest of the tail is void.
+        if self.tail.get().is_some_and(|tail| index >= tail.1 || term > tail.0) {
+            self.is_unconfirmed.store(false, Ordering::Release);
+            self.changes.send_replace(());
+            tracing::info!(term, index, "a leader confirmed the end of the log");
+        }
+    }
+
+    pub(crate) fn participation(&self) -> Participation {
+        use Participation::{Leaving, Normal, Required, Suspended};
+        [Normal, Required, Leaving, Suspended][usize::from(self.participation.load(Ordering::Acquire))]
+    }
+
+    pub(crate) fn set_participation(&self, participation: Participation) {
+        if self.participation.swap(participation as u8, Ordering::AcqRel) != participation as u8 {
+            self.changes.send_replace(());
+        }
+    }
+
+    /// Notes that applying waits for a sync from now on, or no longer does.
+    pub(crate) fn set_syncing(&self, is_syncing: bool) {
+        *self.syncing_since.lock() = is_syncing.then(Instant::now);
+    }
+
+    /// Whether a committed entry has been waiting for this member's sync for longer than `time`.
+    pub(crate) fn is_stalled(&self, time: Duration) -> bool {
+        self.syncing_since.lock().is_some_and(|since| since.elapsed() > time)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_tail_is_settled_by_its_index_or_a_later_term() {
+        for (applied, is_settled, why) in [
+            ((3, 9), false, "an entry of the tail is missing"),
+            ((3, 10), true, "the tail was committed"),
+            ((4, 8), true, "another leader replaced it"),
+            ((2, 9), false, "an older entry in its place decides nothing about the next"),
+            ((2, 10), true, "older entries replaced all of it"),
+        ] {
+            let availability = Availability::default();
+            availability.await_confirmation((3, 10));
+            availability.note_applied(applied);
+            assert_eq!(availability.check_recovered().is_ok(), is_settled, "{why}");
+        }
+    }
+}

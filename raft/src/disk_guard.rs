@@ -1,0 +1,268 @@
+//! Keeps one member's disk from stopping the cluster.
+//!
+//! A FULL DISK. The member asks the other voters whether they have space. If a majority has, it hands over its leadership and ignores
+//! raft until it has space again; it then catches up like a member that was down. Otherwise the cluster needs it: it goes on from its
+//! reserve, and `space` raises the NOSPACE alarm, so that deletions and compactions can still be committed.
+//!
+//! A STALLED DISK. A member applies only entries that it has synced. A leader whose sync takes longer than an election timeout, while
+//! its followers' do not, hands over its leadership.
+//!
+//! INVARIANT: to raft a suspended member is a crashed one, so no decision here can affect safety.
+
+use std::collections::BTreeSet;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use serde::{Deserialize, Serialize};
+use tokio::time::Instant;
+
+use crate::availability::Participation;
+use crate::eval::Ask;
+use crate::group::HOME;
+use crate::members;
+use crate::peer::Lane;
+use crate::route::Router;
+use crate::{space, wire};
+
+/// Entries that a suspended member may lack and still be expected to fit into its reserve.
+const LAG_ENTRIES_MAX: u64 = 1000;
+/// Pause between two checks of a hand-over in progress.
+const PAUSE: Duration = Duration::from_millis(10);
+
+/// A member's response to [`wire::DISK`].
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct DiskReport {
+    has_space: bool,
+    has_leader: bool,
+    is_withdrawn: bool,
+    /// Raft index up to which it has applied the home group's log.
+    applied: u64,
+    /// The voters of each group. A suspended member does not learn of changes otherwise.
+    voters: BTreeSet<BTreeSet<u64>>,
+}
+
+impl DiskReport {
+    pub(crate) fn of(router: &Router) -> DiskReport {
+        DiskReport {
+            has_space: !router.shared.engine.is_short_of_space(),
+            has_leader: router.group.status().leader != 0,
+            is_withdrawn: router.shared.availability.participation().is_withdrawn(),
+            applied: router.shared.applied(),
+            voters: members::groups(router).iter().map(|group| group.configuration().voters).collect(),
+        }
+    }
+}
+
+/// Whether the cluster needs a member whose disk is full.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Need {
+    No,
+    Yes,
+    /// It depends on members that do not respond, or have no leader.
+    Unknown,
+}
+
+/// The reports of the other voters, by member.
+type Reports = Vec<(u64, DiskReport)>;
+
+/// Decides from the other voters' reports whether member `me`, whose own report is `own`, is needed.
+fn need(me: u64, own: &DiskReport, reports: &Reports) -> Need {
+    let report = |member: u64| reports.iter().find(|(id, _)| *id == member).map(|(_, report)| report);
+    let is_majority = |counts: &dyn Fn(Option<&DiskReport>) -> bool| {
+        own.voters.iter().all(|voters| {
+            2 * voters.iter().filter(|voter| **voter != me && counts(report(**voter))).count() > voters.len()
+        })
+    };
+    let is_far_behind = reports.iter().any(|(_, report)| report.applied > own.applied + LAG_ENTRIES_MAX);
+    // Catching up would use up its reserve, while others can commit what frees space.
+    let stays_out = own.is_withdrawn && is_far_behind;
+    let can_write = |report: &DiskReport| report.has_space || stays_out && !report.is_withdrawn;
+    if is_majority(&|report| report.is_some_and(|report| can_write(report) && report.has_leader)) {
+        Need::No
+    } else if is_majority(&|report| report.is_none_or(can_write)) {
+        Need::Unknown
+    } else {
+        Need::Yes
+    }
+}
+
+/// Watches this member's disk until the store stops.
+pub(crate) async fn keep(router: Router, shard: usize) {
+    let election = Duration::from_millis(router.shared.config.election_ms);
+    let mut guard = Guard { router: &router, shard, election, unknown_since: None, newest: None };
+    tokio::select! {
+        biased;
+        () = router.shared.until_stopped() => {}
+        () = guard.run() => {}
+    }
+}
+
+struct Guard<'a> {
+    router: &'a Router,
+    shard: usize,
+    election: Duration,
+    /// Since when every round has ended in [`Need::Unknown`].
+    unknown_since: Option<Instant>,
+    /// The report with the highest applied index since the disk became full.
+    newest: Option<DiskReport>,
+}
+
+impl Guard<'_> {
+    async fn run(&mut self) {
+        let shared = &self.router.shared;
+        loop {
+            let is_full = shared.engine.is_short_of_space();
+            if is_full {
+                self.decide().await;
+            } else {
+                (self.unknown_since, self.newest) = (None, None);
+                self.take_part(Participation::Normal);
+            }
+            if shared.availability.is_stalled(self.election) {
+                self.leave_stalled_disk().await;
+            }
+            let pause = if is_full { self.election / 2 } else { self.election };
+            // Either is a reason to check again.
+            let _ = tokio::time::timeout(pause, shared.availability.space_changed.notified()).await;
+        }
+    }
+
+    /// One round of a member whose disk is full.
+    async fn decide(&mut self) {
+        let mut own = DiskReport::of(self.router);
+        if let Some(newest) = self.newest.as_ref().filter(|newest| newest.applied > own.applied) {
+            own.voters.clone_from(&newest.voters);
+        }
+        let reports = self.reports(&own).await;
+        let known = self.newest.take().into_iter().chain(reports.iter().map(|(_, report)| report.clone()));
+        self.newest = known.max_by_key(|report| report.applied);
+        let need = need(self.router.group.member(), &own, &reports);
+        let unknown_since = (need == Need::Unknown).then(|| self.unknown_since.unwrap_or_else(Instant::now));
+        self.unknown_since = unknown_since;
+        match need {
+            Need::No => {
+                let with_space = reports.iter().filter(|(_, report)| report.has_space);
+                self.withdraw(&with_space.map(|(member, _)| *member).collect()).await;
+            }
+            // An election is no reason for an alarm.
+            Need::Unknown if unknown_since.is_some_and(|since| since.elapsed() < 2 * self.election) => {}
+            Need::Unknown | Need::Yes => {
+                self.take_part(Participation::Required);
+                space::raise_alarm(self.router, self.shard).await;
+            }
+        }
+    }
+
+    async fn reports(&self, own: &DiskReport) -> Reports {
+        let mut others: BTreeSet<u64> = own.voters.iter().flatten().copied().collect();
+        others.remove(&self.router.group.member());
+        let request = |member: u64| async move {
+            let link = self.router.links.to(member, Lane::Control);
+            let response = tokio::time::timeout(self.election / 2, link.call(wire::DISK, Vec::new())).await;
+            Some((member, wire::decode(&response.ok()?.ok()?)?))
+        };
+        join_all(others.into_iter().map(request)).await.into_iter().flatten().collect()
+    }
+
+    /// Goes on replicating, or begins again.
+    fn take_part(&self, participation: Participation) {
+        let availability = &self.router.shared.availability;
+        if availability.participation().is_withdrawn() {
+            members::groups(self.router).iter().for_each(|group| group.allow_campaigns(true));
+            if participation == Participation::Normal {
+                tracing::info!("disk has free space again; resuming replication");
+            } else {
+                tracing::warn!("disk is still full, but no majority has free space; resuming replication");
+            }
+        }
+        availability.set_participation(participation);
+    }
+
+    /// Hands leadership to `successors`, and suspends replication once this member leads no group. The next round retries.
+    async fn withdraw(&self, successors: &BTreeSet<u64>) {
+        let (router, shared) = (self.router, &self.router.shared);
+        if !shared.availability.participation().is_withdrawn() {
+            tracing::error!(
+                "disk is full; suspending replication on this member until space is freed; the others continue"
+            );
+            shared.availability.set_participation(Participation::Leaving);
+        }
+        let groups = members::groups(router);
+        for group in &groups {
+            group.allow_campaigns(false);
+            let successor = group.leads_in().and_then(|_| group.successor(|to| successors.contains(&to)));
+            match successor {
+                // The evaluator finishes what is in flight. If it is gone, so is this leader.
+                Some(to) if group.id() == HOME => drop(router.asks.send((Ask::HandOver(to), None))),
+                Some(to) => group.transfer_leader(to).await,
+                None => {}
+            }
+        }
+        if shared.availability.participation() == Participation::Suspended {
+            return;
+        }
+        let leads = || groups.iter().any(|group| group.leads_in().is_some());
+        let finished = async {
+            space::withdraw_alarm(router, self.shard).await;
+            while leads() || shared.waiting.load(Ordering::Relaxed) > 0 {
+                tokio::time::sleep(PAUSE).await;
+            }
+        };
+        // Requests that take longer time out.
+        let _ = tokio::time::timeout(self.election, finished).await;
+        if !leads() {
+            shared.availability.set_participation(Participation::Suspended);
+        }
+    }
+
+    /// Hands over each group at once: what is in flight cannot finish here.
+    async fn leave_stalled_disk(&self) {
+        for group in members::groups(self.router).iter().filter(|group| group.leads_in().is_some()) {
+            if let Some(to) = group.successor(|_| true) {
+                tracing::warn!(
+                    group = group.id(),
+                    to = %format_args!("{to:x}"),
+                    "log sync is slower than the election timeout; transferring leadership"
+                );
+                group.transfer_leader(to).await;
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_member_is_needed_unless_a_majority_can_write_without_it() {
+        let full = |voters: u64| DiskReport {
+            has_space: false,
+            has_leader: true,
+            is_withdrawn: false,
+            applied: 5000,
+            voters: [(1..=voters).collect()].into(),
+        };
+        let free = DiskReport { has_space: true, ..full(3) };
+        let leaderless = DiskReport { has_leader: false, ..free.clone() };
+        let out = |applied| DiskReport { is_withdrawn: true, applied, ..full(3) };
+        let two_groups = DiskReport { voters: [[1, 2, 3].into(), [1, 2].into()].into(), ..full(3) };
+        for (own, others, want, why) in [
+            (full(1), vec![], Need::Yes, "the only voter"),
+            (full(2), vec![&free], Need::Yes, "one of two"),
+            (full(3), vec![&free, &free], Need::No, "the others have space"),
+            (full(3), vec![&free, &full(3)], Need::Yes, "two disks are full"),
+            (full(3), vec![&free], Need::Unknown, "a member does not respond"),
+            (full(3), vec![&free, &leaderless], Need::Unknown, "a member is cut off from the leader"),
+            (full(5), vec![&free, &free, &free], Need::No, "three of five suffice"),
+            (two_groups, vec![&free, &free], Need::Yes, "another group has fewer voters"),
+            (out(4900), vec![&free, &full(3)], Need::Yes, "it can catch up, and get the compaction"),
+            (out(10), vec![&free, &full(3)], Need::No, "the backlog would not fit"),
+            (out(10), vec![&free, &out(10)], Need::Yes, "no majority replicates"),
+        ] {
+            let reports = (2..).zip(others.into_iter().cloned()).collect();
+            assert_eq!(need(1, &own, &reports), want, "{why}");
+        }
+    }
+}

@@ -1,0 +1,273 @@
+//! Members that restart without a majority, and members whose disk is full, stalled or replaced by an older copy.
+
+use std::time::Duration;
+
+use engine::disk::MemoryDisk;
+use raft::auth::{AuthChange, Caller};
+use raft::request::Range;
+use raft::{Error, Store};
+use tokio::time::{sleep, timeout};
+
+use crate::harness::cluster::Cluster;
+use crate::harness::division::{spread, started};
+use crate::harness::{bytes, put};
+
+const DEADLINE: Duration = Duration::from_secs(30);
+/// With three groups, one key of each.
+const KEYS: [&str; 3] = ["a", "b", "c"];
+
+async fn eventually(what: &str, holds: impl Fn() -> bool) {
+    let held = async {
+        while !holds() {
+            sleep(Duration::from_millis(10)).await;
+        }
+    };
+    timeout(DEADLINE, held).await.unwrap_or_else(|_| panic!("not in time: {what}"));
+}
+
+/// The revision and the number of keys that a serializable read finds.
+async fn local(store: &Store) -> raft::Result<(i64, i64)> {
+    let all = Range { key: bytes("\0"), range_end: bytes("\0"), serializable: true, ..Range::default() };
+    store.range(all).await.map(|found| (found.revision, found.answer.count))
+}
+
+/// Writes `rounds` keys in each group; gives the last revision.
+async fn write(cluster: &Cluster, through: u64, rounds: usize) -> i64 {
+    for n in 0..rounds {
+        for key in KEYS {
+            cluster.server(through).put(&format!("{key}{n}"), "v").await;
+        }
+    }
+    cluster.store(through).revision()
+}
+
+async fn enable_auth(store: &Store) {
+    let root = || "root".to_owned();
+    for change in [
+        AuthChange::AddUser { name: root(), password: None },
+        AuthChange::AddRole { name: root() },
+        AuthChange::GrantRole { user: root(), role: root() },
+        AuthChange::Enable,
+    ] {
+        store.auth_change(change).await.expect("changed");
+    }
+}
+
+fn disk(cluster: &mut Cluster, id: u64) -> &mut MemoryDisk {
+    &mut cluster.disks[usize::try_from(id - 1).expect("small")]
+}
+
+/// Takes all members down; `survivor` loses its power first.
+async fn black_out(cluster: &mut Cluster, survivor: u64) {
+    let remains = disk(cluster, survivor).crash(1);
+    for id in 1..=3 {
+        cluster.kill(id).await;
+    }
+    *disk(cluster, survivor) = remains;
+}
+
+async fn cluster_of(groups: u32) -> Cluster {
+    if groups == 1 {
+        return Cluster::start(3).await;
+    }
+    let cluster = started().await;
+    spread(&cluster).await;
+    cluster
+}
+
+/// The leader, and the two followers.
+async fn roles(cluster: &Cluster) -> (u64, u64, u64) {
+    let leader = cluster.leader().await;
+    (leader, leader % 3 + 1, (leader + 1) % 3 + 1)
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_member_that_restarts_alone_has_all_that_it_had_applied() {
+    for groups in [1, 3] {
+        let mut cluster = cluster_of(groups).await;
+        let revision = write(&cluster, 2, 10).await;
+        enable_auth(cluster.store(2)).await;
+        for id in [2, 1, 3] {
+            cluster.kill(id).await;
+        }
+        *disk(&mut cluster, 2) = disk(&mut cluster, 2).crash(1);
+        cluster.open(2).await;
+        let store = cluster.store(2);
+        assert_eq!(local(store).await, Ok((revision, 30)), "{groups} groups");
+        assert_eq!(local(&store.asked_by(Caller::Nobody)).await, Err(Error::UserEmpty), "{groups} groups");
+        assert_eq!(store.whole_read().await.expect("a snapshot").history.revision(), revision);
+        timeout(Duration::from_secs(2), store.flush())
+            .await
+            .expect("it waits for no leader")
+            .expect("a backup");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_member_fails_closed_until_a_leader_confirms_the_end_of_its_log() {
+    for (groups, ends_with_auth) in [(1, false), (1, true), (3, false), (3, true)] {
+        let mut cluster = cluster_of(groups).await;
+        // The commit position is never saved.
+        cluster.server(2).upkeep.send_replace(false);
+        let revision = write(&cluster, 2, 10).await;
+        if ends_with_auth {
+            enable_auth(cluster.store(2)).await;
+        }
+        black_out(&mut cluster, 2).await;
+        cluster.open(2).await;
+        sleep(Duration::from_secs(10)).await;
+        let (store, why) = (cluster.store(2), format!("{groups} groups, auth {ends_with_auth}"));
+        assert!(store.revision() >= revision - 1, "{why}: the log itself proves the rest committed");
+        assert_eq!(local(store).await, Err(Error::Unconfirmed), "{why}");
+        assert_eq!(store.asked_by(Caller::Nobody).check_root(), Err(Error::Unconfirmed), "{why}");
+        assert_eq!(store.whole_read().await.map(drop), Err(Error::Unconfirmed), "{why}");
+        assert_eq!(store.history_read(0).map(drop), Err(Error::Unconfirmed), "{why}");
+        assert_eq!(store.flush().await, Err(Error::Unconfirmed), "{why}");
+        cluster.open(1).await;
+        cluster.joined(2).await;
+        assert_eq!(local(cluster.store(2)).await, Ok((revision, 30)), "{why}");
+        assert_eq!(cluster.store(2).has_auth(), ends_with_auth, "{why}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_last_member_goes_on_as_a_new_cluster_with_all_that_it_served() {
+    for groups in [1, 3] {
+        let mut cluster = cluster_of(groups).await;
+        cluster.server(2).upkeep.send_replace(false);
+        let revision = write(&cluster, 2, 10).await;
+        black_out(&mut cluster, 2).await;
+        cluster.forces_new_cluster = true;
+        cluster.open(2).await;
+        cluster.joined(2).await;
+        assert_eq!(local(cluster.store(2)).await, Ok((revision, 30)), "{groups} groups");
+        assert_eq!(write(&cluster, 2, 11).await, revision + 33, "{groups} groups: each takes writes");
+        cluster.store(2).flush().await.expect("it can be backed up");
+        cluster.kill(2).await;
+        cluster.forces_new_cluster = false;
+        cluster.open(2).await;
+        cluster.joined(2).await;
+        assert_eq!(write(&cluster, 2, 1).await, revision + 36, "{groups} groups: also without the flag");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_new_cluster_ends_before_a_cut_of_entries_that_only_lost_members_had() {
+    let mut cluster = cluster_of(3).await;
+    let revision = write(&cluster, 3, 2).await;
+    // Group 1 is led by member 2, the home group by member 1.
+    cluster.network.hold(2, 3, true);
+    cluster.server(1).put("b-lost", "v").await;
+    cluster.server(1).put("a-later", "v").await;
+    sleep(Duration::from_millis(50)).await;
+    assert_eq!(cluster.store(3).revision(), revision, "it waits for the entry");
+    black_out(&mut cluster, 3).await;
+    cluster.forces_new_cluster = true;
+    cluster.open(3).await;
+    cluster.joined(3).await;
+    assert_eq!(local(cluster.store(3)).await, Ok((revision, 6)));
+    assert_eq!(write(&cluster, 3, 1).await, revision + 3);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_member_that_never_heard_a_leader_serves_no_empty_store() {
+    let mut cluster = Cluster::new(3);
+    cluster.open(1).await;
+    sleep(Duration::from_secs(10)).await;
+    assert_eq!(local(cluster.store(1)).await, Err(Error::NoLeader));
+    assert_eq!(cluster.store(1).whole_read().await.map(drop), Err(Error::NoLeader));
+    assert_eq!(cluster.store(1).flush().await, Err(Error::NoLeader));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_member_serves_only_what_it_has_synced() {
+    let cluster = Cluster::start(3).await;
+    let (leader, slow, _) = roles(&cluster).await;
+    let before = write(&cluster, slow, 1).await;
+    cluster.server(slow).syncs.send_replace(false);
+    let after = write(&cluster, leader, 1).await;
+    sleep(Duration::from_millis(500)).await;
+    assert_eq!(cluster.store(slow).revision(), before, "a power cut would take it back");
+    cluster.server(slow).syncs.send_replace(true);
+    eventually("it catches up", || cluster.store(slow).revision() == after).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_leader_whose_disk_stalls_hands_over() {
+    let cluster = Cluster::start(3).await;
+    let (leader, follower, _) = roles(&cluster).await;
+    cluster.server(leader).syncs.send_replace(false);
+    let _ = timeout(Duration::from_millis(100), cluster.store(follower).put(put("stuck", "v"))).await;
+    eventually("another member leads", || cluster.store(follower).leader().is_some_and(|now| now != leader))
+        .await;
+    write(&cluster, follower, 1).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_follower_on_an_older_copy_catches_up_once_the_others_confirm_the_leader() {
+    for groups in [1, 3] {
+        let mut cluster = cluster_of(groups).await;
+        let (leader, reverted, other) = roles(&cluster).await;
+        write(&cluster, reverted, 1).await;
+        let copy = disk(&mut cluster, reverted).crash(1);
+        let revision = write(&cluster, reverted, 7).await;
+        sleep(Duration::from_millis(500)).await;
+        cluster.kill(reverted).await;
+        *disk(&mut cluster, reverted) = copy;
+        if groups == 1 {
+            // It may have forgotten its vote for the other follower.
+            cluster.network.cut(other, true);
+        }
+        cluster.open(reverted).await;
+        if groups == 1 {
+            let written = cluster.store(leader).put(put("a0", "with the reverted member's help")).await;
+            assert_eq!(written.map(drop), Err(Error::Timeout));
+            cluster.network.cut(other, false);
+        }
+        cluster.joined(reverted).await;
+        eventually("it catches up", || cluster.store(reverted).revision() >= revision).await;
+        assert_eq!(local(cluster.store(reverted)).await.expect("read").1, 21, "{groups} groups");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn one_full_disk_stops_only_its_own_member() {
+    for (groups, is_leader) in [(1, false), (1, true), (3, false), (3, true)] {
+        let (mut cluster, why) = (cluster_of(groups).await, format!("{groups} groups, leader {is_leader}"));
+        let (leader, follower, other) = roles(&cluster).await;
+        let full = if is_leader { leader } else { follower };
+        write(&cluster, other, 1).await;
+        disk(&mut cluster, full).set_room(0);
+        timeout(DEADLINE, cluster.store(full).until_available(false)).await.expect(&why);
+        sleep(Duration::from_millis(100)).await;
+        let value = "v".repeat(4_000);
+        for n in 0..100 {
+            cluster.server(other).put(&format!("{}{n}", KEYS[n % 3]), &value).await;
+            sleep(Duration::from_millis(100)).await;
+        }
+        assert_eq!(cluster.store(other).alarms(), [], "{why}");
+        assert_eq!(cluster.store(full).put(put("a", "v")).await.map(drop), Err(Error::DiskFull), "{why}");
+        assert_eq!(cluster.store(full).linearizable_barrier().await, Err(Error::DiskFull), "{why}");
+        disk(&mut cluster, full).set_room(1 << 30);
+        timeout(DEADLINE, cluster.store(full).until_available(true)).await.expect(&why);
+        let revision = cluster.store(other).revision();
+        eventually(&why, || cluster.store(full).revision() == revision).await;
+        write(&cluster, full, 1).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_full_member_that_the_majority_needs_raises_the_alarm_and_commits_deletions() {
+    let mut cluster = Cluster::start(3).await;
+    let (leader, full, other) = roles(&cluster).await;
+    write(&cluster, full, 1).await;
+    disk(&mut cluster, full).set_room(0);
+    timeout(DEADLINE, cluster.store(full).until_available(false)).await.expect("it withdraws");
+    cluster.kill(other).await;
+    eventually("the alarm", || !cluster.store(leader).alarms().is_empty()).await;
+    assert_eq!(cluster.store(leader).put(put("a", "v")).await.map(drop), Err(Error::NoSpace));
+    cluster.server(leader).delete("a0").await;
+    cluster.open(other).await;
+    eventually("the alarm ends", || cluster.store(leader).alarms().is_empty()).await;
+    write(&cluster, leader, 1).await;
+}
