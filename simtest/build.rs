@@ -4,7 +4,8 @@
 use std::path::PathBuf;
 
 /// Services that the workload calls.
-const FILES: [&str; 6] = [
+const FILES: [&str; 7] = [
+    "etcdserverpb/auth.proto",
     "etcdserverpb/cluster.proto",
     "etcdserverpb/kv.proto",
     "etcdserverpb/watch.proto",

@@ -6,9 +6,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc;
 
 use serde::Serialize;
-use simtest::checkers::{GUARANTEES, OF_ONE_MEMBER};
+use simtest::checkers::{GUARANTEES, OF_ONE_MEMBER, OF_RECOVERY};
 use simtest::cli::SeedsArguments;
-use simtest::world::Coverage;
+use simtest::world::{Coverage, Plan};
 
 use crate::child::{self, Told};
 use crate::simulate::refuse;
@@ -64,7 +64,14 @@ pub(crate) fn run(arguments: &SeedsArguments) -> ExitCode {
     });
     summary.below_floor = summary.coverage.below_floor(summary.seeds, arguments.members, arguments.groups);
     let is_judged = |guarantee: &&&str| arguments.members == 1 || !OF_ONE_MEMBER.contains(*guarantee);
-    let idle = GUARANTEES.iter().filter(is_judged).filter(|which| !summary.judged.contains_key(**which));
+    let recovers = |seed| Plan::is_recovery(seed, arguments.members);
+    let of_histories = if arguments.seeds.clone().all(recovers) { &[][..] } else { &GUARANTEES };
+    let of_recovery = if arguments.seeds.clone().any(recovers) { &OF_RECOVERY[..] } else { &[] };
+    let idle = of_histories
+        .iter()
+        .chain(of_recovery)
+        .filter(is_judged)
+        .filter(|which| !summary.judged.contains_key(**which));
     summary.below_floor.extend(idle.map(|guarantee| format!("nothing was judged by {guarantee}")));
     match serde_json::to_string_pretty(&summary) {
         Ok(text) => println!("{text}"),

@@ -63,3 +63,11 @@ fn several_groups_are_one_store() {
     assert!(summary["coverage"]["leader_changes"].as_u64() >= Some(1), "no leader was lost: {summary}");
     assert!(summary["coverage"]["ranges_moved"].as_u64() >= Some(10), "too few ranges moved: {summary}");
 }
+
+#[test]
+fn a_minority_that_restarts_alone_takes_nothing_back() {
+    let summary = simtest(&["seeds", "8..9", "--members", "3"]);
+    for (what, least) in [("blackouts", 2), ("rejected_unconfirmed", 1)] {
+        assert!(summary["coverage"][what].as_u64() >= Some(least), "too few {what}: {summary}");
+    }
+}

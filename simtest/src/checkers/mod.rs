@@ -20,6 +20,7 @@ mod hash;
 mod leases;
 mod liveness;
 mod real_time;
+pub(crate) mod recovery;
 mod replay;
 mod revisions;
 mod size;
@@ -118,7 +119,10 @@ pub type Judged = BTreeMap<&'static str, u64>;
 /// Guarantees that several members do not give: one that is behind knows less.
 pub const OF_ONE_MEMBER: [&str; 1] = ["lease_left"];
 
-/// Every guarantee that is judged.
+/// Guarantees that recovery worlds judge, which only clusters have.
+pub const OF_RECOVERY: [&str; 3] = ["member_backups", "member_denials", "member_reads"];
+
+/// Every guarantee that is judged of a history.
 pub const GUARANTEES: [&str; 29] = [
     "answers",
     "compaction",

@@ -2,6 +2,7 @@
 //!
 //! It knows no deadline and tries nothing twice; the workload does.
 
+mod auth;
 mod decode;
 mod encode;
 
@@ -10,6 +11,7 @@ use std::collections::BTreeSet;
 use server::pb::{etcdserverpb as pb, keelsonpb};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::UnboundedReceiverStream;
+use tonic::service::interceptor::InterceptedService;
 use tonic::transport::Channel;
 use tonic::{Code, Status, Streaming};
 
@@ -23,6 +25,8 @@ mod generated {
     include!(concat!(env!("OUT_DIR"), "/keelsonpb.rs"));
 }
 
+pub(crate) use auth::{AuthRequest, Token};
+use generated::auth_client::AuthClient;
 use generated::cluster_client::ClusterClient;
 use generated::groups_client::GroupsClient;
 use generated::kv_client::KvClient;
@@ -57,22 +61,32 @@ pub struct Cluster {
     pub members: Vec<Member>,
 }
 
+type Authenticated = InterceptedService<Channel, Token>;
+
 /// Asks over one channel.
 #[derive(Debug, Clone)]
 pub struct Client {
-    kv: KvClient<Channel>,
-    lease: LeaseClient<Channel>,
-    watch: WatchClient<Channel>,
-    maintenance: MaintenanceClient<Channel>,
-    cluster: ClusterClient<Channel>,
-    groups: GroupsClient<Channel>,
+    auth: AuthClient<Authenticated>,
+    kv: KvClient<Authenticated>,
+    lease: LeaseClient<Authenticated>,
+    watch: WatchClient<Authenticated>,
+    maintenance: MaintenanceClient<Authenticated>,
+    cluster: ClusterClient<Authenticated>,
+    groups: GroupsClient<Authenticated>,
 }
 
 impl Client {
     /// A client over `channel`, taking answers of any size.
     #[must_use]
     pub fn new(channel: Channel) -> Client {
+        Client::with_token(channel, Token::default())
+    }
+
+    /// The same, sending `token` once there is one.
+    pub(crate) fn with_token(channel: Channel, token: Token) -> Client {
+        let channel = InterceptedService::new(channel, token);
         Client {
+            auth: AuthClient::new(channel.clone()),
             kv: KvClient::new(channel.clone()).max_decoding_message_size(usize::MAX),
             lease: LeaseClient::new(channel.clone()).max_decoding_message_size(usize::MAX),
             maintenance: MaintenanceClient::new(channel.clone()),

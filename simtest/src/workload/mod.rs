@@ -7,7 +7,7 @@
 //!
 //! READING ORDER
 //! 1. [`run`] and [`Session`]. 2. `clients`, `keeper`, `streams`, `witness`: the tasks. 3. `mixed`, `kubernetes`: what they
-//!    ask. 4. `knowledge`, `chance`: what they choose from.
+//!    ask. 4. `knowledge`, `chance`: what they choose from. `recovery` is a workload of its own.
 //!
 //! INVARIANTS
 //! * Time is tokio's and chance comes from the seed; nothing iterates over a hash map; no thread is started.
@@ -20,6 +20,7 @@ mod keeper;
 mod knowledge;
 mod kubernetes;
 mod mixed;
+pub(crate) mod recovery;
 mod streams;
 mod witness;
 

@@ -10,7 +10,7 @@ use super::dice::Dice;
 use super::disk::{Cut, Machine, Ordered, Rot};
 use super::member::{self, Told, Wire};
 use super::network::{Host, Network};
-use super::plan::Times;
+use super::plan::{Outage, Times};
 use super::process::Process;
 use super::trace::Trace;
 
@@ -197,6 +197,20 @@ impl Computer {
         if let Some(running) = &mut self.running {
             running.down_ms = Some(down_ms);
             running.wire.stop.set(true);
+        }
+    }
+
+    /// Takes it down in a blackout, for `down_ms` at least.
+    pub(super) fn black_out(&mut self, outage: Outage, now_ms: u64, down_ms: u64, coverage: &mut Coverage) {
+        self.paused_ms = 0;
+        match (&self.running, outage) {
+            (None, _) => self.start_ms = self.start_ms.map(|at| at.max(now_ms + down_ms)),
+            (Some(_), Outage::Stop) => self.stop(down_ms),
+            (Some(_), Outage::Kill) => self.leave(now_ms + down_ms),
+            (Some(_), Outage::Power) => {
+                self.leave(now_ms + down_ms);
+                self.crash(coverage);
+            }
         }
     }
 

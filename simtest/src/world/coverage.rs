@@ -25,7 +25,9 @@ const FLOORS: [(&str, u64); 5] = [
 ];
 
 /// The same of clusters of several members, beside the others.
-const CLUSTER_FLOORS: [(&str, u64); 7] = [
+const CLUSTER_FLOORS: [(&str, u64); 9] = [
+    ("blackouts", 500),
+    ("rejected_unconfirmed", 5000),
     ("leader_changes", 1000),
     ("members_apart", 1000),
     ("entries_cut_off", 100),

@@ -41,13 +41,13 @@ use server::serve::Settings;
 use tonic::transport::{Channel, Endpoint};
 
 use crate::checkers::{self, Judge, Judged, Violation};
-use crate::client::Client;
+use crate::client::{Client, Token};
 use crate::history::History;
 use crate::model::refuse;
 use crate::op::{Answer, Delete, Put, Range, Request};
 use crate::settings;
 use crate::tally::Tally;
-use crate::workload::{self, Operations, REQUEST_BYTES_MAX};
+use crate::workload::{self, Operations, REQUEST_BYTES_MAX, recovery};
 use computer::Computer;
 pub use coverage::Coverage;
 use dice::Dice;
@@ -150,7 +150,15 @@ pub fn run(plan: &Plan, trace: &Trace) -> Report {
         ..checkers::Options::default()
     };
     let mut judge = Judge::new(options);
-    let violations = if failure.is_none() { judge.window(&history) } else { Vec::new() };
+    let mut violations =
+        if failure.is_none() && !plan.recovers { judge.window(&history) } else { Vec::new() };
+    let mut judged = judge.judged().clone();
+    let recovered = std::mem::take(&mut *world.recovered.lock());
+    violations.extend(checkers::recovery::check(&recovered.observations, &mut judged));
+    world.coverage.count_many("rejected_unconfirmed", recovered.unconfirmed);
+    for observation in &recovered.observations {
+        trace.line("client", format_args!("{observation:?}"));
+    }
     if let Some(remains) = remains
         && violations.is_empty()
         && let Err(wrong) = remains.judge(&history, &judge, &mut world.coverage)
@@ -172,7 +180,7 @@ pub fn run(plan: &Plan, trace: &Trace) -> Report {
         simulated_ms: system::now_ms(),
         tally,
         coverage: world.coverage,
-        judged: judge.judged().clone(),
+        judged,
         violations,
         failure,
         events: if is_good { Vec::new() } else { trace.recent() },
@@ -189,6 +197,9 @@ struct World {
     clients: Process,
     /// What the clients saw, once they have ended.
     history: Seen,
+    /// What the clients of a recovery world saw instead.
+    recovered: Arc<Mutex<recovery::Seen>>,
+    access: Access,
     /// Who replaces a member now.
     operator: Option<Operator>,
     /// Whether somebody does, for the clients.
@@ -217,6 +228,19 @@ struct World {
 /// What the clients saw, or why they say that the cluster is broken.
 type Seen = Arc<Mutex<Option<Result<History, String>>>>;
 
+/// How administrators reach members: as root, once authentication is on.
+#[derive(Clone)]
+struct Access {
+    network: Network,
+    root: Token,
+}
+
+impl Access {
+    fn client(&self, host: Host) -> Client {
+        Client::with_token(channel(&self.network, host), self.root.clone())
+    }
+}
+
 /// The end of a fault.
 #[derive(Debug, Clone, Copy)]
 enum End {
@@ -241,10 +265,19 @@ impl World {
         let members = (1..=plan.members).map(member).collect();
         let history = Arc::new(Mutex::new(None));
         let replacing = Arc::new(AtomicBool::new(plan.founders() < plan.members));
-        let asking = ask(plan.clone(), network.clone(), Arc::clone(&replacing), Arc::clone(&history));
-        let clients = Process::start(0, asking);
+        let (access, recovered) =
+            (Access { network: network.clone(), root: Token::default() }, Arc::default());
+        let clients = if plan.recovers {
+            let seen = (Arc::clone(&recovered), Arc::clone(&history));
+            Process::start(0, recover(plan.clone(), access.clone(), Arc::clone(&replacing), seen))
+        } else {
+            Process::start(
+                0,
+                ask(plan.clone(), network.clone(), Arc::clone(&replacing), Arc::clone(&history)),
+            )
+        };
         let mover = (plan.groups > 1 && plan.moves_ranges)
-            .then(|| Mover::start(&network, plan.members, plan.groups, dice.apart(5), trace.clone()));
+            .then(|| Mover::start(&access, plan.members, plan.groups, dice.apart(5), trace.clone()));
         let mut faults = plan.faults.clone();
         faults.sort_by_key(|timed| std::cmp::Reverse(timed.at_ms));
         World {
@@ -254,6 +287,8 @@ impl World {
             members,
             clients,
             history,
+            recovered,
+            access,
             operator: None,
             mover,
             replacing,
@@ -406,6 +441,19 @@ impl World {
             }
             Fault::Reset => self.network.reset_all(host),
             Fault::Replace { lost, learner, away_ms } => self.replace(at, lost, learner, away_ms),
+            Fault::Blackout { outage, down_ms } => {
+                self.coverage.count("blackouts");
+                let count = self.members.len();
+                for step in 0..count {
+                    let down_ms = if step < ((count - 1) / 2).max(1) { RESTART_MS } else { down_ms };
+                    self.members[(at + step) % count].black_out(
+                        outage,
+                        self.now_ms,
+                        down_ms,
+                        &mut self.coverage,
+                    );
+                }
+            }
         }
     }
 
@@ -432,7 +480,7 @@ impl World {
 
     fn employ(&mut self, task: Replacement) {
         self.operator =
-            Some(Operator::start(self.now_ms, &self.network, self.members.len(), task, self.trace.clone()));
+            Some(Operator::start(self.now_ms, &self.access, self.members.len(), task, self.trace.clone()));
         self.replacing.store(true, Ordering::Relaxed);
     }
 
@@ -511,6 +559,9 @@ fn settings_of(plan: &Plan, host: Host) -> Settings {
         flags.push(format!("--initial-advertise-peer-urls={url}"));
         flags.push(format!("--listen-peer-urls={url}"));
     }
+    if plan.recovers {
+        flags.push("--bcrypt-cost=4".to_owned());
+    }
     if plan.groups > 1 {
         flags.push(format!("--raft-groups={}", plan.groups));
         flags.push(format!("--raft-boundaries={BOUNDARIES}"));
@@ -556,29 +607,57 @@ async fn ask(plan: Plan, network: Network, replacing: Arc<AtomicBool>, seen: See
     let channels: Vec<Channel> = (1..=plan.members).map(|host| channel(&network, host)).collect();
     let operations = Operations::Given(plan.clients.clone());
     let history = workload::run(channels.clone(), plan.profile, plan.seed, options, operations).await;
-    let begun = system::now_ms();
-    while replacing.load(Ordering::Relaxed) && system::now_ms() - begun < ALIKE_MS {
-        tokio::time::sleep(Duration::from_millis(200)).await;
-    }
+    until_replaced(&replacing).await;
+    let members = || channels.iter().cloned().map(Client::new).collect();
     let well = match history.final_revision {
         _ if replacing.load(Ordering::Relaxed) => Err("a member cannot be replaced".to_owned()),
         // What a disk that lied leaves is compared with the history, so nothing may come after it.
         Some(revision) if plan.quota_bytes.is_some() && plan.lies_from_ms.is_none() => {
-            match alike(channels.clone(), revision).await {
+            match alike(members(), revision).await {
                 Ok(()) => comes_free(channels).await,
                 differ => differ,
             }
         }
-        Some(revision) => alike(channels, revision).await,
+        Some(revision) => alike(members(), revision).await,
         // What is wrong is told by the checkers.
         None => Ok(()),
     };
     *seen.lock() = Some(well.map(|()| history));
 }
 
+/// Runs the clients of a recovery world to their end; then every member must serve again, and have the same.
+async fn recover(
+    plan: Plan,
+    access: Access,
+    replacing: Arc<AtomicBool>,
+    (recovered, ended): (Arc<Mutex<recovery::Seen>>, Seen),
+) {
+    let channels = (1..=plan.members).map(|host| channel(&access.network, host)).collect();
+    let seen =
+        recovery::run(channels, access.root.clone(), plan.seed, Duration::from_millis(plan.duration_ms))
+            .await;
+    *recovered.lock() = seen;
+    until_replaced(&replacing).await;
+    let well = match access.client(1).get("any", false).await {
+        _ if replacing.load(Ordering::Relaxed) => Err("a member cannot be replaced".to_owned()),
+        Ok((header, _)) => {
+            alike((1..=plan.members).map(|host| access.client(host)).collect(), header.revision).await
+        }
+        Err(status) => Err(format!("the last read failed: {status}")),
+    };
+    *ended.lock() = Some(well.map(|()| History::default()));
+}
+
+/// Waits for the end of a replacement, but not for ever.
+async fn until_replaced(replacing: &AtomicBool) {
+    let begun = system::now_ms();
+    while replacing.load(Ordering::Relaxed) && system::now_ms() - begun < ALIKE_MS {
+        tokio::time::sleep(Duration::from_millis(200)).await;
+    }
+}
+
 /// Compares what the members have, once each has all up to `revision`.
-async fn alike(channels: Vec<Channel>, revision: i64) -> Result<(), String> {
-    let mut members: Vec<Client> = channels.into_iter().map(Client::new).collect();
+async fn alike(mut members: Vec<Client>, revision: i64) -> Result<(), String> {
     let begun = system::now_ms();
     loop {
         let mut hashes = Vec::new();

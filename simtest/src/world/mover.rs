@@ -9,9 +9,9 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use raft::request::{OwnedRange, RangeChange};
 
+use super::Access;
 use super::coverage::Coverage;
 use super::dice::Dice;
-use super::network::Network;
 use super::process::Process;
 use super::trace::Trace;
 use crate::client::Client;
@@ -30,9 +30,9 @@ pub(super) struct Mover {
 
 impl Mover {
     /// Begins in a cluster with members on hosts 1 to `members`, and so many groups.
-    pub(super) fn start(network: &Network, members: usize, groups: u32, dice: Dice, trace: Trace) -> Mover {
+    pub(super) fn start(access: &Access, members: usize, groups: u32, dice: Dice, trace: Trace) -> Mover {
         let done = Arc::default();
-        let changing = change(network.clone(), members, groups, dice, Arc::clone(&done), trace);
+        let changing = change(access.clone(), members, groups, dice, Arc::clone(&done), trace);
         let process = Process::start(0, changing);
         Mover { process, done }
     }
@@ -48,15 +48,14 @@ impl Mover {
 }
 
 async fn change(
-    network: Network,
+    access: Access,
     members: usize,
     groups: u32,
     mut dice: Dice,
     done: Arc<Mutex<Coverage>>,
     trace: Trace,
 ) {
-    let mut clients: Vec<Client> =
-        (1..=members).map(|host| Client::new(super::channel(&network, host))).collect();
+    let mut clients: Vec<Client> = (1..=members).map(|host| access.client(host)).collect();
     let mut ranges: Vec<OwnedRange> = Vec::new();
     let most = groups + GROUPS_ADDED_MAX;
     let mut groups = groups;

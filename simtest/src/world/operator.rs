@@ -10,8 +10,9 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use raft::{Division, Origin};
 
+use super::Access;
 use super::member::peer_url;
-use super::network::{Host, Network};
+use super::network::Host;
 use super::process::Process;
 use super::trace::Trace;
 use crate::client::{Client, Cluster, MemberRequest};
@@ -53,13 +54,13 @@ impl Operator {
     /// Begins a replacement in a cluster with the members on hosts 1 to `members`.
     pub(super) fn start(
         now_ms: u64,
-        network: &Network,
+        access: &Access,
         members: usize,
         task: Replacement,
         trace: Trace,
     ) -> Operator {
         let orders = Arc::default();
-        let replacing = replace(network.clone(), members, task, Arc::clone(&orders), trace);
+        let replacing = replace(access.clone(), members, task, Arc::clone(&orders), trace);
         let process = Process::start(now_ms, replacing);
         Operator { host: task.host, process, orders }
     }
@@ -72,14 +73,14 @@ impl Operator {
 }
 
 async fn replace(
-    network: Network,
+    access: Access,
     members: usize,
     task: Replacement,
     orders: Arc<Mutex<Vec<Order>>>,
     trace: Trace,
 ) {
     let others = (1..=members).filter(|host| *host != task.host);
-    let clients = others.map(|host| Client::new(super::channel(&network, host))).collect();
+    let clients = others.map(|host| access.client(host)).collect();
     let mut cluster = Asking { clients, next: 0, trace };
     let url = peer_url(task.host);
     let is_it = |member: &&raft::request::Member| member.peer_urls.contains(&url);

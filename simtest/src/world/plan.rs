@@ -31,6 +31,9 @@ pub struct Plan {
     /// Whether somebody moves ranges between them all the time.
     #[serde(default)]
     pub moves_ranges: bool,
+    /// Whether clients run the recovery workload instead of `profile`: serializable reads, backups and changes of permissions.
+    #[serde(default)]
+    pub recovers: bool,
     /// What clients ask.
     pub profile: Profile,
     /// The operations of each client.
@@ -193,6 +196,25 @@ pub enum Fault {
         /// How long the cluster is without it.
         away_ms: u64,
     },
+    /// All members go down at once. This one comes back at once, with as many others as make a minority; the rest later.
+    Blackout {
+        /// How they go down.
+        outage: Outage,
+        /// How long the majority is down.
+        down_ms: u64,
+    },
+}
+
+/// How members go down in a blackout.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Outage {
+    /// They are stopped cleanly.
+    Stop,
+    /// They are killed.
+    Kill,
+    /// Their machines lose power.
+    Power,
 }
 
 /// A span of time that is drawn anew each time.
@@ -267,11 +289,41 @@ impl Plan {
         }
         // One that leads alone, and then does not.
         let joiners = if members > 1 && dice.one_in(4) { members - 1 } else { 0 };
+        if members > 1 && seed.is_multiple_of(2) {
+            // Long enough for the minority to give up waiting for a quorum, and to take clients.
+            faults.extend([4_000, 22_000].map(|from_ms| Timed {
+                at_ms: dice.between(from_ms, from_ms + 6_000),
+                member: dice.between(0, members as u64 - 1) as usize,
+                fault: Fault::Blackout {
+                    outage: dice.pick(&[Outage::Stop, Outage::Kill, Outage::Power, Outage::Power]),
+                    down_ms: dice.between(7_000, 10_000),
+                },
+            }));
+        }
         faults.sort_by_key(|timed| timed.at_ms);
         // What a lone member loses so nobody can give back to it.
         let lies = members == 1 && dice.one_in(8);
         let lies_from_ms = lies.then(|| DURATION_MS - dice.pick(&[1, 30, 1_000, 10_000]));
-        Plan { joiners, faults, calm_ms: CALM_MS, lies_from_ms, ..Plan::calm(seed, members) }
+        let mut plan = Plan { joiners, faults, calm_ms: CALM_MS, lies_from_ms, ..Plan::calm(seed, members) };
+        if Plan::is_recovery(seed, members) {
+            // Its clients log in once, and never compact.
+            plan.faults.retain(|timed| !matches!(timed.fault, Fault::WallClock { .. }));
+            plan = Plan {
+                recovers: true,
+                clients: Vec::new(),
+                watchers: 0,
+                keepers: 0,
+                quota_bytes: None,
+                ..plan
+            };
+        }
+        plan
+    }
+
+    /// Whether `seed` draws a recovery world. Every second world of a cluster has blackouts, and half of those are recovery worlds.
+    #[must_use]
+    pub fn is_recovery(seed: u64, members: usize) -> bool {
+        members > 1 && seed.is_multiple_of(4)
     }
 
     /// The same without faults.
@@ -290,6 +342,7 @@ impl Plan {
             joiners: 0,
             groups: 1,
             moves_ranges: false,
+            recovers: false,
             profile,
             clients: clients.collect(),
             watchers: 3,
