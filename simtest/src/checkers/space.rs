@@ -39,13 +39,20 @@ pub(crate) fn space(case: &Case<'_>) -> Vec<Violation> {
 }
 
 /// When the disk was full, up to when it must have been noticed that it is not: a while after somebody was answered again, since
-/// a member that is down notices nothing.
+/// a member that is down notices nothing. An alarm ends only after seconds with room, which each outage starts again.
 fn full(case: &Case<'_>) -> Vec<Range<Duration>> {
     let answered = |operation: &&Operation| matches!(operation.outcome, Outcome::Answered(_));
     let noticed = |full: &Range<Duration>| {
         let answers =
             case.history.operations.iter().filter(answered).map(|operation| operation.completed.time);
-        let up = answers.filter(|time| *time >= full.end).min().unwrap_or(full.end);
+        let mut up = answers.filter(|time| *time >= full.end).min().unwrap_or(full.end);
+        for failed in
+            case.history.operations.iter().filter(|failed| matches!(failed.outcome, Outcome::Unknown(_)))
+        {
+            if failed.invoked.time < up + case.options.recovery {
+                up = up.max(failed.completed.time.min(case.options.faults_end));
+            }
+        }
         full.start..up + case.options.recovery
     };
     case.options.full.iter().map(noticed).collect()
