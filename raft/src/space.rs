@@ -4,7 +4,7 @@
 //! after its own: a follower whose quota is used up raises the alarm in its own name, and the leader obeys; a full disk raises it only
 //! if the cluster cannot go on without the member (see `disk_guard`). A member whose alarm is on ends log segment and memtable early
 //! after a compaction, so that even a small quota comes free, and clears the alarm once a tenth of the quota has been free for some
-//! seconds. An alarm that somebody raised by hand stays until it is cleared by hand.
+//! seconds. An alarm that an operator raised stays until it is disarmed.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -21,7 +21,7 @@ use crate::shared::Shared;
 
 /// How often a member looks after its space.
 const EVERY: Duration = Duration::from_secs(1);
-/// Checks in a row that must find the reason for an alarm gone: whoever reacts to the alarm gets to see it, and it does not flap.
+/// Consecutive checks that must find the cause of an alarm gone, so that monitoring sees the alarm and it does not flap.
 const CHECKS_BEFORE_CLEARING: u32 = 6;
 /// How long to wait for a flush before it is asked for again.
 const FLUSH_WAIT: Duration = Duration::from_millis(200);

@@ -867,7 +867,7 @@ impl Store {
         }
     }
 
-    /// Ends the store's tasks; nothing is answered afterwards.
+    /// Ends the store's tasks, and syncs the commit position; nothing is answered afterwards.
     pub async fn shutdown(&self) {
         self.shared.stopping.store(true, Ordering::SeqCst);
         self.shared.members_changed.send_modify(|changes| *changes += 1);

@@ -47,7 +47,7 @@ pub(super) fn validate<'a>(files: impl IntoIterator<Item = Listed<'a>>) -> Resul
     Ok(())
 }
 
-/// Whether a name is one that backups give: others are somebody's.
+/// Whether a file name belongs to a backup; all other files are foreign.
 pub(super) fn is_ours(name: &str) -> bool {
     let whole = name.strip_suffix(PART).unwrap_or(name);
     is_content(whole) || is_own(whole)
