@@ -57,8 +57,8 @@ impl Settings {
     /// # Errors
     /// [`Error::File`], and [`Error::Manifest`] if it says something else than settings.
     pub fn read(path: &Path) -> Result<Self, Error> {
-        let text =
-            std::fs::read_to_string(path).map_err(|source| Error::File { path: path.to_owned(), source })?;
+        let text = std::fs::read(path).and_then(|bytes| crate::source::document::read_text(bytes.as_slice()));
+        let text = text.map_err(|source| Error::File { path: path.to_owned(), source })?;
         Self::parse(&text).map_err(|error| Error::Manifest {
             path: path.to_owned(),
             object: "settings".to_owned(),

@@ -1,0 +1,139 @@
+//! Files as documents, read the way `kubectl` reads them: UTF-8 or UTF-16, JSON values in a row, or YAML 1.1 with its merge keys,
+//! booleans (`yes`, `off`) and numbers (`0644`, `1_000`). Does not know any kind of object.
+
+use std::io::{self, Read};
+
+use serde::Deserialize as _;
+use serde::de::DeserializeOwned;
+use serde_json::Value;
+use serde_path_to_error::{Path, Segment};
+
+/// Largest file; the dump of a cluster with 150,000 pods has about 2 GB.
+const FILE_BYTES_MAX: u64 = 8 << 30;
+
+/// Reads all of `source` as text, without its byte order mark.
+///
+/// # Errors
+/// If it cannot be read, is too large, or is neither UTF-8 nor UTF-16.
+pub(crate) fn read_text(source: impl Read) -> io::Result<String> {
+    let invalid = |text: &str| io::Error::new(io::ErrorKind::InvalidData, text);
+    let mut bytes = Vec::new();
+    source.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes)?;
+    if bytes.len() as u64 > FILE_BYTES_MAX {
+        return Err(invalid("it is larger than 8 GiB"));
+    }
+    let text = match encoding_rs::Encoding::for_bom(&bytes) {
+        None => String::from_utf8(bytes).ok(),
+        Some((encoding, mark_len)) => {
+            encoding.decode_without_bom_handling_and_without_replacement(&bytes[mark_len..]).map(Into::into)
+        }
+    };
+    text.ok_or_else(|| invalid("it is neither UTF-8 nor UTF-16; save it as UTF-8"))
+}
+
+/// The documents of `text`.
+///
+/// # Errors
+/// The number of the first document that cannot be parsed, from 1, and why.
+pub(super) fn parse(text: &str) -> Result<Vec<Value>, (usize, String)> {
+    // A dump of a large cluster is JSON, and far sooner read as such.
+    if let Ok(values) = serde_json::Deserializer::from_str(text).into_iter().collect() {
+        return Ok(values);
+    }
+    let documents = serde_norway::Deserializer::from_str(text).zip(1..).map(|(document, number)| {
+        let mut value = Value::deserialize(document).map_err(|error| match pasted_text_hint(text) {
+            Some(hint) => (number, format!("{error} ({hint})")),
+            None => (number, error.to_string()),
+        })?;
+        apply_merges(&mut value);
+        Ok(value)
+    });
+    documents.collect()
+}
+
+/// Converts a document to its type.
+///
+/// The parser knows YAML 1.2, where `yes` and `0644` are text. Where the type wants no text, they get their meaning from YAML 1.1.
+///
+/// # Errors
+/// The field that is wrong, and why.
+pub(super) fn typed<T: DeserializeOwned>(mut object: Value) -> Result<T, String> {
+    let mut converted: Option<(String, String)> = None;
+    // Each round replaces one text, so there is an end.
+    loop {
+        let error = match serde_path_to_error::deserialize(&object) {
+            Ok(typed) => return Ok(typed),
+            Err(error) => error,
+        };
+        let path = error.path().to_string();
+        if let Some((_, as_written)) = converted.take().filter(|(converted, _)| *converted == path) {
+            return Err(as_written);
+        }
+        let Some(field) = field_at(&mut object, error.path()) else { return Err(error.to_string()) };
+        *field = field.as_str().and_then(yaml_1_1_scalar).ok_or_else(|| error.to_string())?;
+        converted = Some((path, error.to_string()));
+    }
+}
+
+fn field_at<'a>(object: &'a mut Value, path: &Path) -> Option<&'a mut Value> {
+    path.iter().try_fold(object, |value, segment| match segment {
+        Segment::Seq { index } => value.get_mut(*index),
+        Segment::Map { key } | Segment::Enum { variant: key } => value.get_mut(key.as_str()),
+        Segment::Unknown => None,
+    })
+}
+
+/// The boolean or number that `text` is in YAML 1.1 only.
+fn yaml_1_1_scalar(text: &str) -> Option<Value> {
+    match text.to_ascii_lowercase().as_str() {
+        "y" | "yes" | "on" => return Some(true.into()),
+        "n" | "no" | "off" => return Some(false.into()),
+        _ => {}
+    }
+    let digits = text.replace('_', "");
+    let number = match digits.strip_prefix('0') {
+        Some(octal) if !octal.is_empty() => i64::from_str_radix(octal, 8),
+        _ if digits != text => digits.parse(),
+        _ => return None,
+    };
+    number.ok().map(Value::from)
+}
+
+/// Replaces each `<<` with the entries of the mappings that it names; keys that are written out win.
+fn apply_merges(value: &mut Value) {
+    match value {
+        Value::Array(items) => items.iter_mut().for_each(apply_merges),
+        Value::Object(entries) => {
+            entries.values_mut().for_each(apply_merges);
+            let sources = match entries.remove("<<") {
+                Some(Value::Array(sources)) => sources,
+                source => Vec::from_iter(source),
+            };
+            for source in sources {
+                if let Value::Object(merged) = source {
+                    for (key, value) in merged {
+                        entries.entry(key).or_insert(value);
+                    }
+                }
+            }
+        }
+        _ => {}
+    }
+}
+
+/// Names the first thing in `text` that copying from a web page leaves behind, and that a parser's message does not reveal.
+fn pasted_text_hint(text: &str) -> Option<String> {
+    text.lines().zip(1..).find_map(|(line, number)| {
+        let line = line.split('#').next().unwrap_or_default();
+        let remedy = if line.starts_with("```") {
+            "is a Markdown code fence; remove it"
+        } else if line.contains('\u{a0}') {
+            "has a no-break space; replace it with a plain space"
+        } else if line.trim_start_matches(' ').starts_with('\t') && !text.starts_with('{') {
+            "is indented with a tab; use spaces"
+        } else {
+            return None;
+        };
+        Some(format!("line {number} {remedy}"))
+    })
+}
