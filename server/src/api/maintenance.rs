@@ -10,6 +10,7 @@ use super::snapshot::Blobs;
 use super::{Context, downgrade, snapshot};
 use crate::error::{Refusal, answer, status};
 use crate::http::metrics::grpc::Method;
+use crate::http::metrics::store::size_in_use;
 use crate::http::version;
 use crate::pb::etcdserverpb::alarm_request::AlarmAction;
 use crate::pb::etcdserverpb::maintenance_server::Maintenance;
@@ -73,7 +74,7 @@ impl MaintenanceApi {
             raft_term: status.raft_term,
             raft_applied_index: status.raft_applied_index,
             errors,
-            db_size_in_use: status.db_size_in_use,
+            db_size_in_use: size_in_use(&status),
             is_learner: status.is_learner,
             storage_version: version::STORAGE.to_owned(),
             db_size_quota: if quota == 0 { DEFAULT_QUOTA_BYTES } else { quota },

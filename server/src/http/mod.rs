@@ -4,7 +4,7 @@
 //!
 //! | port | paths |
 //! | --- | --- |
-//! | client | `/version` `/health` `/livez[/check]` `/readyz[/check]` `/metrics`, `/v3/*` for the JSON gateway, `/debug/pprof/*` if asked for |
+//! | client | `/version` `/health` `/livez[/check]` `/readyz[/check]` `/metrics` `/debug/vars`, `/v3/*` for the JSON gateway, `/debug/pprof/*` if asked for |
 //! | metrics | `/health` `/livez[/check]` `/readyz[/check]` `/metrics` |
 //! | peer | `/version` `/members` |
 
@@ -13,6 +13,7 @@ mod health;
 pub(crate) mod members;
 pub mod metrics;
 mod profiles;
+mod vars;
 pub mod version;
 
 use std::sync::Arc;
@@ -50,7 +51,8 @@ pub struct Pages {
 
 /// The paths of a client port, for those whom `access` allows.
 pub fn client_router(view: View, access: Arc<Access>, pages: Pages) -> Router {
-    let mut router = router(view).route("/version", any(version::answer));
+    let variables = any(vars::answer).with_state(view.clone());
+    let mut router = router(view).route("/version", any(version::answer)).route("/debug/vars", variables);
     if pages.has_gateway {
         router =
             router.route("/v3/{*path}", any(gateway::answer)).route("/v3beta/{*path}", any(gateway::answer));

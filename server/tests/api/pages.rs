@@ -62,6 +62,30 @@ fn pages_answer_as_etcds() {
 }
 
 #[test]
+fn debug_vars_are_json_without_the_command_line() {
+    served(async |running| {
+        let got = page(running.client, "GET", "/debug/vars").await;
+        assert_eq!(got.headers["content-type"], "application/json; charset=utf-8");
+        let variables: serde_json::Value = serde_json::from_str(&got.text).expect("JSON");
+        assert_eq!(variables["raft.status"]["lead"], "d2");
+        assert_eq!(variables["raft.status"]["raftState"], "StateLeader");
+        assert!(variables["file_descriptor_limit"].is_u64() && variables.get("cmdline").is_none());
+        assert_eq!(page(running.client, "POST", "/debug/vars").await.status, 405);
+        assert_eq!(page(running.peer, "GET", "/debug/vars").await.status, 404);
+    });
+}
+
+#[test]
+fn the_gateways_status_of_an_empty_store_has_both_sizes() {
+    served(async |running| {
+        let got = page(running.client, "POST", "/v3/maintenance/status").await;
+        let status: serde_json::Value = serde_json::from_str(&got.text).expect("JSON");
+        let size = |field: &str| status[field].as_str().expect(field).parse::<i64>().expect("a number");
+        assert!((1..=size("dbSize")).contains(&size("dbSizeInUse")), "{status}");
+    });
+}
+
+#[test]
 fn metrics_have_etcds_names() {
     served(async |running| {
         page(running.client, "GET", "/readyz").await;

@@ -145,7 +145,7 @@ fn value(name: &str, status: &Status, metrics: &Metrics, member: u64, facts: Fac
         "etcd_server_proposals_failed_total" => count(metrics.proposals_failed),
         "etcd_server_quota_backend_bytes" => signed(facts.quota_bytes),
         "etcd_mvcc_db_total_size_in_bytes" => signed(status.db_size),
-        "etcd_mvcc_db_total_size_in_use_in_bytes" => signed(status.db_size_in_use),
+        "etcd_mvcc_db_total_size_in_use_in_bytes" => signed(size_in_use(status)),
         "etcd_mvcc_put_total" => count(metrics.puts),
         "etcd_mvcc_range_total" => count(metrics.ranges),
         "etcd_mvcc_delete_total" => count(metrics.deletes),
@@ -169,6 +169,12 @@ fn value(name: &str, status: &Status, metrics: &Metrics, member: u64, facts: Fac
         "keelson_raft_log_held_bytes" => count(status.log_held_bytes),
         _ => None,
     }
+}
+
+/// Bytes in use, as `Status` and the metrics report them. The first 4 KiB count as in use for the store's own state, so that it is never 0,
+/// as in etcd: the JSON gateway leaves out a field that is 0, and defragmentation tools divide by this one.
+pub(crate) fn size_in_use(status: &raft::request::Status) -> i64 {
+    status.db_size_in_use.max(status.db_size.min(4096))
 }
 
 #[cfg(test)]
