@@ -95,14 +95,18 @@ fn similar(command: &clap::Command, name: &str) -> Option<String> {
                 .to_owned(),
         );
     }
-    let limit = 1 + name.chars().count() / 4;
-    command
-        .get_arguments()
-        .filter_map(clap::Arg::get_long)
-        .map(|known| (distance(known, name), known))
+    closest(command.get_arguments().filter_map(clap::Arg::get_long), name)
+        .map(|known| format!("did you mean --{known}?"))
+}
+
+/// The known word that `word` may be a misspelling of.
+pub(super) fn closest<'a>(known: impl Iterator<Item = &'a str>, word: &str) -> Option<&'a str> {
+    let limit = 1 + word.chars().count() / 4;
+    known
+        .map(|known| (distance(known, word), known))
         .filter(|(distance, _)| *distance <= limit)
         .min()
-        .map(|(_, known)| format!("did you mean --{known}?"))
+        .map(|(_, known)| known)
 }
 
 /// Number of insertions, deletions and replacements that turn one word into the other.

@@ -1,18 +1,20 @@
 //! The configuration file: YAML, or JSON, which is YAML.
 //!
-//! LAYOUT: one mapping. Keys are the flags' names in any case; a value has the flag's type, durations are whole
-//! nanoseconds, lists of URLs are one text with commas. Four keys hold mappings of their own:
+//! LAYOUT: one mapping. Keys are the flags' names in any case; a value has the flag's type, a duration without a
+//! unit is nanoseconds, lists of URLs are one text with commas. Four keys hold mappings of their own:
 //! `client-transport-security`, `peer-transport-security`, `socket-options` and `discovery-config`, which has more inside.
-//! A key that no flag has is ignored, as by etcd, but not without a warning.
+//! A key that no flag has is ignored, as by etcd, but not without a warning. So is all but the last value of a repeated key.
+
+use std::collections::{BTreeMap, BTreeSet};
 
 use clap::CommandFactory;
-use serde_norway::{Mapping, Value};
 
 use super::error::ConfigError;
 use super::flags::Flags;
 use super::given::{Given, Origin};
 use super::notice::Notice;
-use super::values::{Kind, kind_of};
+use super::values::{Kind, Signed, kind_of};
+use super::yaml::{self, Node};
 
 /// Keys of the mappings inside the file, by the keys that lead there, with the flag that each one is.
 const NESTED: [(&str, &[(&str, &str)]); 7] = [
@@ -75,13 +77,19 @@ const NESTED: [(&str, &[(&str, &str)]); 7] = [
 /// # Errors
 /// [`ConfigError::Invalid`] if it is no mapping, or a value has not the type its flag takes.
 pub(crate) fn settings(text: &str, notices: &mut Vec<Notice>) -> Result<Vec<Given>, ConfigError> {
-    let document: Value = serde_norway::from_str(text).map_err(|error| {
-        ConfigError::invalid(format!("the configuration file is neither YAML nor JSON: {error}"))
+    let document = yaml::parse(text, notices)?;
+    let entries = entries("the configuration file", &document, notices).map_err(|error| {
+        ConfigError::Invalid { message: error.to_string(), hint: yaml::pasted_text_hint(text) }
     })?;
+    if entries.is_empty() {
+        notices.push(Notice::Warning(
+            "the configuration file is empty; all settings have their defaults".to_owned(),
+        ));
+    }
     let mut settings = Vec::new();
-    for (key, value) in &entries("the configuration file", document)? {
-        let name = key.to_ascii_lowercase();
-        if value.is_null() {
+    for (key, value) in &entries {
+        let name = key.trim().to_ascii_lowercase();
+        if *value == Node::Null {
             continue;
         }
         if let Some(flags) = nested_flags(&name) {
@@ -90,6 +98,12 @@ pub(crate) fn settings(text: &str, notices: &mut Vec<Notice>) -> Result<Vec<Give
         }
         match name.as_str() {
             "version" | "config-file" => notices.push(unknown(key)),
+            // etcd validates these on the command line only; its own sample file has a value that it rejects there.
+            "discovery-fallback" | "v2-deprecation" => {
+                notices.push(Notice::Warning(format!(
+                    "{key} in the configuration file is obsolete; it is ignored"
+                )));
+            }
             flag if is_flag(flag) => add(&mut settings, flag, key.clone(), value)?,
             _ => notices.push(unknown(key)),
         }
@@ -98,7 +112,7 @@ pub(crate) fn settings(text: &str, notices: &mut Vec<Notice>) -> Result<Vec<Give
 }
 
 fn unknown(key: &str) -> Notice {
-    Notice::Warning(format!("unknown key {key} in the configuration file; it is ignored"))
+    Notice::Warning(format!("unknown key {} in the configuration file; it is ignored", key.escape_debug()))
 }
 
 fn is_flag(name: &str) -> bool {
@@ -114,13 +128,13 @@ fn add_nested(
     settings: &mut Vec<Given>,
     path: (&str, &str),
     flags: &[(&str, &str)],
-    value: &Value,
+    value: &Node,
     notices: &mut Vec<Notice>,
 ) -> Result<(), ConfigError> {
-    for (key, value) in &entries(path.0, value.clone())? {
-        let name = key.to_ascii_lowercase();
+    for (key, value) in &entries(path.0, value, notices)? {
+        let name = key.trim().to_ascii_lowercase();
         let (deeper, written) = (format!("{}.{name}", path.0), format!("{}.{key}", path.1));
-        if value.is_null() {
+        if *value == Node::Null {
             continue;
         }
         if let Some(inner) = nested_flags(&deeper) {
@@ -135,89 +149,103 @@ fn add_nested(
     Ok(())
 }
 
-/// The entries of a mapping with text for keys; an empty document is an empty mapping.
-fn entries(what: &str, value: Value) -> Result<Vec<(String, Value)>, ConfigError> {
-    let mapping = match value {
-        Value::Null => Mapping::new(),
-        Value::Mapping(mapping) => mapping,
-        other => return Err(wrong_type(what, "a mapping", &other)),
+/// The entries of a mapping, each key once; an empty document is an empty mapping.
+fn entries(what: &str, value: &Node, notices: &mut Vec<Notice>) -> Result<Vec<(String, Node)>, ConfigError> {
+    let mut repeated = Vec::new();
+    let mut entries = match value {
+        Node::Null => Vec::new(),
+        Node::Mapping(entries) => yaml::resolve(entries, &mut repeated),
+        other => return Err(wrong_type(what, "a mapping", other)),
     };
-    mapping
-        .into_iter()
-        .map(|(key, value)| match key {
-            Value::String(key) => Ok((key, value)),
-            other => Err(wrong_type("a key in the configuration file", "text", &other)),
-        })
-        .collect()
+    // Of keys that differ in case only, etcd takes the one that sorts last.
+    let mut spellings = BTreeMap::new();
+    for key in entries.iter().map(|(key, _)| key.clone()).collect::<BTreeSet<_>>() {
+        repeated.extend(spellings.insert(key.to_ascii_lowercase(), key));
+    }
+    entries.retain(|(key, _)| spellings[&key.to_ascii_lowercase()] == *key);
+    for key in repeated {
+        notices.push(Notice::Warning(format!(
+            "key {key} is repeated in {what}; only one value is used, as in etcd"
+        )));
+    }
+    Ok(entries)
 }
 
 /// Adds the setting in the command line's notation.
-fn add(settings: &mut Vec<Given>, flag: &str, key: String, value: &Value) -> Result<(), ConfigError> {
+fn add(settings: &mut Vec<Given>, flag: &str, key: String, value: &Node) -> Result<(), ConfigError> {
     let command = Flags::command();
     let kind = command
         .get_arguments()
         .find(|argument| argument.get_long() == Some(flag))
         .map_or(Kind::Text, kind_of);
     let text = match (kind, value) {
-        (Kind::Switch, Value::Bool(on)) => on.to_string(),
+        (Kind::Switch, Node::Bool(on)) => on.to_string(),
         // YAML 1.1, which etcd reads, has these as booleans; YAML 1.2 as text.
-        (Kind::Switch, Value::String(word)) => match word.to_ascii_lowercase().as_str() {
+        (Kind::Switch, Node::Text(word)) => match word.to_ascii_lowercase().as_str() {
             "yes" | "on" | "y" => "true".to_owned(),
             "no" | "off" | "n" => "false".to_owned(),
             _ => return Err(wrong_type(&key, "true or false", value)),
         },
         (Kind::Switch, _) => return Err(wrong_type(&key, "true or false", value)),
-        (Kind::Number, Value::Number(number)) => {
-            whole(number).ok_or_else(|| wrong_type(&key, "a whole number", value))?
-        }
-        (Kind::Number, _) => return Err(wrong_type(&key, "a number", value)),
-        (Kind::Duration, Value::Number(number)) => {
-            let nanoseconds =
-                whole(number).ok_or_else(|| wrong_type(&key, "a whole number of nanoseconds", value))?;
-            format!("{nanoseconds}ns")
-        }
-        (Kind::Duration, _) => {
-            return Err(wrong_type(&key, "a whole number of nanoseconds (600000000000 for 10m)", value));
-        }
-        (Kind::List, Value::Sequence(items)) => words(&key, items)?,
+        // The flag's parser knows sizes with units, and the numbers of YAML 1.1.
+        (Kind::Number, Node::Text(text)) => whole(value).unwrap_or_else(|| text.clone()),
+        (Kind::Number, _) => whole(value).ok_or_else(|| wrong_type(&key, "a whole number", value))?,
+        (Kind::Duration, _) => match (whole(value), value) {
+            (Some(nanoseconds), _) => format!("{nanoseconds}ns"),
+            (None, Node::Text(text)) => text.clone(),
+            _ => {
+                return Err(wrong_type(&key, "a duration like 10m, or a whole number of nanoseconds", value));
+            }
+        },
+        (Kind::List, Node::List(items)) => words(&key, items)?,
+        (Kind::List | Kind::Text, Node::Text(text)) => text.clone(),
         (Kind::List, _) => return Err(wrong_type(&key, "a list of texts", value)),
-        (Kind::Text, Value::String(text)) => text.clone(),
+        (Kind::Text, Node::Integer(number)) if flag == "auto-compaction-retention" => number.to_string(),
         (Kind::Text, _) => return Err(wrong_type(&key, "text in quotes", value)),
     };
-    settings.push(Given { flag: flag.to_owned(), value: text, origin: Origin::File(key) });
+    // In a file, though not on the command line, etcd takes these for "the default".
+    let is_unset = matches!(
+        (flag, text.as_str()),
+        ("initial-cluster-state" | "log-outputs", "") | ("self-signed-cert-validity", "0")
+    );
+    if !is_unset {
+        settings.push(Given { flag: flag.to_owned(), value: text, origin: Origin::File(key) });
+    }
     Ok(())
 }
 
-/// The number without fraction, as text.
-fn whole(number: &serde_norway::Number) -> Option<String> {
-    if let Some(unsigned) = number.as_u64() {
-        return Some(unsigned.to_string());
+/// The value as a decimal integer, if YAML 1.1 takes it for a number without a fraction.
+fn whole(value: &Node) -> Option<String> {
+    match value {
+        Node::Integer(number) => Some(number.to_string()),
+        // Up to 2^53 a float without fraction is exact.
+        Node::Float(float) => {
+            (float.fract() == 0.0 && float.abs() <= 9_007_199_254_740_992.0).then(|| format!("{float:.0}"))
+        }
+        // Any other number in text was quoted; as a duration, `"5"` hardly means nanoseconds.
+        Node::Text(text) if text.contains('_') || text.starts_with('0') => {
+            text.replace('_', "").parse().ok().map(|Signed(number)| number.to_string())
+        }
+        _ => None,
     }
-    if let Some(signed) = number.as_i64() {
-        return Some(signed.to_string());
-    }
-    let float = number.as_f64()?;
-    // Up to 2^53 a float without fraction is exact.
-    (float.fract() == 0.0 && float.abs() <= 9_007_199_254_740_992.0).then(|| format!("{float:.0}"))
 }
 
-fn words(key: &str, items: &[Value]) -> Result<String, ConfigError> {
-    let texts = items
-        .iter()
-        .map(|item| item.as_str().ok_or_else(|| wrong_type(key, "a list of texts", item)))
-        .collect::<Result<Vec<_>, _>>()?;
-    Ok(texts.join(","))
+fn words(key: &str, items: &[Node]) -> Result<String, ConfigError> {
+    let texts = items.iter().map(|item| match item {
+        Node::Text(text) => Ok(text.as_str()),
+        other => Err(wrong_type(key, "a list of texts", other)),
+    });
+    Ok(texts.collect::<Result<Vec<_>, _>>()?.join(","))
 }
 
-fn wrong_type(what: &str, wanted: &str, got: &Value) -> ConfigError {
+fn wrong_type(what: &str, wanted: &str, got: &Node) -> ConfigError {
     let got = match got {
-        Value::Null => "nothing",
-        Value::Bool(_) => "a boolean",
-        Value::Number(_) => "a number",
-        Value::String(_) => "text",
-        Value::Sequence(_) => "a list",
-        Value::Mapping(_) => "a mapping",
-        Value::Tagged(_) => "a tagged value",
+        Node::Null => "nothing",
+        Node::Bool(_) => "a boolean",
+        Node::Integer(_) | Node::Float(_) => "a number",
+        Node::Text(_) => "text",
+        Node::List(_) => "a list",
+        Node::Mapping(_) => "a mapping",
     };
     ConfigError::invalid(format!("configuration file: {what} must be {wanted}, not {got}"))
 }
@@ -229,7 +257,37 @@ mod tests {
     #[test]
     fn keys_become_flags() {
         for (text, want, warned, why) in [
-            ("", "", 0, "an empty file is all defaults"),
+            ("", "", 1, "an empty file is all defaults"),
+            ("name: a\ndata-dir: /d\nname: b", "data-dir=/d name=b", 1, "the last of a repeated key"),
+            ("name: a\nNAME: b", "name=a", 1, "lower case wins, as in etcd"),
+            ("name: a\nname:", "", 1, "even if it is empty"),
+            (
+                "socket-options: {reuse-port: true}\nsocket-options: {reuse-address: true}",
+                "socket-reuse-address=true",
+                1,
+                "a repeated mapping replaces the first",
+            ),
+            (
+                "client-transport-security: &tls {cert-file: /c, key-file: /k}\npeer-transport-security: {<<: *tls, key-file: /p}",
+                "cert-file=/c key-file=/k peer-cert-file=/c peer-key-file=/p",
+                0,
+                "a merge key",
+            ),
+            ("<<: [{name: a}, {name: b}]", "name=a", 0, "the first merged mapping wins"),
+            ("name: a\n---\nname: b", "name=a", 1, "only the first document"),
+            ("---\nname: a\n---\n", "name=a", 0, "an empty second document"),
+            ("name: !unsafe a", "name=a", 0, "tags are ignored"),
+            ("1: x", "", 1, "a number is an unknown key"),
+            ("name\u{a0}: a", "name=a", 0, "a no-break space is no part of a key"),
+            ("quota-backend-bytes: 8_589_934_592", "quota-backend-bytes=8589934592", 0, "YAML 1.1"),
+            ("election-timeout: 02000", "election-timeout=1024", 0, "octal in YAML 1.1"),
+            ("quota-backend-bytes: 8GiB", "quota-backend-bytes=8GiB", 0, "a size"),
+            ("corrupt-check-time: 5_000_000_000", "corrupt-check-time=5000000000ns", 0, "YAML 1.1"),
+            ("scrub-interval: 7d", "scrub-interval=7d", 0, "a duration with a unit"),
+            ("auto-compaction-retention: 5", "auto-compaction-retention=5", 0, "without quotes"),
+            ("log-outputs: stderr", "log-outputs=stderr", 0, "a list as on the command line"),
+            ("log-outputs: []\ninitial-cluster-state: ''", "", 0, "empty means the default"),
+            ("discovery-fallback: proxy\nv2-deprecation: not-yet", "", 2, "obsolete"),
             ("name: a\ndata-dir: /d", "name=a data-dir=/d", 0, "texts"),
             ("NAME: a", "name=a", 0, "any case"),
             (r#"{"name":"a"}"#, "name=a", 0, "JSON"),
@@ -277,16 +335,16 @@ mod tests {
         for (text, want) in [
             ("[1, 2]", "must be a mapping, not a list"),
             ("name: x\n foo: [", "neither YAML nor JSON"),
-            ("1: x", "must be text"),
+            ("```yaml\nname: a\n```", "line 1 is a Markdown code fence"),
+            ("name:\u{a0}a\ndata-dir: /d", "line 1 has a no-break space"),
+            ("name:\u{a0}a", "line 1 has a no-break space"),
+            ("socket-options:\n\treuse-port: true", "line 2 is indented with a tab"),
             ("name: 5", "name must be text in quotes, not a number"),
-            ("election-timeout: abc", "election-timeout must be a number, not text"),
             ("election-timeout: 1.5", "whole number"),
-            ("watch-progress-notify-interval: 10m", "nanoseconds (600000000000 for 10m), not text"),
+            ("watch-progress-notify-interval: 0.5", "a duration like 10m"),
             ("pre-vote: \"false\"", "pre-vote must be true or false, not text"),
             ("pre-vote: 1", "pre-vote must be true or false, not a number"),
-            ("log-outputs: stderr", "log-outputs must be a list of texts, not text"),
             ("log-outputs: [1]", "log-outputs must be a list of texts"),
-            ("auto-compaction-retention: 5", "must be text in quotes"),
             ("feature-gates: {InitialCorruptCheck: true}", "must be text in quotes, not a mapping"),
             ("peer-transport-security: 3", "peer-transport-security must be a mapping"),
         ] {

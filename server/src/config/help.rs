@@ -6,16 +6,30 @@ use clap::CommandFactory;
 
 use super::environment::variable_of;
 use super::flags::Flags;
-use super::support::{Support, support_of};
+use super::support::no_effect_reason;
 
 /// What is printed after an error in the command line.
 pub(crate) const USAGE: &str = "\
 Usage: keelson [flags]
 
   keelson --name NAME --data-dir DIR   start a member
-  keelson check DIR, inspect DIR       is a data directory whole, what is in it
-  keelson --help                       list all flags
+  keelson COMMAND [flags]              run a command, such as backup or check
+  keelson --help                       list all commands and flags
   keelson --version                    print the version";
+
+/// The subcommands of the binary, each with a line of help.
+pub const COMMANDS: &[(&str, &str)] = &[
+    ("backup", "Back up a running member, incrementally"),
+    ("restore", "Create a data directory from a backup, as of any revision or time; or restore some keys"),
+    ("import", "Create a data directory from an etcd snapshot or data directory"),
+    ("migrate", "Create a data directory from a running etcd"),
+    ("mirror", "Replicate a running cluster to an etcd"),
+    ("diff", "List the keys that changed between two revisions"),
+    ("ranges", "Show or change which raft group owns which keys"),
+    ("groups", "Show raft groups and their leaders, or change them"),
+    ("check", "Check a data directory that is not in use for corruption"),
+    ("inspect", "Show what a data directory that is not in use contains"),
+];
 
 /// The release of etcd whose API and flags this is.
 pub const ETCD_VERSION: &str = "3.7.3";
@@ -34,17 +48,22 @@ pub(crate) fn version() -> String {
 
 const INTRODUCTION: &str = "\
 Start a member:  keelson --name NAME --data-dir /var/lib/keelson
-Look at the data directory of one that does not run:  keelson check DIR, keelson inspect DIR
 
 It then serves etcd's API on http://localhost:2379, for this machine alone. Flags are those of etcd; -name x, --name x
 and --name=x are the same, a switch takes its value after = only. The variable ETCD_DATA_DIR stands for --data-dir, and
 so on; in the last section variables begin with KEELSON_. A flag wins over its variable. With --config-file, only the
-file counts.
+file counts. Sizes take units (8GiB, 16Mi, 1.5GB), durations are written as 500ms, 1h30m or 7d.
+
+Commands (keelson help COMMAND shows the flags of each):
 ";
 
 /// The text of `--help`.
 pub(crate) fn help() -> String {
     let mut text = INTRODUCTION.to_owned();
+    for (name, about) in COMMANDS {
+        // Writing to a String cannot fail.
+        let _ = writeln!(text, "  {name:<10}{about}");
+    }
     let command = Flags::command();
     let mut sections: Vec<&str> = Vec::new();
     for section in command.get_arguments().filter_map(clap::Arg::get_help_heading) {
@@ -74,14 +93,8 @@ fn describe(text: &mut String, argument: &clap::Arg) {
     if !words.ends_with('.') {
         words.push('.');
     }
-    match support_of(flag) {
-        Some(Support::Refused(reason)) => {
-            let _ = write!(words, " Refused when set: {reason}.");
-        }
-        Some(Support::NoEffect(reason)) => {
-            let _ = write!(words, " Accepted without effect: {reason}.");
-        }
-        None => {}
+    if let Some(reason) = no_effect_reason(flag) {
+        let _ = write!(words, " Accepted without effect: {reason}.");
     }
     if let Some(variable) = variable_of(argument).filter(|variable| variable.starts_with("KEELSON_")) {
         let _ = write!(words, " [{variable}]");

@@ -1,7 +1,7 @@
 //! Configuration: etcd's flags, `ETCD_*` variables and configuration file, turned into one typed [`Config`].
 //!
-//! READING ORDER: `values` and `url` (texts to values), `flags` (all names), `given` (values with where they were
-//! written), `argv`, `environment` and `file` (the three sources), `support` (what is refused), `addresses`, `discovery`, `tls` and
+//! READING ORDER: `values`, `size` and `url` (texts to values), `flags` (all names), `given` (values with where they were
+//! written), `argv`, `environment` and `file` with `yaml` (the three sources), `support` (what has no effect), `addresses`, `discovery`, `tls` and
 //! `validate` (rules between values), `settings` (the result), `notice` (what is told of it), `bootstrap` and `ids` (a
 //! first start), `help`.
 //!
@@ -30,11 +30,13 @@ mod host;
 pub mod ids;
 mod notice;
 mod settings;
+mod size;
 mod support;
 mod tls;
 mod url;
 mod validate;
 mod values;
+mod yaml;
 
 use std::ffi::OsString;
 use std::net::IpAddr;
@@ -46,9 +48,10 @@ pub(crate) use bootstrap::parse_members;
 pub use error::ConfigError;
 pub use flags::ClusterState;
 pub use gates::FeatureGates;
-pub use help::{ETCD_VERSION, KEELSON_VERSION};
+pub use help::{COMMANDS, ETCD_VERSION, KEELSON_VERSION};
 pub use notice::Notice;
 pub use settings::{AutoCompaction, Config, InitialMember, MetricsDetail};
+pub use size::parse_size;
 pub use url::{Encryption, ListenUrl, Place, Scheme, Url};
 pub(crate) use values::GoDuration;
 pub use values::ValueError;
@@ -90,9 +93,10 @@ fn load_on(
             reason: "Keelson has no such command; etcd's own works in front of it".to_owned(),
         });
     }
+    let args_are_help = args == ["help"];
     let line = argv::split(args.into_iter())?;
     let flags = given::parse(&line.given)?;
-    if line.help {
+    if line.help || args_are_help {
         return Ok(Invocation::Help(help::help()));
     }
     if let Some(word) = line.stray {
@@ -108,8 +112,7 @@ fn load_on(
     let given = match &file {
         Some(path) => {
             notices.push(Notice::LoadedFile(path.clone()));
-            let text = std::fs::read_to_string(path)
-                .map_err(|source| ConfigError::File { path: path.clone(), source })?;
+            let text = yaml::read(path).map_err(|source| ConfigError::File { path: path.clone(), source })?;
             file::settings(&text, &mut notices)?
         }
         None => {
@@ -136,10 +139,21 @@ fn config_file(flag: String, variables: &environment::Variables) -> Option<PathB
 fn stray(word: &str, before: &[given::Given]) -> ConfigError {
     let message = format!("{word:?} is not a valid flag");
     match before.last() {
+        Some(_) if COMMANDS.iter().any(|(name, _)| *name == word) => {
+            ConfigError::invalid_with_hint(message, format!("a command comes first: keelson {word} [flags]"))
+        }
         Some(one) if one.value == "true" && word.parse::<values::Switch>().is_ok() => {
             ConfigError::invalid_with_hint(message, format!("write --{}={word}", one.flag))
         }
-        _ => ConfigError::invalid(message),
+        Some(_) => ConfigError::invalid(message),
+        None => {
+            let commands = COMMANDS.iter().map(|(name, _)| *name).chain(["help", "--version"]);
+            let hint = match argv::closest(commands, &word.to_lowercase()) {
+                Some(command) => format!("did you mean `keelson {command}`?"),
+                None => "`keelson help` lists the commands".to_owned(),
+            };
+            ConfigError::invalid_with_hint(format!("{message} or command"), hint)
+        }
     }
 }
 

@@ -26,6 +26,8 @@ pub struct Config {
     pub name: String,
     /// Where data lives. Need not exist yet.
     pub data_dir: PathBuf,
+    /// Keep the memory of the process out of swap.
+    pub memory_mlock: bool,
 
     /// For gRPC, and for HTTP too unless `listen_client_http_urls` has any. Never empty.
     pub listen_client_urls: Vec<ListenUrl>,

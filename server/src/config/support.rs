@@ -1,81 +1,67 @@
-//! What Keelson does not do, flag by flag.
+//! The flags of etcd that have no effect in Keelson.
 //!
-//! A flag that is not in the table works. One that asks for something Keelson lacks is refused when it is set to
-//! anything but its default, if a member that ignored it would be less safe, less durable or elsewhere than its
-//! operator believes. One that tunes a part Keelson does not have is accepted; set to anything but its default, it earns
-//! a warning. Help shows this table's words, so there is no second list.
+//! A flag that is not in the table works. One that is, is accepted; set to anything but its default, it earns a warning.
+//! No flag belongs here if ignoring it would lose data or let someone in. Help shows this table's words, so there is no
+//! second list.
 
 use clap::CommandFactory;
 
-use super::error::ConfigError;
 use super::flags::Flags;
 use super::given::Given;
 use super::notice::Notice;
 use super::values::{Kind, Switch, kind_of};
 
-/// How far a flag is supported.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Support {
-    /// Refused unless it has its default.
-    Refused(&'static str),
-    /// Accepted; it changes nothing.
-    NoEffect(&'static str),
-}
-
-use Support::{NoEffect, Refused};
-
-const NO_CALLS: Support = NoEffect("a member does not call itself");
-const ONE_ATTEMPT: Support = NoEffect("connections to a discovery service have limits of their own");
-const ONLY_ETCD_FILES: Support = NoEffect("Keelson has no such files");
-const ONLY_BBOLT: Support = NoEffect("Keelson has no bbolt database");
-const OWN_LIMITS: Support = NoEffect("connections between members have limits of their own");
-const NO_BATCHES: Support = NoEffect("compaction removes old versions in the engine's own merges");
+const NO_CALLS: &str = "a member does not call itself";
+const ONE_ATTEMPT: &str = "connections to a discovery service have limits of their own";
+const ONLY_ETCD_FILES: &str = "Keelson has no such files";
+const ONLY_BBOLT: &str = "Keelson has no bbolt database";
+const OWN_LIMITS: &str = "connections between members have limits of their own";
+const NO_BATCHES: &str = "compaction removes old versions in the engine's own merges";
 
 /// Every flag that does not simply work.
-const TABLE: &[(&str, Support)] = &[
+const TABLE: &[(&str, &str)] = &[
     // Member
-    ("wal-dir", Refused("Keelson keeps its log in the data directory; put --data-dir on the fast disk")),
-    ("snapshot-count", NoEffect("Keelson reclaims its log by bytes")),
-    ("initial-election-tick-advance", NoEffect("a single member elects itself at once")),
+    (
+        "wal-dir",
+        "the log is also the value store and stays in the data directory; put --data-dir on the fast disk",
+    ),
+    ("snapshot-count", "Keelson reclaims its log by bytes"),
+    ("initial-election-tick-advance", "a single member elects itself at once"),
     ("max-snapshots", ONLY_ETCD_FILES),
     ("max-wals", ONLY_ETCD_FILES),
-    ("memory-mlock", Refused("locking memory is not supported yet; turn swap off instead")),
     ("backend-bbolt-freelist-type", ONLY_BBOLT),
     ("backend-batch-interval", ONLY_BBOLT),
     ("backend-batch-limit", ONLY_BBOLT),
-    ("socket-reuse-address", NoEffect("SO_REUSEADDR is always set")),
+    ("socket-reuse-address", "SO_REUSEADDR is always set"),
     ("raft-read-timeout", OWN_LIMITS),
     ("raft-write-timeout", OWN_LIMITS),
     // Clustering
     ("discovery-dial-timeout", ONE_ATTEMPT),
     ("discovery-keepalive-time", ONE_ATTEMPT),
     ("discovery-keepalive-timeout", ONE_ATTEMPT),
-    ("pre-vote", NoEffect("elections always ask before they vote")),
-    ("v2-deprecation", NoEffect("there is no version 2 store")),
+    ("pre-vote", "elections always ask before they vote"),
+    ("v2-deprecation", "there is no version 2 store"),
     // Security
     ("client-cert-file", NO_CALLS),
     ("client-key-file", NO_CALLS),
     // Features
-    ("compact-hash-check-time", NoEffect("members are compared every --compare-interval")),
+    ("compact-hash-check-time", "members are compared every --compare-interval"),
     ("compaction-batch-limit", NO_BATCHES),
     ("compaction-sleep-interval", NO_BATCHES),
-    ("downgrade-check-time", NoEffect("no downgrade ever begins")),
-    ("bootstrap-defrag-threshold-megabytes", NoEffect("there is nothing to defragment")),
-    ("snapshot-catchup-entries", NoEffect("the log is kept for members by bytes: --kept-log-bytes")),
+    ("downgrade-check-time", "no downgrade ever begins"),
+    ("bootstrap-defrag-threshold-megabytes", "there is nothing to defragment"),
+    ("snapshot-catchup-entries", "the log is kept for members by bytes: --kept-log-bytes"),
     // Unsafe
-    ("unsafe-no-fsync", Refused("Keelson always syncs before it acknowledges; leave it out")),
+    ("unsafe-no-fsync", "Keelson always syncs before it acknowledges"),
 ];
 
-/// How far `flag` is supported; `None` if it simply works.
-pub(crate) fn support_of(flag: &str) -> Option<Support> {
-    TABLE.iter().find(|(known, _)| *known == flag).map(|(_, support)| *support)
+/// Why `flag` has no effect; `None` if it works.
+pub(crate) fn no_effect_reason(flag: &str) -> Option<&'static str> {
+    TABLE.iter().find(|(known, _)| *known == flag).map(|(_, reason)| *reason)
 }
 
-/// Goes through all settings: refuses, or warns about those without effect.
-///
-/// # Errors
-/// [`ConfigError::Unsupported`] for the first setting that is refused.
-pub(crate) fn check(given: &[Given], notices: &mut Vec<Notice>) -> Result<(), ConfigError> {
+/// Warns about each setting without effect.
+pub(crate) fn warn(given: &[Given], notices: &mut Vec<Notice>) {
     let command = Flags::command();
     for (position, one) in given.iter().enumerate() {
         let overridden = given[position + 1..].iter().any(|later| later.flag == one.flag);
@@ -86,17 +72,10 @@ pub(crate) fn check(given: &[Given], notices: &mut Vec<Notice>) -> Result<(), Co
         if is_default(argument, &one.value) {
             continue;
         }
-        match support_of(&one.flag) {
-            Some(Refused(reason)) => {
-                return Err(ConfigError::Unsupported { setting: one.setting(), reason: reason.to_owned() });
-            }
-            Some(NoEffect(reason)) => {
-                notices.push(Notice::Warning(format!("{} has no effect: {reason}", one.setting())));
-            }
-            None => {}
+        if let Some(reason) = no_effect_reason(&one.flag) {
+            notices.push(Notice::Warning(format!("{} has no effect: {reason}", one.setting())));
         }
     }
-    Ok(())
 }
 
 fn is_default(argument: &clap::Arg, value: &str) -> bool {
@@ -127,30 +106,26 @@ mod tests {
     }
 
     #[test]
-    fn defaults_pass_and_the_rest_is_refused_or_warned_about() {
-        let one = |flag: &str, value: &str| Given {
-            flag: flag.into(),
-            value: value.into(),
-            origin: Origin::CommandLine,
-        };
-        for (flag, value, refused, warned, why) in [
-            ("memory-mlock", "false", false, false, "its default"),
-            ("memory-mlock", "F", false, false, "its default in other words"),
-            ("memory-mlock", "true", true, false, "secrets would be swapped out in silence"),
-            ("wal-dir", "", false, false, "asks for nothing"),
-            ("wal-dir", "/w", true, false, "the log would be elsewhere"),
-            ("snapshot-count", "10000", false, false, "its default"),
-            ("snapshot-count", "5", false, true, "nothing to tune"),
-            ("unsafe-no-fsync", "true", true, false, "a benchmark would be misled"),
-            ("name", "x", false, false, "works"),
+    fn only_settings_that_differ_from_the_default_are_warned_about() {
+        for (flag, values, warned, why) in [
+            ("unsafe-no-fsync", &["false"][..], false, "its default"),
+            ("unsafe-no-fsync", &["F"], false, "its default in other words"),
+            ("unsafe-no-fsync", &["true"], true, "a benchmark would be misled"),
+            ("unsafe-no-fsync", &["true", "false"], false, "the last one counts"),
+            ("wal-dir", &[""], false, "asks for nothing"),
+            ("wal-dir", &["/w"], true, "the log is elsewhere"),
+            ("snapshot-count", &["10000"], false, "its default"),
+            ("snapshot-count", &["5"], true, "nothing to tune"),
+            ("name", &["x"], false, "works"),
         ] {
+            let one = |value: &&str| Given {
+                flag: flag.into(),
+                value: (*value).into(),
+                origin: Origin::CommandLine,
+            };
             let mut notices = Vec::new();
-            let result = check(&[one(flag, value)], &mut notices);
-            assert_eq!(result.is_err(), refused, "--{flag}={value}: {why}");
-            assert_eq!(!notices.is_empty(), warned, "--{flag}={value}: {why}");
+            warn(&values.iter().map(one).collect::<Vec<_>>(), &mut notices);
+            assert_eq!(!notices.is_empty(), warned, "--{flag}={values:?}: {why}");
         }
-        let mut notices = Vec::new();
-        check(&[one("memory-mlock", "true"), one("memory-mlock", "false")], &mut notices)
-            .expect("the last one counts");
     }
 }

@@ -43,7 +43,7 @@ pub(crate) fn validate(
     let log = log_config(&flags.logging, given, &mut notices)?;
     let discovery = discovery::discovery(&flags.clustering, given)?;
     tls::protocol(&flags, given)?;
-    support::check(given, &mut notices)?;
+    support::warn(given, &mut notices);
     check_timers(&flags.member, given)?;
     check_gates(flags.features.feature_gates, &mut notices)?;
     if flags.features.compact_hash_check_time.nanoseconds <= 0 {
@@ -56,7 +56,7 @@ pub(crate) fn validate(
             ),
         ));
     }
-    let auto_compaction = auto_compaction(&flags.clustering, given)?;
+    let auto_compaction = auto_compaction(&flags.clustering, given, &mut notices)?;
     let jwt = auth_token::jwt(&flags.auth.auth_token, given, &mut notices)?;
     warn(&flags, given, &mut notices);
 
@@ -85,6 +85,7 @@ pub(crate) fn validate(
         traces,
         has_profiles: flags.monitoring.enable_pprof.0,
         data_dir,
+        memory_mlock: flags.member.memory_mlock.0,
         listen_client_urls: addresses.listen_client,
         listen_client_http_urls: addresses.listen_client_http,
         listen_metrics_urls: addresses.listen_metrics,
@@ -100,15 +101,14 @@ pub(crate) fn validate(
         initial_cluster_token: token,
         strict_reconfig_check: flags.clustering.strict_reconfig_check.0,
         force_new_cluster: flags.unsafety.force_new_cluster.0,
-        max_learners: usize::try_from(flags.clustering.max_learners.0)
-            .map_err(|_| broken_rule(given, "max-learners", "--max-learners must be >=0".to_owned()))?,
+        max_learners: usize::try_from(flags.clustering.max_learners.0).unwrap_or(0),
         heartbeat_interval_ms: flags.member.heartbeat_interval.0,
         election_timeout_ms: flags.member.election_timeout.0,
         snapshot_count: flags.member.snapshot_count.0,
         snapshot_catchup_entries: flags.features.snapshot_catchup_entries.0,
         quota_backend_bytes: flags.member.quota_backend_bytes.0,
-        max_txn_ops: size(flags.member.max_txn_ops),
-        max_request_bytes: size(flags.member.max_request_bytes),
+        max_txn_ops: size(flags.member.max_txn_ops.0),
+        max_request_bytes: size(flags.member.max_request_bytes.0),
         max_concurrent_streams: flags.member.max_concurrent_streams.0,
         grpc_keepalive_interval: unless_zero(flags.member.grpc_keepalive_interval),
         grpc_keepalive_timeout: unless_zero(flags.member.grpc_keepalive_timeout),
@@ -138,7 +138,7 @@ pub(crate) fn validate(
         block_cache_bytes: flags.own.block_cache_bytes.0,
         memtable_bytes: at_least(flags.own.memtable_bytes.0, 1 << 16, given, "memtable-bytes")?,
         log_tail_bytes: flags.own.log_tail_bytes.0,
-        answer_memory_bytes: size(flags.own.answer_memory_bytes),
+        answer_memory_bytes: size(flags.own.answer_memory_bytes.0),
         kept_log_bytes: flags.own.kept_log_bytes.0,
         raft_groups: raft_groups(flags.own.raft_groups.0, given)?,
         raft_boundaries: raft_boundaries(flags.own.raft_boundaries.0),
@@ -191,14 +191,6 @@ fn log_config(
             "" => {
                 return Err(broken_rule(given, OUTPUTS, "--log-outputs must not be empty".to_owned()));
             }
-            "systemd/journal" => {
-                return Err(ConfigError::Unsupported {
-                    setting: format!("{}={target}", setting_of(given, OUTPUTS)),
-                    reason:
-                        "writing to the journal's socket is not supported; systemd keeps what goes to stderr"
-                            .to_owned(),
-                });
-            }
             path => Output::File(path.to_owned()),
         };
         if !outputs.contains(&output) {
@@ -222,7 +214,8 @@ fn rotation(
     notices: &mut Vec<Notice>,
 ) -> Result<Option<Rotation>, ConfigError> {
     const SETTINGS: &str = "log-rotation-config-json";
-    let files = outputs.iter().filter(|output| matches!(output, Output::File(_))).count();
+    let files =
+        outputs.iter().filter(|output| matches!(output, Output::File(_)) && !output.is_journal()).count();
     if files > 1 || files == 0 && outputs.len() == 1 {
         return Err(broken_rule(
             given,
@@ -308,7 +301,11 @@ fn check_gates(gates: FeatureGates, notices: &mut Vec<Notice>) -> Result<(), Con
     Ok(())
 }
 
-fn auto_compaction(flags: &ClusteringFlags, given: &[Given]) -> Result<AutoCompaction, ConfigError> {
+fn auto_compaction(
+    flags: &ClusteringFlags,
+    given: &[Given],
+    notices: &mut Vec<Notice>,
+) -> Result<AutoCompaction, ConfigError> {
     const RETENTION: &str = "auto-compaction-retention";
     const MODE: &str = "auto-compaction-mode";
     let retention = match flags.auto_compaction_retention.as_str() {
@@ -322,7 +319,18 @@ fn auto_compaction(flags: &ClusteringFlags, given: &[Given]) -> Result<AutoCompa
         "revision" => match retention.parse::<i64>() {
             Ok(0) => Ok(AutoCompaction::Off),
             Ok(revisions) if revisions > 0 => Ok(AutoCompaction::Revisions(revisions)),
-            _ => Err(malformed("a number of revisions, as --auto-compaction-mode=revision wants")),
+            // etcd takes the nanoseconds of a duration for a number of revisions.
+            _ => match retention.parse().map(|duration: GoDuration| duration.nanoseconds) {
+                Ok(0) => Ok(AutoCompaction::Off),
+                Ok(revisions) if revisions > 0 => {
+                    notices.push(warning(format!(
+                        "--{RETENTION}={retention} keeps {revisions} revisions with --{MODE}=revision; \
+                         set --{MODE}=periodic to keep a time"
+                    )));
+                    Ok(AutoCompaction::Revisions(revisions))
+                }
+                _ => Err(malformed("a number of revisions, as --auto-compaction-mode=revision wants")),
+            },
         },
         "periodic" => {
             let time = match retention.parse::<u64>() {
@@ -463,7 +471,7 @@ fn raft_boundaries(given: Vec<String>) -> Vec<String> {
 }
 
 /// A limit as a size in memory: what does not fit an address is no limit.
-fn size(Whole(value): Whole) -> usize {
+fn size(value: u64) -> usize {
     usize::try_from(value).unwrap_or(usize::MAX)
 }
 

@@ -10,6 +10,8 @@ use std::fmt;
 use std::str::FromStr;
 use std::time::Duration;
 
+use super::size::{SignedSize, Size};
+
 /// Why a text is not a value of the type asked for. The flag's name is added by whoever knows it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ValueError(String);
@@ -34,9 +36,9 @@ impl std::error::Error for ValueError {}
 pub(crate) enum Kind {
     /// true or false; the bare flag means true.
     Switch,
-    /// An integer.
+    /// An integer, or a size.
     Number,
-    /// A duration: `100ms` on the command line, whole nanoseconds in a file.
+    /// A duration: `100ms`; a file may have whole nanoseconds instead.
     Duration,
     /// A list that a file writes as a YAML list, and the command line with commas.
     List,
@@ -52,6 +54,9 @@ pub(crate) fn kind_of(argument: &clap::Arg) -> Kind {
     } else if parsed == TypeId::of::<Whole>()
         || parsed == TypeId::of::<Whole32>()
         || parsed == TypeId::of::<Signed>()
+        || [TypeId::of::<Size>(), TypeId::of::<Size<u32>>(), TypeId::of::<SignedSize>()]
+            .iter()
+            .any(|size| parsed == *size)
     {
         Kind::Number
     } else if parsed == TypeId::of::<GoDuration>() {
@@ -162,7 +167,7 @@ fn magnitude(text: &str) -> Result<u64, ValueError> {
     Ok(value)
 }
 
-/// A duration in Go's notation: `300ms`, `1m30s`, `1.5h`, `-2s`, `0`.
+/// A duration in Go's notation: `300ms`, `1m30s`, `1.5h`, `-2s`, `0`; and with days of 24 hours, which Go lacks: `7d`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct GoDuration {
     /// May be negative, as in Go; most flags then mean "never".
@@ -218,7 +223,7 @@ impl fmt::Display for GoDuration {
 }
 
 /// Units of a Go duration with their nanoseconds; a unit that another one starts with comes after it.
-const UNITS: [(&str, u64); 8] = [
+const UNITS: [(&str, u64); 9] = [
     ("ns", 1),
     ("us", 1_000),
     ("µs", 1_000),
@@ -227,13 +232,14 @@ const UNITS: [(&str, u64); 8] = [
     ("s", 1_000_000_000),
     ("m", 60_000_000_000),
     ("h", 3_600_000_000_000),
+    ("d", 86_400_000_000_000),
 ];
 
 impl FromStr for GoDuration {
     type Err = ValueError;
 
     fn from_str(text: &str) -> Result<Self, ValueError> {
-        let malformed = || ValueError::new("not a duration: write 300ms, 10s, 1m30s or 2h");
+        let malformed = || ValueError::new("not a duration: write 300ms, 10s, 1m30s, 2h or 7d");
         let out_of_range = || ValueError::new("duration out of range");
         let (negative, mut rest) = split_sign(text);
         if rest == "0" {
@@ -345,7 +351,7 @@ mod tests {
             ("5µs", Some(5_000), "micro sign"),
             ("5μs", Some(5_000), "Greek mu"),
             ("10", None, "a unit is needed"),
-            ("1d", None, "no days in Go"),
+            ("1d12h", Some(129_600_000_000_000), "days, which Go lacks"),
             ("", None, "empty"),
             ("-", None, "sign alone"),
             (".s", None, "point alone"),

@@ -59,6 +59,15 @@ pub(super) fn line(format: Format, clock: &impl FormatTime, event: &Event<'_>) -
     }
 }
 
+/// The level of a line that [`line()`] made, in either format.
+pub(super) fn level_of(line: &[u8]) -> &[u8] {
+    let level = match line.strip_prefix(b"{\"level\":\"") {
+        Some(rest) => rest.split(|byte| *byte == b'"').next(),
+        None => line.split(|byte| *byte == b'\t').nth(1),
+    };
+    level.unwrap_or_default()
+}
+
 /// File and line, the file without the directories of whoever built the program.
 fn caller(metadata: &Metadata<'_>) -> String {
     let file = metadata.file().unwrap_or(metadata.target());

@@ -1,6 +1,7 @@
 //! The log: one line per event, in the form of etcd's zap logger, so that what reads etcd's logs reads these.
 //!
-//! READING ORDER: `line` (an event as text), `time` (and its time), `rotation` (files that are put aside), then levels, forms and outputs here.
+//! READING ORDER: `line` (an event as text), `time` (and its time), `rotation` (files that are put aside), `journal` (systemd's),
+//! then levels, forms and outputs here.
 //!
 //! Does not know: who logs, or what. Lines are written where they arise and in one piece; nothing is buffered, so the last
 //! line before a crash is there.
@@ -10,6 +11,7 @@
 //! * Other people's crates are heard from `warn` up only; at `info` they would drown ours.
 //! * A failing output never stops the member: its lines are lost.
 
+mod journal;
 mod line;
 mod rotation;
 mod time;
@@ -29,6 +31,7 @@ use tracing_subscriber::layer::{Context, Layer, SubscriberExt};
 use crate::clock;
 use crate::config::{ConfigError, ValueError};
 
+use journal::Journal;
 use rotation::RotatingFile;
 pub use rotation::Rotation;
 pub(crate) use time::time_text;
@@ -98,8 +101,16 @@ pub enum Output {
     Stderr,
     /// Standard output.
     Stdout,
-    /// A file, created if need be, appended to.
+    /// A file, created if need be, appended to. As in etcd, the name `systemd/journal` is reserved for the journal.
     File(String),
+}
+
+impl Output {
+    /// Whether it is the systemd journal.
+    #[must_use]
+    pub fn is_journal(&self) -> bool {
+        matches!(self, Output::File(name) if name == "systemd/journal")
+    }
 }
 
 /// How to log.
@@ -142,6 +153,13 @@ pub fn init(config: &LogConfig) -> Result<Guard, ConfigError> {
         sinks.push(match output {
             Output::Stderr => Box::new(io::stderr()),
             Output::Stdout => Box::new(io::stdout()),
+            Output::File(name) if output.is_journal() => {
+                let has_stderr = config.outputs.contains(&Output::Stderr);
+                let fallback: Box<dyn Write + Send> =
+                    if has_stderr { Box::new(io::sink()) } else { Box::new(io::stderr()) };
+                let journal = Journal::open(Path::new(journal::SOCKET), fallback);
+                Box::new(journal.map_err(|source| ConfigError::Log { output: name.clone(), source })?)
+            }
             Output::File(path) => open(path, config.rotation.as_ref())
                 .map_err(|source| ConfigError::Log { output: path.clone(), source })?,
         });
@@ -152,6 +170,11 @@ pub fn init(config: &LogConfig) -> Result<Guard, ConfigError> {
         output: "the process".to_owned(),
         source: io::Error::new(io::ErrorKind::AlreadyExists, error),
     })?;
+    if config.outputs.iter().any(Output::is_journal)
+        && let Err(error) = journal::check(Path::new(journal::SOCKET))
+    {
+        tracing::warn!(%error, socket = journal::SOCKET, "the systemd journal is unavailable; logging to stderr");
+    }
     Ok(Guard { sinks })
 }
 

@@ -2,7 +2,8 @@
 //!
 //! READING ORDER
 //! 1. `settings`: what a server is started with.
-//! 2. `data_dir`: whose the directory is; `listener`: where it listens; `room`: for how many; `notify`: whom it tells that it is ready.
+//! 2. `data_dir`: whose the directory is; `listener`: where it listens; `room`: for how many; `notify`: whom it tells that it is ready;
+//!    `mlock`: keeping memory out of swap.
 //! 3. `front`: one request of one connection: to a gRPC service or to HTTP; `metadata`: what is kept of its headers;
 //!    `deadline`: when it must have ended; `unread`: what is left of its body; `slow`: whether it took too long,
 //!    with `tap`, `rows` and `describe`: what passed, in words; `traced`: its span, if somebody traces it; `audit`: whether it
@@ -48,6 +49,7 @@ mod life;
 mod listener;
 mod member;
 mod metadata;
+mod mlock;
 mod notify;
 mod peers;
 mod permissions;
@@ -199,6 +201,9 @@ fn join(thread: std::thread::JoinHandle<Result<(), ServeError>>) -> Result<(), S
 /// As [`Server::start`] and [`Server::wait`].
 pub fn run(config: &Config, release_memory: fn()) -> Result<(), ServeError> {
     room::open_all_files();
+    if config.memory_mlock {
+        mlock::lock_memory();
+    }
     let found = discover(config)?;
     let settings = Settings::from_config(found.as_ref().unwrap_or(config))?;
     let traces = settings.traces.clone();

@@ -236,6 +236,19 @@ fn web_sockets_need_room_too() {
     running.end("TERM");
 }
 
+#[test]
+fn memory_is_locked_or_the_log_says_what_is_missing() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let client = port();
+    let (running, lines) = Running::ready(keelson(&member(dir.path(), client, port())).arg("--memory-mlock"));
+    assert_eq!(get(client, "/health"), 200);
+    let status = std::fs::read_to_string(format!("/proc/{}/status", running.id())).expect("Linux has it");
+    let locked = status.lines().find_map(|line| line.strip_prefix("VmLck:")).expect("it is listed");
+    // Which of the two depends on the privileges of the tests.
+    lines.find(if locked.trim() == "0 kB" { "LimitMEMLOCK=infinity" } else { "locked the memory" });
+    running.end("TERM");
+}
+
 /// A copy of a large store takes its time, and nobody must end the member for that.
 #[test]
 #[expect(clippy::disallowed_methods, reason = "the other member is beside the test")]

@@ -8,7 +8,7 @@ pub(crate) struct LoggingFlags {
     /// The logger; only 'zap', whose lines Keelson writes.
     #[arg(long, default_value = "zap")]
     pub(crate) logger: String,
-    /// Where lines go, separated by commas: 'default' or 'stderr', 'stdout', paths of files to append to.
+    /// Where lines go, separated by commas: 'default' or 'stderr', 'stdout', 'systemd/journal', paths of files to append to.
     #[arg(long, default_value = "default")]
     pub(crate) log_outputs: Words,
     /// Least severe level to write: debug, info, warn, error, panic or fatal.

@@ -1,5 +1,6 @@
 //! Section Member: names, listeners, timers, limits.
 
+use crate::config::size::{SignedSize, Size};
 use crate::config::url::UrlList;
 use crate::config::values::{GoDuration, Signed, Switch, Whole, Whole32};
 
@@ -43,13 +44,13 @@ pub(crate) struct MemberFlags {
     /// Number of write-ahead log files etcd keeps.
     #[arg(long, default_value = "5")]
     pub(crate) max_wals: Whole,
-    /// Lock the process's memory in RAM.
+    /// Lock the process's memory in RAM; needs CAP_IPC_LOCK or an unlimited RLIMIT_MEMLOCK.
     #[arg(long, default_value = "false")]
     pub(crate) memory_mlock: Switch,
     /// Bytes of data above which the member raises the NOSPACE alarm and takes only deletes and compactions; 0 means
     /// 2 GiB, below 0 no limit.
     #[arg(long, default_value = "0")]
-    pub(crate) quota_backend_bytes: Signed,
+    pub(crate) quota_backend_bytes: SignedSize,
     /// Kind of free list in etcd's bbolt database.
     #[arg(long, default_value = "")]
     pub(crate) backend_bbolt_freelist_type: String,
@@ -64,7 +65,7 @@ pub(crate) struct MemberFlags {
     pub(crate) max_txn_ops: Whole,
     /// Most bytes of a client's request.
     #[arg(long, default_value = "1572864")]
-    pub(crate) max_request_bytes: Whole,
+    pub(crate) max_request_bytes: Size,
     /// Most streams a client may have open on one connection.
     #[arg(long, default_value = "4294967295")]
     pub(crate) max_concurrent_streams: Whole32,

@@ -85,7 +85,7 @@ pub(crate) struct Flags {
 #[derive(clap::Args, Debug)]
 #[command(next_help_heading = "Program")]
 pub(crate) struct ProgramFlags {
-    /// Path to a configuration file in YAML or JSON: keys are the flags' names, durations are whole nanoseconds. If it
+    /// Path to a configuration file in YAML or JSON: keys are the flags' names, a bare duration is nanoseconds. If it
     /// is given, all other flags and variables are ignored.
     #[arg(long, default_value = "")]
     pub(crate) config_file: String,

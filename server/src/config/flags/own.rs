@@ -1,28 +1,29 @@
 //! Keelson's own section: what etcd has no word for. Variables begin with `KEELSON_`.
 
-use crate::config::values::{GoDuration, Switch, Whole, Whole32, Words};
+use crate::config::size::Size;
+use crate::config::values::{GoDuration, Switch, Whole32, Words};
 
 #[derive(clap::Args, Debug)]
 #[command(next_help_heading = super::OWN_SECTION)]
 pub(crate) struct OwnFlags {
     /// Bytes of memory for blocks read from tables.
     #[arg(long, default_value = "67108864")]
-    pub(crate) block_cache_bytes: Whole,
+    pub(crate) block_cache_bytes: Size,
     /// Bytes of keys and versions gathered in memory before they become a table.
     #[arg(long, default_value = "67108864")]
-    pub(crate) memtable_bytes: Whole,
+    pub(crate) memtable_bytes: Size,
     /// Bytes of the log's newest entries kept in memory for watches and reads.
     #[arg(long, default_value = "33554432")]
-    pub(crate) log_tail_bytes: Whole,
+    pub(crate) log_tail_bytes: Size,
     /// Bytes of memory for answers that clients are slow to read; while they take more, they are sent in small pieces.
     #[arg(long, default_value = "268435456")]
-    pub(crate) answer_memory_bytes: Whole,
+    pub(crate) answer_memory_bytes: Size,
     /// Bytes of a log segment, the unit in which disk space is reused; from 1 MiB to 1 GiB.
     #[arg(long, default_value = "67108864")]
-    pub(crate) log_segment_bytes: Whole32,
+    pub(crate) log_segment_bytes: Size<u32>,
     /// Bytes of the log kept only for members that are away; one that lacks more gets a copy of another's store when it is back.
     #[arg(long, default_value = "1073741824")]
-    pub(crate) kept_log_bytes: Whole,
+    pub(crate) kept_log_bytes: Size,
     /// How often everything stored is read again in search of damage; 0 for never.
     #[arg(long, default_value = "168h0m0s")]
     pub(crate) scrub_interval: GoDuration,

@@ -5,7 +5,7 @@ use clap::CommandFactory;
 
 use super::*;
 use crate::config::flags::{Flags, IGNORED, OWN_SECTION};
-use crate::config::support::{Support, support_of};
+use crate::config::support::no_effect_reason;
 use crate::config::values::{Kind, kind_of};
 
 /// See the file's first lines.
@@ -123,15 +123,17 @@ fn company(flag: &str) -> &'static [(&'static str, &'static str)] {
 enum Outcome {
     Works,
     HasNoEffect,
-    Refused,
 }
 
 fn outcome(loaded: Result<Invocation, ConfigError>, flag: &str) -> Outcome {
     match loaded {
-        Ok(Invocation::Serve(config)) if told(&config.notices, "has no effect") => Outcome::HasNoEffect,
+        Ok(Invocation::Serve(config))
+            if told(&config.notices, "has no effect") || told(&config.notices, "is obsolete") =>
+        {
+            Outcome::HasNoEffect
+        }
         Ok(Invocation::Serve(_)) => Outcome::Works,
         Ok(other) => panic!("--{flag}: {other:?}"),
-        Err(ConfigError::Unsupported { .. }) => Outcome::Refused,
         Err(error) => panic!("--{flag}: {error}"),
     }
 }
@@ -167,11 +169,7 @@ fn every_flag_does_what_help_says_of_it_from_every_source() {
             Kind::Duration => "9s",
             Kind::List | Kind::Text => "x",
         });
-        let want = match support_of(flag) {
-            None => Outcome::Works,
-            Some(Support::NoEffect(_)) => Outcome::HasNoEffect,
-            Some(Support::Refused(_)) => Outcome::Refused,
-        };
+        let want = if no_effect_reason(flag).is_some() { Outcome::HasNoEffect } else { Outcome::Works };
         let settings: Vec<(&str, &str)> =
             std::iter::once((flag, value)).chain(company(flag).iter().copied()).collect();
 

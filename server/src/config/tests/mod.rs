@@ -106,6 +106,18 @@ fn each_class_of_flag_works() {
         ("--heartbeat-interval 0x10", |c| c.heartbeat_interval_ms.to_string(), "16"),
         ("--quota-backend-bytes=-1", |c| format!("{:?}", c.quota_bytes()), "None"),
         ("--quota-backend-bytes=16777216", |c| format!("{:?}", c.quota_bytes()), "Some(16777216)"),
+        ("--quota-backend-bytes=8GiB", |c| format!("{:?}", c.quota_bytes()), "Some(8589934592)"),
+        ("--max-request-bytes=16Mi", |c| c.max_request_bytes.to_string(), "16777216"),
+        ("--log-segment-bytes=2MiB", |c| c.log_segment_bytes.to_string(), "2097152"),
+        ("--scrub-interval=7d", |c| format!("{:?}", c.scrub_interval), "604800s"),
+        ("--memory-mlock", |c| c.memory_mlock.to_string(), "true"),
+        ("--max-learners=-1", |c| c.max_learners.to_string(), "0"),
+        ("--log-outputs=systemd/journal", |c| c.log.outputs[0].is_journal().to_string(), "true"),
+        (
+            "--log-outputs=systemd/journal,/a --enable-log-rotation",
+            |c| c.log.rotation.is_some().to_string(),
+            "true",
+        ),
         ("--max-concurrent-streams=10", |c| c.max_concurrent_streams.to_string(), "10"),
         ("--force-new-cluster", |c| c.force_new_cluster.to_string(), "true"),
         ("--strict-reconfig-check=false", |c| c.strict_reconfig_check.to_string(), "false"),
@@ -215,6 +227,9 @@ fn command_lines_of_others_are_taken() {
 fn settings_without_effect_are_warned_about() {
     for (args, want) in [
         ("--snapshot-count=5", "--snapshot-count has no effect"),
+        ("--wal-dir=/w", "--wal-dir has no effect"),
+        ("--unsafe-no-fsync", "--unsafe-no-fsync has no effect"),
+        ("--auto-compaction-mode=revision --auto-compaction-retention=5m", "keeps 300000000000 revisions"),
         ("--max-snapshots=5", "--max-snapshots is deprecated in 3.6"),
         ("--v2-deprecation=gone", "--v2-deprecation is deprecated and scheduled for removal"),
         ("--backend-batch-limit=9", "--backend-batch-limit has no effect"),
@@ -241,7 +256,7 @@ fn version_and_help_come_before_everything_else() {
     for args in ["--version", "-version", "--version --election-timeout=1", "--version --cert-file=/c"] {
         assert!(matches!(load_with(&words(args), &[]), Ok(Invocation::Version(_))), "{args}");
     }
-    for args in ["--help", "-h", "-help", "--election-timeout=1 --help --bogus", "--version --help"] {
+    for args in ["help", "--help", "-h", "-help", "--election-timeout=1 --help --bogus", "--version --help"] {
         assert!(matches!(load_with(&words(args), &[]), Ok(Invocation::Help(_))), "{args}");
     }
 }

@@ -64,6 +64,7 @@ proptest! {
     fn values_never_make_it_panic(text in any::<String>()) {
         let _ = text.parse::<values::GoDuration>();
         let _ = text.parse::<values::Signed>();
+        let _ = parse_size(&text);
         let _ = text.parse::<Url>();
         let _ = text.parse::<FeatureGates>();
         let _ = bootstrap::parse_members(&text);

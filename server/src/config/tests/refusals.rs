@@ -19,7 +19,7 @@ fn refusals_have_etcds_exit_codes() {
         ("--listen-client-urls=http://1.2.3.4", 2, r#"does not have the form "host:port""#),
         ("--listen-client-urls=http://127.0.0.1:1/p", 2, "must not contain a path"),
         ("--max-concurrent-streams=4294967296", 2, "out of range"),
-        ("--quota-backend-bytes=1k", 2, "-quota-backend-bytes"),
+        ("--quota-backend-bytes=1x", 2, "-quota-backend-bytes"),
         ("--watch-progress-notify-interval=10", 2, "not a duration"),
         ("--initial-cluster-state=foo", 2, "write new or existing"),
         ("--discovery-fallback=foo", 2, "-discovery-fallback"),
@@ -34,6 +34,11 @@ fn refusals_have_etcds_exit_codes() {
         ("--pre-vote false", 1, "write --pre-vote=false"),
         ("--version foo", 1, r#""foo" is not a valid flag"#),
         ("-", 1, r#""-" is not a valid flag"#),
+        ("bakcup --to x", 1, "did you mean `keelson backup`?"),
+        ("Restore", 1, "did you mean `keelson restore`?"),
+        ("version", 1, "did you mean `keelson --version`?"),
+        ("snapshot save", 1, "`keelson help` lists the commands"),
+        ("--data-dir d check", 1, "a command comes first"),
         ("gateway start", 1, "no such command"),
         ("grpc-proxy start", 1, "no such command"),
         // Values that do not fit together.
@@ -69,7 +74,7 @@ fn refusals_have_etcds_exit_codes() {
         ("--auto-compaction-retention=2562048", 1, "error parsing"),
         ("--auto-compaction-retention=352232430775518", 1, "error parsing"),
         ("--auto-compaction-retention=9999999999999", 1, "error parsing"),
-        ("--auto-compaction-mode=revision --auto-compaction-retention=5m", 1, "number of revisions"),
+        ("--auto-compaction-mode=revision --auto-compaction-retention=-5m", 1, "number of revisions"),
         ("--auto-compaction-mode=revision --auto-compaction-retention=-5", 1, "number of revisions"),
         ("--discovery-token=x", 1, "both --discovery-token and --discovery-endpoints"),
         ("--discovery-fallback=proxy", 1, "v2 proxy is deprecated"),
@@ -106,15 +111,9 @@ fn refusals_have_etcds_exit_codes() {
         ),
         ("--auth-token=foo", 1, "unknown token type"),
         ("--auth-token=simple,x", 1, "must be KEY=VALUE"),
-        ("--max-learners=-1", 1, "--max-learners must be >=0"),
         ("--log-segment-bytes=1", 1, "--log-segment-bytes must be from"),
         ("--memtable-bytes=0", 1, "--memtable-bytes must be at least"),
         ("--config-file=/nonexistent/x.yml", 1, "/nonexistent/x.yml"),
-        // What Keelson does not do.
-        ("--log-outputs=systemd/journal", 1, "--log-outputs=systemd/journal"),
-        ("--unsafe-no-fsync", 1, "always syncs"),
-        ("--wal-dir=/w", 1, "--wal-dir: "),
-        ("--memory-mlock", 1, "--memory-mlock: "),
     ] {
         let error = load_with(&words(args), &[]).expect_err(args);
         let text = error.to_string();

@@ -24,7 +24,6 @@ fn variables_stand_for_flags() {
         ("ETCD_LISTEN_CLIENT_URLS", "foo", "ETCD_LISTEN_CLIENT_URLS: URL scheme"),
         ("ETCD_LISTEN_CLIENT_URLS", "http://127.0.0.1:1", "(set by ETCD_LISTEN_CLIENT_URLS)"),
         ("ETCD_ELECTION_TIMEOUT", "1", "heartbeat-interval[100ms] (set by ETCD_ELECTION_TIMEOUT)"),
-        ("ETCD_MEMORY_MLOCK", "true", "ETCD_MEMORY_MLOCK: locking memory is not supported yet"),
         ("ETCD_LOG_LEVEL", "foo", "ETCD_LOG_LEVEL: unrecognized level"),
         ("ETCD_CONFIG_FILE", "/nonexistent", "/nonexistent"),
         ("KEELSON_MEMTABLE_BYTES", "x", "KEELSON_MEMTABLE_BYTES"),
@@ -57,6 +56,27 @@ fn with_a_file_only_the_file_counts() {
 }
 
 #[test]
+fn files_may_be_utf_16_or_have_a_byte_order_mark() {
+    let text = "\u{feff}name: é\r\ndata-dir: /d\r\n";
+    let utf_16 = |order: fn(u16) -> [u8; 2]| text.encode_utf16().flat_map(order).collect::<Vec<u8>>();
+    for (bytes, want) in [
+        (text.as_bytes().to_vec(), Ok("é")),
+        (utf_16(u16::to_le_bytes), Ok("é")),
+        (utf_16(u16::to_be_bytes), Ok("é")),
+        (b"name: \xe9".to_vec(), Err("save it as UTF-8")),
+        (vec![b'#'; 2 << 20], Err("larger than 1 MiB")),
+    ] {
+        let mut file = tempfile::NamedTempFile::new().expect("a temporary file");
+        file.write_all(&bytes).expect("it is writable");
+        match (try_config("", &[("ETCD_CONFIG_FILE", file.path().to_str().expect("UTF-8"))]), want) {
+            (Ok(config), Ok(name)) => assert_eq!(config.name, name),
+            (Err(error), Err(want)) => assert!(error.to_string().contains(want), "{error}"),
+            (got, want) => panic!("{want:?}: {got:?}"),
+        }
+    }
+}
+
+#[test]
 fn files_are_validated_as_flags_are() {
     let config =
         from_file("listen-client-urls: http://127.0.0.1:1\n").expect("a file needs no advertised URLs");
@@ -78,8 +98,8 @@ fn files_are_validated_as_flags_are() {
             "listen-peer-urls: https://127.0.0.1:1\npeer-transport-security: {auto-tls: true, client-cert-auth: true}",
             "peer-transport-security.client-cert-auth in the configuration file: name the authorities",
         ),
-        ("memory-mlock: true", "memory-mlock in the configuration file: locking memory is not supported"),
-        ("election-timeout: abc", "election-timeout must be a number"),
+        ("corrupt-check-time: '5'", "not a duration"),
+        ("election-timeout: abc", "election-timeout in the configuration file: not a whole number"),
         ("[]", "must be a mapping"),
     ] {
         let error = from_file(text).expect_err(text);

@@ -1,0 +1,178 @@
+//! The bytes of a configuration file as a tree, parsed the way etcd's YAML library parses them.
+//!
+//! UTF-8 or UTF-16, with or without a byte order mark for the first. Only the first document counts. Keys may repeat and `<<`
+//! merges mappings; the last value of a key wins. Tags are ignored. Does not know what any key means (`file`).
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+use std::io::{self, Read as _};
+use std::path::Path;
+
+use serde::de::{self, Deserialize, Deserializer, VariantAccess as _, Visitor};
+
+use super::error::ConfigError;
+use super::notice::Notice;
+
+/// Largest configuration file; etcd's sample has 5 KB.
+const FILE_BYTES_MAX: u64 = 1 << 20;
+
+/// A YAML value.
+#[derive(Debug, Clone, PartialEq)]
+pub(super) enum Node {
+    Null,
+    Bool(bool),
+    Integer(i128),
+    Float(f64),
+    /// Includes what only YAML 1.1 takes for a number or a boolean: `1_000`, `010`, `yes`.
+    Text(String),
+    List(Vec<Node>),
+    /// In the order of the file, with repeated keys and `<<` as written; see [`resolve`].
+    Mapping(Vec<(String, Node)>),
+}
+
+/// Reads the file as text.
+///
+/// # Errors
+/// If it cannot be read, is too large, or is neither UTF-8 nor UTF-16.
+#[expect(clippy::disallowed_methods, reason = "the configuration is no part of the store")]
+pub(super) fn read(path: &Path) -> io::Result<String> {
+    let invalid = |text: &str| io::Error::new(io::ErrorKind::InvalidData, text);
+    let mut bytes = Vec::new();
+    std::fs::File::open(path)?.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes)?;
+    if bytes.len() as u64 > FILE_BYTES_MAX {
+        return Err(invalid("it is larger than 1 MiB"));
+    }
+    let (text, _, is_malformed) = encoding_rs::UTF_8.decode(&bytes);
+    if is_malformed {
+        return Err(invalid("it is neither UTF-8 nor UTF-16; save it as UTF-8"));
+    }
+    Ok(text.into_owned())
+}
+
+/// Parses the first document of `text`.
+///
+/// # Errors
+/// [`ConfigError::Invalid`] with the line of the syntax error.
+pub(super) fn parse(text: &str, notices: &mut Vec<Notice>) -> Result<Node, ConfigError> {
+    let mut documents = serde_norway::Deserializer::from_str(text).map(Node::deserialize);
+    let first = documents.next().transpose().map_err(|error| ConfigError::Invalid {
+        message: format!("the configuration file is neither YAML nor JSON: {error}"),
+        hint: pasted_text_hint(text),
+    })?;
+    if documents.next().is_some_and(|second| !matches!(second, Ok(Node::Null))) {
+        let text = "the configuration file has several YAML documents; all but the first are ignored";
+        notices.push(Notice::Warning(text.to_owned()));
+    }
+    Ok(first.unwrap_or(Node::Null))
+}
+
+/// The entries of a mapping with merges applied and each key once. `repeated` gets the keys that were written twice.
+pub(super) fn resolve(entries: &[(String, Node)], repeated: &mut Vec<String>) -> Vec<(String, Node)> {
+    let mut resolved = BTreeMap::new();
+    let mut written = BTreeSet::new();
+    for (position, (key, value)) in entries.iter().enumerate() {
+        let sources = match value {
+            Node::Mapping(_) if key == "<<" => std::slice::from_ref(value),
+            Node::List(sources) if key == "<<" => sources,
+            _ => {
+                if !written.insert(key) {
+                    repeated.push(key.clone());
+                }
+                resolved.insert(key.clone(), (position, value.clone()));
+                continue;
+            }
+        };
+        // Of several merged mappings the first wins.
+        for source in sources.iter().rev() {
+            if let Node::Mapping(merged) = source {
+                let merged = resolve(merged, repeated).into_iter();
+                resolved.extend(merged.map(|(key, value)| (key, (position, value))));
+            }
+        }
+    }
+    let mut resolved: Vec<_> = resolved.into_iter().collect();
+    resolved.sort_by_key(|(_, (position, _))| *position);
+    resolved.into_iter().map(|(key, (_, value))| (key, value)).collect()
+}
+
+/// Names the first thing in `text` that copying from a web page leaves behind, and that a parser's message does not reveal.
+pub(super) fn pasted_text_hint(text: &str) -> Option<String> {
+    text.lines().zip(1..).find_map(|(line, number)| {
+        let line = line.split('#').next().unwrap_or_default();
+        let remedy = if line.starts_with("```") {
+            "is a Markdown code fence; remove it"
+        } else if line.contains('\u{a0}') {
+            "has a no-break space; replace it with a plain space"
+        } else if line.trim_start_matches(' ').starts_with('\t') && !text.starts_with('{') {
+            "is indented with a tab; use spaces"
+        } else {
+            return None;
+        };
+        Some(format!("line {number} {remedy}"))
+    })
+}
+
+impl<'de> Deserialize<'de> for Node {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Node, D::Error> {
+        deserializer.deserialize_any(NodeVisitor)
+    }
+}
+
+struct NodeVisitor;
+
+impl<'de> Visitor<'de> for NodeVisitor {
+    type Value = Node;
+
+    fn expecting(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        out.write_str("a YAML value")
+    }
+
+    fn visit_none<E>(self) -> Result<Node, E> {
+        Ok(Node::Null)
+    }
+
+    fn visit_unit<E>(self) -> Result<Node, E> {
+        Ok(Node::Null)
+    }
+
+    fn visit_bool<E>(self, value: bool) -> Result<Node, E> {
+        Ok(Node::Bool(value))
+    }
+
+    fn visit_i64<E>(self, value: i64) -> Result<Node, E> {
+        Ok(Node::Integer(value.into()))
+    }
+
+    fn visit_u64<E>(self, value: u64) -> Result<Node, E> {
+        Ok(Node::Integer(value.into()))
+    }
+
+    fn visit_i128<E>(self, value: i128) -> Result<Node, E> {
+        Ok(Node::Integer(value))
+    }
+
+    fn visit_u128<E>(self, value: u128) -> Result<Node, E> {
+        Ok(i128::try_from(value).map_or(Node::Float(value as f64), Node::Integer))
+    }
+
+    fn visit_f64<E>(self, value: f64) -> Result<Node, E> {
+        Ok(Node::Float(value))
+    }
+
+    fn visit_str<E>(self, value: &str) -> Result<Node, E> {
+        Ok(Node::Text(value.to_owned()))
+    }
+
+    fn visit_seq<A: de::SeqAccess<'de>>(self, mut items: A) -> Result<Node, A::Error> {
+        std::iter::from_fn(|| items.next_element().transpose()).collect::<Result<_, _>>().map(Node::List)
+    }
+
+    fn visit_map<A: de::MapAccess<'de>>(self, mut entries: A) -> Result<Node, A::Error> {
+        std::iter::from_fn(|| entries.next_entry().transpose()).collect::<Result<_, _>>().map(Node::Mapping)
+    }
+
+    fn visit_enum<A: de::EnumAccess<'de>>(self, tagged: A) -> Result<Node, A::Error> {
+        let (_tag, value) = tagged.variant::<String>()?;
+        value.newtype_variant()
+    }
+}
