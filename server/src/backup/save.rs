@@ -148,7 +148,8 @@ impl Source {
             let next = asked.recv().await?;
             Some((next, asked))
         });
-        let answers = client.backups().checkpoint(asked).await.map_err(ClientError::from)?.into_inner();
+        let answers = client.backups().checkpoint(asked).await;
+        let answers = answers.map_err(|status| ClientError::from(client.explain(status)))?.into_inner();
         let mut source = Source { asks, answers, header: None, files: Vec::new() };
         let pb::CheckpointResponse { header, files, .. } = source.next().await?;
         Ok(Source { header, files, ..source })

@@ -5,22 +5,24 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use http::{HeaderValue, Uri};
+use bytes::Bytes;
+use http::{HeaderValue, header};
+use http_body_util::{BodyExt as _, Full};
 use hyper::body::Incoming;
 use hyper::client::conn::http2;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::TcpStream;
-use tokio_rustls::TlsConnector;
 use tokio_rustls::rustls::ClientConfig;
-use tokio_rustls::rustls::pki_types::ServerName;
 use tonic::body::Body;
 use tower::Service;
 
-use super::ClientError;
+use super::endpoint::Endpoint;
+use super::{ClientError, diagnosis};
 
 /// How long an endpoint may take to answer at all.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long it may take to respond to the first call. A member that has just started waits 5 s for a quorum before it does.
+const CHECK_TIMEOUT: Duration = Duration::from_secs(15);
 /// A connection on which nothing comes is asked whether it still is one; more often than every 5 s etcd does not like it.
 const PING_EVERY: Duration = Duration::from_secs(10);
 /// Long, since the program may be writing to its disk meanwhile.
@@ -45,47 +47,67 @@ impl Connection {
     /// # Errors
     /// [`ClientError::Unreachable`], or [`ClientError::Options`] if it is no endpoint.
     pub async fn open(endpoint: &str, tls: Option<&Arc<ClientConfig>>) -> Result<Connection, ClientError> {
-        let wrong =
-            || ClientError::Options(format!("{endpoint:?} is no endpoint: write it as http://HOST:PORT"));
-        let url = if endpoint.contains("://") { endpoint.to_owned() } else { format!("http://{endpoint}") };
-        let url: Uri = url.parse().map_err(|_| wrong())?;
-        let host = url.host().ok_or_else(wrong)?.trim_matches(['[', ']']).to_owned();
-        let (is_secure, usual_port) = match url.scheme_str() {
-            Some("http") => (false, 80),
-            Some("https") => (true, 443),
-            _ => return Err(wrong()),
+        let endpoint = Endpoint::parse(endpoint, false)?;
+        let connection = Connection::over(dial(&endpoint, tls).await?, endpoint.base).await;
+        connection.map_err(|error| ClientError::Unreachable(error.to_string()))
+    }
+
+    /// Connects, and makes one call to check that the endpoint accepts this client and serves gRPC. `has_tls` is that of
+    /// [`Endpoint::parse`].
+    ///
+    /// # Errors
+    /// As [`Connection::open`], with the cause.
+    pub(super) async fn open_checked(
+        endpoint: &str,
+        has_tls: bool,
+        tls: Option<&Arc<ClientConfig>>,
+    ) -> Result<Connection, ClientError> {
+        let endpoint = Endpoint::parse(endpoint, has_tls)?;
+        let stream = dial(&endpoint, tls).await?;
+        let checked = async {
+            let mut connection = Connection::over(stream, endpoint.base.clone()).await?;
+            Ok::<_, hyper::Error>(connection.serves_grpc().await?.then_some(connection))
         };
-        let port = url.port_u16().unwrap_or(usual_port);
-        let base =
-            format!("{}://{}", url.scheme_str().ok_or_else(wrong)?, url.authority().ok_or_else(wrong)?);
-        let connecting = async {
-            let stream =
-                TcpStream::connect((host.as_str(), port)).await.map_err(|error| error.to_string())?;
-            // A request is written in parts; the second would wait for the first to be acknowledged.
-            stream.set_nodelay(true).map_err(|error| error.to_string())?;
-            match tls.filter(|_| is_secure) {
-                None => Connection::over(stream, base).await,
-                Some(config) => {
-                    let name = ServerName::try_from(host.clone()).map_err(|error| error.to_string())?;
-                    let connector = TlsConnector::from(Arc::clone(config));
-                    let stream = connector.connect(name, stream).await.map_err(|error| error.to_string())?;
-                    Connection::over(stream, base).await
-                }
+        let cause = match tokio::time::timeout(CHECK_TIMEOUT, checked).await {
+            Ok(Ok(Some(connection))) => return Ok(connection),
+            Ok(Ok(None)) => diagnosis::NOT_GRPC.to_owned(),
+            Ok(Err(error)) => {
+                let examined =
+                    tokio::time::timeout(CONNECT_TIMEOUT, diagnosis::examine(&endpoint, tls)).await;
+                examined.ok().flatten().unwrap_or_else(|| format!("{} ({error})", diagnosis::BROKEN))
             }
+            Err(_) => format!("connected, but no response within {CHECK_TIMEOUT:?}"),
         };
-        let connected = tokio::time::timeout(CONNECT_TIMEOUT, connecting).await;
-        connected.unwrap_or_else(|_| Err("no answer".to_owned())).map_err(ClientError::Unreachable)
+        Err(ClientError::Unreachable(cause))
+    }
+
+    /// Whether a health check, which needs no login and no leader, gets a gRPC response; its status does not matter.
+    async fn serves_grpc(&mut self) -> Result<bool, hyper::Error> {
+        let empty_message = Full::new(Bytes::from_static(&[0; 5]));
+        let request = http::Request::post("/grpc.health.v1.Health/Check")
+            .header(header::CONTENT_TYPE, "application/grpc")
+            .header(header::TE, "trailers")
+            .body(Body::new(empty_message))
+            .expect("a constant request");
+        self.sender.ready().await?;
+        let (head, mut body) = self.call(request).await?.into_parts();
+        let kind = head.headers.get(header::CONTENT_TYPE);
+        if !kind.is_some_and(|kind| kind.as_bytes().starts_with(b"application/grpc")) {
+            return Ok(false);
+        }
+        // A response that is dropped unread counts as a cancelled call on the server.
+        while body.frame().await.transpose()?.is_some() {}
+        Ok(true)
     }
 
     async fn over(
         stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
         base: String,
-    ) -> Result<Connection, String> {
+    ) -> Result<Connection, hyper::Error> {
         let mut builder = http2::Builder::new(TokioExecutor::new());
         builder.timer(TokioTimer::new()).keep_alive_interval(PING_EVERY).keep_alive_timeout(PING_TIMEOUT);
         builder.initial_stream_window_size(WINDOW_BYTES).initial_connection_window_size(ALL_WINDOWS_BYTES);
-        let (sender, connection) =
-            builder.handshake(TokioIo::new(stream)).await.map_err(|error| error.to_string())?;
+        let (sender, connection) = builder.handshake(TokioIo::new(stream)).await?;
         // Its end is told to whoever waits for an answer.
         tokio::spawn(connection);
         Ok(Connection { sender, base, token: None })
@@ -117,5 +139,16 @@ impl Service<http::Request<Body>> for Connection {
             request.headers_mut().insert("token", token.clone());
         }
         Box::pin(self.sender.send_request(request))
+    }
+}
+
+/// [`Endpoint::dial`] with a time limit, and with the cause in plain words.
+async fn dial(
+    endpoint: &Endpoint,
+    tls: Option<&Arc<ClientConfig>>,
+) -> Result<Box<dyn raft::Connection>, ClientError> {
+    match tokio::time::timeout(CONNECT_TIMEOUT, endpoint.dial(tls)).await {
+        Ok(dialed) => dialed.map_err(|error| ClientError::Unreachable(diagnosis::cause(&error))),
+        Err(_) => Err(ClientError::Unreachable(format!("no response within {CONNECT_TIMEOUT:?}"))),
     }
 }

@@ -1,9 +1,12 @@
 //! A client of etcd's API, for commands that read or write another store.
 //!
-//! `options`: where that store is and who asks; `connection`: HTTP/2 over TCP or TLS; [`rpc`]: what is generated from `proto/`.
+//! `options`: where that store is and who asks; `endpoint`: one address of it; `connection`: HTTP/2 to there;
+//! `diagnosis`: why that failed; [`rpc`]: what is generated from `proto/`.
 //! A client has one connection, and does not mend it: who wants to go on after an error connects again.
 
 mod connection;
+mod diagnosis;
+mod endpoint;
 mod options;
 
 use std::time::Duration;
@@ -106,11 +109,14 @@ impl Client {
     /// # Errors
     /// [`ClientError`].
     pub async fn connect(options: &ClientOptions) -> Result<Client> {
+        if options.endpoints.is_empty() {
+            return Err(ClientError::Options("no endpoint is given".to_owned()));
+        }
         let tls = options.tls()?;
         let (mut reasons, mut cut_off) = (Vec::new(), None);
         let mut found = None;
         for endpoint in &options.endpoints {
-            match Connection::open(endpoint, tls.as_ref()).await {
+            match Connection::open_checked(endpoint, options.has_tls(), tls.as_ref()).await {
                 Ok(connection) => {
                     let client = Client { endpoint: endpoint.clone(), connection };
                     if options.endpoints.len() == 1 || client.knows_leader().await {
@@ -119,7 +125,9 @@ impl Client {
                     }
                     cut_off.get_or_insert(client);
                 }
-                Err(ClientError::Unreachable(reason)) => reasons.push(format!("{endpoint}: {reason}")),
+                Err(ClientError::Unreachable(reason)) => {
+                    reasons.push(format!("{}: {reason}", endpoint.trim()))
+                }
                 Err(error) => return Err(error),
             }
         }
@@ -155,6 +163,19 @@ impl Client {
     #[must_use]
     pub fn endpoint(&self) -> &str {
         &self.endpoint
+    }
+
+    /// The status of a failed call to one of Keelson's own services; if the server lacks the service, it names endpoint and cause.
+    #[must_use]
+    pub fn explain(&self, status: Status) -> Status {
+        if status.code() != tonic::Code::Unimplemented || !status.message().starts_with("unknown service") {
+            return status;
+        }
+        Status::unimplemented(format!(
+            "{} is not a Keelson ({}). For an etcd, use `etcdctl snapshot save` to back it up, or `keelson migrate` to move it",
+            self.endpoint,
+            status.message()
+        ))
     }
 
     /// Keys. Answers may have any length.

@@ -8,6 +8,7 @@ use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use tokio_rustls::rustls::{ClientConfig, RootCertStore, crypto};
 
 use super::ClientError;
+use super::endpoint::Endpoint;
 use crate::tls::Anybody;
 
 /// Where systems keep the authorities that they trust.
@@ -16,7 +17,8 @@ const SYSTEM_ROOTS: [&str; 2] = ["/etc/ssl/certs/ca-certificates.crt", "/etc/pki
 /// See the module's text.
 #[derive(Clone, Default)]
 pub struct ClientOptions {
-    /// URLs, or `host:port`; the first that answers is taken.
+    /// URLs, or `host:port`; the first that answers is taken. As in etcdctl, `host:port` and `unix://` use TLS if a CA or a
+    /// certificate is set, or `trusts_anybody`.
     pub endpoints: Vec<String>,
     /// Authorities that the store's certificate is checked by; `None`: those that the system trusts.
     pub trusted_ca: Option<PathBuf>,
@@ -44,12 +46,18 @@ impl std::fmt::Debug for ClientOptions {
 }
 
 impl ClientOptions {
+    /// Whether endpoints whose scheme leaves it open use TLS.
+    pub(super) fn has_tls(&self) -> bool {
+        self.trusted_ca.is_some() || self.certificate.is_some() || self.trusts_anybody
+    }
+
     /// What TLS is spoken with; `None` if no endpoint wants it.
     ///
     /// # Errors
     /// [`ClientError::Options`] with the file that cannot be used.
     pub(super) fn tls(&self) -> Result<Option<Arc<ClientConfig>>, ClientError> {
-        if !self.endpoints.iter().any(|endpoint| endpoint.starts_with("https://")) {
+        let endpoints = self.endpoints.iter().map(|endpoint| Endpoint::parse(endpoint, self.has_tls()));
+        if !endpoints.collect::<Result<Vec<_>, _>>()?.iter().any(|endpoint| endpoint.is_secure) {
             return Ok(None);
         }
         #[expect(

@@ -26,9 +26,9 @@ struct Flags {
     /// The folder with all backups of this cluster
     #[arg(long, value_name = "DIR")]
     to: PathBuf,
-    /// Bytes a second at most, in MB
-    #[arg(long, value_name = "MB", value_parser = clap::value_parser!(u32).range(1..))]
-    rate: Option<u32>,
+    /// Bytes a second at most: a size like 50MiB, or a bare number of MB
+    #[arg(long, value_name = "SIZE", value_parser = super::flags::rate)]
+    rate: Option<u64>,
     /// Remove all backups but the newest N afterwards
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
     keep: Option<u32>,
@@ -56,7 +56,7 @@ pub(super) fn run(words: &[OsString]) -> Result<String, Failure> {
     let mut progress = Progress::new();
     let mut told = |at: backup::Progress| progress.tell("copying", at.copied, Unit::Bytes(at.new));
     let mut gone = 0;
-    let rate = flags.rate.map(|megabytes| u64::from(megabytes) * 1_000_000);
+    let rate = flags.rate;
     let saved = super::block_on(async {
         let client = Client::connect(&flags.store.store()).await?;
         if let Some(keep) = flags.keep {

@@ -1,8 +1,12 @@
 //! Flags of the commands that talk to a store that serves, and how they go together with the server's own.
 
 use std::ffi::OsString;
+use std::io::IsTerminal as _;
 use std::path::PathBuf;
+use std::sync::OnceLock;
 
+use clap::ArgAction;
+use clap::builder::BoolishValueParser;
 use server::client::{ClientOptions, PemPaths};
 
 /// Who asks a store, and how its certificate is checked: etcdctl's flags and variables.
@@ -17,12 +21,37 @@ pub(super) struct AccessFlags {
     /// The key of that certificate
     #[arg(long, global = true, value_name = "FILE", env = "ETCDCTL_KEY", requires = "cert")]
     key: Option<PathBuf>,
+    /// With false, endpoints without a scheme use TLS even without --cacert or --cert
+    #[arg(
+        long,
+        global = true,
+        value_name = "BOOL",
+        env = "ETCDCTL_INSECURE_TRANSPORT",
+        default_value = "true"
+    )]
+    #[arg(action = ArgAction::Set, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    #[arg(value_parser = BoolishValueParser::new())]
+    insecure_transport: bool,
+    /// Use TLS without verifying the server's certificate
+    #[arg(
+        long,
+        global = true,
+        value_name = "BOOL",
+        env = "ETCDCTL_INSECURE_SKIP_TLS_VERIFY",
+        default_value = "false"
+    )]
+    #[arg(action = ArgAction::Set, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    #[arg(value_parser = BoolishValueParser::new())]
+    insecure_skip_tls_verify: bool,
     /// Who asks, where the store wants to know
     #[arg(long, global = true, value_name = "NAME[:PASSWORD]", env = "ETCDCTL_USER", hide_env_values = true)]
     user: Option<String>,
-    /// The password, if --user has none
-    #[arg(long, global = true, env = "ETCDCTL_PASSWORD", hide_env_values = true, requires = "user")]
+    /// The password, if --user has none; without either, a terminal is prompted
+    #[arg(long, global = true, env = "ETCDCTL_PASSWORD", hide_env_values = true)]
     password: Option<String>,
+    /// The password from the prompt, which serves both stores of a command.
+    #[arg(skip)]
+    prompted: OnceLock<String>,
 }
 
 impl AccessFlags {
@@ -31,17 +60,38 @@ impl AccessFlags {
         let user = self.user.as_ref().map(|user| match (&self.password, user.split_once(':')) {
             (Some(password), _) => (user.clone(), password.clone()),
             (None, Some((name, password))) => (name.to_owned(), password.to_owned()),
-            (None, None) => (user.clone(), String::new()),
+            (None, None) => (user.clone(), self.prompted.get_or_init(prompt_password).clone()),
         });
         let paths = self.cert.clone().zip(self.key.clone());
+        let endpoints =
+            endpoints.iter().map(|endpoint| endpoint.trim()).filter(|endpoint| !endpoint.is_empty());
+        let endpoints = endpoints.map(|endpoint| match endpoint.strip_prefix("unix:") {
+            _ if self.insecure_transport => endpoint.to_owned(),
+            Some(path) => format!("unixs:{path}"),
+            None if endpoint.contains("://") || endpoint.starts_with("unixs:") => endpoint.to_owned(),
+            None => format!("https://{endpoint}"),
+        });
         ClientOptions {
-            endpoints: endpoints.to_vec(),
+            endpoints: endpoints.collect(),
             trusted_ca: self.cacert.clone(),
             certificate: paths.map(|(certificate, key)| PemPaths { certificate, key }),
             user,
-            trusts_anybody: false,
+            trusts_anybody: self.insecure_skip_tls_verify,
         }
     }
+}
+
+/// Reads a password without echo. It is empty if there is no terminal, and the server then rejects the login.
+fn prompt_password() -> String {
+    let terminal = console::Term::stderr();
+    if !terminal.is_term() || !std::io::stdin().is_terminal() {
+        eprintln!("keelson: --user has no password; set --password or ETCDCTL_PASSWORD");
+        return String::new();
+    }
+    terminal.write_str("Password: ").and_then(|()| terminal.read_secure_line()).unwrap_or_else(|error| {
+        eprintln!("keelson: cannot read the password: {error}");
+        String::new()
+    })
 }
 
 /// The store that a command is about.
@@ -64,6 +114,14 @@ pub(super) struct StoreFlags {
 impl StoreFlags {
     /// Where it is, and who asks.
     pub(super) fn store(&self) -> ClientOptions {
+        // These change which cluster etcdctl talks to, or as whom.
+        for (variable, remedy) in
+            [("ETCDCTL_DISCOVERY_SRV", "--endpoints"), ("ETCDCTL_AUTH_JWT_TOKEN", "--user or --cert")]
+        {
+            if std::env::var_os(variable).is_some_and(|value| !value.is_empty()) {
+                eprintln!("keelson: {variable} is not supported and is ignored; use {remedy}");
+            }
+        }
         self.access.store(&self.endpoints)
     }
 
@@ -73,12 +131,33 @@ impl StoreFlags {
     }
 }
 
+/// Parses bytes per second: a size with a unit, or a bare number of megabytes.
+pub(super) fn rate(text: &str) -> Result<u64, String> {
+    let bytes = match text.parse::<u64>() {
+        Ok(megabytes) => megabytes.saturating_mul(1_000_000),
+        Err(_) => server::config::parse_size(text.strip_suffix("/s").unwrap_or(text))
+            .map_err(|error| error.to_string())?,
+    };
+    if bytes == 0 { Err("the rate must be above 0".to_owned()) } else { Ok(bytes) }
+}
+
 /// Reads the words of a command.
 ///
 /// # Errors
 /// What clap says, which may be the help that was asked for.
 pub(super) fn parse<T: clap::Parser>(words: &[OsString]) -> clap::error::Result<T> {
-    T::try_parse_from(std::iter::once(OsString::from("keelson")).chain(words.iter().cloned()))
+    // As in etcdctl, an empty variable sets nothing.
+    let is_empty = |variable| std::env::var_os(variable).is_some_and(|value| value.is_empty());
+    let mut command = T::command().mut_args(|argument| {
+        if argument.get_env().map(ToOwned::to_owned).is_some_and(is_empty) {
+            argument.env(None)
+        } else {
+            argument
+        }
+    });
+    let words = std::iter::once(OsString::from("keelson")).chain(words.iter().cloned());
+    let matches = command.try_get_matches_from_mut(words)?;
+    T::from_arg_matches(&matches).map_err(|error| error.format(&mut command))
 }
 
 /// Reads the words of a command that takes the server's flags too, and gives those that are not its own.
@@ -101,7 +180,9 @@ pub(super) fn parse_own<T: clap::Parser>(words: &[OsString]) -> clap::error::Res
             continue;
         }
         own.push(format!("--{}", if is_help { "help" } else { body }).into());
-        let takes_value = argument.is_some_and(|argument| argument.get_action().takes_values());
+        let takes_value = argument.is_some_and(|argument| {
+            argument.get_action().takes_values() && !argument.is_require_equals_set()
+        });
         if takes_value && !body.contains('=') {
             own.extend(words.next().cloned());
         }
@@ -146,6 +227,38 @@ mod tests {
             (&["--name", "a", "-h"], clap::error::ErrorKind::DisplayHelp),
         ] {
             assert_eq!(parse_own::<Example>(&words(given)).expect_err("refused").kind(), kind, "{given:?}");
+        }
+    }
+
+    #[test]
+    fn transport_switches_are_etcdctls() {
+        let endpoints = [" a:1", "", "http://b:1", "unix://s"].map(str::to_owned);
+        let store = |given: &[&str]| {
+            let (own, others) =
+                parse_own::<Example>(&words(&[given, &["--name", "a", "--from", "f"]].concat()))
+                    .expect("read");
+            assert_eq!(others, words(&["--name", "a"]), "{given:?}");
+            own.access.store(&endpoints)
+        };
+        assert_eq!(store(&[]).endpoints, ["a:1", "http://b:1", "unix://s"]);
+        assert_eq!(
+            store(&["--insecure-transport=false"]).endpoints,
+            ["https://a:1", "http://b:1", "unixs://s"]
+        );
+        assert!(store(&["--insecure-skip-tls-verify"]).trusts_anybody);
+        assert!(!store(&["--insecure-skip-tls-verify=false"]).trusts_anybody);
+    }
+
+    #[test]
+    fn a_rate_is_megabytes_or_a_size() {
+        for (text, want) in [
+            ("50", Some(50_000_000)),
+            ("16Mi", Some(16 << 20)),
+            ("1GB/s", Some(1_000_000_000)),
+            ("0", None),
+            ("fast", None),
+        ] {
+            assert_eq!(rate(text).ok(), want, "{text}");
         }
     }
 

@@ -76,7 +76,7 @@ async fn ask(flags: &Flags) -> Result<Vec<GroupStatus>, Failure> {
         }),
         Some(Change::Lead { group, to }) => groups.group_lead(GroupLeadRequest { group, member: to }).await,
     };
-    Ok(answer.map_err(|status| Failure::failed(&status.message()))?.into_inner().groups)
+    Ok(answer.map_err(|status| Failure::failed(&client.explain(status).message()))?.into_inner().groups)
 }
 
 /// The ids of the members that decide, as people read them.

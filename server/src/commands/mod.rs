@@ -36,14 +36,7 @@ use failure::Failure;
 const USAGE: &str = "\
 Usage: keelson check DIR [--json]     is everything in this data directory whole
        keelson inspect DIR [--json]   what is in it
-       keelson import --help          a data directory from a backup
-       keelson backup --help          a member that serves, saved to a folder
-       keelson restore --help         a data directory from there, as of any revision or time
-       keelson migrate --help         a data directory from a store that goes on serving
-       keelson mirror --help          an etcd kept equal to a store that serves
-       keelson diff --help            what changed in a store that serves
-       keelson ranges --help          which raft group owns which keys
-       keelson groups --help          who leads the raft groups";
+       keelson help                   all commands";
 
 /// One of the commands, with its words read.
 #[derive(Debug, PartialEq, Eq)]
@@ -62,6 +55,7 @@ enum What {
 /// Runs the command that `args`, the words after the program's name, begin with; `None` if they begin with none.
 pub(crate) fn run(args: &[OsString]) -> Option<ExitCode> {
     let what = match args.first()?.to_str()? {
+        "help" => return help(args.get(1)?),
         "import" => return Some(end(import::run(&args[1..]))),
         "migrate" => return Some(end(migrate::run(&args[1..]))),
         "mirror" => return Some(end(mirror::run(&args[1..]))),
@@ -99,6 +93,17 @@ pub(crate) fn run(args: &[OsString]) -> Option<ExitCode> {
             ExitCode::FAILURE
         }
     })
+}
+
+/// `keelson help COMMAND`.
+fn help(command: &OsString) -> Option<ExitCode> {
+    let is_known = server::config::COMMANDS.iter().any(|(name, _)| command == name);
+    if is_known {
+        return run(&[command.clone(), "--help".into()]);
+    }
+    let names: Vec<&str> = server::config::COMMANDS.iter().map(|(name, _)| *name).collect();
+    eprintln!("{command:?} is not a command; the commands are: {}", names.join(", "));
+    Some(ExitCode::from(2))
 }
 
 /// Prints what came of a command.

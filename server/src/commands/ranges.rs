@@ -83,7 +83,7 @@ async fn ask(flags: &Flags) -> Result<Vec<OwnedRange>, Failure> {
             groups.range_move(RangeMoveRequest { key: range.into(), group: to }).await
         }
     };
-    Ok(answer.map_err(|status| Failure::failed(&status.message()))?.into_inner().ranges)
+    Ok(answer.map_err(|status| Failure::failed(&client.explain(status).message()))?.into_inner().ranges)
 }
 
 /// A key for people. The empty one is before all others.

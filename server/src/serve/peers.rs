@@ -37,6 +37,9 @@ const MEMBERS_TIMEOUT: Duration = Duration::from_secs(1);
 const NEXT_AFTER: Duration = Duration::from_millis(100);
 /// Longest list of members.
 const MEMBERS_BYTES_MAX: usize = 1024 * 1024;
+/// The way out for a member whose peer is an etcd.
+const NO_MIXED_CLUSTER: &str = "Keelson and etcd cannot be members of one cluster. Move the data with `keelson migrate`, and if this member was added to etcd, \
+     undo that with `etcdctl member remove`";
 
 /// Reaches other members over TCP and Unix sockets, and with `tls` those that ask for it.
 pub(super) fn dialer(tls: Option<Arc<Tls>>) -> Dialer {
@@ -95,6 +98,11 @@ async fn upgraded(stream: Box<dyn Connection>) -> io::Result<Box<dyn Connection>
     request.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("upgrade"));
     request.headers_mut().insert(header::UPGRADE, PROTOCOL);
     let answer = ask(stream, request).await?;
+    if answer.status() == StatusCode::NOT_FOUND {
+        return Err(io::Error::other(format!(
+            "it is no member of Keelson, and may be an etcd; {NO_MIXED_CLUSTER}"
+        )));
+    }
     if answer.status() != StatusCode::SWITCHING_PROTOCOLS {
         return Err(io::Error::other(format!("it is no member of Keelson: HTTP status {}", answer.status())));
     }
@@ -185,16 +193,30 @@ pub(super) async fn agree(origin: Origin, tls: Option<&Arc<Tls>>) -> Result<Orig
     let urls = others.flat_map(|member| &member.peer_urls);
     let told = join_all(urls.map(|url| async move {
         let told = tokio::time::timeout(MEMBERS_TIMEOUT, members(url, tls)).await;
-        told.unwrap_or(Err(io::ErrorKind::TimedOut.into())).inspect_err(|error| {
+        let told = told.unwrap_or(Err(io::ErrorKind::TimedOut.into())).inspect_err(|error| {
             tracing::debug!(url, %error, "no answer about the cluster's members");
-        })
+        });
+        Some((told.ok()?, is_etcd(url, tls).await.then_some(url)))
     }));
-    let told: Vec<Told> = told.await.into_iter().filter_map(Result::ok).collect();
+    let (etcds, told): (Vec<_>, Vec<_>) =
+        told.await.into_iter().flatten().partition(|(_, etcd)| etcd.is_some());
+    // One Keelson member is enough to join by: the address of a lost member may have gone to an etcd.
+    if let Some((_, Some(url))) = etcds.first().filter(|_| origin.founds || told.is_empty()) {
+        return Err(format!("{url} is a member of an etcd cluster; {NO_MIXED_CLUSTER}"));
+    }
+    let told: Vec<Told> = told.into_iter().map(|(told, _)| told).collect();
     if !origin.founds {
         return joined(&origin, &told);
     }
     told.iter().try_for_each(|told| may_found(&origin, told))?;
     Ok(origin)
+}
+
+/// Whether a member that has served `/members` is an etcd: it does not know [`PATH`], where Keelson demands an upgrade.
+async fn is_etcd(url: &str, tls: Option<&Arc<Tls>>) -> bool {
+    let response =
+        tokio::time::timeout(MEMBERS_TIMEOUT, async { ask(connect(url, tls).await?, get(PATH)).await });
+    matches!(response.await, Ok(Ok(response)) if response.status() == StatusCode::NOT_FOUND)
 }
 
 async fn members(url: &str, tls: Option<&Arc<Tls>>) -> io::Result<Told> {
