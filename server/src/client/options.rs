@@ -3,16 +3,11 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use tokio_rustls::rustls::pki_types::pem::PemObject as _;
-use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer};
-use tokio_rustls::rustls::{ClientConfig, RootCertStore, crypto};
+use tokio_rustls::rustls::ClientConfig;
 
 use super::ClientError;
 use super::endpoint::Endpoint;
-use crate::tls::Anybody;
-
-/// Where systems keep the authorities that they trust.
-const SYSTEM_ROOTS: [&str; 2] = ["/etc/ssl/certs/ca-certificates.crt", "/etc/pki/tls/certs/ca-bundle.crt"];
+use crate::tls::{PemFiles, ServerTrust, client_config};
 
 /// See the module's text.
 #[derive(Clone, Default)]
@@ -60,54 +55,16 @@ impl ClientOptions {
         if !endpoints.collect::<Result<Vec<_>, _>>()?.iter().any(|endpoint| endpoint.is_secure) {
             return Ok(None);
         }
-        #[expect(
-            deprecated,
-            reason = "it lacks post-quantum key exchange, for which rustls would need aws-lc"
-        )]
-        let provider = Arc::new(crypto::ring::default_provider());
-        let builder = ClientConfig::builder_with_provider(Arc::clone(&provider))
-            .with_safe_default_protocol_versions()
-            .expect("the provider has suites for them");
-        let builder = if self.trusts_anybody {
-            builder.dangerous().with_custom_certificate_verifier(Arc::new(Anybody(provider)))
-        } else {
-            builder.with_root_certificates(self.roots()?)
+        let trust = match &self.trusted_ca {
+            _ if self.trusts_anybody => ServerTrust::Insecure,
+            Some(path) => ServerTrust::CaFile(path),
+            None => ServerTrust::System,
         };
-        let mut config = match &self.certificate {
-            None => builder.with_no_client_auth(),
-            Some(PemPaths { certificate, key }) => {
-                let chain = CertificateDer::pem_file_iter(certificate).and_then(Iterator::collect);
-                let chain = chain.map_err(|error| wrong(&certificate.display(), &error))?;
-                let key_der = PrivateKeyDer::from_pem_file(key);
-                let key_der = key_der.map_err(|error| wrong(&key.display(), &error))?;
-                builder
-                    .with_client_auth_cert(chain, key_der)
-                    .map_err(|error| wrong(&certificate.display(), &error))?
-            }
-        };
+        let certificate =
+            self.certificate.clone().map(|PemPaths { certificate, key }| PemFiles { certificate, key });
+        let mut config = client_config(trust, certificate.as_ref())
+            .map_err(|error| ClientError::Options(error.to_string()))?;
         config.alpn_protocols = vec![b"h2".to_vec()];
         Ok(Some(Arc::new(config)))
     }
-
-    /// The authorities that the store's certificate is checked by.
-    fn roots(&self) -> Result<RootCertStore, ClientError> {
-        let system = || SYSTEM_ROOTS.iter().map(PathBuf::from).find(|path| path.is_file());
-        let path = self.trusted_ca.clone().or_else(system);
-        let path = path.ok_or_else(|| wrong(&"https", &"name the store's authority with --cacert"))?;
-        let shown = path.display();
-        let mut roots = RootCertStore::empty();
-        for certificate in CertificateDer::pem_file_iter(&path).map_err(|error| wrong(&shown, &error))? {
-            let certificate = certificate.map_err(|error| wrong(&shown, &error))?;
-            let added = roots.add(certificate);
-            // The system's may have some of kinds that are not supported.
-            if self.trusted_ca.is_some() {
-                added.map_err(|error| wrong(&shown, &error))?;
-            }
-        }
-        Ok(roots)
-    }
-}
-
-fn wrong(what: &dyn std::fmt::Display, why: &dyn std::fmt::Display) -> ClientError {
-    ClientError::Options(format!("{what}: {why}"))
 }

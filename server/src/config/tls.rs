@@ -1,8 +1,8 @@
 //! Rules about TLS: which listeners need it, and whether what is given makes it.
 //!
-//! Lives here: etcd's rules, in about its words, and two that are stricter. Nobody is asked for a certificate in vain: without
-//! authorities to trust there is nothing to measure it by, and etcd would take everybody whom a public authority knows. Nor does a
-//! member speak to others whom anybody may have vouched for. Does not know: what is in the files.
+//! Lives here: etcd's rules, in about its words, and two that are stricter. A flag that restricts who may connect needs a CA file:
+//! etcd would ignore the flag, or accept any public CA. And a member without a peer CA accepts no peer, unless it is told to.
+//! Does not know: what is in the files.
 
 use std::path::{Path, PathBuf};
 
@@ -50,6 +50,12 @@ pub(super) fn for_clients(
     notices: &mut Vec<Notice>,
 ) -> Result<Option<TlsSettings>, ConfigError> {
     let security = &flags.security;
+    if let skipped @ [_, ..] = protocol(flags, given)?.skipped() {
+        notices.push(Notice::Warning(format!(
+            "--cipher-suites: skipped suites without forward secrecy or authenticated encryption; they are never negotiated: {}",
+            skipped.join(", ")
+        )));
+    }
     let has_certificate =
         security.auto_tls.0 || !security.cert_file.is_empty() || !security.key_file.is_empty();
     let authentication = ("client-cert-auth", security.client_cert_auth.0);
@@ -96,11 +102,13 @@ pub(super) fn for_clients(
     asked.settings(protocol(flags, given)?, own, given).map(Some)
 }
 
-/// TLS between members; `None` if none of them is reached by it. `others` are the URLs of all.
+/// TLS between members; `None` if this member has no peer certificate. `others` are the URLs of all.
+///
+/// A member with `http` URLs uses its certificate too: a peer's URL may change to `https` while it runs.
 ///
 /// # Errors
 /// [`ConfigError::Invalid`] if there is no certificate for it, or two flags do not fit together;
-/// [`ConfigError::Unsupported`] if nothing says whom to trust.
+/// [`ConfigError::Unsupported`] if a restriction cannot be enforced.
 pub(super) fn for_peers<'a>(
     flags: &Flags,
     given: &[Given],
@@ -115,21 +123,40 @@ pub(super) fn for_peers<'a>(
     warn_of_clear(listeners, has_files || security.peer_auto_tls.0, authentication, notices);
     let listener = listeners.iter().find(|url| url.encryption != Encryption::Off).map(ToString::to_string);
     let other = others.into_iter().find(|url| url.scheme().is_secure()).map(ToString::to_string);
-    let Some(secure) = listener.or(other) else { return Ok(None) };
+    let secure = listener.or(other);
     if !has_files && !security.peer_auto_tls.0 {
+        let Some(secure) = secure else { return Ok(None) };
         return Err(broken_rule(
             given,
             "listen-peer-urls",
             format!("cannot listen on TLS for {secure}: KeyFile and CertFile are not presented"),
         ));
     }
+    match peer_settings(flags, given, listeners, data_dir, notices) {
+        // No URL needs TLS yet, so starting without it lets nobody in.
+        Err(error @ ConfigError::Unsupported { .. }) if secure.is_none() => {
+            notices.push(Notice::Warning(format!("cannot connect to peers with https URLs: {error}")));
+            Ok(None)
+        }
+        settings => settings.map(Some),
+    }
+}
+
+fn peer_settings(
+    flags: &Flags,
+    given: &[Given],
+    listeners: &[ListenUrl],
+    data_dir: &Path,
+    notices: &mut Vec<Notice>,
+) -> Result<TlsSettings, ConfigError> {
+    let security = &flags.security;
     let asked = Asked {
         audience: Audience::Peers,
         certificate: ("peer-cert-file", &security.peer_cert_file),
         key: ("peer-key-file", &security.peer_key_file),
         shown_to_servers: Some((&security.peer_client_cert_file, &security.peer_client_key_file)),
         trusted_ca: ("peer-trusted-ca-file", &security.peer_trusted_ca_file),
-        has_authentication: authentication,
+        has_authentication: ("peer-client-cert-auth", security.peer_client_cert_auth.0),
         revoked: ("peer-crl-file", &security.peer_crl_file),
         hosts: ("peer-cert-allowed-hostname", &security.peer_cert_allowed_hostname),
         common_names: ("peer-cert-allowed-cn", &security.peer_cert_allowed_cn),
@@ -140,20 +167,27 @@ pub(super) fn for_peers<'a>(
         hosts: hosts(listeners.iter()),
         years: years(flags, given)?,
     };
-    let settings = asked.settings(protocol(flags, given)?, own, given)?;
-    let refused = |flag, reason: &str| {
-        Err(ConfigError::Unsupported { setting: setting_of(given, flag), reason: reason.to_owned() })
-    };
-    match (&settings.certificate, &settings.trusted_ca) {
-        (Certificate::Files(_), None) => refused(
-            "peer-cert-file",
-            "name the authorities that vouch for members with --peer-trusted-ca-file",
-        ),
-        (Certificate::Own { .. }, Some(_)) => {
-            refused("peer-auto-tls", "nobody vouches for such certificates; leave --peer-trusted-ca-file out")
+    let mut settings = asked.settings(protocol(flags, given)?, own, given)?;
+    let warning = match (&settings.certificate, &settings.trusted_ca, flags.own.peer_insecure_accept_any.0) {
+        (Certificate::Own { .. }, Some(_), _) => {
+            return Err(ConfigError::Unsupported {
+                setting: setting_of(given, "peer-auto-tls"),
+                reason: "nobody vouches for such certificates; leave --peer-trusted-ca-file out".to_owned(),
+            });
         }
-        _ => Ok(Some(settings)),
-    }
+        (Certificate::Files(_), None, false) => {
+            settings.allowed = AllowedNames::CommonNames(Vec::new());
+            "--peer-cert-file is set without --peer-trusted-ca-file: no peer is accepted over TLS; set \
+             --peer-trusted-ca-file, or --peer-insecure-accept-any to accept unauthenticated peers as etcd does"
+        }
+        (Certificate::Files(_), None, true) => {
+            "--peer-insecure-accept-any is set: anyone who can reach the peer port can act as a member"
+        }
+        (_, Some(_), true) => "--peer-insecure-accept-any is ignored because --peer-trusted-ca-file is set",
+        _ => return Ok(settings),
+    };
+    notices.push(Notice::Warning(warning.to_owned()));
+    Ok(settings)
 }
 
 /// Warns of listeners in the clear where certificates are given or demanded.

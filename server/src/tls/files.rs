@@ -28,7 +28,7 @@ pub(super) struct Pair {
 }
 
 impl Pair {
-    fn read(files: &PemFiles) -> Result<Pair, FileError> {
+    pub(super) fn read(files: &PemFiles) -> Result<Pair, FileError> {
         Ok(Pair { certificate: read(&files.certificate)?, key: read(&files.key)? })
     }
 }

@@ -2,9 +2,10 @@
 //! with those that this one connects to.
 //!
 //! READING ORDER: `settings`: what an operator chose; `protocol`: versions and cipher suites; `files`: the bytes it is made
-//! from; `own`: a certificate made at the start; `names`: who a certificate is about; `verify`: whether the other side's is
-//! good; `origin`: whether it comes from where its certificate is for; `material`: all of it ready for handshakes; `words`: why one failed, as etcd says it. Here: [`Tls`], one for each
-//! kind of port.
+//! from; `own`: a certificate made at the start; `x509`: certificate verification; `key`: private keys; `pem`: the files, parsed;
+//! `names`: who a certificate is about; `verify`: whether the other side's is good; `origin`: whether it comes from where its
+//! certificate is for; `material`: all of it ready for handshakes; `words`: why one failed, as etcd says it; `client`: TLS for the
+//! subcommands. Here: [`Tls`], one for each kind of port.
 //!
 //! WHAT IT DOES NOT KNOW: sockets, HTTP, and what a name may do.
 //!
@@ -13,15 +14,21 @@
 //! * Nobody is let in by what a replaced file said: there is no resumption of sessions, each handshake checks everything.
 //! * No key leaves this module, into a log least of all.
 
+mod client;
 mod files;
+mod key;
 mod material;
 mod names;
 mod origin;
 mod own;
+mod pem;
 mod protocol;
 mod settings;
+#[cfg(test)]
+mod tests;
 mod verify;
 mod words;
+mod x509;
 
 use std::fmt::Display;
 use std::io;
@@ -34,16 +41,17 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio_rustls::rustls::pki_types::ServerName;
 use tokio_rustls::rustls::server::Acceptor;
 use tokio_rustls::server::TlsStream;
-use tokio_rustls::{LazyConfigAcceptor, TlsConnector, client};
+use tokio_rustls::{LazyConfigAcceptor, TlsConnector};
 
+pub(crate) use client::{ServerTrust, client_config};
 pub use files::FileError;
 use files::Files;
 use material::Material;
 pub use names::Names;
 pub use protocol::Protocol;
 pub use settings::{AllowedNames, Audience, Certificate, PemFiles, TlsSettings};
-pub(crate) use verify::Anybody;
 use verify::Check;
+use x509::Rejection;
 
 use crate::clock;
 
@@ -126,11 +134,14 @@ impl Tls {
         let mut told = Told::default();
         let handshake = async {
             let stream = self.shake_hands(stream, &mut told).await?;
-            let client = told.check.as_ref().and_then(|check| check.shown().names);
+            let client = told.check.as_ref().and_then(|check| check.presented().names);
             if self.settings.checks_origin
                 && let (Some(names), Some(address)) = (&client, address)
             {
-                origin::check(names, address).await.map_err(io::Error::other)?;
+                let remedy = "add the address to the certificate's subject alternative names, or set \
+                              --peer-skip-client-san-verification";
+                let checked = origin::check(names, address).await;
+                checked.map_err(|reason| io::Error::other(Rejection::new(reason, remedy)))?;
             }
             Ok((stream, Session { client: client.filter(|_| self.settings.names_users) }))
         };
@@ -148,18 +159,18 @@ impl Tls {
     ///
     /// # Errors
     /// Why it is not to be spoken to, or does not want to.
-    pub async fn connect<S>(&self, stream: S, host: &str) -> io::Result<client::TlsStream<S>>
+    pub async fn connect<S>(&self, stream: S, host: &str) -> io::Result<tokio_rustls::client::TlsStream<S>>
     where
         S: AsyncRead + AsyncWrite + Unpin,
     {
         let name = ServerName::try_from(host.to_owned()).map_err(io::Error::other)?;
         let material = self.material();
-        let check = material.check();
+        let check = material.server_check();
         let connector = TlsConnector::from(Arc::new(material.client_config(check.clone())));
         let done = tokio::time::timeout(HANDSHAKE_TIMEOUT, connector.connect(name, stream)).await;
         done.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into())).map_err(|error| {
-            let refusal = check.and_then(|check| check.shown().refusal);
-            io::Error::new(error.kind(), refusal.unwrap_or_else(|| words::failure(&error)))
+            let explanation = check.and_then(|check| check.presented().explanation());
+            io::Error::new(error.kind(), explanation.unwrap_or_else(|| words::explanation(&error)))
         })
     }
 
@@ -170,14 +181,17 @@ impl Tls {
         let begun = LazyConfigAcceptor::new(Acceptor::default(), stream).await?;
         told.server_name = begun.client_hello().server_name().map(str::to_owned).unwrap_or_default();
         let material = self.material();
-        told.check = material.check();
+        told.check = material.client_check();
         begun.into_stream(Arc::new(material.server_config(told.check.clone()))).await
     }
 
     fn reject(&self, error: &io::Error, told: &Told, remote: impl Display) {
-        let shown = told.check.as_ref().map(|check| check.shown()).unwrap_or_default();
-        let reason = shown.refusal.unwrap_or_else(|| words::failure(error));
-        let names = shown.names.as_deref();
+        let presented = told.check.as_ref().map(|check| check.presented()).unwrap_or_default();
+        let (reason, remedy) = match presented.rejection {
+            Some(rejection) => (rejection.reason, Some(rejection.remedy)),
+            None => words::failure(error),
+        };
+        let names = presented.names.as_deref();
         let audience = self.settings.audience;
         // Whoever looks whether the port is open says nothing and goes.
         if error.kind() == io::ErrorKind::UnexpectedEof {
@@ -189,7 +203,10 @@ impl Tls {
             "server-name" = told.server_name,
             "ip-addresses" = names.map(|names| tracing::field::debug(&names.ip_addresses)),
             "dns-names" = names.map(|names| tracing::field::debug(&names.dns_names)),
+            subject = presented.subject,
+            issuer = presented.issuer,
             error = reason,
+            remedy,
             "{}", audience.rejected()
         );
     }

@@ -1,7 +1,7 @@
 //! Versions and cipher suites, by the names that etcd's flags have for them.
 //!
-//! rustls speaks TLS 1.2 and 1.3, with forward secrecy and authenticated encryption alone. What else Go knows is refused by
-//! name: a member that quietly left a suite out would turn away the very clients that it was listed for.
+//! rustls speaks TLS 1.2 and 1.3, with forward secrecy and authenticated encryption alone. Go's other suites are skipped with a
+//! warning, and never negotiated.
 
 use std::sync::Arc;
 
@@ -16,12 +16,14 @@ pub struct Protocol {
     has_tls13: bool,
     /// Suites for TLS 1.2; those of 1.3 are not to choose, as in Go.
     suites: Option<Vec<CipherSuite>>,
+    /// Suites that were listed, and are too weak to be negotiated.
+    skipped: Vec<String>,
 }
 
 impl Default for Protocol {
     /// All that there is.
     fn default() -> Self {
-        Protocol { has_tls12: true, has_tls13: true, suites: None }
+        Protocol { has_tls12: true, has_tls13: true, suites: None, skipped: Vec::new() }
     }
 }
 
@@ -59,16 +61,31 @@ impl Protocol {
         if only_tls13 && !suites.is_empty() {
             return Err("cipher suites cannot be configured when only TLS1.3 is enabled".to_owned());
         }
-        let chosen = suites.iter().map(|name| suite(name)).collect::<Result<Vec<_>, _>>()?;
+        let (skipped, others): (Vec<&str>, Vec<&str>) =
+            suites.iter().partition(|name| MISSING.contains(name));
+        let chosen = others.into_iter().map(suite).collect::<Result<Vec<_>, _>>()?;
+        if chosen.is_empty() && !skipped.is_empty() {
+            return Err(format!(
+                "no usable TLS cipher suite: {} lack forward secrecy or authenticated encryption; add one with ECDHE \
+                 and GCM or CHACHA20, or remove the flag",
+                skipped.join(", ")
+            ));
+        }
         let protocol = Protocol {
             has_tls12: !only_tls13,
             has_tls13: !only_tls12,
             suites: (!chosen.is_empty()).then_some(chosen),
+            skipped: skipped.into_iter().map(str::to_owned).collect(),
         };
         if only_tls12 && protocol.provider().cipher_suites.is_empty() {
             return Err("none of the cipher suites is for TLS1.2, and no other version is enabled".to_owned());
         }
         Ok(protocol)
+    }
+
+    /// The listed suites that are never negotiated.
+    pub(crate) fn skipped(&self) -> &[String] {
+        &self.skipped
     }
 
     /// The versions, for rustls.
@@ -98,9 +115,6 @@ fn suite(name: &str) -> Result<CipherSuite, String> {
     let known = ring::ALL_CIPHER_SUITES.iter().map(|suite| suite.suite());
     match known.into_iter().find(|suite| gos_name(*suite) == full) {
         Some(suite) => Ok(suite),
-        None if MISSING.contains(&name) => Err(format!(
-            "TLS cipher suite {name} is not supported: it lacks forward secrecy or authenticated encryption; leave it out"
-        )),
         None => Err(format!("unexpected TLS cipher suite {name:?}")),
     }
 }
@@ -127,7 +141,28 @@ mod tests {
             ("", "TLS1.2", &["TLS_AES_128_GCM_SHA256"], Err("none of the cipher suites"), "nothing is left"),
             ("TLS1.3", "TLS1.2", &[], Err("min version (TLS1.3) is greater"), "the wrong way round"),
             ("TLS1.3", "", &["x"], Err("cannot be configured"), "as Go"),
-            ("", "", &["TLS_RSA_WITH_AES_128_CBC_SHA"], Err("AES_128_CBC_SHA is not supported"), "Go has it"),
+            ("", "", &["TLS_RSA_WITH_AES_128_CBC_SHA"], Err("no usable TLS cipher suite"), "only a weak one"),
+            (
+                "",
+                "",
+                &[MISSING[0], "TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256"],
+                Ok((2, 4)),
+                "a weak one is skipped",
+            ),
+            (
+                "",
+                "TLS1.2",
+                &[MISSING[0], "TLS_AES_128_GCM_SHA256"],
+                Err("none of the cipher"),
+                "none is left for 1.2",
+            ),
+            (
+                "",
+                "",
+                &[MISSING[0], "x"],
+                Err("unexpected TLS cipher suite"),
+                "an unknown one beside a weak one",
+            ),
             ("", "", &["x"], Err(r#"unexpected TLS cipher suite "x""#), "nobody has it"),
         ] {
             match (Protocol::parse(oldest, newest, suites), want) {

@@ -15,7 +15,8 @@ pub struct TlsSettings {
     pub certificate: Certificate,
     /// What it shows where it connects itself, if that is another one.
     pub shown_to_servers: Option<PemFiles>,
-    /// Certificates of the authorities that vouch for whoever connects. Without it nobody is asked for a certificate.
+    /// Certificates of the authorities that vouch for whoever connects. Without it nobody is asked for a certificate,
+    /// unless `allowed` restricts the names: then every connection is rejected.
     pub trusted_ca: Option<PathBuf>,
     /// A list of certificates that are no longer good, whoever issued them.
     pub revoked: Option<PathBuf>,

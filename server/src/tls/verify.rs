@@ -1,4 +1,4 @@
-//! Whether the certificate that somebody shows is good: vouched for, not revoked, with a name that is allowed.
+//! Whether the certificate that the other side presents is accepted: verified by `x509`, not revoked, with a name that is allowed.
 //!
 //! A revocation list counts by serial numbers alone, as in etcd: whoever issued the list and the certificate, and whether the
 //! list is out of date. That refuses too much rather than too little.
@@ -8,94 +8,179 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 use tokio_rustls::rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use tokio_rustls::rustls::client::verify_server_name;
-use tokio_rustls::rustls::crypto::{CryptoProvider, verify_tls12_signature, verify_tls13_signature};
 use tokio_rustls::rustls::pki_types::{CertificateDer, ServerName, UnixTime};
-use tokio_rustls::rustls::server::ParsedCertificate;
 use tokio_rustls::rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use tokio_rustls::rustls::{
-    CertificateError, DigitallySignedStruct, DistinguishedName, Error, SignatureScheme,
+    CertificateError, DigitallySignedStruct, DistinguishedName, Error, OtherError, SignatureScheme,
 };
-use x509_parser::certificate::X509Certificate;
-use x509_parser::prelude::FromDer as _;
 
 use super::names::Names;
 use super::settings::AllowedNames;
+use super::x509::{Parsed, Rejection, Roots, SCHEMES, Usage};
 
 /// What certificates are measured against.
 #[derive(Debug)]
 pub(super) struct Trust {
-    /// Whether an authority vouches for it, today, for a client.
-    pub(super) clients: Arc<dyn ClientCertVerifier>,
-    /// The same for the server that a name belongs to.
-    pub(super) servers: Arc<dyn ServerCertVerifier>,
+    roots: Roots,
+    hints: Vec<DistinguishedName>,
     /// Serial numbers as they stand in certificates.
     pub(super) revoked: BTreeSet<Vec<u8>>,
     pub(super) allowed: AllowedNames,
+}
+
+impl Trust {
+    /// Accepts every certificate that `roots` verify.
+    pub(super) fn of(roots: Roots) -> Trust {
+        Trust { hints: roots.hints(), roots, revoked: BTreeSet::new(), allowed: AllowedNames::All }
+    }
+
+    /// Checks a presented chain; that of a server if there is a `host`.
+    fn check(
+        &self,
+        leaf: &CertificateDer<'_>,
+        others: &[CertificateDer<'_>],
+        host: Option<&ServerName<'_>>,
+        now: UnixTime,
+    ) -> Presented {
+        match parse(leaf) {
+            Ok(leaf) => Presented {
+                rejection: self.verify(&leaf, others, host, now).err(),
+                names: Some(Arc::new(Names::of(&leaf))),
+                subject: Some(leaf.subject.text),
+                issuer: Some(leaf.issuer.text),
+            },
+            Err(rejection) => Presented { rejection: Some(rejection), ..Presented::default() },
+        }
+    }
+
+    fn verify(
+        &self,
+        leaf: &Parsed,
+        others: &[CertificateDer<'_>],
+        host: Option<&ServerName<'_>>,
+        now: UnixTime,
+    ) -> Result<(), Rejection> {
+        if self.roots.is_empty() {
+            let remedy =
+                "name the CA with --peer-trusted-ca-file on a member, or with --cacert for a subcommand";
+            let rejection = Rejection::new("tls: failed to verify certificate: no CA is trusted", remedy);
+            return Err(rejection.with_error(CertificateError::UnknownIssuer));
+        }
+        let others = others.iter().map(parse).collect::<Result<Vec<_>, _>>()?;
+        let usage = if host.is_some() { Usage::Server } else { Usage::Client };
+        self.roots.verify(leaf, &others, usage, host, now)?;
+        if let Some(revoked) =
+            std::iter::once(leaf).chain(&others).find(|one| self.revoked.contains(&one.serial))
+        {
+            let serial: String = revoked.serial.iter().map(|byte| format!("{byte:02x}")).collect();
+            let reason = format!("transport: certificate serial {serial} revoked");
+            return Err(
+                Rejection::new(reason, "issue a new certificate").with_error(CertificateError::Revoked)
+            );
+        }
+        let (is_allowed, remedy) = match &self.allowed {
+            AllowedNames::All => return Ok(()),
+            AllowedNames::CommonNames(names) => (
+                names.contains(&leaf.subject.common_name),
+                "add its common name to --client-cert-allowed-cn or --peer-cert-allowed-cn",
+            ),
+            AllowedNames::Hosts(hosts) => (
+                hosts.iter().any(|host| leaf.is_valid_for(host)),
+                "add one of its hosts to --client-cert-allowed-hostname or --peer-cert-allowed-hostname",
+            ),
+        };
+        if is_allowed {
+            Ok(())
+        } else {
+            Err(Rejection::new("client certificate authentication failed", remedy))
+        }
+    }
+}
+
+/// What the other side of one connection presented.
+#[derive(Debug, Clone, Default)]
+pub(super) struct Presented {
+    /// These three are `None` if there was no certificate that could be parsed.
+    pub(super) names: Option<Arc<Names>>,
+    pub(super) subject: Option<String>,
+    pub(super) issuer: Option<String>,
+    pub(super) rejection: Option<Rejection>,
+}
+
+impl Presented {
+    /// The rejection in one line, with the certificate that it is about.
+    pub(super) fn explanation(&self) -> Option<String> {
+        let Rejection { reason, remedy, .. } = self.rejection.as_ref()?;
+        Some(match (&self.subject, &self.issuer) {
+            (Some(subject), Some(issuer)) => {
+                format!("{reason} (subject {subject:?}, issuer {issuer:?}); {remedy}")
+            }
+            _ => format!("{reason}; {remedy}"),
+        })
+    }
 }
 
 /// Checks the certificate of one connection, and remembers it.
 #[derive(Debug)]
 pub(super) struct Check {
     trust: Arc<Trust>,
-    shown: Mutex<Shown>,
-}
-
-/// What one connection showed.
-#[derive(Debug, Clone, Default)]
-pub(super) struct Shown {
-    /// Who it is about; `None` if there was no certificate that could be read.
-    pub(super) names: Option<Arc<Names>>,
-    /// Why it was refused, if there is more to say than the error does.
-    pub(super) refusal: Option<String>,
+    presented: Mutex<Presented>,
 }
 
 impl Check {
     pub(super) fn new(trust: Arc<Trust>) -> Check {
-        Check { trust, shown: Mutex::default() }
+        Check { trust, presented: Mutex::default() }
     }
 
-    pub(super) fn shown(&self) -> Shown {
-        self.shown.lock().clone()
+    pub(super) fn presented(&self) -> Presented {
+        self.presented.lock().clone()
     }
 
-    fn refuse(&self, reason: String, error: CertificateError) -> Error {
-        self.shown.lock().refusal = Some(reason);
-        error.into()
+    fn remember(&self, presented: Presented) -> Result<(), Error> {
+        let error = presented.rejection.as_ref().map(|rejection| rejection.error.clone());
+        *self.presented.lock() = presented;
+        error.map_or(Ok(()), |error| Err(error.into()))
     }
 }
 
-impl Check {
-    /// Looks at a certificate that `vouched` says an authority vouches for.
-    fn look(
-        &self,
-        end_entity: &CertificateDer<'_>,
-        intermediates: &[CertificateDer<'_>],
-        vouched: impl FnOnce() -> Result<(), Error>,
-    ) -> Result<(), Error> {
-        let (_, certificate) =
-            X509Certificate::from_der(end_entity).map_err(|_| CertificateError::BadEncoding)?;
-        self.shown.lock().names = Some(Arc::new(Names::of(&certificate)));
-        vouched()?;
-        for shown in std::iter::once(end_entity).chain(intermediates) {
-            let (_, shown) = X509Certificate::from_der(shown).map_err(|_| CertificateError::BadEncoding)?;
-            if self.trust.revoked.contains(shown.raw_serial()) {
-                let serial = shown.raw_serial_as_string().replace(':', "");
-                let reason = format!("transport: certificate serial {serial} revoked");
-                return Err(self.refuse(reason, CertificateError::Revoked));
-            }
+/// Checks the servers of any number of connections. It remembers nothing, so the whole explanation is in the error.
+#[derive(Debug)]
+pub(super) struct ServerCheck(pub(super) Arc<Trust>);
+
+/// Takes the certificate of any server that has its key: for those whose certificates nobody vouches for.
+#[derive(Debug)]
+pub(super) struct Anybody;
+
+/// The methods by which every verifier checks that the other side has the key of its certificate.
+macro_rules! verifies_signatures {
+    () => {
+        fn verify_tls12_signature(
+            &self,
+            message: &[u8],
+            certificate: &CertificateDer<'_>,
+            signed: &DigitallySignedStruct,
+        ) -> Result<HandshakeSignatureValid, Error> {
+            verify_signature(message, certificate, signed, false)
         }
-        if !self.trust.allowed.have(&certificate, end_entity)? {
-            let reason = "client certificate authentication failed".to_owned();
-            return Err(self.refuse(reason, CertificateError::NotValidForName));
+
+        fn verify_tls13_signature(
+            &self,
+            message: &[u8],
+            certificate: &CertificateDer<'_>,
+            signed: &DigitallySignedStruct,
+        ) -> Result<HandshakeSignatureValid, Error> {
+            verify_signature(message, certificate, signed, true)
         }
-        Ok(())
-    }
+
+        fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+            SCHEMES.to_vec()
+        }
+    };
 }
 
 impl ClientCertVerifier for Check {
     fn root_hint_subjects(&self) -> &[DistinguishedName] {
-        self.trust.clients.root_hint_subjects()
+        &self.trust.hints
     }
 
     fn verify_client_cert(
@@ -104,33 +189,11 @@ impl ClientCertVerifier for Check {
         intermediates: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
-        let clients = &self.trust.clients;
-        let vouched = || clients.verify_client_cert(end_entity, intermediates, now).map(drop);
-        self.look(end_entity, intermediates, vouched)?;
+        self.remember(self.trust.check(end_entity, intermediates, None, now))?;
         Ok(ClientCertVerified::assertion())
     }
 
-    fn verify_tls12_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signed: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        self.trust.clients.verify_tls12_signature(message, certificate, signed)
-    }
-
-    fn verify_tls13_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signed: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        self.trust.clients.verify_tls13_signature(message, certificate, signed)
-    }
-
-    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.trust.clients.supported_verify_schemes()
-    }
+    verifies_signatures!();
 }
 
 impl ServerCertVerifier for Check {
@@ -139,43 +202,34 @@ impl ServerCertVerifier for Check {
         end_entity: &CertificateDer<'_>,
         intermediates: &[CertificateDer<'_>],
         server_name: &ServerName<'_>,
-        ocsp_response: &[u8],
+        _: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        let servers = &self.trust.servers;
-        let vouched = || {
-            servers.verify_server_cert(end_entity, intermediates, server_name, ocsp_response, now).map(drop)
-        };
-        self.look(end_entity, intermediates, vouched)?;
+        self.remember(self.trust.check(end_entity, intermediates, Some(server_name), now))?;
         Ok(ServerCertVerified::assertion())
     }
 
-    fn verify_tls12_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signed: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        self.trust.servers.verify_tls12_signature(message, certificate, signed)
-    }
-
-    fn verify_tls13_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signed: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        self.trust.servers.verify_tls13_signature(message, certificate, signed)
-    }
-
-    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.trust.servers.supported_verify_schemes()
-    }
+    verifies_signatures!();
 }
 
-/// Takes the certificate of any server that has its key: for those whose certificates nobody vouches for.
-#[derive(Debug)]
-pub(crate) struct Anybody(pub(crate) Arc<CryptoProvider>);
+impl ServerCertVerifier for ServerCheck {
+    fn verify_server_cert(
+        &self,
+        end_entity: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
+        server_name: &ServerName<'_>,
+        _: &[u8],
+        now: UnixTime,
+    ) -> Result<ServerCertVerified, Error> {
+        match self.0.check(end_entity, intermediates, Some(server_name), now).explanation() {
+            // rustls prints only this kind of error with `Display`.
+            Some(text) => Err(Error::Other(OtherError(Arc::new(std::io::Error::other(text))))),
+            None => Ok(ServerCertVerified::assertion()),
+        }
+    }
+
+    verifies_signatures!();
+}
 
 impl ServerCertVerifier for Anybody {
     fn verify_server_cert(
@@ -189,38 +243,25 @@ impl ServerCertVerifier for Anybody {
         Ok(ServerCertVerified::assertion())
     }
 
-    fn verify_tls12_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signed: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        verify_tls12_signature(message, certificate, signed, &self.0.signature_verification_algorithms)
-    }
-
-    fn verify_tls13_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signed: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        verify_tls13_signature(message, certificate, signed, &self.0.signature_verification_algorithms)
-    }
-
-    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.0.signature_verification_algorithms.supported_schemes()
-    }
+    verifies_signatures!();
 }
 
-impl AllowedNames {
-    fn have(&self, certificate: &X509Certificate<'_>, der: &CertificateDer<'_>) -> Result<bool, Error> {
-        match self {
-            AllowedNames::All => Ok(true),
-            AllowedNames::CommonNames(names) => Ok(names.contains(&Names::of(certificate).common_name)),
-            AllowedNames::Hosts(hosts) => {
-                let parsed = ParsedCertificate::try_from(der)?;
-                Ok(hosts.iter().any(|host| verify_server_name(&parsed, host).is_ok()))
-            }
-        }
+fn verify_signature(
+    message: &[u8],
+    certificate: &CertificateDer<'_>,
+    signed: &DigitallySignedStruct,
+    is_tls13: bool,
+) -> Result<HandshakeSignatureValid, Error> {
+    let certificate = parse(certificate).map_err(|rejection| rejection.error)?;
+    if !certificate.key.verify_handshake(signed.scheme, is_tls13, message, signed.signature()) {
+        return Err(CertificateError::BadSignature.into());
     }
+    Ok(HandshakeSignatureValid::assertion())
+}
+
+fn parse(der: &CertificateDer<'_>) -> Result<Parsed, Rejection> {
+    let rejection = |reason| {
+        Rejection::new(format!("tls: failed to parse certificate: x509: {reason}"), "reissue the certificate")
+    };
+    Parsed::new(der).map_err(rejection)
 }

@@ -4,34 +4,64 @@ use std::io;
 
 use tokio_rustls::rustls::{AlertDescription, CertificateError, Error, InvalidMessage, PeerIncompatible};
 
-/// The reason in `error`; rustls' own words for what Go has none for.
-pub(super) fn failure(error: &io::Error) -> String {
+use super::x509::Rejection;
+
+const VERSIONS: &str = "enable a common version, TLS 1.2 or 1.3; see --tls-min-version and --tls-max-version";
+const SUITES: &str = "enable a common cipher suite with ECDHE and GCM or ChaCha20; see --cipher-suites";
+const NO_CERTIFICATE: &str = "give the client a certificate and key from a trusted CA";
+
+/// The reason in `error`, in rustls' own words where Go has none, and the remedy if one is known.
+pub(super) fn failure(error: &io::Error) -> (String, Option<&'static str>) {
     match error.kind() {
-        io::ErrorKind::UnexpectedEof => return "EOF".to_owned(),
-        io::ErrorKind::TimedOut => return "i/o timeout".to_owned(),
-        io::ErrorKind::ConnectionReset => return "connection reset by peer".to_owned(),
+        io::ErrorKind::UnexpectedEof => return ("EOF".to_owned(), None),
+        io::ErrorKind::TimedOut => return ("i/o timeout".to_owned(), None),
+        io::ErrorKind::ConnectionReset => return ("connection reset by peer".to_owned(), None),
         _ => {}
     }
+    if let Some(rejection) = error.get_ref().and_then(|cause| cause.downcast_ref::<Rejection>()) {
+        return (rejection.reason.clone(), Some(rejection.remedy));
+    }
     let Some(cause) = error.get_ref().and_then(|cause| cause.downcast_ref::<Error>()) else {
-        return error.to_string();
+        return (error.to_string(), None);
     };
-    let words = match cause {
+    let (words, remedy) = match cause {
         Error::InvalidMessage(InvalidMessage::InvalidContentType) => {
-            "first record does not look like a TLS handshake"
+            ("first record does not look like a TLS handshake", "use https:// in the URLs of both sides")
         }
-        Error::NoCertificatesPresented => "client didn't provide a certificate",
-        Error::NoApplicationProtocol => "client requested unsupported application protocols",
+        Error::NoCertificatesPresented => ("client didn't provide a certificate", NO_CERTIFICATE),
+        Error::NoApplicationProtocol => {
+            ("client requested unsupported application protocols", "offer h2 or http/1.1 in ALPN")
+        }
+        Error::InvalidCertificate(CertificateError::BadSignature) => {
+            ("invalid signature by the certificate", "use the private key that belongs to the certificate")
+        }
         Error::PeerIncompatible(reason) => return incompatible(reason),
-        Error::InvalidCertificate(reason) => return certificate(reason),
-        Error::AlertReceived(alert) => return format!("remote error: tls: {}", alert_words(*alert)),
-        other => return format!("tls: {other}"),
+        Error::AlertReceived(alert) => {
+            return (format!("remote error: tls: {}", alert_words(*alert)), alert_remedy(*alert));
+        }
+        other => return (format!("tls: {other}"), None),
     };
-    format!("tls: {words}")
+    (format!("tls: {words}"), Some(remedy))
 }
 
-fn incompatible(reason: &PeerIncompatible) -> String {
-    let words = match reason {
-        PeerIncompatible::NoCipherSuitesInCommon => "no cipher suite supported by both client and server",
+/// The same in one line.
+pub(super) fn explanation(error: &io::Error) -> String {
+    match failure(error) {
+        (reason, Some(remedy)) => format!("{reason}; {remedy}"),
+        (reason, None) => reason,
+    }
+}
+
+fn incompatible(reason: &PeerIncompatible) -> (String, Option<&'static str>) {
+    let (words, remedy) = match reason {
+        PeerIncompatible::NoCipherSuitesInCommon => ("no cipher suite supported by both client and server", SUITES),
+        PeerIncompatible::NoKxGroupsInCommon => {
+            ("no key exchange supported by both client and server", "enable X25519, P-256 or P-384 on the client")
+        }
+        PeerIncompatible::NoSignatureSchemesInCommon => (
+            "peer doesn't support any of the certificate's signature algorithms",
+            "give this member a certificate with a type of key that the client supports",
+        ),
         PeerIncompatible::Tls12NotOffered
         | PeerIncompatible::Tls12NotOfferedOrEnabled
         | PeerIncompatible::Tls13RequiredForQuic
@@ -40,28 +70,31 @@ fn incompatible(reason: &PeerIncompatible) -> String {
         | PeerIncompatible::SignatureAlgorithmsExtensionRequired
         | PeerIncompatible::ServerDoesNotSupportTls12Or13
         | PeerIncompatible::ServerTlsVersionIsDisabledByOurConfig => {
-            "client offered only unsupported versions"
+            ("client offered only unsupported versions", VERSIONS)
         }
-        other => return format!("tls: client is incompatible: {other:?}"),
+        other => return (format!("tls: client is incompatible: {other:?}"), None),
     };
-    format!("tls: {words}")
+    (format!("tls: {words}"), Some(remedy))
 }
 
-fn certificate(reason: &CertificateError) -> String {
-    let words = match reason {
-        CertificateError::UnknownIssuer => "certificate signed by unknown authority".to_owned(),
-        CertificateError::Expired
-        | CertificateError::ExpiredContext { .. }
-        | CertificateError::NotValidYet
-        | CertificateError::NotValidYetContext { .. } => {
-            format!("certificate has expired or is not yet valid: {reason}")
+fn alert_remedy(alert: AlertDescription) -> Option<&'static str> {
+    match alert {
+        AlertDescription::UnknownCA => {
+            Some("add the CA of this member's certificate to the other side's trusted CAs")
         }
-        CertificateError::InvalidPurpose | CertificateError::InvalidPurposeContext { .. } => {
-            "certificate specifies an incompatible key usage".to_owned()
+        AlertDescription::CertificateExpired => {
+            Some("renew this member's certificate, or correct the other side's clock")
         }
-        other => other.to_string(),
-    };
-    format!("tls: failed to verify certificate: x509: {words}")
+        AlertDescription::CertificateRevoked => Some("give this member a new certificate"),
+        AlertDescription::BadCertificate
+        | AlertDescription::UnsupportedCertificate
+        | AlertDescription::CertificateUnknown => {
+            Some("the other side rejected this member's certificate; check its CA, hosts and key usage")
+        }
+        AlertDescription::CertificateRequired => Some(NO_CERTIFICATE),
+        AlertDescription::ProtocolVersion => Some(VERSIONS),
+        _ => None,
+    }
 }
 
 fn alert_words(alert: AlertDescription) -> String {

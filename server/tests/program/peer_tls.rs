@@ -1,11 +1,13 @@
 //! Three members over mutual TLS, and whom they turn away.
 
 use std::path::Path;
+use std::process::Command;
 
 use rcgen::{CertificateParams, date_time_ymd};
-use server::pb::etcdserverpb::{PutRequest, RangeRequest};
+use server::pb::etcdserverpb::{MemberListRequest, MemberUpdateRequest, PutRequest, RangeRequest};
 
 use crate::common::authority::{Authority, Pair};
+use crate::common::clients::etcdserverpb::cluster_client::ClusterClient;
 use crate::common::clients::etcdserverpb::kv_client::KvClient;
 use crate::common::program::{Lines, Running, keelson, port};
 use crate::common::{Connection, page_with, soon};
@@ -24,20 +26,26 @@ impl Cluster<'_> {
 
     /// Starts member `n` with more flags; others may have to be started before it is ready.
     fn start(&self, n: usize, more: &[String]) -> (Running, Lines) {
+        Running::begin(&mut self.command(n, "https", more))
+    }
+
+    /// The command of member `n`, with `scheme` in all peer URLs.
+    fn command(&self, n: usize, scheme: &str, more: &[String]) -> Command {
         let peers = self.ports.iter().enumerate();
-        let cluster: Vec<_> = peers.map(|(n, [_, peer])| format!("m{n}=https://127.0.0.1:{peer}")).collect();
+        let cluster: Vec<_> =
+            peers.map(|(n, [_, peer])| format!("m{n}={scheme}://127.0.0.1:{peer}")).collect();
         let [client, peer] = self.ports[n];
         let mut args = vec![
             format!("--name=m{n}"),
             format!("--data-dir={}", self.dir.join(format!("m{n}")).display()),
             format!("--listen-client-urls=http://127.0.0.1:{client}"),
             format!("--advertise-client-urls=http://127.0.0.1:{client}"),
-            format!("--listen-peer-urls=https://127.0.0.1:{peer}"),
-            format!("--initial-advertise-peer-urls=https://127.0.0.1:{peer}"),
+            format!("--listen-peer-urls={scheme}://127.0.0.1:{peer}"),
+            format!("--initial-advertise-peer-urls={scheme}://127.0.0.1:{peer}"),
             format!("--initial-cluster={}", cluster.join(",")),
         ];
         args.extend_from_slice(more);
-        Running::begin(&mut keelson(&args))
+        keelson(&args)
     }
 
     /// The flags of a member that shows `pair` and trusts what is in `ca.crt`.
@@ -143,4 +151,66 @@ fn members_can_make_their_certificates_themselves() {
     }
     run(cluster.agree(&[0, 1, 2], "own"));
     assert!(dir.path().join("m0/fixtures/peer/cert.pem").exists());
+}
+
+#[test]
+fn a_running_cluster_moves_to_https_one_member_at_a_time() {
+    const READY: &str = "ready to serve client requests";
+    let dir = tempfile::tempdir().expect("a directory");
+    let ours = Authority::new("ours");
+    std::fs::write(dir.path().join("ca.crt"), &ours.pem).expect("written");
+    let cluster = Cluster::new(dir.path());
+    let flags = cluster.files("member", &ours.issue("member", "127.0.0.1", |_| {}));
+    let mut members: Vec<_> =
+        (0..3).map(|n| Running::begin(&mut cluster.command(n, "http", &flags))).collect();
+    for (_, lines) in &members {
+        lines.find(READY);
+    }
+    for (n, value) in ["one", "two", "three"].into_iter().enumerate() {
+        run(async {
+            let mut client = ClusterClient::new(cluster.connect((n + 1) % 3).await);
+            let list =
+                soon(client.member_list(MemberListRequest { linearizable: true })).await.expect("listed");
+            let member = list.into_inner().members.into_iter().find(|member| member.name == format!("m{n}"));
+            let update = MemberUpdateRequest {
+                id: member.expect("a member").id,
+                peer_ur_ls: vec![format!("https://127.0.0.1:{}", cluster.ports[n][1])],
+            };
+            soon(client.member_update(update)).await.expect("updated");
+        });
+        members.remove(0).0.end("TERM");
+        members.push(cluster.start(n, &flags));
+        members[2].1.find(READY);
+        run(cluster.agree(&[0, 1, 2], value));
+    }
+}
+
+#[test]
+fn without_a_peer_ca_members_connect_only_with_the_insecure_flag() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let (ours, ca) = (Authority::new("ours"), dir.path().join("system.crt"));
+    std::fs::write(&ca, &ours.pem).expect("written");
+    let cluster = Cluster::new(dir.path());
+    let (certificate, key) = ours.issue("member", "127.0.0.1", |_| {}).write(dir.path(), "member");
+    let mut flags = vec![
+        format!("--peer-cert-file={}", certificate.display()),
+        format!("--peer-key-file={}", key.display()),
+    ];
+    let start =
+        |n, flags: &[String]| Running::begin(cluster.command(n, "https", flags).env("SSL_CERT_FILE", &ca));
+
+    let (closed, lines) = start(0, &flags);
+    lines.find("no peer is accepted over TLS");
+    flags.push("--peer-insecure-accept-any".to_owned());
+    let second = start(1, &flags);
+    let line = lines.find("rejected connection on peer endpoint");
+    assert!(line.contains("no CA is trusted") && line.contains("--peer-trusted-ca-file"), "{line}");
+    drop(closed);
+
+    let first = start(0, &flags);
+    for (_, lines) in [&first, &second] {
+        lines.find("anyone who can reach the peer port can act as a member");
+        lines.find("ready to serve client requests");
+    }
+    run(cluster.agree(&[0, 1], "insecure"));
 }

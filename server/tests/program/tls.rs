@@ -110,6 +110,8 @@ fn only_those_with_a_good_certificate_are_let_in() {
             assert!(line.contains(want) && line.contains(r#""remote-addr":"127.0.0.1:"#), "{why}: {line}");
             let has_names = line.contains(r#""dns-names":"["#);
             assert_eq!(has_names, !matches!(why, "none" | "who does not trust us"), "{why}: {line}");
+            assert_eq!(line.contains(r#""subject":"CN="#), has_names, "{why}: {line}");
+            assert!(line.contains(r#""remedy":""#), "{why}: {line}");
         }
 
         // What is no handshake at all, and what never becomes one.
@@ -303,4 +305,30 @@ fn the_name_in_a_certificate_may_be_nobodys() {
         let status = page(&client, client_port, "POST /v3/auth/status").await.expect("answered");
         assert_eq!(status, "HTTP/1.1 200 OK", "the JSON gateway forgets nobody");
     });
+}
+
+#[test]
+fn weak_cipher_suites_and_cas_are_skipped_with_a_warning() {
+    const FILES: &str = include_str!("../../testdata/certificates/files.txt");
+    let weak =
+        FILES.split("== ").find_map(|file| file.strip_prefix("root-rsa1024.crt\n")).expect("a weak CA");
+    let dir = tempfile::tempdir().expect("a directory");
+    let (ours, client, ca) = (Authority::new("ours"), port(), dir.path().join("ca.crt"));
+    std::fs::write(&ca, format!("{weak}{}", ours.pem)).expect("written");
+    let mut flags = files(&ours.issue("", "127.0.0.1", |_| {}), dir.path());
+    flags.push(format!("--trusted-ca-file={}", ca.display()));
+    flags.push(
+        "--cipher-suites=TLS_ECDHE_ECDSA_WITH_AES_256_CBC_SHA,TLS_ECDHE_ECDSA_WITH_CHACHA20_POLY1305"
+            .to_owned(),
+    );
+    let (running, lines) = start(dir.path(), &format!("https://127.0.0.1:{client}"), &flags);
+    lines.find("never negotiated: TLS_ECDHE_ECDSA_WITH_AES_256_CBC_SHA");
+    assert!(lines.find("skipped a weak or unsupported CA certificate").contains("CN=root-rsa1024"));
+    run(async {
+        let alice = Client::new(&ours.pem, Some(&ours.issue("alice", "a", |_| {})), &[&TLS12]);
+        let stream = alice.connect(client, "h2").await.expect("accepted");
+        let suite = stream.get_ref().1.negotiated_cipher_suite().expect("negotiated").suite();
+        assert_eq!(format!("{suite:?}"), "TLS_ECDHE_ECDSA_WITH_CHACHA20_POLY1305_SHA256");
+    });
+    running.end("TERM");
 }

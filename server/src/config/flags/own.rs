@@ -41,6 +41,10 @@ pub(crate) struct OwnFlags {
     /// Kubernetes.
     #[arg(long, default_value = "")]
     pub(crate) raft_boundaries: Words,
+    /// With --peer-cert-file and no --peer-trusted-ca-file, accept peer connections without any certificate, as etcd does. Anyone who
+    /// can reach the peer port can then act as a member.
+    #[arg(long, default_value = "false")]
+    pub(crate) peer_insecure_accept_any: Switch,
     /// Common names that a client certificate may carry, separated by commas; empty allows all.
     #[arg(long, default_value = "")]
     pub(crate) client_cert_allowed_cn: Words,

@@ -48,7 +48,8 @@ pub(crate) struct SecurityFlags {
     /// Key of --peer-client-cert-file.
     #[arg(long, default_value = "")]
     pub(crate) peer_client_key_file: String,
-    /// Certificates of the authorities to trust for other members; with it each needs a certificate.
+    /// Certificates of the authorities to trust for other members; with it each needs a certificate. Without it, a member
+    /// with --peer-cert-file accepts no peer over TLS.
     #[arg(long, default_value = "")]
     pub(crate) peer_trusted_ca_file: String,
     /// Common names, one of which a member's certificate must have, separated by commas.
@@ -69,7 +70,7 @@ pub(crate) struct SecurityFlags {
     /// Years that certificates made at start are valid.
     #[arg(long, default_value = "1")]
     pub(crate) self_signed_cert_validity: Whole,
-    /// Cipher suites to allow with TLS 1.2, by their names in Go, separated by commas; empty allows all.
+    /// Cipher suites to allow with TLS 1.2, by their names in Go, separated by commas; empty allows all. Weak ones are skipped.
     #[arg(long, default_value = "")]
     pub(crate) cipher_suites: Words,
     /// Oldest TLS version to allow: TLS1.2 or TLS1.3.

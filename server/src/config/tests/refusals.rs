@@ -95,7 +95,7 @@ fn refusals_have_etcds_exit_codes() {
         ("--tls-min-version=TLS1.1", 1, "(must be one of: TLS1.2, TLS1.3)"),
         ("--tls-min-version=TLS1.3 --tls-max-version=TLS1.2", 1, "is greater than max version"),
         ("--cipher-suites=a", 1, r#"unexpected TLS cipher suite "a""#),
-        ("--cipher-suites=TLS_RSA_WITH_AES_128_CBC_SHA", 1, "TLS_RSA_WITH_AES_128_CBC_SHA is not supported"),
+        ("--cipher-suites=TLS_RSA_WITH_AES_128_CBC_SHA", 1, "no usable TLS cipher suite"),
         ("--listen-metrics-urls=unixs:///s", 1, "must be provided for metrics secure url"),
         ("--logger=foo", 1, "unknown logger option"),
         ("--logger=capnslog", 1, "removed in v3.5"),

@@ -98,7 +98,8 @@ fn what_does_not_fit_together_is_refused() {
 
 #[test]
 fn members_have_certificates_for_each_other() {
-    assert!(config(PEER_FILES).peer_tls.is_none(), "the URLs decide");
+    assert!(config("").peer_tls.is_none());
+    assert!(config(PEER_FILES).peer_tls.is_some(), "a peer's URL may change to https");
     let tls = |args: &str| config(args).peer_tls.expect("asked for");
     let same = tls(&format!("{SECURE_PEER} {PEER_FILES} --peer-crl-file=/r --peer-cert-allowed-cn=a,b"));
     assert_eq!((same.certificate, same.shown_to_servers), (Certificate::Files(pem("/c", "/k")), None));
@@ -125,8 +126,8 @@ fn members_trust_nobody_blindly() {
         ("", "cannot listen on TLS for https://127.0.0.1:1: KeyFile and CertFile are not presented"),
         ("--peer-cert-file=/c", "KeyFile and CertFile must both be present[key: , cert: /c]"),
         (
-            "--peer-cert-file=/c --peer-key-file=/k",
-            "--peer-cert-file: name the authorities that vouch for members",
+            "--peer-cert-file=/c --peer-key-file=/k --peer-client-cert-auth --peer-insecure-accept-any",
+            "--peer-client-cert-auth: name the authorities",
         ),
         ("--peer-auto-tls --peer-client-cert-auth", "--peer-client-cert-auth: name the authorities"),
         (
@@ -141,4 +142,34 @@ fn members_trust_nobody_blindly() {
         let error = load_with(&words(&format!("{SECURE_PEER} {args}")), &[]).expect_err(args);
         assert!(error.to_string().contains(want), "{args}: {error}");
     }
+}
+
+#[test]
+fn a_member_without_a_peer_ca_starts_with_a_warning() {
+    let files = "--peer-cert-file=/c --peer-key-file=/k";
+    let nobody = AllowedNames::CommonNames(Vec::new());
+    for (args, allowed, warning) in [
+        (format!("{SECURE_PEER} {files}"), Some(nobody), "no peer is accepted over TLS"),
+        (
+            format!("{SECURE_PEER} {files} --peer-insecure-accept-any"),
+            Some(AllowedNames::All),
+            "can act as a member",
+        ),
+        (
+            format!("{SECURE_PEER} {PEER_FILES} --peer-insecure-accept-any"),
+            Some(AllowedNames::All),
+            "is ignored",
+        ),
+        (format!("{files} --peer-client-cert-auth"), None, "cannot connect to peers with https URLs"),
+    ] {
+        let config = config(&args);
+        assert!(told(&config.notices, warning), "{args}: {:?}", config.notices);
+        assert_eq!(config.peer_tls.map(|tls| tls.allowed), allowed, "{args}");
+    }
+}
+
+#[test]
+fn weak_cipher_suites_are_skipped_with_a_warning() {
+    let config = config("--cipher-suites=TLS_RSA_WITH_AES_128_CBC_SHA,TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256");
+    assert!(told(&config.notices, "never negotiated: TLS_RSA_WITH_AES_128_CBC_SHA"), "{:?}", config.notices);
 }
