@@ -122,6 +122,20 @@ impl Archive {
     pub fn restore(
         &self,
         revision: i64,
+        target: (Arc<dyn Disk>, Options, Identity),
+        told: &mut dyn FnMut(),
+    ) -> Result<i64> {
+        self.restore_bumped(revision, 0, target, told)
+    }
+
+    /// As [`Archive::restore`], with the revision raised as by [`Import::finish_bumped`].
+    ///
+    /// # Errors
+    /// Those of both.
+    pub fn restore_bumped(
+        &self,
+        revision: i64,
+        bump: u64,
         (disk, options, identity): (Arc<dyn Disk>, Options, Identity),
         told: &mut dyn FnMut(),
     ) -> Result<i64> {
@@ -138,7 +152,7 @@ impl Archive {
             told();
             import.add(change)
         })?;
-        import.finish()
+        import.finish_bumped(bump)
     }
 
     /// The first keys of `range`, `limit` at most, as they were at `revision`.

@@ -1,4 +1,4 @@
-//! Who this member is: written once, before anything else, and never changed.
+//! Who this member is: written before anything else, and never changed once the member has started.
 //!
 //! It names the store too, by a number that was drawn when it was made. A member that lost its data has another one, and
 //! the others refuse it under its old id: it may have acknowledged what it no longer knows.

@@ -9,9 +9,11 @@
 //!
 //! The identity is written last. Until then the directory is refused by name, whatever interrupted the import.
 //!
-//! What the other store had agreed on and not yet written to its keys comes behind them: see `tail`.
+//! What the other store had agreed on and not yet written to its keys comes behind them: see `tail`. Until its first start the
+//! store can be given other members: see `unstarted`.
 
 mod tail;
+mod unstarted;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -33,6 +35,7 @@ use crate::request::KeyValue;
 use crate::state::{BodyAt, Effects, HomeState, attachment};
 
 pub use tail::{Asker, ImportTail, LoggedRequest};
+pub use unstarted::Unstarted;
 
 /// Bytes gathered before they are written as one entry.
 const ENTRY_BYTES: usize = 1024 * 1024;
@@ -42,6 +45,8 @@ const WRITES_MAX: usize = 16 * 1024;
 const STEP_BYTES: u64 = 16 * 1024 * 1024;
 /// The term of everything imported; the first leader's is higher.
 const TERM: u64 = 1;
+/// Highest revision that a bump may lead to; it leaves room for any number of writes.
+const BUMPED_REVISION_MAX: i64 = 1 << 62;
 
 /// A change as the other store had it.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -106,11 +111,15 @@ impl Import {
         for lease in leases {
             home.leases.start_with(lease.id, lease.ttl_seconds, lease.left_seconds);
         }
-        Ok(Import {
+        Ok(Import::on(disk, engine, identity, StoredState { home, ..StoredState::default() }))
+    }
+
+    fn on(disk: Arc<dyn Disk>, engine: Engine, identity: Identity, stored: StoredState) -> Import {
+        Import {
             disk,
             engine,
             identity,
-            stored: StoredState { home, ..StoredState::default() },
+            stored,
             checksum: Hasher::new(),
             last: Revision { main: 0, sub: 0 },
             has_history: false,
@@ -121,7 +130,7 @@ impl Import {
             revision: 0,
             ops: Vec::new(),
             recent: BTreeMap::new(),
-        })
+        }
     }
 
     /// Takes in the next change, in the order of revisions.
@@ -202,6 +211,27 @@ impl Import {
         self.identity.origin.begins_with(self.checksum.clone().finalize());
         self.identity.store(&*self.disk)?;
         Ok(self.stored.home.revision)
+    }
+
+    /// As [`Import::finish`], after raising the revision by `bump` and compacting to it, as etcdutl's `--bump-revision` with
+    /// `--mark-compacted` does. Keys keep their revisions. A `bump` of 0 changes nothing.
+    ///
+    /// # Errors
+    /// [`Error::Malformed`] if the revision would exceed 2^62; [`Error::Storage`].
+    pub fn finish_bumped(mut self, bump: u64) -> Result<i64> {
+        if bump > 0 {
+            self.end_changes()?;
+            let home = &mut self.stored.home;
+            let revision = home.revision;
+            let bumped = revision.checked_add_unsigned(bump).filter(|bumped| *bumped <= BUMPED_REVISION_MAX);
+            home.compacted = bumped.ok_or_else(|| {
+                Error::Malformed(format!("revision {revision} plus {bump} exceeds {BUMPED_REVISION_MAX}"))
+            })?;
+            // Revisions are counted along the log, so the history starts again behind the gap.
+            home.history.clear();
+            self.begin_history()?;
+        }
+        self.finish()
     }
 
     /// Writes what was gathered: the engine has all changes then.
@@ -306,14 +336,23 @@ impl Import {
         if home.compacted > 0 {
             self.engine.compact(home.compacted);
         }
-        let voters: Vec<u64> = self.identity.origin.members.iter().map(|member| member.id).collect();
-        let index = home.index + 1;
-        let (body, membership) = founding(&voters, (TERM, index))?;
-        self.append(body)?;
-        self.stored.home.skip((TERM, index));
-        self.stored.membership = membership;
+        self.write_founding()?;
         self.batch.note(&Note::Fence.encode());
         self.end_batch()
+    }
+
+    /// Appends and applies the entry that makes the identity's members raft's voters.
+    fn write_founding(&mut self) -> Result<()> {
+        let voters: Vec<u64> = self.identity.origin.members.iter().map(|member| member.id).collect();
+        let index = self.stored.home.index + 1;
+        let (body, membership) = founding(&voters, (TERM, index))?;
+        // An interrupted `Unstarted::adopt` may have appended it already.
+        if self.engine.log().bounds(HOME).is_none_or(|bounds| bounds.last.1 < index) {
+            self.append(body)?;
+        }
+        self.stored.home.skip((TERM, index));
+        self.stored.membership = membership;
+        Ok(())
     }
 
     fn end_txn(&mut self) -> Result<()> {

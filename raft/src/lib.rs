@@ -33,6 +33,7 @@ mod confirm;
 mod disk_guard;
 mod error;
 mod eval;
+mod files;
 #[cfg(any(test, feature = "fuzzing"))]
 #[doc(hidden)]
 pub mod fuzz;
@@ -64,9 +65,10 @@ pub use archive::Archive;
 pub use budget::{Budget, Held};
 pub use config::{MemberRules, StoreConfig};
 pub use error::{Error, Result};
+pub use files::is_store_file;
 pub use group::{Committer, LogRead, LogReads};
 pub use identity::{Division, Identity, Origin, has_same_flags};
-pub use import::{Asker, Import, ImportTail, ImportedChange, LoggedRequest};
+pub use import::{Asker, Import, ImportTail, ImportedChange, LoggedRequest, Unstarted};
 pub use install::{join, renew_damaged, unfinished};
 pub use peer::{Connection, Dialer, Dialing, PeerTraffic};
 pub use read::{GrantedLease, HistoryRead, PastChange, Piece, RangePieces, RangeRead, RowSize, WholeRead};

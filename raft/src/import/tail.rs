@@ -161,9 +161,17 @@ impl ImportTail {
     ///
     /// # Errors
     /// [`Error::Storage`].
-    pub fn finish(mut self) -> Result<i64> {
+    pub fn finish(self) -> Result<i64> {
+        self.finish_bumped(0)
+    }
+
+    /// As [`Import::finish_bumped`].
+    ///
+    /// # Errors
+    /// As there.
+    pub fn finish_bumped(mut self, bump: u64) -> Result<i64> {
         self.settle()?;
-        self.import.finish()
+        self.import.finish_bumped(bump)
     }
 
     fn write(&mut self, asker: &Asker, write: &Write) -> Result<()> {

@@ -216,7 +216,7 @@ async fn keep_held(links: &Links, others: &[u64], reaches: &Mutex<Indexes>) {
 /// Removes what an attempt has left.
 fn clear(disk: &dyn Disk) -> std::io::Result<()> {
     for name in disk.list()? {
-        if ![plan::FILE, LOCK, identity::FILE].contains(&name.as_str()) {
+        if crate::is_store_file(&name) && ![plan::FILE, LOCK, identity::FILE].contains(&name.as_str()) {
             disk.remove(&name)?;
         }
     }
