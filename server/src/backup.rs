@@ -18,7 +18,7 @@ use crate::client::ClientError;
 use crate::serve::ServeError;
 pub use catalogue::{Backup, Catalogue};
 pub use put_back::{Back, ExpiredKeys, PutBack, put_back, put_back_with};
-pub use restore::{At, Restored, restore};
+pub use restore::{At, Restored, restore, restore_bumped};
 pub use save::{Progress, Saved, save};
 
 /// Why there is no backup, or nothing is made from one.

@@ -5,26 +5,31 @@
 //! left, users and roles; the next change gets the next revision. So watches go on where they were, and nothing that clients remember
 //! becomes wrong. Members are those of the flags: each member of a new cluster imports the same source.
 //!
-//! READING ORDER: `source`: what there is; `database`: its keys and the rest; `logged`, `tail`: what a member's log has beside.
+//! READING ORDER: `source`: what there is; `compressed`: zip and gzip; `database`: its keys and the rest; `logged`, `tail`: what a member's
+//! log has beside; `in_place`: the import by a server that is started on etcd's directory.
 //!
 //! INVARIANT: the source is never written to. What cannot be imported leaves nothing behind.
 
+mod compressed;
 mod database;
+pub(crate) mod in_place;
 mod logged;
 mod source;
 mod tail;
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use engine::Revision;
 use engine::disk::DirDisk;
-use raft::{Identity, Import};
+use raft::{Identity, Import, Origin};
 
 use crate::bolt::ReadError;
 use crate::clock;
-use crate::serve::{ServeError, Settings, clear, finish_new, new_data_dir};
+use crate::serve::{IMPORTED_STORE, ServeError, Settings, clear, finish_new, has_store, new_data_dir};
+use compressed::Format;
 pub(crate) use database::Database;
-use database::change;
+use database::{bump_marker, change};
 use source::Source;
 use tail::TailError;
 
@@ -76,19 +81,75 @@ pub struct Imported {
     pub revision: i64,
 }
 
+/// Options of an import, as those of `etcdutl snapshot restore`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+#[non_exhaustive]
+pub struct ImportOptions {
+    /// Accept a snapshot without a checksum, such as a copy of `member/snap/db`, or with a wrong one.
+    pub skips_hash_check: bool,
+    /// Raise the revision by this much and compact to it; 0 keeps revision and history.
+    pub revision_bump: u64,
+}
+
+/// The directory that holds the store of `data_dir`: itself, or the subdirectory that `--import-etcd-data` created.
+#[must_use]
+pub fn store_dir(data_dir: &Path) -> PathBuf {
+    let imported = data_dir.join(IMPORTED_STORE);
+    if has_store(&imported) && !has_store(data_dir) { imported } else { data_dir.to_owned() }
+}
+
 /// Makes the data directory of `settings` from `source`. `told` hears how many changes were imported, now and then.
 ///
 /// # Errors
-/// [`ImportError`]. A directory that has anything in it is refused.
+/// [`ImportError`]. A directory that already has a store is rejected.
 pub fn run(source: &Path, settings: &Settings, told: &mut dyn FnMut(u64)) -> Result<Imported, ImportError> {
-    let ttl_seconds_min = i64::try_from((settings.election_ms * 3 / 2).div_ceil(1000)).unwrap_or(i64::MAX);
-    let opened = Source::open(source, ttl_seconds_min);
-    let opened =
-        opened.map_err(|reason| ImportError::Source { file: source.display().to_string(), reason })?;
+    run_with(source, settings, ImportOptions::default(), told)
+}
+
+/// As [`run`], with `options`.
+///
+/// # Errors
+/// As [`run`].
+pub fn run_with(
+    source: &Path,
+    settings: &Settings,
+    options: ImportOptions,
+    progress: &mut dyn FnMut(u64),
+) -> Result<Imported, ImportError> {
+    let rejected = |reason| ImportError::Source { file: source.display().to_string(), reason };
     let origin = settings.bootstrap.clone().map_err(ServeError::Config)?;
-    let disk = Arc::new(new_data_dir(&settings.data_dir)?);
+    let create = || new_data_dir(&settings.data_dir).map(Arc::new);
+    if source.is_dir() {
+        let opened = Source::directory(source, settings).map_err(rejected)?;
+        return write(&opened, create()?, origin, settings, options, progress);
+    }
+    let file = source::open(source).map_err(rejected)?;
+    // Without the checksum nothing else would reveal a database that etcd is writing to.
+    let _lock = options.skips_hash_check.then(|| source::lock(source)).transpose().map_err(rejected)?;
+    let open = |file| Source::snapshot(file, options.skips_hash_check);
+    let (opened, disk) = match Format::of(&*file).map_err(|error| rejected(error.to_string()))? {
+        None => (open(file).map_err(rejected)?, create()?),
+        Some(format) => {
+            let disk = create()?;
+            let opened = format.unpack(file, &*disk).and_then(open);
+            // If this fails, the directory stays marked as unfinished.
+            (opened.inspect_err(|_| _ = clear(&settings.data_dir)).map_err(rejected)?, disk)
+        }
+    };
+    write(&opened, disk, origin, settings, options, progress)
+}
+
+/// Fills the new data directory `disk` and completes it; empties it if that fails.
+fn write(
+    source: &Source,
+    disk: Arc<DirDisk>,
+    origin: Origin,
+    settings: &Settings,
+    options: ImportOptions,
+    progress: &mut dyn FnMut(u64),
+) -> Result<Imported, ImportError> {
     let identity = Identity::new(origin, clock::seed());
-    let filled = fill(&opened, Arc::clone(&disk), identity, settings, told);
+    let filled = fill(source, Arc::clone(&disk), identity, settings, options.revision_bump, progress);
     let filled = filled.and_then(|imported| {
         finish_new(&disk).map_err(|error| error.to_string())?;
         Ok(imported)
@@ -108,9 +169,10 @@ fn fill(
     disk: Arc<DirDisk>,
     identity: Identity,
     settings: &Settings,
+    bump: u64,
     told: &mut dyn FnMut(u64),
 ) -> Result<Imported, String> {
-    let (import, changes) = keys(&source.database, disk, identity, settings, told)?;
+    let Keys { import, changes, .. } = keys(&source.database, disk, identity, settings, told)?;
     let text = |error: raft::Error| error.to_string();
     let mut requests = import.into_tail().map_err(text)?;
     let mut entries = 0;
@@ -119,17 +181,26 @@ fn fill(
         entries = tail.each(&mut take).map_err(|error: TailError| error.to_string())?;
     }
     let leases = requests.leases() as u64;
-    Ok(Imported { changes, entries, leases, revision: requests.finish().map_err(text)? })
+    Ok(Imported { changes, entries, leases, revision: requests.finish_bumped(bump).map_err(text)? })
 }
 
-/// Takes in what `database` has; gives how many changes these were, too.
+/// An import that has the keys of a database.
+pub(crate) struct Keys {
+    pub(crate) import: Import,
+    /// Changes that were imported.
+    pub(crate) changes: u64,
+    /// The newest marker of `etcdutl snapshot restore --bump-revision`. Markers are not imported; the compaction revision has their effect.
+    pub(crate) bump_marker: Option<Revision>,
+}
+
+/// Takes in what `database` has.
 pub(crate) fn keys(
     database: &Database,
     disk: Arc<DirDisk>,
     identity: Identity,
     settings: &Settings,
     told: &mut dyn FnMut(u64),
-) -> Result<(Import, u64), String> {
+) -> Result<Keys, String> {
     let damaged = |error: ReadError| error.to_string();
     let text = |error: raft::Error| error.to_string();
     let compacted = database.compacted().map_err(damaged)?;
@@ -139,13 +210,17 @@ pub(crate) fn keys(
     let mut options = settings.engine.clone();
     options.log.seed = clock::seed();
     let mut import = Import::begin(disk, options, identity, compacted, &leases, accounts).map_err(text)?;
-    let mut changes = 0u64;
+    let (mut changes, mut marker) = (0u64, None);
     while let Some((key, value)) = stored.next_item().map_err(damaged)? {
+        if let Some(revision) = bump_marker(&key, &value, compacted) {
+            marker = Some(revision);
+            continue;
+        }
         import.add(change(&key, value)?).map_err(text)?;
         changes += 1;
         if changes.is_multiple_of(TOLD_EVERY) {
             told(changes);
         }
     }
-    Ok((import, changes))
+    Ok(Keys { import, changes, bump_marker: marker })
 }

@@ -16,22 +16,22 @@ mod copy;
 use std::sync::Arc;
 use std::time::Duration;
 
+use engine::Revision;
 use engine::disk::Disk as _;
-use raft::{Asker, GrantedLease, Identity, Import, ImportTail, LoggedRequest};
+use raft::request::KeyValue;
+use raft::{Asker, GrantedLease, Identity, Import, ImportTail, LoggedRequest, PastChange};
 
 use crate::api::Hasher;
 use crate::client::{Client, ClientError, ClientOptions};
 use crate::clock;
 use crate::follow::{FollowError, Follower};
-use crate::import::keys;
+use crate::import::{Keys, keys};
 use crate::pb::etcdserverpb::{
     AlarmRequest, AlarmType, AuthStatusRequest, HashKvRequest, LeaseLeasesRequest, LeaseTimeToLiveRequest,
     alarm_request::AlarmAction,
 };
-use crate::serve::{ServeError, Settings, clear, finish_new, new_data_dir};
+use crate::serve::{MIGRATING as MARK, ServeError, Settings, clear, finish_new, new_data_dir};
 
-/// The copy of the source, in the new data directory.
-const MARK: &str = "MIGRATING";
 /// How often the source is asked how far it is.
 const ASK_EVERY: Duration = Duration::from_millis(500);
 
@@ -135,14 +135,15 @@ pub async fn run(
         let database = copy::save(&client, &disk, told).await?;
         let accounts = database.accounts().map_err(|error| MigrateError::Store(error.to_string()))?;
         let mut imported = |changes| told(Progress::Importing(changes));
-        let (mut import, _) = keys(&database, Arc::clone(&disk), identity, settings, &mut imported)
-            .map_err(MigrateError::Store)?;
+        let Keys { mut import, bump_marker, .. } =
+            keys(&database, Arc::clone(&disk), identity, settings, &mut imported)
+                .map_err(MigrateError::Store)?;
         drop(database);
         copy::empty(&disk)?;
         let revision = import.settle()?;
         // The connection was not looked after meanwhile.
         let follower = Follower::connect(source, revision).await?;
-        let mut migration = Migration { import, follower, users: accounts.revision.max(1) };
+        let mut migration = Migration { import, follower, users: accounts.revision.max(1), bump_marker };
         migration.follow(hand_over.until_in_step, asked, told).await?;
         let begun = clock::now();
         if hand_over.stops_writes {
@@ -175,6 +176,8 @@ struct Migration {
     follower: Follower,
     /// The auth revision of the copy.
     users: u64,
+    /// See [`Keys::bump_marker`].
+    bump_marker: Option<Revision>,
 }
 
 impl Migration {
@@ -230,15 +233,22 @@ impl Migration {
         told(Progress::Verifying(revision));
         let mut store = self.import.into_tail()?;
         store.set_leases(&leases)?;
+        let marker = self.bump_marker;
         // Both sides at once.
         let mut maintenance = client.maintenance();
         let asked = maintenance.hash_kv(HashKvRequest { revision });
-        let (there, hashed) = tokio::join!(asked, beside(move || hash(&mut store).map(|hash| (store, hash))));
-        let there = there.map_err(ClientError::from)?.into_inner();
+        let (there, hashed) =
+            tokio::join!(asked, beside(move || hash(&mut store, marker).map(|hash| (store, hash))));
+        let mut there = there.map_err(ClientError::from)?.into_inner();
         let (mut store, mut here) = hashed?;
+        if there.compact_revision < here.compacted {
+            // For the revision that it was compacted to, the source returns the hash from before that compaction.
+            let newest = maintenance.hash_kv(HashKvRequest { revision: 0 }).await;
+            there = newest.map_err(ClientError::from)?.into_inner();
+        }
         if there.compact_revision > here.compacted {
             store.apply(&Asker::default(), LoggedRequest::Compact(there.compact_revision))?;
-            here = hash(&mut store)?;
+            here = hash(&mut store, marker)?;
         }
         if here.hash != there.hash {
             return Err(MigrateError::Differs { revision, here: here.hash, there: there.hash });
@@ -288,14 +298,29 @@ struct Hash {
     compacted: i64,
 }
 
-fn hash(store: &mut ImportTail) -> Result<Hash> {
+/// The hash that the source must report. etcd counts the marker of a revision bump as a live key, so it is added at its revision.
+fn hash(store: &mut ImportTail, bump_marker: Option<Revision>) -> Result<Hash> {
+    let mut marker = bump_marker.map(|revision| PastChange {
+        revision,
+        pair: KeyValue::default(),
+        deleted: false,
+        newest: true,
+    });
     let mut hasher = Hasher::new(-1, false);
     let mut hash = Hash { hash: 0, compacted: -1 };
     store.history(|compacted, live_keys| {
-        hasher = Hasher::new(compacted, live_keys);
+        hasher = Hasher::new(compacted, live_keys || bump_marker.is_some());
         hash.compacted = compacted;
-        |change| hasher.add(change)
+        |change: PastChange| {
+            if let Some(marker) = marker.take_if(|marker| marker.revision < change.revision) {
+                hasher.add(marker);
+            }
+            hasher.add(change);
+        }
     })?;
+    if let Some(marker) = marker {
+        hasher.add(marker);
+    }
     hash.hash = hasher.crc;
     Ok(hash)
 }
@@ -319,4 +344,41 @@ async fn leases(client: &Client) -> Result<Vec<GrantedLease>> {
     });
     let told = futures_util::stream::iter(each).buffer_unordered(ASKED_MAX);
     told.try_filter_map(|lease| async move { Ok(lease) }).try_collect().await
+}
+
+#[cfg(test)]
+mod tests {
+    use engine::disk::MemoryDisk;
+    use raft::request::Member;
+    use raft::{ImportedChange, Origin};
+
+    use super::*;
+
+    /// Recorded from etcd 3.7.3, restored with `--bump-revision 100 --mark-compacted` from a snapshot at revision 2.
+    #[test]
+    fn the_hash_of_a_bumped_store_is_etcds() {
+        let at = |main| Revision { main, sub: 0 };
+        let put = |key: &'static str, main| {
+            let (key, value) = (key.into(), "v".into());
+            let pair =
+                KeyValue { key, create_revision: main, mod_revision: main, version: 1, value, lease: 0 };
+            ImportedChange { revision: at(main), pair, deleted: false }
+        };
+        let delete = |key: &'static str, main| {
+            let pair = KeyValue { key: key.into(), ..KeyValue::default() };
+            ImportedChange { revision: at(main), pair, deleted: true }
+        };
+        let changes = [put("a", 2), put("b", 103), delete("a", 104), delete("b", 105)];
+        for (count, want, why) in [
+            (1, 569142963, "the marker is last"),
+            (2, 2393298451, "a put follows it"),
+            (4, 3644149623, "it is the only live key"),
+        ] {
+            let identity = Identity::new(Origin::alone(1, Member { id: 1, ..Member::default() }), 1);
+            let (disk, options) = (Arc::new(MemoryDisk::new()), engine::Options::default());
+            let mut import = Import::begin(disk, options, identity, 102, &[], Default::default()).unwrap();
+            changes[..count].iter().for_each(|change| import.add(change.clone()).unwrap());
+            assert_eq!(hash(&mut import.into_tail().unwrap(), Some(at(102))).unwrap().hash, want, "{why}");
+        }
+    }
 }

@@ -39,8 +39,22 @@ pub struct Restored {
 /// Makes the data directory of `settings` from the backups in `folder`. `told` hears how many changes were written, now and then.
 ///
 /// # Errors
-/// [`BackupError`]. A directory that has anything in it is refused; of what was begun nothing is left.
+/// [`BackupError`]. A directory that already has a store is rejected; of what was begun nothing is left.
 pub fn restore(folder: &Path, at: At, settings: &Settings, told: &mut dyn FnMut(u64)) -> Result<Restored> {
+    restore_bumped(folder, at, 0, settings, told)
+}
+
+/// As [`restore`]; then raises the revision by `bump` and compacts to it, unless `bump` is 0.
+///
+/// # Errors
+/// As [`restore`].
+pub fn restore_bumped(
+    folder: &Path,
+    at: At,
+    bump: u64,
+    settings: &Settings,
+    told: &mut dyn FnMut(u64),
+) -> Result<Restored> {
     let catalogue = Catalogue::open_read_only(folder)?;
     let (backup, archive, revision) = catalogue.find_moment(at)?;
     let from = backup.time();
@@ -57,7 +71,7 @@ pub fn restore(folder: &Path, at: At, settings: &Settings, told: &mut dyn FnMut(
     };
     let target =
         (Arc::clone(&disk) as Arc<dyn engine::disk::Disk>, options, Identity::new(origin, clock::seed()));
-    let restored = archive.restore(revision, target, &mut count).and_then(|revision| {
+    let restored = archive.restore_bumped(revision, bump, target, &mut count).and_then(|revision| {
         finish_new(&disk).map_err(|error| raft::Error::Storage(error.to_string()))?;
         Ok(revision)
     });

@@ -3,12 +3,13 @@
 use std::ffi::OsString;
 use std::path::PathBuf;
 
-use clap::Parser;
+use clap::{ArgAction, Parser};
 use server::config::{self, Invocation};
-use server::import::Imported;
+use server::import::{ImportOptions, Imported};
 use server::serve::Settings;
 
 use super::Failure;
+use super::bump::BumpFlags;
 use super::flags::parse_own;
 use super::progress::{Progress, Unit};
 
@@ -31,15 +32,23 @@ Each member of a cluster of several imports the same FILE, or a copy of the same
     after_help = HOW
 )]
 struct Flags {
-    /// What `etcdctl snapshot save` wrote, from etcd or from Keelson; or the data directory of an etcd that is stopped, however it
-    /// ended
+    /// What `etcdctl snapshot save` wrote, from etcd or from Keelson, also as zip or gzip; or the data directory of an etcd that is
+    /// stopped, however it ended
     #[arg(long, value_name = "FILE|DIR")]
     from: PathBuf,
+    /// Do not verify the checksum of FILE. Required for a copy of member/snap/db, which has none
+    #[arg(long, value_name = "BOOL", action = ArgAction::Set, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    skip_hash_check: Option<bool>,
+    #[command(flatten)]
+    bump: BumpFlags,
 }
 
 /// Runs the command with the words after it.
 pub(super) fn run(words: &[OsString]) -> Result<String, Failure> {
-    let (Flags { from }, others) = parse_own(words)?;
+    let (Flags { from, skip_hash_check, bump }, others) = parse_own(words)?;
+    let mut options = ImportOptions::default();
+    options.skips_hash_check = skip_hash_check.unwrap_or(false);
+    options.revision_bump = bump.amount()?;
     let config = match config::load(others.into_iter(), std::env::vars_os())? {
         Invocation::Serve(config) => config,
         Invocation::Version(text) | Invocation::Help(text) => return Ok(text),
@@ -47,7 +56,7 @@ pub(super) fn run(words: &[OsString]) -> Result<String, Failure> {
     let settings = Settings::from_config(&config).map_err(|error| Failure::failed(&error))?;
     let mut progress = Progress::new();
     let mut told = |changes: u64| progress.tell("writing changes", changes, Unit::Count(0));
-    let imported = server::import::run(&from, &settings, &mut told);
+    let imported = server::import::run_with(&from, &settings, options, &mut told);
     drop(progress);
     let Imported { changes, entries, leases, revision } =
         imported.map_err(|error| Failure::failed(&error))?;

@@ -9,6 +9,7 @@
 //! damage or the directory cannot be looked at, 2 for words that are no command line.
 
 mod backup;
+mod bump;
 mod check;
 mod diff;
 mod failure;
@@ -152,7 +153,7 @@ fn parse(what: What, words: &[OsString]) -> Result<Option<Command>, String> {
 
 /// Takes the directory for reading; refuses etcd's.
 fn open(directory: &std::path::Path) -> engine::Result<Arc<dyn Disk>> {
-    let disk = DirDisk::open_read_only(directory)?;
+    let disk = DirDisk::open_read_only(&server::import::store_dir(directory))?;
     let names = disk.list().map_err(|error| engine::Error::io("data directory", &error))?;
     if names.iter().any(|name| name == "member") {
         let text = format!("{} is a data directory of etcd", directory.display());

@@ -11,6 +11,7 @@ use server::config::{self, Invocation};
 use server::diff::{Change, Counts};
 use server::serve::Settings;
 
+use super::bump::BumpFlags;
 use super::flags::{StoreFlags, parse_own};
 use super::progress::{Progress, Unit};
 use super::{Failure, diff};
@@ -26,7 +27,8 @@ With --prefix keys go back into the store at --endpoints, which goes on serving.
   keelson restore --from /backups/main --at 2026-12-20T09:30:00Z --prefix /registry/secrets/shop/ --dry-run
 
 Each member of a cluster of several restores the same moment from the same folder, with its own --name, --initial-cluster and
---initial-advertise-peer-urls. Clients that remember later revisions must start anew, as after any restore.";
+--initial-advertise-peer-urls. Clients that remember later revisions must be restarted, unless --bump-revision and
+--mark-compacted make them list again.";
 
 /// Makes the data directory of a new member from a backup, as the store was at any revision or time that it has; or puts some keys back
 #[derive(Debug, Parser)]
@@ -44,8 +46,10 @@ struct Flags {
     /// A revision, or a time such as 2026-12-20T09:30:00Z or 2026-12-20T10:30:00+01:00; without it the newest backup
     #[arg(long, value_name = "REVISION|TIME", value_parser = moment)]
     at: Option<At>,
+    #[command(flatten)]
+    bump: BumpFlags,
     /// Make no data directory: put the keys that begin with this back into a store that serves. Who changes one meanwhile wins
-    #[arg(long, value_name = "KEY")]
+    #[arg(long, value_name = "KEY", conflicts_with = "BumpFlags")]
     prefix: Option<String>,
     /// Only tell what would be done: + comes back, ~ gets its old value, - is deleted
     #[arg(long, requires = "prefix")]
@@ -77,7 +81,8 @@ pub(super) fn run(words: &[OsString]) -> Result<String, Failure> {
             None => put_back(&flags, prefix),
         };
     }
-    let Flags { from, at, .. } = flags;
+    let Flags { from, at, bump, .. } = flags;
+    let bump = bump.amount()?;
     let config = match config::load(others.into_iter(), std::env::vars_os())? {
         Invocation::Serve(config) => config,
         Invocation::Version(text) | Invocation::Help(text) => return Ok(text),
@@ -85,7 +90,7 @@ pub(super) fn run(words: &[OsString]) -> Result<String, Failure> {
     let settings = Settings::from_config(&config).map_err(|error| Failure::failed(&error))?;
     let mut progress = Progress::new();
     let mut told = |changes: u64| progress.tell("writing changes", changes, Unit::Count(0));
-    let restored = backup::restore(&from, at.unwrap_or_default(), &settings, &mut told);
+    let restored = backup::restore_bumped(&from, at.unwrap_or_default(), bump, &settings, &mut told);
     drop(progress);
     let Restored { revision, changes, from } = restored.map_err(|error| Failure::failed(&error))?;
     let directory = settings.data_dir.display();

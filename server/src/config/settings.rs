@@ -28,6 +28,8 @@ pub struct Config {
     pub data_dir: PathBuf,
     /// Keep the memory of the process out of swap.
     pub memory_mlock: bool,
+    /// Import `data_dir` at start if it is etcd's.
+    pub import_etcd_data: bool,
 
     /// For gRPC, and for HTTP too unless `listen_client_http_urls` has any. Never empty.
     pub listen_client_urls: Vec<ListenUrl>,
@@ -53,6 +55,8 @@ pub struct Config {
     /// The members a new cluster starts with, by name. Checked against name and advertised URLs by
     /// [`Config::bootstrap`], and only then: a member with data goes by its data.
     pub initial_cluster: Vec<InitialMember>,
+    /// Whether `--initial-cluster` lists them, rather than a default.
+    pub has_initial_cluster: bool,
     /// Where those members are to be found instead. `initial_cluster` has this one alone then.
     pub discovery: Option<Discovery>,
     /// Whether a member without data starts a cluster or joins one.

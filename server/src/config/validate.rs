@@ -86,6 +86,7 @@ pub(crate) fn validate(
         has_profiles: flags.monitoring.enable_pprof.0,
         data_dir,
         memory_mlock: flags.member.memory_mlock.0,
+        import_etcd_data: flags.own.import_etcd_data.0,
         listen_client_urls: addresses.listen_client,
         listen_client_http_urls: addresses.listen_client_http,
         listen_metrics_urls: addresses.listen_metrics,
@@ -97,6 +98,8 @@ pub(crate) fn validate(
         socket_reuse_port: flags.member.socket_reuse_port.0,
         socket_reuse_address: flags.member.socket_reuse_address.0,
         initial_cluster: addresses.initial_cluster,
+        has_initial_cluster: !["", super::flags::DEFAULT_INITIAL_CLUSTER]
+            .contains(&flags.clustering.initial_cluster.as_str()),
         initial_cluster_state: flags.clustering.initial_cluster_state,
         initial_cluster_token: token,
         strict_reconfig_check: flags.clustering.strict_reconfig_check.0,

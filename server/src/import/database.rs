@@ -5,8 +5,9 @@ use std::collections::BTreeSet;
 use engine::Revision;
 use prost::Message as _;
 use raft::auth::{Accounts, RoleRecord, UserRecord};
-use raft::request::KeyValue;
+use raft::request::{KeyValue, Member};
 use raft::{GrantedLease, ImportedChange};
+use serde::Deserialize;
 
 use crate::api::{StoredLease, permission_of};
 use crate::bolt::{Items, ReadError, Reader};
@@ -42,6 +43,18 @@ pub(super) struct Position {
     pub(super) term: u64,
     /// Who voted then.
     pub(super) voters: BTreeSet<u64>,
+}
+
+/// A member as etcd stores it.
+#[derive(Deserialize)]
+struct StoredMember {
+    id: u64,
+    #[serde(default)]
+    name: String,
+    #[serde(rename = "peerURLs")]
+    peer_urls: Vec<String>,
+    #[serde(rename = "isLearner", default)]
+    is_learner: bool,
 }
 
 /// An alarm: of which member, and etcd's number of its kind.
@@ -92,6 +105,18 @@ impl Database {
     /// Every change of a key that is still there, oldest first, for [`change`].
     pub(super) fn changes(&self) -> Result<Items> {
         self.0.bucket("key")?.ok_or(ReadError::Foreign("it has no keys' bucket"))
+    }
+
+    /// The members, without client URLs: each publishes its own when it starts.
+    pub(super) fn members(&self) -> Result<Vec<Member>> {
+        let Some(mut stored) = self.0.bucket("members")? else { return Ok(Vec::new()) };
+        let mut members = Vec::new();
+        while let Some((_, value)) = stored.next_item()? {
+            let StoredMember { id, name, peer_urls, is_learner } =
+                serde_json::from_slice(&value).map_err(|_| ReadError::Foreign("a member does not decode"))?;
+            members.push(Member { id, name, peer_urls, is_learner, client_urls: Vec::new() });
+        }
+        Ok(members)
     }
 
     pub(super) fn alarms(&self) -> Result<Alarms> {
@@ -167,14 +192,16 @@ fn text(name: Vec<u8>) -> Result<String> {
     String::from_utf8(name).map_err(|_| ReadError::Foreign("a name in it is no text"))
 }
 
+/// The revision of the item if it is the marker that `etcdutl snapshot restore --bump-revision` writes: an empty value, at a revision that
+/// is compacted. etcd loads it as a key with an empty name, which no client can read or delete.
+pub(super) fn bump_marker(key: &[u8], value: &[u8], compacted: i64) -> Option<Revision> {
+    let (revision, deleted) = revision(key)?;
+    (value.is_empty() && !deleted && revision.sub == 0 && revision.main <= compacted).then_some(revision)
+}
+
 /// A change as etcd stores it.
 pub(super) fn change(key: &[u8], value: Vec<u8>) -> std::result::Result<ImportedChange, &'static str> {
     let (revision, deleted) = revision(key).ok_or("it has a change without a revision")?;
-    if value.is_empty() {
-        return Err(
-            "its revisions were raised by `etcdutl snapshot restore --bump-revision`, which is not supported yet",
-        );
-    }
     let pair = mvccpb::KeyValue::decode(&value[..]).map_err(|_| "it has a change that is no pair")?;
     let mvccpb::KeyValue { key, create_revision, mod_revision, version, value, lease } = pair;
     let pair = KeyValue { key, create_revision, mod_revision, version, value, lease };

@@ -6,11 +6,13 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use engine::disk::{DirDisk, Disk as _, File};
+use raft::{Division, Origin};
 use ring::digest::{Context, SHA256};
 
 use super::database::Database;
-use super::tail::{Tail, TailError};
+use super::tail::{Owner, Tail, TailError};
 use crate::bolt::Reader;
+use crate::serve::Settings;
 use crate::wal::Log;
 
 /// Bytes of the sum behind a copy; a database without one is a whole number of these blocks long.
@@ -29,26 +31,59 @@ pub(super) struct Source {
 }
 
 impl Source {
-    /// Opens a copy with its sum, or a member's folder: the data directory or `member` in it.
+    /// Opens a snapshot that is not compressed. With `skips_hash_check` it need not have a checksum, and one that it has is ignored.
     ///
     /// # Errors
     /// The reason, with what to do about it.
-    pub(super) fn open(path: &Path, ttl_seconds_min: i64) -> Result<Source, String> {
-        if path.is_dir() { folder(path, ttl_seconds_min) } else { copy(path) }
+    pub(super) fn snapshot(file: Arc<dyn File>, skips_hash_check: bool) -> Result<Source, String> {
+        let mut len = file.len().map_err(|error| error.to_string())?;
+        let has_sum = len % BLOCK_BYTES == SUM_BYTES;
+        if has_sum {
+            len -= SUM_BYTES;
+        }
+        if !skips_hash_check {
+            if !has_sum {
+                return Err("it has no checksum at its end: it is truncated, or was not written by `etcdctl snapshot save`. \
+                            For a copy of member/snap/db, add --skip-hash-check"
+                    .to_owned());
+            }
+            check_sum(&*file, len)?;
+        }
+        let database = Reader::open(file, len).and_then(Database::new).map_err(|error| error.to_string())?;
+        Ok(Source { database, tail: None, _lock: None })
     }
-}
 
-fn copy(path: &Path) -> Result<Source, String> {
-    let (file, len) = file(path)?;
-    if len % BLOCK_BYTES != SUM_BYTES {
-        return Err("it has no checksum at its end: save it with `etcdctl snapshot save`, or name the data directory of \
-                    a stopped etcd"
-            .to_owned());
+    /// Opens a member's directory: the data directory or `member` in it.
+    ///
+    /// # Errors
+    /// The reason, with what to do about it.
+    pub(super) fn directory(path: &Path, settings: &Settings) -> Result<Source, String> {
+        folder(path, i64::try_from((settings.election_ms * 3 / 2).div_ceil(1000)).unwrap_or(i64::MAX))
     }
-    let len = len - SUM_BYTES;
-    check_sum(&*file, len)?;
-    let database = Reader::open(file, len).and_then(Database::new).map_err(|error| error.to_string())?;
-    Ok(Source { database, tail: None, _lock: None })
+
+    /// The identity that the member has in etcd, as that of a founder.
+    ///
+    /// # Errors
+    /// The reason if it is unknown, or the cluster cannot be founded with these members.
+    pub(super) fn origin(&self) -> Result<Origin, String> {
+        let tail = self.tail.as_ref().ok_or("a snapshot does not name its member")?;
+        let Owner { member_id, cluster_id } = tail.owner().ok_or("its WAL does not name its member")?;
+        tail.check_members().map_err(|error| error.to_string())?;
+        let members = self.database.members().map_err(|error| error.to_string())?;
+        let instead = "or use `keelson import`, which takes the members from its flags";
+        if let Some(learner) = members.iter().find(|member| member.is_learner) {
+            return Err(format!(
+                "member {:x} is a learner: promote or remove it in etcd, {instead}",
+                learner.id
+            ));
+        }
+        if members.iter().all(|member| member.id != member_id) {
+            return Err(format!(
+                "member {member_id:x} is not in its cluster: use another member's data, {instead}"
+            ));
+        }
+        Ok(Origin { cluster_id, member_id, founds: true, members, division: Division::default() })
+    }
 }
 
 fn folder(path: &Path, ttl_seconds_min: i64) -> Result<Source, String> {
@@ -67,7 +102,8 @@ fn folder(path: &Path, ttl_seconds_min: i64) -> Result<Source, String> {
     }
     let database = folder.join("snap").join("db");
     let lock = lock(&database)?;
-    let (file, len) = file(&database)?;
+    let file = open(&database)?;
+    let len = file.len().map_err(|error| error.to_string())?;
     let text = |error: &dyn std::fmt::Display| format!("{}: {error}", database.display());
     let database = Reader::open(file, len).and_then(Database::new).map_err(|error| text(&error))?;
     let position = database.position().map_err(|error| text(&error))?;
@@ -80,7 +116,7 @@ fn folder(path: &Path, ttl_seconds_min: i64) -> Result<Source, String> {
 
 /// Takes the lock that etcd holds while it runs, beside others who only read.
 #[allow(clippy::disallowed_methods, reason = "another program's file, which is locked and not read here")]
-fn lock(database: &Path) -> Result<StdFile, String> {
+pub(super) fn lock(database: &Path) -> Result<StdFile, String> {
     let file = StdFile::open(database).map_err(|error| error.to_string())?;
     match file.try_lock_shared() {
         Ok(()) => Ok(file),
@@ -93,16 +129,14 @@ fn lock(database: &Path) -> Result<StdFile, String> {
     }
 }
 
-fn file(path: &Path) -> Result<(Arc<dyn File>, u64), String> {
+/// Opens a file for reading.
+pub(super) fn open(path: &Path) -> Result<Arc<dyn File>, String> {
     let (Some(folder), Some(name)) = (path.parent(), path.file_name().and_then(|name| name.to_str())) else {
         return Err("it is no file".to_owned());
     };
     let folder = if folder.as_os_str().is_empty() { Path::new(".") } else { folder };
-    let said = |error: io::Error| error.to_string();
-    let disk = DirDisk::open_read_only(folder).map_err(|error| error.to_string())?;
-    let file = disk.open(name).map_err(said)?;
-    let len = file.len().map_err(said)?;
-    Ok((file, len))
+    let disk = DirDisk::open_unlocked(folder).map_err(|error| error.to_string())?;
+    disk.open(name).map_err(|error| error.to_string())
 }
 
 /// Holds the first `len` bytes against the sum behind them.

@@ -6,6 +6,7 @@
 
 use std::collections::BTreeSet;
 
+use prost::Message;
 use raft::request::{Txn, TxnOp};
 use raft::{Asker, LoggedRequest};
 
@@ -35,6 +36,15 @@ pub(super) enum TailError {
     /// What takes the requests in has failed.
     #[error(transparent)]
     Target(#[from] raft::Error),
+}
+
+/// Whose log it is: etcd's `Metadata`.
+#[derive(Clone, PartialEq, Message)]
+pub(super) struct Owner {
+    #[prost(uint64, tag = "1")]
+    pub(super) member_id: u64,
+    #[prost(uint64, tag = "2")]
+    pub(super) cluster_id: u64,
 }
 
 /// See the module's text.
@@ -105,6 +115,24 @@ impl Tail {
             }
         }
         Ok(self.log.last().saturating_sub(self.after))
+    }
+
+    /// The member that wrote the log; `None` if the log does not name it.
+    pub(super) fn owner(&self) -> Option<Owner> {
+        Owner::decode(&self.log.metadata[..]).ok().filter(|owner| owner.member_id != 0)
+    }
+
+    /// Checks that the database has the current members.
+    ///
+    /// # Errors
+    /// [`TailError::Unsure`] if the log changes them later.
+    pub(super) fn check_members(&self) -> Result<(), TailError> {
+        for index in self.after + 1..=self.log.last() {
+            if let Logged::Member { .. } = self.log.entry(index)? {
+                return Err(TailError::Unsure { index, reason: "a membership change" });
+            }
+        }
+        Ok(())
     }
 
     fn raised(&self, mut request: LoggedRequest) -> LoggedRequest {

@@ -4,6 +4,7 @@
 //! * [`look`] changes nothing. A start that it refuses leaves no trace.
 //! * [`take_existing`] makes nothing: a directory that was never used has no file to lock, and so nobody to take it from.
 //! * Only [`make`] makes anything. It is called last, when all else that can be refused has not been.
+//! * Files that are not Keelson's, such as those of a launcher, stop nothing and are never removed.
 
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::Path;
@@ -11,6 +12,7 @@ use std::path::Path;
 use engine::disk::{DirDisk, Disk as _};
 
 use super::ServeError;
+use crate::checkpoints;
 
 /// The file that a store with data has.
 const MANIFEST_POINTER: &str = "CURRENT";
@@ -20,13 +22,31 @@ const IDENTITY: &str = "IDENTITY";
 const LOCK: &str = "LOCK";
 /// Marks a directory into which a store is being written from outside, until it has its identity: what is there may look like nothing yet.
 const UNFINISHED: &str = "UNFINISHED";
-/// What may be there beside nothing: what a first start that was cut off leaves, and what file systems make themselves.
-const LEFTOVERS: [&str; 7] =
-    [LOCK, "CURRENT.new", "IDENTITY.new", "JOINING", "MANIFEST-", "LOG-END", "lost+found"];
+/// The snapshot of the source during a migration.
+pub(crate) const MIGRATING: &str = "MIGRATING";
+/// A compressed snapshot is unpacked into this file, whose name is removed at once.
+pub(crate) const UNPACKING: &str = "UNPACKING";
+/// Records which state of etcd's database `--import-etcd-data` imported.
+pub(crate) const ETCD_SOURCE: &str = "ETCD-SOURCE";
+/// The subdirectory of etcd's data directory into which `--import-etcd-data` writes the store.
+pub(crate) const IMPORTED_STORE: &str = "keelson-store";
+/// What a first start that was cut off leaves.
+const LEFTOVERS: [&str; 6] = [LOCK, "CURRENT.new", "IDENTITY.new", "JOINING", "MANIFEST-", "LOG-END"];
 
 /// Whether a member was started on the directory before.
 pub(super) fn has_member(path: &Path) -> bool {
     path.join(IDENTITY).exists()
+}
+
+/// Whether the directory has a store, or the remains of one, that is not an unfinished import.
+pub(crate) fn has_store(path: &Path) -> bool {
+    has_member(path) || path.join(MANIFEST_POINTER).exists() && !path.join(UNFINISHED).exists()
+}
+
+/// Whether Keelson may create, overwrite or remove an entry with this name.
+fn is_ours(name: &str) -> bool {
+    let own = [UNFINISHED, MIGRATING, UNPACKING, ETCD_SOURCE, checkpoints::FOLDER];
+    raft::is_store_file(name) || own.contains(&name) || name.strip_suffix(".new") == Some(ETCD_SOURCE)
 }
 
 /// Refuses a directory that is somebody else's.
@@ -46,9 +66,15 @@ pub(super) fn look(path: &Path) -> Result<(), ServeError> {
     }
     names.sort();
     match strangers(&names) {
-        None => Ok(()),
+        None => {
+            let unrelated = names.iter().find(|name| !is_ours(name) && *name != "lost+found");
+            if let Some(file) = unrelated.filter(|_| !has_store(path)) {
+                tracing::warn!(data_dir = %path.display(), file, "creating a new store in a directory with unrelated files");
+            }
+            Ok(())
+        }
         Some(reason) => {
-            Err(ServeError::Config(format!("{} {reason}; name another with --data-dir", path.display())))
+            Err(ServeError::Config(format!("{} {reason}; or name another with --data-dir", path.display())))
         }
     }
 }
@@ -56,23 +82,44 @@ pub(super) fn look(path: &Path) -> Result<(), ServeError> {
 /// Why a directory with these names in it, sorted, is not one of ours.
 fn strangers(names: &[String]) -> Option<String> {
     let has = |name: &str| names.iter().any(|other| other == name);
-    if has("member") || (has("snap") && has("wal")) {
-        return Some("is a data directory of etcd: `keelson import --from` it makes Keelson's".to_owned());
+    let has_store = has(MANIFEST_POINTER) || has(IDENTITY);
+    let reason = if has_store && (has("member") || has(IMPORTED_STORE)) {
+        Some("is a data directory of etcd and of Keelson at once: move the files of one away")
+    } else if has("member") {
+        Some(
+            "is a data directory of etcd: start the server with --import-etcd-data to import it in place, or copy it into a new \
+             directory with `keelson import --from`",
+        )
+    } else if has("snap") && has("wal") {
+        Some(
+            "is a data directory of etcd (its `member`): start the server on the parent with --import-etcd-data, or copy it into a \
+             new directory with `keelson import --from`",
+        )
+    } else if has(IMPORTED_STORE) {
+        Some(
+            "has the subdirectory keelson-store, from --import-etcd-data: move it away if its data is not needed",
+        )
+    } else {
+        None
+    };
+    if let Some(reason) = reason {
+        return Some(reason.to_owned());
     }
     if has(UNFINISHED) && !has(IDENTITY) {
         let text = "has what an import, a restore or a migration that was cut off has left: run that again";
         return Some(text.to_owned());
     }
-    if has(MANIFEST_POINTER) || has(IDENTITY) {
+    if has_store {
         return None;
     }
-    let strange = names.iter().find(|name| !LEFTOVERS.iter().any(|ours| name.starts_with(ours)))?;
+    let strange =
+        names.iter().find(|name| is_ours(name) && !LEFTOVERS.iter().any(|ours| name.starts_with(ours)))?;
     Some(if strange.ends_with(".seg") || strange.ends_with(".tab") {
         format!(
             "has data ({strange}) but no {MANIFEST_POINTER}, which says what belongs to it; restore that file"
         )
     } else {
-        format!("is not empty ({strange}), and is no data directory of Keelson")
+        format!("has no store, but {strange}, a name that Keelson uses for its own files: move that away")
     })
 }
 
@@ -98,7 +145,7 @@ pub(super) fn make(path: &Path) -> Result<DirDisk, ServeError> {
 }
 
 /// Makes a directory for a store that is written from outside, marks it until [`finish_new`], and takes it for this process alone. It must
-/// have nothing in it but what a file system or a refused start leaves, or what another such store has left that was cut off: that goes.
+/// have none of Keelson's files but what a refused start leaves, or what another such store has left that was cut off: that goes.
 ///
 /// # Errors
 /// [`ServeError::Config`] if there is something; else as [`make`].
@@ -110,7 +157,7 @@ pub(crate) fn make_new(path: &Path) -> Result<DirDisk, ServeError> {
     }
     look(path)?;
     let is_something = |entry: std::io::Result<std::fs::DirEntry>| {
-        entry.is_ok_and(|entry| ![LOCK, "lost+found"].iter().any(|nothing| entry.file_name() == *nothing))
+        entry.is_ok_and(|entry| entry.file_name() != LOCK && is_ours(&entry.file_name().to_string_lossy()))
     };
     let is_used = std::fs::read_dir(path).is_ok_and(|mut entries| entries.any(is_something));
     if is_used {
@@ -131,12 +178,13 @@ pub(crate) fn finish_new(disk: &DirDisk) -> std::io::Result<()> {
     disk.sync_dir()
 }
 
-/// Removes all files of a directory: what was made in one that was empty before. The mark goes last, since what is there until then may look
+/// Removes Keelson's files from a directory that had none before. The mark goes last, since what is there until then may look
 /// like a first start that was cut off.
 pub(crate) fn clear(path: &Path) -> std::io::Result<()> {
     for entry in std::fs::read_dir(path)? {
         let entry = entry?;
-        if !entry.file_type()?.is_dir() && entry.file_name() != UNFINISHED {
+        let name = entry.file_name();
+        if is_ours(&name.to_string_lossy()) && name != UNFINISHED && !entry.file_type()?.is_dir() {
             std::fs::remove_file(entry.path())?;
         }
     }
@@ -170,8 +218,12 @@ mod tests {
             ("member", Some("is a data directory of etcd"), "etcd's"),
             ("snap wal", Some("is a data directory of etcd"), "etcd's member directory"),
             ("CURRENT member", Some("is a data directory of etcd"), "both: nobody may touch it"),
-            ("snap", Some("is not empty (snap)"), "somebody's"),
-            ("LOCK notes.txt", Some("is not empty (notes.txt)"), "a lock says little: others call theirs so"),
+            ("config name new_member_envs", None, "a launcher's files"),
+            ("LOCK LOCKFILE member_id snap", None, "the same, with similar names"),
+            ("checkpoint", Some("has no store, but checkpoint"), "a start would remove it"),
+            ("words.sort", Some("has no store, but words.sort"), "the engine would remove it"),
+            ("PEERS", Some("has no store, but PEERS"), "the remains of a member"),
+            ("keelson-store", Some("has the subdirectory"), "never an empty store beside imported data"),
             ("00000001.seg", Some("has data (00000001.seg) but no CURRENT"), "ours, without its head"),
         ] {
             let names: Vec<String> = names.split_whitespace().map(str::to_owned).collect();
@@ -194,7 +246,9 @@ mod tests {
         std::fs::write(dir.path().join(MANIFEST_POINTER), "").expect("written");
         let error = look(dir.path()).expect_err("it looks like a first start").to_string();
         assert!(error.contains("cut off"), "{error}");
+        std::fs::write(dir.path().join("config"), "").expect("written");
         let again = make_new(dir.path()).expect("it begins anew");
+        assert!(dir.path().join("config").exists(), "a launcher's file stays");
         assert!(!dir.path().join(MANIFEST_POINTER).exists());
         finish_new(&again).expect("ended");
         look(dir.path()).expect("nothing is left");

@@ -21,7 +21,7 @@ use super::executor::Executor;
 use super::front::{Front, Parts, Surface};
 use super::settings::{ListenSettings, Settings};
 use super::slow::{Remote, Slow};
-use super::{ServeError, compactor, leader};
+use super::{ServeError, compactor, first_start, leader};
 use crate::api::{AskedHashes, Context, Limits, Readers, Services};
 use crate::auth::{Logins, Passwords};
 use crate::checkpoints::Checkpoints;
@@ -65,9 +65,10 @@ pub(super) async fn open_store(
     let opened = opened.map_err(ServeError::Open)?;
     // Who has only just come has nobody to forget: as etcd, it takes no notice.
     let forces_new_cluster = settings.force_new_cluster && !is_newcomer && known.is_some();
-    let identity = match known {
-        Some(identity) => identity,
-        None => new_identity(settings, disk.as_ref(), &opened, seed)?,
+    let (opened, identity) = match known {
+        Some(identity) if is_newcomer => (opened, identity),
+        Some(identity) => first_start::check(settings, &options, opened, identity)?,
+        None => new_identity(settings, disk.as_ref(), &opened, seed).map(|identity| (opened, identity))?,
     };
     let began = identity.origin.division.groups;
     // Who came later knows nothing of the beginning.

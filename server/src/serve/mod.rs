@@ -3,7 +3,8 @@
 //! READING ORDER
 //! 1. `settings`: what a server is started with.
 //! 2. `data_dir`: whose the directory is; `listener`: where it listens; `room`: for how many; `notify`: whom it tells that it is ready;
-//!    `mlock`: keeping memory out of swap.
+//!    `mlock`: keeping memory out of swap;
+//!    `first_start`: which cluster restored or imported data starts as.
 //! 3. `front`: one request of one connection: to a gRPC service or to HTTP; `metadata`: what is kept of its headers;
 //!    `deadline`: when it must have ended; `unread`: what is left of its body; `slow`: whether it took too long,
 //!    with `tap`, `rows` and `describe`: what passed, in words; `traced`: its span, if somebody traces it; `audit`: whether it
@@ -37,6 +38,7 @@ mod data_dir;
 mod deadline;
 mod describe;
 mod executor;
+mod first_start;
 mod front;
 #[cfg(test)]
 mod fuzz;
@@ -76,9 +78,11 @@ use std::sync::mpsc::RecvTimeoutError;
 use crate::config::{ClusterState, Config, ids};
 use crate::discovery::Discovery;
 use crate::flag::FlagPole;
+use crate::import::in_place;
 use crate::tls::FileError;
 
-pub(crate) use data_dir::{clear, finish_new, make_new as new_data_dir};
+pub(crate) use data_dir::{ETCD_SOURCE, IMPORTED_STORE, MIGRATING, UNPACKING};
+pub(crate) use data_dir::{clear, finish_new, has_store, make_new as new_data_dir};
 pub(crate) use deadline::duration as timeout_of_header;
 pub(crate) use executor::Executor;
 pub use life::{End, Start, live};
@@ -204,8 +208,15 @@ pub fn run(config: &Config, release_memory: fn()) -> Result<(), ServeError> {
     if config.memory_mlock {
         mlock::lock_memory();
     }
-    let found = discover(config)?;
-    let settings = Settings::from_config(found.as_ref().unwrap_or(config))?;
+    let data_dir = &config.data_dir;
+    let store = in_place::locate(data_dir, config.import_etcd_data)?;
+    let config = &Config { data_dir: store.path, ..config.clone() };
+    let found = if store.needs_import { None } else { discover(config)? };
+    let mut settings = Settings::from_config(found.as_ref().unwrap_or(config))?;
+    if store.needs_import {
+        first_start::import_etcd_data(data_dir, config, &settings)?;
+    }
+    first_start::describe(config, &mut settings);
     let traces = settings.traces.clone();
     let server = Server::start(Settings { release_memory, ..settings })?;
     notify::ready();

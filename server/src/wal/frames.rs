@@ -119,7 +119,8 @@ impl Frames {
             None => return Err(self.damaged(frame_at, "a record of an unknown kind")),
             Some(Kind::Entry) => Record::Entry(data),
             Some(Kind::State) => Record::State(data),
-            Some(Kind::Metadata | Kind::Crc | Kind::Snapshot) => Record::Other,
+            Some(Kind::Metadata) => Record::Metadata(data),
+            Some(Kind::Crc | Kind::Snapshot) => Record::Other,
         };
         self.at = end;
         Ok(Next::Record { record, len, frame_at })

@@ -78,6 +78,8 @@ pub(crate) struct Log {
     after: u64,
     places: Vec<Place>,
     commit: u64,
+    /// The metadata record, not decoded.
+    pub(crate) metadata: Vec<u8>,
 }
 
 impl Log {
@@ -100,7 +102,7 @@ impl Log {
             let file = disk.open(&name).map_err(|error| io(&error))?;
             files.push((name, file));
         }
-        let mut log = Log { files, after, places: Vec::new(), commit: 0 };
+        let mut log = Log { files, after, places: Vec::new(), commit: 0, metadata: Vec::new() };
         log.read(term)?;
         Ok(log)
     }
@@ -166,6 +168,7 @@ impl Log {
                         let state = HardState::decode(&data[..]).map_err(|_| damaged("it is no state"))?;
                         self.commit = state.commit;
                     }
+                    record::Record::Metadata(data) => self.metadata = data,
                     record::Record::Other => {}
                 }
             }

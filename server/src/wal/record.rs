@@ -34,6 +34,8 @@ pub(super) enum Record {
     Entry(Vec<u8>),
     /// A [`HardState`].
     State(Vec<u8>),
+    /// The ids of the member and its cluster.
+    Metadata(Vec<u8>),
     /// What is not needed here.
     Other,
 }

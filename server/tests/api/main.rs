@@ -14,6 +14,7 @@ mod calls;
 mod cluster;
 mod end_to_end;
 mod gateway;
+mod import_options;
 mod limits;
 mod member_folder;
 mod metrics;

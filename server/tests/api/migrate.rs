@@ -135,6 +135,23 @@ fn a_migration_that_was_cut_off_leaves_no_member_and_the_next_one_starts_over() 
 }
 
 #[test]
+fn a_source_that_was_just_compacted_to_its_newest_revision_moves() {
+    let target = tempfile::tempdir().expect("a directory");
+    served(async |running| {
+        let connection = Connection::new(running.client).await;
+        live(&connection).await;
+        // The source remembers this hash, as etcd does the one that it computes while it compacts.
+        let hash = pb::HashKvRequest { revision: 62 };
+        MaintenanceClient::new(connection.clone()).hash_kv(hash).await.expect("hashed");
+        let compact = pb::CompactionRequest { revision: 62, physical: true };
+        KvClient::new(connection).compact(compact).await.expect("compacted");
+        let now = HandOver { until_in_step: true, ..HandOver::default() };
+        let (source, new) = (source(running), settings(target.path()));
+        soon(migrate::run(&source, &new, now, std::future::pending(), &mut |_| ())).await.expect("migrated");
+    });
+}
+
+#[test]
 fn the_source_can_be_made_to_stand_still() {
     let target = tempfile::tempdir().expect("a directory");
     served(async |running| {

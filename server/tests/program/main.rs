@@ -14,5 +14,6 @@ mod peer_tls;
 mod process;
 mod ranges;
 mod recovery;
+mod restore;
 mod secrets;
 mod tls;

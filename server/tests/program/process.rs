@@ -80,7 +80,7 @@ fn what_it_refuses_it_says_and_leaves_alone() {
     let elsewhere = |name: &str| dir.path().join(name);
     let foreign = elsewhere("foreign");
     std::fs::create_dir_all(foreign.join("data")).expect("made");
-    std::fs::write(foreign.join("data").join("notes.txt"), "precious").expect("written");
+    std::fs::write(foreign.join("data").join("checkpoint"), "precious").expect("written");
     let etcds = elsewhere("etcd");
     std::fs::create_dir_all(etcds.join("data").join("member")).expect("made");
     let socket = elsewhere("socket");
@@ -125,7 +125,7 @@ fn what_it_refuses_it_says_and_leaves_alone() {
             "cannot listen on unix://",
             "two on one Unix socket",
         ),
-        (member(&foreign, port(), port()), 1, "is not empty (notes.txt)", "somebody's directory"),
+        (member(&foreign, port(), port()), 1, "has no store, but checkpoint", "a name that Keelson uses"),
         (member(&etcds, port(), port()), 1, "is a data directory of etcd", "etcd's directory"),
     ] {
         // The one that runs writes on into its own.

@@ -33,6 +33,9 @@ pub(crate) struct OwnFlags {
     /// Keep the NOSPACE alarm on until it is disarmed, as etcd does, also when there is space again.
     #[arg(long, default_value = "false")]
     pub(crate) nospace_alarm_stays: Switch,
+    /// If --data-dir is a data directory of etcd, import it at start, with the member's identity. etcd's files stay unchanged.
+    #[arg(long, default_value = "false")]
+    pub(crate) import_etcd_data: Switch,
     /// Raft groups that a new cluster begins with, each with a leader of its own; 0: one, or as many as the cluster has. Tried in
     /// simulation; not for the only copy of anything yet.
     #[arg(long, default_value = "0")]

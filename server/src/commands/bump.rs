@@ -1,0 +1,34 @@
+//! etcdutl's `--bump-revision` and `--mark-compacted`, for `import` and `restore`.
+
+use clap::ArgAction;
+
+use super::Failure;
+
+/// Largest bump: 30 years of a million writes a second.
+const BUMP_MAX: u64 = 1_000_000_000_000_000;
+
+/// How far the revision of the new store is raised.
+#[derive(Debug, Clone, clap::Args)]
+pub(super) struct BumpFlags {
+    /// Add this to the revision, so that clients never see it decrease. Use the same number on every member. Needs --mark-compacted
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(..=BUMP_MAX))]
+    bump_revision: Option<u64>,
+    /// Compact to the raised revision, so that older watches end and clients list again. Needs --bump-revision
+    #[arg(long, value_name = "BOOL", action = ArgAction::Set, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    mark_compacted: Option<bool>,
+}
+
+impl BumpFlags {
+    /// The bump; 0 for none.
+    ///
+    /// # Errors
+    /// If one flag is set without the other, which etcdutl rejects too.
+    pub(super) fn amount(&self) -> Result<u64, Failure> {
+        let amount = self.bump_revision.unwrap_or(0);
+        if (amount > 0) == self.mark_compacted.unwrap_or(false) {
+            return Ok(amount);
+        }
+        let reason = "--mark-compacted and a --bump-revision above 0 must be given together";
+        Err(Failure { code: 2, ..Failure::failed(&reason) })
+    }
+}

@@ -1,0 +1,237 @@
+//! First starts on restored data, on etcd's data directory, and among a launcher's files.
+
+use std::path::{Path, PathBuf};
+
+use prost::Message as _;
+use server::pb::etcdserverpb as pb;
+
+use crate::common::bolt::{items, number, saved};
+use crate::common::clients::etcdserverpb::cluster_client::ClusterClient;
+use crate::common::clients::etcdserverpb::kv_client::KvClient;
+use crate::common::program::{Running, keelson, port};
+use crate::common::wal::{WalFile, name};
+use crate::common::{Connection, served, soon};
+
+const READY: &str = "ready to serve client requests";
+
+fn words(text: &str) -> Vec<String> {
+    text.split_whitespace().map(str::to_owned).collect()
+}
+
+/// Runs the binary in `dir` to its end; returns its error output if it fails.
+fn run(dir: &Path, args: &str) -> Result<(), String> {
+    let output = keelson(&words(args)).current_dir(dir).output().unwrap();
+    if output.status.success() { Ok(()) } else { Err(String::from_utf8_lossy(&output.stderr).into_owned()) }
+}
+
+fn start(dir: &Path, args: &str) -> Running {
+    Running::ready(keelson(&words(args)).current_dir(dir)).0
+}
+
+/// A member's name, which is also its data directory, and its ports.
+struct Node {
+    name: &'static str,
+    client: u16,
+    peer: u16,
+}
+
+impl Node {
+    fn new(name: &'static str) -> Node {
+        Node { name, client: port(), peer: port() }
+    }
+
+    /// Flags that describe no cluster.
+    fn listening(&self) -> String {
+        let Node { name, client, peer } = self;
+        format!(
+            "--name={name} --data-dir={name} --listen-client-urls=http://127.0.0.1:{client} \
+             --advertise-client-urls=http://127.0.0.1:{client} --listen-peer-urls=http://127.0.0.1:{peer}"
+        )
+    }
+
+    fn among(&self, nodes: &[Node]) -> String {
+        let pairs: Vec<_> = nodes.iter().map(|node| format!("{}={}", node.name, node.peer_url())).collect();
+        let (listening, own) = (self.listening(), self.peer_url());
+        format!("{listening} --initial-advertise-peer-urls={own} --initial-cluster={}", pairs.join(","))
+    }
+
+    fn peer_url(&self) -> String {
+        format!("http://127.0.0.1:{}", self.peer)
+    }
+
+    async fn connect(&self) -> Connection {
+        Connection::new(([127, 0, 0, 1], self.client).into()).await
+    }
+
+    /// The header of a read of all keys, and their number.
+    async fn count(&self) -> (pb::ResponseHeader, i64) {
+        let all = pb::RangeRequest { key: "\0".into(), range_end: "\0".into(), ..Default::default() };
+        let response = soon(KvClient::new(self.connect().await).range(all)).await.unwrap().into_inner();
+        (response.header.unwrap(), response.count)
+    }
+}
+
+async fn put(connection: Connection, key: &'static str) -> i64 {
+    let put = pb::PutRequest { key: key.into(), value: vec![b'v'; 500].into(), ..Default::default() };
+    soon(KvClient::new(connection).put(put)).await.unwrap().into_inner().header.unwrap().revision
+}
+
+/// A directory with `backup` and `snapshot`, both of a store with one key at revision 2.
+fn sources() -> tempfile::TempDir {
+    let dir = tempfile::tempdir().unwrap();
+    served(async |running| {
+        let connection = Connection::new(running.client).await;
+        put(connection.clone(), "old").await;
+        std::fs::write(dir.path().join("snapshot"), saved(connection).await).unwrap();
+        run(dir.path(), &format!("backup --to backup --endpoints {}", running.client)).unwrap();
+    });
+    dir
+}
+
+#[tokio::main(flavor = "current_thread")]
+async fn block_on(test: impl Future<Output = ()>) {
+    test.await;
+}
+
+#[test]
+fn members_restored_without_flags_become_the_cluster_of_their_first_start() {
+    let sources = sources();
+    let (dir, nodes) = (sources.path(), ["a", "b", "c"].map(Node::new));
+    for Node { name, .. } in &nodes {
+        run(dir, &format!("restore --from backup --bump-revision 1000 --mark-compacted --data-dir {name}"))
+            .unwrap();
+    }
+    let error =
+        run(dir, &format!("{} --initial-cluster-state=existing", nodes[0].among(&nodes))).unwrap_err();
+    assert!(error.contains("--initial-cluster-state=new"), "{error}");
+    block_on(async {
+        // The second time each is given a cluster of itself alone, which a restart ignores.
+        for (round, key) in [(0, "first"), (1, "second")] {
+            let begun = [0, 1, 2].map(|n| {
+                let args = nodes[n].among(if round == 0 { &nodes } else { &nodes[n..=n] });
+                Running::begin(keelson(&words(&args)).current_dir(dir))
+            });
+            begun.iter().for_each(|(_, lines)| _ = lines.find(READY));
+            assert_eq!(put(nodes[0].connect().await, key).await, 1003 + round);
+            let mut ids = std::collections::BTreeSet::new();
+            for node in &nodes {
+                let (header, count) = node.count().await;
+                assert_eq!(count, 2 + round, "at {}", node.name);
+                ids.insert(header.member_id);
+            }
+            assert_eq!(ids.len(), 3);
+        }
+    });
+}
+
+#[test]
+fn data_imported_for_three_members_does_not_start_as_another_cluster() {
+    let sources = sources();
+    let (dir, nodes) = (sources.path(), ["a", "b", "c"].map(Node::new));
+    let import = format!("import --from snapshot --skip-hash-check=true {}", nodes[0].among(&nodes));
+    for half in ["--bump-revision=5", "--mark-compacted", "--mark-compacted=false --bump-revision=5"] {
+        assert!(
+            run(dir, &format!("{import} {half}")).unwrap_err().contains("must be given together"),
+            "{half}"
+        );
+    }
+    let error = run(dir, "restore --from backup --prefix a --bump-revision 5 --mark-compacted").unwrap_err();
+    assert!(error.contains("cannot be used with"), "{error}");
+    run(dir, &import).unwrap();
+    for args in [nodes[0].among(&nodes[..1]), format!("{} --data-dir=a", nodes[1].among(&nodes))] {
+        let error = run(dir, &args).unwrap_err();
+        assert!(error.contains("the data was restored or imported for --name=a "), "{error}");
+    }
+}
+
+/// Makes `dir` the data directory of an etcd with the database of `snapshot`, and one more put in its WAL. Returns both files.
+fn etcd_directory(snapshot: &Path, dir: &Path) -> [PathBuf; 2] {
+    let mut database = std::fs::read(snapshot).unwrap();
+    database.truncate(database.len() - 32);
+    let (mut buckets, mut meta) = (Vec::new(), Vec::new());
+    items(&database, number(&database, 32, 8), &mut buckets);
+    items(&database, number(&buckets.iter().find(|(name, _)| name == b"meta").unwrap().1, 0, 8), &mut meta);
+    let [index, term] = ["consistent_index", "term"].map(|name| {
+        u64::from_be_bytes(
+            meta.iter().find(|(key, _)| key == name.as_bytes()).unwrap().1[..].try_into().unwrap(),
+        )
+    });
+    let put = pb::PutRequest { key: "logged".into(), ..Default::default() }.encode_length_delimited_to_vec();
+    let mut log = WalFile::after(0);
+    // Member 0xd2 of cluster 7 << 32, then a request whose field 4 is the put.
+    log.record(1, Some(vec![0x08, 0xd2, 0x01, 0x10, 0x80, 0x80, 0x80, 0x80, 0x70]));
+    log.entry(term, index, b"applied")
+        .entry(term, index + 1, &[&[0x22], &put[..]].concat())
+        .state(term, index + 1);
+    let files = [dir.join("member/snap/db"), dir.join("member/wal").join(name(0, 0))];
+    for (file, bytes) in files.iter().zip([database, log.allocated()]) {
+        std::fs::create_dir_all(file.parent().unwrap()).unwrap();
+        std::fs::write(file, bytes).unwrap();
+    }
+    files
+}
+
+#[test]
+fn etcds_directory_is_imported_once_and_left_unchanged() {
+    let sources = sources();
+    let (dir, node) = (sources.path(), Node::new("a"));
+    let files = etcd_directory(&dir.join("snapshot"), &dir.join("a"));
+    let content = || files.each_ref().map(|file| std::fs::read(file).unwrap());
+    let before = content();
+    let (plain, importing) = (node.listening(), format!("{} --import-etcd-data", node.listening()));
+    let store = dir.join("a/keelson-store");
+    assert!(run(dir, &plain).unwrap_err().contains("--import-etcd-data"));
+    assert!(!store.exists());
+
+    // An import that was killed.
+    std::fs::create_dir(&store).unwrap();
+    for file in ["UNFINISHED", "ETCD-SOURCE", "CURRENT", "00000001.seg"] {
+        std::fs::write(store.join(file), "torn").unwrap();
+    }
+    assert!(run(dir, &plain).unwrap_err().contains("--import-etcd-data"));
+    block_on(async {
+        let running = start(dir, &importing);
+        let (header, count) = node.count().await;
+        assert_eq!((header.member_id, header.cluster_id >> 32, count), (0xd2, 7, 2));
+        put(node.connect().await, "new").await;
+        drop(running);
+        for args in [&importing, &plain] {
+            let running = start(dir, args);
+            assert_eq!(node.count().await.1, 3, "{args}");
+            running.end("TERM");
+        }
+        assert!(content() == before);
+        run(dir, "check a").unwrap();
+
+        // The same snapshot is restored again.
+        let database = std::fs::File::options().write(true).open(&files[0]).unwrap();
+        database.set_modified(std::time::UNIX_EPOCH).unwrap();
+        for args in [&importing, &plain] {
+            assert!(run(dir, args).unwrap_err().contains("has changed since it was imported"));
+        }
+        std::fs::remove_dir_all(dir.join("a/member")).unwrap();
+        let _running = start(dir, &plain);
+        assert_eq!(node.count().await.1, 3, "etcd's files are no longer needed");
+    });
+}
+
+#[test]
+fn a_launchers_files_survive_founding_and_joining() {
+    let root = tempfile::tempdir().unwrap();
+    let (dir, nodes) = (root.path(), ["a", "b"].map(Node::new));
+    for Node { name, .. } in &nodes {
+        std::fs::create_dir_all(dir.join(name).join("lost+found")).unwrap();
+        std::fs::write(dir.join(name).join("new_member_envs"), "kept").unwrap();
+    }
+    block_on(async {
+        let _founder = start(dir, &nodes[0].among(&nodes[..1]));
+        put(nodes[0].connect().await, "key").await;
+        let add = pb::MemberAddRequest { peer_ur_ls: vec![nodes[1].peer_url()], is_learner: false };
+        soon(ClusterClient::new(nodes[0].connect().await).member_add(add)).await.unwrap();
+        let _joiner = start(dir, &format!("{} --initial-cluster-state=existing", nodes[1].among(&nodes)));
+        assert_eq!(nodes[1].count().await.1, 1);
+    });
+    for Node { name, .. } in &nodes {
+        assert_eq!(std::fs::read_to_string(dir.join(name).join("new_member_envs")).unwrap(), "kept");
+    }
+}
