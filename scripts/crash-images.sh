@@ -5,4 +5,4 @@
 #   scripts/crash-images.sh [IMAGES, default 10000]
 set -euo pipefail
 cd "$(dirname "$0")/.."
-KEELSON_CRASH_IMAGES=${1:-10000} cargo test -p engine --lib images -- --nocapture
+KEELSON_CRASH_IMAGES=${1:-10000} cargo test -p keelson-engine --lib images -- --nocapture

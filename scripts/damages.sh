@@ -4,11 +4,11 @@
 #   scripts/damages.sh [CASES, default 10000000] [FIRST, default 1]
 #
 # Every core takes a share, in pieces of 100,000; ten million take an hour on two cores. A case that fails is named, and
-# `KEELSON_DAMAGES=N..N+1 cargo test -p engine damage` runs it alone. env: JOBS (all cores).
+# `KEELSON_DAMAGES=N..N+1 cargo test -p keelson-engine damage` runs it alone. env: JOBS (all cores).
 set -euo pipefail
 cd "$(dirname "$0")/.."
 cases=${1:-10000000} first=${2:-1}
-built=$(cargo test --quiet --release -p engine --lib --no-run --message-format=json | grep '"executable":"')
+built=$(cargo test --quiet --release -p keelson-engine --lib --no-run --message-format=json | grep '"executable":"')
 test=$(sed -E 's/.*"executable":"([^"]*)".*/\1/' <<<"$built")
 for ((from = first; from < first + cases; from += 100000)); do
   end=$((from + 100000))

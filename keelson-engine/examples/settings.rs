@@ -1,14 +1,14 @@
 //! Settings that services follow while they run, with a way back to any earlier state, and a backup in no time.
 //!
-//! `cargo run -p engine --example settings`
+//! `cargo run -p keelson-engine --example settings`
 
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::time::Duration;
 
 use bytes::Bytes;
-use engine::db::Feed;
-use engine::{Db, DbOptions, Error, KeyRange, Result};
+use keelson_engine::db::Feed;
+use keelson_engine::{Db, DbOptions, Error, KeyRange, Result};
 
 /// The settings of one service, as it knows them.
 struct Service {

@@ -1,8 +1,8 @@
 //! A bank: transfers by many tellers at once, an audit of every moment that ever was, and statements out of the history.
 //!
-//! `cargo run -p engine --example bank`
+//! `cargo run -p keelson-engine --example bank`
 
-use engine::{Db, DbOptions, Error, Result};
+use keelson_engine::{Db, DbOptions, Error, Result};
 
 const ACCOUNTS: [&str; 4] = ["ann", "bob", "cleo", "dan"];
 const TELLERS: usize = 4;

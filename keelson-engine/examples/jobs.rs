@@ -1,11 +1,11 @@
 //! A queue of jobs that survives a crash: each is done by one worker, in order, and one that a dead worker had is done again.
 //!
-//! `cargo run -p engine --example jobs`
+//! `cargo run -p keelson-engine --example jobs`
 
 use std::path::Path;
 use std::time::Duration;
 
-use engine::{Db, DbOptions, Error, KeyRange, Result};
+use keelson_engine::{Db, DbOptions, Error, KeyRange, Result};
 
 const WORKERS: usize = 3;
 const JOBS: usize = 30;

@@ -1,8 +1,8 @@
-//! Generates messages and the client of etcd's KV service from the server's `proto/`.
+//! Generates messages and the client of etcd's KV service from `proto/`, a copy of the files that the server uses.
 
 fn main() -> Result<(), Box<dyn std::error::Error>> {
-    println!("cargo::rerun-if-changed=../server/proto");
-    let descriptors = protox::compile(["etcdserverpb/kv.proto"], ["../server/proto"])?;
+    println!("cargo::rerun-if-changed=proto");
+    let descriptors = protox::compile(["etcdserverpb/kv.proto"], ["proto"])?;
     let mut messages = prost_build::Config::new();
     messages.bytes(["."]);
     tonic_prost_build::configure()

@@ -3,7 +3,7 @@
 //! # A first program
 //!
 //! ```
-//! use engine::{Db, DbOptions};
+//! use keelson_engine::{Db, DbOptions};
 //!
 //! # fn main() -> Result<(), Box<dyn std::error::Error>> {
 //! # let directory = tempfile::tempdir()?;
@@ -32,7 +32,7 @@
 //! way, its commit is an [`Error::Conflict`], and it begins again. [`Db::transact`] does that by itself.
 //!
 //! ```
-//! # use engine::{Db, DbOptions, Error, disk::MemoryDisk};
+//! # use keelson_engine::{Db, DbOptions, Error, disk::MemoryDisk};
 //! # fn main() -> Result<(), Box<dyn std::error::Error>> {
 //! # let db = Db::open_on(std::sync::Arc::new(MemoryDisk::new()), DbOptions::default())?;
 //! db.put("stock/apples", "3")?;
@@ -60,7 +60,7 @@
 //! that a key ever had takes space. Then upkeep takes it back, in the background.
 //!
 //! ```
-//! # use engine::{Db, DbOptions, Error, disk::MemoryDisk};
+//! # use keelson_engine::{Db, DbOptions, Error, disk::MemoryDisk};
 //! # fn main() -> Result<(), Box<dyn std::error::Error>> {
 //! # let db = Db::open_on(std::sync::Arc::new(MemoryDisk::new()), DbOptions::default())?;
 //! for day in ["monday", "tuesday", "wednesday"] {
@@ -80,7 +80,7 @@
 //! and one that is slow costs nothing.
 //!
 //! ```
-//! # use engine::{Db, DbOptions, disk::MemoryDisk};
+//! # use keelson_engine::{Db, DbOptions, disk::MemoryDisk};
 //! # use std::time::Duration;
 //! # fn main() -> Result<(), Box<dyn std::error::Error>> {
 //! # let db = Db::open_on(std::sync::Arc::new(MemoryDisk::new()), DbOptions::default())?;
