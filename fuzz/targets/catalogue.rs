@@ -10,9 +10,22 @@ mod target;
 #[path = "../../server/src/backup"]
 mod backup {
     mod catalogue;
+    mod entry;
     mod names;
+    mod storage;
 
     pub use catalogue::Catalogue;
+
+    /// As the server's, without URLs.
+    impl Catalogue {
+        pub fn open(path: &std::path::Path) -> Result<Catalogue> {
+            Catalogue::open_directory(path, true)
+        }
+
+        pub fn open_read_only(path: &std::path::Path) -> Result<Catalogue> {
+            Catalogue::open_directory(path, false)
+        }
+    }
 
     /// The variants of the server's error that the catalogue returns; the others would pull in the whole server.
     #[derive(Debug)]

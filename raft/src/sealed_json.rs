@@ -11,7 +11,7 @@ use serde::de::DeserializeOwned;
 use crate::error::{Error, Result};
 
 /// More than any such file has.
-const BYTES_MAX: u64 = 64 * 1024 * 1024;
+pub const BYTES_MAX: u64 = 64 * 1024 * 1024;
 
 /// What the file says; `None` if there is none.
 ///
@@ -30,8 +30,22 @@ pub fn load<T: DeserializeOwned>(disk: &dyn Disk, name: &str) -> Result<Option<T
         Ok(bytes)
     };
     let bytes = read().map_err(|error| failed(error.to_string()))?;
-    let line = checked(&bytes).map_err(|reason| failed(reason.to_owned()))?;
-    serde_json::from_str(line).map(Some).map_err(|error| failed(error.to_string()))
+    decode(&bytes).map(Some).map_err(failed)
+}
+
+/// Reads the bytes of such a file.
+///
+/// # Errors
+/// The reason, if they are corrupt or no `T`.
+pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> std::result::Result<T, String> {
+    serde_json::from_str(checked(bytes)?).map_err(|error| error.to_string())
+}
+
+/// The text of such a file.
+#[must_use]
+pub fn encode(value: &impl Serialize) -> String {
+    let line = serde_json::to_string(value).expect("plain data");
+    format!("{line}\n{:08x}\n", crc32fast::hash(line.as_bytes()))
 }
 
 /// Writes the file durably; there is the old one or the new one at any time.
@@ -39,8 +53,7 @@ pub fn load<T: DeserializeOwned>(disk: &dyn Disk, name: &str) -> Result<Option<T
 /// # Errors
 /// [`Error::Storage`] if it cannot be written.
 pub fn store(disk: &dyn Disk, name: &str, value: &impl Serialize) -> Result<()> {
-    let line = serde_json::to_string(value).expect("plain data");
-    let text = format!("{line}\n{:08x}\n", crc32fast::hash(line.as_bytes()));
+    let text = encode(value);
     let new = format!("{name}.new");
     let write = || -> io::Result<()> {
         if disk.list()?.contains(&new) {

@@ -4,19 +4,26 @@
 //! them, so that the next backup copies only what is new. Each backup has the whole history from the compaction on: what was there at any
 //! revision or time in between can be had again.
 //!
-//! * `catalogue`: the folder and what is in it; `names`: which file names are valid there.
+//! * `location`: a directory or a URL; `storage`: its files; `s3`: the same in a bucket.
+//! * `catalogue`: the folder and what is in it; `entry`: one backup there; `names`: which file names are valid there.
 //! * `save`: one more backup.
 //! * `restore`: a data directory from one; `put_back`: some keys of a store that serves.
 
 mod catalogue;
+mod entry;
+mod location;
 mod names;
 mod put_back;
 mod restore;
+mod s3;
 mod save;
+mod storage;
 
 use crate::client::ClientError;
 use crate::serve::ServeError;
-pub use catalogue::{Backup, Catalogue};
+pub use catalogue::Catalogue;
+pub use entry::Backup;
+pub use location::holds_backups;
 pub use put_back::{Back, ExpiredKeys, PutBack, put_back, put_back_with};
 pub use restore::{At, Restored, restore, restore_bumped};
 pub use save::{Progress, Saved, save};

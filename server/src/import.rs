@@ -82,13 +82,15 @@ pub struct Imported {
 }
 
 /// Options of an import, as those of `etcdutl snapshot restore`.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
 #[non_exhaustive]
 pub struct ImportOptions {
     /// Accept a snapshot without a checksum, such as a copy of `member/snap/db`, or with a wrong one.
     pub skips_hash_check: bool,
     /// Raise the revision by this much and compact to it; 0 keeps revision and history.
     pub revision_bump: u64,
+    /// Where etcd kept its WAL, if not in the data directory that is imported.
+    pub wal_dir: Option<PathBuf>,
 }
 
 /// The directory that holds the store of `data_dir`: itself, or the subdirectory that `--import-etcd-data` created.
@@ -120,7 +122,7 @@ pub fn run_with(
     let origin = settings.bootstrap.clone().map_err(ServeError::Config)?;
     let create = || new_data_dir(&settings.data_dir).map(Arc::new);
     if source.is_dir() {
-        let opened = Source::directory(source, settings).map_err(rejected)?;
+        let opened = Source::directory(source, options.wal_dir.as_deref(), settings).map_err(rejected)?;
         return write(&opened, create()?, origin, settings, options, progress);
     }
     let file = source::open(source).map_err(rejected)?;

@@ -5,114 +5,26 @@
 //!
 //! INVARIANT: a `.backup` is written last and removed first. So whatever was interrupted, each one that is there is whole.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::io::IoSlice;
+use std::collections::BTreeSet;
+use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
-use engine::disk::{DirDisk, Disk as _, File, PermissionWarning, ShadowDisk};
-use jiff::Timestamp;
-use raft::{Archive, sealed_json};
-use serde::{Deserialize, Serialize};
+use engine::disk::{DirDisk, File, PermissionWarning, ShadowDisk};
+use raft::Archive;
 
-use super::names::{self, ENDING, Listed, PART, TIME, is_entry, is_ours, is_own};
+use super::entry::{Backup, FORMAT, Stored};
+use super::names::{ENDING, PART, is_data_directory, is_entry, is_ours, is_own};
+use super::storage::{Storage, UNAVAILABLE, Upload};
 use super::{BackupError, Result};
 
-const FORMAT: u32 = 1;
 /// Bytes read at once.
 const READ_BYTES: u64 = 1024 * 1024;
-
-/// One backup.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Backup {
-    pub(super) format: u32,
-    /// Higher than that of all that were there when it was made: clocks go back. Backups that have none came before.
-    #[serde(default)]
-    pub(super) number: u64,
-    /// When it was made: milliseconds since 1970.
-    pub made_ms: u64,
-    /// When its newest change was made, by the clock of the member that led: milliseconds since 1970.
-    pub changed_ms: u64,
-    /// The cluster's id. A store that was restored with the same flags has another one, with the same upper half.
-    pub cluster_id: u64,
-    /// The newest revision in it.
-    pub revision: i64,
-    /// The oldest revision that can be had from it.
-    pub oldest: i64,
-    /// The members, each with the number of its store, which no other store has.
-    #[serde(default)]
-    pub(super) stores: BTreeMap<u64, u64>,
-    pub(super) files: Vec<Stored>,
-    /// The name of its entry, if that was renamed or copied and no longer follows from `made_ms`.
-    #[serde(skip)]
-    renamed: Option<String>,
-}
-
-/// A file of a backup.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Stored {
-    /// What the member calls it.
-    pub(super) name: String,
-    /// Its name in the folder.
-    pub(super) stored: String,
-    pub(super) bytes: u64,
-    pub(super) crc: u32,
-}
-
-impl Backup {
-    /// Bytes of all its files, also those that others have too.
-    #[must_use]
-    pub fn bytes(&self) -> u64 {
-        self.files.iter().map(|file| file.bytes).sum()
-    }
-
-    /// When it was made, for people.
-    #[must_use]
-    pub fn time(&self) -> String {
-        self.made().to_string()
-    }
-
-    /// Validates the files that it lists.
-    fn validate(&self) -> std::result::Result<(), String> {
-        let files = self.files.iter();
-        names::validate(files.map(|file| Listed {
-            name: &file.name,
-            stored: &file.stored,
-            bytes: file.bytes,
-        }))
-    }
-
-    /// Whether nothing was restored between an older backup and this one, as far as they tell.
-    fn goes_on_from(&self, older: &Backup) -> bool {
-        // Who restores the same moment twice has the same id again, but members with new stores.
-        let is_other = |(member, store)| self.stores.get(member).is_some_and(|now| now != store);
-        self.cluster_id == older.cluster_id && !older.stores.iter().any(is_other)
-    }
-
-    fn made(&self) -> Timestamp {
-        let made = i64::try_from(self.made_ms).ok().and_then(|ms| Timestamp::from_millisecond(ms).ok());
-        made.unwrap_or_default()
-    }
-
-    /// The same as it stands in names, which are copied by tools that take a colon for a host's end.
-    fn time_in_names(&self) -> String {
-        self.made().strftime(TIME).to_string()
-    }
-
-    fn name(&self) -> String {
-        format!("{}{ENDING}", self.time_in_names())
-    }
-
-    /// What a file is called in the folder that is its own.
-    pub(super) fn own_name(&self, name: &str) -> String {
-        format!("{}-{name}", self.time_in_names())
-    }
-}
 
 /// See the module's text.
 #[derive(Debug)]
 pub struct Catalogue {
-    disk: Arc<DirDisk>,
+    storage: Box<dyn Storage>,
     path: String,
     /// Oldest first.
     backups: Vec<Backup>,
@@ -122,38 +34,33 @@ pub struct Catalogue {
 }
 
 impl Catalogue {
-    /// Takes the folder for this process alone, and makes it if there is none. Restricts it and the backups in it to their owner.
-    ///
-    /// # Errors
-    /// [`BackupError::Folder`], [`BackupError::Damaged`].
-    pub fn open(path: &Path) -> Result<Catalogue> {
-        let mut catalogue = Catalogue::read(DirDisk::open_or_create(path), path)?;
-        catalogue.permission_warnings =
-            catalogue.disk.restrict_permissions(&|name| is_ours(name) || is_entry(name));
+    /// Opens a local directory; see [`Catalogue::open`] for `is_writable`.
+    pub(super) fn open_directory(path: &Path, is_writable: bool) -> Result<Catalogue> {
+        let disk = if is_writable { DirDisk::open_or_create(path) } else { DirDisk::open_unlocked(path) };
+        let unusable = |error| BackupError::Folder(format!("the folder of backups cannot be used: {error}"));
+        let disk = Arc::new(disk.map_err(unusable)?);
+        let mut catalogue = Catalogue::read(Box::new(Arc::clone(&disk)), path.display().to_string())?;
+        if is_writable {
+            catalogue.permission_warnings =
+                disk.restrict_permissions(&|name| is_ours(name) || is_entry(name));
+        }
         Ok(catalogue)
     }
 
-    /// Opens a folder in which nothing is written, also while somebody else does: what is in it now is whole.
-    ///
-    /// # Errors
-    /// As [`Catalogue::open`].
-    pub fn open_read_only(path: &Path) -> Result<Catalogue> {
-        Catalogue::read(DirDisk::open_unlocked(path), path)
-    }
-
-    fn read(disk: engine::Result<DirDisk>, path: &Path) -> Result<Catalogue> {
-        let path = path.display().to_string();
-        let unusable = |error| BackupError::Folder(format!("the folder of backups cannot be used: {error}"));
-        let disk = disk.map_err(unusable)?;
-        let names = disk.list().map_err(|error| BackupError::Folder(format!("{path}: {error}")))?;
-        if names.iter().any(|name| name == "CURRENT" || name == "member") {
+    /// Reads the entries; `path` names the storage in errors.
+    pub(super) fn read(storage: Box<dyn Storage>, path: String) -> Result<Catalogue> {
+        let failed = |error| BackupError::Folder(format!("{path}: {error}"));
+        let mut names = storage.list().map_err(failed)?;
+        if is_data_directory(&names) {
             return Err(BackupError::Folder(format!(
                 "{path} is a data directory: name a folder for backups"
             )));
         }
+        names.retain(|name| name.ends_with(ENDING));
+        let entries = storage.load(&names).map_err(failed)?;
         let (mut backups, mut unreadable) = (Vec::new(), Vec::new());
-        for name in names.into_iter().filter(|name| name.ends_with(ENDING)) {
-            match sealed_json::load::<Backup>(&disk, &name) {
+        for (name, entry) in names.into_iter().zip(entries) {
+            match entry {
                 Ok(Some(backup)) if backup.format == FORMAT => match backup.validate() {
                     Ok(()) => {
                         backups.push(Backup { renamed: (name != backup.name()).then_some(name), ..backup })
@@ -162,11 +69,11 @@ impl Catalogue {
                 },
                 Ok(Some(_)) => unreadable.push((name, "it is of another version of the format".to_owned())),
                 Ok(None) => {}
-                Err(error) => unreadable.push((name, error.to_string())),
+                Err(error) => unreadable.push((name, error)),
             }
         }
         backups.sort_by_key(|backup| (backup.number, backup.made_ms, backup.revision));
-        Ok(Catalogue { disk: Arc::new(disk), path, backups, unreadable, permission_warnings: Vec::new() })
+        Ok(Catalogue { storage, path, backups, unreadable, permission_warnings: Vec::new() })
     }
 
     /// What [`Catalogue::open`] could not restrict to its owner.
@@ -224,6 +131,14 @@ impl Catalogue {
         self.archive_of(self.opened(files)?)
     }
 
+    /// As [`Catalogue::archive`], for reading all of it: remote files are first downloaded to `scratch`.
+    pub(super) fn fetch_archive(&self, files: &[Stored], scratch: &Path) -> Result<Archive> {
+        let fetch = |file: &Stored| {
+            Ok((file.name.clone(), self.with_length(file, self.storage.fetch(&file.stored, scratch))?))
+        };
+        self.archive_of(files.iter().map(fetch).collect::<Result<_>>()?)
+    }
+
     /// All these files, by what the member calls them: from now on they can be read, even if the backup is removed.
     fn opened(&self, files: &[Stored]) -> Result<Vec<(String, Arc<dyn File>)>> {
         files.iter().map(|file| Ok((file.name.clone(), self.file(file)?))).collect()
@@ -249,13 +164,39 @@ impl Catalogue {
         self.archive_of(opened).map(drop)
     }
 
+    /// Reads every file of every backup once, and returns the name of each corrupt one with the reason. `progress` gets the bytes that
+    /// were read, and their total.
+    ///
+    /// # Errors
+    /// [`BackupError::Folder`] if the storage service fails.
+    pub fn check_all(&self, progress: &mut dyn FnMut(u64, u64)) -> Result<Vec<(String, String)>> {
+        let mut files: Vec<&Stored> = self.backups.iter().flat_map(|backup| &backup.files).collect();
+        files.sort_by_key(|file| (&file.stored, file.bytes, file.crc));
+        files.dedup_by_key(|file| (file.stored.clone(), file.bytes, file.crc));
+        let (mut done, total) = (0, files.iter().fold(0u64, |total, file| total.saturating_add(file.bytes)));
+        let mut count = |bytes| {
+            done += bytes;
+            progress(done, total);
+        };
+        let mut corrupt = self.unreadable.clone();
+        for stored in files {
+            match self.file(stored).and_then(|file| self.crc(stored, &*file, &mut count)) {
+                Ok(crc) if crc == stored.crc => {}
+                Ok(_) => corrupt.push((stored.stored.clone(), "its checksum does not match".to_owned())),
+                Err(BackupError::Damaged { reason, .. }) => corrupt.push((stored.stored.clone(), reason)),
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(corrupt)
+    }
+
     /// Reads a file for its checksum.
     fn crc(&self, stored: &Stored, file: &dyn File, told: &mut dyn FnMut(u64)) -> Result<u32> {
         let (mut at, mut crc) = (0, crc32fast::Hasher::new());
         while at < stored.bytes {
             let len = READ_BYTES.min(stored.bytes - at);
             let mut part = vec![0; usize::try_from(len).expect("1 MiB at most")];
-            file.read_at(at, &mut part).map_err(|error| self.damaged(stored, &error.to_string()))?;
+            file.read_at(at, &mut part).map_err(|error| self.unread(stored, &error))?;
             crc.update(&part);
             at += len;
             told(len);
@@ -265,12 +206,24 @@ impl Catalogue {
 
     /// Opens a file that is as long as it was.
     fn file(&self, stored: &Stored) -> Result<Arc<dyn File>> {
-        let opened = self.disk.open(&stored.stored);
-        let file = opened.map_err(|error| self.damaged(stored, &error.to_string()))?;
+        self.with_length(stored, self.storage.open(&stored.stored))
+    }
+
+    fn with_length(&self, stored: &Stored, opened: io::Result<Arc<dyn File>>) -> Result<Arc<dyn File>> {
+        let file = opened.map_err(|error| self.unread(stored, &error))?;
         match file.len() {
             Ok(len) if len == stored.bytes => Ok(file),
             Ok(len) => Err(self.damaged(stored, &format!("{len} bytes of {}", stored.bytes))),
-            Err(error) => Err(self.damaged(stored, &error.to_string())),
+            Err(error) => Err(self.unread(stored, &error)),
+        }
+    }
+
+    /// A failed read means corruption, unless the storage service has failed.
+    fn unread(&self, stored: &Stored, error: &io::Error) -> BackupError {
+        if error.kind() == UNAVAILABLE {
+            self.unwritten(&stored.stored, error)
+        } else {
+            self.damaged(stored, &error.to_string())
         }
     }
 
@@ -301,23 +254,13 @@ impl Catalogue {
 
     /// Begins a file of the next backup.
     pub(super) fn create(&self, stored: &str) -> Result<Part> {
-        let name = format!("{stored}{PART}");
-        let file = self.create_anew(&name).map_err(|error| self.unwritten(&name, &error))?;
-        Ok(Part { name, stored: stored.to_owned(), file, bytes: 0, crc: crc32fast::Hasher::new() })
-    }
-
-    fn create_anew(&self, name: &str) -> std::io::Result<Arc<dyn File>> {
-        // A part that was interrupted.
-        if self.disk.list()?.iter().any(|there| there == name) {
-            self.disk.remove(name)?;
-        }
-        self.disk.create(name)
+        let upload = self.storage.create(stored).map_err(|error| self.unwritten(stored, &error))?;
+        Ok(Part { stored: stored.to_owned(), upload, bytes: 0, crc: crc32fast::Hasher::new() })
     }
 
     /// Writes the next bytes of a file.
     pub(super) fn write(&self, part: &mut Part, bytes: &[u8]) -> Result<()> {
-        let written = part.file.write_at(part.bytes, &[IoSlice::new(bytes)]);
-        written.map_err(|error| self.unwritten(&part.name, &error))?;
+        part.upload.write(bytes).map_err(|error| self.unwritten(&part.stored, &error))?;
         part.bytes += bytes.len() as u64;
         part.crc.update(bytes);
         Ok(())
@@ -325,22 +268,19 @@ impl Catalogue {
 
     /// Ends a file that the member calls `name` and that has this checksum there.
     pub(super) fn end(&self, part: Part, name: &str, crc: u32) -> Result<Stored> {
-        let Part { name: old, stored, file, bytes, crc: found } = part;
+        let Part { stored, upload, bytes, crc: found } = part;
         let stored = Stored { name: name.to_owned(), stored, bytes, crc };
         if found.finalize() != crc {
             return Err(self.damaged(&stored, "it came with another checksum"));
         }
-        let ended = file.sync().and_then(|()| self.disk.rename(&old, &stored.stored));
-        ended.map_err(|error| self.unwritten(&old, &error))?;
+        upload.finish().map_err(|error| self.unwritten(&stored.stored, &error))?;
         Ok(stored)
     }
 
     /// Adds a backup whose files are all there.
     pub(super) fn add(&mut self, backup: Backup) -> Result<()> {
         let name = backup.name();
-        self.disk.sync_dir().map_err(|error| self.unwritten(&name, &error))?;
-        sealed_json::store(&*self.disk, &name, &backup)
-            .map_err(|error| BackupError::Folder(error.to_string()))?;
+        self.storage.store(&name, &backup).map_err(|error| self.unwritten(&name, &error))?;
         self.backups.push(backup);
         Ok(())
     }
@@ -362,9 +302,9 @@ impl Catalogue {
             names.extend(self.unreadable.extract_if(.., too_old).map(|(name, _)| name));
         }
         for name in names {
-            self.disk.remove(&name).map_err(|error| self.unwritten(&name, &error))?;
+            self.storage.remove(&name).map_err(|error| self.unwritten(&name, &error))?;
         }
-        self.disk.sync_dir().map_err(|error| self.unwritten("", &error))?;
+        self.storage.sync().map_err(|error| self.unwritten("", &error))?;
         self.remove_unknown(|name| {
             old.iter().flat_map(|backup| &backup.files).any(|file| file.stored == name)
         })?;
@@ -392,50 +332,34 @@ impl Catalogue {
             // Nobody knows which files are theirs.
             return Ok(());
         }
-        let failed = |error: std::io::Error| BackupError::Folder(format!("{}: {error}", self.path));
+        let failed = |error: io::Error| BackupError::Folder(format!("{}: {error}", self.path));
         let all = self.backups.iter().flat_map(|backup| &backup.files);
         let known: BTreeSet<&str> = all.map(|file| &*file.stored).collect();
-        for name in self.disk.list().map_err(failed)? {
+        for name in self.storage.list().map_err(failed)? {
             if !known.contains(&*name) && may_go(&name) {
-                self.disk.remove(&name).map_err(failed)?;
+                self.storage.remove(&name).map_err(failed)?;
             }
         }
         Ok(())
     }
 
-    fn unwritten(&self, name: &str, error: &std::io::Error) -> BackupError {
+    fn unwritten(&self, name: &str, error: &io::Error) -> BackupError {
         BackupError::Folder(format!("{}/{name}: {error}", self.path))
     }
 }
 
 /// A file on its way.
 pub(super) struct Part {
-    name: String,
     stored: String,
-    file: Arc<dyn File>,
+    upload: Box<dyn Upload>,
     bytes: u64,
     crc: crc32fast::Hasher,
-}
-
-/// A backup that has no files yet.
-pub(super) fn empty(number: u64, made_ms: u64, cluster_id: u64) -> Backup {
-    Backup {
-        format: FORMAT,
-        number,
-        made_ms,
-        changed_ms: 0,
-        cluster_id,
-        revision: 0,
-        oldest: 0,
-        stores: BTreeMap::new(),
-        files: Vec::new(),
-        renamed: None,
-    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::backup::entry::empty;
 
     #[test]
     fn pruning_removes_the_entry_that_was_read() {

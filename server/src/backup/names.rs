@@ -47,6 +47,11 @@ pub(super) fn validate<'a>(files: impl IntoIterator<Item = Listed<'a>>) -> Resul
     Ok(())
 }
 
+/// Whether these are the names in a data directory of Keelson or etcd.
+pub(super) fn is_data_directory(names: &[String]) -> bool {
+    names.iter().any(|name| name == "CURRENT" || name == "member")
+}
+
 /// Whether a file name belongs to a backup; all other files are foreign.
 pub(super) fn is_ours(name: &str) -> bool {
     let whole = name.strip_suffix(PART).unwrap_or(name);

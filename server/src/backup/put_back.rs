@@ -65,7 +65,7 @@ pub enum ExpiredKeys {
 /// Keys whose lease no longer exists are skipped and listed in [`Back::left`].
 ///
 /// # Errors
-/// [`BackupError`]; what was told until then was done.
+/// [`BackupError`], also if the prefix matches nothing; what was told until then was done.
 pub async fn put_back(
     client: &Client,
     folder: &Path,
@@ -91,9 +91,17 @@ pub async fn put_back_with(
     each: &mut dyn FnMut(&Change),
 ) -> Result<(Back, Vec<Bytes>)> {
     let catalogue = Catalogue::open_read_only(folder)?;
-    let (_, archive, revision) = catalogue.find_moment(how.at)?;
+    let (_, archive, revision) = catalogue.find_moment(how.at, &std::env::temp_dir())?;
     let mut then = Then::new(&archive, prefix, revision);
     let mut now = Keys::with_values(client, prefix, client.revision().await?);
+    then.fill()?;
+    now.fill().await?;
+    if then.page.is_empty() && !(how.deletes && now.first().is_some()) {
+        return Err(BackupError::NotThere(format!(
+            "the backup has no key with the prefix \"{}\" at revision {revision}: check --prefix, or choose another --at",
+            prefix.escape_ascii()
+        )));
+    }
     let back = Back { revision, ..Back::default() };
     let mut target = Target { client, expired_keys, leases: BTreeMap::new(), back, expired: Vec::new() };
     let mut batch = Vec::new();

@@ -1,11 +1,12 @@
 //! A new member's data directory as the store was at some moment.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use raft::{Archive, Identity};
 
-use super::catalogue::{Backup, Catalogue};
+use super::catalogue::Catalogue;
+use super::entry::Backup;
 use super::{BackupError, Result};
 use crate::clock;
 use crate::serve::{ServeError, Settings, clear, finish_new, new_data_dir};
@@ -56,7 +57,7 @@ pub fn restore_bumped(
     told: &mut dyn FnMut(u64),
 ) -> Result<Restored> {
     let catalogue = Catalogue::open_read_only(folder)?;
-    let (backup, archive, revision) = catalogue.find_moment(at)?;
+    let (backup, archive, revision) = catalogue.find_moment(at, &scratch(&settings.data_dir))?;
     let from = backup.time();
     let origin = settings.bootstrap.clone().map_err(ServeError::Config)?;
     let disk = Arc::new(new_data_dir(&settings.data_dir)?);
@@ -85,20 +86,28 @@ pub fn restore_bumped(
     }
 }
 
+/// Where a remote backup is downloaded to: `TMPDIR` if it is set, else the file system of the data directory, which is the one sized for it.
+fn scratch(data_dir: &Path) -> PathBuf {
+    let chosen = std::env::var_os("TMPDIR").filter(|path| !path.is_empty()).map(PathBuf::from);
+    chosen.unwrap_or_else(|| {
+        data_dir.ancestors().find(|path| path.is_dir()).unwrap_or(Path::new(".")).to_owned()
+    })
+}
+
 impl Catalogue {
-    /// A backup that has the moment, opened, and the revision that was the newest then.
-    pub(super) fn find_moment(&self, at: At) -> Result<(&Backup, Archive, i64)> {
+    /// A backup that has the moment, opened, and the revision that was the newest then. Remote files are downloaded to `scratch`.
+    pub(super) fn find_moment(&self, at: At, scratch: &Path) -> Result<(&Backup, Archive, i64)> {
         let backups = self.backups();
         match at {
             At::Newest => {
                 let newest = self.newest()?;
-                Ok((newest, self.archive(&newest.files)?, newest.revision))
+                Ok((newest, self.fetch_archive(&newest.files, scratch)?, newest.revision))
             }
             At::Revision(revision) => {
                 let has = |backup: &&Backup| (backup.oldest..=backup.revision).contains(&revision);
                 let (abandoned, present) = backups.split_at(self.abandoned());
                 if let Some(backup) = present.iter().rfind(has) {
-                    return Ok((backup, self.archive(&backup.files)?, revision));
+                    return Ok((backup, self.fetch_archive(&backup.files, scratch)?, revision));
                 }
                 if abandoned.iter().any(|backup| has(&backup)) {
                     return Err(BackupError::NotThere(format!(
@@ -113,7 +122,7 @@ impl Catalogue {
                 let later = backups.iter().find(|backup| backup.changed_ms > time_ms);
                 let backup = later.or(backups.last().filter(|newest| newest.made_ms >= time_ms));
                 let backup = backup.ok_or_else(|| self.no_moment("time"))?;
-                let archive = self.archive(&backup.files)?;
+                let archive = self.fetch_archive(&backup.files, scratch)?;
                 let failed = |error: raft::Error| BackupError::NotThere(error.to_string());
                 let revision = archive.revision_at(time_ms).map_err(failed)?;
                 Ok((backup, archive, revision.ok_or_else(|| self.no_moment("time"))?))

@@ -8,7 +8,8 @@ use tokio::sync::mpsc;
 use tokio::time::Instant;
 use tonic::Streaming;
 
-use super::catalogue::{Backup, Catalogue, empty};
+use super::catalogue::Catalogue;
+use super::entry::{Backup, empty};
 use super::names::{self, Listed};
 use super::{BackupError, Result};
 use crate::client::{Client, ClientError};

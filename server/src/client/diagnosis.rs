@@ -7,7 +7,7 @@ use std::io;
 use std::sync::Arc;
 
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-use tokio_rustls::rustls::{AlertDescription, CertificateError, ClientConfig, Error};
+use tokio_rustls::rustls::{AlertDescription, ClientConfig, Error};
 
 use super::endpoint::Endpoint;
 
@@ -45,8 +45,10 @@ pub(super) fn cause(error: &io::Error) -> String {
         Some(Error::AlertReceived(AlertDescription::HandshakeFailure)) => {
             "the TLS handshake failed; the server may require a client certificate (--cert and --key)"
         }
-        Some(Error::InvalidCertificate(CertificateError::UnknownIssuer)) => {
-            "the server's certificate is signed by an unknown CA: name that CA with --cacert"
+        Some(Error::Other(rejection)) => {
+            return format!(
+                "the server's certificate was rejected (--cacert names the trusted CA file): {rejection}"
+            );
         }
         Some(Error::InvalidMessage(_)) => "the port does not speak TLS: use http://",
         None if matches!(error.kind(), io::ErrorKind::UnexpectedEof | io::ErrorKind::ConnectionReset) => {

@@ -2,10 +2,11 @@
 
 use std::ffi::OsString;
 use std::fmt::Write as _;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use clap::Parser;
-use server::backup::{self, Backup, Catalogue, Saved};
+use serde_json::json;
+use server::backup::{self, Backup, BackupError, Catalogue, Saved};
 use server::client::Client;
 
 use super::flags::{StoreFlags, parse};
@@ -17,13 +18,16 @@ const HOW: &str = "\
 Each backup is whole, and copies only what no earlier one in the folder has. Whatever was there between the last compaction and the
 backup can be had again: see `keelson restore`. An interrupted backup leaves nothing to clean up; the next one goes on with its files.
 
-  keelson backup --endpoints http://10.0.0.1:2379 --to /backups/main --keep 48";
+  keelson backup --endpoints http://10.0.0.1:2379 --to /backups/main --keep 48
+  keelson backup --endpoints http://10.0.0.1:2379 --to s3://backups/main --keep 48
+
+For S3, set AWS_REGION and credentials as for the AWS CLI, and AWS_ENDPOINT_URL for a compatible server.";
 
 /// Saves a member that serves to a folder, incrementally
 #[derive(Debug, Parser)]
 #[command(name = "keelson backup", bin_name = "keelson backup", after_help = HOW)]
 struct Flags {
-    /// The folder with all backups of this cluster
+    /// The directory, or s3://BUCKET/PREFIX, with all backups of this cluster
     #[arg(long, value_name = "DIR")]
     to: PathBuf,
     /// Bytes a second at most: a size like 50MiB, or a bare number of MB
@@ -85,6 +89,38 @@ fn warn(catalogue: &Catalogue) {
             "keelson: {error}. Remove it if it cannot be had again: until then no file is removed that may be its own"
         );
     }
+}
+
+/// `keelson check` on backups: reads all of them. Returns the report, and whether all are intact.
+pub(super) fn check_all(path: &Path, json: bool) -> Result<(String, bool), BackupError> {
+    let catalogue = Catalogue::open_read_only(path)?;
+    let (mut progress, mut read) = (Progress::new(), 0);
+    let corrupt = catalogue.check_all(&mut |done, total| {
+        read = done;
+        progress.tell("reading", done, Unit::Bytes(total));
+    })?;
+    drop(progress);
+    if corrupt.is_empty() {
+        // Without any backup there is nothing to call intact.
+        catalogue.newest()?;
+    }
+    let (backups, is_intact) = (catalogue.backups().len(), corrupt.is_empty());
+    if json {
+        let damages: Vec<_> = corrupt
+            .iter()
+            .map(|(file, reason)| json!({"file": file, "offset": 0, "reason": reason}))
+            .collect();
+        let report = json!({"whole": is_intact, "damages": damages, "backups": backups, "bytes": read});
+        return Ok((format!("{report:#}\n"), is_intact));
+    }
+    let mut text = list(&catalogue);
+    for (file, reason) in &corrupt {
+        let _ = writeln!(text, "corrupt: {}: {reason}", file.escape_debug());
+    }
+    let result =
+        if is_intact { "all intact".to_owned() } else { format!("corrupt files: {}", corrupt.len()) };
+    let _ = writeln!(text, "backups: {backups}, {} read, {result}", bytes(read));
+    Ok((text, is_intact))
 }
 
 fn list(catalogue: &Catalogue) -> String {

@@ -15,7 +15,9 @@ pub(super) struct Failure {
 impl Failure {
     /// It did not work.
     pub(super) fn failed(reason: &dyn std::fmt::Display) -> Failure {
-        Failure { text: format!("keelson: {reason}"), code: 1 }
+        let reason = reason.to_string();
+        // The server's own errors begin with the name too.
+        Failure { text: format!("keelson: {}", reason.strip_prefix("keelson: ").unwrap_or(&reason)), code: 1 }
     }
 }
 

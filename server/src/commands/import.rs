@@ -53,6 +53,7 @@ pub(super) fn run(words: &[OsString]) -> Result<String, Failure> {
         Invocation::Serve(config) => config,
         Invocation::Version(text) | Invocation::Help(text) => return Ok(text),
     };
+    options.wal_dir.clone_from(&config.etcd_wal_dir);
     let settings = Settings::from_config(&config).map_err(|error| Failure::failed(&error))?;
     let mut progress = Progress::new();
     let mut told = |changes: u64| progress.tell("writing changes", changes, Unit::Count(0));

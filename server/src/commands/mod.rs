@@ -19,6 +19,7 @@ mod import;
 mod inspect;
 mod migrate;
 mod mirror;
+mod moment;
 mod progress;
 mod ranges;
 mod restore;
@@ -35,7 +36,7 @@ use failure::Failure;
 
 /// What is printed after an error in the command line.
 const USAGE: &str = "\
-Usage: keelson check DIR [--json]     is everything in this data directory whole
+Usage: keelson check DIR [--json]     verify a data directory, or all backups in DIR
        keelson inspect DIR [--json]   what is in it
        keelson help                   all commands";
 
@@ -80,9 +81,15 @@ pub(crate) fn run(args: &[OsString]) -> Option<ExitCode> {
             return Some(ExitCode::from(2));
         }
     };
-    let found = match command.what {
-        What::Check => check::run(&command.directory, command.json),
-        What::Inspect => inspect::run(&command.directory, command.json),
+    let Command { what, directory, json } = &command;
+    let found = match (what, server::backup::holds_backups(directory)) {
+        (What::Check, false) => check::run(directory, *json).map_err(|error| error.to_string()),
+        (What::Inspect, false) => inspect::run(directory, *json).map_err(|error| error.to_string()),
+        (What::Check, true) => backup::check_all(directory, *json).map_err(|error| error.to_string()),
+        (What::Inspect, true) => {
+            Err("these are backups, not a data directory: list them with `keelson backup --list --to`"
+                .to_owned())
+        }
     };
     Some(match found {
         Ok((text, whole)) => {

@@ -4,7 +4,6 @@ use std::ffi::OsString;
 use std::path::PathBuf;
 
 use clap::Parser;
-use jiff::Timestamp;
 use server::backup::{self, At, Back, ExpiredKeys, PutBack, Restored};
 use server::client::Client;
 use server::config::{self, Invocation};
@@ -40,11 +39,11 @@ Each member of a cluster of several restores the same moment from the same folde
     after_help = HOW
 )]
 struct Flags {
-    /// The folder that `keelson backup` writes to
+    /// The directory or s3://BUCKET/PREFIX that `keelson backup` writes to
     #[arg(long, value_name = "DIR")]
     from: PathBuf,
-    /// A revision, or a time such as 2026-12-20T09:30:00Z or 2026-12-20T10:30:00+01:00; without it the newest backup
-    #[arg(long, value_name = "REVISION|TIME", value_parser = moment)]
+    /// A revision, or a time such as 2026-12-20T09:30:00Z, "2026-12-20 09:30:00 UTC" or "5m ago"; without it the newest backup
+    #[arg(long, value_name = "REVISION|TIME", value_parser = super::moment::parse)]
     at: Option<At>,
     #[command(flatten)]
     bump: BumpFlags,
@@ -62,14 +61,6 @@ struct Flags {
     include_expired: bool,
     #[command(flatten)]
     store: StoreFlags,
-}
-
-fn moment(text: &str) -> Result<At, String> {
-    if let Ok(revision) = text.parse::<i64>() {
-        return Ok(At::Revision(revision));
-    }
-    let time: Timestamp = text.parse().map_err(|_| "neither a revision nor a time with its zone")?;
-    u64::try_from(time.as_millisecond()).map(At::Time).map_err(|_| "before 1970".to_owned())
 }
 
 /// Runs the command with the words after it.
@@ -126,23 +117,4 @@ fn put_back(flags: &Flags, prefix: &str) -> Result<String, Failure> {
         text += &format!("left alone, since somebody has changed it meanwhile: {}\n", key.escape_ascii());
     }
     Ok(text)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_moment_is_a_revision_or_a_time() {
-        for (text, want) in [
-            ("17", Some(At::Revision(17))),
-            ("1970-01-01T00:00:01.5Z", Some(At::Time(1500))),
-            ("1970-01-01T01:00:00+01:00", Some(At::Time(0))),
-            ("1970-01-01T00:00:00", None),
-            ("1969-12-31T00:00:00Z", None),
-            ("yesterday", None),
-        ] {
-            assert_eq!(moment(text).ok(), want, "{text}");
-        }
-    }
 }

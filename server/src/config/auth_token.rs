@@ -90,7 +90,6 @@ mod tests {
             ("jwt,ttl=1m,ttl=1m", "given twice"),
             ("jwt", "auth: invalid auth signature method"),
             ("jwt,sign-method=none,priv-key=/k", "auth: invalid auth signature method"),
-            ("jwt,sign-method=ES512,priv-key=/k", "ES512 is not supported"),
             ("jwt,sign-method=RS256", "auth: missing key data"),
             ("jwt,sign-method=RS256,priv-key=/k,ttl=soon", "ttl must be"),
         ] {

@@ -30,6 +30,8 @@ pub struct Config {
     pub memory_mlock: bool,
     /// Import `data_dir` at start if it is etcd's.
     pub import_etcd_data: bool,
+    /// Where etcd kept its WAL, if not in its data directory. Only an import reads it.
+    pub etcd_wal_dir: Option<PathBuf>,
 
     /// For gRPC, and for HTTP too unless `listen_client_http_urls` has any. Never empty.
     pub listen_client_urls: Vec<ListenUrl>,

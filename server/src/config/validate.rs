@@ -87,6 +87,7 @@ pub(crate) fn validate(
         data_dir,
         memory_mlock: flags.member.memory_mlock.0,
         import_etcd_data: flags.own.import_etcd_data.0,
+        etcd_wal_dir: (!flags.member.wal_dir.is_empty()).then(|| flags.member.wal_dir.clone().into()),
         listen_client_urls: addresses.listen_client,
         listen_client_http_urls: addresses.listen_client_http,
         listen_metrics_urls: addresses.listen_metrics,

@@ -54,12 +54,13 @@ pub(crate) fn locate(data_dir: &Path, may_import: bool) -> Result<Location, Serv
 /// [`ImportError`]; nothing is left of the new store.
 pub(crate) fn run(
     data_dir: &Path,
+    wal_dir: Option<&Path>,
     settings: &Settings,
     choose: impl FnOnce(Origin) -> Result<Origin, ServeError>,
     progress: &mut dyn FnMut(u64),
 ) -> Result<Imported, ImportError> {
     let rejected = |reason| ImportError::Source { file: data_dir.display().to_string(), reason };
-    let source = Source::directory(data_dir, settings).map_err(rejected)?;
+    let source = Source::directory(data_dir, wal_dir, settings).map_err(rejected)?;
     let origin = choose(source.origin().map_err(rejected)?)?;
     let fingerprint = Fingerprint::of(data_dir).map_err(|error| failed(data_dir, &error))?;
     let disk = Arc::new(new_data_dir(&settings.data_dir)?);

@@ -57,8 +57,14 @@ impl Source {
     ///
     /// # Errors
     /// The reason, with what to do about it.
-    pub(super) fn directory(path: &Path, settings: &Settings) -> Result<Source, String> {
-        folder(path, i64::try_from((settings.election_ms * 3 / 2).div_ceil(1000)).unwrap_or(i64::MAX))
+    pub(super) fn directory(
+        path: &Path,
+        wal_dir: Option<&Path>,
+        settings: &Settings,
+    ) -> Result<Source, String> {
+        let ttl_seconds_min =
+            i64::try_from((settings.election_ms * 3 / 2).div_ceil(1000)).unwrap_or(i64::MAX);
+        folder(path, wal_dir, ttl_seconds_min)
     }
 
     /// The identity that the member has in etcd, as that of a founder.
@@ -86,17 +92,17 @@ impl Source {
     }
 }
 
-fn folder(path: &Path, ttl_seconds_min: i64) -> Result<Source, String> {
+fn folder(path: &Path, wal_dir: Option<&Path>, ttl_seconds_min: i64) -> Result<Source, String> {
     let candidates = [path.join("member"), path.to_owned()];
     let has_database = |folder: &&PathBuf| folder.join("snap").join("db").is_file();
     let folder = candidates
         .iter()
         .find(has_database)
         .ok_or("it is no data directory of etcd: it has no member/snap/db")?;
-    let log_folder = folder.join("wal");
+    let log_folder = wal_dir.map_or_else(|| folder.join("wal"), Path::to_owned);
     if !log_folder.is_dir() {
         return Err(format!(
-            "it has no {}: if etcd ran with --wal-dir, put a symbolic link to that directory there",
+            "there is no WAL in {}: set --wal-dir as it was set for etcd",
             log_folder.display()
         ));
     }

@@ -41,7 +41,8 @@ pub(super) fn import_etcd_data(
         notify::starting();
         Ok(adopted.unwrap_or(stored))
     };
-    let imported = in_place::run(source, settings, choose, &mut |_| notify::starting());
+    let imported =
+        in_place::run(source, config.etcd_wal_dir.as_deref(), settings, choose, &mut |_| notify::starting());
     let imported = imported.map_err(|error| match error {
         ImportError::Target(error) => error,
         error => ServeError::Config(format!("--import-etcd-data: {error}")),

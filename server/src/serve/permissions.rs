@@ -3,13 +3,15 @@
 use engine::disk::{DirDisk, PermissionWarning};
 
 /// What a member keeps in its data directory besides the engine's files. Small files are replaced through `NAME.new`.
-const MEMBER_FILES: [&str; 8] = [
+const MEMBER_FILES: [&str; 10] = [
     "IDENTITY",
     "PEERS",
     "COMMITTED",
     "JOINING",
     "UNFINISHED",
     "MIGRATING",
+    super::UNPACKING,
+    super::ETCD_SOURCE,
     "fixtures",
     crate::checkpoints::FOLDER,
 ];

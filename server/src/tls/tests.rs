@@ -122,7 +122,9 @@ async fn a_rejection_names_subject_cause_and_remedy() {
         let config = client_config(ServerTrust::CaFile(&ca), None).expect("usable");
         for error in [dial(&tls, &files).await, connect(config, serve(&files)).await] {
             let error = error.expect_err(certificate).to_string();
-            let subject = format!("subject \"CN={certificate}\"");
+            // That file is another one's leaf alone.
+            let name = certificate.replace("missing-intermediate", "via-ca-ordinary");
+            let subject = format!("subject \"CN={name}\"");
             assert!([&subject, cause, remedy].iter().all(|part| error.contains(part)), "{error}");
         }
     }
@@ -155,8 +157,11 @@ fn a_corrupted_certificate_is_rejected() {
         x509::Parsed::new(der)
             .is_ok_and(|leaf| roots.verify(&leaf, &[], x509::Usage::Client, None, now).is_ok())
     };
-    for name in ["version-1.crt", "marked-ca.crt", "spiffe.crt", "ca-permits.crt", "ca-mapped-policy.crt"] {
-        let der = CertificateDer::from_pem_slice(&read(name)).expect("PEM").to_vec();
+    for name in
+        ["version-1.crt", "marked-ca.crt", "spiffe.crt", "via-ca-permits.crt", "via-ca-mapped-policy.crt"]
+    {
+        // The last one of a chain, which the root has signed.
+        let der = CertificateDer::pem_slice_iter(&read(name)).last().expect("one").expect("PEM").to_vec();
         assert!(is_valid(&der), "{name}");
         for (at, bit) in (0..der.len()).flat_map(|at| [(at, 0x01), (at, 0x20), (at, 0x80)]) {
             let mut corrupted = der.clone();

@@ -1,5 +1,7 @@
 //! Snapshots as etcd's users have them: bumped, without a checksum, compressed.
 
+#![expect(clippy::unwrap_used, reason = "helpers of tests")]
+
 use std::io::Write as _;
 
 use flate2::Compression;

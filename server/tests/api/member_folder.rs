@@ -328,5 +328,5 @@ fn what_cannot_be_moved_in_is_refused_and_leaves_nothing() {
 
     std::fs::remove_dir_all(etcd.join("member").join("wal")).expect("removed");
     std::fs::write(&db, &database.bytes).expect("written");
-    refused("if etcd ran with --wal-dir");
+    refused("set --wal-dir as it was set for etcd");
 }

@@ -13,14 +13,14 @@ use crate::common::authority::Authority;
 use crate::common::program::{Running, keelson, member, port};
 
 /// Runs the binary to its end; returns whether it succeeded, and all its output.
-fn run(args: &[&str], variables: &[(&str, &str)]) -> (bool, String) {
+pub(crate) fn run(args: &[&str], variables: &[(&str, &str)]) -> (bool, String) {
     let output = keelson(&[]).args(args).envs(variables.iter().copied()).output().expect("it runs");
     (output.status.success(), String::from_utf8([output.stdout, output.stderr].concat()).expect("text"))
 }
 
 /// Serves `router` over HTTP/1.1 and HTTP/2 until the tests end.
 #[expect(clippy::disallowed_methods, reason = "the mock runs beside the test")]
-fn mock(router: Router) -> u16 {
+pub(crate) fn mock(router: Router) -> u16 {
     let listener = TcpListener::bind("127.0.0.1:0").expect("some port is free");
     listener.set_nonblocking(true).expect("a socket");
     let port = listener.local_addr().expect("bound").port();
@@ -94,7 +94,7 @@ fn endpoints_and_variables_are_read_as_etcdctl_reads_them() {
         (&socket, &[], None, "a Unix socket"),
         (&secure, &[ca], Some("requires a client certificate"), "no client certificate"),
         (&secure, &[ca, bad_cert, bad_key], Some("rejected the client certificate"), "one of another CA"),
-        (&secure, &[other_ca, cert, key], Some("unknown CA"), "the wrong CA"),
+        (&secure, &[other_ca, cert, key], Some("--cacert names the trusted CA file"), "the wrong CA"),
         (&secure, &[], Some("expect TLS"), "no TLS where it is needed"),
         (&plain, &[ca], Some("does not speak TLS"), "TLS where there is none"),
         (&peer, &[], Some("peer, metrics"), "a peer port"),

@@ -1,5 +1,7 @@
 //! First starts on restored data, on etcd's data directory, and among a launcher's files.
 
+#![expect(clippy::unwrap_used, reason = "helpers of tests")]
+
 use std::path::{Path, PathBuf};
 
 use prost::Message as _;
@@ -204,6 +206,7 @@ fn etcds_directory_is_imported_once_and_left_unchanged() {
         run(dir, "check a").unwrap();
 
         // The same snapshot is restored again.
+        #[expect(clippy::disallowed_methods, reason = "a file of etcd")]
         let database = std::fs::File::options().write(true).open(&files[0]).unwrap();
         database.set_modified(std::time::UNIX_EPOCH).unwrap();
         for args in [&importing, &plain] {
@@ -213,6 +216,18 @@ fn etcds_directory_is_imported_once_and_left_unchanged() {
         let _running = start(dir, &plain);
         assert_eq!(node.count().await.1, 3, "etcd's files are no longer needed");
     });
+}
+
+#[test]
+fn etcds_wal_is_imported_from_its_own_directory() {
+    let sources = sources();
+    let (dir, node) = (sources.path(), Node::new("a"));
+    etcd_directory(&dir.join("snapshot"), &dir.join("a"));
+    std::fs::rename(dir.join("a/member/wal"), dir.join("fast")).unwrap();
+    let importing = format!("{} --import-etcd-data", node.listening());
+    assert!(run(dir, &importing).unwrap_err().contains("set --wal-dir"));
+    let _running = start(dir, &format!("{importing} --wal-dir=fast"));
+    block_on(async { assert_eq!(node.count().await.1, 2) });
 }
 
 #[test]

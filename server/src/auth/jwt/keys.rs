@@ -53,11 +53,11 @@ pub(super) fn read(settings: &JwtSettings, method: Algorithm) -> Result<Keys, Jw
     Ok(Keys { verifying, signing })
 }
 
-fn broken(path: &Path, reason: impl ToString) -> JwtError {
+pub(super) fn broken(path: &Path, reason: impl ToString) -> JwtError {
     JwtError::File { path: path.to_owned(), reason: reason.to_string() }
 }
 
-fn file(path: &Path) -> Result<Vec<u8>, JwtError> {
+pub(super) fn file(path: &Path) -> Result<Vec<u8>, JwtError> {
     let found = std::fs::metadata(path).map_err(|error| broken(path, error))?;
     // What is no file is not opened: a pipe would never end.
     if !found.is_file() {

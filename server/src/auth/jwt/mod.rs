@@ -1,6 +1,6 @@
 //! JSON web tokens: signed by a member, or by whoever has the private key, and good without being known to the store.
 //!
-//! READING ORDER: `keys`: the files that an operator names; `crypto`: signatures, made by ring. Here: [`Jwt`], which says who
+//! READING ORDER: `keys`: the files that an operator names; `crypto`: signatures, made by ring; `es512`: the one method that ring lacks. Here: [`Jwt`], which says who
 //! shows a token, and gives new ones.
 //!
 //! A token names a user (`username`), the auth revision at which that was so (`revision`) and when it ends (`exp`), as etcd's do.
@@ -9,13 +9,14 @@
 //! INVARIANT: a token counts only if it is signed by the one method that was chosen.
 
 mod crypto;
+mod es512;
 mod keys;
 
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use jsonwebtoken::{Algorithm, DecodingKey, EncodingKey, Header, Validation};
+use jsonwebtoken::{Algorithm, Header, Validation};
 use quick_cache::sync::Cache;
 use serde::{Deserialize, Serialize};
 
@@ -39,17 +40,23 @@ pub struct JwtSettings {
 
 /// A method of signing.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct SignMethod(Algorithm);
+pub struct SignMethod(Method);
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Method {
+    Ring(Algorithm),
+    Es512,
+}
 
 impl std::str::FromStr for SignMethod {
     type Err = JwtError;
 
     fn from_str(name: &str) -> Result<SignMethod, JwtError> {
         if name == "ES512" {
-            return Err(JwtError::Method("ES512 is not supported; use ES256, ES384 or EdDSA"));
+            return Ok(SignMethod(Method::Es512));
         }
         let method = name.parse().map_err(|_| JwtError::Method("auth: invalid auth signature method"))?;
-        Ok(SignMethod(method))
+        Ok(SignMethod(Method::Ring(method)))
     }
 }
 
@@ -96,13 +103,16 @@ struct NewClaims {
 
 /// See the module's text.
 pub struct Jwt {
-    method: Algorithm,
-    verifying: DecodingKey,
-    /// `None` if tokens are given by somebody else.
-    signing: Option<EncodingKey>,
+    method: Method,
+    keys: Keys,
     ttl: Duration,
     /// Those whose signatures are good, by their text.
     remembered: Cache<String, Arc<Claims>>,
+}
+
+enum Keys {
+    Ring(Algorithm, keys::Keys),
+    Es512(Box<es512::Keys>),
 }
 
 impl std::fmt::Debug for Jwt {
@@ -119,8 +129,11 @@ impl Jwt {
     pub fn open(settings: &JwtSettings) -> Result<Jwt, JwtError> {
         crypto::install();
         let SignMethod(method) = settings.method;
-        let keys::Keys { verifying, signing } = keys::read(settings, method)?;
-        Ok(Jwt { method, verifying, signing, ttl: settings.ttl, remembered: Cache::new(REMEMBERED_MAX) })
+        let keys = match method {
+            Method::Ring(algorithm) => Keys::Ring(algorithm, keys::read(settings, algorithm)?),
+            Method::Es512 => Keys::Es512(Box::new(es512::Keys::read(settings)?)),
+        };
+        Ok(Jwt { method, keys, ttl: settings.ttl, remembered: Cache::new(REMEMBERED_MAX) })
     }
 
     /// Who shows `token` at `now_ms` of the calendar, and the auth revision at which it was given; `None` if it is not good.
@@ -147,13 +160,17 @@ impl Jwt {
 
     /// What `token` says, if its signature is good.
     fn decode(&self, token: &str) -> Option<Claims> {
-        let mut validation = Validation::new(self.method);
+        let (algorithm, keys) = match &self.keys {
+            Keys::Ring(algorithm, keys) => (*algorithm, keys),
+            Keys::Es512(keys) => return keys.decode(token),
+        };
+        let mut validation = Validation::new(algorithm);
         // Its times are compared with the member's calendar, by whoever asks.
         validation.validate_exp = false;
         validation.required_spec_claims.clear();
         // Whom else it is for is not etcd's business.
         validation.validate_aud = false;
-        match jsonwebtoken::decode(token, &self.verifying, &validation) {
+        match jsonwebtoken::decode(token, &keys.verifying, &validation) {
             Ok(data) => Some(data.claims),
             Err(error) => {
                 tracing::debug!(%error, "failed to parse a JWT token");
@@ -167,9 +184,12 @@ impl Jwt {
     /// # Errors
     /// [`Refusal::VerifyOnly`] without a private key.
     pub(super) fn sign(&self, user: String, revision: u64, now_ms: u64) -> Result<String, Refusal> {
-        let signing = self.signing.as_ref().ok_or(Refusal::VerifyOnly)?;
         let claims = NewClaims { username: user, revision, exp: now_ms / 1000 + self.ttl.as_secs() };
-        let signed = jsonwebtoken::encode(&Header::new(self.method), &claims, signing);
+        let (algorithm, signing) = match &self.keys {
+            Keys::Ring(algorithm, keys) => (*algorithm, keys.signing.as_ref().ok_or(Refusal::VerifyOnly)?),
+            Keys::Es512(keys) => return keys.encode(&claims).ok_or(Refusal::VerifyOnly),
+        };
+        let signed = jsonwebtoken::encode(&Header::new(algorithm), &claims, signing);
         Ok(signed.expect("a key that was tried at the start"))
     }
 }

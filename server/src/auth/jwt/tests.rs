@@ -1,5 +1,7 @@
 //! `testdata` has keys that are good for nothing else, and the tokens that etcd 3.7.3 gave its user root with them.
 
+use jsonwebtoken::EncodingKey;
+
 use super::*;
 
 const TOKENS: &str = include_str!("testdata/tokens.txt");
@@ -24,6 +26,7 @@ fn keys(method: &str) -> (&'static str, Option<&'static str>) {
     match method {
         "ES256" => ("ec256.pem", Some("ec256.pub")),
         "ES384" => ("ec384.pem", Some("ec384.pub")),
+        "ES512" => ("ec521.pem", Some("ec521.pub")),
         "EdDSA" => ("ed.pem", Some("ed.pub")),
         _ if method.starts_with("HS") => ("secret", None),
         _ => ("rsa.pem", Some("rsa.pub")),
@@ -63,7 +66,7 @@ fn etcds_tokens_are_good_and_ours_are_alike() {
             assert_eq!(verifier.verify(&broken, NOW_MS), None, "{method}: {broken}");
         }
     }
-    assert_eq!(count, 12, "all methods");
+    assert_eq!(count, 13, "all methods");
 }
 
 #[test]
@@ -101,6 +104,8 @@ fn keys_must_fit_their_method() {
         ("RS256", Some("ec256.pem"), None, Some("the private key in it is none for RS256")),
         ("ES256", Some("ec384.pem"), None, Some("the private key in it is none for ES256")),
         ("ES384", None, Some("ec256.pub"), Some("the public key in it is none for ES384")),
+        ("ES512", Some("ec384.pem"), None, Some("ES512 needs a private key")),
+        ("ES512", None, Some("ec256.pub"), Some("ES512 needs a public key")),
         ("EdDSA", None, Some("rsa.pub"), Some("the public key in it is none for EdDSA")),
         ("RS256", None, Some("secret"), Some("there is no public key in it")),
         ("RS256", Some("secret"), None, Some("there is no private key in it")),

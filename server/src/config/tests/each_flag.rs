@@ -113,6 +113,8 @@ fn company(flag: &str) -> &'static [(&'static str, &'static str)] {
         "listen-client-urls" => &[("advertise-client-urls", "http://h:1")],
         "discovery-token" => &[("discovery-endpoints", "e"), ("initial-cluster", "")],
         "discovery-endpoints" => &[("discovery-token", "t"), ("initial-cluster", "")],
+        "peer-cert-file" => &[("peer-key-file", "k")],
+        "peer-key-file" => &[("peer-cert-file", "c")],
         "enable-log-rotation" => &[("log-outputs", "/l")],
         _ => &[],
     }

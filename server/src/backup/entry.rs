@@ -1,0 +1,113 @@
+//! One entry of the catalogue: a backup, and the files that it consists of.
+
+use std::collections::BTreeMap;
+
+use jiff::Timestamp;
+use serde::{Deserialize, Serialize};
+
+use super::names::{self, ENDING, Listed, TIME};
+
+pub(super) const FORMAT: u32 = 1;
+
+/// One backup.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Backup {
+    pub(super) format: u32,
+    /// Higher than that of all that were there when it was made: clocks go back. Backups that have none came before.
+    #[serde(default)]
+    pub(super) number: u64,
+    /// When it was made: milliseconds since 1970.
+    pub made_ms: u64,
+    /// When its newest change was made, by the clock of the member that led: milliseconds since 1970.
+    pub changed_ms: u64,
+    /// The cluster's id. A store that was restored with the same flags has another one, with the same upper half.
+    pub cluster_id: u64,
+    /// The newest revision in it.
+    pub revision: i64,
+    /// The oldest revision that can be had from it.
+    pub oldest: i64,
+    /// The members, each with the number of its store, which no other store has.
+    #[serde(default)]
+    pub(super) stores: BTreeMap<u64, u64>,
+    pub(super) files: Vec<Stored>,
+    /// The name of its entry, if that was renamed or copied and no longer follows from `made_ms`.
+    #[serde(skip)]
+    pub(super) renamed: Option<String>,
+}
+
+/// A file of a backup.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Stored {
+    /// What the member calls it.
+    pub(super) name: String,
+    /// Its name in the folder.
+    pub(super) stored: String,
+    pub(super) bytes: u64,
+    pub(super) crc: u32,
+}
+
+impl Backup {
+    /// Bytes of all its files, also those that others have too.
+    #[must_use]
+    pub fn bytes(&self) -> u64 {
+        self.files.iter().map(|file| file.bytes).sum()
+    }
+
+    /// When it was made, for people.
+    #[must_use]
+    pub fn time(&self) -> String {
+        self.made().to_string()
+    }
+
+    /// Validates the files that it lists.
+    pub(super) fn validate(&self) -> std::result::Result<(), String> {
+        let files = self.files.iter();
+        names::validate(files.map(|file| Listed {
+            name: &file.name,
+            stored: &file.stored,
+            bytes: file.bytes,
+        }))
+    }
+
+    /// Whether nothing was restored between an older backup and this one, as far as they tell.
+    pub(super) fn goes_on_from(&self, older: &Backup) -> bool {
+        // Who restores the same moment twice has the same id again, but members with new stores.
+        let is_other = |(member, store)| self.stores.get(member).is_some_and(|now| now != store);
+        self.cluster_id == older.cluster_id && !older.stores.iter().any(is_other)
+    }
+
+    fn made(&self) -> Timestamp {
+        let made = i64::try_from(self.made_ms).ok().and_then(|ms| Timestamp::from_millisecond(ms).ok());
+        made.unwrap_or_default()
+    }
+
+    /// The same as it stands in names, which are copied by tools that take a colon for a host's end.
+    fn time_in_names(&self) -> String {
+        self.made().strftime(TIME).to_string()
+    }
+
+    pub(super) fn name(&self) -> String {
+        format!("{}{ENDING}", self.time_in_names())
+    }
+
+    /// What a file is called in the folder that is its own.
+    pub(super) fn own_name(&self, name: &str) -> String {
+        format!("{}-{name}", self.time_in_names())
+    }
+}
+
+/// A backup that has no files yet.
+pub(super) fn empty(number: u64, made_ms: u64, cluster_id: u64) -> Backup {
+    Backup {
+        format: FORMAT,
+        number,
+        made_ms,
+        changed_ms: 0,
+        cluster_id,
+        revision: 0,
+        oldest: 0,
+        stores: BTreeMap::new(),
+        files: Vec::new(),
+        renamed: None,
+    }
+}

@@ -1,0 +1,132 @@
+//! What `--to` and `--from` name: a directory, or `s3://BUCKET/PREFIX`.
+
+use std::path::Path;
+
+use engine::disk::{DirDisk, Disk as _};
+use object_store::path::Path as Key;
+
+use super::catalogue::Catalogue;
+use super::names::{ENDING, is_data_directory, is_ours};
+use super::s3::Bucket;
+use super::{BackupError, Result};
+
+impl Catalogue {
+    /// Takes the folder, or `s3://BUCKET/PREFIX`, for this process alone, and makes it if there is none. Restricts it and the backups in it to their owner.
+    ///
+    /// # Errors
+    /// [`BackupError::Folder`], [`BackupError::Damaged`].
+    pub fn open(path: &Path) -> Result<Catalogue> {
+        Catalogue::open_at(path, true)
+    }
+
+    /// Opens a folder in which nothing is written, also while somebody else does: what is in it now is whole.
+    ///
+    /// # Errors
+    /// As [`Catalogue::open`].
+    pub fn open_read_only(path: &Path) -> Result<Catalogue> {
+        Catalogue::open_at(path, false)
+    }
+
+    fn open_at(path: &Path, is_writable: bool) -> Result<Catalogue> {
+        match Location::parse(path)? {
+            Location::Directory(path) => Catalogue::open_directory(path, is_writable),
+            Location::S3 { bucket, prefix } => {
+                let url = path.display().to_string();
+                let bucket = Bucket::open(bucket, prefix, is_writable);
+                let bucket = bucket.map_err(|error| BackupError::Folder(format!("{url}: {error}")))?;
+                Catalogue::read(Box::new(bucket), url)
+            }
+        }
+    }
+}
+
+/// See the module's text.
+#[derive(Debug, PartialEq, Eq)]
+enum Location<'a> {
+    Directory(&'a Path),
+    S3 { bucket: &'a str, prefix: Key },
+}
+
+impl Location<'_> {
+    /// Anything that looks like a URL must be a valid `s3://` one: a mistyped URL never becomes a local directory.
+    fn parse(path: &Path) -> Result<Location<'_>> {
+        let Some((scheme, rest)) = path.to_str().and_then(split_scheme) else {
+            return Ok(Location::Directory(path));
+        };
+        let invalid = |reason: &str| {
+            BackupError::Folder(format!(
+                "{reason}: use s3://BUCKET/PREFIX or a directory (begin with ./ if the directory's name has a colon)"
+            ))
+        };
+        // The rest of the URL is not repeated: it may have a password.
+        if !scheme.eq_ignore_ascii_case("s3") {
+            return Err(invalid(&format!("unsupported URL scheme {scheme:?}")));
+        }
+        let rest = rest.strip_prefix("//").ok_or_else(|| invalid("the URL lacks // after s3:"))?;
+        let (bucket, prefix) = rest.split_once('/').unwrap_or((rest, ""));
+        if bucket.is_empty()
+            || !bucket.bytes().all(|byte| byte.is_ascii_alphanumeric() || b".-_".contains(&byte))
+        {
+            return Err(invalid(
+                "invalid bucket name (the server goes into AWS_ENDPOINT_URL, credentials into AWS_ACCESS_KEY_ID and \
+                 AWS_SECRET_ACCESS_KEY)",
+            ));
+        }
+        let prefix = Key::parse(prefix).map_err(|_| invalid(&format!("invalid prefix {prefix:?}")))?;
+        Ok(Location::S3 { bucket, prefix })
+    }
+}
+
+/// Whether `path` names backups and no data directory: a URL, or a directory with files of backups.
+#[must_use]
+pub fn holds_backups(path: &Path) -> bool {
+    if path.to_str().and_then(split_scheme).is_some() {
+        return true;
+    }
+    let names = DirDisk::open_unlocked(path).ok().and_then(|disk| disk.list().ok()).unwrap_or_default();
+    !is_data_directory(&names) && names.iter().any(|name| name.ends_with(ENDING) || is_ours(name))
+}
+
+/// Splits `SCHEME:REST` if it is meant as a URL.
+fn split_scheme(text: &str) -> Option<(&str, &str)> {
+    let (scheme, rest) = text.split_once(':')?;
+    let is_scheme = scheme.starts_with(|first: char| first.is_ascii_alphabetic())
+        && scheme.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"+.-".contains(&byte));
+    (is_scheme && (rest.starts_with('/') || scheme.eq_ignore_ascii_case("s3"))).then_some((scheme, rest))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_url_never_becomes_a_directory() {
+        let s3 = |bucket, prefix| Ok(Location::S3 { bucket, prefix: Key::parse(prefix).unwrap() });
+        let directory = |path| Ok(Location::Directory(Path::new(path)));
+        for (text, want) in [
+            ("s3://bucket/x", s3("bucket", "x")),
+            ("S3://bucket/a b/c/", s3("bucket", "a b/c")),
+            ("s3://bucket", s3("bucket", "")),
+            ("/backups/s3://x", directory("/backups/s3://x")),
+            ("./s3:/bucket/x", directory("./s3:/bucket/x")),
+            ("backup-21:35:03", directory("backup-21:35:03")),
+            ("s3:/bucket/x", Err("lacks //")),
+            ("s3:bucket", Err("lacks //")),
+            ("s3:///x", Err("invalid bucket")),
+            ("s3://id:secret@host/x", Err("invalid bucket")),
+            ("s3://bucket/../x", Err("invalid prefix")),
+            ("gs://bucket/x", Err("scheme \"gs\"")),
+            ("https://id:secret@host/x", Err("scheme \"https\"")),
+            ("host:/backups", Err("scheme \"host\"")),
+        ] {
+            match (Location::parse(Path::new(text)), want) {
+                (Ok(got), Ok(want)) => assert_eq!(got, want, "{text}"),
+                (Err(error), Err(want)) => {
+                    let error = error.to_string();
+                    assert!(error.contains(want) && !error.contains("secret"), "{text}: {error}");
+                }
+                (got, want) => panic!("{text}: {got:?}, not {want:?}"),
+            }
+        }
+    }
+}

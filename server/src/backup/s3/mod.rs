@@ -1,0 +1,113 @@
+//! Backups in S3-compatible storage, through `object_store`: one object for each file, all directly below one prefix.
+//!
+//! * `settings`: endpoint, region and credentials. `client`: requests from synchronous code.
+//! * `lock`: one writer at a time. `object`: reading and writing one object.
+//!
+//! It needs put, multipart upload, get, list and delete, and a list that shows every finished put. It uses no conditional request.
+
+mod client;
+mod lock;
+mod object;
+mod settings;
+
+use std::io;
+use std::path::Path;
+use std::sync::Arc;
+
+use engine::disk::File;
+use futures_util::{StreamExt as _, TryStreamExt as _, stream};
+use object_store::ObjectStoreExt as _;
+use object_store::path::Path as Key;
+use raft::sealed_json;
+
+use super::entry::Backup;
+use super::storage::{Entry, Storage, Upload};
+use client::Client;
+use lock::Lock;
+
+/// Catalogue entries that are read at once.
+const PARALLEL_ENTRIES: usize = 32;
+
+/// A prefix of a bucket.
+#[derive(Debug)]
+pub(super) struct Bucket {
+    client: Client,
+    /// `None`: read-only.
+    lock: Option<Lock>,
+}
+
+impl Bucket {
+    /// Connects as the `AWS_*` variables say, and takes the lock if `is_writable`.
+    pub(super) fn open(bucket: &str, prefix: Key, is_writable: bool) -> io::Result<Bucket> {
+        let variables = std::env::vars_os()
+            .filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)));
+        let store = settings::build(bucket, &variables.collect())?;
+        let credentials = Arc::clone(store.credentials());
+        let client = Client::new(Arc::new(store), prefix)?;
+        client.run(async move { credentials.get_credential().await }).map_err(|error| {
+            io::Error::other(format!(
+                "no AWS credentials found: tried AWS_ACCESS_KEY_ID, web identity, ~/.aws/credentials, container and \
+                 instance metadata: {error}"
+            ))
+        })?;
+        let lock = is_writable.then(|| Lock::acquire(&client)).transpose()?;
+        Ok(Bucket { client, lock })
+    }
+
+    /// Fails unless this process still is the only writer.
+    fn check_lock(&self) -> io::Result<()> {
+        self.lock.as_ref().ok_or(io::ErrorKind::ReadOnlyFilesystem)?.check()
+    }
+}
+
+impl Storage for Bucket {
+    fn list(&self) -> io::Result<Vec<String>> {
+        Ok(self.client.list()?.into_iter().map(|(name, _)| name).collect())
+    }
+
+    fn load(&self, names: &[String]) -> io::Result<Vec<Entry>> {
+        let store = self.client.store();
+        let keys: Vec<Key> = names.iter().map(|name| self.client.key(name)).collect::<io::Result<_>>()?;
+        let load = move |key: Key| {
+            let store = Arc::clone(&store);
+            async move {
+                match store.get(&key).await {
+                    Ok(found) if found.meta.size > sealed_json::BYTES_MAX => {
+                        Ok(Err("it is too large".to_owned()))
+                    }
+                    Ok(found) => Ok(sealed_json::decode(&found.bytes().await?).map(Some)),
+                    Err(object_store::Error::NotFound { .. }) => Ok(Ok(None)),
+                    Err(error) => Err(error),
+                }
+            }
+        };
+        self.client.run(stream::iter(keys).map(load).buffered(PARALLEL_ENTRIES).try_collect())
+    }
+
+    fn store(&self, name: &str, backup: &Backup) -> io::Result<()> {
+        self.check_lock()?;
+        self.client.put(name, sealed_json::encode(backup))
+    }
+
+    fn open(&self, name: &str) -> io::Result<Arc<dyn File>> {
+        object::open(&self.client, name)
+    }
+
+    fn fetch(&self, name: &str, scratch: &Path) -> io::Result<Arc<dyn File>> {
+        object::download(&self.client, name, scratch)
+    }
+
+    fn create(&self, name: &str) -> io::Result<Box<dyn Upload>> {
+        self.check_lock()?;
+        object::create(&self.client, name)
+    }
+
+    fn remove(&self, name: &str) -> io::Result<()> {
+        self.check_lock()?;
+        self.client.delete(name)
+    }
+
+    fn sync(&self) -> io::Result<()> {
+        Ok(())
+    }
+}

@@ -1,0 +1,119 @@
+//! Where backups are kept: a local directory, or a prefix of an S3 bucket.
+//!
+//! The catalogue sees a flat set of named files through [`Storage`]. A file appears under its name only when it is complete.
+
+use std::io::{self, IoSlice};
+use std::path::Path;
+use std::sync::Arc;
+
+use engine::disk::{DirDisk, Disk as _, File};
+use raft::sealed_json;
+
+use super::entry::Backup;
+use super::names::PART;
+
+/// The kind of error that says nothing about a file: the storage service failed, or rejected the request.
+pub(super) const UNAVAILABLE: io::ErrorKind = io::ErrorKind::NetworkDown;
+
+/// A catalogue entry as it was read: `None` if it has just been removed, an error with the reason if it is corrupt.
+pub(super) type Entry = Result<Option<Backup>, String>;
+
+/// A flat set of files.
+pub(super) trait Storage: Send + Sync + std::fmt::Debug {
+    /// All names.
+    fn list(&self) -> io::Result<Vec<String>>;
+
+    /// Reads catalogue entries, in the order of `names`.
+    fn load(&self, names: &[String]) -> io::Result<Vec<Entry>>;
+
+    /// Writes a catalogue entry durably, after all files that were finished before.
+    fn store(&self, name: &str, backup: &Backup) -> io::Result<()>;
+
+    /// Opens a file for few or sequential reads.
+    fn open(&self, name: &str) -> io::Result<Arc<dyn File>>;
+
+    /// Opens a file for many reads in any order. A remote file is copied to an unnamed file in `scratch`.
+    fn fetch(&self, name: &str, scratch: &Path) -> io::Result<Arc<dyn File>>;
+
+    /// Begins a file, which replaces any other of that name when it is finished.
+    fn create(&self, name: &str) -> io::Result<Box<dyn Upload>>;
+
+    /// Removes a file; durable after [`Storage::sync`].
+    fn remove(&self, name: &str) -> io::Result<()>;
+
+    /// Makes removals durable.
+    fn sync(&self) -> io::Result<()>;
+}
+
+/// A file that is being written.
+pub(super) trait Upload: Send {
+    /// Appends bytes.
+    fn write(&mut self, bytes: &[u8]) -> io::Result<()>;
+
+    /// Gives the file its name.
+    fn finish(self: Box<Self>) -> io::Result<()>;
+}
+
+impl Storage for Arc<DirDisk> {
+    fn list(&self) -> io::Result<Vec<String>> {
+        DirDisk::list(self)
+    }
+
+    fn load(&self, names: &[String]) -> io::Result<Vec<Entry>> {
+        let load = |name: &String| sealed_json::load(&**self, name).map_err(|error| error.to_string());
+        Ok(names.iter().map(load).collect())
+    }
+
+    fn store(&self, name: &str, backup: &Backup) -> io::Result<()> {
+        self.sync_dir()?;
+        sealed_json::store(&**self, name, backup).map_err(io::Error::other)
+    }
+
+    fn open(&self, name: &str) -> io::Result<Arc<dyn File>> {
+        engine::disk::Disk::open(&**self, name)
+    }
+
+    fn fetch(&self, name: &str, _: &Path) -> io::Result<Arc<dyn File>> {
+        engine::disk::Disk::open(&**self, name)
+    }
+
+    fn create(&self, name: &str) -> io::Result<Box<dyn Upload>> {
+        let partial = format!("{name}{PART}");
+        // Left by an interrupted backup.
+        if DirDisk::list(self)?.contains(&partial) {
+            DirDisk::remove(self, &partial)?;
+        }
+        let file = DirDisk::create(self, &partial)?;
+        Ok(Box::new(LocalUpload { disk: Arc::clone(self), partial, name: name.to_owned(), file, bytes: 0 }))
+    }
+
+    fn remove(&self, name: &str) -> io::Result<()> {
+        DirDisk::remove(self, name)
+    }
+
+    fn sync(&self) -> io::Result<()> {
+        self.sync_dir()
+    }
+}
+
+struct LocalUpload {
+    disk: Arc<DirDisk>,
+    /// The name until it is finished.
+    partial: String,
+    name: String,
+    file: Arc<dyn File>,
+    bytes: u64,
+}
+
+impl Upload for LocalUpload {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<()> {
+        self.file.write_at(self.bytes, &[IoSlice::new(bytes)])?;
+        self.bytes += bytes.len() as u64;
+        Ok(())
+    }
+
+    fn finish(self: Box<Self>) -> io::Result<()> {
+        self.file.sync()?;
+        self.disk.rename(&self.partial, &self.name)
+    }
+}

@@ -1,0 +1,103 @@
+//! The value of `--at`: a revision, a time with its zone, or a duration before now.
+
+use jiff::civil::DateTime;
+use jiff::tz::TimeZone;
+use jiff::{Span, Timestamp, Zoned};
+use server::backup::At;
+
+/// Reads the value; the error says which forms there are.
+pub(super) fn parse(text: &str) -> Result<At, String> {
+    parse_at(text.trim(), Timestamp::now())
+}
+
+fn parse_at(text: &str, now: Timestamp) -> Result<At, String> {
+    if let Ok(revision) = text.parse::<i64>() {
+        return Ok(At::Revision(revision));
+    }
+    let time = if text.ends_with(" ago") { before(text, now) } else { absolute(text) };
+    let time = time.ok_or_else(|| match text.parse::<DateTime>() {
+        Ok(_) => "the time has no zone: add UTC, an offset like +01:00, or a name like Europe/Berlin",
+        Err(_) => "expected a revision, a time like \"2026-12-20 09:30:00 UTC\" or 2026-12-20T10:30:00+01:00, or \"5m ago\"",
+    })?;
+    u64::try_from(time.as_millisecond()).map(At::Time).map_err(|_| "the time is before 1970".to_owned())
+}
+
+/// `5m ago`, `1h 30m ago`, `2 days ago`.
+fn before(text: &str, now: Timestamp) -> Option<Timestamp> {
+    let span: Span = text.parse().ok()?;
+    Some(now.to_zoned(TimeZone::UTC).checked_add(span).ok()?.timestamp())
+}
+
+/// RFC 3339 and RFC 2822; a date and a time followed by a zone, as journalctl, PostgreSQL and Go print them.
+fn absolute(text: &str) -> Option<Timestamp> {
+    if let Ok(time) = text.parse() {
+        return Some(time);
+    }
+    if let Ok(time) = jiff::fmt::rfc2822::parse(text) {
+        return Some(time.timestamp());
+    }
+    let mut words: Vec<&str> = text.split_whitespace().collect();
+    // A weekday.
+    if words.first()?.bytes().all(|byte| byte.is_ascii_alphabetic()) {
+        words.remove(0);
+    }
+    let is_offset = |word: &str| word.starts_with(['+', '-']);
+    // After an offset, the zone's abbreviation adds nothing.
+    if words.len() > 2 && is_offset(words[words.len() - 2]) {
+        words.pop();
+    }
+    let zone = words.pop()?;
+    let local = words.join(" ");
+    if is_offset(zone) {
+        return format!("{local}{zone}").parse().ok();
+    }
+    let zone = match &*zone.to_ascii_uppercase() {
+        "UTC" | "GMT" | "Z" => TimeZone::UTC,
+        // Abbreviations like CST are ambiguous.
+        _ if zone.contains('/') => TimeZone::get(zone).ok()?,
+        _ => return None,
+    };
+    // So is an hour that occurs twice.
+    zone.to_ambiguous_zoned(local.parse().ok()?).unambiguous().ok().as_ref().map(Zoned::timestamp)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_moment_is_a_revision_or_a_time() {
+        let time = |text: &str| Ok(At::Time(text.parse::<Timestamp>().unwrap().as_millisecond() as u64));
+        let now = "2026-12-25T21:40:03Z".parse().unwrap();
+        let then = time("2026-12-25T21:35:03Z");
+        for (text, want) in [
+            ("17", Ok(At::Revision(17))),
+            ("1970-01-01T00:00:01.5Z", Ok(At::Time(1500))),
+            ("2026-12-25T22:35:03+01:00", then),
+            ("2026-12-25 21:35:03 UTC", then),
+            ("Fri 2026-12-25 21:35:03 utc", then),
+            ("2026-12-25 22:35:03 +0100 CET", then),
+            ("2026-12-25 16:35:03 -05:00", then),
+            ("2026-12-25 22:35:03 Europe/Berlin", then),
+            ("Fri, 25 Dec 2026 21:35:03 GMT", then),
+            ("2026-12-25 21:35 UTC", time("2026-12-25T21:35:00Z")),
+            ("5m ago", then),
+            ("5 minutes ago", then),
+            ("1d 2h ago", time("2026-12-24T19:40:03Z")),
+            ("2026-12-25 21:35:03", Err("no zone")),
+            ("2026-12-25 21:35:03 CST", Err("expected")),
+            ("2026-10-25 02:30:00 Europe/Berlin", Err("expected")),
+            ("1969-12-31T00:00:00Z", Err("before 1970")),
+            ("5m", Err("expected")),
+            ("-5m ago", Err("expected")),
+            ("yesterday", Err("expected")),
+            ("", Err("expected")),
+        ] {
+            match (parse_at(text, now), want) {
+                (Ok(got), Ok(want)) => assert_eq!(got, want, "{text}"),
+                (Err(error), Err(want)) => assert!(error.contains(want), "{text}: {error}"),
+                (got, _) => panic!("{text}: {got:?}"),
+            }
+        }
+    }
+}

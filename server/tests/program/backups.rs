@@ -1,0 +1,168 @@
+//! `backup`, `restore` and `check` from the command line, on a directory and on a mock of S3. `scripts/compat/s3.sh` uses a real server.
+
+#![expect(clippy::unwrap_used, reason = "helpers of tests")]
+
+use std::collections::{BTreeMap, HashMap};
+use std::sync::Arc;
+
+use axum::Router;
+use axum::body::Bytes;
+use axum::extract::{DefaultBodyLimit, Path, Query, State};
+use axum::http::{HeaderMap, Method, StatusCode};
+use axum::response::{IntoResponse as _, Response};
+use axum::routing::{any, get};
+use parking_lot::Mutex;
+use server::pb::etcdserverpb as pb;
+
+use crate::commands::{mock, run};
+use crate::common::clients::etcdserverpb::kv_client::KvClient;
+use crate::common::{Connection, served, soon};
+
+type Objects = Arc<Mutex<BTreeMap<String, Vec<u8>>>>;
+
+async fn list(State(objects): State<Objects>, Query(query): Query<HashMap<String, String>>) -> String {
+    let prefix = query.get("prefix").map_or("", String::as_str);
+    let entry = |(key, bytes): (&String, &Vec<u8>)| {
+        let (len, time) = (bytes.len(), "2026-01-01T00:00:00.000Z");
+        format!("<Contents><Key>{key}</Key><Size>{len}</Size><LastModified>{time}</LastModified></Contents>")
+    };
+    let entries: String =
+        objects.lock().iter().filter(|(key, _)| key.starts_with(prefix)).map(entry).collect();
+    format!("<ListBucketResult>{entries}</ListBucketResult>")
+}
+
+async fn object(
+    State(objects): State<Objects>,
+    method: Method,
+    Path(key): Path<String>,
+    Query(query): Query<HashMap<String, String>>,
+    headers: HeaderMap,
+    body: Bytes,
+) -> Response {
+    if !headers["authorization"].to_str().unwrap().contains("Credential=good/") {
+        return (StatusCode::FORBIDDEN, "InvalidAccessKeyId").into_response();
+    }
+    let mut objects = objects.lock();
+    let part = |number: &str| format!("parts/{key}/{number:0>5}");
+    match method {
+        Method::PUT => {
+            _ = objects.insert(query.get("partNumber").map_or(key.clone(), |n| part(n)), body.to_vec())
+        }
+        Method::POST if query.contains_key("uploads") => {
+            return "<InitiateMultipartUploadResult><UploadId>1</UploadId></InitiateMultipartUploadResult>"
+                .into_response();
+        }
+        Method::POST => {
+            let whole =
+                (1..).map_while(|n| objects.remove(&part(&n.to_string()))).collect::<Vec<_>>().concat();
+            objects.insert(key, whole);
+            return "<CompleteMultipartUploadResult><ETag>1</ETag></CompleteMultipartUploadResult>"
+                .into_response();
+        }
+        Method::DELETE => _ = objects.remove(&key),
+        _ => {
+            let Some(bytes) = objects.get(&key) else { return StatusCode::NOT_FOUND.into_response() };
+            let Some(range) = headers.get("range") else { return bytes.clone().into_response() };
+            let (first, last) = range.to_str().unwrap().trim_start_matches("bytes=").split_once('-').unwrap();
+            let range = [("content-range", format!("bytes {first}-{last}/{}", bytes.len()))];
+            let bytes = bytes[first.parse().unwrap()..=last.parse().unwrap()].to_vec();
+            return (StatusCode::PARTIAL_CONTENT, range, bytes).into_response();
+        }
+    }
+    [("etag", "1")].into_response()
+}
+
+async fn put(connection: &Connection, key: &'static str) {
+    let put = pb::PutRequest { key: key.into(), value: vec![b'v'; 500].into(), ..Default::default() };
+    soon(KvClient::new(connection.clone()).put(put)).await.unwrap();
+}
+
+#[track_caller]
+fn expect((succeeded, text): (bool, String), want: Result<&str, &str>) {
+    assert!(succeeded == want.is_ok() && text.contains(want.unwrap_or_else(|want| want)), "{want:?}: {text}");
+}
+
+#[test]
+fn backups_go_to_s3_and_come_back() {
+    let objects = Objects::default();
+    let routes = Router::new().route("/bucket", get(list)).route("/bucket/{*key}", any(object));
+    let port = mock(routes.layer(DefaultBodyLimit::disable()).with_state(Arc::clone(&objects)));
+    let (dir, endpoint) = (tempfile::tempdir().unwrap(), format!("http://127.0.0.1:{port}"));
+    let with_key = |id: &str, args: &str| {
+        let variables = [
+            ("AWS_ENDPOINT_URL", &*endpoint),
+            ("AWS_METADATA_ENDPOINT", &*endpoint),
+            ("AWS_ACCESS_KEY_ID", id),
+            ("AWS_SECRET_ACCESS_KEY", id),
+        ];
+        run(&args.split(' ').collect::<Vec<_>>(), &variables)
+    };
+    let keelson = |args: &str| with_key("good", args);
+    let named =
+        |part: &str| objects.lock().keys().filter(|key| key.contains(part)).cloned().collect::<Vec<_>>();
+    objects.lock().insert("main/notes.txt".to_owned(), Vec::new());
+    served(async |running| {
+        let connection = Connection::new(running.client).await;
+        let backup = format!("backup --to s3://bucket/main --keep 2 --endpoints {}", running.client);
+        expect(with_key("wrong", &backup), Err("InvalidAccessKeyId"));
+        expect(with_key("", &backup), Err("no AWS credentials found"));
+        for (key, want) in [("a", "to 2,"), ("b", "to 3,"), ("c", "1 older ones removed")] {
+            put(&connection, key).await;
+            expect(keelson(&backup), Ok(want));
+        }
+        assert_eq!((named(".backup").len(), named("LOCK").len(), named("notes").len()), (2, 0, 1));
+
+        let lock = format!("main/LOCK-{:032}", 0);
+        objects.lock().insert(lock.clone(), Vec::new());
+        expect(keelson(&backup), Err("another backup is running"));
+        assert_eq!(named("LOCK"), [lock]);
+
+        let delete = pb::DeleteRangeRequest { key: "b".into(), ..Default::default() };
+        soon(KvClient::new(connection).delete_range(delete)).await.unwrap();
+        let put_back = format!("restore --from s3://bucket/main --endpoints {} --prefix", running.client);
+        expect(keelson(&format!("{put_back} b")), Ok("1 come back"));
+        expect(keelson(&format!("{put_back} /b")), Err("no key with the prefix \"/b\""));
+    });
+    let data = dir.path().join("new/data").display().to_string();
+    expect(
+        keelson(&format!("restore --from s3://bucket/main --at 3 --data-dir {data}")),
+        Ok("2 changes up to revision 3"),
+    );
+    expect(keelson(&format!("check {data}")), Ok("revision 3"));
+    expect(
+        keelson(&format!("restore --from s3://bucket/other --data-dir {data}2")),
+        Err("there is no backup"),
+    );
+    expect(keelson("check s3://bucket/main"), Ok("all intact"));
+    let corrupted = named(".tab").remove(0);
+    objects.lock().get_mut(&corrupted).unwrap()[20] ^= 1;
+    expect(keelson("check s3://bucket/main"), Err(&corrupted["main/".len()..]));
+    expect(keelson("backup --to gs://bucket/main"), Err("unsupported URL scheme"));
+    assert!(!std::path::Path::new("s3:").exists() && !std::path::Path::new("gs:").exists());
+}
+
+#[test]
+fn check_reads_every_backup_in_a_directory() {
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().to_str().unwrap();
+    served(async |running| {
+        for key in ["a", "b"] {
+            put(&Connection::new(running.client).await, key).await;
+            expect(
+                run(&["backup", "--to", path, "--endpoints", &running.client.to_string()], &[]),
+                Ok("copied"),
+            );
+        }
+    });
+    expect(run(&["check", path], &[]), Ok("backups: 2,"));
+    expect(run(&["inspect", path], &[]), Err("keelson backup --list"));
+
+    // A file that only the older backup has.
+    let names =
+        std::fs::read_dir(path).unwrap().map(|entry| entry.unwrap().file_name().into_string().unwrap());
+    let older = names.filter(|name| name.ends_with("-CURRENT")).min().unwrap();
+    std::fs::remove_file(dir.path().join(&older)).unwrap();
+    expect(run(&["backup", "--to", path, "--check"], &[]), Ok("whole"));
+    expect(run(&["check", path], &[]), Err(&format!("corrupt: {older}")));
+    expect(run(&["check", path, "--json"], &[]), Err("\"whole\": false"));
+}
