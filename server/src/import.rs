@@ -121,6 +121,7 @@ pub fn run_with(
     let rejected = |reason| ImportError::Source { file: source.display().to_string(), reason };
     let origin = settings.bootstrap.clone().map_err(ServeError::Config)?;
     let create = || new_data_dir(&settings.data_dir).map(Arc::new);
+    check_kind(source).map_err(rejected)?;
     if source.is_dir() {
         let opened = Source::directory(source, options.wal_dir.as_deref(), settings).map_err(rejected)?;
         return write(&opened, create()?, origin, settings, options, progress);
@@ -139,6 +140,27 @@ pub fn run_with(
         }
     };
     write(&opened, disk, origin, settings, options, progress)
+}
+
+/// Rejects what is neither a snapshot file nor etcd's current data, with the command that takes it.
+fn check_kind(source: &Path) -> Result<(), String> {
+    if store_dir(source) != source {
+        return Err(format!(
+            "Keelson has taken it over (--import-etcd-data), so etcd's files lack all later writes. Import a snapshot of the running \
+             member instead; for etcd's old state, name {}",
+            source.join("member").display()
+        ));
+    }
+    let reason = if source.to_str().is_some_and(|text| text.contains("://")) && !source.exists() {
+        "a URL cannot be imported: download the snapshot first, or use `keelson restore` for backups in S3"
+    } else if source.is_dir() && crate::backup::holds_backups(source) {
+        "it holds backups of Keelson: use `keelson restore --from`"
+    } else if source.exists() && !source.is_dir() && !source.is_file() {
+        "a pipe or device cannot be imported: save the snapshot to a file first"
+    } else {
+        return Ok(());
+    };
+    Err(reason.to_owned())
 }
 
 /// Fills the new data directory `disk` and completes it; empties it if that fails.

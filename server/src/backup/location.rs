@@ -29,12 +29,21 @@ impl Catalogue {
 
     fn open_at(path: &Path, is_writable: bool) -> Result<Catalogue> {
         match Location::parse(path)? {
+            Location::Directory(path) if path.is_file() => Err(BackupError::Folder(format!(
+                "{} is a file, not a directory of backups; for a snapshot, use `keelson import --from`",
+                path.display()
+            ))),
             Location::Directory(path) => Catalogue::open_directory(path, is_writable),
             Location::S3 { bucket, prefix } => {
                 let url = path.display().to_string();
                 let bucket = Bucket::open(bucket, prefix, is_writable);
                 let bucket = bucket.map_err(|error| BackupError::Folder(format!("{url}: {error}")))?;
-                Catalogue::read(Box::new(bucket), url)
+                let catalogue = Catalogue::read(Box::new(bucket), url.clone())?;
+                // A mistyped prefix is empty, where a mistyped directory does not exist.
+                if !is_writable && catalogue.backups().is_empty() && catalogue.unreadable().next().is_none() {
+                    return Err(BackupError::NotThere(format!("there is no backup in {url}")));
+                }
+                Ok(catalogue)
             }
         }
     }
@@ -51,7 +60,12 @@ impl Location<'_> {
     /// Anything that looks like a URL must be a valid `s3://` one: a mistyped URL never becomes a local directory.
     fn parse(path: &Path) -> Result<Location<'_>> {
         let Some((scheme, rest)) = path.to_str().and_then(split_scheme) else {
-            return Ok(Location::Directory(path));
+            return match path.to_str().and_then(mistake).filter(|_| !path.exists()) {
+                None => Ok(Location::Directory(path)),
+                Some(reason) => Err(BackupError::Folder(format!(
+                    "{path:?} {reason}: use s3://BUCKET/PREFIX or a directory (begin with ./ if this is its name)"
+                ))),
+            };
         };
         let invalid = |reason: &str| {
             BackupError::Folder(format!(
@@ -87,6 +101,20 @@ pub fn holds_backups(path: &Path) -> bool {
     !is_data_directory(&names) && names.iter().any(|name| name.ends_with(ENDING) || is_ours(name))
 }
 
+/// Why a path was probably not meant as the name of a new local directory.
+fn mistake(path: &str) -> Option<&'static str> {
+    let first = path.split('/').next()?;
+    if first.starts_with([' ', '\t', '"', '\'']) {
+        Some("begins with a space or a quote")
+    } else if first.starts_with(['~', '$']) {
+        Some("was not expanded by the shell")
+    } else if first.ends_with(':') || first.contains('@') && first.contains(':') || path.starts_with("s3//") {
+        Some("looks like a remote location")
+    } else {
+        None
+    }
+}
+
 /// Splits `SCHEME:REST` if it is meant as a URL.
 fn split_scheme(text: &str) -> Option<(&str, &str)> {
     let (scheme, rest) = text.split_once(':')?;
@@ -115,6 +143,10 @@ mod tests {
             ("s3:///x", Err("invalid bucket")),
             ("s3://id:secret@host/x", Err("invalid bucket")),
             ("s3://bucket/../x", Err("invalid prefix")),
+            (" s3://bucket/x", Err("a space")),
+            ("s3//bucket/x", Err("remote")),
+            ("user@host:/backups", Err("remote")),
+            ("~/backups", Err("not expanded")),
             ("gs://bucket/x", Err("scheme \"gs\"")),
             ("https://id:secret@host/x", Err("scheme \"https\"")),
             ("host:/backups", Err("scheme \"host\"")),

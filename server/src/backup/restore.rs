@@ -137,6 +137,9 @@ impl Catalogue {
         let each = self.backups().iter().map(|backup| {
             format!("\n  made {}: revisions {} to {}", backup.time(), backup.oldest, backup.revision)
         });
-        BackupError::NotThere(format!("no backup has that {what}; there are{}", each.collect::<String>()))
+        BackupError::NotThere(format!(
+            "no backup has that {what}; each reaches from the last compaction before it to the time it was made:{}",
+            each.collect::<String>()
+        ))
     }
 }

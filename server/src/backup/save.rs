@@ -152,7 +152,11 @@ impl Source {
         let answers = client.backups().checkpoint(asked).await;
         let answers = answers.map_err(|status| ClientError::from(client.explain(status)))?.into_inner();
         let mut source = Source { asks, answers, header: None, files: Vec::new() };
-        let pb::CheckpointResponse { header, files, .. } = source.next().await?;
+        let pb::CheckpointResponse { header, files, .. } = match source.answers.message().await {
+            Ok(first) => first.ok_or_else(gone)?,
+            // An etcd with TLS rejects the method only after it has sent headers.
+            Err(status) => return Err(ClientError::from(client.explain(status)).into()),
+        };
         Ok(Source { header, files, ..source })
     }
 

@@ -17,7 +17,7 @@ fn parse_at(text: &str, now: Timestamp) -> Result<At, String> {
     let time = if text.ends_with(" ago") { before(text, now) } else { absolute(text) };
     let time = time.ok_or_else(|| match text.parse::<DateTime>() {
         Ok(_) => "the time has no zone: add UTC, an offset like +01:00, or a name like Europe/Berlin",
-        Err(_) => "expected a revision, a time like \"2026-12-20 09:30:00 UTC\" or 2026-12-20T10:30:00+01:00, or \"5m ago\"",
+        Err(_) => "expected a revision, a time like \"2026-12-20 09:30:00 UTC\" or 2026-12-20T10:30:00+01:00, or \"5m ago\". Zone abbreviations other than UTC are ambiguous: use an offset",
     })?;
     u64::try_from(time.as_millisecond()).map(At::Time).map_err(|_| "the time is before 1970".to_owned())
 }
@@ -28,13 +28,16 @@ fn before(text: &str, now: Timestamp) -> Option<Timestamp> {
     Some(now.to_zoned(TimeZone::UTC).checked_add(span).ok()?.timestamp())
 }
 
-/// RFC 3339 and RFC 2822; a date and a time followed by a zone, as journalctl, PostgreSQL and Go print them.
+/// RFC 3339, RFC 2822 and the output of `date -u`; a date and a time followed by a zone, as journalctl, PostgreSQL and Go print them.
 fn absolute(text: &str) -> Option<Timestamp> {
     if let Ok(time) = text.parse() {
         return Some(time);
     }
     if let Ok(time) = jiff::fmt::rfc2822::parse(text) {
         return Some(time.timestamp());
+    }
+    if let Ok(local) = DateTime::strptime("%a %b %e %H:%M:%S UTC %Y", text) {
+        return TimeZone::UTC.to_timestamp(local).ok();
     }
     let mut words: Vec<&str> = text.split_whitespace().collect();
     // A weekday.
@@ -81,6 +84,7 @@ mod tests {
             ("2026-12-25 22:35:03 Europe/Berlin", then),
             ("Fri, 25 Dec 2026 21:35:03 GMT", then),
             ("2026-12-25 21:35 UTC", time("2026-12-25T21:35:00Z")),
+            ("Fri Dec 25 21:35:03 UTC 2026", then),
             ("5m ago", then),
             ("5 minutes ago", then),
             ("1d 2h ago", time("2026-12-24T19:40:03Z")),

@@ -138,7 +138,15 @@ fn split_sign(text: &str) -> (bool, &str) {
 /// Digits in base 10, or 16, 8 and 2 after `0x`, `0o` (or a bare `0`) and `0b`; single underscores may stand between
 /// digits.
 fn magnitude(text: &str) -> Result<u64, ValueError> {
-    let malformed = || ValueError::new("not a whole number");
+    let has_unit =
+        text.starts_with(|first: char| first.is_ascii_digit()) && text.ends_with(['s', 'm', 'h', 'd']);
+    let malformed = || {
+        ValueError::new(if has_unit {
+            "not a whole number: leave out the unit, which --help states"
+        } else {
+            "not a whole number"
+        })
+    };
     let lower = text.to_ascii_lowercase();
     let (radix, digits) = if let Some(rest) = lower.strip_prefix("0x") {
         (16, rest)

@@ -38,6 +38,10 @@ impl Format {
         Ok(match &magic {
             [0x1f, 0x8b] => Some(Format::Gzip),
             b"PK" => Some(Format::Zip),
+            // xz, zstd, bzip2
+            [0xfd, b'7'] | [0x28, 0xb5] | b"BZ" => {
+                return Err(io::Error::other("only gzip and zip are unpacked: decompress it first"));
+            }
             _ => None,
         })
     }

@@ -53,6 +53,8 @@ struct StoredMember {
     name: String,
     #[serde(rename = "peerURLs")]
     peer_urls: Vec<String>,
+    #[serde(default, rename = "clientURLs")]
+    client_urls: Vec<String>,
     #[serde(rename = "isLearner", default)]
     is_learner: bool,
 }
@@ -109,12 +111,31 @@ impl Database {
 
     /// The members, without client URLs: each publishes its own when it starts.
     pub(super) fn members(&self) -> Result<Vec<Member>> {
+        let member = |StoredMember { id, name, peer_urls, is_learner, .. }| Member {
+            id,
+            name,
+            peer_urls,
+            is_learner,
+            client_urls: Vec::new(),
+        };
+        Ok(self.stored_members()?.into_iter().map(member).collect())
+    }
+
+    /// Whether etcd has ever run as this member. One that etcdutl restored has no client URLs yet.
+    pub(super) fn has_run(&self, member_id: u64) -> Result<bool> {
+        Ok(self
+            .stored_members()?
+            .iter()
+            .any(|member| member.id == member_id && !member.client_urls.is_empty()))
+    }
+
+    fn stored_members(&self) -> Result<Vec<StoredMember>> {
         let Some(mut stored) = self.0.bucket("members")? else { return Ok(Vec::new()) };
         let mut members = Vec::new();
         while let Some((_, value)) = stored.next_item()? {
-            let StoredMember { id, name, peer_urls, is_learner } =
-                serde_json::from_slice(&value).map_err(|_| ReadError::Foreign("a member does not decode"))?;
-            members.push(Member { id, name, peer_urls, is_learner, client_urls: Vec::new() });
+            members.push(
+                serde_json::from_slice(&value).map_err(|_| ReadError::Foreign("a member does not decode"))?,
+            );
         }
         Ok(members)
     }

@@ -47,8 +47,8 @@ pub(crate) fn locate(data_dir: &Path, may_import: bool) -> Result<Location, Serv
     Ok(Location { path, needs_import: false })
 }
 
-/// Imports etcd's directory `data_dir` into that of `settings`. `choose` is given the member's identity in etcd, and returns the one
-/// that it gets.
+/// Imports etcd's directory `data_dir` into that of `settings`. `choose` is given the member's identity in etcd and whether etcd has
+/// run under it, and returns the one that it gets.
 ///
 /// # Errors
 /// [`ImportError`]; nothing is left of the new store.
@@ -56,12 +56,14 @@ pub(crate) fn run(
     data_dir: &Path,
     wal_dir: Option<&Path>,
     settings: &Settings,
-    choose: impl FnOnce(Origin) -> Result<Origin, ServeError>,
+    choose: impl FnOnce(Origin, bool) -> Result<Origin, ServeError>,
     progress: &mut dyn FnMut(u64),
 ) -> Result<Imported, ImportError> {
     let rejected = |reason| ImportError::Source { file: data_dir.display().to_string(), reason };
     let source = Source::directory(data_dir, wal_dir, settings).map_err(rejected)?;
-    let origin = choose(source.origin().map_err(rejected)?)?;
+    let stored = source.origin().map_err(rejected)?;
+    let has_run = source.database.has_run(stored.member_id).map_err(|error| rejected(error.to_string()))?;
+    let origin = choose(stored, has_run)?;
     let fingerprint = Fingerprint::of(data_dir).map_err(|error| failed(data_dir, &error))?;
     let disk = Arc::new(new_data_dir(&settings.data_dir)?);
     // Were the subdirectory's name lost in a power cut, the next start would import again and drop acknowledged writes.

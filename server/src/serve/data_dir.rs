@@ -85,6 +85,11 @@ fn strangers(names: &[String]) -> Option<String> {
     let has_store = has(MANIFEST_POINTER) || has(IDENTITY);
     let reason = if has_store && (has("member") || has(IMPORTED_STORE)) {
         Some("is a data directory of etcd and of Keelson at once: move the files of one away")
+    } else if has("member") && has(IMPORTED_STORE) {
+        Some(
+            "has etcd's data in `member` and Keelson's in `keelson-store`, from --import-etcd-data: move both away if they are not \
+             needed, or start the server with that flag",
+        )
     } else if has("member") {
         Some(
             "is a data directory of etcd: start the server with --import-etcd-data to import it in place, or copy it into a new \

@@ -7,7 +7,8 @@
 //! | several members | another cluster, or another of its members | rejected |
 //! | any members | joining another cluster, or nothing valid | rejected |
 //!
-//! Later starts ignore these flags, as etcd does.
+//! Later starts ignore these flags, as etcd does. So does the first start of a member that has already run as etcd under the same peer
+//! URLs: its `--initial-cluster` is outdated if members were added or removed since.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -18,7 +19,7 @@ use engine::{Engine, Opened, Options};
 use raft::request::Member;
 use raft::{Identity, Origin, Unstarted};
 
-use super::{ServeError, Settings, notify};
+use super::{ETCD_SOURCE, ServeError, Settings, notify};
 use crate::config::Config;
 use crate::import::{ImportError, in_place};
 
@@ -35,8 +36,9 @@ pub(super) fn import_etcd_data(
     settings: &Settings,
 ) -> Result<(), ServeError> {
     let (from, to) = (source.display(), settings.data_dir.display());
-    let choose = |stored: Origin| {
-        let adopted = reconcile(&stored, &described(config, &stored), config.force_new_cluster)?;
+    let choose = |stored: Origin, has_run| {
+        let adopted =
+            reconcile(&stored, &described_for_etcd(config, &stored, has_run), config.force_new_cluster)?;
         tracing::info!(%from, %to, "importing etcd's data");
         notify::starting();
         Ok(adopted.unwrap_or(stored))
@@ -56,7 +58,10 @@ pub(super) fn describe(config: &Config, settings: &mut Settings) {
     // Errors are reported when the store is opened.
     let disk = DirDisk::open_unlocked(&settings.data_dir).ok();
     if let Some(identity) = disk.and_then(|disk| Identity::load(&disk).ok().flatten()) {
-        settings.bootstrap = described(config, &identity.origin);
+        // An import in place has compared the flags already.
+        let is_checked = settings.data_dir.join(ETCD_SOURCE).exists();
+        settings.bootstrap =
+            if is_checked { Ok(identity.origin) } else { described(config, &identity.origin) };
     }
 }
 
@@ -89,6 +94,18 @@ pub(super) fn check(
     Ok((Engine::open(disk, options.clone()).map_err(ServeError::Open)?, identity))
 }
 
+/// Warns if this member is a cluster by itself although the flags list several: each of them may be serving its own copy of the data.
+pub(super) fn warn_if_alone(settings: &Settings, members: &[Member]) {
+    let listed = settings.bootstrap.as_ref().map_or(0, |origin| origin.members.len());
+    if members.len() == 1 && listed > 1 && !settings.force_new_cluster {
+        tracing::warn!(
+            listed,
+            "this member is a cluster by itself, and --initial-cluster is ignored after the first start; if the others serve \
+             restored copies, they diverge: restore all again, or add them with `etcdctl member add`"
+        );
+    }
+}
+
 /// The cluster that the flags describe. What they leave open is as in `stored`: etcd's own recovery procedure starts restored members
 /// without `--initial-cluster`.
 fn described(config: &Config, stored: &Origin) -> Result<Origin, String> {
@@ -102,6 +119,13 @@ fn described(config: &Config, stored: &Origin) -> Result<Origin, String> {
     let is_me = |member: &&Member| has_peer_urls && urls(member) == advertised.iter().collect();
     let member_id = stored.members.iter().find(is_me).map_or(stored.member_id, |member| member.id);
     Ok(Origin { member_id, ..stored.clone() })
+}
+
+/// As [`described`], for data from etcd's directory.
+fn described_for_etcd(config: &Config, stored: &Origin, has_run: bool) -> Result<Origin, String> {
+    let advertised = config.initial_advertise_peer_urls.iter().collect();
+    let is_same_member = has_run && own(stored).is_some_and(|own| urls(own) == advertised);
+    if is_same_member { Ok(stored.clone()) } else { described(config, stored) }
 }
 
 /// The identity that data created for `stored` takes instead; `None` if it keeps its own.
@@ -177,6 +201,23 @@ mod tests {
         match load(args.split_whitespace().map(Into::into), std::iter::empty()) {
             Ok(Invocation::Serve(config)) => Config::clone(&config),
             _ => panic!("{args} is no configuration"),
+        }
+    }
+
+    #[test]
+    fn a_member_that_ran_as_etcd_keeps_its_cluster_despite_outdated_flags() {
+        let (keeps, adopts, rejected) = (Some(false), Some(true), None);
+        let alone = "AS_A --initial-cluster=a=http://a:1";
+        for (members, has_run, started, want, why) in [
+            ("AS_A THREE", true, alone, keeps, "kubeadm's first node"),
+            (alone, true, "AS_A THREE --initial-cluster-state=existing", keeps, "the others were removed"),
+            ("AS_A THREE", true, "AS_B THREE", rejected, "another member's directory"),
+            ("AS_A THREE", false, alone, rejected, "restored for three"),
+            (alone, false, "AS_A THREE", adopts, "restored for one"),
+        ] {
+            let (stored, config) = (config(members).bootstrap().unwrap(), config(started));
+            let got = reconcile(&stored, &described_for_etcd(&config, &stored, has_run), false);
+            assert_eq!(got.as_ref().ok().map(Option::is_some), want, "{why}: {got:?}");
         }
     }
 

@@ -154,6 +154,7 @@ async fn serve_all(
     }
     member.joined().await;
     has_member.set(true);
+    super::first_start::warn_if_alone(settings, &member.store().members());
     let room = room::for_clients();
     for listener in for_clients {
         announce(&listener);

@@ -127,6 +127,16 @@ fn members_restored_without_flags_become_the_cluster_of_their_first_start() {
 }
 
 #[test]
+fn a_member_that_is_alone_despite_its_flags_warns() {
+    let sources = sources();
+    let (dir, nodes) = (sources.path(), ["a", "b", "c"].map(Node::new));
+    run(dir, "restore --from backup --data-dir a").unwrap();
+    start(dir, &nodes[0].listening()).end("TERM");
+    let (_running, lines) = Running::begin(keelson(&words(&nodes[0].among(&nodes))).current_dir(dir));
+    lines.find("this member is a cluster by itself");
+}
+
+#[test]
 fn data_imported_for_three_members_does_not_start_as_another_cluster() {
     let sources = sources();
     let (dir, nodes) = (sources.path(), ["a", "b", "c"].map(Node::new));
@@ -139,6 +149,17 @@ fn data_imported_for_three_members_does_not_start_as_another_cluster() {
     }
     let error = run(dir, "restore --from backup --prefix a --bump-revision 5 --mark-compacted").unwrap_err();
     assert!(error.contains("cannot be used with"), "{error}");
+    std::fs::write(dir.join("snapshot.xz"), b"\xfd7zXZ\0").unwrap();
+    for (args, want) in [
+        ("import --from backup", "keelson restore"),
+        ("restore --from snapshot", "keelson import"),
+        ("import --from snapshot.xz", "decompress"),
+        ("import --from /dev/null", "pipe or device"),
+        ("import --from s3://bucket/snapshot", "download"),
+    ] {
+        let error = run(dir, &format!("{args} --data-dir unused")).unwrap_err();
+        assert!(error.contains(want), "{args}: {error}");
+    }
     run(dir, &import).unwrap();
     for args in [nodes[0].among(&nodes[..1]), format!("{} --data-dir=a", nodes[1].among(&nodes))] {
         let error = run(dir, &args).unwrap_err();
@@ -204,6 +225,8 @@ fn etcds_directory_is_imported_once_and_left_unchanged() {
         }
         assert!(content() == before);
         run(dir, "check a").unwrap();
+        assert!(run(dir, "import --from a --data-dir b").unwrap_err().contains("lack all later writes"));
+        assert!(run(dir, "restore --from backup --data-dir a").unwrap_err().contains("move both away"));
 
         // The same snapshot is restored again.
         #[expect(clippy::disallowed_methods, reason = "a file of etcd")]
