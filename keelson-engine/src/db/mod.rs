@@ -116,7 +116,7 @@
 //!
 //! # Larger programs
 //!
-//! `engine/examples` has a queue of jobs (`jobs`), a bank (`bank`), and settings that services follow (`settings`).
+//! `keelson-engine/examples` has a queue of jobs (`jobs`), a bank (`bank`), and settings that services follow (`settings`).
 //!
 //! # For whoever works on it
 //!
@@ -206,7 +206,7 @@ impl Db {
     /// It takes as long as reading the log behind the last flush: 256 MiB at most, unless the options say otherwise.
     ///
     /// The store's files get mode 0600 and the directory 0700, also if they exist. A directory that is shared or that another user owns
-    /// keeps its mode, with a warning through the `log` crate.
+    /// keeps its mode, with a warning through the `log` crate. A directory on ZFS or btrfs gets one too: see [`DirDisk::reserve_warning`].
     ///
     /// # Errors
     /// [`Error::Refused`] if another process has it, or if it holds anything else; [`Error::Corrupt`] if durable bytes are
@@ -215,6 +215,9 @@ impl Db {
         let disk = Arc::new(DirDisk::open_or_create(path.as_ref())?);
         let db = Db::open_on(Arc::clone(&disk) as Arc<dyn Disk>, options)?;
         for warning in disk.restrict_permissions(&crate::is_store_file) {
+            ::log::warn!("{warning}");
+        }
+        if let Some(warning) = disk.reserve_warning() {
             ::log::warn!("{warning}");
         }
         Ok(db)

@@ -4,12 +4,12 @@
 
 #![allow(clippy::disallowed_methods, reason = "this is the real disk")]
 
+use super::os::{NATIVE, Os};
 use super::permissions::{self, DIRECTORY_MODE, FILE_MODE, PermissionWarning};
-use super::{Disk, File, check_name, direct};
+use super::{Disk, File, check_name};
 use crate::error::Error;
 use std::fs::{DirBuilder, OpenOptions, TryLockError};
 use std::io::{self, IoSlice};
-use std::os::fd::AsRawFd;
 use std::os::unix::fs::{DirBuilderExt, FileExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -44,6 +44,7 @@ pub struct DirDisk {
     _lock: Option<std::fs::File>,
     /// Whether files are opened for reading alone.
     read_only: bool,
+    os: &'static dyn Os,
 }
 
 impl DirDisk {
@@ -66,7 +67,7 @@ impl DirDisk {
             .open(path.join(LOCK))
             .map_err(|error| refused("cannot write to directory", path, &error))?;
         held(lock.try_lock(), path)?;
-        Ok(DirDisk { path: path.to_owned(), directory, _lock: Some(lock), read_only: false })
+        Ok(DirDisk { path: path.to_owned(), directory, _lock: Some(lock), read_only: false, os: NATIVE })
     }
 
     /// As [`DirDisk::open`]; makes the directory, and those above it, if it is not there.
@@ -115,7 +116,7 @@ impl DirDisk {
         if !directory.metadata().is_ok_and(|metadata| metadata.is_dir()) {
             return Err(refused("cannot open directory", path, &"it is no directory"));
         }
-        Ok(DirDisk { path: path.to_owned(), directory, _lock: None, read_only: true })
+        Ok(DirDisk { path: path.to_owned(), directory, _lock: None, read_only: true, os: NATIVE })
     }
 
     /// Removes group and other access from the files whose names `is_own` accepts, and from the directory unless it is shared: sticky,
@@ -125,6 +126,28 @@ impl DirDisk {
     #[must_use]
     pub fn restrict_permissions(&self, is_own: &dyn Fn(&str) -> bool) -> Vec<PermissionWarning> {
         permissions::restrict(&self.directory, &self.path, is_own)
+    }
+
+    /// A warning for the caller to report if the directory is on ZFS or btrfs. These write every change to new blocks and may compress
+    /// zeros away, so neither the reserve nor a log segment written in advance guarantees space on a full disk.
+    #[must_use]
+    pub fn reserve_warning(&self) -> Option<String> {
+        let path = self.path.display();
+        match self.os.copy_on_write_file_system(&self.directory) {
+            Ok(name) => name.map(|name| {
+                format!(
+                    "{path} is on {name}, a copy-on-write file system: if it fills up, deletes and compactions may fail too; \
+                     keep free space on it, or use ext4"
+                )
+            }),
+            Err(error) => Some(format!("cannot determine the file system of {path}: {error}")),
+        }
+    }
+
+    /// Uses the calls of `os` from now on.
+    #[cfg(test)]
+    pub(crate) fn with_os(self, os: &'static dyn Os) -> Self {
+        DirDisk { os, ..self }
     }
 
     /// The only place where a name becomes a path.
@@ -159,15 +182,18 @@ fn held(taken: Result<(), TryLockError>, path: &Path) -> Result<(), Error> {
 
 impl Disk for DirDisk {
     fn create(&self, name: &str) -> io::Result<Arc<dyn File>> {
-        Ok(Arc::new(DirFile(self.options().create_new(true).open(self.path_of(name)?)?)))
+        Ok(Arc::new(DirFile {
+            file: self.options().create_new(true).open(self.path_of(name)?)?,
+            os: self.os,
+        }))
     }
 
     fn open(&self, name: &str) -> io::Result<Arc<dyn File>> {
-        Ok(Arc::new(DirFile(self.options().open(self.path_of(name)?)?)))
+        Ok(Arc::new(DirFile { file: self.options().open(self.path_of(name)?)?, os: self.os }))
     }
 
     fn open_uncached(&self, name: &str) -> io::Result<Arc<dyn File>> {
-        direct::open(&self.path_of(name)?)
+        self.os.open_uncached(&self.path_of(name)?)
     }
 
     fn rename(&self, from: &str, to: &str) -> io::Result<()> {
@@ -221,27 +247,9 @@ impl Disk for DirDisk {
 }
 
 #[derive(Debug)]
-struct DirFile(std::fs::File);
-
-impl DirFile {
-    /// Waits until the disk has a part of the file. That is no sync: a power cut may still take it.
-    ///
-    /// # Errors
-    /// What the disk says; no later sync would say it again.
-    fn write_out(&self, offset: u64, len: u64) -> io::Result<()> {
-        const ALL: libc::c_uint = libc::SYNC_FILE_RANGE_WAIT_BEFORE
-            | libc::SYNC_FILE_RANGE_WRITE
-            | libc::SYNC_FILE_RANGE_WAIT_AFTER;
-        let (fd, offset, len) = (self.0.as_raw_fd(), offset.cast_signed(), len.cast_signed());
-        // SAFETY: it is given numbers alone, and the file is open.
-        if unsafe { libc::sync_file_range(fd, offset, len, ALL) } == 0 {
-            return Ok(());
-        }
-        let error = io::Error::last_os_error();
-        // Some file systems do not know it: then the sync has all to do.
-        let is_unknown = matches!(error.kind(), io::ErrorKind::Unsupported | io::ErrorKind::InvalidInput);
-        if is_unknown { Ok(()) } else { Err(error) }
-    }
+struct DirFile {
+    file: std::fs::File,
+    os: &'static dyn Os,
 }
 
 /// `parts` in rows, each for one system call.
@@ -258,52 +266,39 @@ fn calls<'p, 'b>(mut parts: &'p [IoSlice<'b>]) -> impl Iterator<Item = &'p [IoSl
 
 impl File for DirFile {
     fn read_at(&self, offset: u64, buf: &mut [u8]) -> io::Result<()> {
-        self.0.read_exact_at(buf, offset)
+        self.file.read_exact_at(buf, offset)
     }
 
     fn write_at(&self, mut offset: u64, parts: &[IoSlice<'_>]) -> io::Result<()> {
         let start = offset;
         for parts in calls(parts) {
-            let len: u64 = parts.iter().map(|part| part.len() as u64).sum();
-            let mut written =
-                rustix::io::retry_on_intr(|| rustix::io::pwritev(&self.0, parts, offset))? as u64;
-            if written < len {
-                // The system took a part only: the rest goes piece by piece.
-                let mut at = offset;
-                for part in parts {
-                    let skip = written.min(part.len() as u64);
-                    written -= skip;
-                    self.0.write_all_at(&part[skip as usize..], at + skip)?;
-                    at += part.len() as u64;
-                }
-            }
-            offset += len;
+            self.os.write_parts(&self.file, offset, parts)?;
+            offset += parts.iter().map(|part| part.len() as u64).sum::<u64>();
         }
         if offset - start >= PACED_BYTES {
-            self.write_out(start, offset - start)?;
+            self.os.write_out(&self.file, start, offset - start)?;
         }
         Ok(())
     }
 
     fn allocate(&self, offset: u64, len: u64) -> io::Result<()> {
-        let allocate = || rustix::fs::fallocate(&self.0, rustix::fs::FallocateFlags::empty(), offset, len);
-        Ok(rustix::io::retry_on_intr(allocate)?)
+        self.os.allocate(&self.file, offset, len)
     }
 
     fn sync(&self) -> io::Result<()> {
-        self.0.sync_data()
+        self.file.sync_data()
     }
 
     fn len(&self) -> io::Result<u64> {
-        Ok(self.0.metadata()?.len())
+        Ok(self.file.metadata()?.len())
     }
 
     fn links(&self) -> io::Result<u64> {
-        Ok(self.0.metadata()?.nlink())
+        Ok(self.file.metadata()?.nlink())
     }
 
     fn set_len(&self, len: u64) -> io::Result<()> {
-        self.0.set_len(len)
+        self.file.set_len(len)
     }
 }
 
@@ -375,9 +370,10 @@ mod tests {
         assert!(busy.contains("in use by another process"), "{busy}");
         drop(first);
         DirDisk::open(directory.path()).expect("the lock goes with its holder");
-        DirDisk::open_read_only(Path::new("/proc/self/mem")).expect_err("no directory");
+        DirDisk::open_read_only(&directory.path().join(LOCK)).expect_err("no directory");
         for (path, why) in [
             (directory.path().join("absent"), "not there"),
+            #[cfg(target_os = "linux")]
             (PathBuf::from("/proc/self"), "no file can be created in it, not even by root"),
         ] {
             let error = DirDisk::open(&path).expect_err(why);

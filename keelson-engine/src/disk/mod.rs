@@ -17,10 +17,10 @@
 #[cfg(test)]
 pub(crate) mod cut;
 mod dir;
-mod direct;
 mod memory;
 mod name;
 pub(crate) mod near;
+pub(crate) mod os;
 mod permissions;
 mod shadow;
 

@@ -145,11 +145,16 @@ mod tests {
 
     #[test]
     fn on_a_real_disk_it_takes_its_room() {
-        let directory = tempfile::tempdir().unwrap();
-        let reserve = Reserve::open(Arc::new(DirDisk::open(directory.path()).unwrap()), 4 << 20).unwrap();
-        while reserve.step(1 << 20, false).unwrap() {}
-        let file = directory.path().join(RESERVE).metadata().unwrap();
-        assert!(file.len() == 4 << 20 && file.blocks() * 512 >= file.len(), "{file:?}");
+        for os in crate::disk::os::BOTH {
+            let directory = tempfile::tempdir().unwrap();
+            let disk = DirDisk::open(directory.path()).unwrap();
+            let is_copy_on_write = disk.reserve_warning().is_some();
+            let reserve = Reserve::open(Arc::new(disk.with_os(os)), 4 << 20).unwrap();
+            while reserve.step(1 << 20, false).unwrap() {}
+            let file = directory.path().join(RESERVE).metadata().unwrap();
+            assert_eq!(file.len(), 4 << 20, "{os:?}");
+            assert!(is_copy_on_write || file.blocks() * 512 >= file.len(), "{os:?}: {file:?}");
+        }
     }
 
     #[test]

@@ -65,10 +65,14 @@ async fn serve(
     // its ports has made none.
     let taken = data_dir::take_existing(&settings.data_dir)?;
     let listeners: Vec<_> = bind(&settings.listen)?.into_iter().map(Arc::new).collect();
-    let disk: Arc<dyn Disk> = match taken {
-        Some(disk) => Arc::new(restrict_for_server(disk)),
-        None => Arc::new(restrict_for_server(data_dir::make(&settings.data_dir)?)),
+    let disk = match taken {
+        Some(disk) => disk,
+        None => data_dir::make(&settings.data_dir)?,
     };
+    if let Some(warning) = disk.reserve_warning() {
+        tracing::warn!(%warning, "disk space cannot be reserved");
+    }
+    let disk: Arc<dyn Disk> = Arc::new(restrict_for_server(disk));
     // Second names of files, which a killed process left.
     let _ = std::fs::remove_dir_all(settings.data_dir.join(checkpoints::FOLDER));
     let start = Start {

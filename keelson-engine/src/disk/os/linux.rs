@@ -1,0 +1,98 @@
+//! The calls that only Linux has.
+
+use std::io::{self, IoSlice};
+use std::os::fd::AsRawFd as _;
+use std::path::Path;
+use std::sync::Arc;
+
+use rustix::fs::FallocateFlags;
+use rustix::io::retry_on_intr;
+
+use super::{File, Os, Portable, direct};
+
+/// Uses `pwritev`, `sync_file_range`, `fallocate`, `O_DIRECT` and `fstatfs`.
+#[derive(Debug)]
+pub(super) struct Linux;
+
+impl Os for Linux {
+    fn write_parts(&self, file: &std::fs::File, offset: u64, parts: &[IoSlice<'_>]) -> io::Result<()> {
+        let written = retry_on_intr(|| rustix::io::pwritev(file, parts, offset))?;
+        write_rest(file, offset, parts, written)
+    }
+
+    fn write_out(&self, file: &std::fs::File, offset: u64, len: u64) -> io::Result<()> {
+        const ALL: libc::c_uint = libc::SYNC_FILE_RANGE_WAIT_BEFORE
+            | libc::SYNC_FILE_RANGE_WRITE
+            | libc::SYNC_FILE_RANGE_WAIT_AFTER;
+        // SAFETY: it is given numbers alone, and the file is open.
+        if unsafe { libc::sync_file_range(file.as_raw_fd(), offset.cast_signed(), len.cast_signed(), ALL) }
+            == 0
+        {
+            return Ok(());
+        }
+        let error = io::Error::last_os_error();
+        // Some file systems do not know it: then the sync has all to do.
+        let is_unknown = matches!(error.kind(), io::ErrorKind::Unsupported | io::ErrorKind::InvalidInput);
+        if is_unknown { Ok(()) } else { Err(error) }
+    }
+
+    fn allocate(&self, file: &std::fs::File, offset: u64, len: u64) -> io::Result<()> {
+        Ok(retry_on_intr(|| rustix::fs::fallocate(file, FallocateFlags::empty(), offset, len))?)
+    }
+
+    fn open_uncached(&self, path: &Path) -> io::Result<Arc<dyn File>> {
+        direct::open(path)
+    }
+
+    fn copy_on_write_file_system(&self, file: &std::fs::File) -> io::Result<Option<&'static str>> {
+        // The field's width and sign differ between architectures; the magic numbers have 32 bits.
+        Ok(copy_on_write_name(rustix::fs::fstatfs(file)?.f_type as u32))
+    }
+}
+
+/// Writes what follows the first `written` bytes of `parts`, which begin at `offset`.
+fn write_rest(file: &std::fs::File, offset: u64, parts: &[IoSlice<'_>], written: usize) -> io::Result<()> {
+    if written == parts.iter().map(|part| part.len()).sum() {
+        return Ok(());
+    }
+    let mut parts = parts.to_vec();
+    let mut rest = &mut parts[..];
+    IoSlice::advance_slices(&mut rest, written);
+    Portable.write_parts(file, offset + written as u64, rest)
+}
+
+fn copy_on_write_name(magic: u32) -> Option<&'static str> {
+    match magic {
+        0x2FC1_2FC1 => Some("ZFS"),
+        0x9123_683E => Some("btrfs"),
+        _ => None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_short_write_is_completed() {
+        let parts = [&b"abc"[..], b"", b"de", b"f"].map(IoSlice::new);
+        for written in 0..=6 {
+            let file = tempfile::NamedTempFile::new().unwrap();
+            std::fs::write(&file, &b"..abcdef"[..2 + written]).unwrap();
+            write_rest(file.as_file(), 2, &parts, written).unwrap();
+            assert_eq!(std::fs::read(&file).unwrap(), b"..abcdef", "after {written} bytes");
+        }
+    }
+
+    #[test]
+    fn zfs_and_btrfs_are_recognized() {
+        for (magic, want) in [
+            (0x2FC1_2FC1, Some("ZFS")),
+            (libc::BTRFS_SUPER_MAGIC as u32, Some("btrfs")),
+            (libc::EXT4_SUPER_MAGIC as u32, None),
+            (libc::TMPFS_MAGIC as u32, None),
+        ] {
+            assert_eq!(copy_on_write_name(magic), want, "{magic:#x}");
+        }
+    }
+}

@@ -1,0 +1,88 @@
+//! The file operations that differ between operating systems.
+//!
+//! [`Portable`] needs only what every Unix has. Linux has faster or more exact calls for each, in `linux` and `direct`. The tests run
+//! both on Linux.
+//!
+//! Durability depends on none of them. It comes from the standard library's `sync_data` and `sync_all`, which are `fdatasync` and `fsync`
+//! on Linux, and `F_FULLFSYNC` on macOS, where `fsync` does not flush the drive's cache.
+
+#[cfg(target_os = "linux")]
+mod direct;
+#[cfg(target_os = "linux")]
+mod linux;
+mod portable;
+#[cfg(test)]
+mod tests;
+
+use std::io::{self, IoSlice};
+use std::path::Path;
+use std::sync::Arc;
+
+use super::File;
+use portable::Portable;
+
+/// The best implementation for the system that this is compiled for.
+#[cfg(target_os = "linux")]
+pub(super) const NATIVE: &dyn Os = &linux::Linux;
+/// The best implementation for the system that this is compiled for.
+#[cfg(not(target_os = "linux"))]
+pub(super) const NATIVE: &dyn Os = &Portable;
+
+/// Both implementations; on systems other than Linux they are the same.
+#[cfg(test)]
+pub(crate) const BOTH: [&dyn Os; 2] = [NATIVE, &Portable];
+
+/// What a [`DirDisk`](super::DirDisk) needs beyond the standard library. Every error is the system's.
+pub(crate) trait Os: Send + Sync + std::panic::RefUnwindSafe + std::fmt::Debug {
+    /// Writes all of `parts`, at most 1,024, one after the other from `offset` on.
+    fn write_parts(&self, file: &std::fs::File, offset: u64, parts: &[IoSlice<'_>]) -> io::Result<()>;
+
+    /// Waits until the device has a range of the file, if the system can do that. This is not a sync: a power cut may still lose the
+    /// range. An error is reported only once, so a later sync may not repeat it.
+    fn write_out(&self, file: &std::fs::File, offset: u64, len: u64) -> io::Result<()>;
+
+    /// See [`File::allocate`].
+    fn allocate(&self, file: &std::fs::File, offset: u64, len: u64) -> io::Result<()>;
+
+    /// See [`Disk::open_uncached`](super::Disk::open_uncached).
+    fn open_uncached(&self, path: &Path) -> io::Result<Arc<dyn File>>;
+
+    /// The name of the file system that `file` is on, if it is ZFS or btrfs.
+    fn copy_on_write_file_system(&self, file: &std::fs::File) -> io::Result<Option<&'static str>>;
+}
+
+/// Fills a buffer from an offset of a file.
+type ReadAt = fn(&std::fs::File, u64, &mut [u8]) -> io::Result<()>;
+
+/// A file that is open for reading only, with the way to read it.
+#[derive(Debug)]
+struct ReadOnly {
+    file: std::fs::File,
+    read_at: ReadAt,
+}
+
+impl File for ReadOnly {
+    fn read_at(&self, offset: u64, buf: &mut [u8]) -> io::Result<()> {
+        (self.read_at)(&self.file, offset, buf)
+    }
+
+    fn write_at(&self, _: u64, _: &[IoSlice<'_>]) -> io::Result<()> {
+        Err(refused())
+    }
+
+    fn sync(&self) -> io::Result<()> {
+        Err(refused())
+    }
+
+    fn len(&self) -> io::Result<u64> {
+        Ok(self.file.metadata()?.len())
+    }
+
+    fn set_len(&self, _: u64) -> io::Result<()> {
+        Err(refused())
+    }
+}
+
+fn refused() -> io::Error {
+    io::Error::new(io::ErrorKind::PermissionDenied, "opened for reading alone")
+}

@@ -1,0 +1,87 @@
+//! The native calls and the portable fallbacks behave alike, up to a complete store.
+
+use super::*;
+use crate::disk::{DirDisk, Disk};
+use crate::{Db, DbOptions};
+
+#[test]
+fn every_shape_of_write_is_read_back_with_and_without_the_cache() {
+    let bytes: Vec<u8> = (0..600_000u32).map(|n| (n % 251) as u8).collect();
+    for os in BOTH {
+        for (len, part_len, why) in [
+            (10, 10, "one part"),
+            (12_000, 4, "more parts than one call takes"),
+            (600_000, 70_000, "long enough to be paced"),
+        ] {
+            let directory = tempfile::tempdir().unwrap();
+            let disk = DirDisk::open(directory.path()).unwrap().with_os(os);
+            let file = disk.create("a").unwrap();
+            file.write_at(5, &bytes[..len].chunks(part_len).map(IoSlice::new).collect::<Vec<_>>()).unwrap();
+            file.sync().unwrap();
+            let uncached = disk.open_uncached("a").unwrap();
+            uncached.write_at(0, &[IoSlice::new(b"x")]).unwrap_err();
+            for file in [file, uncached] {
+                let mut back = vec![0; len];
+                file.read_at(5, &mut back).unwrap();
+                assert!(back == bytes[..len], "{os:?}: {why}");
+                assert_eq!(file.len().unwrap(), 5 + len as u64, "{os:?}: {why}");
+                assert_eq!(file.read_at(6, &mut back).unwrap_err().kind(), io::ErrorKind::UnexpectedEof);
+            }
+        }
+    }
+}
+
+#[test]
+fn a_store_written_with_either_opens_with_the_other() {
+    let value = |n: usize| vec![n as u8; n * n * 1000];
+    for [writer, reader] in [BOTH, [BOTH[1], BOTH[0]]] {
+        let directory = tempfile::tempdir().unwrap();
+        let open = |os| {
+            let disk = DirDisk::open(directory.path()).unwrap().with_os(os);
+            Db::open_on(Arc::new(disk), DbOptions::default()).unwrap()
+        };
+        let db = open(writer);
+        for n in 0..20 {
+            db.put(format!("key{n}"), value(n)).unwrap();
+        }
+        drop(db);
+        let db = open(reader);
+        for n in 0..20 {
+            assert!(db.get(format!("key{n}")).unwrap().unwrap() == value(n), "{writer:?}: key{n}");
+        }
+    }
+}
+
+/// The portable calls, on a file system that reports itself as ZFS.
+#[derive(Debug)]
+struct OnZfs;
+
+impl Os for OnZfs {
+    fn write_parts(&self, file: &std::fs::File, offset: u64, parts: &[IoSlice<'_>]) -> io::Result<()> {
+        Portable.write_parts(file, offset, parts)
+    }
+
+    fn write_out(&self, file: &std::fs::File, offset: u64, len: u64) -> io::Result<()> {
+        Portable.write_out(file, offset, len)
+    }
+
+    fn allocate(&self, file: &std::fs::File, offset: u64, len: u64) -> io::Result<()> {
+        Portable.allocate(file, offset, len)
+    }
+
+    fn open_uncached(&self, path: &Path) -> io::Result<Arc<dyn File>> {
+        Portable.open_uncached(path)
+    }
+
+    fn copy_on_write_file_system(&self, _: &std::fs::File) -> io::Result<Option<&'static str>> {
+        Ok(Some("ZFS"))
+    }
+}
+
+#[test]
+fn a_copy_on_write_file_system_gets_a_warning_and_no_other_does() {
+    let directory = tempfile::tempdir().unwrap();
+    let warning = DirDisk::open(directory.path()).unwrap().with_os(&OnZfs).reserve_warning().unwrap();
+    assert!(warning.starts_with(&format!("{} is on ZFS", directory.path().display())), "{warning}");
+    assert_eq!(DirDisk::open_unlocked(Path::new("/dev")).unwrap().reserve_warning(), None);
+}
