@@ -45,3 +45,7 @@ pub use mvcc::{Digest, Direction, HistoryPages, KeyMeta, KeyRange, PageStep, Pas
 pub use table::Applied;
 pub use types::{FileId, Pointer, Revision, Space, Value};
 pub use values::{Pin, PinTime};
+
+#[cfg(doctest)]
+#[doc = include_str!("../README.md")]
+struct Readme;
