@@ -1,21 +1,25 @@
 #!/usr/bin/env bash
 # Members of one cluster on this machine, until Ctrl-C.
 #
-#   scripts/cluster.sh [--members 3] [--dir DIR] [--port 23790] [--bin target/release/keelson] [--tls] [--apart] \
+#   scripts/cluster.sh [--members 3] [--dir DIR] [--port 23790] [--bin FILE] [--tls] [--apart] \
 #     [-- FLAG...]
+#
+# The binary is target/release/keelson if that exists, and otherwise keelson from PATH.
 #
 # Member N serves clients at port + 10 * (N - 1), peers one above. DIR (default: a new one under TMPDIR, removed at the end)
 # holds each member's data and log, mN and mN.log, and its process id, mN.pid: `kill -9 $(cat DIR/m2.pid)` kills one,
 # `scripts/cluster.sh --dir DIR --start 2` starts it again. Flags after -- go to every member.
 #
-# With --tls members speak mutual TLS to each other and to clients, by certificates in DIR/tls (see certificates.sh):
+# With --tls members speak mutual TLS to each other and to clients, by certificates in DIR/tls (see tls/certificates.sh):
 # `etcdctl --endpoints ... --cacert DIR/tls/ca.crt --cert DIR/tls/root.crt --key DIR/tls/root.key`.
 #
 # With --apart each member has a network of its own and is at 10.77.0.N, so that links can be cut: what 1 says to 2 is lost after
 # `nsenter --net=/proc/$(cat DIR/m1.net)/ns/net ip route add blackhole 10.77.0.2`. To be called below `unshare -n`.
 set -euo pipefail
-cd "$(dirname "$0")/.."
-MEMBERS=3 DIR='' PORT=23790 BIN=target/release/keelson START='' APART='' SCHEME=http FLAGS=()
+# shellcheck source=scripts/lib.sh
+. "$(dirname "$0")/lib.sh"
+cd "$ROOT"
+MEMBERS=3 DIR='' PORT=23790 BIN='' START='' APART='' SCHEME=http FLAGS=()
 while [ $# -gt 0 ]; do
   case $1 in
   --members) MEMBERS=$2; shift 2 ;;
@@ -26,10 +30,14 @@ while [ $# -gt 0 ]; do
   --tls) SCHEME=https; shift ;;
   --apart) APART=1; shift ;;
   --) shift; FLAGS=("$@"); break ;;
-  *) sed -n '2,16p' "$0" | sed 's/^# \{0,1\}//'; exit 2 ;;
+  *) usage ;;
   esac
 done
-[ -x "$BIN" ] || { echo "no $BIN: cargo build --release" >&2; exit 2; }
+if [ -z "$BIN" ]; then
+  BIN=${CARGO_TARGET_DIR:-target}/release/keelson
+  [ -x "$BIN" ] || BIN=keelson
+fi
+need "cargo install --locked --path server" "$BIN"
 # A cluster that was started with --tls goes on so.
 [ -z "$DIR" ] || [ ! -d "$DIR/tls" ] || SCHEME=https
 host() { if [ -n "$APART" ]; then echo "10.77.0.$1"; else echo 127.0.0.1; fi; }
@@ -73,7 +81,7 @@ fi
 REMOVE=
 [ -n "$DIR" ] || { DIR=$(mktemp -d -t keelson-cluster.XXXXXX); REMOVE=$DIR; }
 mkdir -p "$DIR"
-[ "$SCHEME" = http ] || scripts/certificates.sh "$DIR/tls"
+[ "$SCHEME" = http ] || scripts/tls/certificates.sh "$DIR/tls"
 finish() {
   trap - EXIT INT TERM
   for n in $(seq "$MEMBERS"); do kill "$(cat "$DIR/m$n.pid")" 2>/dev/null || true; done
@@ -91,6 +99,7 @@ if [ -n "$APART" ]; then
   for n in $(seq "$MEMBERS"); do part "$n"; done
 fi
 for n in $(seq "$MEMBERS"); do start "$n"; done
+echo "binary: $(type -P "$BIN")"
 echo "data and logs: $DIR"
 echo "endpoints: $endpoints"
 wait

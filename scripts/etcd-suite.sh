@@ -9,37 +9,17 @@
 # env: PEERS (default ~/.cache/keelson-peers) keeps them, ETCD_VERSION (default 3.7.3).
 # A verdict per test is left in $PEERS/etcd/common.json. It exits with 1 if a test failed, or none ran.
 set -euo pipefail
-cd "$(dirname "$0")/.."
-: "${PEERS:=$HOME/.cache/keelson-peers}" "${ETCD_VERSION:=3.7.3}"
+# shellcheck source=scripts/lib.sh
+. "$(dirname "$0")/lib.sh"
+cd "$ROOT"
+: "${ETCD_VERSION:=3.7.3}"
 SERVER=$(realpath "${1:-target/release/keelson}")
 [ $# -eq 0 ] || shift
 KV='TestKVPut|TestKVGet|TestKVGetStream|TestKVDelete|TestTxn.*|TestWatch'
 OTHERS='TestLease.*|TestStatus|TestMemberList|TestAlarm.*|TestVerifyHashKVAfterCompactAndDefrag'
 [ $# -gt 0 ] || set -- -test.run "^($KV|$OTHERS)\$/^NoTLS\$"
 
-build() {
-  local modules=$PEERS/etcd/$ETCD_VERSION
-  mkdir -p "$modules/etcd" "$PEERS/bin"
-  cd "$modules"
-  export GOFLAGS='-mod=mod -buildvcs=false' CGO_ENABLED=0
-  {
-    printf 'module peers.local\ngo 1.26\nrequire (\n'
-    printf '\tgo.etcd.io/etcd/%s/v3 v'"$ETCD_VERSION"'\n' server etcdctl etcdutl tests
-    printf ')\n'
-  } >go.mod
-  printf 'package main\n\nimport (\n\t"os"\n\n\t"go.etcd.io/etcd/server/v3/etcdmain"\n)\n\nfunc main() { etcdmain.Main(os.Args) }\n' \
-    >etcd/main.go
-  go build -o "$PEERS/bin/etcd" ./etcd
-  go build -o "$PEERS/bin/etcdctl" go.etcd.io/etcd/etcdctl/v3
-  go build -o "$PEERS/bin/etcdutl" go.etcd.io/etcd/etcdutl/v3
-  go mod download "go.etcd.io/etcd/tests/v3@v$ETCD_VERSION"
-  rm -rf tests
-  cp -r --no-preserve=mode "$(go list -m -f '{{.Dir}}' go.etcd.io/etcd/tests/v3)" tests
-  go mod edit -replace go.etcd.io/etcd/tests/v3=./tests
-  go test -c -tags e2e -o "$PEERS/etcd/common.test" go.etcd.io/etcd/tests/v3/common
-  echo "$modules/tests" >"$PEERS/etcd/tests.dir"
-}
-[ -x "$PEERS/etcd/common.test" ] && [ -x "$PEERS/bin/etcdctl" ] || (build)
+if [ ! -x "$PEERS/etcd/common.test" ] || [ ! -x "$PEERS/bin/etcdctl" ]; then scripts/peers/etcd.sh "$ETCD_VERSION"; fi
 
 # The suite looks for its binaries in one directory and for certificates beside itself.
 scratch=$(mktemp -d)

@@ -5,9 +5,11 @@
 #
 # Needs valgrind, jq, and `cargo install --version 0.20.0 gungraun-runner`. The same on a busy machine; another compiler counts otherwise.
 set -euo pipefail
-cd "$(dirname "$0")/.."
+# shellcheck source=scripts/lib.sh
+. "$(dirname "$0")/lib.sh"
+cd "$ROOT"
 file=benches/instructions.txt
-counted=$(cargo bench --quiet -p benches --features instructions --bench instructions -- --output-format=json |
+counted=$(cargo bench --quiet --profile profiling -p benches --features instructions --bench instructions -- --output-format=json |
   jq -r '"\(.function_name).\(.id) \(.profiles[0].data.total.metrics.Ir.values.new)"')
 if [ "${1:-}" = --save ]; then
   { echo "# Instructions by scripts/instructions.sh, $(rustc --version)"; echo "$counted"; } >"$file"

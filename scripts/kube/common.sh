@@ -1,14 +1,20 @@
+# shellcheck shell=bash
 # What the Kubernetes scripts share, to be sourced once their options are read. It makes DIR, a new folder that is removed at the end
-# unless there are findings; RUN in it is where Kubernetes keeps its files. Whoever sources it defines end_servers, for the end.
+# unless there are findings; RUN in it is where Kubernetes keeps its files. A script that starts servers other than by start_member or
+# start_cluster redefines end_servers to stop them.
 
-SHARED=$(realpath "${SHARED:-../shared}")
-export PEERS=${PEERS:-$HOME/.cache/keelson-peers}
-SERVER=$(realpath "${SERVER:-${CARGO_TARGET_DIR:-target}/release/keelson}")
-for needed in "$SHARED/peers/kube-run.sh" "$SERVER" "$PEERS/bin/kube-apiserver" "$PEERS/bin/kwok"; do
-  [ -e "$needed" ] || { echo "no $needed" >&2; exit 2; }
-done
+# shellcheck source=scripts/lib.sh
+. "$(dirname "${BASH_SOURCE[0]}")/../lib.sh"
+SERVER=$(realpath -m "${SERVER:-${CARGO_TARGET_DIR:-target}/release/keelson}")
+need "cargo build --release" "$SERVER"
+need "scripts/peers/kube.sh builds it" "$PEERS/bin/kube-apiserver"
+need "scripts/peers/kwok.sh builds it" "$PEERS/bin/kwok"
 DIR=$(mktemp -d "${TMPDIR:-/tmp}/keelson-kube.XXXXXX")
 export RUN=$DIR/kube
+end_servers() {
+  stop_processes KILL "${MEMBER_PID:-}"
+  [ -z "${CLUSTER_PID:-}" ] || stop_cluster
+}
 clean_up() {
   trap '' INT TERM
   kube down >/dev/null 2>&1 || true
@@ -17,12 +23,12 @@ clean_up() {
 }
 trap clean_up EXIT
 trap 'exit 130' INT TERM
-kube() { "$SHARED/peers/kube-run.sh" "$@"; }
+kube() { "$ROOT/scripts/kube/control-plane.sh" "$@"; }
 say() { echo "$(date +%H:%M:%S) $*"; }
 finding() { echo "$*" >>"$DIR/findings"; }
 # wait_for WHAT SECONDS WANTED COMMAND...: until the command prints WANTED.
 wait_for() {
-  local what=$1 seconds=$2 wanted=$3 got= start=$SECONDS
+  local what=$1 seconds=$2 wanted=$3 got='' start=$SECONDS
   shift 3
   while [ $((SECONDS - start)) -lt "$seconds" ]; do
     got=$("$@" 2>/dev/null) || got="no answer"
@@ -65,6 +71,35 @@ find_lists() {
   [ "$caches" -le 0 ] || finding "$caches watch caches of the apiserver listed again"
   printf 'lines of a revision gone: %s; answers 410: %s\nwatch caches listed again: %s; lines of re-lists: %s\n' \
     "$gone" "$answers" "$caches" "$lines" >"$DIR/lists"
+}
+# Which instances hold the leader leases of the components, and how often that has changed.
+holders() { kube k -n kube-system get lease kube-controller-manager kube-scheduler -o 'jsonpath={range .items[*]}{.metadata.name} {.spec.holderIdentity} {.spec.leaseTransitions}{"\n"}{end}'; }
+# start_kubernetes ENDPOINTS NODES
+start_kubernetes() {
+  kube up "$1" || { finding "Kubernetes did not come up"; exit 1; }
+  kube nodes "$2" >/dev/null
+  wait_for "nodes ready" 180 "$2" all_ready
+}
+# Remembers the leaders of the components; check_components finds those that changed or ended since.
+note_components() {
+  until [ "$(holders | wc -l)" -eq 2 ]; do sleep 1; done
+  HOLDERS=$(holders)
+}
+check_components() {
+  local component
+  [ "$(holders)" = "$HOLDERS" ] || finding "leases changed hands: $HOLDERS, now $(holders)"
+  for component in kube-apiserver kube-controller-manager kube-scheduler kwok; do
+    kill -0 "$(cat "$RUN/$component.pid")" 2>/dev/null || finding "$component has ended: $(tail -1 "$RUN/$component.log" | cut -c1-300)"
+  done
+}
+# scale_to_and_fro PODS: scales the deployment up and down until $DIR/over exists.
+scale_to_and_fro() {
+  while [ ! -e "$DIR/over" ]; do
+    kube k scale deployment scaled --replicas="$1" >/dev/null || true
+    wait_for "pods running" 120 "$1" nudged_running_pods
+    kube k scale deployment scaled --replicas=0 >/dev/null || true
+    wait_for "pods left" 120 0 nudged_all_pods
+  done
 }
 # Prints what was found, and ends the script with 1 if that is anything.
 tell_findings() {

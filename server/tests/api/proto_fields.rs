@@ -1,6 +1,6 @@
 //! Our .proto files against etcd's own descriptors, fact by fact.
 //!
-//! `proto/etcd-fields.txt` is written by `scripts/proto-fields` from the Go packages of etcd; here the same
+//! `proto/etcd-fields.txt` is written by `scripts/compat/proto-fields` from the Go packages of etcd; here the same
 //! list is made from the descriptors that `build.rs` compiled.
 
 use prost::Message as _;

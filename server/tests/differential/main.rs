@@ -7,7 +7,7 @@
 //! * `etcd`: a real etcd beside the test.
 //! * `recording`: what etcd answered, kept in files.
 //!
-//! `cargo test` plays the recordings against a Keelson of its own: it needs no etcd. `scripts/differential.sh` runs
+//! `cargo test` plays the recordings against a Keelson of its own: it needs no etcd. `scripts/compat/differential.sh` runs
 //! the rest, with as many seeds as wanted, and makes the recordings.
 
 mod call;
@@ -149,7 +149,7 @@ async fn compare(
 }
 
 #[test]
-#[ignore = "needs etcd: scripts/differential.sh"]
+#[ignore = "needs etcd: scripts/compat/differential.sh"]
 fn keelson_answers_as_etcd_does() {
     let program = etcd::program().expect("ETCD names the program");
     let (mut requests, mut transactions, mut compactions, mut differences) = (0, 0, 0, 0);
@@ -173,7 +173,7 @@ fn keelson_answers_as_etcd_does() {
 }
 
 #[test]
-#[ignore = "makes the recordings anew; needs etcd: scripts/differential.sh --record"]
+#[ignore = "makes the recordings anew; needs etcd: scripts/compat/differential.sh --record"]
 fn etcd_is_recorded() {
     let program = etcd::program().expect("ETCD names the program");
     for seed in seeds() {

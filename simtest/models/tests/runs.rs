@@ -1,4 +1,4 @@
-//! Some runs in every test; `scripts/models.sh` makes thousands.
+//! Some runs in every test; `scripts/faults/models.sh` makes thousands.
 
 use models::{Bug, Outcome, Plan, run};
 

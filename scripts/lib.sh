@@ -1,0 +1,161 @@
+# shellcheck shell=bash
+# What the scripts share. Source it before changing the directory; it starts nothing and creates nothing.
+#
+# Sets ROOT, the repository, and PEERS, whose bin/ has etcd and the other programs that scripts/peers/ builds.
+
+# Only once.
+! declare -F start_member >/dev/null || return 0
+SCRIPT_PATH=$(realpath -m "$0")
+ROOT=$(realpath "$(dirname "${BASH_SOURCE[0]}")/..")
+export PEERS=${PEERS:-$HOME/.cache/keelson-peers}
+
+# usage: prints the comment at the top of the script, and exits with 2.
+usage() {
+  sed -n '1d; /^#/!q; s/^# \{0,1\}//p' "$SCRIPT_PATH"
+  exit 2
+}
+
+# reject MESSAGE...: the script cannot run with these arguments, or on this machine.
+reject() {
+  echo "$*" >&2
+  exit 2
+}
+
+# need HOW PROGRAM...: each program, a path or a name in PATH, must exist. HOW says how to get it.
+need() {
+  local program
+  for program in "${@:2}"; do
+    [ -x "$(type -P "$program")" ] || reject "$program not found: $1"
+  done
+}
+
+step() { printf '== %s\n' "$*" >&2; "$@"; }
+now_ms() { date +%s%3N; }
+# Below the ports that Linux gives to outgoing connections.
+random_port() { echo $((20000 + RANDOM % 10000)); }
+workspace_version() { sed -n '/^\[workspace.package\]/,/^\[/s/^version = "\(.*\)"/\1/p' "$ROOT/Cargo.toml"; }
+
+# Processes
+
+# await PID COMMAND...: waits until the command succeeds. Fails once the process has ended, and ends the script after two minutes.
+await() {
+  local pid=$1 deadline=$((SECONDS + 120))
+  shift
+  until "$@" >/dev/null 2>&1; do
+    kill -0 "$pid" 2>/dev/null || { "$@" >/dev/null 2>&1; return; }
+    [ $SECONDS -lt $deadline ] || { echo "timed out: $*" >&2; exit 1; }
+    sleep 0.05
+  done
+}
+
+# stop_processes SIGNAL PID...: signals children of the script and waits for them. A PID may be empty, or have ended.
+stop_processes() {
+  local pid
+  for pid in "${@:2}"; do
+    [ -z "$pid" ] || { kill "-$1" "$pid" || true; wait "$pid" || true; } 2>/dev/null
+  done
+}
+
+# cpu_ms PID: the processor time that it has used.
+cpu_ms() { awk -v hz="$(getconf CLK_TCK)" '{printf "%d\n", ($14 + $15) * 1000 / hz}' "/proc/$1/stat"; }
+# memory_mib PID VmRSS|VmHWM
+memory_mib() { awk -v field="$2:" '$1 == field {print int($2 / 1024)}' "/proc/$1/status"; }
+
+# One member, of Keelson or of etcd: clients at PORT, peers at PORT + 1
+
+# member_flags PORT: sets the array MEMBER_FLAGS.
+member_flags() {
+  local client=http://127.0.0.1:$1 peer=http://127.0.0.1:$(($1 + 1))
+  MEMBER_FLAGS=(--listen-client-urls "$client" --advertise-client-urls "$client" --listen-peer-urls "$peer"
+    --initial-advertise-peer-urls "$peer" --initial-cluster "default=$peer")
+}
+
+# start_member PORT PROGRAM FLAG...: starts it, sets MEMBER_PID, and waits until it serves. It logs to MEMBER_LOG if that is set.
+start_member() {
+  member_flags "$1"
+  if [ -n "${MEMBER_LOG:-}" ]; then
+    "${@:2}" "${MEMBER_FLAGS[@]}" >>"$MEMBER_LOG" 2>&1 &
+  else
+    "${@:2}" "${MEMBER_FLAGS[@]}" &
+  fi
+  MEMBER_PID=$!
+  await "$MEMBER_PID" curl -fsm5 "http://127.0.0.1:$1/readyz" && return
+  echo "$2 did not start" >&2
+  [ -z "${MEMBER_LOG:-}" ] || tail -n 20 "$MEMBER_LOG" >&2
+  return 1
+}
+
+# etcdctl_at PORT ARGUMENT...
+etcdctl_at() { "$PEERS/bin/etcdctl" --endpoints "http://127.0.0.1:$1" "${@:2}"; }
+# status_field PORT NAME: a number from `endpoint status`.
+status_field() { etcdctl_at "$1" endpoint status -w json | grep -o "\"$2\":[0-9]*" | sed -n '1s/.*://p'; }
+# history_fields PORT ARGUMENT...: the numbers in a response that must be equal on two stores with the same history.
+history_fields() { etcdctl_at "$@" -w json | grep -oE '"(revision|hash|hash_revision|compact_revision|count)":[0-9]+' | tr '\n' ' '; }
+
+# same_output PORT OTHER_PORT FUNCTION ARGUMENT...: calls FUNCTION PORT ARGUMENT... for both; fails unless both print the same, and something.
+same_output() {
+  local one other
+  # The lines left out are etcdctl's log, which has times and addresses.
+  one=$("$3" "$1" "${@:4}" 2>&1 | grep -av '^{"level":' | cat -v) || true
+  other=$("$3" "$2" "${@:4}" 2>&1 | grep -av '^{"level":' | cat -v) || true
+  if [ -n "$one" ] && [ "$one" = "$other" ]; then
+    echo "  same: ${*:3}"
+  else
+    echo "  DIFFERENT at ports $1 and $2: ${*:3}"
+    diff <(echo "$one") <(echo "$other") | head -5 || true
+    return 1
+  fi
+}
+
+# latencies: p50 and p99 of the report of `keelson-load --json` on stdin.
+latencies() {
+  sed 's/.*"p50":\([0-9]*\).*"p99":\([0-9]*\).*/\1 \2/' | awk '{printf "p50 %.1f ms, p99 %.1f ms\n", $1 / 1000, $2 / 1000}'
+}
+
+# The members 1 to 3 of scripts/cluster.sh. These read SERVER, DIR, PORT, SCHEME (default http), and the arrays CLUSTER_OPTIONS, for
+# cluster.sh, and FLAGS, for every member.
+
+client_url() { echo "${SCHEME:-http}://127.0.0.1:$((PORT + 10 * ($1 - 1)))"; }
+peer_url() { echo "${SCHEME:-http}://127.0.0.1:$((PORT + 10 * ($1 - 1) + 1))"; }
+client_urls() { echo "$(client_url 1),$(client_url 2),$(client_url 3)"; }
+pid_of() { cat "$DIR/m$1.pid"; }
+cluster_command() { CLUSTER_COMMAND=("$ROOT/scripts/cluster.sh" "${CLUSTER_OPTIONS[@]}" --dir "$DIR" --port "$PORT" --bin "$SERVER"); }
+
+# start_cluster: sets CLUSTER_PID, and waits until all members serve.
+start_cluster() {
+  local n
+  cluster_command
+  "${CLUSTER_COMMAND[@]}" -- "${FLAGS[@]}" >"$DIR/cluster.log" 2>&1 &
+  CLUSTER_PID=$!
+  for n in 1 2 3; do
+    await "$CLUSTER_PID" grep -q 'ready to serve client requests' "$DIR/m$n.log" || { cat "$DIR/cluster.log" >&2; return 1; }
+  done
+}
+
+# stop_cluster: also stops members that were restarted or are suspended.
+stop_cluster() {
+  local n
+  for n in 1 2 3; do
+    { kill -CONT "$(pid_of $n)" && kill_member $n TERM; } 2>/dev/null || true
+  done
+  stop_processes TERM "${CLUSTER_PID:-}"
+  CLUSTER_PID=
+}
+
+# restart_member N [FLAG...]
+restart_member() {
+  cluster_command
+  "${CLUSTER_COMMAND[@]}" --start "$1" -- "${FLAGS[@]}" "${@:2}"
+}
+
+# kill_member N [SIGNAL, default KILL]: returns once its directory and ports are free.
+kill_member() {
+  local pid
+  pid=$(pid_of "$1")
+  kill "-${2:-KILL}" "$pid"
+  # A restarted member is not this shell's child, and may stay a zombie.
+  while grep -qs '^State:[[:space:]]*[^Z[:space:]]' "/proc/$pid"/task/*/status; do sleep 0.05; done
+}
+
+# leader_number: the member that leads according to `etcdctl endpoint status` on stdin; nothing if none does.
+leader_number() { awk -F', ' -v port="$PORT" '$9 == "true" {split($1, url, ":"); print (url[3] - port) / 10 + 1}' | tail -1; }
