@@ -1,25 +1,40 @@
 #!/usr/bin/env bash
-# Everything that ships, in one folder: programs that need no library, images of nothing but them, Helm charts with their index,
-# checksums, and a list of all that went into them.
+# Everything that ships, in one folder: programs that need no library, images of nothing but them, a Debian package, Helm charts with
+# their index, checksums, and a list of all that went into them.
 #
-#   scripts/release.sh [--out target/release-files] [--url http://127.0.0.1:8000] [keelson] [keelson-operator]
+#   scripts/release.sh [--out target/release-files] [--url http://127.0.0.1:8000] [--target TRIPLE] [keelson] [keelson-operator]
 #
 # It asks no network, and makes the same bytes each time from the same commit with the same compiler. --url is where the folder
-# will be served: the charts' index names it. Without names, both are made.
+# will be served: the charts' index names it. Without names, both are made. --target is x86_64-unknown-linux-gnu or
+# aarch64-unknown-linux-gnu, by default this machine's; docs/install.md says what cross-compiling needs.
 set -euo pipefail
-cd "$(dirname "$0")/.."
-OUT=target/release-files URL=http://127.0.0.1:8000 NAMES=()
+# shellcheck source=scripts/lib.sh
+. "$(dirname "$0")/lib.sh"
+cd "$ROOT"
+OUT=target/release-files URL=http://127.0.0.1:8000 TARGET='' NAMES=()
 while [ $# -gt 0 ]; do
+  [[ $1 != --* || $# -gt 1 ]] || usage
   case $1 in
   --out) OUT=$2; shift 2 ;;
   --url) URL=$2; shift 2 ;;
+  --target) TARGET=$2; shift 2 ;;
   keelson | keelson-operator) NAMES+=("$1"); shift ;;
-  *) sed -n '2,10p' "$0" | sed 's/^# \{0,1\}//'; exit 2 ;;
+  *) usage ;;
   esac
 done
 [ ${#NAMES[@]} -gt 0 ] || NAMES=(keelson keelson-operator)
-TARGET=x86_64-unknown-linux-gnu
-VERSION=$(sed -n '/^\[workspace.package\]/,/^\[/s/^version = "\(.*\)"/\1/p' Cargo.toml)
+HOST=$(rustc --print host-tuple)
+: "${TARGET:=$HOST}"
+# SUFFIX lets the files of both architectures share a directory.
+case $TARGET in
+x86_64-unknown-linux-gnu) ARCHITECTURE=amd64 SUFFIX='' ;;
+aarch64-unknown-linux-gnu) ARCHITECTURE=arm64 SUFFIX=-arm64 ;;
+*) reject "unsupported target $TARGET: use x86_64-unknown-linux-gnu or aarch64-unknown-linux-gnu" ;;
+esac
+[ -d "$(rustc --print target-libdir --target "$TARGET")" ] || reject "no standard library for $TARGET: rustup target add $TARGET"
+need "install jq and xz-utils" jq xz
+[[ " ${NAMES[*]} " != *" keelson "* ]] || need "install dpkg-dev and binutils" dpkg-deb dpkg-shlibdeps readelf
+VERSION=$(workspace_version)
 SOURCE_DATE_EPOCH=${SOURCE_DATE_EPOCH:-$(git log -1 --format=%ct)}
 export SOURCE_DATE_EPOCH LC_ALL=C TZ=UTC
 CREATED=$(date -u -d "@$SOURCE_DATE_EPOCH" +%Y-%m-%dT%H:%M:%SZ)
@@ -35,13 +50,14 @@ digest() { sha256sum "$1" | cut -d' ' -f1; }
 declare -A PACKAGE=([keelson]=server [keelson-operator]=operator)
 packages=()
 for name in "${NAMES[@]}"; do packages+=(-p "${PACKAGE[$name]}"); done
-# What scripts/profile.sh has found out. Its path goes into the names of functions, so it is the same wherever this runs.
+# What scripts/release/profile.sh has found out. Its path goes into the names of functions, so it is the same wherever this runs.
 PROFILE=/tmp/keelson.profdata
 xz -dc server/keelson.profdata.xz >"$WORK/profdata"
 # A newer file makes cargo build every crate anew.
 cmp -s "$WORK/profdata" "$PROFILE" || cp "$WORK/profdata" "$PROFILE"
 # Packed relocations take a fiftieth of the room; they need glibc 2.36 where this runs.
-STATIC="-Ctarget-feature=+crt-static -Clink-arg=-Wl,-z,pack-relative-relocs"
+STATIC=-Ctarget-feature=+crt-static
+[ "$ARCHITECTURE" != amd64 ] || STATIC+=" -Clink-arg=-Wl,-z,pack-relative-relocs"
 RUSTFLAGS="$STATIC -Cprofile-use=$PROFILE --remap-path-prefix=$PWD=/keelson --remap-path-prefix=$CARGO_HOME=/cargo" \
   cargo build --profile dist --locked --offline --target "$TARGET" "${packages[@]}"
 
@@ -74,8 +90,9 @@ image() {
   pack -C "$WORK/$1" -cf "$WORK/layer.tar" .
   gzip -9nc "$WORK/layer.tar" >"$WORK/layer.tar.gz"
   layer=$(blob "$image" "$WORK/layer.tar.gz" application/vnd.oci.image.layer.v1.tar+gzip)
-  jq -nc --arg created "$CREATED" --arg program "/$1" --arg diff "sha256:$(digest "$WORK/layer.tar")" --arg version "$VERSION" '{
-    created: $created, architecture: "amd64", os: "linux",
+  jq -nc --arg created "$CREATED" --arg architecture "$ARCHITECTURE" --arg program "/$1" \
+    --arg diff "sha256:$(digest "$WORK/layer.tar")" --arg version "$VERSION" '{
+    created: $created, architecture: $architecture, os: "linux",
     config: {User: "10001:10001", Entrypoint: [$program], Labels: {"org.opencontainers.image.version": $version}},
     rootfs: {type: "layers", diff_ids: [$diff]}, history: [{created: $created, created_by: "scripts/release.sh"}]
   }' >"$WORK/config"
@@ -93,7 +110,7 @@ image() {
   jq -nc --argjson config "$config" --argjson layer "$layer" --arg name "$1:$VERSION" '
     def path: "blobs/" + (.digest | sub(":"; "/"));
     [{Config: ($config | path), RepoTags: [$name], Layers: [$layer | path]}]' >"$image/manifest.json"
-  pack -C "$image" -cf "$OUT/$1-$VERSION-image.tar" .
+  pack -C "$image" -cf "$OUT/$1-$VERSION$SUFFIX-image.tar" .
 }
 
 # try_image NAME: unpacks the archive, and starts the program with nothing around it but the image.
@@ -102,7 +119,7 @@ try_image() {
   local -a into=(unshare --map-root-user --root="$root")
   [ "$(id -u)" != 0 ] || into=(chroot --userspec=10001:10001 "$root")
   mkdir -p "$root"
-  tar -C "$image" -xf "$OUT/$1-$VERSION-image.tar"
+  tar -C "$image" -xf "$OUT/$1-$VERSION$SUFFIX-image.tar"
   tar -C "$root" -xzf "$image/$(jq -r '.[0].Layers[0]' "$image/manifest.json")"
   said=$("${into[@]}" "$(jq -r '.config.Entrypoint[0]' "$image/$(jq -r '.[0].Config' "$image/manifest.json")")" --version)
   grep -qF "$VERSION" <<<"$said" || { echo "$1 in its image says: $said" >&2; exit 1; }
@@ -119,14 +136,15 @@ materials() {
         type: "library", name: $crate, version: $of, purl: "pkg:cargo/\($crate)@\($of)",
         licenses: (if (.[1] // "") == "" then [] else [{expression: (.[1] | gsub("/"; " OR "))}] end)
       }]
-    }' | jq . >"$OUT/$1-$VERSION.cdx.json"
+    }' | jq . >"$OUT/$1-$VERSION$SUFFIX.cdx.json"
 }
 
 for name in "${NAMES[@]}"; do
   lay_out "$name"
   image "$name"
-  try_image "$name"
-  gzip -9nc "$WORK/$name/$name" >"$OUT/$name-$VERSION-linux-amd64.gz"
+  if [ "$TARGET" = "$HOST" ]; then try_image "$name"; else echo "the image of $name was not started: it is for $ARCHITECTURE" >&2; fi
+  [ "$name" != keelson ] || scripts/release/deb.sh "$WORK/keelson/keelson" "$OUT" >/dev/null
+  gzip -9nc "$WORK/$name/$name" >"$OUT/$name-$VERSION-linux-$ARCHITECTURE.gz"
   materials "$name"
   pack -C charts --exclude=.helmignore -cf - "$name" | gzip -9n >"$OUT/$name-$VERSION.tgz"
 done
@@ -143,5 +161,6 @@ done
   done
   echo "generated: \"$CREATED\""
 } >"$OUT/index.yaml"
-(cd "$OUT" && find . -maxdepth 1 -type f ! -name SHA256SUMS -printf '%f\n' | sort | xargs sha256sum >SHA256SUMS)
+(cd "$OUT" && find . -maxdepth 1 -type f ! -name SHA256SUMS -printf '%f\n' | sort | xargs sha256sum) >"$WORK/sums"
+cp "$WORK/sums" "$OUT/SHA256SUMS"
 (cd "$OUT" && stat -c '%s %n' -- * | awk '{printf "%8.1f MB  %s\n", $1 / 1e6, $2}')
