@@ -50,6 +50,7 @@ monitoring:
   podMonitoring: false
 
 # Only the monitoring port is open, and only these ports are reached, for the API server and providers; 53 is for names.
+# A gce or ec2 provider also opens the addresses of its cloud's credentials. Add the port of an HTTPS_PROXY yourself.
 networkPolicy:
   enabled: false
   egressPorts: [443, 6443]

@@ -25,6 +25,7 @@ pub mod pdb;
 pub mod plan;
 mod probes;
 pub mod provider;
+mod proxy;
 pub mod report;
 pub mod run;
 pub mod source;

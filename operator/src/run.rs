@@ -17,6 +17,7 @@ use crate::lease::Elector;
 use crate::metrics::Metrics;
 use crate::probes;
 use crate::provider::{Provider, Providers};
+use crate::proxy::process_environment;
 use crate::report::Report;
 use crate::steer::Limits;
 
@@ -105,8 +106,8 @@ impl Replica {
         report: Report,
     ) -> Result<Self, Error> {
         let limits = settings.limits();
-        let environment = |name: &str| std::env::var(name).ok().filter(|value| !value.is_empty());
-        let providers = Providers::new(settings.providers, &client, &environment).map_err(Error::Settings)?;
+        let providers =
+            Providers::new(settings.providers, &client, &process_environment).map_err(Error::Settings)?;
         Ok(Self::with(client, limits, providers, identity, namespace, clock, report))
     }
 

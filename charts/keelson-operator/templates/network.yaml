@@ -19,4 +19,29 @@ spec:
     {{- range .Values.networkPolicy.egressPorts }}
     - {port: {{ . }}, protocol: TCP}
     {{- end }}
+  {{- $kinds := dict }}
+  {{- range .Values.providers }}{{ range $kind, $_ := . }}{{ $_ := set $kinds $kind true }}{{ end }}{{ end }}
+  {{- if $kinds.gce }}
+  # Credentials: the metadata server of Compute Engine and of GKE with Dataplane V2, then of GKE without it.
+  - to:
+    - ipBlock: {cidr: 169.254.169.254/32}
+    ports:
+    - {port: 80, protocol: TCP}
+    - {port: 8080, protocol: TCP}
+  - to:
+    - ipBlock: {cidr: 169.254.169.252/32}
+    ports:
+    - {port: 987, protocol: TCP}
+    - {port: 988, protocol: TCP}
+  {{- end }}
+  {{- if $kinds.ec2 }}
+  # Credentials: the instance metadata service and the EKS Pod Identity agent.
+  - to:
+    - ipBlock: {cidr: 169.254.169.254/32}
+    - ipBlock: {cidr: "fd00:ec2::254/128"}
+    - ipBlock: {cidr: 169.254.170.23/32}
+    - ipBlock: {cidr: "fd00:ec2::23/128"}
+    ports:
+    - {port: 80, protocol: TCP}
+  {{- end }}
 {{- end }}

@@ -1,50 +1,163 @@
-//! HTTP calls to whoever turns machines off.
+//! HTTP requests to providers and to their credential sources, with limits on time and size. Redirects are not followed.
 
-use std::path::PathBuf;
+use std::path::Path;
 use std::time::Duration;
 
+use bytes::Bytes;
 use http::request::Builder;
-use http::{StatusCode, Uri};
-use kube::client::Body;
-use kube::{Client, Config};
-use tokio::time::timeout;
+use http::{Request, Response, StatusCode, Uri};
+use reqwest::{Certificate, ClientBuilder, redirect};
 
-const ANSWERS: Duration = Duration::from_secs(30);
+use crate::proxy::Proxy;
 
-/// A client of the server at an address, and the path that the address names.
-pub(super) fn reach(url: &str, ca_file: Option<&PathBuf>) -> Result<(Client, String), String> {
-    let uri: Uri = url.parse().map_err(|error| format!("{url}: {error}"))?;
-    let path = uri.path_and_query().map_or("/", |path| path.as_str()).to_owned();
-    let host = Uri::builder()
-        .scheme(uri.scheme_str().unwrap_or("http"))
-        .authority(uri.authority().map_or("", |host| host.as_str()))
-        .path_and_query("/")
-        .build()
-        .map_err(|error| format!("{url}: {error}"))?;
-    let mut config = Config::new(host);
-    config.default_retry = false;
-    config.root_cert_file = ca_file.cloned();
-    Ok((Client::try_from(config).map_err(|error| error.to_string())?, path))
+/// For a whole request, with its response body.
+pub(super) const TIMEOUT: Duration = Duration::from_secs(30);
+
+/// The largest response in use describes 20 EC2 instances, in about 300 kB.
+const RESPONSE_BYTES_MAX: usize = 8 << 20;
+
+/// How much of a response an error message quotes.
+const QUOTE_CHARS_MAX: usize = 300;
+
+/// An HTTP client.
+#[derive(Debug, Clone)]
+pub(super) struct Http(reqwest::Client);
+
+impl Http {
+    /// Trusts the CAs in `ca_file`, or else those of the system.
+    pub(super) fn new(proxy: Option<&Proxy>, ca_file: Option<&Path>) -> Result<Self, String> {
+        let mut builder = builder(proxy.cloned());
+        if let Some(file) = ca_file {
+            let invalid = |reason: String| format!("{}: {reason}", file.display());
+            let pem = std::fs::read(file).map_err(|error| invalid(error.to_string()))?;
+            let certificates = Certificate::from_pem_bundle(&pem).map_err(|error| invalid(causes(&error)))?;
+            if certificates.is_empty() {
+                return Err(invalid("it contains no PEM certificate".to_owned()));
+            }
+            builder = builder.tls_certs_only(certificates);
+        }
+        builder.build().map(Self).map_err(|error| causes(&error))
+    }
+
+    /// Builds and sends a request.
+    pub(super) async fn call(
+        &self,
+        request: Builder,
+        body: impl Into<Bytes>,
+    ) -> Result<Response<Bytes>, String> {
+        self.send(request.body(body.into()).map_err(|error| error.to_string())?).await
+    }
+
+    /// Sends a request and reads the whole response.
+    pub(super) async fn send(&self, request: Request<Bytes>) -> Result<Response<Bytes>, String> {
+        // The rest of a URL may be secret.
+        let host = request.uri().host().unwrap_or_default().to_owned();
+        let failed = |error: reqwest::Error| format!("{host}: {}", causes(&error.without_url()));
+        let mut response = self.0.execute(request.try_into().map_err(failed)?).await.map_err(failed)?;
+        let mut body = Vec::new();
+        while let Some(chunk) = response.chunk().await.map_err(failed)? {
+            if body.len() + chunk.len() > RESPONSE_BYTES_MAX {
+                return Err(format!("{host}: the response is larger than {} MiB", RESPONSE_BYTES_MAX >> 20));
+            }
+            body.extend_from_slice(&chunk);
+        }
+        let mut complete = Response::new(Bytes::from(body));
+        *complete.status_mut() = response.status();
+        *complete.headers_mut() = std::mem::take(response.headers_mut());
+        Ok(complete)
+    }
 }
 
-/// Sends a request, and reads all of the answer.
-pub(super) async fn send(
-    client: &Client,
-    request: Builder,
-    body: Vec<u8>,
-) -> Result<(StatusCode, Vec<u8>), String> {
-    let request = request.body(Body::from(body)).map_err(|error| error.to_string())?;
-    let call = async {
-        let answer = client.send(request).await.map_err(|error| error.to_string())?;
-        let status = answer.status();
-        let body = answer.into_body().collect_bytes().await.map_err(|error| error.to_string())?;
-        Ok((status, body.to_vec()))
-    };
-    timeout(ANSWERS, call).await.unwrap_or_else(|_| Err("it does not answer".to_owned()))
+fn builder(proxy: Option<Proxy>) -> ClientBuilder {
+    #[expect(deprecated, reason = "it lacks post-quantum key exchange, for which rustls would need aws-lc")]
+    let provider = tokio_rustls::rustls::crypto::ring::default_provider();
+    // Fails only if a provider is installed already.
+    let _ = provider.install_default();
+    let builder = reqwest::Client::builder()
+        .user_agent(concat!("keelson-operator/", env!("CARGO_PKG_VERSION")))
+        .timeout(TIMEOUT)
+        .redirect(redirect::Policy::none())
+        .no_proxy();
+    let Some(proxy) = proxy else { return builder };
+    builder.proxy(reqwest::Proxy::custom(move |url| {
+        proxy.for_target(&url.as_str().parse().ok()?).map(|proxy| proxy.to_string())
+    }))
 }
 
-/// What people are told of an answer that is none.
-pub(super) fn refusal(status: StatusCode, words: &[u8]) -> String {
-    let words: String = String::from_utf8_lossy(words).chars().take(300).collect();
-    format!("it answers {status}: {words}")
+/// Checks a configured URL. Without a scheme it is `http`.
+pub(super) fn url(text: &str) -> Result<String, String> {
+    let url = if text.contains("://") { text.to_owned() } else { format!("http://{text}") };
+    match url.parse::<Uri>() {
+        Ok(uri) if matches!(uri.scheme_str(), Some("http" | "https")) => Ok(url),
+        Ok(_) => Err(format!("{text}: expected an http or https URL")),
+        Err(error) => Err(format!("{text}: {error}")),
+    }
+}
+
+/// Scheme and authority of a configured URL, without a trailing slash.
+pub(super) fn origin(text: &str) -> Result<String, String> {
+    let url = url(text)?;
+    Ok(url.split(['/', '?']).take(3).collect::<Vec<_>>().join("/"))
+}
+
+/// An error with its chain of causes.
+pub(super) fn causes(error: &dyn std::error::Error) -> String {
+    let mut text = error.to_string();
+    for cause in std::iter::successors(error.source(), |cause| cause.source()) {
+        let cause = cause.to_string();
+        if !text.contains(&cause) {
+            text = format!("{text}: {cause}");
+        }
+    }
+    text
+}
+
+/// The start of a text from another system, for an error message.
+pub(super) fn quote(text: &str) -> String {
+    text.chars().take(QUOTE_CHARS_MAX).collect()
+}
+
+/// The error message for an unexpected status.
+pub(super) fn refusal(status: StatusCode, body: &[u8]) -> String {
+    format!("it answers {status}: {}", quote(&String::from_utf8_lossy(body)))
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::io::{AsyncBufReadExt as _, BufReader};
+    use tokio::net::TcpListener;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn https_uses_the_proxy_unless_excepted() {
+        for (scheme, no_proxy, is_proxied) in
+            [("https", "", true), ("https", "hook.test", false), ("http", "", false)]
+        {
+            let proxy = TcpListener::bind("127.0.0.1:0").await.expect("a port");
+            let server = TcpListener::bind("127.0.0.1:0").await.expect("a port");
+            let [proxy_at, server_at] = [&proxy, &server].map(|it| it.local_addr().expect("bound"));
+            let environment = |name: &str| match name {
+                "HTTPS_PROXY" => Some(proxy_at.to_string()),
+                "NO_PROXY" => Some(no_proxy.to_owned()),
+                _ => None,
+            };
+            let builder = builder(Proxy::from_environment(&environment).expect("valid"));
+            // The name never reaches a resolver.
+            let http = Http(builder.resolve("hook.test", server_at).build().expect("a client"));
+            let target = format!("hook.test:{}", server_at.port());
+            let through_proxy = async {
+                let mut line = String::new();
+                let (stream, _) = proxy.accept().await.expect("a connection");
+                BufReader::new(stream).read_line(&mut line).await.expect("a request line");
+                line
+            };
+            tokio::select! {
+                biased;
+                line = through_proxy => assert!(is_proxied && line.starts_with(&format!("CONNECT {target} ")), "{line}"),
+                _ = server.accept() => assert!(!is_proxied, "{scheme} bypassed the proxy"),
+                result = http.call(Request::get(format!("{scheme}://{target}/")), "") => panic!("{result:?}"),
+            }
+        }
+    }
 }

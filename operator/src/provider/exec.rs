@@ -1,14 +1,20 @@
 //! A program that turns machines off. It gets the request as JSON on its standard input.
 //!
-//! It ends with 0 once the machine is gone, with 3 while that is under way, and with anything else if it cannot be; what it
-//! prints as an error is then told to people.
+//! It ends with 0 once the machine is gone, with 3 while that is under way, and with anything else if it cannot be; the end of
+//! its standard error is then reported.
+//!
+//! It runs in a process group of its own, which is killed if the program times out or the replica stops leading. Children that
+//! outlive a program that exited are neither killed nor waited for.
 
-use std::io::{Read as _, Write as _};
-use std::process::{Command, Stdio};
+use std::convert::Infallible;
+use std::process::Stdio;
 use std::time::Duration;
 
+use rustix::process::{Pid, Signal, kill_process_group};
 use serde::Deserialize;
-use tokio::time::{Instant, sleep};
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::process::{Child, ChildStderr, Command};
+use tokio::time::timeout;
 
 use super::Request;
 
@@ -18,8 +24,11 @@ const UNDER_WAY: i32 = 3;
 /// It is killed after that, and asked again later.
 const LASTS: Duration = Duration::from_secs(60);
 
-/// How often it is looked at.
-const LOOK: Duration = Duration::from_millis(50);
+/// How long standard error is still read after a failure. A leftover child may keep the pipe open indefinitely.
+const STDERR_GRACE: Duration = Duration::from_secs(1);
+
+/// How much of the end of standard error is kept.
+const STDERR_BYTES_MAX: usize = 800;
 
 /// Which program.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
@@ -32,37 +41,57 @@ pub struct Exec {
 impl Exec {
     pub(super) async fn ask(&self, request: &Request) -> Result<bool, String> {
         let (program, arguments) = self.command.split_first().ok_or("its command is empty")?;
-        let mut child = Command::new(program)
-            .args(arguments)
-            .stdin(Stdio::piped())
-            .stdout(Stdio::null())
-            .stderr(Stdio::piped())
-            .spawn()
-            .map_err(|error| format!("{program}: {error}"))?;
-        let text = serde_json::to_vec(request).expect("plain data");
-        // Far less than a pipe holds, so it does not wait; a program that does not read it may do without.
-        let _ = child.stdin.take().map(|mut input| input.write_all(&text));
-        let end = Instant::now() + LASTS;
-        let code = loop {
-            match child.try_wait() {
-                Ok(Some(status)) => break status.code(),
-                Ok(None) if Instant::now() < end => sleep(LOOK).await,
-                Ok(None) => {
-                    let _ = child.kill().and_then(|()| child.wait().map(drop));
-                    return Err(format!("{program} does not end"));
-                }
-                Err(error) => return Err(format!("{program}: {error}")),
-            }
+        let failed = |error: std::io::Error| format!("{program}: {error}");
+        let mut command = Command::new(program);
+        command.args(arguments).process_group(0);
+        command.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::piped());
+        let mut leader = GroupLeader(command.spawn().map_err(failed)?);
+        let mut stdin = leader.0.stdin.take().expect("it is piped");
+        let mut stderr = leader.0.stderr.take().expect("it is piped");
+        let mut tail = Vec::new();
+        let exchange = async {
+            let write = async move {
+                // A program need not read its input.
+                let _ = stdin.write_all(&serde_json::to_vec(request).expect("plain data")).await;
+            };
+            tokio::join!(write, read_tail(&mut stderr, &mut tail));
+            std::future::pending::<Infallible>().await
         };
-        match code {
-            Some(0) => Ok(true),
-            Some(UNDER_WAY) => Ok(false),
-            _ => {
-                let mut said = Vec::new();
-                // Without its words the code must do.
-                let _ = child.stderr.take().map(|error| error.take(1000).read_to_end(&mut said));
-                Err(format!("{program} ended with {code:?}: {}", String::from_utf8_lossy(&said).trim()))
-            }
+        let status = tokio::select! {
+            biased;
+            status = timeout(LASTS, leader.0.wait()) => status.ok().transpose().map_err(failed)?,
+            never = exchange => match never {},
+        };
+        drop(leader);
+        let outcome = match status.map(|status| (status.code(), status)) {
+            Some((Some(0), _)) => return Ok(true),
+            Some((Some(UNDER_WAY), _)) => return Ok(false),
+            Some((_, status)) => format!("failed ({status})"),
+            None => format!("was killed after {} s", LASTS.as_secs()),
+        };
+        let _ = timeout(STDERR_GRACE, read_tail(&mut stderr, &mut tail)).await;
+        Err(format!("{program} {outcome}: {}", String::from_utf8_lossy(&tail).trim()))
+    }
+}
+
+/// Kills its process group if it is dropped before it has exited.
+struct GroupLeader(Child);
+
+impl Drop for GroupLeader {
+    fn drop(&mut self) {
+        // There is an ID only until the process is reaped, so it cannot have been reused.
+        if let Some(group) = self.0.id().and_then(|id| Pid::from_raw(id.cast_signed())) {
+            // Fails only if the group is gone, or belongs to another user.
+            let _ = kill_process_group(group, Signal::KILL);
         }
+    }
+}
+
+/// Reads to the end of the stream, and keeps the last bytes. Can be cancelled and resumed.
+async fn read_tail(stderr: &mut ChildStderr, tail: &mut Vec<u8>) {
+    let mut buffer = vec![0; 8192];
+    while let Ok(len @ 1..) = stderr.read(&mut buffer).await {
+        tail.extend_from_slice(&buffer[..len]);
+        tail.drain(..tail.len().saturating_sub(STDERR_BYTES_MAX));
     }
 }

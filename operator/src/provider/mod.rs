@@ -10,7 +10,6 @@ mod gce;
 mod webhook;
 
 use std::collections::BTreeMap;
-use std::path::PathBuf;
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Node;
@@ -20,6 +19,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::json;
 
 use crate::api::{CauseKind, Machine, NodeDrain};
+use crate::proxy::Proxy;
 
 pub use ec2::Ec2;
 pub use exec::Exec;
@@ -103,9 +103,9 @@ pub struct Providers {
 
 /// How one is reached.
 enum Way {
-    Webhook { client: Client, path: String, secret_file: Option<PathBuf> },
-    Gce(gce::Reached),
-    Ec2(ec2::Reached),
+    Webhook(webhook::Reached),
+    Gce(Box<gce::Reached>),
+    Ec2(Box<ec2::Reached>),
     Exec(Exec),
     Annotate { client: Client, key: String, value: String },
 }
@@ -117,7 +117,7 @@ impl std::fmt::Debug for Providers {
 }
 
 impl Providers {
-    /// Those of the configuration; `client` is for annotations, `environment` says who asks a cloud.
+    /// Those of the configuration; `client` is for nodes; `environment` is the only source of credentials and proxy settings.
     ///
     /// # Errors
     /// What is wrong with one of them.
@@ -129,13 +129,14 @@ impl Providers {
         let mut by_name = BTreeMap::new();
         for (name, provider) in configured {
             let wrong = |reason| format!("provider {name}: {reason}");
+            let proxy = Proxy::from_environment(environment).map_err(wrong)?;
+            let proxy = proxy.as_ref();
             let way = match provider {
-                Provider::Webhook(Webhook { url, ca_file, secret_file }) => {
-                    let (client, path) = call::reach(&url, ca_file.as_ref()).map_err(wrong)?;
-                    Way::Webhook { client, path, secret_file }
+                Provider::Webhook(webhook) => Way::Webhook(webhook.reach(proxy).map_err(wrong)?),
+                Provider::Gce(gce) => Way::Gce(Box::new(gce.reach(environment, proxy).map_err(wrong)?)),
+                Provider::Ec2(ec2) => {
+                    Way::Ec2(Box::new(ec2.reach(client, environment, proxy).map_err(wrong)?))
                 }
-                Provider::Gce(gce) => Way::Gce(gce.reach().map_err(wrong)?),
-                Provider::Ec2(ec2) => Way::Ec2(ec2.reach(environment).map_err(wrong)?),
                 Provider::Exec(exec) => Way::Exec(exec),
                 Provider::Annotate { key, value } => Way::Annotate { client: client.clone(), key, value },
             };
@@ -147,8 +148,7 @@ impl Providers {
     /// One more: a webhook that is reached in another way.
     #[must_use]
     pub fn and_webhook(mut self, name: &str, client: Client) -> Self {
-        let way = Way::Webhook { client, path: "/".to_owned(), secret_file: None };
-        self.by_name.insert(name.to_owned(), way);
+        self.by_name.insert(name.to_owned(), Way::Webhook(webhook::Reached::through(client)));
         self
     }
 
@@ -159,15 +159,9 @@ impl Providers {
     pub async fn ask(&self, name: &str, request: &Request, now: Timestamp) -> Result<bool, String> {
         match self.by_name.get(name) {
             None => Err("the operator's configuration does not name it".to_owned()),
-            Some(Way::Webhook { client, path, secret_file }) => {
-                let secret = secret_file.as_ref().map(|file| {
-                    // Read each time, so that it can be changed.
-                    std::fs::read(file).map_err(|error| format!("{}: {error}", file.display()))
-                });
-                webhook::post(client, path, request, secret.transpose()?.as_deref()).await
-            }
-            Some(Way::Gce(gce)) => gce.ask(request).await,
-            Some(Way::Ec2(ec2)) => ec2.ask(request, now).await,
+            Some(Way::Webhook(webhook)) => webhook.ask(request).await,
+            Some(Way::Gce(gce)) => gce.ask(request, now).await,
+            Some(Way::Ec2(ec2)) => ec2.ask(request).await,
             Some(Way::Exec(exec)) => exec.ask(request).await,
             Some(Way::Annotate { .. }) if !request.has_node => Ok(true),
             Some(Way::Annotate { client, key, value }) => {

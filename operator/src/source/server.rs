@@ -15,6 +15,7 @@ use serde::de::DeserializeOwned;
 use crate::api::{NodeDrain, NodeMigration, NodePolicy};
 use crate::cluster::{Cluster, Sums, Workload};
 use crate::error::Error;
+use crate::proxy::{self, Proxy, process_environment};
 
 /// Objects asked for at once.
 const PAGE: u32 = 500;
@@ -33,6 +34,12 @@ pub async fn connect(context: Option<&str>) -> Result<Client, Error> {
             Config::from_kubeconfig(&options).await.map_err(|error| unknown(&error))?
         }
     };
+    // kube sends loopback through the proxy too, and reads NO_PROXY more narrowly than kubectl. A `proxy-url` stays as it is.
+    let from_environment = proxy::configured(&process_environment).and_then(|url| url.parse().ok());
+    if config.proxy_url.is_some() && config.proxy_url == from_environment {
+        let proxy = Proxy::from_environment(&process_environment).map_err(Error::Configuration)?;
+        config.proxy_url = proxy.and_then(|proxy| proxy.for_target(&config.cluster_url));
+    }
     // It would try a refused eviction again for minutes. Whoever asks decides on that.
     config.default_retry = false;
     Client::try_from(config).map_err(|error| unknown(&error))

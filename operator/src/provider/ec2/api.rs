@@ -1,75 +1,226 @@
-//! Calls to Amazon's services: a form goes there, XML comes back.
+//! The actions of EC2 and Auto Scaling that are used: a signed form is sent, XML comes back.
 
-use http::{Method, StatusCode, Uri};
-use jiff::Timestamp;
+use std::fmt;
 
-use super::sign::{Credentials, FORM, sign};
-use crate::provider::call;
+use bytes::Bytes;
+use http::{StatusCode, Uri};
+use reqsign::Signer;
+use reqsign::aws::Credential;
+use reqsign::hash::hex_sha256;
+use serde::Deserialize;
+use serde::de::{DeserializeOwned, IgnoredAny};
 
-/// A service, and the version of its API.
-#[derive(Clone, Copy)]
-pub(super) struct Service {
-    name: &'static str,
-    version: &'static str,
-}
-
-pub(super) const COMPUTE: Service = Service { name: "ec2", version: "2016-11-15" };
-pub(super) const GROUPS: Service = Service { name: "autoscaling", version: "2011-01-01" };
-pub(super) const IDENTITY: Service = Service { name: "sts", version: "2011-06-15" };
+use super::credentials::Credentials;
+use crate::provider::Environment;
+use crate::provider::call::{self, Http};
 
 /// The services of one region.
 pub(super) struct Api {
-    pub(super) region: String,
-    /// Takes the place of all of their addresses.
-    pub(super) endpoint: Option<String>,
+    http: Http,
+    credential_source: &'static str,
+    compute: Service,
+    groups: Service,
 }
 
-impl Api {
-    /// Calls an action. Without `who` the call is not signed.
-    pub(super) async fn call(
-        &self,
-        service: Service,
-        action: &str,
-        parameters: &[(&str, &str)],
-        who: Option<&Credentials>,
-        now: Timestamp,
-    ) -> Result<String, String> {
-        let suffix = if self.region.starts_with("cn-") { ".cn" } else { "" };
-        let usual = || format!("https://{}.{}.amazonaws.com{suffix}", service.name, self.region);
-        let url = self.endpoint.clone().unwrap_or_else(usual);
-        let host = url.parse::<Uri>().ok().and_then(|uri| Some(uri.authority()?.to_string()));
-        let host = host.ok_or_else(|| format!("{url} has no host"))?;
-        let mut form = format!("Action={action}&Version={}", service.version);
-        for (name, value) in parameters {
-            form += &format!("&{name}={}", escape(value));
-        }
-        let mut post = http::Request::builder().method(Method::POST).uri("/");
-        match who {
-            Some(who) => {
-                for (name, value) in sign(who, &host, &self.region, service.name, &form, now) {
-                    post = post.header(name, value);
-                }
-            }
-            None => post = post.header("content-type", FORM),
-        }
-        let (client, _) = call::reach(&url, None)?;
-        match call::send(&client, post, form.into_bytes()).await? {
-            (StatusCode::OK, body) => Ok(String::from_utf8_lossy(&body).into_owned()),
-            (status, words) => Err(format!("{action}: {}", call::refusal(status, &words))),
-        }
+struct Service {
+    url: Uri,
+    version: &'static str,
+    signer: Signer<Credential>,
+}
+
+/// A failed action.
+pub(super) struct Failure {
+    /// The error code of AWS; empty if there was none.
+    pub(super) code: String,
+    message: String,
+}
+
+impl fmt::Display for Failure {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.message)
     }
 }
 
-/// The content of the first element of that name. Amazon's answers have no attributes where this looks.
-pub(super) fn element<'a>(xml: &'a str, name: &str) -> Option<&'a str> {
-    let (_, rest) = xml.split_once(&format!("<{name}>"))?;
-    rest.split_once(&format!("</{name}>")).map(|(content, _)| content)
+impl From<Failure> for String {
+    fn from(failure: Failure) -> Self {
+        failure.message
+    }
 }
 
-fn escape(text: &str) -> String {
-    let byte = |byte: u8| match byte {
-        b'A'..=b'Z' | b'a'..=b'z' | b'0'..=b'9' | b'-' | b'.' | b'_' | b'~' => char::from(byte).to_string(),
-        _ => format!("%{byte:02X}"),
-    };
-    text.bytes().map(byte).collect()
+impl Api {
+    /// `endpoint` replaces the addresses of all services.
+    pub(super) fn new(
+        http: Http,
+        region: &str,
+        endpoint: Option<&str>,
+        environment: Environment<'_>,
+    ) -> Result<Self, String> {
+        let parse =
+            |origin: &str| format!("{origin}/").parse::<Uri>().map_err(|error| format!("{origin}: {error}"));
+        let endpoint = endpoint.map(|url| parse(&call::origin(url)?)).transpose()?;
+        let credentials = Credentials::new(environment, &http, region, endpoint.as_ref())?;
+        let service = |name: &str, version| {
+            let suffix = if region.starts_with("cn-") { ".cn" } else { "" };
+            let url = match &endpoint {
+                Some(url) => url.clone(),
+                None => parse(&format!("https://{name}.{region}.amazonaws.com{suffix}"))?,
+            };
+            Ok::<_, String>(Service { url, version, signer: credentials.signer(name, region) })
+        };
+        let (compute, groups) = (service("ec2", "2016-11-15")?, service("autoscaling", "2011-01-01")?);
+        Ok(Self { http, credential_source: credentials.source, compute, groups })
+    }
+
+    /// Terminates an instance. Returns its state.
+    pub(super) async fn terminate(&self, id: &str) -> Result<Option<String>, Failure> {
+        let response: Instances =
+            self.call(&self.compute, "TerminateInstances", &[("InstanceId.1", id)]).await?;
+        Ok(response.states().next())
+    }
+
+    /// The states of those instances that are visible. A filter, unlike a list of IDs, does not fail for the others.
+    pub(super) async fn states(&self, ids: &[impl AsRef<str>]) -> Result<Vec<String>, Failure> {
+        let names: Vec<String> = (1..=ids.len()).map(|number| format!("Filter.1.Value.{number}")).collect();
+        let mut parameters = vec![("Filter.1.Name", "instance-id")];
+        parameters.extend(names.iter().map(String::as_str).zip(ids.iter().map(AsRef::as_ref)));
+        let response: Reservations = self.call(&self.compute, "DescribeInstances", &parameters).await?;
+        Ok(response.reservation_set.item.into_iter().flat_map(Instances::states).collect())
+    }
+
+    /// The lifecycle state of an instance in its Auto Scaling group; `None` if it is in no group.
+    pub(super) async fn lifecycle_state(&self, id: &str) -> Result<Option<String>, Failure> {
+        let response: GroupResponse =
+            self.call(&self.groups, "DescribeAutoScalingInstances", &[("InstanceIds.member.1", id)]).await?;
+        let members = response.describe_auto_scaling_instances_result.auto_scaling_instances.member;
+        Ok(members.into_iter().next().map(|member| member.lifecycle_state))
+    }
+
+    /// Terminates an instance and lowers the desired capacity of its group.
+    pub(super) async fn shrink_group(&self, id: &str) -> Result<(), Failure> {
+        let parameters = [("InstanceId", id), ("ShouldDecrementDesiredCapacity", "true")];
+        self.call::<IgnoredAny>(&self.groups, "TerminateInstanceInAutoScalingGroup", &parameters)
+            .await
+            .map(drop)
+    }
+
+    async fn call<T: DeserializeOwned>(
+        &self,
+        service: &Service,
+        action: &str,
+        parameters: &[(&str, &str)],
+    ) -> Result<T, Failure> {
+        let failed = |reason: String| Failure { code: String::new(), message: format!("{action}: {reason}") };
+        let form = form_urlencoded::Serializer::new(String::new())
+            .extend_pairs([("Action", action), ("Version", service.version)])
+            .extend_pairs(parameters)
+            .finish();
+        let request = http::Request::post(&service.url)
+            .header("content-type", "application/x-www-form-urlencoded")
+            // Without it the library leaves the body unsigned, which only S3 accepts.
+            .header("x-amz-content-sha256", hex_sha256(form.as_bytes()))
+            .body(Bytes::from(form));
+        let (mut head, body) = request.map_err(|error| failed(error.to_string()))?.into_parts();
+        service.signer.sign(&mut head, None).await.map_err(|error| {
+            failed(format!(
+                "no credentials from {}: {}",
+                self.credential_source,
+                call::quote(&call::causes(&error))
+            ))
+        })?;
+        let response = self.http.send(http::Request::from_parts(head, body)).await.map_err(failed)?;
+        let text = String::from_utf8_lossy(response.body());
+        if response.status() == StatusCode::OK {
+            return quick_xml::de::from_str(&text)
+                .map_err(|error| failed(format!("unexpected response: {error}")));
+        }
+        Err(match quick_xml::de::from_str(&text).ok().and_then(ErrorResponse::first) {
+            Some(Error { code, message }) => {
+                let failure = failed(call::quote(&format!("{code}: {message}")));
+                Failure { code, ..failure }
+            }
+            None => failed(call::refusal(response.status(), response.body())),
+        })
+    }
+}
+
+#[derive(Deserialize)]
+struct List<T> {
+    #[serde(default = "Vec::new")]
+    item: Vec<T>,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct Reservations {
+    reservation_set: List<Instances>,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct Instances {
+    instances_set: List<Instance>,
+}
+
+impl Instances {
+    fn states(self) -> impl Iterator<Item = String> {
+        self.instances_set.item.into_iter().map(|instance| instance.state.name)
+    }
+}
+
+#[derive(Deserialize)]
+struct Instance {
+    #[serde(rename = "instanceState", alias = "currentState")]
+    state: State,
+}
+
+#[derive(Deserialize)]
+struct State {
+    name: String,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct GroupResponse {
+    describe_auto_scaling_instances_result: GroupResult,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct GroupResult {
+    auto_scaling_instances: Members,
+}
+
+#[derive(Deserialize)]
+struct Members {
+    #[serde(default)]
+    member: Vec<Member>,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct Member {
+    lifecycle_state: String,
+}
+
+/// EC2 wraps its errors in `Errors`; Auto Scaling does not.
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct ErrorResponse {
+    errors: Option<Box<Self>>,
+    #[serde(default)]
+    error: Vec<Error>,
+}
+
+impl ErrorResponse {
+    fn first(self) -> Option<Error> {
+        self.errors.map_or(self.error, |wrapped| wrapped.error).into_iter().next()
+    }
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct Error {
+    code: String,
+    #[serde(default)]
+    message: String,
 }

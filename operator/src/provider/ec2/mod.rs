@@ -4,19 +4,27 @@
 //! Auto Scaling group replaces what is gone. A machine that is not to be replaced is terminated through its group, which then
 //! gets smaller: once, since the group says whether that is under way.
 //!
-//! Who asks needs `ec2:TerminateInstances`, and to make groups smaller `autoscaling:DescribeAutoScalingInstances` and
-//! `autoscaling:TerminateInstanceInAutoScalingGroup`.
+//! About an hour after its termination an instance disappears from the API. It then looks like one in another account or
+//! region: not found, or, under a policy that is scoped by tags, not authorized. So an invisible instance counts as gone only if
+//! its node is not ready and the same credentials see other machines of the cluster.
 
 mod api;
-mod identity;
-mod sign;
+mod credentials;
 
-use jiff::Timestamp;
+use k8s_openapi::api::core::v1 as core;
+use kube::Client;
+use kube::api::ListParams;
 use serde::Deserialize;
+use tokio::time::timeout;
 
+use super::call::{self, Http};
 use super::{Environment, Request};
-use api::{Api, COMPUTE, GROUPS, element};
-use identity::Identity;
+use crate::cluster::Node;
+use crate::proxy::Proxy;
+use api::Api;
+
+/// How many other nodes are looked up to check the account.
+const PEERS_MAX: usize = 20;
 
 /// Where the API is.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
@@ -28,52 +36,116 @@ pub struct Ec2 {
     pub endpoint: Option<String>,
 }
 
-/// The API, and who asks.
+/// The API, and the cluster's nodes.
 pub(super) struct Reached {
     api: Api,
-    identity: Identity,
+    region: String,
+    nodes: kube::Api<core::Node>,
 }
 
 impl Ec2 {
-    pub(super) fn reach(self, environment: Environment<'_>) -> Result<Reached, String> {
+    pub(super) fn reach(
+        self,
+        client: &Client,
+        environment: Environment<'_>,
+        proxy: Option<&Proxy>,
+    ) -> Result<Reached, String> {
         let region = self.region.or_else(|| environment("AWS_REGION"));
         let region = region.ok_or("no region is configured, and AWS_REGION is not set")?;
-        Ok(Reached { api: Api { region, endpoint: self.endpoint }, identity: Identity::new(environment)? })
+        if region.is_empty() || !region.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-') {
+            return Err(format!("{region:?} is not a region; expected a name like eu-west-1"));
+        }
+        let api = Api::new(Http::new(proxy, None)?, &region, self.endpoint.as_deref(), environment)?;
+        Ok(Reached { api, region, nodes: kube::Api::all(client.clone()) })
     }
 }
 
 impl Reached {
     /// `true` once the machine is gone.
-    pub(super) async fn ask(&self, request: &Request, now: Timestamp) -> Result<bool, String> {
-        let id = request.provider_id.rsplit('/').next().unwrap_or_default();
-        if !request.provider_id.starts_with("aws://") || !id.starts_with("i-") {
-            return Err(format!("{:?} is no instance of EC2", request.provider_id));
-        }
-        let who = self.identity.credentials(&self.api, now).await?;
-        let call = async |service, action, parameters: &[(&str, &str)]| {
-            self.api.call(service, action, parameters, Some(&who), now).await
-        };
+    pub(super) async fn ask(&self, request: &Request) -> Result<bool, String> {
+        let id = self.instance_id(&request.provider_id)?;
         if !request.replace {
-            let found = call(GROUPS, "DescribeAutoScalingInstances", &[("InstanceIds.member.1", id)]).await?;
-            match element(&found, "LifecycleState") {
+            match self.api.lifecycle_state(id).await? {
                 Some(state) if state.starts_with("Terminat") => return Ok(false),
-                Some(_) => {
-                    let smaller = [("InstanceId", id), ("ShouldDecrementDesiredCapacity", "true")];
-                    call(GROUPS, "TerminateInstanceInAutoScalingGroup", &smaller).await?;
-                    return Ok(false);
-                }
+                Some(_) => return Ok(self.api.shrink_group(id).await.map(|()| false)?),
                 // Of no group, or not any more.
                 None => {}
             }
         }
-        match call(COMPUTE, "TerminateInstances", &[("InstanceId.1", id)]).await {
-            Ok(answer) => {
-                let state = element(&answer, "currentState").and_then(|state| element(state, "name"));
-                Ok(state == Some("terminated"))
-            }
-            // It was terminated an hour ago.
-            Err(reason) if reason.contains("InvalidInstanceID.NotFound") => Ok(true),
-            Err(reason) => Err(reason),
+        let failure = match self.api.terminate(id).await {
+            Ok(state) => return Ok(state.as_deref() == Some("terminated")),
+            Err(failure) => failure,
+        };
+        if !matches!(failure.code.as_str(), "InvalidInstanceID.NotFound" | "UnauthorizedOperation") {
+            return Err(failure.into());
         }
+        let states = self.api.states(&[id]).await.map_err(|other| format!("{other}; after {failure}"))?;
+        match states.first().map(String::as_str) {
+            Some("terminated") => Ok(true),
+            Some("shutting-down") => Ok(false),
+            Some(_) => Err(failure.into()),
+            None => self.confirm_gone(request).await.map(|()| true).map_err(|reason| {
+                format!("{id} is not visible in {}, but may still be running: {reason}", self.region)
+            }),
+        }
+    }
+
+    /// Checks that an invisible instance is not simply in another account.
+    async fn confirm_gone(&self, request: &Request) -> Result<(), String> {
+        const CHECK: &str =
+            "check the provider's account and region, or delete the node if its machine is gone";
+        let (node, peers) = timeout(call::TIMEOUT, self.read_nodes(request))
+            .await
+            .map_err(|_| "reading nodes timed out")?
+            .map_err(|error| format!("cannot read nodes: {error}"))?;
+        match node {
+            // Nothing is left to delete by mistake.
+            None if peers.is_empty() => Ok(()),
+            Some(node) if node.is_ready() => Err(format!("its node is ready; {CHECK}")),
+            Some(_) if peers.is_empty() => Err(format!("there is no other ready node to compare with; {CHECK}")),
+            _ if self.api.states(&peers).await?.is_empty() => {
+                Err("the cluster's other instances are not visible either; check the provider's account and region".to_owned())
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// The node of the machine, and the instance IDs of other ready nodes in the region.
+    async fn read_nodes(&self, request: &Request) -> kube::Result<(Option<Node>, Vec<String>)> {
+        let is_meant = |node: &Node| node.provider_id.as_ref() == Some(&request.provider_id);
+        let node = self.nodes.get_opt(&request.node).await?.map(Node::from).filter(is_meant);
+        let mut peers = Vec::new();
+        let mut params = ListParams::default().limit(100);
+        loop {
+            let page = self.nodes.list(&params).await?;
+            let others = page.items.into_iter().map(Node::from).filter(|it| it.is_ready() && !is_meant(it));
+            peers.extend(others.filter_map(|it| self.instance_id(&it.provider_id?).ok().map(str::to_owned)));
+            match page.metadata.continue_ {
+                Some(token) if !token.is_empty() && peers.len() < PEERS_MAX => {
+                    params = params.continue_token(&token)
+                }
+                _ => break,
+            }
+        }
+        peers.truncate(PEERS_MAX);
+        Ok((node, peers))
+    }
+
+    /// The ID in `aws:///ZONE/ID`, if that zone is in the region. The zone may be missing.
+    fn instance_id<'a>(&self, provider_id: &'a str) -> Result<&'a str, String> {
+        let mut parts = provider_id.strip_prefix("aws://").unwrap_or_default().rsplit('/');
+        let (id, zone) = (parts.next().unwrap_or_default(), parts.next().unwrap_or_default());
+        // Filters take `*` and `?` as wildcards.
+        if !id.strip_prefix("i-").is_some_and(|rest| rest.bytes().all(|byte| byte.is_ascii_alphanumeric())) {
+            return Err(format!("{provider_id:?} is no instance of EC2"));
+        }
+        let region = &self.region;
+        let rest = zone.strip_prefix(region.as_str());
+        if !zone.is_empty() && rest.is_none_or(|rest| rest.starts_with(|next: char| next.is_ascii_digit())) {
+            return Err(format!(
+                "{id} is in zone {zone}, but the provider's region is {region}; configure its region"
+            ));
+        }
+        Ok(id)
     }
 }

@@ -1,0 +1,199 @@
+//! Google Compute Engine: replaces or deletes the instance of a node.
+//!
+//! | instance | to be replaced | request |
+//! | --- | --- | --- |
+//! | in a managed group | yes | the group's `recreateInstances`, which applies its current template |
+//! | in a managed group | no | the group's `deleteInstances`, which shrinks it |
+//! | in no group | either | `instances.delete` |
+//!
+//! Each returns an operation, which is polled once per call. A group's operation is done as soon as the work is scheduled, so
+//! only the instance shows that the machine is gone: it is missing, or a newer one has its name.
+//!
+//! The first request ID is the drain's key, and the API runs each ID once: after a restart the same request finds the same
+//! operation. That also holds for a failed one, so a retry after a failure takes the next ID of a fixed sequence.
+
+mod api;
+mod credentials;
+
+use std::collections::BTreeMap;
+use std::sync::Mutex;
+
+use http::Method;
+use jiff::{SignedDuration, Timestamp};
+use serde::Deserialize;
+use serde_json::json;
+use xxhash_rust::xxh3::xxh3_64;
+
+use super::call::{self, Http};
+use super::{Environment, Request};
+use crate::proxy::Proxy;
+use api::{Api, Group, Instance, Operation, is_segment};
+use credentials::Credentials;
+
+/// A drain can end without a last call, when its node comes back as a new machine. Its attempt is dropped after this long.
+const ATTEMPT_TTL: SignedDuration = SignedDuration::from_hours(24);
+
+/// Where the API is.
+#[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields, default)]
+pub struct Gce {
+    /// The Compute Engine API: another address for private access.
+    pub endpoint: String,
+    /// The metadata server, which says who asks.
+    pub metadata: String,
+}
+
+impl Default for Gce {
+    fn default() -> Self {
+        Self {
+            endpoint: "https://compute.googleapis.com".to_owned(),
+            metadata: "http://metadata.google.internal".to_owned(),
+        }
+    }
+}
+
+/// The API, and what is in progress there.
+pub(super) struct Reached {
+    api: Api,
+    /// By idempotency key, with the time of the last call.
+    attempts: Mutex<BTreeMap<String, (Attempt, Timestamp)>>,
+}
+
+#[derive(Clone, Default)]
+struct Attempt {
+    /// Operations that have failed before this one.
+    failures: u32,
+    /// The path of its operation, once the request has been accepted.
+    operation: Option<String>,
+}
+
+impl Gce {
+    pub(super) fn reach(
+        &self,
+        environment: Environment<'_>,
+        proxy: Option<&Proxy>,
+    ) -> Result<Reached, String> {
+        let api = Api {
+            http: Http::new(proxy, None)?,
+            origin: call::origin(&self.endpoint)?,
+            credentials: Credentials::new(&self.metadata, environment)?,
+        };
+        Ok(Reached { api, attempts: Mutex::default() })
+    }
+}
+
+impl Reached {
+    /// `true` once the machine is gone.
+    pub(super) async fn ask(&self, request: &Request, now: Timestamp) -> Result<bool, String> {
+        let attempts = || self.attempts.lock().expect("nothing panics while it is held");
+        let key = &request.idempotency_key;
+        let mut attempt = attempts().get(key).map(|(attempt, _)| attempt.clone()).unwrap_or_default();
+        let result = self.advance(request, &mut attempt).await;
+        let mut attempts = attempts();
+        attempts.retain(|other, (_, at)| other != key && now.duration_since(*at) < ATTEMPT_TTL);
+        if result != Ok(true) {
+            attempts.insert(key.clone(), (attempt, now));
+        }
+        result
+    }
+
+    async fn advance(&self, request: &Request, attempt: &mut Attempt) -> Result<bool, String> {
+        let place = Place::parse(&request.provider_id)?;
+        let Some(instance) = self.api.call::<Instance>(Method::GET, &place.path(), None).await? else {
+            return Ok(true);
+        };
+        let since: Option<Timestamp> = request.since.parse().ok();
+        if since.is_some() && instance.creation_timestamp > since {
+            return Ok(true);
+        }
+        let operation = match &attempt.operation {
+            Some(path) => self.api.call::<Operation>(Method::GET, path, None).await?,
+            None if instance.status == "STOPPING" => None,
+            None => self.start(request, &place, instance.group(), attempt).await?,
+        };
+        // Operations expire. The next call starts from the state of the instance.
+        let Some(operation) = operation else {
+            attempt.operation = None;
+            return Ok(false);
+        };
+        match operation.result() {
+            None => Ok(false),
+            // The API does not promise that a recreated instance has a new creation time.
+            Some(Ok(())) => Ok(request.replace
+                && instance.group().is_some()
+                && operation.insert_time.is_some()
+                && instance.last_start_timestamp > operation.insert_time),
+            Some(Err(reason)) => {
+                *attempt = Attempt { failures: attempt.failures + 1, operation: None };
+                Err(reason)
+            }
+        }
+    }
+
+    /// Sends the request that ends the machine. `None` if the instance has disappeared in the meantime.
+    async fn start(
+        &self,
+        request: &Request,
+        place: &Place<'_>,
+        group: Option<Group<'_>>,
+        attempt: &mut Attempt,
+    ) -> Result<Option<Operation>, String> {
+        let id = request_id(&request.idempotency_key, attempt.failures);
+        let (scope, operation): (String, Option<Operation>) = match group {
+            Some(Group { scope, name }) => {
+                let verb = if request.replace { "recreateInstances" } else { "deleteInstances" };
+                let path = format!("{scope}/instanceGroupManagers/{name}/{verb}?requestId={id}");
+                let body = json!({ "instances": [format!("zones/{}/instances/{}", place.zone, place.name)] });
+                let operation = self.api.call(Method::POST, &path, Some(body)).await?.ok_or_else(|| {
+                    format!(
+                        "group {name} does not exist; remove the metadata entry created-by from {}",
+                        place.name
+                    )
+                })?;
+                (scope.to_owned(), Some(operation))
+            }
+            None => {
+                let path = format!("{}?requestId={id}", place.path());
+                (place.scope(), self.api.call(Method::DELETE, &path, None).await?)
+            }
+        };
+        attempt.operation = operation.as_ref().map(|it| format!("{scope}/operations/{}", it.name));
+        Ok(operation)
+    }
+}
+
+/// The key, which is a UUID; after failures, with other digits in its last group.
+fn request_id(key: &str, failures: u32) -> String {
+    if failures == 0 {
+        return key.to_owned();
+    }
+    let prefix = key.rsplit_once('-').map_or(key, |(prefix, _)| prefix);
+    format!("{prefix}-{:012x}", xxh3_64(format!("{key}/{failures}").as_bytes()) >> 16)
+}
+
+/// An instance, as in `gce://project/zone/name`.
+struct Place<'a> {
+    project: &'a str,
+    zone: &'a str,
+    name: &'a str,
+}
+
+impl<'a> Place<'a> {
+    fn parse(provider_id: &'a str) -> Result<Self, String> {
+        let parts: Vec<&str> = provider_id.strip_prefix("gce://").unwrap_or_default().split('/').collect();
+        match parts[..] {
+            [project, zone, name] if parts.iter().all(|part| is_segment(part)) => {
+                Ok(Self { project, zone, name })
+            }
+            _ => Err(format!("{provider_id:?} is no instance of Compute Engine")),
+        }
+    }
+
+    fn scope(&self) -> String {
+        format!("projects/{}/zones/{}", self.project, self.zone)
+    }
+
+    fn path(&self) -> String {
+        format!("{}/instances/{}", self.scope(), self.name)
+    }
+}
