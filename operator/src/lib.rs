@@ -16,6 +16,7 @@ pub mod drain;
 pub mod drive;
 mod error;
 mod error_budget;
+mod events;
 pub mod eviction;
 pub mod hands;
 pub mod lease;

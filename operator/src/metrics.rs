@@ -1,10 +1,10 @@
 //! What monitoring reads: counts of what was done, and how the pools stand. No node or pod has a series of its own.
 
-use std::cell::{Cell, RefCell};
-use std::collections::BTreeMap;
-use std::fmt::Write as _;
+use std::cell::RefCell;
 
 use jiff::{SignedDuration, Timestamp};
+use prometheus::core::Collector;
+use prometheus::{IntCounterVec, IntGauge, IntGaugeVec, Opts, Registry, TextEncoder};
 
 use crate::api::{NodeDrain, NodeDrainStatus, Phase};
 use crate::drain::Action;
@@ -13,69 +13,128 @@ use crate::plan::{Plan, Turn};
 
 const HOUR: SignedDuration = SignedDuration::from_hours(1);
 
-/// Series by name and labels.
-type Series = BTreeMap<(&'static str, String), i64>;
+/// The label values of a metric without labels. As a vector it has no series until it is set.
+const UNLABELED: &[&str] = &[];
 
 /// All of them. What is counted since the start of the process is lost with it, as everywhere in Prometheus.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub struct Metrics {
-    counters: RefCell<Series>,
-    gauges: RefCell<Series>,
+    registry: Registry,
+    drains: IntCounterVec,
+    drain_seconds: IntCounterVec,
+    evictions: IntCounterVec,
+    forced_deletions: IntCounterVec,
+    /// 1 if this replica is the one that works.
+    leader: IntGauge,
+    plan: PlanGauges,
     /// When drains ended, with their policies: those of the last hour.
     recycled: RefCell<Vec<(Timestamp, String)>>,
-    /// Whether this replica is the one that works.
-    leads: Cell<bool>,
 }
 
-const HELP: [(&str, &str, &str); 13] = [
-    ("drains_total", "counter", "Drains that ended, by cause and result."),
-    ("drain_seconds_total", "counter", "Time that they took, from their turn to their end."),
-    ("evictions_total", "counter", "Evictions asked for, by what came of them."),
-    ("forced_deletions_total", "counter", "Pods deleted at a deadline, whatever disruption budgets said."),
-    ("pods_blocked", "gauge", "Pods that keep a node from going, by reason."),
-    ("nodes_due", "gauge", "Nodes that are to go and wait for their turn."),
-    ("nodes_blocked", "gauge", "Nodes that are to go and whose pods never would."),
-    ("nodes_draining", "gauge", "Nodes that go."),
-    ("nodes_expiring", "gauge", "Nodes that are due within an hour."),
-    ("nodes_recycled", "gauge", "Nodes that were replaced within the last hour."),
-    (
-        "next_deadline_seconds",
-        "gauge",
-        "Time until the next machine is taken away that has not been drained.",
-    ),
-    ("leader", "gauge", "1 on the replica that works."),
-    ("last_plan_timestamp_seconds", "gauge", "When the cluster was looked at last."),
-];
+/// The state of the last plan. Each plan replaces all series.
+#[derive(Debug)]
+struct PlanGauges {
+    pods_blocked: IntGaugeVec,
+    due: IntGaugeVec,
+    blocked: IntGaugeVec,
+    draining: IntGaugeVec,
+    expiring: IntGaugeVec,
+    recycled: IntGaugeVec,
+    next_deadline: IntGaugeVec,
+    planned_at: IntGaugeVec,
+}
 
-fn label(name: &str, value: &str) -> String {
-    let value = value.replace('\\', r"\\").replace('"', "\\\"").replace('\n', r"\n");
-    format!("{name}=\"{value}\"")
+impl PlanGauges {
+    fn reset(&self) {
+        let Self { pods_blocked, due, blocked, draining, expiring, recycled, next_deadline, planned_at } =
+            self;
+        for gauge in [pods_blocked, due, blocked, draining, expiring, recycled, next_deadline, planned_at] {
+            gauge.reset();
+        }
+    }
+}
+
+impl Default for Metrics {
+    fn default() -> Self {
+        let registry = Registry::new();
+        let counter =
+            |name, labels: &[&str], help| register(&registry, IntCounterVec::new(opts(name, help), labels));
+        let gauge =
+            |name, labels: &[&str], help| register(&registry, IntGaugeVec::new(opts(name, help), labels));
+        let pool = |name, help| gauge(name, &["policy"], help);
+        Self {
+            drains: counter("drains_total", &["cause", "result"], "Drains that ended, by cause and result."),
+            drain_seconds: counter(
+                "drain_seconds_total",
+                &["cause", "result"],
+                "Time that they took, from their turn to their end.",
+            ),
+            evictions: counter("evictions_total", &["result"], "Evictions asked for, by what came of them."),
+            forced_deletions: counter(
+                "forced_deletions_total",
+                &["result"],
+                "Pods deleted at a deadline, whatever disruption budgets said.",
+            ),
+            leader: register(&registry, IntGauge::with_opts(opts("leader", "1 on the replica that works."))),
+            plan: PlanGauges {
+                pods_blocked: gauge(
+                    "pods_blocked",
+                    &["class"],
+                    "Pods that keep a node from going, by reason.",
+                ),
+                due: pool("nodes_due", "Nodes that are to go and wait for their turn."),
+                blocked: pool("nodes_blocked", "Nodes that are to go and whose pods never would."),
+                draining: pool("nodes_draining", "Nodes that go."),
+                expiring: pool("nodes_expiring", "Nodes that are due within an hour."),
+                recycled: pool("nodes_recycled", "Nodes that were replaced within the last hour."),
+                next_deadline: gauge(
+                    "next_deadline_seconds",
+                    &[],
+                    "Time until the next machine is taken away that has not been drained.",
+                ),
+                planned_at: gauge("last_plan_timestamp_seconds", &[], "When the cluster was looked at last."),
+            },
+            recycled: RefCell::default(),
+            registry,
+        }
+    }
+}
+
+fn opts(name: &str, help: &str) -> Opts {
+    Opts::new(name, help).namespace("keelson_operator")
+}
+
+fn register<M: Collector + Clone + 'static>(registry: &Registry, metric: prometheus::Result<M>) -> M {
+    let metric = metric.expect("its name and labels are valid");
+    registry.register(Box::new(metric.clone())).expect("its name is unique");
+    metric
+}
+
+fn encode(registry: &Registry) -> String {
+    TextEncoder::new().encode_to_string(&registry.gather()).expect("a registry gathers only valid families")
 }
 
 /// What each scope has left, and its name.
 pub(crate) fn error_budgets(left: impl Iterator<Item = (String, u32)>) -> String {
-    let series = left
-        .map(|(scope, left)| format!("keelson_operator_error_budget{{{}}} {left}\n", label("scope", &scope)));
-    let series: String = series.collect();
-    let head = "# HELP keelson_operator_error_budget Errors in a row that are still forgiven; at 0 it is asked seldom.\n\
-                # TYPE keelson_operator_error_budget gauge\n";
-    if series.is_empty() { series } else { head.to_owned() + &series }
+    let registry = Registry::new();
+    let opts = opts("error_budget", "Errors in a row that are still forgiven; at 0 it is asked seldom.");
+    let gauge = register(&registry, IntGaugeVec::new(opts, &["scope"]));
+    for (scope, left) in left {
+        gauge.with_label_values(&[scope]).set(left.into());
+    }
+    encode(&registry)
 }
 
 impl Metrics {
     /// Whether this replica is the one that works.
     pub(crate) fn leads(&self) -> bool {
-        self.leads.get()
+        self.leader.get() == 1
     }
 
     /// Notes whether it is. What one that does not work any more knew of the pools is another one's to tell.
     pub(crate) fn lead(&self, does: bool) {
-        self.leads.set(does);
-        self.gauges.borrow_mut().clear();
-    }
-
-    fn count(&self, name: &'static str, labels: String, by: i64) {
-        *self.counters.borrow_mut().entry((name, labels)).or_default() += by;
+        self.leader.set(does.into());
+        self.plan.reset();
     }
 
     /// Notes what an action came to.
@@ -88,8 +147,8 @@ impl Metrics {
             Answer::Failed(_) => "failed",
         };
         match action {
-            Action::Evict(_) => self.count("evictions_total", label("result", result), 1),
-            Action::Delete(..) => self.count("forced_deletions_total", label("result", result), 1),
+            Action::Evict(_) => self.evictions.with_label_values(&[result]).inc(),
+            Action::Delete(..) => self.forced_deletions.with_label_values(&[result]).inc(),
             Action::Lock(_) | Action::Unlock(_) | Action::Remove => {}
         }
     }
@@ -102,11 +161,11 @@ impl Metrics {
         }
         let cause = drain.spec.causes.first().map(|cause| format!("{:?}", cause.kind)).unwrap_or_default();
         let result = format!("{:?}", progress.phase).to_lowercase();
-        let labels = format!("{},{}", label("cause", &cause), label("result", &result));
+        let labels = [cause, result];
         let lasted =
             progress.since.zip(progress.begun_at).map_or(0, |(to, from)| to.duration_since(from).as_secs());
-        self.count("drains_total", labels.clone(), 1);
-        self.count("drain_seconds_total", labels, lasted);
+        self.drains.with_label_values(&labels).inc();
+        self.drain_seconds.with_label_values(&labels).inc_by(lasted.try_into().unwrap_or(0));
         if let Some(at) = progress.since.filter(|_| progress.phase == Phase::Done) {
             self.recycled.borrow_mut().push((at, new.policy.clone().unwrap_or_default()));
         }
@@ -114,64 +173,94 @@ impl Metrics {
 
     /// Notes how all nodes stand.
     pub(crate) fn planned(&self, plan: &Plan, now: Timestamp) {
-        let mut gauges = Series::new();
-        let mut add =
-            |name: &'static str, labels: String, by: i64| *gauges.entry((name, labels)).or_default() += by;
+        let gauges = &self.plan;
+        gauges.reset();
         self.recycled.borrow_mut().retain(|(at, _)| now.duration_since(*at) < HOUR);
         for (_, policy) in self.recycled.borrow().iter() {
-            add("nodes_recycled", label("policy", policy), 1);
+            gauges.recycled.with_label_values(&[policy]).inc();
         }
         for node in &plan.nodes {
-            let policy = label("policy", node.policy.as_deref().unwrap_or_default());
-            let is = |wanted: bool| i64::from(wanted);
-            add("nodes_due", policy.clone(), is(matches!(node.turn, Turn::Now | Turn::Next { .. })));
-            add("nodes_blocked", policy.clone(), is(node.turn == Turn::Blocked));
-            add("nodes_draining", policy.clone(), is(matches!(node.turn, Turn::Running { .. })));
-            let expires = matches!(node.turn, Turn::Later { at } if at.duration_since(now) < HOUR);
-            add("nodes_expiring", policy, is(expires));
+            let policy = [node.policy.as_deref().unwrap_or_default()];
+            let count = |gauge: &IntGaugeVec, is: bool| gauge.with_label_values(&policy).add(is.into());
+            count(&gauges.due, matches!(node.turn, Turn::Now | Turn::Next { .. }));
+            count(&gauges.blocked, node.turn == Turn::Blocked);
+            count(&gauges.draining, matches!(node.turn, Turn::Running { .. }));
+            count(&gauges.expiring, matches!(node.turn, Turn::Later { at } if at.duration_since(now) < HOUR));
             if node.turn == Turn::Blocked {
                 for pod in node.pods.iter().filter(|pod| pod.fate.bars_node()) {
-                    add("pods_blocked", label("class", crate::text::word(pod.fate)), 1);
+                    gauges.pods_blocked.with_label_values(&[crate::text::word(pod.fate)]).inc();
                 }
             }
         }
         let waiting = plan.nodes.iter().filter(|node| !matches!(node.turn, Turn::Running { .. }));
         if let Some(next) = waiting.filter_map(|node| node.at_latest).min() {
-            add("next_deadline_seconds", String::new(), next.duration_since(now).as_secs());
+            gauges.next_deadline.with_label_values(UNLABELED).set(next.duration_since(now).as_secs());
         }
-        add("last_plan_timestamp_seconds", String::new(), now.as_second());
-        *self.gauges.borrow_mut() = gauges;
+        gauges.planned_at.with_label_values(UNLABELED).set(now.as_second());
     }
 
     /// All series, as Prometheus reads them.
     #[must_use]
     pub fn text(&self) -> String {
-        let mut series = self.gauges.borrow().clone();
-        series.extend(self.counters.borrow().clone());
-        series.insert(("leader", String::new()), i64::from(self.leads.get()));
-        let mut text = String::new();
-        for (name, kind, help) in HELP {
-            let mut of_name = series.iter().filter(|((key, _), _)| *key == name).peekable();
-            if of_name.peek().is_none() {
-                continue;
-            }
-            // Writing to a string does not fail.
-            let _ = writeln!(
-                text,
-                "# HELP keelson_operator_{name} {help}\n# TYPE keelson_operator_{name} {kind}"
-            );
-            for ((_, labels), value) in of_name {
-                let labels = if labels.is_empty() { String::new() } else { format!("{{{labels}}}") };
-                let _ = writeln!(text, "keelson_operator_{name}{labels} {value}");
-            }
-        }
-        text
+        encode(&self.registry)
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    /// The output with one series of each metric.
+    fn all_series() -> String {
+        let metrics = Metrics::default();
+        for counter in [&metrics.drains, &metrics.drain_seconds] {
+            counter.with_label_values(&["Age", "done"]).inc();
+        }
+        for counter in [&metrics.evictions, &metrics.forced_deletions] {
+            counter.with_label_values(&["accepted"]).inc();
+        }
+        let plan = &metrics.plan;
+        for gauge in
+            [&plan.pods_blocked, &plan.due, &plan.blocked, &plan.draining, &plan.expiring, &plan.recycled]
+        {
+            gauge.with_label_values(&["a"]).inc();
+        }
+        for gauge in [&plan.next_deadline, &plan.planned_at] {
+            gauge.with_label_values(UNLABELED).set(1_800_000_000);
+        }
+        let text = metrics.text();
+        metrics.lead(false);
+        assert_eq!(
+            metrics.text().matches(" gauge\n").count(),
+            1,
+            "a standby reports only that it does not lead"
+        );
+        text + &error_budgets([("provider \"a\"\n".to_owned(), 3)].into_iter())
+    }
+
+    #[test]
+    fn names_and_labels_are_stable() {
+        let text = all_series();
+        let series: Vec<&str> =
+            text.lines().filter_map(|line| line.strip_prefix("keelson_operator_")).collect();
+        let want = [
+            r#"drain_seconds_total{cause="Age",result="done"} 1"#,
+            r#"drains_total{cause="Age",result="done"} 1"#,
+            r#"evictions_total{result="accepted"} 1"#,
+            r#"forced_deletions_total{result="accepted"} 1"#,
+            "last_plan_timestamp_seconds 1800000000",
+            "leader 0",
+            "next_deadline_seconds 1800000000",
+            r#"nodes_blocked{policy="a"} 1"#,
+            r#"nodes_draining{policy="a"} 1"#,
+            r#"nodes_due{policy="a"} 1"#,
+            r#"nodes_expiring{policy="a"} 1"#,
+            r#"nodes_recycled{policy="a"} 1"#,
+            r#"pods_blocked{class="a"} 1"#,
+            r#"error_budget{scope="provider \"a\"\n"} 3"#,
+        ];
+        assert_eq!(series, want);
+    }
 
     #[test]
     fn alerts_ask_for_metrics_that_there_are() {
@@ -182,7 +271,7 @@ mod tests {
                 .split(|c: char| !c.is_ascii_lowercase() && c != '_')
                 .next()
                 .expect("it has a first part");
-            assert!(name == "error_budget" || HELP.iter().any(|(known, ..)| *known == name), "{name}");
+            assert!(all_series().contains(&format!("# TYPE keelson_operator_{name} ")), "{name}");
             asked += 1;
         }
         assert!(asked > 5, "only {asked}");

@@ -1,60 +1,100 @@
-//! Answers probes and Prometheus: enough of HTTP/1.1 for them, and nothing else.
+//! The HTTP server for probes and Prometheus.
+//!
+//! A replica's state belongs to one task, and axum's handlers must be `Send`, so they pass each path to that task. Connections
+//! are accepted here because `axum::serve` limits neither their number nor their time.
 
 use std::time::Duration;
 
+use axum::Router;
+use axum::extract::State;
+use axum::response::{IntoResponse as _, Response};
+use axum::routing::get;
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-use tokio::net::{TcpListener, TcpStream};
+use http::header::CONTENT_TYPE;
+use http::{StatusCode, Uri};
+use hyper::server::conn::http1;
+use hyper_util::rt::TokioIo;
+use hyper_util::service::TowerToHyperService;
+use tokio::net::TcpListener;
+use tokio::sync::{mpsc, oneshot};
 use tokio::time::{sleep, timeout};
 
-/// Who asks at once; more wait.
-const AT_ONCE: usize = 64;
+/// Further connections wait in the listen queue.
+const CONNECTIONS_MAX: usize = 64;
 
-/// A request is that long at most, and has so much time.
-const REQUEST: usize = 8192;
-const LASTS: Duration = Duration::from_secs(5);
+/// A connection carries one request, within these limits.
+const HEAD_BYTES_MAX: usize = 64 << 10;
+const TIMEOUT: Duration = Duration::from_secs(5);
+
+/// A path, and where its status code and text go.
+type Query = (String, oneshot::Sender<(u16, String)>);
 
 /// Serves for ever. `answer` gets a path, and gives a code and a text.
 pub(crate) async fn serve(listener: &TcpListener, answer: impl Fn(&str) -> (u16, String)) {
-    let mut calls = FuturesUnordered::new();
+    let (sender, mut queries) = mpsc::channel::<Query>(CONNECTIONS_MAX);
+    let router = Router::new().route("/", get(handle)).route("/{*path}", get(handle)).with_state(sender);
+    let service = TowerToHyperService::new(router);
+    let mut http = http1::Builder::new();
+    http.keep_alive(false).half_close(true).max_buf_size(HEAD_BYTES_MAX);
+    let mut connections = FuturesUnordered::new();
     loop {
         tokio::select! {
-            accepted = listener.accept(), if calls.len() < AT_ONCE => match accepted {
-                // Whoever is slow, or goes away, hurts himself alone.
-                Ok((stream, _)) => calls.push(timeout(LASTS, call(stream, &answer))),
+            accepted = listener.accept(), if connections.len() < CONNECTIONS_MAX => match accepted {
+                Ok((stream, _)) => {
+                    connections.push(timeout(TIMEOUT, http.serve_connection(TokioIo::new(stream), service.clone())));
+                }
                 // No file descriptor is left, for now.
                 Err(_) => sleep(Duration::from_millis(100)).await,
             },
-            Some(_) = calls.next() => {}
+            // The client may be gone.
+            Some((path, reply)) = queries.recv() => drop(reply.send(answer(&path))),
+            Some(_) = connections.next() => {}
         }
     }
 }
 
-async fn call(mut stream: TcpStream, answer: &impl Fn(&str) -> (u16, String)) -> std::io::Result<()> {
-    let mut request = Vec::new();
-    while !request.windows(4).any(|end| end == b"\r\n\r\n") && request.len() < REQUEST {
-        if stream.read_buf(&mut request).await? == 0 {
-            return Ok(());
+async fn handle(State(queries): State<mpsc::Sender<Query>>, uri: Uri) -> Response {
+    let (reply, response) = oneshot::channel();
+    // If this fails, so does the wait for the response.
+    let _ = queries.send((uri.path().to_owned(), reply)).await;
+    let (code, text) = response.await.unwrap_or((503, String::new()));
+    let status = StatusCode::from_u16(code).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
+    (status, [(CONTENT_TYPE, prometheus::TEXT_FORMAT)], text).into_response()
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+    use tokio::net::TcpStream;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn serves_get_and_head_next_to_a_silent_client() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
+        let address = listener.local_addr().expect("bound");
+        let clients = async {
+            let _silent = TcpStream::connect(address).await.expect("connected");
+            for (request, status, body) in [
+                ("GET /livez?verbose HTTP/1.1", "200 OK", "/livez"),
+                ("HEAD /livez HTTP/1.1", "200 OK", ""),
+                ("GET /readyz HTTP/1.0", "503 Service Unavailable", "/readyz"),
+                ("POST /livez HTTP/1.1", "405 Method Not Allowed", ""),
+                ("not http", "400 Bad Request", ""),
+            ] {
+                let mut stream = TcpStream::connect(address).await.expect("connected");
+                stream.write_all(format!("{request}\r\nhost: test\r\n\r\n").as_bytes()).await.expect("sent");
+                let mut response = String::new();
+                stream.read_to_string(&mut response).await.expect("received");
+                let is_right =
+                    response[9..].starts_with(status) && response.ends_with(&format!("\r\n\r\n{body}"));
+                assert!(is_right, "{request}: {response}");
+            }
+        };
+        tokio::select! {
+            () = serve(&listener, |path| (if path == "/livez" { 200 } else { 503 }, path.to_owned())) => unreachable!(),
+            () = clients => {}
         }
     }
-    let text = String::from_utf8_lossy(&request);
-    let mut words = text.split_whitespace();
-    let (code, body) = match (words.next(), words.next()) {
-        (Some("GET" | "HEAD"), Some(path)) => answer(path.split('?').next().unwrap_or(path)),
-        _ => (405, "only GET\n".to_owned()),
-    };
-    let word = match code {
-        200 => "OK",
-        404 => "Not Found",
-        405 => "Method Not Allowed",
-        _ => "Service Unavailable",
-    };
-    let head = format!(
-        "HTTP/1.1 {code} {word}\r\ncontent-type: text/plain; version=0.0.4\r\ncontent-length: {}\r\nconnection: close\r\n\r\n",
-        body.len()
-    );
-    let body = if text.starts_with("HEAD") { String::new() } else { body };
-    stream.write_all((head + &body).as_bytes()).await?;
-    stream.shutdown().await
 }

@@ -5,24 +5,20 @@
 use std::cell::RefCell;
 use std::collections::VecDeque;
 use std::rc::Rc;
-use std::time::Duration;
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::ObjectReference;
-use k8s_openapi::api::events::v1::Event;
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::{MicroTime, ObjectMeta};
-use kube::api::PostParams;
-use kube::{Api, Client, ResourceExt as _};
+use kube::{Client, ResourceExt as _};
 use serde_json::{Value, json};
 use tokio::sync::Notify;
-use tokio::time::timeout;
 
 use crate::api::{NodeDrain, NodeDrainStatus, Phase};
 use crate::cluster::Node;
 use crate::control::Clock;
 use crate::drain::Action;
+use crate::events::{Pending, Sender};
 use crate::eviction::PodPlan;
-use crate::hands::{Answer, MANAGER};
+use crate::hands::Answer;
 use crate::text::word;
 
 /// Events that wait for the API server. When it is away for longer, the oldest are lost.
@@ -38,7 +34,7 @@ pub struct Report {
     lines: Lines,
     /// This replica.
     instance: String,
-    events: Rc<(RefCell<VecDeque<Event>>, Notify)>,
+    events: Rc<(RefCell<VecDeque<Pending>>, Notify)>,
 }
 
 impl std::fmt::Debug for Report {
@@ -133,23 +129,8 @@ impl Report {
     }
 
     fn add(&self, regarding: ObjectReference, is_bad: bool, reason: &str, note: &str) {
-        let event = Event {
-            metadata: ObjectMeta {
-                // No dot, as older events have it: the API server wants a name already of this part.
-                generate_name: regarding.name.as_ref().map(|name| format!("{name}-")),
-                namespace: Some(regarding.namespace.clone().unwrap_or_else(|| "default".to_owned())),
-                ..ObjectMeta::default()
-            },
-            action: Some("Drain".to_owned()),
-            event_time: Some(MicroTime((self.clock)())),
-            note: Some(note.chars().take(1000).collect()),
-            reason: Some(reason.to_owned()),
-            regarding: Some(regarding),
-            reporting_controller: Some(format!("ops.keelson.dev/{MANAGER}")),
-            reporting_instance: Some(self.instance.clone()),
-            type_: Some(if is_bad { "Warning" } else { "Normal" }.to_owned()),
-            ..Event::default()
-        };
+        let event =
+            Pending { regarding, is_warning: is_bad, reason: reason.to_owned(), note: note.to_owned() };
         let (waiting, added) = &*self.events;
         let mut waiting = waiting.borrow_mut();
         if waiting.len() == WAITING {
@@ -162,21 +143,16 @@ impl Report {
     /// Sends events to the API server. Never ends.
     pub async fn send(&self, client: &Client) {
         let (waiting, added) = &*self.events;
+        let mut sender = Sender::new(client, &self.instance);
         loop {
             let next = waiting.borrow_mut().pop_front();
             let Some(event) = next else {
                 added.notified().await;
                 continue;
             };
-            let namespace = event.metadata.namespace.as_deref().unwrap_or("default");
-            let api = Api::<Event>::namespaced(client.clone(), namespace);
-            let sent = timeout(Duration::from_secs(10), api.create(&PostParams::default(), &event)).await;
-            let reason = match sent {
-                Ok(Ok(_)) => continue,
-                Ok(Err(error)) => error.to_string(),
-                Err(_) => "no answer".to_owned(),
-            };
-            self.warn("an event is lost", &format!("{reason}: {}", event.note.unwrap_or_default()));
+            if let Err(reason) = sender.send(&event).await {
+                self.warn("an event is lost", &format!("{reason}: {}", event.note));
+            }
         }
     }
 }

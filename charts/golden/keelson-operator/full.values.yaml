@@ -5,6 +5,7 @@ maxUnavailable: 5
 force: {enabled: true}
 providers:
   gke: {gce: {}}
+  eks: {ec2: {region: eu-west-1}}
   other: {webhook: {url: "https://machines.example.com", secretFile: /etc/keelson-operator/secrets/key}}
 secretName: machines
 preemptible:

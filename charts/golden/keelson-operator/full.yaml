@@ -26,6 +26,25 @@ spec:
     - {port: 53, protocol: TCP}
     - {port: 443, protocol: TCP}
     - {port: 6443, protocol: TCP}
+  # Credentials: the metadata server of Compute Engine and of GKE with Dataplane V2, then of GKE without it.
+  - to:
+    - ipBlock: {cidr: 169.254.169.254/32}
+    ports:
+    - {port: 80, protocol: TCP}
+    - {port: 8080, protocol: TCP}
+  - to:
+    - ipBlock: {cidr: 169.254.169.252/32}
+    ports:
+    - {port: 987, protocol: TCP}
+    - {port: 988, protocol: TCP}
+  # Credentials: the instance metadata service and the EKS Pod Identity agent.
+  - to:
+    - ipBlock: {cidr: 169.254.169.254/32}
+    - ipBlock: {cidr: "fd00:ec2::254/128"}
+    - ipBlock: {cidr: 169.254.170.23/32}
+    - ipBlock: {cidr: "fd00:ec2::23/128"}
+    ports:
+    - {port: 80, protocol: TCP}
 
 ---
 # Source: keelson-operator/templates/deployment.yaml
@@ -82,6 +101,9 @@ data:
     errorBudget: 10
     force: true
     providers:
+      eks:
+        ec2:
+          region: eu-west-1
       gke:
         gce: {}
       other:
@@ -121,7 +143,7 @@ rules:
   verbs: [get, list, watch]
 - apiGroups: [events.k8s.io]
   resources: [events]
-  verbs: [create]
+  verbs: [create, patch]
 - apiGroups: [ops.keelson.dev]
   resources: [nodepolicies, nodemigrations]
   verbs: [get, list, watch]
@@ -238,7 +260,7 @@ spec:
         helm.sh/chart: keelson-operator-0.1.0
       annotations:
         # A change of its configuration starts it anew.
-        checksum/config: e2496409b88dc7cdf33273200ccfec7cca97add29876298b9f276744f9f92a65
+        checksum/config: edf4848e5387a36ad00228bbced625a7ebc7292b98a0a8fdfd589823d715963a
         example.com/team: platform
     spec:
       serviceAccountName: keelson-operator

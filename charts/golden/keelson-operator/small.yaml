@@ -82,7 +82,7 @@ rules:
   verbs: [get, list, watch]
 - apiGroups: [events.k8s.io]
   resources: [events]
-  verbs: [create]
+  verbs: [create, patch]
 - apiGroups: [ops.keelson.dev]
   resources: [nodepolicies, nodemigrations]
   verbs: [get, list, watch]

@@ -27,7 +27,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use jiff::{SignedDuration, Timestamp, Unit};
-use kube::{Api, Client};
+use kube::Client;
 use tokio::time::Instant;
 use workqueue::{Limits as QueueLimits, Queue};
 
@@ -204,7 +204,7 @@ impl Controller {
         }
         // Another replica may have written what a watch has not brought yet.
         while let Err(error) = self.read_again().await {
-            self.report.warn("cannot read nodes and drains", &error.to_string());
+            self.report.warn("cannot read nodes and drains", &error);
             tokio::time::sleep(GATHER).await;
         }
         self.worked_at.set(Instant::now());
@@ -240,10 +240,10 @@ impl Controller {
         crate::metrics::error_budgets(errors) + &workqueue::exposition(&[("drains", self.queue.metrics())])
     }
 
-    async fn read_again(&self) -> kube::Result<()> {
+    async fn read_again(&self) -> Result<(), String> {
         // A watch has told of those that cannot be read.
-        let (nodes, _) = watch::read::<Node>(&Api::all(self.client.clone()), &|_| {}).await?;
-        let (drains, _) = watch::read::<NodeDrain>(&Api::all(self.client.clone()), &|_| {}).await?;
+        let nodes = watch::read::<Node>(&self.client, &|_| {}).await?;
+        let drains = watch::read::<NodeDrain>(&self.client, &|_| {}).await?;
         self.wake(self.store.replace(nodes));
         self.wake(self.store.replace(drains));
         Ok(())
