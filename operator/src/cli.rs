@@ -2,6 +2,7 @@
 
 use std::path::PathBuf;
 
+use clap::builder::NonEmptyStringValueParser;
 use clap::{Args, Parser, Subcommand, ValueEnum};
 use jiff::Timestamp;
 use operator::api::{Share, Span};
@@ -118,21 +119,58 @@ Runs in the cluster; the Helm chart starts two replicas, of which one works. Its
         #[arg(long)]
         context: Option<String>,
     },
-    /// Prints NodeMigrations for `kubectl apply -f -`, made from those of Clusterman
+    /// Prints or creates NodeMigrations, from flags or from Clusterman's manifests
     #[command(after_help = "\
-Example, with a look before it begins:
-  keelson-operator plan --policies clusterman.yaml
+The condition says what nodes shall be; those that are not are replaced. Examples:
+  keelson-operator migrate --pool web --trait kernel --operator ge --target 6.8.0-101 | keelson-operator plan --policies -
+  keelson-operator migrate --pool web --trait kernel --operator ge --target 6.8.0-101 --create
   keelson-operator migrate --from clusterman.yaml | kubectl apply -f -")]
-    Migrate {
-        /// Files or folders with manifests, `-` for standard input
-        #[arg(long, value_name = "PATH", required = true)]
-        from: Vec<PathBuf>,
-        /// The label that names the pool of a node
-        #[arg(long, value_name = "KEY", default_value = operator::source::clusterman::POOL)]
-        pool_label: String,
-    },
+    Migrate(Migrate),
     /// Prints the definitions of all kinds, for `kubectl apply -f -`
     Crds,
+}
+
+/// Where migrations come from, and where they go.
+#[derive(Args)]
+pub(crate) struct Migrate {
+    /// Files or folders with manifests, `-` for standard input
+    #[arg(long, value_name = "PATH", required_unless_present = "pool", conflicts_with = "FromFlags")]
+    pub(crate) from: Vec<PathBuf>,
+    #[command(flatten)]
+    pub(crate) flags: Option<FromFlags>,
+    /// The label that names the pool of a node
+    #[arg(long, value_name = "KEY", default_value = operator::source::clusterman::POOL)]
+    pub(crate) pool_label: String,
+    /// Create the migrations in the cluster instead of printing them
+    #[arg(long)]
+    pub(crate) create: bool,
+    /// The context of the kubeconfig to use
+    #[arg(long, requires = "create")]
+    pub(crate) context: Option<String>,
+}
+
+/// One migration, described by flags.
+#[derive(Args)]
+#[group(requires_all = ["pool", "subject", "operator", "target"])]
+pub(crate) struct FromFlags {
+    /// The pool to migrate: the value of the pool label
+    #[arg(long, required = false, value_parser = NonEmptyStringValueParser::new())]
+    pub(crate) pool: String,
+    /// What to compare: kernel, lsbrelease, instance_type, uptime, or any trait of a NodeMigration
+    #[arg(long = "trait", alias = "condition-trait", value_name = "TRAIT", required = false)]
+    pub(crate) subject: String,
+    /// How to compare: eq, ne, lt, le, gt, ge, in or notin
+    #[arg(long, alias = "condition-operator", required = false)]
+    pub(crate) operator: String,
+    /// The value to compare with; for in and notin, a comma-separated list
+    #[arg(long, alias = "condition-target", required = false)]
+    pub(crate) target: String,
+    /// Only nodes that also match this condition, such as zone=a; may be repeated
+    #[arg(long, value_name = "SELECTOR")]
+    pub(crate) label_selector: Vec<String>,
+    /// The name of the migration; by default the pool and the current time
+    #[arg(long)]
+    pub(crate) name: Option<String>,
 }
 
 /// What to look at, and how to tell it.

@@ -1,10 +1,11 @@
 //! The program: reads a cluster, asks, prints; drains one node; or carries out policies.
 
 mod cli;
+mod migrate;
 
 use std::fmt::Display;
 use std::io::Write as _;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::process::ExitCode;
 use std::rc::Rc;
 use std::time::Duration;
@@ -18,7 +19,6 @@ use operator::lint::{Severity, lint};
 use operator::plan::{Question, Turn, plan};
 use operator::report::{self, Report};
 use operator::run::{Replica, Settings};
-use operator::source::clusterman::POOL;
 use operator::source::{manifests, server};
 use operator::text::{DrainText, FindingsText, PlanText};
 use operator::{Error, drive};
@@ -28,6 +28,12 @@ use tokio::net::TcpListener;
 use cli::{Cli, Command, Look, Output};
 
 fn main() -> ExitCode {
+    for name in ["NO_PROXY", "no_proxy"] {
+        if let Some(valid) = std::env::var(name).ok().as_deref().and_then(without_invalid_entries) {
+            // SAFETY: no other thread exists yet.
+            unsafe { std::env::set_var(name, valid) };
+        }
+    }
     match run(Cli::parse().command) {
         Ok(Outcome::Done) => ExitCode::SUCCESS,
         Ok(Outcome::Blocked) => ExitCode::from(4),
@@ -36,6 +42,24 @@ fn main() -> ExitCode {
             ExitCode::FAILURE
         }
     }
+}
+
+/// A `NO_PROXY` list without the entries that kubectl skips, such as the empty one after a trailing comma; `None` if it has none.
+///
+/// kube reads the variable itself, and rejects the whole kubeconfig for such an entry.
+fn without_invalid_entries(list: &str) -> Option<String> {
+    let is_valid = |entry: &&str| {
+        let entry = entry.trim();
+        let address = entry.split_once('/').map_or(entry, |(address, _)| address);
+        entry == "*"
+            || address.parse::<IpAddr>().is_ok()
+            || entry.parse::<http::Uri>().is_ok_and(|uri| uri.host().is_some())
+    };
+    let mut entries: Vec<&str> = list.split(',').filter(is_valid).collect();
+    if entries.iter().any(|entry| entry.trim() == "*") {
+        entries = vec!["*"];
+    }
+    Some(entries.join(",")).filter(|valid| valid != list)
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -111,16 +135,7 @@ fn run(command: Command) -> Result<Outcome, Error> {
             let replica = Replica::new(client, settings, &identity, &namespace, clock, report)?;
             serve(&replica, listen, observe_only).await.map(|()| Outcome::Done)
         }),
-        Command::Migrate { from, pool_label } => {
-            let mut migrations = manifests::read(&from)?.migrations;
-            for labels in migrations.iter_mut().map(|migration| &mut migration.spec.nodes.match_labels) {
-                if let Some(pool) = labels.remove(POOL) {
-                    labels.insert(pool_label.clone(), pool);
-                }
-            }
-            say(&documents(&migrations));
-            Ok(Outcome::Done)
-        }
+        Command::Migrate(arguments) => migrate::run(&arguments).map(|()| Outcome::Done),
         Command::Crds => {
             say(&documents(&definitions()));
             Ok(Outcome::Done)

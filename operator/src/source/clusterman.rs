@@ -44,6 +44,54 @@ struct Condition {
     target: String,
 }
 
+/// The migration that Clusterman's `migrate` command creates from these arguments. `condition` is trait, operator and target;
+/// traits may also have our names.
+///
+/// # Errors
+/// What is wrong with an argument, including what the API server would reject later.
+pub fn migration(
+    name: &str,
+    pool: &str,
+    label_selectors: &[String],
+    condition: [&str; 3],
+) -> Result<NodeMigration, String> {
+    let is_edge = |edge: char| edge.is_ascii_lowercase() || edge.is_ascii_digit();
+    let is_label = |part: &str| {
+        part.starts_with(is_edge)
+            && part.ends_with(is_edge)
+            && part.chars().all(|it| is_edge(it) || it == '-')
+    };
+    if name.len() > 253 || !name.split('.').all(is_label) {
+        return Err(format!(
+            "{name:?} is not a valid name: use up to 253 lowercase letters, digits, - and ."
+        ));
+    }
+    let [subject, operator, target] = condition.map(str::to_owned);
+    let migration = NodeMigration::try_from(Given {
+        metadata: Metadata { name: name.to_owned(), labels: Labels::new() },
+        spec: Spec {
+            pool: pool.to_owned(),
+            label_selectors: label_selectors.to_vec(),
+            condition: Condition { subject, operator, target },
+        },
+    })?;
+    let Desired { subject, operator, values } = &migration.spec.desired[0];
+    let is_ordering = matches!(operator, Comparison::Lt | Comparison::Le | Comparison::Gt | Comparison::Ge);
+    match subject {
+        // No node would ever be as desired.
+        _ if values.iter().any(|value| value.trim().is_empty()) => {
+            Err("the target has an empty value".to_owned())
+        }
+        Trait::Age if !is_ordering => Err("an age is compared with lt, le, gt or ge".to_owned()),
+        Trait::OsImage | Trait::Arch | Trait::InstanceType | Trait::Zone | Trait::Condition(_)
+            if is_ordering =>
+        {
+            Err(format!("{subject} has no order: use eq, ne, in or notin"))
+        }
+        _ => Ok(migration),
+    }
+}
+
 impl TryFrom<Given> for NodeMigration {
     type Error = String;
 
@@ -74,13 +122,14 @@ impl TryFrom<Condition> for Desired {
 
     fn try_from(given: Condition) -> Result<Self, String> {
         let subject = match given.subject.as_str() {
-            "kernel" => Trait::Kernel,
             "lsbrelease" => Trait::OsRelease,
             "instance_type" => Trait::InstanceType,
             "uptime" => Trait::Age,
-            other => return Err(format!("Clusterman has no trait {other:?}")),
+            other => other.parse().map_err(|error| {
+                format!("{error}; also Clusterman's lsbrelease, instance_type and uptime")
+            })?,
         };
-        let operator = match given.operator.as_str() {
+        let operator = match given.operator.to_ascii_lowercase().as_str() {
             "eq" => Comparison::Eq,
             "ne" => Comparison::Ne,
             "lt" => Comparison::Lt,
@@ -89,7 +138,11 @@ impl TryFrom<Condition> for Desired {
             "ge" => Comparison::Ge,
             "in" => Comparison::In,
             "notin" => Comparison::NotIn,
-            other => return Err(format!("Clusterman has no operator {other:?}")),
+            other => {
+                return Err(format!(
+                    "unknown operator {other:?}: there are eq, ne, lt, le, gt, ge, in and notin"
+                ));
+            }
         };
         let values: Vec<String> = match operator {
             Comparison::In | Comparison::NotIn => {
