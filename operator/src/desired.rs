@@ -114,7 +114,7 @@ fn read(subject: &Trait, made: Option<Timestamp>, node: &Node) -> Result<Option<
         Trait::Zone => label("topology.kubernetes.io/zone"),
         Trait::Age => {
             // As of the migration's begin: its own nodes never become too old for it.
-            let age = made.zip(node.created).map(|(made, created)| made.duration_since(created));
+            let age = made.zip(node.started()).map(|(made, started)| made.duration_since(started));
             let seconds = age.map(|age| age.max(SignedDuration::ZERO).as_secs());
             let span = seconds.and_then(|seconds| u32::try_from(seconds).ok()).map(Span::from_seconds);
             given(&span.map(|span| span.to_string()).unwrap_or_default())

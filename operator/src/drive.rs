@@ -8,7 +8,7 @@ use jiff::{SignedDuration, Timestamp};
 use kube::Client;
 use tokio::time::Instant;
 
-use crate::drain::{Action, Lock, Order, Phase, Progress, Step, step};
+use crate::drain::{Action, Lock, Order, Phase, Progress, Refusals, Step, step_after};
 use crate::error::Error;
 use crate::hands::{Answer, carry_out};
 use crate::source::server;
@@ -41,6 +41,7 @@ pub async fn drain(
 ) -> Result<Step, Error> {
     let start = Instant::now();
     let mut progress = Progress { phase: Phase::Admitted, ..Progress::default() };
+    let mut refusals = Refusals::default();
     let mut has_read = false;
     loop {
         let cluster = match server::read_around(client, &order.node).await {
@@ -55,12 +56,16 @@ pub async fn drain(
         has_read = true;
         let passed = SignedDuration::try_from(start.elapsed()).unwrap_or(SignedDuration::MAX);
         let now = begun + passed;
-        let step = step(order, progress, &cluster, now);
+        let step = step_after(order, progress, &cluster, &refusals, now);
         progress = step.progress;
         tell(News::Step(&step));
         if let Some(node) = cluster.nodes.first() {
             for action in &step.actions {
                 let answer = carry_out(client, node, action).await;
+                if let Answer::Refused(message) | Answer::Denied(message) | Answer::Failed(message) = &answer
+                {
+                    refusals.record(action, message, now);
+                }
                 tell(News::Answer(action, &answer));
             }
         }
@@ -89,7 +94,7 @@ pub async fn undrain(client: &Client, name: &str) -> Result<bool, Error> {
         let Some(lock) = lock else {
             return Ok(false);
         };
-        match carry_out(client, node, &Action::Unlock(lock)).await {
+        match carry_out(client, node, &Action::Unlock(Lock { since: Timestamp::now(), ..lock })).await {
             Answer::Accepted => return Ok(true),
             // A kubelet writes its node all the time.
             Answer::Refused(_) => tokio::time::sleep(PAUSE).await,

@@ -40,13 +40,23 @@ pub enum Fate {
 }
 
 impl Fate {
-    /// Whether the node is not even begun because of it: waiting would not help.
+    /// Whether waiting alone would not help, so that the node is not begun, or only on trial.
     #[must_use]
     pub fn bars_node(self) -> bool {
         match self {
             Self::Goes | Self::Stays | Self::Waiting | Self::Stuck => false,
             Self::Never | Self::Misconfigured | Self::OptOut | Self::Unmanaged | Self::EmptyDir => true,
         }
+    }
+
+    /// Whether eviction is attempted although the PDB allows none: its owner may relax it in response.
+    pub(crate) fn is_tried(self, drain: &Drain) -> bool {
+        self == Self::Never && drain.try_blocked.seconds() > 0
+    }
+
+    /// Whether a drain with these settings does not start because of it.
+    pub(crate) fn prevents(self, drain: &Drain) -> bool {
+        self.bars_node() && !self.is_tried(drain)
     }
 }
 
@@ -157,16 +167,18 @@ impl<'a> Evictions<'a> {
             };
             return because(Fate::Stuck, &format!("should have ended by {gone_by}; {held}"));
         }
-        if pod.has_empty_dir && drain.empty_dir == Verdict::Block {
+        if pod.has_empty_dir && drain.empty_dir == Verdict::Block && !pod.is_safe_to_evict() {
             return because(Fate::EmptyDir, "has an emptyDir, whose content would be lost");
         }
-        if pod.controller.is_none() && drain.unmanaged == Verdict::Block {
+        if pod.controller.is_none() && drain.unmanaged == Verdict::Block && !pod.is_safe_to_evict() {
             return because(Fate::Unmanaged, "has no controller that would make it again");
         }
         if let Some(annotation) = pod.opt_out
             && drain.opt_out == OptOut::Respect
+            && pod.opt_out_until().is_none_or(|until| self.now < until)
         {
-            return because(Fate::OptOut, &format!("asks to be left alone by {annotation}"));
+            let until = pod.opt_out_until().map(|until| format!(" until {until}")).unwrap_or_default();
+            return because(Fate::OptOut, &format!("asks to be left alone by {annotation}{until}"));
         }
         // It serves nobody yet, so no PDB is asked.
         (pod.phase == Phase::Pending).then_some((Fate::Goes, None))

@@ -3,6 +3,7 @@
 //! Each write names what it was decided on: a node by the version that was read, a pod by its UID. So a write that comes late,
 //! or twice, does no harm, and a refusal is an answer to be told, not an error: whoever drives a drain looks again anyway.
 
+use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{self as core, Pod, Taint};
 use k8s_openapi::api::policy::v1::Eviction;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{DeleteOptions, ObjectMeta, Preconditions};
@@ -11,7 +12,8 @@ use kube::core::Status;
 use kube::{Api, Client};
 use serde_json::{Value, json};
 
-use crate::cluster::Node;
+use crate::api::{EXPIRES_AT, SINCE};
+use crate::cluster::{EXCLUDE_FROM_LOAD_BALANCERS, EXCLUDED_BY_US, Node, Notice, STALE_NOTICES};
 use crate::drain::{Action, LOCK, Lock, PodId, TAINT};
 
 /// Who writes, in `metadata.managedFields`.
@@ -24,7 +26,7 @@ pub enum Answer {
     Accepted,
     /// What it was meant for is gone, or another one has its name.
     Gone,
-    /// Not now, in the API server's words: a disruption budget says so, or the node has changed meanwhile.
+    /// Not now, in the API server's words: a disruption budget or an admission webhook says so, or the node has changed meanwhile.
     Refused(String),
     /// Somebody does not allow it: an admission webhook, or the operator's role. The API server itself is well.
     Denied(String),
@@ -49,6 +51,8 @@ pub async fn carry_out(client: &Client, node: &Node, action: &Action) -> Answer 
             // Another one has its name.
             409 if is_for_pod => Answer::Gone,
             409 => Answer::Refused(words(&status)),
+            // "Try again later", whether from a disruption budget, a webhook or flow control.
+            429 if is_for_pod => Answer::Refused(words(&status)),
             _ if is_by_budget(&status) => Answer::Refused(words(&status)),
             _ if is_denied(&status) => Answer::Denied(words(&status)),
             _ => Answer::Failed(words(&status)),
@@ -66,7 +70,10 @@ fn is_by_budget(status: &Status) -> bool {
 
 /// Whether the API server works, and what it was asked for is not allowed as it is. Other writes may be.
 pub(crate) fn is_denied(status: &Status) -> bool {
-    matches!(status.code, 400 | 403 | 422)
+    // A webhook chooses its own status code, and one that is down shows as 500.
+    let is_by_webhook =
+        ["admission webhook", "failed calling webhook"].iter().any(|text| status.message.contains(text));
+    is_by_webhook || matches!(status.code, 400 | 403 | 422)
 }
 
 /// The causes say which disruption budget refused; the message alone does not.
@@ -95,12 +102,39 @@ fn locked(node: &Node, lock: &Lock) -> Value {
     })
 }
 
-/// The change that takes it back, and nothing else.
+/// The change that takes it back. After a restart it also clears what was about the previous boot.
 fn unlocked(node: &Node, lock: &Lock) -> Value {
-    json!({
-        "metadata": { "annotations": { LOCK: null } },
-        "spec": { "unschedulable": lock.was_cordoned.then_some(true), "taints": others_taints(node) },
-    })
+    let mut taints = others_taints(node);
+    let mut patch = json!({ "metadata": { "annotations": { LOCK: null } } });
+    // Another tool's cordon is not written back: that tool may have lifted it since.
+    if !lock.was_cordoned {
+        patch["spec"]["unschedulable"] = Value::Null;
+    }
+    if node.excluded_at().is_some() {
+        patch["metadata"]["labels"][EXCLUDE_FROM_LOAD_BALANCERS] = Value::Null;
+    }
+    if lock.boot != node.boot_id {
+        let (ours, theirs): (Vec<Notice>, Vec<Notice>) = node.notice_taints().partition(Notice::is_ours);
+        taints.retain(|taint| ours.iter().all(|notice| notice.taint != taint.key));
+        let stale: Vec<&str> = theirs.iter().map(|notice| notice.taint).collect();
+        let annotations = &mut patch["metadata"]["annotations"];
+        annotations[STALE_NOTICES] = json!((!stale.is_empty()).then(|| stale.join(",")));
+        annotations[SINCE] = node.stamp(lock.since).into();
+        annotations[EXPIRES_AT] = Value::Null;
+    }
+    patch["spec"]["taints"] = json!(taints);
+    patch
+}
+
+/// Takes the node out of external load balancers until it is unlocked.
+pub(crate) async fn exclude_from_load_balancers(
+    client: &Client,
+    node: &Node,
+    now: Timestamp,
+) -> kube::Result<()> {
+    let value = format!("{EXCLUDED_BY_US}{}", now.as_second());
+    patch_node(client, node, json!({ "metadata": { "labels": { EXCLUDE_FROM_LOAD_BALANCERS: value } } }))
+        .await
 }
 
 fn others_taints(node: &Node) -> Vec<Taint> {

@@ -12,7 +12,7 @@ use kube::{Client, ResourceExt as _};
 use serde_json::{Value, json};
 use tokio::sync::Notify;
 
-use crate::api::{NodeDrain, NodeDrainStatus, Phase};
+use crate::api::{self, Condition, NodeDrain, NodeDrainStatus, Phase};
 use crate::cluster::Node;
 use crate::control::Clock;
 use crate::drain::Action;
@@ -82,7 +82,11 @@ impl Report {
                 self.event(drain, is_bad, reason, new.message.as_deref().unwrap_or(usual));
             }
         }
-        let is_known = |pod: &str, why: &str| old.held.iter().any(|held| held.pod == pod && held.why == why);
+        self.conditions(drain, &old.conditions, &new.conditions);
+        let was_emptied = old.progress.pods_left > 0 && new.progress.pods_left == 0;
+        let is_known = |pod: &str, why: &str| {
+            !was_emptied && old.held.iter().any(|held| held.pod == pod && held.why == why)
+        };
         for held in new.held.iter().filter(|held| !is_known(&held.pod, &held.why)) {
             let more = json!({
                 "drain": drain.name_any(), "node": drain.spec.node, "pod": held.pod, "why": held.why,
@@ -90,8 +94,36 @@ impl Report {
             });
             self.say("info", "pod does not go", &more);
             let note = format!("{} {}: {}", held.pod, held.why, held.reason);
-            self.event(drain, true, "EvictionBlocked", &note);
-            self.add(pod(&held.pod), true, "EvictionBlocked", &note);
+            let is_left = new.progress.pods_left == 0 && phase.is_running();
+            let reason = if is_left { "PodLeftBehind" } else { "EvictionBlocked" };
+            self.event(drain, true, reason, &note);
+            self.add(pod(&held.pod), true, reason, &note);
+        }
+    }
+
+    /// Publishes an event on a policy, migration or drain for each new reason why it waits or has stopped.
+    pub(crate) fn conditions(
+        &self,
+        object: &impl kube::Resource<DynamicType = ()>,
+        old: &[Condition],
+        new: &[Condition],
+    ) {
+        let is_obstacle = |condition: &&Condition| match condition.kind.as_str() {
+            // These alternate with every pod, and held pods have events of their own.
+            _ if matches!(condition.reason.as_str(), "PodsTerminating" | "PodsHeld") => false,
+            kind => [api::WAITING, "Degraded", "Stalled"].contains(&kind) && condition.status == "True",
+        };
+        for condition in new.iter().filter(is_obstacle) {
+            if !old
+                .iter()
+                .filter(is_obstacle)
+                .any(|old| old.kind == condition.kind && old.reason == condition.reason)
+            {
+                let is_bad = condition.kind != api::WAITING
+                    || condition.is_failure()
+                    || matches!(condition.reason.as_str(), "Blocked" | "EvictionRefused" | "NoProvider");
+                self.add(object.object_ref(&()), is_bad, &condition.reason, &condition.message);
+            }
         }
     }
 
@@ -118,7 +150,14 @@ impl Report {
             message,
             &json!({ "drain": drain.name_any(), "node": drain.spec.node, "pod": name }),
         );
-        if matches!(action, Action::Delete(..)) {
+        if matches!(action, Action::Delete(_, 0)) {
+            self.event(
+                drain,
+                true,
+                "ForceDeleted",
+                &format!("{name} is force-deleted, since its machine is gone"),
+            );
+        } else if matches!(action, Action::Delete(..)) {
             self.event(drain, true, "Forced", &format!("{name} is deleted, whatever disruption budgets say"));
         }
     }

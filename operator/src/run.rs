@@ -106,9 +106,11 @@ impl Replica {
         report: Report,
     ) -> Result<Self, Error> {
         let limits = settings.limits();
+        let names: Vec<String> = settings.providers.keys().cloned().collect();
         let providers =
             Providers::new(settings.providers, &client, &process_environment).map_err(Error::Settings)?;
-        Ok(Self::with(client, limits, providers, identity, namespace, clock, report))
+        let replica = Self::with(client, limits, providers, identity, namespace, clock, report);
+        Ok(Self { controller: replica.controller.with_provider_names(names), ..replica })
     }
 
     /// The same with providers that are there already.

@@ -217,6 +217,9 @@ impl<'a> DrainText<'a> {
                 Phase::Draining => format!("{node} takes no more pods, and its pods go"),
                 Phase::Detaching => format!("{node} is empty, and its volumes are to follow"),
                 Phase::Terminating => format!("{node} is empty, and its provider turns it off"),
+                Phase::Drained if !step.held.is_empty() => {
+                    format!("{node} is drained, but these pods remain:")
+                }
                 Phase::Drained => format!("{node} is empty: turn it off, or start it anew and `undrain` it"),
                 Phase::Renewed => format!("{node} has started anew"),
                 Phase::Undoing => format!("{node} is not empty in time: what was done is undone"),

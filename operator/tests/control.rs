@@ -1,6 +1,7 @@
 //! The whole controller in a simulated cluster: policies, migrations and drains are carried out, whatever fails, and whenever
 //! the operator dies.
 
+mod drains;
 mod sim;
 
 use std::rc::Rc;

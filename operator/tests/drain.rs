@@ -262,10 +262,11 @@ fn others_go_before_the_last_namespaces() {
 }
 
 #[test]
-fn pods_that_never_go_keep_their_node_untouched_unless_force_is_meant() {
+fn pods_that_never_go_keep_their_node_untouched_unless_a_trial_or_force_is_meant() {
     let mut world = World::new(0);
     world.run("shop", "store", 3, 3);
-    let (order, mut progress) = (order("one", undo(3)), Progress::default());
+    let (mut order, mut progress) = (order("one", undo(3)), Progress::default());
+    order.drain.try_blocked = Span::from_seconds(0);
     let before = world.node().clone();
     for _ in 0..100 {
         let wait = world.drive(&order, &mut progress);

@@ -32,6 +32,7 @@ struct Node {
     annotations: Value,
     ready: bool,
     cordoned: bool,
+    taints: Vec<String>,
 }
 
 impl Default for Node {
@@ -44,6 +45,7 @@ impl Default for Node {
             annotations: json!({}),
             ready: true,
             cordoned: false,
+            taints: Vec::new(),
         }
     }
 }
@@ -99,6 +101,8 @@ fn node(name: &str, node: Node) -> Vec<Value> {
         .filter_map(|(key, value)| Some((key.to_owned(), json!(value.as_ref()?))))
         .collect::<serde_json::Map<_, _>>()
         .into();
+    let taints: Vec<Value> =
+        node.taints.iter().map(|key| json!({ "key": key, "effect": "NoSchedule" })).collect();
     vec![json!({
         "apiVersion": "v1",
         "kind": "Node",
@@ -109,7 +113,7 @@ fn node(name: &str, node: Node) -> Vec<Value> {
             "labels": labels,
             "annotations": node.annotations,
         },
-        "spec": { "unschedulable": node.cordoned },
+        "spec": { "unschedulable": node.cordoned, "taints": taints },
         "status": {
             "conditions": [{ "type": "Ready", "status": status(node.ready) }],
             "nodeInfo": {
@@ -147,6 +151,7 @@ fn pods(name: &str, pods: Pods) -> Vec<Value> {
             },
             "status": {
                 "phase": pods.phase,
+                "startTime": ago(pods.age),
                 "conditions": [{ "type": "Ready", "status": status(pods.ready.is_none_or(|ready| number < ready)) }],
             },
         })

@@ -45,7 +45,9 @@ spec:
                       nullable: true
                       type: string
                     goneAt:
-                      description: The machine is taken away then, empty or not. So what is left is deleted before.
+                      description: |-
+                        The machine is taken away then, empty or not. Evictions are paced to end before that; pods that cannot be evicted are
+                        deleted only if the chart's `force.enabled` is set.
                       format: date-time
                       type: string
                     kind:
@@ -125,7 +127,7 @@ spec:
                 format: date-time
                 type: string
               conditions:
-                description: '`Drained` once its pods are gone, `Blocked` while pods hold it, `Complete` at the end.'
+                description: '`Drained` once its pods are gone, `Blocked` while pods hold it, `Waiting` with what it waits for, `Complete` at the end.'
                 items:
                   description: A condition, as everywhere in Kubernetes.
                   properties:
@@ -154,7 +156,7 @@ spec:
                   type: object
                 type: array
               held:
-                description: 'Pods that do not go now, and why: the first few.'
+                description: 'Pods that do not go now, or that were left on the node, and why: the first few.'
                 items:
                   description: A pod that does not go now.
                   properties:
@@ -165,7 +167,7 @@ spec:
                       description: In a sentence.
                       type: string
                     why:
-                      description: 'In a word: `waiting`, `stuck`, `never`, `misconfigured`, `opt-out`, `unmanaged`, `emptyDir`.'
+                      description: 'In a word: `waiting`, `stuck`, `never`, `misconfigured`, `opt-out`, `unmanaged`, `emptyDir`, `stays`.'
                       type: string
                   required:
                   - pod

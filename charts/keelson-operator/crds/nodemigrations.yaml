@@ -165,7 +165,9 @@ spec:
                 minimum: 0.0
                 type: integer
               conditions:
-                description: '`Progressing`, with what it waits for, and `Blocked`, with a pod that never goes.'
+                description: |-
+                  `Progressing`, with what it waits for; `Blocked`, with a pod that never goes; `Stalled` once three replacement nodes in a row
+                  were not as desired either.
                 items:
                   description: A condition, as everywhere in Kubernetes.
                   properties:

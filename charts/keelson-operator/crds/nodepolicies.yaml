@@ -73,7 +73,7 @@ spec:
                     type: integer
                   overBudget:
                     default: 1
-                    description: Nodes beyond these numbers that may go when the provider would take them otherwise.
+                    description: Nodes beyond these numbers and the cluster's limit that may go when `lifetime` is running out. An imminent interruption ignores all budgets.
                     minimum: 0.0
                     type: integer
                 type: object
@@ -114,7 +114,9 @@ spec:
                   emptyDir: Evict
                   lastNamespaces:
                   - kube-system
+                  loadBalancerDelay: 10s
                   optOut: Respect
+                  tryBlocked: 10m
                   unmanaged: Block
                 description: What becomes of pods that an eviction would harm.
                 properties:
@@ -137,14 +139,26 @@ spec:
                     items:
                       type: string
                     type: array
+                  loadBalancerDelay:
+                    default: 10s
+                    description: Time between excluding an empty node from external load balancers and terminating its machine.
+                    pattern: ^([0-9]+[dhms])+$
+                    type: string
                   optOut:
                     default: Respect
                     description: |-
-                      Pods whose annotations ask not to be disrupted: `ops.keelson.dev/do-not-disrupt`, `karpenter.sh/do-not-disrupt`,
-                      and the cluster autoscaler's `safe-to-evict: "false"`.
+                      Pods and nodes whose annotations ask not to be disrupted: `ops.keelson.dev/do-not-disrupt`, `karpenter.sh/do-not-disrupt`,
+                      and the cluster autoscaler's `safe-to-evict: "false"` and `scale-down-disabled`.
                     enum:
                     - Respect
                     - Ignore
+                    type: string
+                  tryBlocked:
+                    default: 10m
+                    description: |-
+                      How long to keep trying, after the last pod left, when a PodDisruptionBudget allows no eviction at all. Some operators
+                      relax theirs once the node is cordoned or an eviction is requested. Then the drain is undone. `0s` never starts such a drain.
+                    pattern: ^([0-9]+[dhms])+$
                     type: string
                   unmanaged:
                     default: Block
@@ -288,7 +302,7 @@ spec:
               conditions:
                 description: |-
                   `Clear` unless another policy selects nodes of it, `OnTime` unless machines are taken away before their turn comes,
-                  `Degraded` while nothing new begins because something fails.
+                  `Degraded` while nothing new begins because something fails, `Waiting` with what holds up its nodes.
                 items:
                   description: A condition, as everywhere in Kubernetes.
                   properties:

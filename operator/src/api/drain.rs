@@ -12,6 +12,9 @@ use serde_json::{Value, json};
 
 use super::Deadline;
 
+/// The condition whose reason and message say what a drain or a pool waits for.
+pub(crate) const WAITING: &str = "Waiting";
+
 /// One machine, emptied within the budgets of its policy.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, CustomResource, JsonSchema)]
 #[kube(
@@ -71,7 +74,8 @@ pub struct Cause {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = Cause::REASON_MAX))]
     pub reason: Option<String>,
-    /// The machine is taken away then, empty or not. So what is left is deleted before.
+    /// The machine is taken away then, empty or not. Evictions are paced to end before that; pods that cannot be evicted are
+    /// deleted only if the chart's `force.enabled` is set.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(schema_with = "time")]
     pub gone_at: Option<Timestamp>,
@@ -98,7 +102,7 @@ pub enum CauseKind {
     Age,
     /// Its machine is taken away at a known age.
     Deadline,
-    /// Its machine is taken away soon: no window is awaited, and the budget may be exceeded.
+    /// Its machine is taken away soon: it waits for no window, and once that is imminent for no budget.
     Interruption,
     /// There are too many nodes: nothing takes its place.
     ScaleDown,
@@ -128,7 +132,7 @@ pub struct NodeDrainStatus {
     /// Who turns the machine off, once that has begun: it is finished even if the policy is gone.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub provider: Option<String>,
-    /// Pods that do not go now, and why: the first few.
+    /// Pods that do not go now, or that were left on the node, and why: the first few.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub held: Vec<Held>,
     /// What it waits for, or what became of it.
@@ -137,7 +141,7 @@ pub struct NodeDrainStatus {
     /// The node that took its place.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub replaced_by: Option<String>,
-    /// `Drained` once its pods are gone, `Blocked` while pods hold it, `Complete` at the end.
+    /// `Drained` once its pods are gone, `Blocked` while pods hold it, `Waiting` with what it waits for, `Complete` at the end.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub conditions: Vec<Condition>,
 }
@@ -149,11 +153,18 @@ impl NodeDrainStatus {
         let phase = self.progress.phase;
         let word = format!("{phase:?}");
         let is_empty = self.progress.moved_at.is_some() && self.progress.pods_left == 0;
-        let blocked_by = self.message.clone().filter(|_| !self.held.is_empty());
+        let can_be_blocked = matches!(
+            phase,
+            Phase::Pending | Phase::Draining | Phase::Undoing | Phase::Undone | Phase::Failed
+        );
+        let blocked_by = self.message.clone().filter(|_| can_be_blocked && !self.held.is_empty());
         let all = &mut self.conditions;
         Condition::set(all, "Drained", is_empty, &word, None, now);
         Condition::set(all, "Blocked", blocked_by.is_some(), &word, blocked_by.as_deref(), now);
         Condition::set(all, "Complete", phase == Phase::Done, &word, None, now);
+        if phase.is_final() || matches!(phase, Phase::Admitted) {
+            Condition::set(all, WAITING, false, "None", None, now);
+        }
         self
     }
 }
@@ -254,7 +265,7 @@ pub struct Machine {
 pub struct Held {
     /// As `namespace/name`.
     pub pod: String,
-    /// In a word: `waiting`, `stuck`, `never`, `misconfigured`, `opt-out`, `unmanaged`, `emptyDir`.
+    /// In a word: `waiting`, `stuck`, `never`, `misconfigured`, `opt-out`, `unmanaged`, `emptyDir`, `stays`.
     pub why: String,
     /// In a sentence.
     pub reason: String,
@@ -280,6 +291,11 @@ pub struct Condition {
 }
 
 impl Condition {
+    /// Whether it is a `Waiting` condition that reports an error, not ordinary progress.
+    pub(crate) fn is_failure(&self) -> bool {
+        matches!(self.reason.as_str(), "ProviderError" | "ProviderNotConfigured" | "RequestFailed")
+    }
+
     /// Notes how something stands. `now` counts only if that is new.
     pub fn set(
         all: &mut Vec<Self>,

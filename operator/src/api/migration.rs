@@ -87,7 +87,8 @@ pub struct NodeMigrationStatus {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(schema_with = "time")]
     pub eta: Option<Timestamp>,
-    /// `Progressing`, with what it waits for, and `Blocked`, with a pod that never goes.
+    /// `Progressing`, with what it waits for; `Blocked`, with a pod that never goes; `Stalled` once three replacement nodes in a row
+    /// were not as desired either.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub conditions: Vec<Condition>,
 }

@@ -14,6 +14,7 @@ use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::{
 use kube::CustomResourceExt as _;
 
 pub use amount::{Share, Span};
+pub(crate) use drain::WAITING;
 pub use drain::{
     Cause, CauseKind, Condition, Held, Machine, NodeDrain, NodeDrainSpec, NodeDrainStatus, Phase, Progress,
 };
@@ -30,10 +31,10 @@ pub use selector::{Expression, Labels, Relation, Selector};
 /// boot ID that it is meant for. People may set it.
 pub const EXPIRES_AT: &str = "ops.keelson.dev/expires-at";
 
-/// Annotation of a node that came back as a new machine under an old name: since when, as `TIME/BOOT`.
+/// Annotation of a node that was restarted during a drain, or came back as a new machine under an old name: since when, as `TIME/BOOT`.
 pub const SINCE: &str = "ops.keelson.dev/since";
 
-/// Annotation of a pod that must not be evicted, if `true`.
+/// Annotation of a pod that must not be evicted, or of a node that policies must not drain, if `true`.
 pub const DO_NOT_DISRUPT: &str = "ops.keelson.dev/do-not-disrupt";
 
 /// The definitions of all kinds, to be applied to an API server.

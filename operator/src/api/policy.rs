@@ -94,7 +94,7 @@ pub struct NodePolicyStatus {
     #[serde(default)]
     pub failed: u32,
     /// `Clear` unless another policy selects nodes of it, `OnTime` unless machines are taken away before their turn comes,
-    /// `Degraded` while nothing new begins because something fails.
+    /// `Degraded` while nothing new begins because something fails, `Waiting` with what holds up its nodes.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub conditions: Vec<Condition>,
 }
@@ -153,7 +153,7 @@ pub struct Budget {
     pub max_per_zone: u32,
     /// Nodes of the pool that stay ready.
     pub min_ready: u32,
-    /// Nodes beyond these numbers that may go when the provider would take them otherwise.
+    /// Nodes beyond these numbers and the cluster's limit that may go when `lifetime` is running out. An imminent interruption ignores all budgets.
     pub over_budget: u32,
     /// Failed drains at which nothing new begins. Delete them to go on.
     pub allowed_failed_drains: u32,
@@ -199,13 +199,18 @@ pub struct Drain {
     pub empty_dir: Verdict,
     /// Pods that nobody makes again, since no controller owns them.
     pub unmanaged: Verdict,
-    /// Pods whose annotations ask not to be disrupted: `ops.keelson.dev/do-not-disrupt`, `karpenter.sh/do-not-disrupt`,
-    /// and the cluster autoscaler's `safe-to-evict: "false"`.
+    /// Pods and nodes whose annotations ask not to be disrupted: `ops.keelson.dev/do-not-disrupt`, `karpenter.sh/do-not-disrupt`,
+    /// and the cluster autoscaler's `safe-to-evict: "false"` and `scale-down-disabled`.
     pub opt_out: OptOut,
     /// Their pods go once all others are gone: the cluster's own services, which others need to end well.
     pub last_namespaces: Vec<String>,
     /// How long to wait until the volumes of an empty node are detached.
     pub detach: Span,
+    /// How long to keep trying, after the last pod left, when a PodDisruptionBudget allows no eviction at all. Some operators
+    /// relax theirs once the node is cordoned or an eviction is requested. Then the drain is undone. `0s` never starts such a drain.
+    pub try_blocked: Span,
+    /// Time between excluding an empty node from external load balancers and terminating its machine.
+    pub load_balancer_delay: Span,
 }
 
 impl Default for Drain {
@@ -216,6 +221,8 @@ impl Default for Drain {
             opt_out: OptOut::Respect,
             last_namespaces: vec!["kube-system".to_owned()],
             detach: Span::from_seconds(300),
+            try_blocked: Span::from_seconds(600),
+            load_balancer_delay: Span::from_seconds(10),
         }
     }
 }

@@ -1,10 +1,12 @@
 //! What the operator knows of a cluster: of each object the few fields that decide anything.
 //!
 //! So a store of 20,000 pods stays small, and what decides can be read and tested without the hundred optional fields of
-//! Kubernetes' types. Only `objects` knows those.
+//! Kubernetes' types. Only `objects` and `hints` know those.
 //!
 //! A time that an object does not tell is `None`, and never makes anything due.
 
+mod hints;
+mod marks;
 mod objects;
 
 use std::collections::BTreeSet;
@@ -13,6 +15,8 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Taint;
 
 use crate::api::{Labels, NodeDrain, NodeMigration, NodePolicy, Selector, Share};
+
+pub(crate) use marks::{EXCLUDE_FROM_LOAD_BALANCERS, EXCLUDED_BY_US, Notice, STALE_NOTICES};
 
 /// Everything that a plan depends on, apart from the time.
 #[derive(Debug, Clone, Default)]
@@ -68,7 +72,7 @@ impl Node {
     /// Whether it can take pods now.
     #[must_use]
     pub fn is_available(&self) -> bool {
-        self.schedulable && self.is_ready()
+        self.schedulable && self.is_ready() && !self.is_closed_by_others()
     }
 
     /// Where it stands, if anybody says so.
@@ -87,6 +91,7 @@ pub struct Pod {
     /// Tells it from others that had or will have its name.
     pub uid: String,
     pub created: Option<Timestamp>,
+    /// Its labels, and the operator's own notes under keys that begin with `hint:`, which no valid selector matches.
     pub labels: Labels,
     /// Where it runs; `None` until it is scheduled.
     pub node: Option<String>,
@@ -104,6 +109,7 @@ pub struct Pod {
     pub controller: Option<Controller>,
     /// The kubelet's own, from a file on the node.
     pub is_mirror: bool,
+    /// It has an emptyDir that its annotations do not declare expendable.
     pub has_empty_dir: bool,
     /// The annotation by which it asks to be left alone.
     pub opt_out: Option<&'static str>,

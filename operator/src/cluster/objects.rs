@@ -8,15 +8,8 @@ use k8s_openapi::api::storage::v1::VolumeAttachment;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, Time};
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 
-use super::{Attachment, Controller, Needs, Node, Pdb, Phase, Pod, Sums, Workload};
-use crate::api::{DO_NOT_DISRUPT, Share};
-
-/// Annotations by which pods ask to be left alone, with the value that says so.
-const OPT_OUTS: [(&str, &str); 3] = [
-    (DO_NOT_DISRUPT, "true"),
-    ("karpenter.sh/do-not-disrupt", "true"),
-    ("cluster-autoscaler.kubernetes.io/safe-to-evict", "false"),
-];
+use super::{Attachment, Controller, Needs, Node, Pdb, Phase, Pod, Sums, Workload, hints};
+use crate::api::Share;
 
 /// Annotation of pods that a kubelet runs from a file.
 const MIRROR: &str = "kubernetes.io/config.mirror";
@@ -111,12 +104,14 @@ impl From<core::Pod> for Pod {
             finalizers: meta.finalizers.unwrap_or_default(),
             controller,
             is_mirror: annotations.contains_key(MIRROR),
-            has_empty_dir: spec.volumes.unwrap_or_default().iter().any(|volume| volume.empty_dir.is_some()),
-            opt_out: OPT_OUTS
-                .into_iter()
-                .find(|(key, value)| annotations.get(*key).is_some_and(|given| given == value))
-                .map(|(key, _)| key),
+            has_empty_dir: hints::has_empty_dir(&spec.volumes.unwrap_or_default(), &annotations),
+            opt_out: None,
         }
+        .with_hints(
+            &annotations,
+            &spec.tolerations.unwrap_or_default(),
+            status.start_time.map(|Time(at)| at),
+        )
     }
 }
 

@@ -7,6 +7,7 @@ use kube::{Api, ResourceExt as _};
 use serde_json::json;
 use tokio::time::Instant;
 
+use super::attempts::Attempts;
 use super::write::post;
 use super::{Controller, Trouble, Work, pause};
 use crate::api::{NodeDrain, NodeDrainSpec, NodeMigration, NodePolicy};
@@ -14,7 +15,7 @@ use crate::drain::Action;
 use crate::error_budget::Scope;
 use crate::hands::{Answer, carry_out, patch_node};
 use crate::plan::{Plan, Turn};
-use crate::steer::{Admission, Change, steer};
+use crate::steer::{Admission, Change, steer_with};
 
 impl Controller {
     pub(super) async fn all(&self) -> Work {
@@ -24,9 +25,10 @@ impl Controller {
             (Scope::Provider(name), _, true) => Some(name),
             _ => None,
         });
-        let failing = failing.collect();
+        // One machine that cannot be terminated says little about its provider.
+        let failing = failing.filter(|provider| self.drains_failing_at(provider) > 1).collect();
         self.store.mark(|cluster| cluster.failing_providers = failing);
-        let steering = steer(&self.store.look(), self.limits, now);
+        let steering = steer_with(&self.store.look(), self.limits, &self.unconfigured(), now);
         self.metrics.planned(&steering.plan, now);
         self.tell_blocked(&steering.plan);
         let mut trouble = None;
@@ -42,6 +44,26 @@ impl Controller {
             return Err(trouble);
         }
         Ok(Some(pause(steering.look_again, now)))
+    }
+
+    /// Providers that policies name and the configuration lacks.
+    pub(super) fn unconfigured(&self) -> BTreeSet<String> {
+        let cluster = self.store.look();
+        let named = cluster.policies.iter().filter_map(|policy| policy.spec.provider.clone());
+        named.filter(|provider| self.lacks_provider(provider)).collect()
+    }
+
+    pub(super) fn lacks_provider(&self, provider: &str) -> bool {
+        self.provider_names.as_ref().is_some_and(|names| !names.contains(provider))
+    }
+
+    fn drains_failing_at(&self, provider: &str) -> usize {
+        let (cluster, attempts) = (self.store.look(), self.attempts.borrow());
+        let failing = cluster.drains.iter().filter(|drain| {
+            drain.status.as_ref().is_some_and(|status| status.provider.as_deref() == Some(provider))
+                && attempts.get(&drain.name_any()).is_some_and(Attempts::has_provider_error)
+        });
+        failing.count()
     }
 
     /// Says who keeps nodes from being begun, and each once.
@@ -84,24 +106,32 @@ impl Controller {
             Change::Annotate { node, annotations } => {
                 let node = self.store.look().nodes.iter().find(|known| known.name == node).cloned();
                 let node = node.ok_or(Trouble::Stale)?;
-                let annotations: serde_json::Map<String, serde_json::Value> =
-                    annotations.into_iter().map(|(key, value)| (key.to_owned(), value.into())).collect();
+                let annotations: serde_json::Map<String, serde_json::Value> = annotations
+                    .into_iter()
+                    .map(|(key, value)| (key.to_owned(), json!((!value.is_empty()).then_some(value))))
+                    .collect();
                 let patch = json!({ "metadata": { "annotations": annotations } });
                 self.answer(patch_node(&self.client, &node, patch)).await
             }
             Change::Policy { name, status } => {
                 let known = self.store.look().policies.iter().find(|known| known.name_any() == name).cloned();
-                let policy = NodePolicy { status: Some(status), ..known.ok_or(Trouble::Stale)? };
+                let mut policy = known.ok_or(Trouble::Stale)?;
+                let new = status.conditions.clone();
+                let old = policy.status.replace(status).unwrap_or_default().conditions;
                 let api = Api::<NodePolicy>::all(self.client.clone());
                 self.store.put(self.answer(api.replace_status(&name, &post(), &policy)).await?);
+                self.report.conditions(&policy, &old, &new);
                 Ok(())
             }
             Change::Migration { name, status } => {
                 let known =
                     self.store.look().migrations.iter().find(|known| known.name_any() == name).cloned();
-                let migration = NodeMigration { status: Some(status), ..known.ok_or(Trouble::Stale)? };
+                let mut migration = known.ok_or(Trouble::Stale)?;
+                let new = status.conditions.clone();
+                let old = migration.status.replace(status).unwrap_or_default().conditions;
                 let api = Api::<NodeMigration>::all(self.client.clone());
                 self.store.put(self.answer(api.replace_status(&name, &post(), &migration)).await?);
+                self.report.conditions(&migration, &old, &new);
                 Ok(())
             }
         }

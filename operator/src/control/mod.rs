@@ -15,6 +15,7 @@
 //! * After a write whose answer was lost, that object is read before turns are given again.
 
 mod all;
+mod attempts;
 mod one;
 mod store;
 mod watch;
@@ -37,11 +38,11 @@ use crate::error_budget::{ErrorBudgets, Scope};
 use crate::metrics::Metrics;
 use crate::provider::Providers;
 use crate::report::Report;
-use crate::steer::{Limits, steer};
+use crate::steer::{Limits, steer_with};
 use store::Store;
 
-/// Drains that are seen to at the same time.
-const WORKERS: usize = 4;
+/// Drains that are seen to at the same time. A slow webhook or provider occupies one worker for each drain that it affects.
+const WORKERS: usize = 64;
 
 /// After a change everything is looked at so much later, with what else has changed.
 const GATHER: Duration = Duration::from_secs(1);
@@ -74,6 +75,9 @@ pub struct Controller {
     /// Drains that were written without an answer.
     uncertain: RefCell<BTreeSet<String>>,
     errors: RefCell<ErrorBudgets>,
+    attempts: RefCell<attempts::ByDrain>,
+    /// The names in `providers`, if they were given.
+    provider_names: Option<BTreeSet<String>>,
     /// UIDs of nodes that are not begun, and the pods that people were told to be the reason.
     blocking: RefCell<BTreeSet<(String, String)>>,
     /// When a worker got an answer, or ended its work, last.
@@ -135,9 +139,17 @@ impl Controller {
             queue: Queue::new(retries),
             uncertain: RefCell::default(),
             blocking: RefCell::default(),
+            attempts: RefCell::default(),
+            provider_names: None,
             errors: RefCell::new(ErrorBudgets::new(limits.errors)),
             worked_at: Cell::new(Instant::now()),
         }
+    }
+
+    /// Declares which providers are configured, so that a pool whose policy names another one is halted before any node is drained.
+    #[must_use]
+    pub fn with_provider_names(self, names: impl IntoIterator<Item = String>) -> Self {
+        Self { provider_names: Some(names.into_iter().collect()), ..self }
     }
 
     /// Follows the cluster, and changes nothing. Never ends.
@@ -221,7 +233,7 @@ impl Controller {
         self.queue.add(Key::All);
         while let Some(key) = self.queue.get().await {
             if key == Key::All {
-                let steering = steer(&self.store.look(), self.limits, self.now());
+                let steering = steer_with(&self.store.look(), self.limits, &self.unconfigured(), self.now());
                 let now: BTreeSet<String> = steering.changes.iter().map(ToString::to_string).collect();
                 for change in now.difference(&known) {
                     self.report.info(&format!("would write: {change}"));
@@ -257,8 +269,9 @@ impl Controller {
                 continue;
             }
             let result = match &key {
-                Key::All => self.all().await,
-                Key::Drain(name) => self.one(name).await,
+                // Boxed, so that idle workers take little memory.
+                Key::All => Box::pin(self.all()).await,
+                Key::Drain(name) => Box::pin(self.one(name)).await,
             };
             match result {
                 Ok(again) => {

@@ -1,31 +1,40 @@
 //! Carries out one step of one drain.
 
+use std::time::Duration;
+
+use futures_util::{StreamExt as _, stream};
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1 as core;
 use kube::api::ListParams;
 use kube::{Api, ResourceExt as _};
 use tokio::time::{Instant, timeout};
 
+use super::attempts::{Attempts, PROVIDER_ERROR};
 use super::write::{ANSWERS, FINALIZER};
 use super::{Controller, Trouble, Work, until};
-use crate::api::{Held, NodeDrain, NodeDrainStatus, Phase};
-use crate::cluster::{Node, Pod};
-use crate::drain::{Action, MachineEnds, Order, Step, after_termination, step};
+use crate::api::{NodeDrain, NodeDrainStatus, Phase};
+use crate::cluster::{EXCLUDE_FROM_LOAD_BALANCERS, Node, Pod};
+use crate::drain::{Action, MachineEnds, Order, Refusals, Step, after_termination, step_after};
 use crate::error_budget::Scope;
-use crate::hands::{Answer, carry_out};
+use crate::hands::{Answer, carry_out, exclude_from_load_balancers};
 use crate::provider::Request;
-use crate::steer::order;
-use crate::text::word;
+use crate::steer::{Stepped, Wait, order};
 
-/// Pods that a status names at most.
-const HELD: usize = 10;
+/// Evictions and deletions of one drain that are in flight at once.
+const IN_FLIGHT: usize = 16;
+
+/// A node whose machine ends this soon is excluded from load balancers even if it is not empty.
+const ENDS_SOON: SignedDuration = SignedDuration::from_secs(120);
 
 /// A drain as it is seen at one moment.
 struct Look {
     drain: NodeDrain,
     order: Order,
     step: Step,
+    status: NodeDrainStatus,
     node: Option<Node>,
+    /// Requests for the node or its machine wait until then.
+    not_before: Option<Timestamp>,
 }
 
 /// Phases that begin once no pod is left.
@@ -48,41 +57,108 @@ impl Controller {
                 None => return Ok(None),
             }
         }
-        let Look { drain, order, step, node } = look;
+        let Look { drain, order, step, status, node, not_before } = look;
         let is_kept = drain.finalizers().iter().any(|finalizer| finalizer == FINALIZER);
         let runs = step.progress.phase.is_running();
-        let drain =
-            if runs && !is_kept && !order.is_withdrawn { self.keep(&drain, true).await? } else { drain };
-        let status = status(&drain, &order, &step, now);
+        let is_deleted = drain.metadata.deletion_timestamp.is_some();
+        let drain = if runs && !is_kept && !is_deleted { self.keep(&drain, true).await? } else { drain };
         let drain =
             if drain.status.as_ref() == Some(&status) { drain } else { self.note(&drain, status).await? };
         if !runs {
+            self.attempts.borrow_mut().remove(name);
             if is_kept {
                 self.keep(&drain, false).await?;
             }
             return Ok(until(step.look_again, now));
         }
-        if let Some(node) = &node {
-            self.act(&drain, node, &step).await?;
+        let mut again = step.look_again;
+        if let Some(node) = &node
+            && self.act_on_pods(&drain, node, &step).await
+        {
+            // The refusal is to be reported, and other pods may take its slot.
+            again = Some(now);
         }
-        if let MachineEnds::ByProvider(provider) = order.machine_ends
+        if let Some(not_before) = not_before {
+            return Ok(until(Some(again.map_or(not_before, |again| again.min(not_before))), now));
+        }
+        if let Some(node) = &node {
+            match self.act_on_node(&drain, node, &order, &step).await {
+                Ok(()) => self.remember(&drain, |attempts| {
+                    if !attempts.has_provider_error() {
+                        attempts.failure = None;
+                    }
+                }),
+                Err(Trouble::Stale) => return Err(Trouble::Stale),
+                Err(Trouble::Denied(reason) | Trouble::Failed(reason)) => {
+                    return Ok(self.fail(
+                        &drain,
+                        "RequestFailed",
+                        &format!("cannot update node {}: {reason}", node.name),
+                    ));
+                }
+            }
+        }
+        if let MachineEnds::ByProvider(provider) = &order.machine_ends
             && step.turn_off
-            && let Some(pause) = self.turn_off(&drain, &provider, node.is_some()).await?
+            && node.as_ref().is_none_or(|node| deregistered_at(node, &order).is_some())
+            && let Some(pause) = self.turn_off(&drain, &order, provider, node.is_some()).await?
         {
             return Ok(Some(pause));
         }
-        Ok(until(step.look_again, now))
+        Ok(until(again, now))
     }
 
     /// What is known of a drain now, and what follows.
     fn look(&self, name: &str, now: Timestamp) -> Option<Look> {
         let cluster = self.store.look();
-        let drain = cluster.drains.iter().find(|drain| drain.name_any() == name)?;
-        let order = order(drain, &cluster, self.limits, now);
+        let Some(drain) = cluster.drains.iter().find(|drain| drain.name_any() == name) else {
+            self.attempts.borrow_mut().remove(name);
+            return None;
+        };
+        let lacks = |order: &Order| match &order.machine_ends {
+            MachineEnds::ByProvider(provider) if self.lacks_provider(provider) => Some(provider.clone()),
+            _ => None,
+        };
+        let mut order = order(drain, &cluster, self.limits, now);
+        if lacks(&order).is_some() {
+            // The provider in the status may have been renamed since: the policy has the current name.
+            let status = drain.status.clone().map(|status| NodeDrainStatus { provider: None, ..status });
+            let current = self::order(&NodeDrain { status, ..drain.clone() }, &cluster, self.limits, now);
+            if current.machine_ends != MachineEnds::ByHand {
+                order = current;
+            }
+        }
+        let lacking = lacks(&order);
+        if lacking.is_some() {
+            order.machine_ends = MachineEnds::ByHand;
+        }
         let progress = drain.status.as_ref().map(|status| status.progress).unwrap_or_default();
-        let step = step(&order, progress, &cluster, now);
+        let (attempts, none) = (self.attempts.borrow(), Refusals::default());
+        let attempts = attempts.get(name);
+        let step = step_after(&order, progress, &cluster, attempts.map_or(&none, |it| &it.refusals), now);
         let node = cluster.nodes.iter().find(|node| node.name == order.node).cloned();
-        Some(Look { drain: drain.clone(), order, step, node })
+        let phase = step.progress.phase;
+        let failure = attempts.and_then(|it| it.failure.as_ref()).filter(|failure| failure.phase == phase);
+        let deregistered_at = node
+            .as_ref()
+            .and_then(|node| deregistered_at(node, &order))
+            .filter(|at| step.turn_off && *at > now);
+        let obstacle = match (lacking, failure, deregistered_at) {
+            (Some(provider), ..) if matches!(phase, Phase::Drained | Phase::Terminating) => {
+                Some(Wait::provider_not_configured(&provider))
+            }
+            (_, Some(failure), _) => Some(failure.wait.clone()),
+            (.., Some(at)) => Some(Wait::new(
+                "LoadBalancers",
+                format!("waits until {at} for load balancers to drop the node"),
+            )),
+            _ => None,
+        };
+        let not_before = failure.map(|failure| failure.retry_at).filter(|at| *at > now).or(deregistered_at);
+        let status =
+            Stepped { drain, order: &order, step: &step, cluster: &cluster, limits: self.limits, obstacle }
+                .status(now);
+        Some(Look { drain: drain.clone(), order, step, status, node, not_before })
     }
 
     async fn read_pods(&self, node: &str) -> Result<(), Trouble> {
@@ -94,79 +170,127 @@ impl Controller {
         Ok(())
     }
 
-    async fn act(&self, drain: &NodeDrain, node: &Node, step: &Step) -> Result<(), Trouble> {
-        let mut trouble = None;
-        for action in &step.actions {
-            let answer = timeout(ANSWERS, carry_out(&self.client, node, action)).await;
-            let answer =
-                answer.unwrap_or_else(|_| Answer::Failed("the API server does not answer".to_owned()));
-            self.heard(&Scope::ApiServer, !matches!(answer, Answer::Failed(_)));
-            self.report.acted(drain, action, &answer);
-            self.metrics.acted(action, &answer);
-            match (action, answer) {
-                (Action::Evict(id) | Action::Delete(id, _), Answer::Accepted) => {
+    /// Requests evictions and deletions. Returns whether any was refused.
+    ///
+    /// Failures are charged to no error budget: webhooks and PDBs make them specific to a pod.
+    async fn act_on_pods(&self, drain: &NodeDrain, node: &Node, step: &Step) -> bool {
+        let requests = step.actions.iter().filter_map(|action| match action {
+            Action::Evict(id) => Some((action, id, None)),
+            Action::Delete(id, grace) => Some((action, id, Some(*grace))),
+            Action::Lock(_) | Action::Unlock(_) | Action::Remove => None,
+        });
+        let answers = stream::iter(requests).map(|(action, id, grace)| async move {
+            let answer = self.request(drain, node, action).await;
+            let now = self.now();
+            match answer {
+                Answer::Accepted => {
                     // Until the watch tells of it, it would be evicted again.
-                    let now = self.now();
                     self.store.mark(|cluster| {
                         if let Some(pod) = cluster.pods.iter_mut().find(|pod| pod.uid == id.uid) {
-                            let grace = SignedDuration::from_secs(i64::from(pod.grace));
-                            pod.gone_by.get_or_insert(now + grace);
+                            let gone_by =
+                                now + SignedDuration::from_secs(i64::from(grace.unwrap_or(pod.grace)));
+                            pod.gone_by = Some(pod.gone_by.map_or(gone_by, |known| known.min(gone_by)));
                         }
                     });
+                    false
                 }
-                (Action::Evict(_) | Action::Delete(..), Answer::Gone | Answer::Refused(_))
-                | (_, Answer::Accepted) => {}
-                (_, Answer::Gone | Answer::Refused(_)) => return Err(Trouble::Stale),
-                (_, Answer::Denied(reason)) => trouble = Some(Trouble::Denied(reason)),
-                (_, Answer::Failed(reason)) => trouble = Some(Trouble::Failed(reason)),
+                Answer::Gone => false,
+                Answer::Refused(message) | Answer::Denied(message) | Answer::Failed(message) => {
+                    self.remember(drain, |attempts| attempts.refusals.record(action, &message, now));
+                    true
+                }
             }
-        }
-        trouble.map_or(Ok(()), Err)
+        });
+        answers.buffer_unordered(IN_FLIGHT).collect::<Vec<bool>>().await.contains(&true)
     }
 
-    /// Asks the provider, with the same key each time, so that it does once what is asked often. Returns how long to wait if it
-    /// fails so much that it is left alone.
-    async fn turn_off(&self, drain: &NodeDrain, provider: &str, is_there: bool) -> Work {
+    /// Locks, unlocks or deletes the node, or else excludes it from load balancers if that is due.
+    async fn act_on_node(
+        &self,
+        drain: &NodeDrain,
+        node: &Node,
+        order: &Order,
+        step: &Step,
+    ) -> Result<(), Trouble> {
+        let Some(action) =
+            step.actions.iter().find(|action| !matches!(action, Action::Evict(_) | Action::Delete(..)))
+        else {
+            // Not at the lock already: with `externalTrafficPolicy: Local` that would cut off pods that still serve.
+            let (phase, now) = (step.progress.phase, self.now());
+            let ends_soon = phase == Phase::Draining
+                && order.gone_at.is_some_and(|at| at.duration_since(now) <= ENDS_SOON);
+            if (is_empty(phase) || ends_soon) && !node.labels.contains_key(EXCLUDE_FROM_LOAD_BALANCERS) {
+                return self.answer(exclude_from_load_balancers(&self.client, node, now)).await;
+            }
+            return Ok(());
+        };
+        let answer = self.request(drain, node, action).await;
+        self.heard(&Scope::ApiServer, !matches!(answer, Answer::Failed(_)));
+        match answer {
+            Answer::Accepted => Ok(()),
+            Answer::Gone | Answer::Refused(_) => Err(Trouble::Stale),
+            Answer::Denied(reason) => Err(Trouble::Denied(reason)),
+            Answer::Failed(reason) => Err(Trouble::Failed(reason)),
+        }
+    }
+
+    async fn request(&self, drain: &NodeDrain, node: &Node, action: &Action) -> Answer {
+        let answer = timeout(ANSWERS, carry_out(&self.client, node, action)).await;
+        let answer = answer.unwrap_or_else(|_| Answer::Failed("the API server does not answer".to_owned()));
+        self.worked_at.set(Instant::now());
+        self.report.acted(drain, action, &answer);
+        self.metrics.acted(action, &answer);
+        answer
+    }
+
+    fn remember<T>(&self, drain: &NodeDrain, change: impl FnOnce(&mut Attempts) -> T) -> T {
+        change(self.attempts.borrow_mut().entry(drain.name_any()).or_default())
+    }
+
+    /// Records a failure, and has the drain looked at again at once so that its status shows it.
+    fn fail(&self, drain: &NodeDrain, reason: &'static str, message: &str) -> Option<Duration> {
+        self.report.warn("will be tried again", message);
+        let phase = drain.status.as_ref().map(|status| status.progress.phase).unwrap_or_default();
+        self.remember(drain, |attempts| attempts.fail(phase, reason, message, self.now()));
+        Some(Duration::ZERO)
+    }
+
+    /// Asks the provider, with the same key each time, so that it does once what is asked often. Returns when to look again if
+    /// it fails.
+    async fn turn_off(&self, drain: &NodeDrain, order: &Order, provider: &str, is_there: bool) -> Work {
         let scope = Scope::Provider(provider.to_owned());
-        if let Some(pause) = self.errors.borrow_mut().pause(&scope, Instant::now()) {
+        // Errors about other machines do not delay this one.
+        if self.remember(drain, |attempts| attempts.has_provider_error())
+            && let Some(pause) = self.errors.borrow_mut().pause(&scope, Instant::now())
+        {
             return Ok(Some(pause));
         }
         let status = drain.status.clone().unwrap_or_default();
         let machine = status.machine.clone().unwrap_or_default();
-        let request = Request::terminate(drain, &machine, is_there);
+        let request = Request { replace: order.is_replaced, ..Request::terminate(drain, &machine, is_there) };
         let answer = self.providers.ask(provider, &request, self.now()).await;
         self.heard(&scope, answer.is_ok());
-        let is_gone = answer.map_err(|reason| {
-            Trouble::Failed(format!("provider {provider} does not turn off {}: {reason}", drain.spec.node))
-        })?;
+        let is_gone = match answer {
+            Ok(is_gone) => is_gone,
+            Err(reason) => {
+                let message =
+                    format!("provider {provider} failed to terminate {}: {reason}", drain.spec.node);
+                return Ok(self.fail(drain, PROVIDER_ERROR, &message));
+            }
+        };
+        self.remember(drain, |attempts| attempts.failure = None);
         if is_gone {
             let progress = after_termination(status.progress, self.now());
-            let status = NodeDrainStatus { progress, ..status };
-            self.note(drain, status).await?;
+            self.note(drain, NodeDrainStatus { progress, message: None, ..status }).await?;
         }
         Ok(None)
     }
 }
 
-/// What people are told of a step.
-fn status(drain: &NodeDrain, order: &Order, step: &Step, now: Timestamp) -> NodeDrainStatus {
-    let old = drain.status.clone().unwrap_or_default();
-    let held = step.held.iter().take(HELD).map(|plan| Held {
-        pod: plan.pod.clone(),
-        why: word(plan.fate).to_owned(),
-        reason: plan.reason.clone().unwrap_or_default(),
-    });
-    let held: Vec<Held> = held.collect();
-    let phase = step.progress.phase;
-    if phase == old.progress.phase && !phase.is_running() {
-        // What was said last stays true until something moves.
-        return old;
-    }
-    let first = held.first().map(|held| format!("{} {}: {}", held.pod, held.why, held.reason));
-    let message = step.reason.clone().or(first);
-    let provider = match &order.machine_ends {
-        MachineEnds::ByProvider(provider) if phase == Phase::Terminating => Some(provider.clone()),
-        _ => old.provider.clone(),
-    };
-    NodeDrainStatus { progress: step.progress, provider, held, message, ..old }.with_conditions(now)
+/// When load balancers have had their time to drop the node; `None` if it is still to be excluded from them.
+fn deregistered_at(node: &Node, order: &Order) -> Option<Timestamp> {
+    node.labels.get(EXCLUDE_FROM_LOAD_BALANCERS)?;
+    let delayed =
+        node.excluded_at().and_then(|at| at.checked_add(order.drain.load_balancer_delay.duration()).ok());
+    Some(delayed.unwrap_or(Timestamp::MIN))
 }

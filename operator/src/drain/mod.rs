@@ -19,35 +19,40 @@
 //!
 //! INVARIANTS
 //! * No pod is evicted before the node is locked, and none is deleted while it could still end by itself before the deadline.
-//! * A node whose pods would never go is not locked.
+//! * A node whose pods would never go is not locked; if only a PDB says so, it is locked for a bounded trial.
 //! * What an undone drain leaves is the node as it was found: who had cordoned it finds it cordoned.
-//! * No machine is turned off before its pods are gone, and no node is deleted before its machine is.
+//! * No machine is turned off before its pods are gone, except for pods that are reported as left behind: those that return despite
+//!   the cordon, and those still terminating after a forced deadline.
+//! * No node is deleted, and no pod is deleted without a grace period, before the machine is gone. Finalizers are never removed.
 
 mod lock;
 mod order;
+mod pods;
+mod refusals;
 
 use jiff::{SignedDuration, Timestamp};
 
-use crate::cluster::{Cluster, Node, Phase as PodPhase, Pod};
-use crate::eviction::{Evictions, Fate, PodPlan};
+use crate::cluster::{Cluster, Node};
+use crate::eviction::{Fate, PodPlan};
 
 pub use crate::api::{Phase, Progress};
 pub use lock::{LOCK, Lock, TAINT};
 pub use order::{MachineEnds, Order, Overdue};
-
-/// Pods of a node that are evicted at once.
-const AT_ONCE: usize = 8;
+pub(crate) use refusals::{REFUSED, Refusals};
 
 /// How soon to look again while pods end, and while only others can help.
 const SOON: SignedDuration = SignedDuration::from_secs(5);
 const SELDOM: SignedDuration = SignedDuration::from_secs(60);
+
+const WITHDRAWN: &str = "is no longer to be drained: the request or notice was withdrawn";
 
 /// Something to be done in the cluster. All of it may be done again without harm.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Action {
     /// Cordon, taint and annotate the node, if it is still as it was read.
     Lock(Lock),
-    /// Take back what the lock did, if the node is still as it was read.
+    /// Take back what the lock did, if the node is still as it was read. If the machine has restarted, its age counts from the
+    /// `since` given here.
     Unlock(Lock),
     /// Ask for the pod's eviction; a refusal is an answer like others.
     Evict(PodId),
@@ -106,18 +111,31 @@ pub fn after_termination(progress: Progress, now: Timestamp) -> Progress {
 /// The cluster must have the node, its pods, its attached volumes, and the PDBs of their namespaces.
 #[must_use]
 pub fn step(order: &Order, progress: Progress, cluster: &Cluster, now: Timestamp) -> Step {
+    step_after(order, progress, cluster, &Refusals::default(), now)
+}
+
+/// [`step`] for a driver that remembers which requests were refused.
+pub(crate) fn step_after(
+    order: &Order,
+    progress: Progress,
+    cluster: &Cluster,
+    refusals: &Refusals,
+    now: Timestamp,
+) -> Step {
+    let done =
+        |reason: &str| Step { reason: Some(reason.to_owned()), ..Step::to(Phase::Done, progress, now) };
     let to = |phase| Step::to(phase, progress, now);
     let gone = if order.is_replaced { Phase::Settling } else { Phase::Done };
     let Some(node) = cluster.nodes.iter().find(|node| node.name == order.node) else {
         return match progress.phase {
             Phase::Done | Phase::Failed | Phase::Settling => to(progress.phase),
-            Phase::Pending | Phase::Admitted | Phase::Undone => to(Phase::Done),
+            Phase::Pending | Phase::Admitted | Phase::Undone => done("does not exist"),
             // The machine may live on without its node.
             Phase::Terminating => Step { turn_off: true, ..to(Phase::Terminating).soon(now) },
             _ => to(gone),
         };
     };
-    let drain = Running { order, progress, cluster, node, now };
+    let drain = Running { order, progress, cluster, node, refusals, now };
     let lock = match Lock::on(node) {
         Ok(lock) => lock,
         Err(text) => return drain.wait(format!("its annotation {LOCK} cannot be read: {text}")),
@@ -130,18 +148,26 @@ pub fn step(order: &Order, progress: Progress, cluster: &Cluster, now: Timestamp
     let is_new = node.uid != order.uid || ours.as_ref().is_some_and(|lock| lock.boot != node.boot_id);
     match (progress.phase, ours) {
         (Phase::Done | Phase::Failed | Phase::Settling, _) => to(progress.phase),
-        (_, Some(lock)) if is_new => drain.unlock(Phase::Renewed, lock),
+        (_, Some(lock)) if is_new => drain.unlock(Phase::Renewed, Lock { since: now, ..lock }),
         (Phase::Pending | Phase::Admitted | Phase::Undone, None) if is_new => to(Phase::Done),
         // The new machine has taken its place already.
         (_, None) if is_new => to(Phase::Done),
         (Phase::Renewed, Some(lock)) => drain.unlock(Phase::Renewed, lock),
         (Phase::Undoing, Some(lock)) => drain.unlock(Phase::Undoing, lock),
         (Phase::Terminating, Some(_)) => Step { turn_off: true, ..to(Phase::Terminating).soon(now) },
-        (Phase::Removing, Some(_)) => Step { actions: vec![Action::Remove], ..to(Phase::Removing).soon(now) },
+        (Phase::Removing, Some(_)) => {
+            let mut actions = drain.force_deletions();
+            actions.push(Action::Remove);
+            Step { actions, ..to(Phase::Removing).soon(now) }
+        }
         // Without the lock nobody knows whether it is still the same machine.
         (Phase::Removing, None) => to(gone),
-        (_, Some(lock)) if order.is_withdrawn => drain.unlock(Phase::Undoing, lock),
+        (_, Some(lock)) if order.is_withdrawn => {
+            Step { reason: Some(WITHDRAWN.to_owned()), ..drain.unlock(Phase::Undoing, lock) }
+        }
         (Phase::Drained, Some(lock)) if order.is_as_desired => drain.unlock(Phase::Renewed, lock),
+        // A provider was named since, or another tool has given up its claim on the machine.
+        (Phase::Drained, Some(lock)) if order.machine_ends != MachineEnds::ByHand => drain.empty(lock),
         (Phase::Drained, Some(_)) => {
             drain.wait("is empty: turn the machine off, or start it anew".to_owned())
         }
@@ -152,7 +178,7 @@ pub fn step(order: &Order, progress: Progress, cluster: &Cluster, now: Timestamp
         // Whoever took the lock off an empty node has seen to it.
         (Phase::Renewed | Phase::Drained, None) => to(Phase::Done),
         (Phase::Undoing, None) => drain.undone(),
-        (_, None) if order.is_withdrawn => to(Phase::Done),
+        (_, None) if order.is_withdrawn => done(WITHDRAWN),
         (Phase::Pending | Phase::Undone, None) => to(progress.phase),
         // One that was unlocked may have pods again, so a machine that is still there is emptied anew.
         (Phase::Admitted | Phase::Draining | Phase::Detaching | Phase::Terminating, None) => match by_another
@@ -186,10 +212,11 @@ struct Running<'a> {
     progress: Progress,
     cluster: &'a Cluster,
     node: &'a Node,
+    refusals: &'a Refusals,
     now: Timestamp,
 }
 
-impl<'a> Running<'a> {
+impl Running<'_> {
     fn to(&self, phase: Phase) -> Step {
         Step::to(phase, self.progress, self.now)
     }
@@ -201,9 +228,13 @@ impl<'a> Running<'a> {
 
     /// Locks the node, unless a pod would make that useless. Then the turn passes to another one.
     fn begin(&self) -> Step {
-        let pods = self.pods();
-        let held: Vec<PodPlan> =
-            pods.iter().map(|(_, plan)| plan).filter(|plan| plan.fate.bars_node()).cloned().collect();
+        let pods = self.pods(None);
+        let held: Vec<PodPlan> = pods
+            .iter()
+            .map(|pod| &pod.plan)
+            .filter(|plan| plan.fate.prevents(&self.order.drain))
+            .cloned()
+            .collect();
         if !held.is_empty() && matches!(self.order.overdue, Overdue::Undo { .. }) {
             return Step { held, ..self.to(Phase::Pending) };
         }
@@ -218,40 +249,6 @@ impl<'a> Running<'a> {
         Step { progress, actions: vec![Action::Lock(lock)], ..self.to(Phase::Draining).soon(self.now) }
     }
 
-    /// Lets the pods of the locked node go, until none is left or the time is over.
-    fn empty(&self, lock: Lock) -> Step {
-        let pods = self.pods();
-        if pods.is_empty() {
-            return self.emptied();
-        }
-        let deadline = lock.since + self.order.deadline.duration();
-        let deadline = self.order.gone_at.map_or(deadline, |gone_at| gone_at.min(deadline));
-        let (mut actions, mut look_again) = (Vec::new(), self.now + SOON);
-        match self.order.overdue {
-            Overdue::Undo { .. } if self.now >= deadline => return self.unlock(Phase::Undoing, lock),
-            Overdue::Undo { .. } => look_again = look_again.min(deadline),
-            Overdue::Persist => {}
-            Overdue::Force => {
-                for (pod, _) in pods.iter().filter(|(pod, _)| pod.gone_by.is_none()) {
-                    let at = deadline - SignedDuration::from_secs(i64::from(pod.grace));
-                    if self.now < at {
-                        look_again = look_again.min(at);
-                        continue;
-                    }
-                    let left = u32::try_from(deadline.duration_since(self.now).as_secs()).unwrap_or(0);
-                    // With none at all the pod would be forgotten while its containers may still run.
-                    actions.push(Action::Delete(id(pod), left.min(pod.grace).max(1)));
-                }
-            }
-        }
-        if actions.is_empty() {
-            actions = self.evictions(&pods);
-        }
-        let progress = self.count(self.progress.to(Phase::Draining, self.now), pods.len());
-        let held = pods.into_iter().map(|(_, plan)| plan).filter(|plan| plan.fate != Fate::Goes).collect();
-        Step { progress, actions, look_again: Some(look_again), held, ..self.to(Phase::Draining) }
-    }
-
     /// Notes how many pods are left, and when that changed last.
     fn count(&self, progress: Progress, pods: usize) -> Progress {
         let pods_left = u32::try_from(pods).unwrap_or(u32::MAX);
@@ -260,8 +257,8 @@ impl<'a> Running<'a> {
         Progress { pods_left, moved_at, ..progress }
     }
 
-    /// No pod is left. Volumes that are still attached could not be used elsewhere for minutes if the machine just vanished.
-    fn emptied(&self) -> Step {
+    /// No pod is left to wait for. Volumes that are still attached could not be used elsewhere for minutes if the machine just vanished.
+    fn emptied(&self, held: Vec<PodPlan>) -> Step {
         let progress = self.count(self.progress, 0);
         let since = progress.since.filter(|_| progress.phase == Phase::Detaching).unwrap_or(self.now);
         let until = since + self.order.drain.detach.duration();
@@ -272,30 +269,18 @@ impl<'a> Running<'a> {
             .filter(|attachment| attachment.node == self.node.name)
             .map(|attachment| attachment.volume.as_str())
             .collect();
-        if !attached.is_empty() && self.now < until {
+        // The volumes of a pod that never terminates never detach.
+        let can_detach = held.iter().all(|pod| pod.fate != Fate::Stuck);
+        if !attached.is_empty() && can_detach && self.now < until {
             let reason = Some(format!("has volumes attached: {}", attached.join(", ")));
             let progress = progress.to(Phase::Detaching, self.now);
-            return Step { progress, look_again: Some(until), reason, ..self.to(Phase::Detaching) };
+            return Step { progress, look_again: Some(until), reason, held, ..self.to(Phase::Detaching) };
         }
         let phase = match self.order.machine_ends {
             MachineEnds::ByHand => Phase::Drained,
             MachineEnds::ByProvider(_) => Phase::Terminating,
         };
-        Step { progress: progress.to(phase, self.now), look_again: Some(self.now), ..self.to(phase) }
-    }
-
-    /// The next few that may go: those of the last namespaces only once all others are gone.
-    fn evictions(&self, pods: &[(&Pod, PodPlan)]) -> Vec<Action> {
-        let is_last = |pod: &Pod| self.order.drain.last_namespaces.contains(&pod.namespace);
-        let only_last = pods.iter().all(|(pod, _)| is_last(pod));
-        let ending = pods.iter().filter(|(pod, _)| pod.gone_by.is_some()).count();
-        pods.iter()
-            .filter(|(pod, plan)| {
-                plan.fate == Fate::Goes && pod.gone_by.is_none() && (only_last || !is_last(pod))
-            })
-            .take(AT_ONCE.saturating_sub(ending))
-            .map(|(pod, _)| Action::Evict(id(pod)))
-            .collect()
+        Step { progress: progress.to(phase, self.now), look_again: Some(self.now), held, ..self.to(phase) }
     }
 
     fn unlock(&self, phase: Phase, lock: Lock) -> Step {
@@ -305,30 +290,15 @@ impl<'a> Running<'a> {
     /// The node is as it was found.
     fn undone(&self) -> Step {
         if self.order.is_withdrawn {
-            return self.to(Phase::Done);
+            return Step { reason: Some(WITHDRAWN.to_owned()), ..self.to(Phase::Done) };
         }
         let undone = self.progress.undone + 1;
         let phase = match self.order.overdue {
+            // Blocked is not failed: it must not halt the pool, and it resumes when the PDB changes.
+            _ if self.is_on_trial(&self.pods(None)) => Phase::Undone,
             Overdue::Undo { max, .. } if undone >= max => Phase::Failed,
             _ => Phase::Undone,
         };
         Step { progress: Progress { undone, ..self.progress.to(phase, self.now) }, ..self.to(phase) }
     }
-
-    /// The pods that are to leave the node, and what would become of each now.
-    fn pods(&self) -> Vec<(&'a Pod, PodPlan)> {
-        let evictions = Evictions::new(self.cluster, self.now);
-        let mut left = evictions.left();
-        self.cluster
-            .pods
-            .iter()
-            .filter(|pod| pod.node.as_ref() == Some(&self.node.name) && pod.phase != PodPhase::Finished)
-            .map(|pod| (pod, evictions.plan(pod, &self.order.drain, &mut left)))
-            .filter(|(_, plan)| plan.fate != Fate::Stays)
-            .collect()
-    }
-}
-
-fn id(pod: &Pod) -> PodId {
-    PodId { namespace: pod.namespace.clone(), name: pod.name.clone(), uid: pod.uid.clone() }
 }

@@ -1,13 +1,25 @@
 //! One node, with all that speaks for its going. Pods and budgets are not looked at here.
 
-use jiff::Timestamp;
+use std::collections::BTreeMap;
+
+use jiff::{SignedDuration, Timestamp};
 
 use super::Turn;
 use super::due::{Cause, by_taints, causes};
-use crate::api::{self, Budget, CauseKind, Deadline, Drain, Late, NodeDrain, NodePolicy, Phase, Precedence};
+use crate::api::{
+    self, Budget, CauseKind, Deadline, Drain, Late, NodeDrain, NodePolicy, OptOut, Phase, Precedence,
+};
 use crate::cluster::{Cluster, Node};
 use crate::drain::Lock;
+use crate::eviction::Fate;
+use crate::text::word;
 use crate::window::{self, Opening};
+
+/// An interruption that is announced further ahead than this, and than `deadline.after`, keeps to the budgets until then.
+const IMMINENT: SignedDuration = SignedDuration::from_hours(1);
+
+/// The longest time before the end of its `lifetime` from which a node ignores the budgets.
+const LAST_CALL: SignedDuration = SignedDuration::from_mins(10);
 
 pub(super) struct Candidate<'a> {
     pub(super) node: &'a Node,
@@ -15,14 +27,16 @@ pub(super) struct Candidate<'a> {
     pub(super) policy: Option<&'a NodePolicy>,
     /// Its drain that is not over.
     pub(super) drain: Option<&'a NodeDrain>,
+    /// A PDB allows no eviction of one of its pods, so its drain is a trial. Set by the caller, which sees pods.
+    pub(super) needs_trial: bool,
     by_hand: bool,
     causes: Vec<Cause>,
     /// Why there are no more causes.
     notes: Vec<String>,
 }
 
-/// Its place among those that are due: by hand first, then by what its policy looks at, then by name.
-pub(super) type Place<'a> = (bool, Vec<Rank<'a>>, &'a str);
+/// Its place among those that are due: interruptions first, then by hand, trials last, and otherwise by what its policy looks at, then by name.
+pub(super) type Place<'a> = ([bool; 3], Vec<Rank<'a>>, &'a str);
 
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Rank<'a> {
@@ -32,7 +46,14 @@ pub(super) enum Rank<'a> {
 }
 
 impl<'a> Candidate<'a> {
-    pub(super) fn new(node: &'a Node, cluster: &'a Cluster, by_hand: bool, now: Timestamp) -> Self {
+    /// `stalled` has the migrations that start no more drains, with the reason.
+    pub(super) fn new(
+        node: &'a Node,
+        cluster: &'a Cluster,
+        stalled: &BTreeMap<&str, String>,
+        by_hand: bool,
+        now: Timestamp,
+    ) -> Self {
         let policies = NodePolicy::selecting(&cluster.policies, &node.labels);
         let policy = match policies.as_slice() {
             [policy] => Some(*policy),
@@ -44,13 +65,19 @@ impl<'a> Candidate<'a> {
         } else {
             causes(node, policy, &cluster.migrations, now)
         };
+        causes.retain(|cause| {
+            let reason = stalled.get(cause.by.as_str()).filter(|_| cause.kind == CauseKind::Migration);
+            notes.extend(reason.map(|reason| format!("migration {} has stalled: {reason}", cause.by)));
+            reason.is_none()
+        });
         let of_node = || cluster.drains.iter().filter(|drain| drain.spec.node == node.name);
         let open = || of_node().filter(|drain| !phase(drain).is_final());
         let drain = open().max_by_key(|drain| phase(drain).is_running());
         let is_meant = |drain: &&NodeDrain| drain.spec.uid.as_ref().is_none_or(|uid| *uid == node.uid);
         // One drain stands for all of them, so what any of them says counts.
         for drain in open().filter(is_meant) {
-            causes.extend(drain.spec.causes.iter().filter_map(|cause| given(drain, cause, now)));
+            let standing = drain.spec.causes.iter().filter(|cause| !node.has_withdrawn(cause));
+            causes.extend(standing.filter_map(|cause| given(drain, cause, now)));
         }
         // Once it is written into a drain, the time that is left gets shorter.
         let is_given = |new: &Cause| causes.iter().any(|old| (old.kind, &old.by) == (new.kind, &new.by));
@@ -78,7 +105,7 @@ impl<'a> Candidate<'a> {
                 Some(policy) => format!("is as policy {} wants it", name(policy)),
             });
         }
-        Self { node, policy, drain, by_hand, causes, notes }
+        Self { node, policy, drain, needs_trial: false, by_hand, causes, notes }
     }
 
     /// When it goes, if its pods and the budgets let it; and why.
@@ -102,6 +129,15 @@ impl<'a> Candidate<'a> {
         let from = first.at.max(now);
         let mut reasons: Vec<String> =
             self.causes.iter().filter(|cause| cause.at <= from).map(|cause| cause.reason.clone()).collect();
+        if self.is_urgent(now) {
+            return (Turn::Now, reasons);
+        }
+        if first.at <= now
+            && let Some((turn, reason)) = self.obstacle(now)
+        {
+            reasons.push(reason);
+            return (turn, reasons);
+        }
         if self.is_asked_for(now) {
             return (Turn::Now, reasons);
         }
@@ -134,12 +170,41 @@ impl<'a> Candidate<'a> {
         (turn, reasons)
     }
 
+    /// What keeps a node that is due from being drained, apart from windows, pods and budgets.
+    fn obstacle(&self, now: Timestamp) -> Option<(Turn, String)> {
+        let is_manual = self.causes.iter().any(|cause| cause.kind == CauseKind::Manual);
+        if let Some(claim) = self.node.claim().filter(|_| !is_manual) {
+            return Some((Turn::Stays, format!("another tool is removing or restarting it: {claim}")));
+        }
+        if self.must_go(now) {
+            return None;
+        }
+        if let Some(annotation) = self.node.opt_out()
+            && self.drain().opt_out == OptOut::Respect
+            && !is_manual
+        {
+            return Some((Turn::Blocked, format!("the node opts out by {annotation}")));
+        }
+        let again = self.pauses_until().filter(|_| self.needs_trial)?;
+        let undone = self.drain?.status.as_ref()?.progress.undone;
+        if undone >= self.deadline().max_undos {
+            return Some((
+                Turn::Blocked,
+                "all attempts were undone; it resumes when the PDB allows an eviction".to_owned(),
+            ));
+        }
+        (again > now).then(|| (Turn::Blocked, format!("an attempt was undone; the next is at {again}")))
+    }
+
     /// When it may be tried again after it was undone.
-    fn pauses_until(&self) -> Option<Timestamp> {
-        let drain = self.drain?;
-        let progress = drain.status.as_ref()?.progress;
-        let deadline = drain.spec.deadline.unwrap_or(self.deadline());
-        (progress.phase == Phase::Undone).then_some(progress.since? + deadline.undo_backoff.duration())
+    pub(super) fn pauses_until(&self) -> Option<Timestamp> {
+        let status = self.drain?.status.as_ref()?;
+        let (progress, deadline) = (status.progress, self.deadline());
+        let is_unblocked = !self.needs_trial
+            && status.held.iter().any(|held| held.why == word(Fate::Never))
+            && progress.undone <= deadline.max_undos;
+        (progress.phase == Phase::Undone && !is_unblocked)
+            .then_some(progress.since? + deadline.undo_backoff.duration())
     }
 
     /// Somebody asks for it now: windows are not looked at. If it was undone, it pauses all the same.
@@ -153,11 +218,32 @@ impl<'a> Candidate<'a> {
         self.at_latest().is_some_and(|latest| latest <= now)
     }
 
+    /// From when on its machine ends so soon that budgets would only cost its pods their graceful termination.
+    pub(super) fn urgent_at(&self) -> Option<Timestamp> {
+        let after = self.deadline().after.duration();
+        let times = self.causes.iter().filter_map(|cause| match (cause.kind, cause.gone_at) {
+            (CauseKind::Deadline, Some(gone_at)) => Some(gone_at - (after / 4).min(LAST_CALL)),
+            (_, Some(gone_at)) => Some(gone_at.checked_sub(after.max(IMMINENT)).unwrap_or(cause.at)),
+            (CauseKind::Interruption, None) => Some(cause.at),
+            (_, None) => None,
+        });
+        times.min()
+    }
+
+    pub(super) fn is_urgent(&self, now: Timestamp) -> bool {
+        self.urgent_at().is_some_and(|at| at <= now)
+    }
+
+    /// Whether anything wants it drained now.
+    pub(super) fn is_due(&self, now: Timestamp) -> bool {
+        self.by_hand || self.causes.iter().any(|cause| cause.at <= now)
+    }
+
     /// Whether its pods go in the end, whatever they or their budgets say.
     pub(super) fn is_forced(&self, now: Timestamp, may_force: bool) -> bool {
-        let is_taken = self.causes.iter().any(|cause| cause.at <= now && cause.gone_at.is_some());
-        let deadline = self.drain.and_then(|drain| drain.spec.deadline).unwrap_or(self.deadline());
-        is_taken || may_force && deadline.late == Late::Force && !self.by_hand
+        let ends = |cause: &Cause| cause.gone_at.is_some() || cause.kind == CauseKind::Interruption;
+        let is_taken = self.causes.iter().any(|cause| cause.at <= now && ends(cause));
+        is_taken || may_force && self.deadline().late == Late::Force && !self.by_hand
     }
 
     /// The causes that hold now, for its NodeDrain.
@@ -180,7 +266,7 @@ impl<'a> Candidate<'a> {
         due.map(|cause| cause.by.as_str())
     }
 
-    pub(super) fn place(&self, pods: usize) -> Place<'_> {
+    pub(super) fn place(&self, pods: usize, now: Timestamp) -> Place<'_> {
         let by = self.policy.map_or(&[Precedence::Age][..], |policy| &policy.spec.precedence);
         let ranks = by.iter().map(|precedence| match precedence {
             Precedence::Deadline => Rank::Time(self.at_latest().unwrap_or(Timestamp::MAX)),
@@ -188,7 +274,11 @@ impl<'a> Candidate<'a> {
             Precedence::FewestPods => Rank::Pods(pods),
             Precedence::Zone => Rank::Zone(self.node.zone().unwrap_or_default()),
         });
-        (!self.by_hand, ranks.collect(), &self.node.name)
+        (
+            [!self.is_urgent(now), !self.by_hand, self.needs_trial && !self.must_go(now)],
+            ranks.collect(),
+            &self.node.name,
+        )
     }
 
     pub(super) fn policy_name(&self) -> Option<&'a str> {
@@ -200,7 +290,8 @@ impl<'a> Candidate<'a> {
     }
 
     fn deadline(&self) -> Deadline {
-        self.policy.map(|policy| policy.spec.deadline).unwrap_or_default()
+        let own = self.drain.and_then(|drain| drain.spec.deadline);
+        own.or(self.policy.map(|policy| policy.spec.deadline)).unwrap_or_default()
     }
 
     /// The budget that holds now: an open window may bring its own number.

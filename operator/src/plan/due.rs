@@ -12,15 +12,6 @@ use crate::api::{
 use crate::cluster::Node;
 use crate::desired::{self, Opinion};
 
-/// Taints by which others say that a machine ends: who sets them, and the notice in seconds that it gives, if any is known.
-const ENDS: [(&str, CauseKind, Option<i64>); 5] = [
-    ("ops.keelson.dev/interruption", CauseKind::Interruption, Some(30)),
-    ("cloud.google.com/impending-node-termination", CauseKind::Interruption, Some(30)),
-    ("aws-node-termination-handler/spot-itn", CauseKind::Interruption, Some(120)),
-    ("aws-node-termination-handler/scheduled-maintenance", CauseKind::Interruption, None),
-    ("ops.keelson.dev/scale-down", CauseKind::ScaleDown, None),
-];
-
 /// One reason for a node to go.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Cause {
@@ -75,14 +66,13 @@ pub(crate) fn causes(
 
 /// What taints say of a node's end.
 pub(crate) fn by_taints(node: &Node, now: Timestamp) -> impl Iterator<Item = Cause> {
-    let ends = ENDS.iter().filter(|(key, ..)| node.taints.iter().any(|taint| taint.key == *key));
-    ends.map(move |(key, kind, notice)| Cause {
-        kind: *kind,
-        by: (*key).to_owned(),
+    node.notices().map(move |notice| Cause {
+        kind: notice.kind,
+        by: notice.taint.to_owned(),
         at: now,
-        at_latest: (*kind == CauseKind::Interruption).then_some(now),
-        gone_at: notice.map(|seconds| now + SignedDuration::from_secs(seconds)),
-        reason: format!("has the taint {key}"),
+        at_latest: (notice.kind == CauseKind::Interruption).then_some(now),
+        gone_at: notice.seconds.map(|seconds| now + SignedDuration::from_secs(seconds)),
+        reason: format!("has the taint {}", notice.taint),
     })
 }
 
@@ -114,15 +104,10 @@ pub(crate) fn is_over(migration: &NodeMigration) -> bool {
     })
 }
 
-/// Since when the node's machine runs. A group of machines may give a new one the name, and the node, of an old one.
-fn since(node: &Node) -> Option<Timestamp> {
-    for_this_boot(node, SINCE).or(node.created)
-}
-
 fn by_age(node: &Node, policy: &NodePolicy, now: Timestamp) -> Option<Cause> {
     let limit = policy.spec.expire_after?;
     let earlier = limit.duration() * i32::from(policy.spec.jitter_percent.min(100)) / 100;
-    let at = since(node)? + limit.duration() - part(earlier, node);
+    let at = node.started()? + limit.duration() - part(earlier, node);
     Some(Cause {
         kind: CauseKind::Age,
         by: name(policy),
@@ -136,7 +121,7 @@ fn by_age(node: &Node, policy: &NodePolicy, now: Timestamp) -> Option<Cause> {
 /// For a machine that its provider takes away, or whose time was set by hand.
 fn by_lifetime(node: &Node, policy: &NodePolicy, now: Timestamp) -> Option<Cause> {
     let gone_at =
-        policy.spec.lifetime.zip(since(node)).map(|(lifetime, since)| since + lifetime.max.duration());
+        policy.spec.lifetime.zip(node.started()).map(|(lifetime, since)| since + lifetime.max.duration());
     let at_latest = gone_at.map(|gone_at| gone_at - policy.spec.deadline.after.duration());
     let (at, reason) = match for_this_boot(node, EXPIRES_AT) {
         Some(at) => (at, format!("is annotated with {EXPIRES_AT}")),
@@ -162,7 +147,7 @@ pub(crate) fn draw(
     deadline: &Deadline,
     now: Timestamp,
 ) -> Option<Timestamp> {
-    let since = since(node)?;
+    let since = node.started()?;
     let latest = since + lifetime.max.duration() - deadline.after.duration();
     let first = (since + lifetime.start_after.duration()).min(latest);
     let drawn = first + part(latest.duration_since(first), node);
@@ -188,16 +173,15 @@ pub(crate) fn annotations(node: &Node, policy: &NodePolicy, now: Timestamp) -> V
     if node.boot_id.is_empty() || for_this_boot(node, EXPIRES_AT).is_some() {
         return Vec::new();
     }
-    let boot: String = node.boot_id.chars().take(8).collect();
     let mut node = node.clone();
     let mut written = Vec::new();
     if node.annotations.contains_key(EXPIRES_AT) {
-        let since = format!("{now}/{boot}");
+        let since = node.stamp(now);
         node.annotations.insert(SINCE.to_owned(), since.clone());
         written.push((SINCE, since));
     }
     if let Some(at) = draw(&node, &lifetime, &policy.spec.deadline, now) {
-        written.push((EXPIRES_AT, format!("{at}/{boot}")));
+        written.push((EXPIRES_AT, node.stamp(at)));
     }
     written
 }
@@ -216,7 +200,7 @@ fn name(policy: &NodePolicy) -> String {
 
 /// For people: a node's age in whole days, or in hours if it has not even two days.
 fn age(node: &Node, now: Timestamp) -> Option<Span> {
-    let seconds = u32::try_from(now.duration_since(since(node)?).as_secs().max(0)).ok()?;
+    let seconds = u32::try_from(now.duration_since(node.started()?).as_secs().max(0)).ok()?;
     let unit = if seconds >= 2 * 24 * 3600 { 24 * 3600 } else { 3600 };
     Some(Span::from_seconds(seconds / unit * unit))
 }

@@ -1,7 +1,7 @@
 //! What keeps a pool from beginning anything new, apart from budgets: somebody paused it, its drains fail, its provider does, or
 //! what was drained has left pods without a home.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use jiff::{SignedDuration, Timestamp};
 
@@ -12,10 +12,18 @@ use crate::cluster::Cluster;
 const HOMELESS: SignedDuration = SignedDuration::from_secs(60);
 
 /// The reason why nothing new begins in a pool; machines that are taken away anyway are drained all the same.
-pub(crate) fn halted(cluster: &Cluster, policy: &NodePolicy, now: Timestamp) -> Option<String> {
+pub(crate) fn halted(
+    cluster: &Cluster,
+    policy: &NodePolicy,
+    unconfigured: &BTreeSet<String>,
+    now: Timestamp,
+) -> Option<String> {
     let name = policy.metadata.name.as_deref();
     if policy.spec.pause {
         return Some(format!("policy {} is paused", name.unwrap_or_default()));
+    }
+    if let Some(provider) = policy.spec.provider.as_ref().filter(|name| unconfigured.contains(*name)) {
+        return Some(not_configured(provider));
     }
     if let Some(provider) =
         policy.spec.provider.as_ref().filter(|name| cluster.failing_providers.contains(*name))
@@ -49,6 +57,12 @@ pub(crate) fn halted(cluster: &Cluster, policy: &NodePolicy, now: Timestamp) -> 
         pod.homeless_since.is_some_and(|since| since >= first && now.duration_since(since) >= HOMELESS)
     })?;
     Some(format!("no node has room for pod {}/{}", homeless.namespace, homeless.name))
+}
+
+pub(crate) fn not_configured(provider: &str) -> String {
+    format!(
+        "provider {provider} is not configured: add it to the operator's providers, or correct the policy"
+    )
 }
 
 /// How many nodes each migration drains now.

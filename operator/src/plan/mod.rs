@@ -8,8 +8,9 @@ mod candidate;
 pub(crate) mod due;
 pub(crate) mod halt;
 mod room;
+pub(crate) mod stall;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use jiff::Timestamp;
 use serde::Serialize;
@@ -97,11 +98,38 @@ pub enum Turn {
 /// Answers the question. Nodes that are asked for and not there are left out.
 #[must_use]
 pub fn plan(cluster: &Cluster, question: &Question) -> Plan {
+    plan_with(cluster, question, &BTreeSet::new()).0
+}
+
+/// [`plan`] for an operator that lacks the `unconfigured` providers. Also returns when a backoff ends or a node becomes urgent next.
+pub(crate) fn plan_with(
+    cluster: &Cluster,
+    question: &Question,
+    unconfigured: &BTreeSet<String>,
+) -> (Plan, Option<Timestamp>) {
     let now = question.at;
+    let stalled: BTreeMap<&str, String> = cluster
+        .migrations
+        .iter()
+        .filter(|migration| !due::is_over(migration))
+        .filter_map(|migration| {
+            Some((migration.metadata.name.as_deref()?, stall::stalled(cluster, migration, now)?))
+        })
+        .collect();
+    let pods = Pods::new(cluster, now);
+    let untouched = pods.evictions.left();
     let candidates: Vec<Candidate<'_>> = cluster
         .nodes
         .iter()
-        .map(|node| Candidate::new(node, cluster, question.by_hand.contains(&node.name), now))
+        .map(|node| {
+            let mut candidate =
+                Candidate::new(node, cluster, &stalled, question.by_hand.contains(&node.name), now);
+            if candidate.is_due(now) {
+                let (plans, drain) = (pods.plan(&candidate, &mut untouched.clone()), candidate.drain());
+                candidate.needs_trial = plans.iter().any(|pod| pod.fate.is_tried(&drain));
+            }
+            candidate
+        })
         .collect();
     let mut room = Room::new(question.max_unavailable);
     for candidate in &candidates {
@@ -118,11 +146,11 @@ pub fn plan(cluster: &Cluster, question: &Question) -> Plan {
     let halted: BTreeMap<&str, String> = cluster
         .policies
         .iter()
-        .filter_map(|policy| Some((policy.metadata.name.as_deref()?, halt::halted(cluster, policy, now)?)))
+        .filter_map(|policy| {
+            Some((policy.metadata.name.as_deref()?, halt::halted(cluster, policy, unconfigured, now)?))
+        })
         .collect();
     let mut migrating = halt::migrating(cluster);
-    let pods = Pods::new(cluster, now);
-    let untouched = pods.evictions.left();
 
     let mut due = Vec::new();
     let mut nodes = Vec::new();
@@ -142,24 +170,32 @@ pub fn plan(cluster: &Cluster, question: &Question) -> Plan {
         }
     }
 
-    due.sort_by_cached_key(|(candidate, _)| candidate.place(pods.of(candidate).len()));
+    due.sort_by_cached_key(|(candidate, _)| candidate.place(pods.of(candidate).len(), now));
     let mut left = untouched;
     let mut waiting = 0;
-    for (candidate, reasons) in due {
+    for (candidate, mut reasons) in due {
         let mut left_after = left.clone();
         let pods = pods.plan(candidate, &mut left_after);
         let is_forced = candidate.is_forced(now, question.may_force);
-        let turn = if !is_forced && pods.iter().any(|pod| pod.fate.bars_node()) {
+        let drain = candidate.drain();
+        let turn = if !is_forced && pods.iter().any(|pod| pod.fate.prevents(&drain)) {
             Turn::Blocked
         } else {
+            if candidate.needs_trial && !is_forced {
+                reasons.push(format!("is tried for {}", drain.try_blocked));
+            }
             let (budget, must_go) = (candidate.budget(now), candidate.must_go(now));
             let halted = candidate.policy_name().and_then(|name| halted.get(name));
             let may_begin = match halted.filter(|_| !must_go && !candidate.is_asked_for(now)) {
                 Some(reason) => Err(reason.clone()),
                 None => migration_has_room(cluster, candidate, &migrating, now),
             };
-            let taken =
-                may_begin.and_then(|()| room.take(candidate.node, candidate.policy_name(), &budget, must_go));
+            let taken = if candidate.is_urgent(now) {
+                room.take_anyway(candidate.node, candidate.policy_name());
+                Ok(())
+            } else {
+                may_begin.and_then(|()| room.take(candidate.node, candidate.policy_name(), &budget, must_go))
+            };
             match taken {
                 Ok(()) => {
                     left = left_after;
@@ -178,7 +214,10 @@ pub fn plan(cluster: &Cluster, question: &Question) -> Plan {
     }
     // Stable, so those with the same turn keep their order.
     nodes.sort_by(|one, other| one.turn.cmp(&other.turn));
-    Plan { at: now, nodes }
+    let times = candidates
+        .iter()
+        .flat_map(|candidate| [candidate.pauses_until(), candidate.urgent_at(), candidate.at_latest()]);
+    (Plan { at: now, nodes }, times.flatten().filter(|at| *at > now).min())
 }
 
 /// Whether a migration that wants the node gone may drain one more. A node that others want gone too does not ask.

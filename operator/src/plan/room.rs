@@ -54,7 +54,7 @@ impl<'a> Room<'a> {
 
     /// Lets a node go, if the budgets have room for it.
     ///
-    /// `must_go` if its machine is taken away otherwise: then the pool's budget may be exceeded, within its own limit.
+    /// `must_go` if its machine is taken away otherwise: then the budgets may be exceeded by `overBudget`.
     ///
     /// # Errors
     /// The budget that has no room.
@@ -65,18 +65,24 @@ impl<'a> Room<'a> {
         budget: &Budget,
         must_go: bool,
     ) -> Result<(), String> {
-        let away_max = self.away_max.at_least_one(self.nodes);
+        let over = if must_go { budget.over_budget } else { 0 };
+        let away_max = self.away_max.at_least_one(self.nodes).saturating_add(over);
         let away = if node.is_available() { self.away } else { self.draining };
         if away >= away_max {
             return Err(format!("{away} of {away_max} away in the cluster"));
         }
         let pool = self.pools.entry(policy).or_default();
-        pool.has_room(node, policy, budget, if must_go { budget.over_budget } else { 0 })?;
+        pool.has_room(node, policy, budget, over)?;
+        self.take_anyway(node, policy);
+        Ok(())
+    }
+
+    /// Lets a node go whatever the budgets say, and counts it against them.
+    pub(crate) fn take_anyway(&mut self, node: &'a Node, policy: Option<&'a str>) {
         self.drain(policy);
         if node.is_available() {
             self.leave(node.zone(), policy);
         }
-        Ok(())
     }
 
     fn drain(&mut self, policy: Option<&'a str>) {

@@ -6,22 +6,28 @@
 //!
 //! Whoever carries the changes out must do so one after the other, before it asks again: budgets are kept by that.
 
+mod explain;
 mod name;
+mod notices;
 mod order;
 mod settle;
 mod status;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use jiff::{SignedDuration, Timestamp};
 
 use crate::api::{
-    Cause, Machine, NodeDrain, NodeDrainStatus, NodeMigrationStatus, NodePolicyStatus, Phase, Share,
+    Cause, CauseKind, Machine, NodeDrain, NodeDrainStatus, NodeMigrationStatus, NodePolicyStatus, Phase,
+    Share,
 };
 use crate::cluster::{Cluster, Node};
-use crate::drain::Lock;
-use crate::plan::{Plan, Question, Turn, due, plan};
+use crate::drain::{Lock, REFUSED};
+use crate::eviction::Fate;
+use crate::plan::{Plan, Question, Turn, due, plan_with};
+use crate::text::word;
 
+pub(crate) use explain::{Stepped, Wait};
 pub use order::order;
 
 /// Drains of a policy that are remembered, and how long.
@@ -77,7 +83,7 @@ pub enum Change {
     Annotate {
         /// The node.
         node: String,
-        /// Keys and values.
+        /// Keys and values. An empty value removes the annotation.
         annotations: Vec<(&'static str, String)>,
     },
     /// How a policy's pool stands.
@@ -125,15 +131,24 @@ pub struct Steering {
 /// Looks at all drains.
 #[must_use]
 pub fn steer(cluster: &Cluster, limits: Limits, now: Timestamp) -> Steering {
+    steer_with(cluster, limits, &BTreeSet::new(), now)
+}
+
+/// [`steer`] for an operator that lacks the `unconfigured` providers.
+pub(crate) fn steer_with(
+    cluster: &Cluster,
+    limits: Limits,
+    unconfigured: &BTreeSet<String>,
+    now: Timestamp,
+) -> Steering {
     let question = Question {
         at: now,
         by_hand: Vec::new(),
         max_unavailable: limits.max_unavailable,
         may_force: limits.may_force,
     };
-    let plan = plan(cluster, &question);
+    let (plan, mut look_again) = plan_with(cluster, &question, unconfigured);
     let mut changes = Vec::new();
-    let mut look_again: Option<Timestamp> = None;
     let mut at = |time: Timestamp| look_again = Some(look_again.map_or(time, |sooner| sooner.min(time)));
 
     for node in &plan.nodes {
@@ -144,7 +159,14 @@ pub fn steer(cluster: &Cluster, limits: Limits, now: Timestamp) -> Steering {
                 // First, since a machine that is taken away is drained in another way.
                 changes.extend(drain.and_then(|drain| add_causes(drain, &node.causes)));
                 let policy = node.policy.clone();
-                changes.push(Change::Admit(Box::new(admit(found, drain, &node.causes, policy, now))));
+                changes.push(Change::Admit(Box::new(admit(
+                    cluster,
+                    found,
+                    drain,
+                    &node.causes,
+                    policy,
+                    now,
+                ))));
             }
             Turn::Running { .. } => changes.extend(drain.and_then(|drain| add_causes(drain, &node.causes))),
             Turn::Later { at: due } => at(*due),
@@ -162,6 +184,7 @@ pub fn steer(cluster: &Cluster, limits: Limits, now: Timestamp) -> Steering {
     {
         changes.extend(delete(drain));
     }
+    changes.extend(notices::changes(cluster, now));
     let settled = settle::settled(cluster, now);
     if let Some(next) = settle::next(cluster) {
         at(next.max(now));
@@ -173,7 +196,7 @@ pub fn steer(cluster: &Cluster, limits: Limits, now: Timestamp) -> Steering {
         if let Ok(Some(lock)) = Lock::on(node)
             && is_orphan(cluster, node, &lock)
         {
-            changes.push(Change::Unlock { node: node.name.clone(), lock });
+            changes.push(Change::Unlock { node: node.name.clone(), lock: Lock { since: now, ..lock } });
         }
         if let [policy] = crate::api::NodePolicy::selecting(&cluster.policies, &node.labels).as_slice() {
             let annotations = due::annotations(node, policy, now);
@@ -182,7 +205,8 @@ pub fn steer(cluster: &Cluster, limits: Limits, now: Timestamp) -> Steering {
             }
         }
     }
-    changes.extend(status::policies(cluster, &plan, now));
+    changes.extend(explain::pending(cluster, &plan, now));
+    changes.extend(status::policies(cluster, &plan, unconfigured, now));
     changes.extend(status::migrations(cluster, &plan, now));
     Steering { plan, changes, look_again }
 }
@@ -203,6 +227,7 @@ fn open_drain<'a>(cluster: &'a Cluster, node: &Node) -> Option<&'a NodeDrain> {
 }
 
 fn admit(
+    cluster: &Cluster,
     node: &Node,
     drain: Option<&NodeDrain>,
     causes: &[Cause],
@@ -217,7 +242,7 @@ fn admit(
         zone: node.zone().map(str::to_owned),
     };
     Admission {
-        drain: drain.map_or_else(|| name::name(node, causes), name_of),
+        drain: drain.map_or_else(|| name::unused(cluster, node, causes), name_of),
         exists: drain.is_some(),
         node: node.name.clone(),
         causes: causes.to_vec(),
@@ -253,9 +278,7 @@ fn delete(drain: &NodeDrain) -> Option<Change> {
 fn is_undone(cluster: &Cluster, drain: &NodeDrain) -> bool {
     drain.spec.causes.iter().all(|cause| {
         cluster.migrations.iter().any(|migration| {
-            migration.spec.undo
-                && cause.kind == crate::api::CauseKind::Migration
-                && cause.by == migration.metadata.name
+            migration.spec.undo && cause.kind == CauseKind::Migration && cause.by == migration.metadata.name
         })
     })
 }
@@ -278,12 +301,17 @@ fn give_way(cluster: &Cluster, now: Timestamp) -> Option<Change> {
         .collect();
     let rests = |status: &NodeDrainStatus| {
         let moved_at = status.progress.moved_at.unwrap_or(now);
-        !status.held.is_empty() && now.duration_since(moved_at) >= DEADLOCK
+        // Undoing another drain does not change what a webhook responds, or a PDB that never allows anything.
+        let waits =
+            status.held.iter().any(|held| !held.reason.starts_with(REFUSED) && held.why != word(Fate::Never));
+        waits && now.duration_since(moved_at) >= DEADLOCK
     };
     if draining.len() < 2 || !draining.iter().all(|(_, status)| rests(status)) {
         return None;
     }
-    let (drain, status) = draining.into_iter().max_by_key(|(_, status)| status.progress.since)?;
+    let ends_anyway = |cause: &Cause| cause.kind == CauseKind::Interruption || cause.gone_at.is_some();
+    let voluntary = draining.into_iter().filter(|(drain, _)| !drain.spec.causes.iter().any(ends_anyway));
+    let (drain, status) = voluntary.max_by_key(|(_, status)| status.progress.since)?;
     let status = NodeDrainStatus {
         progress: status.progress.to(Phase::Undoing, now),
         message: Some("gives way, since all drains wait for one another".to_owned()),

@@ -3,13 +3,24 @@
 use xxhash_rust::xxh3::Xxh3;
 
 use crate::api::Cause;
-use crate::cluster::Node;
+use crate::cluster::{Cluster, Node};
 
 /// As much of the node's name as people need to know it.
 const READABLE: usize = 40;
 
+/// [`name`], numbered if a finished drain has that already.
+pub(super) fn unused(cluster: &Cluster, node: &Node, causes: &[Cause]) -> String {
+    let first = name(node, causes);
+    let (mut name, mut number) = (first.clone(), 1);
+    while cluster.drains.iter().any(|drain| drain.metadata.name.as_ref() == Some(&name)) {
+        number += 1;
+        name = format!("{first}-{number}");
+    }
+    name
+}
+
 /// The same for the same start of the same machine and the same first cause, so that two who make it make one.
-pub(super) fn name(node: &Node, causes: &[Cause]) -> String {
+fn name(node: &Node, causes: &[Cause]) -> String {
     let mut hash = Xxh3::new();
     let cause = causes.first();
     let by = cause.and_then(|cause| cause.by.as_deref()).unwrap_or_default();

@@ -3,7 +3,7 @@
 use jiff::Timestamp;
 
 use super::Limits;
-use crate::api::{CauseKind, Late, NodeDrain, NodePolicy};
+use crate::api::{Cause, CauseKind, Late, NodeDrain, NodePolicy};
 use crate::cluster::{Cluster, Node};
 use crate::desired::Opinion;
 use crate::drain::{MachineEnds, Order, Overdue};
@@ -16,16 +16,21 @@ pub fn order(drain: &NodeDrain, cluster: &Cluster, limits: Limits, now: Timestam
     let node = cluster.nodes.iter().find(|node| node.name == spec.node);
     let policy = policy(cluster, status.policy.as_deref(), node);
     let deadline = spec.deadline.or(policy.map(|policy| policy.spec.deadline)).unwrap_or_default();
+    let causes: Vec<&Cause> =
+        spec.causes.iter().filter(|cause| node.is_none_or(|node| !node.has_withdrawn(cause))).collect();
+    let has = |kind| causes.iter().any(|cause| cause.kind == kind);
     // One that was over when the drain began was wrong, since the machine is still there.
     let was_ahead = |gone_at: &Timestamp| status.progress.begun_at.is_none_or(|begun_at| *gone_at > begun_at);
-    let gone_at = spec.causes.iter().filter_map(|cause| cause.gone_at).filter(was_ahead).min();
+    let gone_at = causes.iter().filter_map(|cause| cause.gone_at).filter(was_ahead).min();
     let overdue = match (deadline.late, gone_at) {
         (Late::Force, _) | (_, Some(_)) if limits.may_force => Overdue::Force,
         // What can be evicted before the machine goes had better be.
         (_, Some(_)) => Overdue::Persist,
+        (_, None) if has(CauseKind::Interruption) => Overdue::Persist,
         (_, None) => Overdue::Undo { backoff: deadline.undo_backoff, max: deadline.max_undos },
     };
-    let provider = policy.and_then(|policy| policy.spec.provider.clone()).filter(|_| !spec.keep_machine);
+    let keeps_machine = spec.keep_machine || node.is_some_and(|node| kept_for_others(drain, node).is_some());
+    let provider = policy.and_then(|policy| policy.spec.provider.clone()).filter(|_| !keeps_machine);
     let provider = status.provider.or(provider);
     let machine = status.machine.unwrap_or_default();
     let uid = spec.uid.clone().or(Some(machine.uid).filter(|uid| !uid.is_empty()));
@@ -38,10 +43,21 @@ pub fn order(drain: &NodeDrain, cluster: &Cluster, limits: Limits, now: Timestam
         overdue,
         drain: policy.map(|policy| policy.spec.drain.clone()).unwrap_or_default(),
         machine_ends: provider.map_or(MachineEnds::ByHand, MachineEnds::ByProvider),
-        is_replaced: !spec.causes.iter().any(|cause| cause.kind == CauseKind::ScaleDown),
+        is_replaced: !has(CauseKind::ScaleDown),
         is_as_desired: node.is_some_and(|node| is_as_desired(drain, cluster, node, now)),
-        is_withdrawn: drain.metadata.deletion_timestamp.is_some(),
+        is_withdrawn: drain.metadata.deletion_timestamp.is_some()
+            || causes.is_empty() && !spec.causes.is_empty(),
     }
+}
+
+/// The taint or label because of which the machine is not the provider's to terminate: another tool is removing it, or the
+/// drain is only for maintenance.
+pub(super) fn kept_for_others(drain: &NodeDrain, node: &Node) -> Option<&'static str> {
+    let standing = drain.spec.causes.iter().filter(|cause| !node.has_withdrawn(cause));
+    let taints: Option<Vec<&'static str>> = standing
+        .map(|cause| node.notice_for(cause).filter(|notice| notice.keeps_machine).map(|notice| notice.taint))
+        .collect();
+    node.claim().or_else(|| taints?.first().copied())
 }
 
 /// The policy whose budget the drain uses, or the one that holds for its node.

@@ -1,21 +1,31 @@
 //! How policies and migrations stand, for people and programs that ask the API server. Only what is new is written.
 
+use std::collections::BTreeSet;
+
 use jiff::{SignedDuration, Timestamp};
 
-use super::{Change, phase};
+use super::{Change, Wait, explain, phase};
 use crate::api::{
     CauseKind, Condition, MigrationPhase, NodeDrain, NodeMigration, NodeMigrationStatus, NodePolicy,
-    NodePolicyStatus, Phase,
+    NodePolicyStatus, Phase, WAITING,
 };
 use crate::cluster::Cluster;
 use crate::desired::Opinion;
-use crate::plan::{NodePlan, Plan, Turn, due, halt};
+use crate::plan::{NodePlan, Plan, Turn, due, halt, stall};
+
+/// The reason in the conditions of a stalled migration.
+const INEFFECTIVE: &str = "ReplacementsIneffective";
 
 fn number(count: usize) -> u32 {
     u32::try_from(count).unwrap_or(u32::MAX)
 }
 
-pub(super) fn policies(cluster: &Cluster, plan: &Plan, now: Timestamp) -> Vec<Change> {
+pub(super) fn policies(
+    cluster: &Cluster,
+    plan: &Plan,
+    unconfigured: &BTreeSet<String>,
+    now: Timestamp,
+) -> Vec<Change> {
     let changes = cluster.policies.iter().filter_map(|policy| {
         let name = policy.metadata.name.clone()?;
         let nodes = || plan.nodes.iter().filter(|node| node.policy.as_ref() == Some(&name));
@@ -40,9 +50,22 @@ pub(super) fn policies(cluster: &Cluster, plan: &Plan, now: Timestamp) -> Vec<Ch
         let late = late(cluster, policy, nodes(), now);
         let (holds, reason) = if late.is_none() { (true, "Enough") } else { (false, "LifetimeAtRisk") };
         Condition::set(&mut conditions, "OnTime", holds, reason, late.as_deref(), now);
-        let halted = halt::halted(cluster, policy, now).filter(|_| !policy.spec.pause);
+        let halted = halt::halted(cluster, policy, unconfigured, now).filter(|_| !policy.spec.pause);
         let (holds, reason) = if halted.is_none() { (false, "Working") } else { (true, "Halted") };
         Condition::set(&mut conditions, "Degraded", holds, reason, halted.as_deref(), now);
+        match held_by_machine(cluster, &name) {
+            Some((node, wait)) => {
+                let message = format!("{node}: {}", wait.message);
+                Condition::set(&mut conditions, WAITING, true, &wait.reason, Some(&message), now);
+            }
+            None => {
+                let wait = nodes().find_map(|node| {
+                    let wait = explain::of_node(node)?;
+                    Some(Wait::new(wait.reason, format!("{}: {}", node.node, wait.message)))
+                });
+                Wait::set(wait.as_ref(), &mut conditions, now);
+            }
+        }
         let away = cluster
             .nodes
             .iter()
@@ -61,6 +84,19 @@ pub(super) fn policies(cluster: &Cluster, plan: &Plan, now: Timestamp) -> Vec<Ch
         (status != old).then_some(Change::Policy { name, status })
     });
     changes.collect()
+}
+
+/// A drained node of the pool that holds the budget until someone acts, with its `Waiting` condition.
+fn held_by_machine<'a>(cluster: &'a Cluster, policy: &str) -> Option<(&'a str, &'a Condition)> {
+    cluster.drains.iter().find_map(|drain| {
+        let status = drain.status.as_ref().filter(|status| status.policy.as_deref() == Some(policy))?;
+        let wait = status
+            .conditions
+            .iter()
+            .find(|condition| condition.kind == WAITING && condition.status == "True")?;
+        (status.progress.phase == Phase::Drained || wait.is_failure())
+            .then_some((drain.spec.node.as_str(), wait))
+    })
 }
 
 /// Whether machines are taken away before their turn comes: plain arithmetic, days ahead.
@@ -110,8 +146,23 @@ pub(super) fn migrations(cluster: &Cluster, plan: &Plan, now: Timestamp) -> Vec<
             let old = migration.status.clone().unwrap_or_default();
             let mut status = count(cluster, plan, migration, now);
             status.conditions.clone_from(&old.conditions);
-            let waits = waits_for(plan, &name);
+            let stalled =
+                stall::stalled(cluster, migration, now).filter(|_| status.phase != MigrationPhase::Completed);
+            let reason = if stalled.is_some() { INEFFECTIVE } else { "None" };
+            Condition::set(
+                &mut status.conditions,
+                stall::STALLED,
+                stalled.is_some(),
+                reason,
+                stalled.as_deref(),
+                now,
+            );
+            if stalled.is_some() {
+                status.phase = MigrationPhase::Paused;
+            }
+            let waits = stalled.clone().or_else(|| waits_for(plan, &name));
             let (holds, reason) = match status.phase {
+                _ if stalled.is_some() => (false, INEFFECTIVE),
                 MigrationPhase::Running => (true, "Running"),
                 MigrationPhase::Completed => (false, "Completed"),
                 MigrationPhase::Paused => (false, "Paused"),
@@ -119,8 +170,12 @@ pub(super) fn migrations(cluster: &Cluster, plan: &Plan, now: Timestamp) -> Vec<
             };
             Condition::set(&mut status.conditions, "Progressing", holds, reason, waits.as_deref(), now);
             let by = blocked_by(plan, &name);
-            let reason = if by.is_none() { "None" } else { "PodsNeverGo" };
-            Condition::set(&mut status.conditions, "Blocked", by.is_some(), reason, by.as_deref(), now);
+            let (holds, reason, by) = match by {
+                Some((reason, by)) => (true, reason, Some(by)),
+                None => to_be_tried(plan, &name)
+                    .map_or((false, "None", None), |by| (false, "ToBeTried", Some(by))),
+            };
+            Condition::set(&mut status.conditions, "Blocked", holds, reason, by.as_deref(), now);
             status.eta = old.eta;
             if status == old {
                 return None;
@@ -177,22 +232,34 @@ fn waits_for(plan: &Plan, migration: &str) -> Option<String> {
     plan.nodes.iter().filter(wants).find_map(|node| match &node.turn {
         Turn::Next { limit, .. } => Some(format!("waits for others: {limit}")),
         Turn::Later { at } => Some(format!("goes on at {at}")),
-        Turn::Running { .. } | Turn::Now | Turn::Blocked | Turn::Stays => None,
+        Turn::Stays => Some(format!("{}: {}", node.node, node.reasons.join("; "))),
+        Turn::Running { .. } | Turn::Now | Turn::Blocked => None,
     })
 }
 
 /// The first of the pods that keep nodes of a migration from being begun.
-fn blocked_by(plan: &Plan, migration: &str) -> Option<String> {
+fn blocked_by(plan: &Plan, migration: &str) -> Option<(&'static str, String)> {
     let wants = |node: &&NodePlan| node.causes.iter().any(|cause| cause.by.as_deref() == Some(migration));
     let mut blocked = plan.nodes.iter().filter(|node| node.turn == Turn::Blocked).filter(wants);
     let node = blocked.next()?;
-    let pod = node.pods.iter().find(|pod| pod.fate.bars_node())?;
     let more = match blocked.count() {
         0 => String::new(),
         more => format!(", and so with {more} more"),
     };
+    let Some(pod) = node.pods.iter().find(|pod| pod.fate.bars_node()) else {
+        return Some(("NodeOptsOut", format!("{} stays: {}{more}", node.node, node.reasons.last()?)));
+    };
     let reason = pod.reason.as_deref().unwrap_or_default();
-    Some(format!("{} stays because of {}: {reason}{more}", node.node, pod.pod))
+    Some(("PodsNeverGo", format!("{} stays because of {}: {reason}{more}", node.node, pod.pod)))
+}
+
+/// The first pod that will block a queued node of the migration, unless its PDB is relaxed during the drain.
+fn to_be_tried(plan: &Plan, migration: &str) -> Option<String> {
+    let wants = |node: &&NodePlan| node.causes.iter().any(|cause| cause.by.as_deref() == Some(migration));
+    plan.nodes.iter().filter(wants).find_map(|node| {
+        let pod = node.pods.iter().find(|pod| pod.fate.bars_node())?;
+        Some(format!("{} may be held by {}: {}", node.node, pod.pod, pod.reason.as_deref()?))
+    })
 }
 
 fn eta(

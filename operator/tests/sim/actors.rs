@@ -4,7 +4,7 @@
 use jiff::{SignedDuration, Timestamp};
 use serde_json::{Value, json};
 
-use super::{Id, World};
+use super::{Id, World, merge};
 
 fn time(value: &Value) -> Option<Timestamp> {
     value.as_str()?.parse().ok()
@@ -88,7 +88,10 @@ impl World {
         for (id, pod) in self.all("pods") {
             let node = Id::new("nodes", "", pod["spec"]["nodeName"].as_str().unwrap_or_default());
             let gone_by = time(&pod["metadata"]["deletionTimestamp"]);
-            let ends = gone_by.is_some_and(|gone_by| now >= gone_by || self.chance.u32(0..10) == 0);
+            let ends = gone_by.is_some_and(|gone_by| {
+                now >= gone_by || !self.uses_full_grace && self.chance.u32(0..10) == 0
+            });
+            let ends = ends && pod["metadata"]["labels"]["app"] != self.never_ends;
             if ends || !node.name.is_empty() && !self.objects.contains_key(&node) {
                 self.take(&id);
             }
@@ -118,11 +121,12 @@ impl World {
                 let owner = json!([{
                     "apiVersion": "apps/v1", "kind": "ReplicaSet", "name": app, "uid": app, "controller": true,
                 }]);
-                let pod = json!({
+                let mut pod = json!({
                     "metadata": { "labels": { "app": app }, "ownerReferences": owner },
                     "spec": { "nodeName": least.1, "terminationGracePeriodSeconds": 30, "containers": [] },
                     "status": { "phase": "Running", "conditions": ready(false) },
                 });
+                merge(&mut pod, self.templates.get(&app).unwrap_or(&json!({})));
                 let name = format!("{app}-{}", self.created);
                 self.put(&Id::new("pods", "shop", &name), pod);
             }
@@ -161,7 +165,10 @@ impl World {
     /// The provider is told to turn a machine off.
     pub(super) fn terminate(&mut self, asked: &Value) -> u16 {
         self.provider_asked += 1;
-        if self.provider_fails || self.chance.u32(0..100) < self.faults {
+        if self.provider_fails
+            || asked["providerID"] == self.undeletable
+            || self.chance.u32(0..100) < self.faults
+        {
             return 500;
         }
         let text =
@@ -174,12 +181,16 @@ impl World {
                 .all("pods")
                 .into_iter()
                 .filter(|(_, pod)| pod["spec"]["nodeName"] == asked["node"])
+                .filter(|(_, pod)| pod["metadata"]["labels"]["app"] != self.never_ends)
                 .map(|(id, _)| id.name)
                 .collect();
             assert!(left.is_empty(), "{machine} is turned off while {left:?} run on it");
             let mut attached = self.all("volumeattachments").into_iter();
             let is_attached = attached.any(|(_, attachment)| attachment["spec"]["nodeName"] == asked["node"]);
-            assert!(!is_attached, "{machine} is turned off with a volume attached");
+            assert!(
+                !is_attached || !self.never_ends.is_empty(),
+                "{machine} is turned off with a volume attached"
+            );
             self.terminated.insert(key, machine.clone());
             let lasts = SignedDuration::from_secs(self.chance.i64(5..60));
             self.ends.insert(machine.clone(), now + lasts);
@@ -205,7 +216,7 @@ impl World {
                 node["status"]["nodeInfo"]["kernelVersion"] = self.kernel.into();
                 self.put(&id, node);
             } else {
-                if self.chance.bool() {
+                if self.never_ends.is_empty() && self.chance.bool() {
                     // Else the operator is to see to it.
                     self.take(&id);
                 } else {

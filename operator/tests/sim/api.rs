@@ -46,7 +46,7 @@ pub(crate) fn failure(code: u16, reason: &str, message: &str) -> Value {
 }
 
 /// RFC 7386.
-fn merge(into: &mut Value, patch: &Value) {
+pub(crate) fn merge(into: &mut Value, patch: &Value) {
     let Value::Object(changes) = patch else {
         *into = patch.clone();
         return;
@@ -183,7 +183,12 @@ impl World {
         if id.kind == "pods" {
             assert!(body["preconditions"]["uid"].is_string(), "a pod is deleted, whoever it is");
             let grace = body["gracePeriodSeconds"].as_u64().expect("a grace period");
-            assert!(grace > 0, "a pod is forgotten while it may still run");
+            let node = Id::new("nodes", "", old["spec"]["nodeName"].as_str().unwrap_or_default());
+            let machine = self.objects.get(&node).and_then(|node| node["spec"]["providerID"].as_str());
+            let is_gone = machine.is_none_or(|machine| {
+                self.terminated.values().any(|gone| gone == machine) && !self.ends.contains_key(machine)
+            });
+            assert!(grace > 0 || is_gone, "a pod is forgotten while it may still run");
             self.deleted_by_force.insert(id.name.clone());
             self.end(id, grace);
             return (200, old);
@@ -230,7 +235,7 @@ impl World {
         let app = pod["metadata"]["labels"]["app"].as_str().expect("all have one").to_owned();
         if app == self.denied {
             let words = "admission webhook \"guard.example.com\" denied the request: not this one";
-            return (400, failure(400, "", words));
+            return (self.denied_with.0, failure(self.denied_with.0, "", words));
         }
         let budget = Id::new("poddisruptionbudgets", &id.namespace, &app);
         if let Some(mut pdb) = self.objects.get(&budget).cloned() {

@@ -24,7 +24,7 @@ use tokio::time::Instant;
 type Bytes = <Body as http_body::Body>::Data;
 type Answer = Response<UnsyncBoxBody<Bytes, Infallible>>;
 
-pub(crate) use api::{Id, failure};
+pub(crate) use api::{Id, failure, merge};
 
 /// What it was like at the begin of all.
 pub(crate) const BEGIN: Timestamp = Timestamp::constant(1_800_000_000, 0);
@@ -51,6 +51,16 @@ pub(crate) struct World {
     pub(crate) provider_asked: u32,
     /// The app whose pods an admission webhook lets nobody evict.
     pub(crate) denied: &'static str,
+    /// The webhook's status code, and how long it takes to respond.
+    pub(crate) denied_with: (u16, Duration),
+    /// Merge patches for new pods, by app.
+    pub(crate) templates: BTreeMap<String, Value>,
+    /// Pods take their whole grace period to terminate.
+    pub(crate) uses_full_grace: bool,
+    /// The app whose pods stay terminating until their node is deleted.
+    pub(crate) never_ends: &'static str,
+    /// The machine that the provider fails to terminate.
+    pub(crate) undeletable: &'static str,
     pub(crate) kernel: &'static str,
     created: u64,
     /// Most nodes that could not take pods at one time.
@@ -84,6 +94,11 @@ impl Cluster {
             provider_fails: false,
             provider_asked: 0,
             denied: "",
+            denied_with: (400, Duration::ZERO),
+            templates: BTreeMap::new(),
+            uses_full_grace: false,
+            never_ends: "",
+            undeletable: "",
             kernel: "6.8.0-101",
             created: 0,
             away_most: 0,
@@ -160,6 +175,9 @@ impl Cluster {
         let body = body.collect_bytes().await.expect("it is in memory");
         let body = serde_json::from_slice(&body).unwrap_or(Value::Null);
         let (code, mut value) = self.with(|world| world.answer(&parts.method, &id, &body));
+        if value["message"].as_str().is_some_and(|message| message.contains("webhook")) {
+            tokio::time::sleep(self.with_silently(|world| world.denied_with.1)).await;
+        }
         if let (Some(node), Some(items)) =
             (field("fieldSelector=spec.nodeName%3D"), value["items"].as_array_mut())
         {

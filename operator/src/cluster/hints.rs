@@ -1,0 +1,90 @@
+//! What a pod's annotations and tolerations say about evicting it.
+//!
+//! Few pods have such hints, so those without a field in [`Pod`] are stored among its labels. Their keys contain a colon, which
+//! Kubernetes rejects in label keys, so no selector matches them.
+
+use jiff::{SignedDuration, Timestamp};
+use k8s_openapi::api::core::v1::{Toleration, Volume};
+
+use super::Pod;
+use crate::api::{DO_NOT_DISRUPT, Labels};
+use crate::drain::TAINT;
+
+const KARPENTER_OPT_OUT: &str = "karpenter.sh/do-not-disrupt";
+const SAFE_TO_EVICT: &str = "cluster-autoscaler.kubernetes.io/safe-to-evict";
+const SAFE_VOLUMES: &str = "cluster-autoscaler.kubernetes.io/safe-to-evict-local-volumes";
+
+/// Annotations that opt a pod out of eviction for as long as it runs, with the value that does so.
+const OPT_OUTS: [(&str, &str); 5] = [
+    (DO_NOT_DISRUPT, "true"),
+    (KARPENTER_OPT_OUT, "true"),
+    // Karpenter's earlier name for it.
+    ("karpenter.sh/do-not-evict", "true"),
+    (SAFE_TO_EVICT, "false"),
+    (SAFE_TO_EVICT, "on-completion"),
+];
+
+/// The `NoSchedule` taints of a locked node.
+const CORDON: [&str; 2] = ["node.kubernetes.io/unschedulable", TAINT];
+
+const OPT_OUT_UNTIL: &str = "hint:opt-out-until";
+const IS_SAFE_TO_EVICT: &str = "hint:safe-to-evict";
+const TOLERATES_CORDON: &str = "hint:tolerates-cordon";
+
+impl Pod {
+    /// Adds the hints. `started` is the pod's `status.startTime`.
+    pub(super) fn with_hints(
+        mut self,
+        annotations: &Labels,
+        tolerations: &[Toleration],
+        started: Option<Timestamp>,
+    ) -> Self {
+        let is = |key: &str, value: &str| annotations.get(key).is_some_and(|given| given == value);
+        self.opt_out = OPT_OUTS.into_iter().find(|(key, value)| is(key, value)).map(|(key, _)| key);
+        // Karpenter also takes a duration from the pod's start, and ignores values that are neither.
+        let period = annotations.get(KARPENTER_OPT_OUT).and_then(|text| text.parse::<SignedDuration>().ok());
+        if let Some(period) = period.filter(|period| period.is_positive() && self.opt_out.is_none()) {
+            self.opt_out = Some(KARPENTER_OPT_OUT);
+            if let Some(until) = started.and_then(|started| started.checked_add(period).ok()) {
+                self.labels.insert(OPT_OUT_UNTIL.to_owned(), until.to_string());
+            }
+        }
+        if is(SAFE_TO_EVICT, "true") {
+            self.labels.insert(IS_SAFE_TO_EVICT.to_owned(), String::new());
+        }
+        if CORDON.iter().all(|key| tolerations.iter().any(|toleration| tolerates(toleration, key))) {
+            self.labels.insert(TOLERATES_CORDON.to_owned(), String::new());
+        }
+        self
+    }
+
+    /// When its opt-out expires, if it does.
+    pub(crate) fn opt_out_until(&self) -> Option<Timestamp> {
+        self.labels.get(OPT_OUT_UNTIL)?.parse().ok()
+    }
+
+    /// Whether it consents to eviction even without a controller, or with local data.
+    pub(crate) fn is_safe_to_evict(&self) -> bool {
+        self.labels.contains_key(IS_SAFE_TO_EVICT)
+    }
+
+    /// Whether the scheduler may place it on a locked node.
+    pub(crate) fn tolerates_cordon(&self) -> bool {
+        self.labels.contains_key(TOLERATES_CORDON)
+    }
+}
+
+/// Whether there is an emptyDir that the annotations do not declare expendable.
+pub(super) fn has_empty_dir(volumes: &[Volume], annotations: &Labels) -> bool {
+    let expendable = annotations.get(SAFE_VOLUMES).map_or("", String::as_str);
+    volumes
+        .iter()
+        .any(|volume| volume.empty_dir.is_some() && expendable.split(',').all(|name| name != volume.name))
+}
+
+/// For a `NoSchedule` taint without a value. An empty key or effect matches all.
+fn tolerates(toleration: &Toleration, key: &str) -> bool {
+    let [given, effect, value] = [&toleration.key, &toleration.effect, &toleration.value]
+        .map(|text| text.as_deref().unwrap_or_default());
+    (given.is_empty() || given == key) && (effect.is_empty() || effect == "NoSchedule") && value.is_empty()
+}

@@ -1,0 +1,52 @@
+//! The failed requests of each running drain, so that they are reported in its status and retried without delaying other drains.
+//!
+//! Kept in memory only: a new leader learns the same from its first attempt.
+
+use std::collections::BTreeMap;
+
+use jiff::{SignedDuration, Timestamp};
+
+use crate::api::Phase;
+use crate::drain::Refusals;
+use crate::steer::Wait;
+
+/// The delay before a retry starts at one second and doubles up to this.
+const BACKOFF_MAX: SignedDuration = SignedDuration::from_secs(60);
+
+/// Characters that are kept of an error.
+const MESSAGE_MAX: usize = 1024;
+
+/// The `Waiting` reason of a drain whose provider returned an error.
+pub(super) const PROVIDER_ERROR: &str = "ProviderError";
+
+/// By the drain's name.
+pub(super) type ByDrain = BTreeMap<String, Attempts>;
+
+#[derive(Debug, Default)]
+pub(super) struct Attempts {
+    pub(super) refusals: Refusals,
+    /// The last request to the provider or for the node, if it failed.
+    pub(super) failure: Option<Failure>,
+}
+
+#[derive(Debug, Clone)]
+pub(super) struct Failure {
+    /// It is obsolete once the drain has left this phase.
+    pub(super) phase: Phase,
+    pub(super) wait: Wait,
+    pub(super) retry_at: Timestamp,
+    backoff: SignedDuration,
+}
+
+impl Attempts {
+    pub(super) fn fail(&mut self, phase: Phase, reason: &'static str, message: &str, now: Timestamp) {
+        let last = self.failure.take().filter(|last| last.phase == phase);
+        let backoff = last.map_or(SignedDuration::from_secs(1), |last| (last.backoff * 2).min(BACKOFF_MAX));
+        let wait = Wait::new(reason, message.chars().take(MESSAGE_MAX).collect::<String>());
+        self.failure = Some(Failure { phase, wait, retry_at: now + backoff, backoff });
+    }
+
+    pub(super) fn has_provider_error(&self) -> bool {
+        self.failure.as_ref().is_some_and(|failure| failure.wait.reason == PROVIDER_ERROR)
+    }
+}

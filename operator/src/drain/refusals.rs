@@ -1,0 +1,42 @@
+//! Evictions and deletions that the API server did not accept, by pod.
+//!
+//! The cluster does not show them, so the driver of a drain keeps them in memory. Losing them costs one early retry.
+
+use std::collections::BTreeMap;
+
+use jiff::Timestamp;
+
+use super::{Action, SOON};
+use crate::cluster::Pod;
+
+/// How the reason of a held pod begins if a request for it was refused.
+pub(crate) const REFUSED: &str = "refused: ";
+
+/// Characters that are kept of a response.
+const MESSAGE_MAX: usize = 512;
+
+/// The last refusal for each pod of one drain, by UID.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Refusals(BTreeMap<String, Refusal>);
+
+#[derive(Debug, Clone)]
+pub(super) struct Refusal {
+    pub(super) message: String,
+    pub(super) retry_at: Timestamp,
+    pub(super) is_deletion: bool,
+}
+
+impl Refusals {
+    /// Records that `action` failed. Actions on the node are ignored.
+    pub(crate) fn record(&mut self, action: &Action, message: &str, now: Timestamp) {
+        if let Action::Evict(pod) | Action::Delete(pod, _) = action {
+            let message = message.chars().take(MESSAGE_MAX).collect();
+            let is_deletion = matches!(action, Action::Delete(..));
+            self.0.insert(pod.uid.clone(), Refusal { message, retry_at: now + SOON, is_deletion });
+        }
+    }
+
+    pub(super) fn of(&self, pod: &Pod) -> Option<&Refusal> {
+        self.0.get(&pod.uid)
+    }
+}

@@ -1,0 +1,47 @@
+//! Keeps drains in step with the taints that caused them: a notice may be withdrawn, issued again, or outlive a restart.
+
+use jiff::{SignedDuration, Timestamp};
+
+use super::{Change, delete, name_of, phase};
+use crate::api::{Cause, NodeDrain, Phase};
+use crate::cluster::{Cluster, Node, STALE_NOTICES};
+
+pub(super) fn changes(cluster: &Cluster, now: Timestamp) -> Vec<Change> {
+    let of_drains = cluster.drains.iter().filter_map(|drain| {
+        let node = cluster.nodes.iter().find(|node| node.name == drain.spec.node)?;
+        let machine = drain.status.as_ref().and_then(|status| status.machine.as_ref());
+        let is_same = machine.is_some_and(|machine| machine.uid == node.uid && machine.boot == node.boot_id);
+        if !is_same || matches!(phase(drain), Phase::Terminating | Phase::Removing | Phase::Settling) {
+            return None;
+        }
+        if drain.spec.causes.iter().all(|cause| node.has_withdrawn(cause)) {
+            return delete(drain);
+        }
+        let causes: Vec<Cause> = drain.spec.causes.iter().map(|cause| refreshed(cause, node, now)).collect();
+        changed(drain, causes)
+    });
+    of_drains.chain(cluster.nodes.iter().filter_map(prune_stale)).collect()
+}
+
+fn changed(drain: &NodeDrain, causes: Vec<Cause>) -> Option<Change> {
+    (causes != drain.spec.causes && !phase(drain).is_final())
+        .then(|| Change::AddCauses { drain: name_of(drain), causes })
+}
+
+/// A cause cannot be removed from a drain. A withdrawn one loses its time instead, and gets a new one if the taint returns.
+fn refreshed(cause: &Cause, node: &Node, now: Timestamp) -> Cause {
+    let gone_at = if node.has_withdrawn(cause) {
+        None
+    } else {
+        let seconds = node.notice_for(cause).and_then(|notice| notice.seconds);
+        cause.gone_at.or(seconds.map(|seconds| now + SignedDuration::from_secs(seconds)))
+    };
+    Cause { gone_at, ..cause.clone() }
+}
+
+/// Once a stale taint is gone, the next one with its key is a new notice.
+fn prune_stale(node: &Node) -> Option<Change> {
+    let (kept, gone): (Vec<&str>, Vec<&str>) = node.stale_notices().partition(|taint| node.has_taint(taint));
+    let annotations = vec![(STALE_NOTICES, kept.join(","))];
+    (!gone.is_empty()).then(|| Change::Annotate { node: node.name.clone(), annotations })
+}

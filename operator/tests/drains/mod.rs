@@ -1,0 +1,345 @@
+//! Drains among what real clusters contain: webhooks, stubborn PDBs, pods that return or never terminate, and failing providers.
+
+mod other_tools;
+mod replacements;
+
+use operator::run::Settings;
+
+use super::*;
+
+/// Runs an operator until `is_over`, which must happen within `seconds`.
+async fn expect(cluster: &Cluster, may_force: bool, seconds: u64, is_over: impl Fn(&Cluster) -> bool) {
+    assert!(operate(cluster, may_force, seconds, is_over).await, "{}", summary(cluster));
+}
+
+async fn run_for(cluster: &Cluster, seconds: u64) {
+    operate(cluster, false, seconds, |_| false).await;
+}
+
+/// Runs `replicas` pods without a PDB on `node`, changed by the merge patch `template`. Replacements are scheduled freely.
+fn place(cluster: &Cluster, app: &str, replicas: usize, node: &str, mut template: Value) {
+    template["spec"]["nodeName"] = node.into();
+    cluster.with(|world| {
+        world.replicas.insert(app.to_owned(), replicas);
+        world.templates.insert(app.to_owned(), template);
+        world.tick();
+        world.templates.remove(app);
+    });
+}
+
+/// Adds a PDB to an app, and waits until its pods are ready.
+async fn protect(cluster: &Cluster, app: &str, unavailable: i64) {
+    cluster.with(|world| world.run(app, world.replicas[app], unavailable));
+    let _ = tokio::time::timeout(Duration::from_secs(60), cluster.live()).await;
+}
+
+fn patch(cluster: &Cluster, kind: &str, name: &str, patch: Value) {
+    let mut object = get(cluster, kind, name);
+    sim::merge(&mut object, &patch);
+    cluster.with(|world| world.put(&Id::new(kind, "", name), object));
+}
+
+/// Sets the node's taints other than the simulation's and the operator's own.
+fn taint(cluster: &Cluster, node: &str, keys: &[&str]) {
+    let mut taints = get(cluster, "nodes", node)["spec"]["taints"].as_array().cloned().expect("a list");
+    taints.retain(|taint| taint["key"] == "example.com/theirs" || taint["key"] == "ops.keelson.dev/draining");
+    taints.extend(keys.iter().map(|key| json!({ "key": key, "effect": "NoSchedule" })));
+    patch(cluster, "nodes", node, json!({ "spec": { "taints": taints } }));
+}
+
+fn reboot(cluster: &Cluster, node: &str) {
+    patch(cluster, "nodes", node, json!({ "status": { "nodeInfo": { "bootID": "rebooted" } } }));
+}
+
+fn request_drain(cluster: &Cluster, node: &str) {
+    let spec = json!({ "node": node, "causes": [{ "kind": "Manual" }] });
+    cluster.with(|world| world.put(&Id::new("nodedrains", "", node), json!({ "spec": spec })));
+}
+
+/// The status of the node's drain.
+fn status(cluster: &Cluster, node: &str) -> Value {
+    let drain = all(cluster, "nodedrains").into_iter().find(|drain| drain["spec"]["node"] == node);
+    drain.map_or(Value::Null, |drain| drain["status"].clone())
+}
+
+fn is_in(node: &'static str, phase: &'static str) -> impl Fn(&Cluster) -> bool {
+    move |cluster| status(cluster, node)["phase"] == phase
+}
+
+fn condition(status: &Value, kind: &str) -> Value {
+    let mut conditions = status["conditions"].as_array().into_iter().flatten();
+    conditions.find(|condition| condition["type"] == kind).cloned().unwrap_or(Value::Null)
+}
+
+fn waits_for(node: &'static str, reason: &'static str) -> impl Fn(&Cluster) -> bool {
+    move |cluster| condition(&status(cluster, node), "Waiting")["reason"] == reason
+}
+
+#[track_caller]
+fn assert_says(object: &Value, text: &str) {
+    assert!(
+        object["message"].as_str().is_some_and(|message| message.contains(text)),
+        "no {text:?} in {object}"
+    );
+}
+
+fn pods_on(cluster: &Cluster, node: &str) -> usize {
+    all(cluster, "pods").iter().filter(|pod| pod["spec"]["nodeName"] == node).count()
+}
+
+fn is_cordoned(cluster: &Cluster, node: &str) -> bool {
+    get(cluster, "nodes", node)["spec"]["unschedulable"] == true
+}
+
+fn evictions(cluster: &Cluster) -> usize {
+    cluster.with(|world| world.calls.get("POST pods").copied().unwrap_or(0))
+}
+
+fn terminated(cluster: &Cluster) -> usize {
+    cluster.with(|world| world.terminated.len())
+}
+
+const SPOT: &str = "aws-node-termination-handler/spot-itn";
+
+#[tokio::test(start_paused = true)]
+async fn refused_evictions_are_reported_and_stop_no_other_drain() {
+    for (code, delay) in [(429, 0), (500, 0), (500, 10), (400, 0)] {
+        let cluster = Cluster::new(1);
+        nodes(&cluster, 12);
+        policy(&cluster, json!({ "budget": { "maxUnavailable": 6, "maxPerZone": 6 } }));
+        cluster.with(|world| (world.denied, world.denied_with) = ("vm", (code, Duration::from_secs(delay))));
+        for number in 0..5 {
+            let node = format!("node-{number}");
+            place(&cluster, "vm", 9 * (number + 1), &node, json!({}));
+            request_drain(&cluster, &node);
+        }
+        place(&cluster, "web", 2, "node-0", json!({}));
+        place(&cluster, "mail", 2, "node-11", json!({}));
+        let seconds = std::cell::Cell::new(0);
+        let notice_is_met = |cluster: &Cluster| {
+            if seconds.replace(seconds.get() + 1) == 60 {
+                taint(cluster, "node-11", &[SPOT]);
+            }
+            is_in("node-11", "Drained")(cluster)
+        };
+        expect(&cluster, false, 60 + 40, notice_is_met).await;
+        assert_eq!(pods_on(&cluster, "node-0"), 9, "{code}: refused pods take no slots from others");
+        assert!(waits_for("node-0", "EvictionRefused")(&cluster), "{}", summary(&cluster));
+        assert_says(&status(&cluster, "node-0"), "guard.example.com");
+        assert!(evictions(&cluster) <= 45 * 21 + 10, "{code}: {} evictions", evictions(&cluster));
+        cluster.with(|world| assert!(!world.told.iter().any(|line| line.contains("the API server fails"))));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn interruptions_wait_for_no_budget() {
+    let cluster = Cluster::new(2);
+    nodes(&cluster, 6);
+    policy(&cluster, json!({ "pause": true, "budget": { "minReady": 6 } }));
+    for node in ["node-3", "node-4"] {
+        patch(&cluster, "nodes", node, json!({ "spec": { "unschedulable": true } }));
+    }
+    let spot = ["node-0", "node-1", "node-2"];
+    for node in spot {
+        place(&cluster, node, 2, node, json!({}));
+        taint(&cluster, node, &[SPOT]);
+    }
+    expect(&cluster, false, 3, |cluster| spot.iter().all(|node| is_cordoned(cluster, node))).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_notice_is_met_by_evictions_alone() {
+    let cluster = Cluster::new(3);
+    nodes(&cluster, 3);
+    cluster.with(|world| world.uses_full_grace = true);
+    place(&cluster, "web", 42, "node-0", json!({}));
+    let opt_out = json!({ "metadata": { "annotations": { "karpenter.sh/do-not-disrupt": "true" } } });
+    place(&cluster, "batch", 1, "node-0", opt_out);
+    taint(&cluster, "node-0", &[SPOT]);
+    expect(&cluster, false, 120, |cluster| pods_on(cluster, "node-0") == 0).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_last_namespaces_do_not_wait_past_a_notice() {
+    let cluster = Cluster::new(3);
+    nodes(&cluster, 3);
+    place(&cluster, "store", 1, "node-0", json!({}));
+    protect(&cluster, "store", 0).await;
+    place(&cluster, "dns", 1, "node-0", json!({}));
+    cluster.with(|world| {
+        let id = world.objects.keys().find(|id| id.name.starts_with("dns-")).cloned().expect("it was placed");
+        let pod = world.objects[&id].clone();
+        world.take(&id);
+        world.put(&Id::new("pods", "kube-system", &id.name), pod);
+    });
+    taint(&cluster, "node-0", &[SPOT]);
+    expect(&cluster, false, 120, |cluster| pods_on(cluster, "node-0") == 1).await;
+    assert_says(&status(&cluster, "node-0"), "force.enabled is off");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_pdb_that_yields_to_a_cordon_and_an_eviction_is_drained() {
+    let cluster = Cluster::new(4);
+    nodes(&cluster, 3);
+    place(&cluster, "db", 1, "node-0", json!({}));
+    protect(&cluster, "db", 0).await;
+    request_drain(&cluster, "node-0");
+    expect(&cluster, false, 10, |cluster| is_cordoned(cluster, "node-0") && evictions(cluster) > 0).await;
+    cluster.with(|world| world.run("db", 1, 1));
+    expect(&cluster, false, 60, is_in("node-0", "Drained")).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_pdb_that_never_yields_is_tried_for_a_bounded_time() {
+    let cluster = Cluster::new(4);
+    nodes(&cluster, 3);
+    place(&cluster, "db", 1, "node-0", json!({}));
+    protect(&cluster, "db", 0).await;
+    let deadline = json!({ "undoBackoff": "2m", "maxUndos": 2 });
+    policy(&cluster, json!({ "drain": { "tryBlocked": "30s" }, "deadline": deadline }));
+    request_drain(&cluster, "node-0");
+    expect(&cluster, false, 10, waits_for("node-0", "DisruptionBudget")).await;
+    expect(&cluster, false, 35, waits_for("node-0", "Blocked")).await;
+    assert!(!is_cordoned(&cluster, "node-0"));
+    assert_says(&status(&cluster, "node-0"), "PDB shop/db needs 1 of 1");
+    run_for(&cluster, 1_000).await;
+    let blocked = status(&cluster, "node-0");
+    assert_eq!((&blocked["phase"], &blocked["undone"]), (&json!("Undone"), &json!(2)), "{blocked}");
+    assert!(evictions(&cluster) <= 16, "{} evictions", evictions(&cluster));
+    cluster.with(|world| world.run("db", 1, 1));
+    expect(&cluster, false, 60, is_in("node-0", "Drained")).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_pod_that_returns_to_the_node_is_left_there() {
+    for (tolerations, most) in [(json!([{ "operator": "Exists" }]), 1), (json!([]), 7)] {
+        let cluster = Cluster::new(5);
+        nodes(&cluster, 3);
+        cluster.with(|world| {
+            let template = json!({ "spec": { "nodeName": "node-0", "tolerations": tolerations } });
+            world.templates.insert("agent".to_owned(), template);
+            world.replicas.insert("agent".to_owned(), 1);
+        });
+        protect(&cluster, "agent", 1).await;
+        request_drain(&cluster, "node-0");
+        expect(&cluster, false, 130, is_in("node-0", "Drained")).await;
+        assert!((1..=most).contains(&evictions(&cluster)), "{} evictions", evictions(&cluster));
+        run_for(&cluster, 100).await;
+        let status = status(&cluster, "node-0");
+        assert_eq!(status["held"][0]["why"], "stays", "{status}");
+        assert_eq!(condition(&status, "Blocked")["status"], "False");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn returned_pods_do_not_end_with_the_machine_against_their_pdb() {
+    let cluster = Cluster::new(5);
+    nodes(&cluster, 3);
+    cluster.with(|world| {
+        let template = json!({ "spec": { "nodeName": "node-0", "tolerations": [{ "operator": "Exists" }] } });
+        world.templates.insert("agent".to_owned(), template);
+        world.replicas.insert("agent".to_owned(), 2);
+    });
+    protect(&cluster, "agent", 1).await;
+    policy(&cluster, json!({ "provider": "cloud", "deadline": { "after": "5m" } }));
+    request_drain(&cluster, "node-0");
+    expect(&cluster, false, 320, is_in("node-0", "Undone")).await;
+    assert_eq!(terminated(&cluster), 0);
+    // Each pod is evicted once, and may be refused once on a stale PDB status.
+    assert!(evictions(&cluster) <= 4, "{} evictions", evictions(&cluster));
+}
+
+#[tokio::test(start_paused = true)]
+async fn force_finishes_on_an_unreachable_node_and_despite_finalizers() {
+    for (finalizers, ready, why) in
+        [(json!([]), "Unknown", "not ready"), (json!(["example.com/keep"]), "True", "example.com/keep")]
+    {
+        let cluster = Cluster::new(6);
+        nodes(&cluster, 3);
+        place(&cluster, "lasting", 1, "node-0", json!({ "metadata": { "finalizers": finalizers } }));
+        cluster.with(|world| {
+            world.attach_volumes();
+            world.never_ends = "lasting";
+        });
+        let conditions = json!([{ "type": "Ready", "status": ready }]);
+        patch(&cluster, "nodes", "node-0", json!({ "status": { "conditions": conditions } }));
+        policy(&cluster, json!({ "provider": "cloud", "deadline": { "after": "2m", "late": "Force" } }));
+        request_drain(&cluster, "node-0");
+        assert!(!operate(&cluster, true, 115, is_in("node-0", "Terminating")).await, "before the deadline");
+        expect(&cluster, true, 15, is_in("node-0", "Terminating")).await;
+        cluster.with(|world| assert!(world.deleted_by_force.is_empty(), "the machine is not gone yet"));
+        expect(&cluster, true, 120, is_in("node-0", "Done")).await;
+        let held = &status(&cluster, "node-0")["held"][0];
+        assert!(held["reason"].as_str().is_some_and(|reason| reason.contains(why)), "{held}");
+        cluster.with(|world| assert_eq!(world.deleted_by_force.len(), usize::from(ready == "Unknown")));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_provider_error_shows_in_the_status_and_stops_no_other_machine() {
+    let cluster = Cluster::new(8);
+    nodes(&cluster, 6);
+    cluster.with(|world| world.undeletable = "old-0");
+    policy(&cluster, json!({ "provider": "cloud", "budget": { "maxUnavailable": 2, "maxPerZone": 2 } }));
+    request_drain(&cluster, "node-0");
+    let seconds = std::cell::Cell::new(0);
+    let others_are_replaced = |cluster: &Cluster| {
+        if seconds.replace(seconds.get() + 1) == 900 {
+            migration(cluster);
+        }
+        terminated(cluster) == 5
+    };
+    expect(&cluster, false, 900 + 500, others_are_replaced).await;
+    assert!(waits_for("node-0", "ProviderError")(&cluster), "{}", summary(&cluster));
+    assert_says(&status(&cluster, "node-0"), "provider cloud failed to terminate node-0");
+    assert_eq!(
+        condition(&get(&cluster, "nodepolicies", "web")["status"], "Waiting")["reason"],
+        "ProviderError"
+    );
+}
+
+#[tokio::test(start_paused = true)]
+async fn whatever_waits_says_why_in_its_status_and_an_event() {
+    let cluster = Cluster::new(9);
+    nodes(&cluster, 4);
+    place(&cluster, "bare", 1, "node-2", json!({ "metadata": { "ownerReferences": null } }));
+    policy(&cluster, json!({ "provider": "typo" }));
+    migration(&cluster);
+    for node in ["node-0", "node-1", "node-2"] {
+        request_drain(&cluster, node);
+    }
+    let world = cluster.clone();
+    let clock: Clock = Rc::new(move || world.with(|world| world.now()));
+    let report = Report::new(Rc::clone(&clock), Rc::new(|_: &Value| {}), "test");
+    let replica =
+        Replica::new(cluster.client(), Settings::default(), "test", "ops", clock, report).expect("valid");
+    tokio::select! {
+        biased;
+        () = cluster.live() => {}
+        () = replica.run() => {}
+        () = tokio::time::sleep(Duration::from_secs(60)) => {}
+    }
+    let events = all(&cluster, "events");
+    let has_event = |kind: &str, reason: &str| {
+        events.iter().any(|event| event["regarding"]["kind"] == kind && event["reason"] == reason)
+    };
+    for (node, reason, text) in [
+        ("node-0", "ProviderNotConfigured", "provider typo is not configured"),
+        ("node-1", "Queued", "1 of 1 away"),
+        ("node-2", "Blocked", "has no controller"),
+    ] {
+        assert!(waits_for(node, reason)(&cluster), "{}", summary(&cluster));
+        assert_says(&status(&cluster, node), text);
+        assert!(has_event("NodeDrain", reason), "{reason}: {events:?}");
+    }
+    assert_says(
+        &condition(&get(&cluster, "nodepolicies", "web")["status"], "Degraded"),
+        "typo is not configured",
+    );
+    assert!(has_event("NodePolicy", "Halted"), "{events:?}");
+
+    policy(&cluster, json!({}));
+    expect(&cluster, false, 5, waits_for("node-0", "NoProvider")).await;
+    policy(&cluster, json!({ "provider": "cloud" }));
+    expect(&cluster, false, 200, is_in("node-0", "Done")).await;
+}
