@@ -17,7 +17,7 @@ errorBudget: 10
 # Changes nothing, and says in its log what it would change.
 observeOnly: false
 
-# Whether a deadline may end in the deletion of pods that no disruption budget lets go. Only then the role allows it.
+# Whether a deadline may end in the deletion of pods that no disruption budget lets go, also before an interruption. Only then the role allows it.
 force:
   enabled: false
 
@@ -33,7 +33,9 @@ secretName: ""
 # A policy for each well-known kind of preemptible nodes: gke-preemptible (ends after 24 h), gke-spot, eks-spot, karpenter-spot, aks-spot.
 preemptible:
   enabled: false
-  # The fields of their NodePolicy; see `kubectl explain nodepolicy.spec`.
+  # The fields of their NodePolicy; see `kubectl explain nodepolicy.spec`. `provider` defaults to the only entry of `providers` for the
+  # nodes' cloud, or else to the only webhook, exec or annotate entry; "" means none. Without one, gke-preemptible nodes are drained
+  # only `deadline.after` before their end.
   policy:
     budget: {maxUnavailable: 10%, maxPerZone: 3}
     deadline: {after: 1h}

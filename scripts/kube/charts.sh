@@ -48,6 +48,16 @@ refuse "tls.clientSecretName" keelson
 refuse "replicas" keelson --set allowInsecure=true,replicas=2
 refuse "maxUnavailabel" keelson-operator --set maxUnavailabel=1
 refuse "providers" keelson-operator --set providers.x.gcp.zone=a
+# Preemptible policies take the provider that fits their cloud. Without one they drain as late as they can.
+preemptible() { # EXPECTED VALUES
+  local got
+  got=$("$HELM" template x charts/keelson-operator -s templates/preemptible.yaml --set "preemptible.enabled=true,$2" |
+    awk '$1 == "provider:" || $1 == "startAfter:" {print $2}' | paste -sd' ')
+  [ "$got" = "$1" ] || fail "preemptible policies with $2: $got instead of $1"
+}
+preemptible "eks 24h eks" providers.eks.ec2.region=eu-west-1
+preemptible "any eks 12h any any eks" providers.eks.ec2.region=eu-west-1,providers.any.annotate.key=end
+preemptible "24h" providers.any.annotate.key=end,preemptible.policy.provider=
 
 if [ -n "$SERVER" ]; then
   mkdir -p "$RUN"

@@ -130,7 +130,7 @@ rules:
   verbs: [get, list, watch, patch, delete]
 - apiGroups: [""]
   resources: [pods]
-  # At a deadline, whatever disruption budgets say.
+  # At a deadline, whatever disruption budgets say; and those still terminating on a machine that is gone.
   verbs: [get, list, watch, delete]
 - apiGroups: [""]
   resources: [pods/eviction]
@@ -388,12 +388,14 @@ metadata:
 spec:
   nodes:
     matchLabels: {"cloud.google.com/gke-preemptible":"true"}
-  lifetime: {"max":"24h","startAfter":"12h"}
   budget:
     maxPerZone: 5
     maxUnavailable: 20%
   deadline:
     after: 1h
+  lifetime:
+    max: 24h
+    startAfter: 12h
   provider: gke
 
 ---

@@ -25,7 +25,7 @@ rules:
 - apiGroups: [""]
   resources: [pods]
   {{- if .Values.force.enabled }}
-  # At a deadline, whatever disruption budgets say.
+  # At a deadline, whatever disruption budgets say; and those still terminating on a machine that is gone.
   verbs: [get, list, watch, delete]
   {{- else }}
   verbs: [get, list, watch]
