@@ -1,6 +1,9 @@
 //! The program's commands and flags.
 
+use std::ffi::OsString;
 use std::path::PathBuf;
+
+use clap::Parser as _;
 
 use crate::workload::{Profile, REQUEST_BYTES_MAX};
 
@@ -11,6 +14,29 @@ pub struct Arguments {
     /// What to do.
     #[command(subcommand)]
     pub command: Command,
+}
+
+impl Arguments {
+    /// Parses a command line, with the program's name first. `simtest --endpoint URL FLAGS` means `simtest endpoint URL FLAGS`.
+    ///
+    /// # Errors
+    /// clap's, which also carries the text of `--help` and `--version`.
+    pub fn from_command_line(
+        words: impl IntoIterator<Item = impl Into<OsString>>,
+    ) -> Result<Self, clap::Error> {
+        let mut words: Vec<OsString> = words.into_iter().map(Into::into).collect();
+        let starts_with =
+            |word: &OsString, start: &str| word.as_encoded_bytes().starts_with(start.as_bytes());
+        let flag = words.iter().position(|word| word == "--endpoint" || starts_with(word, "--endpoint="));
+        if let Some(at) = flag.filter(|_| words.get(1).is_some_and(|first| starts_with(first, "-"))) {
+            // The URL stays where it is, and becomes the positional argument.
+            if let Some(url) = words.remove(at).to_string_lossy().strip_prefix("--endpoint=") {
+                words.insert(at, url.into());
+            }
+            words.insert(1, "endpoint".into());
+        }
+        Self::try_parse_from(words)
+    }
 }
 
 /// What the program does.
@@ -24,7 +50,7 @@ pub enum Command {
     Replay(ReplayArguments),
     /// Makes the plan in a file smaller, as long as it fails in the same way.
     Shrink(ShrinkArguments),
-    /// Runs a workload against a server.
+    /// Runs a workload against a server. `simtest --endpoint URL` does the same.
     Endpoint(EndpointArguments),
 }
 
@@ -140,6 +166,32 @@ fn seeds(text: &str) -> Result<std::ops::Range<u64>, String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_endpoint_can_be_given_as_a_flag() {
+        let parse = |line: &str| {
+            let parsed = Arguments::from_command_line(line.split(' '));
+            parsed.map(|arguments| format!("{arguments:?}")).map_err(|error| error.kind())
+        };
+        let want =
+            parse("simtest endpoint http://a:1 --seed 7 --operations 9 --profile kubernetes --clients 2");
+        assert!(want.is_ok(), "{want:?}");
+        for line in [
+            "simtest --endpoint http://a:1 --seed 7 --operations 9 --profile kubernetes --clients 2",
+            "simtest --seed 7 --operations=9 --endpoint=http://a:1 --profile kubernetes --clients 2",
+            "simtest --seed 7 --operations 9 --profile kubernetes --clients 2 --endpoint http://a:1",
+        ] {
+            assert_eq!(parse(line), want, "{line}");
+        }
+        for line in [
+            "simtest",
+            "simtest --endpoint",
+            "simtest --seed 7",
+            "simtest run --seed 7 --endpoint http://a:1",
+        ] {
+            assert!(parse(line).is_err(), "{line}");
+        }
+    }
 
     #[test]
     fn seeds_are_a_range_that_is_not_empty() {

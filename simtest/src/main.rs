@@ -8,11 +8,11 @@ mod simulate;
 
 use std::process::ExitCode;
 
-use clap::Parser as _;
 use simtest::cli::{Arguments, Command};
 
 fn main() -> ExitCode {
-    match Arguments::parse().command {
+    let arguments = Arguments::from_command_line(std::env::args_os()).unwrap_or_else(|error| error.exit());
+    match arguments.command {
         Command::Run(arguments) => simulate::run(&arguments),
         Command::Replay(arguments) => simulate::replay(&arguments),
         Command::Seeds(arguments) => seeds::run(&arguments),
