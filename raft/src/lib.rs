@@ -72,7 +72,11 @@ pub use import::{Asker, Import, ImportTail, ImportedChange, LoggedRequest, Unsta
 pub use install::{join, renew_damaged, unfinished};
 pub use peer::{Connection, Dialer, Dialing, PeerTraffic};
 pub use read::{GrantedLease, HistoryRead, PastChange, Piece, RangePieces, RangeRead, RowSize, WholeRead};
+#[allow(deprecated, reason = "exported for users of the first release")]
+pub use read::{RangeChunk, RangeStream};
 pub use store::{Metrics, Store};
+#[allow(deprecated, reason = "exported for users of the first release")]
+pub use watch::SharedEncoding;
 pub use watch::{
     Event, EventPieces, Events, SharedEvents, WatchAnswer, WatchCreate, WatchQuota, WatchStream,
 };

@@ -324,6 +324,15 @@ impl Store {
         (Store { hub, shard, ..self.clone() }, task)
     }
 
+    /// A handle for the runtime of the calling task, which runs the new shard's task.
+    #[deprecated(note = "use `Store::new_shard`")]
+    #[must_use]
+    pub fn on_this_shard(&self) -> Store {
+        let (store, task) = self.new_shard();
+        tokio::spawn(task);
+        store
+    }
+
     // --- keys ---
 
     /// Reads keys. Reads the disk for values that are not recent.
@@ -371,6 +380,22 @@ impl Store {
     pub async fn range_stream(&self, request: Range) -> Result<At<RangeRead>> {
         check_range_stream(&request)?;
         self.range_read(request).await
+    }
+
+    /// Opens a range that is read in chunks, all at one revision.
+    ///
+    /// # Errors
+    /// As [`Store::range_stream`].
+    #[deprecated(note = "use `Store::range_stream`")]
+    #[allow(deprecated, reason = "it returns the deprecated type")]
+    pub async fn range_chunks(&self, request: Range) -> Result<crate::RangeStream> {
+        check_range_stream(&request)?;
+        self.before_read(request.serializable).await?;
+        Counters::add(&self.shared.counters.ranges, 1);
+        let newest = self.shared.engine.revision();
+        self.check_read(&request.key, &request.range_end)?;
+        let revision = read_revision(request.revision, newest, self.shared.engine.compacted())?;
+        Ok(crate::RangeStream::new(Arc::clone(&self.shared), &request, revision, newest))
     }
 
     /// Whether to answer `range` takes long, with all its rows in memory at once. Costs a count. Whoever serves others too has it done

@@ -2,17 +2,21 @@
 //!
 //! * `cursor`: where a read of a range stands: the keys left, at one revision, in one direction.
 //! * `pieces`: a range as pieces of about so many bytes, whose total is known before the first is sent.
+//! * `chunks`: a range in chunks of rows, read without waiting; deprecated.
 //! * `history`: all changes that compaction has left, oldest first, for a hash or a copy of them.
 //! * `whole`: everything that a member has at one moment, for a copy that others can read.
 //!
 //! INVARIANT: of a range nothing is pinned between two steps. Each step looks at the compaction revision, and a read whose
 //! revision was compacted meanwhile ends with [`crate::Error::Compacted`].
 
+mod chunks;
 mod cursor;
 mod history;
 mod pieces;
 mod whole;
 
+#[allow(deprecated, reason = "exported for users of the first release")]
+pub use chunks::{RangeChunk, RangeStream};
 pub use history::{HistoryRead, PastChange};
 pub(crate) use history::{STEP_VERSIONS, past_changes};
 pub use pieces::{Piece, RangePieces, RangeRead, RowSize};

@@ -20,6 +20,7 @@
 //!   queued before it, all changes up to R.
 //! * All changes of one revision are in one answer, unless the watcher asked for fragments.
 
+mod encoding;
 mod events;
 mod history;
 mod hub;
@@ -30,6 +31,8 @@ mod quota;
 mod stream;
 mod tail;
 
+#[allow(deprecated, reason = "exported for users of the first release")]
+pub use encoding::SharedEncoding;
 pub use events::{Event, Events, SharedEvents};
 pub(crate) use hub::{Hub, HubPort};
 pub use large::EventPieces;

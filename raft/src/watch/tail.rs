@@ -135,6 +135,8 @@ pub(crate) struct Encodings {
     pub(super) all: OnceLock<Bytes>,
     /// Each by itself.
     slots: OnceLock<Box<[OnceLock<Bytes>]>>,
+    /// Each by itself, for `SharedEncoding`, whose users need not encode as the API does.
+    pub(super) by_handle: OnceLock<Box<[OnceLock<Bytes>]>>,
 }
 
 impl Encodings {

@@ -5,6 +5,7 @@
 mod harness;
 
 mod cluster;
+mod deprecated;
 mod groups;
 mod install;
 mod kv;

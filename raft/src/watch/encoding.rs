@@ -1,0 +1,41 @@
+//! A handle on the cached encoding of one event. The server encodes a whole response at once: [`super::SharedEvents::encodings`].
+
+#![allow(deprecated, reason = "the module defines the deprecated type")]
+
+use std::sync::{Arc, OnceLock};
+
+use bytes::Bytes;
+
+use super::events::{Event, Events};
+use super::tail::Batch;
+
+/// Where the encoding of one change is kept for all watchers that receive it. [`Events::with_encodings`] returns them.
+#[deprecated(note = "use `SharedEvents::encodings`")]
+#[derive(Debug, Clone)]
+pub struct SharedEncoding {
+    batch: Arc<Batch>,
+    place: usize,
+}
+
+impl SharedEncoding {
+    /// The encoding; only the first caller's `encode` runs. All callers must encode alike.
+    pub fn get_or_init(&self, encode: impl FnOnce() -> Bytes) -> &Bytes {
+        let Batch { changes, encodings, .. } = &*self.batch;
+        let slots = encodings.by_handle.get_or_init(|| changes.iter().map(|_| OnceLock::new()).collect());
+        slots[self.place].get_or_init(encode)
+    }
+}
+
+impl Events {
+    /// Each event, with its shared encoding if other watchers receive the same event.
+    #[deprecated(note = "use `SharedEvents::encodings`")]
+    pub fn with_encodings(&self) -> impl Iterator<Item = (Event, Option<SharedEncoding>)> + '_ {
+        self.iter().enumerate().map(move |(number, event)| match self {
+            Events::Own(_) => (event, None),
+            Events::Shared(shared) => {
+                let place = shared.places[number] as usize;
+                (event, Some(SharedEncoding { batch: Arc::clone(&shared.batch), place }))
+            }
+        })
+    }
+}
