@@ -1,0 +1,307 @@
+#!/usr/bin/env python3
+"""Writes Rust code that compiles only while the libraries keep the public API of a release.
+
+    pip install tree-sitter tree-sitter-rust
+    scripts/upgrade/api.py RELEASE > compat/releases/RELEASE/api.rs
+    scripts/upgrade/api.py RELEASE server simtest     other crates, to compare two outputs by eye
+
+One line for each path, field, variant, exhaustive list of either, constant, signature and trait implementation,
+ending in its name. Names in compat/releases/RELEASE/api-changed.txt are left out.
+"""
+
+import re
+import subprocess
+import sys
+from pathlib import Path
+
+import tree_sitter_rust
+from tree_sitter import Language, Parser
+
+ROOT = Path(__file__).resolve().parents[2]
+LIBRARIES = ("engine", "client", "raft", "workqueue")
+PARSER = Parser(Language(tree_sitter_rust.language()))
+ITEMS = ("struct_item", "enum_item", "trait_item", "function_item", "const_item", "static_item", "type_item")
+DERIVES = {
+    "Debug": "std::fmt::Debug", "Hash": "std::hash::Hash", "thiserror::Error": "std::error::Error",
+    "Serialize": "serde::Serialize", "serde::Serialize": "serde::Serialize",
+    "Deserialize": "serde::de::DeserializeOwned", "serde::Deserialize": "serde::de::DeserializeOwned",
+}
+
+
+def text(node):
+    return " ".join(node.text.decode().split()) if node else ""
+
+
+def field(node, name):
+    return node.child_by_field_name(name)
+
+
+def children(node, *kinds):
+    return [child for child in node.named_children if child.type in kinds] if node else []
+
+
+def is_public(node):
+    return [text(it) for it in children(node, "visibility_modifier")] == ["pub"]
+
+
+def attributes(node):
+    found = ""
+    while (node := node.prev_named_sibling) and node.type in ("attribute_item", "line_comment"):
+        found += text(node) if node.type == "attribute_item" else ""
+    return found
+
+
+def is_shipped(node):
+    return not re.search(r"cfg\((any\()?test|doc\(hidden\)", attributes(node))
+
+
+def imports(node, prefix=()):
+    """The names that a `use` brings in, with their paths."""
+    if node.type in ("use_list", "scoped_use_list"):
+        prefix += tuple(filter(None, text(field(node, "path")).split("::")))
+        for child in (field(node, "list") or node).named_children:
+            yield from imports(child, prefix)
+    elif node.type == "use_as_clause":
+        yield text(field(node, "alias")), prefix + tuple(text(field(node, "path")).split("::"))
+    else:
+        path = prefix if node.type == "self" else prefix + tuple(text(node).split("::"))
+        yield path[-1], path
+
+
+class Api:
+    """Paths are tuples. A path is canonical if it names the module that defines the item."""
+
+    def __init__(self, release, crates):
+        self.release = release
+        self.items, self.uses, self.exports, self.impls, self.public = {}, {}, {}, [], {}
+        for crate in dict.fromkeys((*LIBRARIES, *crates)):
+            for directory in (f"keelson-{crate}", crate):
+                if root := self.parse(f"{directory}/src/lib.rs"):
+                    self.load((crate,), f"{directory}/src", root)
+                    break
+        self.paths = [found for module in self.exports if len(module) == 1 for found in self.exported(module, module)]
+        for path, item in sorted(self.paths, key=lambda found: -len(found[0])):
+            self.public[item] = "::".join(path)
+
+    def parse(self, path):
+        shown = subprocess.run(["git", "-C", ROOT, "show", f"{self.release}:{path}"], capture_output=True, check=False)
+        return PARSER.parse(shown.stdout).root_node if shown.returncode == 0 else None
+
+    def load(self, module, directory, body):
+        self.exports[module] = []
+        for node in filter(is_shipped, body.named_children):
+            name = text(field(node, "name"))
+            names = [name]
+            if node.type == "mod_item":
+                inner = field(node, "body") or self.parse(f"{directory}/{name}.rs") or self.parse(f"{directory}/{name}/mod.rs")
+                self.load((*module, name), f"{directory}/{name}", inner)
+            elif node.type == "use_declaration":
+                found = dict(imports(field(node, "argument")))
+                self.uses.update({(*module, name): path for name, path in found.items()})
+                names = list(found)
+            elif node.type == "impl_item":
+                self.impls.append((module, node))
+            elif node.type in ITEMS:
+                self.items[(*module, name)] = node
+            if is_public(node):
+                if "*" in names:
+                    sys.exit(f"{'::'.join(module)}: glob exports are not supported")
+                self.exports[module] += names
+
+    def resolve(self, module, path):
+        """The canonical form of a path as written in a module; a path into another crate or the prelude stays."""
+        first, *rest = path
+        local = (*module, first)
+        if first in ("crate", "super", "self"):
+            base = {"crate": module[:1], "super": module[:-1], "self": module}[first]
+        elif local in self.exports and rest or local in self.items:
+            base = local
+        elif local in self.uses and self.uses[local] != (first,):
+            base = self.resolve(module, self.uses[local])
+        else:
+            base = local if local in self.exports else (first,)
+        return self.resolve(base, rest) if rest and base in self.exports else (*base, *rest)
+
+    def exported(self, path, module):
+        for name in self.exports[module]:
+            item = self.resolve(module, (name,))
+            yield (*path, name), item
+            if item in self.exports and item not in self.items:
+                yield from self.exported((*path, name), item)
+
+    def render(self, module, node, this="", opaque=False):
+        """A type, bound or parameter list with public paths. With `opaque`, `impl Trait` becomes `_`."""
+        if node is None:
+            return ""
+        if opaque and node.type in ("abstract_type", "bounded_type") and text(node).startswith("impl"):
+            return "_"
+        is_binding = node.parent.type == "type_binding" and node == field(node.parent, "name")
+        is_length = node.type == "identifier" and node.parent.type == "array_type"
+        if is_length or node.type in ("type_identifier", "scoped_type_identifier") and not is_binding:
+            if text(node) == "Self":
+                return this or "Self"
+            item = self.resolve(module, text(node).split("::"))
+            if item in self.items and item not in self.public and self.items[item].type in ("type_item", "const_item"):
+                alias = self.items[item]
+                return self.render(item[:-1], field(alias, "value") or field(alias, "type"))
+            return self.public.get(item, "_" if item in self.items else "::".join(item))
+        out, at = b"", node.start_byte
+        for child in node.children:
+            out += node.text[at - node.start_byte : child.start_byte - node.start_byte]
+            out += self.render(module, child, this, opaque).encode()
+            at = child.end_byte
+        return " ".join((out + node.text[at - node.start_byte :]).decode().split())
+
+    def head(self, module, nodes, parameters, this=""):
+        """`fn _f<...>(parameters) where ...`, with the generics of all of `nodes`."""
+        generics = [
+            self.render(module, parameter, this).split(" = ")[0] if not field(parameter, "bounds") else self.render(module, parameter, this)
+            for node in nodes if field(node, "type_parameters") for parameter in field(node, "type_parameters").named_children
+        ]
+        generics.sort(key=lambda parameter: not parameter.startswith("'"))
+        bounds = [self.render(module, it, this) for node in nodes for clause in children(node, "where_clause") for it in clause.named_children]
+        return f"fn _f{'<' + ', '.join(generics) + '>' if generics else ''}({parameters}){' where ' + ', '.join(bounds) if bounds else ''}"
+
+    def function(self, module, node, callee, owner=None, this=""):
+        types = []
+        for parameter in children(field(node, "parameters"), "parameter", "self_parameter"):
+            if parameter.type == "self_parameter":
+                types.append(text(parameter).removeprefix("mut ").replace("self", this))
+            else:
+                types.append(self.render(module, field(parameter, "type"), this))
+        modifiers = text((children(node, "function_modifiers") or [None])[0]).split()
+        head = self.head(module, [owner, node] if owner else [node], ", ".join(f"a{n}: {it}" for n, it in enumerate(types)), this)
+        call = f"{callee}({', '.join(f'a{n}' for n in range(len(types)))}){'.await' if 'async' in modifiers else ''}"
+        returned = field(node, "return_type")
+        result = self.render(module, returned, this, opaque=True) or "()"
+        if result == "_" and text(returned).startswith("impl"):
+            bounds = re.sub(r" \+ ('\w+|use<[^>]*>)", "", self.render(module, returned, this))
+            # The bounds may name the function's generics, which a nested function cannot.
+            if not field(node, "type_parameters") and not (owner and field(owner, "type_parameters")) and "&" not in bounds:
+                return f"{' '.join([*modifiers, head])} {{ fn is(_: {bounds}) {{}} is({call}); }}"
+        return f"{' '.join([*modifiers, head])} {{ let _: {result} = {call}; }}"
+
+    def fields(self, module, body, is_struct):
+        """The public fields with their types, and whether users can list all fields."""
+        if body is None:
+            return [], True
+        if body.type == "field_declaration_list":
+            listed = [(text(field(it, "name")), field(it, "type"), is_public(it)) for it in children(body, "field_declaration")]
+        else:
+            kinds = body.children_by_field_name("type")
+            listed = [(str(n), it, text(it.prev_named_sibling) == "pub") for n, it in enumerate(kinds)]
+        visible = [(name, self.render(module, kind)) for name, kind, public in listed if public or not is_struct]
+        return visible, len(visible) == len(listed) and "non_exhaustive" not in attributes(body.parent)
+
+    def data_type(self, item, node):
+        module, path, body = item[:-1], self.public[item], field(node, "body")
+        parameters = field(node, "type_parameters")
+        names = [text(field(it, "name")) for it in parameters.named_children] if parameters else []
+        this = path + (f"<{', '.join(names)}>" if names else "")
+        head = self.head(module, [node], f"it: &{this}")
+        if node.type == "struct_item":
+            fields, is_complete = self.fields(module, body, True)
+            for name, kind in fields:
+                yield f"{path}.{name}", f"{head} {{ let _: *const {kind} = &raw const it.{name}; }}"
+            if is_complete:
+                yield f"{path} fields", f"{head} {{ let {path} {{ {', '.join(f'{name}: _' for name, _ in fields)} }} = it; }}"
+        else:
+            patterns = []
+            for variant in children(body, "enum_variant"):
+                name = f"{path}::{text(field(variant, 'name'))}"
+                fields, is_complete = self.fields(module, field(variant, "body"), False)
+                bound = [f"{label}: f{n}" for n, (label, _) in enumerate(fields)] + ([] if is_complete else [".."])
+                pattern = f"{name} {{ {', '.join(bound)} }}" if field(variant, "body") else name
+                checks = "".join(f" let _: *const {kind} = f{n};" for n, (_, kind) in enumerate(fields))
+                patterns.append(f"{name} {{ .. }}")
+                yield name, f"{head} {{ if let {pattern} = it {{{checks} }} }}"
+            if "non_exhaustive" not in attributes(node):
+                yield f"{path} variants", f"{head} {{ match it {{ {' | '.join(patterns)} => {{}} }} }}"
+        derived = [name for names in re.findall(r"derive\(([^)]*)\)", attributes(node)) for name in names.replace(",", " ").split()]
+        if derived:
+            # Derived traits hold if the parameters have them.
+            arguments = ", ".join("'_" if name.startswith("'") else "u8" for name in names)
+            concrete = f"{path}<{arguments}>" if names else path
+            bounds = " + ".join(DERIVES.get(name, name) for name in derived)
+            yield f"{path} derives", f"fn _f() {{ fn is<T: {bounds}>() {{}} is::<{concrete}>(); }}"
+
+    def trait(self, item, node):
+        module, path = item[:-1], self.public[item]
+        methods = children(field(node, "body"), "function_signature_item", "function_item")
+        required = [
+            f"fn {text(field(it, 'name'))}{self.render(module, field(it, 'type_parameters'))}{self.render(module, field(it, 'parameters'))}"
+            f" -> {self.render(module, field(it, 'return_type')) or '()'} {{ unreachable!() }}"
+            for it in methods if it.type == "function_signature_item"
+        ]
+        generics = self.render(module, field(node, "type_parameters"))
+        this = path + re.sub(r":[^,>]*", "", generics)
+        if required:
+            yield f"{path} can be implemented", f"#[derive(Debug)] struct Own; impl{generics} {this} for Own {{ {' '.join(required)} }}"
+        for it in methods:
+            name = text(field(it, "name"))
+            yield f"{path}::{name}", self.function(module, it, f"{path}::{name}", node, f"(dyn {this} + 'static)")
+
+    def impl(self, module, node):
+        kind = field(node, "type")
+        owner = self.resolve(module, text(field(kind, "type") if kind.type == "generic_type" else kind).split("::"))
+        if owner not in self.public:
+            return
+        path, this = self.public[owner], self.render(module, kind)
+        if trait := self.render(module, field(node, "trait")):
+            if trait != "Drop" and not re.search(r"(?<![\w'])_\b", trait):
+                bounded = self.head(module, [node], "")
+                names = re.findall(r"\w+", text(field(node, "type_parameters")))
+                if any(re.search(rf"\b{name}\b", trait) for name in names):
+                    bounded += f"{',' if ' where ' in bounded else ' where'} {this}: {trait} {{}}"
+                else:
+                    bounded += f" {{ fn is<T: {trait}>() {{}} is::<{this}>(); }}"
+                yield f"{path}: {trait}", bounded
+            return
+        for it in filter(is_shipped, filter(is_public, children(field(node, "body"), "function_item", "const_item"))):
+            name = text(field(it, "name"))
+            if it.type == "const_item":
+                yield f"{path}::{name}", f"fn _f() {{ let _: {self.render(module, field(it, 'type'), this)} = <{this}>::{name}; }}"
+            else:
+                yield f"{path}::{name}", self.function(module, it, f"<{this}>::{name}", node, this)
+
+    def checks(self):
+        for path, _ in self.paths:
+            yield f"use {'::'.join(path)}", f"use {'::'.join(path)};"
+        for item, path in self.public.items():
+            node, module = self.items.get(item), item[:-1]
+            kind = node.type if node else None
+            if kind in ("struct_item", "enum_item"):
+                yield from self.data_type(item, node)
+            elif kind == "trait_item":
+                yield from self.trait(item, node)
+            elif kind == "function_item":
+                yield path, self.function(module, node, path)
+            elif kind in ("const_item", "static_item"):
+                yield path, f"fn _f() {{ let _: &{self.render(module, field(node, 'type'))} = &{path}; }}"
+            elif kind == "type_item":
+                this = path + text(field(node, "type_parameters"))
+                yield path, f"{self.head(module, [node], f'it: {this}')} {{ let _: {self.render(module, field(node, 'type'))} = it; }}"
+        for module, node in self.impls:
+            yield from self.impl(module, node)
+
+
+def main():
+    if len(sys.argv) < 2:
+        sys.exit(__doc__)
+    release, crates = sys.argv[1], sys.argv[2:] or LIBRARIES
+    listed = ROOT / "compat" / "releases" / release / "api-changed.txt"
+    lines = listed.read_text().splitlines() if listed.exists() and not sys.argv[2:] else []
+    changed = {line.partition("#")[0].strip() for line in lines} - {""}
+    checks = [it for it in Api(release, crates).checks() if it[0].removeprefix("use ").split("::")[0] in crates]
+    if not checks:
+        sys.exit(f"{release} has none of {', '.join(crates)}")
+    if unknown := changed - {name for name, _ in checks}:
+        sys.exit(f"{listed} names what {release} does not have: {', '.join(sorted(unknown))}")
+    print(f"// Generated by scripts/upgrade/api.py {release}. Do not edit.")
+    for name, code in sorted(checks):
+        if name not in changed:
+            print(f"const _: () = {{ {code} }}; // {name}")
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,345 @@
+#!/usr/bin/env python3
+"""Records what a release wrote and offered, for the tests in server/tests/program/releases.
+
+    scripts/upgrade/fixtures.py RELEASE BINARY [FIRST_PORT]
+
+RELEASE is a commit and BINARY its `keelson`. Needs etcdctl on the PATH and three free ports on loopback.
+Writes compat/releases/RELEASE/: each NAME.tar.gz has data or backup directories and record.txt, what the release served
+from them; surface.txt lists its subcommands, flags, routes and metrics.
+"""
+
+import base64
+import http.client
+import json
+import re
+import socket
+import subprocess
+import sys
+import tarfile
+import tempfile
+import time
+import zlib
+from pathlib import Path
+
+ROOT = Path(__file__).resolve().parents[2]
+# The first release has one member, no users and no backups.
+FIRST_RELEASE = "c6e6d92"
+DEADLINE_SECONDS = 120
+
+
+def wait_for(condition, what):
+    deadline = time.monotonic() + DEADLINE_SECONDS
+    while not condition():
+        if time.monotonic() > deadline:
+            sys.exit(f"timed out waiting for {what}")
+        time.sleep(0.1)
+
+
+class Cluster:
+    """Members m1, m2, ... in one directory. Peers use Unix sockets there, so the fixtures need no fixed ports."""
+
+    def __init__(self, binary, first_port, size):
+        self.temporary = tempfile.TemporaryDirectory()
+        self.directory = Path(self.temporary.name)
+        self.binary = binary
+        self.ports = {f"m{n + 1}": first_port + n for n in range(size)}
+        self.port = first_port
+        self.processes = []
+        self.login = []
+
+    def __enter__(self):
+        return self
+
+    def __exit__(self, *_):
+        self.kill()
+        self.temporary.cleanup()
+
+    def start(self, *flags):
+        peers = ",".join(f"{name}=unix://{name}:2380" for name in self.ports)
+        for name, port in self.ports.items():
+            command = [
+                self.binary, f"--name={name}", f"--data-dir={name}", f"--initial-cluster={peers}",
+                f"--listen-peer-urls=unix://{name}:2380", f"--initial-advertise-peer-urls=unix://{name}:2380",
+                f"--listen-client-urls=http://127.0.0.1:{port}", f"--advertise-client-urls=unix://{name}:2379",
+                "--log-segment-bytes=1048576", "--log-level=error", *flags,
+            ]
+            self.processes.append(subprocess.Popen(command, cwd=self.directory))
+        wait_for(self.is_ready, "the members")
+
+    def is_ready(self):
+        if any(process.poll() is not None for process in self.processes):
+            sys.exit("a member has exited")
+        return all(self.page("/readyz", port)[0] == 200 for port in self.ports.values())
+
+    def kill(self):
+        for process in self.processes:
+            process.kill()
+            process.wait()
+        self.processes = []
+
+    def page(self, path, port=None):
+        connection = http.client.HTTPConnection("127.0.0.1", port or self.port, timeout=DEADLINE_SECONDS)
+        try:
+            connection.request("GET", path)
+            response = connection.getresponse()
+            return response.status, response.read().decode(errors="replace")
+        except OSError:
+            return None, ""
+        finally:
+            connection.close()
+
+    def peer_status(self, path):
+        connection = http.client.HTTPConnection("localhost")
+        with socket.socket(socket.AF_UNIX) as connection.sock:
+            connection.sock.connect(str(self.directory / "m1:2380"))
+            connection.request("GET", path)
+            return connection.getresponse().status
+
+    def etcdctl(self, *words):
+        return ["etcdctl", f"--endpoints=127.0.0.1:{self.port}", "--command-timeout=60s", "-w=json", *self.login, *words]
+
+    def run(self, *words, stdin=b"", check=True):
+        return subprocess.run(self.etcdctl(*words), input=stdin, stdout=subprocess.PIPE, check=check).stdout
+
+    def get(self, *words):
+        return json.loads(self.run(*words))
+
+    def txn(self, *operations):
+        self.run("txn", stdin=("\n" + "\n".join(operations) + "\n\n\n").encode())
+
+    def revision(self):
+        return self.get("get", "none")["header"]["revision"]
+
+    def archive(self, target, *names):
+        def anonymous(entry):
+            entry.uid = entry.gid = entry.mtime = 0
+            entry.uname = entry.gname = ""
+            return entry if entry.isfile() or entry.isdir() or entry.islnk() else None
+
+        with tarfile.open(target, "w:gz", format=tarfile.USTAR_FORMAT) as archive:
+            for name in ("record.txt", *names):
+                archive.add(self.directory / name, name, filter=anonymous)
+
+
+def change_keys(cluster, tag):
+    """Every kind of change, with inline values and values in the log. Three groups divide the keys at /g and /p."""
+    lease, renewed, revoked = (f"{cluster.get('lease', 'grant', str(ttl))['ID']:x}" for ttl in (900000, 800000, 700000))
+    cluster.txn(*(f"put /{part}/{tag}/{n} {tag}-{n}-{'x' * 30 * n}" for part in "ahq" for n in range(6)))
+    cluster.run("put", "/a/counter", tag)
+    cluster.run("put", f"/a/{tag}/empty", "")
+    cluster.run("put", f"/h/{tag}/\u00e9 \t", stdin=bytes(range(256)))
+    for key, holder in ((1, lease), (2, lease), (3, renewed), (4, revoked)):
+        cluster.run("put", f"/q/{tag}/{key}", f"leased {key}", f"--lease={holder}")
+    cluster.run("put", f"/q/{tag}/2", "moved to another lease", f"--lease={renewed}")
+    cluster.run("put", f"/q/{tag}/3", "detached")
+    cluster.run("lease", "keep-alive", "--once", renewed)
+    cluster.run("lease", "revoke", revoked)
+    cluster.run("del", f"/a/{tag}/1")
+    cluster.run("put", f"/a/{tag}/1", "created again")
+    cluster.run("put", "/z", tag)
+    # One key twice in one revision.
+    cluster.txn("del --from-key /z", f"put /z {tag}-again")
+    cluster.run("del", "--range", f"/h/{tag}/2", f"/h/{tag}/5")
+
+
+def churn(cluster, tag, rounds):
+    """Fills segments with values that the next round overwrites, and the memtable with their versions."""
+    for n in range(rounds):
+        cluster.txn(*(f"put /h/churn/{key} {f'{tag}{n}-{key}.' * 150}" for key in range(100)))
+
+
+def compact(cluster):
+    revision = cluster.revision()
+    cluster.run("compaction", str(revision))
+    return revision
+
+
+def raise_alarm(cluster):
+    cluster.kill()
+    cluster.start("--quota-backend-bytes=1")
+    cluster.run("put", "raises", "NOSPACE", check=False)
+    wait_for(lambda: cluster.get("alarm", "list").get("alarms"), "the alarm")
+
+
+def add_users(cluster):
+    for words in (
+        "role add root", "role add reader", "role add writer",
+        "role grant-permission reader --prefix read /a/", "role grant-permission reader read /z",
+        "role grant-permission writer readwrite /h /q",
+        "user add root:root-password", "user add alice:alice-password", "user add nopass --no-password",
+        "user grant-role root root", "user grant-role alice reader", "user grant-role alice writer", "auth enable",
+    ):
+        cluster.run(*words.split())
+    cluster.login = ["--user=root:root-password"]
+
+
+def row(kv):
+    value = base64.b64decode(kv.get("value", ""))
+    numbers = " ".join(f"{name}={kv.get(name, 0)}" for name in ("create_revision", "mod_revision", "version", "lease"))
+    return f"{text(kv['key'])} {numbers} value={len(value)}:{zlib.crc32(value):08x}"
+
+
+def text(encoded):
+    return "".join(chr(byte) if 32 < byte < 127 else f"%{byte:02x}" for byte in base64.b64decode(encoded))
+
+
+def record(cluster, compacted):
+    """Writes the lines that server/tests/program/releases/record.rs makes from the current server."""
+    header = cluster.get("get", "none")["header"]
+    lines = [f"identity cluster={header['cluster_id']} member={header['member_id']}"]
+    for member in sorted(cluster.get("member", "list")["members"], key=lambda member: member["ID"]):
+        lines.append(f"member {member['ID']} {member['name']} {','.join(member['peerURLs'])} {','.join(member['clientURLs'])}")
+    lines.append(f"revision {header['revision']} compacted={compacted}")
+    lines += [f"alarm {alarm['memberID']} {alarm['alarm']}" for alarm in cluster.get("alarm", "list").get("alarms", [])]
+    for lease in sorted(lease["id"] for lease in cluster.get("lease", "list")["leases"]):
+        found = cluster.get("lease", "timetolive", "--keys", f"{lease:x}")
+        lines.append(f"lease {lease} granted={found['granted-ttl']} keys={','.join(sorted(map(text, found['keys'] or [])))}")
+    if cluster.login:
+        lines.append(f"auth revision={cluster.get('auth', 'status')['authRevision']}")
+        for user in cluster.get("user", "list")["users"]:
+            lines.append(f"user {user} roles={','.join(cluster.get('user', 'get', user).get('roles', []))}")
+        for role in cluster.get("role", "list")["roles"]:
+            lines.append(f"role {role}")
+            for it in cluster.get("role", "get", role).get("perm", []):
+                lines.append(f"permission {role} {it.get('permType', 0)} {text(it.get('key', ''))}..{text(it.get('range_end', ''))}")
+    for revision in range(max(compacted, 1), header["revision"] + 1):
+        rows = [row(kv) for kv in cluster.get("get", "", "--from-key", f"--rev={revision}").get("kvs", [])]
+        lines.append(f"range {revision} keys={len(rows)} crc={zlib.crc32(''.join(rows).encode()):08x}")
+    lines += [f"key {it}" for it in rows]
+    command = cluster.etcdctl("watch", "", "--prefix", f"--rev={max(compacted, 1)}")
+    with subprocess.Popen(command, stdout=subprocess.PIPE) as watch:
+        for response in watch.stdout:
+            events = json.loads(response)["Events"]
+            lines += [f"event {'delete' if event.get('type') else 'put'} {row(event['kv'])}" for event in events]
+            if events[-1]["kv"]["mod_revision"] == header["revision"]:
+                watch.kill()
+    (cluster.directory / "record.txt").write_text("\n".join(lines) + "\n")
+
+
+def source(release, path):
+    shown = subprocess.run(["git", "-C", ROOT, "show", f"{release}:{path}"], capture_output=True, text=True, check=False)
+    return shown.stdout
+
+
+def commands(binary, words):
+    """The flags and subcommands that the help of `keelson WORDS` lists, and theirs."""
+    shown = subprocess.run([binary, *words, "--help"], capture_output=True, text=True, check=True)
+    help_text, name = shown.stdout + shown.stderr, " ".join(["keelson", *words])
+    lines = {f"command {name}"}
+    flags = re.findall(r"^ {2,6}(?:-\w, )?(--[\w-]+)|\[(--[\w-]+)\]", help_text, re.MULTILINE)
+    lines |= {f"flag {name} {listed or optional}" for listed, optional in flags}
+    listed = re.search(r"^Commands:\n((?:  .*\n)+)", help_text, re.MULTILINE)
+    for command in re.findall(r"^  (\w+)", listed[1], re.MULTILINE) if listed and words else []:
+        if command != "help":
+            lines |= commands(binary, [*words, command])
+    return lines
+
+
+def surface(release, cluster):
+    """Candidates for subcommands and routes come from the release's source; its binary confirms them."""
+    lines = commands(cluster.binary, [])
+    for command in re.findall(r'^ {8}"(\w+)" => ', source(release, "server/src/commands/mod.rs"), re.MULTILINE):
+        if command != "help":
+            lines |= commands(cluster.binary, [command])
+    paths = re.findall(r'\.route\("([^"{]+)"', source(release, "server/src/http/mod.rs"))
+    lines |= {f"peer-route {path}" for path in paths if cluster.peer_status(path) != 404}
+    paths += ["/debug/pprof/", "/debug/pprof/profile?seconds=1"]
+    paths += [f"/{page}/{check}" for page in ("livez", "readyz") for check in re.findall(r"\[\+\](\w+)", cluster.page(f"/{page}?verbose")[1])]
+    gateway = re.findall(r'^    \("([^"]+)", Method', source(release, "server/src/gateway/routes.rs"), re.MULTILINE)
+    paths += [f"/{version}/{path}" for version in ("v3", "v3beta") for path in gateway]
+    lines |= {f"route {path}" for path in paths if cluster.page(path)[0] not in (None, 404)}
+    return lines | metrics(cluster, "metric")
+
+
+def metrics(cluster, kind):
+    pages = "".join(cluster.page("/metrics", port)[1] for port in cluster.ports.values())
+    lines = {f"{kind} {name} {type_}" for name, type_ in re.findall(r"^# TYPE (\S+) (\S+)", pages, re.MULTILINE)}
+    methods = re.findall(r'^grpc_server_started_total\{grpc_method="(\w+)",grpc_service="([\w.]+)"', pages, re.MULTILINE)
+    return lines | {f"rpc /{service}/{method}" for method, service in methods}
+
+
+def first_release(release, binary, port, out):
+    with Cluster(binary, port, 1) as cluster:
+        cluster.start()
+        change_keys(cluster, "compacted")
+        compacted = cluster.revision()
+        change_keys(cluster, "kept")
+        raise_alarm(cluster)
+        # A compaction starts a flush.
+        cluster.run("compaction", str(compacted))
+        wait_for(lambda: any(cluster.directory.glob("m1/*.tab")), "the flush")
+        cluster.run("del", "/a/counter")
+        record(cluster, compacted)
+        cluster.kill()
+        cluster.archive(out / "small.tar.gz", "m1")
+    with Cluster(binary, port, 1) as cluster:
+        cluster.start("--memtable-bytes=65536")
+        for tag in ("first", "second", "third"):
+            churn(cluster, tag, 16)
+            change_keys(cluster, tag)
+            compact(cluster)
+        churn(cluster, "last", 8)
+        change_keys(cluster, "compacted")
+        compacted = compact(cluster)
+        change_keys(cluster, "flushed")
+        churn(cluster, "kept", 12)
+        cluster.kill()
+        # With the default memtable nothing more is flushed.
+        cluster.start()
+        change_keys(cluster, "unflushed")
+        lines = surface(release, cluster)
+        raise_alarm(cluster)
+        record(cluster, compacted)
+        cluster.kill()
+        cluster.archive(out / "one-member.tar.gz", "m1")
+    return lines
+
+
+def later_release(release, binary, port, out):
+    def fill(cluster, *flags):
+        cluster.start("--memtable-bytes=65536", "--bcrypt-cost=4", "--enable-pprof", *flags)
+        churn(cluster, "first", 10)
+        change_keys(cluster, "compacted")
+        compacted = compact(cluster)
+        change_keys(cluster, "flushed")
+        churn(cluster, "kept", 6)
+        add_users(cluster)
+        return compacted
+
+    with Cluster(binary, port, 1) as cluster:
+        compacted = fill(cluster)
+        backup = [binary, "backup", "--to=backup", f"--endpoints=127.0.0.1:{port}", *cluster.login]
+        subprocess.run(backup, cwd=cluster.directory, check=True)
+        change_keys(cluster, "latest")
+        subprocess.run(backup, cwd=cluster.directory, check=True)
+        record(cluster, compacted)
+        cluster.archive(out / "backup.tar.gz", "backup")
+        change_keys(cluster, "unflushed")
+        record(cluster, compacted)
+        lines = surface(release, cluster)
+        cluster.kill()
+        cluster.archive(out / "one-member.tar.gz", "m1")
+    with Cluster(binary, port, 3) as cluster:
+        compacted = fill(cluster, "--raft-groups=3", "--raft-boundaries=/g,/p")
+        change_keys(cluster, "unflushed")
+        record(cluster, compacted)
+        lines |= {line for line in metrics(cluster, "cluster-metric") if line.removeprefix("cluster-") not in lines}
+        cluster.kill()
+        cluster.archive(out / "three-members.tar.gz", *cluster.ports)
+    return lines
+
+
+def main():
+    if len(sys.argv) not in (3, 4):
+        sys.exit(__doc__)
+    release, binary, port = sys.argv[1], str(Path(sys.argv[2]).resolve()), int((sys.argv + ["15500"])[3])
+    if not source(release, "Cargo.toml"):
+        sys.exit(f"{release} is not a commit of this repository")
+    out = ROOT / "compat" / "releases" / release
+    out.mkdir(parents=True, exist_ok=True)
+    lines = (first_release if release == FIRST_RELEASE else later_release)(release, binary, port, out)
+    (out / "surface.txt").write_text("\n".join(sorted(lines)) + "\n")
+
+
+if __name__ == "__main__":
+    main()
