@@ -13,6 +13,7 @@ const SUFFIXES: [&str; 4] = [".run", ".seg", ".sort", ".tab"];
 /// Whether the engine or this crate may create a file with this name.
 #[must_use]
 pub fn is_store_file(name: &str) -> bool {
+    let name = name.strip_suffix(crate::format1::STAGED_SUFFIX).unwrap_or(name);
     let is_number = |text: &str| !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit());
     FIXED.contains(&name.strip_suffix(".new").unwrap_or(name))
         || name.strip_prefix("MANIFEST-").is_some_and(is_number)

@@ -31,7 +31,7 @@ use crate::group::{HOME, StoredState, founding};
 use crate::identity::Identity;
 use crate::note::Note;
 use crate::read::GrantedLease;
-use crate::request::KeyValue;
+use crate::request::{Alarm, KeyValue};
 use crate::state::{BodyAt, Effects, HomeState, attachment};
 
 pub use tail::{Asker, ImportTail, LoggedRequest};
@@ -211,6 +211,19 @@ impl Import {
         self.identity.origin.begins_with(self.checksum.clone().finalize());
         self.identity.store(&*self.disk)?;
         Ok(self.stored.home.revision)
+    }
+
+    /// Ends the store of a cluster's only member, which goes on with the same data: the cluster id stays, and with its member in the
+    /// state the store is not [`Unstarted`].
+    pub(crate) fn finish_as_same_member(mut self, alarms: &[Alarm]) -> Result<()> {
+        self.end_changes()?;
+        let members = self.identity.origin.members.iter().cloned().map(Note::MemberUpdate);
+        for note in members.chain(alarms.iter().copied().map(Note::AlarmRaise)) {
+            self.batch.note(&note.encode());
+        }
+        self.settle()?;
+        self.engine.log().note_end()?;
+        self.identity.store(&*self.disk)
     }
 
     /// As [`Import::finish`], after raising the revision by `bump` and compacting to it, as etcdutl's `--bump-revision` with

@@ -14,6 +14,7 @@
 //! 8. [`Store`]: the face of it all. [`Import`]: a store made from what another one had, as [`Archive`] does of a backup. `install`: a member's, from what
 //!    the others have; `repair`: what is damaged, from there too; `compare`: whether all have the same.
 //! 9. `availability`: when a running member does not serve: after a restart (`commit_file`), or with a full disk (`disk_guard`).
+//! 10. [`format1`]: data directories of the first release, and their conversion.
 //!
 //! A write walks: [`Store`] → route → evaluator (effects, revision, answer) → raft group → log, one sync for all that
 //! waits → applied to the index → watches and answers. Followers apply effects and read nothing.
@@ -34,6 +35,7 @@ mod disk_guard;
 mod error;
 mod eval;
 mod files;
+pub mod format1;
 #[cfg(any(test, feature = "fuzzing"))]
 #[doc(hidden)]
 pub mod fuzz;

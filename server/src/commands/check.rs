@@ -14,6 +14,9 @@ use serde_json::json;
 /// [`engine::Error`] if it is no directory of a store, is in use, or cannot be read.
 pub(super) fn run(directory: &Path, json: bool) -> engine::Result<(String, bool)> {
     let disk = super::open(directory)?;
+    if let Some(report) = super::format1::report(&disk, json)? {
+        return Ok(report);
+    }
     let mut teller = Teller { terminal: std::io::stderr().is_terminal(), told: None };
     let mut report = engine::check::check(&disk, &mut |progress| teller.tell(&progress))?;
     teller.end();

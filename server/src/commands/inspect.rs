@@ -17,6 +17,9 @@ use super::bytes;
 /// [`engine::Error`] if it is no directory of a store, is in use, or its manifest is damaged.
 pub(super) fn run(directory: &Path, json: bool) -> engine::Result<(String, bool)> {
     let disk = super::open(directory)?;
+    if let Some(report) = super::format1::report(&disk, json)? {
+        return Ok(report);
+    }
     let inventory = engine::check::inspect(&disk)?;
     let identity = Identity::load(&*disk).map_err(|error| error.to_string());
     let whole = inventory.damages.is_empty() && identity.is_ok();

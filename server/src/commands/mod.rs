@@ -14,6 +14,7 @@ mod check;
 mod diff;
 mod failure;
 mod flags;
+mod format1;
 mod groups;
 mod import;
 mod inspect;

@@ -25,7 +25,7 @@ use super::placement::Placement;
 use super::settings::{ListenSettings, Settings};
 use super::shard::{self, Arrival, Door};
 use super::thread::{self, Threads};
-use super::{ServeError, data_dir, peers, room};
+use super::{ServeError, conversion, data_dir, peers, room};
 use crate::flag::{Flag, FlagPole};
 use crate::{checkpoints, clock, http as pages};
 
@@ -84,6 +84,9 @@ async fn serve(
         stop: stop.flag(),
     };
     let has_member = answer_probes(&listeners, &settings.listen);
+    if conversion::run(&settings, &start.disk, stop.flag()).await? == raft::format1::Outcome::Stopped {
+        return Ok(End::Over);
+    }
     life::live(start, |member| serve_all(member, &settings, (listeners, has_member), ready)).await
 }
 

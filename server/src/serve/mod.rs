@@ -3,7 +3,7 @@
 //! READING ORDER
 //! 1. `settings`: what a server is started with.
 //! 2. `data_dir`: whose the directory is; `listener`: where it listens; `room`: for how many; `notify`: whom it tells that it is ready;
-//!    `mlock`: keeping memory out of swap;
+//!    `mlock`: keeping memory out of swap; `conversion`: a directory of format 1;
 //!    `first_start`: which cluster restored or imported data starts as.
 //! 3. `front`: one request of one connection: to a gRPC service or to HTTP; `metadata`: what is kept of its headers;
 //!    `deadline`: when it must have ended; `unread`: what is left of its body; `slow`: whether it took too long,
@@ -34,6 +34,7 @@
 mod audit;
 mod compactor;
 mod connection;
+mod conversion;
 mod data_dir;
 mod deadline;
 mod describe;

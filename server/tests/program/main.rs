@@ -15,6 +15,7 @@ mod peer_tls;
 mod process;
 mod ranges;
 mod recovery;
+mod releases;
 mod restore;
 mod secrets;
 mod tls;

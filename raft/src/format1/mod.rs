@@ -1,0 +1,110 @@
+//! Data directories of format 1, which release c6e6d92 wrote: a read-only reader, and the conversion to the current format.
+//!
+//! READING ORDER
+//! 1. `fields`: bytes and files. `manifest`, `segment`, `log`, `table`: the engine's files. `state`: the replicated state and its log entries.
+//! 2. `reader`: all of them as one store, whose changes are read in the order of revisions.
+//! 3. `staging`: the new store beside the old one, and the switch between them.
+//! 4. `convert`: import, verification, switch.
+//!
+//! Format 1 always has one member and one raft group, and no users. docs/file-format.md describes it.
+//!
+//! INVARIANTS
+//! * The old files are only read until the new store is durable and verified.
+//! * Corruption is reported with file and offset, and stops the conversion. A torn tail, which was never acknowledged, is left out.
+//! * After a crash at any step, the next [`convert()`] ends with the same data.
+
+mod convert;
+mod fields;
+mod log;
+mod manifest;
+mod reader;
+mod segment;
+mod staging;
+mod state;
+mod table;
+#[cfg(test)]
+mod tests;
+
+use std::sync::Arc;
+
+use engine::disk::Disk;
+use serde::Serialize;
+use serde_json::Value;
+
+pub use convert::{Outcome, convert};
+pub(crate) use staging::SUFFIX as STAGED_SUFFIX;
+
+use crate::{identity, sealed_json};
+
+/// How far a directory of format 1 is from the current format.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Stage {
+    /// The old store is complete, and release c6e6d92 can still open it.
+    Unconverted,
+    /// The new store is verified, and was interrupted while it replaced the old one.
+    Switching,
+}
+
+/// The stage of a directory that [`convert()`] has work on. `None` for any other, also if its `IDENTITY` is unreadable: opening the store
+/// reports that.
+#[must_use]
+pub fn stage(disk: &dyn Disk) -> Option<Stage> {
+    let identity = sealed_json::load::<Value>(disk, identity::FILE).ok()??;
+    let stage = if identity.get("staged").is_some() { Stage::Switching } else { Stage::Unconverted };
+    (identity.get("format")? == 1).then_some(stage)
+}
+
+/// What an unconverted directory contains, with the end of its log applied.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[non_exhaustive]
+pub struct Summary {
+    /// etcd's cluster id.
+    #[serde(skip)]
+    pub cluster_id: u64,
+    /// etcd's member id.
+    #[serde(skip)]
+    pub member_id: u64,
+    /// The newest revision.
+    pub revision: i64,
+    /// The compaction revision, 0 if there is none.
+    pub compacted: i64,
+    /// Keys at the newest revision.
+    pub keys: i64,
+    /// Versions of keys, with those that compaction hides and no merge has dropped yet.
+    pub versions: u64,
+    /// Leases.
+    pub leases: usize,
+    /// Active alarms.
+    pub alarms: usize,
+    /// Live segments of the log.
+    pub segments: usize,
+    /// Tables of the index.
+    pub tables: usize,
+}
+
+/// Reads and verifies everything that a conversion of a [`Stage::Unconverted`] directory would read. Changes nothing.
+///
+/// # Errors
+/// [`engine::Error::Corrupt`] for the first corruption; [`engine::Error::Io`].
+pub fn check(disk: &Arc<dyn Disk>) -> engine::Result<Summary> {
+    let reader = reader::Reader::open(&**disk)?;
+    let (mut keys, mut versions) = (0, 0);
+    reader.changes(reader::SORT_BYTES, |_, weight| -> engine::Result<()> {
+        keys += weight;
+        versions += 1;
+        Ok(())
+    })?;
+    let state = &reader.state;
+    Ok(Summary {
+        cluster_id: reader.ids.cluster_id,
+        member_id: reader.ids.member_id,
+        revision: state.revision,
+        compacted: state.compacted.max(0),
+        keys,
+        versions,
+        leases: state.leases.len(),
+        alarms: state.alarms.len(),
+        segments: reader.log.segment_count(),
+        tables: reader.tables.len(),
+    })
+}
