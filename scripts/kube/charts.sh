@@ -35,7 +35,8 @@ for values in charts/golden/*/*.values.yaml; do
   "$HELM" lint --quiet --strict "charts/$chart" -f "$values" >"$WORK/lint" 2>&1 || fail "$values: $(cat "$WORK/lint")"
   "$HELM" template "$chart" "charts/$chart" --namespace ops -f "$values" >"$made" || { fail "$values is not rendered"; continue; }
   if [ -n "$UPDATE" ]; then cp "$made" "$golden"; fi
-  diff -u "$golden" "$made" || fail "$golden is something else: see --update"
+  # Versions of helm differ in blank lines.
+  diff -uB "$golden" "$made" || fail "$golden is something else: see --update"
 done
 # What must be refused, and by which words.
 refuse() { # WORDS CHART FLAG...
