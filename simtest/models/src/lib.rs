@@ -13,10 +13,14 @@
 //!    `watch`: what clients are told of changes.
 //! 5. `plain`: the judge. `world`: everything together. `client`, `run`: what happens next. `tally`: how often it did.
 //! 6. `planted`: rules that a run can leave out, to show that the judge notices.
+//!
+//! `founding` is a separate, exhaustive model: when `--auto-join` founds a cluster.
 
 mod across;
 mod client;
 mod entry;
+#[cfg(test)]
+mod founding;
 mod home;
 mod image;
 mod lead;
