@@ -32,6 +32,10 @@ pub struct Config {
     pub import_etcd_data: bool,
     /// Where etcd kept its WAL, if not in its data directory. Only an import reads it.
     pub etcd_wal_dir: Option<PathBuf>,
+    /// Without data, find out from the listed members whether to found a cluster or to join one.
+    pub auto_join: bool,
+    /// The member that forces a new cluster if all others are empty.
+    pub auto_join_recover: Option<String>,
 
     /// For gRPC, and for HTTP too unless `listen_client_http_urls` has any. Never empty.
     pub listen_client_urls: Vec<ListenUrl>,

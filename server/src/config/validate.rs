@@ -88,6 +88,8 @@ pub(crate) fn validate(
         memory_mlock: flags.member.memory_mlock.0,
         import_etcd_data: flags.own.import_etcd_data.0,
         etcd_wal_dir: (!flags.member.wal_dir.is_empty()).then(|| flags.member.wal_dir.clone().into()),
+        auto_join: flags.own.auto_join.0,
+        auto_join_recover: Some(flags.own.auto_join_recover).filter(|name| !name.is_empty()),
         listen_client_urls: addresses.listen_client,
         listen_client_http_urls: addresses.listen_client_http,
         listen_metrics_urls: addresses.listen_metrics,

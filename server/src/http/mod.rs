@@ -6,7 +6,7 @@
 //! | --- | --- |
 //! | client | `/version` `/health` `/livez[/check]` `/readyz[/check]` `/metrics` `/debug/vars`, `/v3/*` for the JSON gateway, `/debug/pprof/*` if asked for |
 //! | metrics | `/health` `/livez[/check]` `/readyz[/check]` `/metrics` |
-//! | peer | `/version` `/members` |
+//! | peer | `/version` `/members`; `/keelson/join` is in `serve/auto_join` |
 
 mod access;
 mod health;

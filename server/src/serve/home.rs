@@ -14,12 +14,13 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::{Semaphore, oneshot};
 use tonic::body::Body;
 
+use super::auto_join::{Admission, AutoJoin, Candidate, promote_self};
 use super::connection::Connections;
 use super::executor::Executor;
 use super::front::Surface;
 use super::life::{self, End, Start};
 use super::listener::{Listener, Security};
-use super::member::Member;
+use super::member::{self, Member};
 use super::permissions::restrict_for_server;
 use super::placement::Placement;
 use super::settings::{ListenSettings, Settings};
@@ -38,16 +39,20 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 /// Any of [`ServeError`].
 pub(super) fn run(
     settings: Settings,
+    auto_join: Option<&AutoJoin>,
     stop: FlagPole,
     ready: &mpsc::Sender<Vec<SocketAddr>>,
 ) -> Result<(), ServeError> {
     // With its runtime goes whatever is left of a member that is started again.
-    while shard::runtime()?.block_on(serve(settings.clone(), stop.clone(), ready))? == End::Behind {}
+    while shard::runtime()?.block_on(serve(settings.clone(), auto_join, stop.clone(), ready))? == End::Behind
+    {
+    }
     Ok(())
 }
 
 async fn serve(
     mut settings: Settings,
+    auto_join: Option<&AutoJoin>,
     stop: FlagPole,
     ready: &mpsc::Sender<Vec<SocketAddr>>,
 ) -> Result<End, ServeError> {
@@ -56,6 +61,7 @@ async fn serve(
     }
     look(&settings)?;
     if !data_dir::has_member(&settings.data_dir)
+        && auto_join.is_none()
         && let Ok(origin) = settings.bootstrap
     {
         let agreed = peers::agree(origin, settings.listen.peer_tls.as_ref()).await;
@@ -75,6 +81,19 @@ async fn serve(
     let disk: Arc<dyn Disk> = Arc::new(restrict_for_server(disk));
     // Second names of files, which a killed process left.
     let _ = std::fs::remove_dir_all(settings.data_dir.join(checkpoints::FOLDER));
+    let has_member = answer_early(&listeners, Surface::Metrics, &settings.listen, |request| {
+        pages::without_store(request.uri().path())
+    });
+    if conversion::run(&settings, &disk, stop.flag()).await? == raft::format1::Outcome::Stopped {
+        return Ok(End::Over);
+    }
+    if let Some(auto_join) = auto_join {
+        let mut stopped = stop.flag();
+        tokio::select! {
+            decided = decide_start(auto_join, &mut settings, &disk, &listeners) => decided?,
+            () = stopped.raised() => return Ok(End::Over),
+        }
+    }
     let start = Start {
         settings: &settings,
         disk,
@@ -83,24 +102,62 @@ async fn serve(
         host: Arc::new(Threads),
         stop: stop.flag(),
     };
-    let has_member = answer_probes(&listeners, &settings.listen);
-    if conversion::run(&settings, &start.disk, stop.flag()).await? == raft::format1::Outcome::Stopped {
-        return Ok(End::Over);
-    }
-    life::live(start, |member| serve_all(member, &settings, (listeners, has_member), ready)).await
+    life::live(start, |mut member| {
+        if let Some(auto_join) = auto_join {
+            tokio::spawn(promote_self(member.store().clone()));
+            let routes = Admission::router(member.store(), &settings, auto_join);
+            member = member.with_peer_routes(routes);
+        } else {
+            super::first_start::warn_if_alone(&settings, &member.store().members());
+        }
+        serve_all(member, &settings, (listeners, has_member), ready)
+    })
+    .await
 }
 
-/// Tells whoever asks at ports for metrics that the process lives, until the flag is raised: there may be no store for long, while it is
-/// copied from other members.
-fn answer_probes(listeners: &[Arc<Listener>], listen: &ListenSettings) -> FlagPole {
+/// With `--auto-join`, waits until it is decided how the member starts, and puts that into `settings`.
+async fn decide_start(
+    auto_join: &AutoJoin,
+    settings: &mut Settings,
+    disk: &Arc<dyn Disk>,
+    listeners: &[Arc<Listener>],
+) -> Result<(), ServeError> {
+    let has_data = raft::Identity::load(disk.as_ref())?.is_some();
+    if !has_data {
+        member::check_empty(settings, disk)?;
+    }
+    let tls = settings.listen.peer_tls.clone();
+    let Some(candidate) = Candidate::new(auto_join, tls, has_data, clock::seed()).map(Arc::new) else {
+        return Ok(());
+    };
+    let responder = Arc::clone(&candidate);
+    let _responding = answer_early(listeners, Surface::Peer, &settings.listen, move |request| {
+        responder.respond(request.method(), request.uri().path())
+    });
+    if has_data {
+        settings.force_new_cluster |= candidate.is_sole_survivor().await;
+    } else {
+        settings.bootstrap = Ok(candidate.found_or_join().await);
+    }
+    Ok(())
+}
+
+/// Serves the listeners of `surface` with `respond` until the flag is raised or dropped: there may be no store for long, while the member
+/// waits for its peers or copies their data.
+fn answer_early(
+    listeners: &[Arc<Listener>],
+    surface: Surface,
+    listen: &ListenSettings,
+    respond: impl Fn(&Request<Incoming>) -> axum::response::Response + Clone + Send + Sync + 'static,
+) -> FlagPole {
     let has_member = FlagPole::new();
-    for listener in listeners.iter().filter(|listener| listener.surface == Surface::Metrics) {
+    for listener in listeners.iter().filter(|listener| listener.surface == surface) {
         let (connections, over) = (Connections::new(listen, Executor::default()), has_member.flag());
+        let respond = respond.clone();
         let serve = move |Arrival { socket, security, .. }| {
-            let remote = socket.remote();
-            let answer = async |request: Request<Incoming>| {
-                Ok(pages::without_store(request.uri().path()).map(Body::new))
-            };
+            let (remote, respond) = (socket.remote(), respond.clone());
+            let answer =
+                move |request: Request<Incoming>| std::future::ready(Ok(respond(&request).map(Body::new)));
             let connection = connections.clone().serve(
                 socket,
                 security,
@@ -161,7 +218,6 @@ async fn serve_all(
     }
     member.joined().await;
     has_member.set(true);
-    super::first_start::warn_if_alone(settings, &member.store().members());
     let room = room::for_clients();
     for listener in for_clients {
         announce(&listener);

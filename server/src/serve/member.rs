@@ -115,7 +115,7 @@ async fn open_engine(
     options: &Options,
     seed: u64,
 ) -> Result<(engine::Result<Opened>, Option<Identity>, bool), ServeError> {
-    let newcomer = newcomer(settings, disk.as_ref(), seed)?;
+    let newcomer = newcomer(settings, disk, seed)?;
     if let Some(identity) = &newcomer {
         let (disk, dialer) = (Arc::clone(disk), settings.dialer.clone());
         raft::join(disk, options.clone(), identity, dialer, settings.election_ms).await?;
@@ -125,18 +125,42 @@ async fn open_engine(
 }
 
 /// Who this member is, if it does not have yet what the others have: it joins them, or was too far behind.
-fn newcomer(settings: &Settings, disk: &dyn Disk, store_id: u64) -> Result<Option<Identity>, ServeError> {
-    if let Some(identity) = raft::unfinished(disk)? {
+fn newcomer(
+    settings: &Settings,
+    disk: &Arc<dyn Disk>,
+    store_id: u64,
+) -> Result<Option<Identity>, ServeError> {
+    if let Some(identity) = raft::unfinished(disk.as_ref())? {
         return Ok(Some(identity));
     }
     let names = disk.list().map_err(|error| ServeError::Open(engine::Error::io("data directory", &error)))?;
-    let is_used = names.iter().any(|name| name == MANIFEST_POINTER || name == IDENTITY);
+    let is_used = names.iter().any(|name| name == IDENTITY);
     let joins = settings.bootstrap.as_ref().is_ok_and(|origin| !origin.founds);
     if !joins || is_used {
         return Ok(None);
     }
+    check_empty(settings, disk)?;
     let origin = settings.bootstrap.clone().map_err(ServeError::Config)?;
     Ok(Some(Identity::new(origin, store_id)))
+}
+
+/// Rejects a directory without an identity unless it has no data either. An interrupted first start may have left an empty engine.
+pub(super) fn check_empty(settings: &Settings, disk: &Arc<dyn Disk>) -> Result<(), ServeError> {
+    let names = disk.list().map_err(|error| ServeError::Open(engine::Error::io("data directory", &error)))?;
+    if !names.iter().any(|name| name == MANIFEST_POINTER) {
+        return Ok(());
+    }
+    check_unused(&Engine::open(Arc::clone(disk), settings.engine.clone()).map_err(ServeError::Open)?)
+}
+
+fn check_unused(opened: &Opened) -> Result<(), ServeError> {
+    if opened.state.is_some() || opened.engine.log().bounds(0).is_some() {
+        return Err(ServeError::Config(
+            "the data directory has data but no IDENTITY, which says whose it is; restore that file"
+                .to_owned(),
+        ));
+    }
+    Ok(())
 }
 
 /// Who this member is, if it was started before.
@@ -160,12 +184,7 @@ fn new_identity(
     opened: &Opened,
     store_id: u64,
 ) -> Result<Identity, ServeError> {
-    if opened.state.is_some() || opened.engine.log().bounds(0).is_some() {
-        return Err(ServeError::Config(
-            "the data directory has data but no IDENTITY, which says whose it is; restore that file"
-                .to_owned(),
-        ));
-    }
+    check_unused(opened)?;
     let origin = settings.bootstrap.clone().map_err(ServeError::Config)?;
     let identity = Identity::new(origin, store_id);
     identity.store(disk)?;
@@ -192,6 +211,8 @@ pub struct Member {
     connections: Connections,
     access: Arc<Access>,
     pages: Pages,
+    /// Further routes of the peer port.
+    peer_routes: axum::Router,
 }
 
 impl std::fmt::Debug for Member {
@@ -244,11 +265,17 @@ impl Member {
                 has_gateway: settings.listen.has_gateway,
                 has_profiles: settings.listen.has_profiles,
             },
+            peer_routes: axum::Router::new(),
             store: store.clone(),
         };
         tokio::spawn(report_health(store.clone(), member.health.clone(), member.stopping()));
         tokio::spawn(leader::watch(store, settings.election_ms, leaderless));
         member
+    }
+
+    /// The same member, with these routes on its peer port too.
+    pub(super) fn with_peer_routes(self, peer_routes: axum::Router) -> Member {
+        Member { peer_routes, ..self }
     }
 
     /// Its store.
@@ -355,7 +382,7 @@ impl Member {
                 .send_compressed(CompressionEncoding::Gzip),
             client: http::client_router(view.clone(), Arc::clone(&self.access), self.pages),
             metrics: http::metrics_router(view.clone()),
-            peer: http::peer_router(view),
+            peer: http::peer_router(view).merge(self.peer_routes.clone()),
             store: self.store.clone(),
             logins: Arc::clone(&self.logins),
         })

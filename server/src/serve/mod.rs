@@ -4,7 +4,7 @@
 //! 1. `settings`: what a server is started with.
 //! 2. `data_dir`: whose the directory is; `listener`: where it listens; `room`: for how many; `notify`: whom it tells that it is ready;
 //!    `mlock`: keeping memory out of swap; `conversion`: a directory of format 1;
-//!    `first_start`: which cluster restored or imported data starts as.
+//!    `first_start`: which cluster restored or imported data starts as; `auto_join`: whether an empty member founds or joins.
 //! 3. `front`: one request of one connection: to a gRPC service or to HTTP; `metadata`: what is kept of its headers;
 //!    `deadline`: when it must have ended; `unread`: what is left of its body; `slow`: whether it took too long,
 //!    with `tap`, `rows` and `describe`: what passed, in words; `traced`: its span, if somebody traces it; `audit`: whether it
@@ -32,6 +32,7 @@
 //!   profile.
 
 mod audit;
+mod auto_join;
 mod compactor;
 mod connection;
 mod conversion;
@@ -82,6 +83,7 @@ use crate::flag::FlagPole;
 use crate::import::in_place;
 use crate::tls::FileError;
 
+use auto_join::AutoJoin;
 pub(crate) use data_dir::{ETCD_SOURCE, IMPORTED_STORE, MIGRATING, UNPACKING};
 pub(crate) use data_dir::{clear, finish_new, has_store, make_new as new_data_dir};
 pub(crate) use deadline::duration as timeout_of_header;
@@ -148,16 +150,21 @@ pub struct Server {
 }
 
 impl Server {
-    /// Starts a server; it is ready when this returns.
+    /// Starts a server; it is ready when this returns. Discovery, `--import-etcd-data` and `--auto-join` are not part of the settings:
+    /// they need [`run`].
     ///
     /// # Errors
     /// Any of [`ServeError`]; nothing runs on then.
     pub fn start(settings: Settings) -> Result<Server, ServeError> {
+        Server::start_with(settings, None)
+    }
+
+    fn start_with(settings: Settings, auto_join: Option<AutoJoin>) -> Result<Server, ServeError> {
         let stop = FlagPole::new();
         let (ready, started) = std::sync::mpsc::channel();
         let home = {
             let stop = stop.clone();
-            thread::start("keelson-shard-0", move || home::run(settings, stop, &ready))?
+            thread::start("keelson-shard-0", move || home::run(settings, auto_join.as_ref(), stop, &ready))?
         };
         let addresses = loop {
             match started.recv_timeout(notify::START_INTERVAL) {
@@ -209,6 +216,7 @@ pub fn run(config: &Config, release_memory: fn()) -> Result<(), ServeError> {
     if config.memory_mlock {
         mlock::lock_memory();
     }
+    let auto_join = AutoJoin::from_config(config)?;
     let data_dir = &config.data_dir;
     let store = in_place::locate(data_dir, config.import_etcd_data)?;
     let config = &Config { data_dir: store.path, ..config.clone() };
@@ -219,7 +227,7 @@ pub fn run(config: &Config, release_memory: fn()) -> Result<(), ServeError> {
     }
     first_start::describe(config, &mut settings);
     let traces = settings.traces.clone();
-    let server = Server::start(Settings { release_memory, ..settings })?;
+    let server = Server::start_with(Settings { release_memory, ..settings }, auto_join)?;
     notify::ready();
     let ended = server.wait();
     if let Some(traces) = traces {

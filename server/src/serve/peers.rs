@@ -103,6 +103,9 @@ async fn upgraded(stream: Box<dyn Connection>) -> io::Result<Box<dyn Connection>
             "it is no member of Keelson, and may be an etcd; {NO_MIXED_CLUSTER}"
         )));
     }
+    if answer.status() == StatusCode::SERVICE_UNAVAILABLE {
+        return Err(io::Error::other("it has no store yet: HTTP status 503"));
+    }
     if answer.status() != StatusCode::SWITCHING_PROTOCOLS {
         return Err(io::Error::other(format!("it is no member of Keelson: HTTP status {}", answer.status())));
     }
@@ -117,7 +120,7 @@ fn get(path: &str) -> Request<Empty<Bytes>> {
     request
 }
 
-async fn connect(url: &str, tls: Option<&Arc<Tls>>) -> io::Result<Box<dyn Connection>> {
+pub(super) async fn connect(url: &str, tls: Option<&Arc<Tls>>) -> io::Result<Box<dyn Connection>> {
     let url: Url =
         url.parse().map_err(|error| io::Error::new(io::ErrorKind::InvalidInput, format!("{error}")))?;
     let (stream, host): (Box<dyn Connection>, _) = if url.scheme().is_unix() {
@@ -138,7 +141,10 @@ async fn connect(url: &str, tls: Option<&Arc<Tls>>) -> io::Result<Box<dyn Connec
 }
 
 /// Sends one request over a connection that is for it alone.
-async fn ask(stream: Box<dyn Connection>, request: Request<Empty<Bytes>>) -> io::Result<Response<Incoming>> {
+pub(super) async fn ask<B>(stream: Box<dyn Connection>, request: Request<B>) -> io::Result<Response<Incoming>>
+where
+    B: http_body::Body<Data = Bytes, Error = std::convert::Infallible> + Send + 'static,
+{
     let (mut sender, connection) = http1::handshake(TokioIo::new(stream)).await.map_err(io::Error::other)?;
     tokio::spawn(connection.with_upgrades());
     sender.send_request(request).await.map_err(io::Error::other)

@@ -5,6 +5,7 @@
 #[path = "../common/mod.rs"]
 mod common;
 
+mod auto_join;
 mod backups;
 mod commands;
 mod discovery;

@@ -36,6 +36,14 @@ pub(crate) struct OwnFlags {
     /// If --data-dir is a data directory of etcd, import it at start, with the member's identity. etcd's files stay unchanged.
     #[arg(long, default_value = "false")]
     pub(crate) import_etcd_data: Switch,
+    /// Without data, query the members of --initial-cluster: join their cluster, replacing this member's lost predecessor, or found one
+    /// if all of them are empty. Set it on every member.
+    #[arg(long, default_value = "false")]
+    pub(crate) auto_join: Switch,
+    /// With --auto-join, after a majority has lost its data: the member with this name forces a new cluster from its own data, provided
+    /// that all other listed members are empty. Writes that it lacks are lost.
+    #[arg(long, default_value = "")]
+    pub(crate) auto_join_recover: String,
     /// Raft groups that a new cluster begins with, each with a leader of its own; 0: one, or as many as the cluster has. Tried in
     /// simulation; not for the only copy of anything yet.
     #[arg(long, default_value = "0")]

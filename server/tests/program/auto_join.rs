@@ -1,0 +1,267 @@
+//! `--auto-join` with real processes: founding, scaling up, lost data directories and recovery.
+
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use server::pb::etcdserverpb::{
+    AuthEnableRequest, AuthRoleAddRequest, AuthUserAddRequest, AuthUserGrantRoleRequest, MemberListRequest,
+    PutRequest, RangeRequest,
+};
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::TcpStream;
+
+use crate::common::authority::Authority;
+use crate::common::clients::etcdserverpb::auth_client::AuthClient;
+use crate::common::clients::etcdserverpb::cluster_client::ClusterClient;
+use crate::common::clients::etcdserverpb::kv_client::KvClient;
+use crate::common::program::{Lines, Running, keelson, port};
+use crate::common::{Connection, soon};
+
+const READY: &str = "ready to serve client requests";
+/// With `--raft-groups=3` and these boundaries, one key for each group.
+const KEYS: [&str; 3] = ["a", "k", "u"];
+
+type Process = (Running, Lines);
+
+/// Up to three members, named m0 to m2.
+struct Cluster {
+    dir: tempfile::TempDir,
+    /// Client, peer and metrics port of each member.
+    ports: [[u16; 3]; 3],
+    scheme: &'static str,
+    /// How many members `--initial-cluster` lists.
+    listed: usize,
+    flags: Vec<String>,
+}
+
+impl Cluster {
+    fn new(flags: &str) -> Cluster {
+        Cluster {
+            dir: tempfile::tempdir().expect("a directory"),
+            ports: [(); 3].map(|()| [port(), port(), port()]),
+            scheme: "http",
+            listed: 3,
+            flags: flags.split_whitespace().map(str::to_owned).collect(),
+        }
+    }
+
+    fn with_peer_tls(mut self) -> Cluster {
+        let (authority, ca) = (Authority::new("peers"), self.dir.path().join("ca.crt"));
+        std::fs::write(&ca, &authority.pem).expect("written");
+        let (certificate, key) = authority.issue("peer", "127.0.0.1", |_| {}).write(self.dir.path(), "peer");
+        self.flags.extend([
+            "--peer-client-cert-auth".to_owned(),
+            format!("--peer-trusted-ca-file={}", ca.display()),
+            format!("--peer-cert-file={}", certificate.display()),
+            format!("--peer-key-file={}", key.display()),
+        ]);
+        Cluster { scheme: "https", ..self }
+    }
+
+    fn data_dir(&self, n: usize) -> PathBuf {
+        self.dir.path().join(format!("m{n}"))
+    }
+
+    fn start(&self, n: usize, more: &str) -> Process {
+        let peer = |n: usize| format!("{}://127.0.0.1:{}", self.scheme, self.ports[n][1]);
+        let listed: Vec<_> = (0..self.listed).map(|n| format!("m{n}={}", peer(n))).collect();
+        let [client, _, metrics] = self.ports[n];
+        let mut args = vec![
+            "--auto-join".to_owned(),
+            "--bcrypt-cost=4".to_owned(),
+            "--log-segment-bytes=1MiB".to_owned(),
+            format!("--name=m{n}"),
+            format!("--data-dir={}", self.data_dir(n).display()),
+            format!("--listen-client-urls=http://127.0.0.1:{client}"),
+            format!("--advertise-client-urls=http://127.0.0.1:{client}"),
+            format!("--listen-metrics-urls=http://127.0.0.1:{metrics}"),
+            format!("--listen-peer-urls={}", peer(n)),
+            format!("--initial-advertise-peer-urls={}", peer(n)),
+            format!("--initial-cluster={}", listed.join(",")),
+        ];
+        args.extend(self.flags.iter().cloned().chain(more.split_whitespace().map(str::to_owned)));
+        Running::begin(&mut keelson(&args))
+    }
+
+    /// Kills member `n` and deletes its data.
+    fn lose(&self, n: usize, process: Process) {
+        drop(process);
+        std::fs::remove_dir_all(self.data_dir(n)).expect("removed");
+    }
+
+    fn address(&self, n: usize, kind: usize) -> SocketAddr {
+        ([127, 0, 0, 1], self.ports[n][kind]).into()
+    }
+
+    /// The status of a probe; `None` before the port is open, or if the connection is closed as the store takes the port over.
+    async fn probe(&self, n: usize, path: &str) -> Option<u16> {
+        let mut stream = TcpStream::connect(self.address(n, 2)).await.ok()?;
+        let request = format!("GET {path} HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\n\r\n");
+        stream.write_all(request.as_bytes()).await.ok()?;
+        let mut response = String::new();
+        stream.read_to_string(&mut response).await.ok()?;
+        response.split(' ').nth(1)?.parse().ok()
+    }
+
+    async fn connect(&self, n: usize) -> Connection {
+        Connection::new(self.address(n, 0)).await
+    }
+
+    /// Waits until member `n` votes in every group.
+    async fn until_ready(&self, n: usize) {
+        let ready = async {
+            while self.probe(n, "/readyz").await != Some(200) {
+                tokio::time::sleep(Duration::from_millis(100)).await;
+            }
+        };
+        tokio::time::timeout(Duration::from_secs(90), ready)
+            .await
+            .unwrap_or_else(|_| panic!("m{n} is not ready"));
+    }
+
+    /// Waits for all listed members; returns their ids by name.
+    async fn until_complete(&self) -> BTreeMap<String, u64> {
+        for n in 0..self.listed {
+            self.until_ready(n).await;
+        }
+        let list = MemberListRequest { linearizable: true };
+        let list = soon(ClusterClient::new(self.connect(0).await).member_list(list)).await.expect("listed");
+        let members = list.into_inner().members;
+        assert_eq!(
+            members.iter().map(|member| member.is_learner).collect::<Vec<_>>(),
+            vec![false; self.listed]
+        );
+        members.into_iter().map(|member| (member.name, member.id)).collect()
+    }
+
+    async fn write(&self, n: usize) {
+        let mut kv = KvClient::new(self.connect(n).await);
+        for key in KEYS {
+            soon(kv.put(PutRequest { key: key.into(), ..PutRequest::default() })).await.expect("written");
+        }
+    }
+
+    async fn count(&self, n: usize) -> Result<i64, tonic::Status> {
+        let all = RangeRequest { key: "a".into(), range_end: "z".into(), ..RangeRequest::default() };
+        Ok(soon(KvClient::new(self.connect(n).await).range(all)).await?.into_inner().count)
+    }
+
+    async fn assert_all_have_the_keys(&self) {
+        for n in 0..self.listed {
+            assert_eq!(self.count(n).await.expect("read"), 3, "m{n}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_lost_member_is_replaced_under_a_new_id_with_tls_groups_and_authentication() {
+    let cluster = Cluster::new("--raft-groups=3 --raft-boundaries=h,p").with_peer_tls();
+    let [first, _second] = [0, 1].map(|n| cluster.start(n, ""));
+    first.1.find("m2 may have data");
+    assert_eq!((cluster.probe(0, "/livez").await, cluster.probe(0, "/readyz").await), (Some(200), Some(503)));
+    let _third = cluster.start(2, "");
+    let before = cluster.until_complete().await;
+    cluster.write(1).await;
+
+    cluster.lose(0, first);
+    let first = cluster.start(0, "");
+    let after = cluster.until_complete().await;
+    assert_ne!(before["m0"], after["m0"], "its votes are forgotten");
+    assert_eq!((before["m1"], before["m2"]), (after["m1"], after["m2"]));
+    cluster.assert_all_have_the_keys().await;
+
+    let (mut auth, root) = (AuthClient::new(cluster.connect(1).await), || "root".to_owned());
+    let user = AuthUserAddRequest { name: root(), password: root(), ..AuthUserAddRequest::default() };
+    soon(auth.user_add(user)).await.expect("added");
+    soon(auth.role_add(AuthRoleAddRequest { name: root() })).await.expect("added");
+    soon(auth.user_grant_role(AuthUserGrantRoleRequest { user: root(), role: root() }))
+        .await
+        .expect("granted");
+    soon(auth.auth_enable(AuthEnableRequest {})).await.expect("enabled");
+    cluster.lose(0, first);
+    let _first = cluster.start(0, "");
+    cluster.until_ready(0).await;
+    assert_eq!(cluster.count(0).await.expect_err("no user").message(), "etcdserver: user name is empty");
+}
+
+#[tokio::test]
+async fn new_members_wait_for_the_only_one_that_has_data() {
+    let mut cluster = Cluster { listed: 1, ..Cluster::new("--max-learners=0") };
+    let first = cluster.start(0, "");
+    cluster.until_complete().await;
+    cluster.write(0).await;
+    first.0.end("TERM");
+
+    cluster.listed = 3;
+    let others = [1, 2].map(|n| cluster.start(n, ""));
+    others.iter().for_each(|(_, lines)| drop(lines.find("m0 may have data")));
+    cluster.listed = 1;
+    let first = cluster.start(0, "--auto-join=false");
+    others.iter().for_each(|(_, lines)| drop(lines.find("runs without --auto-join")));
+    first.0.end("TERM");
+    let first = cluster.start(0, "--initial-cluster-token=other");
+    others.iter().for_each(|(_, lines)| drop(lines.find("another --initial-cluster-token")));
+    first.0.end("TERM");
+
+    let _first = cluster.start(0, "");
+    cluster.listed = 3;
+    cluster.until_complete().await;
+    cluster.assert_all_have_the_keys().await;
+}
+
+#[tokio::test]
+async fn after_two_losses_only_the_named_survivor_founds() {
+    let cluster = Cluster::new("");
+    let [first, second, survivor] = [0, 1, 2].map(|n| cluster.start(n, ""));
+    cluster.until_complete().await;
+    cluster.write(2).await;
+    drop(survivor);
+    cluster.lose(0, first);
+    cluster.lose(1, second);
+
+    let empty = [0, 1].map(|n| cluster.start(n, "--auto-join-recover=m2"));
+    empty.iter().for_each(|(_, lines)| drop(lines.find("m2 may have data")));
+    let survivor = cluster.start(2, "");
+    empty.iter().for_each(|(_, lines)| drop(lines.find("the cluster has no quorum")));
+    drop(survivor);
+
+    let survivor = cluster.start(2, "--auto-join-recover=m2");
+    survivor.1.find("forcing a new cluster");
+    let recovered = cluster.until_complete().await;
+    cluster.assert_all_have_the_keys().await;
+
+    survivor.0.end("TERM");
+    let survivor = cluster.start(2, "--auto-join-recover=m2");
+    survivor.1.find("--auto-join-recover is ignored");
+    assert_eq!(cluster.until_complete().await, recovered, "a flag that was left on splits nothing");
+}
+
+#[tokio::test]
+async fn a_second_process_with_the_same_flags_does_not_replace_a_running_member() {
+    let cluster = Cluster { listed: 2, ..Cluster::new("") };
+    let _members = [0, 1].map(|n| cluster.start(n, ""));
+    let before = cluster.until_complete().await;
+    let elsewhere = format!(
+        "--data-dir={} --listen-peer-urls=http://127.0.0.1:{} --listen-client-urls=http://127.0.0.1:{} \
+         --listen-metrics-urls=http://127.0.0.1:{}",
+        cluster.data_dir(2).display(),
+        port(),
+        port(),
+        port()
+    );
+    let twin = cluster.start(1, &elsewhere);
+    twin.1.find("another process responds");
+    assert_eq!(cluster.until_complete().await, before);
+}
+
+#[test]
+fn data_without_an_identity_is_not_reported_as_empty() {
+    let cluster = Cluster { listed: 1, ..Cluster::new("") };
+    let member = cluster.start(0, "");
+    member.1.find(READY);
+    member.0.end("TERM");
+    std::fs::remove_file(cluster.data_dir(0).join("IDENTITY")).expect("removed");
+    Cluster { listed: 3, ..cluster }.start(0, "").1.find("has data but no IDENTITY");
+}
