@@ -1,18 +1,24 @@
 # Values of the keelson chart. `helm install` checks them against values.schema.json.
 
-# The members that found the cluster: 1 or 3. Later ones are added by `etcdctl member add`.
+# 1, 3 or 5. Raise it at any time. Before lowering it, remove the members: see docs/helm.md.
 replicas: 3
+# An empty pod joins the cluster, and founds one only if all pods are empty. Turn it off only for an image without --auto-join.
+autoJoin: true
+# After a majority of volumes is lost: the pod whose data the cluster continues with. See docs/helm.md.
+recoverFrom: ""
 
 image:
   repository: keelson
   # Without it: the version of the chart.
   tag: ""
+  # sha256:...; it takes precedence over the tag.
+  digest: ""
   pullPolicy: IfNotPresent
 imagePullSecrets: []
 
 tls:
   # Secrets with tls.crt, tls.key and ca.crt, for clients and between members. The certificates are for NAME-peers.NAMESPACE.svc with all
-  # names below it, and that of clients for NAME.NAMESPACE.svc too. They are read again when they change.
+  # names below it, and that of clients for NAME.NAMESPACE.svc too. They are read again when they change. docs/helm.md lists the names.
   clientSecretName: ""
   peerSecretName: ""
 # Serves without TLS to whoever reaches it. Without this, a chart without both secrets is refused.
@@ -25,6 +31,48 @@ storage:
 
 # Further flags, as `keelson --help` tells them.
 args: []
+env: []
+envFrom: []
+extraVolumes: []
+extraVolumeMounts: []
+initContainers: []
+
+# The Service for clients.
+service:
+  type: ClusterIP
+  annotations: {}
+
+# A CronJob that runs `keelson backup`.
+backup:
+  enabled: false
+  schedule: "*/15 * * * *"
+  # Older backups are removed. This is a week.
+  keep: 672
+  # A run that takes longer is stopped; the next one reuses what it copied.
+  activeDeadlineSeconds: 3600
+  # Used unless s3.url is set.
+  volume:
+    # Without it, the chart creates a claim and keeps it at uninstall.
+    existingClaim: ""
+    size: 20Gi
+    className: ""
+    # The directory on the volume. Each holds the backups of one cluster.
+    directory: main
+  s3:
+    # s3://BUCKET/PREFIX
+    url: ""
+    # A Secret with AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY, AWS_REGION and so on.
+    secretName: ""
+  # A Secret with the client certificate (tls.crt, tls.key, ca.crt). Without it: tls.clientSecretName.
+  tlsSecretName: ""
+  serviceAccountName: ""
+  # Further flags of `keelson backup`, and variables such as ETCDCTL_USER.
+  args: []
+  env: []
+  podLabels: {}
+  podAnnotations: {}
+  resources:
+    requests: {cpu: 50m, memory: 128Mi}
 
 monitoring:
   # For the Prometheus operator.
@@ -39,10 +87,21 @@ networkPolicy:
 
 # Whether two members may share a node when there is no other: ScheduleAnyway. One node less may then be a majority less.
 spread: DoNotSchedule
+# Replaces the constraints that `spread` configures.
+topologySpreadConstraints: []
+affinity: {}
 
 resources:
   requests: {cpu: 100m, memory: 512Mi}
 priorityClassName: ""
 nodeSelector: {}
 tolerations: []
+serviceAccountName: ""
+terminationGracePeriodSeconds: 30
+# If not empty, each replaces the default: user 10001, a read-only root file system, no capabilities.
+podSecurityContext: {}
+securityContext: {}
+# On every object but the members' volume claims.
+commonLabels: {}
+podLabels: {}
 podAnnotations: {}

@@ -12,3 +12,7 @@ nodeSelector: {disk: nvme}
 tolerations: [{key: dedicated, operator: Exists}]
 podAnnotations: {example.com/team: storage}
 priorityClassName: system-cluster-critical
+backup:
+  enabled: true
+  volume: {className: cheap}
+  env: [{name: ETCDCTL_USER, valueFrom: {secretKeyRef: {name: keelson-root, key: user}}}]

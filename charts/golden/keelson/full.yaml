@@ -37,7 +37,7 @@ spec:
 
 ---
 # Source: keelson/templates/statefulset.yaml
-# Two of three are a majority.
+# One member at a time may be evicted.
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:
@@ -57,6 +57,26 @@ spec:
       app.kubernetes.io/instance: keelson
 
 ---
+# Source: keelson/templates/backup.yaml
+apiVersion: v1
+kind: PersistentVolumeClaim
+metadata:
+  name: keelson-backup
+  namespace: ops
+  labels:
+    app.kubernetes.io/name: keelson-backup
+    app.kubernetes.io/instance: keelson
+    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/managed-by: Helm
+    helm.sh/chart: keelson-0.1.0
+  annotations:
+    helm.sh/resource-policy: keep
+spec:
+  accessModes: [ReadWriteOnce]
+  storageClassName: "cheap"
+  resources: {requests: {storage: 20Gi}}
+
+---
 # Source: keelson/templates/services.yaml
 # For clients.
 apiVersion: v1
@@ -71,12 +91,12 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     helm.sh/chart: keelson-0.1.0
 spec:
+  type: ClusterIP
   selector:
     app.kubernetes.io/name: keelson
     app.kubernetes.io/instance: keelson
   ports:
   - {name: client, port: 2379, targetPort: client}
-
 ---
 # Source: keelson/templates/services.yaml
 # The names of the members. They must be known before any of them is ready.
@@ -101,7 +121,6 @@ spec:
   - {name: client, port: 2379, targetPort: client}
   - {name: peer, port: 2380, targetPort: peer}
   - {name: metrics, port: 2381, targetPort: metrics}
-
 ---
 # Source: keelson/templates/statefulset.yaml
 apiVersion: apps/v1
@@ -118,7 +137,7 @@ metadata:
 spec:
   replicas: 3
   serviceName: keelson-peers
-  # The first start needs a majority at once.
+  # No member is ready before the others have started.
   podManagementPolicy: Parallel
   selector:
     matchLabels:
@@ -127,18 +146,25 @@ spec:
   template:
     metadata:
       labels:
-        app.kubernetes.io/name: keelson
         app.kubernetes.io/instance: keelson
-        app.kubernetes.io/version: "0.1.0"
         app.kubernetes.io/managed-by: Helm
+        app.kubernetes.io/name: keelson
+        app.kubernetes.io/version: 0.1.0
         helm.sh/chart: keelson-0.1.0
       annotations:
         example.com/team: storage
     spec:
       automountServiceAccountToken: false
+      # A Service named keelson would set KEELSON_* variables, which the server reads as flags.
+      enableServiceLinks: false
       priorityClassName: system-cluster-critical
       imagePullSecrets:
       - name: registry
+      nodeSelector:
+        disk: nvme
+      tolerations:
+      - key: dedicated
+        operator: Exists
       securityContext:
         runAsNonRoot: true
         runAsUser: 10001
@@ -146,6 +172,7 @@ spec:
         fsGroup: 10001
         fsGroupChangePolicy: OnRootMismatch
         seccompProfile: {type: RuntimeDefault}
+      terminationGracePeriodSeconds: 30
       topologySpreadConstraints:
       - maxSkew: 1
         topologyKey: kubernetes.io/hostname
@@ -165,9 +192,14 @@ spec:
       - name: keelson
         image: "registry.example.com/keelson:0.1.0"
         imagePullPolicy: IfNotPresent
+        securityContext:
+          allowPrivilegeEscalation: false
+          readOnlyRootFilesystem: true
+          capabilities: {drop: [ALL]}
         args:
         - --name=$(POD_NAME)
         - --data-dir=/var/lib/keelson/data
+        - --auto-join
         - --initial-cluster=keelson-0=https://keelson-0.keelson-peers.ops.svc:2380,keelson-1=https://keelson-1.keelson-peers.ops.svc:2380,keelson-2=https://keelson-2.keelson-peers.ops.svc:2380
         - --initial-cluster-token=ops-keelson
         - --listen-peer-urls=https://0.0.0.0:2380
@@ -203,10 +235,6 @@ spec:
           requests:
             cpu: 100m
             memory: 512Mi
-        securityContext:
-          allowPrivilegeEscalation: false
-          readOnlyRootFilesystem: true
-          capabilities: {drop: [ALL]}
         volumeMounts:
         - {name: data, mountPath: /var/lib/keelson}
         - {name: client-tls, mountPath: /etc/keelson/client, readOnly: true}
@@ -216,18 +244,98 @@ spec:
         secret: {secretName: keelson-client}
       - name: peer-tls
         secret: {secretName: keelson-peer}
-      nodeSelector:
-        disk: nvme
-      tolerations:
-      - key: dedicated
-        operator: Exists
+  # Immutable, like the selector, the service name and the pod management policy: a change here breaks `helm upgrade`.
   volumeClaimTemplates:
   - metadata: {name: data}
     spec:
       accessModes: [ReadWriteOnce]
       storageClassName: fast
       resources: {requests: {storage: 50Gi}}
-
+---
+# Source: keelson/templates/backup.yaml
+apiVersion: batch/v1
+kind: CronJob
+metadata:
+  name: keelson-backup
+  namespace: ops
+  labels:
+    app.kubernetes.io/name: keelson-backup
+    app.kubernetes.io/instance: keelson
+    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/managed-by: Helm
+    helm.sh/chart: keelson-0.1.0
+spec:
+  schedule: "*/15 * * * *"
+  concurrencyPolicy: Forbid
+  jobTemplate:
+    spec:
+      backoffLimit: 2
+      activeDeadlineSeconds: 3600
+      template:
+        metadata:
+          labels:
+            app.kubernetes.io/instance: keelson
+            app.kubernetes.io/managed-by: Helm
+            app.kubernetes.io/name: keelson-backup
+            app.kubernetes.io/version: 0.1.0
+            helm.sh/chart: keelson-0.1.0
+        spec:
+          restartPolicy: Never
+          automountServiceAccountToken: false
+          # A Service named keelson would set KEELSON_* variables, which the server reads as flags.
+          enableServiceLinks: false
+          priorityClassName: system-cluster-critical
+          imagePullSecrets:
+          - name: registry
+          nodeSelector:
+            disk: nvme
+          tolerations:
+          - key: dedicated
+            operator: Exists
+          securityContext:
+            runAsNonRoot: true
+            runAsUser: 10001
+            runAsGroup: 10001
+            fsGroup: 10001
+            fsGroupChangePolicy: OnRootMismatch
+            seccompProfile: {type: RuntimeDefault}
+          containers:
+          - name: backup
+            image: "registry.example.com/keelson:0.1.0"
+            imagePullPolicy: IfNotPresent
+            securityContext:
+              allowPrivilegeEscalation: false
+              readOnlyRootFilesystem: true
+              capabilities: {drop: [ALL]}
+            args:
+            - backup
+            # In a fixed order, not through the Service: backups of the same member share their files.
+            - --endpoints=https://keelson-0.keelson-peers.ops.svc:2379,https://keelson-1.keelson-peers.ops.svc:2379,https://keelson-2.keelson-peers.ops.svc:2379
+            - "--to=/backups/main"
+            - --keep=672
+            - --cacert=/etc/keelson/client/ca.crt
+            - --cert=/etc/keelson/client/tls.crt
+            - --key=/etc/keelson/client/tls.key
+            env:
+            - name: ETCDCTL_USER
+              valueFrom:
+                secretKeyRef:
+                  key: user
+                  name: keelson-root
+            resources:
+              requests:
+                cpu: 50m
+                memory: 128Mi
+            volumeMounts:
+            - {name: tmp, mountPath: /tmp}
+            - {name: backups, mountPath: /backups}
+            - {name: client-tls, mountPath: /etc/keelson/client, readOnly: true}
+          volumes:
+          - {name: tmp, emptyDir: {}}
+          - name: backups
+            persistentVolumeClaim: {claimName: "keelson-backup"}
+          - name: client-tls
+            secret: {secretName: "keelson-client"}
 ---
 # Source: keelson/templates/monitoring.yaml
 apiVersion: monitoring.googleapis.com/v1

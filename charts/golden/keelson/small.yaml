@@ -1,6 +1,6 @@
 ---
 # Source: keelson/templates/statefulset.yaml
-# Two of three are a majority.
+# One member at a time may be evicted.
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:
@@ -34,12 +34,12 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     helm.sh/chart: keelson-0.1.0
 spec:
+  type: ClusterIP
   selector:
     app.kubernetes.io/name: keelson
     app.kubernetes.io/instance: keelson
   ports:
   - {name: client, port: 2379, targetPort: client}
-
 ---
 # Source: keelson/templates/services.yaml
 # The names of the members. They must be known before any of them is ready.
@@ -81,7 +81,7 @@ metadata:
 spec:
   replicas: 3
   serviceName: keelson-peers
-  # The first start needs a majority at once.
+  # No member is ready before the others have started.
   podManagementPolicy: Parallel
   selector:
     matchLabels:
@@ -90,13 +90,15 @@ spec:
   template:
     metadata:
       labels:
-        app.kubernetes.io/name: keelson
         app.kubernetes.io/instance: keelson
-        app.kubernetes.io/version: "0.1.0"
         app.kubernetes.io/managed-by: Helm
+        app.kubernetes.io/name: keelson
+        app.kubernetes.io/version: 0.1.0
         helm.sh/chart: keelson-0.1.0
     spec:
       automountServiceAccountToken: false
+      # A Service named keelson would set KEELSON_* variables, which the server reads as flags.
+      enableServiceLinks: false
       securityContext:
         runAsNonRoot: true
         runAsUser: 10001
@@ -104,6 +106,7 @@ spec:
         fsGroup: 10001
         fsGroupChangePolicy: OnRootMismatch
         seccompProfile: {type: RuntimeDefault}
+      terminationGracePeriodSeconds: 30
       topologySpreadConstraints:
       - maxSkew: 1
         topologyKey: kubernetes.io/hostname
@@ -123,9 +126,14 @@ spec:
       - name: keelson
         image: "keelson:0.1.0"
         imagePullPolicy: IfNotPresent
+        securityContext:
+          allowPrivilegeEscalation: false
+          readOnlyRootFilesystem: true
+          capabilities: {drop: [ALL]}
         args:
         - --name=$(POD_NAME)
         - --data-dir=/var/lib/keelson/data
+        - --auto-join
         - --initial-cluster=keelson-0=http://keelson-0.keelson-peers.ops.svc:2380,keelson-1=http://keelson-1.keelson-peers.ops.svc:2380,keelson-2=http://keelson-2.keelson-peers.ops.svc:2380
         - --initial-cluster-token=ops-keelson
         - --listen-peer-urls=http://0.0.0.0:2380
@@ -151,12 +159,9 @@ spec:
           requests:
             cpu: 100m
             memory: 512Mi
-        securityContext:
-          allowPrivilegeEscalation: false
-          readOnlyRootFilesystem: true
-          capabilities: {drop: [ALL]}
         volumeMounts:
         - {name: data, mountPath: /var/lib/keelson}
+  # Immutable, like the selector, the service name and the pod management policy: a change here breaks `helm upgrade`.
   volumeClaimTemplates:
   - metadata: {name: data}
     spec:

@@ -8,11 +8,70 @@ app.kubernetes.io/name: keelson
 app.kubernetes.io/instance: {{ .Release.Name }}
 {{- end }}
 
-{{- define "labels" -}}
-{{ include "selector" . }}
+{{- define "release-labels" -}}
 app.kubernetes.io/version: {{ .Chart.AppVersion | quote }}
 app.kubernetes.io/managed-by: {{ .Release.Service }}
 helm.sh/chart: {{ .Chart.Name }}-{{ .Chart.Version }}
+{{- with .Values.commonLabels }}
+{{ toYaml . }}
+{{- end }}
+{{- end }}
+
+{{- define "labels" -}}
+{{ include "selector" . }}
+{{ include "release-labels" . }}
+{{- end }}
+
+{{- /* Backup pods must not match the selector: the Services and the disruption budget would count them as members. */}}
+{{- define "backup-labels" -}}
+app.kubernetes.io/name: keelson-backup
+app.kubernetes.io/instance: {{ .Release.Name }}
+{{ include "release-labels" . }}
+{{- end }}
+
+{{- define "image" -}}
+{{ .Values.image.repository }}:{{ .Values.image.tag | default .Chart.AppVersion }}{{ with .Values.image.digest }}@{{ . }}{{ end }}
+{{- end }}
+
+{{- /* What the pods of members and of backups have in common. Defaults are here because `helm upgrade --reuse-values` adds none. */}}
+{{- define "pod" -}}
+automountServiceAccountToken: false
+# A Service named keelson would set KEELSON_* variables, which the server reads as flags.
+enableServiceLinks: false
+{{- with .Values.priorityClassName }}
+priorityClassName: {{ . }}
+{{- end }}
+{{- with .Values.imagePullSecrets }}
+imagePullSecrets: {{- toYaml . | nindent 0 }}
+{{- end }}
+{{- with .Values.nodeSelector }}
+nodeSelector: {{- toYaml . | nindent 2 }}
+{{- end }}
+{{- with .Values.tolerations }}
+tolerations: {{- toYaml . | nindent 0 }}
+{{- end }}
+securityContext:
+{{- with .Values.podSecurityContext }}{{ toYaml . | nindent 2 }}
+{{- else }}
+  runAsNonRoot: true
+  runAsUser: 10001
+  runAsGroup: 10001
+  fsGroup: 10001
+  fsGroupChangePolicy: OnRootMismatch
+  seccompProfile: {type: RuntimeDefault}
+{{- end }}
+{{- end }}
+
+{{- define "container" -}}
+image: {{ include "image" . | quote }}
+imagePullPolicy: {{ .Values.image.pullPolicy }}
+securityContext:
+{{- with .Values.securityContext }}{{ toYaml . | nindent 2 }}
+{{- else }}
+  allowPrivilegeEscalation: false
+  readOnlyRootFilesystem: true
+  capabilities: {drop: [ALL]}
+{{- end }}
 {{- end }}
 
 {{- define "client-scheme" -}}

@@ -2,9 +2,15 @@
 {{- fail "name the Secrets with certificates in tls.clientSecretName and tls.peerSecretName, or set allowInsecure: true" }}
 {{- end }}
 {{- $name := include "name" . }}
+{{- $autoJoin := ne (toString .Values.autoJoin) "false" }}
 {{- $members := list }}
+{{- $pods := list }}
 {{- range $number := until (int .Values.replicas) }}
 {{- $members = append $members (printf "%s-%d=%s://%s-%d.%s:2380" $name $number (include "peer-scheme" $) $name $number (include "domain" $)) }}
+{{- $pods = append $pods (printf "%s-%d" $name $number) }}
+{{- end }}
+{{- if and .Values.recoverFrom (not (and $autoJoin (gt (len $pods) 1) (has .Values.recoverFrom $pods))) }}
+{{- fail (printf "recoverFrom needs autoJoin, more than one replica, and one of these pods: %s" (join ", " $pods)) }}
 {{- end }}
 apiVersion: apps/v1
 kind: StatefulSet
@@ -15,32 +21,30 @@ metadata:
 spec:
   replicas: {{ .Values.replicas }}
   serviceName: {{ $name }}-peers
-  # The first start needs a majority at once.
+  # No member is ready before the others have started.
   podManagementPolicy: Parallel
   selector:
     matchLabels: {{- include "selector" . | nindent 6 }}
   template:
     metadata:
-      labels: {{- include "labels" . | nindent 8 }}
+      labels: {{- merge (include "labels" . | fromYaml) (.Values.podLabels | default dict) | toYaml | nindent 8 }}
       {{- with .Values.podAnnotations }}
       annotations: {{- toYaml . | nindent 8 }}
       {{- end }}
     spec:
-      automountServiceAccountToken: false
-      {{- with .Values.priorityClassName }}
-      priorityClassName: {{ . }}
+      {{- include "pod" . | nindent 6 }}
+      {{- with .Values.serviceAccountName }}
+      serviceAccountName: {{ . | quote }}
       {{- end }}
-      {{- with .Values.imagePullSecrets }}
-      imagePullSecrets: {{- toYaml . | nindent 6 }}
+      {{- with .Values.terminationGracePeriodSeconds }}
+      terminationGracePeriodSeconds: {{ int . }}
       {{- end }}
-      securityContext:
-        runAsNonRoot: true
-        runAsUser: 10001
-        runAsGroup: 10001
-        fsGroup: 10001
-        fsGroupChangePolicy: OnRootMismatch
-        seccompProfile: {type: RuntimeDefault}
+      {{- with .Values.affinity }}
+      affinity: {{- toYaml . | nindent 8 }}
+      {{- end }}
       topologySpreadConstraints:
+      {{- with .Values.topologySpreadConstraints }}{{ toYaml . | nindent 6 }}
+      {{- else }}
       - maxSkew: 1
         topologyKey: kubernetes.io/hostname
         whenUnsatisfiable: {{ .Values.spread }}
@@ -51,13 +55,22 @@ spec:
         whenUnsatisfiable: ScheduleAnyway
         labelSelector:
           matchLabels: {{- include "selector" . | nindent 12 }}
+      {{- end }}
+      {{- with .Values.initContainers }}
+      initContainers: {{- toYaml . | nindent 6 }}
+      {{- end }}
       containers:
       - name: keelson
-        image: "{{ .Values.image.repository }}:{{ .Values.image.tag | default .Chart.AppVersion }}"
-        imagePullPolicy: {{ .Values.image.pullPolicy }}
+        {{- include "container" . | nindent 8 }}
         args:
         - --name=$(POD_NAME)
         - --data-dir=/var/lib/keelson/data
+        {{- if $autoJoin }}
+        - --auto-join
+        {{- end }}
+        {{- with .Values.recoverFrom }}
+        - --auto-join-recover={{ . }}
+        {{- end }}
         - --initial-cluster={{ join "," $members }}
         - --initial-cluster-token={{ .Release.Namespace }}-{{ $name }}
         - --listen-peer-urls={{ include "peer-scheme" . }}://0.0.0.0:2380
@@ -81,6 +94,10 @@ spec:
         env:
         - name: POD_NAME
           valueFrom: {fieldRef: {fieldPath: metadata.name}}
+        {{- with .Values.env }}{{ toYaml . | nindent 8 }}{{- end }}
+        {{- with .Values.envFrom }}
+        envFrom: {{- toYaml . | nindent 8 }}
+        {{- end }}
         ports:
         - {name: client, containerPort: 2379}
         - {name: peer, containerPort: 2380}
@@ -93,10 +110,6 @@ spec:
           httpGet: {path: /readyz, port: metrics}
           periodSeconds: 5
         resources: {{- toYaml .Values.resources | nindent 10 }}
-        securityContext:
-          allowPrivilegeEscalation: false
-          readOnlyRootFilesystem: true
-          capabilities: {drop: [ALL]}
         volumeMounts:
         - {name: data, mountPath: /var/lib/keelson}
         {{- if .Values.tls.clientSecretName }}
@@ -105,7 +118,8 @@ spec:
         {{- if .Values.tls.peerSecretName }}
         - {name: peer-tls, mountPath: /etc/keelson/peer, readOnly: true}
         {{- end }}
-      {{- if or .Values.tls.clientSecretName .Values.tls.peerSecretName }}
+        {{- with .Values.extraVolumeMounts }}{{ toYaml . | nindent 8 }}{{- end }}
+      {{- if or .Values.tls.clientSecretName .Values.tls.peerSecretName .Values.extraVolumes }}
       volumes:
       {{- with .Values.tls.clientSecretName }}
       - name: client-tls
@@ -115,13 +129,9 @@ spec:
       - name: peer-tls
         secret: {secretName: {{ . }}}
       {{- end }}
+      {{- with .Values.extraVolumes }}{{ toYaml . | nindent 6 }}{{- end }}
       {{- end }}
-      {{- with .Values.nodeSelector }}
-      nodeSelector: {{- toYaml . | nindent 8 }}
-      {{- end }}
-      {{- with .Values.tolerations }}
-      tolerations: {{- toYaml . | nindent 6 }}
-      {{- end }}
+  # Immutable, like the selector, the service name and the pod management policy: a change here breaks `helm upgrade`.
   volumeClaimTemplates:
   - metadata: {name: data}
     spec:
@@ -132,7 +142,7 @@ spec:
       resources: {requests: {storage: {{ .Values.storage.size }}}}
 {{- if gt (int .Values.replicas) 1 }}
 ---
-# Two of three are a majority.
+# One member at a time may be evicted.
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:

@@ -1,0 +1,97 @@
+{{- if (.Values.backup).enabled }}
+{{- $backup := .Values.backup }}
+{{- if and $backup.s3.secretName (not $backup.s3.url) }}
+{{- fail "backup.s3.secretName is set, but backup.s3.url is not" }}
+{{- end }}
+{{- /* The name of a CronJob has at most 52 characters. */}}
+{{- $name := printf "%s-backup" (include "name" . | trunc 45 | trimSuffix "-") }}
+{{- $endpoints := list }}
+{{- range $number := until (int .Values.replicas) }}
+{{- $endpoints = append $endpoints (printf "%s://%s-%d.%s:2379" (include "client-scheme" $) (include "name" $) $number (include "domain" $)) }}
+{{- end }}
+apiVersion: batch/v1
+kind: CronJob
+metadata:
+  name: {{ $name }}
+  namespace: {{ .Release.Namespace }}
+  labels: {{- include "backup-labels" . | nindent 4 }}
+spec:
+  schedule: {{ $backup.schedule | quote }}
+  concurrencyPolicy: Forbid
+  jobTemplate:
+    spec:
+      backoffLimit: 2
+      activeDeadlineSeconds: {{ int $backup.activeDeadlineSeconds }}
+      template:
+        metadata:
+          labels: {{- merge (include "backup-labels" . | fromYaml) ($backup.podLabels | default dict) | toYaml | nindent 12 }}
+          {{- with $backup.podAnnotations }}
+          annotations: {{- toYaml . | nindent 12 }}
+          {{- end }}
+        spec:
+          restartPolicy: Never
+          {{- include "pod" . | nindent 10 }}
+          {{- with $backup.serviceAccountName }}
+          serviceAccountName: {{ . | quote }}
+          {{- end }}
+          containers:
+          - name: backup
+            {{- include "container" . | nindent 12 }}
+            args:
+            - backup
+            # In a fixed order, not through the Service: backups of the same member share their files.
+            - --endpoints={{ join "," $endpoints }}
+            - {{ printf "--to=%s" ($backup.s3.url | default (printf "/backups/%s" $backup.volume.directory)) | quote }}
+            - --keep={{ int $backup.keep }}
+            {{- if .Values.tls.clientSecretName }}
+            - --cacert=/etc/keelson/client/ca.crt
+            - --cert=/etc/keelson/client/tls.crt
+            - --key=/etc/keelson/client/tls.key
+            {{- end }}
+            {{- with $backup.args }}{{ toYaml . | nindent 12 }}{{- end }}
+            {{- with $backup.env }}
+            env: {{- toYaml . | nindent 12 }}
+            {{- end }}
+            {{- with $backup.s3.secretName }}
+            envFrom:
+            - secretRef: {name: {{ . | quote }}}
+            {{- end }}
+            {{- with $backup.resources }}
+            resources: {{- toYaml . | nindent 14 }}
+            {{- end }}
+            volumeMounts:
+            - {name: tmp, mountPath: /tmp}
+            {{- if not $backup.s3.url }}
+            - {name: backups, mountPath: /backups}
+            {{- end }}
+            {{- if .Values.tls.clientSecretName }}
+            - {name: client-tls, mountPath: /etc/keelson/client, readOnly: true}
+            {{- end }}
+          volumes:
+          - {name: tmp, emptyDir: {}}
+          {{- if not $backup.s3.url }}
+          - name: backups
+            persistentVolumeClaim: {claimName: {{ $backup.volume.existingClaim | default $name | quote }}}
+          {{- end }}
+          {{- if .Values.tls.clientSecretName }}
+          - name: client-tls
+            secret: {secretName: {{ $backup.tlsSecretName | default .Values.tls.clientSecretName | quote }}}
+          {{- end }}
+{{- if not (or $backup.s3.url $backup.volume.existingClaim) }}
+---
+apiVersion: v1
+kind: PersistentVolumeClaim
+metadata:
+  name: {{ $name }}
+  namespace: {{ .Release.Namespace }}
+  labels: {{- include "backup-labels" . | nindent 4 }}
+  annotations:
+    helm.sh/resource-policy: keep
+spec:
+  accessModes: [ReadWriteOnce]
+  {{- with $backup.volume.className }}
+  storageClassName: {{ . | quote }}
+  {{- end }}
+  resources: {requests: {storage: {{ $backup.volume.size }}}}
+{{- end }}
+{{- end }}
