@@ -23,6 +23,7 @@ use crate::group::HOME;
 use crate::members;
 use crate::peer::Lane;
 use crate::route::Router;
+use crate::version::FormatVersion;
 use crate::{space, wire};
 
 /// Entries that a suspended member may lack and still be expected to fit into its reserve.
@@ -158,6 +159,9 @@ impl Guard<'_> {
         let mut others: BTreeSet<u64> = own.voters.iter().flatten().copied().collect();
         others.remove(&self.router.group.member());
         let request = |member: u64| async move {
+            if !self.router.shared.versions.peer_knows(member, FormatVersion::V3) {
+                return None;
+            }
             let link = self.router.links.to(member, Lane::Control);
             let response = tokio::time::timeout(self.election / 2, link.call(wire::DISK, Vec::new())).await;
             Some((member, wire::decode(&response.ok()?.ok()?)?))

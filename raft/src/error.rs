@@ -224,6 +224,11 @@ pub enum Error {
     /// This member does not replicate until its disk has free space; the others go on.
     #[error("member's disk is full and it has stopped replicating; free space on it, or use another member")]
     DiskFull,
+
+    // Sent only in response to `PREPARE_VERSION`.
+    /// Stored data or the cluster has a format version that this member does not support or allow; see the text.
+    #[error("{0}")]
+    Version(String),
 }
 
 impl From<engine::Error> for Error {

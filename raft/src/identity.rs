@@ -1,4 +1,4 @@
-//! Who this member is: written before anything else, and never changed once the member has started.
+//! Who this member is: written before anything else, and never changed once the member has started, but for its format version.
 //!
 //! It names the store too, by a number that was drawn when it was made. A member that lost its data has another one, and
 //! the others refuse it under its old id: it may have acknowledged what it no longer knows.
@@ -17,10 +17,12 @@ use crate::error::{Error, Result};
 use crate::group::HOME;
 use crate::request::Member;
 use crate::sealed_json;
+use crate::version::FormatVersion;
 
 /// The file that has it.
 pub(crate) const FILE: &str = "IDENTITY";
-const FORMAT: u32 = 2;
+/// Every new directory starts at this version, and is raised with its cluster.
+const FORMAT: FormatVersion = FormatVersion::V2;
 
 /// How a member came to be.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -100,7 +102,7 @@ pub fn has_same_flags(cluster_id: u64, other: u64) -> bool {
 /// See the module's text.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Identity {
-    format: u32,
+    format: FormatVersion,
     /// Drawn by chance when the store was made.
     pub store_id: u64,
     /// How the member came to be.
@@ -117,10 +119,12 @@ impl Identity {
     /// The identity that the directory has; `None` for a new one.
     ///
     /// # Errors
-    /// [`Error::Storage`] if it cannot be read, is damaged or of another format.
+    /// [`Error::Storage`] if it cannot be read, is damaged or of an older format; [`Error::Version`] for a later one.
     pub fn load(disk: &dyn Disk) -> Result<Option<Identity>> {
         let Some(value) = sealed_json::load::<Value>(disk, FILE)? else { return Ok(None) };
-        if value.get("format").and_then(Value::as_u64) != Some(FORMAT.into()) {
+        let format = value.get("format").and_then(Value::as_u64).unwrap_or(0);
+        FormatVersion::check_readable(format, &format!("the data directory ({FILE})"))?;
+        if format < FORMAT.number().into() {
             return Err(Error::Storage(format!("{FILE}: written by another version of the format")));
         }
         serde_json::from_value(value).map(Some).map_err(|error| Error::Storage(format!("{FILE}: {error}")))
@@ -132,6 +136,22 @@ impl Identity {
     /// [`Error::Storage`] if it cannot be written.
     pub fn store(&self, disk: &dyn Disk) -> Result<()> {
         sealed_json::store(disk, FILE, self)
+    }
+
+    /// The format version that a binary must support to open the directory, as of when this was loaded.
+    #[must_use]
+    pub fn format_version(&self) -> FormatVersion {
+        self.format
+    }
+
+    /// Durably raises the format version of this member's directory; never lowers it.
+    pub(crate) fn raise_format(&self, disk: &dyn Disk, format: FormatVersion) -> Result<()> {
+        let stored = Identity::load(disk)?.unwrap_or_else(|| self.clone());
+        if stored.format < format {
+            return Identity { format, ..stored }.store(disk);
+        }
+        // An earlier attempt may have failed after its rename.
+        disk.sync_dir().map_err(|error| Error::Storage(format!("{FILE}: {error}")))
     }
 }
 

@@ -14,7 +14,8 @@
 //! 8. [`Store`]: the face of it all. [`Import`]: a store made from what another one had, as [`Archive`] does of a backup. `install`: a member's, from what
 //!    the others have; `repair`: what is damaged, from there too; `compare`: whether all have the same.
 //! 9. `availability`: when a running member does not serve: after a restart (`commit_file`), or with a full disk (`disk_guard`).
-//! 10. [`format1`]: data directories of the first release, and their conversion.
+//! 10. `version`: which formats may be used while members run different releases; `golden`: the tests that pin their bytes.
+//! 11. [`format1`]: data directories of the first release, and their conversion.
 //!
 //! A write walks: [`Store`] → route → evaluator (effects, revision, answer) → raft group → log, one sync for all that
 //! waits → applied to the index → watches and answers. Followers apply effects and read nothing.
@@ -39,6 +40,8 @@ pub mod format1;
 #[cfg(any(test, feature = "fuzzing"))]
 #[doc(hidden)]
 pub mod fuzz;
+#[cfg(test)]
+mod golden;
 mod group;
 mod identity;
 mod import;
@@ -60,6 +63,7 @@ mod shared;
 mod space;
 mod state;
 mod store;
+mod version;
 mod watch;
 mod wire;
 
@@ -77,6 +81,7 @@ pub use read::{GrantedLease, HistoryRead, PastChange, Piece, RangePieces, RangeR
 #[allow(deprecated, reason = "exported for users of the first release")]
 pub use read::{RangeChunk, RangeStream};
 pub use store::{Metrics, Store};
+pub use version::{Build, FormatVersion, MemberVersion};
 #[allow(deprecated, reason = "exported for users of the first release")]
 pub use watch::SharedEncoding;
 pub use watch::{

@@ -11,10 +11,12 @@ use serde::de::DeserializeOwned;
 use crate::auth::AuthChange;
 use crate::order::{Cut, Lock};
 use crate::request::{Alarm, AlarmKind, Member};
+use crate::version::FormatVersion;
 use crate::wire::encode;
 
 /// One such change.
 #[derive(Debug, Clone, PartialEq, Eq)]
+#[cfg_attr(test, derive(serde::Serialize, serde::Deserialize))]
 pub(crate) enum Note {
     /// Starts a new numbering of batches; valid only as the only item of a batch of its own fence.
     Fence,
@@ -68,6 +70,8 @@ pub(crate) enum Note {
     Merge(Bytes),
     /// A group is to be led by this member, if that can be; 0: by whom its number says.
     Lead { group: GroupId, member: u64 },
+    /// The cluster version is raised. Every member's directory is marked with it already.
+    ClusterVersion(FormatVersion),
 }
 
 impl Note {
@@ -150,6 +154,7 @@ impl Note {
             Note::Split(key) => packed(&mut out, 22, encode(key)),
             Note::Merge(key) => packed(&mut out, 23, encode(key)),
             Note::Lead { group, member } => packed(&mut out, 24, encode(&(group, member))),
+            Note::ClusterVersion(version) => packed(&mut out, 25, encode(version)),
         }
         out
     }
@@ -213,6 +218,7 @@ impl Note {
                 let (group, member) = fields.packed()?;
                 Note::Lead { group, member }
             }
+            25 => Note::ClusterVersion(fields.packed()?),
             _ => return Err(Malformed("an unknown note")),
         };
         if fields.0.is_empty() { Ok(note) } else { Err(Malformed("bytes after a note")) }

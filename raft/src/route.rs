@@ -33,7 +33,7 @@ use crate::peer::{CallError, Lane, Links};
 use crate::registry::Registry;
 use crate::request::{At, LeaseStatus};
 use crate::shared::{ReplyTo, Shared};
-use crate::wire;
+use crate::{version, wire};
 
 /// Pause before a refused request is sent again, unless the leader changes before.
 const PAUSE: Duration = Duration::from_millis(20);
@@ -212,6 +212,14 @@ impl Router {
             }
         }))
         .await
+    }
+
+    /// Has a request evaluated by this member, and never forwards it.
+    ///
+    /// # Errors
+    /// What the request is refused for; [`Error::NoLeader`] if this member does not lead; [`Error::Timeout`].
+    pub(crate) async fn ask_here(&self, ask: Ask, shard: usize) -> Result<At<WriteAnswer>> {
+        self.in_time(self.here(&self.asks, ask, shard)).await
     }
 
     /// Asks the home group's leader once.
@@ -418,6 +426,10 @@ impl Router {
             }
             wire::REACH => wire::encode(&Reach::of(&self.shared, &self.links)),
             wire::DISK => wire::encode(&DiskReport::of(self)),
+            wire::PREPARE_VERSION => {
+                let version = wire::decode(&request).ok_or_else(malformed)?;
+                wire::encode(&version::prepare(&self.shared, version))
+            }
             wire::IMAGE => {
                 let want = wire::decode(&request).ok_or_else(malformed)?;
                 wire::encode(&install::give(self, from, want).await)

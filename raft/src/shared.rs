@@ -28,6 +28,7 @@ use crate::registry::Registry;
 use crate::repair::Damaged;
 use crate::request::Member;
 use crate::state::{HomeState, Order};
+use crate::version::Versions;
 use crate::watch::{HubPort, Tail};
 
 /// See the module's text.
@@ -83,6 +84,8 @@ pub(crate) struct Shared {
     pub(crate) availability: Availability,
     /// How far the home group's log is committed, for the next start.
     pub(crate) commit_file: CommitFile,
+    /// The cluster version, and what peers support.
+    pub(crate) versions: Arc<Versions>,
     /// The stores of members as they were first met.
     pub(crate) met: Met,
     /// Where members that dialled this one say that they are reached. The log may not tell yet.
@@ -242,10 +245,21 @@ impl Shared {
         let _ = self.members_changed.subscribe().wait_for(|_| self.stopping.load(Ordering::SeqCst)).await;
     }
 
-    /// Waits until a member has left for good; perhaps for ever.
+    /// Puts the cluster version of the applied state to use.
+    ///
+    /// # Errors
+    /// As [`Versions::advance`].
+    pub(crate) fn advance_version(&self) -> Result<(), Error> {
+        let version = self.state.lock().cluster_version;
+        self.versions.advance(&**self.engine.disk(), &self.config.identity, version)
+    }
+
+    /// Waits until a member has left for good, or is too old for the cluster version; perhaps for ever.
     pub(crate) async fn until_left(&self, id: u64) {
+        let is_out =
+            |_: &u64| self.has_left(id) || self.versions.conflict(self.config.member.id, id).is_some();
         // The sender lives as long as this.
-        let _ = self.members_changed.subscribe().wait_for(|_| self.has_left(id)).await;
+        let _ = self.members_changed.subscribe().wait_for(is_out).await;
     }
 
     /// What is known of a member that comes with `store`.

@@ -35,6 +35,7 @@ use crate::lease::Leases;
 use crate::note::Note;
 use crate::order::{Cut, Locks, Place, Ranges};
 use crate::request::{Alarm, AlarmKind, Member};
+use crate::version::FormatVersion;
 use crate::watch::{Change as WatchChange, LargeChange};
 
 /// Bytes of log between two points of the sparse index from revisions to the log.
@@ -161,7 +162,7 @@ pub(crate) struct Effects {
     pub(crate) events: Vec<WatchChange>,
     /// The compaction revision, if it changed.
     pub(crate) compacted: Option<i64>,
-    /// Whether the members changed.
+    /// Whether the members changed, or the version that they must support.
     pub(crate) members: bool,
     /// Users, roles or sessions changed. To be made known before the writes are.
     pub(crate) auth: bool,
@@ -262,6 +263,9 @@ pub(crate) struct HomeState {
     pub(crate) stores: BTreeMap<u64, u64>,
     /// Every voter has the log up to this raft index, durably: nobody will ask for it.
     pub(crate) log_floor: u64,
+    /// The format version in use.
+    #[serde(default, skip_serializing_if = "FormatVersion::is_default")]
+    pub(crate) cluster_version: FormatVersion,
     /// The other groups.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) groups: BTreeMap<GroupId, GroupState>,
@@ -300,6 +304,7 @@ impl Default for HomeState {
             removed: BTreeMap::new(),
             stores: BTreeMap::new(),
             log_floor: 0,
+            cluster_version: FormatVersion::default(),
             groups: BTreeMap::new(),
             ranges: Ranges::default(),
             locks: Locks::default(),
@@ -566,6 +571,10 @@ impl HomeState {
             }
             Note::MemberStore { member, store } => {
                 self.stores.entry(member).or_insert(store);
+            }
+            Note::ClusterVersion(version) => {
+                self.cluster_version = self.cluster_version.max(version);
+                effects.members = true;
             }
             Note::LogFloor(index) => self.log_floor = self.log_floor.max(index),
             Note::GroupLogFloor { group, index } => {

@@ -9,6 +9,7 @@
 mod auth;
 mod groups;
 mod recovery;
+mod versions;
 
 use std::collections::BTreeSet;
 use std::io;
@@ -56,6 +57,7 @@ use crate::request::{
 use crate::route::{Door, Doors, HomeDoor, Router};
 use crate::shared::{Counters, News, ShardPort, Shared};
 use crate::space;
+use crate::version::{self, Versions};
 use crate::watch::{Hub, HubPort, Tail, WatchStream};
 use crate::wire;
 
@@ -125,7 +127,7 @@ impl Store {
     /// It needs no other member for this; whether it can serve is told by [`Store::joined`].
     ///
     /// # Errors
-    /// [`Error::Storage`] if the stored state or the log cannot be used.
+    /// [`Error::Storage`] if the stored state or the log cannot be used; [`Error::Version`] if their format version is too high.
     pub async fn open(
         opened: Opened,
         config: StoreConfig,
@@ -134,6 +136,7 @@ impl Store {
     ) -> Result<Store> {
         let stored = StoredState::open(opened.state.as_deref())?;
         let engine = Arc::new(opened.engine);
+        let versions = Arc::new(Versions::open(&**engine.disk(), config.dialer.build())?);
         let met = Met::load(Arc::clone(engine.disk()))?;
         if stored.home.compacted > 0 {
             engine.compact(stored.home.compacted);
@@ -185,10 +188,12 @@ impl Store {
             damaged: Damaged::default(),
             availability: Availability::default(),
             commit_file,
+            versions,
             met,
             callers: Mutex::default(),
             refusal_told: Mutex::default(),
         });
+        shared.advance_version()?;
         let seed = shared.config.seed;
         let links = Arc::new(links(&shared));
         let opening = Groups::open(Arc::clone(&shared), Arc::clone(&links), wake, keep);
@@ -219,6 +224,7 @@ impl Store {
         tokio::spawn(space::keep(Arc::clone(&shared), router.clone(), shard));
         tokio::spawn(disk_guard::keep(router.clone(), shard));
         tokio::spawn(members::keep(router.clone()));
+        tokio::spawn(version::keep(router.clone(), shard));
         tokio::spawn(repair::keep(router.clone()));
         tokio::spawn(compare::keep(router.clone(), shard));
         Ok(Store { shared, group, router, hub, shard, caller: Caller::Member })
@@ -261,6 +267,10 @@ impl Store {
             tokio::time::sleep(PAUSE_BEFORE_JOINING).await;
         }
         self.shared.availability.until(|now| now.check_recovered().is_ok()).await;
+        if self.group.standing().is_alone {
+            // So that a single member's first request finds every feature. `version::keep` reports a failure, and retries.
+            let _ = version::try_raise(&self.router, self.shard).await;
+        }
         while !self.is_learner() && !self.votes() {
             tokio::time::sleep(PAUSE_BEFORE_JOINING).await;
         }
@@ -1010,6 +1020,7 @@ fn us(shared: &Arc<Shared>) -> Us {
         member_id: origin.member_id,
         store_id: *store_id,
         traffic: Arc::clone(&shared.traffic),
+        versions: Arc::clone(&shared.versions),
         known: Arc::new(move |id, store| known.known(id, store)),
         met: Arc::new(move |id| met.store_of(id)),
         urls: Arc::new(move || ours.peer_urls(ours.config.member.id)),

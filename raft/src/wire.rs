@@ -17,8 +17,10 @@ pub(crate) const IMAGE: u8 = 19;
 pub(crate) const ASK_GROUP: u8 = 20;
 /// Whom do you hear, and how much of the home group's log have you applied? The answer is a `Reach`.
 pub(crate) const REACH: u8 = 21;
-/// Does your disk have free space? The response is a `DiskReport`; an older member responds with nothing.
+/// Does your disk have free space? The response is a `DiskReport`; only for peers that know version 3.
 pub(crate) const DISK: u8 = 22;
+/// Mark your directory with this format version. The response is a `Result<()>`; only for peers that have announced the version.
+pub(crate) const PREPARE_VERSION: u8 = 23;
 
 /// Transactions within transactions, at most; what clients send is held to fewer.
 const DEPTH_MAX: u32 = 200;

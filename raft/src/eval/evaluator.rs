@@ -64,6 +64,7 @@ use crate::request::{
 use crate::route::Doors;
 use crate::shared::{Counters, Pending, ReplyTo, Shared};
 use crate::state::{Order, attachments};
+use crate::version::FormatVersion;
 use crate::wire::nested;
 use across::Across;
 use large::LargeDeletion;
@@ -147,6 +148,12 @@ pub(crate) enum Ask {
     /// Let this member lead instead. Nobody waits for an answer.
     #[serde(skip)]
     HandOver(u64),
+    /// Raise the cluster version; these members have marked their directories.
+    #[serde(skip)]
+    RaiseVersion {
+        version: FormatVersion,
+        prepared: BTreeSet<u64>,
+    },
 }
 
 impl Ask {
@@ -655,7 +662,14 @@ impl Evaluator {
                 self.large = Some(LargeDeletion::new(keys, reply, None));
                 continue;
             }
-            if matches!(ask, Ask::MemberStart(..) | Ask::Member(_) | Ask::Short(_) | Ask::GroupAdd) {
+            if matches!(
+                ask,
+                Ask::MemberStart(..)
+                    | Ask::Member(_)
+                    | Ask::Short(_)
+                    | Ask::GroupAdd
+                    | Ask::RaiseVersion { .. }
+            ) {
                 // Who the members are is read from the applied state.
                 self.propose(batch).await?;
                 self.quiesce().await?;
@@ -766,6 +780,7 @@ impl Evaluator {
                     | Ask::Assign(..)
                     | Ask::Lead { .. }
                     | Ask::GroupAdd
+                    | Ask::RaiseVersion { .. }
                     | Ask::Mark
                     | Ask::Auth(_)
             )
@@ -922,6 +937,16 @@ impl Evaluator {
             Ask::Auth(change) => {
                 if self.auth.apply(&change)? {
                     notes.push(Note::Auth(change));
+                }
+                done
+            }
+            Ask::RaiseVersion { version, prepared } => {
+                let state = self.shared.state.lock();
+                if let Some(added) = state.members.keys().find(|member| !prepared.contains(member)) {
+                    return Err(Error::Version(format!("member {added:x} was added meanwhile")));
+                }
+                if version > state.cluster_version {
+                    notes.push(Note::ClusterVersion(version));
                 }
                 done
             }

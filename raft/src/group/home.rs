@@ -361,6 +361,9 @@ impl Home {
                         break;
                     }
                     self.apply_batch(id, command, &mut gathered)?;
+                    if gathered.effects.members {
+                        self.shared.advance_version().map_err(io::Error::other)?;
+                    }
                     for group in std::mem::take(&mut gathered.effects.born) {
                         self.begin_group(group).await?;
                     }

@@ -23,6 +23,7 @@ use openraft::type_config::alias::{EntryOf, LogIdOf, VoteOf};
 use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot};
 
+use super::formats;
 use super::types::{HOME, TypeConfig, entry_of, founding, log_id, position, record_of};
 use crate::error::{Error, Result};
 use crate::order::Other;
@@ -166,8 +167,8 @@ impl LogRead {
 /// # Errors
 /// [`Error::Storage`] if it is none.
 pub(crate) fn vote_record(group: GroupId, body: Bytes) -> Result<Record> {
-    let vote: VoteOf<TypeConfig> = serde_json::from_slice(&body)
-        .map_err(|error| Error::Storage(format!("a vote in the log: {error}")))?;
+    let vote: VoteOf<TypeConfig> =
+        formats::from_json(&body).map_err(|error| Error::Storage(format!("a vote in the log: {error}")))?;
     Ok(Record { group, kind: Kind::Vote, term: vote.leader_id.term, index: 0, body })
 }
 
@@ -302,7 +303,7 @@ impl RaftLogReader<TypeConfig> for LogStore {
 
     async fn read_vote(&mut self) -> io::Result<Option<VoteOf<TypeConfig>>> {
         match self.log.vote(self.group) {
-            Some(bytes) => Ok(Some(serde_json::from_slice(&bytes)?)),
+            Some(bytes) => Ok(Some(formats::from_json(&bytes)?)),
             None => Ok(None),
         }
     }
@@ -322,7 +323,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     }
 
     async fn save_vote(&mut self, vote: &VoteOf<TypeConfig>) -> io::Result<()> {
-        let body = serde_json::to_vec(vote)?.into();
+        let body = formats::to_json(vote).into();
         let record =
             Record { group: self.group, kind: Kind::Vote, term: vote.leader_id.term, index: 0, body };
         let (sender, durable) = oneshot::channel();

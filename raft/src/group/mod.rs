@@ -1,6 +1,6 @@
 //! Raft groups on the engine's log. Only this folder names openraft.
 //!
-//! * `types`: openraft's type parameters, and how entries look in the log.
+//! * `types`: openraft's type parameters, and how entries look in the log. `formats`: our own types for what is sent or stored of openraft's.
 //! * `log_store`: openraft's log on [`engine::log::Log`]; one sync for all that waits ([`Committer`]), reads of
 //!   the disk apart from the home shard ([`LogReads`]).
 //! * `machine`: openraft's state machine. `home`: that of the home group applies batches to home state and engine, and answers
@@ -12,8 +12,11 @@
 
 mod births;
 mod committed;
+mod formats;
 #[cfg(any(test, feature = "fuzzing"))]
 pub(crate) mod fuzz;
+#[cfg(test)]
+pub(crate) mod golden;
 mod handle;
 mod home;
 mod log_store;

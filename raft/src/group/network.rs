@@ -20,9 +20,8 @@ use openraft::raft::{
     TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use openraft::type_config::alias::{SnapshotOf, VoteOf};
-use serde::Serialize;
-use serde::de::DeserializeOwned;
 
+use super::formats::Format;
 use super::reversions::{Reversions, Sent};
 use super::types::TypeConfig;
 use super::wire;
@@ -64,11 +63,7 @@ impl RaftNetworkFactory<TypeConfig> for Network {
 }
 
 impl Peer {
-    async fn ask<T: DeserializeOwned>(
-        &self,
-        kind: u8,
-        request: &impl Serialize,
-    ) -> Result<T, RPCError<TypeConfig>> {
+    async fn ask<T: Format>(&self, kind: u8, request: &impl Format) -> Result<T, RPCError<TypeConfig>> {
         let group = Bytes::copy_from_slice(&self.group.to_le_bytes());
         let answer = self.control.call(kind, vec![group, wire::encode(request)]).await.map_err(unanswered)?;
         wire::decode(&answer).map_err(|error| NetworkError::new(&error).into())

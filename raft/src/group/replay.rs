@@ -114,6 +114,7 @@ fn inspect(body: &Bytes) -> (u64, bool) {
     while batch.is_at_note() {
         let Ok(Some(Item::Note(bytes))) = batch.next_item(&mut Vec::new()) else { return (0, true) };
         let is_bookkeeping = match Note::decode(&bytes) {
+            Ok(Note::ClusterVersion(_)) => true,
             Ok(Note::Fence | Note::Mark | Note::LogFloor(_) | Note::GroupLogFloor { .. }) => true,
             // Only a leader reports the time that a lease has left.
             Ok(Note::LeaseRenew { .. }) => true,

@@ -21,8 +21,10 @@ use openraft_rt::deterministic_rng::DeterministicRng;
 use openraft_rt_tokio::TokioRuntime;
 use serde::{Deserialize, Serialize};
 
+use super::formats;
 use crate::error::{Error, Result};
 use crate::state::{BodyAt, HomeState};
+use crate::version::FormatVersion;
 
 /// The group whose log is the global order.
 pub(crate) const HOME: GroupId = 0;
@@ -89,9 +91,7 @@ pub(super) fn record_of(group: GroupId, entry: EntryOf<TypeConfig>) -> std::io::
         EntryPayload::Blank => Bytes::from_static(&[KIND_BLANK]),
         EntryPayload::Normal(command) => command.body,
         EntryPayload::Membership(membership) => {
-            let mut body = vec![KIND_MEMBERSHIP];
-            serde_json::to_writer(&mut body, &membership)?;
-            Bytes::from(body)
+            Bytes::from([vec![KIND_MEMBERSHIP], formats::to_json(&membership)].concat())
         }
     };
     Ok(Record { group, kind: Kind::Entry, term, index, body })
@@ -112,7 +112,7 @@ pub(super) fn payload_of(
 ) -> std::io::Result<PayloadOf<TypeConfig>> {
     Ok(match body.first() {
         Some(&KIND_BLANK) => EntryPayload::Blank,
-        Some(&KIND_MEMBERSHIP) => EntryPayload::Membership(serde_json::from_slice(&body[1..])?),
+        Some(&KIND_MEMBERSHIP) => EntryPayload::Membership(formats::from_json(&body[1..])?),
         Some(&KIND_BATCH) => EntryPayload::Normal(Command { body, at }),
         kind => {
             let reason = format!("entry {index} is of unknown kind {kind:?}");
@@ -125,9 +125,10 @@ pub(super) fn payload_of(
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub(crate) struct StoredState {
     pub(crate) home: HomeState,
+    #[serde(with = "formats::field")]
     pub(crate) membership: StoredMembership,
     /// Those of other groups, as of where their entries have revisions.
-    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty", with = "formats::field")]
     pub(crate) others: BTreeMap<GroupId, StoredMembership>,
 }
 
@@ -135,7 +136,18 @@ impl StoredState {
     /// Reads what [`StoredState::encode`] wrote; `None` is a new store.
     pub(crate) fn open(state: Option<&[u8]>) -> Result<StoredState> {
         let Some(bytes) = state else { return Ok(StoredState::default()) };
-        serde_json::from_slice(bytes).map_err(|error| Error::Storage(format!("the stored state: {error}")))
+        let state = serde_json::from_slice::<StoredState>(bytes);
+        // The state of a later release may not decode as a whole.
+        let version = match &state {
+            Ok(state) => Some(state.home.cluster_version.number().into()),
+            Err(_) => serde_json::from_slice::<serde_json::Value>(bytes)
+                .ok()
+                .and_then(|state| state.pointer("/home/cluster_version")?.as_u64()),
+        };
+        if let Some(version) = version {
+            FormatVersion::check_readable(version, "the stored state")?;
+        }
+        state.map_err(|error| Error::Storage(format!("the stored state: {error}")))
     }
 
     /// Raft groups that there are, the home group among them, as far as a stored state knows.
@@ -148,5 +160,20 @@ impl StoredState {
 
     pub(crate) fn encode(&self) -> Bytes {
         Bytes::from(serde_json::to_vec(self).expect("plain data"))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_state_of_a_later_release_is_rejected_for_its_version() {
+        let mut whole = serde_json::to_value(StoredState::default()).unwrap();
+        whole["home"]["cluster_version"] = 99.into();
+        for state in [whole, serde_json::json!({"home": {"cluster_version": 99}})] {
+            let error = StoredState::open(Some(state.to_string().as_bytes())).unwrap_err();
+            assert!(error.to_string().starts_with("the stored state has format version 99"), "{error}");
+        }
     }
 }

@@ -12,10 +12,9 @@ use bytes::{Buf, Bytes};
 use engine::log::GroupId;
 use openraft::impls::Entry;
 use openraft::raft::AppendEntriesRequest;
-use openraft::type_config::alias::{LogIdOf, VoteOf};
-use serde::Serialize;
-use serde::de::DeserializeOwned;
+use openraft::type_config::alias::LogIdOf;
 
+use super::formats::{self, Format};
 use super::types::{TypeConfig, log_id, payload_of, position, record_of};
 
 /// Kinds of message; their answers need none.
@@ -27,15 +26,12 @@ pub(super) const TRANSFER_LEADER: u8 = 4;
 /// nothing: it will.
 pub(super) const GONE: u8 = 5;
 
-/// Largest index that a request to append may name: no log gets there, and counting on from it cannot overflow.
-const INDEX_MAX: u64 = i64::MAX as u64;
-
 /// A request to append, without the bodies of its entries.
-#[derive(Debug, serde::Serialize, serde::Deserialize)]
+#[derive(serde::Serialize, serde::Deserialize)]
 struct AppendHead {
-    vote: VoteOf<TypeConfig>,
-    previous: Option<LogIdOf<TypeConfig>>,
-    committed: Option<LogIdOf<TypeConfig>>,
+    vote: formats::Vote,
+    previous: Option<formats::LogId>,
+    committed: Option<formats::LogId>,
     /// Term and length of each entry; the first follows `previous`.
     entries: Vec<(u64, u32)>,
 }
@@ -64,7 +60,8 @@ pub(super) fn encode_append(
     assert!(follow, "entries to append do not follow entry {}", first - 1);
     let len = |record: &engine::log::Record| u32::try_from(record.body.len()).expect("a body fits a segment");
     let entries = records.iter().map(|record| (record.term, len(record))).collect();
-    let head = encode(&AppendHead { vote, previous, committed, entries });
+    let (vote, previous, committed) = (vote.to_own(), previous.to_own(), committed.to_own());
+    let head = crate::wire::encode(&AppendHead { vote, previous, committed, entries });
     let head_len = u32::try_from(head.len()).expect("a head is small");
     let mut pieces = Vec::with_capacity(2 + records.len());
     pieces.push(Bytes::copy_from_slice(&[group.to_le_bytes(), head_len.to_le_bytes()].concat()));
@@ -83,10 +80,10 @@ pub(super) fn decode_append(mut message: Bytes) -> io::Result<AppendEntriesReque
     if head_len > message.len() {
         return Err(ends_early());
     }
-    let AppendHead { vote, previous, committed, entries: places } = decode(&message.split_to(head_len))?;
-    if previous.iter().chain(&committed).any(|id| id.index() > INDEX_MAX) {
-        return Err(invalid("a request to append with an index out of range"));
-    }
+    let head = crate::wire::decode(&message.split_to(head_len)).ok_or_else(malformed)?;
+    let AppendHead { vote, previous, committed, entries: places } = head;
+    let previous: Option<LogIdOf<TypeConfig>> = Format::from_own(previous)?;
+    let (vote, committed) = (Format::from_own(vote)?, Format::from_own(committed)?);
     // Each entry has at least one byte.
     if places.len() > message.len() {
         return Err(ends_early());
@@ -105,14 +102,18 @@ pub(super) fn decode_append(mut message: Bytes) -> io::Result<AppendEntriesReque
     Ok(AppendEntriesRequest { vote, prev_log_id: previous, leader_commit: committed, entries })
 }
 
-pub(super) fn encode(message: &impl Serialize) -> Bytes {
-    postcard::to_allocvec(message).expect("plain data").into()
+pub(super) fn encode(message: &impl Format) -> Bytes {
+    crate::wire::encode(&message.to_own())
 }
 
 /// # Errors
 /// [`io::ErrorKind::InvalidData`].
-pub(super) fn decode<T: DeserializeOwned>(message: &[u8]) -> io::Result<T> {
-    postcard::from_bytes(message).map_err(|_| invalid("a malformed message"))
+pub(super) fn decode<T: Format>(message: &[u8]) -> io::Result<T> {
+    T::from_own(crate::wire::decode(message).ok_or_else(malformed)?)
+}
+
+fn malformed() -> io::Error {
+    invalid("a malformed message")
 }
 
 fn invalid(what: &str) -> io::Error {
@@ -121,7 +122,7 @@ fn invalid(what: &str) -> io::Error {
 
 #[cfg(test)]
 mod tests {
-    use openraft::raft::StreamAppendResult;
+    use openraft::raft::{StreamAppendResult, VoteRequest};
     use openraft::{EntryPayload, Membership, Vote};
     use proptest::prelude::*;
 
@@ -163,10 +164,10 @@ mod tests {
         for index in [u64::MAX - 2, u64::MAX - 1, u64::MAX] {
             let id = Some(LogIdOf::<TypeConfig>::new(*log_id(6, 1).committed_leader_id(), index));
             for (previous, committed) in [(id, None), (None, id)] {
-                let head = encode(&AppendHead {
-                    vote: request().vote,
-                    previous,
-                    committed,
+                let head = crate::wire::encode(&AppendHead {
+                    vote: request().vote.to_own(),
+                    previous: previous.to_own(),
+                    committed: committed.to_own(),
                     entries: vec![(7, 1); 2],
                 });
                 let len = u32::try_from(head.len()).expect("a head is small").to_le_bytes();
@@ -174,6 +175,28 @@ mod tests {
                     decode_append([&len[..], &head, &[0, 0]].concat().into()).expect_err("out of range");
                 assert!(error.to_string().contains("index out of range"), "{index}: {error}");
             }
+        }
+    }
+
+    #[test]
+    fn other_messages_with_a_number_that_would_overflow_are_rejected() {
+        let id = Some(LogIdOf::<TypeConfig>::new(*log_id(6, 1).committed_leader_id(), u64::MAX));
+        let vote = |term, last| {
+            let request = VoteRequest::<TypeConfig>::new(Vote::new(term, 1), last);
+            decode::<VoteRequest<TypeConfig>>(&encode(&request)).err()
+        };
+        let appended: StreamAppendResult<TypeConfig> = Ok(id);
+        for (error, want, why) in [
+            (decode::<Option<LogIdOf<TypeConfig>>>(&encode(&id)).err(), "index out of range", "GONE"),
+            (vote(7, id), "index out of range", "a candidate's last entry"),
+            (vote(u64::MAX, None), "term out of range", "a candidate's term"),
+            (
+                decode::<StreamAppendResult<TypeConfig>>(&encode(&appended)).err(),
+                "index out of range",
+                "a response",
+            ),
+        ] {
+            assert!(error.expect(why).to_string().contains(want), "{why}");
         }
     }
 

@@ -25,6 +25,7 @@ use crate::identity::{self, Identity};
 use crate::peer::{Dialer, Known, Lane, Link, Links, Us};
 use crate::request::Member;
 use crate::state::{Effects, HomeState, PartsEffect, attachment};
+use crate::version::Versions;
 use crate::wire;
 
 /// The file that a process holds the lock of.
@@ -64,7 +65,8 @@ pub fn unfinished(disk: &dyn Disk) -> Result<Option<Identity>> {
 /// is done. `disk` is empty, or [`unfinished`]. Waits for as long as no member answers.
 ///
 /// # Errors
-/// [`Error::Removed`] if the member was removed before it came; [`Error::Storage`] from the disk. On a full one it waits for space.
+/// [`Error::Removed`] if the member was removed before it came; [`Error::Version`] if it does not allow the cluster version;
+/// [`Error::Storage`] from the disk. On a full one it waits for space.
 pub async fn join(
     disk: Arc<dyn Disk>,
     options: Options,
@@ -72,11 +74,18 @@ pub async fn join(
     dialer: Dialer,
     election_ms: u64,
 ) -> Result<()> {
+    let versions = Arc::new(Versions::open(&*disk, dialer.build())?);
     let mut plan = begin(&*disk, identity)?;
     let removed = Arc::new(AtomicBool::new(false));
     let me = identity.origin.member_id;
     loop {
-        let links = links(identity, &plan, dialer.clone(), election_ms, Arc::clone(&removed));
+        let links = links(
+            identity,
+            &plan,
+            (dialer.clone(), Arc::clone(&versions)),
+            election_ms,
+            Arc::clone(&removed),
+        );
         let others: Vec<u64> = plan.members.iter().map(|member| member.id).filter(|id| *id != me).collect();
         for other in &others {
             let source = Source(links.to(*other, Lane::Data));
@@ -86,7 +95,7 @@ pub async fn join(
             hold(&links, &others, Indexes::new()).await;
             let copied = tokio::select! {
                 biased;
-                copied = copy(&source, Arc::clone(&disk), options.clone(), (identity, &plan), &reaches) => copied,
+                copied = copy(&source, Arc::clone(&disk), options.clone(), (identity, &plan, &versions), &reaches) => copied,
                 () = keep_held(&links, &others, &reaches) => unreachable!("it never ends"),
             };
             match copied {
@@ -123,6 +132,9 @@ pub async fn join(
             if removed.load(Ordering::SeqCst) {
                 return Err(Error::Removed);
             }
+            if let Some(reason) = versions.outdated(me, *other) {
+                return Err(Error::Version(reason));
+            }
             tokio::time::sleep(PAUSE).await;
         }
     }
@@ -157,7 +169,8 @@ pub async fn renew_damaged(
         return Ok(false);
     }
     let plan = Plan::keeping_to(&remains.log, members);
-    let links = links(identity, &plan, dialer, election_ms, Arc::default());
+    let versions = Arc::new(Versions::open(&**disk, dialer.build())?);
+    let links = links(identity, &plan, (dialer, versions), election_ms, Arc::default());
     tracing::error!(%reason, "cannot be opened; gets a copy of what the others have, once all of them agree");
     while !all_agree(&links, &others, &plan.reach).await {
         tokio::time::sleep(PAUSE_WITHOUT_CONSENT).await;
@@ -226,7 +239,7 @@ fn clear(disk: &dyn Disk) -> std::io::Result<()> {
 fn links(
     identity: &Identity,
     plan: &Plan,
-    dialer: Dialer,
+    (dialer, versions): (Dialer, Arc<Versions>),
     election_ms: u64,
     removed: Arc<AtomicBool>,
 ) -> Links {
@@ -239,6 +252,7 @@ fn links(
             member_id: identity.origin.member_id,
             store_id: identity.store_id,
             traffic: Arc::default(),
+            versions,
             // It has not met any of them before.
             known: Arc::new(|_, store| Known::Member(store)),
             met: Arc::new(|_| None),
@@ -294,7 +308,7 @@ async fn copy(
     source: &Source,
     disk: Arc<dyn Disk>,
     options: Options,
-    (identity, plan): (&Identity, &Plan),
+    (identity, plan, versions): (&Identity, &Plan, &Versions),
     reaches: &Mutex<Indexes>,
 ) -> std::result::Result<i64, Failure> {
     let Piece::State(state) = source.ask(Want::State).await? else { return Err(malformed("no state")) };
@@ -309,6 +323,7 @@ async fn copy(
         // It is behind too.
         return Err(Failure::There(Error::NoLeader));
     }
+    versions.advance(&*disk, identity, home.cluster_version).map_err(Failure::Here)?;
     *reaches.lock() = ends(home);
     let compacted = home.compacted.max(0);
     let mut target = Target::new(Engine::open(disk, options)?.engine, compacted);

@@ -7,6 +7,8 @@ use std::sync::Arc;
 
 use tokio::io::{AsyncRead, AsyncWrite};
 
+use crate::version::Build;
+
 /// A connection to another member, ready for its first byte.
 pub trait Connection: AsyncRead + AsyncWrite + Send + Unpin + 'static {}
 
@@ -15,14 +17,27 @@ impl<T: AsyncRead + AsyncWrite + Send + Unpin + 'static> Connection for T {}
 /// A connection being made.
 pub type Dialing = Pin<Box<dyn Future<Output = io::Result<Box<dyn Connection>>> + Send>>;
 
-/// Connects to the member that is reached at the given peer URLs. Cheap to clone.
+/// Connects to the member that is reached at the given peer URLs, and knows what this member announces there. Cheap to clone.
 #[derive(Clone)]
-pub struct Dialer(Arc<dyn Fn(Vec<String>) -> Dialing + Send + Sync>);
+pub struct Dialer {
+    dial: Arc<dyn Fn(Vec<String>) -> Dialing + Send + Sync>,
+    build: Arc<Build>,
+}
 
 impl Dialer {
     /// A dialer that connects by `dial`.
     pub fn new(dial: impl Fn(Vec<String>) -> Dialing + Send + Sync + 'static) -> Self {
-        Dialer(Arc::new(dial))
+        Dialer { dial: Arc::new(dial), build: Arc::default() }
+    }
+
+    /// Sets the build that the member announces in every hello, and with it the highest cluster version that it allows.
+    #[must_use]
+    pub fn announcing(self, build: Build) -> Self {
+        Dialer { build: Arc::new(build), ..self }
+    }
+
+    pub(crate) fn build(&self) -> &Build {
+        &self.build
     }
 
     /// For a member that has no others.
@@ -32,7 +47,7 @@ impl Dialer {
     }
 
     pub(super) fn dial(&self, urls: Vec<String>) -> Dialing {
-        self.0(urls)
+        (self.dial)(urls)
     }
 }
 

@@ -10,6 +10,9 @@
 //!
 //! Who dials also says where it is reached. Whoever was away may know of no address, or of an old one, and could never ask the other
 //! one for its vote: no leader, no news.
+//!
+//! VERSIONS. A hello and its response end with an [`Announcement`]. Release 1068678 ignores bytes behind what it knows, and demands
+//! exactly [`FORMAT`], which therefore stays as it is. Each side rejects the other if their ranges of versions do not overlap.
 
 use std::fmt;
 use std::io;
@@ -19,10 +22,11 @@ use serde::{Deserialize, Serialize};
 
 use super::traffic::Traffic;
 use crate::identity::has_same_flags;
+use crate::version::{Announcement, Versions};
 
 /// Begins every hello.
 const MAGIC: u32 = 0x4b50_4545;
-/// Version of what follows a hello.
+/// Version of the hello and of frames; unrelated to format versions.
 const FORMAT: u32 = 3;
 
 /// What is known of a member.
@@ -50,6 +54,10 @@ pub(crate) enum Refused {
     /// For another reason.
     #[error("{0}")]
     For(String),
+    /// The two have no version in common. Sent as [`Refused::For`], which release 1068678 can decode.
+    #[error("{0}")]
+    #[serde(skip)]
+    Version(String),
 }
 
 /// Who this member is, and whom it knows.
@@ -60,6 +68,8 @@ pub(crate) struct Us {
     pub(crate) store_id: u64,
     /// Counts what passes between the members.
     pub(crate) traffic: Arc<Traffic>,
+    /// What this member announces, and what others have.
+    pub(crate) versions: Arc<Versions>,
     /// What is known of a member, by its id. Told which store it comes with, for when none is known yet.
     pub(crate) known: Arc<dyn Fn(u64, u64) -> Known + Send + Sync>,
     /// The store of a member, if it has been met.
@@ -81,6 +91,7 @@ impl Us {
             member_id,
             store_id,
             traffic: Arc::default(),
+            versions: Arc::default(),
             known: Arc::new(|_, store| Known::Member(store)),
             met: Arc::new(|_| None),
             urls: Arc::new(Vec::new),
@@ -125,12 +136,28 @@ impl Hello {
     }
 }
 
+/// Decodes what follows a hello's URLs, or its response.
+fn announcement(rest: &[u8]) -> Result<Option<Announcement>, Refused> {
+    let announced = (!rest.is_empty()).then(|| postcard::from_bytes(rest)).transpose();
+    announced.map_err(|_| Refused::For("a malformed announcement of versions".to_owned()))
+}
+
 impl Us {
+    /// The hello for member `to`.
+    pub(super) fn hello(&self, to: u64) -> Vec<u8> {
+        let hello = Hello::new(self, to).encode(&(self.urls)());
+        postcard::to_extend(&self.versions.announcement(), hello).expect("plain data")
+    }
+
     /// Judges a hello: who is there, and what to answer.
     pub(super) fn judge(&self, bytes: &[u8]) -> (Result<u64, Refused>, Vec<u8>) {
         let judged = self.admit(bytes);
-        let welcome: Welcome = judged.as_ref().map(|_| self.store_id).map_err(Clone::clone);
-        (judged, postcard::to_allocvec(&welcome).expect("plain data"))
+        let welcome: Welcome = match &judged {
+            Ok(_) => Ok(self.store_id),
+            Err(Refused::Version(reason)) => Err(Refused::For(reason.clone())),
+            Err(reason) => Err(reason.clone()),
+        };
+        (judged, postcard::to_allocvec(&(welcome, self.versions.announcement())).expect("plain data"))
     }
 
     fn admit(&self, bytes: &[u8]) -> Result<u64, Refused> {
@@ -157,6 +184,13 @@ impl Us {
                 self.cluster_id, hello.cluster_id
             ));
         }
+        let (urls, rest) = match postcard::take_from_bytes(rest) {
+            Ok((urls, rest)) => (Some(urls), rest),
+            Err(_) if rest.is_empty() => (None, rest),
+            Err(_) => return refused("a hello with malformed URLs"),
+        };
+        // Before its store is written down: a rejected member may come back upgraded, with an empty directory.
+        self.negotiate(hello.from, announcement(rest)?)?;
         if hello.to != self.member_id {
             return refused(&format!("this is member {:x}, not {:x}", self.member_id, hello.to));
         }
@@ -165,19 +199,22 @@ impl Us {
             (self.shut_out)(&Refused::Wiped(self.member_id));
             return Err(Refused::Wiped(self.member_id));
         }
-        if !rest.is_empty() {
-            match postcard::from_bytes(rest) {
-                Ok(urls) => (self.reached_at)(hello.from, urls),
-                Err(_) => return refused("a hello with malformed URLs"),
-            }
+        if let Some(urls) = urls {
+            (self.reached_at)(hello.from, urls);
         }
         Ok(hello.from)
+    }
+
+    /// Records a peer's versions, and rejects it if it has none in common with this member.
+    fn negotiate(&self, member: u64, announced: Option<Announcement>) -> Result<(), Refused> {
+        self.versions.record(member, announced);
+        self.versions.conflict(self.member_id, member).map_or(Ok(()), |reason| Err(Refused::Version(reason)))
     }
 
     /// Judges the answer to a hello that was sent to member `to`.
     pub(super) fn welcomed(&self, to: u64, bytes: &[u8]) -> io::Result<()> {
         let refused = |reason: Refused| io::Error::new(io::ErrorKind::PermissionDenied, reason);
-        let welcome: Welcome = postcard::from_bytes(bytes)
+        let (welcome, rest): (Welcome, _) = postcard::take_from_bytes(bytes)
             .map_err(|_| refused(Refused::For("an answer that is malformed".to_owned())))?;
         match &welcome {
             Err(reason @ Refused::Removed) => (self.shut_out)(reason),
@@ -185,7 +222,9 @@ impl Us {
             Err(reason @ Refused::Wiped(id)) if *id == self.member_id => (self.shut_out)(reason),
             _ => {}
         }
+        let negotiated = announcement(rest).and_then(|announced| self.negotiate(to, announced));
         let store_id = welcome.map_err(refused)?;
+        negotiated.map_err(refused)?;
         self.check(to, store_id).map_err(refused)
     }
 
@@ -203,7 +242,10 @@ impl Us {
 mod tests {
     use std::sync::atomic::{AtomicBool, Ordering};
 
+    use engine::disk::MemoryDisk;
+
     use super::*;
+    use crate::{FormatVersion, Identity, Origin, golden};
 
     fn us(cluster_id: u64, member_id: u64, store_id: u64) -> Us {
         let known = |id, store| match id {
@@ -293,6 +335,40 @@ mod tests {
         assert_eq!(*told.lock(), [(4, urls.to_vec())]);
         let whole = Hello::new(&us(7, 4, 40), 1).encode(&urls);
         assert!(postcard::from_bytes::<Hello>(&whole).is_ok(), "such builds understand this one");
+    }
+
+    #[test]
+    fn release_1068678_is_a_peer_until_the_cluster_version_is_raised() {
+        let (old_hello, old_welcome) = (golden::bytes_of("HELLO"), golden::bytes_of("HELLO.response"));
+        let urls = Arc::new(|| vec!["http://p:2380".to_owned()]);
+        let (one, two) = (us(7, 1, 10), Us { urls, met: Arc::new(|_| Some(10)), ..us(7, 2, 20) });
+        // It reads the front of each message, and ignores the rest.
+        assert!(two.hello(1).starts_with(&old_hello));
+        let (judged, welcome) = one.judge(&old_hello);
+        assert_eq!(judged, Ok(2));
+        assert!(welcome.starts_with(&old_welcome));
+        two.welcomed(1, &old_welcome).unwrap();
+        assert!(!one.versions.peer_knows(2, FormatVersion::V3));
+
+        let identity = Identity::new(Origin::alone(7, crate::request::Member::default()), 1);
+        for us in [&one, &two] {
+            us.versions.advance(&MemoryDisk::new(), &identity, FormatVersion::V3).unwrap();
+        }
+        let reason = "supports cluster versions up to 2, but the cluster requires 3";
+        let told: Welcome = postcard::from_bytes(&one.judge(&old_hello).1).unwrap();
+        assert!(
+            matches!(told, Err(Refused::For(text)) if text.contains(reason)),
+            "in a form that it decodes"
+        );
+        assert!(two.welcomed(1, &old_welcome).unwrap_err().to_string().contains(reason));
+
+        // A later release may announce more.
+        let (judged, welcome) = one.judge(&[two.hello(1), b"more".to_vec()].concat());
+        assert_eq!(judged, Ok(2));
+        two.welcomed(1, &welcome).unwrap();
+        assert!(one.versions.peer_knows(2, FormatVersion::V3));
+        let cut = one.judge(&[old_hello, vec![3]].concat()).0;
+        assert!(cut.unwrap_err().to_string().contains("malformed announcement"));
     }
 
     #[test]

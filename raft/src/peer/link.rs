@@ -22,7 +22,7 @@ use tokio::time::{Instant, MissedTickBehavior};
 
 use super::dialer::Dialer;
 use super::frame::{Frame, Incoming, Outgoing, invalid};
-use super::hello::{Hello, Us};
+use super::hello::Us;
 use super::port::{ALIVE, HELLO};
 use super::traffic::Counts;
 use super::{Connection, Lane};
@@ -224,7 +224,7 @@ impl Keeper {
         let connecting = async {
             let mut connection = self.dialer.dial((self.urls)(self.to)).await?;
             let mut hello = Outgoing::default();
-            hello.push(0, HELLO, &[Hello::new(&self.us, self.to).encode(&(self.us.urls)()).into()]);
+            hello.push(0, HELLO, &[self.us.hello(self.to).into()]);
             write(&mut connection, &mut hello).await?;
             let mut incoming = Incoming::of_stranger(&mut connection);
             let Frame { kind: HELLO, body, .. } = incoming.next().await? else {

@@ -22,6 +22,8 @@ mod dialer;
 mod frame;
 #[cfg(any(test, feature = "fuzzing"))]
 pub(crate) mod fuzz;
+#[cfg(test)]
+pub(crate) mod golden;
 mod hello;
 mod link;
 mod links;

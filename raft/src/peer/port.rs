@@ -116,7 +116,7 @@ async fn admit(connection: &mut Box<dyn Connection>, us: &Us, silence: Duration)
     let mut outgoing = Outgoing::default();
     outgoing.push(0, HELLO, &[welcome.into()]);
     write(connection, &mut outgoing).await?;
-    if judged == Err(Refused::Removed) {
+    if matches!(judged, Err(Refused::Removed | Refused::Version(_))) {
         // It has to hear that: the connection ends once it hangs up.
         let mut rest = [0; 64];
         let hung_up = async { while connection.read(&mut rest).await.is_ok_and(|read| read > 0) {} };

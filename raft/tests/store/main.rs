@@ -19,4 +19,5 @@ mod recovery;
 mod repair;
 mod reports;
 mod space;
+mod versions;
 mod watch;

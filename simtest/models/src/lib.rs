@@ -13,6 +13,7 @@
 //!    `watch`: what clients are told of changes.
 //! 5. `plain`: the judge. `world`: everything together. `client`, `run`: what happens next. `tally`: how often it did.
 //! 6. `planted`: rules that a run can leave out, to show that the judge notices.
+//! 7. `versions`: a small model of its own, of how the cluster version is raised.
 //!
 //! `founding` is a separate, exhaustive model: when `--auto-join` founds a cluster.
 
@@ -37,6 +38,8 @@ mod request;
 mod run;
 mod stage;
 mod tally;
+#[cfg(test)]
+mod versions;
 mod watch;
 mod world;
 

@@ -7,7 +7,7 @@ use std::time::Duration;
 use engine::Options;
 use engine::disk::MemoryDisk;
 use raft::request::{Member, MemberChange};
-use raft::{Division, Identity, MemberRules, Origin, Store, StoreConfig};
+use raft::{Build, Dialer, Division, FormatVersion, Identity, MemberRules, Origin, Store, StoreConfig};
 
 use super::network::Network;
 use super::{Server, config, small};
@@ -26,6 +26,8 @@ pub(crate) struct Cluster {
     origins: Vec<Origin>,
     /// Quotas of members, from their next opening on; none for those that are not here.
     pub(crate) quotas: BTreeMap<u64, i64>,
+    /// The highest cluster version that members allow, from their next opening on; the newest for those that are not here.
+    pub(crate) max_versions: BTreeMap<u64, FormatVersion>,
     /// Bytes of the log kept for members that are away, from the next opening on.
     pub(crate) kept_log_bytes: u64,
     /// Interval of comparisons, from the next opening on.
@@ -79,6 +81,7 @@ impl Cluster {
             servers: (0..members).map(|_| None).collect(),
             origins: (1..=members).map(origin).collect(),
             quotas: BTreeMap::new(),
+            max_versions: BTreeMap::new(),
             kept_log_bytes: 1 << 30,
             compare_ms: 0,
             rules: MemberRules::default(),
@@ -97,7 +100,7 @@ impl Cluster {
         let config = StoreConfig {
             identity: Identity::new(self.origins[at].clone(), self.stores[at]),
             member: Member { client_urls: vec![format!("http://c{id}")], ..member.clone() },
-            dialer: self.network.dialer(id),
+            dialer: self.dialer(id),
             member_rules: self.rules,
             forces_new_cluster: self.forces_new_cluster,
             kept_log_bytes: self.kept_log_bytes,
@@ -109,6 +112,11 @@ impl Cluster {
         let server = Server::begin(&self.disks[at], self.options.clone(), config).await;
         self.network.listen(member.peer_urls[0].clone(), id, server.store.clone());
         self.servers[at] = Some(server);
+    }
+
+    fn dialer(&self, id: u64) -> Dialer {
+        let max = self.max_versions.get(&id).copied().unwrap_or(FormatVersion::NEWEST);
+        self.network.dialer(id).announcing(Build::default().with_max_version(max))
     }
 
     /// Has a member added, who does not come yet; gives its id.
@@ -133,11 +141,14 @@ impl Cluster {
 
     /// Gives a member that was added what the others have. May be cut off, and called again.
     pub(crate) async fn copy_to(&self, id: u64) {
+        self.try_copy_to(id).await.expect("the others give it all");
+    }
+
+    pub(crate) async fn try_copy_to(&self, id: u64) -> raft::Result<()> {
         let at = usize::try_from(id - 1).expect("small");
         let identity = Identity::new(self.origins[at].clone(), self.stores[at]);
         let disk = Arc::new(self.disks[at].clone());
-        let joining = raft::join(disk, self.options.clone(), &identity, self.network.dialer(id), 1000);
-        joining.await.expect("the others give it all");
+        raft::join(disk, self.options.clone(), &identity, self.dialer(id), 1000).await
     }
 
     /// Waits until a member knows that it needs a new store, for being too far behind or damaged, and ends it; the others are to
@@ -157,7 +168,7 @@ impl Cluster {
         let at = usize::try_from(id - 1).expect("small");
         let identity = Identity::new(self.origins[at].clone(), self.stores[at]);
         let disk: Arc<dyn engine::disk::Disk> = Arc::new(self.disks[at].clone());
-        raft::renew_damaged(&disk, &self.options, &identity, self.network.dialer(id), 1000, reason).await
+        raft::renew_damaged(&disk, &self.options, &identity, self.dialer(id), 1000, reason).await
     }
 
     /// Waits until exactly these decide, as each of them knows.

@@ -1,0 +1,161 @@
+//! Format versions: what may be written and sent while members run different releases.
+//!
+//! A FORMAT VERSION names a set of notes, peer messages and file formats. The CLUSTER VERSION is the one in use. It is replicated
+//! state, starts at 2, never falls, and is raised once every member allows a higher one (`raise`). Members exchange their ranges of
+//! versions in the hello, and reject a peer whose range does not overlap theirs (`tracker`).
+//!
+//! TO ADD A FORMAT: add a constant to [`FormatVersion`], make it [`FormatVersion::NEWEST`], and write or send the new bytes only if
+//! `shared.versions.allows(THAT)`; above this crate, [`crate::Store::allows`]. Readers need no check: a member that has not applied the
+//! raise yet may already receive the new bytes. `crate::golden` demands their golden lines.
+//!
+//! INVARIANTS
+//! * Before the entry that raises the cluster version is proposed, the directory of every member is marked with the new version. A
+//!   member that joins later marks its directory before it copies anything.
+//! * A binary opens no directory that is marked above its maximum. So no member is ever given an entry that it cannot decode.
+
+mod raise;
+mod tracker;
+
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+
+pub(crate) use raise::{keep, prepare, try_raise};
+pub(crate) use tracker::{Announcement, Versions};
+
+/// Bytes of a release name or a commit that are kept.
+const LABEL_BYTES_MAX: usize = 64;
+
+/// See the module's text.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(transparent)]
+pub struct FormatVersion(u32);
+
+impl FormatVersion {
+    /// The formats of release 1068678, which reports no version.
+    pub const V2: FormatVersion = FormatVersion(2);
+    /// Adds the cluster version to the log and to the stored state.
+    pub const V3: FormatVersion = FormatVersion(3);
+    /// The lowest version that this binary can run a cluster at.
+    pub const OLDEST: FormatVersion = FormatVersion::V2;
+    /// The highest.
+    pub const NEWEST: FormatVersion = FormatVersion::V3;
+
+    /// The version with this number, if this binary supports it.
+    #[must_use]
+    pub fn supported(number: u32) -> Option<FormatVersion> {
+        Some(FormatVersion(number)).filter(|version| (Self::OLDEST..=Self::NEWEST).contains(version))
+    }
+
+    /// Its number.
+    #[must_use]
+    pub const fn number(self) -> u32 {
+        self.0
+    }
+
+    /// Whether it is the version of a state that names none.
+    pub(crate) fn is_default(&self) -> bool {
+        *self == FormatVersion::default()
+    }
+
+    /// Rejects stored data, named by `what`, whose version is above this binary's.
+    ///
+    /// # Errors
+    /// [`crate::Error::Version`].
+    pub(crate) fn check_readable(number: u64, what: &str) -> crate::Result<()> {
+        let (oldest, newest) = (Self::OLDEST, Self::NEWEST);
+        if number <= newest.0.into() {
+            return Ok(());
+        }
+        Err(crate::Error::Version(format!(
+            "{what} has format version {number}, but this binary supports versions {oldest} to {newest}; use the release that \
+             wrote it, or a newer one. To downgrade, save a snapshot with that release (etcdctl snapshot save) and load it with \
+             `keelson import`"
+        )))
+    }
+}
+
+impl Default for FormatVersion {
+    fn default() -> Self {
+        FormatVersion::V2
+    }
+}
+
+impl fmt::Display for FormatVersion {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.fmt(f)
+    }
+}
+
+/// The binary that a member runs, and the highest cluster version that it allows.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Build {
+    newest_version: FormatVersion,
+    max_version: FormatVersion,
+    release: String,
+    commit: String,
+}
+
+impl Build {
+    /// This binary, without a hold. Of each label the first 64 printable ASCII characters are kept.
+    #[must_use]
+    pub fn new(release: &str, commit: &str) -> Build {
+        let newest = FormatVersion::NEWEST;
+        Build { newest_version: newest, max_version: newest, release: label(release), commit: label(commit) }
+    }
+
+    /// Holds the cluster version at `version` or below. The member then acts like a binary that supports no higher one.
+    #[must_use]
+    pub fn with_max_version(self, version: FormatVersion) -> Build {
+        Build { max_version: version.clamp(FormatVersion::OLDEST, FormatVersion::NEWEST), ..self }
+    }
+
+    /// Keelson's own version, such as `0.1.0`.
+    #[must_use]
+    pub fn release(&self) -> &str {
+        &self.release
+    }
+
+    /// The commit that it was built from.
+    #[must_use]
+    pub fn commit(&self) -> &str {
+        &self.commit
+    }
+
+    /// The highest format version that the binary supports.
+    #[must_use]
+    pub fn newest_version(&self) -> FormatVersion {
+        self.newest_version
+    }
+
+    /// The highest cluster version that the member allows: lower than [`Build::newest_version`] while it is held.
+    #[must_use]
+    pub fn max_version(&self) -> FormatVersion {
+        self.max_version
+    }
+}
+
+impl Default for Build {
+    fn default() -> Self {
+        Build::new(env!("CARGO_PKG_VERSION"), "unknown")
+    }
+}
+
+/// What one member knows of another's binary.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct MemberVersion {
+    /// The member's id.
+    pub id: u64,
+    /// Its name; empty until it has started.
+    pub name: String,
+    /// Whether it is this member, or connected to it now.
+    pub is_connected: bool,
+    /// What it reported last. `None` if it runs release 1068678, or has not connected since this member started.
+    pub build: Option<Build>,
+}
+
+/// Text that is safe in logs, metric labels and terminals.
+fn label(text: &str) -> String {
+    text.chars().filter(char::is_ascii_graphic).take(LABEL_BYTES_MAX).collect()
+}

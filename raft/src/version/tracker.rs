@@ -1,0 +1,147 @@
+//! The versions that one member knows: its own, the cluster's, and those that its peers have announced.
+
+use std::collections::BTreeMap;
+
+use engine::disk::Disk;
+use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
+use tokio::sync::watch;
+
+use super::{Build, FormatVersion, label};
+use crate::error::{Error, Result};
+use crate::identity::{self, Identity};
+
+/// What follows a hello and its response. Release 1068678 sends none and ignores it; later releases may append fields.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Announcement {
+    /// The lowest version that the member works with: the cluster version, as far as it has applied the log.
+    min_version: FormatVersion,
+    build: Build,
+}
+
+/// The lowest and the highest version of a peer.
+fn range(announced: Option<&Announcement>) -> (FormatVersion, FormatVersion) {
+    announced
+        .map_or((FormatVersion::V2, FormatVersion::V2), |peer| (peer.min_version, peer.build.max_version))
+}
+
+/// See the module's text.
+#[derive(Debug, Default)]
+pub(crate) struct Versions {
+    build: Build,
+    /// As applied.
+    cluster: watch::Sender<FormatVersion>,
+    /// From the last hello of each peer.
+    peers: Mutex<BTreeMap<u64, Option<Announcement>>>,
+}
+
+impl Versions {
+    /// Those of the member whose directory is `disk`.
+    ///
+    /// # Errors
+    /// [`Error::Version`] if the directory is marked above what `build` allows; [`Error::Storage`].
+    pub(crate) fn open(disk: &dyn Disk, build: &Build) -> Result<Versions> {
+        let versions = Versions { build: build.clone(), ..Versions::default() };
+        if let Some(identity) = Identity::load(disk)? {
+            versions.check_allowed(
+                identity.format_version(),
+                &format!("the data directory ({})", identity::FILE),
+            )?;
+        }
+        Ok(versions)
+    }
+
+    /// Whether the formats of `version` may be written and sent. Once true, it stays true.
+    pub(crate) fn allows(&self, version: FormatVersion) -> bool {
+        self.cluster() >= version
+    }
+
+    pub(crate) fn cluster(&self) -> FormatVersion {
+        *self.cluster.borrow()
+    }
+
+    pub(crate) fn subscribe(&self) -> watch::Receiver<FormatVersion> {
+        self.cluster.subscribe()
+    }
+
+    pub(crate) fn build(&self) -> &Build {
+        &self.build
+    }
+
+    /// Durably marks the directory with `version`, so that no binary with a lower maximum opens it again.
+    ///
+    /// # Errors
+    /// [`Error::Version`] if this member does not allow it; [`Error::Storage`].
+    pub(crate) fn mark(&self, disk: &dyn Disk, identity: &Identity, version: FormatVersion) -> Result<()> {
+        self.check_allowed(version, "the cluster")?;
+        identity.raise_format(disk, version)
+    }
+
+    /// Takes over the cluster version of an applied state. The directory is marked already, unless it is new or an old copy.
+    ///
+    /// # Errors
+    /// As [`Versions::mark`].
+    pub(crate) fn advance(&self, disk: &dyn Disk, identity: &Identity, version: FormatVersion) -> Result<()> {
+        if !self.allows(version) {
+            self.mark(disk, identity, version)?;
+            self.cluster.send_replace(version);
+        }
+        Ok(())
+    }
+
+    fn check_allowed(&self, version: FormatVersion, what: &str) -> Result<()> {
+        FormatVersion::check_readable(version.0.into(), what)?;
+        let max = self.build.max_version;
+        if version <= max {
+            return Ok(());
+        }
+        Err(Error::Version(format!(
+            "{what} has format version {version}, above --max-cluster-version={max}; a version cannot be lowered, so remove the \
+             flag or set it to {version}"
+        )))
+    }
+
+    pub(crate) fn announcement(&self) -> Announcement {
+        Announcement { min_version: self.cluster().max(FormatVersion::OLDEST), build: self.build.clone() }
+    }
+
+    /// Records what a peer has announced in its hello.
+    pub(crate) fn record(&self, member: u64, mut announced: Option<Announcement>) {
+        if let Some(Announcement { build, .. }) = &mut announced {
+            (build.release, build.commit) = (label(&build.release), label(&build.commit));
+        }
+        self.peers.lock().insert(member, announced);
+    }
+
+    /// What a peer runs, if it has announced it.
+    pub(crate) fn build_of(&self, member: u64) -> Option<Build> {
+        self.peers.lock().get(&member)?.as_ref().map(|announced| announced.build.clone())
+    }
+
+    /// Whether a peer's binary knows the request kinds of `version`, even if the member is held below it.
+    pub(crate) fn peer_knows(&self, member: u64, version: FormatVersion) -> bool {
+        self.build_of(member).is_some_and(|build| build.newest_version >= version)
+    }
+
+    /// As [`Versions::conflict`], but only if this member is the older one.
+    pub(crate) fn outdated(&self, me: u64, peer: u64) -> Option<String> {
+        let (needed, _) = range(self.peers.lock().get(&peer)?.as_ref());
+        self.conflict(me, peer).filter(|_| needed > self.build.max_version)
+    }
+
+    /// Why member `me`, which is this one, and a peer have no version in common; `None` if they have one, or have not met. The text is
+    /// logged on both sides.
+    pub(crate) fn conflict(&self, me: u64, peer: u64) -> Option<String> {
+        let theirs = range(self.peers.lock().get(&peer)?.as_ref());
+        let ours = range(Some(&self.announcement()));
+        let (older, max, needed) = match (ours, theirs) {
+            ((min, _), (_, max)) if max < min => (peer, max, min),
+            ((_, max), (min, _)) if max < min => (me, max, min),
+            _ => return None,
+        };
+        Some(format!(
+            "member {older:x} supports cluster versions up to {max}, but the cluster requires {needed}; upgrade that member, or \
+             remove its --max-cluster-version"
+        ))
+    }
+}

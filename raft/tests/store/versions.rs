@@ -1,0 +1,237 @@
+//! Members with different maximum versions: when the cluster version is raised, and what is rejected afterwards.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use engine::Engine;
+use engine::disk::MemoryDisk;
+use raft::request::MemberChange;
+use raft::{
+    Archive, Build, Dialer, Division, Error, FormatVersion, Identity, MemberRules, Store, StoreConfig,
+};
+
+use crate::harness::cluster::Cluster;
+use crate::harness::{Server, config, small};
+
+const V2: FormatVersion = FormatVersion::V2;
+const NEWEST: FormatVersion = FormatVersion::NEWEST;
+/// Longer than it takes to reconnect and raise the version, in virtual time.
+const RAISED_WITHIN: Duration = Duration::from_secs(1);
+
+/// Three members, of which `held` allow only version 2.
+async fn start(groups: u32, held: &[u64]) -> Cluster {
+    let boundaries = ["h", "p"].iter().take(groups as usize - 1).map(|key| (*key).to_owned()).collect();
+    let mut cluster = Cluster::divided(3, &Division { groups, boundaries });
+    cluster.rules = MemberRules { strict: false, ..MemberRules::default() };
+    cluster.max_versions = held.iter().map(|id| (*id, V2)).collect();
+    for id in 1..=3 {
+        cluster.open(id).await;
+    }
+    for id in 1..=3 {
+        cluster.joined(id).await;
+    }
+    cluster
+}
+
+async fn restart(cluster: &mut Cluster, id: u64, max: FormatVersion) {
+    cluster.kill(id).await;
+    cluster.max_versions.insert(id, max);
+    cluster.open(id).await;
+    cluster.joined(id).await;
+}
+
+fn disk(cluster: &Cluster, id: u64) -> &MemoryDisk {
+    &cluster.disks[usize::try_from(id - 1).expect("small")]
+}
+
+fn marked(disk: &MemoryDisk) -> FormatVersion {
+    Identity::load(disk).expect("readable").map_or(V2, |identity| identity.format_version())
+}
+
+/// Asserts that these members and their directories are at `version`, and are not raised beyond it.
+async fn settles_at(cluster: &Cluster, members: &[u64], version: FormatVersion, why: &str) {
+    for _ in 0..100 {
+        if members.iter().all(|id| cluster.store(*id).cluster_version() == version) {
+            break;
+        }
+        tokio::time::sleep(Duration::from_millis(100)).await;
+    }
+    if version == V2 {
+        tokio::time::sleep(RAISED_WITHIN).await;
+    }
+    for &id in members {
+        assert_eq!(cluster.store(id).cluster_version(), version, "member {id}: {why}");
+        assert_eq!(cluster.store(id).allows(NEWEST), version == NEWEST, "member {id}: {why}");
+        assert_eq!(marked(disk(cluster, id)), version, "directory of member {id}: {why}");
+    }
+}
+
+fn held() -> StoreConfig {
+    StoreConfig { dialer: Dialer::nobody().announcing(Build::default().with_max_version(V2)), ..config() }
+}
+
+/// Why a member that allows only version 2 does not open `disk`.
+async fn rejection(disk: &MemoryDisk) -> String {
+    let opened = Engine::open(Arc::new(disk.clone()), small()).expect("the engine opens");
+    Store::open(opened, held(), Arc::new(|| ()), |_, _| ()).await.expect_err("rejected").to_string()
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_cluster_version_is_the_lowest_maximum_of_all_members() {
+    for groups in [1, 3] {
+        let mut cluster = start(groups, &[1, 2, 3]).await;
+        // Forward, back, and forward again; one member at least is held throughout.
+        for (id, max) in [(1, NEWEST), (2, NEWEST), (1, V2), (3, NEWEST), (2, V2), (1, NEWEST)] {
+            restart(&mut cluster, id, max).await;
+            settles_at(&cluster, &[1, 2, 3], V2, "a member is held").await;
+            for key in ["a", "k", "z"] {
+                cluster.server(id).put(key, "v").await;
+            }
+        }
+        let listed = cluster.store(1).member_versions().into_iter();
+        let listed: Vec<_> = listed.map(|member| (member.id, member.build.unwrap().max_version())).collect();
+        assert_eq!(listed, [(1, NEWEST), (2, V2), (3, NEWEST)]);
+        restart(&mut cluster, 2, NEWEST).await;
+        settles_at(&cluster, &[1, 2, 3], NEWEST, "all allow it").await;
+        for key in ["a", "k", "z"] {
+            assert_eq!(cluster.server(2).get(key, 0).await.unwrap().version, 6);
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_member_that_is_down_blocks_the_raise_until_it_is_removed() {
+    let mut cluster = start(3, &[1]).await;
+    // It has announced the newest version, but may come back with any binary.
+    cluster.kill(3).await;
+    restart(&mut cluster, 1, NEWEST).await;
+    settles_at(&cluster, &[1, 2], V2, "member 3 is down").await;
+    assert!(!cluster.store(2).member_versions()[2].is_connected);
+    cluster.store(1).member_change(MemberChange::Remove(3)).await.unwrap();
+    settles_at(&cluster, &[1, 2], NEWEST, "it is removed").await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_learner_counts_before_and_after_it_starts() {
+    let mut cluster = start(1, &[1]).await;
+    let learner = cluster.add(true).await.unwrap();
+    restart(&mut cluster, 1, NEWEST).await;
+    settles_at(&cluster, &[1, 2, 3], V2, "the learner has not reported").await;
+    cluster.max_versions.insert(learner, V2);
+    cluster.join(learner).await;
+    settles_at(&cluster, &[1, 2, 3, learner], V2, "the learner is held").await;
+    restart(&mut cluster, learner, NEWEST).await;
+    settles_at(&cluster, &[1, 2, 3, learner], NEWEST, "all allow it").await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_older_member_cannot_join_a_raised_cluster() {
+    for groups in [1, 3] {
+        let mut cluster = start(groups, &[]).await;
+        settles_at(&cluster, &[1, 2, 3], NEWEST, "none is held").await;
+        let new = cluster.add(false).await.unwrap();
+        cluster.max_versions.insert(new, V2);
+        let error = cluster.try_copy_to(new).await.unwrap_err().to_string();
+        assert!(error.contains("member 4 supports cluster versions up to 2"), "{error}");
+        cluster.max_versions.clear();
+        cluster.copy_to(new).await;
+        assert_eq!(marked(disk(&cluster, new)), NEWEST, "the copy is marked before it is opened");
+        cluster.open(new).await;
+        assert_eq!(cluster.store(new).cluster_version(), NEWEST);
+        cluster.joined(new).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_old_copy_of_a_directory_needs_a_binary_that_allows_the_cluster_version() {
+    let mut cluster = start(1, &[3]).await;
+    cluster.kill(3).await;
+    let copy = cluster.disks[2].crash(1);
+    cluster.max_versions.clear();
+    cluster.open(3).await;
+    settles_at(&cluster, &[1, 2, 3], NEWEST, "all allow it").await;
+    cluster.kill(3).await;
+    cluster.disks[2] = copy;
+    cluster.max_versions.insert(3, V2);
+    cluster.open(3).await;
+    let revision = cluster.server(cluster.leader().await).put("k", "v").await;
+    settles_at(&cluster, &[3], V2, "the others reject it").await;
+    assert!(cluster.store(3).revision() < revision);
+    restart(&mut cluster, 3, NEWEST).await;
+    settles_at(&cluster, &[3], NEWEST, "it has caught up").await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_version_is_not_raised_until_every_directory_is_marked() {
+    let mut cluster = start(1, &[1]).await;
+    // Member 3 announces the newest version, and its IDENTITY cannot be replaced.
+    let unreadable = engine::disk::Disk::create(&cluster.disks[2], "IDENTITY");
+    drop(unreadable.unwrap());
+    restart(&mut cluster, 1, NEWEST).await;
+    cluster.leader().await;
+    tokio::time::sleep(RAISED_WITHIN).await;
+    assert!((1..=3).all(|id| cluster.store(id).cluster_version() == V2));
+    engine::disk::Disk::remove(&cluster.disks[2], "IDENTITY").unwrap();
+    // It was never marked, so it can still be rolled back, and its marked peers accept it.
+    restart(&mut cluster, 3, V2).await;
+    settles_at(&cluster, &[3], V2, "it is held").await;
+    cluster.server(3).put("k", "v").await;
+    restart(&mut cluster, 3, NEWEST).await;
+    settles_at(&cluster, &[1, 2, 3], NEWEST, "the raise is repeated").await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_forced_new_cluster_keeps_its_version_or_follows_the_survivor() {
+    for (held, want) in [(&[][..], NEWEST), (&[1], V2), (&[2], NEWEST)] {
+        let mut cluster = start(3, held).await;
+        tokio::time::sleep(Duration::from_secs(2)).await;
+        for id in 1..=3 {
+            cluster.kill(id).await;
+        }
+        cluster.forces_new_cluster = true;
+        cluster.open(1).await;
+        if held.is_empty() {
+            assert_eq!(cluster.store(1).cluster_version(), NEWEST, "it never falls");
+        }
+        cluster.joined(1).await;
+        settles_at(&cluster, &[1], want, &format!("held: {held:?}")).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_raised_directory_is_rejected_below_its_version_and_restores_to_version_2() {
+    let disk = MemoryDisk::new();
+    let server = Server::open_with(&disk, small(), held()).await;
+    server.put("k", "v").await;
+    server.store.flush().await.unwrap();
+    server.kill().await;
+    let state = Engine::open(Arc::new(disk.clone()), small()).unwrap().state.unwrap();
+    assert!(!String::from_utf8_lossy(&state).contains("cluster_version"), "version 2 has no such field");
+
+    let server = Server::open(&disk).await;
+    assert_eq!(server.store.cluster_version(), NEWEST, "a single member is raised before it serves");
+    server.kill().await;
+    let disk = disk.crash(1);
+    let error = rejection(&disk).await;
+    assert!(error.contains("(IDENTITY) has format version 3, above --max-cluster-version=2"), "{error}");
+
+    let server = Server::open(&disk).await;
+    server.store.flush().await.unwrap();
+    server.kill().await;
+    let archive = Archive::open(Arc::new(disk), small()).unwrap();
+    let restored = MemoryDisk::new();
+    archive.restore(2, (Arc::new(restored.clone()), small(), config().identity), &mut || ()).unwrap();
+    let server = Server::open_with(&restored, small(), held()).await;
+    assert_eq!((server.store.cluster_version(), marked(&restored)), (V2, V2));
+    assert!(server.get("k", 0).await.is_some());
+}
+
+#[test]
+fn a_directory_of_a_later_release_is_rejected_by_name() {
+    let disk = MemoryDisk::new();
+    let later = NEWEST.number() + 1;
+    raft::sealed_json::store(&disk, "IDENTITY", &serde_json::json!({"format": later})).unwrap();
+    let Err(Error::Version(error)) = Identity::load(&disk) else { panic!("it is rejected for its version") };
+    assert!(error.contains(&format!("(IDENTITY) has format version {later}")), "{error}");
+    assert!(error.contains("keelson import"), "{error}");
+}
