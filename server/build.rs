@@ -2,8 +2,11 @@
 //!
 //! protox parses, so nobody needs a `protoc`. `bytes` fields become `Bytes`: keys and values are not copied
 //! on their way in.
+//!
+//! Also records the commit that the binary reports.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
+use std::process::Command;
 
 use protox::prost::Message as _;
 use protox::prost_reflect::prost_types::FileDescriptorSet;
@@ -27,6 +30,7 @@ const PACKAGES: [&str; 6] = ["authpb", "etcdserverpb", "keelsonpb", "mvccpb", "v
 fn main() -> Result<(), Box<dyn std::error::Error>> {
     println!("cargo::rerun-if-changed=proto");
     let out = PathBuf::from(std::env::var("OUT_DIR")?);
+    std::fs::write(out.join("commit"), commit())?;
     let mut compiler = protox::Compiler::new(["proto"])?;
     compiler.include_imports(true).include_source_info(true).open_files(FILES)?;
     let descriptors = compiler.file_descriptor_set();
@@ -49,6 +53,35 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     }
     clients.compile_fds(descriptors)?;
     Ok(())
+}
+
+/// `KEELSON_BUILD_COMMIT` if set. Otherwise only release builds ask git: following it rebuilds the crate after every commit.
+fn commit() -> String {
+    println!("cargo::rerun-if-env-changed=KEELSON_BUILD_COMMIT");
+    if let Some(commit) = std::env::var("KEELSON_BUILD_COMMIT").ok().filter(|commit| !commit.is_empty()) {
+        return commit;
+    }
+    if std::env::var("OPT_LEVEL").as_deref() != Ok("3") {
+        return "dev".to_owned();
+    }
+    git_commit().unwrap_or_else(|| "unknown".to_owned())
+}
+
+fn git_commit() -> Option<String> {
+    let git = |args: &[&str]| {
+        let output = Command::new("git").args(args).output().ok().filter(|output| output.status.success())?;
+        Some(String::from_utf8(output.stdout).ok()?.trim().to_owned())
+    };
+    // An unpacked archive may lie inside an unrelated repository.
+    git(&["ls-files", "--error-unmatch", "build.rs"])?;
+    let branch = git(&["symbolic-ref", "--quiet", "HEAD"]);
+    for name in ["HEAD", "logs/HEAD"].into_iter().chain(branch.as_deref()) {
+        // Cargo would take a missing file for a change at every build.
+        if let Some(path) = git(&["rev-parse", "--git-path", name]).filter(|path| Path::new(path).exists()) {
+            println!("cargo::rerun-if-changed={path}");
+        }
+    }
+    git(&["rev-parse", "--short=12", "HEAD"])
 }
 
 /// What the program needs to know of messages while it runs.

@@ -29,6 +29,12 @@ fn main() -> ExitCode {
         Ok(guard) => guard,
         Err(error) => return refuse(&error),
     };
+    tracing::info!(
+        version = config::KEELSON_VERSION,
+        commit = config::KEELSON_COMMIT,
+        max_cluster_version = config.max_cluster_version.number(),
+        "starting keelson"
+    );
     for notice in &config.notices {
         notice.log();
     }

@@ -35,6 +35,7 @@ mod rows;
 mod snapshot;
 mod translate;
 mod unary;
+mod versions;
 mod watch;
 
 use std::pin::Pin;
@@ -54,6 +55,7 @@ use crate::pb::etcdserverpb::lease_server::LeaseServer;
 use crate::pb::etcdserverpb::maintenance_server::MaintenanceServer;
 use crate::pb::keelsonpb::backups_server::BackupsServer;
 use crate::pb::keelsonpb::groups_server::GroupsServer;
+use crate::pb::keelsonpb::versions_server::VersionsServer;
 use crate::pb::v3electionpb::election_server::ElectionServer;
 use crate::pb::v3lockpb::lock_server::LockServer;
 
@@ -71,6 +73,7 @@ pub(crate) use readers::Readers;
 use recipes::{ElectionApi, LockApi};
 pub(crate) use snapshot::StoredLease;
 pub(crate) use translate::{delete_range, pair, put, txn};
+use versions::VersionsApi;
 
 /// What gRPC adds to etcd's request limit, bytes.
 const MESSAGE_OVERHEAD: usize = 512 * 1024;
@@ -121,6 +124,7 @@ pub struct Services {
     pub(crate) lock: LockServer<LockApi>,
     pub(crate) election: ElectionServer<ElectionApi>,
     pub(crate) groups: GroupsServer<GroupsApi>,
+    pub(crate) versions: VersionsServer<VersionsApi>,
     pub(crate) backups: BackupsServer<BackupsApi>,
 }
 
@@ -146,6 +150,7 @@ impl Services {
             lock: service!(LockServer, LockApi),
             election: service!(ElectionServer, ElectionApi),
             groups: service!(GroupsServer, GroupsApi),
+            versions: service!(VersionsServer, VersionsApi),
             backups: service!(BackupsServer, BackupsApi),
             context,
             largest,

@@ -40,9 +40,10 @@ impl Need {
             | Method::ElectionObserve
             | Method::ElectionResign => Need::Store,
             // Whoever wants to change an alarm needs more; see there.
-            Method::ClusterMemberList | Method::MaintenanceStatus | Method::MaintenanceAlarm => {
-                Need::Somebody
-            }
+            Method::ClusterMemberList
+            | Method::VersionsVersionList
+            | Method::MaintenanceStatus
+            | Method::MaintenanceAlarm => Need::Somebody,
             _ => Need::Root,
         }
     }

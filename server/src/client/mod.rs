@@ -24,6 +24,7 @@ use rpc::etcdserverpb::maintenance_client::MaintenanceClient;
 use rpc::etcdserverpb::watch_client::WatchClient;
 use rpc::keelsonpb::backups_client::BackupsClient;
 use rpc::keelsonpb::groups_client::GroupsClient;
+use rpc::keelsonpb::versions_client::VersionsClient;
 
 /// Clients of the services.
 #[allow(missing_docs, unreachable_pub, clippy::all, reason = "generated")]
@@ -212,6 +213,12 @@ impl Client {
     #[must_use]
     pub fn groups(&self) -> GroupsClient<Connection> {
         GroupsClient::new(self.connection.clone())
+    }
+
+    /// The cluster version and the releases of members. etcd has no such service.
+    #[must_use]
+    pub fn versions(&self) -> VersionsClient<Connection> {
+        VersionsClient::new(self.connection.clone())
     }
 
     /// The files of the member that it is connected to. etcd has no such service.

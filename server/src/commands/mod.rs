@@ -25,6 +25,7 @@ mod progress;
 mod ranges;
 mod restore;
 mod table;
+mod versions;
 mod waiting;
 
 use std::ffi::OsString;
@@ -67,6 +68,7 @@ pub(crate) fn run(args: &[OsString]) -> Option<ExitCode> {
         "diff" => return Some(end(diff::run(&args[1..]))),
         "ranges" => return Some(end(ranges::run(&args[1..]))),
         "groups" => return Some(end(groups::run(&args[1..]))),
+        "versions" => return Some(end(versions::run(&args[1..]))),
         "check" => What::Check,
         "inspect" => What::Inspect,
         _ => return None,

@@ -27,6 +27,7 @@ pub const COMMANDS: &[(&str, &str)] = &[
     ("diff", "List the keys that changed between two revisions"),
     ("ranges", "Show or change which raft group owns which keys"),
     ("groups", "Show raft groups and their leaders, or change them"),
+    ("versions", "Show the cluster version and the release of each member"),
     ("check", "Check a data directory that is not in use for corruption"),
     ("inspect", "Show what a data directory that is not in use contains"),
 ];
@@ -37,10 +38,13 @@ pub const ETCD_VERSION: &str = "3.7.3";
 /// The release of Keelson.
 pub const KEELSON_VERSION: &str = env!("CARGO_PKG_VERSION");
 
+/// The commit that it was built from: `dev` in a development build, `unknown` without git.
+pub const KEELSON_COMMIT: &str = include_str!(concat!(env!("OUT_DIR"), "/commit"));
+
 /// The text of `--version`; the first line is what tools parse.
 pub(crate) fn version() -> String {
     format!(
-        "etcd Version: {ETCD_VERSION}\nKeelson Version: {KEELSON_VERSION}\nOS/Arch: {}/{}\n",
+        "etcd Version: {ETCD_VERSION}\nKeelson Version: {KEELSON_VERSION}\nOS/Arch: {}/{}\nKeelson Commit: {KEELSON_COMMIT}\n",
         std::env::consts::OS,
         std::env::consts::ARCH
     )

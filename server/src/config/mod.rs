@@ -48,7 +48,7 @@ pub(crate) use bootstrap::parse_members;
 pub use error::ConfigError;
 pub use flags::ClusterState;
 pub use gates::FeatureGates;
-pub use help::{COMMANDS, ETCD_VERSION, KEELSON_VERSION};
+pub use help::{COMMANDS, ETCD_VERSION, KEELSON_COMMIT, KEELSON_VERSION};
 pub use notice::Notice;
 pub use settings::{AutoCompaction, Config, InitialMember, MetricsDetail};
 pub use size::parse_size;

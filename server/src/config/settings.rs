@@ -144,6 +144,8 @@ pub struct Config {
     pub answer_memory_bytes: usize,
     /// Bytes of the log kept only for members that are away.
     pub kept_log_bytes: u64,
+    /// The highest cluster version that this member allows.
+    pub max_cluster_version: raft::FormatVersion,
     /// Raft groups that a new cluster begins with; 0: one, or as many as the cluster has.
     pub raft_groups: u32,
     /// Where the parts begin that they get in turn, in order.

@@ -7,7 +7,7 @@ use std::net::IpAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use raft::Division;
+use raft::{Division, FormatVersion};
 
 use super::addresses::{self, Source};
 use super::allowed::Allowed;
@@ -146,6 +146,7 @@ pub(crate) fn validate(
         log_tail_bytes: flags.own.log_tail_bytes.0,
         answer_memory_bytes: size(flags.own.answer_memory_bytes.0),
         kept_log_bytes: flags.own.kept_log_bytes.0,
+        max_cluster_version: max_cluster_version(flags.own.max_cluster_version.0, given)?,
         raft_groups: raft_groups(flags.own.raft_groups.0, given)?,
         raft_boundaries: raft_boundaries(flags.own.raft_boundaries.0),
         log_segment_bytes: segment_bytes(flags.own.log_segment_bytes.0, given)?,
@@ -455,6 +456,13 @@ fn raft_groups(value: u32, given: &[Given]) -> Result<u32, ConfigError> {
         return Err(broken_rule(given, "raft-groups", format!("--raft-groups must be at most {most}")));
     }
     Ok(value)
+}
+
+fn max_cluster_version(value: u32, given: &[Given]) -> Result<FormatVersion, ConfigError> {
+    let (oldest, newest) = (FormatVersion::OLDEST, FormatVersion::NEWEST);
+    let version = if value == 0 { Some(newest) } else { FormatVersion::supported(value) };
+    let rule = || format!("--max-cluster-version must be 0, or from {oldest} to {newest}");
+    version.ok_or_else(|| broken_rule(given, "max-cluster-version", rule()))
 }
 
 /// Where parts begin: as given, or such that with a few groups the resources with most writes lie in different ones.

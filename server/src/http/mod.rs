@@ -52,7 +52,8 @@ pub struct Pages {
 /// The paths of a client port, for those whom `access` allows.
 pub fn client_router(view: View, access: Arc<Access>, pages: Pages) -> Router {
     let variables = any(vars::answer).with_state(view.clone());
-    let mut router = router(view).route("/version", any(version::answer)).route("/debug/vars", variables);
+    let versions = any(version::answer).with_state(view.clone());
+    let mut router = router(view).route("/version", versions).route("/debug/vars", variables);
     if pages.has_gateway {
         router =
             router.route("/v3/{*path}", any(gateway::answer)).route("/v3beta/{*path}", any(gateway::answer));

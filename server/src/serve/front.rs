@@ -248,6 +248,7 @@ impl Front {
                 ("v3electionpb.Election", parts.services.election.clone().call(request))
             }
             "keelsonpb.Backups" => ("keelsonpb.Backups", parts.services.backups.clone().call(request)),
+            "keelsonpb.Versions" => ("keelsonpb.Versions", parts.services.versions.clone().call(request)),
             "keelsonpb.Groups" => ("keelsonpb.Groups", parts.services.groups.clone().call(request)),
             unknown => return refused(Refusal::UnknownService(unknown.to_owned())),
         };

@@ -6,14 +6,16 @@ use std::time::Duration;
 
 use engine::Options;
 use engine::log::LogOptions;
-use raft::{Dialer, MemberRules, Origin};
+use raft::{Build, Dialer, MemberRules, Origin};
 
 use super::slow::SlowLimits;
 use super::{ServeError, peers};
 use crate::auth::AuthSettings;
 use crate::auth::jwt::Jwt;
 use crate::clock;
-use crate::config::{AutoCompaction, Config, FeatureGates, ListenUrl, MetricsDetail};
+use crate::config::{
+    AutoCompaction, Config, FeatureGates, KEELSON_COMMIT, KEELSON_VERSION, ListenUrl, MetricsDetail,
+};
 use crate::http::Access;
 use crate::tls::{Tls, TlsSettings};
 use crate::traces::Traces;
@@ -185,7 +187,9 @@ impl Settings {
                 keepalive_min_time: config.grpc_keepalive_min_time,
             },
             bootstrap: bootstrap.map_err(|error| error.to_string()),
-            dialer: peers::dialer(peer_tls),
+            dialer: peers::dialer(peer_tls).announcing(
+                Build::new(KEELSON_VERSION, KEELSON_COMMIT).with_max_version(config.max_cluster_version),
+            ),
             member_rules: MemberRules {
                 strict: config.strict_reconfig_check,
                 learners_max: config.max_learners,

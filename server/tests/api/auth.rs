@@ -216,6 +216,7 @@ fn calls() -> Vec<(&'static str, Vec<u8>, Allowed, &'static str)> {
         "Groups/GroupLead", groups::GroupLeadRequest { group: 1, member: 0 }, NOBODY, "who leads what";
         "Groups/GroupAdd", groups::GroupAddRequest {}, NOBODY, "how many groups there are";
         "Backups/Checkpoint", groups::CheckpointRequest::default(), NOBODY, "all that there is";
+        "Versions/VersionList", groups::VersionListRequest {}, ANYBODY, "like the list of members";
     }
     let lease = |key, lease| pb::PutRequest { lease, ..put(key) };
     calls! {

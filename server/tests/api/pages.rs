@@ -9,7 +9,11 @@ use crate::common::{Connection, page, served};
 fn pages_answer_as_etcds() {
     served(async |running| {
         let (client, metrics, peer) = (running.client, running.metrics, running.peer);
-        let version = r#"{"etcdserver":"3.7.3","etcdcluster":"3.7.0","storage":"3.7.0"}"#;
+        let version = concat!(
+            r#"{"etcdserver":"3.7.3","etcdcluster":"3.7.0","storage":"3.7.0","keelson":""#,
+            env!("CARGO_PKG_VERSION"),
+            r#"","keelsoncommit":"unknown","keelsoncluster":"3"}"#
+        );
         let members = "[{\"id\":210,\"peerURLs\":[\"http://127.0.0.1:2380\"],\"name\":\"default\",\
                    \"clientURLs\":[\"http://127.0.0.1:2379\"]}]\n";
         let healthy = r#"{"health":"true","reason":""}"#;

@@ -20,3 +20,4 @@ mod releases;
 mod restore;
 mod secrets;
 mod tls;
+mod versions;

@@ -44,6 +44,10 @@ pub(crate) struct OwnFlags {
     /// that all other listed members are empty. Writes that it lacks are lost.
     #[arg(long, default_value = "")]
     pub(crate) auto_join_recover: String,
+    /// Hold the cluster version at this number or below, so that an upgrade can be rolled back; 0: raise it once all members support a
+    /// higher one.
+    #[arg(long, default_value = "0")]
+    pub(crate) max_cluster_version: Whole32,
     /// Raft groups that a new cluster begins with, each with a leader of its own; 0: one, or as many as the cluster has. Tried in
     /// simulation; not for the only copy of anything yet.
     #[arg(long, default_value = "0")]

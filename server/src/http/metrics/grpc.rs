@@ -111,6 +111,7 @@ methods! {
     GroupsGroupLead = "keelsonpb.Groups", "GroupLead", "unary";
     GroupsGroupAdd = "keelsonpb.Groups", "GroupAdd", "unary";
     BackupsCheckpoint = "keelsonpb.Backups", "Checkpoint", "bidi_stream";
+    VersionsVersionList = "keelsonpb.Versions", "VersionList", "unary";
 }
 
 impl Method {

@@ -17,6 +17,7 @@ pub mod grpc;
 mod peers;
 pub mod process;
 pub mod store;
+mod versions;
 
 use std::sync::{Arc, OnceLock};
 
@@ -35,6 +36,7 @@ use grpc::GrpcMetrics;
 use peers::PeerCollector;
 use process::ProcessCollector;
 use store::{Facts, StoreCollector};
+use versions::VersionCollector;
 
 /// Everything that this member counts itself.
 #[derive(Debug)]
@@ -211,6 +213,7 @@ impl Metrics {
         }
         register(&self.registry, &features);
         register(&self.registry, &EngineCollector::new(Arc::clone(store.engine())));
+        register(&self.registry, &VersionCollector::new(store.clone()));
         register(&self.registry, &PeerCollector::new(store.clone()));
         register(&self.registry, &StoreCollector::new(store, facts));
     }

@@ -1,0 +1,74 @@
+//! `keelson versions`: the cluster version, and the release that each member runs.
+
+use std::ffi::OsString;
+
+use clap::Parser;
+use serde_json::json;
+use server::client::Client;
+use server::pb::keelsonpb::{MemberVersion, VersionListRequest, VersionListResponse};
+
+use super::Failure;
+use super::flags::{StoreFlags, parse};
+use super::table::table;
+
+/// Shows the cluster version and each member's release, as the member that is asked knows them
+#[derive(Debug, Parser)]
+#[command(name = "keelson versions", bin_name = "keelson versions")]
+struct Flags {
+    /// Print one JSON object
+    #[arg(long)]
+    json: bool,
+    #[command(flatten)]
+    store: StoreFlags,
+}
+
+/// Runs the command with the words after it.
+pub(super) fn run(words: &[OsString]) -> Result<String, Failure> {
+    let flags: Flags = parse(words)?;
+    let VersionListResponse { cluster_version, members, .. } = super::block_on(list(&flags))??;
+    if flags.json {
+        let members: Vec<_> = members.iter().map(as_json).collect();
+        return Ok(format!("{}\n", json!({"cluster_version": cluster_version, "members": members})));
+    }
+    let head = ["MEMBER", "NAME", "CONNECTED", "VERSION", "COMMIT", "MAX CLUSTER VERSION"];
+    Ok(format!("Cluster version: {cluster_version}\n{}", table(head, members.iter().map(row))))
+}
+
+async fn list(flags: &Flags) -> Result<VersionListResponse, Failure> {
+    let client = Client::connect(&flags.store.store()).await?;
+    match client.versions().version_list(VersionListRequest {}).await {
+        Ok(response) => Ok(response.into_inner()),
+        Err(status) if status.code() == tonic::Code::Unimplemented => Err(Failure::failed(
+            &"the endpoint reports no versions: it is an etcd, or runs Keelson 1068678 or older; use an upgraded member",
+        )),
+        Err(status) => Err(Failure::failed(&status.message())),
+    }
+}
+
+fn row(member: &MemberVersion) -> [String; 6] {
+    let [version, commit, max] = match &member.build {
+        Some(build) => {
+            let (max, newest) = (build.max_cluster_version, build.newest_cluster_version);
+            let max = if max < newest { format!("{max} (held; supports {newest})") } else { max.to_string() };
+            [build.version.clone(), build.commit.clone(), max]
+        }
+        None => ["-", "-", "not reported"].map(str::to_owned),
+    };
+    let connected = if member.connected { "yes" } else { "no" }.to_owned();
+    let [name, version, commit] =
+        [&member.name, &version, &commit].map(|text| text.escape_debug().to_string());
+    [format!("{:x}", member.id), name, connected, version, commit, max]
+}
+
+fn as_json(member: &MemberVersion) -> serde_json::Value {
+    let build = member.build.as_ref();
+    json!({
+        "id": format!("{:x}", member.id),
+        "name": member.name,
+        "connected": member.connected,
+        "version": build.map(|build| &build.version),
+        "commit": build.map(|build| &build.commit),
+        "max_cluster_version": build.map(|build| build.max_cluster_version),
+        "newest_cluster_version": build.map(|build| build.newest_cluster_version),
+    })
+}

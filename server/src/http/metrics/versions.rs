@@ -1,0 +1,47 @@
+//! Keelson's own version, and the cluster version.
+
+use prometheus::core::{Collector, Desc};
+use prometheus::proto::{MetricFamily, MetricType};
+use raft::Store;
+
+use super::family::{Table, descriptions, families, ones};
+
+const CLUSTER: &str = "keelson_cluster_version";
+const TABLE: &Table = &[
+    (CLUSTER, MetricType::GAUGE, "The format version that the cluster uses."),
+    (
+        "keelson_max_cluster_version",
+        MetricType::GAUGE,
+        "The highest cluster version that this member allows.",
+    ),
+];
+const BUILD: (&str, MetricType, &str) =
+    ("keelson_build_info", MetricType::GAUGE, "Keelson's own version and commit. Always 1.");
+
+/// Reads the store on every scrape.
+#[derive(Clone)]
+pub(super) struct VersionCollector {
+    store: Store,
+    descriptions: Vec<Desc>,
+}
+
+impl VersionCollector {
+    pub(super) fn new(store: Store) -> Self {
+        VersionCollector { store, descriptions: [descriptions(TABLE), descriptions(&[BUILD])].concat() }
+    }
+}
+
+impl Collector for VersionCollector {
+    fn desc(&self) -> Vec<&Desc> {
+        self.descriptions.iter().collect()
+    }
+
+    fn collect(&self) -> Vec<MetricFamily> {
+        let build = self.store.build();
+        let version = |name| if name == CLUSTER { self.store.cluster_version() } else { build.max_version() };
+        let mut all = families(TABLE, |name| Some(version(name).number().into()));
+        let labels = [build.commit(), build.release()].map(str::to_owned);
+        all.push(ones(BUILD.0, BUILD.2, ["commit", "version"], std::iter::once(labels)));
+        all
+    }
+}

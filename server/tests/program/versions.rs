@@ -1,0 +1,54 @@
+//! `--max-cluster-version`, and every place that shows Keelson's own version.
+
+use serde_json::{Value, json};
+use server::config::{KEELSON_COMMIT, KEELSON_VERSION};
+
+use crate::common::page;
+use crate::common::program::{Running, keelson, member, port};
+
+#[tokio::test]
+async fn the_version_is_held_then_raised_and_shown_everywhere() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let client = port();
+    let (address, args) = (([127, 0, 0, 1], client).into(), member(dir.path(), client, port()));
+    let list = |more: &[&str]| {
+        let output = keelson(&["versions".to_owned(), format!("--endpoints={address}")]).args(more).output();
+        String::from_utf8(output.expect("it runs").stdout).expect("text")
+    };
+    for (flag, version, column) in [("2", 2, "2 (held; supports 3)"), ("0", 3, "3")] {
+        let (running, lines) = Running::ready(keelson(&args).env("KEELSON_MAX_CLUSTER_VERSION", flag));
+        let first: Value = serde_json::from_str(&lines.find("")).expect("JSON");
+        assert_eq!(
+            json!([first["msg"], first["version"], first["commit"], first["max_cluster_version"]]),
+            json!(["starting keelson", KEELSON_VERSION, KEELSON_COMMIT, version])
+        );
+        lines.find(&format!("\"cluster_version\":{version}"));
+
+        let shown: Value = serde_json::from_str(&page(address, "GET", "/version").await.text).expect("JSON");
+        assert_eq!(shown["etcdserver"], "3.7.3");
+        assert_eq!(shown["keelsoncluster"], version.to_string());
+        let metrics = page(address, "GET", "/metrics").await.text;
+        for line in [
+            format!("keelson_build_info{{commit=\"{KEELSON_COMMIT}\",version=\"{KEELSON_VERSION}\"}} 1"),
+            format!("keelson_cluster_version {version}"),
+            format!("keelson_max_cluster_version {version}"),
+        ] {
+            assert!(metrics.lines().any(|found| found == line), "{line}");
+        }
+        let table = list(&[]);
+        assert!(table.starts_with(&format!("Cluster version: {version}\n")), "{table}");
+        assert!(table.contains(KEELSON_COMMIT) && table.trim_end().ends_with(column), "{table}");
+        let listed: Value = serde_json::from_str(&list(&["--json"])).expect("JSON");
+        assert_eq!(listed["members"][0]["max_cluster_version"], version);
+        running.end("TERM");
+    }
+    for (flag, want) in [
+        ("2", "(IDENTITY) has format version 3, above --max-cluster-version=2"),
+        ("1", "--max-cluster-version must be 0, or from 2 to 3"),
+        ("4", "--max-cluster-version must be 0, or from 2 to 3"),
+    ] {
+        let output = keelson(&args).args(["--max-cluster-version", flag]).output().expect("it runs");
+        let said = String::from_utf8_lossy(&output.stderr);
+        assert!(!output.status.success() && said.contains(want), "{flag}: {said}");
+    }
+}
