@@ -1,0 +1,189 @@
+#!/usr/bin/env bash
+# Rolls three members from release 1068678 to this build and back under write load, and checks that no acknowledged write is lost.
+# Then rolls forward, raises the cluster version, and checks that the old binary can neither start on a directory nor join.
+#
+#   [OLD=path] [NEW=path] [PORT=15000] [RAFT_GROUPS="1 3"] scripts/upgrade/roll.sh
+#
+# Without OLD the release is built from git, and without NEW this checkout is. Uses 40 ports from PORT on, on 127.0.0.1.
+# Needs curl and jq. After a failure the data directories and logs are kept.
+set -euo pipefail
+export LC_ALL=C
+RELEASE=1068678
+PORT=${PORT:-15000} RAFT_GROUPS=${RAFT_GROUPS:-1 3}
+# Acknowledged writes between two steps, and the seconds that anything may take.
+WRITES=${WRITES:-30} PATIENCE=${PATIENCE:-120}
+ROOT=$(cd "$(dirname "$0")/../.." && pwd)
+TARGET=${CARGO_TARGET_DIR:-$ROOT/target}
+
+fail() { echo "FAILED: $*" >&2; exit 1; }
+for tool in curl jq; do command -v "$tool" >/dev/null || fail "$tool is not installed"; done
+if [ -z "${OLD:-}" ]; then
+  checkout=$TARGET/release-$RELEASE
+  git -C "$ROOT" cat-file -e "$RELEASE^{commit}" || fail "commit $RELEASE is not in this clone; fetch it, or set OLD"
+  mkdir -p "$checkout"
+  git -C "$ROOT" archive "$RELEASE" | tar -x -C "$checkout"
+  cargo build --locked --manifest-path "$checkout/Cargo.toml" --target-dir "$checkout/target" -p server
+  OLD=$checkout/target/debug/keelson
+fi
+if [ -z "${NEW:-}" ]; then
+  cargo build --locked --manifest-path "$ROOT/Cargo.toml" --target-dir "$TARGET" -p server
+  NEW=$TARGET/debug/keelson
+fi
+for binary in "$OLD" "$NEW"; do [ -x "$binary" ] || fail "$binary is not an executable"; done
+
+WORK=$(mktemp -d "${TMPDIR:-/tmp}/keelson-roll.XXXXXX")
+MEMBERS=() WRITERS=()
+finish() {
+  local status=$?
+  kill -KILL "${WRITERS[@]}" "${MEMBERS[@]}" 2>/dev/null || true
+  wait 2>/dev/null
+  if [ "$status" = 0 ]; then rm -rf "$WORK"; else echo "data and logs are in $WORK" >&2; fi
+}
+trap finish EXIT
+trap 'exit 130' INT TERM
+
+client() { echo "http://127.0.0.1:$((PORT + 10 * ($1 - 1)))"; }
+peer() { echo "http://127.0.0.1:$((PORT + 10 * ($1 - 1) + 1))"; }
+get() { curl -sf --noproxy '*' -m 10 "$(client "$1")$2"; }
+post() { curl -sf --noproxy '*' -m 10 "$(client "$1")/v3/$2" -d "$3"; }
+await() { # WHAT COMMAND...
+  local deadline=$((SECONDS + PATIENCE))
+  until "${@:2}" >/dev/null; do
+    [ "$SECONDS" -lt "$deadline" ] || fail "timed out waiting for $1"
+    sleep 0.2
+  done
+}
+
+start() { # MEMBER BINARY HOLD: the hold is a variable, which the old binary ignores; it would reject the flag
+  local cluster flags=(--raft-groups "$GROUP_COUNT" --raft-boundaries "h,p")
+  cluster="m1=$(peer 1),m2=$(peer 2),m3=$(peer 3)"
+  if [ "$1" = 4 ]; then cluster+=",m4=$(peer 4)" flags=(--initial-cluster-state existing); fi
+  KEELSON_MAX_CLUSTER_VERSION=$3 "$2" --name "m$1" --data-dir "$DIR/m$1" --initial-cluster "$cluster" \
+    --listen-client-urls "$(client "$1")" --advertise-client-urls "$(client "$1")" \
+    --listen-peer-urls "$(peer "$1")" --initial-advertise-peer-urls "$(peer "$1")" \
+    --strict-reconfig-check=false --memtable-bytes 1048576 --log-segment-bytes 1048576 "${flags[@]}" >>"$DIR/m$1.log" 2>&1 &
+  MEMBERS[$1]=$!
+}
+stop() { # MEMBER SIGNAL
+  kill "-$2" "${MEMBERS[$1]}"
+  wait "${MEMBERS[$1]}" 2>/dev/null || [ "$2" = KILL ] || fail "member $1 did not stop cleanly"
+  unset "MEMBERS[$1]"
+}
+ready() { await "member $1 to be ready" get "$1" /readyz; }
+
+# Keys and values are written directly in base64. The three prefixes lie in different raft groups.
+PREFIXES=(YTAv azAv ejAv)
+write() { # WRITER: puts, and transactions over two groups, through each member in turn; records what is acknowledged
+  local n=0 key other keys response padding
+  padding=$(printf 'dmFs%.0s' {1..1000})
+  while [ ! -e "$DIR/stop" ]; do
+    n=$((n + 1))
+    printf -v key '%s%d%07d' "${PREFIXES[n / 3 % 3]}" "$1" "$n"
+    keys=("$key")
+    if ((n % 4)); then
+      response=$(post $((n % 3 + 1)) kv/put "{\"key\":\"$key\",\"value\":\"$key$padding\"}") || continue
+    else
+      other=${PREFIXES[(n / 3 + 1) % 3]}${key:4}
+      keys+=("$other")
+      response=$(post $((n % 3 + 1)) kv/txn "{\"success\":[{\"requestPut\":{\"key\":\"$key\",\"value\":\"$key\"}},
+        {\"requestPut\":{\"key\":\"$other\",\"value\":\"$other\"}}]}") || continue
+    fi
+    [[ $response =~ \"revision\":\"([0-9]+)\" ]] || fail "a response without a revision: $response"
+    for key in "${keys[@]}"; do echo "$key $key ${BASH_REMATCH[1]}" >>"$DIR/acknowledged"; done
+  done
+}
+has_acknowledged() { [ "$(wc -l <"$DIR/acknowledged")" -ge "$1" ]; }
+progress() { await "writes to be acknowledged" has_acknowledged $(($(wc -l <"$DIR/acknowledged") + WRITES)); }
+
+read_all() { post "$1" kv/range '{"key":"AA==","range_end":"AA=="}' >"$DIR/range"; }
+verify() { # WHEN: every member has every acknowledged key, with its value and revision
+  local member
+  sort "$DIR/acknowledged" >"$DIR/expected"
+  for member in 1 2 3; do
+    await "a read from member $member" read_all "$member"
+    jq -r '.kvs[] | "\(.key) \(.value[:12]) \(.mod_revision)"' "$DIR/range" | sort | comm -23 "$DIR/expected" - >"$DIR/lost"
+    [ ! -s "$DIR/lost" ] || fail "$1: member $member lacks $(wc -l <"$DIR/lost") acknowledged writes; see $DIR/lost"
+  done
+  echo "  $1: $(wc -l <"$DIR/expected") acknowledged keys are on all members"
+}
+roll() { # BINARY HOLD: member 2 is killed, the others are stopped
+  local member
+  for member in 1 2 3; do
+    if [ "$member" = 2 ]; then stop "$member" KILL; else stop "$member" TERM; fi
+    progress
+    start "$member" "$1" "$2"
+    ready "$member"
+    progress
+  done
+}
+is_at() { get "$1" /version | jq -e --arg version "$2" '.keelsoncluster == $version'; }
+all_at() { for member in 1 2 3; do await "cluster version $1 on member $member" is_at "$member" "$1"; done; }
+
+add_learner() {
+  rm -rf "$DIR/m4"
+  LEARNER=$(post 1 cluster/member/add "{\"peerURLs\":[\"$(peer 4)\"],\"isLearner\":true}" | jq -r .member.ID) ||
+    fail "the learner was not added"
+}
+remove_learner() {
+  stop 4 TERM
+  post 1 cluster/member/remove "{\"ID\":\"$LEARNER\"}" >/dev/null || fail "the learner was not removed"
+}
+has_learned() { get 4 /metrics | grep -E '^etcd_debugging_mvcc_keys_total [1-9]'; }
+has_ended() { ! kill -0 "$1" 2>/dev/null; }
+identity_and_sizes() { cat "$1/IDENTITY"; find "$1" -type f ! -name LOCK -printf '%P %s %T@\n' | sort; }
+
+for GROUP_COUNT in $RAFT_GROUPS; do
+  echo "raft groups: $GROUP_COUNT"
+  DIR=$WORK/groups-$GROUP_COUNT
+  mkdir "$DIR"
+  : >"$DIR/acknowledged"
+  for member in 1 2 3; do start "$member" "$OLD" 2; done
+  for member in 1 2 3; do ready "$member"; done
+  for writer in 1 2; do write "$writer" & WRITERS+=($!); done
+  progress
+
+  roll "$NEW" 2
+  all_at 2
+  verify "upgraded, held at version 2"
+  add_learner
+  start 4 "$OLD" 2
+  await "an old learner to copy the store from new members" has_learned
+  "$NEW" versions --endpoints "$(client 1)" | sed 's/^/    /'
+  remove_learner
+  roll "$OLD" 2
+  verify "rolled back to $RELEASE"
+  if grep -E 'unknown kind|malformed' "$DIR"/m?.log; then fail "a member received a message that it cannot decode"; fi
+
+  roll "$NEW" 2
+  roll "$NEW" 0
+  newest=$("$NEW" versions --json --endpoints "$(client 1)" | jq '.members[0].newest_cluster_version')
+  all_at "$newest"
+  verify "raised to version $newest"
+
+  stop 3 TERM
+  before=$(identity_and_sizes "$DIR/m3")
+  start 3 "$OLD" 0
+  await "the old binary to exit" has_ended "${MEMBERS[3]}"
+  if wait "${MEMBERS[3]}"; then fail "the old binary exited without an error"; fi
+  tail -n 1 "$DIR/m3.log" | grep 'IDENTITY: written by another version' | sed 's/^/    /' ||
+    fail "the old binary did not reject the directory by name"
+  [ "$before" = "$(identity_and_sizes "$DIR/m3")" ] || fail "the old binary changed the directory"
+  start 3 "$NEW" 0
+  ready 3
+  add_learner
+  start 4 "$OLD" 0
+  await "an old learner to be rejected" grep 'supports cluster versions up to 2' "$DIR/m4.log"
+  grep -m 1 -o 'member [0-9a-f]* supports[^"]*' "$DIR/m4.log" | sed 's/^/    /'
+  stop 4 KILL
+  start 4 "$NEW" 0
+  await "the learner to join once it is upgraded" has_learned
+  remove_learner
+  progress
+
+  touch "$DIR/stop"
+  for writer in "${WRITERS[@]}"; do wait "$writer" || fail "a writer failed"; done
+  WRITERS=()
+  verify "rollback rejected"
+  for member in 1 2 3; do stop "$member" TERM; done
+done
+echo "passed"
