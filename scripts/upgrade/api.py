@@ -12,10 +12,11 @@ ending in its name. Names in compat/releases/RELEASE/api-changed.txt are left ou
 import re
 import subprocess
 import sys
+from collections.abc import Iterable, Iterator, Sequence
 from pathlib import Path
 
 import tree_sitter_rust
-from tree_sitter import Language, Parser
+from tree_sitter import Language, Node, Parser
 
 ROOT = Path(__file__).resolve().parents[2]
 LIBRARIES = ("engine", "client", "raft", "workqueue")
@@ -27,35 +28,39 @@ DERIVES = {
     "Deserialize": "serde::de::DeserializeOwned", "serde::Deserialize": "serde::de::DeserializeOwned",
 }
 
+RustPath = tuple[str, ...]
+# A name and the code that checks it.
+Check = tuple[str, str]
 
-def text(node):
+
+def text(node: Node | None) -> str:
     return " ".join(node.text.decode().split()) if node else ""
 
 
-def field(node, name):
+def field(node: Node, name: str) -> Node | None:
     return node.child_by_field_name(name)
 
 
-def children(node, *kinds):
+def children(node: Node | None, *kinds: str) -> list[Node]:
     return [child for child in node.named_children if child.type in kinds] if node else []
 
 
-def is_public(node):
+def is_public(node: Node) -> bool:
     return [text(it) for it in children(node, "visibility_modifier")] == ["pub"]
 
 
-def attributes(node):
+def attributes(node: Node) -> str:
     found = ""
     while (node := node.prev_named_sibling) and node.type in ("attribute_item", "line_comment"):
         found += text(node) if node.type == "attribute_item" else ""
     return found
 
 
-def is_shipped(node):
+def is_shipped(node: Node) -> bool:
     return not re.search(r"cfg\((any\()?test|doc\(hidden\)", attributes(node))
 
 
-def imports(node, prefix=()):
+def imports(node: Node, prefix: RustPath = ()) -> Iterator[tuple[str, RustPath]]:
     """The names that a `use` brings in, with their paths."""
     if node.type in ("use_list", "scoped_use_list"):
         prefix += tuple(filter(None, text(field(node, "path")).split("::")))
@@ -71,9 +76,13 @@ def imports(node, prefix=()):
 class Api:
     """Paths are tuples. A path is canonical if it names the module that defines the item."""
 
-    def __init__(self, release, crates):
+    def __init__(self, release: str, crates: Iterable[str]) -> None:
         self.release = release
-        self.items, self.uses, self.exports, self.impls, self.public = {}, {}, {}, [], {}
+        self.items: dict[RustPath, Node] = {}
+        self.uses: dict[RustPath, RustPath] = {}
+        self.exports: dict[RustPath, list[str]] = {}
+        self.impls: list[tuple[RustPath, Node]] = []
+        self.public: dict[RustPath, str] = {}
         for crate in dict.fromkeys((*LIBRARIES, *crates)):
             for directory in (f"keelson-{crate}", crate):
                 if root := self.parse(f"{directory}/src/lib.rs"):
@@ -83,11 +92,11 @@ class Api:
         for path, item in sorted(self.paths, key=lambda found: -len(found[0])):
             self.public[item] = "::".join(path)
 
-    def parse(self, path):
+    def parse(self, path: str) -> Node | None:
         shown = subprocess.run(["git", "-C", ROOT, "show", f"{self.release}:{path}"], capture_output=True, check=False)
         return PARSER.parse(shown.stdout).root_node if shown.returncode == 0 else None
 
-    def load(self, module, directory, body):
+    def load(self, module: RustPath, directory: str, body: Node) -> None:
         self.exports[module] = []
         for node in filter(is_shipped, body.named_children):
             name = text(field(node, "name"))
@@ -108,7 +117,7 @@ class Api:
                     sys.exit(f"{'::'.join(module)}: glob exports are not supported")
                 self.exports[module] += names
 
-    def resolve(self, module, path):
+    def resolve(self, module: RustPath, path: Sequence[str]) -> RustPath:
         """The canonical form of a path as written in a module; a path into another crate or the prelude stays."""
         first, *rest = path
         local = (*module, first)
@@ -122,14 +131,14 @@ class Api:
             base = local if local in self.exports else (first,)
         return self.resolve(base, rest) if rest and base in self.exports else (*base, *rest)
 
-    def exported(self, path, module):
+    def exported(self, path: RustPath, module: RustPath) -> Iterator[tuple[RustPath, RustPath]]:
         for name in self.exports[module]:
             item = self.resolve(module, (name,))
             yield (*path, name), item
             if item in self.exports and item not in self.items:
                 yield from self.exported((*path, name), item)
 
-    def render(self, module, node, this="", opaque=False):
+    def render(self, module: RustPath, node: Node | None, this: str = "", opaque: bool = False) -> str:
         """A type, bound or parameter list with public paths. With `opaque`, `impl Trait` becomes `_`."""
         if node is None:
             return ""
@@ -152,24 +161,24 @@ class Api:
             at = child.end_byte
         return " ".join((out + node.text[at - node.start_byte :]).decode().split())
 
-    def head(self, module, nodes, parameters, this=""):
+    def head(self, module: RustPath, nodes: Sequence[Node], parameters: str, this: str = "") -> str:
         """`fn _f<...>(parameters) where ...`, with the generics of all of `nodes`."""
         generics = [
             self.render(module, parameter, this).split(" = ")[0] if not field(parameter, "bounds") else self.render(module, parameter, this)
-            for node in nodes if field(node, "type_parameters") for parameter in field(node, "type_parameters").named_children
+            for node in nodes if (declared := field(node, "type_parameters")) for parameter in declared.named_children
         ]
         generics.sort(key=lambda parameter: not parameter.startswith("'"))
         bounds = [self.render(module, it, this) for node in nodes for clause in children(node, "where_clause") for it in clause.named_children]
         return f"fn _f{'<' + ', '.join(generics) + '>' if generics else ''}({parameters}){' where ' + ', '.join(bounds) if bounds else ''}"
 
-    def function(self, module, node, callee, owner=None, this=""):
+    def function(self, module: RustPath, node: Node, callee: str, owner: Node | None = None, this: str = "") -> str:
         types = []
         for parameter in children(field(node, "parameters"), "parameter", "self_parameter"):
             if parameter.type == "self_parameter":
                 types.append(text(parameter).removeprefix("mut ").replace("self", this))
             else:
                 types.append(self.render(module, field(parameter, "type"), this))
-        modifiers = text((children(node, "function_modifiers") or [None])[0]).split()
+        modifiers = text(next(iter(children(node, "function_modifiers")), None)).split()
         head = self.head(module, [owner, node] if owner else [node], ", ".join(f"a{n}: {it}" for n, it in enumerate(types)), this)
         call = f"{callee}({', '.join(f'a{n}' for n in range(len(types)))}){'.await' if 'async' in modifiers else ''}"
         returned = field(node, "return_type")
@@ -181,7 +190,7 @@ class Api:
                 return f"{' '.join([*modifiers, head])} {{ fn is(_: {bounds}) {{}} is({call}); }}"
         return f"{' '.join([*modifiers, head])} {{ let _: {result} = {call}; }}"
 
-    def fields(self, module, body, is_struct):
+    def fields(self, module: RustPath, body: Node | None, is_struct: bool) -> tuple[list[tuple[str, str]], bool]:
         """The public fields with their types, and whether users can list all fields."""
         if body is None:
             return [], True
@@ -193,7 +202,7 @@ class Api:
         visible = [(name, self.render(module, kind)) for name, kind, public in listed if public or not is_struct]
         return visible, len(visible) == len(listed) and "non_exhaustive" not in attributes(body.parent)
 
-    def data_type(self, item, node):
+    def data_type(self, item: RustPath, node: Node) -> Iterator[Check]:
         module, path, body = item[:-1], self.public[item], field(node, "body")
         parameters = field(node, "type_parameters")
         names = [text(field(it, "name")) for it in parameters.named_children] if parameters else []
@@ -225,7 +234,7 @@ class Api:
             bounds = " + ".join(DERIVES.get(name, name) for name in derived)
             yield f"{path} derives", f"fn _f() {{ fn is<T: {bounds}>() {{}} is::<{concrete}>(); }}"
 
-    def trait(self, item, node):
+    def trait(self, item: RustPath, node: Node) -> Iterator[Check]:
         module, path = item[:-1], self.public[item]
         methods = children(field(node, "body"), "function_signature_item", "function_item")
         required = [
@@ -241,9 +250,9 @@ class Api:
             name = text(field(it, "name"))
             yield f"{path}::{name}", self.function(module, it, f"{path}::{name}", node, f"(dyn {this} + 'static)")
 
-    def impl(self, module, node):
+    def impl(self, module: RustPath, node: Node) -> Iterator[Check]:
         kind = field(node, "type")
-        owner = self.resolve(module, text(field(kind, "type") if kind.type == "generic_type" else kind).split("::"))
+        owner = self.resolve(module, text(field(kind, "type") if kind and kind.type == "generic_type" else kind).split("::"))
         if owner not in self.public:
             return
         path, this = self.public[owner], self.render(module, kind)
@@ -264,9 +273,9 @@ class Api:
             else:
                 yield f"{path}::{name}", self.function(module, it, f"<{this}>::{name}", node, this)
 
-    def checks(self):
-        for path, _ in self.paths:
-            yield f"use {'::'.join(path)}", f"use {'::'.join(path)};"
+    def checks(self) -> Iterator[Check]:
+        for used, _ in self.paths:
+            yield f"use {'::'.join(used)}", f"use {'::'.join(used)};"
         for item, path in self.public.items():
             node, module = self.items.get(item), item[:-1]
             kind = node.type if node else None
@@ -285,7 +294,7 @@ class Api:
             yield from self.impl(module, node)
 
 
-def main():
+def main() -> None:
     if len(sys.argv) < 2:
         sys.exit(__doc__)
     release, crates = sys.argv[1], sys.argv[2:] or LIBRARIES

@@ -19,7 +19,9 @@ import tarfile
 import tempfile
 import time
 import zlib
+from collections.abc import Callable
 from pathlib import Path
+from typing import Any, Self
 
 ROOT = Path(__file__).resolve().parents[2]
 # The first release has one member, no users and no backups.
@@ -27,7 +29,7 @@ FIRST_RELEASE = "c6e6d92"
 DEADLINE_SECONDS = 120
 
 
-def wait_for(condition, what):
+def wait_for(condition: Callable[[], object], what: str) -> None:
     deadline = time.monotonic() + DEADLINE_SECONDS
     while not condition():
         if time.monotonic() > deadline:
@@ -38,23 +40,23 @@ def wait_for(condition, what):
 class Cluster:
     """Members m1, m2, ... in one directory. Peers use Unix sockets there, so the fixtures need no fixed ports."""
 
-    def __init__(self, binary, first_port, size):
+    def __init__(self, binary: str, first_port: int, size: int) -> None:
         self.temporary = tempfile.TemporaryDirectory()
         self.directory = Path(self.temporary.name)
         self.binary = binary
         self.ports = {f"m{n + 1}": first_port + n for n in range(size)}
         self.port = first_port
-        self.processes = []
-        self.login = []
+        self.processes: list[subprocess.Popen[bytes]] = []
+        self.login: list[str] = []
 
-    def __enter__(self):
+    def __enter__(self) -> Self:
         return self
 
-    def __exit__(self, *_):
+    def __exit__(self, *_: object) -> None:
         self.kill()
         self.temporary.cleanup()
 
-    def start(self, *flags):
+    def start(self, *flags: str) -> None:
         peers = ",".join(f"{name}=unix://{name}:2380" for name in self.ports)
         for name, port in self.ports.items():
             command = [
@@ -66,18 +68,18 @@ class Cluster:
             self.processes.append(subprocess.Popen(command, cwd=self.directory))
         wait_for(self.is_ready, "the members")
 
-    def is_ready(self):
+    def is_ready(self) -> bool:
         if any(process.poll() is not None for process in self.processes):
             sys.exit("a member has exited")
         return all(self.page("/readyz", port)[0] == 200 for port in self.ports.values())
 
-    def kill(self):
+    def kill(self) -> None:
         for process in self.processes:
             process.kill()
             process.wait()
         self.processes = []
 
-    def page(self, path, port=None):
+    def page(self, path: str, port: int | None = None) -> tuple[int | None, str]:
         connection = http.client.HTTPConnection("127.0.0.1", port or self.port, timeout=DEADLINE_SECONDS)
         try:
             connection.request("GET", path)
@@ -88,30 +90,30 @@ class Cluster:
         finally:
             connection.close()
 
-    def peer_status(self, path):
+    def peer_status(self, path: str) -> int:
         connection = http.client.HTTPConnection("localhost")
         with socket.socket(socket.AF_UNIX) as connection.sock:
             connection.sock.connect(str(self.directory / "m1:2380"))
             connection.request("GET", path)
             return connection.getresponse().status
 
-    def etcdctl(self, *words):
+    def etcdctl(self, *words: str) -> list[str]:
         return ["etcdctl", f"--endpoints=127.0.0.1:{self.port}", "--command-timeout=60s", "-w=json", *self.login, *words]
 
-    def run(self, *words, stdin=b"", check=True):
+    def run(self, *words: str, stdin: bytes = b"", check: bool = True) -> bytes:
         return subprocess.run(self.etcdctl(*words), input=stdin, stdout=subprocess.PIPE, check=check).stdout
 
-    def get(self, *words):
+    def get(self, *words: str) -> dict[str, Any]:
         return json.loads(self.run(*words))
 
-    def txn(self, *operations):
+    def txn(self, *operations: str) -> None:
         self.run("txn", stdin=("\n" + "\n".join(operations) + "\n\n\n").encode())
 
-    def revision(self):
+    def revision(self) -> int:
         return self.get("get", "none")["header"]["revision"]
 
-    def archive(self, target, *names):
-        def anonymous(entry):
+    def archive(self, target: Path, *names: str) -> None:
+        def anonymous(entry: tarfile.TarInfo) -> tarfile.TarInfo | None:
             entry.uid = entry.gid = entry.mtime = 0
             entry.uname = entry.gname = ""
             return entry if entry.isfile() or entry.isdir() or entry.islnk() else None
@@ -121,7 +123,7 @@ class Cluster:
                 archive.add(self.directory / name, name, filter=anonymous)
 
 
-def change_keys(cluster, tag):
+def change_keys(cluster: Cluster, tag: str) -> None:
     """Every kind of change, with inline values and values in the log. Three groups divide the keys at /g and /p."""
     lease, renewed, revoked = (f"{cluster.get('lease', 'grant', str(ttl))['ID']:x}" for ttl in (900000, 800000, 700000))
     cluster.txn(*(f"put /{part}/{tag}/{n} {tag}-{n}-{'x' * 30 * n}" for part in "ahq" for n in range(6)))
@@ -142,26 +144,26 @@ def change_keys(cluster, tag):
     cluster.run("del", "--range", f"/h/{tag}/2", f"/h/{tag}/5")
 
 
-def churn(cluster, tag, rounds):
+def churn(cluster: Cluster, tag: str, rounds: int) -> None:
     """Fills segments with values that the next round overwrites, and the memtable with their versions."""
     for n in range(rounds):
         cluster.txn(*(f"put /h/churn/{key} {f'{tag}{n}-{key}.' * 150}" for key in range(100)))
 
 
-def compact(cluster):
+def compact(cluster: Cluster) -> int:
     revision = cluster.revision()
     cluster.run("compaction", str(revision))
     return revision
 
 
-def raise_alarm(cluster):
+def raise_alarm(cluster: Cluster) -> None:
     cluster.kill()
     cluster.start("--quota-backend-bytes=1")
     cluster.run("put", "raises", "NOSPACE", check=False)
     wait_for(lambda: cluster.get("alarm", "list").get("alarms"), "the alarm")
 
 
-def add_users(cluster):
+def add_users(cluster: Cluster) -> None:
     for words in (
         "role add root", "role add reader", "role add writer",
         "role grant-permission reader --prefix read /a/", "role grant-permission reader read /z",
@@ -173,17 +175,17 @@ def add_users(cluster):
     cluster.login = ["--user=root:root-password"]
 
 
-def row(kv):
+def row(kv: dict[str, Any]) -> str:
     value = base64.b64decode(kv.get("value", ""))
     numbers = " ".join(f"{name}={kv.get(name, 0)}" for name in ("create_revision", "mod_revision", "version", "lease"))
     return f"{text(kv['key'])} {numbers} value={len(value)}:{zlib.crc32(value):08x}"
 
 
-def text(encoded):
+def text(encoded: str) -> str:
     return "".join(chr(byte) if 32 < byte < 127 else f"%{byte:02x}" for byte in base64.b64decode(encoded))
 
 
-def record(cluster, compacted):
+def record(cluster: Cluster, compacted: int) -> None:
     """Writes the lines that server/tests/program/releases/record.rs makes from the current server."""
     header = cluster.get("get", "none")["header"]
     lines = [f"identity cluster={header['cluster_id']} member={header['member_id']}"]
@@ -208,6 +210,7 @@ def record(cluster, compacted):
     lines += [f"key {it}" for it in rows]
     command = cluster.etcdctl("watch", "", "--prefix", f"--rev={max(compacted, 1)}")
     with subprocess.Popen(command, stdout=subprocess.PIPE) as watch:
+        assert watch.stdout is not None
         for response in watch.stdout:
             events = json.loads(response)["Events"]
             lines += [f"event {'delete' if event.get('type') else 'put'} {row(event['kv'])}" for event in events]
@@ -216,12 +219,12 @@ def record(cluster, compacted):
     (cluster.directory / "record.txt").write_text("\n".join(lines) + "\n")
 
 
-def source(release, path):
+def source(release: str, path: str) -> str:
     shown = subprocess.run(["git", "-C", ROOT, "show", f"{release}:{path}"], capture_output=True, text=True, check=False)
     return shown.stdout
 
 
-def commands(binary, words):
+def commands(binary: str, words: list[str]) -> set[str]:
     """The flags and subcommands that the help of `keelson WORDS` lists, and theirs."""
     shown = subprocess.run([binary, *words, "--help"], capture_output=True, text=True, check=True)
     help_text, name = shown.stdout + shown.stderr, " ".join(["keelson", *words])
@@ -235,7 +238,7 @@ def commands(binary, words):
     return lines
 
 
-def surface(release, cluster):
+def surface(release: str, cluster: Cluster) -> set[str]:
     """Candidates for subcommands and routes come from the release's source; its binary confirms them."""
     lines = commands(cluster.binary, [])
     for command in re.findall(r'^ {8}"(\w+)" => ', source(release, "server/src/commands/mod.rs"), re.MULTILINE):
@@ -251,14 +254,14 @@ def surface(release, cluster):
     return lines | metrics(cluster, "metric")
 
 
-def metrics(cluster, kind):
+def metrics(cluster: Cluster, kind: str) -> set[str]:
     pages = "".join(cluster.page("/metrics", port)[1] for port in cluster.ports.values())
     lines = {f"{kind} {name} {type_}" for name, type_ in re.findall(r"^# TYPE (\S+) (\S+)", pages, re.MULTILINE)}
     methods = re.findall(r'^grpc_server_started_total\{grpc_method="(\w+)",grpc_service="([\w.]+)"', pages, re.MULTILINE)
     return lines | {f"rpc /{service}/{method}" for method, service in methods}
 
 
-def first_release(release, binary, port, out):
+def first_release(release: str, binary: str, port: int, out: Path) -> set[str]:
     with Cluster(binary, port, 1) as cluster:
         cluster.start()
         change_keys(cluster, "compacted")
@@ -295,8 +298,8 @@ def first_release(release, binary, port, out):
     return lines
 
 
-def later_release(release, binary, port, out):
-    def fill(cluster, *flags):
+def later_release(release: str, binary: str, port: int, out: Path) -> set[str]:
+    def fill(cluster: Cluster, *flags: str) -> int:
         cluster.start("--memtable-bytes=65536", "--bcrypt-cost=4", "--enable-pprof", *flags)
         churn(cluster, "first", 10)
         change_keys(cluster, "compacted")
@@ -329,7 +332,7 @@ def later_release(release, binary, port, out):
     return lines
 
 
-def main():
+def main() -> None:
     if len(sys.argv) not in (3, 4):
         sys.exit(__doc__)
     release, binary, port = sys.argv[1], str(Path(sys.argv[2]).resolve()), int((sys.argv + ["15500"])[3])
