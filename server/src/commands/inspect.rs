@@ -34,7 +34,12 @@ fn for_people(inventory: &Inventory, identity: &Who) -> String {
     // Writing to a String cannot fail; as below.
     let _ = match identity {
         Ok(Some(who)) => {
-            writeln!(text, "member {:x} of cluster {:x}", who.origin.member_id, who.origin.cluster_id)
+            let (origin, version) = (&who.origin, who.format_version());
+            writeln!(
+                text,
+                "member {:x} of cluster {:x}, format version {version}",
+                origin.member_id, origin.cluster_id
+            )
         }
         Ok(None) => writeln!(text, "no IDENTITY: it is not told whose this is"),
         Err(reason) => writeln!(text, "damaged: {reason}"),
@@ -116,7 +121,9 @@ fn key(key: &Bytes) -> String {
 
 fn as_json(inventory: &Inventory, identity: &Who) -> String {
     let who = match identity {
-        Ok(Some(who)) => json!({"cluster_id": who.origin.cluster_id, "member_id": who.origin.member_id}),
+        Ok(Some(who)) => {
+            json!({"cluster_id": who.origin.cluster_id, "member_id": who.origin.member_id, "format_version": who.format_version().number()})
+        }
         Ok(None) => Value::Null,
         Err(reason) => json!({"damaged": reason}),
     };
@@ -222,7 +229,9 @@ mod tests {
         )));
         let text = for_people(&inventory, &who);
         assert!(
-            text.starts_with("member ab of cluster 1\nMANIFEST-00000003: tables hold revision 41"),
+            text.starts_with(
+                "member ab of cluster 1, format version 2\nMANIFEST-00000003: tables hold revision 41"
+            ),
             "{text}"
         );
         let value: Value = serde_json::from_str(&as_json(&inventory, &who)).unwrap();

@@ -149,6 +149,10 @@ fn stray(word: &str, before: &[given::Given]) -> ConfigError {
         None => {
             let commands = COMMANDS.iter().map(|(name, _)| *name).chain(["help", "--version"]);
             let hint = match argv::closest(commands, &word.to_lowercase()) {
+                _ if word == "version" => {
+                    "did you mean `keelson --version`? `keelson versions` lists the members' versions"
+                        .to_owned()
+                }
                 Some(command) => format!("did you mean `keelson {command}`?"),
                 None => "`keelson help` lists the commands".to_owned(),
             };

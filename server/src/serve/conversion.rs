@@ -15,13 +15,20 @@ use crate::flag::Flag;
 /// Converts the directory if it needs it. That runs on a thread of its own, so that probes and signals are served meanwhile.
 ///
 /// # Errors
-/// [`ServeError::DataDir`] with the cause and the state that the directory is left in; [`ServeError::Thread`].
+/// [`ServeError::DataDir`] with the cause and the state that the directory is left in; [`ServeError::Config`]; [`ServeError::Thread`].
 pub(super) async fn run(
     settings: &Settings,
     disk: &Arc<dyn Disk>,
     mut stop: Flag,
 ) -> Result<Outcome, ServeError> {
     let Some(stage) = format1::stage(&**disk) else { return Ok(Outcome::Current) };
+    // The store would reject this too, but only after the conversion, which cannot be undone.
+    if settings.raft_groups > 1 {
+        return Err(ServeError::Config(format!(
+            "the data directory has format 1 and one raft group, not --raft-groups={}; leave the flag out",
+            settings.raft_groups
+        )));
+    }
     let path = settings.data_dir.display().to_string();
     tracing::info!(
         data_dir = path,

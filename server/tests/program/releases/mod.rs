@@ -127,6 +127,15 @@ fn check_and_inspect_describe_a_directory_of_c6e6d92() {
 }
 
 #[test]
+fn a_rejected_start_does_not_convert() {
+    let fixture = Fixture::unpack("c6e6d92", "small");
+    let (succeeded, output) =
+        fixture.run(&format!("{} --raft-groups=3", flags(1, ([127, 0, 0, 1], port()).into())));
+    assert!(!succeeded && output.contains("leave the flag out"), "{output}");
+    assert!(fixture.run("check m1").1.starts_with("format 1"));
+}
+
+#[test]
 fn a_corrupt_directory_of_c6e6d92_is_reported_and_left_unchanged() {
     let fixture = Fixture::unpack("c6e6d92", "one-member");
     let files = || {
