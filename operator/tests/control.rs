@@ -18,12 +18,18 @@ use sim::{Cluster, Id};
 
 fn controller(cluster: &Cluster, may_force: bool) -> Controller {
     let world = cluster.clone();
-    let clock: Clock = Rc::new(move || world.with(|world| world.now()));
+    // The API server's times are whole seconds; a real clock is not.
+    let clock: Clock = Rc::new(move || world.with(|world| world.now()) + Duration::from_millis(600));
     let told = cluster.clone();
     let lines = Rc::new(move |line: &Value| told.with(|world| world.told.push(line.to_string())));
     let limits = Limits { max_unavailable: "50%".parse().expect("a share"), may_force, errors: 10 };
     let client = cluster.client();
-    let providers = Providers::default().and_webhook("cloud", cluster.provider());
+    let knows_no_machine = tower::service_fn(|_| async {
+        http::Response::builder().status(404).body(kube::client::Body::empty())
+    });
+    let providers = Providers::default()
+        .and_webhook("cloud", cluster.provider())
+        .and_webhook("elsewhere", kube::Client::new(knows_no_machine, "default"));
     let report = Report::new(Rc::clone(&clock), lines, "test");
     Controller::new(client, clock, limits, providers, report, Rc::new(Metrics::default()))
 }

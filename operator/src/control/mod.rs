@@ -27,7 +27,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use jiff::{SignedDuration, Timestamp, Unit};
+use jiff::{RoundMode, SignedDuration, Timestamp, TimestampRound, Unit};
 use kube::Client;
 use tokio::time::Instant;
 use workqueue::{Limits as QueueLimits, Queue};
@@ -290,9 +290,10 @@ impl Controller {
         }
     }
 
-    /// In whole seconds, as the API server keeps them.
+    /// Truncated to seconds, as the API server's times are: a pod created after a lock must not look older than the lock.
     fn now(&self) -> Timestamp {
-        (self.clock)().round(Unit::Second).expect("a second is a unit of time")
+        let seconds = TimestampRound::new().smallest(Unit::Second).mode(RoundMode::Floor);
+        (self.clock)().round(seconds).expect("a second is a unit of time")
     }
 }
 

@@ -120,8 +120,10 @@ impl Controller {
             _ => None,
         };
         let mut order = order(drain, &cluster, self.limits, now);
-        if lacks(&order).is_some() {
-            // The provider in the status may have been renamed since: the policy has the current name.
+        if lacks(&order).is_some()
+            || self.attempts.borrow().get(name).is_some_and(Attempts::has_provider_error)
+        {
+            // The provider in the status may have been renamed since, or be the wrong one: the policy has the current name.
             let status = drain.status.clone().map(|status| NodeDrainStatus { provider: None, ..status });
             let current = self::order(&NodeDrain { status, ..drain.clone() }, &cluster, self.limits, now);
             if current.machine_ends != MachineEnds::ByHand {

@@ -209,17 +209,30 @@ macro_rules! kept_whole {
             fn all(cluster: &mut Cluster) -> &mut Vec<Self> {
                 &mut cluster.$field
             }
-            fn wakes(&self, _: &Cluster) -> Vec<Key> {
-                let wakes: fn(&Self) -> Vec<Key> = $wakes;
-                wakes(self)
+            fn wakes(&self, cluster: &Cluster) -> Vec<Key> {
+                let wakes: fn(&Self, &Cluster) -> Vec<Key> = $wakes;
+                wakes(self, cluster)
             }
         }
     };
 }
 
-kept_whole!(NodePolicy, policies, |_| vec![Key::All]);
-kept_whole!(NodeMigration, migrations, |_| vec![Key::All]);
-kept_whole!(NodeDrain, drains, |drain| vec![Key::Drain(drain.name_any()), Key::All]);
+kept_whole!(NodePolicy, policies, |policy, cluster| {
+    on_edit(&policy.metadata, policy.status.as_ref().map(|status| status.observed_generation), cluster)
+});
+kept_whole!(NodeMigration, migrations, |migration, cluster| {
+    on_edit(&migration.metadata, migration.status.as_ref().map(|status| status.observed_generation), cluster)
+});
+kept_whole!(NodeDrain, drains, |drain, _| vec![Key::Drain(drain.name_any()), Key::All]);
+
+/// Running drains read the specs of policies and migrations, so an edit wakes them. A status update does not.
+fn on_edit(metadata: &ObjectMeta, observed_generation: Option<i64>, cluster: &Cluster) -> Vec<Key> {
+    let is_edited = metadata.generation != observed_generation;
+    let running = cluster.drains.iter().filter(|drain| {
+        is_edited && drain.status.as_ref().is_some_and(|status| status.progress.phase.is_running())
+    });
+    running.map(|drain| Key::Drain(drain.name_any())).chain([Key::All]).collect()
+}
 
 /// The copy.
 #[derive(Debug, Default)]

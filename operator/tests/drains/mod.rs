@@ -299,6 +299,52 @@ async fn a_provider_error_shows_in_the_status_and_stops_no_other_machine() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_drain_leaves_a_failing_provider_for_the_one_that_its_policy_names_now() {
+    let cluster = Cluster::new(8);
+    nodes(&cluster, 3);
+    policy(&cluster, json!({ "provider": "elsewhere" }));
+    request_drain(&cluster, "node-0");
+    expect(&cluster, false, 30, waits_for("node-0", "ProviderError")).await;
+    policy(&cluster, json!({ "provider": "cloud" }));
+    expect(&cluster, false, 200, is_in("node-0", "Done")).await;
+    assert_eq!(status(&cluster, "node-0")["provider"], "cloud");
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_edited_policy_applies_to_a_waiting_drain_at_once() {
+    let cluster = Cluster::new(8);
+    nodes(&cluster, 3);
+    policy(&cluster, json!({}));
+    request_drain(&cluster, "node-0");
+    let seconds = std::cell::Cell::new(0);
+    let is_terminating = |cluster: &Cluster| {
+        if seconds.replace(seconds.get() + 1) == 20 {
+            assert!(waits_for("node-0", "NoProvider")(cluster), "{}", summary(cluster));
+            let edit = json!({ "metadata": { "generation": 2 }, "spec": { "provider": "cloud" } });
+            patch(cluster, "nodepolicies", "web", edit);
+        }
+        is_in("node-0", "Terminating")(cluster)
+    };
+    expect(&cluster, false, 20 + 3, is_terminating).await;
+}
+
+/// A pod that returned in the second of the lock looked older than the lock, and was evicted again.
+#[tokio::test(start_paused = true)]
+async fn a_lock_is_not_dated_in_the_future() {
+    let cluster = Cluster::new(5);
+    nodes(&cluster, 3);
+    request_drain(&cluster, "node-0");
+    expect(&cluster, false, 10, is_in("node-0", "Drained")).await;
+    let json = |text: &str| serde_json::from_str::<Value>(text).expect("JSON");
+    let time = |value: &Value| value.as_str().expect("text").parse::<jiff::Timestamp>().expect("a time");
+    let node = get(&cluster, "nodes", "node-0");
+    let lock = json(node["metadata"]["annotations"][operator::drain::LOCK].as_str().expect("locked"));
+    let locked = cluster
+        .with(|world| world.told.iter().map(|line| json(line)).find(|line| line["phase"] == "Draining"));
+    assert!(time(&lock["since"]) <= time(&locked.expect("it is logged")["ts"]), "{lock}");
+}
+
+#[tokio::test(start_paused = true)]
 async fn whatever_waits_says_why_in_its_status_and_an_event() {
     let cluster = Cluster::new(9);
     nodes(&cluster, 4);
