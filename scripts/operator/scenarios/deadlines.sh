@@ -1,39 +1,28 @@
-# Drains that do not end in time, for scripts/operator-e2e.sh: one is undone, and finds a cordon of somebody else's as it was; the other
-# deletes what a disruption budget never lets go.
+# shellcheck shell=bash
+# Drains that do not finish in time. One is undone, and leaves someone else's cordon in place; the other deletes a pod that its PDB
+# never lets go.
 
-say "deadlines: a pod that does not end, and one that may not go"
-k delete nodemigration --all >/dev/null
-k create pdb store --selector=app=store --min-available=1 >/dev/null
-# Its eviction is accepted, and it never goes.
-k run lasting --image=none:1 --overrides='{"metadata":{"finalizers":["example.com/lasting"],"ownerReferences":[
-  {"apiVersion":"v1","kind":"ConfigMap","name":"kube-root-ca.crt","uid":"'"$(k get configmap kube-root-ca.crt -o 'jsonpath={.metadata.uid}')"'","controller":true}]}}' >/dev/null
-k wait --for=condition=Ready pod/lasting --timeout=60s >/dev/null
-on() { k get pods "$@" -o 'jsonpath={.items[0].spec.nodeName}'; }
-lasting=$(on --field-selector metadata.name=lasting)
-k cordon "$lasting" >/dev/null
-store=$(on -l app=store)
-drain_by() { # NAME NODE LATE
-  k apply -f - >/dev/null <<T
-apiVersion: ops.keelson.dev/v1alpha1
-kind: NodeDrain
-metadata: {name: $1}
-spec: {node: $2, keepMachine: true, causes: [{kind: Manual, by: test}], deadline: {after: 20s, late: $3, maxUndos: 1}}
-T
-}
-phase() { k get nodedrain "$1" -o 'jsonpath={.status.phase}'; }
-drain_by undone "$lasting" Undo
-wait_for "undone at the deadline" 60 Failed phase undone
-left() { k get node "$lasting" -o json | jq -c '[.spec.unschedulable, .metadata.annotations["ops.keelson.dev/drain"], ([.spec.taints[].key] | index("ops.keelson.dev/draining"))]'; }
-[ "$(left)" = "[true,null,null]" ] || finding "the node is not as it was found: $(left)"
-k patch pod lasting --type=merge -p '{"metadata":{"finalizers":null}}' >/dev/null
-k uncordon "$lasting" >/dev/null
-held=$(wc -l <"$DIR/short")
-drain_by forced "$store" Force
-wait_for "forced at the deadline" 60 Drained phase forced
-k delete pdb store >/dev/null
-sleep 2
-# Force is what does not keep to this one.
-sed -i "$((held + 1)),\$ {/ store has /d}" "$DIR/short"
-k delete nodedrain undone forced --timeout=60s >/dev/null || finding "drains do not end when they are deleted"
-cordoned() { k get nodes --no-headers | grep -c SchedulingDisabled || true; }
-wait_for "nodes cordoned in the end" 30 0 cordoned
+nodes 2
+deploy lasting 1 1 '.metadata.finalizers = ["example.com/lasting"]'
+deploy store 1 2 '.spec.terminationGracePeriodSeconds = 5'
+pdb store 1
+spare_node
+policy "budget: {maxUnavailable: 2}"
+
+k cordon deadlines-1 >/dev/null
+request_drain 1 "keepMachine: true, deadline: {after: 20s, late: Undo, maxUndos: 1}"
+expect "undone at the deadline" 60 Failed drain 1 .phase
+check "cordon, lock and taint" "[true,null,null]" \
+  "$(node 1 '[.spec.unschedulable, .metadata.annotations["ops.keelson.dev/drain"], ([.spec.taints[].key] | index("ops.keelson.dev/draining"))]')"
+k uncordon deadlines-1 >/dev/null
+check "PDB violations before force" "" "$(pdb_violations)"
+
+export BREAKS_PDB=1
+started=$SECONDS
+request_drain 2 "keepMachine: true, deadline: {after: 20s, late: Force, maxUndos: 1}"
+expect "forced at the deadline" 60 Drained drain 2 .phase
+[ $((SECONDS - started)) -ge 14 ] || finding "the pod was deleted earlier than its grace period requires"
+check "pods deleted" store "$(deletions '.objectRef.name | split("-")[0]' | sort -u)"
+kube k delete nodedrain deadlines-1 deadlines-2 --timeout=60s >/dev/null
+expect "cordoned after the drain is deleted" 30 false is_cordoned 2
+check "cordoned after the failed drain is deleted" false "$(is_cordoned 1)"

@@ -1,30 +1,39 @@
-# Memory and CPU time of both replicas while nothing happens, for scripts/operator-e2e.sh: at 100 nodes and 1000 pods, and no others.
-# A replica may use 60 MiB and 0.05 % of a core; only a release build is meant to.
+# shellcheck shell=bash
+# At 100 nodes and 2,000 pods each replica's peak RSS stays below 40 MB: while the pods are created, after a restart that lists them
+# all, and while ten nodes are replaced. An idle replica uses at most 0.05 % of a core. Only a release build is expected to pass.
 
-k delete nodemigrations,nodepolicies,nodedrains --all --timeout=120s >/dev/null || finding "what was over does not end when it is deleted"
-k scale deployment web store --replicas=0 >/dev/null
-pods() { k get pods --no-headers | wc -l; }
-wait_for "pods left" 120 0 pods
-k delete nodes --all >/dev/null
-nodes 100 idle 6.8.0-101 "pool: idle"
-k apply -f - >/dev/null <<T
-apiVersion: ops.keelson.dev/v1alpha1
-kind: NodePolicy
-metadata: {name: idle}
-spec: {nodes: {matchLabels: {pool: idle}}, expireAfter: 30d}
-T
-k scale deployment web --replicas=1000 >/dev/null
-wait_for "pods ready" 300 1000 ready web
-sleep 30
-ticks() { awk '{print $14 + $15}' "/proc/$1/stat"; }
-declare -A before
-for number in 0 1; do before[$number]=$(ticks "${REPLICAS[$number]}"); done
-sleep "$IDLE"
-for number in 0 1; do
-  pid=${REPLICAS[$number]}
-  memory=$(awk '/VmRSS/ {print int($2 / 1024)}' "/proc/$pid/status")
-  share=$(awk -v ticks=$(($(ticks "$pid") - before[$number])) -v seconds="$IDLE" -v hz="$(getconf CLK_TCK)" 'BEGIN {printf "%.3f", 100 * ticks / hz / seconds}')
-  say "replica $number$([ "$(leader)" = "$number" ] && echo ", which works"): $memory MiB, $share % of a core in $IDLE s"
-  [ "$memory" -le 60 ] || finding "replica $number uses $memory MiB"
-  awk -v share="$share" 'BEGIN {exit share > 0.05}' || finding "replica $number uses $share % of a core while nothing happens"
-done
+replica_pid() { cat "$DIR/replica-$1.pid"; }
+check_peak() { # WHEN
+  local number megabytes
+  for number in 0 1; do
+    megabytes=$(awk '$1 == "VmHWM:" {printf "%.1f", $2 * 1024 / 1e6}' "/proc/$(replica_pid $number)/status")
+    say "peak RSS of replica $number $1: $megabytes MB (replica $(leader) leads)"
+    check_at_most "peak RSS of replica $number $1, in MB" 39.9 "$megabytes"
+  done
+}
+
+nodes 100
+policy "provider: test, expireAfter: 30d, budget: {maxUnavailable: 10, maxPerZone: 10}, drain: {loadBalancerDelay: 1s}"
+deploy web 2000 any '.spec.containers[0].env = [range(20) | {name: "SETTING_\(.)", value: "a value of ordinary length"}]'
+pdb web 1800
+check_peak "after watching the pods start"
+
+stop_replicas
+start_replica 0
+start_replica 1
+expect "a replica leads" 60 yes has_leader
+for number in $(seq 10); do request_drain "$number"; done
+for number in $(seq 10); do expect "drain $number" 300 Done drain "$number" .phase; done
+expect "pods ready" 120 2000 get apis/apps/v1/namespaces/memory/deployments/web .status.readyReplicas
+check_peak "after a restart and ten drains"
+
+if [ "$IDLE" -gt 0 ]; then
+  sleep 30
+  before=("$(cpu_ms "$(replica_pid 0)")" "$(cpu_ms "$(replica_pid 1)")")
+  sleep "$IDLE"
+  for number in 0 1; do
+    used=$(($(cpu_ms "$(replica_pid $number)") - before[number]))
+    say "replica $number used $used ms of CPU in $IDLE idle seconds"
+    check_at_most "idle CPU of replica $number, in ms" $((IDLE / 2)) "$used"
+  done
+fi
