@@ -16,8 +16,8 @@ use tokio::time::{Instant, sleep, timeout};
 use super::Key;
 use super::store::{Kept, Store};
 
-/// Objects per page. A page is in memory untrimmed, so this sets the peak.
-const PAGE: u32 = 250;
+/// Objects per page. A page is in memory untrimmed, so this sets the peak: about 80 kB for each ordinary pod.
+const PAGE: u32 = 50;
 
 /// The API server ends a watch after this many seconds; the watcher drops a connection that is silent for slightly longer.
 const WATCH_SECONDS: u32 = 145;
