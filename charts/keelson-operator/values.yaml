@@ -1,6 +1,6 @@
 # Values of the keelson-operator chart. `helm install` checks them against values.schema.json.
 
-# One replica works; the others take over within 15 s when it dies.
+# One replica works; the others take over within 20 s when it dies.
 replicas: 2
 
 image:

@@ -29,11 +29,11 @@ pub(crate) struct Cli {
 pub(crate) enum Command {
     /// Says which nodes would be drained, when, and why not; changes nothing
     #[command(after_help = "\
-For each node: `now`, `next` (a budget has no room yet), a time (it is due then, and a window is open), `blocked` (its pods
-would never go) or `stays`. Then its pods, if something holds them:
+For each node: `now`, `next` (a budget has no room yet), a time (it is due then, and a window is open), `blocked` (a pod
+or an opt-out prevents the drain) or `stays`. Then its pods, if something holds them:
   waiting        others must be healthy first; it goes by itself
   stuck          others should be healthy, and don't get there
-  never          its PodDisruptionBudget lets none go, however healthy all are
+  never          its PodDisruptionBudget lets none go, however healthy all are; the node is drained last, on trial
   misconfigured  the budget can't be worked out, or there are two
   opt-out, unmanaged, emptyDir
                  the policy's `drain` says that such pods stay
@@ -72,8 +72,9 @@ Exits with 4 if something blocks drains.")]
     /// Empties a node by evictions, and says what holds it
     #[command(after_help = "\
 The node is cordoned and marked; then its pods are evicted, those of kube-system last, and it ends once they are gone. If a pod
-would never go, nothing is touched (exit code 4). What is not empty in time is undone: the node takes pods again. Budgets and
-windows of policies are not asked; `plan NODE` tells of them.
+is `misconfigured`, `opt-out`, `unmanaged` or `emptyDir`, nothing is touched (exit code 4). A PodDisruptionBudget that allows no
+eviction is tried for the policy's `drain.tryBlocked` (10m). What is not empty in time is undone: the node takes pods again. Budgets
+and windows of policies are not asked; `plan NODE` tells of them.
 
 Ended by ^C it leaves the node locked: call it again to go on, or `undrain` to give up.")]
     Drain {
