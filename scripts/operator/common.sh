@@ -52,6 +52,7 @@ stop_background() {
   while grep -qs '^State:[[:space:]]*[^Z[:space:]]' "/proc/$pid"/task/*/status; do sleep 0.05; done
 }
 
+replica_pid() { cat "$DIR/replica-$1.pid"; }
 start_replica() { # NUMBER
   background "replica-$1" env KUBECONFIG="$DIR/kubeconfig" "$OPERATOR" run --name "replica-$1" --config "$DIR/settings" \
     --listen "127.0.0.1:$((PORT + 5 + $1))"

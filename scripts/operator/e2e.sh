@@ -6,7 +6,7 @@
 # Two replicas run with the chart's service account and settings. Each scenario is a file in scenarios/ that says what it asserts:
 #   migration (--nodes, --kills), deadlines, preemptible (--preemptible), webhook, interruptions, notice, strict-pdb, returning-pod,
 #   force, stale-image, reboot, waiting, presets
-# All of these run by default. `memory` (--idle) runs only if named, and needs a release build. Exits 1 on any finding.
+# All of these run by default. `idle` (--idle) and `memory` run only if named, and need a release build. Exits 1 on any finding.
 # env: PEERS (default ~/.cache/keelson-peers) has the binaries in bin/, helm among them.
 #      SERVER is the store: a release build of keelson by default; etcd works too. OPERATOR (default target/debug/keelson-operator).
 #      PORT=24010 is the first of eight ports, APIPORT=24020 of four. KEEP=1 keeps logs and data.
@@ -50,6 +50,7 @@ DEFAULTS="{preemptible: {enabled: true}, providers: {test: $TEST_PROVIDER}}"
 stage "$PERMISSIVE" migration
 stage "$PERMISSIVE" preemptible "deadlines webhook strict-pdb returning-pod waiting" "force stale-image reboot"
 stage "$DEFAULTS" notice "interruptions presets"
+[ ${#SELECTED[@]} = 0 ] || stage "$PERMISSIVE" idle
 [ ${#SELECTED[@]} = 0 ] || stage "$PERMISSIVE" memory
 
 check_audit

@@ -1,8 +1,7 @@
 # shellcheck shell=bash
 # At 100 nodes and 2,000 pods each replica's peak RSS stays below 40 MB: while the pods are created, after a restart that lists them
-# all, and while ten nodes are replaced. An idle replica uses at most 0.05 % of a core. Only a release build is expected to pass.
+# all, and while ten nodes are replaced. Only a release build is expected to pass.
 
-replica_pid() { cat "$DIR/replica-$1.pid"; }
 check_peak() { # WHEN
   local number megabytes
   for number in 0 1; do
@@ -26,14 +25,3 @@ for number in $(seq 10); do request_drain "$number"; done
 for number in $(seq 10); do expect "drain $number" 300 Done drain "$number" .phase; done
 expect "pods ready" 120 2000 get apis/apps/v1/namespaces/memory/deployments/web .status.readyReplicas
 check_peak "after a restart and ten drains"
-
-if [ "$IDLE" -gt 0 ]; then
-  sleep 30
-  before=("$(cpu_ms "$(replica_pid 0)")" "$(cpu_ms "$(replica_pid 1)")")
-  sleep "$IDLE"
-  for number in 0 1; do
-    used=$(($(cpu_ms "$(replica_pid $number)") - before[number]))
-    say "replica $number used $used ms of CPU in $IDLE idle seconds"
-    check_at_most "idle CPU of replica $number, in ms" $((IDLE / 2)) "$used"
-  done
-fi
