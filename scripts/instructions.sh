@@ -9,7 +9,7 @@ set -euo pipefail
 . "$(dirname "$0")/lib.sh"
 cd "$ROOT"
 file=benches/instructions.txt
-counted=$(cargo bench --quiet --profile profiling -p benches --features instructions --bench instructions -- --output-format=json |
+counted=$(cargo bench --quiet -p benches --features instructions --bench instructions -- --output-format=json |
   jq -r '"\(.function_name).\(.id) \(.profiles[0].data.total.metrics.Ir.values.new)"')
 if [ "${1:-}" = --save ]; then
   { echo "# Instructions by scripts/instructions.sh, $(rustc --version)"; echo "$counted"; } >"$file"
@@ -17,9 +17,9 @@ if [ "${1:-}" = --save ]; then
 fi
 awk '
   FNR == NR { if ($1 != "#") before[$1] = $2; next }
-  !($1 in before) { printf "%-20s %12d  new\n", $1, $2; next }
+  !($1 in before) { printf "%-30s %12d  new\n", $1, $2; next }
   { change = ($2 / before[$1] - 1) * 100
     is_other = change > 2 || change < -2
     others += is_other
-    printf "%-20s %12d  %+6.2f %%%s\n", $1, $2, change, is_other ? "  changed" : "" }
+    printf "%-30s %12d  %+6.2f %%%s\n", $1, $2, change, is_other ? "  changed" : "" }
   END { exit others > 0 }' "$file" - <<<"$counted"

@@ -15,9 +15,12 @@ use gungraun::{library_benchmark, library_benchmark_group, main};
 
 #[path = "support/data.rs"]
 mod data;
+#[path = "support/member.rs"]
+mod member;
 #[path = "support/node.rs"]
 mod node;
 
+use member::Puts;
 use node::Node;
 
 /// Keys of the index that is read.
@@ -142,6 +145,16 @@ fn count(node: Node) -> Node {
     node
 }
 
+// 512 puts from the connection's bytes to the response's: HTTP/2, gRPC, evaluator, raft, log and index.
+#[library_benchmark]
+#[bench::sequential(args = (512, 1), setup = Puts::prepare)]
+#[bench::concurrent_64(args = (512, 64), setup = Puts::prepare)]
+fn server_put_512(mut puts: Puts) -> Puts {
+    puts.send();
+    puts
+}
+
 library_benchmark_group!(name = codec; benchmarks = encode, decode);
 library_benchmark_group!(name = engine_paths; benchmarks = put, get, scan_500, scan_50_old, count);
-main!(library_benchmark_groups = codec, engine_paths);
+library_benchmark_group!(name = server_paths; benchmarks = server_put_512);
+main!(library_benchmark_groups = codec, engine_paths, server_paths);
