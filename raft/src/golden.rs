@@ -10,71 +10,30 @@
 use std::collections::BTreeSet;
 
 use engine::log::GroupId;
-use serde::Serialize;
-use serde::de::{self, DeserializeOwned};
 use serde_json::Value;
 
-use crate::auth::{Access, AuthChange, Caller};
-use crate::disk_guard::DiskReport;
-use crate::error::{Error, Result};
-use crate::eval::{Ask, Write, WriteAnswer};
-use crate::group::StoredState;
-use crate::install::{Piece, Want};
-use crate::note::Note;
-use crate::request::{
+use crate::cluster::DiskReport;
+use crate::consensus::StoredState;
+use crate::leader::Reachability;
+use crate::local::Announcement;
+use crate::local::identity::Identity;
+use crate::state::Note;
+use crate::transfer::{Piece, Want};
+use crate::transport::kinds;
+use crate::types::auth::{Access, AuthChange, Caller};
+use crate::types::golden::{Codec, lines, parse_bytes};
+use crate::types::request::{
     AlarmKind, At, CompareResult, CompareTarget, LeaseStatus, MemberChange, RangeChange, SortOrder,
     SortTarget, TxnOp, TxnOpAnswer,
 };
-use crate::route::Reach;
-use crate::version::{Announcement, FormatVersion};
-use crate::{Identity, group, peer, wire};
-
-/// One for each format version.
-const FILES: &[&str] =
-    &[include_str!("../tests/golden/version-2.txt"), include_str!("../tests/golden/version-3.txt")];
+use crate::types::{Command, Error, FormatVersion, Response, Result, Write};
 
 /// The sources that define kinds of frames, each as `const NAME: u8`.
-const KIND_SOURCES: [&str; 3] =
-    [include_str!("wire.rs"), include_str!("group/wire.rs"), include_str!("peer/port.rs")];
-
-/// Gives the encoding of a value in JSON, and whether some bytes decode to that value.
-type Check = dyn Fn(&str, &[u8]) -> (Vec<u8>, bool);
-
-/// How one type is encoded and decoded.
-pub(crate) struct Codec {
-    name: &'static str,
-    /// Empty unless it is an enum.
-    variants: &'static [&'static str],
-    check: Box<Check>,
-}
-
-impl Codec {
-    pub(crate) fn new<T: Serialize + DeserializeOwned + 'static>(
-        name: &'static str,
-        encode: fn(T) -> Vec<u8>,
-        decode: fn(&[u8]) -> Option<T>,
-    ) -> Codec {
-        let check = move |json: &str, bytes: &[u8]| {
-            let value: T =
-                serde_json::from_str(json).unwrap_or_else(|error| panic!("{name} {json}: {error}"));
-            let as_json = |value: &T| serde_json::to_value(value).expect("plain data");
-            let decodes = decode(bytes).is_some_and(|decoded| as_json(&decoded) == as_json(&value));
-            (encode(value), decodes)
-        };
-        let mut variants: &[&str] = &[];
-        drop(T::deserialize(Variants(&mut variants)));
-        Codec { name, variants, check: Box::new(check) }
-    }
-
-    pub(crate) fn postcard<T: Serialize + DeserializeOwned + 'static>(name: &'static str) -> Codec {
-        Codec::new::<T>(name, |value| wire::encode(&value).into(), wire::decode)
-    }
-
-    fn json<T: Serialize + DeserializeOwned + 'static>(name: &'static str) -> Codec {
-        let encode = |value: T| serde_json::to_vec(&value).expect("plain data");
-        Codec::new::<T>(name, encode, |bytes| serde_json::from_slice(bytes).ok())
-    }
-}
+const KIND_SOURCES: [&str; 3] = [
+    include_str!("transport/kinds.rs"),
+    include_str!("consensus/wire.rs"),
+    include_str!("transport/port.rs"),
+];
 
 fn codecs() -> Vec<Codec> {
     let own = [
@@ -85,10 +44,10 @@ fn codecs() -> Vec<Codec> {
             |bytes| StoredState::open(Some(bytes)).ok(),
         ),
         Codec::json::<Identity>("Identity"),
-        Codec::postcard::<Ask>("ASK"),
-        Codec::postcard::<(Result<At<WriteAnswer>>, u64)>("ASK.response"),
-        Codec::postcard::<(GroupId, Ask)>("ASK_GROUP"),
-        Codec::postcard::<(Result<At<WriteAnswer>>, u64)>("ASK_GROUP.response"),
+        Codec::postcard::<Command>("ASK"),
+        Codec::postcard::<(Result<At<Response>>, u64)>("ASK.response"),
+        Codec::postcard::<(GroupId, Command)>("ASK_GROUP"),
+        Codec::postcard::<(Result<At<Response>>, u64)>("ASK_GROUP.response"),
         Codec::postcard::<u64>("CONFIRM"),
         Codec::postcard::<Result<(u64, u64)>>("CONFIRM.response"),
         Codec::postcard::<(i64, bool)>("TIME_TO_LIVE"),
@@ -96,7 +55,7 @@ fn codecs() -> Vec<Codec> {
         Codec::postcard::<Want>("IMAGE"),
         Codec::postcard::<Result<Piece>>("IMAGE.response"),
         Codec::postcard::<()>("REACH"),
-        Codec::postcard::<Reach>("REACH.response"),
+        Codec::postcard::<Reachability>("REACH.response"),
         Codec::postcard::<()>("DISK"),
         Codec::postcard::<DiskReport>("DISK.response"),
         Codec::postcard::<FormatVersion>("PREPARE_VERSION"),
@@ -118,14 +77,17 @@ fn codecs() -> Vec<Codec> {
         Codec::postcard::<TxnOp>("TxnOp"),
         Codec::postcard::<TxnOpAnswer>("TxnOpAnswer"),
         Codec::postcard::<Write>("Write"),
-        Codec::postcard::<WriteAnswer>("WriteAnswer"),
+        Codec::postcard::<Response>("WriteAnswer"),
         Codec::new::<String>(
             "Kind",
             |name| kinds().filter(|(known, _)| *known == name).map(|(_, kind)| kind).collect(),
             |bytes| kinds().find(|(_, kind)| [*kind] == bytes).map(|(name, _)| name.to_owned()),
         ),
     ];
-    own.into_iter().chain(group::golden::codecs()).chain(peer::golden::codecs()).collect()
+    own.into_iter()
+        .chain(crate::consensus::golden::codecs())
+        .chain(crate::transport::golden::codecs())
+        .collect()
 }
 
 /// Name and number of every kind of frame.
@@ -133,38 +95,12 @@ fn kinds() -> impl Iterator<Item = (&'static str, u8)> {
     KIND_SOURCES.iter().flat_map(|source| source.lines()).filter_map(|line| {
         let (name, number) = line.split_once("const ")?.1.strip_suffix(';')?.split_once(": u8 = ")?;
         let number = match number {
-            "FIRST_KIND" => wire::FIRST_KIND,
+            "FIRST_KIND" => kinds::FIRST_KIND,
             "u8::MAX" => u8::MAX,
             number => number.parse().expect("a kind is a literal"),
         };
         (name != "FIRST_KIND").then_some((name, number))
     })
-}
-
-/// Type, bytes and value of every line.
-fn lines() -> impl Iterator<Item = [&'static str; 3]> {
-    let lines = FILES.iter().flat_map(|file| file.lines());
-    lines.filter(|line| !line.is_empty() && !line.starts_with('#')).map(|line| {
-        let fields: Vec<&str> = line.splitn(3, ' ').collect();
-        fields.try_into().unwrap_or_else(|_| panic!("not three fields: {line}"))
-    })
-}
-
-/// The bytes of the first line of a type.
-pub(crate) fn bytes_of(name: &str) -> Vec<u8> {
-    let [_, bytes, json] = lines().find(|[known, ..]| *known == name).expect("the type has a line");
-    parse_bytes(bytes, json)
-}
-
-fn parse_bytes(field: &str, json: &str) -> Vec<u8> {
-    match field {
-        "=" => json.into(),
-        "-" | "?" => Vec::new(),
-        hex => {
-            let byte = |at| u8::from_str_radix(&hex[at..at + 2], 16).expect("hexadecimal");
-            (0..hex.len()).step_by(2).map(byte).collect()
-        }
-    }
 }
 
 /// What has no line among `lines`.
@@ -194,32 +130,6 @@ fn missing(lines: &[[&str; 3]]) -> Vec<String> {
     }
     needed.retain(|needed| !present.contains(needed));
     needed
-}
-
-/// Takes the names of an enum's variants from its derived `Deserialize`.
-struct Variants<'a>(&'a mut &'static [&'static str]);
-
-impl<'de> de::Deserializer<'de> for Variants<'_> {
-    type Error = de::value::Error;
-
-    fn deserialize_enum<V: de::Visitor<'de>>(
-        self,
-        _: &'static str,
-        variants: &'static [&'static str],
-        visitor: V,
-    ) -> std::result::Result<V::Value, Self::Error> {
-        *self.0 = variants;
-        self.deserialize_any(visitor)
-    }
-
-    fn deserialize_any<V: de::Visitor<'de>>(self, _: V) -> std::result::Result<V::Value, Self::Error> {
-        Err(de::Error::custom("there is no value"))
-    }
-
-    serde::forward_to_deserialize_any! {
-        bool i8 i16 i32 i64 u8 u16 u32 u64 f32 f64 char str string bytes byte_buf option unit unit_struct newtype_struct seq
-        tuple tuple_struct map struct identifier ignored_any
-    }
 }
 
 #[test]

@@ -10,28 +10,27 @@
 //! INVARIANT: to raft a suspended member is a crashed one, so no decision here can affect safety.
 
 use std::collections::BTreeSet;
-use std::sync::atomic::Ordering;
+use std::sync::Arc;
 use std::time::Duration;
 
+use engine::Engine;
 use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
-use crate::availability::Participation;
-use crate::eval::Ask;
-use crate::group::HOME;
-use crate::members;
-use crate::peer::Lane;
-use crate::route::Router;
-use crate::version::FormatVersion;
-use crate::{space, wire};
+use super::router::Router;
+use super::space::SpaceMonitor;
+use crate::consensus::GroupSet;
+use crate::replica::{AppliedState, Availability, Participation};
+use crate::transport::{Lane, Links, kinds};
+use crate::types::{FormatVersion, HOME, codec};
 
 /// Entries that a suspended member may lack and still be expected to fit into its reserve.
 const LAG_ENTRIES_MAX: u64 = 1000;
 /// Pause between two checks of a hand-over in progress.
 const PAUSE: Duration = Duration::from_millis(10);
 
-/// A member's response to [`wire::DISK`].
+/// A member's response to [`kinds::DISK`].
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct DiskReport {
     has_space: bool,
@@ -41,18 +40,6 @@ pub(crate) struct DiskReport {
     applied: u64,
     /// The voters of each group. A suspended member does not learn of changes otherwise.
     voters: BTreeSet<BTreeSet<u64>>,
-}
-
-impl DiskReport {
-    pub(crate) fn of(router: &Router) -> DiskReport {
-        DiskReport {
-            has_space: !router.shared.engine.is_short_of_space(),
-            has_leader: router.group.status().leader != 0,
-            is_withdrawn: router.shared.availability.participation().is_withdrawn(),
-            applied: router.shared.applied(),
-            voters: members::groups(router).iter().map(|group| group.configuration().voters).collect(),
-        }
-    }
 }
 
 /// Whether the cluster needs a member whose disk is full.
@@ -88,59 +75,71 @@ fn need(me: u64, own: &DiskReport, reports: &Reports) -> Need {
     }
 }
 
-/// Watches this member's disk until the store stops.
-pub(crate) async fn keep(router: Router, shard: usize) {
-    let election = Duration::from_millis(router.shared.config.election_ms);
-    let mut guard = Guard { router: &router, shard, election, unknown_since: None, newest: None };
-    tokio::select! {
-        biased;
-        () = router.shared.until_stopped() => {}
-        () = guard.run() => {}
-    }
+/// See the module's text.
+pub(crate) struct DiskGuard {
+    /// The election timeout.
+    pub(crate) election: Duration,
+    pub(crate) engine: Arc<Engine>,
+    pub(crate) applied: Arc<AppliedState>,
+    pub(crate) availability: Arc<Availability>,
+    pub(crate) groups: Arc<GroupSet>,
+    pub(crate) links: Arc<Links>,
+    pub(crate) router: Arc<Router>,
+    pub(crate) space: Arc<SpaceMonitor>,
 }
 
-struct Guard<'a> {
-    router: &'a Router,
-    shard: usize,
-    election: Duration,
+/// What a member remembers while its disk is full.
+#[derive(Default)]
+struct FullDisk {
     /// Since when every round has ended in [`Need::Unknown`].
     unknown_since: Option<Instant>,
     /// The report with the highest applied index since the disk became full.
     newest: Option<DiskReport>,
 }
 
-impl Guard<'_> {
-    async fn run(&mut self) {
-        let shared = &self.router.shared;
+impl DiskGuard {
+    /// Watches this member's disk for ever.
+    pub(crate) async fn run(&self) {
+        let mut full = FullDisk::default();
         loop {
-            let is_full = shared.engine.is_short_of_space();
+            let is_full = self.engine.is_short_of_space();
             if is_full {
-                self.decide().await;
+                self.decide(&mut full).await;
             } else {
-                (self.unknown_since, self.newest) = (None, None);
+                full = FullDisk::default();
                 self.take_part(Participation::Normal);
             }
-            if shared.availability.is_stalled(self.election) {
+            if self.availability.is_stalled(self.election) {
                 self.leave_stalled_disk().await;
             }
             let pause = if is_full { self.election / 2 } else { self.election };
             // Either is a reason to check again.
-            let _ = tokio::time::timeout(pause, shared.availability.space_changed.notified()).await;
+            let _ = tokio::time::timeout(pause, self.availability.space_changed.notified()).await;
+        }
+    }
+
+    pub(super) fn report(&self) -> DiskReport {
+        DiskReport {
+            has_space: !self.engine.is_short_of_space(),
+            has_leader: self.groups.home.status().leader != 0,
+            is_withdrawn: self.availability.participation().is_withdrawn(),
+            applied: self.applied.index(),
+            voters: self.groups.all().iter().map(|group| group.configuration().voters).collect(),
         }
     }
 
     /// One round of a member whose disk is full.
-    async fn decide(&mut self) {
-        let mut own = DiskReport::of(self.router);
-        if let Some(newest) = self.newest.as_ref().filter(|newest| newest.applied > own.applied) {
+    async fn decide(&self, full: &mut FullDisk) {
+        let mut own = self.report();
+        if let Some(newest) = full.newest.as_ref().filter(|newest| newest.applied > own.applied) {
             own.voters.clone_from(&newest.voters);
         }
         let reports = self.reports(&own).await;
-        let known = self.newest.take().into_iter().chain(reports.iter().map(|(_, report)| report.clone()));
-        self.newest = known.max_by_key(|report| report.applied);
-        let need = need(self.router.group.member(), &own, &reports);
-        let unknown_since = (need == Need::Unknown).then(|| self.unknown_since.unwrap_or_else(Instant::now));
-        self.unknown_since = unknown_since;
+        let known = full.newest.take().into_iter().chain(reports.iter().map(|(_, report)| report.clone()));
+        full.newest = known.max_by_key(|report| report.applied);
+        let need = need(self.groups.home.member(), &own, &reports);
+        let unknown_since = (need == Need::Unknown).then(|| full.unknown_since.unwrap_or_else(Instant::now));
+        full.unknown_since = unknown_since;
         match need {
             Need::No => {
                 let with_space = reports.iter().filter(|(_, report)| report.has_space);
@@ -150,30 +149,30 @@ impl Guard<'_> {
             Need::Unknown if unknown_since.is_some_and(|since| since.elapsed() < 2 * self.election) => {}
             Need::Unknown | Need::Yes => {
                 self.take_part(Participation::Required);
-                space::raise_alarm(self.router, self.shard).await;
+                self.space.raise_alarm().await;
             }
         }
     }
 
     async fn reports(&self, own: &DiskReport) -> Reports {
         let mut others: BTreeSet<u64> = own.voters.iter().flatten().copied().collect();
-        others.remove(&self.router.group.member());
+        others.remove(&self.groups.home.member());
         let request = |member: u64| async move {
-            if !self.router.shared.versions.peer_knows(member, FormatVersion::V3) {
+            if !self.links.us.versions.peer_knows(member, FormatVersion::V3) {
                 return None;
             }
-            let link = self.router.links.to(member, Lane::Control);
-            let response = tokio::time::timeout(self.election / 2, link.call(wire::DISK, Vec::new())).await;
-            Some((member, wire::decode(&response.ok()?.ok()?)?))
+            let link = self.links.to(member, Lane::Control);
+            let response = tokio::time::timeout(self.election / 2, link.call(kinds::DISK, Vec::new())).await;
+            Some((member, codec::decode(&response.ok()?.ok()?)?))
         };
         join_all(others.into_iter().map(request)).await.into_iter().flatten().collect()
     }
 
     /// Goes on replicating, or begins again.
     fn take_part(&self, participation: Participation) {
-        let availability = &self.router.shared.availability;
+        let availability = &self.availability;
         if availability.participation().is_withdrawn() {
-            members::groups(self.router).iter().for_each(|group| group.allow_campaigns(true));
+            self.groups.all().iter().for_each(|group| group.allow_campaigns(true));
             if participation == Participation::Normal {
                 tracing::info!("disk has free space again; resuming replication");
             } else {
@@ -185,44 +184,43 @@ impl Guard<'_> {
 
     /// Hands leadership to `successors`, and suspends replication once this member leads no group. The next round retries.
     async fn withdraw(&self, successors: &BTreeSet<u64>) {
-        let (router, shared) = (self.router, &self.router.shared);
-        if !shared.availability.participation().is_withdrawn() {
+        if !self.availability.participation().is_withdrawn() {
             tracing::error!(
                 "disk is full; suspending replication on this member until space is freed; the others continue"
             );
-            shared.availability.set_participation(Participation::Leaving);
+            self.availability.set_participation(Participation::Leaving);
         }
-        let groups = members::groups(router);
+        let groups = self.groups.all();
         for group in &groups {
             group.allow_campaigns(false);
             let successor = group.leads_in().and_then(|_| group.successor(|to| successors.contains(&to)));
             match successor {
                 // The evaluator finishes what is in flight. If it is gone, so is this leader.
-                Some(to) if group.id() == HOME => drop(router.asks.send((Ask::HandOver(to), None))),
+                Some(to) if group.id() == HOME => drop(self.router.transfer_leader(to)),
                 Some(to) => group.transfer_leader(to).await,
                 None => {}
             }
         }
-        if shared.availability.participation() == Participation::Suspended {
+        if self.availability.participation() == Participation::Suspended {
             return;
         }
         let leads = || groups.iter().any(|group| group.leads_in().is_some());
         let finished = async {
-            space::withdraw_alarm(router, self.shard).await;
-            while leads() || shared.waiting.load(Ordering::Relaxed) > 0 {
+            self.space.withdraw_alarm().await;
+            while leads() || self.router.waiting() > 0 {
                 tokio::time::sleep(PAUSE).await;
             }
         };
         // Requests that take longer time out.
         let _ = tokio::time::timeout(self.election, finished).await;
         if !leads() {
-            shared.availability.set_participation(Participation::Suspended);
+            self.availability.set_participation(Participation::Suspended);
         }
     }
 
     /// Hands over each group at once: what is in flight cannot finish here.
     async fn leave_stalled_disk(&self) {
-        for group in members::groups(self.router).iter().filter(|group| group.leads_in().is_some()) {
+        for group in self.groups.all().iter().filter(|group| group.leads_in().is_some()) {
             if let Some(to) = group.successor(|_| true) {
                 tracing::warn!(
                     group = group.id(),

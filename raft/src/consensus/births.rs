@@ -10,11 +10,12 @@ use std::sync::Arc;
 use engine::log::GroupId;
 use tokio::sync::{mpsc, oneshot};
 
-use super::committed::Committed;
-use super::handle::{Group, Opening};
+use super::group::{Group, Starter, with_seed};
 use super::log_store::LogStore;
-use super::machine::Machine;
-use super::other_log::OtherLog;
+use super::machine::{Committed, Machine, OtherLog};
+use super::memberships::Memberships;
+use crate::replica::{GroupProgress, OtherGroups};
+use crate::state::Place;
 
 /// A group whose raft has not started.
 pub(super) struct Prepared {
@@ -28,30 +29,38 @@ type Birth = (Prepared, oneshot::Sender<io::Result<()>>);
 
 /// Where groups are asked for. The task ends with it.
 pub(super) struct Births {
-    opening: Opening,
+    other_groups: Arc<OtherGroups>,
+    memberships: Arc<Memberships>,
     /// The home group's.
     store: LogStore,
     /// `None` once the replay is over.
     deferred: Option<Vec<Prepared>>,
-    starter: mpsc::UnboundedSender<Birth>,
+    requests: mpsc::UnboundedSender<Birth>,
 }
 
 impl Births {
     /// Opens groups on the log of `store`; each one that starts after the replay is given away by `born`.
     pub(super) fn start(
-        opening: Opening,
+        starter: Starter,
+        memberships: Arc<Memberships>,
         store: LogStore,
         born: mpsc::UnboundedSender<(GroupId, Group)>,
     ) -> Births {
-        let (starter, mut asked) = mpsc::unbounded_channel::<Birth>();
-        let births = Births { opening: opening.clone(), store, deferred: Some(Vec::new()), starter };
+        let (requests, mut asked) = mpsc::unbounded_channel::<Birth>();
+        let births = Births {
+            other_groups: Arc::clone(&starter.other_groups),
+            memberships,
+            store,
+            deferred: Some(Vec::new()),
+            requests,
+        };
         tokio::spawn(async move {
             while let Some((prepared, started)) = asked.recv().await {
                 let id = prepared.id;
-                let seed = opening.shared.config.seed ^ u64::from(id);
-                let group = Group::with_seed(seed, Group::start(&opening, prepared)).await;
+                let seed = starter.config.seed ^ u64::from(id);
+                let group = with_seed(seed, starter.start(prepared)).await;
                 let result = group.map(|group| {
-                    tracing::info!(group = id, "a raft group begins");
+                    tracing::info!(group = id, "starting raft group");
                     // Whoever is gone needs no groups.
                     let _ = born.send((id, group));
                 });
@@ -61,21 +70,27 @@ impl Births {
         births
     }
 
-    /// Opens a group that is in `Shared::others`; gives what the home group applies from.
-    pub(super) async fn open(&mut self, id: GroupId) -> io::Result<OtherLog> {
-        let shared = &self.opening.shared;
-        let other = shared.others.get(id).expect("it was added");
-        let store = self.store.of(id, Arc::clone(&other));
-        let machine = Committed::new(Arc::clone(shared), Arc::clone(&other));
-        let log = OtherLog::new(store.view(), other, machine.snapshots().clone());
+    /// Adds a group that has only just been created, and opens it.
+    pub(super) async fn create(&mut self, id: GroupId) -> io::Result<OtherLog> {
+        let progress = Arc::new(GroupProgress::new(Place::default(), 0, 0));
+        self.other_groups.progress.add(id, Arc::clone(&progress));
+        self.open(id, progress).await
+    }
+
+    /// Opens a group; returns its log, for the home group to apply from.
+    pub(super) async fn open(&mut self, id: GroupId, progress: Arc<GroupProgress>) -> io::Result<OtherLog> {
+        let store = self.store.of(id, Arc::clone(&progress));
+        let machine =
+            Committed::new(Arc::clone(&self.other_groups), Arc::clone(&progress), self.memberships.get(id));
+        let log = OtherLog::new(store.view(), progress, machine.snapshots().clone());
         let prepared = Prepared { id, store, machine: Machine::Other(machine) };
         if let Some(deferred) = &mut self.deferred {
             deferred.push(prepared);
             return Ok(log);
         }
-        let ended = || io::Error::other("the store has ended");
+        let ended = || io::Error::other("store is closed");
         let (started, result) = oneshot::channel();
-        self.starter.send((prepared, started)).map_err(|_| ended())?;
+        self.requests.send((prepared, started)).map_err(|_| ended())?;
         result.await.map_err(|_| ended())?.map(|()| log)
     }
 

@@ -10,11 +10,10 @@ use std::time::Duration;
 
 use tokio::sync::{mpsc, oneshot};
 
-use crate::error::{Error, Result};
-use crate::group::Group;
-use crate::peer::{Lane, Links};
-use crate::shared::Shared;
-use crate::wire;
+use super::group::Group;
+use crate::replica::{AppliedState, Leadership};
+use crate::transport::{Lane, Links, kinds};
+use crate::types::{Error, Result, codec};
 
 /// Confirmations given in one round at most.
 const WAITING_MAX: usize = 4096;
@@ -26,21 +25,34 @@ pub(crate) type Confirmation = oneshot::Receiver<u64>;
 
 /// Where confirmations are asked for. Cheap to clone.
 #[derive(Debug, Clone)]
-pub(crate) struct Confirmer(mpsc::UnboundedSender<oneshot::Sender<u64>>);
+pub(crate) struct Confirmer {
+    requests: mpsc::UnboundedSender<oneshot::Sender<u64>>,
+    leadership: Arc<Leadership>,
+}
 
 impl Confirmer {
     /// A confirmer, with its task in the runtime of the calling task.
-    pub(crate) fn new(shared: Arc<Shared>, group: Group, links: Arc<Links>) -> Confirmer {
-        let (asking, waiting) = mpsc::unbounded_channel();
-        tokio::spawn(Rounds { shared, group, links }.run(waiting));
-        Confirmer(asking)
+    pub(crate) fn new(
+        applied: Arc<AppliedState>,
+        leadership: Arc<Leadership>,
+        group: Arc<Group>,
+        links: Arc<Links>,
+    ) -> Confirmer {
+        let (requests, waiting) = mpsc::unbounded_channel();
+        tokio::spawn(Rounds { applied, group, links }.run(waiting));
+        Confirmer { requests, leadership }
+    }
+
+    /// Whether a read needs a confirmation: not on a leader that is the only voter.
+    pub(crate) fn is_needed(&self) -> bool {
+        !self.leadership.leads_alone()
     }
 
     /// Asks for a confirmation.
     pub(crate) fn ask(&self) -> Confirmation {
         let (answer, confirmation) = oneshot::channel();
         // If the rounds have ended, so has the confirmation.
-        let _ = self.0.send(answer);
+        let _ = self.requests.send(answer);
         confirmation
     }
 
@@ -54,13 +66,13 @@ impl Confirmer {
 }
 
 struct Rounds {
-    shared: Arc<Shared>,
-    group: Group,
+    applied: Arc<AppliedState>,
+    group: Arc<Group>,
     links: Arc<Links>,
 }
 
 impl Rounds {
-    async fn run(mut self, mut waiting: mpsc::UnboundedReceiver<oneshot::Sender<u64>>) {
+    async fn run(self, mut waiting: mpsc::UnboundedReceiver<oneshot::Sender<u64>>) {
         let mut asked = Vec::new();
         while waiting.recv_many(&mut asked, WAITING_MAX).await > 0 {
             loop {
@@ -94,13 +106,13 @@ impl Rounds {
         if leader == self.group.member() {
             return self.group.confirm().await;
         }
-        let term = wire::encode(&self.group.term().await?);
-        let answer = self.links.to(leader, Lane::Control).call(wire::CONFIRM, vec![term]).await;
+        let term = codec::encode(&self.group.term().await?);
+        let answer = self.links.to(leader, Lane::Control).call(kinds::CONFIRM, vec![term]).await;
         let answer = answer.map_err(|_| Error::NoLeader)?;
-        let confirmed: Result<(u64, u64)> = wire::decode(&answer).ok_or(Error::NoLeader)?;
+        let confirmed: Result<(u64, u64)> = codec::decode(&answer).ok_or(Error::NoLeader)?;
         // Also if it is about to end: this member is not.
         let (term, index) = confirmed.map_err(|_| Error::NoLeader)?;
-        self.shared.until_applied(index).await;
+        self.applied.until_index(index).await;
         Ok(term)
     }
 }

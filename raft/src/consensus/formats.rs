@@ -13,7 +13,8 @@ use openraft::type_config::alias::{LogIdOf, VoteOf};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use super::types::{self, CommittedLeaderId, TypeConfig};
+use super::types::{self};
+use super::types::{CommittedLeaderId, TypeConfig};
 
 /// Largest term or index: no log gets there.
 const NUMBER_MAX: u64 = i64::MAX as u64;
@@ -46,11 +47,14 @@ pub(super) mod field {
 
     use super::Format;
 
-    pub(in crate::group) fn serialize<T: Format, S: Serializer>(value: &T, to: S) -> Result<S::Ok, S::Error> {
+    pub(in crate::consensus) fn serialize<T: Format, S: Serializer>(
+        value: &T,
+        to: S,
+    ) -> Result<S::Ok, S::Error> {
         value.to_own().serialize(to)
     }
 
-    pub(in crate::group) fn deserialize<'de, T: Format, D: Deserializer<'de>>(
+    pub(in crate::consensus) fn deserialize<'de, T: Format, D: Deserializer<'de>>(
         from: D,
     ) -> Result<T, D::Error> {
         T::from_own(T::Own::deserialize(from)?).map_err(serde::de::Error::custom)
@@ -80,7 +84,7 @@ impl Format for VoteOf<TypeConfig> {
 
     fn from_own(Vote { leader_id, committed }: Vote) -> io::Result<Self> {
         let term = in_range("term", leader_id.term)?;
-        let member = leader_id.voted_for.ok_or_else(|| invalid("a vote for no member".to_owned()))?;
+        let member = leader_id.voted_for.ok_or_else(|| invalid("vote names no member".to_owned()))?;
         Ok(if committed { Self::new_committed(term, member) } else { Self::new(term, member) })
     }
 }

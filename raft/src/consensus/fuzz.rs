@@ -7,7 +7,7 @@ use openraft::raft::{AppendEntriesRequest, TransferLeaderRequest, VoteRequest};
 use openraft::type_config::alias::LogIdOf;
 use openraft::{EntryPayload, Membership, Vote};
 
-use super::types::{Command, TypeConfig, log_id};
+use super::types::{BatchBody, TypeConfig, log_id};
 use super::wire;
 
 /// Valid requests, each with its kind.
@@ -15,7 +15,7 @@ pub(crate) fn requests() -> Vec<(u8, Bytes)> {
     let payloads = [
         EntryPayload::Blank,
         EntryPayload::Membership(Membership::new_with_defaults(vec![[1, 2].into()], [3])),
-        EntryPayload::Normal(Command { body: vec![KIND_BATCH; 2100].into(), at: None }),
+        EntryPayload::Normal(BatchBody { body: vec![KIND_BATCH; 2100].into(), at: None }),
     ];
     // Its varint has nine bytes, so that overwriting them reaches the largest indexes.
     let previous = 1 << 62;

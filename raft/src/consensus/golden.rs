@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use super::formats::{Format, LogId, Vote, from_json, to_json};
 use super::types::{TypeConfig, log_id, payload_of, position, record_of};
 use super::wire;
-use crate::golden::Codec;
+use crate::types::golden::Codec;
 
 /// Requests other than APPEND are listed without the group number that precedes them.
 pub(crate) fn codecs() -> Vec<Codec> {

@@ -24,9 +24,9 @@ use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot};
 
 use super::formats;
-use super::types::{HOME, TypeConfig, entry_of, founding, log_id, position, record_of};
-use crate::error::{Error, Result};
-use crate::order::Other;
+use super::types::{TypeConfig, entry_of, founding, log_id, position, record_of};
+use crate::replica::GroupProgress;
+use crate::types::{Error, HOME, Result};
 
 /// Bodies read from the log in one go, bytes.
 const READ_BYTES_MAX: usize = 1024 * 1024;
@@ -167,8 +167,8 @@ impl LogRead {
 /// # Errors
 /// [`Error::Storage`] if it is none.
 pub(crate) fn vote_record(group: GroupId, body: Bytes) -> Result<Record> {
-    let vote: VoteOf<TypeConfig> =
-        formats::from_json(&body).map_err(|error| Error::Storage(format!("a vote in the log: {error}")))?;
+    let vote: VoteOf<TypeConfig> = formats::from_json(&body)
+        .map_err(|error| Error::Storage(format!("invalid vote in the log: {error}")))?;
     Ok(Record { group, kind: Kind::Vote, term: vote.leader_id.term, index: 0, body })
 }
 
@@ -178,7 +178,7 @@ pub(super) struct LogStore {
     log: Arc<Log>,
     group: GroupId,
     /// Told when the log changes, unless it is the home group's.
-    other: Option<Arc<Other>>,
+    progress: Option<Arc<GroupProgress>>,
     committer: Arc<Committer>,
     reads: mpsc::UnboundedSender<LogRead>,
 }
@@ -187,17 +187,17 @@ impl LogStore {
     /// That of the home group.
     pub(super) fn new(log: Arc<Log>, committer: Arc<Committer>) -> (Self, LogReads) {
         let (reads, asked) = mpsc::unbounded_channel();
-        (LogStore { log, group: HOME, other: None, committer, reads }, LogReads(asked))
+        (LogStore { log, group: HOME, progress: None, committer, reads }, LogReads(asked))
     }
 
     /// That of another group.
-    pub(super) fn of(&self, group: GroupId, other: Arc<Other>) -> Self {
-        LogStore { group, other: Some(other), ..self.clone() }
+    pub(super) fn of(&self, group: GroupId, progress: Arc<GroupProgress>) -> Self {
+        LogStore { group, progress: Some(progress), ..self.clone() }
     }
 
     fn note_change(&self) {
-        if let Some(other) = &self.other {
-            other.appended.notify_one();
+        if let Some(progress) = &self.progress {
+            progress.appended.notify_one();
         }
     }
 
@@ -242,7 +242,7 @@ impl LogView {
         if let Some(recent) = self.log.recent_entries(self.group, from, to, READ_BYTES_MAX) {
             return Ok(recent);
         }
-        let closed = || io::Error::other("nobody reads the log any more");
+        let closed = || io::Error::other("log reader has stopped");
         let (answer, read) = oneshot::channel();
         let log = Arc::clone(&self.log);
         let reads = self.reads.upgrade().ok_or_else(closed)?;
@@ -328,7 +328,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
             Record { group: self.group, kind: Kind::Vote, term: vote.leader_id.term, index: 0, body };
         let (sender, durable) = oneshot::channel();
         self.committer.append([record], Waiter::Task(sender))?;
-        durable.await.map_err(|_| io::Error::other("the log was closed"))?
+        durable.await.map_err(|_| io::Error::other("log is closed"))?
     }
 
     async fn append<I>(&mut self, entries: I, callback: IOFlushed<TypeConfig>) -> io::Result<()>

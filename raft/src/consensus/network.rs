@@ -1,4 +1,4 @@
-//! How openraft's messages reach other members: over [`crate::peer`].
+//! How openraft's messages reach other members: over [`crate::transport`].
 //!
 //! Entries go out one request after another without waiting for answers, up to [`IN_FLIGHT`]; openraft is asked for the
 //! next only when there is room, so what a slow follower holds in this member's memory is bounded. Answers are handed
@@ -25,7 +25,7 @@ use super::formats::Format;
 use super::reversions::{Reversions, Sent};
 use super::types::TypeConfig;
 use super::wire;
-use crate::peer::{Answer, CallError, Lane, Link, Links};
+use crate::transport::{Answer, CallError, Lane, Link, Links};
 
 /// Requests to append, and bytes of them, that may wait for their answers.
 const IN_FLIGHT: (usize, usize) = (16, 8 * 1024 * 1024);
@@ -232,7 +232,7 @@ impl RaftNetworkV2<TypeConfig> for Peer {
     ) -> Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {
         let has: Option<VoteOf<TypeConfig>> = self.ask(wire::GONE, &snapshot.meta.last_log_id).await?;
         // It fetches what it lacks by itself, from any member. Until then it is asked again, with pauses.
-        let busy = || std::io::Error::other("the member gets a new store");
+        let busy = || std::io::Error::other("member is installing a snapshot");
         has.map(SnapshotResponse::new).ok_or_else(|| StreamingError::Unreachable(Unreachable::new(&busy())))
     }
 }

@@ -23,7 +23,7 @@ use openraft::type_config::alias::EntryOf;
 use super::log_store::LogStore;
 use super::machine::Machine;
 use super::types::{TypeConfig, position};
-use crate::note::Note;
+use crate::state::Note;
 
 /// What the caller knows to be committed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -1,7 +1,7 @@
 //! What openraft takes for snapshots: the engine's flushes.
 //!
 //! The engine holds exactly what was applied up to a flush, so a snapshot is that position, and carries no data. Logs up to it
-//! may be purged. What a member gets that joins goes another way (see `install`).
+//! may be purged. What a member gets that joins goes another way (see `transfer::install`).
 
 use std::io;
 use std::sync::Arc;
@@ -12,7 +12,7 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use super::types::{StoredMembership, TypeConfig, log_id, position};
-use crate::order::Place;
+use crate::state::Place;
 
 /// The positions of a group's flushes.
 #[derive(Clone)]
@@ -79,7 +79,7 @@ impl RaftSnapshotBuilder<TypeConfig> for Snapshots {
     type SnapshotData = ();
 
     async fn build_snapshot(&mut self) -> io::Result<SnapshotOf<TypeConfig, ()>> {
-        let meta = self.newest().ok_or_else(|| io::Error::other("nothing was flushed yet"))?;
+        let meta = self.newest().ok_or_else(|| io::Error::other("nothing has been flushed yet"))?;
         Ok(SnapshotOf::<TypeConfig, ()> { meta, snapshot: () })
     }
 }

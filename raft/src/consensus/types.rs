@@ -22,12 +22,8 @@ use openraft_rt_tokio::TokioRuntime;
 use serde::{Deserialize, Serialize};
 
 use super::formats;
-use crate::error::{Error, Result};
 use crate::state::{BodyAt, HomeState};
-use crate::version::FormatVersion;
-
-/// The group whose log is the global order.
-pub(crate) const HOME: GroupId = 0;
+use crate::types::{Error, FormatVersion, HOME, Result};
 
 const KIND_BLANK: u8 = 0;
 const KIND_MEMBERSHIP: u8 = 1;
@@ -38,7 +34,7 @@ pub(crate) type StoredMembership = StoredMembershipOf<TypeConfig>;
 openraft::declare_raft_types!(
     /// Types of every group.
     pub(crate) TypeConfig:
-        D = Command,
+        D = BatchBody,
         R = (),
         NodeId = u64,
         Node = EmptyNode,
@@ -48,14 +44,14 @@ openraft::declare_raft_types!(
 
 /// A batch, as its bytes.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Command {
+pub(crate) struct BatchBody {
     pub(crate) body: Bytes,
     /// Where the body lies in the log of this node, once it was read from there.
     #[serde(skip)]
     pub(crate) at: Option<BodyAt>,
 }
 
-impl std::fmt::Display for Command {
+impl std::fmt::Display for BatchBody {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "batch of {} bytes", self.body.len())
     }
@@ -113,7 +109,7 @@ pub(super) fn payload_of(
     Ok(match body.first() {
         Some(&KIND_BLANK) => EntryPayload::Blank,
         Some(&KIND_MEMBERSHIP) => EntryPayload::Membership(formats::from_json(&body[1..])?),
-        Some(&KIND_BATCH) => EntryPayload::Normal(Command { body, at }),
+        Some(&KIND_BATCH) => EntryPayload::Normal(BatchBody { body, at }),
         kind => {
             let reason = format!("entry {index} is of unknown kind {kind:?}");
             return Err(std::io::Error::new(std::io::ErrorKind::InvalidData, reason));

@@ -14,8 +14,10 @@ use openraft::impls::Entry;
 use openraft::raft::AppendEntriesRequest;
 use openraft::type_config::alias::LogIdOf;
 
-use super::formats::{self, Format};
+use super::formats::Format;
+use super::formats::{self};
 use super::types::{TypeConfig, log_id, payload_of, position, record_of};
+use crate::types::codec;
 
 /// Kinds of message; their answers need none.
 pub(super) const APPEND: u8 = 1;
@@ -46,7 +48,7 @@ fn index_after(previous: Option<&LogIdOf<TypeConfig>>) -> u64 {
 /// # Errors
 /// [`io::ErrorKind::InvalidData`] if it ends before.
 pub(crate) fn group_of(message: &mut Bytes) -> io::Result<GroupId> {
-    message.try_get_u32_le().map_err(|_| invalid("a message for no group"))
+    message.try_get_u32_le().map_err(|_| invalid("message has no group id"))
 }
 
 pub(super) fn encode_append(
@@ -61,7 +63,7 @@ pub(super) fn encode_append(
     let len = |record: &engine::log::Record| u32::try_from(record.body.len()).expect("a body fits a segment");
     let entries = records.iter().map(|record| (record.term, len(record))).collect();
     let (vote, previous, committed) = (vote.to_own(), previous.to_own(), committed.to_own());
-    let head = crate::wire::encode(&AppendHead { vote, previous, committed, entries });
+    let head = codec::encode(&AppendHead { vote, previous, committed, entries });
     let head_len = u32::try_from(head.len()).expect("a head is small");
     let mut pieces = Vec::with_capacity(2 + records.len());
     pieces.push(Bytes::copy_from_slice(&[group.to_le_bytes(), head_len.to_le_bytes()].concat()));
@@ -75,12 +77,12 @@ pub(super) fn encode_append(
 /// # Errors
 /// [`io::ErrorKind::InvalidData`] for anything but what [`encode_append`] makes.
 pub(super) fn decode_append(mut message: Bytes) -> io::Result<AppendEntriesRequest<TypeConfig>> {
-    let ends_early = || invalid("a request to append that ends early");
+    let ends_early = || invalid("truncated append request");
     let head_len = message.try_get_u32_le().map_err(|_| ends_early())? as usize;
     if head_len > message.len() {
         return Err(ends_early());
     }
-    let head = crate::wire::decode(&message.split_to(head_len)).ok_or_else(malformed)?;
+    let head = codec::decode(&message.split_to(head_len)).ok_or_else(malformed)?;
     let AppendHead { vote, previous, committed, entries: places } = head;
     let previous: Option<LogIdOf<TypeConfig>> = Format::from_own(previous)?;
     let (vote, committed) = (Format::from_own(vote)?, Format::from_own(committed)?);
@@ -97,23 +99,23 @@ pub(super) fn decode_append(mut message: Bytes) -> io::Result<AppendEntriesReque
         entries.push(Entry { log_id: log_id(term, index), payload });
     }
     if !message.is_empty() {
-        return Err(invalid("bytes after a request to append"));
+        return Err(invalid("trailing bytes after append request"));
     }
     Ok(AppendEntriesRequest { vote, prev_log_id: previous, leader_commit: committed, entries })
 }
 
 pub(super) fn encode(message: &impl Format) -> Bytes {
-    crate::wire::encode(&message.to_own())
+    codec::encode(&message.to_own())
 }
 
 /// # Errors
 /// [`io::ErrorKind::InvalidData`].
 pub(super) fn decode<T: Format>(message: &[u8]) -> io::Result<T> {
-    T::from_own(crate::wire::decode(message).ok_or_else(malformed)?)
+    T::from_own(codec::decode(message).ok_or_else(malformed)?)
 }
 
 fn malformed() -> io::Error {
-    invalid("a malformed message")
+    invalid("malformed message")
 }
 
 fn invalid(what: &str) -> io::Error {
@@ -126,7 +128,7 @@ mod tests {
     use openraft::{EntryPayload, Membership, Vote};
     use proptest::prelude::*;
 
-    use super::super::types::Command;
+    use super::super::types::BatchBody;
     use super::*;
 
     fn request() -> AppendEntriesRequest<TypeConfig> {
@@ -134,7 +136,7 @@ mod tests {
         let payloads = [
             EntryPayload::Blank,
             EntryPayload::Membership(membership),
-            EntryPayload::Normal(Command { body: Bytes::from(vec![2; 5_000]), at: None }),
+            EntryPayload::Normal(BatchBody { body: Bytes::from(vec![2; 5_000]), at: None }),
         ];
         AppendEntriesRequest {
             vote: Vote::new_committed(7, 2),
@@ -164,7 +166,7 @@ mod tests {
         for index in [u64::MAX - 2, u64::MAX - 1, u64::MAX] {
             let id = Some(LogIdOf::<TypeConfig>::new(*log_id(6, 1).committed_leader_id(), index));
             for (previous, committed) in [(id, None), (None, id)] {
-                let head = crate::wire::encode(&AppendHead {
+                let head = codec::encode(&AppendHead {
                     vote: request().vote.to_own(),
                     previous: previous.to_own(),
                     committed: committed.to_own(),

@@ -7,8 +7,8 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 
 use super::range::RowFilter;
-use crate::error::{Error, Result};
-use crate::request::{DeleteRange, Put, Range, SortOrder, SortTarget, Txn, TxnOp};
+use crate::types::request::{DeleteRange, Put, Range, SortOrder, SortTarget, Txn, TxnOp};
+use crate::types::{Error, Result};
 
 /// # Errors
 /// [`Error::EmptyKey`], [`Error::InvalidSortOption`].

@@ -12,7 +12,7 @@ use bytes::Bytes;
 use engine::KeyRange;
 
 use super::view::{Row, RowValue, View};
-use crate::error::Result;
+use crate::types::Result;
 
 /// A change of one key: the row, or `None` for a deletion.
 type Version = (i64, Option<Row>);

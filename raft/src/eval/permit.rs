@@ -8,11 +8,10 @@ use bytes::Bytes;
 use engine::{Direction, Engine, Space};
 
 use super::view::after;
-use super::write::Write;
-use crate::auth::{Access, Auth, Caller};
-use crate::error::Result;
-use crate::request::{DeleteRange, Put, Txn, TxnOp};
-use crate::state::attachments;
+use crate::state::{Auth, attachments};
+use crate::types::auth::{Access, Caller};
+use crate::types::request::{DeleteRange, Put, Txn, TxnOp};
+use crate::types::{Result, Write};
 
 /// Attached keys looked at in one scan.
 const CHUNK: usize = 1024;
@@ -86,7 +85,7 @@ impl Permit<'_> {
         let (revision, mut chunk) = (self.engine.revision(), Vec::new());
         let mut scan = |range: &_, direction, most| {
             self.engine.scan(Space::Lease, range, revision, direction, most, &mut chunk)?;
-            Ok::<Vec<Bytes>, crate::Error>(chunk.drain(..).map(|attached| attached.key).collect())
+            Ok::<Vec<Bytes>, crate::types::Error>(chunk.drain(..).map(|attached| attached.key).collect())
         };
         let Some(first) = scan(&range, Direction::Forward, 1)?.pop() else { return Ok(()) };
         // Most users have one interval that covers all: then so many keys cost as little as two.

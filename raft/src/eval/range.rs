@@ -9,8 +9,8 @@ use bytes::Bytes;
 use engine::KeyRange;
 
 use super::view::{Row, View};
-use crate::error::{Error, Result};
-use crate::request::{KeyValue, Range, RangeAnswer, SortOrder, SortTarget};
+use crate::types::request::{KeyValue, Range, RangeAnswer, SortOrder, SortTarget};
+use crate::types::{Error, Result};
 
 /// The interval that `key` and `range_end` mean in etcd's API.
 pub(crate) fn key_range(key: &Bytes, range_end: &Bytes) -> KeyRange {

@@ -4,8 +4,8 @@ use bytes::Bytes;
 use engine::KeyRange;
 
 use super::range::{RowFilter, key_range};
-use super::write::Write;
-use crate::request::{Txn, TxnOp};
+use crate::types::Write;
+use crate::types::request::{Txn, TxnOp};
 
 /// What a request is about.
 #[derive(Debug, Default)]

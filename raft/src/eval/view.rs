@@ -6,8 +6,8 @@
 use bytes::{BufMut, Bytes, BytesMut};
 use engine::{Direction, Engine, KeyMeta, KeyRange, Pin, PinTime, Space, Value};
 
-use crate::error::Result;
-use crate::request::KeyValue;
+use crate::types::Result;
+use crate::types::request::KeyValue;
 
 /// Keys, or values, asked of the engine in one call, so that no call holds its locks for long.
 const SCAN_CHUNK: usize = 1024;

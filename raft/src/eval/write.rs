@@ -15,24 +15,15 @@ use engine::batch::{Change, Op};
 use super::overlay::{Layered, Overlay};
 use super::range::{key_range, range};
 use super::view::{Row, RowValue, View};
-use crate::error::{Error, Result};
-use crate::request::{
+use crate::types::request::{
     Compare, CompareResult, CompareTarget, DeleteRange, DeleteRangeAnswer, Put, PutAnswer, Txn, TxnAnswer,
     TxnOp, TxnOpAnswer,
 };
+use crate::types::{Error, Result, Write};
 
 /// Keys that a transaction which writes may read and delete by ranges, and bytes of values that it may read: while it is evaluated, nothing
 /// else is.
 const BOUNDS: (usize, usize) = (100_000, 64 * 1024 * 1024);
-
-/// A request that may write keys.
-#[derive(Debug, Clone, serde::Serialize, serde::Deserialize)]
-#[allow(missing_docs, reason = "the names say it")]
-pub(crate) enum Write {
-    Put(Put),
-    DeleteRange(DeleteRange),
-    Txn(Txn),
-}
 
 /// What a [`Write`] came to.
 #[derive(Debug)]
@@ -118,7 +109,7 @@ pub(crate) fn lone_deletion<'a>(
 }
 
 /// Whether all that `write` does is to delete a range of more than `keys` keys.
-pub(super) fn deletes_many(view: &impl View, write: &Write, keys: usize) -> bool {
+pub(crate) fn deletes_many(view: &impl View, write: &Write, keys: usize) -> bool {
     // Whoever cannot be counted cannot be deleted either; evaluating it tells why.
     let Ok(Some((delete, _))) = lone_deletion(view, write) else { return false };
     let count = view.count(&key_range(&delete.key, &delete.range_end), view.revision());

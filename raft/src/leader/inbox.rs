@@ -1,77 +1,79 @@
-//! What an evaluator was asked and has not looked at yet.
+//! The queue of an evaluator.
 //!
-//! While the batches under way cannot be committed nothing is taken up, and whoever gives up waiting leaves its request behind, with its
-//! value. So those are dropped at times: what is kept is bounded by who still waits.
+//! While its batches cannot commit, an evaluator takes no requests, and clients that time out leave theirs behind, values included. Those
+//! are dropped periodically, so the queue is bounded by the clients that still wait.
 
 use std::collections::VecDeque;
 use std::time::Duration;
 
 use tokio::sync::mpsc;
 
-use super::evaluator::{Ask, Reply};
+use crate::types::{Reply, Request};
 
 /// Requests taken in one turn at most.
-pub(super) const ASKS_MAX: usize = 1024;
+pub(super) const TURN_REQUESTS_MAX: usize = 1024;
 
-/// A request, and where its answer goes if anybody waits for one.
-pub(super) type Asked = (Ask, Option<Reply>);
+/// A request, with its reply if a response is expected.
+pub(crate) type Queued = (Request, Option<Reply>);
 
-/// See the module's text.
-pub(super) struct Inbox {
-    arriving: mpsc::UnboundedReceiver<Asked>,
-    /// What came before that, in order.
-    kept: VecDeque<Asked>,
+/// The sending side. The evaluator ends once all of them are dropped.
+pub(crate) type Queue = mpsc::UnboundedSender<Queued>;
+
+/// The receiving side.
+pub(crate) struct Inbox {
+    incoming: mpsc::UnboundedReceiver<Queued>,
+    /// Older requests, in order.
+    kept: VecDeque<Queued>,
 }
 
 impl Inbox {
-    pub(super) fn new(arriving: mpsc::UnboundedReceiver<Asked>) -> Self {
-        Inbox { arriving, kept: VecDeque::new() }
+    pub(crate) fn channel() -> (Queue, Inbox) {
+        let (queue, incoming) = mpsc::unbounded_channel();
+        (queue, Inbox { incoming, kept: VecDeque::new() })
     }
 
-    /// Requests that wait here.
     pub(super) fn len(&self) -> usize {
-        self.kept.len() + self.arriving.len()
+        self.kept.len() + self.incoming.len()
     }
 
-    /// Adds the next requests to `asks`, as soon as there are any; none only if nobody can ask any more. Gives their number. Safe to drop
-    /// and call again.
-    pub(super) async fn take(&mut self, asks: &mut Vec<Asked>) -> usize {
+    /// Waits for requests and appends them to `requests`. Returns their number, which is 0 only once all senders are gone. Cancel safe.
+    pub(super) async fn take(&mut self, requests: &mut Vec<Queued>) -> usize {
         if self.kept.is_empty() {
-            return self.arriving.recv_many(asks, ASKS_MAX).await;
+            return self.incoming.recv_many(requests, TURN_REQUESTS_MAX).await;
         }
-        let count = self.kept.len().min(ASKS_MAX);
-        asks.extend(self.kept.drain(..count));
+        let count = self.kept.len().min(TURN_REQUESTS_MAX);
+        requests.extend(self.kept.drain(..count));
         if self.kept.is_empty() {
             self.kept = VecDeque::new();
         }
         count
     }
 
-    /// Adds those that wait right now to `asks`, until it has [`ASKS_MAX`].
-    pub(super) fn take_waiting(&mut self, asks: &mut Vec<Asked>) {
-        let next = || self.kept.pop_front().or_else(|| self.arriving.try_recv().ok());
-        let room = ASKS_MAX.saturating_sub(asks.len());
-        asks.extend(std::iter::from_fn(next).take(room));
+    /// Fills `requests` up to [`TURN_REQUESTS_MAX`] without waiting.
+    pub(super) fn take_ready(&mut self, requests: &mut Vec<Queued>) {
+        let next = || self.kept.pop_front().or_else(|| self.incoming.try_recv().ok());
+        let room = TURN_REQUESTS_MAX.saturating_sub(requests.len());
+        requests.extend(std::iter::from_fn(next).take(room));
     }
 
-    /// Drops the requests that were given up.
-    pub(super) fn forget_given_up(&mut self) {
-        while let Ok(asked) = self.arriving.try_recv() {
-            self.kept.push_back(asked);
+    /// Drops the requests whose clients no longer wait.
+    pub(super) fn drop_abandoned(&mut self) {
+        while let Ok(queued) = self.incoming.try_recv() {
+            self.kept.push_back(queued);
         }
-        self.kept.retain(|asked| !is_given_up(asked));
+        self.kept.retain(|queued| !is_abandoned(queued));
     }
 
-    /// The same again and again, for whoever takes nothing for long. Safe to drop and call again.
-    pub(super) async fn keep_forgetting(&mut self, every: Duration) {
+    /// Calls [`Inbox::drop_abandoned`] periodically, for ever. Cancel safe.
+    pub(super) async fn keep_dropping_abandoned(&mut self, interval: Duration) {
         loop {
-            tokio::time::sleep(every).await;
-            self.forget_given_up();
+            tokio::time::sleep(interval).await;
+            self.drop_abandoned();
         }
     }
 }
 
-/// Whether somebody waited for the answer, and does so no more: then it need not be done.
-pub(super) fn is_given_up((_, reply): &Asked) -> bool {
-    reply.as_ref().is_some_and(|reply| reply.sender.is_closed())
+/// Whether the client no longer waits, so that the request need not run.
+pub(super) fn is_abandoned((_, reply): &Queued) -> bool {
+    reply.as_ref().is_some_and(Reply::is_abandoned)
 }

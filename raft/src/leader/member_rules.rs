@@ -6,11 +6,11 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::config::MemberRules;
-use crate::error::{Error, Result};
-use crate::group::Progress;
-use crate::note::Note;
-use crate::request::{Member, MemberChange};
+use crate::consensus::Progress;
+use crate::local::MemberRules;
+use crate::state::Note;
+use crate::types::request::{Member, MemberChange};
+use crate::types::{Error, Result};
 
 /// How long a member must have been connected to count as healthy.
 const HEALTHY_AFTER: Duration = Duration::from_secs(5);

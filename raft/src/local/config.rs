@@ -2,10 +2,9 @@
 
 use std::sync::Arc;
 
-use crate::budget::Budget;
-use crate::identity::Identity;
-use crate::peer::Dialer;
-use crate::request::Member;
+use super::identity::Identity;
+use crate::types::request::Member;
+use crate::types::{Budget, Dialer};
 
 /// Which changes of members are refused.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

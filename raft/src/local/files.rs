@@ -10,10 +10,13 @@ const FIXED: [&str; 8] = ["COMMITTED", "CURRENT", "IDENTITY", "JOINING", "LOCK",
 /// The engine claims every file with one of these suffixes.
 const SUFFIXES: [&str; 4] = [".run", ".seg", ".sort", ".tab"];
 
+/// Ends the names of the files that the conversion of format 1 writes beside the old store.
+pub(crate) const STAGED_SUFFIX: &str = ".staged";
+
 /// Whether the engine or this crate may create a file with this name.
 #[must_use]
 pub fn is_store_file(name: &str) -> bool {
-    let name = name.strip_suffix(crate::format1::STAGED_SUFFIX).unwrap_or(name);
+    let name = name.strip_suffix(STAGED_SUFFIX).unwrap_or(name);
     let is_number = |text: &str| !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit());
     FIXED.contains(&name.strip_suffix(".new").unwrap_or(name))
         || name.strip_prefix("MANIFEST-").is_some_and(is_number)
@@ -26,7 +29,9 @@ mod tests {
 
     #[test]
     fn only_names_of_the_store_are_claimed() {
-        for name in [crate::identity::FILE, "PEERS.new", "CURRENT.new", "MANIFEST-00000002", "00000001.seg"] {
+        for name in
+            [crate::local::identity::FILE, "PEERS.new", "CURRENT.new", "MANIFEST-00000002", "00000001.seg"]
+        {
             assert!(is_store_file(name), "{name}");
         }
         for name in ["lost+found", "member_id", "config", "config.new", "LOCKFILE", "MANIFEST-", "MANIFEST-a"]

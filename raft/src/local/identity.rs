@@ -13,11 +13,9 @@ use engine::log::GroupId;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use crate::error::{Error, Result};
-use crate::group::HOME;
-use crate::request::Member;
-use crate::sealed_json;
-use crate::version::FormatVersion;
+use super::sealed_json;
+use crate::types::request::Member;
+use crate::types::{Error, FormatVersion, HOME, Result};
 
 /// The file that has it.
 pub(crate) const FILE: &str = "IDENTITY";
@@ -169,6 +167,6 @@ mod tests {
         assert_eq!(Identity::load(&disk), Ok(Some(identity)));
         disk.flip_bit(FILE, 14, 0);
         let error = Identity::load(&disk).unwrap_err();
-        assert!(error.to_string().contains("IDENTITY: its checksum"), "{error}");
+        assert!(error.to_string().contains("IDENTITY: checksum mismatch"), "{error}");
     }
 }

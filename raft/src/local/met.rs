@@ -12,8 +12,8 @@ use std::sync::Arc;
 use engine::disk::Disk;
 use parking_lot::Mutex;
 
-use crate::error::Result;
-use crate::sealed_json;
+use super::sealed_json;
+use crate::types::Result;
 
 /// The file that has them.
 const FILE: &str = "PEERS";

@@ -8,7 +8,7 @@ use engine::disk::Disk;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use crate::error::{Error, Result};
+use crate::types::{Error, Result};
 
 /// More than any such file has.
 pub const BYTES_MAX: u64 = 64 * 1024 * 1024;
@@ -69,8 +69,8 @@ pub fn store(disk: &dyn Disk, name: &str, value: &impl Serialize) -> Result<()> 
 }
 
 fn checked(bytes: &[u8]) -> std::result::Result<&str, &'static str> {
-    let text = std::str::from_utf8(bytes).map_err(|_| "not text")?;
-    let (line, crc) = text.split_once('\n').ok_or("no checksum")?;
-    let crc = u32::from_str_radix(crc.trim_end_matches('\n'), 16).map_err(|_| "no checksum")?;
-    if crc == crc32fast::hash(line.as_bytes()) { Ok(line) } else { Err("its checksum does not match") }
+    let text = std::str::from_utf8(bytes).map_err(|_| "invalid UTF-8")?;
+    let (line, crc) = text.split_once('\n').ok_or("missing checksum")?;
+    let crc = u32::from_str_radix(crc.trim_end_matches('\n'), 16).map_err(|_| "missing checksum")?;
+    if crc == crc32fast::hash(line.as_bytes()) { Ok(line) } else { Err("checksum mismatch") }
 }

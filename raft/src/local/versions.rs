@@ -7,9 +7,9 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
-use super::{Build, FormatVersion, label};
-use crate::error::{Error, Result};
-use crate::identity::{self, Identity};
+use super::identity;
+use super::identity::Identity;
+use crate::types::{Build, Error, FormatVersion, Result};
 
 /// What follows a hello and its response. Release 1068678 sends none and ignores it; later releases may append fields.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -22,7 +22,7 @@ pub(crate) struct Announcement {
 /// The lowest and the highest version of a peer.
 fn range(announced: Option<&Announcement>) -> (FormatVersion, FormatVersion) {
     announced
-        .map_or((FormatVersion::V2, FormatVersion::V2), |peer| (peer.min_version, peer.build.max_version))
+        .map_or((FormatVersion::V2, FormatVersion::V2), |peer| (peer.min_version, peer.build.max_version()))
 }
 
 /// See the module's text.
@@ -90,8 +90,8 @@ impl Versions {
     }
 
     fn check_allowed(&self, version: FormatVersion, what: &str) -> Result<()> {
-        FormatVersion::check_readable(version.0.into(), what)?;
-        let max = self.build.max_version;
+        FormatVersion::check_readable(version.number().into(), what)?;
+        let max = self.build.max_version();
         if version <= max {
             return Ok(());
         }
@@ -108,7 +108,7 @@ impl Versions {
     /// Records what a peer has announced in its hello.
     pub(crate) fn record(&self, member: u64, mut announced: Option<Announcement>) {
         if let Some(Announcement { build, .. }) = &mut announced {
-            (build.release, build.commit) = (label(&build.release), label(&build.commit));
+            build.sanitize();
         }
         self.peers.lock().insert(member, announced);
     }
@@ -120,13 +120,13 @@ impl Versions {
 
     /// Whether a peer's binary knows the request kinds of `version`, even if the member is held below it.
     pub(crate) fn peer_knows(&self, member: u64, version: FormatVersion) -> bool {
-        self.build_of(member).is_some_and(|build| build.newest_version >= version)
+        self.build_of(member).is_some_and(|build| build.newest_version() >= version)
     }
 
     /// As [`Versions::conflict`], but only if this member is the older one.
     pub(crate) fn outdated(&self, me: u64, peer: u64) -> Option<String> {
         let (needed, _) = range(self.peers.lock().get(&peer)?.as_ref());
-        self.conflict(me, peer).filter(|_| needed > self.build.max_version)
+        self.conflict(me, peer).filter(|_| needed > self.build.max_version())
     }
 
     /// Why member `me`, which is this one, and a peer have no version in common; `None` if they have one, or have not met. The text is

@@ -5,13 +5,13 @@
 
 use std::sync::Arc;
 
+use engine::Engine;
 use engine::KeyRange;
 
 use super::cursor::Cursor;
-use crate::error::Result;
 use crate::eval::{EngineView, View, key_range};
-use crate::request::{At, KeyValue, Range};
-use crate::shared::Shared;
+use crate::types::Result;
+use crate::types::request::{At, KeyValue, Range};
 
 /// Rows of the first chunk.
 const FIRST_CHUNK_ROWS: usize = 10;
@@ -26,6 +26,8 @@ pub struct RangeStream {
     count_only: bool,
     rows_left: usize,
     chunk_rows: usize,
+    /// The size that chunks grow or shrink towards.
+    chunk_bytes: usize,
     sent: usize,
     ended: bool,
 }
@@ -49,15 +51,22 @@ impl std::fmt::Debug for RangeStream {
 
 impl RangeStream {
     /// Opens `request`, which asks for key order and has no filter, at `revision`; `newest` is the newest.
-    pub(crate) fn new(shared: Arc<Shared>, request: &Range, revision: i64, newest: i64) -> Self {
+    pub(crate) fn new(
+        engine: Arc<Engine>,
+        request: &Range,
+        revision: i64,
+        newest: i64,
+        chunk_bytes: usize,
+    ) -> Self {
         RangeStream {
-            cursor: Cursor::new(shared, request, revision),
+            cursor: Cursor::new(engine, request, revision),
             all: key_range(&request.key, &request.range_end),
             newest,
             keys_only: request.keys_only,
             count_only: request.count_only,
             rows_left: if request.count_only { 0 } else { request.rows_max() },
             chunk_rows: FIRST_CHUNK_ROWS,
+            chunk_bytes,
             sent: 0,
             ended: false,
         }
@@ -71,8 +80,8 @@ impl RangeStream {
         if self.ended {
             return Ok(None);
         }
-        let shared = Arc::clone(&self.cursor.shared);
-        let view = EngineView::latest(&shared.engine);
+        let engine = Arc::clone(&self.cursor.engine);
+        let view = EngineView::latest(&engine);
         let asked = self.chunk_rows.min(self.rows_left);
         let mut rows = Vec::new();
         self.cursor.step(&view, asked, &mut rows)?;
@@ -81,7 +90,7 @@ impl RangeStream {
         let bytes: usize = kvs.iter().map(|pair| pair.key.len() + pair.value.len()).sum();
         self.sent += kvs.len();
         self.rows_left -= kvs.len();
-        let target = shared.config.max_request_bytes;
+        let target = self.chunk_bytes;
         if bytes < target / 2 {
             self.chunk_rows = self.chunk_rows.saturating_mul(2);
         } else if bytes > target {

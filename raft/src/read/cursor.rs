@@ -2,17 +2,17 @@
 
 use std::sync::Arc;
 
+use engine::Engine;
 use engine::{Direction, KeyRange, Space};
 
-use crate::error::Result;
 use crate::eval::{EngineView, Row, RowFilter, after, key_range};
-use crate::request::{Range, SortOrder};
-use crate::shared::Shared;
+use crate::types::Result;
+use crate::types::request::{Range, SortOrder};
 
 /// The rows of a range that are still to come, in key order or against it.
 #[derive(Clone)]
 pub(super) struct Cursor {
-    pub(super) shared: Arc<Shared>,
+    pub(super) engine: Arc<Engine>,
     /// Keys not looked at yet.
     left: KeyRange,
     direction: Direction,
@@ -23,10 +23,10 @@ pub(super) struct Cursor {
 }
 
 impl Cursor {
-    pub(super) fn new(shared: Arc<Shared>, request: &Range, revision: i64) -> Self {
+    pub(super) fn new(engine: Arc<Engine>, request: &Range, revision: i64) -> Self {
         let descends = request.sort_order == SortOrder::Descend;
         Cursor {
-            shared,
+            engine,
             left: key_range(&request.key, &request.range_end),
             direction: if descends { Direction::Backward } else { Direction::Forward },
             revision,

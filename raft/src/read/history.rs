@@ -8,11 +8,11 @@ use std::sync::Arc;
 use bytes::Bytes;
 use engine::{Engine, HistoryPages, PageStep, PastVersion, Pin, Revision};
 
-use super::RowSize;
-use crate::error::{Error, Result};
+use super::pieces::RowSize;
 use crate::eval::{EngineView, View};
-use crate::request::KeyValue;
-use crate::shared::Shared;
+use crate::replica::AppliedState;
+use crate::types::request::KeyValue;
+use crate::types::{Error, Result};
 
 /// Versions looked at before other tasks have their turn.
 pub(crate) const STEP_VERSIONS: usize = 1024;
@@ -34,7 +34,7 @@ pub struct PastChange {
 
 /// A history opened for reading.
 pub struct HistoryRead {
-    shared: Arc<Shared>,
+    engine: Arc<Engine>,
     revision: i64,
     newest: i64,
     compacted: i64,
@@ -52,22 +52,22 @@ impl std::fmt::Debug for HistoryRead {
 impl HistoryRead {
     /// Opens the history up to `revision`, as etcd's HashKV takes it: 0 is the newest, and nothing is at or below a
     /// negative one.
-    pub(crate) fn new(shared: Arc<Shared>, revision: i64) -> Result<Self> {
-        let view = EngineView::latest(&shared.engine);
+    pub(crate) fn new(engine: Arc<Engine>, applied: &AppliedState, revision: i64) -> Result<Self> {
+        let view = EngineView::latest(&engine);
         let newest = view.revision();
-        let never = shared.state.lock().compacted.min(0);
+        let never = applied.compacted().min(0);
         let revision = if revision == 0 { newest } else { revision };
         if revision > newest {
             return Err(Error::FutureRevision);
         }
-        let pages = if revision < 0 { None } else { Some(shared.engine.history_pages(revision)?) };
-        let compacted = pages.as_ref().map_or(shared.engine.compacted(), HistoryPages::compacted);
+        let pages = if revision < 0 { None } else { Some(engine.history_pages(revision)?) };
+        let compacted = pages.as_ref().map_or(engine.compacted(), HistoryPages::compacted);
         let all = engine::KeyRange { start: Bytes::new(), end: None };
         let live_keys = pages.is_some() && view.count(&all, revision)? > 0;
-        let pin = shared.engine.pin();
+        let pin = engine.pin();
         drop(view);
         Ok(HistoryRead {
-            shared,
+            engine,
             revision,
             newest,
             compacted: if compacted > 0 { compacted } else { never },
@@ -147,7 +147,7 @@ impl HistoryRead {
                 PageStep::End => return Ok(None),
             }
         };
-        let changes = changes(&self.shared.engine, taken)?;
+        let changes = changes(&self.engine, taken)?;
         tokio::task::yield_now().await;
         Ok(Some(changes))
     }

@@ -7,14 +7,13 @@
 use std::sync::Arc;
 use std::vec;
 
+use engine::Engine;
 use engine::PinTime;
 
 use super::cursor::Cursor;
-use crate::budget::Held;
-use crate::error::Result;
 use crate::eval::{EngineView, Row, View};
-use crate::request::{KeyValue, Range, RangeAnswer};
-use crate::shared::Shared;
+use crate::types::request::{KeyValue, Range, RangeAnswer};
+use crate::types::{Budget, Held, Result};
 
 /// Keys looked at in one step at most: a page of kube-apiserver and the row that tells whether there are more.
 const STEP_KEYS: usize = 512;
@@ -51,6 +50,8 @@ pub struct RowSize {
 pub struct RangePieces {
     /// Behind the rows that were given.
     cursor: Cursor,
+    /// Pays for the rows that are read ahead.
+    budget: Arc<Budget>,
     /// Rows that were looked at and not given yet.
     ahead: Option<Ahead>,
     keys_only: bool,
@@ -89,9 +90,16 @@ impl std::fmt::Debug for RangePieces {
 
 impl RangePieces {
     /// Opens `request`, of which `count` keys are in the range at `revision`.
-    pub(crate) fn new(shared: Arc<Shared>, request: &Range, revision: i64, count: i64) -> Self {
+    pub(crate) fn new(
+        engine: Arc<Engine>,
+        budget: Arc<Budget>,
+        request: &Range,
+        revision: i64,
+        count: i64,
+    ) -> Self {
         RangePieces {
-            cursor: Cursor::new(shared, request, revision),
+            cursor: Cursor::new(engine, request, revision),
+            budget,
             ahead: None,
             keys_only: request.keys_only,
             wanted: request.rows_max(),
@@ -169,11 +177,11 @@ impl RangePieces {
         let ahead = self.ahead.as_ref();
         let mut more = ahead.is_some_and(|ahead| add(ahead.rows.as_slice()));
         let mut cursor = ahead.map_or(&self.cursor, |ahead| &ahead.cursor).clone();
-        let shared = Arc::clone(&cursor.shared);
+        let engine = Arc::clone(&cursor.engine);
         let mut rows = Vec::new();
         while !more && !cursor.has_ended() {
             rows.clear();
-            cursor.step(&EngineView::latest(&shared.engine), STEP_KEYS, &mut rows)?;
+            cursor.step(&EngineView::latest(&engine), STEP_KEYS, &mut rows)?;
             more = add(&rows);
             tokio::task::yield_now().await;
         }
@@ -182,8 +190,8 @@ impl RangePieces {
 
     /// Gives wanted rows until they have `bytes_max` bytes; looks at `keys` more keys if none is ahead. Returns the bytes read.
     fn step(&mut self, keys: usize, bytes_max: usize, out: &mut Vec<KeyValue>) -> Result<usize> {
-        let shared = Arc::clone(&self.cursor.shared);
-        let view = EngineView::latest(&shared.engine);
+        let engine = Arc::clone(&self.cursor.engine);
+        let view = EngineView::latest(&engine);
         let ahead = match self.ahead.take().filter(|ahead| ahead.time == view.time()) {
             None => self.look_ahead(&view, keys)?,
             ahead => ahead,
@@ -222,7 +230,7 @@ impl RangePieces {
             return Ok(None);
         }
         let bytes = rows.iter().map(|row| ROW_BYTES + row.key.len()).sum();
-        let held = cursor.shared.config.answers.hold(bytes);
+        let held = self.budget.hold(bytes);
         Ok(Some(Ahead { rows: rows.into_iter(), cursor, time: view.time(), _held: held }))
     }
 

@@ -2,11 +2,13 @@
 
 use std::sync::Arc;
 
-use super::HistoryRead;
-use crate::auth::Accounts;
-use crate::error::{Error, Result};
-use crate::request::{Alarm, Member};
-use crate::shared::Shared;
+use engine::Engine;
+
+use super::history::HistoryRead;
+use crate::replica::{AppliedState, Leadership};
+use crate::types::auth::Accounts;
+use crate::types::request::{Alarm, Member};
+use crate::types::{Error, Result};
 
 /// A lease as it stands.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -40,11 +42,15 @@ pub struct WholeRead {
 
 impl WholeRead {
     /// Opens what the member has now.
-    pub(crate) async fn new(shared: Arc<Shared>) -> Result<Self> {
+    pub(crate) async fn new(
+        engine: &Arc<Engine>,
+        applied: &AppliedState,
+        leadership: &Leadership,
+    ) -> Result<Self> {
         loop {
-            let now_ms = shared.lease_time_ms();
-            let state = shared.state.lock().clone();
-            match HistoryRead::new(Arc::clone(&shared), state.revision) {
+            let now_ms = leadership.lease_time_ms(applied);
+            let state = applied.snapshot();
+            match HistoryRead::new(Arc::clone(engine), applied, state.revision) {
                 // Its keys come a moment after the state, or were compacted a moment ago: look again.
                 Err(Error::FutureRevision | Error::Compacted) => tokio::task::yield_now().await,
                 Err(error) => return Err(error),

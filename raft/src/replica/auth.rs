@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use parking_lot::{RwLock, RwLockReadGuard};
 
-use super::Auth;
+use crate::state::Auth;
 
 /// See the module's text.
 #[derive(Debug)]

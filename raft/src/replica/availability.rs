@@ -1,7 +1,7 @@
 //! Whether this member may serve clients: two conditions keep it from that although it runs.
 //!
 //! AN UNCONFIRMED TAIL. After a restart the log may end with entries that are not known to be committed. The member may have served
-//! them before, and they may revoke access. Until a leader has settled them it serves nothing (see `group::replay`).
+//! them before, and they may revoke access. Until a leader has settled them it serves nothing (see `consensus::replay`).
 //!
 //! A FULL DISK. While a majority has free space, a member without any stops replicating, and so cannot serve requests that need the
 //! newest state (see `disk_guard`).
@@ -14,7 +14,7 @@ use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 
-use crate::error::{Error, Result};
+use crate::types::{Error, Result};
 
 /// How a member takes part in its groups, given its disk.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -90,7 +90,7 @@ impl Availability {
         if self.tail.get().is_some_and(|tail| index >= tail.1 || term > tail.0) {
             self.is_unconfirmed.store(false, Ordering::Release);
             self.changes.send_replace(());
-            tracing::info!(term, index, "a leader confirmed the end of the log");
+            tracing::info!(term, index, "leader confirmed the end of the log");
         }
     }
 

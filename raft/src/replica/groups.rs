@@ -1,50 +1,59 @@
-//! What the tasks of a member share about another group than home.
+//! The progress of the groups other than home: how far each log is committed, has revisions, and is flushed.
 
 use std::collections::VecDeque;
 
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 
-use super::Place;
-use crate::eval::{Reply, WriteAnswer};
-use crate::group::StoredMembership;
-use crate::state::Order;
+use super::registry::Registry;
+use crate::state::{Order, Place};
+use crate::types::{Reply, Response};
 
-/// A batch that was proposed here and has no revisions yet.
-pub(crate) struct Unnumbered {
-    /// Its place in the order of its group.
-    pub(crate) order: Order,
-    /// Who waits, with the answer as it was evaluated, and which transaction of the batch it is.
-    pub(crate) replies: Vec<(Reply, WriteAnswer, u32)>,
+/// All of them. A member has every group.
+#[derive(Default)]
+pub(crate) struct OtherGroups {
+    pub(crate) progress: Registry<GroupProgress>,
+    /// Signalled when any of them commits. The home evaluator waits for it.
+    pub(crate) commits: Notify,
 }
 
-/// See the module's text.
-pub(crate) struct Other {
+/// One of them.
+pub(crate) struct GroupProgress {
     /// What is committed, as far as this member knows.
     pub(crate) committed: watch::Sender<Place>,
-    /// The group's log has changed here. Whoever applies the home log waits for it.
+    /// Signalled when the group's log changes on this member. The home state machine waits for it.
     pub(crate) appended: Notify,
-    /// Up to where its entries have revisions, and how often keys came free or changed hands: what its evaluator waits for.
+    /// Up to where its entries have revisions, and a count of releases of locks and moves of ranges. Its evaluator waits for both.
     pub(crate) numbered: watch::Sender<(Place, u64)>,
-    /// Raft index up to which the engine's tables hold what has revisions.
+    /// Raft index up to which the engine's tables hold its entries.
     pub(crate) flushed: watch::Sender<u64>,
-    /// Who takes part in its raft, as of the last entry that has a revision. Changed while the home state is ahead of the index.
-    pub(crate) membership: Mutex<StoredMembership>,
     /// Raft index up to which every member has the log.
     pub(crate) log_floor: watch::Sender<u64>,
     /// Oldest first.
     pub(crate) pending: Mutex<VecDeque<Unnumbered>>,
 }
 
-impl Other {
-    /// `place` is the last one that has a revision.
-    pub(crate) fn new(place: Place, membership: StoredMembership, flushed: u64, log_floor: u64) -> Other {
-        Other {
-            committed: watch::Sender::new(place),
+/// A batch that this member has proposed and that has no revisions yet.
+pub(crate) struct Unnumbered {
+    pub(crate) order: Order,
+    /// Each with its response as evaluated, and the number of its transaction within the batch.
+    pub(crate) replies: Vec<(Reply, Response, u32)>,
+}
+
+impl OtherGroups {
+    pub(crate) fn is_empty(&self) -> bool {
+        self.progress.is_empty()
+    }
+}
+
+impl GroupProgress {
+    /// `numbered` is the last entry that has a revision.
+    pub(crate) fn new(numbered: Place, flushed: u64, log_floor: u64) -> GroupProgress {
+        GroupProgress {
+            committed: watch::Sender::new(numbered),
             appended: Notify::new(),
-            numbered: watch::Sender::new((place, 0)),
+            numbered: watch::Sender::new((numbered, 0)),
             flushed: watch::Sender::new(flushed),
-            membership: Mutex::new(membership),
             log_floor: watch::Sender::new(log_floor),
             pending: Mutex::default(),
         }

@@ -7,58 +7,14 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
-use engine::batch::{self, Op};
 use parking_lot::RwLock;
 
-use super::large::LargeChange;
-use crate::state::created;
+use crate::state::{KeyChange, LargeChange, PutChange};
 
 /// Keys and values kept at most, bytes.
 const TAIL_BYTES_MAX: usize = 16 * 1024 * 1024;
 /// Changes of batches that are made one, at most.
 const JOINED_CHANGES_MAX: usize = 64;
-/// What a change costs beside its key and value, bytes.
-pub(super) const CHANGE_OVERHEAD: usize = 96;
-
-/// One change of one key, as watches see it.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Change {
-    pub(crate) revision: i64,
-    pub(crate) key: Bytes,
-    /// `None`: the key was deleted.
-    pub(crate) put: Option<PutChange>,
-}
-
-/// What a put leaves.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct PutChange {
-    pub(crate) create: i64,
-    pub(crate) version: i64,
-    pub(crate) lease: i64,
-    pub(crate) value: Bytes,
-}
-
-impl Change {
-    /// The change that `op` makes at `revision`.
-    pub(crate) fn of(revision: i64, op: &Op) -> Change {
-        let put = match &op.change {
-            batch::Change::Delete => None,
-            batch::Change::Put { create, version, lease, value, .. } => Some(PutChange {
-                create: created(*create, revision),
-                version: *version,
-                lease: *lease,
-                value: value.clone(),
-            }),
-        };
-        Change { revision, key: op.key.clone(), put }
-    }
-
-    /// Bytes that it holds in memory.
-    pub(crate) fn size(&self) -> usize {
-        self.key.len() + self.put.as_ref().map_or(0, |put| put.value.len()) + CHANGE_OVERHEAD
-    }
-}
-
 /// All changes of consecutive revisions.
 #[derive(Debug, Default)]
 pub(crate) struct Batch {
@@ -67,7 +23,7 @@ pub(crate) struct Batch {
     /// Their last revision.
     pub(crate) last: i64,
     /// In order.
-    pub(crate) changes: Vec<Change>,
+    pub(crate) changes: Vec<KeyChange>,
     /// The only change, if it is a large one.
     pub(crate) large: Option<LargeChange>,
     /// What the API made of them.
@@ -76,8 +32,8 @@ pub(crate) struct Batch {
 
 impl Batch {
     /// Copies of these changes in order: they hold none of the memory that the others share.
-    pub(super) fn of_copies(changes: &[&Change]) -> Batch {
-        let value = |change: &Change| change.put.as_ref().map(|put| put.value.clone()).unwrap_or_default();
+    pub(crate) fn of_copies(changes: &[&KeyChange]) -> Batch {
+        let value = |change: &KeyChange| change.put.as_ref().map(|put| put.value.clone()).unwrap_or_default();
         let bytes = changes.iter().map(|change| change.key.len() + value(change).len()).sum();
         let mut all = Vec::with_capacity(bytes);
         for change in changes {
@@ -89,7 +45,7 @@ impl Batch {
             at += len;
             all.slice(at - len..at)
         };
-        let copy = |change: &&Change| Change {
+        let copy = |change: &&KeyChange| KeyChange {
             revision: change.revision,
             key: next(change.key.len()),
             put: change.put.as_ref().map(|put| PutChange { value: next(put.value.len()), ..*put }),
@@ -100,7 +56,7 @@ impl Batch {
     }
 
     /// The same changes in fewer batches: small ones become one, since a watcher is told of each batch by itself.
-    pub(super) fn joined(batches: Vec<Arc<Batch>>) -> Vec<Arc<Batch>> {
+    pub(crate) fn joined(batches: Vec<Arc<Batch>>) -> Vec<Arc<Batch>> {
         let mut joined: Vec<Arc<Batch>> = Vec::with_capacity(batches.len());
         let mut begin = 0;
         for end in 1..=batches.len() {
@@ -132,26 +88,26 @@ impl Batch {
 pub(crate) struct Encodings {
     wanted: AtomicBool,
     /// All changes, one after the other: most watchers that are told of one are told of all.
-    pub(super) all: OnceLock<Bytes>,
+    pub(crate) all: OnceLock<Bytes>,
     /// Each by itself.
     slots: OnceLock<Box<[OnceLock<Bytes>]>>,
     /// Each by itself, for `SharedEncoding`, whose users need not encode as the API does.
-    pub(super) by_handle: OnceLock<Box<[OnceLock<Bytes>]>>,
+    pub(crate) by_handle: OnceLock<Box<[OnceLock<Bytes>]>>,
 }
 
 impl Encodings {
     /// Some change of the batch has several receivers.
-    pub(super) fn want(&self) {
+    pub(crate) fn want(&self) {
         self.wanted.store(true, Ordering::Relaxed);
     }
 
     /// Whether it is worth while to keep encodings.
-    pub(super) fn are_wanted(&self) -> bool {
+    pub(crate) fn are_wanted(&self) -> bool {
         self.wanted.load(Ordering::Relaxed)
     }
 
     /// Where the encodings of the batch's changes are kept; `count` is how many it has.
-    pub(super) fn slots(&self, count: usize) -> &[OnceLock<Bytes>] {
+    pub(crate) fn slots(&self, count: usize) -> &[OnceLock<Bytes>] {
         self.slots.get_or_init(|| (0..count).map(|_| OnceLock::new()).collect())
     }
 }
@@ -194,26 +150,26 @@ impl Tail {
         self.wanted.load(Ordering::SeqCst) > 0
     }
 
-    pub(super) fn want(&self) {
+    pub(crate) fn want(&self) {
         self.wanted.fetch_add(1, Ordering::SeqCst);
     }
 
     /// The newest revision of which watches may be told: all up to it can be read from the log.
-    pub(super) fn last(&self) -> i64 {
+    pub(crate) fn last(&self) -> i64 {
         self.kept.read().last
     }
 
     /// The revision after which the changes are still here.
-    pub(super) fn after(&self) -> i64 {
+    pub(crate) fn after(&self) -> i64 {
         self.kept.read().after
     }
 
-    pub(super) fn unwant(&self) {
+    pub(crate) fn unwant(&self) {
         self.wanted.fetch_sub(1, Ordering::SeqCst);
     }
 
     /// The changes up to `revision` are applied; `None` if they were not gathered. Whether it is news.
-    pub(crate) fn push(&self, revision: i64, changes: Option<Vec<Change>>) -> bool {
+    pub(crate) fn push(&self, revision: i64, changes: Option<Vec<KeyChange>>) -> bool {
         self.push_any(revision, changes.map(|changes| (changes, None)))
     }
 
@@ -222,7 +178,7 @@ impl Tail {
         self.push_any(change.revision, Some((Vec::new(), Some(change))))
     }
 
-    fn push_any(&self, revision: i64, changes: Option<(Vec<Change>, Option<LargeChange>)>) -> bool {
+    fn push_any(&self, revision: i64, changes: Option<(Vec<KeyChange>, Option<LargeChange>)>) -> bool {
         let mut kept = self.kept.write();
         if revision == kept.last {
             return false;
@@ -233,7 +189,7 @@ impl Tail {
             *kept = Kept { after: revision, last: revision, bytes: 0, batches: VecDeque::new() };
             return true;
         };
-        kept.bytes += changes.iter().map(Change::size).sum::<usize>();
+        kept.bytes += changes.iter().map(KeyChange::size).sum::<usize>();
         kept.batches.push_back(Arc::new(Batch {
             after,
             last: revision,
@@ -243,14 +199,14 @@ impl Tail {
         }));
         while kept.bytes > TAIL_BYTES_MAX && kept.batches.len() > 1 {
             let oldest = kept.batches.pop_front().expect("more than one");
-            kept.bytes -= oldest.changes.iter().map(Change::size).sum::<usize>();
+            kept.bytes -= oldest.changes.iter().map(KeyChange::size).sum::<usize>();
             kept.after = oldest.last;
         }
         true
     }
 
     /// The batches with revisions above `after`.
-    pub(super) fn read(&self, after: i64) -> Recent {
+    pub(crate) fn read(&self, after: i64) -> Recent {
         let kept = self.kept.read();
         if after >= kept.last {
             return Recent::Batches(Vec::new());
@@ -268,9 +224,9 @@ impl Tail {
 mod tests {
     use super::*;
 
-    fn change(revision: i64, bytes: usize) -> Change {
+    fn change(revision: i64, bytes: usize) -> KeyChange {
         let put = PutChange { create: revision, version: 1, lease: 0, value: Bytes::from(vec![0; bytes]) };
-        Change { revision, key: Bytes::from_static(b"k"), put: Some(put) }
+        KeyChange { revision, key: Bytes::from_static(b"k"), put: Some(put) }
     }
 
     fn lasts(recent: Recent) -> Result<Vec<i64>, i64> {

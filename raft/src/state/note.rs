@@ -8,11 +8,11 @@ use engine::batch::Malformed;
 use engine::log::GroupId;
 use serde::de::DeserializeOwned;
 
-use crate::auth::AuthChange;
-use crate::order::{Cut, Lock};
-use crate::request::{Alarm, AlarmKind, Member};
-use crate::version::FormatVersion;
-use crate::wire::encode;
+use super::groups::Cut;
+use crate::types::auth::AuthChange;
+use crate::types::codec::encode;
+use crate::types::request::{Alarm, AlarmKind, Member};
+use crate::types::{FormatVersion, Lock};
 
 /// One such change.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -162,7 +162,7 @@ impl Note {
     /// # Errors
     /// [`Malformed`] if the bytes are no note.
     pub(crate) fn decode(bytes: &[u8]) -> Result<Note, Malformed> {
-        let (&tag, rest) = bytes.split_first().ok_or(Malformed("an empty note"))?;
+        let (&tag, rest) = bytes.split_first().ok_or(Malformed("empty note"))?;
         let mut fields = Fields(rest);
         let note = match tag {
             0 => Note::Fence,
@@ -173,7 +173,7 @@ impl Note {
             5 => Note::AlarmRaise(fields.alarm()?),
             6 => Note::AlarmClear(fields.alarm()?),
             7 => {
-                let member = serde_json::from_slice(fields.0).map_err(|_| Malformed("not a member"))?;
+                let member = serde_json::from_slice(fields.0).map_err(|_| Malformed("invalid member"))?;
                 fields.0 = &[];
                 Note::MemberUpdate(member)
             }
@@ -186,8 +186,9 @@ impl Note {
             11 => Note::Part,
             12 => {
                 let first = fields.number()?.cast_unsigned();
-                let len = usize::try_from(fields.number()?).map_err(|_| Malformed("a key of no length"))?;
-                let keys = fields.0.split_at_checked(len).ok_or(Malformed("a note that ends early"))?;
+                let len =
+                    usize::try_from(fields.number()?).map_err(|_| Malformed("key length out of range"))?;
+                let keys = fields.0.split_at_checked(len).ok_or(Malformed("truncated note"))?;
                 fields.0 = &[];
                 Note::PartsEnd {
                     first,
@@ -219,9 +220,9 @@ impl Note {
                 Note::Lead { group, member }
             }
             25 => Note::ClusterVersion(fields.packed()?),
-            _ => return Err(Malformed("an unknown note")),
+            _ => return Err(Malformed("unknown note type")),
         };
-        if fields.0.is_empty() { Ok(note) } else { Err(Malformed("bytes after a note")) }
+        if fields.0.is_empty() { Ok(note) } else { Err(Malformed("trailing bytes after note")) }
     }
 }
 
@@ -232,25 +233,25 @@ impl Fields<'_> {
     /// What postcard has written.
     fn packed<T: DeserializeOwned>(&mut self) -> Result<T, Malformed> {
         let (fields, rest) =
-            postcard::take_from_bytes(self.0).map_err(|_| Malformed("a note whose fields do not decode"))?;
+            postcard::take_from_bytes(self.0).map_err(|_| Malformed("failed to decode note fields"))?;
         self.0 = rest;
         Ok(fields)
     }
 
     fn number(&mut self) -> Result<i64, Malformed> {
-        let (number, rest) = self.0.split_first_chunk().ok_or(Malformed("a note that ends early"))?;
+        let (number, rest) = self.0.split_first_chunk().ok_or(Malformed("truncated note"))?;
         self.0 = rest;
         Ok(i64::from_le_bytes(*number))
     }
 
     fn alarm(&mut self) -> Result<Alarm, Malformed> {
         let member = self.number()?.cast_unsigned();
-        let (&kind, rest) = self.0.split_first().ok_or(Malformed("a note that ends early"))?;
+        let (&kind, rest) = self.0.split_first().ok_or(Malformed("truncated note"))?;
         self.0 = rest;
         let kind = match kind {
             1 => AlarmKind::NoSpace,
             2 => AlarmKind::Corrupt,
-            _ => return Err(Malformed("an unknown alarm")),
+            _ => return Err(Malformed("unknown alarm type")),
         };
         Ok(Alarm { member, kind })
     }
@@ -259,7 +260,8 @@ impl Fields<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::order::{Place, TxnId};
+    use crate::state::Place;
+    use crate::types::TxnId;
     use engine::KeyRange;
     use proptest::prelude::*;
 

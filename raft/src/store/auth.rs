@@ -3,10 +3,11 @@
 use bytes::Bytes;
 
 use super::Store;
-use crate::auth::{Access, Auth, AuthChange, AuthStatus, Caller, Permission, SessionId};
-use crate::error::{Error, Result};
-use crate::eval::{Ask, Permit};
-use crate::request::{At, LeaseStatus, Txn};
+use crate::eval::Permit;
+use crate::state::Auth;
+use crate::types::auth::{Access, AuthChange, AuthStatus, Caller, Permission, SessionId};
+use crate::types::request::{At, LeaseStatus, Txn};
+use crate::types::{Command, Error, Result};
 
 impl Store {
     /// The same store as `caller` may use it. Every call is looked at: what the caller may not do is refused.
@@ -18,7 +19,7 @@ impl Store {
     /// Whether authentication is on, as far as this member knows. Costs a look at a flag.
     #[must_use]
     pub fn has_auth(&self) -> bool {
-        self.shared.auth.is_enabled()
+        self.parts.applied.auth().is_enabled()
     }
 
     /// Whether authentication is on, and the auth revision.
@@ -34,7 +35,7 @@ impl Store {
     /// # Errors
     /// Those of [`Error`] about users, roles and permissions; [`Error::LeaderChanged`] if the outcome is unknown.
     pub async fn auth_change(&self, change: AuthChange) -> Result<At<()>> {
-        let At { revision, .. } = self.ask(Ask::Auth(change)).await?;
+        let At { revision, .. } = self.submit(Command::Auth(change)).await?;
         Ok(At { revision, answer: () })
     }
 
@@ -75,7 +76,7 @@ impl Store {
             return Err(Error::InvalidToken);
         }
         self.confirm().await?;
-        let answer = look(&self.shared.auth.read(), &self.caller)?;
+        let answer = look(&self.parts.applied.auth().read(), &self.caller)?;
         Ok(At { revision: self.revision(), answer })
     }
 
@@ -88,31 +89,31 @@ impl Store {
     /// [`Error::AuthNotEnabled`], [`Error::AuthFailed`] for no such user, [`Error::NoPasswordUser`].
     pub async fn password_of(&self, user: &str) -> Result<(Bytes, u64)> {
         self.confirm().await?;
-        self.shared.auth.read().password_of(user)
+        self.parts.applied.auth().read().password_of(user)
     }
 
     /// Whose session this is at `now_ms` of the calendar, and when it ends.
     #[must_use]
     pub fn session(&self, id: &SessionId) -> Option<(Caller, u64)> {
-        self.shared.auth.read().session_of(id, (self.shared.config.wall_clock)())
+        self.parts.applied.auth().read().session_of(id, (self.parts.config.wall_clock)())
     }
 
     /// Somebody who has proved another way that this is its name.
     #[must_use]
     pub fn certified(&self, name: String) -> Caller {
-        self.shared.auth.read().caller(name)
+        self.parts.applied.auth().read().caller(name)
     }
 
     /// The calendar, milliseconds since 1970.
     #[must_use]
     pub fn wall_time_ms(&self) -> u64 {
-        (self.shared.config.wall_clock)()
+        (self.parts.config.wall_clock)()
     }
 
     /// Index of the log up to which this member has applied it.
     #[must_use]
     pub fn applied_index(&self) -> u64 {
-        self.shared.applied()
+        self.parts.applied.index()
     }
 
     // --- checks ---
@@ -169,11 +170,11 @@ impl Store {
         }
         // The unconfirmed tail may turn authentication on.
         self.check_recovered()?;
-        if !self.shared.auth.is_enabled() {
+        if !self.parts.applied.auth().is_enabled() {
             return Ok(());
         }
         // Others may go on while this one looks at many keys.
-        let auth = self.shared.auth.read().clone();
-        check(Permit { auth: &auth, caller: &self.caller, engine: &self.shared.engine })
+        let auth = self.parts.applied.auth().read().clone();
+        check(Permit { auth: &auth, caller: &self.caller, engine: &self.parts.engine })
     }
 }

@@ -4,10 +4,11 @@ use std::time::Duration;
 
 use engine::KeyRange;
 
-use super::{At, Result, Store};
-use crate::eval::{Ask, EngineView, View as _, WriteAnswer};
-use crate::group::{Group, HOME};
-use crate::request::{GroupStatus, OwnedRange, RangeChange};
+use super::Store;
+use crate::consensus::Group;
+use crate::eval::{EngineView, View};
+use crate::types::request::{At, GroupStatus, OwnedRange, RangeChange};
+use crate::types::{Command, HOME, Response, Result};
 
 /// How often to look whether a new group has a leader.
 const LOOK_EVERY: Duration = Duration::from_millis(10);
@@ -19,7 +20,7 @@ impl Store {
     /// [`crate::Error::PermissionDenied`] for all but root; [`crate::Error::Storage`].
     pub fn ranges(&self) -> Result<Vec<OwnedRange>> {
         self.check_root()?;
-        let ranges: Vec<_> = self.shared.ranges.read().all().collect();
+        let ranges: Vec<_> = self.parts.applied.ranges().all().collect();
         ranges
             .into_iter()
             .map(|(keys, group)| {
@@ -37,7 +38,7 @@ impl Store {
     /// [`crate::Error::LeaderChanged`] if the outcome is unknown.
     pub async fn range_change(&self, change: RangeChange) -> Result<At<Vec<OwnedRange>>> {
         self.check_root()?;
-        let At { revision, .. } = self.ask(Ask::Range(change)).await?;
+        let At { revision, .. } = self.submit(Command::Range(change)).await?;
         Ok(At { revision, answer: self.ranges()? })
     }
 
@@ -47,11 +48,7 @@ impl Store {
     /// As [`Store::ranges`].
     pub fn groups(&self) -> Result<Vec<GroupStatus>> {
         let ranges = self.ranges()?;
-        let (home, others) = {
-            let state = self.shared.state.lock();
-            let numbered = state.groups.iter().map(|(group, state)| (*group, state.numbered));
-            (state.revision, numbered.collect::<Vec<_>>())
-        };
+        let (home, others) = self.parts.applied.numbered();
         let status = |group: u32, raft: &Group, txns: u64, waiting: u64| {
             let (voters, raft) = (raft.configuration().voters, raft.status());
             let owned = || ranges.iter().filter(|range| range.group == group);
@@ -69,13 +66,13 @@ impl Store {
         let elsewhere: u64 = others.iter().map(|(_, place)| place.txns).sum();
         // An empty store is at revision 1.
         let at_home = (home - 1).max(0).cast_unsigned().saturating_sub(elsewhere);
-        let mut all = vec![status(HOME, &self.group, at_home, 0)];
+        let mut all = vec![status(HOME, self.home(), at_home, 0)];
         for (group, numbered) in others {
-            let known = self.router.doors.others.get(group).zip(self.shared.others.get(group));
-            let Some((door, other)) = known else { continue };
-            let committed = other.committed.borrow().index;
+            let known = self.parts.groups.others.get(group).zip(self.parts.other_groups.progress.get(group));
+            let Some((raft, progress)) = known else { continue };
+            let committed = progress.committed.borrow().index;
             let waiting = committed.saturating_sub(numbered.index);
-            all.push(status(group, &door.group, numbered.txns, waiting));
+            all.push(status(group, &raft, numbered.txns, waiting));
         }
         Ok(all)
     }
@@ -87,7 +84,7 @@ impl Store {
     /// [`crate::Error::GroupNotFound`], [`crate::Error::MemberNotFound`], [`crate::Error::LeaderChanged`] if the outcome is unknown.
     pub async fn group_lead(&self, group: u32, member: u64) -> Result<()> {
         self.check_root()?;
-        self.ask(Ask::Lead { group, member }).await.map(drop)
+        self.submit(Command::Lead { group, member }).await.map(drop)
     }
 
     /// Begins another group, which owns nothing yet; gives its number once it has a leader, or some seconds later.
@@ -97,22 +94,21 @@ impl Store {
     /// [`crate::Error::LeaderChanged`] if the outcome is unknown.
     pub async fn group_add(&self) -> Result<u32> {
         self.check_root()?;
-        let At { answer: WriteAnswer::Group(group), .. } = self.ask(Ask::GroupAdd).await? else {
+        let At { answer: Response::Group(group), .. } = self.submit(Command::GroupAdd).await? else {
             unreachable!("a new group has a number")
         };
         let has_leader = async {
-            while self.router.group_of(group).is_none_or(|group| group.leader().is_none()) {
+            while self.parts.groups.get(group).is_none_or(|group| group.leader().is_none()) {
                 tokio::time::sleep(LOOK_EVERY).await;
             }
         };
         // It will have one: who asked is not told that it failed.
-        let _ =
-            tokio::time::timeout(Duration::from_millis(self.shared.config.request_ms()), has_leader).await;
+        let _ = tokio::time::timeout(Duration::from_millis(self.parts.config.request_ms()), has_leader).await;
         Ok(group)
     }
 
     fn live_keys(&self, keys: &KeyRange) -> Result<u64> {
-        let view = EngineView::latest(&self.shared.engine);
+        let view = EngineView::latest(&self.parts.engine);
         Ok(view.count(keys, view.revision())?.max(0).cast_unsigned())
     }
 }

@@ -3,17 +3,24 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use engine::disk::MemoryDisk;
-use engine::{Engine, Options};
+use engine::{Engine, KeyRange, Options, Space};
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
-use super::*;
-use crate::group::Configuration;
-use crate::peer::Dialer;
-use crate::request::{CompareResult, CompareTarget};
-use crate::watch::{Change, WatchCreate};
-use crate::{Identity, MemberRules, Origin};
+use super::Store;
+use super::kv::{LONG_ROWS, read_newest};
+use crate::consensus::{Committer, Configuration, LogReads};
+use crate::eval::{EngineView, View};
+use crate::local::identity::{Identity, Origin};
+use crate::local::{MemberRules, StoreConfig};
+use crate::state::KeyChange;
+use crate::types::request::{
+    Compare, CompareResult, CompareTarget, LeaseGrant, Member, Put, Range, Txn, TxnOp,
+};
+use crate::types::{Budget, Dialer, Error};
+use crate::watch::WatchCreate;
 
 async fn alone() -> Store {
     let member = Member { id: 7, ..Member::default() };
@@ -66,7 +73,7 @@ async fn a_leader_that_is_no_longer_alone_asks_the_others() {
     read().await.expect("it is a quorum by itself");
     let lease = store.lease_grant(LeaseGrant { id: 5, ttl_seconds: 10 }).await.expect("granted").answer.id;
     // The new voter never says a word.
-    let group = store.group.clone();
+    let group = store.home().clone();
     let both = Configuration { voters: [7, 8].into(), ..Configuration::default() };
     tokio::spawn(async move { group.reconfigure(&both).await });
     tokio::time::sleep(Duration::from_millis(10)).await;
@@ -81,7 +88,7 @@ async fn who_waits_for_a_leader_rests_also_once_raft_has_ended() {
     let store = alone().await;
     store.shutdown().await;
     let (began, pause) = (Instant::now(), Duration::from_millis(20));
-    store.group.clone().leader_changed_within(pause).await;
+    store.home().leader_changed_within(pause).await;
     assert!(began.elapsed() >= pause, "whoever tries again and again would never let others have their turn");
 }
 
@@ -100,7 +107,7 @@ impl AsRef<[u8]> for Kept {
 async fn requests_that_were_given_up_are_not_kept() {
     let store = alone().await;
     // The new voter never says a word.
-    let group = store.group.clone();
+    let group = store.home().clone();
     let both = Configuration { voters: [7, 8].into(), ..Configuration::default() };
     tokio::spawn(async move { group.reconfigure(&both).await });
     tokio::time::sleep(Duration::from_millis(10)).await;
@@ -110,7 +117,7 @@ async fn requests_that_were_given_up_are_not_kept() {
         let put = Put { key: Bytes::from_static(b"k"), value, ..Put::default() };
         assert_eq!(store.put(put).await, Err(Error::Timeout));
     }
-    assert_eq!(store.shared.waiting.load(Ordering::SeqCst), 0, "nobody waits");
+    assert_eq!(store.parts.router.waiting(), 0, "nobody waits");
     let kept = Arc::strong_count(&kept) - 1;
     assert!(kept < 5, "{kept} of 20 requests are still in memory");
 }
@@ -150,7 +157,7 @@ async fn a_revision_below_zero_is_the_newest_unless_there_was_a_compaction() {
 #[tokio::test(start_paused = true)]
 async fn what_is_newest_is_read_also_while_it_is_compacted() {
     let store = alone().await;
-    let engine = &store.shared.engine;
+    let engine = &store.parts.engine;
     let mut reads = 0;
     let read = read_newest(engine, |view| {
         reads += 1;
@@ -169,26 +176,8 @@ async fn what_is_newest_is_read_also_while_it_is_compacted() {
 }
 
 fn time_left(store: &Store, lease: i64) -> u64 {
-    let deadline = store.shared.state.lock().leases.get(lease).expect("it lives").deadline_ms;
-    deadline.saturating_sub(store.shared.lease_time_ms())
-}
-
-#[tokio::test(start_paused = true)]
-async fn who_asks_for_lease_time_does_not_hold_up_a_new_leader() {
-    let store = alone().await;
-    let shared = Arc::clone(&store.shared);
-    // As on a member that does not lead.
-    *shared.lease_clock.lock() = None;
-    // As whoever begins to lead, and wants the clock next.
-    let state = shared.state.lock();
-    let asked = Arc::clone(&shared);
-    #[expect(clippy::disallowed_methods, reason = "only threads wait for each other")]
-    let asking = std::thread::spawn(move || asked.lease_time_ms());
-    std::thread::sleep(Duration::from_millis(200));
-    let is_free = shared.lease_clock.try_lock().is_some();
-    drop(state);
-    asking.join().expect("it is told");
-    assert!(is_free, "each would wait for the other for ever");
+    let deadline = store.parts.applied.lease(lease).expect("it lives").deadline_ms;
+    deadline.saturating_sub(store.parts.leadership.lease_time_ms(&store.parts.applied))
 }
 
 #[tokio::test(start_paused = true)]
@@ -197,13 +186,17 @@ async fn a_watch_that_begins_while_its_revision_is_applied_is_told_of_it() {
     let key = Bytes::from_static(b"k");
     let first = store.put(Put { key: key.clone(), ..Put::default() }).await.expect("written").revision;
     // For a moment the index has a revision of which the history does not tell yet.
-    store.shared.engine.apply(&[], first + 1);
+    store.parts.engine.apply(&[], first + 1);
     let mut stream = store.watch_stream();
     stream.create(WatchCreate { key: key.clone(), start_revision: first + 1, ..WatchCreate::default() });
     assert!(stream.next().await.expect("an answer").created);
     let _ = tokio::time::timeout(Duration::from_millis(5), stream.next()).await;
-    store.shared.tail.push(first + 1, Some(vec![Change { revision: first + 1, key, put: None }]));
-    store.shared.tell(0, Vec::new(), true);
+    store
+        .parts
+        .watch_sources
+        .tail
+        .push(first + 1, Some(vec![KeyChange { revision: first + 1, key, put: None }]));
+    store.parts.shards.deliver(Vec::new(), true);
     let told = tokio::time::timeout(Duration::from_secs(1), stream.next()).await.expect("in time");
     let revisions: Vec<i64> =
         told.expect("an answer").events.iter().map(|event| event.kv.mod_revision).collect();

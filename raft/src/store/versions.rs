@@ -1,26 +1,26 @@
 //! The cluster version, and the binaries that members run.
 
 use super::Store;
-use crate::request::Member;
-use crate::version::{Build, FormatVersion, MemberVersion};
+use crate::types::request::Member;
+use crate::types::{Build, FormatVersion, MemberVersion};
 
 impl Store {
     /// The format version that the cluster uses, as far as this member has applied the log.
     #[must_use]
     pub fn cluster_version(&self) -> FormatVersion {
-        self.shared.versions.cluster()
+        self.parts.versions.cluster()
     }
 
     /// Whether what `version` introduces may be written or sent: every member, present or future, can read it. Once true, it stays true.
     #[must_use]
     pub fn allows(&self, version: FormatVersion) -> bool {
-        self.shared.versions.allows(version)
+        self.parts.versions.allows(version)
     }
 
     /// What this member announces to its peers.
     #[must_use]
     pub fn build(&self) -> &Build {
-        self.shared.versions.build()
+        self.parts.versions.build()
     }
 
     /// What each member runs, as far as this one knows. Needs no leader.
@@ -30,8 +30,8 @@ impl Store {
             if id == self.member_id() {
                 return MemberVersion { id, name, is_connected: true, build: Some(self.build().clone()) };
             }
-            let is_connected = self.router.links.connected_since(id).is_some();
-            MemberVersion { id, name, is_connected, build: self.shared.versions.build_of(id) }
+            let is_connected = self.parts.links.connected_since(id).is_some();
+            MemberVersion { id, name, is_connected, build: self.parts.versions.build_of(id) }
         };
         self.members().into_iter().map(version).collect()
     }

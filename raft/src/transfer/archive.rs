@@ -13,14 +13,13 @@ use engine::batch::{Decoder, Item, Malformed};
 use engine::disk::Disk;
 use engine::{Direction, Engine, KeyMeta, KeyRange, Opened, Options, PageStep, Space};
 
-use crate::error::{Error, Result};
-use crate::group::{HOME, StoredState};
-use crate::identity::Identity;
-use crate::import::{Import, ImportedChange};
-use crate::note::Note;
+use super::import::{Import, ImportedChange};
+use crate::consensus::StoredState;
+use crate::local::identity::Identity;
 use crate::read::{GrantedLease, PastChange, STEP_VERSIONS, past_changes};
-use crate::request::KeyValue;
-use crate::state::{attachments, holder};
+use crate::state::{Cut, Note, attachments, holder};
+use crate::types::request::KeyValue;
+use crate::types::{Error, HOME, Result};
 
 /// Bytes of the log read at once.
 const READ_BYTES: usize = 4 * 1024 * 1024;
@@ -224,7 +223,8 @@ impl Archive {
         loop {
             self.engine.scan(Space::Lease, &rest, self.at(revision), Direction::Forward, 1, &mut found)?;
             let Some(first) = found.pop() else { return Ok(holders) };
-            let lease = holder(&first.key).ok_or_else(|| Error::Storage("a key of no lease".to_owned()))?;
+            let lease = holder(&first.key)
+                .ok_or_else(|| Error::Storage("malformed key in the lease index".to_owned()))?;
             holders.insert(lease);
             let Some(next) = attachments(lease).end else { return Ok(holders) };
             rest.start = next;
@@ -238,7 +238,7 @@ impl Archive {
         while at.index <= home.index {
             let entries = self.engine.log().entries(HOME, at.index, home.index + 1, READ_BYTES)?;
             if entries.first().is_none_or(|entry| entry.index != at.index) {
-                return Err(Error::Storage(format!("entry {} is missing in the log", at.index)));
+                return Err(Error::Storage(format!("log entry {} is missing", at.index)));
             }
             for entry in entries {
                 at.index = entry.index + 1;
@@ -248,7 +248,7 @@ impl Archive {
                     continue;
                 }
                 let damaged =
-                    |error: Malformed| Error::Storage(format!("entry {} of the log: {error}", entry.index));
+                    |error: Malformed| Error::Storage(format!("log entry {}: {error}", entry.index));
                 let granted = count(decoder, &mut at.revision).map_err(damaged)?;
                 let step = Step { wall_time_ms: header.wall_time_ms, revision: at.revision, granted };
                 if each(step).is_break() {
@@ -272,7 +272,7 @@ fn count(mut batch: Decoder, revision: &mut i64) -> std::result::Result<Vec<(i64
             // Its changes get their revision with the end of all parts.
             Note::Part => break,
             Note::PartsEnd { .. } => *revision += 1,
-            Note::Cuts(cuts) => *revision += cuts.iter().map(crate::order::Cut::revisions).sum::<i64>(),
+            Note::Cuts(cuts) => *revision += cuts.iter().map(Cut::revisions).sum::<i64>(),
             Note::LeaseGrant { id, ttl_seconds } => granted.push((id, ttl_seconds)),
             _ => {}
         }
@@ -286,8 +286,8 @@ mod tests {
     use engine::{Applied, Revision, Work};
 
     use super::*;
-    use crate::identity::Origin;
-    use crate::request::Member;
+    use crate::local::Origin;
+    use crate::types::request::Member;
 
     /// A disk, and who a store in it is.
     fn target() -> (Arc<dyn Disk>, Options, Identity) {
@@ -298,9 +298,15 @@ mod tests {
     /// Revisions 2 to 9: `a` and `b` in turn.
     fn filled(last: &'static str) -> Arc<dyn Disk> {
         let (disk, options, identity) = target();
-        let mut import =
-            Import::begin(Arc::clone(&disk), options, identity, 0, &[], crate::auth::Accounts::default())
-                .expect("begun");
+        let mut import = Import::begin(
+            Arc::clone(&disk),
+            options,
+            identity,
+            0,
+            &[],
+            crate::types::auth::Accounts::default(),
+        )
+        .expect("begun");
         for main in 2..10 {
             let (key, value) = (if main % 2 == 0 { "a" } else { "b" }, if main == 9 { last } else { "x" });
             let (create_revision, version) = (2 + main % 2, main / 2);

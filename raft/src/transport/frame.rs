@@ -169,7 +169,7 @@ fn take(buffer: &mut BytesMut, body_bytes_max: usize) -> io::Result<Result<Frame
     let Some(mut header) = buffer.get(..HEADER_BYTES) else { return Ok(Err(HEADER_BYTES - buffer.len())) };
     let len = header.get_u32_le() as usize;
     if len > body_bytes_max {
-        return Err(invalid("a frame that is too long"));
+        return Err(invalid("frame is too large"));
     }
     if buffer.len() < HEADER_BYTES + len {
         return Ok(Err(HEADER_BYTES + len - buffer.len()));
@@ -177,7 +177,7 @@ fn take(buffer: &mut BytesMut, body_bytes_max: usize) -> io::Result<Result<Frame
     let crc = header.get_u32_le();
     let (id, kind) = (header.get_u64_le(), header.get_u8());
     if crc32fast::hash(&buffer[8..HEADER_BYTES + len]) != crc {
-        return Err(invalid("a frame that fails its checksum"));
+        return Err(invalid("frame checksum mismatch"));
     }
     buffer.advance(HEADER_BYTES);
     // Small ones are copied, so that what keeps them does not keep the whole buffer.

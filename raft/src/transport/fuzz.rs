@@ -10,11 +10,12 @@ use bytes::{Buf as _, Bytes};
 use parking_lot::Mutex;
 use tokio::io::{AsyncWriteExt as _, DuplexStream};
 
+use super::Lane;
 use super::frame::Outgoing;
-use super::hello::Hello;
-use super::link::Keeper;
-use super::port::{ALIVE, HELLO};
-use super::{Connection, Dialer, Known, Lane, Link, Us, serve};
+use super::hello::{Hello, Known, Us};
+use super::link::{Keeper, Link};
+use super::port::{ALIVE, HELLO, serve};
+use crate::types::{Connection, Dialer};
 
 const HEADER_BYTES: usize = 17;
 const SILENCE: Duration = Duration::from_secs(1);

@@ -5,12 +5,13 @@ use futures_util::FutureExt as _;
 
 use super::frame::{Frame, Incoming, Outgoing};
 use super::hello::{Hello, Refused};
-use crate::golden::Codec;
+use crate::types::codec;
+use crate::types::golden::Codec;
 
 pub(crate) fn codecs() -> Vec<Codec> {
     vec![
         Codec::new::<(u64, u8, Bytes)>("Frame", encode_frame, decode_frame),
-        Codec::new::<(Hello, Vec<String>)>("HELLO", |(hello, urls)| hello.encode(&urls), crate::wire::decode),
+        Codec::new::<(Hello, Vec<String>)>("HELLO", |(hello, urls)| hello.encode(&urls), codec::decode),
         Codec::postcard::<Result<u64, Refused>>("HELLO.response"),
         Codec::postcard::<Refused>("Refused"),
     ]

@@ -21,8 +21,8 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use super::traffic::Traffic;
-use crate::identity::has_same_flags;
-use crate::version::{Announcement, Versions};
+use crate::local::identity::has_same_flags;
+use crate::local::{Announcement, Versions};
 
 /// Begins every hello.
 const MAGIC: u32 = 0x4b50_4545;
@@ -48,7 +48,7 @@ pub(crate) enum Refused {
     Removed,
     /// Who dials has another store than it had.
     #[error(
-        "member {0:x} lost its data; remove it and add it anew, since it may have acknowledged what is gone"
+        "member {0:x} lost its data and possibly acknowledged writes; remove it from the cluster and add it again"
     )]
     Wiped(u64),
     /// For another reason.
@@ -139,7 +139,7 @@ impl Hello {
 /// Decodes what follows a hello's URLs, or its response.
 fn announcement(rest: &[u8]) -> Result<Option<Announcement>, Refused> {
     let announced = (!rest.is_empty()).then(|| postcard::from_bytes(rest)).transpose();
-    announced.map_err(|_| Refused::For("a malformed announcement of versions".to_owned()))
+    announced.map_err(|_| Refused::For("malformed announcement of versions".to_owned()))
 }
 
 impl Us {
@@ -166,28 +166,28 @@ impl Us {
         match begins {
             Ok(((MAGIC, FORMAT), _)) => {}
             Ok(((MAGIC, format), _)) => {
-                return refused(&format!("peer protocol {format} is not spoken here, but {FORMAT}"));
+                return refused(&format!("unsupported peer protocol version {format}, expected {FORMAT}"));
             }
-            _ => return refused("not a member of Keelson"),
+            _ => return refused("not a Keelson member"),
         }
         let Ok((hello, rest)) = postcard::take_from_bytes::<Hello>(bytes) else {
-            return refused("a hello that is malformed");
+            return refused("malformed handshake request");
         };
         if hello.cluster_id != self.cluster_id {
             let why = if has_same_flags(hello.cluster_id, self.cluster_id) {
-                "; they did not begin with the same data: restore each member from the same backup, or import the same"
+                "; the members were bootstrapped from different data: restore all from the same backup, or import all from the same source"
             } else {
                 ""
             };
             return refused(&format!(
-                "cluster ID mismatch: {:x} here, {:x} there{why}",
+                "cluster ID mismatch: local {:x}, remote {:x}{why}",
                 self.cluster_id, hello.cluster_id
             ));
         }
         let (urls, rest) = match postcard::take_from_bytes(rest) {
             Ok((urls, rest)) => (Some(urls), rest),
             Err(_) if rest.is_empty() => (None, rest),
-            Err(_) => return refused("a hello with malformed URLs"),
+            Err(_) => return refused("malformed URLs in handshake request"),
         };
         // Before its store is written down: a rejected member may come back upgraded, with an empty directory.
         self.negotiate(hello.from, announcement(rest)?)?;
@@ -215,7 +215,7 @@ impl Us {
     pub(super) fn welcomed(&self, to: u64, bytes: &[u8]) -> io::Result<()> {
         let refused = |reason: Refused| io::Error::new(io::ErrorKind::PermissionDenied, reason);
         let (welcome, rest): (Welcome, _) = postcard::take_from_bytes(bytes)
-            .map_err(|_| refused(Refused::For("an answer that is malformed".to_owned())))?;
+            .map_err(|_| refused(Refused::For("malformed handshake response".to_owned())))?;
         match &welcome {
             Err(reason @ Refused::Removed) => (self.shut_out)(reason),
             // The other one may say so of itself.
@@ -245,7 +245,8 @@ mod tests {
     use engine::disk::MemoryDisk;
 
     use super::*;
-    use crate::{FormatVersion, Identity, Origin, golden};
+    use crate::local::{Identity, Origin};
+    use crate::types::{FormatVersion, golden};
 
     fn us(cluster_id: u64, member_id: u64, store_id: u64) -> Us {
         let known = |id, store| match id {
@@ -264,13 +265,8 @@ mod tests {
         for (from, to, want, why) in [
             (us(7, 2, 20), 1, Ok(2), "a member"),
             (us(7, 3, 99), 1, Ok(3), "one that was never met"),
-            (us(7 << 32, 2, 20), 1, Err("cluster ID mismatch: 7 here, 700000000 there"), "another cluster"),
-            (
-                us(8, 2, 20),
-                1,
-                Err("restore each member from the same backup"),
-                "one that began with other data",
-            ),
+            (us(7 << 32, 2, 20), 1, Err("cluster ID mismatch: local 7, remote 700000000"), "another cluster"),
+            (us(8, 2, 20), 1, Err("restore all from the same backup"), "one that began with other data"),
             (us(7, 2, 20), 3, Err("this is member 1"), "an address that is another member's"),
             (us(7, 4, 40), 1, Ok(4), "one that is newer than what is known here"),
             (us(7, 2, 21), 1, Err("lost its data"), "a member on another store"),
@@ -350,7 +346,7 @@ mod tests {
         two.welcomed(1, &old_welcome).unwrap();
         assert!(!one.versions.peer_knows(2, FormatVersion::V3));
 
-        let identity = Identity::new(Origin::alone(7, crate::request::Member::default()), 1);
+        let identity = Identity::new(Origin::alone(7, crate::types::request::Member::default()), 1);
         for us in [&one, &two] {
             us.versions.advance(&MemoryDisk::new(), &identity, FormatVersion::V3).unwrap();
         }
@@ -378,9 +374,9 @@ mod tests {
         other.format = 9;
         let whole = Hello::new(&us(7, 2, 20), 1).encode(&[]);
         for (bytes, reason) in [
-            (Vec::new(), "not a member of Keelson"),
-            (b"GET / HTTP/1.1".to_vec(), "not a member of Keelson"),
-            (other.encode(&[]), "protocol 9"),
+            (Vec::new(), "not a Keelson member"),
+            (b"GET / HTTP/1.1".to_vec(), "not a Keelson member"),
+            (other.encode(&[]), "protocol version 9"),
             (whole[..whole.len() - 2].to_vec(), "malformed"),
             ([&whole[..whole.len() - 1], &[9]].concat(), "malformed URLs"),
         ] {

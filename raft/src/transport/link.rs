@@ -20,12 +20,12 @@ use tokio::io::{AsyncWrite, AsyncWriteExt as _};
 use tokio::sync::{Notify, mpsc, oneshot, watch};
 use tokio::time::{Instant, MissedTickBehavior};
 
-use super::dialer::Dialer;
+use super::Lane;
 use super::frame::{Frame, Incoming, Outgoing, invalid};
 use super::hello::Us;
 use super::port::{ALIVE, HELLO};
 use super::traffic::Counts;
-use super::{Connection, Lane};
+use crate::types::{Connection, Dialer};
 
 /// Bytes of requests that may wait to be written.
 pub(super) const QUEUED_BYTES_MAX: usize = 64 * 1024 * 1024;
@@ -41,7 +41,7 @@ pub(crate) enum CallError {
     #[error("not connected")]
     Unsent,
     /// The request may have arrived.
-    #[error("the connection ended before the answer")]
+    #[error("connection closed before the response")]
     Unanswered,
 }
 
@@ -186,7 +186,7 @@ impl Keeper {
         loop {
             match self.connect().await {
                 Ok(connection) => {
-                    tracing::info!(peer = %format_args!("{:x}", self.to), "connected to a peer");
+                    tracing::info!(peer = %format_args!("{:x}", self.to), "connected to peer");
                     (pause, told) = (PAUSES.0, false);
                     let asked = Asked::default();
                     connected.send_replace(Some(Instant::now()));
@@ -200,13 +200,13 @@ impl Keeper {
                     match ended {
                         Ok(()) => return,
                         Err(error) => {
-                            tracing::warn!(peer = %format_args!("{:x}", self.to), %error, "lost a peer");
+                            tracing::warn!(peer = %format_args!("{:x}", self.to), %error, "lost connection to peer");
                         }
                     }
                 }
                 // Told once, not at each attempt.
                 Err(error) if !told => {
-                    tracing::warn!(peer = %format_args!("{:x}", self.to), %error, "cannot reach a peer");
+                    tracing::warn!(peer = %format_args!("{:x}", self.to), %error, "failed to reach peer");
                     told = true;
                 }
                 Err(_) => {}
@@ -228,7 +228,7 @@ impl Keeper {
             write(&mut connection, &mut hello).await?;
             let mut incoming = Incoming::of_stranger(&mut connection);
             let Frame { kind: HELLO, body, .. } = incoming.next().await? else {
-                return Err(invalid("no answer to the hello"));
+                return Err(invalid("no handshake response"));
             };
             self.us.welcomed(self.to, &body)?;
             Ok(connection)
@@ -297,7 +297,7 @@ impl Keeper {
                             continue;
                         }
                         let Some((since, answer)) = asked.lock().remove(&frame.id) else {
-                            return Err(invalid("an answer to nothing"));
+                            return Err(invalid("response to an unknown request"));
                         };
                         if self.lane == Lane::Control {
                             // On the other lane the time is that of the work.

@@ -9,9 +9,9 @@ use tokio::runtime::Handle;
 use tokio::time::Instant;
 
 use super::Lane;
-use super::dialer::Dialer;
 use super::hello::Us;
 use super::link::{Keeper, Link};
+use crate::types::Dialer;
 
 /// See the module's text. Their connections end with it, and with the links taken from it.
 pub(crate) struct Links {

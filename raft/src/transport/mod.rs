@@ -18,25 +18,23 @@
 //! WHAT IT DOES NOT KNOW: raft, keys, sockets. A message is a lane, a kind and bytes; a connection is whatever reads
 //! and writes.
 
-mod dialer;
 mod frame;
 #[cfg(any(test, feature = "fuzzing"))]
 pub(crate) mod fuzz;
 #[cfg(test)]
 pub(crate) mod golden;
 mod hello;
+pub(crate) mod kinds;
 mod link;
 mod links;
 mod port;
 mod traffic;
 
-pub use dialer::{Connection, Dialer, Dialing};
 pub(crate) use hello::{Known, Refused, Us};
 pub(crate) use link::{Answer, CallError, Link};
 pub(crate) use links::Links;
 pub(crate) use port::serve;
 pub use traffic::PeerTraffic;
-pub(crate) use traffic::Traffic;
 
 #[cfg(test)]
 mod tests;

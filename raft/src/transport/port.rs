@@ -11,10 +11,10 @@ use tokio::io::AsyncReadExt as _;
 use tokio::sync::mpsc;
 use tokio::time::MissedTickBehavior;
 
-use super::Connection;
 use super::frame::{Frame, Incoming, Outgoing, invalid};
 use super::hello::{Refused, Us};
 use super::link::write;
+use crate::types::Connection;
 
 /// Kind of the first frame each way.
 pub(super) const HELLO: u8 = 0;
@@ -107,10 +107,10 @@ type Made = (u64, u8, Vec<Bytes>);
 async fn admit(connection: &mut Box<dyn Connection>, us: &Us, silence: Duration) -> io::Result<u64> {
     let mut incoming = Incoming::of_stranger(&mut *connection);
     let Frame { kind: HELLO, body, .. } = incoming.next().await? else {
-        return Err(invalid("no hello"));
+        return Err(invalid("no handshake request"));
     };
     if !incoming.is_drained() {
-        return Err(invalid("it speaks before it is welcome"));
+        return Err(invalid("peer sent data before the handshake completed"));
     }
     let (judged, welcome) = us.judge(&body);
     let mut outgoing = Outgoing::default();

@@ -12,6 +12,7 @@ use tokio::sync::mpsc;
 
 use super::link::Keeper;
 use super::*;
+use crate::types::{Connection, Dialer};
 
 const SILENCE: Duration = Duration::from_secs(1);
 

@@ -1,4 +1,4 @@
-//! Who asks, and what an operator changes, as typed values.
+//! Callers, users, roles and permissions, as typed values.
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -33,7 +33,7 @@ pub enum Access {
 
 impl Access {
     /// Whether who has this has `wanted`.
-    pub(super) fn includes(self, wanted: Access) -> bool {
+    pub(crate) fn includes(self, wanted: Access) -> bool {
         self == Access::ReadWrite || self == wanted
     }
 }
@@ -51,7 +51,7 @@ pub struct Permission {
 
 impl Permission {
     /// What it is found by in its role.
-    pub(super) fn place(&self) -> (&[u8], &[u8]) {
+    pub(crate) fn place(&self) -> (&[u8], &[u8]) {
         (&self.key, &self.range_end)
     }
 }

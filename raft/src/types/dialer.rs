@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use tokio::io::{AsyncRead, AsyncWrite};
 
-use crate::version::Build;
+use super::version::Build;
 
 /// A connection to another member, ready for its first byte.
 pub trait Connection: AsyncRead + AsyncWrite + Send + Unpin + 'static {}
@@ -46,7 +46,7 @@ impl Dialer {
         Dialer::new(|_| Box::pin(async { Err(io::ErrorKind::NetworkUnreachable.into()) }))
     }
 
-    pub(super) fn dial(&self, urls: Vec<String>) -> Dialing {
+    pub(crate) fn dial(&self, urls: Vec<String>) -> Dialing {
         (self.dial)(urls)
     }
 }

@@ -138,13 +138,13 @@ pub enum Error {
     #[error("no such raft group")]
     GroupNotFound,
     /// A range to begin where one begins already, or before all keys.
-    #[error("a range begins at this key already")]
+    #[error("a range already starts at this key")]
     RangeExists,
     /// A range to be merged that there is not, or the first of all.
-    #[error("no range but the first begins at this key")]
+    #[error("no range starts at this key, or it is the first range")]
     RangeNotFound,
     /// Ranges of different groups cannot be merged: one of them has to move before.
-    #[error("the range before it belongs to another raft group")]
+    #[error("the preceding range belongs to another raft group")]
     RangeOwners,
     /// Those that have started would be no majority.
     #[error("re-configuration failed due to not enough started members")]
@@ -177,7 +177,7 @@ pub enum Error {
 
     /// This member was away for so long that the others no longer have the log that it lacks, up to a committed entry: it ends,
     /// and gets a new store from them when it is opened again.
-    #[error("too far behind the others, who have let go of the log up to entry {index} of term {term}")]
+    #[error("member is too far behind: peers have purged the log up to entry {index} of term {term}")]
     Behind {
         /// Term of that entry.
         term: u64,
@@ -187,12 +187,12 @@ pub enum Error {
 
     /// What this member has is damaged, and the others agree that it gets a new store: it ends, and gets that when it is opened
     /// again.
-    #[error("what this member has stored is damaged")]
+    #[error("member's data is corrupt")]
     Damaged,
 
     /// Another member knows this one with other data: it ends, and never comes back under its id.
     #[error(
-        "this member has lost its data, and may have acknowledged what is gone: remove it from the cluster, and add it anew"
+        "member has lost its data and possibly acknowledged writes; remove it from the cluster and add it again"
     )]
     Wiped,
 
@@ -211,7 +211,7 @@ pub enum Error {
     // Members say errors to each other by their number: a new one comes last.
     /// A transaction that writes would read or delete so much that all others would have to wait. Nothing was done, and the same request
     /// never succeeds; what it deletes may be deleted by itself.
-    #[error("a transaction that reads or deletes too much")]
+    #[error("transaction reads or deletes too much data; split it into smaller requests")]
     TxnTooLarge,
 
     // Never sent to another member. Nothing was done; another member may serve the request.

@@ -1,11 +1,11 @@
 //! Format versions: what may be written and sent while members run different releases.
 //!
 //! A FORMAT VERSION names a set of notes, peer messages and file formats. The CLUSTER VERSION is the one in use. It is replicated
-//! state, starts at 2, never falls, and is raised once every member allows a higher one (`raise`). Members exchange their ranges of
-//! versions in the hello, and reject a peer whose range does not overlap theirs (`tracker`).
+//! state, starts at 2, never falls, and is raised once every member allows a higher one (`cluster::version`). Members exchange their ranges of
+//! versions in the hello, and reject a peer whose range does not overlap theirs (`local::versions`).
 //!
 //! TO ADD A FORMAT: add a constant to [`FormatVersion`], make it [`FormatVersion::NEWEST`], and write or send the new bytes only if
-//! `shared.versions.allows(THAT)`; above this crate, [`crate::Store::allows`]. Readers need no check: a member that has not applied the
+//! `Versions::allows(THAT)`; above this crate, [`crate::Store::allows`]. Readers need no check: a member that has not applied the
 //! raise yet may already receive the new bytes. `crate::golden` demands their golden lines.
 //!
 //! INVARIANTS
@@ -13,15 +13,9 @@
 //!   member that joins later marks its directory before it copies anything.
 //! * A binary opens no directory that is marked above its maximum. So no member is ever given an entry that it cannot decode.
 
-mod raise;
-mod tracker;
-
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
-
-pub(crate) use raise::{keep, prepare, try_raise};
-pub(crate) use tracker::{Announcement, Versions};
 
 /// Bytes of a release name or a commit that are kept.
 const LABEL_BYTES_MAX: usize = 64;
@@ -62,12 +56,12 @@ impl FormatVersion {
     ///
     /// # Errors
     /// [`crate::Error::Version`].
-    pub(crate) fn check_readable(number: u64, what: &str) -> crate::Result<()> {
+    pub(crate) fn check_readable(number: u64, what: &str) -> crate::types::Result<()> {
         let (oldest, newest) = (Self::OLDEST, Self::NEWEST);
         if number <= newest.0.into() {
             return Ok(());
         }
-        Err(crate::Error::Version(format!(
+        Err(crate::types::Error::Version(format!(
             "{what} has format version {number}, but this binary supports versions {oldest} to {newest}; use the release that \
              wrote it, or a newer one. To downgrade, save a snapshot with that release (etcdctl snapshot save) and load it with \
              `keelson import`"
@@ -108,6 +102,11 @@ impl Build {
     #[must_use]
     pub fn with_max_version(self, version: FormatVersion) -> Build {
         Build { max_version: version.clamp(FormatVersion::OLDEST, FormatVersion::NEWEST), ..self }
+    }
+
+    /// Limits the labels that a peer has sent, as [`Build::new`] does.
+    pub(crate) fn sanitize(&mut self) {
+        (self.release, self.commit) = (label(&self.release), label(&self.commit));
     }
 
     /// Keelson's own version, such as `0.1.0`.

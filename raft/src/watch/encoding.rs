@@ -7,7 +7,7 @@ use std::sync::{Arc, OnceLock};
 use bytes::Bytes;
 
 use super::events::{Event, Events};
-use super::tail::Batch;
+use crate::replica::Batch;
 
 /// Where the encoding of one change is kept for all watchers that receive it. [`Events::with_encodings`] returns them.
 #[deprecated(note = "use `SharedEvents::encodings`")]

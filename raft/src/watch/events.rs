@@ -7,8 +7,9 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::tail::{Batch, CHANGE_OVERHEAD, Change};
-use crate::request::KeyValue;
+use crate::replica::Batch;
+use crate::state::{CHANGE_OVERHEAD, KeyChange};
+use crate::types::request::KeyValue;
 
 /// Upper bound of what protobuf adds to a pair's key and value, bytes: three lengths and four numbers, each with its tag.
 const PAIR_OVERHEAD: usize = 3 * 6 + 4 * 11;
@@ -20,7 +21,7 @@ pub(super) fn encoded_pair_max(pair: &KeyValue) -> usize {
     pair.key.len() + pair.value.len() + PAIR_OVERHEAD
 }
 
-// `Change::size` is used as an upper bound of the encoded size of an event without a previous pair.
+// `KeyChange::size` is used as an upper bound of the encoded size of an event without a previous pair.
 const _: () = assert!(PAIR_OVERHEAD + EVENT_OVERHEAD <= CHANGE_OVERHEAD);
 
 /// A change of a key.
@@ -46,7 +47,7 @@ impl Event {
         EVENT_OVERHEAD + encoded_pair_max(&self.kv) + self.prev_kv.as_ref().map_or(0, encoded_pair_max)
     }
 
-    pub(super) fn of(change: &Change) -> Event {
+    pub(super) fn of(change: &KeyChange) -> Event {
         let mut kv =
             KeyValue { key: change.key.clone(), mod_revision: change.revision, ..KeyValue::default() };
         if let Some(put) = &change.put {
@@ -107,15 +108,15 @@ pub struct SharedEvents {
 }
 
 impl SharedEvents {
-    fn changes(&self) -> impl Iterator<Item = &Change> {
+    fn changes(&self) -> impl Iterator<Item = &KeyChange> {
         self.places.iter().map(|place| &self.batch.changes[*place as usize])
     }
 
     /// The encodings of all, in order: `encode` appends that of an event, and is asked once for all watchers that are told of
     /// it. Whoever asks must encode alike.
     pub fn encodings(&self, encode: impl Fn(Event, &mut Vec<u8>)) -> Vec<&Bytes> {
-        let encoded = |changes: &[Change]| {
-            let mut bytes = Vec::with_capacity(changes.iter().map(Change::size).sum());
+        let encoded = |changes: &[KeyChange]| {
+            let mut bytes = Vec::with_capacity(changes.iter().map(KeyChange::size).sum());
             changes.iter().for_each(|change| encode(Event::of(change), &mut bytes));
             bytes.into()
         };

@@ -11,14 +11,10 @@ use std::sync::Arc;
 use engine::batch::{Decoder, Item, Malformed};
 use engine::{KeyMeta, KeyRange, Space};
 
-use super::large::LargeChange;
-use super::tail::{Batch, Change, PutChange};
-use crate::error::{Error, Result};
-use crate::group::HOME;
-use crate::note::Note;
-use crate::order::Cut;
-use crate::shared::Shared;
-use crate::state::HistoryPoint;
+use super::sources::Sources;
+use crate::replica::Batch;
+use crate::state::{Cut, HistoryPoint, KeyChange, LargeChange, Note, PutChange};
+use crate::types::{Error, HOME, Result};
 
 /// Log of another group that is read in one go, bytes.
 const CUT_BYTES: usize = 1024 * 1024;
@@ -60,8 +56,8 @@ impl Piece {
     }
 
     /// What a watcher wants that is at revision `next`: at least one revision, and whole ones up to `bytes` bytes.
-    pub(super) fn part(&self, next: i64, bytes: usize, wants: impl Fn(&Change) -> bool) -> Part {
-        let (mut told, mut picked, mut size) = (Vec::new(), Vec::<&Change>::new(), 0);
+    pub(super) fn part(&self, next: i64, bytes: usize, wants: impl Fn(&KeyChange) -> bool) -> Part {
+        let (mut told, mut picked, mut size) = (Vec::new(), Vec::<&KeyChange>::new(), 0);
         let mut seen = next - 1;
         for batch in self.batches.iter().filter(|batch| batch.last >= next) {
             if let Some(change) = batch.large.as_ref().filter(|change| change.revision >= next) {
@@ -87,7 +83,7 @@ impl Piece {
 }
 
 impl Told {
-    fn copies_of(picked: &[&Change]) -> Option<Told> {
+    fn copies_of(picked: &[&KeyChange]) -> Option<Told> {
         (!picked.is_empty()).then(|| Told::Changes(Batch::of_copies(picked)))
     }
 }
@@ -110,7 +106,7 @@ impl PieceCache {
     }
 
     pub(super) fn keep(&mut self, piece: &Arc<Piece>) {
-        let bytes = piece.batches.iter().flat_map(|batch| &batch.changes).map(Change::size).sum();
+        let bytes = piece.batches.iter().flat_map(|batch| &batch.changes).map(KeyChange::size).sum();
         self.pieces.push_back((bytes, Arc::clone(piece)));
         let mut all: usize = self.pieces.iter().map(|(bytes, _)| bytes).sum();
         while all > CACHE_BYTES_MAX
@@ -126,24 +122,20 @@ impl PieceCache {
 ///
 /// # Errors
 /// [`Error::Compacted`] if the history from there is gone, [`Error::Storage`].
-pub(super) fn read(shared: &Shared, from: i64, resume: Option<HistoryPoint>, bytes: usize) -> Result<Piece> {
+pub(super) fn read(
+    sources: &Sources,
+    from: i64,
+    resume: Option<HistoryPoint>,
+    bytes: usize,
+) -> Result<Piece> {
     // The state is ahead while a batch is applied: its changes are no news before the index has them.
-    let applied = *shared.applied.borrow();
-    let (from, point, first) = {
-        let state = shared.state.lock();
-        if from < state.compacted {
-            return Err(Error::Compacted);
-        }
-        // Revision 1 is the empty store; nothing changed there.
-        let from = from.max(2);
-        let points = &state.history;
-        let next = points.partition_point(|start| start.point.revision < from);
-        let point = next.checked_sub(1).map(|at| points[at].point);
-        (from, point, points.front().map(|start| start.point))
-    };
+    let applied = sources.applied.index();
+    let (point, first) = sources.applied.history_points(from)?;
+    // Revision 1 is the empty store; nothing changed there.
+    let from = from.max(2);
     let of_index = || match first.filter(|first| first.revision == from) {
         Some(first) => {
-            let batches = vec![Arc::new(at_compaction(shared, from)?)];
+            let batches = vec![Arc::new(at_compaction(sources, from)?)];
             Ok(Some(Piece { from, start: first, batches, resume: first }))
         }
         None => Ok::<_, Error>(None),
@@ -161,14 +153,14 @@ pub(super) fn read(shared: &Shared, from: i64, resume: Option<HistoryPoint>, byt
     let start = at;
     let mut batches = Vec::new();
     while batches.is_empty() && at.index <= applied {
-        let entries = shared.engine.log().entries(HOME, at.index, applied + 1, bytes)?;
+        let entries = sources.engine.log().entries(HOME, at.index, applied + 1, bytes)?;
         if entries.first().is_none_or(|entry| entry.index != at.index) {
             // Where the last read ended the log may be gone since.
-            return of_index()?.ok_or_else(|| missing(shared, from, at.index));
+            return of_index()?.ok_or_else(|| missing(sources, from, at.index));
         }
         for entry in entries {
             if entry.index != at.index {
-                return Err(missing(shared, from, at.index));
+                return Err(missing(sources, from, at.index));
             }
             at.index += 1;
             let Ok(mut decoder) = Decoder::new(entry.body) else { continue };
@@ -187,7 +179,7 @@ pub(super) fn read(shared: &Shared, from: i64, resume: Option<HistoryPoint>, byt
                         Note::PartsEnd { first, keys } => end_of_parts = Some((first, keys)),
                         Note::Cuts(cuts) => {
                             for cut in cuts {
-                                add_cut(shared, &cut, from, &mut batch)?;
+                                add_cut(sources, &cut, from, &mut batch)?;
                             }
                             at.revision = batch.last;
                             break;
@@ -201,7 +193,7 @@ pub(super) fn read(shared: &Shared, from: i64, resume: Option<HistoryPoint>, byt
                     continue;
                 }
                 match end_of_parts {
-                    None => batch.changes.extend(ops.iter().map(|op| Change::of(at.revision, op))),
+                    None => batch.changes.extend(ops.iter().map(|op| KeyChange::of(at.revision, op))),
                     Some((first, keys)) => {
                         let fence = (header.fence_term, header.fence_gen);
                         let entries = first..entry.index;
@@ -218,13 +210,14 @@ pub(super) fn read(shared: &Shared, from: i64, resume: Option<HistoryPoint>, byt
 }
 
 /// Adds what a cut has given revisions to, from revision `from` on.
-fn add_cut(shared: &Shared, cut: &Cut, from: i64, batch: &mut Batch) -> Result<()> {
+fn add_cut(sources: &Sources, cut: &Cut, from: i64, batch: &mut Batch) -> Result<()> {
     let mut place = cut.from;
     let mut ops = Vec::new();
     while place.index < cut.to.index {
-        let entries = shared.engine.log().entries(cut.group, place.index + 1, cut.to.index + 1, CUT_BYTES)?;
+        let entries =
+            sources.engine.log().entries(cut.group, place.index + 1, cut.to.index + 1, CUT_BYTES)?;
         if entries.first().is_none_or(|entry| entry.index != place.index + 1) {
-            return Err(missing(shared, from, place.index + 1));
+            return Err(missing(sources, from, place.index + 1));
         }
         for entry in entries {
             let malformed = |error: Malformed| {
@@ -238,7 +231,7 @@ fn add_cut(shared: &Shared, cut: &Cut, from: i64, batch: &mut Batch) -> Result<(
                 }
                 batch.last += 1;
                 if batch.last >= from {
-                    batch.changes.extend(ops.iter().map(|op| Change::of(batch.last, op)));
+                    batch.changes.extend(ops.iter().map(|op| KeyChange::of(batch.last, op)));
                 }
             }
         }
@@ -247,9 +240,9 @@ fn add_cut(shared: &Shared, cut: &Cut, from: i64, batch: &mut Batch) -> Result<(
 }
 
 /// The changes of `revision`, at which the history was compacted, out of the index.
-fn at_compaction(shared: &Shared, revision: i64) -> Result<Batch> {
-    let _pin = shared.engine.pin();
-    let found = shared.engine.history(Space::Kv, &KeyRange::all(), revision, revision)?;
+fn at_compaction(sources: &Sources, revision: i64) -> Result<Batch> {
+    let _pin = sources.engine.pin();
+    let found = sources.engine.history(Space::Kv, &KeyRange::all(), revision, revision)?;
     let change = |meta: KeyMeta| {
         let put = match &meta.value {
             None => None,
@@ -257,13 +250,13 @@ fn at_compaction(shared: &Shared, revision: i64) -> Result<Batch> {
                 create: meta.create,
                 version: meta.version,
                 lease: meta.lease,
-                value: shared.engine.value(value)?,
+                value: sources.engine.value(value)?,
             }),
         };
-        Ok(Change { revision, key: meta.key, put })
+        Ok(KeyChange { revision, key: meta.key, put })
     };
     let changes = found.into_iter().map(change).collect::<Result<_>>()?;
-    if shared.engine.compacted() > revision {
+    if sources.engine.compacted() > revision {
         // Some of them may have gone meanwhile.
         return Err(Error::Compacted);
     }
@@ -271,11 +264,11 @@ fn at_compaction(shared: &Shared, revision: i64) -> Result<Batch> {
 }
 
 /// Why an entry of the history is not in the log.
-pub(super) fn missing(shared: &Shared, from: i64, index: u64) -> Error {
-    if from < shared.state.lock().compacted {
+pub(super) fn missing(sources: &Sources, from: i64, index: u64) -> Error {
+    if from < sources.applied.compacted() {
         // A compaction since the read began.
         Error::Compacted
     } else {
-        Error::Storage(format!("entry {index} is missing in the log, needed from revision {from} on"))
+        Error::Storage(format!("log entry {index} is missing; it is needed from revision {from}"))
     }
 }

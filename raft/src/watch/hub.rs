@@ -12,7 +12,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use engine::KeyRange;
@@ -20,13 +20,14 @@ use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
-use super::history::{self, Piece, PieceCache};
+use super::history::{self};
+use super::history::{Piece, PieceCache};
 use super::interest::Interest;
 use super::queue::StreamState;
-use super::tail::{Batch, Recent};
-use crate::error::{Error, Result};
-use crate::shared::{Counters, Shared};
+use super::sources::Sources;
+use crate::replica::{Batch, HubPort, Recent};
 use crate::state::HistoryPoint;
+use crate::types::{Counters, Error, Result};
 
 /// Entries read from the log in one go, bytes.
 const READ_BYTES: usize = 1024 * 1024;
@@ -41,28 +42,12 @@ const REST_MAX: Duration = Duration::from_millis(10);
 /// The shortest: a timer cannot do less.
 const REST_MIN: Duration = Duration::from_millis(1);
 
-/// How the home shard wakes a hub.
-#[derive(Debug, Default)]
-pub(crate) struct HubPort {
-    active: AtomicBool,
-    changed: Notify,
-}
-
-impl HubPort {
-    /// There are new changes. Costs nothing while the shard has no watchers.
-    pub(crate) fn wake(&self) {
-        if self.active.load(Ordering::SeqCst) {
-            self.changed.notify_one();
-        }
-    }
-}
-
 /// Names a watcher: its stream, and its id there.
 pub(super) type WatcherId = (u64, i64);
 
 /// See the module's text.
 pub(crate) struct Hub {
-    pub(super) shared: Arc<Shared>,
+    pub(super) sources: Arc<Sources>,
     port: Arc<HubPort>,
     inner: Mutex<Inner>,
 }
@@ -84,7 +69,7 @@ pub(super) struct Inner {
 }
 
 impl Hub {
-    pub(crate) fn new(shared: Arc<Shared>, port: Arc<HubPort>) -> Arc<Self> {
+    pub(crate) fn new(sources: Arc<Sources>, port: Arc<HubPort>) -> Arc<Self> {
         let inner = Inner {
             position: 0,
             streams: BTreeMap::new(),
@@ -96,7 +81,7 @@ impl Hub {
             cache: PieceCache::default(),
             look_after: 0,
         };
-        Arc::new(Hub { shared, port, inner: Mutex::new(inner) })
+        Arc::new(Hub { sources, port, inner: Mutex::new(inner) })
     }
 
     pub(super) fn lock(&self) -> MutexGuard<'_, Inner> {
@@ -107,7 +92,7 @@ impl Hub {
     pub(crate) async fn run(self: Arc<Self>) {
         let mut rested = Instant::now();
         loop {
-            self.port.changed.notified().await;
+            self.port.woken().await;
             if rested > Instant::now() {
                 tokio::time::sleep_until(rested).await;
             }
@@ -127,19 +112,19 @@ impl Hub {
                 let inner = self.lock();
                 (inner.position, inner.resume)
             };
-            let batches = match self.shared.tail.read(position) {
+            let batches = match self.sources.tail.read(position) {
                 Recent::Batches(batches) if batches.is_empty() => break,
                 Recent::Batches(batches) => Batch::joined(batches),
                 Recent::Gone(upto) => {
-                    let read = history::read(&self.shared, position + 1, resume, READ_BYTES);
+                    let read = history::read(&self.sources, position + 1, resume, READ_BYTES);
                     let mut inner = self.lock();
                     let piece = match read {
                         Ok(piece) => piece,
                         Err(error) => {
                             if error != Error::Compacted {
-                                tracing::error!(%error, "changes cannot be read for watches");
+                                tracing::error!(%error, "failed to read events for watches");
                             }
-                            inner.all_lag(&self.shared, upto);
+                            inner.all_lag(&self.sources, upto);
                             continue;
                         }
                     };
@@ -153,13 +138,13 @@ impl Hub {
             };
             let mut inner = self.lock();
             for batch in batches {
-                events += inner.offer(&self.shared, &batch);
+                events += inner.offer(&self.sources, &batch);
             }
         }
-        let gone = self.shared.tail.after();
+        let gone = self.sources.tail.after();
         let mut inner = self.lock();
         if gone >= inner.look_after {
-            inner.let_go(&self.shared, gone);
+            inner.let_go(&self.sources, gone);
         }
         inner.give_progress();
         events
@@ -167,12 +152,12 @@ impl Hub {
 
     /// The history from revision `from` on, as [`history::read`] gives it; out of memory if it was read just now.
     pub(super) fn history(&self, from: i64, resume: Option<HistoryPoint>) -> Result<Arc<Piece>> {
-        if from >= self.shared.state.lock().compacted
+        if from >= self.sources.applied.compacted()
             && let Some(piece) = self.lock().cache.find(from)
         {
             return Ok(piece);
         }
-        let piece = Arc::new(history::read(&self.shared, from, resume, PIECE_BYTES)?);
+        let piece = Arc::new(history::read(&self.sources, from, resume, PIECE_BYTES)?);
         self.lock().cache.keep(&piece);
         Ok(piece)
     }
@@ -182,7 +167,7 @@ impl Hub {
         inner.next_stream += 1;
         let id = inner.next_stream;
         inner.streams.insert(id, StreamState::new(changed));
-        Counters::add(&self.shared.counters.watch_streams, 1);
+        Counters::add(&self.sources.counters.watch_streams, 1);
         id
     }
 
@@ -194,23 +179,23 @@ impl Hub {
         let mut inner = self.lock();
         inner.streams.remove(&stream);
         inner.want_progress.remove(&stream);
-        self.shared.counters.watch_streams.fetch_sub(1, Ordering::Relaxed);
+        self.sources.counters.watch_streams.fetch_sub(1, Ordering::Relaxed);
     }
 
     /// Counts a new watcher; the hub runs while there is one. Gives the newest revision applied.
     pub(super) fn add(&self) -> i64 {
         let mut inner = self.lock();
         inner.watchers += 1;
-        Counters::add(&self.shared.counters.watchers, 1);
+        Counters::add(&self.sources.counters.watchers, 1);
         if inner.watchers == 1 {
             // First ask to be woken, then look: a change applied in between is seen by one of the two.
-            self.shared.tail.want();
-            self.port.active.store(true, Ordering::SeqCst);
+            self.sources.tail.want();
+            self.port.set_active(true);
             // Not the index's revision: that may be ahead of the history, and what lies between would be told to nobody.
-            inner.position = self.shared.tail.last();
+            inner.position = self.sources.tail.last();
             inner.resume = None;
         }
-        self.shared.engine.revision()
+        self.sources.engine.revision()
     }
 
     /// Ends a watcher; whether it was there. What is queued for it is still told.
@@ -219,15 +204,15 @@ impl Hub {
         let Some(state) = inner.streams.get_mut(&stream) else { return false };
         let Some(watcher) = state.watchers.remove(&id) else { return false };
         if state.lagging.remove(&id) {
-            self.shared.counters.slow_watchers.fetch_sub(1, Ordering::Relaxed);
+            self.sources.counters.slow_watchers.fetch_sub(1, Ordering::Relaxed);
         } else {
             inner.live.remove(&watcher.range, (stream, id));
         }
         inner.watchers -= 1;
-        self.shared.counters.watchers.fetch_sub(1, Ordering::Relaxed);
+        self.sources.counters.watchers.fetch_sub(1, Ordering::Relaxed);
         if inner.watchers == 0 {
-            self.port.active.store(false, Ordering::SeqCst);
-            self.shared.tail.unwant();
+            self.port.set_active(false);
+            self.sources.tail.unwant();
             inner.cache = PieceCache::default();
         }
         true
@@ -241,7 +226,7 @@ impl Inner {
     }
 
     /// Queues what live watchers want of `batch`; how many events that is.
-    fn offer(&mut self, shared: &Shared, batch: &Arc<Batch>) -> usize {
+    fn offer(&mut self, sources: &Sources, batch: &Arc<Batch>) -> usize {
         if let Some(change) = batch.large.as_ref().filter(|change| change.revision > self.position) {
             for state in self.streams.values_mut() {
                 let live = state.watchers.keys().filter(|id| !state.lagging.contains(id)).copied();
@@ -279,7 +264,7 @@ impl Inner {
         for ((stream, id), picks) in wanted {
             events += picks.len();
             let state = self.streams.get_mut(&stream).expect("a live watcher has a stream");
-            Counters::add(&shared.counters.events, picks.len() as u64);
+            Counters::add(&sources.counters.events, picks.len() as u64);
             if !state.queue(id, batch, picks) {
                 // Its reader is slow: from here on it keeps a cursor only.
                 let watcher = state.watchers.get_mut(&id).expect("a live watcher");
@@ -287,7 +272,7 @@ impl Inner {
                 state.lagging.insert(id);
                 let range = watcher.range.clone();
                 self.live.remove(&range, (stream, id));
-                Counters::add(&shared.counters.slow_watchers, 1);
+                Counters::add(&sources.counters.slow_watchers, 1);
             }
         }
         self.position = self.position.max(batch.last);
@@ -295,12 +280,12 @@ impl Inner {
     }
 
     /// Lets streams that nobody reads give back what the tail has let go of.
-    fn let_go(&mut self, shared: &Shared, gone: i64) {
-        let budget = &shared.config.answers;
+    fn let_go(&mut self, sources: &Sources, gone: i64) {
+        let budget = &sources.config.answers;
         for (stream, state) in &mut self.streams {
             for watch_id in state.let_go(gone, budget.piece_bytes(), budget) {
                 self.live.remove(&state.watchers[&watch_id].range, (*stream, watch_id));
-                Counters::add(&shared.counters.slow_watchers, 1);
+                Counters::add(&sources.counters.slow_watchers, 1);
             }
             if state.wants_progress() {
                 self.want_progress.insert(*stream);
@@ -311,14 +296,14 @@ impl Inner {
 
     /// The hub goes on behind `upto`. Every live watcher reads the log itself from where the hub was, and tells its client what is
     /// wrong with it.
-    fn all_lag(&mut self, shared: &Shared, upto: i64) {
+    fn all_lag(&mut self, sources: &Sources, upto: i64) {
         let next = std::mem::replace(&mut self.position, upto) + 1;
         self.resume = None;
         for state in self.streams.values_mut() {
             for (id, watcher) in &mut state.watchers {
                 if state.lagging.insert(*id) {
                     watcher.next = watcher.next.max(next);
-                    Counters::add(&shared.counters.slow_watchers, 1);
+                    Counters::add(&sources.counters.slow_watchers, 1);
                 }
             }
             state.changed.notify_one();

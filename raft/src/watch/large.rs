@@ -5,54 +5,31 @@
 //! compacted.
 
 use std::collections::VecDeque;
-use std::ops::Range;
 use std::sync::Arc;
 
-use bytes::Bytes;
 use engine::KeyRange;
 use engine::batch::{Decoder, Item, Malformed};
 
 use super::events::Event;
+use super::sources::Sources;
 use super::stream::before;
-use super::tail::Change;
-use crate::error::{Error, Result};
-use crate::group::HOME;
-use crate::note::Note;
-use crate::shared::{Counters, Shared};
+use crate::state::{KeyChange, LargeChange, Note};
+use crate::types::{Counters, Error, HOME, Result};
 
 /// Log read in one go, bytes.
 const READ_BYTES: usize = 256 * 1024;
 
-/// Where a large deletion lies in the log.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct LargeChange {
-    pub(crate) revision: i64,
-    /// Raft indexes of its parts and of what came between them.
-    pub(crate) entries: Range<u64>,
-    /// Term and generation of the fence under which it was proposed.
-    pub(crate) fence: (u64, u32),
-    /// The first key that it deletes, and the last.
-    pub(crate) keys: (Bytes, Bytes),
-}
-
-impl LargeChange {
-    /// Whether it may delete keys of `range`.
-    pub(super) fn may_concern(&self, range: &KeyRange) -> bool {
-        range.start <= self.keys.1 && range.end.as_ref().is_none_or(|end| self.keys.0 < *end)
-    }
-}
-
 /// The events of one large deletion for one watcher, in order; read from the log as they are asked for.
 #[derive(Clone)]
 pub struct EventPieces {
-    shared: Arc<Shared>,
+    sources: Arc<Sources>,
     change: LargeChange,
     range: KeyRange,
     prev_kv: bool,
     /// The next entry to read.
     next: u64,
     /// Read and not given yet.
-    read: VecDeque<Change>,
+    read: VecDeque<KeyChange>,
 }
 
 impl std::fmt::Debug for EventPieces {
@@ -62,9 +39,9 @@ impl std::fmt::Debug for EventPieces {
 }
 
 impl EventPieces {
-    pub(super) fn new(shared: Arc<Shared>, change: LargeChange, range: KeyRange, prev_kv: bool) -> Self {
+    pub(super) fn new(sources: Arc<Sources>, change: LargeChange, range: KeyRange, prev_kv: bool) -> Self {
         let next = change.entries.start;
-        EventPieces { shared, change, range, prev_kv, next, read: VecDeque::new() }
+        EventPieces { sources, change, range, prev_kv, next, read: VecDeque::new() }
     }
 
     /// The next events, of about `bytes_max` bytes of keys and values; `None` after the last. Between steps other tasks have
@@ -75,7 +52,7 @@ impl EventPieces {
     pub async fn next(&mut self, bytes_max: usize) -> Result<Option<Vec<Event>>> {
         let events = self.look(bytes_max).await?;
         let count = events.as_ref().map_or(0, Vec::len);
-        Counters::add(&self.shared.counters.events, count as u64);
+        Counters::add(&self.sources.counters.events, count as u64);
         Ok(events)
     }
 
@@ -113,7 +90,7 @@ impl EventPieces {
         while bytes < bytes_max
             && let Some(change) = self.read.front()
         {
-            let prev_kv = if self.prev_kv { before(&self.shared, change)? } else { None };
+            let prev_kv = if self.prev_kv { before(&self.sources, change)? } else { None };
             let event = Event { prev_kv, ..Event::of(change) };
             bytes += event.size();
             events.push(event);
@@ -124,9 +101,9 @@ impl EventPieces {
 
     fn read_on(&mut self) -> Result<()> {
         let LargeChange { revision, entries, fence, .. } = &self.change;
-        let read = self.shared.engine.log().entries(HOME, self.next, entries.end, READ_BYTES)?;
+        let read = self.sources.engine.log().entries(HOME, self.next, entries.end, READ_BYTES)?;
         if read.first().is_none_or(|entry| entry.index != self.next) {
-            return Err(super::history::missing(&self.shared, *revision, self.next));
+            return Err(super::history::missing(&self.sources, *revision, self.next));
         }
         let mut ops = Vec::new();
         for entry in read {
@@ -144,7 +121,7 @@ impl EventPieces {
             }
             decoder.next_item(&mut ops).map_err(malformed)?;
             let wanted = ops.iter().filter(|op| self.range.contains(&op.key));
-            self.read.extend(wanted.map(|op| Change::of(*revision, op)));
+            self.read.extend(wanted.map(|op| KeyChange::of(*revision, op)));
         }
         Ok(())
     }

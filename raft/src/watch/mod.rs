@@ -1,6 +1,6 @@
 //! From applied entries to watchers.
 //!
-//! * `tail`: the newest changes, in memory, shared by all shards, bounded in bytes.
+//! * `sources`: what watches read from. The newest changes are in memory, in [`crate::replica::Tail`].
 //! * `history`: older changes, read from the log itself.
 //! * `large`: a large deletion, which is read piece by piece.
 //! * `hub`: one a shard: which watcher wants which change; one wake-up per applied batch.
@@ -28,15 +28,14 @@ mod interest;
 mod large;
 mod queue;
 mod quota;
+mod sources;
 mod stream;
-mod tail;
 
 #[allow(deprecated, reason = "exported for users of the first release")]
 pub use encoding::SharedEncoding;
 pub use events::{Event, Events, SharedEvents};
-pub(crate) use hub::{Hub, HubPort};
+pub(crate) use hub::Hub;
 pub use large::EventPieces;
-pub(crate) use large::LargeChange;
 pub use quota::WatchQuota;
+pub(crate) use sources::Sources;
 pub use stream::{WatchAnswer, WatchCreate, WatchStream};
-pub(crate) use tail::{Change, Tail};

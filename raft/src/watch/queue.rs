@@ -14,10 +14,10 @@ use std::sync::Arc;
 use engine::KeyRange;
 use tokio::sync::{Notify, OwnedSemaphorePermit};
 
-use super::large::LargeChange;
 use super::stream::WatchAnswer;
-use super::tail::{Batch, Change};
-use crate::budget::{Budget, Held};
+use crate::replica::Batch;
+use crate::state::{KeyChange, LargeChange};
+use crate::types::{Budget, Held};
 
 /// Changes queued for a stream at most, bytes; a watcher that would exceed it lags instead.
 const QUEUE_BYTES_MAX: usize = 4 * 1024 * 1024;
@@ -48,7 +48,7 @@ pub(super) struct Watcher {
 }
 
 impl Watcher {
-    pub(super) fn wants(&self, change: &Change) -> bool {
+    pub(super) fn wants(&self, change: &KeyChange) -> bool {
         let filtered = if change.put.is_some() { self.no_put } else { self.no_delete };
         !filtered && change.revision >= self.next
     }
@@ -87,11 +87,11 @@ pub(super) struct Changes {
 }
 
 impl Changes {
-    pub(super) fn to_tell(&self) -> impl Iterator<Item = &Change> {
+    pub(super) fn to_tell(&self) -> impl Iterator<Item = &KeyChange> {
         self.picks[self.told..].iter().map(|place| &self.batch.changes[*place as usize])
     }
 
-    fn last_told(&self) -> Option<&Change> {
+    fn last_told(&self) -> Option<&KeyChange> {
         let place = self.picks[..self.told].last()?;
         Some(&self.batch.changes[*place as usize])
     }
@@ -99,7 +99,7 @@ impl Changes {
     /// A copy of the next revisions that has up to `bytes` bytes, and the first revision that is not in it. What was begun to be
     /// told is told to its end.
     fn begin(&self, bytes: usize, budget: &Arc<Budget>) -> (Option<Changes>, Option<i64>) {
-        let (mut begun, mut size) = (Vec::<&Change>::new(), 0);
+        let (mut begun, mut size) = (Vec::<&KeyChange>::new(), 0);
         let mut later = None;
         for change in self.to_tell() {
             let before = begun.last().copied().or(self.last_told());
@@ -173,7 +173,7 @@ impl StreamState {
 
     /// Queues copies of changes for a watcher that reads the log.
     pub(super) fn queue_copies(&mut self, watch_id: i64, batch: Batch, position: i64, budget: &Arc<Budget>) {
-        let bytes = batch.changes.iter().map(Change::size).sum();
+        let bytes = batch.changes.iter().map(KeyChange::size).sum();
         let picks = (0..batch.changes.len() as u32).collect();
         let revision = position.max(batch.last);
         self.push_changes(watch_id, Arc::new(batch), picks, bytes, revision, Some(budget.hold(bytes)));
@@ -331,7 +331,7 @@ impl StreamState {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::watch::tail::PutChange;
+    use crate::state::PutChange;
     use bytes::Bytes;
 
     fn watcher(state: &mut StreamState, id: i64) {
@@ -356,7 +356,7 @@ mod tests {
         let change = |revision| {
             let value = Bytes::from(vec![0; 1000]);
             let put = Some(PutChange { create: revision, version: 1, lease: 0, value });
-            Change { revision, key: Bytes::from_static(b"k"), put }
+            KeyChange { revision, key: Bytes::from_static(b"k"), put }
         };
         let changes = vec![change(revision), change(revision + 1)];
         Arc::new(Batch { after: revision - 1, last: revision + 1, changes, ..Batch::default() })

@@ -20,13 +20,12 @@ use super::hub::Hub;
 use super::large::EventPieces;
 use super::queue::{Changes, Manner, Queued, Watcher};
 use super::quota::WatchQuota;
-use super::tail::Change;
-use crate::confirm::{Confirmation, Confirmer};
-use crate::error::{Error, Result};
+use super::sources::Sources;
+use crate::consensus::{Confirmation, Confirmer};
 use crate::eval::{EngineView, View, key_range};
-use crate::request::KeyValue;
-use crate::shared::{Counters, Shared};
-use crate::state::HistoryPoint;
+use crate::state::{HistoryPoint, KeyChange};
+use crate::types::request::KeyValue;
+use crate::types::{Counters, Error, Result};
 
 /// Keys and values of an answer, bytes, after which it ends with the revision that it is at.
 const ANSWER_BYTES: usize = 32 * 1024;
@@ -190,7 +189,7 @@ impl WatchStream {
     pub(crate) fn new(hub: Arc<Hub>, confirmer: Confirmer) -> Self {
         let changed = Arc::new(Notify::new());
         let id = hub.open_stream(Arc::clone(&changed));
-        let mut random = SmallRng::seed_from_u64(hub.shared.config.seed ^ id);
+        let mut random = SmallRng::seed_from_u64(hub.sources.config.seed ^ id);
         let next_note = Instant::now() + note_interval(&hub, &mut random);
         WatchStream {
             hub,
@@ -219,7 +218,7 @@ impl WatchStream {
     pub fn create(&mut self, create: WatchCreate) {
         let refused = |reason| WatchAnswer {
             watch_id: -1,
-            revision: self.hub.shared.engine.revision(),
+            revision: self.hub.sources.engine.revision(),
             created: true,
             canceled: true,
             cancel_reason: reason,
@@ -249,7 +248,7 @@ impl WatchStream {
                 return;
             }
         };
-        let compacted = self.hub.shared.engine.compacted();
+        let compacted = self.hub.sources.engine.compacted();
         let revision = self.hub.add();
         let mut inner = self.hub.lock();
         let position = inner.position;
@@ -279,7 +278,7 @@ impl WatchStream {
             inner.go_live(&range, (self.id, watch_id));
         } else {
             state.lagging.insert(watch_id);
-            Counters::add(&self.hub.shared.counters.slow_watchers, 1);
+            Counters::add(&self.hub.sources.counters.slow_watchers, 1);
         }
     }
 
@@ -288,7 +287,7 @@ impl WatchStream {
         if !self.hub.remove(self.id, watch_id) {
             return;
         }
-        let revision = self.hub.shared.engine.revision();
+        let revision = self.hub.sources.engine.revision();
         let answer = WatchAnswer { watch_id, revision, canceled: true, ..WatchAnswer::default() };
         self.hub.lock().streams.get_mut(&self.id).expect("an open stream").answer(answer);
     }
@@ -297,11 +296,11 @@ impl WatchStream {
     /// revision at least as new as any that was answered before; never if it has no watcher, or one that
     /// waits for a revision still to come.
     pub fn progress(&mut self) {
-        if self.hub.shared.leads_alone.load(Ordering::SeqCst) {
-            self.note_progress();
-        } else {
+        if self.confirmer.is_needed() {
             self.progress_asked = true;
             self.changed.notify_one();
+        } else {
+            self.note_progress();
         }
     }
 
@@ -339,7 +338,7 @@ impl WatchStream {
                 }
                 Some(Queued::Large { watch_id, manner, range, change }) => {
                     let prev_kv = manner.prev_kv && change.revision > manner.compacted;
-                    let pieces = EventPieces::new(Arc::clone(&self.hub.shared), change, range, prev_kv);
+                    let pieces = EventPieces::new(Arc::clone(&self.hub.sources), change, range, prev_kv);
                     let (fragment, events) = (manner.fragment, Vec::new());
                     self.giving_large = Some(GivingLarge { watch_id, fragment, pieces, events, bytes: 0 });
                     continue;
@@ -370,17 +369,17 @@ impl WatchStream {
     /// How much of the history is read for the next answer, bytes: what does not go with that would stay in memory for as long as
     /// nobody reads.
     fn history_bytes(&self) -> usize {
-        self.hub.shared.config.answers.piece_bytes().min(ANSWER_BYTES)
+        self.hub.sources.config.answers.piece_bytes().min(ANSWER_BYTES)
     }
 
     /// Encoded bytes of a fragment's events at most, unless it has only one.
     fn fragment_bytes(&self) -> usize {
-        self.hub.shared.config.max_request_bytes.saturating_add(FRAGMENT_OVERHEAD - FRAGMENT_FIELDS_BYTES)
+        self.hub.sources.config.max_request_bytes.saturating_add(FRAGMENT_OVERHEAD - FRAGMENT_FIELDS_BYTES)
     }
 
     /// Takes up a request for progress; leadership is confirmed.
     fn note_progress(&self) {
-        let revision = self.hub.shared.engine.revision();
+        let revision = self.hub.sources.engine.revision();
         let mut inner = self.hub.lock();
         let state = inner.streams.get_mut(&self.id).expect("an open stream");
         let waits_for_future = state.watchers.values().any(|watcher| revision < watcher.start);
@@ -425,7 +424,7 @@ impl WatchStream {
                 for watch_id in caught_up {
                     let range = inner.streams[&id].watchers[&watch_id].range.clone();
                     inner.go_live(&range, (id, watch_id));
-                    self.hub.shared.counters.slow_watchers.fetch_sub(1, Ordering::Relaxed);
+                    self.hub.sources.counters.slow_watchers.fetch_sub(1, Ordering::Relaxed);
                 }
                 self.resume = None;
                 inner.give_progress();
@@ -443,7 +442,7 @@ impl WatchStream {
 
     /// Queues the next of what lagging watchers want of a piece of history, and moves their cursors on.
     fn take_part(&mut self, piece: &history::Piece, from: i64, position: i64) {
-        let budget = &self.hub.shared.config.answers;
+        let budget = &self.hub.sources.config.answers;
         let bytes = self.history_bytes();
         let reached = piece.last().unwrap_or(position).max(from);
         let mut inner = self.hub.lock();
@@ -459,12 +458,12 @@ impl WatchStream {
                 break;
             }
             let watcher = &state.watchers[&watch_id];
-            let wants = |change: &Change| watcher.wants(change) && watcher.range.contains(&change.key);
+            let wants = |change: &KeyChange| watcher.wants(change) && watcher.range.contains(&change.key);
             let part = piece.part(next, bytes, wants);
             for told in part.told {
                 match told {
                     history::Told::Changes(batch) => {
-                        Counters::add(&self.hub.shared.counters.events, batch.changes.len() as u64);
+                        Counters::add(&self.hub.sources.counters.events, batch.changes.len() as u64);
                         state.queue_copies(watch_id, batch, position, budget);
                     }
                     history::Told::Large(change) => state.queue_large(watch_id, &change),
@@ -480,7 +479,7 @@ impl WatchStream {
 
     /// Ends the lagging watchers whose history is gone.
     fn cancel_compacted(&mut self) {
-        let compacted = self.hub.shared.state.lock().compacted;
+        let compacted = self.hub.sources.applied.compacted();
         let gone: Vec<i64> = {
             let inner = self.hub.lock();
             let state = &inner.streams[&self.id];
@@ -499,7 +498,7 @@ impl WatchStream {
     }
 
     fn compacted(&self, watch_id: i64) -> WatchAnswer {
-        let compact_revision = self.hub.shared.state.lock().compacted;
+        let compact_revision = self.hub.sources.applied.compacted();
         WatchAnswer { watch_id, canceled: true, compact_revision, ..WatchAnswer::default() }
     }
 
@@ -557,7 +556,7 @@ impl WatchStream {
     /// read as it is sent, unless the watcher takes fragments.
     fn give_large(&mut self) -> Result<Option<WatchAnswer>> {
         let (piece_bytes, fragment_bytes) =
-            (self.hub.shared.config.answers.piece_bytes(), self.fragment_bytes());
+            (self.hub.sources.config.answers.piece_bytes(), self.fragment_bytes());
         let giving = self.giving_large.as_mut().expect("it was looked at");
         let (watch_id, revision) = (giving.watch_id, giving.pieces.revision());
         let answer = |events| WatchAnswer {
@@ -586,7 +585,7 @@ impl WatchStream {
         if events.is_empty() {
             return Ok(None);
         }
-        Counters::add(&self.hub.shared.counters.events, events.len() as u64);
+        Counters::add(&self.hub.sources.counters.events, events.len() as u64);
         let size = if giving.fragment { Event::encoded_max } else { Event::size };
         giving.bytes += events.iter().map(size).sum::<usize>();
         giving.events.extend(events);
@@ -608,10 +607,10 @@ impl WatchStream {
     }
 
     /// The pair as it was before a change, if the watcher wants it.
-    fn previous(&self, change: &Change, manner: Manner) -> Result<Option<KeyValue>> {
+    fn previous(&self, change: &KeyChange, manner: Manner) -> Result<Option<KeyValue>> {
         let is_new = change.put.as_ref().is_some_and(|put| put.create == change.revision);
         let is_wanted = manner.prev_kv && change.revision > manner.compacted && !is_new;
-        if is_wanted { before(&self.hub.shared, change) } else { Ok(None) }
+        if is_wanted { before(&self.hub.sources, change) } else { Ok(None) }
     }
 }
 
@@ -619,9 +618,9 @@ impl WatchStream {
 ///
 /// # Errors
 /// [`Error::Compacted`], [`Error::Storage`].
-pub(super) fn before(shared: &Shared, change: &Change) -> Result<Option<KeyValue>> {
-    let view = EngineView::latest(&shared.engine);
-    match shared.engine.get(Space::Kv, &change.key, change.revision - 1) {
+pub(super) fn before(sources: &Sources, change: &KeyChange) -> Result<Option<KeyValue>> {
+    let view = EngineView::latest(&sources.engine);
+    match sources.engine.get(Space::Kv, &change.key, change.revision - 1) {
         Ok(None) => Ok(None),
         Ok(Some(meta)) => view.pair(&meta.into()).map(Some),
         Err(error) => Err(error.into()),
@@ -636,7 +635,7 @@ impl Drop for WatchStream {
 
 /// Time to the next progress note, with up to a tenth more, so that streams do not all speak at once.
 fn note_interval(hub: &Hub, random: &mut SmallRng) -> Duration {
-    let ms = hub.shared.config.progress_interval_ms.max(1);
+    let ms = hub.sources.config.progress_interval_ms.max(1);
     Duration::from_millis(ms + random.random_range(0..=ms / 10))
 }
 

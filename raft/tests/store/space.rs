@@ -7,6 +7,7 @@ use engine::disk::MemoryDisk;
 use raft::request::{Alarm, AlarmKind};
 use raft::{Error, StoreConfig, WatchCreate};
 
+use crate::harness::division::three;
 use crate::harness::{Server, bytes, config, events, next, put, small};
 
 /// Overwrites ten keys until there is no space; gives the number of the last put that was taken.
@@ -46,6 +47,22 @@ async fn a_small_quota_comes_free_by_a_compaction_and_the_alarm_ends_by_itself()
         tokio::time::sleep(Duration::from_secs(10)).await;
         assert_eq!(server.store.alarms(), [], "round {round}: {:?}", server.store.engine().stats());
         check(&server, last).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_leader_of_every_group_enforces_the_quota() {
+    for (key, group) in [("a", 0), ("b", 1)] {
+        let mut config = StoreConfig { quota_bytes: 100_000, ..config() };
+        config.identity.origin.division = three();
+        let server = Server::open_with(&MemoryDisk::new(), small(), config).await;
+        server.put(key, "fits").await;
+        let rejected = server.store.put(put(key, &"x".repeat(100_000))).await;
+        assert_eq!(rejected.map(drop), Err(Error::NoSpace), "group {group}");
+        let alarm = Alarm { member: server.store.member_id(), kind: AlarmKind::NoSpace };
+        assert_eq!(server.store.alarms(), [alarm], "group {group}: the alarm is on by the time of the error");
+        assert_eq!(server.get(key, 0).await.expect("the key exists").value, "fits");
+        server.delete(key).await;
     }
 }
 

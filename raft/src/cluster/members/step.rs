@@ -2,8 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::group::{Configuration, Progress};
-use crate::request::Member;
+use crate::consensus::{Configuration, Progress};
+use crate::types::request::Member;
 
 /// Entries that a learner may lack when it gets its vote: a moment's worth.
 const LACKS_MAX: u64 = 100;
@@ -124,7 +124,7 @@ mod tests {
     const ALONE: Of<'_> = Of::Home { voters_elsewhere: &BTreeSet::new() };
 
     fn there(has: u64) -> Option<Progress> {
-        Some(Progress { has, last: 1_000, answers: true })
+        Some(Progress { has, last: 1_000, is_active: true })
     }
 
     #[test]
@@ -153,7 +153,7 @@ mod tests {
         ] {
             assert_eq!(next(ALONE, 1, &members, &now, |_| there(has)), want, "{why}");
         }
-        let silent = |_| Some(Progress { has: 1_000, last: 1_000, answers: false });
+        let silent = |_| Some(Progress { has: 1_000, last: 1_000, is_active: false });
         assert_eq!(next(ALONE, 1, &wanted(&[1, 2], &[]), &configuration(&[1], &[2]), silent), Next::Wait);
     }
 

@@ -5,34 +5,39 @@
 use std::io;
 use std::sync::Arc;
 
-use futures_util::{Stream, StreamExt as _};
+use futures_util::Stream;
+use futures_util::StreamExt as _;
 use openraft::EntryPayload;
 use openraft::storage::EntryResponder;
 use openraft::type_config::alias::{LogIdOf, StoredMembershipOf};
 
-use super::snapshots::Snapshots;
-use super::types::{StoredMembership, TypeConfig, log_id, position};
-use crate::order::{Other, Place};
-use crate::shared::Shared;
+use crate::consensus::snapshots::Snapshots;
+use crate::consensus::types::{StoredMembership, TypeConfig, log_id, position};
+use crate::replica::{GroupProgress, OtherGroups};
+use crate::state::Place;
 
 /// See the module's text.
-pub(super) struct Committed {
-    shared: Arc<Shared>,
-    other: Arc<Other>,
+pub(in crate::consensus) struct Committed {
+    groups: Arc<OtherGroups>,
+    progress: Arc<GroupProgress>,
     place: Place,
     membership: StoredMembership,
     snapshots: Snapshots,
 }
 
 impl Committed {
-    pub(super) fn new(shared: Arc<Shared>, other: Arc<Other>) -> Self {
-        let (place, membership) = (*other.committed.borrow(), other.membership.lock().clone());
-        let (flushed, committed) = (other.flushed.subscribe(), other.committed.subscribe());
+    pub(in crate::consensus) fn new(
+        groups: Arc<OtherGroups>,
+        progress: Arc<GroupProgress>,
+        membership: StoredMembership,
+    ) -> Self {
+        let place = *progress.committed.borrow();
+        let (flushed, committed) = (progress.flushed.subscribe(), progress.committed.subscribe());
         let snapshots = Snapshots::new(flushed, Some(committed), (place.term, place.index), &membership);
-        Committed { shared, other, place, membership, snapshots }
+        Committed { groups, progress, place, membership, snapshots }
     }
 
-    pub(super) fn snapshots(&self) -> &Snapshots {
+    pub(in crate::consensus) fn snapshots(&self) -> &Snapshots {
         &self.snapshots
     }
 
@@ -58,13 +63,13 @@ impl Committed {
                 }
             };
             let malformed = |error| {
-                io::Error::new(io::ErrorKind::InvalidData, format!("entry {} of a group: {error}", id.1))
+                io::Error::new(io::ErrorKind::InvalidData, format!("raft group log entry {}: {error}", id.1))
             };
             self.place.pass(id, &body).map_err(malformed)?;
             responders.extend(responder);
         }
-        self.other.committed.send_replace(self.place);
-        self.shared.commits.notify_one();
+        self.progress.committed.send_replace(self.place);
+        self.groups.commits.notify_one();
         for responder in responders {
             responder.send(());
         }

@@ -1,4 +1,19 @@
 //! openraft's state machine: that of the home group, which applies, or that of another, which only notes what is committed.
+//!
+//! * `home`, `cuts`: apply entries. `publish`: makes them visible. `other_log`: reads the logs of other groups.
+//! * `committed`: the state machine of another group.
+
+mod committed;
+mod cuts;
+mod home;
+mod other_log;
+mod publish;
+
+pub(in crate::consensus) use committed::Committed;
+pub(in crate::consensus) use home::Home;
+pub(crate) use home::Outputs;
+pub(in crate::consensus) use other_log::OtherLog;
+pub(crate) use publish::Publisher;
 
 use std::io;
 
@@ -7,19 +22,18 @@ use openraft::storage::{EntryResponder, RaftStateMachine};
 use openraft::type_config::alias::{EntryOf, LogIdOf, SnapshotMetaOf, SnapshotOf, StoredMembershipOf};
 
 use super::births::Prepared;
-use super::committed::Committed;
-use super::home::{Home, Missing};
 use super::snapshots::Snapshots;
 use super::types::TypeConfig;
+use home::Missing;
 
 /// See the module's text.
-pub(super) enum Machine {
+pub(in crate::consensus) enum Machine {
     Home(Box<Home>),
     Other(Committed),
 }
 
 impl Machine {
-    pub(super) fn snapshots(&self) -> &Snapshots {
+    pub(in crate::consensus) fn snapshots(&self) -> &Snapshots {
         match self {
             Machine::Home(home) => home.snapshots(),
             Machine::Other(other) => other.snapshots(),
@@ -27,7 +41,10 @@ impl Machine {
     }
 
     /// Applies entries before raft starts. `false` if it stopped at a cut of entries that this member lacks.
-    pub(super) async fn replay(&mut self, entries: Vec<EntryOf<TypeConfig>>) -> io::Result<bool> {
+    pub(in crate::consensus) async fn replay(
+        &mut self,
+        entries: Vec<EntryOf<TypeConfig>>,
+    ) -> io::Result<bool> {
         let entries = stream::iter(entries.into_iter().map(|entry| Ok((entry, None))));
         match self {
             Machine::Home(home) => home.apply(entries, Missing::Stop).await,
@@ -36,7 +53,7 @@ impl Machine {
     }
 
     /// Ends the replay; gives the groups that wait for their raft to start.
-    pub(super) fn end_replay(&mut self) -> Vec<Prepared> {
+    pub(in crate::consensus) fn end_replay(&mut self) -> Vec<Prepared> {
         match self {
             Machine::Home(home) => home.end_replay(),
             Machine::Other(_) => Vec::new(),
@@ -44,7 +61,7 @@ impl Machine {
     }
 
     /// Starts a flush of what is applied, unless one is under way. Other groups are flushed with the home group.
-    pub(super) fn freeze(&mut self) {
+    pub(in crate::consensus) fn freeze(&mut self) {
         if let Machine::Home(home) = self {
             home.freeze();
         }
@@ -79,10 +96,7 @@ impl RaftStateMachine<TypeConfig> for Machine {
     }
 
     async fn install_snapshot(&mut self, _: &SnapshotMetaOf<TypeConfig>, (): ()) -> io::Result<()> {
-        Err(io::Error::new(
-            io::ErrorKind::Unsupported,
-            "installing state from another member is not supported yet",
-        ))
+        Err(io::Error::new(io::ErrorKind::Unsupported, "installing a snapshot through raft is not supported"))
     }
 
     async fn get_current_snapshot(&mut self) -> io::Result<Option<SnapshotOf<TypeConfig, ()>>> {

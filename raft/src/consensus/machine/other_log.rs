@@ -9,35 +9,39 @@
 use std::collections::VecDeque;
 use std::io;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 
 use engine::log::Entry;
 
-use super::log_store::LogView;
-use super::snapshots::Snapshots;
-use crate::order::{Other, Place};
+use crate::consensus::log_store::LogView;
+use crate::consensus::snapshots::Snapshots;
+use crate::replica::{GroupProgress, Lifecycle};
+use crate::state::Place;
 
 /// See the module's text.
-pub(super) struct OtherLog {
+pub(in crate::consensus) struct OtherLog {
     log: LogView,
     /// Without a gap; the last ones may still be replaced.
     ahead: VecDeque<Entry>,
-    pub(super) other: Arc<Other>,
+    pub(super) progress: Arc<GroupProgress>,
     pub(super) snapshots: Snapshots,
 }
 
 impl OtherLog {
-    pub(super) fn new(log: LogView, other: Arc<Other>, snapshots: Snapshots) -> OtherLog {
-        OtherLog { log, ahead: VecDeque::new(), other, snapshots }
+    pub(in crate::consensus) fn new(
+        log: LogView,
+        progress: Arc<GroupProgress>,
+        snapshots: Snapshots,
+    ) -> OtherLog {
+        OtherLog { log, ahead: VecDeque::new(), progress, snapshots }
     }
 
     /// Waits until the log here has the entry at a place: then everything before it is the same everywhere, and committed.
-    pub(super) async fn until_at(&self, place: Place, stopping: &AtomicBool) -> io::Result<()> {
+    pub(super) async fn until_at(&self, place: Place, lifecycle: &Lifecycle) -> io::Result<()> {
         while !self.has(place).await? {
-            if stopping.load(Ordering::SeqCst) {
-                return Err(io::Error::other("the store has ended"));
+            if lifecycle.is_stopping() {
+                return Err(io::Error::other("store is closed"));
             }
-            self.other.appended.notified().await;
+            self.progress.appended.notified().await;
         }
         Ok(())
     }

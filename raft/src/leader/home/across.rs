@@ -1,20 +1,19 @@
-//! Transactions over several groups, and whatever else touches keys that the home group does not own.
+//! Transactions over several groups, and other commands that touch keys outside the home group.
 //!
-//! 1. The transaction begins once no other one is about the same keys.
-//! 2. Each group that owns some of them is asked to lock them, again and again until it has: an entry of its log.
-//! 3. Once a cut has passed a group's lock, all earlier writes of these keys are applied here, and no later one can come.
-//! 4. When that is so in all groups, the request is evaluated like any other, together with home keys as they are then. Its batch
-//!    says that it is over, has all its effects, and so takes one revision. With it the locks end.
+//! 1. A transaction starts once no other one concerns the same keys.
+//! 2. Each group that owns some of them is asked for a lock, repeatedly, until it has one: an entry of its log.
+//! 3. Once a cut has passed a group's lock, all earlier writes of these keys are applied here, and no later one can follow.
+//! 4. When that holds in all groups, the command is evaluated like any other, with the home keys as they are then. Its batch ends the
+//!    transaction and its locks, and has all its effects under one revision.
 //!
-//! All this is in the memory of the home leader. If it is lost, nothing has happened: the next fence ends the locks. A group that
-//! does not lock in time ends the transaction too, with nothing done.
+//! All this is in the memory of the home leader. If it loses leadership, nothing has happened: the next fence ends the locks. A group that
+//! does not lock in time also ends the transaction without effect.
 //!
-//! A lease may hold keys of other groups. Keys are attached and detached here alone, so the end of a lease knows them all: it
-//! locks them, and whoever would attach or detach one waits.
+//! A lease may hold keys of other groups. Only this evaluator attaches and detaches keys, so a revocation knows them all: it locks them,
+//! and requests that would attach or detach one wait.
 //!
-//! A range goes to another group in the same way: nobody writes its keys while they change hands. And so do users change: the
-//! leaders of other groups judge by what they have applied, and could let pass for a moment longer what is forbidden. Once
-//! everything has stood still for the change, nobody can.
+//! A range moves to another group in the same way, so that no write hits it meanwhile. So do changes of users: the leaders of other groups
+//! check permissions against their applied state, and could otherwise accept a forbidden write for a moment longer.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -24,39 +23,41 @@ use engine::batch::{Change, Op};
 use engine::log::GroupId;
 use tokio::time::Instant;
 
-use super::{Ask, Evaluator, LargeDeletion, Reply, attached_keys};
-use crate::auth::Caller;
-use crate::error::{Error, Result};
-use crate::eval::touched::Touched;
-use crate::group::HOME;
-use crate::note::Note;
-use crate::order::{Latches, Lock, TxnId};
-use crate::request::RangeChange;
-use crate::shared::Counters;
+use super::HomeEvaluator;
+use super::large::LargeDeletion;
+use crate::eval::{Touched, attached_keys};
+use crate::replica::LockView;
+use crate::state::{Latches, Note};
+use crate::types::auth::Caller;
+use crate::types::request::RangeChange;
+use crate::types::{Command, Counters, HOME, Lock, Reply, Response, Result, TxnId};
 
-/// Pause before a group is asked again to lock.
-const ASK_AGAIN: Duration = Duration::from_millis(50);
+/// Pause before a lock is requested again.
+const LOCK_RETRY: Duration = Duration::from_millis(50);
 
 /// A transaction that runs, or waits for its turn.
-struct Running {
+struct Transaction {
     caller: Caller,
-    ask: Ask,
+    command: Command,
     reply: Option<Reply>,
-    /// Everything that it is about.
+    /// All keys that it concerns. Of a move: the range as it was when requested, whatever is split or merged later.
     keys: Vec<KeyRange>,
-    /// Leases that it ends, or attaches keys to.
+    /// Leases that it revokes, or attaches keys to.
     leases: Vec<i64>,
-    /// What each group has to lock; not known before it runs.
+    /// What each group has to lock; empty until it runs.
     locks: BTreeMap<GroupId, Vec<KeyRange>>,
-    /// When it is given up.
-    until: Instant,
+    deadline: Instant,
 }
 
-impl Running {
-    /// Its leases, and whether it ends them.
+impl Transaction {
+    /// Its leases, and whether it revokes them.
     fn leases(&self) -> impl Iterator<Item = (i64, bool)> {
-        let ends = matches!(self.ask, Ask::LeaseRevoke(_));
-        self.leases.iter().map(move |lease| (*lease, ends))
+        let revokes = matches!(self.command, Command::LeaseRevoke(_));
+        self.leases.iter().map(move |lease| (*lease, revokes))
+    }
+
+    fn has_all_locks(&self, txn: TxnId, locks: &LockView<'_>) -> bool {
+        self.locks.keys().all(|group| locks.is_held(*group, txn))
     }
 }
 
@@ -65,69 +66,64 @@ impl Running {
 pub(super) struct Across {
     /// Number of the next transaction.
     next: u64,
-    running: BTreeMap<u64, Running>,
-    /// In the order in which they came.
-    waiting: Vec<Running>,
-    /// Leases that are ending.
-    ending: BTreeSet<i64>,
-    /// When groups are asked again.
-    again: Option<Instant>,
+    running: BTreeMap<u64, Transaction>,
+    /// In order of arrival.
+    waiting: Vec<Transaction>,
+    /// Leases that are being revoked.
+    revoking: BTreeSet<i64>,
+    retry_at: Option<Instant>,
 }
 
 impl Across {
-    /// Whether a change has to wait for the end of a lease.
-    pub(super) fn holds(&self, op: &Op) -> bool {
-        !self.ending.is_empty()
-            && (self.ending.contains(&op.old_lease)
-                || matches!(op.change, Change::Put { lease, .. } if self.ending.contains(&lease)))
+    /// Whether a change must wait for the revocation of a lease.
+    pub(super) fn blocks(&self, op: &Op) -> bool {
+        !self.revoking.is_empty()
+            && (self.revoking.contains(&op.old_lease)
+                || matches!(op.change, Change::Put { lease, .. } if self.revoking.contains(&lease)))
     }
 
-    /// Whether a lease is ending.
-    pub(super) fn ends(&self, lease: i64) -> bool {
-        self.ending.contains(&lease)
+    pub(super) fn is_revoking(&self, lease: i64) -> bool {
+        self.revoking.contains(&lease)
     }
 
-    /// Whether any lease is ending.
-    pub(super) fn ends_any(&self) -> bool {
-        !self.ending.is_empty()
+    pub(super) fn is_revoking_any(&self) -> bool {
+        !self.revoking.is_empty()
     }
 
-    /// When groups are to be asked again; `None`: nobody waits for a lock.
-    pub(super) fn again(&self) -> Option<Instant> {
-        self.again
+    /// When locks are to be requested again; `None` if none is missing.
+    pub(super) fn retry_at(&self) -> Option<Instant> {
+        self.retry_at
     }
 
-    /// Transactions that have begun and are not decided.
+    /// Has the missing locks requested at once.
+    pub(super) fn retry_now(&mut self) {
+        self.retry_at = Some(Instant::now());
+    }
+
+    /// Transactions that have started and are not decided.
     pub(super) fn running(&self) -> u64 {
         self.running.len() as u64
     }
 
-    /// All below are over.
-    fn live(&self) -> u64 {
-        self.running.keys().next().copied().unwrap_or(self.next)
+    /// The note that ends a transaction which no longer runs.
+    fn decision(&self, number: u64) -> Note {
+        Note::Decide { number, live: self.running.keys().next().copied().unwrap_or(self.next) }
     }
 }
 
-impl Evaluator {
-    /// Whether the home group owns all that a request is about.
-    pub(super) fn owns(&self, ask: &Ask) -> bool {
-        let Ask::Write(write) = ask else { return true };
-        self.groups.is_empty()
-            || Touched::by(write).keys.iter().all(|keys| self.ranges.owner_of(keys) == Some(HOME))
-    }
-
-    /// Which keys must stand still for what is no write; none: it concerns no other group.
-    pub(super) fn still_for(&self, ask: &Ask) -> Result<Vec<KeyRange>> {
+impl HomeEvaluator {
+    /// The keys that a command other than a write must lock; none if it concerns no other group.
+    pub(super) fn keys_to_lock(&self, command: &Command) -> Result<Vec<KeyRange>> {
         if self.groups.is_empty() {
             return Ok(Vec::new());
         }
-        match ask {
-            Ask::LeaseRevoke(id) if self.leases.get(*id).is_some() => self.attached_elsewhere(*id),
-            // What is refused, or changes nothing, needs nobody.
-            Ask::Auth(change) if !change.is_session() && self.auth.clone().apply(change) == Ok(true) => {
+        match command {
+            Command::LeaseRevoke(id) if self.leases.get(*id).is_some() => self.attached_elsewhere(*id),
+            // A change that is rejected, or has no effect, needs no lock.
+            Command::Auth(change) if !change.is_session() && self.auth.clone().apply(change) == Ok(true) => {
                 Ok(vec![KeyRange::all()])
             }
-            Ask::Range(RangeChange::Move { key, to })
+            Command::Range(RangeChange::Move { key, to })
                 if self.is_group(*to) && self.ranges.owner(key) != *to =>
             {
                 Ok(vec![self.ranges.around(key)])
@@ -136,212 +132,183 @@ impl Evaluator {
         }
     }
 
-    fn is_group(&self, group: GroupId) -> bool {
-        group == HOME || self.groups.contains_key(&group)
-    }
-
-    /// Changes ranges for which nothing has to stand still; gives what the log is to say of it.
-    pub(super) fn change_ranges(&mut self, change: RangeChange) -> Result<Option<Note>> {
-        match change {
-            RangeChange::Split(at) => {
-                self.ranges.split(&at)?;
-                Ok(Some(Note::Split(at)))
-            }
-            RangeChange::Merge(at) => {
-                self.ranges.merge(&at)?;
-                Ok(Some(Note::Merge(at)))
-            }
-            RangeChange::Move { to, .. } if !self.is_group(to) => Err(Error::GroupNotFound),
-            // It is there already.
-            RangeChange::Move { .. } => Ok(None),
-        }
-    }
-
-    /// The keys that a lease holds, if some of them are other groups'. No attachment is under way.
+    /// The keys of a lease, if other groups own some of them. No change of attachments may be in flight.
     pub(super) fn attached_elsewhere(&self, lease: i64) -> Result<Vec<KeyRange>> {
         if self.groups.is_empty() {
             return Ok(Vec::new());
         }
-        let attached = attached_keys(&self.shared.engine, lease)?;
+        let attached = attached_keys(&self.io.engine, lease)?;
         if attached.iter().all(|key| self.ranges.owner(key) == HOME) {
             return Ok(Vec::new());
         }
-        // Those of the home group too: they must not change hands meanwhile.
+        // Those of the home group too: they must not move meanwhile.
         Ok(attached.iter().map(|key| KeyRange::single(key)).collect())
     }
 
-    /// Takes up what concerns other groups: a write, or something for which `keys` must stand still.
-    pub(super) fn run_across(&mut self, caller: Caller, ask: Ask, keys: Vec<KeyRange>, reply: Option<Reply>) {
-        let ask = match ask {
-            // These keys and no others, whatever is split or merged until then.
-            Ask::Range(RangeChange::Move { to, .. }) => Ask::Assign(keys[0].clone(), to),
-            ask => ask,
-        };
-        let (keys, leases) = match &ask {
-            Ask::Write(write) => {
+    /// Queues a transaction: a write, or a command that must lock `keys`.
+    pub(super) fn start_across(
+        &mut self,
+        caller: Caller,
+        command: Command,
+        keys: Vec<KeyRange>,
+        reply: Option<Reply>,
+    ) {
+        let (keys, leases) = match &command {
+            Command::Write(write) => {
                 let touched = Touched::by(write);
                 (touched.keys, touched.leases)
             }
-            Ask::LeaseRevoke(id) => {
-                self.across.ending.insert(*id);
+            Command::LeaseRevoke(id) => {
+                self.across.revoking.insert(*id);
                 (keys, vec![*id])
             }
             _ => (keys, Vec::new()),
         };
-        let until = Instant::now() + Duration::from_millis(self.shared.config.request_ms());
-        self.across.waiting.push(Running { caller, ask, reply, keys, leases, locks: BTreeMap::new(), until });
-        self.begin_across();
+        let deadline = Instant::now() + Duration::from_millis(self.io.config.request_ms());
+        self.across.waiting.push(Transaction {
+            caller,
+            command,
+            reply,
+            keys,
+            leases,
+            locks: BTreeMap::new(),
+            deadline,
+        });
+        self.start_waiting_across();
     }
 
-    /// Begins all that no other transaction is in the way of.
-    pub(super) fn begin_across(&mut self) {
+    /// Starts every waiting transaction that conflicts with no earlier one.
+    pub(super) fn start_waiting_across(&mut self) {
         let (mut taken, mut leases) = (Latches::default(), BTreeSet::new());
         for running in self.across.running.values() {
             running.keys.iter().for_each(|keys| taken.take(keys));
             leases.extend(running.leases());
         }
-        for mut one in std::mem::take(&mut self.across.waiting) {
-            // Whoever ends a lease is alone with it; any number may attach keys.
-            let is_taken = |(lease, ends): (i64, bool)| {
-                leases.contains(&(lease, true)) || ends && leases.contains(&(lease, false))
+        for mut next in std::mem::take(&mut self.across.waiting) {
+            // A revocation needs its lease exclusively; any number of transactions may attach keys.
+            let is_taken = |(lease, revokes): (i64, bool)| {
+                leases.contains(&(lease, true)) || revokes && leases.contains(&(lease, false))
             };
-            let must_wait = one.keys.iter().any(|keys| taken.meets(keys)) || one.leases().any(is_taken);
-            one.keys.iter().for_each(|keys| taken.take(keys));
-            leases.extend(one.leases());
+            let must_wait = next.keys.iter().any(|keys| taken.meets(keys)) || next.leases().any(is_taken);
+            next.keys.iter().for_each(|keys| taken.take(keys));
+            leases.extend(next.leases());
             if must_wait {
-                self.across.waiting.push(one);
+                self.across.waiting.push(next);
                 continue;
             }
-            for (keys, group) in one.keys.iter().flat_map(|keys| self.ranges.parts(keys)) {
+            for (keys, group) in next.keys.iter().flat_map(|keys| self.ranges.parts(keys)) {
                 if group != HOME {
-                    one.locks.entry(group).or_default().push(keys);
+                    next.locks.entry(group).or_default().push(keys);
                 }
             }
-            self.across.running.insert(self.across.next, one);
+            self.across.running.insert(self.across.next, next);
             self.across.next += 1;
-            self.across.again = Some(Instant::now());
+            self.across.retry_now();
         }
+    }
+
+    /// Requests the locks that are not held yet.
+    pub(super) fn request_locks(&mut self) {
+        self.across.retry_at = None;
+        let locks = self.io.applied.locks();
+        for (number, running) in &self.across.running {
+            let txn = self.txn_id(*number);
+            for (group, keys) in running.locks.iter().filter(|(group, _)| !locks.is_held(**group, txn)) {
+                self.io.to_groups.request_lock(*group, Lock { txn, keys: keys.clone() });
+                self.across.retry_at = Some(Instant::now() + LOCK_RETRY);
+            }
+        }
+    }
+
+    /// A transaction that has all its locks, or whose deadline has passed.
+    pub(super) fn decidable(&self) -> Option<u64> {
+        // A large deletion must find its keys unchanged at its end.
+        if self.across.running.is_empty() || self.large.is_some() {
+            return None;
+        }
+        let (now, locks) = (Instant::now(), self.io.applied.locks());
+        if !locks.is_visible() {
+            // Writes before a lock may not be in the index yet. They will be once the batch with the cut is published.
+            return None;
+        }
+        let is_due = |(number, running): &(&u64, &Transaction)| {
+            running.deadline <= now || running.has_all_locks(self.txn_id(**number), &locks)
+        };
+        self.across.running.iter().find(is_due).map(|(number, _)| *number)
+    }
+
+    /// Ends a transaction, with its effects if it has all its locks. A large deletion only starts here.
+    pub(super) async fn decide(&mut self, number: u64) -> Result<()> {
+        self.settle_attachments(&mut self.new_batch(0)).await?;
+        if let Some(keys) = self.changed_attachments(number)? {
+            return self.restart_across(number, keys).await;
+        }
+        let txn = self.txn_id(number);
+        let running = self.across.running.get_mut(&number).expect("it runs");
+        let is_locked = running.has_all_locks(txn, &self.io.applied.locks());
+        let (caller, command, reply) =
+            (running.caller.clone(), running.command.clone(), running.reply.take());
+        let first_range = running.keys.first().cloned();
+        if is_locked
+            && let Some(keys) = self.large_deletion_of(&command)
+            && self.authorize(&caller, &command).is_ok()
+        {
+            // Batches in flight may change the same keys.
+            self.drain().await?;
+            self.large = Some(LargeDeletion::new(keys, reply, Some(number)));
+            return Ok(());
+        }
+        let mut batch = self.new_batch(0);
+        batch.encoder.note(&self.end_across(number).encode());
+        // After a timeout the reply is dropped, which tells the client that the request had no effect.
+        if is_locked {
+            Counters::add(&self.io.counters.across_decided, 1);
+            let mut notes = Vec::new();
+            let evaluated = if let Command::Range(RangeChange::Move { to, .. }) = command {
+                notes.push(self.assign(first_range.expect("a move locks its range"), to));
+                Ok((Response::Done, false))
+            } else {
+                // Permissions may have changed while it waited.
+                self.authorize(&caller, &command)
+                    .and_then(|()| self.admit(&command, self.io.admission.usage(), &mut notes))
+                    .and_then(|()| self.evaluate(command, &mut batch, &mut notes))
+            };
+            self.record(&mut batch, evaluated, &notes, reply);
+        }
+        self.propose(batch).await?;
+        self.start_waiting_across();
+        self.retry_blocked().await
+    }
+
+    /// Forgets a transaction; returns the note that ends it.
+    pub(super) fn end_across(&mut self, number: u64) -> Note {
+        let ended = self.across.running.remove(&number).expect("it runs");
+        if let Command::LeaseRevoke(id) = ended.command {
+            self.across.revoking.remove(&id);
+        }
+        self.across.decision(number)
     }
 
     fn txn_id(&self, number: u64) -> TxnId {
         TxnId { term: self.order.term, generation: self.order.generation, number }
     }
 
-    /// Asks for the locks that do not stand yet.
-    pub(super) fn ask_for_locks(&mut self) {
-        self.across.again = None;
-        let state = self.shared.state.lock();
-        for (number, running) in &self.across.running {
-            let txn = self.txn_id(*number);
-            for (group, keys) in running.locks.iter().filter(|(group, _)| !state.locks.stands(**group, txn)) {
-                self.doors.lock(*group, Lock { txn, keys: keys.clone() });
-                self.across.again = Some(Instant::now() + ASK_AGAIN);
-            }
-        }
-    }
-
-    /// A transaction whose locks all stand, or whose time is up.
-    pub(super) fn decidable(&self) -> Option<u64> {
-        // A large deletion must find at its end what it found at its beginning.
-        if self.across.running.is_empty() || self.large.is_some() {
-            return None;
-        }
-        let (now, state) = (Instant::now(), self.shared.state.lock());
-        if !self.shared.is_visible(&state) {
-            // What came before a lock may not be in the index yet. It will be once the batch is applied that says so.
-            return None;
-        }
-        let is_due = |(number, running): &(&u64, &Running)| {
-            let txn = self.txn_id(**number);
-            running.until <= now || running.locks.keys().all(|group| state.locks.stands(*group, txn))
-        };
-        self.across.running.iter().find(is_due).map(|(number, _)| *number)
-    }
-
-    /// Forgets a transaction; gives what the log is to say of it.
-    pub(super) fn end_across(&mut self, number: u64) -> Note {
-        let ended = self.across.running.remove(&number).expect("it runs");
-        if let Ask::LeaseRevoke(id) = ended.ask {
-            self.across.ending.remove(&id);
-        }
-        Note::Decide { number, live: self.across.live() }
-    }
-
-    /// What must stand still for the end of a lease, if that has changed since it was asked for: what came before it may have attached
-    /// keys, or detached some.
-    fn attached_since(&self, number: u64) -> Result<Option<Vec<KeyRange>>> {
+    /// The keys that a revocation must lock, if earlier requests have attached or detached some since it started.
+    fn changed_attachments(&self, number: u64) -> Result<Option<Vec<KeyRange>>> {
         let running = &self.across.running[&number];
-        let Ask::LeaseRevoke(id) = running.ask else { return Ok(None) };
+        let Command::LeaseRevoke(id) = running.command else { return Ok(None) };
         let keys = self.attached_elsewhere(id)?;
         Ok((keys != running.keys).then_some(keys))
     }
 
-    /// Lets a transaction begin anew with other keys, before all that wait.
-    async fn lock_again(&mut self, number: u64, keys: Vec<KeyRange>) -> Result<()> {
+    /// Restarts a transaction with other keys, ahead of all that wait.
+    async fn restart_across(&mut self, number: u64, keys: Vec<KeyRange>) -> Result<()> {
         let running = self.across.running.remove(&number).expect("it runs");
-        self.across.waiting.insert(0, Running { keys, locks: BTreeMap::new(), ..running });
-        let mut batch = self.building(0);
-        batch.encoder.note(&Note::Decide { number, live: self.across.live() }.encode());
+        self.across.waiting.insert(0, Transaction { keys, locks: BTreeMap::new(), ..running });
+        let mut batch = self.new_batch(0);
+        batch.encoder.note(&self.across.decision(number).encode());
         self.propose(batch).await?;
-        self.begin_across();
+        self.start_waiting_across();
         Ok(())
-    }
-
-    /// A new fence has ended all locks.
-    pub(super) fn lock_anew(&mut self) {
-        self.across.again = Some(Instant::now());
-    }
-
-    /// Ends a transaction: with its effects, if everything stands still for it. A large deletion only begins then.
-    pub(super) async fn decide(&mut self, number: u64) -> Result<()> {
-        // Which keys a lease holds is read from the applied state alone.
-        let nothing = self.building(0);
-        self.settle_attachments(nothing).await?;
-        if let Some(keys) = self.attached_since(number)? {
-            return self.lock_again(number, keys).await;
-        }
-        let txn = self.txn_id(number);
-        let running = self.across.running.get_mut(&number).expect("it runs");
-        let is_locked = {
-            let state = self.shared.state.lock();
-            running.locks.keys().all(|group| state.locks.stands(*group, txn))
-        };
-        let (caller, ask, reply) = (running.caller.clone(), running.ask.clone(), running.reply.take());
-        if is_locked
-            && let Some(keys) = self.large_deletion_of(&ask)
-            && (!self.auth.is_enabled() || self.permit(&caller, &ask).is_ok())
-        {
-            // What is under way may change the same keys.
-            self.quiesce().await?;
-            self.large = Some(LargeDeletion::new(keys, reply, Some(number)));
-            return Ok(());
-        }
-        let mut batch = self.building(0);
-        let decided = self.end_across(number);
-        batch.encoder.note(&decided.encode());
-        // Whoever waits for one that is given up is told that nothing was done.
-        if is_locked {
-            Counters::add(&self.shared.counters.across_decided, 1);
-            let mut notes = Vec::new();
-            let fill = self.fill();
-            // Users may have changed while it waited.
-            let forbidden = if self.auth.is_enabled() { self.permit(&caller, &ask).err() } else { None };
-            let refused = forbidden.or_else(|| self.refusal(&ask, fill, &mut notes));
-            let evaluated = match (refused, ask) {
-                (Some(error), _) => Err(error),
-                (None, Ask::Write(write)) => {
-                    self.outcome(&write).map(|outcome| self.write(outcome, &mut batch))
-                }
-                (None, ask) => self.evaluate(ask, &mut batch, &mut notes),
-            };
-            for note in &notes {
-                batch.encoder.note(&note.encode());
-            }
-            self.hold(&mut batch, evaluated, !notes.is_empty(), reply);
-        }
-        self.propose(batch).await?;
-        self.begin_across();
-        let mut waiting = std::mem::take(&mut self.waiting);
-        self.turn(&mut waiting).await
     }
 }

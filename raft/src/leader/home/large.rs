@@ -16,16 +16,12 @@ use bytes::Bytes;
 use engine::batch::{Change, Op};
 use engine::{Direction, KeyRange, Space};
 
-use super::{Ask, BATCH_BYTES, Counters, Evaluator, Reply, Write, WriteAnswer};
-use crate::error::{Error, Result};
-use crate::eval::overlay::Layered;
-use crate::eval::range::key_range;
-use crate::eval::touched::Touched;
-use crate::eval::view::{EngineView, View, after};
-use crate::eval::write::lone_deletion;
-use crate::note::Note;
-use crate::request::{DeleteRangeAnswer, TxnAnswer, TxnOpAnswer};
-use crate::state::attachments;
+use super::HomeEvaluator;
+use crate::eval::{EngineView, Layered, Touched, View, after, key_range, lone_deletion};
+use crate::leader::terms::{BATCH_BYTES, Evaluator};
+use crate::state::{Note, attachments};
+use crate::types::request::{AlarmKind, DeleteRangeAnswer, TxnAnswer, TxnOpAnswer};
+use crate::types::{Command, Error, Reply, Response, Result, Write};
 
 /// Which keys are deleted.
 #[derive(Debug, Clone)]
@@ -80,7 +76,7 @@ impl LargeDeletion {
     }
 
     /// Whether a change of somebody else must wait.
-    fn holds(&self, op: &Op) -> bool {
+    pub(super) fn blocks(&self, op: &Op) -> bool {
         match &self.keys {
             Keys::Range { keys, txn, .. } => {
                 let compared = txn.iter().flat_map(|txn| &txn.keys);
@@ -128,13 +124,13 @@ impl LargeDeletion {
     }
 }
 
-impl Evaluator {
-    /// What `ask` deletes, if that is too much for one batch.
-    pub(super) fn large_deletion_of(&self, ask: &Ask) -> Option<Keys> {
-        let engine = &self.shared.engine;
+impl HomeEvaluator {
+    /// What `command` deletes, if that is too much for one batch.
+    pub(super) fn large_deletion_of(&self, command: &Command) -> Option<Keys> {
+        let engine = &self.io.engine;
         // Whoever cannot be counted cannot be deleted either; evaluating it tells why.
-        let (keys, count) = match ask {
-            Ask::Write(write @ (Write::DeleteRange(_) | Write::Txn(_))) => {
+        let (keys, count) = match command {
+            Command::Write(write @ (Write::DeleteRange(_) | Write::Txn(_))) => {
                 let applied = EngineView::latest(engine);
                 let view = Layered::new(&applied, &self.overlay, self.revision);
                 let (delete, branch) = lone_deletion(&view, write).ok()??;
@@ -144,30 +140,25 @@ impl Evaluator {
                 let keys = Keys::Range { keys, prev_kv: delete.prev_kv, txn: branch.map(around) };
                 (keys, count.cast_unsigned())
             }
-            Ask::LeaseRevoke(id) if self.leases.get(*id).is_some() => {
+            Command::LeaseRevoke(id) if self.leases.get(*id).is_some() => {
                 let count = engine.count(Space::Lease, &attachments(*id), engine.revision()).ok()?;
                 (Keys::OfLease(*id), count)
             }
             _ => return None,
         };
-        let is_refused = self.alarms.iter().any(|alarm| alarm.kind == crate::request::AlarmKind::Corrupt);
-        (count > self.shared.config.part_keys as u64 && !is_refused).then_some(keys)
+        let is_refused = self.alarms.iter().any(|alarm| alarm.kind == AlarmKind::Corrupt);
+        (count > self.io.config.part_keys as u64 && !is_refused).then_some(keys)
     }
 
-    /// Whether `ask` has to wait whatever it comes to.
-    pub(super) fn must_wait(&self, ask: &Ask) -> bool {
+    /// Whether `command` has to wait whatever it comes to.
+    pub(super) fn waits_for_large_deletion(&self, command: &Command) -> bool {
         let Some(large) = &self.large else { return false };
-        match ask {
-            Ask::LeaseRevoke(_) => true,
+        match command {
+            Command::LeaseRevoke(_) => true,
             // It would be told that a lease lives on which is ending.
-            Ask::LeaseRenew(id) => matches!(large.keys, Keys::OfLease(ending) if ending == *id),
+            Command::LeaseRenew(id) => matches!(large.keys, Keys::OfLease(ending) if ending == *id),
             _ => false,
         }
-    }
-
-    /// Whether changes have to wait.
-    pub(super) fn is_held(&self, ops: &[Op]) -> bool {
-        self.large.as_ref().is_some_and(|large| ops.iter().any(|op| large.holds(op)))
     }
 
     /// Whether a deletion is under way and its last part is applied.
@@ -180,12 +171,12 @@ impl Evaluator {
     /// Proposes the next part, or the end.
     pub(super) async fn next_part(&mut self) -> Result<()> {
         let mut large = self.large.take().expect("it is due");
-        let ops = match large.take(&self.shared.engine, self.shared.config.part_keys) {
+        let ops = match large.take(&self.io.engine, self.io.config.part_keys) {
             Ok(ops) if ops.is_empty() => return self.end_parts(large).await,
             Ok(ops) => ops,
             Err(error) => return self.give_up(large, error).await,
         };
-        let mut batch = self.building(ops.iter().map(|op| op.key.len() + 16).sum());
+        let mut batch = self.new_batch(ops.iter().map(|op| op.key.len() + 16).sum());
         batch.encoder.note(&Note::Part.encode());
         batch.encoder.txn(&ops);
         self.propose(batch).await?;
@@ -195,44 +186,44 @@ impl Evaluator {
     }
 
     async fn end_parts(&mut self, large: LargeDeletion) -> Result<()> {
-        let first = self.shared.state.lock().parts.as_ref().expect("parts are applied").before.point.index;
-        let mut batch = self.building(0);
+        let first = self.io.applied.first_part().expect("parts are applied");
+        let mut batch = self.new_batch(0);
         if let Some(number) = large.across {
             let decided = self.end_across(number);
             batch.encoder.note(&decided.encode());
         }
         self.revision += 1;
         let answer = match large.keys {
-            Keys::Range { txn: None, .. } => WriteAnswer::Op(TxnOpAnswer::DeleteRange(large.answer)),
-            Keys::Range { txn: Some(txn), .. } => WriteAnswer::Op(txn.answer(large.answer, self.revision)),
+            Keys::Range { txn: None, .. } => Response::Op(TxnOpAnswer::DeleteRange(large.answer)),
+            Keys::Range { txn: Some(txn), .. } => Response::Op(txn.answer(large.answer, self.revision)),
             Keys::OfLease(id) => {
-                self.leases.end(id);
-                batch.encoder.note(&Note::LeaseRevoke { id }.encode());
-                Counters::add(&self.shared.counters.leases_revoked, 1);
-                WriteAnswer::Done
+                self.end_lease(id, &mut batch);
+                Response::Done
             }
         };
-        batch.encoder.note(&Note::PartsEnd { first, keys: large.bounds }.encode());
-        self.hold(&mut batch, Ok((answer, true)), true, large.reply);
+        self.record(
+            &mut batch,
+            Ok((answer, true)),
+            &[Note::PartsEnd { first, keys: large.bounds }],
+            large.reply,
+        );
         self.propose(batch).await?;
         // What is evaluated next must see it, and the overlay does not have it.
-        self.quiesce().await?;
-        self.begin_across();
-        let mut waiting = std::mem::take(&mut self.waiting);
-        self.turn(&mut waiting).await
+        self.drain().await?;
+        self.start_waiting_across();
+        self.retry_blocked().await
     }
 
     /// The keys cannot be read. A new fence makes nothing of the parts that there are.
     async fn give_up(&mut self, large: LargeDeletion, error: Error) -> Result<()> {
-        self.quiesce().await?;
+        self.drain().await?;
         if let Some(number) = large.across {
             self.end_across(number);
         }
         self.begin(self.order.term).await?;
-        self.lock_anew();
-        let mut nothing = self.building(0);
-        self.hold(&mut nothing, Err(error), false, large.reply);
-        let mut waiting = std::mem::take(&mut self.waiting);
-        self.turn(&mut waiting).await
+        self.across.retry_now();
+        let mut nothing = self.new_batch(0);
+        self.record(&mut nothing, Err(error), &[], large.reply);
+        self.retry_blocked().await
     }
 }

@@ -6,10 +6,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::permissions::Reach;
-use super::request::{AuthChange, Permission};
 use super::shared::Shared;
 use super::{Auth, ROOT, Session, User};
-use crate::error::{Error, Result};
+use crate::types::auth::{AuthChange, Permission};
+use crate::types::{Error, Result};
 
 type Users = BTreeMap<String, Shared<User>>;
 
@@ -211,8 +211,8 @@ fn is_interval(permission: &Permission) -> bool {
 mod tests {
     use bytes::Bytes;
 
-    use super::super::request::{Access, Caller, SessionId};
     use super::*;
+    use crate::types::auth::{Access, Caller, SessionId};
 
     fn add(name: &str) -> AuthChange {
         AuthChange::AddUser { name: name.to_owned(), password: Some(Bytes::from("hash")) }

@@ -1,12 +1,10 @@
 //! Users, roles and what they may do: replicated state, and the rules on it.
 //!
 //! READING ORDER
-//! 1. `request`: who asks, and what an operator changes.
-//! 2. `permissions`: which keys a user reaches, merged over all roles.
-//! 3. `change`: what each change does, and what etcd refuses.
-//! 4. `rules`: may this caller do that.
-//! 5. `published`: the state as all shards of a member read it.
-//! 6. `shared`: parts of the state that copies of it have in common.
+//! 1. `permissions`: which keys a user reaches, merged over all roles.
+//! 2. `change`: what each change does, and what etcd refuses.
+//! 3. `rules`: may this caller do that.
+//! 4. `shared`: parts of the state that copies of it have in common.
 //!
 //! `Auth` is a pure function of the log, as all of `HomeState`. What a request as a whole needs is in
 //! `eval/permit`.
@@ -24,8 +22,6 @@
 
 mod change;
 mod permissions;
-mod published;
-mod request;
 mod rules;
 mod shared;
 
@@ -37,10 +33,7 @@ use serde::{Deserialize, Serialize};
 use permissions::Reach;
 use shared::Shared;
 
-pub(crate) use published::Published;
-pub use request::{
-    Access, Accounts, AuthChange, AuthStatus, Caller, Permission, RoleRecord, SessionId, UserRecord,
-};
+use crate::types::auth::{Accounts, Permission, RoleRecord, SessionId, UserRecord};
 
 /// The user and the role that may do everything.
 const ROOT: &str = "root";

@@ -6,7 +6,7 @@ use std::sync::OnceLock;
 
 use engine::KeyRange;
 
-use super::request::{Access, Permission};
+use crate::types::auth::{Access, Permission};
 
 /// What a user may read and write. Worked out when it is first asked for; a copy, which is made to be changed, forgets it.
 #[derive(Debug, Default)]

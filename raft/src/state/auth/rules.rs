@@ -2,9 +2,9 @@
 //!
 //! While authentication is off everybody may do everything.
 
-use super::request::{Access, AuthStatus, Caller, Permission, SessionId};
 use super::{Auth, ROOT, User};
-use crate::error::{Error, Result};
+use crate::types::auth::{Access, AuthStatus, Caller, Permission, SessionId};
+use crate::types::{Error, Result};
 
 impl User {
     fn is_root(&self) -> bool {
@@ -162,8 +162,8 @@ impl Auth {
 mod tests {
     use bytes::Bytes;
 
-    use super::super::AuthChange;
     use super::*;
+    use crate::types::auth::AuthChange;
 
     fn user(name: &str, revision: u64) -> Caller {
         Caller::User { name: name.to_owned(), revision }

@@ -1,6 +1,6 @@
 //! Answers that were made before their revision was known: two numbers stand for it, until a cut tells.
 
-use crate::request::{KeyValue, TxnOpAnswer};
+use crate::types::request::{KeyValue, TxnOpAnswer};
 
 /// Stands for the revision that a transaction will get.
 pub(crate) const OWN: i64 = i64::MAX;
@@ -32,7 +32,7 @@ pub(crate) fn number(answer: &mut TxnOpAnswer, revision: i64) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::request::{PutAnswer, TxnAnswer};
+    use crate::types::request::{PutAnswer, TxnAnswer};
 
     #[test]
     fn every_number_gets_its_revision() {

@@ -1,4 +1,4 @@
-//! How the writes of several groups get their places in one order of revisions (docs/ordering.md).
+//! How the writes of several groups get their places in one order of revisions (docs/internals/groups.md).
 //!
 //! The home group's log is that order. Beside it a member may have other groups, each with a leader and a log of its own. What
 //! they commit is durable, but has no revision until an entry of the home log, a CUT, names it: "of group 2, everything from
@@ -12,19 +12,16 @@
 //! * `place`: how far a log goes and what of it counts; cuts.
 //! * `ranges`: which group owns which keys.
 //! * `locks`: what stands still for whom.
-//! * `other`: what the tasks of a member share about a group.
 //! * `answer`: answers that were made before their revision was known.
 //!
-//! All but `other` are plain data and pure functions of the logs.
+//! All are plain data and pure functions of the logs.
 
 mod answer;
 mod locks;
-mod other;
 mod place;
 mod ranges;
 
 pub(crate) use answer::{BEFORE, number};
-pub(crate) use locks::{Latches, Lock, Locks, TxnId};
-pub(crate) use other::{Other, Unnumbered};
+pub(crate) use locks::{Latches, Locks};
 pub(crate) use place::{Cut, Place};
 pub(crate) use ranges::Ranges;

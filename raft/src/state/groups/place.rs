@@ -5,7 +5,7 @@ use engine::batch::{Decoder, KIND_BATCH, Malformed};
 use engine::log::GroupId;
 use serde::{Deserialize, Serialize};
 
-use crate::state::Order;
+use crate::state::order::Order;
 
 /// A place in the log of another group than home: a pure function of that log up to there.
 ///
@@ -72,7 +72,7 @@ mod tests {
     use engine::batch::{Change, Encoder, Header, Op};
 
     use super::*;
-    use crate::note::Note;
+    use crate::state::Note;
 
     fn batch(seq: u64, txns: usize) -> Bytes {
         let mut encoder = Encoder::new(64);

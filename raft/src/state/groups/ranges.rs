@@ -5,8 +5,7 @@ use engine::KeyRange;
 use engine::log::GroupId;
 use serde::{Deserialize, Serialize};
 
-use crate::error::{Error, Result};
-use crate::group::HOME;
+use crate::types::{Error, HOME, Result};
 
 /// Intervals that cover all keys, each with its owner.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -6,15 +6,17 @@ use engine::disk::Disk;
 use engine::{Engine, HistoryPages, KeyMeta, KeyRange, Options, PageStep, PastVersion, Space};
 
 use super::reader::{Reader, SORT_BYTES};
-use super::staging::{self, Staged};
-use super::{Stage, stage, state};
-use crate::auth::Accounts;
-use crate::error::{Error, Result};
-use crate::group::StoredState;
-use crate::identity::{Identity, Origin};
-use crate::import::{Import, ImportedChange};
+use super::staging::Staged;
+use super::staging::{self};
+use super::state;
+use super::{Stage, stage};
+use crate::consensus::StoredState;
+use crate::local::identity::{Identity, Origin};
 use crate::read::GrantedLease;
-use crate::request::{Alarm, AlarmKind, Member};
+use crate::transfer::import::{Import, ImportedChange};
+use crate::types::auth::Accounts;
+use crate::types::request::{Alarm, AlarmKind, Member};
+use crate::types::{Error, Result};
 
 /// Versions of the new store read at once.
 const PAGE_VERSIONS: usize = 4096;

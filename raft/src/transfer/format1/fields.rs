@@ -87,7 +87,7 @@ impl OldFile {
     /// Opens a file that must exist.
     pub(super) fn open(disk: &dyn Disk, name: &str) -> Result<OldFile> {
         let failed = |error: std::io::Error| match error.kind() {
-            std::io::ErrorKind::NotFound => corrupt(name, 0, "the file is missing"),
+            std::io::ErrorKind::NotFound => corrupt(name, 0, "file is missing"),
             _ => Error::io(name, &error),
         };
         let file = disk.open(name).map_err(failed)?;

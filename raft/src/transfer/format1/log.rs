@@ -33,7 +33,7 @@ impl Log {
         let checkpoint = match &manifest.log {
             None => Checkpoint { next_uid: 1, ..Checkpoint::default() },
             Some(bytes) => Checkpoint::decode(Fields(bytes.clone()))
-                .ok_or_else(|| corrupt(&manifest.name, 0, "checkpoint of the log does not decode"))?,
+                .ok_or_else(|| corrupt(&manifest.name, 0, "failed to decode log checkpoint"))?,
         };
         let known = LogEnd::read(disk)?;
         let (segments, torn) = survey(disk, &checkpoint, &known)?;
@@ -58,7 +58,7 @@ impl Log {
                 _ => unknown = Some(record.body.offset),
             })?;
             if let Some(offset) = unknown {
-                return Err(segment.file.corrupt(offset, "record of an unknown kind"));
+                return Err(segment.file.corrupt(offset, "unknown record type"));
             }
             let is_newest = segments.last_key_value().is_some_and(|(newest, _)| *newest == uid);
             let next = uid.checked_add(1).and_then(|next| segments.get(&next));
@@ -68,23 +68,25 @@ impl Log {
                 .max(successor.map_or(0, |successor| successor.first_seq - 1))
                 .max(if is_newest { known.durable_seq } else { 0 });
             if end.next_seq <= durable_seq || is_newest && segment.proves_durable(end.offset, end.next_seq)? {
-                return Err(segment.file.corrupt(end.offset, "frame fails its checksum"));
+                return Err(segment.file.corrupt(end.offset, "frame checksum mismatch"));
             }
             if next.is_some_and(|next| next.first_seq != end.next_seq) {
-                return Err(segment.file.corrupt(end.offset, "the next segment follows another frame"));
+                return Err(segment
+                    .file
+                    .corrupt(end.offset, "frame sequence does not continue in the next segment"));
             }
             // A footer is written only once the next segment has a durable frame.
             if is_newest && end.is_footer {
                 return Err(match &torn {
-                    Some(torn) => torn.file.corrupt(0, "segment header or first frame fails its checksum"),
-                    None => segment.file.corrupt(0, "the segment after this one is missing"),
+                    Some(torn) => torn.file.corrupt(0, "segment header or first frame checksum mismatch"),
+                    None => segment.file.corrupt(0, "next segment is missing"),
                 });
             }
         }
         if let Some(((uid, entry), _)) =
             tail.iter().zip(applied + 1..).find(|((_, it), want)| it.index != *want)
         {
-            return Err(segments[uid].file.corrupt(entry.body.offset, "entries before this one are missing"));
+            return Err(segments[uid].file.corrupt(entry.body.offset, "preceding entries are missing"));
         }
         Ok(Log { segments, tail })
     }
@@ -101,7 +103,7 @@ impl Log {
     /// Reads the body of an entry of [`Log::tail`].
     pub(super) fn body(&self, uid: u32, body: Extent) -> Result<(&OldFile, Bytes)> {
         let file = &self.segments[&uid].file;
-        Ok((file, file.verified(body, "entry fails its checksum")?))
+        Ok((file, file.verified(body, "entry checksum mismatch")?))
     }
 }
 
@@ -114,7 +116,7 @@ fn survey(
     for &(slot, len) in &known.files {
         let file = OldFile::open(disk, &file_name(slot))?;
         if file.len < len {
-            return Err(file.corrupt(file.len, "the file is shorter than it was"));
+            return Err(file.corrupt(file.len, "file is truncated"));
         }
     }
     let mut live = BTreeMap::new();
@@ -123,7 +125,7 @@ fn survey(
         let is_listed =
             |it: &Segment| it.has_header && (it.uid, it.incarnation) == (listed.uid, listed.incarnation);
         let segment = Segment::of(&file)?.into_iter().find(is_listed);
-        live.insert(listed.uid, segment.ok_or_else(|| file.corrupt(0, "segment header fails its checksum"))?);
+        live.insert(listed.uid, segment.ok_or_else(|| file.corrupt(0, "segment header checksum mismatch"))?);
     }
     let mut newer = Vec::new();
     for name in disk.list().map_err(|error| Error::io("data directory", &error))? {
@@ -139,27 +141,27 @@ fn survey(
         let Segment { file, uid, first_seq, has_header, .. } = &segment;
         if *uid > next_uid {
             return Err(match torn.filter(|torn| torn.uid == next_uid) {
-                Some(torn) => torn.file.corrupt(0, "segment header or first frame fails its checksum"),
-                None => file.corrupt(0, "the segment before this one is missing"),
+                Some(torn) => torn.file.corrupt(0, "segment header or first frame checksum mismatch"),
+                None => file.corrupt(0, "previous segment is missing"),
             });
         }
         // The header and the first frame are written and synced together.
         if *has_header && segment.scan(1, |_| {})?.next_seq > *first_seq {
             if *uid < next_uid {
-                return Err(file.corrupt(0, "two files are the same segment"));
+                return Err(file.corrupt(0, "two files have the same segment number"));
             }
             next_uid = next_uid.saturating_add(1);
             live.insert(*uid, segment);
         } else if segment.proves_durable(FIRST_FRAME, *first_seq)? {
             let offset = if *has_header { FIRST_FRAME } else { 0 };
-            return Err(file.corrupt(offset, "segment header or first frame fails its checksum"));
+            return Err(file.corrupt(offset, "segment header or first frame checksum mismatch"));
         } else {
             torn = Some(segment);
         }
     }
     if known.newest_uid >= next_uid {
         let name = file_name(known.newest_slot);
-        return Err(corrupt(&name, 0, "segment header or first frame fails its checksum"));
+        return Err(corrupt(&name, 0, "segment header or first frame checksum mismatch"));
     }
     Ok((live, torn.filter(|torn| torn.uid == next_uid)))
 }

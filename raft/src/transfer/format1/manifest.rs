@@ -35,12 +35,12 @@ impl Manifest {
     pub(super) fn read(disk: &dyn Disk) -> Result<Manifest> {
         let current = OldFile::open(disk, "CURRENT")?;
         let number = parse_current(&current.read(0, CURRENT_BYTES_MAX)?);
-        let number = number.ok_or_else(|| current.corrupt(0, "fails its checksum"))?;
+        let number = number.ok_or_else(|| current.corrupt(0, "checksum mismatch"))?;
         let file = OldFile::open(disk, &format!("MANIFEST-{number:08}"))?;
         let bytes = file.read(0, file.len)?;
         let header = Fields::sealed(&bytes, b"KMAN", HEADER_LEN);
         if header.and_then(|mut header| header.u32().zip(header.u64())) != Some((1, number)) {
-            return Err(file.corrupt(0, "not the header of this manifest in format 1"));
+            return Err(file.corrupt(0, "invalid format 1 manifest header"));
         }
         let mut manifest = Manifest { name: file.name.clone(), ..Manifest::default() };
         let mut at = HEADER_LEN;
@@ -48,15 +48,17 @@ impl Manifest {
             // `CURRENT` names a manifest only once its first edit is sealed.
             let Some(body) = edit_body(&bytes, at, seq) else {
                 if seq == 1 || was_durable(&bytes, at, seq) {
-                    return Err(file.corrupt(at as u64, "edit fails its checksum"));
+                    return Err(file.corrupt(at as u64, "manifest edit checksum mismatch"));
                 }
                 break;
             };
             let end = at + EDIT_HEADER_LEN + body.len();
-            manifest.apply(Fields(body)).ok_or_else(|| file.corrupt(at as u64, "edit does not decode"))?;
+            manifest
+                .apply(Fields(body))
+                .ok_or_else(|| file.corrupt(at as u64, "failed to decode manifest edit"))?;
             if seal_seq(&bytes, end) != Some(seq) {
                 if seq == 1 || was_durable(&bytes, end, seq + 1) {
-                    return Err(file.corrupt(end as u64, "seal fails its checksum"));
+                    return Err(file.corrupt(end as u64, "manifest seal checksum mismatch"));
                 }
                 break;
             }

@@ -6,7 +6,7 @@
 //! 3. `staging`: the new store beside the old one, and the switch between them.
 //! 4. `convert`: import, verification, switch.
 //!
-//! Format 1 always has one member and one raft group, and no users. docs/file-format.md describes it.
+//! Format 1 always has one member and one raft group, and no users. docs/reference/file-format.md describes it.
 //!
 //! INVARIANTS
 //! * The old files are only read until the new store is durable and verified.
@@ -32,9 +32,8 @@ use serde::Serialize;
 use serde_json::Value;
 
 pub use convert::{Outcome, convert};
-pub(crate) use staging::SUFFIX as STAGED_SUFFIX;
 
-use crate::{identity, sealed_json};
+use crate::local::{identity, sealed_json};
 
 /// How far a directory of format 1 is from the current format.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

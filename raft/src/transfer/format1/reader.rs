@@ -14,9 +14,9 @@ use super::log::Log;
 use super::manifest::Manifest;
 use super::state::State;
 use super::table::{Table, Value, Version};
-use crate::import::ImportedChange;
-use crate::request::KeyValue;
-use crate::{identity, sealed_json};
+use crate::local::{identity, sealed_json};
+use crate::transfer::import::ImportedChange;
+use crate::types::request::KeyValue;
 
 /// Memory for sorting the tables' versions by revision, bytes. More versions take more passes over the tables.
 pub(super) const SORT_BYTES: usize = 128 << 20;
@@ -45,17 +45,17 @@ impl Reader {
     pub(super) fn open(disk: &dyn Disk) -> Result<Reader> {
         let ids =
             sealed_json::load(disk, identity::FILE).map_err(|error| Error::Refused(error.to_string()))?;
-        let ids = ids.ok_or_else(|| corrupt(identity::FILE, 0, "the file is missing"))?;
+        let ids = ids.ok_or_else(|| corrupt(identity::FILE, 0, "file is missing"))?;
         let manifest = Manifest::read(disk)?;
         let flushed = State::decode(manifest.state.as_deref());
         let flushed =
-            flushed.ok_or_else(|| corrupt(&manifest.name, 0, "the stored state does not decode"))?;
+            flushed.ok_or_else(|| corrupt(&manifest.name, 0, "failed to decode the stored state"))?;
         let tables = manifest.tables.iter().map(|(uid, record)| Table::open(disk, *uid, *record));
         let tables = tables.collect::<Result<_>>()?;
         let log = Log::read(disk, &manifest, flushed.index)?;
         let state = replay(&log, flushed.clone(), |_| Result::Ok(()))?;
         if manifest.compacted > state.compacted.max(0) {
-            return Err(corrupt(&manifest.name, 0, "the log ends before a compaction that the tables have"));
+            return Err(corrupt(&manifest.name, 0, "log ends before the compaction recorded in the tables"));
         }
         Ok(Reader { ids, tables, log, flushed, state })
     }
@@ -102,7 +102,7 @@ impl Reader {
                         continue;
                     }
                     if matches!(version.value, Value::InLog(uid, _) if self.log.file(uid).is_none()) {
-                        return Err(table.file.corrupt(0, "points to a segment that is missing"));
+                        return Err(table.file.corrupt(0, "references a missing segment"));
                     }
                     bytes += size(&version);
                     if kept.insert(version.revision, version).is_some() {
@@ -127,7 +127,7 @@ impl Reader {
             Value::Inline(value) => value,
             Value::InLog(uid, extent) => {
                 let file = self.log.file(uid).expect("checked when the block was read");
-                file.verified(extent, "value fails its checksum")?
+                file.verified(extent, "value checksum mismatch")?
             }
         };
         let pair =
@@ -145,7 +145,7 @@ fn replay<E: From<Error>>(
     for (uid, entry) in &log.tail {
         let (file, body) = log.body(*uid, entry.body)?;
         let changes = state.apply(entry.term, body);
-        let changes = changes.ok_or_else(|| file.corrupt(entry.body.offset, "entry does not decode"))?;
+        let changes = changes.ok_or_else(|| file.corrupt(entry.body.offset, "failed to decode entry"))?;
         changes.into_iter().try_for_each(&mut visit)?;
     }
     Ok(state)

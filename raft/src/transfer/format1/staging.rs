@@ -16,11 +16,9 @@ use std::sync::Arc;
 use engine::disk::{Disk, File};
 use serde::{Deserialize, Serialize};
 
-use crate::error::{Error, Result};
-use crate::{identity, sealed_json};
+use crate::local::{STAGED_SUFFIX, identity, sealed_json};
+use crate::types::{Error, Result};
 
-/// Appended to the name of each file of the new store.
-pub(crate) const SUFFIX: &str = ".staged";
 /// Stands for a file's name in errors of the directory itself.
 const DIRECTORY: &str = "data directory";
 
@@ -29,7 +27,7 @@ const DIRECTORY: &str = "data directory";
 pub(super) struct Staged(pub(super) Arc<dyn Disk>);
 
 fn staged(name: &str) -> String {
-    format!("{name}{SUFFIX}")
+    format!("{name}{STAGED_SUFFIX}")
 }
 
 impl Disk for Staged {
@@ -57,7 +55,7 @@ impl Disk for Staged {
         let all = self.0.list()?;
         let ours = all.iter().filter(|name| crate::is_store_file(name));
         let mut names: Vec<String> =
-            ours.filter_map(|name| name.strip_suffix(SUFFIX)).map(Into::into).collect();
+            ours.filter_map(|name| name.strip_suffix(STAGED_SUFFIX)).map(Into::into).collect();
         names.sort();
         Ok(names)
     }

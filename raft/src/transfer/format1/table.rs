@@ -58,24 +58,24 @@ impl Table {
         let file = OldFile::open(disk, &format!("{uid:08}.tab"))?;
         let header = Fields::sealed(&file.read(0, HEADER_LEN as u64)?, b"KTAB", HEADER_LEN);
         if header.and_then(|mut header| header.u32().zip(header.u64())) != Some((1, uid)) {
-            return Err(file.corrupt(0, "not the header of this table in format 1"));
+            return Err(file.corrupt(0, "invalid format 1 table header"));
         }
         let trailer = Extent { offset: len.saturating_sub(TRAILER_LEN), len: TRAILER_LEN, crc };
-        let malformed = |extent: Extent| file.corrupt(extent.offset, "does not decode");
-        let mut it = Fields(file.verified(trailer, "trailer fails its checksum")?);
+        let malformed = |extent: Extent| file.corrupt(extent.offset, "failed to decode");
+        let mut it = Fields(file.verified(trailer, "trailer checksum mismatch")?);
         let footer = (|| Some(Extent { offset: it.u64()?, len: it.u32()?.into(), crc: it.u32()? }))();
         let footer = footer.ok_or_else(|| malformed(trailer))?;
-        let mut it = Fields(file.verified(footer, "footer fails its checksum")?);
+        let mut it = Fields(file.verified(footer, "footer checksum mismatch")?);
         let parts = it.varint().and_then(|_uid| it.extent().zip(it.extent()));
         let (filter, index) = parts.ok_or_else(|| malformed(footer))?;
-        file.verified(filter, "filter fails its checksum")?;
-        let listed = block_index(Fields(file.verified(index, "block index fails its checksum")?));
+        file.verified(filter, "filter checksum mismatch")?;
+        let listed = block_index(Fields(file.verified(index, "block index checksum mismatch")?));
         let mut blocks = Vec::new();
         for (space, block) in listed.ok_or_else(|| malformed(index))? {
             if space == SPACE_KV {
                 blocks.push(block);
             } else {
-                file.verified(block.extent, "block fails its checksum")?;
+                file.verified(block.extent, "block checksum mismatch")?;
             }
         }
         Ok(Table { file, blocks })
@@ -83,8 +83,8 @@ impl Table {
 
     /// Reads a block. The versions share no memory with it.
     pub(super) fn versions(&self, block: &Block) -> Result<Vec<Version>> {
-        let bytes = self.file.verified(block.extent, "block fails its checksum")?;
-        entries(&bytes).ok_or_else(|| self.file.corrupt(block.extent.offset, "block does not decode"))
+        let bytes = self.file.verified(block.extent, "block checksum mismatch")?;
+        entries(&bytes).ok_or_else(|| self.file.corrupt(block.extent.offset, "failed to decode block"))
     }
 }
 

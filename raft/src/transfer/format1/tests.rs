@@ -10,19 +10,22 @@ use engine::disk::{Disk, MemoryDisk};
 use engine::log::LogOptions;
 use engine::{Engine, KeyRange, Options, Space};
 
-use super::convert::Conversion;
+use super::convert::{Conversion, Outcome, convert};
 use super::fields::OldFile;
 use super::reader::{Reader, SORT_BYTES};
 use super::segment::{FIRST_FRAME, Segment};
-use super::{Outcome, Stage, Summary, check, convert, stage};
-use crate::group::StoredState;
-use crate::request::Member;
-use crate::{Error, Identity, ImportedChange, Result};
+use super::{Stage, Summary, check, stage};
+use crate::consensus::StoredState;
+use crate::local::STAGED_SUFFIX;
+use crate::local::identity::Identity;
+use crate::transfer::import::ImportedChange;
+use crate::types::request::Member;
+use crate::types::{Error, Result};
 
 /// Tables, reused segments, and entries after the last flush.
-const LARGE: &[u8] = include_bytes!("../../../compat/releases/c6e6d92/one-member.tar.gz");
+const LARGE: &[u8] = include_bytes!("../../../../compat/releases/c6e6d92/one-member.tar.gz");
 /// One segment, whose log is complete, and one flush.
-const SMALL: &[u8] = include_bytes!("../../../compat/releases/c6e6d92/small.tar.gz");
+const SMALL: &[u8] = include_bytes!("../../../../compat/releases/c6e6d92/small.tar.gz");
 const SEGMENT: &str = "00000001.seg";
 
 type Files = BTreeMap<String, Vec<u8>>;
@@ -73,7 +76,7 @@ fn has_only(disk: &MemoryDisk, files: &Files) -> bool {
 /// Everything in a converted directory.
 fn converted(disk: &MemoryDisk) -> impl PartialEq + use<> {
     assert_eq!(stage(disk), None);
-    assert!(!disk.list().unwrap().iter().any(|name| name.ends_with(super::STAGED_SUFFIX)));
+    assert!(!disk.list().unwrap().iter().any(|name| name.ends_with(STAGED_SUFFIX)));
     assert_eq!(engine::check::check(&shared(disk), &mut |_| {}).unwrap().damages, []);
     let opened = Engine::open(shared(disk), options()).unwrap();
     let history = opened.engine.history(Space::Kv, &KeyRange::all(), 0, i64::MAX).unwrap();

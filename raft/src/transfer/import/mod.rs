@@ -18,31 +18,24 @@ mod unstarted;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use bytes::{BufMut as _, Bytes, BytesMut};
+use bytes::Bytes;
 use crc32fast::Hasher;
 use engine::batch::{Change, Encoder, Header, Op};
 use engine::disk::Disk;
-use engine::log::{Kind, Record};
-use engine::{Applied, Engine, FileId, Options, Pointer, Revision, Space, Value, Work, Write};
+use engine::{Applied, Engine, Options, Revision, Space, Write};
 
-use crate::auth::{Accounts, Auth};
-use crate::error::{Error, Result};
-use crate::group::{HOME, StoredState, founding};
-use crate::identity::Identity;
-use crate::note::Note;
+use super::loader::{LOAD_BYTES, Loader, append_entries, body_at, flush_steps};
+use crate::consensus::{StoredState, founding};
+use crate::local::identity::Identity;
 use crate::read::GrantedLease;
-use crate::request::{Alarm, KeyValue};
-use crate::state::{BodyAt, Effects, HomeState, attachment};
+use crate::state::{Auth, BodyAt, Effects, HomeState, Note, attachment};
+use crate::types::auth::Accounts;
+use crate::types::request::{Alarm, KeyValue};
+use crate::types::{Error, HOME, Result};
 
 pub use tail::{Asker, ImportTail, LoggedRequest};
 pub use unstarted::Unstarted;
 
-/// Bytes gathered before they are written as one entry.
-const ENTRY_BYTES: usize = 1024 * 1024;
-/// Changes without long values gathered before they are written.
-const WRITES_MAX: usize = 16 * 1024;
-/// Bytes of a step of the engine's upkeep.
-const STEP_BYTES: u64 = 16 * 1024 * 1024;
 /// The term of everything imported; the first leader's is higher.
 const TERM: u64 = 1;
 /// Highest revision that a bump may lead to; it leaves room for any number of writes.
@@ -71,9 +64,8 @@ pub struct Import {
     last: Revision,
     /// Whether a change above the compaction revision was taken in.
     has_history: bool,
-    /// Changes below it that wait to be written, and their values.
-    waiting: Vec<(Write, usize)>,
-    values: BytesMut,
+    /// Changes below it that wait to be written.
+    loader: Loader,
     /// The batch that is being made, the number of the next, and the transaction that is being gathered.
     batch: Encoder,
     seq: u64,
@@ -123,9 +115,8 @@ impl Import {
             checksum: Hasher::new(),
             last: Revision { main: 0, sub: 0 },
             has_history: false,
-            waiting: Vec::new(),
-            values: BytesMut::new(),
-            batch: Encoder::new(ENTRY_BYTES),
+            loader: Loader::default(),
+            batch: Encoder::new(LOAD_BYTES),
             seq: 0,
             revision: 0,
             ops: Vec::new(),
@@ -168,7 +159,7 @@ impl Import {
         let creates = !deleted && pair.create_revision == revision.main;
         if before.is_some() == creates {
             let what =
-                if creates { "was there before it was created" } else { "is changed and was not there" };
+                if creates { "is created but already exists" } else { "is modified but does not exist" };
             return Err(Error::Malformed(format!("key {:?} {what} at revision {}", pair.key, revision.main)));
         }
         let change = if deleted {
@@ -272,7 +263,8 @@ impl Import {
         }
         self.checksum.update(&pair.key);
         self.checksum.update(&pair.value);
-        let mut write = Write {
+        let (key, old_lease, new_lease) = (pair.key.clone(), before.unwrap_or(0), pair.lease);
+        let write = Write {
             space: Space::Kv,
             key: pair.key,
             revision,
@@ -282,52 +274,21 @@ impl Import {
             weight: i8::from(!deleted) - i8::from(before.is_some()),
             value: None,
         };
-        let mut place = 0;
-        if !deleted {
-            write.value = Some(if pair.value.len() <= Value::INLINE_MAX {
-                Value::Inline(pair.value)
-            } else {
-                place = self.values.len();
-                self.values.put_slice(&pair.value);
-                Value::Pointer(Pointer {
-                    file: FileId::segment(0),
-                    offset: 0,
-                    len: u32::try_from(pair.value.len()).map_err(|_| too_long())?,
-                    crc: crc32fast::hash(&pair.value),
-                })
-            });
-        }
-        let (old_lease, new_lease) = (before.unwrap_or(0), write.lease);
-        let key = write.key.clone();
-        self.waiting.push((write, place));
+        self.loader.add(write, (!deleted).then_some(pair.value))?;
         if old_lease != new_lease {
             for (lease, weight) in [(old_lease, -1), (new_lease, 1)] {
                 if lease != 0 {
-                    self.waiting.push((attachment(lease, &key, revision, weight), 0));
+                    self.loader.add(attachment(lease, &key, revision, weight), None)?;
                 }
             }
         }
-        let is_full = self.values.len() >= ENTRY_BYTES || self.waiting.len() >= WRITES_MAX;
-        if is_full { self.write_below() } else { Ok(()) }
+        if self.loader.is_full() { self.write_below() } else { Ok(()) }
     }
 
     /// Writes the changes that wait.
     fn write_below(&mut self) -> Result<()> {
-        let Some((last, _)) = self.waiting.last() else { return Ok(()) };
-        let revision = last.revision.main;
-        let body = self.values.split().freeze();
-        let at = if body.is_empty() { None } else { Some(self.append(body)?) };
-        let writes: Vec<Write> = self
-            .waiting
-            .drain(..)
-            .map(|(mut write, place)| {
-                if let (Some(Value::Pointer(pointer)), Some(at)) = (&mut write.value, at) {
-                    pointer.file = FileId::segment(at.segment);
-                    pointer.offset = at.offset + u32::try_from(place).expect("an entry of about 1 MiB");
-                }
-                write
-            })
-            .collect();
+        let writes = std::mem::take(&mut self.loader).take(|values| self.append(values))?;
+        let Some(revision) = writes.last().map(|last| last.revision.main) else { return Ok(()) };
         self.engine.apply(&writes, revision);
         self.recent.clear();
         self.stored.home.revision = revision;
@@ -374,7 +335,7 @@ impl Import {
         }
         self.batch.txn(&self.ops);
         self.ops.clear();
-        if self.batch.len() >= ENTRY_BYTES { self.end_batch() } else { Ok(()) }
+        if self.batch.len() >= LOAD_BYTES { self.end_batch() } else { Ok(()) }
     }
 
     /// Writes and applies the batch.
@@ -382,7 +343,7 @@ impl Import {
         if self.batch.is_empty() {
             return Ok(());
         }
-        let batch = std::mem::replace(&mut self.batch, Encoder::new(ENTRY_BYTES));
+        let batch = std::mem::replace(&mut self.batch, Encoder::new(LOAD_BYTES));
         let header = Header { fence_term: TERM, fence_gen: 1, seq: self.seq, ..Header::default() };
         self.seq += 1;
         let body = batch.finish(&header);
@@ -404,15 +365,11 @@ impl Import {
     fn append(&mut self, body: Bytes) -> Result<BodyAt> {
         let (log, index) = (self.engine.log(), self.stored.home.index + 1);
         self.checksum.update(&body);
-        let ticket = log.append([Record { group: HOME, kind: Kind::Entry, term: TERM, index, body }])?;
-        while log.durable() < ticket {
-            log.commit_step()?;
-        }
-        let entry = log.entries(HOME, index, index + 1, usize::MAX)?.pop().expect("just written");
+        let written = append_entries(log, HOME, index, vec![(TERM, body)])?;
         if !self.has_history {
             self.stored.home.skip((TERM, index));
         }
-        Ok(BodyAt { segment: entry.segment, offset: entry.body_offset })
+        Ok(body_at(&written[0]))
     }
 
     /// Notes what a change makes of a key, and gives the lease that held it before; `None` if it was not there.
@@ -432,17 +389,6 @@ impl Import {
     fn flush(&mut self) -> Result<()> {
         let home = &self.stored.home;
         let applied = Applied { revision: home.revision, groups: BTreeMap::from([(HOME, home.index)]) };
-        assert!(self.engine.freeze(applied, self.stored.encode()), "the last flush has ended");
-        loop {
-            match self.engine.maintain_step(STEP_BYTES)? {
-                Work::Idle => return Ok(()),
-                Work::Damaged(error) => return Err(error.into()),
-                Work::More | Work::Flushed(_) => {}
-            }
-        }
+        Ok(flush_steps(&self.engine, applied, self.stored.encode()).collect::<engine::Result<()>>()?)
     }
-}
-
-fn too_long() -> Error {
-    Error::Malformed("a value of 4 GiB and more".to_owned())
 }

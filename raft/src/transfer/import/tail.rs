@@ -13,14 +13,14 @@ use bytes::Bytes;
 use engine::batch::{Change, Op};
 use engine::{KeyRange, PageStep};
 
-use super::{ENTRY_BYTES, Import};
-use crate::auth::{Access, Auth, AuthChange, Caller};
-use crate::error::{Error, Result};
-use crate::eval::{Context, EngineView, Layered, Overlay, Permit, View, Write, attached_keys, evaluate};
-use crate::lease::{Leases, TTL_SECONDS_MAX};
-use crate::note::Note;
+use super::Import;
+use crate::eval::{Context, EngineView, Layered, Overlay, Permit, View, attached_keys, evaluate};
 use crate::read::{GrantedLease, PastChange, STEP_VERSIONS, past_changes};
-use crate::request::{DeleteRange, LeaseGrant, Put, Txn};
+use crate::state::{Auth, Leases, Note, TTL_SECONDS_MAX};
+use crate::transfer::loader::LOAD_BYTES;
+use crate::types::auth::{Access, AuthChange, Caller};
+use crate::types::request::{DeleteRange, LeaseGrant, Put, Txn};
+use crate::types::{Error, Result, Write};
 
 /// A request as it lies in the other store's log.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -109,7 +109,7 @@ impl ImportTail {
             LoggedRequest::Auth(change) => self.change_auth(asker, &change),
         };
         match done {
-            Ok(()) if self.import.batch.len() >= ENTRY_BYTES => self.settle().map(|()| true),
+            Ok(()) if self.import.batch.len() >= LOAD_BYTES => self.settle().map(|()| true),
             Ok(()) => Ok(true),
             // Of space only the disk speaks here.
             Err(error @ (Error::Storage(_) | Error::Malformed(_) | Error::NoSpace)) => Err(error),

@@ -12,9 +12,9 @@ use crc32fast::Hasher;
 use engine::Opened;
 
 use super::{Import, TERM};
-use crate::error::Result;
-use crate::group::{HOME, StoredState};
-use crate::identity::{Identity, Origin};
+use crate::consensus::StoredState;
+use crate::local::identity::{Identity, Origin};
+use crate::types::{HOME, Result};
 
 /// See the module's text.
 #[derive(Debug)]
@@ -101,7 +101,7 @@ mod tests {
     use engine::{Engine, Options};
 
     use super::*;
-    use crate::request::Member;
+    use crate::types::request::Member;
 
     fn origin(ids: &[u64]) -> Origin {
         let members: Vec<Member> = ids.iter().map(|&id| Member { id, ..Member::default() }).collect();
@@ -110,7 +110,7 @@ mod tests {
 
     fn imported() -> Arc<dyn Disk> {
         let disk: Arc<dyn Disk> = Arc::new(MemoryDisk::new());
-        let (identity, accounts) = (Identity::new(origin(&[9]), 1), crate::auth::Accounts::default());
+        let (identity, accounts) = (Identity::new(origin(&[9]), 1), crate::types::auth::Accounts::default());
         let import = Import::begin(Arc::clone(&disk), Options::default(), identity, 0, &[], accounts);
         import.unwrap().finish().unwrap();
         disk

@@ -17,27 +17,31 @@
 //! the cluster compacts meanwhile: until the newcomer is done, or silent for some seconds, or the disk is short of space. If a compaction then
 //! takes away what is still to come, or the other side restarts or is gone, the newcomer begins anew.
 
+mod consent;
+mod copy;
+mod join;
 mod plan;
 mod replay;
 mod source;
 mod target;
 
-use std::collections::BTreeMap;
+use std::time::Duration;
 
 use bytes::Bytes;
 use engine::log::GroupId;
 use serde::{Deserialize, Serialize};
 
-use crate::group::HOME;
+use crate::replica::Indexes;
 use crate::state::HomeState;
+use crate::transport::{Lane, Links, kinds};
+use crate::types::{HOME, Result, codec};
+use plan::Reach;
 
-pub(crate) use plan::{Reach, give_up, lacks, reach_of, renew};
-pub(crate) use source::{Holds, give};
-pub(crate) use target::all_agree;
-pub use target::{join, renew_damaged, unfinished};
-
-/// Raft indexes by group.
-pub(crate) type Indexes = BTreeMap<GroupId, u64>;
+pub(crate) use consent::all_agree;
+pub use consent::renew_damaged;
+pub use join::{join, unfinished};
+pub(crate) use plan::{give_up, reach_of, renew};
+pub(crate) use source::ImageSource;
 
 /// Up to where a state has applied each group's log.
 fn ends(home: &HomeState) -> Indexes {
@@ -94,4 +98,11 @@ pub(crate) struct Row {
     lease: i64,
     /// `None`: that change deleted it.
     value: Option<Bytes>,
+}
+
+/// Requests something from another member; `None` if it does not have it, or does not respond within `timeout`.
+pub(crate) async fn fetch(links: &Links, member: u64, want: &Want, timeout: Duration) -> Option<Piece> {
+    let link = links.to(member, Lane::Data);
+    let response = tokio::time::timeout(timeout, link.call(kinds::IMAGE, vec![codec::encode(want)])).await;
+    codec::decode::<Result<Piece>>(&response.ok()?.ok()?)?.ok()
 }

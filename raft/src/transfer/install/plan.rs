@@ -15,11 +15,11 @@ use engine::disk::Disk;
 use engine::log::{GroupId, Log};
 use serde::{Deserialize, Serialize};
 
-use crate::error::Result;
-use crate::group::HOME;
-use crate::request::Member;
-use crate::sealed_json;
+use crate::consensus::lacks;
+use crate::local::sealed_json;
 use crate::state::HomeState;
+use crate::types::request::Member;
+use crate::types::{HOME, Result};
 
 /// The file that has it.
 pub(super) const FILE: &str = "JOINING";
@@ -70,19 +70,6 @@ impl Plan {
     }
 }
 
-/// Whether the log of a group has neither the committed entry at `(term, index)` nor, since it was let go of, anything that follows
-/// it. Reads the disk for an entry that is not recent.
-///
-/// # Errors
-/// The log's.
-pub(crate) fn lacks(log: &Log, group: GroupId, (term, index): (u64, u64)) -> engine::Result<bool> {
-    if log.bounds(group).is_some_and(|bounds| index <= bounds.purged.1) {
-        return Ok(false);
-    }
-    let found = log.entries(group, index, index + 1, 1)?;
-    Ok(found.first().is_none_or(|entry| entry.term != term))
-}
-
 /// Marks the store in `disk`, whose raft has ended, as one to be made anew, if it still lacks the committed entry at `place`. There is one group
 /// alone: everything else that the store has in it is void.
 ///
@@ -105,35 +92,10 @@ pub(crate) fn renew(disk: &dyn Disk, log: &Log, members: Vec<Member>) -> Result<
 
 #[cfg(test)]
 mod tests {
-    use std::sync::Arc;
-
     use engine::disk::MemoryDisk;
-    use engine::log::{Kind, Record};
-    use engine::{Engine, Options};
 
     use super::*;
-    use crate::order::Place;
-
-    #[test]
-    fn who_lacks_a_committed_entry_is_told_from_who_has_it() {
-        let engine = Engine::open(Arc::new(MemoryDisk::new()), Options::default()).expect("opens").engine;
-        let log = engine.log();
-        assert!(lacks(log, HOME, (1, 1)).expect("read"), "nothing is there");
-        let entry =
-            |(term, index)| Record { group: HOME, kind: Kind::Entry, term, index, body: Bytes::new() };
-        log.append([(1, 1), (1, 2), (1, 3), (2, 4), (2, 5)].map(entry)).expect("appended");
-        log.purge(HOME, 1, 2);
-        for (place, want, why) in [
-            ((1, 1), false, "let go of"),
-            ((1, 2), false, "the last that was let go of"),
-            ((1, 3), false, "there"),
-            ((2, 5), false, "the last"),
-            ((3, 5), true, "another was committed in its place"),
-            ((2, 6), true, "not there yet"),
-        ] {
-            assert_eq!(lacks(log, HOME, place).expect("read"), want, "{place:?}: {why}");
-        }
-    }
+    use crate::state::Place;
 
     #[test]
     fn a_state_has_what_was_committed_before_its_place() {

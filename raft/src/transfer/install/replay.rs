@@ -9,10 +9,12 @@ use std::collections::{BTreeMap, VecDeque};
 use engine::batch::KIND_BATCH;
 use engine::log::{Entry, GroupId};
 
-use super::target::{Failure, Source, Target, malformed};
+use super::copy::{Failure, Source, malformed};
+use super::target::Target;
 use super::{Piece, Want};
-use crate::group::HOME;
-use crate::state::{BodyAt, Effects, HistoryPoint, HomeState, Numbering};
+use crate::state::{Effects, HistoryPoint, HomeState, Numbering};
+use crate::transfer::loader::body_at;
+use crate::types::HOME;
 
 type Result<T> = std::result::Result<T, Failure>;
 
@@ -48,7 +50,7 @@ impl<'a> Replay<'a> {
         if (self.state.revision, self.state.order) == (self.home.revision, self.home.order) {
             Ok(())
         } else {
-            Err(malformed("the log does not lead to the state"))
+            Err(malformed("replaying the log does not produce the snapshot's state"))
         }
     }
 
@@ -56,7 +58,7 @@ impl<'a> Replay<'a> {
     async fn fetch(&mut self, group: GroupId, from: u64, to: u64) -> Result<Vec<Entry>> {
         let want = Want::Entries { group, from, to: to + 1 };
         let Piece::Entries(entries) = self.source.ask(want).await? else {
-            return Err(malformed("no entries"));
+            return Err(malformed("response has no log entries"));
         };
         self.target.continue_log(group, from, entries)
     }
@@ -68,7 +70,7 @@ impl<'a> Replay<'a> {
             return Ok(());
         }
         let mut effects = Effects::default();
-        let applied = self.state.apply(place, entry.body.clone(), at(&entry), false, &mut effects);
+        let applied = self.state.apply(place, entry.body.clone(), body_at(&entry), false, &mut effects);
         applied.map_err(|error| malformed(&format!("entry {}: {error}", entry.index)))?;
         if let Some(numbering) = effects.numbering.take() {
             self.number(numbering, &mut effects).await?;
@@ -87,12 +89,13 @@ impl<'a> Replay<'a> {
                     |error| malformed(&format!("entry {} of group {}: {error}", entry.index, cut.group));
                 let batch = place.pass((entry.term, entry.index), &entry.body).map_err(wrong)?;
                 if let Some(batch) = batch {
-                    let numbered = self.state.number(cut.group, batch, revision, at(&entry), false, effects);
+                    let numbered =
+                        self.state.number(cut.group, batch, revision, body_at(&entry), false, effects);
                     revision = numbered.map_err(wrong)?;
                 }
             }
             if place != cut.to {
-                return Err(malformed("a cut does not fit the log that it names"));
+                return Err(malformed("cut does not match its group's log"));
             }
         }
         Ok(())
@@ -105,16 +108,11 @@ impl<'a> Replay<'a> {
         }
         let end = self.home.groups.get(&group).map_or(0, |state| state.numbered.index);
         if end < index {
-            return Err(malformed("a cut names more than there is"));
+            return Err(malformed("cut references entries beyond the end of its group's log"));
         }
         let mut fetched = VecDeque::from(self.fetch(group, index, end).await?);
-        let next = fetched.pop_front().ok_or_else(|| malformed("no entries"))?;
+        let next = fetched.pop_front().ok_or_else(|| malformed("response has no log entries"))?;
         self.ahead.insert(group, fetched);
         Ok(next)
     }
-}
-
-/// Where the body of an entry lies here.
-fn at(entry: &Entry) -> BodyAt {
-    BodyAt { segment: entry.segment, offset: entry.body_offset }
 }

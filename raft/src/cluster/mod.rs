@@ -1,0 +1,31 @@
+//! This member as a part of its cluster: routing, and the background tasks that keep the cluster in order.
+//!
+//! * `peers`: what the transport needs to know of other members. `router`: takes a request to the leader that evaluates it.
+//!   `peer_service`: serves the connections of other members.
+//! * `members`: keeps raft's membership in step with the members. `version`: raises the cluster version.
+//! * `space`: the NOSPACE alarm. `reclaim`: flushing and freeing space on request. `disk_guard`: full and stalled disks.
+//! * `compare`: checks that all members have the same data.
+//!
+//! It knows nothing of the API: the store checks requests before they get here.
+
+mod compare;
+mod disk_guard;
+mod members;
+mod peer_service;
+mod peers;
+mod reclaim;
+mod router;
+mod space;
+mod version;
+
+pub(crate) use compare::Comparer;
+pub(crate) use disk_guard::DiskGuard;
+#[cfg(test)]
+pub(crate) use disk_guard::DiskReport;
+pub(crate) use members::{Reconciler, until_followed};
+pub(crate) use peer_service::PeerService;
+pub(crate) use peers::Peers;
+pub(crate) use reclaim::Reclaimer;
+pub(crate) use router::{Router, RouterInputs};
+pub(crate) use space::SpaceMonitor;
+pub(crate) use version::VersionRaiser;

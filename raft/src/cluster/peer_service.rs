@@ -1,0 +1,96 @@
+//! Serves the connections of other members: passes each request, by its kind, to the part that handles it.
+
+use std::io;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use parking_lot::Mutex;
+use serde::de::DeserializeOwned;
+
+use super::disk_guard::DiskGuard;
+use super::peers::Peers;
+use super::router::Router;
+use super::version::VersionRaiser;
+use crate::consensus::RaftService;
+use crate::leader::ReachabilityProbe;
+use crate::transfer::ImageSource;
+use crate::transport::{Links, kinds, serve};
+use crate::types::{Connection, Counters, codec};
+
+/// See the module's text.
+pub(crate) struct PeerService {
+    pub(crate) links: Arc<Links>,
+    pub(crate) peers: Arc<Peers>,
+    pub(crate) raft: RaftService,
+    pub(crate) router: Arc<Router>,
+    pub(crate) probe: ReachabilityProbe,
+    pub(crate) disk_guard: Arc<DiskGuard>,
+    pub(crate) version: Arc<VersionRaiser>,
+    pub(crate) images: ImageSource,
+    pub(crate) counters: Arc<Counters>,
+    /// The reason for the last rejection that was logged.
+    pub(crate) last_rejection: Mutex<String>,
+}
+
+impl PeerService {
+    /// Serves a connection until it ends. To be called on `shard`.
+    pub(crate) async fn serve(&self, connection: Box<dyn Connection>, shard: usize) {
+        let respond = async |from, kind, request: Bytes| {
+            // An empty response tells the peer that its request had no effect.
+            vec![self.handle(from, kind, request, shard).await.unwrap_or_else(|error| {
+                self.reject(format!("member {from:x}: {error}"));
+                Bytes::new()
+            })]
+        };
+        let excluded = |member| self.peers.until_excluded(member);
+        match serve(connection, &self.links.us, self.links.silence, respond, excluded).await {
+            Ok(()) => {}
+            Err(error)
+                if matches!(error.kind(), io::ErrorKind::InvalidData | io::ErrorKind::PermissionDenied) =>
+            {
+                self.reject(error.to_string())
+            }
+            Err(error) => tracing::info!(%error, "peer connection closed"),
+        }
+    }
+
+    /// # Errors
+    /// [`io::ErrorKind::InvalidData`] if the request is malformed.
+    async fn handle(&self, from: u64, kind: u8, request: Bytes, shard: usize) -> io::Result<Bytes> {
+        let router = &self.router;
+        Ok(match kind {
+            ..kinds::FIRST_KIND => self.raft.handle(kind, request).await?,
+            kinds::ASK => codec::encode(&router.serve_command(None, decode_request(&request)?, shard).await),
+            kinds::ASK_GROUP => {
+                let (group, command) = decode_request(&request)?;
+                codec::encode(&router.serve_command(Some(group), command, shard).await)
+            }
+            kinds::TIME_TO_LIVE => {
+                let (id, with_keys) = decode_request(&request)?;
+                codec::encode(&router.serve_time_to_live(id, with_keys).await)
+            }
+            kinds::CONFIRM => {
+                codec::encode(&router.serve_confirmation(from, decode_request(&request)?).await)
+            }
+            kinds::REACH => codec::encode(&self.probe.local()),
+            kinds::DISK => codec::encode(&self.disk_guard.report()),
+            kinds::PREPARE_VERSION => codec::encode(&self.version.prepare(decode_request(&request)?)),
+            kinds::IMAGE => codec::encode(&self.images.give(from, decode_request(&request)?).await),
+            _ => return Err(io::Error::new(io::ErrorKind::InvalidData, "unknown request type")),
+        })
+    }
+
+    /// Counts a rejection, and logs it unless it repeats the last one.
+    fn reject(&self, reason: String) {
+        Counters::add(&self.counters.peer_refusals, 1);
+        let mut last = self.last_rejection.lock();
+        if *last != reason {
+            tracing::warn!(reason, "rejected peer connection");
+            *last = reason;
+        }
+    }
+}
+
+fn decode_request<T: DeserializeOwned>(request: &[u8]) -> io::Result<T> {
+    codec::decode(request).ok_or_else(|| io::Error::new(io::ErrorKind::InvalidData, "malformed request"))
+}

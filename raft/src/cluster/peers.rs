@@ -1,0 +1,110 @@
+//! What the transport needs to know of other members: their addresses, their stores, and whether they may connect.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tokio::runtime::Handle;
+
+use crate::consensus::Memberships;
+use crate::local::identity::Identity;
+use crate::local::{Met, StoreConfig, Versions};
+use crate::replica::{AppliedState, Lifecycle};
+use crate::transport::{Known, Links, Refused, Us};
+use crate::types::Error;
+
+/// See the module's text.
+pub(crate) struct Peers {
+    member: u64,
+    applied: Arc<AppliedState>,
+    memberships: Arc<Memberships>,
+    versions: Arc<Versions>,
+    /// The store id with which each member was first seen.
+    met: Met,
+    /// The URLs that members announced when they connected. The log may not have them yet.
+    announced_urls: Mutex<BTreeMap<u64, Vec<String>>>,
+}
+
+impl Peers {
+    pub(crate) fn new(
+        member: u64,
+        applied: Arc<AppliedState>,
+        memberships: Arc<Memberships>,
+        versions: Arc<Versions>,
+        met: Met,
+    ) -> Self {
+        Peers { member, applied, memberships, versions, met, announced_urls: Mutex::default() }
+    }
+
+    /// The links to the other members, kept in the runtime of the calling task. The store fails if a peer shuts this member out.
+    pub(crate) fn links(self: &Arc<Self>, config: &StoreConfig, lifecycle: Arc<Lifecycle>) -> Links {
+        let Identity { store_id, origin, .. } = &config.identity;
+        let [known, met, ours, announced, theirs] = std::array::from_fn(|_| Arc::clone(self));
+        Links {
+            us: Us {
+                cluster_id: origin.cluster_id,
+                member_id: origin.member_id,
+                store_id: *store_id,
+                traffic: Arc::default(),
+                versions: Arc::clone(&self.versions),
+                known: Arc::new(move |id, store| known.identify(id, store)),
+                met: Arc::new(move |id| met.applied.store_of(id).or_else(|| met.met.known(id))),
+                urls: Arc::new(move || ours.urls(ours.member)),
+                reached_at: Arc::new(move |id, urls| _ = announced.announced_urls.lock().insert(id, urls)),
+                shut_out: Arc::new(move |reason| {
+                    lifecycle.fail(if *reason == Refused::Removed { Error::Removed } else { Error::Wiped })
+                }),
+            },
+            dialer: config.dialer.clone(),
+            urls: Arc::new(move |id| theirs.urls(id)),
+            silence: Duration::from_millis(config.election_ms),
+            seed: config.seed,
+            runtime: Handle::current(),
+            made: Mutex::default(),
+        }
+    }
+
+    /// Waits until a member has left for good, or is too old for the cluster version; possibly for ever.
+    pub(super) async fn until_excluded(&self, id: u64) {
+        let is_excluded = |(): &()| self.has_left(id) || self.versions.conflict(self.member, id).is_some();
+        // The sender lives as long as `self`.
+        let _ = self.applied.subscribe_members().wait_for(is_excluded).await;
+    }
+
+    /// A member's peer URLs, even if it was removed: those in the log first, then those that it announced.
+    fn urls(&self, id: u64) -> Vec<String> {
+        let mut urls = match self.applied.members().into_iter().find(|member| member.id == id) {
+            Some(member) => member.peer_urls,
+            None => self.applied.removed_members().remove(&id).unwrap_or_default(),
+        };
+        let mut announced = self.announced_urls.lock().get(&id).cloned().unwrap_or_default();
+        announced.retain(|url| !urls.contains(url));
+        urls.extend(announced);
+        urls
+    }
+
+    /// What is known of a member that connects with `store`.
+    fn identify(&self, id: u64, store: u64) -> Known {
+        if self.has_left(id) {
+            return Known::Removed;
+        }
+        if !self.applied.members().iter().any(|member| member.id == id) && !self.is_in_raft(id) {
+            // It may have joined while this member was down, and may lead by now.
+            return Known::Member(store);
+        }
+        match self.applied.store_of(id).map_or_else(|| self.met.store_of(id, store), Ok) {
+            Ok(known) => Known::Member(known),
+            Err(error) => Known::Unsure(error.to_string()),
+        }
+    }
+
+    /// Whether a member was removed, and raft has agreed to go on without it.
+    fn has_left(&self, id: u64) -> bool {
+        self.applied.is_removed(id) && !self.is_in_raft(id)
+    }
+
+    fn is_in_raft(&self, id: u64) -> bool {
+        self.memberships.home().members().contains(&id)
+    }
+}

@@ -1,0 +1,48 @@
+//! The leader's side of requests that other members forward. They are never forwarded again.
+//!
+//! Each response carries a raft index of the home log, which the sender must have applied before it uses the response.
+
+use engine::log::GroupId;
+
+use super::Router;
+use crate::types::request::{At, LeaseStatus};
+use crate::types::{Command, Error, Response, Result};
+
+impl Router {
+    /// Evaluates a command in the home group, or in the other `group`.
+    pub(in crate::cluster) async fn serve_command(
+        &self,
+        group: Option<GroupId>,
+        command: Command,
+        shard: usize,
+    ) -> (Result<At<Response>>, u64) {
+        let result = match group.map(|group| self.io.group_queues.get(group)) {
+            None => self.evaluate_here(&self.io.home_queue, command.into(), shard).await,
+            Some(Some(queue)) => self.evaluate_here(&queue, command.into(), shard).await,
+            // The sender may know of a group that has not started here yet.
+            Some(None) => Err(Error::NoLeader),
+        };
+        (result, self.io.applied.index())
+    }
+
+    pub(in crate::cluster) async fn serve_time_to_live(
+        &self,
+        id: i64,
+        with_keys: bool,
+    ) -> (Result<At<LeaseStatus>>, u64) {
+        (self.time_to_live_as_leader(id, with_keys).await, self.io.applied.index())
+    }
+
+    /// Confirms this member's leadership for `from`, which was in `term` when it sent the request. Returns the term and the read index.
+    pub(in crate::cluster) async fn serve_confirmation(&self, from: u64, term: u64) -> Result<(u64, u64)> {
+        // Once it has applied an entry of its own term, a leader has all that was committed before.
+        let is_current = self.io.applied.position().0 == term;
+        if is_current && let Some(committed) = self.home().leads_with(from, term).await {
+            // Two of three members are a majority. The commit index counts, since others may have applied more than this member.
+            return Ok((term, committed));
+        }
+        // Not through the confirmer: if leadership has just moved to `from`, the two members would wait for each other's rounds.
+        let term = self.home().confirm().await?;
+        Ok((term, self.io.applied.index()))
+    }
+}

@@ -1,0 +1,62 @@
+//! The time that a lease has left. Only the home leader knows the current lease time, so the request goes there.
+
+use super::{RETRY_PAUSE, Router};
+use crate::eval::attached_keys;
+use crate::transport::kinds;
+use crate::types::request::{At, LeaseStatus};
+use crate::types::{Error, Result};
+
+impl Router {
+    /// # Errors
+    /// [`Error::Timeout`], [`Error::Stopped`].
+    pub(crate) async fn time_to_live(&self, id: i64, with_keys: bool) -> Result<At<LeaseStatus>> {
+        if self.io.leadership.leads_alone() {
+            return self.lease_status(id, with_keys);
+        }
+        self.with_timeout(async {
+            loop {
+                let result = match self.home().leader() {
+                    Some(leader) if leader == self.home().member() => {
+                        self.time_to_live_as_leader(id, with_keys).await
+                    }
+                    Some(leader) => self.forward(leader, kinds::TIME_TO_LIVE, &(id, with_keys)).await,
+                    None => Err(Error::NoLeader),
+                };
+                match result {
+                    // Nothing is written, so a lost response is a reason to retry too.
+                    Err(Error::NoLeader | Error::LeaderChanged) => {
+                        self.home().leader_changed_within(RETRY_PAUSE).await
+                    }
+                    result => return result,
+                }
+            }
+        })
+        .await
+    }
+
+    pub(super) async fn time_to_live_as_leader(&self, id: i64, with_keys: bool) -> Result<At<LeaseStatus>> {
+        let term = self.io.confirmer.confirm().await?;
+        if self.home().leads_in() == Some(term) {
+            self.lease_status(id, with_keys)
+        } else {
+            Err(Error::NoLeader)
+        }
+    }
+
+    fn lease_status(&self, id: i64, with_keys: bool) -> Result<At<LeaseStatus>> {
+        let revision = self.io.engine.revision();
+        let Some(lease) = self.io.applied.lease(id) else {
+            return Ok(At {
+                revision,
+                answer: LeaseStatus { id, ttl_seconds: -1, ..LeaseStatus::default() },
+            });
+        };
+        let left_ms = lease.deadline_ms.saturating_sub(self.io.leadership.lease_time_ms(&self.io.applied));
+        let keys = if with_keys { attached_keys(&self.io.engine, id)? } else { Vec::new() };
+        let ttl_seconds = i64::try_from(left_ms / 1000).unwrap_or(i64::MAX);
+        Ok(At {
+            revision,
+            answer: LeaseStatus { id, ttl_seconds, granted_ttl_seconds: lease.ttl_seconds, keys },
+        })
+    }
+}

@@ -1,0 +1,89 @@
+//! Routes a write in a cluster with several groups.
+//!
+//! It goes to the leader of the group that owns its keys, by this member's ranges. The home leader runs one that concerns several groups
+//! or a lease. One that would change nothing is served here, as a read.
+
+use engine::log::GroupId;
+
+use super::{RETRY_PAUSE, Router};
+use crate::eval::{Context, EngineView, Permit, Touched, View, evaluate};
+use crate::transport::kinds;
+use crate::types::auth::Caller;
+use crate::types::request::At;
+use crate::types::{Command, Error, HOME, Response, Result, Write};
+
+impl Router {
+    /// `write` is the one in `command`.
+    pub(super) async fn submit_to_owner(
+        &self,
+        command: Command,
+        write: &Write,
+        shard: usize,
+    ) -> Result<At<Response>> {
+        let touched = Touched::by(write);
+        let mut is_across = false;
+        loop {
+            let owner = self.owner_of(&touched);
+            let result = match owner {
+                Some(HOME) => self.try_home(&command, shard).await,
+                Some(group) if !is_across && !touched.needs_home => {
+                    self.try_group(group, &command, shard).await
+                }
+                _ => self.try_home(&command.clone().across(), shard).await,
+            };
+            match result {
+                Ok(At { answer: Response::Home, .. }) => is_across = true,
+                Ok(At { answer: Response::Nothing, .. }) => {
+                    if let Some(response) = self.serve_as_read(command.caller(), write).await? {
+                        return Ok(response);
+                    }
+                }
+                Err(Error::NoLeader) if self.io.lifecycle.is_stopping() => return Err(Error::Stopped),
+                Err(Error::NoLeader) => {
+                    let group = owner.and_then(|owner| self.io.groups.get(owner));
+                    group.as_deref().unwrap_or(self.home()).leader_changed_within(RETRY_PAUSE).await;
+                }
+                result => return result,
+            }
+        }
+    }
+
+    /// `None` if several groups own the keys.
+    fn owner_of(&self, touched: &Touched) -> Option<GroupId> {
+        let ranges = self.io.applied.ranges();
+        let mut owners = touched.keys.iter().map(|keys| ranges.owner_of(keys));
+        let first = owners.next().unwrap_or(Some(HOME));
+        if owners.all(|owner| owner == first) { first } else { None }
+    }
+
+    /// One attempt at the leader of a group other than home.
+    async fn try_group(&self, id: GroupId, command: &Command, shard: usize) -> Result<At<Response>> {
+        let (group, queue) =
+            self.io.groups.others.get(id).zip(self.io.group_queues.get(id)).ok_or(Error::NoLeader)?;
+        match group.leader() {
+            Some(leader) if leader == group.member() => {
+                self.evaluate_here(&queue, command.clone().into(), shard).await
+            }
+            Some(leader) => self.forward(leader, kinds::ASK_GROUP, &(id, command)).await,
+            None => Err(Error::NoLeader),
+        }
+    }
+
+    /// The response to a write that changes nothing; `None` if it would change something by now.
+    async fn serve_as_read(&self, caller: &Caller, write: &Write) -> Result<Option<At<Response>>> {
+        self.io.confirmer.confirm().await?;
+        let (engine, applied) = (&self.io.engine, &self.io.applied);
+        if applied.auth().is_enabled() {
+            Permit { auth: &applied.auth().read(), caller, engine }.write(write)?;
+        }
+        let view = EngineView::latest(engine);
+        let lease_exists = |id| applied.lease(id).is_some();
+        let outcome = evaluate(
+            &view,
+            write,
+            &Context { compacted: applied.compacted(), lease_exists: &lease_exists, holds_up: true },
+        )?;
+        let response = At { revision: view.revision(), answer: Response::Op(outcome.answer) };
+        Ok(outcome.ops.is_empty().then_some(response))
+    }
+}

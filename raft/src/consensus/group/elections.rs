@@ -1,0 +1,48 @@
+//! Logs each election that this member starts and each change of leader, and counts the changes in the home group.
+
+use std::sync::Arc;
+
+use openraft::ServerState;
+use openraft::async_runtime::WatchReceiver as _;
+
+use super::Group;
+use crate::types::{Counters, HOME};
+
+/// Runs until raft ends.
+pub(super) async fn report_elections(mut raft_group: Group, counters: Arc<Counters>) {
+    let group = raft_group.id();
+    // The leader at the last check, and the last one that there was; 0 is none.
+    let (mut current, mut previous) = (0, 0);
+    let (mut reported_term, mut campaigned_in) = (0, 0);
+    loop {
+        let (leader, term, has_campaigned) = {
+            let server = raft_group.server.borrow_and_update();
+            let candidate = server.vote.leader_id;
+            // A quick election may be over before this task runs, so the vote counts, not the role alone.
+            let is_running = matches!(server.state, ServerState::Candidate | ServerState::Leader);
+            (
+                server.current_leader.unwrap_or(0),
+                candidate.term,
+                is_running && candidate.voted_for == raft_group.member,
+            )
+        };
+        if leader == 0 && current != 0 {
+            tracing::warn!(group, term, previous = %format_args!("{current:x}"), "lost leader");
+        }
+        if has_campaigned && term > campaigned_in {
+            campaigned_in = term;
+            tracing::info!(group, term, "starting election");
+        }
+        if leader != 0 && (leader != current || term != reported_term) {
+            tracing::info!(group, term, leader = %format_args!("{leader:x}"), previous = %format_args!("{previous:x}"), "leader changed");
+            (previous, reported_term) = (leader, term);
+        }
+        if group == HOME && leader != 0 && leader != current {
+            Counters::add(&counters.leader_changes, 1);
+        }
+        current = leader;
+        if raft_group.server.changed().await.is_err() {
+            return;
+        }
+    }
+}

@@ -1,0 +1,147 @@
+//! Handles the raft messages that other members send.
+
+use std::io;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use engine::log::{GroupId, Log};
+use openraft::async_runtime::WatchReceiver as _;
+use openraft::raft::{AppendEntriesRequest, StreamAppendError};
+use openraft::type_config::alias::{LogIdOf, VoteOf};
+use tokio::time::Instant;
+
+use super::Group;
+use crate::consensus::group_set::GroupSet;
+use crate::consensus::types::{TypeConfig, position};
+use crate::consensus::wire;
+use crate::local::identity::Division;
+use crate::replica::{Availability, CorruptFiles, Lifecycle, OtherGroups, Participation};
+use crate::types::Error;
+
+/// See the module's text.
+pub(crate) struct RaftService {
+    pub(crate) groups: Arc<GroupSet>,
+    pub(crate) other_groups: Arc<OtherGroups>,
+    pub(crate) log: Arc<Log>,
+    pub(crate) availability: Arc<Availability>,
+    pub(crate) corrupt: Arc<CorruptFiles>,
+    pub(crate) lifecycle: Arc<Lifecycle>,
+}
+
+impl RaftService {
+    /// The response to a message. It is empty if the group has not started or has ended, or replication is suspended.
+    ///
+    /// # Errors
+    /// [`io::ErrorKind::InvalidData`] if the message is malformed.
+    pub(crate) async fn handle(&self, kind: u8, mut message: Bytes) -> io::Result<Bytes> {
+        let id = wire::group_of(&mut message)?;
+        let Some(group) = self.groups.get(id) else {
+            if id >= Division::GROUPS_MAX {
+                return Err(io::Error::new(io::ErrorKind::InvalidData, "message for an unknown group"));
+            }
+            // The group was only just created; the sender retries.
+            return Ok(Bytes::new());
+        };
+        let (raft, participation) = (&group.raft, self.availability.participation());
+        let response = match kind {
+            _ if participation == Participation::Suspended => None,
+            wire::TRANSFER_LEADER if participation == Participation::Leaving => None,
+            wire::APPEND => append(&group, wire::decode_append(message)?).await,
+            wire::VOTE => {
+                raft.vote(wire::decode(&message)?).await.ok().map(|response| wire::encode(&response))
+            }
+            wire::PRE_VOTE => {
+                raft.pre_vote(wire::decode(&message)?).await.ok().map(|response| wire::encode(&response))
+            }
+            wire::TRANSFER_LEADER => {
+                let to = wire::decode(&message)?;
+                raft.handle_transfer_leader(to).await.ok().map(|response| wire::encode(&response))
+            }
+            wire::GONE => Some(wire::encode(&self.vote_if_caught_up(&group, wire::decode(&message)?))),
+            _ => return Err(io::Error::new(io::ErrorKind::InvalidData, "unknown message type")),
+        };
+        Ok(response.unwrap_or_default())
+    }
+
+    /// This member's vote if its log has reached an entry that the leader has purged. Otherwise the member needs a new store.
+    fn vote_if_caught_up(
+        &self,
+        group: &Group,
+        purged: Option<LogIdOf<TypeConfig>>,
+    ) -> Option<VoteOf<TypeConfig>> {
+        if let Some((term, index)) = purged.map(|id| position(&id)) {
+            match lacks(&self.log, group.id(), (term, index)) {
+                Ok(false) => {}
+                Ok(true) if self.other_groups.is_empty() => {
+                    self.lifecycle.fail(Error::Behind { term, index });
+                    return None;
+                }
+                // With several groups nothing is purged that a member lacks (see `retention`), unless it installed its store from one
+                // that lagged. It may hold entries of other groups that few members have, so the others must agree first.
+                Ok(true) => {
+                    if self.corrupt.add_whole_store() {
+                        tracing::warn!(term, index, "peers have purged log entries that this member needs");
+                    }
+                    return None;
+                }
+                // The leader retries.
+                Err(_) => return None,
+            }
+        }
+        Some(group.server.borrow_watched().vote)
+    }
+}
+
+async fn append(group: &Group, request: AppendEntriesRequest<TypeConfig>) -> Option<Bytes> {
+    let previous = request.prev_log_id;
+    let last = request.entries.last().map(|entry| entry.log_id).or(previous);
+    let response = group.raft.append_entries(request).await.ok()?.into_stream_result(previous, last);
+    if !matches!(response, Err(StreamAppendError::HigherVote(_))) {
+        *group.heard.lock() = Some(Instant::now());
+    }
+    Some(wire::encode(&response))
+}
+
+/// Whether the log of a group has neither the committed entry at `(term, index)` nor, since it was let go of, anything that follows
+/// it. Reads the disk for an entry that is not recent.
+///
+/// # Errors
+/// The log's.
+pub(crate) fn lacks(log: &Log, group: GroupId, (term, index): (u64, u64)) -> engine::Result<bool> {
+    if log.bounds(group).is_some_and(|bounds| index <= bounds.purged.1) {
+        return Ok(false);
+    }
+    let found = log.entries(group, index, index + 1, 1)?;
+    Ok(found.first().is_none_or(|entry| entry.term != term))
+}
+
+#[cfg(test)]
+mod tests {
+    use engine::disk::MemoryDisk;
+    use engine::log::{Kind, Record};
+    use engine::{Engine, Options};
+
+    use super::*;
+    use crate::types::HOME;
+
+    #[test]
+    fn who_lacks_a_committed_entry_is_told_from_who_has_it() {
+        let engine = Engine::open(Arc::new(MemoryDisk::new()), Options::default()).expect("opens").engine;
+        let log = engine.log();
+        assert!(lacks(log, HOME, (1, 1)).expect("read"), "nothing is there");
+        let entry =
+            |(term, index)| Record { group: HOME, kind: Kind::Entry, term, index, body: Bytes::new() };
+        log.append([(1, 1), (1, 2), (1, 3), (2, 4), (2, 5)].map(entry)).expect("appended");
+        log.purge(HOME, 1, 2);
+        for (place, want, why) in [
+            ((1, 1), false, "let go of"),
+            ((1, 2), false, "the last that was let go of"),
+            ((1, 3), false, "there"),
+            ((2, 5), false, "the last"),
+            ((3, 5), true, "another was committed in its place"),
+            ((2, 6), true, "not there yet"),
+        ] {
+            assert_eq!(lacks(log, HOME, place).expect("read"), want, "{place:?}: {why}");
+        }
+    }
+}

@@ -1,0 +1,155 @@
+//! Which member leads a group, and waiting for that to change.
+
+use std::time::Duration;
+
+use openraft::Instant as _;
+use openraft::ServerState;
+use openraft::async_runtime::WatchReceiver as _;
+use tokio::time::Instant;
+
+use super::Group;
+use crate::consensus::types::position;
+use crate::types::Error;
+
+/// What status and metrics show of a group.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub(crate) struct RaftStatus {
+    /// 0 if there is no leader, or it has been silent for an election timeout.
+    pub(crate) leader: u64,
+    pub(crate) term: u64,
+    /// Raft index up to which entries are known to be committed.
+    pub(crate) committed: u64,
+}
+
+/// How much a leader depends on other members.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub(crate) struct Standing {
+    /// It is the only voter.
+    pub(crate) decides_alone: bool,
+    /// There are no learners either.
+    pub(crate) is_alone: bool,
+}
+
+impl Group {
+    /// The leader, as far as this member knows.
+    pub(crate) fn leader(&self) -> Option<u64> {
+        self.server.borrow_watched().current_leader
+    }
+
+    /// The term in which this member leads, if it does.
+    pub(crate) fn leads_in(&self) -> Option<u64> {
+        let server = self.server.borrow_watched();
+        (server.state == ServerState::Leader).then_some(server.vote.leader_id.term)
+    }
+
+    /// The newest term that this member knows.
+    pub(crate) fn known_term(&self) -> u64 {
+        self.server.borrow_watched().vote.leader_id.term
+    }
+
+    /// By the newest membership in the log, committed or not.
+    pub(crate) fn standing(&self) -> Standing {
+        let server = self.server.borrow_watched();
+        let membership = server.membership_config.membership();
+        let decides_alone = membership.voter_ids().eq([self.member]);
+        Standing { decides_alone, is_alone: decides_alone && membership.nodes().count() == 1 }
+    }
+
+    pub(crate) fn status(&self) -> RaftStatus {
+        let committed = self.data.borrow_watched().local_committed.as_ref().map_or(0, |id| position(id).1);
+        let server = self.server.borrow_watched();
+        let (leader, term) = (server.current_leader.unwrap_or(0), server.vote.leader_id.term);
+        drop(server);
+        let silence = if leader != self.member {
+            self.heard.lock().map(|heard| heard.elapsed())
+        } else if self.standing().decides_alone {
+            Some(Duration::ZERO)
+        } else {
+            // The votes that elected a new leader count as a quorum's response.
+            self.quorum_age().or_else(|| Some(self.since_elected(term)))
+        };
+        let is_alive = silence.is_some_and(|silence| silence <= self.election);
+        RaftStatus { leader: if is_alive { leader } else { 0 }, term, committed }
+    }
+
+    /// The age of the newest message of this leader that a quorum has acknowledged.
+    pub(crate) fn quorum_age(&self) -> Option<Duration> {
+        let acked = self.data.borrow_watched().last_quorum_acked?;
+        Some(acked.into_inner().elapsed())
+    }
+
+    /// Waits until the known leader changes, for `time` at most.
+    pub(crate) async fn leader_changed_within(&self, time: Duration) {
+        let mut server = self.server.clone();
+        let leader = server.borrow_and_update().current_leader;
+        let changed = async {
+            while server.borrow_and_update().current_leader == leader {
+                if server.changed().await.is_err() {
+                    // Raft has ended. The caller retries, so it must still wait.
+                    std::future::pending::<()>().await;
+                }
+            }
+        };
+        // The caller checks again either way.
+        let _ = tokio::time::timeout(time, changed).await;
+    }
+
+    /// Waits until this member leads; returns the term.
+    pub(crate) async fn until_leader(&mut self) -> u64 {
+        loop {
+            // `changed` reports every change after this.
+            drop(self.server.borrow_and_update());
+            if let Some(term) = self.leads_in() {
+                return term;
+            }
+            self.changed().await;
+        }
+    }
+
+    /// Waits until this member no longer leads in `term`; returns the error for requests in flight.
+    pub(crate) async fn until_not_leader(&mut self, term: u64) -> Error {
+        loop {
+            if self.leads_in() != Some(term) {
+                return Error::LeaderChanged;
+            }
+            if self.server.changed().await.is_err() {
+                return Error::Stopped;
+            }
+        }
+    }
+
+    /// As [`Group::until_not_leader`], but returns `None` as soon as the standing differs from `standing`.
+    pub(crate) async fn until_standing_changes(&mut self, term: u64, standing: Standing) -> Option<Error> {
+        loop {
+            if self.leads_in() != Some(term) {
+                return Some(Error::LeaderChanged);
+            }
+            if self.standing() != standing {
+                return None;
+            }
+            if self.server.changed().await.is_err() {
+                return Some(Error::Stopped);
+            }
+        }
+    }
+
+    /// Sets whether this member starts an election when it hears no leader.
+    pub(crate) fn allow_campaigns(&self, allow: bool) {
+        self.raft.runtime_config().elect(allow);
+    }
+
+    /// Transfers leadership to `to`. This leader accepts no further proposals.
+    pub(crate) async fn transfer_leader(&self, to: u64) {
+        // If raft has ended, the others elect a leader anyway.
+        let _ = self.raft.trigger().transfer_leader(to).await;
+    }
+
+    /// How long this member is known to have led in `term`, which it does.
+    fn since_elected(&self, term: u64) -> Duration {
+        let mut elected = self.elected.lock();
+        if elected.0 != term {
+            *elected = (term, Instant::now());
+        }
+        elected.1.elapsed()
+    }
+}

@@ -1,0 +1,122 @@
+//! The voters and learners of a group, and how far each has replicated the log.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use openraft::Instant as _;
+use openraft::async_runtime::WatchReceiver as _;
+use openraft::error::{ClientWriteError, RaftError};
+use openraft::{EmptyNode, EntryPayload, Membership, Precondition};
+
+use super::Group;
+use crate::consensus::types::{StoredMembership, position};
+use crate::types::{Error, Result};
+
+/// Raft's membership.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub(crate) struct Configuration {
+    pub(crate) voters: BTreeSet<u64>,
+    pub(crate) learners: BTreeSet<u64>,
+}
+
+/// A member's replication progress, as its leader knows it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Progress {
+    /// Raft index up to which the member has the log, durably.
+    pub(crate) has: u64,
+    /// Raft index of the leader's last entry.
+    pub(crate) last: u64,
+    /// Whether the member has responded within an election timeout.
+    pub(crate) is_active: bool,
+}
+
+impl Configuration {
+    pub(crate) fn of(membership: &StoredMembership) -> Self {
+        Configuration {
+            voters: membership.voter_ids().collect(),
+            learners: membership.membership().learner_ids().collect(),
+        }
+    }
+
+    /// Voters and learners.
+    pub(crate) fn members(&self) -> BTreeSet<u64> {
+        self.voters.union(&self.learners).copied().collect()
+    }
+}
+
+impl Progress {
+    /// Whether the member is active and lags by at most `entries`.
+    pub(crate) fn is_within(&self, entries: u64) -> bool {
+        self.is_active && self.has + entries >= self.last
+    }
+}
+
+impl Group {
+    /// The newest membership in the log.
+    pub(crate) fn configuration(&self) -> Configuration {
+        Configuration::of(&self.server.borrow_watched().membership_config)
+    }
+
+    /// The newest membership in the log, if it is committed.
+    pub(crate) fn agreed_configuration(&self) -> Option<Configuration> {
+        let server = self.server.borrow_watched();
+        let newest = &server.membership_config;
+        (*newest == server.committed_membership_config).then(|| Configuration::of(newest))
+    }
+
+    /// Waits until `holds` is true of the committed membership.
+    pub(crate) async fn until_agreed(&mut self, holds: impl Fn(&Configuration) -> bool) {
+        loop {
+            drop(self.server.borrow_and_update());
+            if self.agreed_configuration().is_some_and(|agreed| holds(&agreed)) {
+                return;
+            }
+            self.changed().await;
+        }
+    }
+
+    /// Changes the membership, by at most one voter. Returns once the change is committed and applied. If the future is dropped,
+    /// [`Group::agreed_configuration`] tells whether it took effect.
+    ///
+    /// # Errors
+    /// [`Error::NoLeader`] if it was rejected: this member does not lead, has committed nothing in its term yet, or another change is in
+    /// progress. [`Error::LeaderChanged`] if the outcome is unknown.
+    pub(crate) async fn reconfigure(&self, to: &Configuration) -> Result<()> {
+        let last_membership_log_id = *self.server.borrow_watched().membership_config.log_id();
+        let all = to.members().into_iter().map(|member| (member, EmptyNode {}));
+        let membership = Membership::new(vec![to.voters.clone()], all.collect::<BTreeMap<_, _>>());
+        let membership = membership.map_err(|_| Error::NoLeader)?;
+        let unchanged = [Precondition::LastMembershipLogId { last_membership_log_id }];
+        match self.raft.append_membership(membership, EntryPayload::Blank, unchanged).await {
+            Ok(_) => Ok(()),
+            Err(RaftError::Fatal(_)) => Err(Error::Stopped),
+            Err(RaftError::APIError(ClientWriteError::LogEntryDiscarded(_))) => Err(Error::LeaderChanged),
+            Err(RaftError::APIError(_)) => Err(Error::NoLeader),
+        }
+    }
+
+    /// `None` if `member` is not in the group, or this member does not lead.
+    pub(crate) fn progress(&self, member: u64) -> Option<Progress> {
+        let data = self.data.borrow_watched();
+        let has = data.replication.as_ref()?.get(&member)?.as_ref().map_or(0, |id| position(id).1);
+        let responded = data.heartbeat.as_ref()?.get(&member).copied().flatten();
+        Some(Progress {
+            has,
+            last: data.last_log.as_ref().map_or(0, |id| position(id).1),
+            is_active: responded.is_some_and(|at| at.into_inner().elapsed() <= self.election),
+        })
+    }
+
+    /// The best voter to take over from this leader: the one with the longest log among those that are active and `eligible`.
+    pub(crate) fn successor(&self, eligible: impl Fn(u64) -> bool) -> Option<u64> {
+        let data = self.data.borrow_watched();
+        let (logs, heartbeats) = (data.replication.as_ref()?, data.heartbeat.as_ref()?);
+        let server = self.server.borrow_watched();
+        let others =
+            server.membership_config.voter_ids().filter(|voter| *voter != self.member && eligible(*voter));
+        let active = others.filter(|voter| {
+            let responded = heartbeats.get(voter).copied().flatten();
+            responded.is_some_and(|at| at.into_inner().elapsed() <= self.election)
+        });
+        active.max_by_key(|voter| logs.get(voter).cloned().flatten().map(|id| position(&id).1))
+    }
+}

@@ -1,0 +1,139 @@
+//! Starts raft on a group's log, with the tasks that run beside it.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use engine::log::GroupId;
+use openraft::error::{InitializeError, RaftError};
+use openraft::{Config, EmptyNode, SnapshotPolicy};
+use openraft_rt::deterministic_rng::DeterministicRng;
+use openraft_rt_tokio::TokioRuntime;
+use parking_lot::Mutex;
+use tokio::time::Instant;
+
+use super::elections::report_elections;
+use super::retention::purge;
+use super::tasks::{drive_clock, readmit, supervise};
+use super::{Group, Raft, fatal};
+use crate::consensus::births::Prepared;
+use crate::consensus::network::Network;
+use crate::consensus::reversions::Reversions;
+use crate::local::StoreConfig;
+use crate::replica::{AppliedState, Flushes, Lifecycle, OtherGroups};
+use crate::transport::Links;
+use crate::types::{Counters, Result};
+
+/// What every group of a member is started with.
+#[derive(Clone)]
+pub(crate) struct Starter {
+    pub(crate) config: Arc<StoreConfig>,
+    pub(crate) links: Arc<Links>,
+    pub(crate) applied: Arc<AppliedState>,
+    pub(crate) other_groups: Arc<OtherGroups>,
+    pub(crate) flushes: Arc<Flushes>,
+    pub(crate) lifecycle: Arc<Lifecycle>,
+    pub(crate) counters: Arc<Counters>,
+}
+
+/// Runs `task` so that all randomness in the raft instances that it starts comes from `seed`.
+pub(crate) async fn with_seed<T>(seed: u64, task: impl Future<Output = T>) -> T {
+    DeterministicRng::<TokioRuntime>::scope(seed, task).await
+}
+
+impl Starter {
+    /// Starts a group. Each founder of a new group initializes it with all founders.
+    ///
+    /// # Errors
+    /// [`Error::Storage`].
+    pub(in crate::consensus) async fn start(&self, prepared: Prepared) -> Result<Group> {
+        let Prepared { id, store, machine } = prepared;
+        let member = self.config.member.id;
+        let (log, snapshots) = (store.view(), machine.snapshots().clone());
+        let reversions = Arc::new(Reversions::default());
+        let network =
+            Network { links: Arc::clone(&self.links), group: id, reversions: Arc::clone(&reversions) };
+        let raft = Raft::new(member, Arc::new(raft_config(&self.config)?), network, store, machine).await;
+        let raft = raft.map_err(fatal)?;
+        let group = Group {
+            server: raft.server_metrics(),
+            data: raft.data_metrics(),
+            raft,
+            log,
+            member,
+            heard: Arc::default(),
+            elected: Arc::new(Mutex::new((0, Instant::now()))),
+            election: Duration::from_millis(self.config.election_ms),
+        };
+        initialize(&group, self.founders(id)).await?;
+        elect_if_alone(&group).await?;
+        let (flushed, floor) = match self.other_groups.progress.get(id) {
+            None => (self.flushes.flushed.subscribe(), self.applied.subscribe_log_floor()),
+            Some(progress) => (progress.flushed.subscribe(), progress.log_floor.subscribe()),
+        };
+        let heartbeat = Duration::from_millis(self.config.heartbeat_ms);
+        tokio::spawn(purge(group.clone(), Arc::clone(&self.applied), snapshots, flushed, floor));
+        tokio::spawn(drive_clock(group.clone(), heartbeat));
+        tokio::spawn(supervise(group.clone(), Arc::clone(&self.lifecycle)));
+        tokio::spawn(readmit(group.clone(), Arc::clone(&self.lifecycle), reversions, heartbeat));
+        tokio::spawn(report_elections(group.clone(), Arc::clone(&self.counters)));
+        Ok(group)
+    }
+
+    /// The first voters of a group, as far as this member needs to know: a member that joined later is added by them.
+    fn founders(&self, group: GroupId) -> BTreeSet<u64> {
+        let origin = &self.config.identity.origin;
+        if group >= origin.division.groups {
+            return self.applied.group(group).map(|group| group.founders).unwrap_or_default();
+        }
+        origin.members.iter().filter(|_| origin.founds).map(|member| member.id).collect()
+    }
+}
+
+async fn initialize(group: &Group, founders: BTreeSet<u64>) -> Result<()> {
+    if !founders.contains(&group.member) || group.raft.is_initialized().await.map_err(fatal)? {
+        return Ok(());
+    }
+    let voters: BTreeMap<_, _> = founders.into_iter().map(|member| (member, EmptyNode {})).collect();
+    match group.raft.initialize(voters).await {
+        // Another founder was faster, and has already requested a vote.
+        Ok(()) | Err(RaftError::APIError(InitializeError::NotAllowed(_))) => Ok(()),
+        Err(error) => Err(fatal(error)),
+    }
+}
+
+/// The only voter need not wait for an election timeout.
+async fn elect_if_alone(group: &Group) -> Result<()> {
+    let member = group.member;
+    let is_alone =
+        group.raft.with_raft_state(move |state| state.membership_state.effective().voter_ids().eq([member]));
+    if is_alone.await.map_err(fatal)? {
+        group.raft.trigger().elect(false).await.map_err(fatal)?;
+    }
+    Ok(())
+}
+
+/// openraft's settings.
+///
+/// # Errors
+/// [`Error::Storage`] if openraft rejects them.
+pub(in crate::consensus) fn raft_config(store: &StoreConfig) -> Result<Config> {
+    let config = Config {
+        cluster_name: format!("{:x}", store.identity.origin.cluster_id),
+        heartbeat_interval: store.heartbeat_ms,
+        // openraft waits for a leader lease first, then for the drawn timeout: so a member campaigns 0.75 to 1 election timeouts after
+        // the last heartbeat.
+        election_timeout_min: store.election_ms / 4,
+        election_timeout_max: store.election_ms / 2,
+        snapshot_policy: SnapshotPolicy::Never,
+        // Only `purge` knows what may go.
+        max_in_snapshot_log_to_keep: u64::MAX,
+        enable_pre_vote: Some(true),
+        // Followers may hold entries that a leader lost in a crash. If it resumed the same term, it would write others under their ids.
+        enable_leader_restore: Some(false),
+        // `reversions` decides when openraft learns of one.
+        allow_log_reversion: Some(true),
+        ..Config::default()
+    };
+    config.validate().map_err(fatal)
+}

@@ -1,0 +1,78 @@
+//! The tasks that keep one raft instance running.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use openraft::Instant as _;
+use openraft::async_runtime::WatchReceiver as _;
+use tokio::time::{Instant, MissedTickBehavior};
+
+use super::Group;
+use crate::consensus::reversions::Reversions;
+use crate::replica::Lifecycle;
+use crate::types::Error;
+
+/// Lets raft's clock tick on a follower only. It ticks five times a heartbeat, which would be most of an idle leader's work; so a
+/// leader's clock is stopped, and heartbeats are triggered from here. A group of one member needs neither.
+pub(super) async fn drive_clock(mut group: Group, heartbeat: Duration) {
+    loop {
+        group.raft.runtime_config().tick(true);
+        let term = group.until_leader().await;
+        group.raft.runtime_config().tick(false);
+        let mut beat = tokio::time::interval(heartbeat);
+        beat.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        loop {
+            let standing = group.standing();
+            tokio::select! {
+                biased;
+                lost = group.until_standing_changes(term, standing) => match lost {
+                    Some(Error::Stopped) => return,
+                    Some(_) => break,
+                    None => {}
+                },
+                _ = beat.tick(), if !standing.is_alone => {
+                    if group.raft.trigger().heartbeat().await.is_err() {
+                        return;
+                    }
+                }
+            }
+        }
+    }
+}
+
+/// Fails the store if raft ends by itself.
+pub(super) async fn supervise(mut group: Group, lifecycle: Arc<Lifecycle>) {
+    let metrics = group.raft.metrics();
+    while group.server.changed().await.is_ok() {}
+    if !lifecycle.is_stopping() {
+        let state = &metrics.borrow_watched().running_state;
+        lifecycle.fail(Error::Storage(match state {
+            Err(fatal) => format!("raft stopped: {fatal}"),
+            Ok(()) => "raft stopped".to_owned(),
+        }));
+    }
+}
+
+/// Lets followers that lost entries catch up as soon as that is safe.
+pub(super) async fn readmit(
+    group: Group,
+    lifecycle: Arc<Lifecycle>,
+    reversions: Arc<Reversions>,
+    heartbeat: Duration,
+) {
+    let confirmed_at = |voter| {
+        let sent = (*group.data.borrow_watched().heartbeat.as_ref()?.get(&voter)?)?;
+        Instant::now().checked_sub(sent.into_inner().elapsed())
+    };
+    let readmitting = async {
+        loop {
+            reversions.found.notified().await;
+            while let Some(term) = group.leads_in()
+                && reversions.readmit((group.member, term), &group.configuration().voters, confirmed_at)
+            {
+                tokio::time::sleep(heartbeat).await;
+            }
+        }
+    };
+    lifecycle.run(readmitting).await;
+}

@@ -1,0 +1,28 @@
+//! The running raft groups of a member.
+
+use std::sync::Arc;
+
+use engine::log::GroupId;
+
+use super::group::Group;
+use crate::replica::Registry;
+use crate::types::HOME;
+
+/// See the module's text.
+pub(crate) struct GroupSet {
+    pub(crate) home: Arc<Group>,
+    pub(crate) others: Registry<Group>,
+}
+
+impl GroupSet {
+    /// `None` if there is no such group, or it has not started on this member yet.
+    pub(crate) fn get(&self, id: GroupId) -> Option<Arc<Group>> {
+        if id == HOME { Some(Arc::clone(&self.home)) } else { self.others.get(id) }
+    }
+
+    /// All groups, the home group first.
+    pub(crate) fn all(&self) -> Vec<Group> {
+        let others = self.others.all().into_iter().map(|(_, group)| Group::clone(&group));
+        std::iter::once(Group::clone(&self.home)).chain(others).collect()
+    }
+}

@@ -1,0 +1,111 @@
+//! Applies the entries of other groups that a cut in the home log assigns revisions to.
+//!
+//! They are read from this member's copies of those logs. If one has not arrived yet, everything before the cut is published, and the
+//! state machine waits.
+
+use std::io;
+
+use bytes::Bytes;
+use engine::batch::{Decoder, Item};
+use openraft::EntryPayload;
+
+use super::home::{Home, Missing, malformed_entry};
+use super::publish::Gathered;
+use crate::consensus::types::{StoredMembership, log_id, payload_of};
+use crate::state::{BodyAt, Cut, Note, Numbering, number};
+use crate::types::request::At;
+use crate::types::{Response, Settled};
+
+impl Home {
+    /// Waits until the entries that the cuts in `body` name are durable on this member. Returns `false` if one is missing and
+    /// `missing` says to stop.
+    pub(super) async fn until_cuts_arrive(
+        &mut self,
+        body: &Bytes,
+        gathered: &mut Gathered,
+        missing: Missing,
+    ) -> io::Result<bool> {
+        for cut in cuts_in(body).unwrap_or_default() {
+            let Some(log) = self.others.get(&cut.group) else { continue };
+            if cut.to.index > cut.from.index && !log.has(cut.to).await? {
+                if missing == Missing::Stop {
+                    return Ok(false);
+                }
+                self.publish_so_far(gathered);
+                log.until_at(cut.to, &self.lifecycle).await?;
+            }
+            self.until_durable(cut.group, cut.to.index, gathered).await?;
+        }
+        Ok(true)
+    }
+
+    /// Applies the entries that cuts name, and gathers the responses that wait for their revisions.
+    pub(super) async fn apply_cuts(
+        &mut self,
+        numbering: Numbering,
+        gathered: &mut Gathered,
+    ) -> io::Result<()> {
+        let mut revision = numbering.after;
+        for cut in numbering.cuts {
+            let log = self.others.get_mut(&cut.group).expect("a member has every group");
+            let mut place = cut.from;
+            while place.index < cut.to.index {
+                for entry in log.next(place.index, cut.to).await? {
+                    let malformed = |error| malformed_entry(cut.group, entry.index, error);
+                    let Some(batch) =
+                        place.pass((entry.term, entry.index), &entry.body).map_err(malformed)?
+                    else {
+                        if let EntryPayload::Membership(members) =
+                            payload_of(entry.body.clone(), None, entry.index)?
+                        {
+                            let id = Some(log_id(entry.term, entry.index));
+                            self.out.memberships.set(cut.group, StoredMembership::new(id, members));
+                        }
+                        continue;
+                    };
+                    let at = BodyAt { segment: entry.segment, offset: entry.body_offset };
+                    let (first, effects) = (revision + 1, &mut gathered.effects);
+                    let numbered = self.out.state.lock().number(
+                        cut.group,
+                        batch,
+                        revision,
+                        at,
+                        gathered.want_events,
+                        effects,
+                    );
+                    revision = numbered.map_err(malformed)?;
+                    let proposed =
+                        log.progress.pending.lock().pop_front_if(|oldest| oldest.order == place.order);
+                    let replies = proposed.into_iter().flat_map(|batch| batch.replies);
+                    gathered.replies.extend(replies.map(|(reply, response, txn)| {
+                        (reply, at_revision(response, first + i64::from(txn)))
+                    }));
+                }
+            }
+            assert_eq!(place, cut.to, "what group {} has committed was counted otherwise", cut.group);
+            gathered.numbered.insert(cut.group, place);
+        }
+        Ok(())
+    }
+}
+
+/// The cuts in a batch of the home group, if it has any.
+fn cuts_in(body: &Bytes) -> Option<Vec<Cut>> {
+    let mut batch = Decoder::new(body.clone()).ok()?;
+    if !batch.is_at_note() {
+        return None;
+    }
+    let Ok(Some(Item::Note(bytes))) = batch.next_item(&mut Vec::new()) else { return None };
+    match Note::decode(&bytes) {
+        Ok(Note::Cuts(cuts)) => Some(cuts),
+        _ => None,
+    }
+}
+
+/// Completes a response, now that its revision is known.
+fn at_revision(mut answer: Response, revision: i64) -> Settled {
+    if let Response::Op(answer) = &mut answer {
+        number(answer, revision);
+    }
+    Settled { result: Ok(At { revision, answer }), confirm: None }
+}

@@ -1,0 +1,121 @@
+//! Makes applied entries visible.
+//!
+//! ORDER: permissions and ranges, then the engine's index, then the applied index, then watches, then responses. So a response is
+//! never seen before its write, and no key is shown under outdated permissions.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use engine::log::GroupId;
+use engine::{Engine, Space};
+
+use super::other_log::OtherLog;
+use crate::replica::{Availability, Shards, StateWriter, Tail};
+use crate::state::{Effects, LargeChange, PartsEffect, Place};
+use crate::types::{Counters, Reply, Settled};
+
+/// The output of entries that are in the home state but not visible yet.
+#[derive(Default)]
+pub(super) struct Gathered {
+    pub(super) want_events: bool,
+    pub(super) effects: Effects,
+    pub(super) replies: Vec<(Reply, Settled)>,
+    pub(super) entries: u64,
+    /// Of the batches.
+    pub(super) bytes: usize,
+    /// Where cuts have ended.
+    pub(super) numbered: BTreeMap<GroupId, Place>,
+}
+
+/// See the module's text.
+pub(crate) struct Publisher {
+    pub(crate) engine: Arc<Engine>,
+    pub(crate) tail: Arc<Tail>,
+    pub(crate) shards: Arc<Shards>,
+    pub(crate) availability: Arc<Availability>,
+    pub(crate) counters: Arc<Counters>,
+}
+
+impl Publisher {
+    pub(super) fn start_gathering(&self) -> Gathered {
+        Gathered { want_events: self.tail.is_wanted(), ..Gathered::default() }
+    }
+
+    pub(super) fn publish(
+        &self,
+        gathered: Gathered,
+        state: &StateWriter,
+        others: &BTreeMap<GroupId, OtherLog>,
+    ) {
+        let Gathered { want_events, mut effects, replies, entries, bytes: _, numbered } = gathered;
+        let (revision, (term, applied), log_floor, group_floors) = {
+            let state = state.lock();
+            for (group, floor) in state.history_floors() {
+                self.engine.set_history_floor(group, floor);
+            }
+            let floors: Vec<(GroupId, u64)> =
+                state.groups.iter().map(|(group, state)| (*group, state.log_floor)).collect();
+            (state.revision, (state.term, state.index), state.log_floor, floors)
+        };
+        if effects.auth {
+            state.publish_auth();
+        }
+        if effects.ranges {
+            state.publish_ranges();
+        }
+        let (before_large, large) = self.write_to_engine(&mut effects, revision);
+        if effects.members {
+            state.publish_members();
+        }
+        Counters::add(&self.counters.proposals_applied, entries);
+        self.availability.note_applied((term, applied));
+        state.publish_index(applied, log_floor);
+        let mut has_changes = self.tail.push(before_large, want_events.then_some(effects.events));
+        has_changes |= large.is_some_and(|change| self.tail.push_large(change));
+        self.shards.deliver(replies, has_changes);
+        for (group, floor) in group_floors {
+            if let Some(log) = others.get(&group) {
+                log.progress.log_floor.send_if_modified(|known| std::mem::replace(known, floor) != floor);
+            }
+        }
+        let concerns_all = effects.ranges || effects.frees;
+        for (group, log) in others {
+            let place = numbered.get(group);
+            if place.is_some() || concerns_all {
+                log.progress.numbered.send_modify(|(numbered, times)| {
+                    *numbered = place.copied().unwrap_or(*numbered);
+                    *times += 1;
+                });
+            }
+        }
+    }
+
+    /// Brings the engine to `revision`. If a large deletion ends there, returns it with the revision before; else `revision` alone.
+    fn write_to_engine(&self, effects: &mut Effects, revision: i64) -> (i64, Option<LargeChange>) {
+        let (engine, counters) = (&self.engine, &self.counters);
+        let count = |is_put: bool| {
+            let keys = effects.writes.iter().filter(|write| write.space == Space::Kv);
+            keys.filter(|write| write.value.is_some() == is_put).count() as u64
+        };
+        Counters::add(&counters.puts, count(true));
+        Counters::add(&counters.deletes, count(false));
+        let parts = effects.parts.take();
+        let before_large = revision - i64::from(matches!(parts, Some(PartsEffect::End { .. })));
+        engine.apply(&effects.writes, before_large);
+        let mut large = None;
+        match parts {
+            None => {}
+            Some(PartsEffect::Part(writes)) => engine.stage(&writes),
+            Some(PartsEffect::End { ops, change }) => {
+                engine.join(revision);
+                Counters::add(&counters.deletes, u64::from(ops));
+                large = Some(change);
+            }
+            Some(PartsEffect::Void) => engine.unstage(),
+        }
+        if let Some(compacted) = effects.compacted {
+            engine.compact(compacted);
+        }
+        (before_large, large)
+    }
+}

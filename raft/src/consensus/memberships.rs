@@ -1,0 +1,55 @@
+//! Raft's membership of each group, as applied. A removed member stays in it until the others have agreed to go on without it.
+//!
+//! INVARIANT: it changes only while the home state is ahead of the engine's index, so
+//! [`crate::replica::AppliedState::read_consistent`] sees the memberships that belong to the state. It is locked after the state.
+
+use std::collections::BTreeMap;
+
+use engine::log::GroupId;
+use parking_lot::Mutex;
+
+use super::group::Configuration;
+use super::types::{StoredMembership, StoredState};
+use crate::state::HomeState;
+use crate::types::HOME;
+
+/// See the module's text.
+pub(crate) struct Memberships {
+    home: Mutex<StoredMembership>,
+    /// As of the last entry that has a revision.
+    others: Mutex<BTreeMap<GroupId, StoredMembership>>,
+}
+
+impl Memberships {
+    pub(crate) fn new(home: StoredMembership, others: BTreeMap<GroupId, StoredMembership>) -> Self {
+        Memberships { home: Mutex::new(home), others: Mutex::new(others) }
+    }
+
+    /// Voters and learners of the home group.
+    pub(crate) fn home(&self) -> Configuration {
+        Configuration::of(&self.home.lock())
+    }
+
+    /// Whether `member` is the home group's only voter.
+    pub(crate) fn is_only_voter(&self, member: u64) -> bool {
+        self.home.lock().voter_ids().eq([member])
+    }
+
+    /// What the engine stores with `home` at a flush.
+    pub(crate) fn stored_with(&self, home: HomeState) -> StoredState {
+        let membership = self.get(HOME);
+        StoredState { home, membership, others: self.others.lock().clone() }
+    }
+
+    pub(super) fn get(&self, group: GroupId) -> StoredMembership {
+        if group == HOME { self.home.lock().clone() } else { self.others.lock()[&group].clone() }
+    }
+
+    pub(super) fn set(&self, group: GroupId, membership: StoredMembership) {
+        if group == HOME {
+            *self.home.lock() = membership;
+        } else {
+            self.others.lock().insert(group, membership);
+        }
+    }
+}

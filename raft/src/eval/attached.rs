@@ -1,0 +1,28 @@
+//! The keys that a lease holds.
+
+use bytes::Bytes;
+use engine::{Direction, Engine, Space};
+
+use super::view::after;
+use crate::state::attachments;
+use crate::types::Result;
+
+/// Keys read from the index at a time.
+const CHUNK_KEYS: usize = 1024;
+
+/// The keys that the applied state attaches to a lease, in key order.
+pub(crate) fn attached_keys(engine: &Engine, lease: i64) -> Result<Vec<Bytes>> {
+    let mut remaining = attachments(lease);
+    let revision = engine.revision();
+    let (mut keys, mut chunk) = (Vec::new(), Vec::new());
+    loop {
+        engine.scan(Space::Lease, &remaining, revision, Direction::Forward, CHUNK_KEYS, &mut chunk)?;
+        let Some(last) = chunk.last() else { return Ok(keys) };
+        remaining.start = after(&last.key);
+        let is_full = chunk.len() == CHUNK_KEYS;
+        keys.extend(chunk.drain(..).map(|attached| attached.key.slice(8..)));
+        if !is_full {
+            return Ok(keys);
+        }
+    }
+}

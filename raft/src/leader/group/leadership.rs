@@ -1,0 +1,140 @@
+//! One term of a group's evaluator: waiting for the fence to get its place in the order, the event loop, and the reset at the end.
+
+use std::time::Duration;
+
+use super::GroupEvaluator;
+use super::placement::until_outdone;
+use crate::consensus::Group;
+use crate::leader::inbox::{Inbox, TURN_REQUESTS_MAX};
+use crate::leader::terms::{Evaluator, IN_FLIGHT_MAX, check_timer, fence_batch, oldest_applied};
+use crate::state::{Latches, Order};
+use crate::types::{Command, Error, Result, Settled};
+
+/// This many requests are worth a batch beside one in flight. Fewer wait: each batch costs every member a sync, and the home group a part
+/// of a cut.
+const REQUESTS_WORTH_A_BATCH: usize = 32;
+
+impl Evaluator for GroupEvaluator {
+    fn group_and_inbox(&mut self) -> (&mut Group, &mut Inbox) {
+        (&mut self.group, &mut self.inbox)
+    }
+
+    async fn begin(&mut self, term: u64) -> Result<()> {
+        let last = self.io.progress.committed.borrow().order;
+        self.order = last.fence(term, self.order);
+        let election = Duration::from_millis(self.io.config.election_ms);
+        let mut fence = self.group.propose(term, fence_batch(&self.header(0))).await?;
+        let (order, mut numbered) = (self.order, self.io.progress.numbered.subscribe());
+        let group = self.group.clone();
+        let is_numbered = async {
+            fence.applied().await?;
+            // The sender lives as long as `self`.
+            let _ = numbered.wait_for(|(place, _)| place.order.term >= term && place.order >= order).await;
+            Ok::<_, Error>(())
+        };
+        tokio::select! {
+            biased;
+            is_numbered = is_numbered => is_numbered?,
+            lost = self.group.until_not_leader(term) => return Err(lost),
+            successor = until_outdone(&group, &self.io.probe, election) => {
+                group.transfer_leader(successor).await;
+                return Err(Error::NoLeader);
+            }
+            () = self.inbox.keep_dropping_abandoned(election) => {}
+        }
+        // The state machine runs on this shard, so these three reads see one state.
+        let applied = &self.io.applied;
+        if applied.group(group.id()).is_none_or(|state| state.numbered.order != self.order) {
+            return Err(Error::LeaderChanged);
+        }
+        self.locks = applied.locks().of(group.id()).map(|lock| (lock.txn, lock.clone())).collect();
+        // The transactions that released other locks are in the index by then.
+        applied.until_index(applied.position().1).await;
+        Ok(())
+    }
+
+    async fn lead(&mut self, term: u64) -> Error {
+        let mut requests = Vec::with_capacity(TURN_REQUESTS_MAX);
+        let mut numbered = self.io.progress.numbered.subscribe();
+        let mut group = self.group.clone();
+        let mut checks = check_timer(&self.io.config);
+        loop {
+            let has_room = self.in_flight.len() < IN_FLIGHT_MAX;
+            let takes_requests =
+                self.in_flight.is_empty() || has_room && self.inbox.len() >= REQUESTS_WORTH_A_BATCH;
+            let step = tokio::select! {
+                biased;
+                lost = group.until_not_leader(term) => return lost,
+                applied = oldest_applied(self.in_flight.front_mut()) => {
+                    self.in_flight.pop_front();
+                    applied
+                }
+                changed = numbered.changed(), if has_room => {
+                    if changed.is_err() {
+                        return Error::Stopped;
+                    }
+                    let order = numbered.borrow_and_update().0.order;
+                    if (order.term, order.generation) != (self.order.term, self.order.generation) {
+                        // Another member leads, and raft here does not know yet.
+                        return Error::LeaderChanged;
+                    }
+                    self.settle(order);
+                    if self.blocked.is_empty() { Ok(()) } else { self.turn(&mut requests).await }
+                }
+                taken = self.inbox.take(&mut requests), if takes_requests => {
+                    if taken == 0 {
+                        return Error::Stopped;
+                    }
+                    self.turn(&mut requests).await
+                }
+                _ = checks.tick() => {
+                    self.inbox.drop_abandoned();
+                    if has_room {
+                        self.report_log_floor();
+                        self.yield_leadership_if_due().await
+                    } else {
+                        Ok(())
+                    }
+                }
+            };
+            if let Err(error) = step {
+                return error;
+            }
+        }
+    }
+
+    /// The outcome of every write without a revision is unknown: even if a proposal was rejected, earlier ones may be committed.
+    fn reset(&mut self, _: &Error) {
+        let pending = std::mem::take(&mut *self.io.progress.pending.lock());
+        let replies = pending.into_iter().flat_map(|batch| batch.replies);
+        self.io
+            .shards
+            .respond(replies.map(|(reply, ..)| (reply, Settled::failed(Error::LeaderChanged))).collect());
+        self.in_flight.clear();
+        self.backlog.clear();
+        self.backlog_bytes = 0;
+        self.changing = Latches::default();
+        self.blocked.clear();
+        self.outdone_checks = 0;
+    }
+}
+
+impl GroupEvaluator {
+    /// All batches up to `upto` have revisions, and are applied.
+    fn settle(&mut self, upto: Order) {
+        while let Some(batch) = self.backlog.pop_front_if(|batch| batch.seq <= upto.seq) {
+            self.backlog_bytes -= batch.bytes;
+            for key in &batch.keys {
+                self.changing.free_key(key);
+            }
+        }
+    }
+
+    /// Sends the group's log floor to the home leader, which replicates it.
+    fn report_log_floor(&self) {
+        let useful = *self.io.progress.flushed.borrow();
+        if let Some(index) = self.io.retention.next_floor(&self.group, useful) {
+            self.io.to_home.send(Command::GroupLogFloor { group: self.group.id(), index });
+        }
+    }
+}

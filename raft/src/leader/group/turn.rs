@@ -1,0 +1,124 @@
+//! One turn of a group's evaluator: each write is evaluated into a batch, answered at once, or set aside.
+//!
+//! A write that reads or changes a key whose last change has no revision yet waits for the cut, and so does every later request that
+//! overlaps it. So all writes are evaluated on known revisions, and only a write's own revision is open in its response. Keys that are
+//! locked for a transaction of the home group wait for its end.
+
+use bytes::Bytes;
+use engine::batch::{Encoder, Header, Op};
+
+use super::writes::Verdict;
+use super::{Backlogged, GroupEvaluator};
+use crate::eval::Touched;
+use crate::leader::inbox::{Queued, is_abandoned};
+use crate::leader::terms::BATCH_BYTES;
+use crate::replica::Unnumbered;
+use crate::state::{Latches, Note, Order};
+use crate::types::request::At;
+use crate::types::{Command, Lock, Reply, Request, Response, Result, Settled};
+
+/// A batch being built.
+struct GroupBatch {
+    encoder: Encoder,
+    keys: Vec<Bytes>,
+    /// One for each transaction, in order.
+    replies: Vec<(Reply, Response, u32)>,
+}
+
+impl Default for GroupBatch {
+    fn default() -> Self {
+        GroupBatch { encoder: Encoder::new(0), keys: Vec::new(), replies: Vec::new() }
+    }
+}
+
+impl GroupEvaluator {
+    /// Takes the requests that were set aside, then all of `requests`, and proposes their effects.
+    pub(super) async fn turn(&mut self, requests: &mut Vec<Queued>) -> Result<()> {
+        {
+            let locks = self.io.applied.locks();
+            if locks.is_visible() {
+                self.locks.retain(|txn, _| !locks.is_over(*txn));
+            }
+        }
+        // Keys that are locked, or that an earlier request waits for.
+        let mut held = Latches::default();
+        self.locks.values().flat_map(|lock| &lock.keys).for_each(|keys| held.take(keys));
+        let (usage, mut batch) = (self.io.admission.usage(), GroupBatch::default());
+        let mut all = std::mem::take(&mut self.blocked);
+        all.append(requests);
+        for (request, reply) in all.into_iter().filter(|queued| !is_abandoned(queued)) {
+            // No member sends other requests here. Their replies are dropped.
+            let Request::Command(command) = request else { continue };
+            let (caller, write) = match command.split_caller() {
+                (caller, Command::Write(write)) => (caller, write),
+                (_, Command::Lock(lock)) => {
+                    self.propose(std::mem::take(&mut batch)).await?;
+                    lock.keys.iter().for_each(|keys| held.take(keys));
+                    self.lock(lock).await?;
+                    continue;
+                }
+                _ => continue,
+            };
+            let touched = Touched::by(&write);
+            if touched.keys.iter().any(|keys| held.meets(keys) || self.changing.meets(keys)) {
+                touched.keys.iter().for_each(|keys| held.take(keys));
+                self.blocked.push((Command::Write(write).by(caller).into(), reply));
+                continue;
+            }
+            let Some(reply) = reply else { continue };
+            match self.evaluate(&caller, &write, &touched, usage) {
+                Ok(Verdict::Propose(ops, response)) => self.add(&mut batch, ops, reply, response),
+                Ok(Verdict::Redirect(answer)) => {
+                    let result = Ok(At { revision: self.io.engine.revision(), answer });
+                    self.io.shards.respond(vec![(reply, Settled { result, confirm: None })]);
+                }
+                Err(error) => self.io.shards.respond(vec![(reply, Settled::failed(error))]),
+            }
+            if batch.encoder.len() >= BATCH_BYTES {
+                self.propose(std::mem::take(&mut batch)).await?;
+            }
+        }
+        self.propose(batch).await
+    }
+
+    pub(super) fn header(&self, seq: u64) -> Header {
+        let Order { term, generation, .. } = self.order;
+        let s0_seen = self.io.applied.position().1;
+        Header { fence_term: term, fence_gen: generation, seq, s0_seen, lease_time_ms: 0, wall_time_ms: 0 }
+    }
+
+    fn add(&mut self, batch: &mut GroupBatch, ops: Vec<Op>, reply: Reply, response: Response) {
+        batch.encoder.txn(&ops);
+        for Op { key, .. } in ops {
+            self.changing.take_key(&key);
+            batch.keys.push(key);
+        }
+        let txn = u32::try_from(batch.replies.len()).expect("a batch has about a MiB");
+        batch.replies.push((reply, response, txn));
+    }
+
+    /// Locks keys for a transaction, unless they are locked already or the transaction has ended.
+    async fn lock(&mut self, lock: Lock) -> Result<()> {
+        let is_over = self.io.applied.locks().is_over(lock.txn);
+        if is_over || self.locks.contains_key(&lock.txn) {
+            return Ok(());
+        }
+        let mut batch = GroupBatch::default();
+        batch.encoder.note(&Note::Lock(lock.clone()).encode());
+        self.locks.insert(lock.txn, lock);
+        self.propose(batch).await
+    }
+
+    async fn propose(&mut self, batch: GroupBatch) -> Result<()> {
+        if batch.encoder.is_empty() {
+            return Ok(());
+        }
+        self.order.seq += 1;
+        let body = batch.encoder.finish(&self.header(self.order.seq));
+        self.io.progress.pending.lock().push_back(Unnumbered { order: self.order, replies: batch.replies });
+        self.backlog_bytes += body.len();
+        self.backlog.push_back(Backlogged { seq: self.order.seq, keys: batch.keys, bytes: body.len() });
+        self.in_flight.push_back(self.group.propose(self.order.term, body).await?);
+        Ok(())
+    }
+}

@@ -1,0 +1,102 @@
+//! Evaluates one write in a group other than home.
+//!
+//! The group decides only writes that change keys without leases. One that would change nothing, or fails, goes back to the member that
+//! received it, to be served as a read. One that involves a lease, or deletes many keys, goes to the home group.
+
+use std::time::Duration;
+
+use engine::batch::{Change, Op};
+use tokio::time::Instant;
+
+use super::GroupEvaluator;
+use crate::eval::{Context, EngineView, Layered, Outcome, Overlay, Permit, Touched, deletes_many, evaluate};
+use crate::leader::admission::{Demand, Rejection, Usage};
+use crate::state::BEFORE;
+use crate::types::auth::Caller;
+use crate::types::{Command, Error, Response, Result, Write};
+
+/// Bytes of batches that may wait for their revisions. Beyond that, writes are rejected without effect.
+const BACKLOG_BYTES_MAX: usize = 64 * 1024 * 1024;
+
+/// What becomes of a write that is not rejected.
+pub(super) enum Verdict {
+    /// These changes go into the log; the response follows once they have a revision.
+    Propose(Vec<Op>, Response),
+    /// [`Response::Nothing`] or [`Response::Home`].
+    Redirect(Response),
+}
+
+impl GroupEvaluator {
+    /// # Errors
+    /// Those of admission; [`Error::NoLeader`] if the router is to retry.
+    pub(super) fn evaluate(
+        &mut self,
+        caller: &Caller,
+        write: &Write,
+        touched: &Touched,
+        usage: Usage,
+    ) -> Result<Verdict> {
+        let (as_read, at_home) =
+            (Ok(Verdict::Redirect(Response::Nothing)), Ok(Verdict::Redirect(Response::Home)));
+        if !self.owns(touched) {
+            // The sender's ranges are older or newer than this member's.
+            return Err(Error::NoLeader);
+        }
+        // A deposed leader may not know of a new permission. The sender confirms leadership before it rejects the write.
+        if !self.is_authorized(caller, write) {
+            return as_read;
+        }
+        if touched.needs_home {
+            return at_home;
+        }
+        self.admit(write, usage)?;
+        let (applied, no_overlay) = (EngineView::latest(&self.io.engine), Overlay::default());
+        let view = Layered::new(&applied, &no_overlay, BEFORE);
+        if deletes_many(&view, write, self.io.config.part_keys) {
+            return at_home;
+        }
+        let context =
+            Context { compacted: self.io.applied.compacted(), lease_exists: &|_| false, holds_up: true };
+        // The read reports the error.
+        let Ok(Outcome { ops, answer, .. }) = evaluate(&view, write, &context) else { return as_read };
+        let has_lease =
+            |op: &Op| op.old_lease != 0 || matches!(op.change, Change::Put { lease, .. } if lease != 0);
+        if ops.is_empty() {
+            as_read
+        } else if ops.iter().any(has_lease) {
+            at_home
+        } else {
+            Ok(Verdict::Propose(ops, Response::Op(answer)))
+        }
+    }
+
+    fn owns(&self, touched: &Touched) -> bool {
+        let ranges = self.io.applied.ranges();
+        touched.keys.iter().all(|keys| ranges.owner_of(keys) == Some(self.group.id()))
+    }
+
+    fn is_authorized(&self, caller: &Caller, write: &Write) -> bool {
+        let auth = self.io.applied.auth();
+        !auth.is_enabled()
+            || (Permit { auth: &auth.read(), caller, engine: &self.io.engine }).write(write).is_ok()
+    }
+
+    fn admit(&mut self, write: &Write, usage: Usage) -> Result<()> {
+        let (alarms, decides_alone) = (self.io.applied.alarms(), self.group.standing().decides_alone);
+        match self.io.admission.check(Demand::of_write(write), &alarms, usage, decides_alone) {
+            Ok(()) if self.backlog_bytes > BACKLOG_BYTES_MAX => Err(Error::TooManyRequests),
+            Ok(()) => Ok(()),
+            Err(Rejection::With(error)) => Err(error),
+            Err(Rejection::OutOfSpace(shortage)) => {
+                // Only the home leader can raise the alarm. The retry then meets it, so no client sees the error before the alarm.
+                let interval = Duration::from_millis(self.io.config.election_ms);
+                if self.reported_shortage.is_none_or(|at| at.elapsed() >= interval) {
+                    self.reported_shortage = Some(Instant::now());
+                    shortage.log();
+                    self.io.to_home.send(Command::Short(self.group.member()));
+                }
+                Err(Error::NoLeader)
+            }
+        }
+    }
+}

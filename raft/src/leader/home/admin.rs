@@ -1,0 +1,61 @@
+//! Administrative commands that need nothing but the evaluator's state: compaction, alarms, users and marks.
+
+use super::HomeEvaluator;
+use crate::state::Note;
+use crate::types::auth::AuthChange;
+use crate::types::request::{Alarm, AlarmKind};
+use crate::types::{Error, Response, Result};
+
+impl HomeEvaluator {
+    pub(super) fn compact(&mut self, revision: i64, notes: &mut Vec<Note>) -> Result<()> {
+        if revision <= self.compacted {
+            return Err(Error::Compacted);
+        }
+        if revision > self.revision {
+            return Err(Error::FutureRevision);
+        }
+        self.compacted = revision;
+        notes.push(Note::Compact(revision));
+        Ok(())
+    }
+
+    /// Logged even if the alarm is on: once an operator has raised it, it no longer clears by itself.
+    pub(super) fn raise_alarm(&mut self, alarm: Alarm, notes: &mut Vec<Note>) -> Response {
+        self.alarms.insert(alarm);
+        notes.push(Note::AlarmRaise(alarm));
+        Response::Alarms(vec![alarm])
+    }
+
+    pub(super) fn clear_alarm(&mut self, alarm: Alarm, notes: &mut Vec<Note>) -> Response {
+        if !self.alarms.remove(&alarm) {
+            return Response::Alarms(Vec::new());
+        }
+        notes.push(Note::AlarmClear(alarm));
+        Response::Alarms(vec![alarm])
+    }
+
+    /// Raises a member's NOSPACE alarm, unless the member was removed meanwhile.
+    pub(super) fn report_out_of_space(&mut self, member: u64, notes: &mut Vec<Note>) -> Response {
+        if self.io.applied.member(member).is_some()
+            && self.alarms.insert(Alarm { member, kind: AlarmKind::NoSpace })
+        {
+            tracing::warn!(member = %format_args!("{member:x}"), "member is out of disk space; raising NOSPACE alarm");
+            notes.push(Note::Short { member });
+        }
+        Response::Done
+    }
+
+    pub(super) fn change_auth(&mut self, change: AuthChange, notes: &mut Vec<Note>) -> Result<()> {
+        if self.auth.apply(&change)? {
+            notes.push(Note::Auth(change));
+        }
+        Ok(())
+    }
+
+    /// The sender is freeing space, and wants to purge its log up to this entry.
+    pub(super) fn mark(&mut self, notes: &mut Vec<Note>) -> Response {
+        self.floor_wanted = self.io.applied.index() + self.in_flight.len() as u64 + 1;
+        notes.push(Note::Mark);
+        Response::Done
+    }
+}

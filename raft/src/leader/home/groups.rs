@@ -1,0 +1,114 @@
+//! The other groups, as the home leader manages them: cuts, new groups, and the ownership of ranges.
+
+use engine::KeyRange;
+use engine::log::GroupId;
+
+use super::HomeEvaluator;
+use crate::eval::Touched;
+use crate::local::identity::Division;
+use crate::state::{Cut, Note, Place};
+use crate::types::request::RangeChange;
+use crate::types::{Command, Error, HOME, Response, Result};
+
+/// Entries that a member may lag by when a group is created.
+const LAG_ENTRIES_MAX: u64 = 100;
+
+impl HomeEvaluator {
+    /// Assigns revisions to what the other groups have committed.
+    pub(super) async fn cut(&mut self) -> Result<()> {
+        let mut cuts = Vec::new();
+        for (group, from) in &mut self.groups {
+            // A group that was only just created has committed nothing.
+            let Some(progress) = self.io.other_groups.progress.get(*group) else { continue };
+            let to = *progress.committed.borrow();
+            if to.index > from.index {
+                cuts.push(Cut { group: *group, from: std::mem::replace(from, to), to });
+            }
+        }
+        if cuts.is_empty() {
+            return Ok(());
+        }
+        self.revision += cuts.iter().map(Cut::revisions).sum::<i64>();
+        let mut batch = self.new_batch(0);
+        batch.encoder.note(&Note::Cuts(cuts).encode());
+        batch.is_cut = true;
+        self.propose(batch).await
+    }
+
+    /// Whether the home group owns all keys of a command.
+    pub(super) fn owns(&self, command: &Command) -> bool {
+        let Command::Write(write) = command else { return true };
+        self.groups.is_empty()
+            || Touched::by(write).keys.iter().all(|keys| self.ranges.owner_of(keys) == Some(HOME))
+    }
+
+    pub(super) fn is_group(&self, group: GroupId) -> bool {
+        group == HOME || self.groups.contains_key(&group)
+    }
+
+    pub(super) fn create_initial_groups(&mut self, notes: &mut Vec<Note>) -> Response {
+        for (group, _) in self.io.other_groups.progress.all() {
+            self.groups.insert(group, Place::default());
+            notes.push(Note::Born(group));
+        }
+        let intervals: Vec<_> = self.io.config.identity.origin.division.intervals().collect();
+        notes.extend(intervals.into_iter().map(|(keys, group)| self.assign(keys, group)));
+        Response::Done
+    }
+
+    /// Creates a group. Every member must be active and up to date, since none can be left behind afterwards, and raft must agree on the
+    /// members. No batch may be in flight.
+    pub(super) fn add_group(&mut self, notes: &mut Vec<Note>) -> Result<GroupId> {
+        let group = self.groups.keys().last().map_or(1, |last| last + 1);
+        if group >= Division::GROUPS_MAX {
+            return Err(Error::TooManyGroups);
+        }
+        let members = self.io.applied.member_ids();
+        let is_ready = |member: &u64| {
+            *member == self.group.member()
+                || self.group.progress(*member).is_some_and(|progress| progress.is_within(LAG_ENTRIES_MAX))
+        };
+        let agreed = self.group.agreed_configuration().map(|agreed| agreed.members());
+        if agreed.as_ref() != Some(&members) || !members.iter().all(is_ready) {
+            return Err(Error::Unhealthy);
+        }
+        self.groups.insert(group, Place::default());
+        notes.push(Note::Born(group));
+        Ok(group)
+    }
+
+    pub(super) fn prefer_leader(&self, group: GroupId, member: u64, notes: &mut Vec<Note>) -> Result<()> {
+        if !self.groups.contains_key(&group) {
+            return Err(Error::GroupNotFound);
+        }
+        if member != 0 && self.io.applied.member(member).is_none() {
+            return Err(Error::MemberNotFound);
+        }
+        notes.push(Note::Lead { group, member });
+        Ok(())
+    }
+
+    /// The changes of ranges that need no lock. A move to another group is in `across`.
+    pub(super) fn change_ranges(&mut self, change: RangeChange, notes: &mut Vec<Note>) -> Result<()> {
+        match change {
+            RangeChange::Split(at) => {
+                self.ranges.split(&at)?;
+                notes.push(Note::Split(at));
+            }
+            RangeChange::Merge(at) => {
+                self.ranges.merge(&at)?;
+                notes.push(Note::Merge(at));
+            }
+            RangeChange::Move { to, .. } if !self.is_group(to) => return Err(Error::GroupNotFound),
+            // The group owns the range already.
+            RangeChange::Move { .. } => {}
+        }
+        Ok(())
+    }
+
+    /// Gives keys to a group; returns the note for the log.
+    pub(super) fn assign(&mut self, keys: KeyRange, group: GroupId) -> Note {
+        self.ranges.assign(&keys, group);
+        Note::Assign { start: keys.start, end: keys.end, group }
+    }
+}

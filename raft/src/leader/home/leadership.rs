@@ -1,0 +1,161 @@
+//! One term of the home evaluator: taking over the applied state, the event loop, and the reset at the end.
+
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use super::HomeEvaluator;
+use super::across::Across;
+use crate::consensus::Group;
+use crate::leader::inbox::{Inbox, TURN_REQUESTS_MAX};
+use crate::leader::terms::{Evaluator, IN_FLIGHT_MAX, check_timer, fence_batch, oldest_applied};
+use crate::replica::LeaseClock;
+use crate::types::{Command, Counters, Error, Internal, Result};
+
+impl Evaluator for HomeEvaluator {
+    fn group_and_inbox(&mut self) -> (&mut Group, &mut Inbox) {
+        (&mut self.group, &mut self.inbox)
+    }
+
+    async fn begin(&mut self, term: u64) -> Result<()> {
+        self.order = self.io.applied.order().fence(term, self.order);
+        let header = self.header(0, self.lease_time_ms());
+        let mut fence = self.group.propose(term, fence_batch(&header)).await?;
+        tokio::select! {
+            biased;
+            applied = fence.applied() => applied?,
+            lost = self.group.until_not_leader(term) => return Err(lost),
+            () = self.inbox.keep_dropping_abandoned(Duration::from_millis(self.io.config.election_ms)) => {}
+        }
+        let state = self.io.applied.snapshot();
+        if state.order != self.order {
+            return Err(Error::LeaderChanged);
+        }
+        (self.revision, self.compacted) = (state.revision, state.compacted);
+        (self.leases, self.alarms, self.auth, self.ranges) =
+            (state.leases, state.alarms, state.auth, state.ranges);
+        self.groups = state.groups.iter().map(|(group, state)| (*group, state.numbered)).collect();
+        // Only now: entries that were committed before the fence carry lease time too.
+        let now = Instant::now();
+        self.io.leadership.set_lease_clock(Some(LeaseClock::new(state.lease_time_ms, now, Some(now))));
+        self.update_standing();
+        // Other groups may have committed entries meanwhile.
+        self.io.other_groups.commits.notify_one();
+        Ok(())
+    }
+
+    async fn lead(&mut self, term: u64) -> Error {
+        let mut requests = Vec::with_capacity(TURN_REQUESTS_MAX);
+        requests.extend(self.first_requests().into_iter().map(|request| (request.into(), None)));
+        if !requests.is_empty()
+            && let Err(error) = self.turn(&mut requests).await
+        {
+            return error;
+        }
+        // Often enough that lease time never stands still while a quorum follows.
+        let mut checks = check_timer(&self.io.config);
+        loop {
+            let has_room = self.in_flight.len() < IN_FLIGHT_MAX;
+            let lease_work = self.next_lease_work();
+            let standing = self.standing;
+            let decidable = if has_room { self.decidable() } else { None };
+            let lock_retry = self.across.retry_at();
+            // One at a time: all that is committed meanwhile, in any group, goes into the next cut.
+            let may_cut =
+                has_room && !self.groups.is_empty() && !self.in_flight.iter().any(|batch| batch.is_cut);
+            let step = tokio::select! {
+                biased;
+                changed = self.group.until_standing_changes(term, standing) => match changed {
+                    Some(lost) => return lost,
+                    None => {
+                        self.update_standing();
+                        Ok(())
+                    }
+                },
+                applied = oldest_applied(self.in_flight.front_mut().map(|batch| &mut batch.proposed)) => applied.map(|()| self.settle_oldest()),
+                () = std::future::ready(()), if has_room && self.is_batch_due(&requests) => {
+                    self.inbox.take_ready(&mut requests);
+                    self.turn(&mut requests).await
+                }
+                () = std::future::ready(()), if decidable.is_some() => {
+                    self.decide(decidable.expect("checked above")).await
+                }
+                () = self.io.other_groups.commits.notified(), if may_cut => self.cut().await,
+                () = tokio::time::sleep_until(lock_retry.unwrap_or(self.last_proposal)), if lock_retry.is_some() => {
+                    self.request_locks();
+                    Ok(())
+                }
+                // Before new requests: they have their turn while the part is in flight.
+                () = std::future::ready(()), if has_room && self.is_part_due() => self.next_part().await,
+                taken = self.inbox.take(&mut requests), if has_room => {
+                    if taken == 0 {
+                        return Error::Stopped;
+                    }
+                    if self.is_batch_due(&requests) { self.turn(&mut requests).await } else { Ok(()) }
+                }
+                now = checks.tick(), if !standing.is_alone || !has_room => self.check_periodically(now, has_room).await,
+                () = tokio::time::sleep_until(lease_work.unwrap_or(self.last_proposal)), if has_room && lease_work.is_some() => {
+                    self.lease_work().await
+                }
+            };
+            if let Err(error) = step {
+                return error;
+            }
+        }
+    }
+
+    fn reset(&mut self, reason: &Error) {
+        self.io.leadership.set_leads_alone(false);
+        self.io.leadership.set_lease_clock(None);
+        self.io.shards.respond(self.io.proposals.fail_all(reason));
+        self.in_flight.clear();
+        self.overlay.clear();
+        // These drop their replies, which tells the clients that their requests had no effect.
+        self.large = None;
+        Counters::add(&self.io.counters.across_lost, self.across.running());
+        self.across = Across::default();
+        self.blocked.clear();
+    }
+}
+
+impl HomeEvaluator {
+    /// What a new leader must record before it takes requests: the founding of the cluster, or a forced new one.
+    fn first_requests(&mut self) -> Vec<Internal> {
+        let mut requests = self.initial_members();
+        if self.groups.is_empty() && !self.io.other_groups.is_empty() {
+            requests.push(Internal::CreateInitialGroups);
+        }
+        requests
+    }
+
+    /// Publishes whether this leader is a quorum by itself. Reads and lease time then depend on no other member.
+    fn update_standing(&mut self) {
+        self.standing = self.group.standing();
+        let (alone, now) = (self.standing.decides_alone, Instant::now());
+        let until = (!alone).then(|| self.followed_until(now));
+        self.io.leadership.update_lease_clock(|clock| clock.bound(now, until));
+        self.io.leadership.set_leads_alone(alone);
+    }
+
+    /// Until when a quorum is known, at `now`, to follow this leader. No other member is elected before.
+    fn followed_until(&self, now: Instant) -> Instant {
+        let election = Duration::from_millis(self.io.config.election_ms);
+        self.group.quorum_age().map_or(now, |age| now + election.saturating_sub(age))
+    }
+
+    /// Extends the lease clock, and raises the log floor.
+    async fn check_periodically(&mut self, now: Instant, has_room: bool) -> Result<()> {
+        if !has_room {
+            self.inbox.drop_abandoned();
+        }
+        if !self.standing.decides_alone {
+            let until = self.followed_until(now);
+            self.io.leadership.update_lease_clock(|clock| clock.extend(now, until));
+        }
+        let useful = self.floor_wanted.max(*self.io.flushed.borrow());
+        match self.io.retention.next_floor(&self.group, useful) {
+            Some(floor) if has_room => self.turn(&mut vec![(Command::LogFloor(floor).into(), None)]).await,
+            _ => Ok(()),
+        }
+    }
+}

@@ -1,0 +1,179 @@
+//! One turn: each request is evaluated into a batch, rejected, or set aside.
+
+use super::HomeEvaluator;
+use super::batch::{Building, Evaluated, expected_bytes};
+use super::large::LargeDeletion;
+use crate::leader::admission::Usage;
+use crate::leader::inbox::{Queued, is_abandoned};
+use crate::leader::terms::BATCH_BYTES;
+use crate::state::Note;
+use crate::types::{Command, Error, Internal, Reply, Request, Response, Result};
+
+impl HomeEvaluator {
+    /// Takes all of `requests`, and proposes their effects.
+    ///
+    /// # Errors
+    /// Why this leader must stop evaluating.
+    pub(super) async fn turn(&mut self, requests: &mut Vec<Queued>) -> Result<()> {
+        let usage = self.io.admission.usage();
+        // No more than is needed: the log keeps the batch in memory for a while.
+        let capacity = expected_bytes(requests).min(BATCH_BYTES);
+        let mut batch = self.new_batch(capacity);
+        for (request, reply) in requests.drain(..).filter(|queued| !is_abandoned(queued)) {
+            match request {
+                Request::Command(command) => self.dispatch(command, reply, usage, &mut batch).await?,
+                Request::Internal(request) => self.dispatch_internal(request, reply, &mut batch).await?,
+            }
+            if batch.encoder.len() >= BATCH_BYTES {
+                let full = std::mem::replace(&mut batch, self.new_batch(capacity));
+                self.propose(full).await?;
+                // Much more may follow, and raft's heartbeats come from this thread.
+                tokio::task::yield_now().await;
+            }
+        }
+        self.propose(batch).await
+    }
+
+    /// Retries the requests that were set aside.
+    pub(super) async fn retry_blocked(&mut self) -> Result<()> {
+        let mut blocked = std::mem::take(&mut self.blocked);
+        self.turn(&mut blocked).await
+    }
+
+    async fn dispatch(
+        &mut self,
+        command: Command,
+        reply: Option<Reply>,
+        usage: Usage,
+        batch: &mut Building,
+    ) -> Result<()> {
+        let (caller, command) = command.split_caller();
+        let (is_across, command) = match command {
+            Command::Across(write) => (true, Command::Write(write)),
+            command => (false, command),
+        };
+        if !is_across && !self.owns(&command) {
+            // It was routed by outdated ranges. The dropped reply makes the router retry.
+            return Ok(());
+        }
+        if self.waits_for_large_deletion(&command) || self.waits_for_lease_end(&command) {
+            self.blocked.push((command.by(caller).into(), reply));
+            return Ok(());
+        }
+        if matches!(command, Command::LeaseRevoke(_)) {
+            self.settle_attachments(batch).await?;
+        }
+        match self.authorize(&caller, &command).and_then(|()| self.keys_to_lock(&command)) {
+            Ok(keys) if is_across || !keys.is_empty() => {
+                self.start_across(caller, command, keys, reply);
+                return Ok(());
+            }
+            Ok(_) => {}
+            Err(error) => {
+                self.record(batch, Err(error), &[], reply);
+                return Ok(());
+            }
+        }
+        if let Some(keys) = self.large_deletion_of(&command) {
+            if self.large.is_some() {
+                self.blocked.push((command.by(caller).into(), reply));
+            } else {
+                // Batches in flight may change the same keys.
+                self.propose_and_drain(batch).await?;
+                self.large = Some(LargeDeletion::new(keys, reply, None));
+            }
+            return Ok(());
+        }
+        if matches!(
+            command,
+            Command::MemberStart(..) | Command::Member(_) | Command::Short(_) | Command::GroupAdd
+        ) {
+            // The members are read from the applied state.
+            self.propose_and_drain(batch).await?;
+        }
+        let mut notes = Vec::new();
+        let evaluated = match (self.admit(&command, usage, &mut notes), command) {
+            (Err(error), _) => Err(error),
+            (Ok(()), Command::Write(write)) => match self.outcome(&write) {
+                Ok(outcome) if self.is_blocked(&outcome.ops) => {
+                    self.blocked.push((Command::Write(write).by(caller).into(), reply));
+                    return Ok(());
+                }
+                outcome => outcome.map(|outcome| self.add_write(outcome, batch)),
+            },
+            (Ok(()), command) => self.evaluate(command, batch, &mut notes),
+        };
+        self.record(batch, evaluated, &notes, reply);
+        Ok(())
+    }
+
+    /// Evaluates a command that is admitted and need not wait.
+    pub(super) fn evaluate(
+        &mut self,
+        command: Command,
+        batch: &mut Building,
+        notes: &mut Vec<Note>,
+    ) -> Evaluated {
+        let done = |()| Response::Done;
+        let response = match command {
+            Command::Write(write) => {
+                return self.outcome(&write).map(|outcome| self.add_write(outcome, batch));
+            }
+            Command::LeaseRevoke(id) => return self.revoke_lease(id, batch).map(|()| (Response::Done, true)),
+            Command::LeaseGrant(grant) => self.grant_lease(grant, batch, notes),
+            Command::LeaseRenew(id) => Ok(self.renew_lease(id, batch, notes)),
+            Command::Compact(revision) => self.compact(revision, notes).map(done),
+            Command::AlarmRaise(alarm) => Ok(self.raise_alarm(alarm, notes)),
+            Command::AlarmClear(alarm) => Ok(self.clear_alarm(alarm, notes)),
+            Command::Short(member) => Ok(self.report_out_of_space(member, notes)),
+            Command::Auth(change) => self.change_auth(change, notes).map(done),
+            Command::Mark => Ok(self.mark(notes)),
+            Command::LogFloor(index) => Ok(only_note(Note::LogFloor(index), notes)),
+            Command::GroupLogFloor { group, index } => {
+                Ok(only_note(Note::GroupLogFloor { group, index }, notes))
+            }
+            Command::Member(change) => self.change_members(&change, notes),
+            Command::MemberStart(member, store) => self.publish_member(member, store, notes).map(done),
+            Command::Range(change) => self.change_ranges(change, notes).map(done),
+            Command::Lead { group, member } => self.prefer_leader(group, member, notes).map(done),
+            Command::GroupAdd => self.add_group(notes).map(Response::Group),
+            // No member sends these here, and they have no effect.
+            Command::By(..) | Command::Lock(_) => Ok(Response::Done),
+            Command::Across(_) => unreachable!("`dispatch` made it a write"),
+        };
+        response.map(|response| (response, false))
+    }
+
+    async fn dispatch_internal(
+        &mut self,
+        request: Internal,
+        reply: Option<Reply>,
+        batch: &mut Building,
+    ) -> Result<()> {
+        let mut notes = Vec::new();
+        let result = match request {
+            Internal::TransferLeader(to) => {
+                // Batches in flight finish. Requests that still wait are dropped, and their routers retry at the new leader.
+                self.propose_and_drain(batch).await?;
+                self.group.transfer_leader(to).await;
+                return Err(Error::NoLeader);
+            }
+            Internal::AddFounder(member) => Ok(only_note(Note::MemberUpdate(member), &mut notes)),
+            Internal::RemoveLost(member) => Ok(self.remove_lost_member(member, &mut notes)),
+            Internal::CreateInitialGroups => Ok(self.create_initial_groups(&mut notes)),
+            Internal::RaiseVersion { version, prepared } => {
+                // The members are read from the applied state.
+                self.propose_and_drain(batch).await?;
+                self.raise_version(version, &prepared, &mut notes).map(|()| Response::Done)
+            }
+        };
+        self.record(batch, result.map(|response| (response, false)), &notes, reply);
+        Ok(())
+    }
+}
+
+/// For a request that needs no check and changes nothing that the evaluator tracks.
+fn only_note(note: Note, notes: &mut Vec<Note>) -> Response {
+    notes.push(note);
+    Response::Done
+}

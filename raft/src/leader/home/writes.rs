@@ -1,0 +1,44 @@
+//! Puts, deletions and transactions that fit into one batch.
+
+use engine::batch::Op;
+
+use super::HomeEvaluator;
+use super::batch::Building;
+use crate::eval::{Context, EngineView, Layered, Outcome, evaluate};
+use crate::types::{Response, Result, Write};
+
+impl HomeEvaluator {
+    /// Evaluates a write on the newest state, without any effect.
+    pub(super) fn outcome(&self, write: &Write) -> Result<Outcome> {
+        let applied = EngineView::latest(&self.io.engine);
+        let view = Layered::new(&applied, &self.overlay, self.revision);
+        let lease_exists = |id| self.leases.get(id).is_some();
+        evaluate(
+            &view,
+            write,
+            &Context { compacted: self.compacted, lease_exists: &lease_exists, holds_up: true },
+        )
+    }
+
+    /// Whether one of these changes must wait for a large deletion, or for the end of a lease.
+    pub(super) fn is_blocked(&self, ops: &[Op]) -> bool {
+        self.large.as_ref().is_some_and(|large| ops.iter().any(|op| large.blocks(op)))
+            || ops.iter().any(|op| self.across.blocks(op))
+    }
+
+    /// Adds the outcome of a write to the batch. Returns the response, and whether keys change.
+    pub(super) fn add_write(&mut self, outcome: Outcome, batch: &mut Building) -> (Response, bool) {
+        let Outcome { ops, rows, answer } = outcome;
+        if ops.is_empty() {
+            return (Response::Op(answer), false);
+        }
+        self.revision += 1;
+        batch.encoder.txn(&ops);
+        for (op, row) in ops.into_iter().zip(rows) {
+            batch.attaches |= row.as_ref().map_or(0, |row| row.lease) != op.old_lease;
+            self.overlay.put(&op.key, self.revision, row);
+            batch.keys += 1;
+        }
+        (Response::Op(answer), true)
+    }
+}

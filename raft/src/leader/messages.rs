@@ -1,0 +1,63 @@
+//! One-way commands between the home group's evaluator and those of other groups, on whichever members they run.
+//!
+//! A command is lost if the leader is unknown or unreachable. The sender learns the outcome from the log, and sends it again if need be.
+
+use std::sync::Arc;
+
+use engine::log::GroupId;
+use serde::Serialize;
+use tokio::sync::mpsc;
+
+use super::inbox::{Queue, Queued};
+use crate::consensus::{Group, GroupSet};
+use crate::replica::Registry;
+use crate::transport::{Lane, Links, kinds};
+use crate::types::{Command, Lock, codec};
+
+/// The home evaluator's way to the other groups.
+pub(crate) struct ToGroups {
+    pub(crate) groups: Arc<GroupSet>,
+    /// This member's evaluators of the other groups.
+    pub(crate) queues: Arc<Registry<Queue>>,
+    pub(crate) links: Arc<Links>,
+}
+
+/// Another group's way to the home evaluator. It does not keep that one running.
+pub(crate) struct ToHome {
+    pub(crate) group: Arc<Group>,
+    pub(crate) queue: mpsc::WeakUnboundedSender<Queued>,
+    pub(crate) links: Arc<Links>,
+}
+
+impl ToGroups {
+    /// Requests a lock from a group.
+    pub(super) fn request_lock(&self, id: GroupId, lock: Lock) {
+        let Some((group, queue)) = self.groups.others.get(id).zip(self.queues.get(id)) else { return };
+        let command = Command::Lock(lock);
+        match group.leader() {
+            Some(leader) if leader == group.member() => drop(queue.send((command.into(), None))),
+            Some(leader) => send_one_way(&self.links, leader, kinds::ASK_GROUP, &(id, command)),
+            None => {}
+        }
+    }
+}
+
+impl ToHome {
+    pub(super) fn send(&self, command: Command) {
+        match self.group.leader() {
+            Some(leader) if leader == self.group.member() => {
+                if let Some(queue) = self.queue.upgrade() {
+                    let _ = queue.send((command.into(), None));
+                }
+            }
+            Some(leader) => send_one_way(&self.links, leader, kinds::ASK, &command),
+            None => {}
+        }
+    }
+}
+
+fn send_one_way(links: &Links, to: u64, kind: u8, request: &impl Serialize) {
+    let response = links.to(to, Lane::Control).send(kind, vec![codec::encode(request)]);
+    // A link drops requests whose response no task waits for.
+    tokio::spawn(async move { drop(response.await) });
+}

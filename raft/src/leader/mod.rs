@@ -1,0 +1,27 @@
+//! What a leader does with requests: it evaluates them in sequence, and proposes their effects in batches.
+//!
+//! * `inbox`: an evaluator's queue. `terms`: the loop over the terms in which this member leads. `admission`: alarms, quota and
+//!   back-pressure. Both evaluators use these three.
+//! * `home`: the home group's evaluator. `member_rules`: which changes of members it rejects.
+//! * `group`: the evaluator of any other group. `reachability`: how well a member could lead one.
+//! * `messages`: one-way commands between the two kinds of evaluator.
+//!
+//! It does not know how a client's request found its way here.
+
+mod admission;
+mod group;
+mod home;
+mod inbox;
+mod member_rules;
+mod messages;
+mod reachability;
+mod terms;
+
+pub(crate) use admission::Admission;
+pub(crate) use group::{GroupInputs, run_group_evaluator};
+pub(crate) use home::{HomeInputs, run_home_evaluator};
+pub(crate) use inbox::{Inbox, Queue, Queued};
+pub(crate) use messages::{ToGroups, ToHome};
+#[cfg(test)]
+pub(crate) use reachability::Reachability;
+pub(crate) use reachability::ReachabilityProbe;

@@ -1,0 +1,100 @@
+//! The life of an evaluator: it rejects requests until its member leads, starts with a fence, evaluates until it loses leadership or a
+//! proposal, fails what is in flight, and starts over.
+//!
+//! A failed proposal voids every batch that was evaluated on top of it. The next fence makes that final, and evaluation restarts from the
+//! applied state.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use engine::batch::{Encoder, Header};
+use tokio::time::{Interval, MissedTickBehavior};
+
+use super::inbox::Inbox;
+use crate::consensus::{Group, Proposed};
+use crate::local::StoreConfig;
+use crate::replica::Lifecycle;
+use crate::state::Note;
+use crate::types::{Error, Result};
+
+/// Batches in flight at most: one that is being synced, and one behind it.
+pub(super) const IN_FLIGHT_MAX: usize = 2;
+/// A batch is proposed once it has this many bytes.
+pub(super) const BATCH_BYTES: usize = 1024 * 1024;
+/// Pause between a loss and the next fence.
+const PAUSE_AFTER_LOSS: Duration = Duration::from_millis(10);
+
+/// What differs between the home group's evaluator and those of other groups.
+pub(super) trait Evaluator {
+    fn group_and_inbox(&mut self) -> (&mut Group, &mut Inbox);
+
+    /// Proposes a fence in `term`, and takes over the applied state once it has taken effect.
+    async fn begin(&mut self, term: u64) -> Result<()>;
+
+    /// Evaluates until leadership or a proposal is lost. Returns the reason: [`Error::Stopped`] if the queue is closed.
+    async fn lead(&mut self, term: u64) -> Error;
+
+    /// Fails all batches in flight, and drops the requests that were set aside.
+    fn reset(&mut self, reason: &Error);
+}
+
+/// Runs an evaluator until the store stops.
+pub(super) async fn run_terms(mut evaluator: impl Evaluator, lifecycle: Arc<Lifecycle>) {
+    loop {
+        let (group, inbox) = evaluator.group_and_inbox();
+        let Some(term) = reject_until_leader(group, inbox).await else { return };
+        let reason = match evaluator.begin(term).await {
+            Ok(()) => evaluator.lead(term).await,
+            Err(error) => error,
+        };
+        evaluator.reset(&reason);
+        let (group, inbox) = evaluator.group_and_inbox();
+        tracing::debug!(group = group.id(), term, %reason, "stopped evaluating requests as leader");
+        if reason == Error::Stopped || lifecycle.is_stopping() {
+            return;
+        }
+        inbox.drop_abandoned();
+        tokio::time::sleep(PAUSE_AFTER_LOSS).await;
+    }
+}
+
+/// The batch with which a leader starts.
+pub(super) fn fence_batch(header: &Header) -> Bytes {
+    let mut encoder = Encoder::new(64);
+    encoder.note(&Note::Fence.encode());
+    encoder.finish(header)
+}
+
+/// Waits until the oldest proposal in flight is applied; for ever if there is none.
+pub(super) async fn oldest_applied(oldest: Option<&mut Proposed>) -> Result<()> {
+    match oldest {
+        Some(oldest) => oldest.applied().await,
+        None => std::future::pending().await,
+    }
+}
+
+/// The timer of a leader's periodic checks: four to an election timeout.
+pub(super) fn check_timer(config: &StoreConfig) -> Interval {
+    let mut timer = tokio::time::interval(Duration::from_millis(config.election_ms / 4));
+    timer.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    timer
+}
+
+/// Returns the term once this member leads; `None` if the queue is closed.
+async fn reject_until_leader(group: &mut Group, inbox: &mut Inbox) -> Option<u64> {
+    let mut rejected = Vec::new();
+    loop {
+        tokio::select! {
+            biased;
+            term = group.until_leader() => return Some(term),
+            taken = inbox.take(&mut rejected) => {
+                if taken == 0 {
+                    return None;
+                }
+                // A dropped reply tells the client that the request had no effect.
+                rejected.clear();
+            }
+        }
+    }
+}

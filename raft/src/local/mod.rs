@@ -1,0 +1,22 @@
+//! What a member knows without the log: its configuration, and the small files beside the engine's.
+//!
+//! * `config`: the settings of the store. `identity`: the member's and the cluster's ids.
+//! * `versions`: the format versions of this member, its cluster and its peers. `met`: the store ids of peers.
+//! * `commit_file`: the last known commit position.
+//! * [`sealed_json`]: the format of most of these files. `files`: the names of all files of a store.
+
+mod commit_file;
+mod config;
+mod files;
+pub(crate) mod identity;
+mod met;
+pub mod sealed_json;
+mod versions;
+
+pub(crate) use commit_file::CommitFile;
+pub use config::{MemberRules, StoreConfig};
+pub(crate) use files::STAGED_SUFFIX;
+pub use files::is_store_file;
+pub use identity::{Division, Identity, Origin, has_same_flags};
+pub(crate) use met::Met;
+pub(crate) use versions::{Announcement, Versions};

@@ -1,0 +1,345 @@
+//! The replicated state as this member has applied it.
+//!
+//! The state machine owns the one [`StateWriter`]. Every other task reads through [`AppliedState`], whose methods copy out one fact
+//! each.
+//!
+//! INVARIANT: `index() <= position().1`. While entries are being applied the state is ahead of the engine's index; the two are equal
+//! again once the entries are visible.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use engine::log::GroupId;
+use parking_lot::{Mutex, MutexGuard, RwLock, RwLockReadGuard};
+use tokio::sync::watch;
+
+use super::auth::Published;
+use crate::state::{GroupState, HistoryPoint, HomeState, Lease, Order, Place, Ranges};
+use crate::types::request::{Alarm, Member};
+use crate::types::{Error, FormatVersion, HOME, Lock, Result, TxnId};
+
+/// The read side.
+pub(crate) struct AppliedState {
+    state: Mutex<HomeState>,
+    /// A copy that every request may check without the lock of `state`.
+    auth: Published,
+    /// Likewise.
+    ranges: RwLock<Ranges>,
+    /// Raft index up to which the log is applied and visible.
+    index: watch::Sender<u64>,
+    /// Raft index up to which every member has the log.
+    log_floor: watch::Sender<u64>,
+    /// Signalled when the members or raft's membership change.
+    members_changed: watch::Sender<()>,
+    is_learner: AtomicBool,
+    /// This member's id.
+    member: u64,
+    /// The members as of this member's first start.
+    initial_members: Vec<Member>,
+}
+
+/// The write side.
+pub(crate) struct StateWriter(Arc<AppliedState>);
+
+/// The locks of transactions over several groups. It blocks the state machine, so it must be dropped before an await.
+pub(crate) struct LockView<'a> {
+    state: MutexGuard<'a, HomeState>,
+    applied: &'a AppliedState,
+}
+
+/// The part of the state that a status response shows, as of one moment.
+pub(crate) struct StateSummary {
+    pub(crate) index: u64,
+    pub(crate) revision: i64,
+    /// −1 before the first compaction.
+    pub(crate) compacted: i64,
+    pub(crate) alarms: Vec<Alarm>,
+}
+
+impl AppliedState {
+    /// Raft index up to which the log is applied and visible.
+    pub(crate) fn index(&self) -> u64 {
+        *self.index.borrow()
+    }
+
+    /// Waits until [`AppliedState::index`] reaches `index`.
+    pub(crate) async fn until_index(&self, index: u64) {
+        // The sender lives as long as `self`.
+        let _ = self.index.subscribe().wait_for(|applied| *applied >= index).await;
+    }
+
+    /// Term and raft index of the last entry in the state.
+    pub(crate) fn position(&self) -> (u64, u64) {
+        let state = self.state.lock();
+        (state.term, state.index)
+    }
+
+    /// The last valid batch.
+    pub(crate) fn order(&self) -> Order {
+        self.state.lock().order
+    }
+
+    /// Raft index of the last entry in the state, and the wall time of the last valid batch in milliseconds.
+    pub(crate) fn index_and_wall_time_ms(&self) -> (u64, u64) {
+        let state = self.state.lock();
+        (state.index, state.wall_time_ms)
+    }
+
+    /// A copy of the whole state.
+    pub(crate) fn snapshot(&self) -> HomeState {
+        self.state.lock().clone()
+    }
+
+    /// Calls `read` at a moment when the engine's index matches the state; nothing is applied until it returns.
+    ///
+    /// # Errors
+    /// [`Error::NoLeader`] during a large deletion, whose parts no copy of the index would include.
+    pub(crate) async fn read_consistent<T>(&self, read: impl FnOnce(&HomeState) -> T) -> Result<T> {
+        loop {
+            let index = {
+                let state = self.state.lock();
+                if state.parts.is_some() {
+                    return Err(Error::NoLeader);
+                }
+                if state.index == self.index() {
+                    return Ok(read(&state));
+                }
+                state.index
+            };
+            self.until_index(index).await;
+        }
+    }
+
+    pub(crate) fn summary(&self) -> StateSummary {
+        let state = self.state.lock();
+        let HomeState { index, revision, compacted, .. } = *state;
+        StateSummary { index, revision, compacted, alarms: state.alarms.iter().copied().collect() }
+    }
+
+    pub(crate) fn cluster_version(&self) -> FormatVersion {
+        self.state.lock().cluster_version
+    }
+
+    pub(crate) fn auth(&self) -> &Published {
+        &self.auth
+    }
+
+    // --- history ---
+
+    /// The compaction revision; −1 before the first compaction.
+    pub(crate) fn compacted(&self) -> i64 {
+        self.state.lock().compacted
+    }
+
+    /// The last point of the history before revision `from`, and the first point of all.
+    ///
+    /// # Errors
+    /// [`Error::Compacted`] if `from` is below the compaction revision.
+    pub(crate) fn history_points(&self, from: i64) -> Result<(Option<HistoryPoint>, Option<HistoryPoint>)> {
+        let state = self.state.lock();
+        if from < state.compacted {
+            return Err(Error::Compacted);
+        }
+        // The first change has revision 2.
+        let next = state.history.partition_point(|start| start.point.revision < from.max(2));
+        let before = next.checked_sub(1).map(|at| state.history[at].point);
+        Ok((before, state.history.front().map(|start| start.point)))
+    }
+
+    /// The first raft index of each group that the watch history needs.
+    pub(crate) fn history_floors(&self) -> BTreeMap<GroupId, u64> {
+        self.state.lock().history_floors().collect()
+    }
+
+    /// Raft index of the first part of the large deletion in progress.
+    pub(crate) fn first_part(&self) -> Option<u64> {
+        self.state.lock().parts.as_ref().map(|parts| parts.before.point.index)
+    }
+
+    /// Raft index up to which every member has a group's log.
+    pub(crate) fn log_floor(&self, group: GroupId) -> u64 {
+        let state = self.state.lock();
+        if group == HOME { state.log_floor } else { state.groups[&group].log_floor }
+    }
+
+    /// Follows the log floor of the home group.
+    pub(crate) fn subscribe_log_floor(&self) -> watch::Receiver<u64> {
+        self.log_floor.subscribe()
+    }
+
+    // --- leases and alarms ---
+
+    pub(crate) fn lease(&self, id: i64) -> Option<Lease> {
+        self.state.lock().leases.get(id).copied()
+    }
+
+    /// All leases, by deadline.
+    pub(crate) fn lease_ids(&self) -> Vec<i64> {
+        self.state.lock().leases.ids_by_deadline()
+    }
+
+    pub(crate) fn lease_count(&self) -> usize {
+        self.state.lock().leases.len()
+    }
+
+    /// Lease time of the last valid batch.
+    pub(crate) fn lease_time_ms(&self) -> u64 {
+        self.state.lock().lease_time_ms
+    }
+
+    pub(crate) fn alarms(&self) -> BTreeSet<Alarm> {
+        self.state.lock().alarms.clone()
+    }
+
+    /// Members whose NOSPACE alarm was raised for lack of space, not by an operator.
+    pub(crate) fn out_of_space(&self) -> BTreeSet<u64> {
+        self.state.lock().short.clone()
+    }
+
+    // --- members ---
+
+    /// The members, by id. Until the log names this member, those that it was started with.
+    pub(crate) fn members(&self) -> Vec<Member> {
+        let state = self.state.lock();
+        if !state.members.contains_key(&self.member) && !state.removed.contains_key(&self.member) {
+            return self.initial_members.clone();
+        }
+        state.members.values().cloned().collect()
+    }
+
+    /// The members that the log names.
+    pub(crate) fn logged_members(&self) -> BTreeMap<u64, Member> {
+        self.state.lock().members.clone()
+    }
+
+    /// The ids of [`AppliedState::logged_members`].
+    pub(crate) fn member_ids(&self) -> BTreeSet<u64> {
+        self.state.lock().members.keys().copied().collect()
+    }
+
+    /// One of [`AppliedState::logged_members`].
+    pub(crate) fn member(&self, id: u64) -> Option<Member> {
+        self.state.lock().members.get(&id).cloned()
+    }
+
+    /// The peer URLs of removed members, by id.
+    pub(crate) fn removed_members(&self) -> BTreeMap<u64, Vec<String>> {
+        self.state.lock().removed.clone()
+    }
+
+    pub(crate) fn is_removed(&self, id: u64) -> bool {
+        self.state.lock().removed.contains_key(&id)
+    }
+
+    /// The store id that a member has published.
+    pub(crate) fn store_of(&self, id: u64) -> Option<u64> {
+        self.state.lock().stores.get(&id).copied()
+    }
+
+    pub(crate) fn is_learner(&self) -> bool {
+        self.is_learner.load(Ordering::Relaxed)
+    }
+
+    /// Signals each change of the members, of raft's membership and of the cluster version.
+    pub(crate) fn subscribe_members(&self) -> watch::Receiver<()> {
+        self.members_changed.subscribe()
+    }
+
+    // --- groups ---
+
+    /// One of the groups other than home.
+    pub(crate) fn group(&self, id: GroupId) -> Option<GroupState> {
+        self.state.lock().groups.get(&id).cloned()
+    }
+
+    /// The revision, and up to where the log of each group other than home is included in it.
+    pub(crate) fn numbered(&self) -> (i64, Vec<(GroupId, Place)>) {
+        let state = self.state.lock();
+        (state.revision, state.groups.iter().map(|(id, group)| (*id, group.numbered)).collect())
+    }
+
+    pub(crate) fn ranges(&self) -> RwLockReadGuard<'_, Ranges> {
+        self.ranges.read()
+    }
+
+    pub(crate) fn locks(&self) -> LockView<'_> {
+        LockView { state: self.state.lock(), applied: self }
+    }
+}
+
+impl LockView<'_> {
+    /// Whether the engine's index has all writes that precede these locks.
+    pub(crate) fn is_visible(&self) -> bool {
+        self.state.index == self.applied.index()
+    }
+
+    /// Whether a transaction has ended.
+    pub(crate) fn is_over(&self, txn: TxnId) -> bool {
+        self.state.locks.is_over(txn, &self.state.order)
+    }
+
+    /// Whether a cut has passed a group's lock for a transaction.
+    pub(crate) fn is_held(&self, group: GroupId, txn: TxnId) -> bool {
+        self.state.locks.stands(group, txn)
+    }
+
+    /// The locks of a group that a cut has passed.
+    pub(crate) fn of(&self, group: GroupId) -> impl Iterator<Item = &Lock> {
+        self.state.locks.of(group)
+    }
+}
+
+impl StateWriter {
+    /// Starts from the stored state of the member with this origin.
+    pub(crate) fn new(state: HomeState, member: u64, initial_members: Vec<Member>) -> StateWriter {
+        StateWriter(Arc::new(AppliedState {
+            auth: Published::new(state.auth.clone()),
+            ranges: RwLock::new(state.ranges.clone()),
+            index: watch::Sender::new(state.index),
+            log_floor: watch::Sender::new(state.log_floor),
+            members_changed: watch::Sender::new(()),
+            is_learner: AtomicBool::new(false),
+            state: Mutex::new(state),
+            member,
+            initial_members,
+        }))
+    }
+
+    pub(crate) fn reader(&self) -> &Arc<AppliedState> {
+        &self.0
+    }
+
+    pub(crate) fn lock(&self) -> MutexGuard<'_, HomeState> {
+        self.0.state.lock()
+    }
+
+    /// Makes the state's users and permissions those that requests are checked against.
+    pub(crate) fn publish_auth(&self) {
+        let auth = self.lock().auth.clone();
+        self.0.auth.set(auth);
+    }
+
+    /// Makes the state's ranges those that requests are routed by.
+    pub(crate) fn publish_ranges(&self) {
+        let ranges = self.lock().ranges.clone();
+        *self.0.ranges.write() = ranges;
+    }
+
+    /// Notifies the subscribers of [`AppliedState::subscribe_members`].
+    pub(crate) fn publish_members(&self) {
+        let applied = &self.0;
+        let is_learner =
+            applied.members().iter().any(|member| member.id == applied.member && member.is_learner);
+        applied.is_learner.store(is_learner, Ordering::SeqCst);
+        applied.members_changed.send_replace(());
+    }
+
+    /// Reports that the engine has all entries up to `index`, and the log floor as of there.
+    pub(crate) fn publish_index(&self, index: u64, log_floor: u64) {
+        self.0.index.send_replace(index);
+        if log_floor > *self.0.log_floor.borrow() {
+            self.0.log_floor.send_replace(log_floor);
+        }
+    }
+}

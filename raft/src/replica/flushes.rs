@@ -1,0 +1,18 @@
+//! The progress of the engine's background maintenance.
+
+use tokio::sync::watch;
+
+/// See the module's text.
+#[derive(Debug)]
+pub(crate) struct Flushes {
+    /// Raft index up to which the engine's tables hold the home log.
+    pub(crate) flushed: watch::Sender<u64>,
+    /// How many steps of maintenance found nothing to do.
+    pub(crate) idle_steps: watch::Sender<u64>,
+}
+
+impl Flushes {
+    pub(crate) fn new(flushed: u64) -> Self {
+        Flushes { flushed: watch::Sender::new(flushed), idle_steps: watch::Sender::new(0) }
+    }
+}

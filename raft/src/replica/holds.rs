@@ -1,0 +1,124 @@
+//! Log entries and index images that are kept for members while they install a store.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use engine::Image;
+use engine::log::GroupId;
+use parking_lot::Mutex;
+use tokio::time::Instant;
+
+/// Raft indexes by group.
+pub(crate) type Indexes = BTreeMap<GroupId, u64>;
+
+/// How long something is kept for a member that has asked for it.
+const HOLD: Duration = Duration::from_secs(10);
+
+/// What is kept for members that get a store.
+#[derive(Debug, Default)]
+pub(crate) struct Holds(Mutex<BTreeMap<u64, Held>>);
+
+/// What is kept for one.
+#[derive(Debug)]
+struct Held {
+    /// When it last asked.
+    at: Instant,
+    /// Behind where it needs the logs. All members know it, so whoever leads minds it.
+    behind: Indexes,
+    /// What it copies from here, and up to where that reaches.
+    image: Option<(Indexes, Arc<Image>)>,
+}
+
+impl Held {
+    fn new(behind: Indexes) -> Self {
+        Held { at: Instant::now(), behind, image: None }
+    }
+}
+
+impl Holds {
+    pub(crate) fn hold(&self, member: u64, behind: Indexes) {
+        let mut held = Held::new(behind);
+        let mut holds = self.0.lock();
+        let image = holds.remove(&member).and_then(|before| before.image);
+        // One that is to reach elsewhere copies from another member by now.
+        held.image = image.filter(|(ends, _)| held.behind.is_empty() || *ends == held.behind);
+        holds.insert(member, held);
+    }
+
+    /// Keeps what a member begins to copy, which reaches up to `ends`.
+    pub(crate) fn show(&self, member: u64, ends: Indexes, image: Image) {
+        let mut holds = self.0.lock();
+        let held = holds.entry(member).or_insert_with(|| Held::new(Indexes::new()));
+        held.image = Some((ends, Arc::new(image)));
+    }
+
+    pub(crate) fn image(&self, member: u64) -> Option<Arc<Image>> {
+        self.0.lock().get(&member)?.image.as_ref().map(|(_, image)| Arc::clone(image))
+    }
+
+    /// Lets go of what is kept for members that are silent, and of all that they copy if the disk `is_short` of space.
+    pub(crate) fn let_go(&self, is_short: bool) {
+        let mut holds = self.0.lock();
+        holds.retain(|_, held| held.at.elapsed() < HOLD);
+        for (member, held) in holds.iter_mut().filter(|_| is_short) {
+            if held.image.take().is_some() {
+                let to = format_args!("{member:x}");
+                tracing::warn!(%to, "low on disk space; retaining the snapshot for a peer only until the next compaction");
+            }
+        }
+    }
+
+    /// Lets a member, and nobody else, give its store up; `false` if another one is about to get one.
+    pub(crate) fn take(&self, member: u64) -> bool {
+        let mut holds = self.0.lock();
+        holds.retain(|_, held| held.at.elapsed() < HOLD);
+        let is_free = holds.keys().all(|holder| *holder == member);
+        if is_free {
+            holds.insert(member, Held::new(Indexes::new()));
+        }
+        is_free
+    }
+
+    /// The member goes on with the store that it has.
+    pub(crate) fn release(&self, member: u64) {
+        self.0.lock().remove(&member);
+    }
+
+    /// Raft index up to which nobody needs a group's log who gets a store now.
+    pub(crate) fn floor(&self, group: GroupId) -> u64 {
+        let mut holds = self.0.lock();
+        holds.retain(|_, held| held.at.elapsed() < HOLD);
+        holds.values().map(|held| held.behind.get(&group).copied().unwrap_or(0)).min().unwrap_or(u64::MAX)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use engine::disk::MemoryDisk;
+    use engine::{Engine, Options};
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn what_is_copied_is_kept_for_as_long_as_somebody_copies_it() {
+        let engine = Engine::open(Arc::new(MemoryDisk::new()), Options::default()).expect("opens").engine;
+        let ends = |index| Indexes::from([(0, index)]);
+        for (told, wait, is_short, want, why) in [
+            (ends(5), 9, false, true, "it copies from here"),
+            (Indexes::new(), 9, false, true, "it does not say yet"),
+            (ends(6), 0, false, false, "it copies from somebody else"),
+            (ends(5), 11, false, false, "it is silent"),
+            (ends(5), 0, true, false, "the space is needed"),
+        ] {
+            let holds = Holds::default();
+            holds.hold(1, Indexes::new());
+            holds.show(1, ends(5), engine.image().expect("nothing was compacted"));
+            tokio::time::advance(Duration::from_secs(5)).await;
+            holds.hold(1, told);
+            tokio::time::advance(Duration::from_secs(wait)).await;
+            holds.let_go(is_short);
+            assert_eq!(holds.image(1).is_some(), want, "{why}");
+        }
+    }
+}

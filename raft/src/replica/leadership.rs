@@ -1,0 +1,72 @@
+//! What the home evaluator publishes while this member leads.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use parking_lot::Mutex;
+use tokio::time::Instant;
+
+use super::applied::AppliedState;
+use super::lease_clock::LeaseClock;
+
+/// See the module's text.
+#[derive(Debug, Default)]
+pub(crate) struct Leadership {
+    leads_alone: AtomicBool,
+    /// `None` while this member does not lead: lease time then stands still.
+    lease_clock: Mutex<Option<LeaseClock>>,
+}
+
+impl Leadership {
+    /// Whether this member leads and is the only voter. Its leadership then needs no confirmation.
+    pub(crate) fn leads_alone(&self) -> bool {
+        self.leads_alone.load(Ordering::SeqCst)
+    }
+
+    pub(crate) fn set_leads_alone(&self, leads_alone: bool) {
+        self.leads_alone.store(leads_alone, Ordering::SeqCst);
+    }
+
+    /// The current lease time in milliseconds: by the clock on the leader, else as applied.
+    pub(crate) fn lease_time_ms(&self, applied: &AppliedState) -> u64 {
+        // Copied, so that the clock and the state are never locked together.
+        let clock = *self.lease_clock.lock();
+        clock.map_or_else(|| applied.lease_time_ms(), |clock| clock.time_ms(Instant::now()))
+    }
+
+    /// Starts or stops the lease clock.
+    pub(crate) fn set_lease_clock(&self, clock: Option<LeaseClock>) {
+        *self.lease_clock.lock() = clock;
+    }
+
+    /// Adjusts the lease clock, if it runs.
+    pub(crate) fn update_lease_clock(&self, update: impl FnOnce(&mut LeaseClock)) {
+        if let Some(clock) = &mut *self.lease_clock.lock() {
+            update(clock);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+    use std::time::Duration;
+
+    use super::*;
+    use crate::replica::StateWriter;
+    use crate::state::HomeState;
+
+    #[test]
+    fn a_reader_of_lease_time_does_not_hold_the_clock_while_it_waits_for_the_state() {
+        let writer = StateWriter::new(HomeState::default(), 1, Vec::new());
+        let leadership = Arc::new(Leadership::default());
+        let state = writer.lock();
+        let (reader, applied) = (Arc::clone(&leadership), Arc::clone(writer.reader()));
+        #[expect(clippy::disallowed_methods, reason = "only threads wait for each other")]
+        let reading = std::thread::spawn(move || reader.lease_time_ms(&applied));
+        std::thread::sleep(Duration::from_millis(200));
+        let is_free = leadership.lease_clock.try_lock().is_some();
+        drop(state);
+        assert_eq!(reading.join().expect("it does not panic"), 0);
+        assert!(is_free, "a task that takes the two in the other order would deadlock");
+    }
+}

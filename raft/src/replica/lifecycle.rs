@@ -1,0 +1,65 @@
+//! Whether the store is stopping, and whether it has failed.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use tokio::sync::{Notify, watch};
+
+use crate::types::Error;
+
+/// See the module's text.
+#[derive(Debug, Default)]
+pub(crate) struct Lifecycle {
+    /// Checked by every write, so it is no `watch`.
+    is_stopping: AtomicBool,
+    stopped: Notify,
+    failure: watch::Sender<Option<Error>>,
+}
+
+impl Lifecycle {
+    pub(crate) fn is_stopping(&self) -> bool {
+        self.is_stopping.load(Ordering::SeqCst)
+    }
+
+    pub(crate) fn stop(&self) {
+        self.is_stopping.store(true, Ordering::SeqCst);
+        self.stopped.notify_waiters();
+    }
+
+    pub(crate) async fn until_stopped(&self) {
+        // Created first: it then sees a `stop` that comes after the check.
+        let stopped = self.stopped.notified();
+        if !self.is_stopping() {
+            stopped.await;
+        }
+    }
+
+    /// Runs `task` until it ends or the store stops.
+    pub(crate) async fn run<T>(&self, task: impl Future<Output = T>) -> Option<T> {
+        tokio::select! {
+            biased;
+            () = self.until_stopped() => None,
+            output = task => Some(output),
+        }
+    }
+
+    /// Records that this member can no longer serve. The first reason is kept.
+    pub(crate) fn fail(&self, reason: Error) {
+        self.failure.send_if_modified(|failure| {
+            let is_first = failure.is_none();
+            failure.get_or_insert(reason);
+            is_first
+        });
+    }
+
+    pub(crate) fn failure(&self) -> Option<Error> {
+        self.failure.borrow().clone()
+    }
+
+    /// Waits for a failure, which may never come.
+    pub(crate) async fn until_failed(&self) -> Error {
+        match self.failure.subscribe().wait_for(Option::is_some).await {
+            Ok(reason) => reason.clone().expect("waited for"),
+            Err(_) => Error::Stopped,
+        }
+    }
+}

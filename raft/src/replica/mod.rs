@@ -1,0 +1,47 @@
+//! The values that the tasks of a running member share, each with one purpose. A task is given only those that it uses.
+//!
+//! The home shard's tasks write them, and all shards read them. No lock is held over an await or a disk read.
+//!
+//! | module | holds | written by |
+//! | --- | --- | --- |
+//! | `applied`, `auth` | the replicated state, as applied | the state machine |
+//! | `tail` | recent changes, for watches | the state machine |
+//! | `groups`, `registry` | the progress of groups other than home | their state machines |
+//! | `proposals` | batches in flight, with their responses | the home evaluator |
+//! | `leadership`, `lease_clock` | whether reads need a quorum; lease time | the home evaluator |
+//! | `shards` | the way to each shard | the store |
+//! | `flushes` | the progress of the engine's maintenance | the store |
+//! | `holds` | what members that install a store still need | their requests |
+//! | `corruption` | files to be repaired | readers, repair |
+//! | `availability`, `lifecycle` | whether the member serves; whether it stops | several |
+//!
+//! It knows neither raft nor other members' connections.
+
+mod applied;
+mod auth;
+mod availability;
+mod corruption;
+mod flushes;
+mod groups;
+mod holds;
+mod leadership;
+mod lease_clock;
+mod lifecycle;
+mod proposals;
+mod registry;
+mod shards;
+mod tail;
+
+pub(crate) use applied::{AppliedState, LockView, StateWriter};
+pub(crate) use availability::{Availability, Participation};
+pub(crate) use corruption::{CorruptFiles, WHOLE_STORE};
+pub(crate) use flushes::Flushes;
+pub(crate) use groups::{GroupProgress, OtherGroups, Unnumbered};
+pub(crate) use holds::{Holds, Indexes};
+pub(crate) use leadership::Leadership;
+pub(crate) use lease_clock::LeaseClock;
+pub(crate) use lifecycle::Lifecycle;
+pub(crate) use proposals::{Pending, Proposals};
+pub(crate) use registry::Registry;
+pub(crate) use shards::{HOME_SHARD, HubPort, Shards};
+pub(crate) use tail::{Batch, Recent, Tail};

@@ -1,0 +1,60 @@
+//! The home group's batches in flight, with their responses. The evaluator adds them, and the state machine takes them as it applies.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use parking_lot::Mutex;
+
+use crate::state::Order;
+use crate::types::{Counters, Error, Reply, Settled};
+
+/// A batch that was proposed and is not applied yet.
+pub(crate) struct Pending {
+    pub(crate) order: Order,
+    /// The revision that its last transaction will have.
+    pub(crate) revision: i64,
+    pub(crate) replies: Vec<(Reply, Settled)>,
+}
+
+/// See the module's text.
+pub(crate) struct Proposals {
+    /// Oldest first.
+    pending: Mutex<VecDeque<Pending>>,
+    counters: Arc<Counters>,
+}
+
+impl Proposals {
+    pub(crate) fn new(counters: Arc<Counters>) -> Self {
+        Proposals { pending: Mutex::default(), counters }
+    }
+
+    pub(crate) fn push(&self, batch: Pending) {
+        self.pending.lock().push_back(batch);
+        Counters::add(&self.counters.proposals_pending, 1);
+    }
+
+    /// Holds a response until the newest batch is applied. Returns it if no batch is in flight.
+    pub(crate) fn hold(&self, response: (Reply, Settled)) -> Option<(Reply, Settled)> {
+        let mut pending = self.pending.lock();
+        let Some(newest) = pending.back_mut() else { return Some(response) };
+        newest.replies.push(response);
+        None
+    }
+
+    /// Takes the oldest batch if it is the one with `order`.
+    pub(crate) fn take(&self, order: Order) -> Option<Pending> {
+        let batch = self.pending.lock().pop_front_if(|oldest| oldest.order == order)?;
+        self.counters.proposals_pending.fetch_sub(1, Ordering::Relaxed);
+        Some(batch)
+    }
+
+    /// Takes all batches, and returns their replies with `error`.
+    pub(crate) fn fail_all(&self, error: &Error) -> Vec<(Reply, Settled)> {
+        let pending = std::mem::take(&mut *self.pending.lock());
+        Counters::add(&self.counters.proposals_failed, pending.len() as u64);
+        self.counters.proposals_pending.store(0, Ordering::Relaxed);
+        let replies = pending.into_iter().flat_map(|batch| batch.replies);
+        replies.map(|(reply, _)| (reply, Settled::failed(error.clone()))).collect()
+    }
+}

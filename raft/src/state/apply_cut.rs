@@ -1,0 +1,67 @@
+//! Applies cuts, which assign revisions to the transactions that other groups have committed.
+
+use engine::Revision;
+use engine::batch::{Decoder, Item, Malformed};
+use engine::log::GroupId;
+
+use super::effects::{BodyAt, Effects, Numbering};
+use super::groups::Cut;
+use super::home::{GroupState, HomeState};
+use super::note::Note;
+
+impl HomeState {
+    /// Gives revisions to what other groups have committed.
+    pub(super) fn cut(&mut self, cuts: Vec<Cut>) -> Result<Numbering, Malformed> {
+        let after = self.revision;
+        for cut in &cuts {
+            if self.follows_keys_alone {
+                // Where the last one ended is known from this one alone.
+                let group = || GroupState { numbered: cut.from, ..GroupState::default() };
+                self.groups.entry(cut.group).or_insert_with(group);
+            }
+            let group = self.groups.get_mut(&cut.group).ok_or(Malformed("cut of an unknown group"))?;
+            if group.numbered != cut.from {
+                return Err(Malformed("cut does not start where the previous one ended"));
+            }
+            group.numbered = cut.to;
+            self.revision += cut.revisions();
+            self.history_bytes += cut.to.bytes - cut.from.bytes;
+        }
+        Ok(Numbering { after, cuts })
+    }
+
+    /// Takes in a batch of another group, whose transactions get the revisions after `revision`; gives the last one.
+    ///
+    /// # Errors
+    /// [`Malformed`] if the batch has what does not belong there.
+    pub(crate) fn number(
+        &mut self,
+        group: GroupId,
+        mut batch: Decoder,
+        mut revision: i64,
+        at: BodyAt,
+        want_events: bool,
+        effects: &mut Effects,
+    ) -> Result<i64, Malformed> {
+        let mut ops = Vec::new();
+        while let Some(item) = batch.next_item(&mut ops)? {
+            match item {
+                Item::Txn => {
+                    revision += 1;
+                    for (sub, op) in ops.iter().enumerate() {
+                        let sub = u32::try_from(sub)
+                            .map_err(|_| Malformed("too many operations in a transaction"))?;
+                        effects.write(Revision { main: revision, sub }, op, at, want_events);
+                    }
+                }
+                Item::Note(bytes) => match Note::decode(&bytes)? {
+                    Note::Fence | Note::Mark => {}
+                    Note::Lock(_) if self.follows_keys_alone => {}
+                    Note::Lock(lock) => self.locks.stand(group, lock, &self.order),
+                    _ => return Err(Malformed("note is valid only in the home group")),
+                },
+            }
+        }
+        Ok(revision)
+    }
+}

@@ -1,0 +1,129 @@
+//! The effect of each note on the [`HomeState`].
+
+use engine::KeyRange;
+
+use super::effects::Effects;
+use super::home::HomeState;
+use super::note::Note;
+use crate::types::request::{Alarm, AlarmKind};
+
+impl HomeState {
+    /// Applies a note that cannot be malformed.
+    pub(super) fn note(&mut self, note: Note, effects: &mut Effects) {
+        match note {
+            Note::Fence | Note::Mark => {}
+            Note::Part
+            | Note::PartsEnd { .. }
+            | Note::Auth(_)
+            | Note::Cuts(_)
+            | Note::Lock(_)
+            | Note::Split(_)
+            | Note::Merge(_) => unreachable!("they can be malformed"),
+            Note::Compact(revision) => {
+                assert!(revision > self.compacted && revision <= self.revision, "compaction at {revision}");
+                self.compacted = revision;
+                effects.compacted = Some(revision);
+                // A watch from `revision` on needs the point before it.
+                while self.history.get(1).is_some_and(|second| second.point.revision < revision) {
+                    self.history.pop_front();
+                }
+            }
+            Note::LeaseGrant { id, ttl_seconds } => self.leases.start(id, ttl_seconds, self.lease_time_ms),
+            Note::LeaseRenew { id } => self.leases.renew(id, self.lease_time_ms),
+            Note::LeaseRevoke { id } => {
+                self.leases.end(id);
+            }
+            Note::AlarmRaise(alarm) => {
+                self.alarms.insert(alarm);
+                self.forget_short(alarm);
+            }
+            Note::AlarmClear(alarm) => {
+                self.alarms.remove(&alarm);
+                self.forget_short(alarm);
+            }
+            // A leader that was removed leads on until another one does, and its alarm would be nobody's.
+            Note::Short { member } if self.removed.contains_key(&member) => {}
+            Note::Short { member } => {
+                self.alarms.insert(Alarm { member, kind: AlarmKind::NoSpace });
+                self.short.insert(member);
+            }
+            Note::MemberUpdate(member) => {
+                self.members.insert(member.id, member);
+                effects.members = true;
+            }
+            Note::MemberRemove { member } => {
+                if let Some(gone) = self.members.remove(&member) {
+                    self.removed.insert(member, gone.peer_urls);
+                }
+                // Nobody else could end them.
+                self.alarms.retain(|alarm| alarm.member != member);
+                self.short.remove(&member);
+                effects.members = true;
+            }
+            Note::MemberStore { member, store } => {
+                self.stores.entry(member).or_insert(store);
+            }
+            Note::ClusterVersion(version) => {
+                self.cluster_version = self.cluster_version.max(version);
+                effects.members = true;
+            }
+            Note::LogFloor(index) => self.log_floor = self.log_floor.max(index),
+            Note::GroupLogFloor { group, index } => {
+                if let Some(group) = self.groups.get_mut(&group) {
+                    group.log_floor = group.log_floor.max(index);
+                }
+            }
+            Note::Lead { group, member } => {
+                if let Some(group) = self.groups.get_mut(&group) {
+                    group.leader = member;
+                }
+            }
+            Note::Born(group) => {
+                self.groups.entry(group).or_default();
+                effects.born.push(group);
+            }
+            Note::Assign { start, end, group } => {
+                self.ranges.assign(&KeyRange { start, end }, group);
+                effects.ranges = true;
+            }
+            Note::Decide { number, live } => {
+                self.locks.end(number, live);
+                effects.frees = true;
+            }
+        }
+    }
+
+    fn forget_short(&mut self, alarm: Alarm) {
+        if alarm.kind == AlarmKind::NoSpace {
+            self.short.remove(&alarm.member);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::types::request::Member;
+
+    #[test]
+    fn a_member_that_goes_takes_its_alarms_along() {
+        let mut state = HomeState::default();
+        let mut note = |note| state.note(note, &mut Effects::default());
+        for id in [1, 2] {
+            note(Note::MemberUpdate(Member {
+                id,
+                peer_urls: vec![format!("http://m{id}")],
+                ..Member::default()
+            }));
+            note(Note::Short { member: id });
+            note(Note::AlarmRaise(Alarm { member: id, kind: AlarmKind::Corrupt }));
+        }
+        note(Note::MemberRemove { member: 2 });
+        // It may have been leading, and short of space, a moment longer.
+        note(Note::Short { member: 2 });
+        assert_eq!(state.members.keys().collect::<Vec<_>>(), [&1]);
+        assert_eq!(state.removed, [(2, vec!["http://m2".to_owned()])].into());
+        assert!(state.alarms.iter().all(|alarm| alarm.member == 1), "{:?}", state.alarms);
+        assert_eq!((state.alarms.len(), state.short), (2, [1].into()), "those of others stay");
+    }
+}

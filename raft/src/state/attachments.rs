@@ -1,0 +1,40 @@
+//! The index of keys by lease, in [`Space::Lease`]: each key there is a lease id followed by a key that the lease holds.
+
+use bytes::BufMut as _;
+use bytes::{Bytes, BytesMut};
+use engine::{KeyRange, Revision, Space, Value, Write};
+
+/// The key of an attachment in [`Space::Lease`].
+pub(crate) fn attachment_key(lease: i64, key: &[u8]) -> Bytes {
+    let mut bytes = BytesMut::with_capacity(8 + key.len());
+    bytes.put_i64(lease);
+    bytes.put_slice(key);
+    bytes.freeze()
+}
+
+/// Where the keys of a lease are in [`Space::Lease`].
+pub(crate) fn attachments(lease: i64) -> KeyRange {
+    let start = attachment_key(lease, b"");
+    // Leases below zero come after all others.
+    let end = lease.cast_unsigned().checked_add(1).map(|next| attachment_key(next.cast_signed(), b""));
+    KeyRange { start, end }
+}
+
+/// The lease that an attachment's key begins with; `None` if it is none.
+pub(crate) fn holder(key: &[u8]) -> Option<i64> {
+    key.first_chunk().map(|id| i64::from_be_bytes(*id))
+}
+
+pub(crate) fn attachment(lease: i64, key: &[u8], revision: Revision, weight: i8) -> Write {
+    let attached = weight > 0;
+    Write {
+        space: Space::Lease,
+        key: attachment_key(lease, key),
+        revision,
+        create: if attached { revision.main } else { 0 },
+        version: i64::from(attached),
+        lease: 0,
+        weight,
+        value: attached.then(|| Value::Inline(Bytes::new())),
+    }
+}

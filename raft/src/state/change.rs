@@ -1,0 +1,76 @@
+//! Changes of keys as watches see them.
+
+use std::ops::Range;
+
+use bytes::Bytes;
+use engine::KeyRange;
+use engine::batch::Op;
+
+use engine::batch;
+
+/// What a change costs beside its key and value, bytes.
+pub(crate) const CHANGE_OVERHEAD: usize = 96;
+
+/// One change of one key, as watches see it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct KeyChange {
+    pub(crate) revision: i64,
+    pub(crate) key: Bytes,
+    /// `None`: the key was deleted.
+    pub(crate) put: Option<PutChange>,
+}
+
+/// What a put leaves.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct PutChange {
+    pub(crate) create: i64,
+    pub(crate) version: i64,
+    pub(crate) lease: i64,
+    pub(crate) value: Bytes,
+}
+
+impl KeyChange {
+    /// The change that `op` makes at `revision`.
+    pub(crate) fn of(revision: i64, op: &Op) -> KeyChange {
+        let put = match &op.change {
+            batch::Change::Delete => None,
+            batch::Change::Put { create, version, lease, value, .. } => Some(PutChange {
+                create: created(*create, revision),
+                version: *version,
+                lease: *lease,
+                value: value.clone(),
+            }),
+        };
+        KeyChange { revision, key: op.key.clone(), put }
+    }
+
+    /// Bytes that it holds in memory.
+    pub(crate) fn size(&self) -> usize {
+        self.key.len() + self.put.as_ref().map_or(0, |put| put.value.len()) + CHANGE_OVERHEAD
+    }
+}
+
+/// Where a large deletion lies in the log.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct LargeChange {
+    pub(crate) revision: i64,
+    /// Raft indexes of its parts and of what came between them.
+    pub(crate) entries: Range<u64>,
+    /// Term and generation of the fence under which it was proposed.
+    pub(crate) fence: (u64, u32),
+    /// The first key that it deletes, and the last.
+    pub(crate) keys: (Bytes, Bytes),
+}
+
+impl LargeChange {
+    /// Whether it may delete keys of `range`.
+    pub(crate) fn may_concern(&self, range: &KeyRange) -> bool {
+        range.start <= self.keys.1 && range.end.as_ref().is_none_or(|end| self.keys.0 < *end)
+    }
+}
+
+/// When a key that is changed at `revision` was created. A transaction that creates it and changes it again may not have known
+/// its own revision yet: the number that stands for it is above all others.
+pub(super) fn created(told: Option<i64>, revision: i64) -> i64 {
+    told.map_or(revision, |create| create.min(revision))
+}

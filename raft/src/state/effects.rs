@@ -1,0 +1,106 @@
+//! The output of applying a batch: writes for the engine, events for watches, and which parts of the state changed.
+
+use bytes::Bytes;
+use engine::batch::{Change, Op};
+use engine::log::GroupId;
+use engine::{FileId, Pointer, Revision, Space, Value, Write};
+
+use super::attachments::attachment;
+use super::change::{KeyChange, LargeChange, created};
+use super::groups::Cut;
+
+/// Where the body of an entry lies in the log of this node.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct BodyAt {
+    /// Uid of the segment.
+    pub(crate) segment: u32,
+    /// Offset of the body's first byte.
+    pub(crate) offset: u32,
+}
+
+/// What a batch does to a transaction that comes in parts.
+#[derive(Debug)]
+pub(crate) enum PartsEffect {
+    /// A further part: changes whose main revision is 0, since nobody knows it yet.
+    Part(Vec<Write>),
+    /// All parts take effect, as the newest revision; `ops` changes of keys.
+    End { ops: u32, change: LargeChange },
+    /// There will be no end.
+    Void,
+}
+
+/// What a cut gives revisions to.
+#[derive(Debug)]
+pub(crate) struct Numbering {
+    /// The revision before.
+    pub(crate) after: i64,
+    pub(crate) cuts: Vec<Cut>,
+}
+
+/// What a valid batch gave.
+#[derive(Debug, Default)]
+pub(crate) struct Effects {
+    /// Changes for the engine, in order.
+    pub(crate) writes: Vec<Write>,
+    /// Changes for watches, in order; filled only if wanted.
+    pub(crate) events: Vec<KeyChange>,
+    /// The compaction revision, if it changed.
+    pub(crate) compacted: Option<i64>,
+    /// Whether the members changed, or the version that they must support.
+    pub(crate) members: bool,
+    /// Users, roles or sessions changed. To be made known before the writes are.
+    pub(crate) auth: bool,
+    /// Keys changed hands.
+    pub(crate) ranges: bool,
+    /// Something that stood still for a transaction is free.
+    pub(crate) frees: bool,
+    /// Groups that begin. To be taken before the next batch is applied.
+    pub(crate) born: Vec<GroupId>,
+    /// Comes after all the others. To be taken before the next batch is applied.
+    pub(crate) parts: Option<PartsEffect>,
+    /// The same. What it says is to be read from the logs of these groups.
+    pub(crate) numbering: Option<Numbering>,
+}
+
+impl Effects {
+    /// Adds a change of a key; `at` is where its batch lies.
+    pub(crate) fn write(&mut self, revision: Revision, op: &Op, at: BodyAt, want_events: bool) {
+        let mut write = Write {
+            space: Space::Kv,
+            key: op.key.clone(),
+            revision,
+            create: 0,
+            version: 0,
+            lease: 0,
+            weight: op.change.weight(),
+            value: None,
+        };
+        if let Change::Put { create, version, lease, value, value_crc, value_at } = &op.change {
+            write.create = created(*create, revision.main);
+            write.version = *version;
+            write.lease = *lease;
+            write.value = Some(if value.len() <= Value::INLINE_MAX {
+                Value::Inline(Bytes::copy_from_slice(value))
+            } else {
+                Value::Pointer(Pointer {
+                    file: FileId::segment(at.segment),
+                    offset: at.offset + value_at,
+                    len: u32::try_from(value.len()).expect("a value lies in one batch"),
+                    crc: *value_crc,
+                })
+            });
+        }
+        if op.old_lease != write.lease {
+            if op.old_lease != 0 {
+                self.writes.push(attachment(op.old_lease, &op.key, revision, -1));
+            }
+            if write.lease != 0 {
+                self.writes.push(attachment(write.lease, &op.key, revision, 1));
+            }
+        }
+        if want_events {
+            self.events.push(KeyChange::of(revision.main, op));
+        }
+        self.writes.push(write);
+    }
+}

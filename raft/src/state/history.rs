@@ -1,0 +1,28 @@
+//! The sparse index from revisions to the log, by which a watch starts in the past.
+
+use std::collections::BTreeMap;
+
+use engine::log::GroupId;
+use serde::{Deserialize, Serialize};
+
+use super::order::Order;
+
+/// A place in the log from which revisions can be counted.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct HistoryPoint {
+    /// Revision before the entry.
+    pub(crate) revision: i64,
+    /// Raft index of the entry.
+    pub(crate) index: u64,
+    /// Order before the entry.
+    pub(crate) order: Order,
+}
+
+/// A point at which the history can be entered.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct HistoryStart {
+    pub(crate) point: HistoryPoint,
+    /// Up to where the entries of other groups have revisions there: what comes after is needed too.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) groups: BTreeMap<GroupId, u64>,
+}

@@ -1,0 +1,31 @@
+//! The replicated state, a pure function of the log. It knows no I/O, no clock and no raft.
+//!
+//! * `note`: the changes in a batch that are not keys. `order`: which batches are valid.
+//! * `lease`, `auth`, `groups`, `history`: the parts of the state. `home`: all of them together.
+//! * `apply`, `apply_note`, `apply_cut`: what an entry does to it.
+//! * `effects`, `attachments`, `change`: what applying yields for the engine and for watches.
+
+mod apply;
+mod apply_cut;
+mod apply_note;
+mod attachments;
+mod auth;
+mod change;
+mod effects;
+mod groups;
+mod history;
+mod home;
+mod lease;
+mod note;
+mod order;
+
+pub(crate) use attachments::{attachment, attachments, holder};
+pub(crate) use auth::Auth;
+pub(crate) use change::{CHANGE_OVERHEAD, KeyChange, LargeChange, PutChange};
+pub(crate) use effects::{BodyAt, Effects, Numbering, PartsEffect};
+pub(crate) use groups::{BEFORE, Cut, Latches, Place, Ranges, number};
+pub(crate) use history::HistoryPoint;
+pub(crate) use home::{GroupState, HomeState};
+pub(crate) use lease::{Lease, Leases, TTL_SECONDS_MAX};
+pub(crate) use note::Note;
+pub(crate) use order::Order;

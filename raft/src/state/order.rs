@@ -1,0 +1,77 @@
+//! Which batches of a log are valid.
+//!
+//! Raft may reject one proposal and still commit later ones that were evaluated on top of it. So every batch carries a fence and a
+//! sequence number. A batch that does not directly follow the last valid one is void on every replica: it changes nothing and takes no
+//! revision.
+
+use engine::batch::Header;
+use serde::{Deserialize, Serialize};
+
+/// Which batch may follow: the fence it must name and the number before its own.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Serialize, Deserialize)]
+pub(crate) struct Order {
+    /// Raft term of the last valid fence.
+    pub(crate) term: u64,
+    /// Its generation within the term.
+    pub(crate) generation: u32,
+    /// Number of the last valid batch after it.
+    pub(crate) seq: u64,
+}
+
+impl Order {
+    /// The fence with which a leader begins in `term`, on a log whose last one is `self`. `last` is the last that this process has
+    /// proposed: its generations only grow, even if an earlier fence has not landed.
+    pub(crate) fn fence(self, term: u64, last: Order) -> Order {
+        let after = |order: Order| if order.term == term { order.generation + 1 } else { 0 };
+        Order { term, generation: after(self).max(after(last)), seq: 0 }
+    }
+
+    /// Whether a batch that lies in the log with `log_term` counts; if so it becomes the last one.
+    pub(crate) fn admit(&mut self, header: &Header, log_term: u64) -> bool {
+        if header.fence_term != log_term {
+            return false;
+        }
+        let fence = (header.fence_term, header.fence_gen);
+        if header.seq == 0 {
+            let newer = fence > (self.term, self.generation);
+            if newer {
+                *self = Order { term: fence.0, generation: fence.1, seq: 0 };
+            }
+            return newer;
+        }
+        let follows = fence == (self.term, self.generation) && header.seq == self.seq + 1;
+        if follows {
+            self.seq = header.seq;
+        }
+        follows
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn header(term: u64, generation: u32, seq: u64) -> Header {
+        Header { fence_term: term, fence_gen: generation, seq, s0_seen: 0, lease_time_ms: 0, wall_time_ms: 0 }
+    }
+
+    #[test]
+    fn only_what_follows_the_fence_counts() {
+        let mut order = Order::default();
+        for (batch, log_term, want, why) in [
+            (header(1, 0, 1), 1, false, "no fence yet"),
+            (header(1, 0, 0), 2, false, "a fence of another term"),
+            (header(1, 1, 0), 1, true, "a fence of its own term"),
+            (header(1, 1, 2), 1, false, "the batch before it is missing"),
+            (header(1, 1, 1), 1, true, "the first after the fence"),
+            (header(1, 1, 1), 1, false, "a repeat"),
+            (header(1, 1, 2), 2, false, "a proposal of an older term that landed in a newer one"),
+            (header(1, 2, 0), 1, true, "a new fence of the same term"),
+            (header(1, 1, 2), 1, false, "what was evaluated before the new fence"),
+            (header(1, 1, 0), 1, false, "an old fence that comes late"),
+            (header(1, 2, 1), 1, true, "the first after the new fence"),
+        ] {
+            assert_eq!(order.admit(&batch, log_term), want, "{why}");
+        }
+    }
+}

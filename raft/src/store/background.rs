@@ -1,0 +1,62 @@
+//! The work that blocks on the disk, which the owner of the store runs on threads of its own.
+
+use std::sync::Arc;
+
+use engine::check::Damage;
+use engine::{Engine, Work};
+
+use super::{Parts, Store};
+use crate::types::HOME;
+
+impl Store {
+    /// The engine, for its steps and statistics.
+    #[must_use]
+    pub fn engine(&self) -> &Arc<Engine> {
+        &self.parts.engine
+    }
+
+    /// One bounded step of the engine's maintenance, of about `budget_bytes` of I/O. One thread calls it repeatedly.
+    ///
+    /// # Errors
+    /// [`engine::Error::Full`] if a table could not be written; a later step retries. After any other the process should exit.
+    pub fn maintain_step(&self, budget_bytes: u64) -> engine::Result<Work> {
+        let Parts { engine, flushes, .. } = &*self.parts;
+        for damage in engine.take_damages() {
+            self.heal(&damage.into());
+        }
+        self.save_commit_position();
+        let was_full = engine.is_short_of_space();
+        self.parts.holds.let_go(was_full);
+        let work = engine.maintain_step(budget_bytes);
+        if engine.is_short_of_space() != was_full {
+            self.parts.availability.space_changed.notify_one();
+        }
+        let work = work?;
+        match &work {
+            Work::Flushed(applied) => {
+                let index = |group| applied.groups.get(&group).copied().unwrap_or(0);
+                flushes.flushed.send_replace(index(HOME));
+                for (id, progress) in self.parts.other_groups.progress.all() {
+                    progress.flushed.send_replace(index(id));
+                }
+            }
+            Work::Idle => flushes.idle_steps.send_modify(|steps| *steps += 1),
+            Work::Damaged(error) => self.heal(&error.clone().into()),
+            Work::More => {}
+        }
+        Ok(work)
+    }
+
+    /// The share of a core that [`Store::maintain_step`] should take: all of it if no client waits or maintenance lags, else less.
+    #[must_use]
+    pub fn upkeep_share(&self) -> f64 {
+        if self.parts.router.waiting() == 0 { 1.0 } else { self.parts.engine.upkeep_share() }
+    }
+
+    /// Reports corruption. It is repaired in the background, if other members have the data.
+    pub fn heal(&self, damage: &Damage) {
+        if self.parts.corrupt.add(&damage.file) {
+            tracing::error!(%damage, "detected data corruption");
+        }
+    }
+}

@@ -1,0 +1,98 @@
+//! etcd's Cluster service, and the transfer of leadership.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use super::Store;
+use crate::cluster::until_followed;
+use crate::transport::Lane;
+use crate::types::request::{Member, MemberChange};
+use crate::types::{Command, Error, Response, Result};
+
+/// Interval of the checks whether leadership has moved, beside those at each change.
+const LEADER_CHECK_EVERY: Duration = Duration::from_millis(100);
+
+impl Store {
+    /// The members of the cluster, by id.
+    #[must_use]
+    pub fn members(&self) -> Vec<Member> {
+        self.parts.applied.members()
+    }
+
+    /// Adds, removes or changes a member, and returns all members afterwards. Returns once raft no longer counts on a removed member, or
+    /// after an election timeout.
+    ///
+    /// # Errors
+    /// Those of [`Error`] about members; [`Error::LeaderChanged`] if the outcome is unknown.
+    pub async fn member_change(&self, change: MemberChange) -> Result<Vec<Member>> {
+        self.check_root()?;
+        let Response::Members(members) = self.submit(Command::Member(change.clone())).await?.answer else {
+            unreachable!("the response lists members")
+        };
+        until_followed(&self.parts.groups, &change, self.election_timeout()).await;
+        Ok(members)
+    }
+
+    /// The home group's voters, as this member knows them. A new member votes once it has the log.
+    #[must_use]
+    pub fn voters(&self) -> BTreeSet<u64> {
+        self.home().configuration().voters
+    }
+
+    /// Whether this member votes in every raft group. A new member does once it has their logs; until then the cluster cannot spare any
+    /// of the earlier voters.
+    #[must_use]
+    pub fn votes(&self) -> bool {
+        self.parts.groups.all().iter().all(|group| group.configuration().voters.contains(&self.member_id()))
+    }
+
+    /// Whether this member is a learner.
+    #[must_use]
+    pub fn is_learner(&self) -> bool {
+        self.parts.applied.is_learner()
+    }
+
+    /// Transfers leadership to another voter, if this member leads. Returns once that one does.
+    ///
+    /// # Errors
+    /// [`Error::Timeout`] if it does not lead within an election timeout. Some member soon will.
+    pub async fn move_leader(&self, to: u64) -> Result<()> {
+        self.check_root()?;
+        let home = self.home();
+        if home.leader() == Some(to) {
+            return Ok(());
+        }
+        self.parts.router.transfer_leader(to)?;
+        let moved = async {
+            while home.leader() != Some(to) {
+                home.leader_changed_within(LEADER_CHECK_EVERY).await;
+            }
+        };
+        tokio::time::timeout(self.election_timeout(), moved).await.map_err(|_| Error::Timeout)
+    }
+
+    /// To be called before a clean stop: transfers leadership if this member leads and another one can, which spares clients an election.
+    /// Takes an election timeout at most, and no time if no other member is up.
+    pub async fn hand_over(&self) {
+        if self.home().leads_in().is_none() {
+            return;
+        }
+        let members: Vec<u64> = self.members().iter().map(|member| member.id).collect();
+        let Some(successor) = self.home().successor(|member| members.contains(&member)) else { return };
+        let mut link = self.parts.links.to(successor, Lane::Control);
+        let moved = tokio::select! {
+            biased;
+            // It responded recently, but is down now.
+            () = link.until_lost() => Err(Error::NoLeader),
+            moved = self.move_leader(successor) => moved,
+        };
+        match moved {
+            Ok(()) => tracing::info!(to = %format_args!("{successor:x}"), "transferred leadership"),
+            Err(error) => tracing::warn!(%error, "failed to transfer leadership"),
+        }
+    }
+
+    fn election_timeout(&self) -> Duration {
+        Duration::from_millis(self.parts.config.election_ms)
+    }
+}

@@ -1,0 +1,239 @@
+//! etcd's KV service: ranges, puts, deletions, transactions and compaction.
+
+use std::sync::Arc;
+
+use engine::{Engine, Space};
+
+use super::Store;
+use crate::eval::{
+    EngineView, View, check_delete_range, check_put, check_range, check_range_stream, check_txn,
+    comes_in_pieces, evaluate_read_only, key_range, range, read_revision, rows_to_read,
+};
+use crate::read::{RangePieces, RangeRead};
+use crate::types::request::{
+    At, Compare, DeleteRange, DeleteRangeAnswer, Put, PutAnswer, Range, RangeAnswer, Txn, TxnAnswer, TxnOp,
+    TxnOpAnswer,
+};
+use crate::types::{Budget, Command, Counters, Error, Response, Result, Write};
+
+/// Rows from which on a read delays other requests noticeably.
+pub(super) const LONG_ROWS: usize = 256;
+
+impl Store {
+    /// Reads keys. Reads the disk for values that are not recent.
+    ///
+    /// # Errors
+    /// [`Error::EmptyKey`], [`Error::FutureRevision`], [`Error::Compacted`], and if leadership cannot be
+    /// confirmed [`Error::NoLeader`].
+    pub async fn range(&self, request: Range) -> Result<At<RangeAnswer>> {
+        check_range(&request)?;
+        self.before_read(request.serializable).await?;
+        Counters::add(&self.parts.counters.ranges, 1);
+        let engine = &self.parts.engine;
+        read_newest(engine, |view| {
+            self.check_read(&request.key, &request.range_end)?;
+            range(view, &request, engine.compacted())
+        })
+    }
+
+    /// Opens a range that may be too large for one response.
+    ///
+    /// # Errors
+    /// As [`Store::range`].
+    pub async fn range_read(&self, request: Range) -> Result<At<RangeRead>> {
+        if !comes_in_pieces(&request) {
+            let At { revision, answer } = self.range(request).await?;
+            return Ok(At { revision, answer: RangeRead::Whole(answer) });
+        }
+        check_range(&request)?;
+        self.before_read(request.serializable).await?;
+        Counters::add(&self.parts.counters.ranges, 1);
+        let view = EngineView::latest(&self.parts.engine);
+        self.check_read(&request.key, &request.range_end)?;
+        let newest = view.revision();
+        let revision = read_revision(request.revision, newest, self.parts.engine.compacted())?;
+        let count = view.count(&key_range(&request.key, &request.range_end), revision)?;
+        let pieces = RangePieces::new(
+            Arc::clone(&self.parts.engine),
+            Arc::clone(self.answers()),
+            &request,
+            revision,
+            count,
+        );
+        Ok(At { revision: newest, answer: RangeRead::Pieces(Box::new(pieces)) })
+    }
+
+    /// As [`Store::range_read`], of what etcd streams.
+    ///
+    /// # Errors
+    /// As [`Store::range`], and for what is not in key order, or filtered, [`Error::StreamSortOrder`] and
+    /// [`Error::StreamRevisionFilters`].
+    pub async fn range_stream(&self, request: Range) -> Result<At<RangeRead>> {
+        check_range_stream(&request)?;
+        self.range_read(request).await
+    }
+
+    /// Opens a range that is read in chunks, all at one revision.
+    ///
+    /// # Errors
+    /// As [`Store::range_stream`].
+    #[deprecated(note = "use `Store::range_stream`")]
+    #[allow(deprecated, reason = "it returns the deprecated type")]
+    pub async fn range_chunks(&self, request: Range) -> Result<crate::read::RangeStream> {
+        check_range_stream(&request)?;
+        self.before_read(request.serializable).await?;
+        Counters::add(&self.parts.counters.ranges, 1);
+        let newest = self.parts.engine.revision();
+        self.check_read(&request.key, &request.range_end)?;
+        let revision = read_revision(request.revision, newest, self.parts.engine.compacted())?;
+        Ok(crate::read::RangeStream::new(
+            Arc::clone(&self.parts.engine),
+            &request,
+            revision,
+            newest,
+            self.parts.config.max_request_bytes,
+        ))
+    }
+
+    /// Whether `range` takes long, with all its rows in memory at once. Costs a count. A caller that serves other requests too should run
+    /// it on another thread.
+    #[must_use]
+    pub fn is_long(&self, range: &Range) -> bool {
+        !comes_in_pieces(range) && rows_read(&self.parts.engine, range) > LONG_ROWS
+    }
+
+    /// The same of a transaction; one that writes is never long.
+    #[must_use]
+    pub fn is_long_txn(&self, txn: &Txn) -> bool {
+        let read = |range: &Range| rows_read(&self.parts.engine, range);
+        let compared = txn.compare.iter().map(|Compare { key, range_end, .. }| {
+            read(&Range { key: key.clone(), range_end: range_end.clone(), ..Range::default() })
+        });
+        let ops = txn.success.iter().chain(&txn.failure).map(|op| match op {
+            TxnOp::Range(range) => read(range),
+            _ => 0,
+        });
+        txn.is_read_only() && compared.chain(ops).sum::<usize>() > LONG_ROWS
+    }
+
+    /// Memory for responses that clients are slow to read.
+    #[must_use]
+    pub fn answers(&self) -> &Arc<Budget> {
+        &self.parts.config.answers
+    }
+
+    /// Whether a request is well-formed, whatever the state. Every method checks that by itself; this is for callers that
+    /// would reject it for a reason of lower precedence.
+    ///
+    /// # Errors
+    /// Those of [`Error`] that no state cures.
+    pub fn check(&self, request: &TxnOp) -> Result<()> {
+        match request {
+            TxnOp::Range(range) => check_range(range),
+            TxnOp::Put(put) => check_put(put),
+            TxnOp::DeleteRange(delete) => check_delete_range(delete),
+            TxnOp::Txn(txn) => check_txn(txn, self.parts.config.max_txn_ops),
+            TxnOp::Unknown => Err(Error::KeyNotFound),
+        }
+    }
+
+    /// Writes a key.
+    ///
+    /// # Errors
+    /// Those of [`Error`] about keys, leases and space; [`Error::LeaderChanged`] if the outcome is
+    /// unknown.
+    pub async fn put(&self, put: Put) -> Result<At<PutAnswer>> {
+        check_put(&put)?;
+        self.write(
+            Write::Put(put),
+            |answer| if let TxnOpAnswer::Put(answer) = answer { Some(answer) } else { None },
+        )
+        .await
+    }
+
+    /// Deletes keys.
+    ///
+    /// # Errors
+    /// [`Error::EmptyKey`]; [`Error::LeaderChanged`] if the outcome is unknown.
+    pub async fn delete_range(&self, delete: DeleteRange) -> Result<At<DeleteRangeAnswer>> {
+        check_delete_range(&delete)?;
+        let wanted = |answer| if let TxnOpAnswer::DeleteRange(answer) = answer { Some(answer) } else { None };
+        self.write(Write::DeleteRange(delete), wanted).await
+    }
+
+    /// Runs a transaction.
+    ///
+    /// # Errors
+    /// Any of [`Error`].
+    pub async fn txn(&self, txn: Txn) -> Result<At<TxnAnswer>> {
+        check_txn(&txn, self.parts.config.max_txn_ops)?;
+        Counters::add(&self.parts.counters.txns, 1);
+        let wanted = |answer| if let TxnOpAnswer::Txn(answer) = answer { Some(answer) } else { None };
+        if !txn.is_read_only() {
+            return self.write(Write::Txn(txn), wanted).await;
+        }
+        self.before_read(txn.is_serializable()).await?;
+        // Not the engine's, which is 0 also if there was no compaction. The engine itself reports a later one.
+        let compacted = self.parts.applied.compacted();
+        read_newest(&self.parts.engine, |view| {
+            self.check_txn_read(&txn)?;
+            evaluate_read_only(view, &txn, compacted)
+        })
+    }
+
+    /// Ends the history before `revision`; reads below it fail from the moment this returns.
+    ///
+    /// # Errors
+    /// [`Error::Compacted`] if it was done already, [`Error::FutureRevision`].
+    pub async fn compact(&self, revision: i64) -> Result<At<()>> {
+        self.check_root()?;
+        let At { revision, .. } = self.submit(Command::Compact(revision)).await?;
+        Ok(At { revision, answer: () })
+    }
+
+    /// Confirms that this member's applied state is the newest; returns its revision.
+    ///
+    /// # Errors
+    /// [`Error::NoLeader`] if no quorum confirms it.
+    pub async fn linearizable_barrier(&self) -> Result<i64> {
+        self.confirm().await?;
+        Ok(self.parts.engine.revision())
+    }
+
+    /// Waits until the applied state is new enough for a read.
+    async fn before_read(&self, is_serializable: bool) -> Result<()> {
+        if is_serializable { self.check_complete() } else { self.confirm().await }
+    }
+
+    async fn write<T>(&self, write: Write, wanted: impl Fn(TxnOpAnswer) -> Option<T>) -> Result<At<T>> {
+        let At { revision, answer } = self.submit(Command::Write(write)).await?;
+        let Response::Op(answer) = answer else { unreachable!("a write answers as an operation") };
+        let answer = wanted(answer).expect("an operation answers in its own kind");
+        Ok(At { revision, answer })
+    }
+}
+
+/// Reads at the newest revision, and retries if that is compacted meanwhile.
+pub(super) fn read_newest<T>(
+    engine: &Engine,
+    mut read: impl FnMut(&EngineView<'_>) -> Result<T>,
+) -> Result<At<T>> {
+    loop {
+        let view = EngineView::latest(engine);
+        match read(&view) {
+            Err(Error::Compacted) if view.revision() < engine.compacted() => {}
+            read => return read.map(|answer| At { revision: view.revision(), answer }),
+        }
+    }
+}
+
+/// Rows that are read for a range, approximately.
+fn rows_read(engine: &Engine, range: &Range) -> usize {
+    if range.range_end.is_empty() || range.count_only {
+        return 1;
+    }
+    let keys = key_range(&range.key, &range.range_end);
+    // If counting fails, so will the read.
+    let count = engine.count(Space::Kv, &keys, engine.revision()).unwrap_or(0);
+    usize::try_from(count).unwrap_or(usize::MAX).min(rows_to_read(range))
+}

@@ -1,0 +1,72 @@
+//! etcd's Lease service.
+
+use super::Store;
+use crate::types::request::{At, LeaseGrant, LeaseStatus};
+use crate::types::{Command, Response, Result};
+
+impl Store {
+    /// Grants a lease.
+    ///
+    /// # Errors
+    /// [`crate::Error::LeaseExists`], [`crate::Error::LeaseTtlTooLarge`], [`crate::Error::NoSpace`].
+    pub async fn lease_grant(&self, grant: LeaseGrant) -> Result<At<LeaseStatus>> {
+        let At { revision, answer } = self.submit(Command::LeaseGrant(grant)).await?;
+        let Response::Lease { id, ttl_seconds } = answer else {
+            unreachable!("a grant responds with a lease")
+        };
+        let answer = LeaseStatus { id, ttl_seconds, granted_ttl_seconds: ttl_seconds, keys: Vec::new() };
+        Ok(At { revision, answer })
+    }
+
+    /// Revokes a lease and deletes its keys, in one revision.
+    ///
+    /// # Errors
+    /// [`crate::Error::LeaseNotFound`].
+    pub async fn lease_revoke(&self, id: i64) -> Result<At<()>> {
+        let At { revision, .. } = self.submit(Command::LeaseRevoke(id)).await?;
+        Ok(At { revision, answer: () })
+    }
+
+    /// Renews a lease. Returns its time to live in seconds, 0 if there is no such lease.
+    ///
+    /// # Errors
+    /// [`crate::Error::LeaderChanged`] if the outcome is unknown.
+    pub async fn lease_keep_alive(&self, id: i64) -> Result<At<i64>> {
+        let At { revision, answer } = self.submit(Command::LeaseRenew(id)).await?;
+        let Response::Lease { ttl_seconds, .. } = answer else {
+            unreachable!("a renewal responds with a lease")
+        };
+        Ok(At { revision, answer: ttl_seconds })
+    }
+
+    /// The time that a lease has left, and with `keys` the keys that it holds.
+    ///
+    /// # Errors
+    /// [`crate::Error::NoLeader`].
+    pub async fn lease_time_to_live(&self, id: i64, keys: bool) -> Result<At<LeaseStatus>> {
+        self.parts.availability.check_replicating()?;
+        self.check_somebody()?;
+        let status = self.parts.router.time_to_live(id, keys).await?;
+        if keys {
+            self.check_keys_of(&status.answer)?;
+        }
+        Ok(status)
+    }
+
+    /// The ids of all leases, by deadline.
+    ///
+    /// # Errors
+    /// [`crate::Error::NoLeader`].
+    pub async fn leases(&self) -> Result<At<Vec<i64>>> {
+        self.confirm().await?;
+        let ids = self.parts.applied.lease_ids();
+        self.check_leases(&ids)?;
+        Ok(At { revision: self.revision(), answer: ids })
+    }
+
+    /// The number of leases that this member has applied.
+    #[must_use]
+    pub fn lease_count(&self) -> usize {
+        self.parts.applied.lease_count()
+    }
+}

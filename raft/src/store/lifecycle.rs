@@ -1,0 +1,103 @@
+//! A store's life after opening: joining its cluster, serving peers, and stopping or failing.
+
+use std::time::Duration;
+
+use engine::disk::Disk;
+
+use super::{Parts, Store};
+use crate::transfer::{give_up, renew};
+use crate::types::{Command, Connection, Error, Result};
+
+/// Pause before a member retries publishing itself, or checks again whether it votes.
+const JOIN_RETRY: Duration = Duration::from_millis(100);
+
+impl Store {
+    /// Waits until a quorum knows this member as it is now and, unless it is a learner, counts on its vote in every raft group. It can
+    /// then serve, and another member may stop. Cancel safe.
+    ///
+    /// # Errors
+    /// Why the member can no longer serve.
+    pub async fn joined(&self) -> Result<()> {
+        tokio::select! {
+            () = self.join() => Ok(()),
+            reason = self.failed() => Err(reason),
+        }
+    }
+
+    /// Serves a connection that another member's [`crate::Dialer`] made, until it ends. To be called in the runtime of the home shard.
+    pub async fn serve_peer(&self, connection: impl Connection) {
+        self.parts.peer_service.serve(Box::new(connection), self.shard).await;
+    }
+
+    /// Waits until this member can no longer serve, which may be never, and returns the reason. The process should then exit.
+    pub async fn failed(&self) -> Error {
+        self.parts.lifecycle.until_failed().await
+    }
+
+    /// Stops the store's tasks, and syncs the commit position. No request succeeds afterwards.
+    pub async fn shutdown(&self) {
+        let parts = &*self.parts;
+        parts.lifecycle.stop();
+        parts.leadership.set_leads_alone(false);
+        for (_, progress) in parts.other_groups.progress.all() {
+            progress.appended.notify_one();
+        }
+        for (_, group) in parts.groups.others.all() {
+            group.shutdown().await;
+        }
+        // The evaluator may have set it again meanwhile.
+        parts.leadership.set_leads_alone(false);
+        self.home().shutdown().await;
+        parts.links.close();
+        self.sync_commit_position();
+    }
+
+    /// To be called after [`Store::shutdown`] if the store failed with [`Error::Behind`] or [`Error::Damaged`]: marks its directory,
+    /// `disk`, so that [`crate::join`] replaces the store.
+    ///
+    /// # Errors
+    /// [`Error::Storage`].
+    pub fn give_up(&self, disk: &dyn Disk) -> Result<()> {
+        let (log, members) = (self.parts.engine.log(), self.members());
+        match self.parts.lifecycle.failure() {
+            Some(Error::Behind { term, index }) => give_up(disk, log, (term, index), members),
+            Some(Error::Damaged) => renew(disk, log, members),
+            _ => Ok(()),
+        }
+    }
+
+    /// Publishes this member, unless the cluster knows it, and waits until it takes part.
+    async fn join(&self) {
+        let Parts { config, router, .. } = &*self.parts;
+        loop {
+            // Only a confirmed state tells whether the cluster knows it.
+            if router.confirm().await.is_ok() {
+                let publish = Command::MemberStart(config.member.clone(), config.identity.store_id);
+                // A forced new cluster is in the log before this command is.
+                if !config.forces_new_cluster && self.is_published()
+                    || router.submit(publish, self.shard).await.is_ok()
+                {
+                    break;
+                }
+            }
+            tokio::time::sleep(JOIN_RETRY).await;
+        }
+        self.parts.availability.until(|now| now.check_recovered().is_ok()).await;
+        if self.home().standing().is_alone {
+            // So that a single member's first request finds every feature. The background task reports a failure, and retries.
+            let _ = self.parts.version_raiser.try_raise().await;
+        }
+        while !self.is_learner() && !self.votes() {
+            tokio::time::sleep(JOIN_RETRY).await;
+        }
+    }
+
+    /// Whether the cluster knows this member's name, client URLs and store.
+    fn is_published(&self) -> bool {
+        let (me, applied) = (&self.parts.config.member, &self.parts.applied);
+        applied
+            .member(me.id)
+            .is_some_and(|known| known.name == me.name && known.client_urls == me.client_urls)
+            && applied.store_of(me.id).is_some()
+    }
+}

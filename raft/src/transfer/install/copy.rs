@@ -1,0 +1,118 @@
+//! One attempt to copy a peer's image.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use engine::disk::Disk;
+use engine::{Engine, Options};
+use parking_lot::Mutex;
+
+use super::plan::{Plan, has_reached};
+use super::replay::Replay;
+use super::target::Target;
+use super::{Piece, Want, ends};
+use crate::consensus::StoredState;
+use crate::local::Versions;
+use crate::local::identity::Identity;
+use crate::replica::Indexes;
+use crate::state::HomeState;
+use crate::transport::{Link, kinds};
+use crate::types::request::Member;
+use crate::types::{Error, Result, codec};
+
+/// Why an attempt came to nothing.
+pub(super) enum Failure {
+    /// Another one may succeed.
+    There(Error),
+    /// This member cannot go on.
+    Here(Error),
+    /// Others are in the cluster than was known here: these.
+    Members(Vec<Member>),
+}
+
+impl From<engine::Error> for Failure {
+    fn from(error: engine::Error) -> Self {
+        Failure::Here(error.into())
+    }
+}
+
+/// A member that has what is wanted.
+pub(super) struct Source(pub(super) Link);
+
+impl Source {
+    pub(super) async fn ask(&self, want: Want) -> std::result::Result<Piece, Failure> {
+        let answer = self.0.call(kinds::IMAGE, vec![codec::encode(&want)]).await;
+        let answer = answer.map_err(|_| Failure::There(Error::NoLeader))?;
+        let answer: Option<Result<Piece>> = codec::decode(&answer);
+        answer.unwrap_or(Err(Error::NoLeader)).map_err(Failure::There)
+    }
+}
+
+/// What contradicts itself.
+pub(super) fn malformed(reason: &str) -> Failure {
+    Failure::There(Error::Malformed(reason.to_owned()))
+}
+
+/// Makes the store; gives its revision. Where the logs will end is told by `reaches` as soon as that is known.
+pub(super) async fn copy(
+    source: &Source,
+    disk: Arc<dyn Disk>,
+    options: Options,
+    (identity, plan, versions): (&Identity, &Plan, &Versions),
+    reaches: &Mutex<Indexes>,
+) -> std::result::Result<i64, Failure> {
+    let Piece::State(state) = source.ask(Want::State).await? else {
+        return Err(malformed("response has no state"));
+    };
+    let stored = StoredState::open(Some(&state)).map_err(Failure::There)?;
+    let home = &stored.home;
+    if let Some(members) = newer_members(plan, home) {
+        return Err(Failure::Members(members));
+    }
+    // The log is kept for a member from when it was added on.
+    let knows_us = identity.origin.founds || home.members.contains_key(&identity.origin.member_id);
+    if !knows_us || !has_reached(home, &plan.reach) {
+        // It is behind too.
+        return Err(Failure::There(Error::NoLeader));
+    }
+    versions.advance(&*disk, identity, home.cluster_version).map_err(Failure::Here)?;
+    *reaches.lock() = ends(home);
+    let compacted = home.compacted.max(0);
+    let mut target = Target::new(Engine::open(disk, options)?.engine, compacted);
+    if compacted > 0 {
+        for deleted in [false, true] {
+            let mut after = None;
+            loop {
+                let Piece::Keys(rows) =
+                    source.ask(Want::Keys { revision: compacted, after, deleted }).await?
+                else {
+                    return Err(malformed("response has no keys"));
+                };
+                let Some(last) = rows.last() else { break };
+                after = Some(last.key.clone());
+                for row in rows {
+                    target.add(row).await?;
+                }
+            }
+        }
+        target.end_keys().await?;
+    }
+    if let Some(first) = home.history.front() {
+        Replay::new(source, &mut target, &first.point, home).run().await?;
+    }
+    target.finish(&stored, &plan.votes).await?;
+    Ok(home.revision)
+}
+
+/// The members that are known now, if there are others than in the plan. Whoever told may have heard less, so nobody goes but those
+/// who were removed.
+fn newer_members(plan: &Plan, home: &HomeState) -> Option<Vec<Member>> {
+    let mut members: BTreeMap<u64, Member> =
+        plan.members.iter().map(|member| (member.id, member.clone())).collect();
+    let known: Vec<u64> = members.keys().copied().collect();
+    for (id, member) in &home.members {
+        members.entry(*id).or_insert_with(|| member.clone());
+    }
+    members.retain(|id, _| !home.removed.contains_key(id));
+    (!members.keys().eq(&known)).then(|| members.into_values().collect())
+}

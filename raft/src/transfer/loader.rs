@@ -1,0 +1,119 @@
+//! Bulk loading of an engine that no store runs on: for an import, and for a member that installs a store.
+//!
+//! Versions at or below the compaction revision are written to the index directly. Their values go into log entries that are not
+//! batches; the caller purges or truncates those, and like all dead log they are moved to a run eventually. The loader calls the
+//! engine's steps itself, so every method may block on the disk.
+
+use bytes::{Bytes, BytesMut};
+use engine::log::{Entry, GroupId, Kind, Log, Record};
+use engine::{Applied, Engine, FileId, Pointer, Value, Work, Write};
+
+use crate::state::BodyAt;
+use crate::types::{Error, Result};
+
+/// Bytes of values that are buffered before they are written.
+pub(super) const LOAD_BYTES: usize = 1024 * 1024;
+/// Versions that are buffered before they are written.
+const WRITES_MAX: usize = 16 * 1024;
+/// Bytes of a step of the engine's maintenance.
+const STEP_BYTES: u64 = 16 * 1024 * 1024;
+
+/// Versions that wait to be written to the index.
+#[derive(Default)]
+pub(super) struct Loader {
+    /// A pointer's offset is relative to `values` until they are in the log.
+    writes: Vec<Write>,
+    values: BytesMut,
+}
+
+impl Loader {
+    /// Buffers a version, whose value is `value`; `None` for a tombstone or a write that has its value already.
+    ///
+    /// # Errors
+    /// [`Error::Malformed`] for a value of 4 GiB or more.
+    pub(super) fn add(&mut self, mut write: Write, value: Option<Bytes>) -> Result<()> {
+        match value {
+            None => {}
+            Some(value) if value.len() <= Value::INLINE_MAX => write.value = Some(Value::Inline(value)),
+            Some(value) => {
+                let len = u32::try_from(value.len())
+                    .map_err(|_| Error::Malformed("value is 4 GiB or larger".to_owned()))?;
+                let offset = u32::try_from(self.values.len()).expect("about 1 MiB is buffered");
+                let pointer = Pointer { file: FileId::segment(0), offset, len, crc: crc32fast::hash(&value) };
+                write.value = Some(Value::Pointer(pointer));
+                self.values.extend_from_slice(&value);
+            }
+        }
+        self.writes.push(write);
+        Ok(())
+    }
+
+    /// Whether it is time for [`Loader::take`].
+    pub(super) fn is_full(&self) -> bool {
+        self.values.len() >= LOAD_BYTES || self.writes.len() >= WRITES_MAX
+    }
+
+    /// Empties the buffer, and returns the writes for the engine. `store` appends their values to the log as one entry.
+    ///
+    /// # Errors
+    /// Those of `store`.
+    pub(super) fn take<E>(
+        &mut self,
+        store: impl FnOnce(Bytes) -> std::result::Result<BodyAt, E>,
+    ) -> std::result::Result<Vec<Write>, E> {
+        let (mut writes, body) = (std::mem::take(&mut self.writes), self.values.split().freeze());
+        if !body.is_empty() {
+            let at = store(body)?;
+            for write in &mut writes {
+                if let Some(Value::Pointer(pointer)) = &mut write.value {
+                    (pointer.file, pointer.offset) =
+                        (FileId::segment(at.segment), at.offset + pointer.offset);
+                }
+            }
+        }
+        Ok(writes)
+    }
+}
+
+/// Appends records to the log, and syncs them.
+pub(super) fn append_records(log: &Log, records: impl IntoIterator<Item = Record>) -> engine::Result<()> {
+    let ticket = log.append(records)?;
+    while log.durable() < ticket {
+        log.commit_step()?;
+    }
+    Ok(())
+}
+
+/// Appends entries, each a term and a body, to a group's log from `index` on, and syncs them. Returns them with their positions.
+pub(super) fn append_entries(
+    log: &Log,
+    group: GroupId,
+    index: u64,
+    entries: Vec<(u64, Bytes)>,
+) -> engine::Result<Vec<Entry>> {
+    let to = index + entries.len() as u64;
+    let record = |((term, body), index)| Record { group, kind: Kind::Entry, term, index, body };
+    append_records(log, entries.into_iter().zip(index..).map(record))?;
+    let written = log.entries(group, index, to, usize::MAX)?;
+    assert_eq!(written.len() as u64, to - index, "entries that were just written are missing");
+    Ok(written)
+}
+
+/// Where the body of an entry lies.
+pub(super) fn body_at(entry: &Entry) -> BodyAt {
+    BodyAt { segment: entry.segment, offset: entry.body_offset }
+}
+
+/// Starts a flush of the memtable, with `state`. Each item of the result is one step of it, or of the merges that follow.
+pub(super) fn flush_steps(
+    engine: &Engine,
+    applied: Applied,
+    state: Bytes,
+) -> impl Iterator<Item = engine::Result<()>> {
+    assert!(engine.freeze(applied, state), "the last flush has ended, and no part is staged");
+    std::iter::from_fn(|| match engine.maintain_step(STEP_BYTES) {
+        Ok(Work::Idle) => None,
+        Ok(Work::More | Work::Flushed(_)) => Some(Ok(())),
+        Ok(Work::Damaged(error)) | Err(error) => Some(Err(error)),
+    })
+}

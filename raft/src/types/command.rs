@@ -1,0 +1,156 @@
+//! Requests to an evaluator. A [`Command`] may come from any member; an [`Internal`] request never leaves the member that leads.
+//!
+//! INVARIANT: the order of the variants of [`Command`], [`Write`] and [`Response`] is their encoding between members. Append only.
+
+use std::collections::BTreeSet;
+
+use engine::log::GroupId;
+use serde::{Deserialize, Serialize};
+
+use super::auth::{AuthChange, Caller};
+use super::codec;
+use super::lock::Lock;
+use super::request::{
+    Alarm, DeleteRange, LeaseGrant, Member, MemberChange, Put, RangeChange, Txn, TxnOpAnswer,
+};
+use super::version::FormatVersion;
+
+/// A request that may write keys.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) enum Write {
+    Put(Put),
+    DeleteRange(DeleteRange),
+    Txn(Txn),
+}
+
+/// A request that members may forward to a leader.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) enum Command {
+    Write(Write),
+    Compact(i64),
+    LeaseGrant(LeaseGrant),
+    LeaseRevoke(i64),
+    LeaseRenew(i64),
+    AlarmRaise(Alarm),
+    AlarmClear(Alarm),
+    /// This member is out of space.
+    Short(u64),
+    /// A member publishes its name, its client URLs and the id of its store.
+    MemberStart(Member, u64),
+    /// Adds, removes or changes a member.
+    Member(MemberChange),
+    /// Every member has the home log up to this raft index.
+    LogFloor(u64),
+    /// Appends an entry that changes nothing.
+    Mark,
+    /// Changes users, roles or sessions.
+    Auth(AuthChange),
+    /// A write to keys of several groups, or to a lease and keys outside the home group.
+    Across(Write),
+    /// Every member has a group's log up to this raft index.
+    GroupLogFloor {
+        group: GroupId,
+        index: u64,
+    },
+    /// For groups other than home: locks keys.
+    Lock(Lock),
+    /// A command with its caller. One without comes from an anonymous client, or is sent by members only.
+    By(Caller, #[serde(deserialize_with = "codec::nested")] Box<Command>),
+    /// Splits, merges or moves a range.
+    Range(RangeChange),
+    /// Sets the preferred leader of a group other than home; member 0 restores the default.
+    Lead {
+        group: GroupId,
+        member: u64,
+    },
+    /// Creates a group.
+    GroupAdd,
+}
+
+/// A request that a member makes of its own home evaluator. It has no encoding, so no peer can send one.
+#[derive(Debug, Clone)]
+pub(crate) enum Internal {
+    /// Records a founding member.
+    AddFounder(Member),
+    /// Removes a member that a forced new cluster leaves behind.
+    RemoveLost(u64),
+    /// Creates the groups that the cluster is founded with, and assigns their ranges.
+    CreateInitialGroups,
+    /// Finishes the batches in flight, then transfers leadership to this member. It gets no response.
+    TransferLeader(u64),
+    /// Raises the cluster version; the `prepared` members have marked their directories.
+    RaiseVersion { version: FormatVersion, prepared: BTreeSet<u64> },
+}
+
+/// What an evaluator's queue holds.
+#[derive(Debug)]
+pub(crate) enum Request {
+    Command(Command),
+    Internal(Internal),
+}
+
+/// The response to a [`Request`].
+#[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Response {
+    Op(TxnOpAnswer),
+    Lease {
+        id: i64,
+        ttl_seconds: i64,
+    },
+    Alarms(Vec<Alarm>),
+    Members(Vec<Member>),
+    Done,
+    /// From a group other than home: the write would change nothing, and must be served as a read.
+    Nothing,
+    /// From a group other than home: the home group must run the write.
+    Home,
+    /// The id of a new group.
+    Group(GroupId),
+}
+
+impl Command {
+    /// This command, sent by `caller`.
+    pub(crate) fn by(self, caller: Caller) -> Command {
+        if caller == Caller::Nobody { self } else { Command::By(caller, Box::new(self)) }
+    }
+
+    pub(crate) fn as_write(&self) -> Option<&Write> {
+        match self {
+            Command::Write(write) => Some(write),
+            Command::By(_, command) => command.as_write(),
+            _ => None,
+        }
+    }
+
+    /// The same write, for the home group to run over all groups.
+    pub(crate) fn across(self) -> Command {
+        match self.split_caller() {
+            (caller, Command::Write(write)) => Command::Across(write).by(caller),
+            (caller, command) => command.by(caller),
+        }
+    }
+
+    pub(crate) fn caller(&self) -> &Caller {
+        if let Command::By(caller, _) = self { caller } else { &Caller::Nobody }
+    }
+
+    /// The inverse of [`Command::by`].
+    pub(crate) fn split_caller(self) -> (Caller, Command) {
+        match self {
+            Command::By(caller, command) => (caller, *command),
+            command => (Caller::Nobody, command),
+        }
+    }
+}
+
+impl From<Command> for Request {
+    fn from(command: Command) -> Self {
+        Request::Command(command)
+    }
+}
+
+impl From<Internal> for Request {
+    fn from(internal: Internal) -> Self {
+        Request::Internal(internal)
+    }
+}

@@ -1,0 +1,32 @@
+//! The bottom floor: the values that all other floors exchange. It imports nothing from them.
+//!
+//! * [`request`], [`auth`], `error`: what callers send and receive.
+//! * `command`, `reply`: what an evaluator is sent, and how it responds. `lock`: a group's part in a transaction over several groups.
+//! * `version`: format versions. `codec`: the encoding of peer messages.
+//! * `budget`, `dialer`: memory and connections, both provided by the owner of the store. `counters`: metrics.
+
+pub mod auth;
+mod budget;
+pub(crate) mod codec;
+mod command;
+mod counters;
+mod dialer;
+mod error;
+#[cfg(test)]
+pub(crate) mod golden;
+mod lock;
+mod reply;
+pub mod request;
+mod version;
+
+pub use budget::{Budget, Held};
+pub(crate) use command::{Command, Internal, Request, Response, Write};
+pub(crate) use counters::Counters;
+pub use dialer::{Connection, Dialer, Dialing};
+pub use error::{Error, Result};
+pub(crate) use lock::{Lock, TxnId};
+pub(crate) use reply::{Reply, Settled};
+pub use version::{Build, FormatVersion, MemberVersion};
+
+/// The group whose log defines the order of revisions.
+pub(crate) const HOME: engine::log::GroupId = 0;

@@ -1,0 +1,47 @@
+//! The way back from an evaluator to the task that waits for its response.
+
+use tokio::sync::oneshot;
+
+use super::command::Response;
+use super::error::{Error, Result};
+use super::request::At;
+
+/// Where a response goes. Dropping it tells the receiver that the request had no effect.
+pub(crate) struct Reply {
+    /// The shard on which the receiver waits.
+    pub(crate) shard: usize,
+    sender: oneshot::Sender<Settled>,
+}
+
+/// The result of a request, and the condition for returning it.
+#[derive(Debug)]
+pub(crate) struct Settled {
+    pub(crate) result: Result<At<Response>>,
+    /// Nothing was written: leadership in this term must be confirmed first.
+    pub(crate) confirm: Option<u64>,
+}
+
+impl Reply {
+    /// A reply to a task on `shard`, and its receiver.
+    pub(crate) fn channel(shard: usize) -> (Reply, oneshot::Receiver<Settled>) {
+        let (sender, receiver) = oneshot::channel();
+        (Reply { shard, sender }, receiver)
+    }
+
+    /// Whether the receiver has stopped waiting.
+    pub(crate) fn is_abandoned(&self) -> bool {
+        self.sender.is_closed()
+    }
+
+    pub(crate) fn send(self, settled: Settled) {
+        // The receiver may have stopped waiting.
+        let _ = self.sender.send(settled);
+    }
+}
+
+impl Settled {
+    /// An error that needs no confirmation.
+    pub(crate) fn failed(error: Error) -> Self {
+        Settled { result: Err(error), confirm: None }
+    }
+}
