@@ -62,13 +62,13 @@ const DOUBLINGS_MAX: u32 = 6;
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum Error {
     /// Another one got in its way. Nothing was written: begin again.
-    #[error("another transaction got in the way: begin again")]
+    #[error("transaction conflict; retry")]
     Conflict,
     /// It took so long that the revision which it reads was compacted. Nothing was written: begin again.
-    #[error("the revision that the transaction reads was compacted: begin again")]
+    #[error("the transaction's read revision was compacted; retry")]
     Expired,
     /// The connection broke, or a leader was lost, during the commit: nobody knows whether it has written. Read to find out.
-    #[error("it is not known whether the transaction was committed: {}", .0.message())]
+    #[error("transaction commit outcome is unknown: {}", .0.message())]
     Unknown(Status),
     /// The store refused a request. Nothing was written.
     #[error("{}", .0.message())]

@@ -204,7 +204,7 @@ impl Decoder {
     /// [`Malformed`] if there is no whole header.
     pub fn new(bytes: Bytes) -> Result<Self, Malformed> {
         if bytes.len() < HEADER_LEN {
-            return Err(Malformed("shorter than its header"));
+            return Err(Malformed("truncated header"));
         }
         if bytes[0] != KIND_BATCH {
             return Err(Malformed("not a batch"));
@@ -251,7 +251,7 @@ impl Decoder {
             return if self.at == self.bytes.len() {
                 Ok(None)
             } else {
-                Err(Malformed("bytes after the last item"))
+                Err(Malformed("trailing bytes after the last item"))
             };
         }
         self.items_left -= 1;
@@ -282,7 +282,7 @@ impl Decoder {
         let lease = unzigzag(self.varint()?);
         let value_len = self.length()?;
         let value_crc = u32::from_le_bytes(self.take(4)?[..].try_into().expect("4 bytes"));
-        let value_at = u32::try_from(self.at).map_err(|_| Malformed("batch of 4 GiB and more"))?;
+        let value_at = u32::try_from(self.at).map_err(|_| Malformed("batch is 4 GiB or larger"))?;
         let value = self.take(value_len)?;
         let create = if flags == 2 { None } else { Some(create) };
         Ok(Op { key, old_lease, change: Change::Put { create, version, lease, value, value_crc, value_at } })
@@ -290,7 +290,7 @@ impl Decoder {
 
     fn take(&mut self, len: usize) -> Result<Bytes, Malformed> {
         if self.bytes.len() - self.at < len {
-            return Err(Malformed("ends in the middle of a field"));
+            return Err(Malformed("truncated field"));
         }
         let taken = self.bytes.slice(self.at..self.at + len);
         self.at += len;
@@ -305,7 +305,7 @@ impl Decoder {
         let mut value = 0u64;
         for shift in (0..64).step_by(7) {
             let Some(&byte) = self.bytes.get(self.at) else {
-                return Err(Malformed("ends in the middle of a number"));
+                return Err(Malformed("truncated varint"));
             };
             self.at += 1;
             let bits = u64::from(byte & 0x7f);
@@ -317,7 +317,7 @@ impl Decoder {
                 return Ok(value);
             }
         }
-        Err(Malformed("number too long"))
+        Err(Malformed("varint too long"))
     }
 }
 

@@ -18,17 +18,17 @@ pub enum Error {
         reason: &'static str,
     },
     /// The revision was compacted away. The same answer on every replica.
-    #[error("revision was compacted, oldest readable is {oldest}")]
+    #[error("revision was compacted; the oldest readable revision is {oldest}")]
     Compacted {
         /// The oldest revision that can still be read.
         oldest: i64,
     },
     /// Since the transaction began, another one changed what it writes, or, if it is serializable, what it has read. Nothing was
     /// changed: begin again.
-    #[error("another transaction got in the way: begin again")]
+    #[error("transaction conflict; retry")]
     Conflict,
     /// The revision is still to come: wait for it.
-    #[error("there is no revision {asked} yet, the latest is {latest}")]
+    #[error("revision {asked} is a future revision; the latest is {latest}")]
     Future {
         /// The revision that was asked for.
         asked: i64,
@@ -36,7 +36,7 @@ pub enum Error {
         latest: i64,
     },
     /// The transaction is too long: change less at once.
-    #[error("a transaction of {bytes} bytes, at most {bytes_max} are allowed")]
+    #[error("transaction is too large: {bytes} bytes, the limit is {bytes_max}")]
     TooLarge {
         /// Its length in the log, bytes.
         bytes: u64,

@@ -174,7 +174,7 @@ impl Manifest {
         let number = parse_current(&current).map_err(|reason| corrupt(CURRENT, 0, reason))?;
         let name = file_name(number);
         if !names.contains(&name) {
-            return Err(corrupt(&name, 0, "CURRENT names it and it is not there"));
+            return Err(corrupt(&name, 0, "file is referenced by CURRENT but missing"));
         }
         let (file, bytes) = read_file(&*disk, &name)?;
         let content = read(&name, number, &bytes)?;

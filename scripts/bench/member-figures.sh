@@ -67,7 +67,7 @@ before=$(rss 1),$(rss 2)
 slow 8 >"$DIR/slow" &
 began=$(now_ms)
 restart_member 3 --initial-cluster-state existing
-until grep -q 'got what the cluster has' "$DIR/m3.log"; do sleep 0.05; done
+until grep -q 'snapshot installed' "$DIR/m3.log"; do sleep 0.05; done
 echo "a new store of $KEYS keys, $(du -sm "$DIR/m3" | cut -f1) MiB on disk, after $(since "$began")"
 wait %+ || true
 echo "1,000 puts/s meanwhile: $(cat "$DIR/slow")"

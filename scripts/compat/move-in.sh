@@ -110,7 +110,7 @@ for work_in_log in keys_and_leases compaction users; do
   serve "$PORT" "$PEERS/bin/etcd" --data-dir "$work/etcd" "${lazy[@]}"; etcd=$MEMBER_PID
   $work_in_log
   "$BIN/keelson" import --from "$work/etcd" --data-dir "$work/none" 2>"$work/refused" && failed=1
-  grep -q "etcd is running on it" "$work/refused" || { cat "$work/refused"; failed=1; }
+  grep -q "in use by a running etcd" "$work/refused" || { cat "$work/refused"; failed=1; }
   stop_processes KILL "$etcd"
   import "$work/etcd"
   check

@@ -152,7 +152,7 @@ for GROUP_COUNT in $RAFT_GROUPS; do
   remove_learner
   roll "$OLD" 2
   verify "rolled back to $RELEASE"
-  if grep -E 'unknown kind|malformed' "$DIR"/m?.log; then fail "a member received a message that it cannot decode"; fi
+  if grep -E 'unknown (kind|message type|request type)|malformed' "$DIR"/m?.log; then fail "a member received a message that it cannot decode"; fi
 
   roll "$NEW" 2
   roll "$NEW" 0

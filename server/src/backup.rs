@@ -38,7 +38,7 @@ pub enum BackupError {
     #[error("{0}")]
     Folder(String),
     /// A file is not as it was written.
-    #[error("{file} is damaged: {reason}")]
+    #[error("{file} is corrupt: {reason}")]
     Damaged {
         /// Its name in the folder.
         file: String,
@@ -52,7 +52,7 @@ pub enum BackupError {
     #[error(transparent)]
     Target(#[from] ServeError),
     /// It ended in the middle; the data directory is empty again.
-    #[error("the restore did not come to its end: {0}")]
+    #[error("restore did not complete: {0}")]
     Interrupted(raft::Error),
 }
 

@@ -82,7 +82,7 @@ impl Checkpoints {
                 if let Err(error) = std::fs::remove_dir_all(&folder)
                     && error.kind() != std::io::ErrorKind::NotFound
                 {
-                    tracing::warn!(%error, "a checkpoint cannot be removed: it is at the next start");
+                    tracing::warn!(%error, "failed to remove a checkpoint; it will be removed at the next start");
                 }
                 if let Err(status) = served {
                     // Who is gone does not want to know, and who takes nothing more keeps nobody else waiting for ever.
@@ -139,7 +139,8 @@ async fn serve(job: &mut Job, folder: &Path) -> Result<(), Status> {
     loop {
         let Some(pb::CheckpointRequest { file: wanted }) = job.asked().await? else { return Ok(()) };
         let file = files.iter().find(|file| file.name == wanted);
-        let file = file.ok_or_else(|| Status::not_found(format!("keelson: no file {wanted:?}")))?;
+        let file =
+            file.ok_or_else(|| Status::not_found(format!("keelson: checkpoint has no file {wanted:?}")))?;
         let source = disk.open(&file.name).map_err(|error| failed(&error))?;
         let (mut at, mut crc) = (0, crc32fast::Hasher::new());
         loop {

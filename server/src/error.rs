@@ -73,19 +73,19 @@ pub fn answer(error: &Error) -> (Code, Cow<'static, str>) {
             "etcdserver: can only promote a learner member which is in sync with leader",
         ),
         Error::GroupNotFound => (Code::NotFound, "keelson: no such raft group"),
-        Error::RangeExists => (Code::FailedPrecondition, "keelson: a range begins at this key already"),
+        Error::RangeExists => (Code::FailedPrecondition, "keelson: a range already starts at this key"),
         Error::RangeNotFound => {
-            (Code::FailedPrecondition, "keelson: no range but the first begins at this key")
+            (Code::FailedPrecondition, "keelson: no range starts at this key, or it is the first range")
         }
         Error::RangeOwners => (
             Code::FailedPrecondition,
-            "keelson: the range before it belongs to another raft group: move one of them first",
+            "keelson: the preceding range belongs to another raft group; move one of them first",
         ),
         Error::NotEnoughMembers => {
             (Code::Unknown, "etcdserver: re-configuration failed due to not enough started members")
         }
         Error::TooManyGroups => {
-            (Code::FailedPrecondition, "keelson: the cluster has as many raft groups as it may")
+            (Code::FailedPrecondition, "keelson: the cluster has reached its limit of raft groups")
         }
         Error::Unhealthy => (Code::Unavailable, "etcdserver: unhealthy cluster"),
         Error::NoLeader => (Code::Unavailable, "etcdserver: no leader"),
@@ -113,7 +113,7 @@ pub fn answer(error: &Error) -> (Code, Cow<'static, str>) {
 pub fn status(error: &Error) -> Status {
     let (code, text) = answer(error);
     if matches!(error, Error::Storage(_)) {
-        tracing::error!(%error, "a request failed on the storage");
+        tracing::error!(%error, "request failed with a storage error");
     }
     Status::new(code, text)
 }
@@ -222,7 +222,7 @@ pub enum Refusal {
     #[error("unknown method for service {0}")]
     UnknownMethod(&'static str),
     /// A checkpoint while another one is sent.
-    #[error("keelson: another backup is being made of this member")]
+    #[error("keelson: another backup of this member is in progress")]
     CheckpointUnderWay,
     /// A request that is not gRPC where only gRPC is served.
     #[error("invalid gRPC request content-type")]

@@ -27,8 +27,8 @@ pub enum FollowError {
     Store(#[from] ClientError),
     /// It threw away changes before they were read.
     #[error(
-        "its history up to revision {0} was compacted before it was read. Let it compact less often \
-         (kube-apiserver: --etcd-compaction-interval, etcd: --auto-compaction-retention) and start again"
+        "history up to revision {0} was compacted before it was read; compact the source less often \
+         (kube-apiserver: --etcd-compaction-interval, etcd: --auto-compaction-retention) and retry"
     )]
     Compacted(i64),
 }
@@ -76,7 +76,7 @@ impl Follower {
             let answer = match self.answers.message().await {
                 Ok(Some(answer)) => answer,
                 Ok(None) => {
-                    let ended = tonic::Status::unavailable("the watch has ended");
+                    let ended = tonic::Status::unavailable("the watch was closed");
                     self.connect_again(ended.into()).await?;
                     continue;
                 }

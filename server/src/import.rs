@@ -51,7 +51,7 @@ pub enum ImportError {
     #[error(transparent)]
     Target(#[from] ServeError),
     /// It ended in the middle, because of the source or of the disk. What was written is gone again.
-    #[error("the import did not come to its end, and {directory} is empty again: {reason}")]
+    #[error("import did not complete, and {directory} was emptied: {reason}")]
     Interrupted {
         /// What was begun.
         directory: String,
@@ -59,7 +59,7 @@ pub enum ImportError {
         reason: String,
     },
     /// The same, and what was written is still there.
-    #[error("the import did not come to its end, remove {directory}: {reason}")]
+    #[error("import did not complete; remove {directory}: {reason}")]
     Left {
         /// What was begun.
         directory: String,
@@ -146,15 +146,15 @@ pub fn run_with(
 fn check_kind(source: &Path) -> Result<(), String> {
     if store_dir(source) != source {
         return Err(format!(
-            "Keelson has taken it over (--import-etcd-data), so etcd's files lack all later writes. Import a snapshot of the running \
-             member instead; for etcd's old state, name {}",
+            "already imported in place (--import-etcd-data), so etcd's files lack all later writes. \
+             Import a snapshot of the running member instead; for etcd's old state, specify {}",
             source.join("member").display()
         ));
     }
     let reason = if source.to_str().is_some_and(|text| text.contains("://")) && !source.exists() {
         "a URL cannot be imported: download the snapshot first, or use `keelson restore` for backups in S3"
     } else if source.is_dir() && crate::backup::holds_backups(source) {
-        "it holds backups of Keelson: use `keelson restore --from`"
+        "it holds Keelson backups: use `keelson restore --from`"
     } else if source.exists() && !source.is_dir() && !source.is_file() {
         "a pipe or device cannot be imported: save the snapshot to a file first"
     } else {

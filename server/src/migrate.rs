@@ -39,17 +39,18 @@ const ASK_EVERY: Duration = Duration::from_millis(500);
 #[derive(Debug, thiserror::Error)]
 pub enum MigrateError {
     /// The source.
-    #[error("the source: {0}")]
+    #[error("source: {0}")]
     Source(#[from] ClientError),
     /// The source cannot be followed.
-    #[error("the source: {0}")]
+    #[error("source: {0}")]
     Followed(#[from] FollowError),
     /// Passwords are told by copies alone.
-    #[error("users or roles of the source have changed since the copy was made: start again")]
+    #[error("users or roles changed on the source during the migration; run it again")]
     Users,
     /// What is here is not what is there.
     #[error(
-        "revision {revision} has the hash {here:x} here and {there:x} at the source: start again, and report this"
+        "hash mismatch at revision {revision}: {here:x} locally, {there:x} on the source; run the \
+         migration again, and report this as a bug"
     )]
     Differs {
         /// The last one.

@@ -31,14 +31,15 @@ const COMPACT_EVERY: Duration = Duration::from_secs(60);
 #[derive(Debug, thiserror::Error)]
 pub enum MirrorError {
     /// The source cannot be followed.
-    #[error("the source: {0}")]
+    #[error("source: {0}")]
     Source(#[from] FollowError),
     /// The target does not answer, or refuses.
-    #[error("the target: {0}")]
+    #[error("target: {0}")]
     Target(ClientError),
     /// The target is ahead.
     #[error(
-        "the target is at revision {target}, the source at {source_revision} only: it is no copy of the source"
+        "the target (revision {target}) is ahead of the source (revision {source_revision}), so it is not \
+         a copy of the source"
     )]
     Ahead {
         /// The target's revision.
@@ -48,9 +49,10 @@ pub enum MirrorError {
     },
     /// The target's past is another one.
     #[error(
-        "the histories up to revision {revision} differ, so the target is no copy of the source, or a lease has ended there while nobody \
-         mirrored: save a copy with `etcdctl snapshot save`, restore it with `etcdutl snapshot restore`, without --bump-revision, start \
-         etcd on it, and mirror at once"
+        "the histories up to revision {revision} differ: the target is not a copy of the source, or a \
+         lease expired on it while no mirror was running. Save a snapshot with `etcdctl snapshot save`, \
+         restore it with `etcdutl snapshot restore` without --bump-revision, start etcd on it, and start \
+         the mirror immediately"
     )]
     NoCopy {
         /// The target's.
@@ -58,7 +60,8 @@ pub enum MirrorError {
     },
     /// Somebody else wrote to the target.
     #[error(
-        "the target made revision {there} of the source's {here}: somebody else writes there. It is no mirror any more; make a new copy"
+        "source revision {here} became revision {there} on the target: another client writes to the \
+         target, so it has diverged; restore it from a new snapshot"
     )]
     Strayed {
         /// What was sent.
@@ -68,8 +71,8 @@ pub enum MirrorError {
     },
     /// The target takes no request that makes these changes at once.
     #[error(
-        "revision {revision} changes {changes} keys, and the target takes {ops_max} operations at once: start it with a higher \
-         --max-txn-ops, and say so here"
+        "revision {revision} changes {changes} keys, but the target accepts {ops_max} operations per \
+         transaction; restart it with a higher --max-txn-ops, and pass the same value to this command"
     )]
     TooMany {
         /// The source's.

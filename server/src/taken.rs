@@ -17,7 +17,7 @@ pub(crate) async fn is_taken<T>(client: &mpsc::Sender<T>, answer: T) -> bool {
     if let Err(SendTimeoutError::Timeout(_)) = &sent {
         tracing::warn!(
             waited_seconds = PAUSE_MAX.as_secs(),
-            "a client took nothing more of a copy: the files that were kept for it are let go"
+            "aborted an idle snapshot or backup stream and released its files"
         );
     }
     sent.is_ok()

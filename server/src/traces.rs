@@ -101,7 +101,7 @@ impl Traces {
     /// Sends what is left. Blocks for some seconds at most.
     pub fn close(&self) {
         if let Err(error) = self.provider.shutdown_with_timeout(LAST_SPANS_TIMEOUT) {
-            tracing::warn!(%error, "the last traces were not sent");
+            tracing::warn!(%error, "failed to flush traces at shutdown");
         }
     }
 }

@@ -91,7 +91,7 @@ pub struct Inventory {
 pub fn inspect(disk: &Arc<dyn Disk>) -> Result<Inventory> {
     let names = disk.list().map_err(|source| Error::io("data directory", &source))?;
     let manifest = Manifest::open(Arc::clone(disk), &names)?
-        .ok_or_else(|| Error::Refused("the directory holds no store: it has no CURRENT".to_owned()))?;
+        .ok_or_else(|| Error::Refused("no store in this directory: CURRENT is missing".to_owned()))?;
     let state = manifest.state();
     let mut inventory = Inventory {
         manifest: manifest.name(),
@@ -121,7 +121,7 @@ pub fn inspect(disk: &Arc<dyn Disk>) -> Result<Inventory> {
         LogCheckpoint::decode(bytes).ok_or_else(|| Error::Corrupt {
             file: manifest.name(),
             offset: 0,
-            reason: "checkpoint of the log does not decode",
+            reason: "failed to decode log checkpoint",
         })
     });
     match crate::log::verify::content(&**disk, checkpoint.transpose()?.as_ref()) {

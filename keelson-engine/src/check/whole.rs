@@ -62,11 +62,11 @@ pub fn check(disk: &Arc<dyn Disk>, progress: &mut dyn FnMut(Progress<'_>)) -> Re
     let manifest = match Manifest::open(Arc::clone(disk), &names) {
         Ok(Some(manifest)) => Some(manifest),
         Ok(None) if names.iter().any(|name| is_ours(name)) => {
-            let reason = "is not there, and tables or segments are".to_owned();
+            let reason = "file is missing, but tables or segments exist".to_owned();
             report.damages.push(Damage { file: CURRENT.to_owned(), offset: 0, reason });
             None
         }
-        Ok(None) => return Err(Error::Refused("the directory holds no store: it has no CURRENT".to_owned())),
+        Ok(None) => return Err(Error::Refused("no store in this directory: CURRENT is missing".to_owned())),
         Err(Error::Refused(text)) => return Err(Error::Refused(text)),
         Err(error) => {
             report.damages.push(error.into());
@@ -77,7 +77,7 @@ pub fn check(disk: &Arc<dyn Disk>, progress: &mut dyn FnMut(Progress<'_>)) -> Re
     let checkpoint = state.as_ref().and_then(|state| state.log.as_ref()).and_then(|bytes| {
         let decoded = LogCheckpoint::decode(bytes);
         if decoded.is_none() {
-            let reason = "checkpoint of the log does not decode".to_owned();
+            let reason = "failed to decode log checkpoint".to_owned();
             let file = manifest.as_ref().map(Manifest::name).unwrap_or_default();
             report.damages.push(Damage { file, offset: 0, reason });
         }
@@ -124,7 +124,8 @@ fn check_boundary(state: &State, log: &LogContent, report: &mut Report) {
                 file: log.segments.last().map(|segment| segment.file.clone()).unwrap_or_default(),
                 offset: log.segments.last().map_or(0, |segment| segment.used_bytes),
                 reason: format!(
-                    "the log of group {group} ends at entry {}, the tables hold up to {applied}",
+                    "the log of group {group} ends at entry {}, but the tables cover entries up to \
+                     {applied}",
                     bounds.last.1
                 ),
             });
@@ -229,7 +230,7 @@ fn check_versions(
         Ok(levels) => levels,
         Err(table) => {
             let file = file_name(table.record().uid);
-            let reason = "has keys that another table of its level has too".to_owned();
+            let reason = "key range overlaps another table of its level".to_owned();
             report.damages.push(Damage { file, offset: 0, reason });
             return Ok(());
         }

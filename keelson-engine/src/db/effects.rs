@@ -90,7 +90,7 @@ pub(super) fn compaction(revision: i64) -> Record {
 pub(super) fn compacted(log: &Log) -> Result<i64> {
     let Some(body) = log.vote(GROUP) else { return Ok(0) };
     let bytes = <[u8; 8]>::try_from(&body[..]);
-    let (file, reason) = ("log".to_owned(), "the compaction revision is no number");
+    let (file, reason) = ("log".to_owned(), "invalid compaction revision");
     bytes.map(i64::from_le_bytes).map_err(|_| Error::Corrupt { file, offset: 0, reason })
 }
 
@@ -109,7 +109,7 @@ pub(super) fn ops(entry: &Entry) -> Result<Vec<Op>> {
         let mut ops = Vec::new();
         match decoder.next_item(&mut ops)? {
             Some(Item::Txn) if decoder.items_left() == 0 => Ok(ops),
-            _ => Err(Malformed("not one transaction")),
+            _ => Err(Malformed("expected exactly one transaction")),
         }
     };
     decode().map_err(|Malformed(reason)| Error::Corrupt {

@@ -85,7 +85,7 @@ impl Sequencer {
             None if engine.log().groups().is_empty() => claim(&engine)?,
             _ => {
                 return Err(Error::Refused(
-                    "the store in this directory is not one of the library".to_owned(),
+                    "the store in this directory was not created by the embedded library".to_owned(),
                 ));
             }
         }
@@ -189,7 +189,7 @@ impl Sequencer {
         }
         if self.engine.is_short_of_space() && writes.values().any(Option::is_some) {
             return Err(Error::Full(
-                "only deletions and compaction are accepted until there is room".to_owned(),
+                "only deletes and compaction are accepted until space is freed".to_owned(),
             ));
         }
         Ok(())
@@ -353,7 +353,7 @@ fn replay(engine: &Engine, flushed: u64) -> Result<()> {
     while next <= last {
         let entries = log.entries(GROUP, next, u64::MAX, REPLAY_BYTES)?;
         if entries.is_empty() {
-            let (file, reason) = (format!("entry {next} of the log"), "is missing, and there are later ones");
+            let (file, reason) = (format!("log entry {next}"), "entry is missing, but later entries exist");
             return Err(Error::Corrupt { file, offset: 0, reason });
         }
         apply(engine, &entries)?;

@@ -114,7 +114,7 @@ impl DirDisk {
         let opened = OpenOptions::new().read(true).open(path);
         let directory = opened.map_err(|error| refused("cannot open directory", path, &error))?;
         if !directory.metadata().is_ok_and(|metadata| metadata.is_dir()) {
-            return Err(refused("cannot open directory", path, &"it is no directory"));
+            return Err(refused("cannot open directory", path, &"not a directory"));
         }
         Ok(DirDisk { path: path.to_owned(), directory, _lock: None, read_only: true, os: NATIVE })
     }

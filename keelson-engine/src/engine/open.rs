@@ -47,7 +47,7 @@ pub(super) fn open(disk: Arc<dyn Disk>, mut options: Options) -> Result<Opened> 
     let tables = Levels::new(tables).map_err(|table| Error::Corrupt {
         file: file_name(table.record().uid),
         offset: 0,
-        reason: "has keys that another table of its level has too",
+        reason: "key range overlaps another table of its level",
     })?;
     let pointed_to = tables.pointed_to();
     let runs = Runs::default();
@@ -103,7 +103,7 @@ fn open_log(disk: &Arc<dyn Disk>, options: &Options, manifest: &Manifest) -> Res
         Some(bytes) => Some(LogCheckpoint::decode(bytes).ok_or_else(|| Error::Corrupt {
             file: manifest.name(),
             offset: 0,
-            reason: "checkpoint of the log does not decode",
+            reason: "failed to decode log checkpoint",
         })?),
     };
     Log::open(Arc::clone(disk), options.log.clone(), checkpoint.as_ref())
@@ -135,7 +135,7 @@ pub(super) fn salvage(disk: &Arc<dyn Disk>, options: &Options) -> Result<Remains
     let manifest = Manifest::open(Arc::clone(disk), &names)?.ok_or_else(|| Error::Corrupt {
         file: CURRENT.to_owned(),
         offset: 0,
-        reason: "is not there",
+        reason: "file is missing",
     })?;
     let log = open_log(disk, options, &manifest)?;
     Ok(Remains { state: manifest.state().state.clone(), log })
@@ -154,9 +154,9 @@ fn refuse_foreign(names: &[String]) -> Result<()> {
             file: CURRENT.to_owned(),
             offset: 0,
             reason: match &name[name.len() - 4..] {
-                ".tab" => "is not there, and tables are",
-                ".run" => "is not there, and runs of values are",
-                _ => "is not there, and segments of the log are",
+                ".tab" => "file is missing, but tables exist",
+                ".run" => "file is missing, but value runs exist",
+                _ => "file is missing, but log segments exist",
             },
         }),
         _ => Ok(()),

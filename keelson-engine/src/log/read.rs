@@ -137,7 +137,7 @@ fn read_run(
             continue;
         }
         if (head.index, head.term) != (next, term) {
-            return Err(records.corrupt(at, "another entry than the index says"));
+            return Err(records.corrupt(at, "entry does not match the log index"));
         }
         if next >= from {
             if !out.has_room(head.body_len as usize) {
@@ -192,13 +192,13 @@ impl<'a> Records<'a> {
             let ok =
                 header.is_some_and(|it| it.flags == 0 && it.belongs(self.segment.uid(), incarnation, at));
             if !ok {
-                return Err(self.corrupt(at, "frame header"));
+                return Err(self.corrupt(at, "invalid frame header"));
             }
             self.at = at + FRAME_HEADER as u64;
         }
         let at = self.at;
         let head = self.get(at, RECORD_HEAD)?.and_then(|bytes| RecordHead::decode(bytes, incarnation));
-        let head = head.ok_or_else(|| self.corrupt(at, "record head"))?;
+        let head = head.ok_or_else(|| self.corrupt(at, "invalid record header"))?;
         self.at = at + record_len(head.body_len as usize);
         self.frame_ended = head.last;
         Ok((at, head))
@@ -211,7 +211,7 @@ impl<'a> Records<'a> {
     pub(super) fn body(&mut self, at: u64, head: &RecordHead) -> Result<Bytes> {
         let body = self.get(at + RECORD_HEAD as u64, head.body_len as usize)?;
         let body = body.filter(|body| crc32fast::hash(body) == head.body_crc).map(Bytes::copy_from_slice);
-        body.ok_or_else(|| self.corrupt(at, "record body"))
+        body.ok_or_else(|| self.corrupt(at, "record body is truncated or its checksum does not match"))
     }
 
     pub(super) fn corrupt(&self, offset: u64, reason: &'static str) -> Error {
@@ -224,7 +224,7 @@ impl<'a> Records<'a> {
             std::io::ErrorKind::UnexpectedEof => Error::Corrupt {
                 file: name.to_owned(),
                 offset: end,
-                reason: "the file is shorter than its durable part",
+                reason: "file is shorter than its synced length",
             },
             _ => Error::io(name, &error),
         })
@@ -293,23 +293,21 @@ pub(super) fn segment_of(pointer: &Pointer) -> Result<u32> {
     pointer.file.as_segment().ok_or_else(|| Error::Corrupt {
         file: format!("{:?}", pointer.file),
         offset: u64::from(pointer.offset),
-        reason: "a value that is not in the log",
+        reason: "value is not in the log",
     })
 }
 
 fn read_part(segment: &Segment, offset: u64, len: usize) -> Result<Bytes> {
     let (file, name) = segment.readable()?;
     if offset + len as u64 > segment.durable_end() {
-        let reason = "a value beyond the durable end";
+        let reason = "value is beyond the synced end of the log";
         return Err(Error::Corrupt { file: name.to_owned(), offset, reason });
     }
     let mut bytes = vec![0; len];
     file.read_at(offset, &mut bytes).map_err(|error| match error.kind() {
-        std::io::ErrorKind::UnexpectedEof => Error::Corrupt {
-            file: name.to_owned(),
-            offset,
-            reason: "the file is shorter than its durable part",
-        },
+        std::io::ErrorKind::UnexpectedEof => {
+            Error::Corrupt { file: name.to_owned(), offset, reason: "file is shorter than its synced length" }
+        }
         _ => Error::io(name, &error),
     })?;
     Ok(Bytes::from(bytes))

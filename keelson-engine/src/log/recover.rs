@@ -61,7 +61,7 @@ pub(super) fn judge(
     checkpoint: Option<&LogCheckpoint>,
 ) -> Result<Judged> {
     let Some(found) = witness::read(disk)? else {
-        let reason = "is not there, or holds no whole record";
+        let reason = "file is missing or has no intact record";
         return Err(Error::Corrupt { file: LOG_END.to_owned(), offset: 0, reason });
     };
     let Survey { live, torn, free, torn_first_seq, next_uid, next_slot } =
@@ -179,13 +179,17 @@ impl Replay {
             if sealed && newest {
                 // A footer is written only when the next segment has a durable frame.
                 return Err(match torn {
-                    Some((damaged, _)) => corrupt(damaged, HEADER_PAGE, "frame"),
-                    None => corrupt(&place, 0, "the segment after this one is missing"),
+                    Some((damaged, _)) => corrupt(damaged, HEADER_PAGE, "invalid frame"),
+                    None => corrupt(&place, 0, "next segment is missing"),
                 });
             }
             // A torn one may be long out of date, if it was erased in the cache alone and a sync failed.
             if last_seq < known || next.is_some_and(|next| next.first_seq != last_seq + 1) {
-                return Err(corrupt(&place, segment.durable_end(), "the next segment follows another frame"));
+                return Err(corrupt(
+                    &place,
+                    segment.durable_end(),
+                    "frame sequence does not continue in the next segment",
+                ));
             }
             self.state.durable.seq = last_seq.max(self.state.durable.seq);
             self.state.durable.uid = header.uid;
@@ -257,7 +261,7 @@ impl Replay {
         let identity = (header.uid, header.incarnation);
         if last_seq < known || newest && scan::proves_durable(place, identity, scanned.end, scanned.next_seq)?
         {
-            return Err(corrupt(place, scanned.end, "frame"));
+            return Err(corrupt(place, scanned.end, "invalid frame"));
         }
         let sealed = scanned.footer;
         segment.set_durable_end(scanned.last.map_or(HEADER_PAGE, |(_, end)| end));

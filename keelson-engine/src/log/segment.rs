@@ -138,9 +138,5 @@ impl Drop for Segment {
 
 /// A location names a segment that is not there.
 pub(super) fn missing(uid: u32, offset: u64) -> Error {
-    Error::Corrupt {
-        file: format!("segment {uid}"),
-        offset,
-        reason: "a location names a segment that is gone",
-    }
+    Error::Corrupt { file: format!("segment {uid}"), offset, reason: "referenced segment is missing" }
 }

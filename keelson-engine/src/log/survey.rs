@@ -71,7 +71,7 @@ impl Survey {
         survey.check_newest(first_new)?;
         survey.sort_rest(rest, first_new)?;
         if let Some(newest) = known.newest.filter(|newest| survey.next_uid <= newest.uid) {
-            let reason = "the newest segment's header or first frame";
+            let reason = "invalid header or first frame in the newest segment";
             return Err(Error::Corrupt { file: file_name(newest.file.slot), offset: 0, reason });
         }
         Ok(survey)
@@ -90,7 +90,9 @@ impl Survey {
                 let (torn, whole) = match (is_torn(&twin)?, FoundSegment { place, page, header }) {
                     (true, other) => (twin, other),
                     (false, other) if is_torn(&other)? => (other, twin),
-                    (false, other) => return Err(corrupt(&other.place, 0, "two files are the same segment")),
+                    (false, other) => {
+                        return Err(corrupt(&other.place, 0, "two files have the same segment number"));
+                    }
                 };
                 self.torn.push(torn.place);
                 self.live.push(whole);
@@ -129,7 +131,7 @@ impl Survey {
             if frame.uid > self.next_uid
                 || scan::proves_durable(&place, (frame.uid, frame.incarnation), HEADER_PAGE, first_seq)?
             {
-                return Err(corrupt(&place, 0, "segment header"));
+                return Err(corrupt(&place, 0, "invalid segment header"));
             }
             if frame.uid == self.next_uid {
                 self.torn_first_seq = self.torn_first_seq.max(Some(first_seq));
@@ -155,7 +157,8 @@ fn candidates(disk: &dyn Disk) -> Result<Vec<Candidate>> {
             Decoded::Header(header) => Some(header),
             Decoded::Nothing => None,
             Decoded::Foreign(version) => {
-                let text = format!("{name} has log format {version}, this program reads and writes {FORMAT}");
+                let text =
+                    format!("{name} has log format {version}, but this binary supports format {FORMAT}");
                 return Err(Error::Refused(text));
             }
         };
@@ -174,7 +177,7 @@ pub(super) fn found(place: PoolFile) -> Result<FoundSegment> {
     place.file.read_at(0, &mut page).map_err(|error| Error::io(&place.name, &error))?;
     match SegmentHeader::decode(&page) {
         Decoded::Header(header) => Ok(FoundSegment { place, page, header }),
-        Decoded::Nothing | Decoded::Foreign(_) => Err(corrupt(&place, 0, "segment header")),
+        Decoded::Nothing | Decoded::Foreign(_) => Err(corrupt(&place, 0, "invalid segment header")),
     }
 }
 
@@ -208,7 +211,7 @@ fn listed(files: &mut Vec<Candidate>, checkpoint: Option<&LogCheckpoint>) -> Res
     let mut live = Vec::new();
     for segment in checkpoint.iter().flat_map(|checkpoint| &checkpoint.segments) {
         let Some(at) = files.iter().position(|file| file.place.slot == segment.slot) else {
-            let reason = "the file of a segment is missing";
+            let reason = "segment file is missing";
             return Err(Error::Corrupt { file: file_name(segment.slot), offset: 0, reason });
         };
         let Candidate { place, page, header, .. } = files.remove(at);
@@ -216,7 +219,7 @@ fn listed(files: &mut Vec<Candidate>, checkpoint: Option<&LogCheckpoint>) -> Res
             |header: &SegmentHeader| (header.uid, header.incarnation) == (segment.uid, segment.incarnation);
         match header.filter(same) {
             Some(header) => live.push(FoundSegment { place, page, header }),
-            None => return Err(corrupt(&place, 0, "segment header")),
+            None => return Err(corrupt(&place, 0, "invalid segment header")),
         }
     }
     Ok(live)
@@ -229,7 +232,7 @@ fn is_torn(FoundSegment { place, header, .. }: &FoundSegment) -> Result<bool> {
         return Ok(false);
     }
     if scan::proves_durable(place, (header.uid, header.incarnation), HEADER_PAGE, header.first_seq)? {
-        return Err(corrupt(place, HEADER_PAGE, "frame"));
+        return Err(corrupt(place, HEADER_PAGE, "invalid frame"));
     }
     Ok(true)
 }
@@ -238,7 +241,7 @@ fn is_torn(FoundSegment { place, header, .. }: &FoundSegment) -> Result<bool> {
 fn gap(place: &PoolFile, wanted: u32, rest: &[Candidate]) -> Error {
     let headless = rest.iter().find(|file| file.first_frame.is_some_and(|frame| frame.uid == wanted));
     match headless {
-        Some(damaged) => corrupt(&damaged.place, 0, "segment header"),
-        None => corrupt(place, 0, "the segment before this one is missing"),
+        Some(damaged) => corrupt(&damaged.place, 0, "invalid segment header"),
+        None => corrupt(place, 0, "previous segment is missing"),
     }
 }

@@ -162,7 +162,7 @@ impl SegmentFiles {
         };
         let bad = |reason| Error::Corrupt { file: name.clone(), offset, reason };
         if offset + u64::from(pointer.len) > *end {
-            return Err(bad("a value beyond the end of the frames"));
+            return Err(bad("value is beyond the last frame"));
         }
         let mut bytes = vec![0; pointer.len as usize];
         file.read_at(offset, &mut bytes).map_err(|error| Error::io(name, &error))?;
@@ -243,7 +243,7 @@ impl SegmentScan {
             return Ok(true);
         }
         self.damaged = true;
-        found.push(corrupt(&self.place, scanned.end, "frame"));
+        found.push(corrupt(&self.place, scanned.end, "invalid frame"));
         match later.filter(|frame| frame.flags == 0) {
             Some(frame) => {
                 self.next = (u64::from(frame.offset), frame.seq);
@@ -272,7 +272,7 @@ impl SegmentScan {
         let read: BTreeMap<_, _> =
             groups.iter().filter(|it| !it.runs.is_empty()).map(|it| (it.group, shape(&it.runs))).collect();
         if told != read || offset != self.next.0 || last_seq + 1 != self.next.1 {
-            found.push(corrupt(&self.place, offset, "footer tells of other records than the frames"));
+            found.push(corrupt(&self.place, offset, "footer does not match the records in the frames"));
         }
         Ok(())
     }

@@ -166,7 +166,8 @@ pub(super) fn read(disk: &dyn Disk) -> Result<Option<Found>> {
             None => None,
             Some(Ok(facts)) => Some(facts),
             Some(Err(version)) => {
-                let text = format!("{LOG_END} has format {version}, this program reads and writes {FORMAT}");
+                let text =
+                    format!("{LOG_END} has format {version}, but this binary supports format {FORMAT}");
                 return Err(Error::Refused(text));
             }
         };
@@ -191,7 +192,7 @@ pub(super) fn create(disk: &dyn Disk) -> Result<()> {
     let failed = |error| Error::io(LOG_END, &error);
     let file = match read(disk)? {
         Some(found) if found.facts.files().next().is_some() => {
-            let reason = "tells of segments, and the rest of the store is not there";
+            let reason = "references log segments, but the rest of the store is missing";
             return Err(Error::Corrupt { file: LOG_END.to_owned(), offset: 0, reason });
         }
         Some(found) => found.file,
@@ -214,12 +215,9 @@ pub(super) fn check_files<'a>(facts: &Facts, mut len_of: impl FnMut(u32) -> Opti
     for known in facts.files() {
         let corrupt = |offset, reason| Error::Corrupt { file: file_name(known.slot), offset, reason };
         match len_of(known.slot) {
-            None => return Err(corrupt(0, "the file is missing, and the newest writes may be in it")),
+            None => return Err(corrupt(0, "file is missing and may have held the newest writes")),
             Some(len) if len < known.len => {
-                return Err(corrupt(
-                    len,
-                    "the file is shorter than it was, and the newest writes may be gone",
-                ));
+                return Err(corrupt(len, "file is truncated; the newest writes may be lost"));
             }
             Some(_) => {}
         }

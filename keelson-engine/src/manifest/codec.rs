@@ -62,7 +62,7 @@ pub(super) fn current_text(number: u64) -> String {
 pub(super) fn parse_current(bytes: &[u8]) -> Result<u64, Reason> {
     let name = std::str::from_utf8(bytes).ok().and_then(|text| text.split(' ').nth(1));
     let number = name.and_then(number_of).ok_or("does not name a manifest")?;
-    if current_text(number).as_bytes() == bytes { Ok(number) } else { Err("fails its checksum") }
+    if current_text(number).as_bytes() == bytes { Ok(number) } else { Err("checksum mismatch") }
 }
 
 /// The header of manifest `number`.
@@ -124,7 +124,7 @@ pub(super) fn read(name: &str, number: u64, bytes: &Bytes) -> Result<Content, Er
         at = edit_end + SEAL_LEN;
         if bytes.get(edit_end..at) != Some(&seal(seq)) {
             if seq == 1 || has_record_after(bytes, edit_end, seq + 1) {
-                return Err(rotten(edit_end, "seal fails its checksum"));
+                return Err(rotten(edit_end, "seal checksum mismatch"));
             }
             content.end = edit_end as u64;
             return Ok(content);
@@ -140,7 +140,7 @@ fn read_header(name: &str, number: u64, bytes: &[u8]) -> Result<(), Error> {
         let mut fields = Fields::new(bytes, 0);
         let covered = fields.take(HEADER_LEN - 4)?;
         if fields.u32()? != crc32fast::hash(covered) {
-            return Err("header fails its checksum");
+            return Err("header checksum mismatch");
         }
         let mut fields = Fields::new(covered, 0);
         if fields.u32()? != HEADER_MAGIC {
@@ -149,7 +149,7 @@ fn read_header(name: &str, number: u64, bytes: &[u8]) -> Result<(), Error> {
         let format = fields.u16()?;
         let (zero, found) = (fields.u16()?, fields.u64()?);
         if format == FORMAT && (zero != 0 || found != number) {
-            return Err("the file of another manifest");
+            return Err("file belongs to another manifest");
         }
         Ok(format)
     };
@@ -157,16 +157,21 @@ fn read_header(name: &str, number: u64, bytes: &[u8]) -> Result<(), Error> {
     if format == FORMAT {
         return Ok(());
     }
-    Err(Error::Refused(format!("{name} has manifest format {format}, this program reads format {FORMAT}")))
+    Err(Error::Refused(format!(
+        "{name} has manifest format {format}, but this binary supports format {FORMAT}"
+    )))
 }
 
 fn read_edit(bytes: &Bytes, at: usize, seq: u64) -> Result<(Edit, usize), Reason> {
-    let (len, body_crc) = read_edit_header(bytes, at, seq).ok_or("edit's header fails its checksum")?;
+    let (len, body_crc) = read_edit_header(bytes, at, seq).ok_or("edit header checksum mismatch")?;
     let from = at + EDIT_HEADER_LEN;
-    let to = from.checked_add(len).filter(|to| *to <= bytes.len()).ok_or("edit beyond the end")?;
+    let to = from
+        .checked_add(len)
+        .filter(|to| *to <= bytes.len())
+        .ok_or("edit extends beyond the end of the file")?;
     let body = bytes.slice(from..to);
     if crc32fast::hash(&body) != body_crc {
-        return Err("edit fails its checksum");
+        return Err("edit checksum mismatch");
     }
     Ok((decode(&body)?, to))
 }
@@ -247,7 +252,7 @@ fn decode(body: &Bytes) -> Result<Edit, Reason> {
     let mut fields = Fields::new(body, 0);
     let flags = fields.u8()?;
     if flags > HAS_LOG | HAS_BOUNDARY {
-        return Err("unknown flags of an edit");
+        return Err("unknown edit flags");
     }
     let mut edit = Edit { next_uid: fields.varint()?, compacted: fields.zigzag()?, ..Edit::default() };
     for _ in 0..fields.length()? {

@@ -123,7 +123,10 @@ fn another_format_is_refused_by_name() {
     bytes[16..20].copy_from_slice(&crc);
     disk.put_file(&manifest.name(), bytes);
     let error = reopen(&disk).unwrap_err();
-    assert_eq!(error.to_string(), "MANIFEST-00000001 has manifest format 9, this program reads format 2");
+    assert_eq!(
+        error.to_string(),
+        "MANIFEST-00000001 has manifest format 9, but this binary supports format 2"
+    );
 }
 
 #[test]

@@ -167,7 +167,7 @@ impl Sorted {
             None => bytes.copy_from_slice(&self.memory[block.at as usize..][..block.len]),
         }
         if crc32fast::hash(&bytes) != block.crc {
-            return Err(self.corrupt(block, "fails its checksum"));
+            return Err(self.corrupt(block, "checksum mismatch"));
         }
         Ok(bytes.into())
     }
@@ -297,7 +297,7 @@ fn record(fields: &mut Fields<'_>, whole: &Bytes) -> std::result::Result<PastVer
             len: fields.u32()?,
             crc: fields.u32()?,
         })),
-        _ => return Err("a value of no known kind"),
+        _ => return Err("unknown value type"),
     };
     let meta = KeyMeta { key, create, modified, version, lease, value };
     Ok(PastVersion { meta, newest: kind & NEWEST != 0 })

@@ -31,7 +31,7 @@ impl Run {
         let name = file_name(record.uid);
         let file = match disk.open(&name) {
             Err(source) if source.kind() == std::io::ErrorKind::NotFound => {
-                let reason = "the manifest names it and it is not there";
+                let reason = "file is referenced by the manifest but missing";
                 return Err(Error::Corrupt { file: name, offset: 0, reason });
             }
             opened => opened.map_err(|source| Error::io(&name, &source))?,
@@ -52,24 +52,25 @@ impl Run {
         };
         let len = file.len().map_err(|source| Error::io(&name, &source))?;
         if len != record.len || len < (HEADER_LEN + TRAILER_LEN) as u64 {
-            return Err(corrupt(len.min(record.len), "not as long as the manifest says"));
+            return Err(corrupt(len.min(record.len), "file size does not match the manifest"));
         }
         let header = decode_header(MAGIC, &read(0, HEADER_LEN)?).map_err(|reason| corrupt(0, reason))?;
         if header.format != FORMAT {
-            let text = format!("{name} has run format {}, this program reads format {FORMAT}", header.format);
+            let text =
+                format!("{name} has run format {}, but this binary supports format {FORMAT}", header.format);
             return Err(Error::Refused(text));
         }
         if header.uid != u64::from(record.uid) {
-            return Err(corrupt(0, "the file of another run"));
+            return Err(corrupt(0, "file belongs to another run"));
         }
         let trailer_at = len - TRAILER_LEN as u64;
         let trailer = read(trailer_at, TRAILER_LEN)?;
         if crc32fast::hash(&trailer) != record.crc {
-            return Err(corrupt(trailer_at, "trailer fails its checksum"));
+            return Err(corrupt(trailer_at, "trailer checksum mismatch"));
         }
         let footer = decode_trailer(&trailer).map_err(|reason| corrupt(trailer_at, reason))?;
         if footer.offset.checked_add(u64::from(footer.len)) != Some(trailer_at) {
-            return Err(corrupt(trailer_at, "footer is not before the trailer"));
+            return Err(corrupt(trailer_at, "footer does not precede the trailer"));
         }
         Ok(Run { record, name, file, footer })
     }
@@ -112,7 +113,7 @@ impl Run {
     /// [`Error::Corrupt`] if values do not reach so far, [`Error::Io`].
     pub(crate) fn read(&self, offset: u64, len: usize) -> Result<Bytes> {
         if offset < HEADER_LEN as u64 || offset + len as u64 > self.footer.offset {
-            let reason = "a value beyond those of its run";
+            let reason = "value offset is outside the run";
             return Err(Error::Corrupt { file: self.name.clone(), offset, reason });
         }
         let mut bytes = vec![0; len];
@@ -140,12 +141,12 @@ impl RunScan {
         let mut footer = vec![0; len as usize];
         run.file.read_at(offset, &mut footer).map_err(|source| Error::io(&run.name, &source))?;
         if crc32fast::hash(&footer) != crc {
-            return Err(corrupt("footer fails its checksum"));
+            return Err(corrupt("footer checksum mismatch"));
         }
         let blocks = decode_footer(&footer).map_err(corrupt)?;
         let values: u64 = blocks.iter().map(|block| u64::from(block.len)).sum();
         if HEADER_LEN as u64 + values != offset {
-            return Err(corrupt("blocks do not fill the run"));
+            return Err(corrupt("block sizes do not match the run size"));
         }
         Ok(RunScan { run, blocks: blocks.into_iter(), position: HEADER_LEN as u64 })
     }
@@ -167,7 +168,7 @@ impl RunScan {
                 Ok(_) => found.push(Error::Corrupt {
                     file: self.run.name.clone(),
                     offset: at,
-                    reason: "a block of values fails its checksum",
+                    reason: "value block checksum mismatch",
                 }),
                 Err(error) => found.push(error),
             }

@@ -87,7 +87,7 @@ impl Runs {
         live.or_else(|| content.given_up.get(&uid)?.upgrade()).ok_or_else(|| Error::Corrupt {
             file: super::file_name(uid),
             offset: 0,
-            reason: "a pointer names a run that is gone",
+            reason: "referenced run is missing",
         })
     }
 }

@@ -182,17 +182,17 @@ impl Interval {
 impl Block {
     /// Looks at the block's frame; entries are decoded when they are needed.
     pub(crate) fn new(bytes: Bytes) -> Result<Self, Reason> {
-        let n_at = bytes.len().checked_sub(4).ok_or("block without intervals")?;
+        let n_at = bytes.len().checked_sub(4).ok_or("block has no intervals")?;
         let n_intervals = Fields::new(&bytes, n_at).u32()? as usize;
         let table = n_intervals.checked_mul(INTERVAL_BYTES).ok_or("too many intervals in a block")?;
         let entries_end = n_at.checked_sub(table).ok_or("too many intervals in a block")?;
         let block = Block { bytes, entries_end, n_intervals };
         let ascending = (1..n_intervals).all(|at| block.offset(at - 1) < block.offset(at));
         if n_intervals == 0 || block.offset(0) != 0 || !ascending {
-            return Err("intervals of a block out of order");
+            return Err("block intervals out of order");
         }
         if block.offset(n_intervals - 1) >= entries_end {
-            return Err("interval beyond the entries of its block");
+            return Err("interval offset is outside the block");
         }
         Ok(block)
     }
@@ -279,7 +279,7 @@ impl Block {
     fn version(&self, fields: &mut Fields<'_>, last_main: i64) -> Result<Version, Reason> {
         let flags = fields.u8()?;
         if flags > FLAGS_MAX || flags & (TOMBSTONE | INLINE) == TOMBSTONE | INLINE {
-            return Err("unknown flags of an entry");
+            return Err("unknown entry flags");
         }
         let main = fields.zigzag()?.wrapping_add(last_main);
         let sub = if flags & SUB != 0 { fields.varint32()? } else { 0 };
@@ -309,7 +309,7 @@ impl Block {
 fn key(fields: &mut Fields<'_>, last: (usize, usize), keys: &mut Vec<u8>) -> Result<(usize, usize), Reason> {
     let shared = usize::try_from(fields.varint()?).map_err(|_| "length out of range")?;
     if shared > last.1 - last.0 {
-        return Err("a key shares more than the key before has");
+        return Err("shared prefix is longer than the previous key");
     }
     let rest = fields.string()?;
     if rest.is_empty() && shared == last.1 - last.0 && shared > 0 {

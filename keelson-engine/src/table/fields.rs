@@ -31,7 +31,7 @@ impl<'a> Fields<'a> {
     /// The next `len` bytes.
     pub(crate) fn take(&mut self, len: usize) -> Result<&'a [u8], Reason> {
         if self.left() < len {
-            return Err("ends in the middle of a field");
+            return Err("truncated field");
         }
         let taken = &self.bytes[self.at..self.at + len];
         self.at += len;
@@ -82,7 +82,7 @@ impl<'a> Fields<'a> {
                 return Ok(value);
             }
         }
-        Err("number too long")
+        Err("varint too long")
     }
 
     /// A LEB128 number of at most 32 bits.
@@ -98,12 +98,12 @@ impl<'a> Fields<'a> {
     /// A length or a count that fits the bytes that are left, so that nobody allocates for a lie.
     pub(crate) fn length(&mut self) -> Result<usize, Reason> {
         let len = usize::try_from(self.varint()?).map_err(|_| "length out of range")?;
-        if len > self.left() { Err("length beyond the end") } else { Ok(len) }
+        if len > self.left() { Err("length exceeds the remaining bytes") } else { Ok(len) }
     }
 
     /// Refuses bytes after the last field.
     pub(crate) fn end(&self) -> Result<(), Reason> {
-        if self.left() == 0 { Ok(()) } else { Err("bytes after the last field") }
+        if self.left() == 0 { Ok(()) } else { Err("trailing bytes after the last field") }
     }
 }
 

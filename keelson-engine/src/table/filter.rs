@@ -76,7 +76,7 @@ impl Filter {
     /// Reads a filter.
     pub(crate) fn decode(bytes: Bytes) -> Result<Self, Reason> {
         if bytes.len() < BLOCK_BYTES || !bytes.len().is_power_of_two() {
-            return Err("filter of a wrong size");
+            return Err("invalid filter size");
         }
         Ok(Filter { bytes })
     }

@@ -98,11 +98,11 @@ pub(crate) fn decode_header(magic: u32, bytes: &[u8]) -> Result<Header, Reason> 
     let mut fields = Fields::new(bytes, 0);
     let covered = fields.take(HEADER_LEN - 4)?;
     if fields.u32()? != crc32fast::hash(covered) {
-        return Err("header fails its checksum");
+        return Err("header checksum mismatch");
     }
     let mut fields = Fields::new(covered, 0);
     if fields.u32()? != magic {
-        return Err("a file of another kind");
+        return Err("unexpected file type");
     }
     let format = fields.u16()?;
     if fields.u16()? != 0 {
@@ -126,7 +126,7 @@ pub(crate) fn decode_trailer(bytes: &[u8]) -> Result<Section, Reason> {
     let mut fields = Fields::new(bytes, 0);
     let section = decode_section_fixed(&mut fields)?;
     if fields.u32()? != TRAILER_MAGIC {
-        return Err("no trailer");
+        return Err("missing trailer");
     }
     fields.end()?;
     Ok(section)

@@ -151,7 +151,7 @@ pub(crate) fn decode_space(fields: &mut Fields<'_>) -> Result<Space, Reason> {
     match fields.u8()? {
         1 => Ok(Space::Kv),
         2 => Ok(Space::Lease),
-        _ => Err("unknown space"),
+        _ => Err("unknown key space"),
     }
 }
 
@@ -166,15 +166,15 @@ impl BlockIndex {
         for _ in 0..n_blocks {
             let entry = BlockEntry::decode(&mut fields, whole)?;
             if entry.offset != next {
-                return Err("blocks do not follow each other");
+                return Err("blocks are not contiguous");
             }
-            next = next.checked_add(u64::from(entry.len)).ok_or("block beyond its table")?;
+            next = next.checked_add(u64::from(entry.len)).ok_or("block extends beyond the table")?;
             if let Some(before) = blocks.last() {
                 if before.cmp(entry.space, &entry.first_key, entry.first_revision) != Ordering::Less {
                     return Err("blocks out of order");
                 }
                 if before.totals.versions >= entry.totals.versions {
-                    return Err("a block without versions");
+                    return Err("block has no versions");
                 }
             }
             blocks.push(entry);

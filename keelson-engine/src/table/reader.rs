@@ -80,7 +80,7 @@ impl Table {
         let corrupt = |offset, reason| Error::Corrupt { file: name.clone(), offset, reason };
         let file = match disk.open(&name) {
             Err(source) if source.kind() == std::io::ErrorKind::NotFound => {
-                return Err(corrupt(0, "the manifest names it and it is not there"));
+                return Err(corrupt(0, "file is referenced by the manifest but missing"));
             }
             opened => opened.map_err(|source| Error::io(&name, &source))?,
         };
@@ -96,26 +96,26 @@ impl Table {
         let corrupt = |offset, reason| Error::Corrupt { file: name.clone(), offset, reason };
         let len = file.len().map_err(|source| Error::io(&name, &source))?;
         if len != record.len || len < (HEADER_LEN + TRAILER_LEN) as u64 {
-            return Err(corrupt(len.min(record.len), "not as long as the manifest says"));
+            return Err(corrupt(len.min(record.len), "file size does not match the manifest"));
         }
         let header = read(&*file, &name, 0, HEADER_LEN)?;
         let header = decode_header(MAGIC, &header).map_err(|reason| corrupt(0, reason))?;
         if header.format != FORMAT {
             return Err(Error::Refused(format!(
-                "{name} has table format {}, this program reads format {FORMAT}",
+                "{name} has table format {}, but this binary supports format {FORMAT}",
                 header.format
             )));
         }
         let trailer_at = len - TRAILER_LEN as u64;
         let trailer = read(&*file, &name, trailer_at, TRAILER_LEN)?;
         if crc32fast::hash(&trailer) != record.crc {
-            return Err(corrupt(trailer_at, "trailer fails its checksum"));
+            return Err(corrupt(trailer_at, "trailer checksum mismatch"));
         }
         let section = decode_trailer(&trailer).map_err(|reason| corrupt(trailer_at, reason))?;
         let footer = read_section(&*file, &name, section, trailer_at)?;
         let footer = Footer::decode(&footer).map_err(|reason| corrupt(section.offset, reason))?;
         if footer.uid != record.uid || header.uid != record.uid {
-            return Err(corrupt(section.offset, "the file of another table"));
+            return Err(corrupt(section.offset, "file belongs to another table"));
         }
         let filter = read_section(&*file, &name, footer.filter, trailer_at)?;
         let filter = Filter::decode(filter).map_err(|reason| corrupt(footer.filter.offset, reason))?;
@@ -123,7 +123,7 @@ impl Table {
         let index = BlockIndex::decode(&index, HEADER_LEN as u64, footer.filter.offset)
             .map_err(|reason| corrupt(footer.index.offset, reason))?;
         if index.totals_before(index.blocks.len()) != footer.sums {
-            return Err(corrupt(footer.index.offset, "sums of the index are not the footer's"));
+            return Err(corrupt(footer.index.offset, "index totals do not match the footer"));
         }
         Ok(Table { record, name, file, cache, footer, index, filter })
     }
@@ -284,11 +284,11 @@ fn read_section(file: &dyn File, name: &str, section: Section, end: u64) -> Resu
     let corrupt = |reason| Error::Corrupt { file: name.to_owned(), offset: section.offset, reason };
     let within = section.offset.checked_add(u64::from(section.len)).is_some_and(|to| to <= end);
     if !within {
-        return Err(corrupt("part of a table beyond its end"));
+        return Err(corrupt("section extends beyond the table"));
     }
     let bytes = read(file, name, section.offset, section.len as usize)?;
     if crc32fast::hash(&bytes) != section.crc {
-        return Err(corrupt("fails its checksum"));
+        return Err(corrupt("checksum mismatch"));
     }
     Ok(bytes.into())
 }

@@ -103,7 +103,7 @@ pub(super) fn weight(
             0 => i32::try_from(fields.zigzag()?).map_err(|_| "weight out of range")?,
             1 => 1,
             2 => -1,
-            _ => return Err("unknown code of a weight"),
+            _ => return Err("unknown weight code"),
         };
         sum += i64::from(weight) * i64::from(blocks.contains(&(coded as usize / 4)));
     }

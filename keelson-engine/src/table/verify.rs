@@ -56,8 +56,7 @@ impl Verification {
             }
         }
         if !self.damaged && self.sums != self.table.footer().sums {
-            found
-                .push(self.table.corrupt(n_blocks.saturating_sub(1), "versions are not those of the footer"));
+            found.push(self.table.corrupt(n_blocks.saturating_sub(1), "versions do not match the footer"));
         }
         Ok(true)
     }
@@ -76,7 +75,7 @@ impl Verification {
         let slice = self.table.read_slice(at)?;
         let weight = timeline::weight((footer.timeline[at].first, &slice), n_blocks, 0..n_blocks, i64::MAX);
         if weight.map_err(corrupt)? != footer.sums.weight && at + 1 == footer.timeline.len() {
-            return Err(corrupt("the timeline does not end with the footer's weight"));
+            return Err(corrupt("timeline total does not match the footer's weight"));
         }
         Ok(())
     }
@@ -88,7 +87,7 @@ impl Verification {
         let before = self.sums.weight;
         for interval_at in 0..block.n_intervals() {
             if block.weight_before(interval_at) != self.sums.weight - before {
-                return Err(self.table.corrupt(at, "weights of a block are not those of its entries"));
+                return Err(self.table.corrupt(at, "block weights do not match its entries"));
             }
             block.interval(interval_at, &mut interval).map_err(|reason| self.table.corrupt(at, reason))?;
             for position in 0..interval.len() {
@@ -99,7 +98,7 @@ impl Verification {
         }
         let entry = &self.table.index().blocks[at];
         if !self.damaged && (self.sums, revisions) != (entry.totals, entry.revisions) {
-            return Err(self.table.corrupt(at, "sums of a block are not the index's"));
+            return Err(self.table.corrupt(at, "block totals do not match the index"));
         }
         Ok(())
     }

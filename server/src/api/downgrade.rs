@@ -19,7 +19,7 @@ pub(super) fn answer(request: &DowngradeRequest) -> Result<DowngradeResponse, Re
         DowngradeAction::Validate => check(&request.version)?,
         DowngradeAction::Enable => {
             check(&request.version)?;
-            return Err(Refusal::NotImplemented("Downgrade: its storage has one format"));
+            return Err(Refusal::NotImplemented("Downgrade: its storage format cannot be lowered"));
         }
         DowngradeAction::Cancel => {}
     }

@@ -202,7 +202,7 @@ fn errors(status: &State) -> Vec<String> {
     errors.extend(status.alarms.iter().map(|alarm| alarm_text(*alarm)));
     if status.log_held_bytes >= HELD_BYTES_TOLD {
         let held = status.log_held_bytes;
-        errors.push(format!("keelson: {held} bytes of the log are kept for a member that lacks them"));
+        errors.push(format!("keelson: {held} bytes of log are retained for a lagging member"));
     }
     errors
 }
@@ -242,7 +242,7 @@ mod tests {
             (State { alarms: vec![alarm], ..fine.clone() }, Some("memberID:7 alarm:NOSPACE")),
             (
                 State { log_held_bytes: HELD_BYTES_TOLD, ..fine },
-                Some("keelson: 268435456 bytes of the log are kept for a member that lacks them"),
+                Some("keelson: 268435456 bytes of log are retained for a lagging member"),
             ),
         ] {
             assert_eq!(errors(&status), Vec::from_iter(want));

@@ -319,7 +319,7 @@ impl Session {
             }
             Some(RequestUnion::CancelRequest(request)) => self.watch.cancel(request.watch_id),
             Some(RequestUnion::ProgressRequest(_)) => self.watch.progress(),
-            None => tracing::debug!("watch request of an unknown kind"),
+            None => tracing::debug!("unknown watch request type"),
         }
     }
 

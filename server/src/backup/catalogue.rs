@@ -37,7 +37,7 @@ impl Catalogue {
     /// Opens a local directory; see [`Catalogue::open`] for `is_writable`.
     pub(super) fn open_directory(path: &Path, is_writable: bool) -> Result<Catalogue> {
         let disk = if is_writable { DirDisk::open_or_create(path) } else { DirDisk::open_unlocked(path) };
-        let unusable = |error| BackupError::Folder(format!("the folder of backups cannot be used: {error}"));
+        let unusable = |error| BackupError::Folder(format!("cannot use the backup location: {error}"));
         let disk = Arc::new(disk.map_err(unusable)?);
         let mut catalogue = Catalogue::read(Box::new(Arc::clone(&disk)), path.display().to_string())?;
         if is_writable {
@@ -53,7 +53,7 @@ impl Catalogue {
         let mut names = storage.list().map_err(failed)?;
         if is_data_directory(&names) {
             return Err(BackupError::Folder(format!(
-                "{path} is a data directory: name a folder for backups"
+                "{path} is a data directory; specify a separate directory for backups"
             )));
         }
         names.retain(|name| name.ends_with(ENDING));
@@ -67,7 +67,7 @@ impl Catalogue {
                     }
                     Err(reason) => unreadable.push((name, reason)),
                 },
-                Ok(Some(_)) => unreadable.push((name, "it is of another version of the format".to_owned())),
+                Ok(Some(_)) => unreadable.push((name, "unsupported backup format version".to_owned())),
                 Ok(None) => {}
                 Err(error) => unreadable.push((name, error)),
             }
@@ -106,14 +106,15 @@ impl Catalogue {
         if let Some((newer, reason)) = self.unreadable.iter().rfind(|(other, _)| *other > name) {
             let instead = newest.map_or_else(String::new, |newest| {
                 format!(
-                    "; the newest that can be read was made {}: name a revision or a time that it has",
+                    "; the newest readable backup was created {}: specify a revision or a time that it \
+                     covers",
                     newest.time()
                 )
             });
             let (file, reason) = (format!("{}/{newer}", self.path), format!("{reason}{instead}"));
             return Err(BackupError::Damaged { file, reason });
         }
-        newest.ok_or_else(|| BackupError::NotThere("there is no backup".to_owned()))
+        newest.ok_or_else(|| BackupError::NotThere("no backup found".to_owned()))
     }
 
     /// How many of them, the oldest ones, are of a past that ended with a restore: what came after gave their revisions out again.
@@ -158,7 +159,7 @@ impl Catalogue {
         let opened = self.opened(&backup.files)?;
         for (stored, (_, file)) in backup.files.iter().zip(&opened) {
             if self.crc(stored, &**file, told)? != stored.crc {
-                return Err(self.damaged(stored, "its checksum does not match"));
+                return Err(self.damaged(stored, "checksum mismatch"));
             }
         }
         self.archive_of(opened).map(drop)
@@ -182,7 +183,7 @@ impl Catalogue {
         for stored in files {
             match self.file(stored).and_then(|file| self.crc(stored, &*file, &mut count)) {
                 Ok(crc) if crc == stored.crc => {}
-                Ok(_) => corrupt.push((stored.stored.clone(), "its checksum does not match".to_owned())),
+                Ok(_) => corrupt.push((stored.stored.clone(), "checksum mismatch".to_owned())),
                 Err(BackupError::Damaged { reason, .. }) => corrupt.push((stored.stored.clone(), reason)),
                 Err(error) => return Err(error),
             }
@@ -213,7 +214,7 @@ impl Catalogue {
         let file = opened.map_err(|error| self.unread(stored, &error))?;
         match file.len() {
             Ok(len) if len == stored.bytes => Ok(file),
-            Ok(len) => Err(self.damaged(stored, &format!("{len} bytes of {}", stored.bytes))),
+            Ok(len) => Err(self.damaged(stored, &format!("size is {len} bytes, expected {}", stored.bytes))),
             Err(error) => Err(self.unread(stored, &error)),
         }
     }
@@ -271,7 +272,7 @@ impl Catalogue {
         let Part { stored, upload, bytes, crc: found } = part;
         let stored = Stored { name: name.to_owned(), stored, bytes, crc };
         if found.finalize() != crc {
-            return Err(self.damaged(&stored, "it came with another checksum"));
+            return Err(self.damaged(&stored, "checksum mismatch after the transfer"));
         }
         upload.finish().map_err(|error| self.unwritten(&stored.stored, &error))?;
         Ok(stored)

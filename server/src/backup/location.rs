@@ -41,7 +41,7 @@ impl Catalogue {
                 let catalogue = Catalogue::read(Box::new(bucket), url.clone())?;
                 // A mistyped prefix is empty, where a mistyped directory does not exist.
                 if !is_writable && catalogue.backups().is_empty() && catalogue.unreadable().next().is_none() {
-                    return Err(BackupError::NotThere(format!("there is no backup in {url}")));
+                    return Err(BackupError::NotThere(format!("no backup found in {url}")));
                 }
                 Ok(catalogue)
             }

@@ -34,15 +34,15 @@ pub(super) fn validate<'a>(files: impl IntoIterator<Item = Listed<'a>>) -> Resul
     for Listed { name, stored, bytes } in files {
         check_name(name).and_then(|()| check_name(stored)).map_err(|error| error.to_string())?;
         if !is_member_name(name) {
-            return Err(format!("invalid file name {name:?}: a store has no such file"));
+            return Err(format!("invalid file name {name:?}: not a store file"));
         }
         if !is_content(stored) && own_suffix(stored) != Some(name) {
-            return Err(format!("invalid file name {stored:?}: a backup has no such file"));
+            return Err(format!("invalid file name {stored:?}: not a backup file"));
         }
         if !names.insert(name) || !stored_names.insert(stored) {
             return Err(format!("file {name:?} is listed twice"));
         }
-        total = total.checked_add(bytes).ok_or_else(|| format!("file {name:?} has an impossible size"))?;
+        total = total.checked_add(bytes).ok_or_else(|| format!("file {name:?} has an invalid size"))?;
     }
     Ok(())
 }
@@ -125,12 +125,12 @@ mod tests {
             (vec![("a", "../a", 1)], Some("slash"), "a path as the stored name"),
             (vec![("", TABLE, 1)], Some("empty"), "no name"),
             (vec![("a\nb", TABLE, 1)], Some("\"a\\nb\""), "control characters are escaped"),
-            (vec![(&long, TABLE, 1)], Some("a store has no"), "too long"),
-            (vec![("a.backup", TABLE, 1)], Some("a store has no"), "it would be read as a catalogue entry"),
-            (vec![("a.part", TABLE, 1)], Some("a store has no"), "it would collide with a partial copy"),
-            (vec![("a", "LOCK", 1)], Some("a backup has no"), "the lock"),
-            (vec![("a", "20270101T010352.123Z.backup", 1)], Some("a backup has no"), "a catalogue entry"),
-            (vec![("a", OWN, 1)], Some("a backup has no"), "the own name of another file"),
+            (vec![(&long, TABLE, 1)], Some("not a store file"), "too long"),
+            (vec![("a.backup", TABLE, 1)], Some("not a store file"), "it would be read as a catalogue entry"),
+            (vec![("a.part", TABLE, 1)], Some("not a store file"), "it would collide with a partial copy"),
+            (vec![("a", "LOCK", 1)], Some("not a backup file"), "the lock"),
+            (vec![("a", "20270101T010352.123Z.backup", 1)], Some("not a backup file"), "a catalogue entry"),
+            (vec![("a", OWN, 1)], Some("not a backup file"), "the own name of another file"),
             (vec![("CURRENT", TABLE, 1), ("CURRENT", OWN, 1)], Some("twice"), "one name, two files"),
             (vec![("a", TABLE, 1), ("b", TABLE, 1)], Some("twice"), "two names, one file"),
             (vec![("a", TABLE, u64::MAX), ("CURRENT", OWN, 1)], Some("size"), "the total overflows"),

@@ -111,8 +111,8 @@ impl Catalogue {
                 }
                 if abandoned.iter().any(|backup| has(&backup)) {
                     return Err(BackupError::NotThere(format!(
-                        "revision {revision} is only in backups from before a restore, after which another one may have had its \
-                         number: name the time that you want"
+                        "revision {revision} exists only in backups taken before a restore, and its \
+                         number may have been reused since; specify a time instead"
                     )));
                 }
                 Err(self.no_moment("revision"))
@@ -132,13 +132,14 @@ impl Catalogue {
 
     fn no_moment(&self, what: &str) -> BackupError {
         if self.backups().is_empty() {
-            return BackupError::NotThere("there is no backup".to_owned());
+            return BackupError::NotThere("no backup found".to_owned());
         }
         let each = self.backups().iter().map(|backup| {
-            format!("\n  made {}: revisions {} to {}", backup.time(), backup.oldest, backup.revision)
+            format!("\n  created {}: revisions {} to {}", backup.time(), backup.oldest, backup.revision)
         });
         BackupError::NotThere(format!(
-            "no backup has that {what}; each reaches from the last compaction before it to the time it was made:{}",
+            "no backup covers that {what}; each covers the range from its last compaction to its \
+             creation:{}",
             each.collect::<String>()
         ))
     }

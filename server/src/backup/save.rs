@@ -51,7 +51,8 @@ pub async fn save(
     // After a restore they go on.
     if let Some(other) = ids.find(|other| !has_same_flags(*other, header.cluster_id)) {
         return Err(BackupError::Folder(format!(
-            "the folder has backups of cluster {other:x}, and this is cluster {:x}: name another one",
+            "the location holds backups of cluster {other:x}, but this is cluster {:x}; specify another \
+             location",
             header.cluster_id
         )));
     }
@@ -172,5 +173,5 @@ impl Source {
 
 /// The other side has ended the call.
 fn gone() -> BackupError {
-    ClientError::from(tonic::Status::unavailable("the member has ended the checkpoint")).into()
+    ClientError::from(tonic::Status::unavailable("the member closed the checkpoint stream")).into()
 }

@@ -31,13 +31,13 @@ const META_BYTES: u64 = 80;
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum ReadError {
     /// The system's reason.
-    #[error("it cannot be read: {0}")]
+    #[error("read failed: {0}")]
     Io(String),
     /// What it begins with is not bbolt's.
-    #[error("it is no database of etcd: {0}")]
+    #[error("not an etcd database: {0}")]
     Foreign(&'static str),
     /// A page that is not what it should be.
-    #[error("page {page} is damaged: {reason}")]
+    #[error("page {page} is corrupt: {reason}")]
     Damaged {
         /// Its number.
         page: u64,
@@ -108,7 +108,7 @@ impl Reader {
                 continue;
             }
             if value.len() < 16 {
-                return Err(ReadError::Damaged { page: self.root, reason: "a bucket without a root" });
+                return Err(ReadError::Damaged { page: self.root, reason: "bucket has no root" });
             }
             let root = number::<8>(&value, 0);
             // A small bucket lies in its leaf, as a page behind the root's number.
@@ -135,16 +135,16 @@ impl Reader {
     fn page(&self, number_of: u64, visited: &mut Visited) -> Result<Page> {
         let damaged = |reason| ReadError::Damaged { page: number_of, reason };
         if number_of >= self.pages {
-            return Err(damaged("it lies behind the end of the file"));
+            return Err(damaged("it is beyond the end of the file"));
         }
         let head = read(&self.file, number_of * self.page_bytes, HEAD_BYTES as u64)?;
         if number::<8>(&head, 0) != number_of {
-            return Err(damaged("it has another number"));
+            return Err(damaged("page number mismatch"));
         }
         let behind = number::<4>(&head, 12);
         let bytes = (behind + 1).saturating_mul(self.page_bytes);
         if number_of + behind >= self.pages {
-            return Err(damaged("it goes on behind the end of the file"));
+            return Err(damaged("it extends beyond the end of the file"));
         }
         match kind_of(&head).map_err(damaged)? {
             Kind::Branch if bytes > BRANCH_BYTES_MAX => {
@@ -173,17 +173,17 @@ impl Meta {
     /// The copy at byte `at` of a file of `len` bytes, or why there is none.
     fn read(file: &Arc<dyn File>, len: u64, at: u64) -> Result<std::result::Result<Meta, &'static str>> {
         if at + META_BYTES > len {
-            return Ok(Err("it is too short"));
+            return Ok(Err("file is too short"));
         }
         let bytes = read(file, at, META_BYTES)?;
         let meta = &bytes[HEAD_BYTES..];
         let page_bytes = number::<4>(meta, 8);
         Ok(if number::<4>(meta, 0) != u64::from(MAGIC) {
-            Err("its head is not bbolt's")
+            Err("not a bbolt file")
         } else if number::<4>(meta, 4) != u64::from(VERSION) || number::<8>(meta, 56) != fnv(&meta[..56]) {
-            Err("its head is damaged, or of another version")
+            Err("meta page is corrupt or has an unsupported version")
         } else if !page_bytes.is_power_of_two() || !(PAGE_BYTES_MIN..=PAGE_BYTES_MAX).contains(&page_bytes) {
-            Err("its page size is not a power of two from 1 to 64 KiB")
+            Err("page size is not a power of two from 1 to 64 KiB")
         } else {
             let (root, pages, transaction) =
                 (number::<8>(meta, 16), number::<8>(meta, 40), number::<8>(meta, 48));
@@ -210,14 +210,14 @@ impl Page {
     fn new(number_of: u64, bytes: Vec<u8>) -> Result<Page> {
         let damaged = |reason| ReadError::Damaged { page: number_of, reason };
         if bytes.len() < HEAD_BYTES {
-            return Err(damaged("it is shorter than its head"));
+            return Err(damaged("it is shorter than a page header"));
         }
         let (kind, items) = (kind_of(&bytes).map_err(damaged)?, number::<2>(&bytes, 10) as usize);
         if kind == Kind::Branch && items == 0 {
             return Err(damaged("a branch has no children"));
         }
         let room = bytes.len().checked_sub(HEAD_BYTES + items * ITEM_BYTES);
-        let room = room.ok_or(damaged("its items do not fit"))?;
+        let room = room.ok_or(damaged("its items exceed the page size"))?;
         Ok(Page { number: number_of, kind, bytes, items, at: 0, room })
     }
 }
@@ -288,7 +288,9 @@ impl Items {
             let key_at = item + number::<4>(bytes, item + 4) as usize;
             let key = place(key_at, number::<4>(bytes, item + 8));
             let value = key.and_then(|key| place(key_at + key.len(), number::<4>(bytes, item + 12)));
-            let (Some(key), Some(value)) = (key, value) else { return Err(damaged("an item does not fit")) };
+            let (Some(key), Some(value)) = (key, value) else {
+                return Err(damaged("an item extends beyond the page"));
+            };
             page.room = page.room.checked_sub(key.len() + value.len()).ok_or(damaged("its items overlap"))?;
             return Ok(Some((key.to_vec(), value.to_vec())));
         }

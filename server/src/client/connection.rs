@@ -116,8 +116,10 @@ impl Connection {
     /// Shows `token` with each request from now on.
     pub(super) fn use_token(&mut self, token: &str) -> Result<(), ClientError> {
         let token = HeaderValue::from_str(token);
-        self.token =
-            Some(token.map_err(|_| ClientError::Options("the store gave a token that is none".to_owned()))?);
+        self.token = Some(
+            token
+                .map_err(|_| ClientError::Options("the server returned an invalid auth token".to_owned()))?,
+        );
         Ok(())
     }
 }

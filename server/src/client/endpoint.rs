@@ -45,7 +45,8 @@ impl Endpoint {
     pub(super) fn parse(text: &str, has_tls: bool) -> Result<Endpoint, ClientError> {
         Endpoint::parse_trimmed(text.trim(), has_tls).ok_or_else(|| {
             ClientError::Options(format!(
-                "{text:?} is no endpoint: write HOST:PORT, http://HOST:PORT, https://HOST:PORT or unix://PATH"
+                "invalid endpoint {text:?}: use HOST:PORT, http://HOST:PORT, https://HOST:PORT or \
+                 unix://PATH"
             ))
         })
     }

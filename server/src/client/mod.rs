@@ -84,11 +84,11 @@ impl ClientError {
 /// What to do about an error that etcd tells in these words.
 fn hint(message: &str) -> &'static str {
     if message.contains("revision has been compacted") {
-        ": the history before it is gone, take a newer one"
+        ": use a newer revision"
     } else if message.contains("user name is empty") {
-        ": say who asks, with --user root:PASSWORD"
+        ": authenticate with --user root:PASSWORD"
     } else if message.contains("permission denied") {
-        ": this takes the user root"
+        ": this requires the root user"
     } else {
         ""
     }
@@ -111,7 +111,7 @@ impl Client {
     /// [`ClientError`].
     pub async fn connect(options: &ClientOptions) -> Result<Client> {
         if options.endpoints.is_empty() {
-            return Err(ClientError::Options("no endpoint is given".to_owned()));
+            return Err(ClientError::Options("no endpoint specified".to_owned()));
         }
         let tls = options.tls()?;
         let (mut reasons, mut cut_off) = (Vec::new(), None);
@@ -173,7 +173,8 @@ impl Client {
             return status;
         }
         Status::unimplemented(format!(
-            "{} is not a Keelson ({}). For an etcd, use `etcdctl snapshot save` to back it up, or `keelson migrate` to move it",
+            "{} is not a Keelson server ({}). For etcd, use `etcdctl snapshot save` to back it up, or \
+             `keelson migrate` to migrate it",
             self.endpoint,
             status.message()
         ))

@@ -35,7 +35,7 @@ pub enum DiscoveryError {
     #[error("discovery: size key is bad: {0} must be a number above 0")]
     SizeMalformed(String),
     /// As many members as the cluster begins with are there already. Do not use a token again.
-    #[error("discovery: cluster is full; take a new token for a new cluster")]
+    #[error("discovery: cluster is full; use a new token for a new cluster")]
     Full,
     /// Another member wrote something that is no list of its URLs.
     #[error("discovery: invalid peer URL in {0:?}")]

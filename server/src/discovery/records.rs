@@ -121,7 +121,7 @@ async fn addresses(host: &str, port: u16) -> Vec<SocketAddr> {
     match tokio::net::lookup_host((host, port)).await {
         Ok(found) => found.collect(),
         Err(error) => {
-            tracing::warn!(host, %error, "cannot resolve the address of a member");
+            tracing::warn!(host, %error, "failed to resolve a member's address");
             Vec::new()
         }
     }

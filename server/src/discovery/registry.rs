@@ -125,7 +125,7 @@ impl Registry {
         let mut answers = client.watch().watch(requests).await?.into_inner();
         loop {
             let answer = answers.message().await?.filter(|answer| !answer.canceled);
-            let ended = || ClientError::Unreachable("the watch for other members ended".to_owned());
+            let ended = || ClientError::Unreachable("the watch for other members was closed".to_owned());
             if !answer.ok_or_else(ended)?.events.is_empty() {
                 return Ok(());
             }
@@ -137,7 +137,7 @@ impl Registry {
         call: impl Future<Output = Result<tonic::Response<T>, tonic::Status>>,
     ) -> Result<T, ClientError> {
         let answer = tokio::time::timeout(self.request_timeout, call).await;
-        let late = |_| ClientError::Unreachable("no answer in time".to_owned());
+        let late = |_| ClientError::Unreachable("request timed out".to_owned());
         Ok(answer.map_err(late)??.into_inner())
     }
 }

@@ -49,7 +49,7 @@ impl Values {
             match self.pieces.next().await {
                 Some(Ok(piece)) if self.come.len() + piece.len() > self.bytes_max => {
                     return Some(Err(Status::resource_exhausted(format!(
-                        "the request is longer than {} bytes",
+                        "the request is larger than {} bytes",
                         self.bytes_max
                     ))));
                 }

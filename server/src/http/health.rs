@@ -54,7 +54,7 @@ impl Check {
             Check::LinearizableRead => {
                 let waits_for = view.metrics.disk.waits_for();
                 if waits_for > DISK_WAIT_MAX {
-                    return Err(format!("the disk has not answered for {} s", waits_for.as_secs()));
+                    return Err(format!("the disk has not responded for {} s", waits_for.as_secs()));
                 }
                 read(view, false).await
             }
@@ -63,7 +63,7 @@ impl Check {
                     Err("not supported for learner".to_owned())
                 } else if !view.store.votes() {
                     // Whoever replaces members one by one must not go on yet.
-                    Err("it gets its vote once it has the log".to_owned())
+                    Err("not a voter until it has caught up with the log".to_owned())
                 } else {
                     Ok(())
                 }

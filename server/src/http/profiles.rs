@@ -97,6 +97,6 @@ async fn named(Path(name): Path<String>) -> Response {
         }
         // Whoever asks wants addresses turned into names; profiles have names.
         "symbol" => (PLAIN, "num_symbols: 0\n").into_response(),
-        _ => error(StatusCode::NOT_FOUND, &format!("Unknown profile: {name} is about Go's runtime")),
+        _ => error(StatusCode::NOT_FOUND, &format!("Unknown profile: {name} is specific to the Go runtime")),
     }
 }

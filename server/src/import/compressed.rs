@@ -162,7 +162,7 @@ mod tests {
         let head = Database::new("key", Plan::default(), Vec::new()).head;
         for (start, reason, written) in [
             (&head[..], "it exceeds 3145728 bytes", 3 * CHUNK_BYTES),
-            (&[], "no database of etcd", CHUNK_BYTES),
+            (&[], "not an etcd database", CHUNK_BYTES),
         ] {
             let target = MemoryDisk::new().create("unpacked").unwrap();
             let error = copy(start.chain(io::repeat(0)), &target, 3 * CHUNK_BYTES).unwrap_err();

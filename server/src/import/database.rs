@@ -68,12 +68,12 @@ impl Database {
     pub(crate) fn new(reader: Reader) -> Result<Database> {
         let names = reader.buckets()?;
         if names.iter().any(|name| !BUCKETS.iter().any(|known| known.as_bytes() == name)) {
-            return Err(ReadError::Foreign("it has a bucket that is not etcd's, or of a newer version"));
+            return Err(ReadError::Foreign("unknown bucket, possibly from a newer version of etcd"));
         }
         let database = Database(reader);
         let version = database.fact("storageVersion")?;
         if version.is_some_and(|version| !VERSIONS.iter().any(|known| known.as_bytes() == version)) {
-            return Err(ReadError::Foreign("it was written by a version of etcd that is newer than 3.7"));
+            return Err(ReadError::Foreign("written by a version of etcd newer than 3.7"));
         }
         Ok(database)
     }
@@ -94,19 +94,20 @@ impl Database {
     pub(super) fn position(&self) -> Result<Position> {
         let number = |name| -> Result<u64> {
             let bytes: Option<[u8; 8]> = self.fact(name)?.and_then(|value| value.try_into().ok());
-            let bytes = bytes.ok_or(ReadError::Foreign("it was written by etcd 3.4 or older"))?;
+            let bytes = bytes.ok_or(ReadError::Foreign("written by etcd 3.4 or older"))?;
             Ok(u64::from_be_bytes(bytes))
         };
         let (index, term) = (number("consistent_index")?, number("term")?);
         let members = self.fact("confState")?.and_then(|text| serde_json::from_slice(&text).ok());
-        let members: serde_json::Value = members.ok_or(ReadError::Foreign("it does not tell who votes"))?;
+        let members: serde_json::Value =
+            members.ok_or(ReadError::Foreign("confState is missing or invalid"))?;
         let voters = members["voters"].as_array().into_iter().flatten();
         Ok(Position { index, term, voters: voters.filter_map(serde_json::Value::as_u64).collect() })
     }
 
     /// Every change of a key that is still there, oldest first, for [`change`].
     pub(super) fn changes(&self) -> Result<Items> {
-        self.0.bucket("key")?.ok_or(ReadError::Foreign("it has no keys' bucket"))
+        self.0.bucket("key")?.ok_or(ReadError::Foreign("the key bucket is missing"))
     }
 
     /// The members, without client URLs: each publishes its own when it starts.
@@ -134,7 +135,7 @@ impl Database {
         let mut members = Vec::new();
         while let Some((_, value)) = stored.next_item()? {
             members.push(
-                serde_json::from_slice(&value).map_err(|_| ReadError::Foreign("a member does not decode"))?,
+                serde_json::from_slice(&value).map_err(|_| ReadError::Foreign("malformed member record"))?,
             );
         }
         Ok(members)
@@ -145,7 +146,7 @@ impl Database {
         let mut alarms = Alarms::new();
         while let Some((key, _)) = stored.next_item()? {
             let alarm = etcdserverpb::AlarmMember::decode(&key[..]);
-            let alarm = alarm.map_err(|_| ReadError::Foreign("an alarm of it is none"))?;
+            let alarm = alarm.map_err(|_| ReadError::Foreign("malformed alarm record"))?;
             alarms.insert((alarm.member_id, alarm.alarm));
         }
         Ok(alarms)
@@ -191,7 +192,7 @@ impl Database {
         if let Some(mut stored) = self.0.bucket("authRoles")? {
             while let Some((name, value)) = stored.next_item()? {
                 let role = authpb::Role::decode(&value[..])
-                    .map_err(|_| ReadError::Foreign("a role of it is none"))?;
+                    .map_err(|_| ReadError::Foreign("malformed role record"))?;
                 let permissions = role.key_permission.into_iter().filter_map(permission_of).collect();
                 accounts.roles.push(RoleRecord { name: text(name)?, permissions });
             }
@@ -199,7 +200,7 @@ impl Database {
         if let Some(mut stored) = self.0.bucket("authUsers")? {
             while let Some((name, value)) = stored.next_item()? {
                 let user = authpb::User::decode(&value[..])
-                    .map_err(|_| ReadError::Foreign("a user of it is none"))?;
+                    .map_err(|_| ReadError::Foreign("malformed user record"))?;
                 let has_password = !user.options.is_some_and(|options| options.no_password);
                 let password = has_password.then_some(user.password);
                 accounts.users.push(UserRecord { name: text(name)?, password, roles: user.roles });
@@ -210,7 +211,7 @@ impl Database {
 }
 
 fn text(name: Vec<u8>) -> Result<String> {
-    String::from_utf8(name).map_err(|_| ReadError::Foreign("a name in it is no text"))
+    String::from_utf8(name).map_err(|_| ReadError::Foreign("a name is not valid UTF-8"))
 }
 
 /// The revision of the item if it is the marker that `etcdutl snapshot restore --bump-revision` writes: an empty value, at a revision that
@@ -222,8 +223,9 @@ pub(super) fn bump_marker(key: &[u8], value: &[u8], compacted: i64) -> Option<Re
 
 /// A change as etcd stores it.
 pub(super) fn change(key: &[u8], value: Vec<u8>) -> std::result::Result<ImportedChange, &'static str> {
-    let (revision, deleted) = revision(key).ok_or("it has a change without a revision")?;
-    let pair = mvccpb::KeyValue::decode(&value[..]).map_err(|_| "it has a change that is no pair")?;
+    let (revision, deleted) = revision(key).ok_or("malformed revision in the key bucket")?;
+    let pair =
+        mvccpb::KeyValue::decode(&value[..]).map_err(|_| "malformed key-value pair in the key bucket")?;
     let mvccpb::KeyValue { key, create_revision, mod_revision, version, value, lease } = pair;
     let pair = KeyValue { key, create_revision, mod_revision, version, value, lease };
     Ok(ImportedChange { revision, pair, deleted })

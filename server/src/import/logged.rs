@@ -140,7 +140,7 @@ pub(super) fn meaning(data: &[u8]) -> Result<Meaning, &'static str> {
         return if is_known(&txn) {
             request(LoggedRequest::Txn(txn))
         } else {
-            Err("an operation of an unknown kind")
+            Err("an operation of an unknown type")
         };
     }
     if let Some(compaction) = stored.compaction {
@@ -193,7 +193,7 @@ pub(super) fn meaning(data: &[u8]) -> Result<Meaning, &'static str> {
         return change(AuthChange::DeleteRole { name: role.role });
     }
     if let Some(grant) = stored.role_grant_permission {
-        let permission = grant.perm.and_then(api::permission_of).ok_or("a permission of an unknown kind")?;
+        let permission = grant.perm.and_then(api::permission_of).ok_or("a permission of an unknown type")?;
         return change(AuthChange::GrantPermission { role: grant.name, permission });
     }
     if let Some(pb::AuthRoleRevokePermissionRequest { role, key, range_end }) = stored.role_revoke_permission
@@ -216,7 +216,7 @@ pub(super) fn meaning(data: &[u8]) -> Result<Meaning, &'static str> {
     if changes_nothing.iter().any(Option::is_some) {
         Ok(Meaning::Nothing)
     } else {
-        Err("a request of an unknown kind")
+        Err("a request of an unknown type")
     }
 }
 
@@ -225,7 +225,7 @@ fn hash(password: &str, hashed: &str) -> Result<Bytes, &'static str> {
     if !password.is_empty() && hashed.is_empty() {
         return Err("a password that is not hashed");
     }
-    BASE64_STANDARD.decode(hashed).map(Bytes::from).map_err(|_| "a password whose hash is none")
+    BASE64_STANDARD.decode(hashed).map(Bytes::from).map_err(|_| "a password with an invalid hash")
 }
 
 /// Whether all of a transaction's operations are of a kind that there is.
@@ -238,10 +238,10 @@ fn is_known(txn: &Txn) -> bool {
 }
 
 fn second_api(data: &[u8]) -> Result<Meaning, &'static str> {
-    let request = SecondApi::decode(data).map_err(|_| "a request that does not decode")?;
+    let request = SecondApi::decode(data).map_err(|_| "a malformed request")?;
     // What members tell of themselves lies below a path that no client reaches.
     let is_of_members = request.path.starts_with("/0/") || request.method == "SYNC";
-    if is_of_members { Ok(Meaning::Nothing) } else { Err("a request of etcd's API v2") }
+    if is_of_members { Ok(Meaning::Nothing) } else { Err("an etcd v2 API request") }
 }
 
 #[cfg(test)]

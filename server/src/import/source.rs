@@ -43,8 +43,7 @@ impl Source {
         }
         if !skips_hash_check {
             if !has_sum {
-                return Err("it has no checksum at its end: it is truncated, or was not written by `etcdctl snapshot save`. \
-                            For a copy of member/snap/db, add --skip-hash-check"
+                return Err("no checksum at the end of the file: it is truncated, or was not written by `etcdctl snapshot save`. For a copy of member/snap/db, add --skip-hash-check"
                     .to_owned());
             }
             check_sum(&*file, len)?;
@@ -72,8 +71,8 @@ impl Source {
     /// # Errors
     /// The reason if it is unknown, or the cluster cannot be founded with these members.
     pub(super) fn origin(&self) -> Result<Origin, String> {
-        let tail = self.tail.as_ref().ok_or("a snapshot does not name its member")?;
-        let Owner { member_id, cluster_id } = tail.owner().ok_or("its WAL does not name its member")?;
+        let tail = self.tail.as_ref().ok_or("a snapshot has no member ID")?;
+        let Owner { member_id, cluster_id } = tail.owner().ok_or("its WAL has no member ID")?;
         tail.check_members().map_err(|error| error.to_string())?;
         let members = self.database.members().map_err(|error| error.to_string())?;
         let instead = "or use `keelson import`, which takes the members from its flags";
@@ -98,11 +97,11 @@ fn folder(path: &Path, wal_dir: Option<&Path>, ttl_seconds_min: i64) -> Result<S
     let folder = candidates
         .iter()
         .find(has_database)
-        .ok_or("it is no data directory of etcd: it has no member/snap/db")?;
+        .ok_or("not an etcd data directory: member/snap/db is missing")?;
     let log_folder = wal_dir.map_or_else(|| folder.join("wal"), Path::to_owned);
     if !log_folder.is_dir() {
         return Err(format!(
-            "there is no WAL in {}: set --wal-dir as it was set for etcd",
+            "no WAL found in {}: set --wal-dir as it was set for etcd",
             log_folder.display()
         ));
     }
@@ -127,18 +126,17 @@ pub(super) fn lock(database: &Path) -> Result<StdFile, String> {
     match file.try_lock_shared() {
         Ok(()) => Ok(file),
         Err(std::fs::TryLockError::WouldBlock) => {
-            Err("etcd is running on it: stop it first, or import what \
-                                                       `etcdctl snapshot save` writes"
+            Err("in use by a running etcd: stop it first, or import a snapshot from `etcdctl snapshot save`"
                 .to_owned())
         }
-        Err(std::fs::TryLockError::Error(error)) => Err(format!("it cannot be locked: {error}")),
+        Err(std::fs::TryLockError::Error(error)) => Err(format!("failed to lock it: {error}")),
     }
 }
 
 /// Opens a file for reading.
 pub(super) fn open(path: &Path) -> Result<Arc<dyn File>, String> {
     let (Some(folder), Some(name)) = (path.parent(), path.file_name().and_then(|name| name.to_str())) else {
-        return Err("it is no file".to_owned());
+        return Err("not a regular file".to_owned());
     };
     let folder = if folder.as_os_str().is_empty() { Path::new(".") } else { folder };
     let disk = DirDisk::open_unlocked(folder).map_err(|error| error.to_string())?;
@@ -161,6 +159,6 @@ fn check_sum(file: &dyn File, len: u64) -> Result<(), String> {
     if sum.finish().as_ref() == told {
         Ok(())
     } else {
-        Err("its checksum does not match: it is damaged".to_owned())
+        Err("checksum mismatch: the snapshot is corrupt".to_owned())
     }
 }

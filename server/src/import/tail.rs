@@ -24,8 +24,9 @@ pub(super) enum TailError {
     Log(#[from] LogError),
     /// Nobody can say what etcd would make of it.
     #[error(
-        "entry {index} of its log is not in its database yet, and is {reason}. Let etcd write it: start etcd on the directory \
-         once and stop it with SIGTERM; or import what `etcdctl snapshot save` writes"
+        "WAL entry {index} is not applied to the database yet, and is {reason}. To apply it, start etcd \
+         on the directory once and stop it with SIGTERM; or import a snapshot from `etcdctl snapshot \
+         save`"
     )]
     Unsure {
         /// raft index.
@@ -78,7 +79,7 @@ impl Tail {
                 continue;
             }
             if index > self.log.commit() && voters.len() != 1 {
-                return Err(unsure("perhaps agreed on and perhaps not, which only the other members know"));
+                return Err(unsure("not known to be committed"));
             }
             let data = match entry {
                 Logged::Request(data) => data,
@@ -103,9 +104,7 @@ impl Tail {
                 }
                 Meaning::Requests(asker, requests) => {
                     if alarms.iter().any(|(_, kind)| *kind == AlarmType::Corrupt as i32) {
-                        return Err(unsure(
-                            "refused by the alarm CORRUPT: find the member that has the right data",
-                        ));
+                        return Err(unsure("blocked by a CORRUPT alarm (use a member with intact data)"));
                     }
                     let is_full = alarms.iter().any(|(_, kind)| *kind == AlarmType::Nospace as i32);
                     for request in requests.into_iter().filter(|request| !is_full || !needs_space(request)) {

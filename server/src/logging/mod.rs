@@ -66,7 +66,7 @@ impl FromStr for Level {
             "panic" | "dpanic" => Ok(Level::Panic),
             "fatal" => Ok(Level::Fatal),
             _ => Err(ValueError::new(format!(
-                "unrecognized level: {text:?}: write debug, info, warn, error, panic or fatal"
+                "unrecognized level: {text:?}: use debug, info, warn, error, panic or fatal"
             ))),
         }
     }

@@ -66,7 +66,7 @@ impl Rotation {
             wants_local_time: false,
         };
         let number = |key: &str, value: &Value| {
-            value.as_u64().ok_or_else(|| invalid(format!("{key} must be a whole number, 0 or above")))
+            value.as_u64().ok_or_else(|| invalid(format!("{key} must be a non-negative integer")))
         };
         let switch = |key: &str, value: &Value| {
             value.as_bool().ok_or_else(|| invalid(format!("{key} must be true or false")))
@@ -310,8 +310,8 @@ mod tests {
         for (text, want) in [
             ("{", "improperly formatted log rotation config: "),
             ("[]", "invalid log rotation config: it must be an object"),
-            (r#"{"maxsize":"x"}"#, "invalid log rotation config: maxsize must be a whole number"),
-            (r#"{"maxsize":-1}"#, "invalid log rotation config: maxsize must be a whole number"),
+            (r#"{"maxsize":"x"}"#, "invalid log rotation config: maxsize must be a non-negative integer"),
+            (r#"{"maxsize":-1}"#, "invalid log rotation config: maxsize must be a non-negative integer"),
             (r#"{"compress":1}"#, "invalid log rotation config: compress must be true or false"),
         ] {
             let error = Rotation::from_json(text).expect_err(text).to_string();

@@ -18,7 +18,9 @@ pub(super) async fn save(
     disk: &Arc<DirDisk>,
     told: &mut dyn FnMut(Progress),
 ) -> Result<Database> {
-    let failed = |error: std::io::Error| MigrateError::Store(format!("the copy cannot be written: {error}"));
+    let failed = |error: std::io::Error| {
+        MigrateError::Store(format!("failed to write the source's snapshot: {error}"))
+    };
     let file = disk.create(MARK).map_err(failed)?;
     let mut pieces =
         client.maintenance().snapshot(SnapshotRequest {}).await.map_err(ClientError::from)?.into_inner();
@@ -34,12 +36,10 @@ pub(super) async fn save(
         told(Progress::Copying(len, len + piece.remaining_bytes));
     }
     if sum.finish().as_ref() != held {
-        return Err(MigrateError::Store(
-            "the copy of the source has another checksum than it says".to_owned(),
-        ));
+        return Err(MigrateError::Store("checksum mismatch in the source's snapshot".to_owned()));
     }
     let database = Reader::open(file, len).and_then(Database::new);
-    database.map_err(|error| MigrateError::Store(format!("the copy of the source: {error}")))
+    database.map_err(|error| MigrateError::Store(format!("the source's snapshot: {error}")))
 }
 
 /// Bytes of the sum behind a copy.

@@ -25,7 +25,7 @@ pub(super) async fn run(
     // The store would reject this too, but only after the conversion, which cannot be undone.
     if settings.raft_groups > 1 {
         return Err(ServeError::Config(format!(
-            "the data directory has format 1 and one raft group, not --raft-groups={}; leave the flag out",
+            "the data directory has format 1 and one raft group, not --raft-groups={}; remove the flag",
             settings.raft_groups
         )));
     }
@@ -71,7 +71,7 @@ pub(super) async fn run(
 
 fn failure(error: &raft::Error, stage: Option<Stage>) -> String {
     let cause = match error {
-        raft::Error::NoSpace => "the disk has no room for a second copy of the data".to_owned(),
+        raft::Error::NoSpace => "not enough disk space for a second copy of the data".to_owned(),
         raft::Error::Storage(reason) => reason.clone(),
         other => other.to_string(),
     };
@@ -79,7 +79,7 @@ fn failure(error: &raft::Error, stage: Option<Stage>) -> String {
         Some(Stage::Unconverted) => {
             "The old files are unchanged. Fix the cause or restore the directory from a copy, and start again"
         }
-        _ => "Remove no file, fix the cause, and start again to finish the conversion",
+        _ => "Do not remove any file; fix the cause and start again to finish the conversion",
     };
     format!("cannot convert it from format 1: {cause}. {state}")
 }

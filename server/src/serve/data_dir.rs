@@ -73,9 +73,10 @@ pub(super) fn look(path: &Path) -> Result<(), ServeError> {
             }
             Ok(())
         }
-        Some(reason) => {
-            Err(ServeError::Config(format!("{} {reason}; or name another with --data-dir", path.display())))
-        }
+        Some(reason) => Err(ServeError::Config(format!(
+            "{} {reason}; or choose another directory with --data-dir",
+            path.display()
+        ))),
     }
 }
 
@@ -84,7 +85,7 @@ fn strangers(names: &[String]) -> Option<String> {
     let has = |name: &str| names.iter().any(|other| other == name);
     let has_store = has(MANIFEST_POINTER) || has(IDENTITY);
     let reason = if has_store && (has("member") || has(IMPORTED_STORE)) {
-        Some("is a data directory of etcd and of Keelson at once: move the files of one away")
+        Some("holds the files of both etcd and Keelson: move one set away")
     } else if has("member") && has(IMPORTED_STORE) {
         Some(
             "has etcd's data in `member` and Keelson's in `keelson-store`, from --import-etcd-data: move both away if they are not \
@@ -92,13 +93,13 @@ fn strangers(names: &[String]) -> Option<String> {
         )
     } else if has("member") {
         Some(
-            "is a data directory of etcd: start the server with --import-etcd-data to import it in place, or copy it into a new \
-             directory with `keelson import --from`",
+            "is an etcd data directory: start the server with --import-etcd-data to import it in place, \
+             or copy it into a new directory with `keelson import --from`",
         )
     } else if has("snap") && has("wal") {
         Some(
-            "is a data directory of etcd (its `member`): start the server on the parent with --import-etcd-data, or copy it into a \
-             new directory with `keelson import --from`",
+            "is the `member` subdirectory of an etcd data directory: start the server on the parent with \
+             --import-etcd-data, or copy it into a new directory with `keelson import --from`",
         )
     } else if has(IMPORTED_STORE) {
         Some(
@@ -111,7 +112,7 @@ fn strangers(names: &[String]) -> Option<String> {
         return Some(reason.to_owned());
     }
     if has(UNFINISHED) && !has(IDENTITY) {
-        let text = "has what an import, a restore or a migration that was cut off has left: run that again";
+        let text = "holds the files of an interrupted import, restore or migration: run that command again";
         return Some(text.to_owned());
     }
     if has_store {
@@ -121,10 +122,13 @@ fn strangers(names: &[String]) -> Option<String> {
         names.iter().find(|name| is_ours(name) && !LEFTOVERS.iter().any(|ours| name.starts_with(ours)))?;
     Some(if strange.ends_with(".seg") || strange.ends_with(".tab") {
         format!(
-            "has data ({strange}) but no {MANIFEST_POINTER}, which says what belongs to it; restore that file"
+            "has data ({strange}) but no {MANIFEST_POINTER}, which points to the manifest; restore that \
+             file"
         )
     } else {
-        format!("has no store, but {strange}, a name that Keelson uses for its own files: move that away")
+        format!(
+            "has no store, but contains {strange}, a file name that Keelson reserves: move that file away"
+        )
     })
 }
 
@@ -167,7 +171,7 @@ pub(crate) fn make_new(path: &Path) -> Result<DirDisk, ServeError> {
     let is_used = std::fs::read_dir(path).is_ok_and(|mut entries| entries.any(is_something));
     if is_used {
         return Err(ServeError::Config(format!(
-            "{} is not empty; name a new directory with --data-dir",
+            "{} is not empty; specify a new directory with --data-dir",
             path.display()
         )));
     }
@@ -214,20 +218,28 @@ mod tests {
             ("lost+found", None, "a file system's root"),
             ("LOCK", None, "a start was refused once"),
             ("LOCK MANIFEST-000001 CURRENT.new LOG-END", None, "a first start was cut off"),
-            ("LOCK UNFINISHED", Some("has what an import"), "a restore was cut off at its beginning"),
-            ("CURRENT UNFINISHED", Some("has what an import"), "the same, a little later"),
+            (
+                "LOCK UNFINISHED",
+                Some("holds the files of an interrupted import"),
+                "a restore was cut off at its beginning",
+            ),
+            (
+                "CURRENT UNFINISHED",
+                Some("holds the files of an interrupted import"),
+                "the same, a little later",
+            ),
             ("IDENTITY UNFINISHED", None, "a member's: only the mark is left"),
             ("CURRENT IDENTITY 00000001.seg", None, "a member's"),
             ("CURRENT notes.txt", None, "a member's, and a file that somebody put there"),
             ("IDENTITY", None, "a member's whose data is gone: said when it is opened"),
-            ("member", Some("is a data directory of etcd"), "etcd's"),
-            ("snap wal", Some("is a data directory of etcd"), "etcd's member directory"),
-            ("CURRENT member", Some("is a data directory of etcd"), "both: nobody may touch it"),
+            ("member", Some("is an etcd data directory"), "etcd's"),
+            ("snap wal", Some("is the `member` subdirectory"), "etcd's member directory"),
+            ("CURRENT member", Some("holds the files of both etcd and Keelson"), "both: nobody may touch it"),
             ("config name new_member_envs", None, "a launcher's files"),
             ("LOCK LOCKFILE member_id snap", None, "the same, with similar names"),
-            ("checkpoint", Some("has no store, but checkpoint"), "a start would remove it"),
-            ("words.sort", Some("has no store, but words.sort"), "the engine would remove it"),
-            ("PEERS", Some("has no store, but PEERS"), "the remains of a member"),
+            ("checkpoint", Some("has no store, but contains checkpoint"), "a start would remove it"),
+            ("words.sort", Some("has no store, but contains words.sort"), "the engine would remove it"),
+            ("PEERS", Some("has no store, but contains PEERS"), "the remains of a member"),
             ("keelson-store", Some("has the subdirectory"), "never an empty store beside imported data"),
             ("00000001.seg", Some("has data (00000001.seg) but no CURRENT"), "ours, without its head"),
         ] {
@@ -250,7 +262,7 @@ mod tests {
         drop(make_new(dir.path()).expect("the root of a file system is empty"));
         std::fs::write(dir.path().join(MANIFEST_POINTER), "").expect("written");
         let error = look(dir.path()).expect_err("it looks like a first start").to_string();
-        assert!(error.contains("cut off"), "{error}");
+        assert!(error.contains("interrupted"), "{error}");
         std::fs::write(dir.path().join("config"), "").expect("written");
         let again = make_new(dir.path()).expect("it begins anew");
         assert!(dir.path().join("config").exists(), "a launcher's file stays");

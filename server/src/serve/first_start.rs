@@ -100,8 +100,9 @@ pub(super) fn warn_if_alone(settings: &Settings, members: &[Member]) {
     if members.len() == 1 && listed > 1 && !settings.force_new_cluster {
         tracing::warn!(
             listed,
-            "this member is a cluster by itself, and --initial-cluster is ignored after the first start; if the others serve \
-             restored copies, they diverge: restore all again, or add them with `etcdctl member add`"
+            "this member is a single-member cluster, and --initial-cluster is ignored after the first \
+             start; if the other members serve restored copies, they will diverge: restore all again, or \
+             add them with `etcdctl member add`"
         );
     }
 }
@@ -141,7 +142,7 @@ fn reconcile(
         Ok(origin) if origin.founds && stored.members.len() == 1 => return Ok(Some(origin.clone())),
         Ok(origin) => {
             let state = if origin.founds { "" } else { " --initial-cluster-state=existing" };
-            format!("the flags say {}{state}", as_flags(origin))
+            format!("the flags specify {}{state}", as_flags(origin))
         }
         Err(reason) => format!("the flags describe no cluster ({reason})"),
     };

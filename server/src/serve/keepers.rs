@@ -150,7 +150,7 @@ pub(super) async fn keep_engine(
                     return Err(poison.into());
                 }
                 if !failing {
-                    tracing::error!(%error, "upkeep of the storage failed; it is tried again every second");
+                    tracing::error!(%error, "storage maintenance failed; retrying every second");
                 }
                 failing = true;
                 bell.rung_within(FAILED_PAUSE).await;

@@ -132,7 +132,7 @@ where
         Ok(End::Behind) => {
             if let Err(error) = store.give_up(&*disk) {
                 // It opens as it is, and is told the same again.
-                tracing::warn!(%error, "the store cannot be given up yet");
+                tracing::warn!(%error, "failed to discard the local store before installing a snapshot");
             }
             Ok(End::Behind)
         }
@@ -147,13 +147,11 @@ where
 fn end_for(reason: raft::Error) -> Result<End, ServeError> {
     match reason {
         raft::Error::Behind { .. } => {
-            tracing::warn!(error = %reason, "too far behind the other members: gets a copy of what they have");
+            tracing::warn!(error = %reason, "member is too far behind; installing a snapshot from a peer");
             return Ok(End::Behind);
         }
         raft::Error::Damaged => {
-            tracing::warn!(
-                "what is damaged here cannot be healed in place: gets a copy of what the others have"
-            );
+            tracing::warn!("corruption cannot be repaired in place; installing a snapshot from a peer");
             return Ok(End::Behind);
         }
         raft::Error::Removed => {}

@@ -118,7 +118,7 @@ impl Drop for Listener {
         if let Bound::Unix(_, path) = &self.bound
             && let Err(error) = std::fs::remove_file(path)
         {
-            tracing::warn!(path = %path.display(), %error, "the socket's file stays");
+            tracing::warn!(path = %path.display(), %error, "failed to remove socket file");
         }
     }
 }

@@ -74,7 +74,7 @@ pub(super) async fn open_store(
     // Who came later knows nothing of the beginning.
     if settings.raft_groups != 0 && identity.origin.founds && settings.raft_groups != began {
         return Err(ServeError::Config(format!(
-            "this cluster began with {began} raft groups, not --raft-groups={}; leave the flag out",
+            "this cluster was created with {began} raft groups, not --raft-groups={}; remove the flag",
             settings.raft_groups
         )));
     }
@@ -156,7 +156,7 @@ pub(super) fn check_empty(settings: &Settings, disk: &Arc<dyn Disk>) -> Result<(
 fn check_unused(opened: &Opened) -> Result<(), ServeError> {
     if opened.state.is_some() || opened.engine.log().bounds(0).is_some() {
         return Err(ServeError::Config(
-            "the data directory has data but no IDENTITY, which says whose it is; restore that file"
+            "the data directory has data but no IDENTITY, which identifies the member; restore that file"
                 .to_owned(),
         ));
     }
@@ -170,8 +170,8 @@ fn known_identity(disk: &dyn Disk) -> Result<Option<Identity>, ServeError> {
     if identity.is_some() && !names.iter().any(|name| name == MANIFEST_POINTER) {
         // It may have voted and acknowledged what is gone: under its id it would break promises.
         return Err(ServeError::Config(format!(
-            "the data directory names a member (IDENTITY) but its data is gone (no {MANIFEST_POINTER}); restore the \
-             directory, or start a new member on an empty one"
+            "the data directory identifies a member (IDENTITY) but its data is missing (no \
+             {MANIFEST_POINTER}); restore the directory, or start a new member on an empty one"
         )));
     }
     Ok(identity)
@@ -299,7 +299,7 @@ impl Member {
             _ = self.store.joined() => {}
             () = stopping.raised() => {}
             () = tokio::time::sleep(JOINING_MAX) => {
-                tracing::warn!("timed out waiting for the ready notification: no quorum of members answers, or this one has no vote yet");
+                tracing::warn!("timed out waiting for the ready notification: no quorum is reachable, or this member is not a voter yet");
                 if let Err(error) = self.store.check_recovered() {
                     tracing::warn!(%error, "rejecting client requests until a leader confirms the log");
                 }

@@ -10,7 +10,7 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 /// Locks every page from its first use on, or warns that it cannot.
 pub(super) fn lock_memory() {
     match lock() {
-        Ok(()) => tracing::info!("locked the memory of the process"),
+        Ok(()) => tracing::info!("locked process memory"),
         Err(error) => tracing::warn!(
             %error,
             "--memory-mlock has no effect: it needs CAP_IPC_LOCK or an unlimited RLIMIT_MEMLOCK (systemd: LimitMEMLOCK=infinity)"

@@ -177,7 +177,7 @@ impl Server {
             // It ended before it was ready.
             Err(_) => match join(home) {
                 Err(error) => Err(error),
-                Ok(()) => Err(ServeError::Config("the server was stopped while it started".to_owned())),
+                Ok(()) => Err(ServeError::Config("the server was stopped during startup".to_owned())),
             },
         }
     }

@@ -76,7 +76,7 @@ where
 async fn first<T>(ways: impl Iterator<Item = impl Future<Output = io::Result<T>>>) -> io::Result<T> {
     let mut ways = ways.fuse();
     let mut tried = FuturesUnordered::new();
-    let mut last = io::Error::new(io::ErrorKind::NotFound, "no address is known of it");
+    let mut last = io::Error::new(io::ErrorKind::NotFound, "no known address");
     loop {
         let next = ways.next();
         let is_another = next.is_some();
@@ -99,15 +99,13 @@ async fn upgraded(stream: Box<dyn Connection>) -> io::Result<Box<dyn Connection>
     request.headers_mut().insert(header::UPGRADE, PROTOCOL);
     let answer = ask(stream, request).await?;
     if answer.status() == StatusCode::NOT_FOUND {
-        return Err(io::Error::other(format!(
-            "it is no member of Keelson, and may be an etcd; {NO_MIXED_CLUSTER}"
-        )));
+        return Err(io::Error::other(format!("not a Keelson member, possibly etcd; {NO_MIXED_CLUSTER}")));
     }
     if answer.status() == StatusCode::SERVICE_UNAVAILABLE {
-        return Err(io::Error::other("it has no store yet: HTTP status 503"));
+        return Err(io::Error::other("peer has no store yet: HTTP status 503"));
     }
     if answer.status() != StatusCode::SWITCHING_PROTOCOLS {
-        return Err(io::Error::other(format!("it is no member of Keelson: HTTP status {}", answer.status())));
+        return Err(io::Error::other(format!("not a Keelson member: HTTP status {}", answer.status())));
     }
     let connection = hyper::upgrade::on(answer).await.map_err(io::Error::other)?;
     Ok(Box::new(TokioIo::new(connection)))
@@ -162,7 +160,7 @@ pub(super) fn upgrade(request: &mut Request<Incoming>, store: Store) -> Response
     tokio::spawn(async move {
         match upgraded.await {
             Ok(connection) => store.serve_peer(TokioIo::new(connection)).await,
-            Err(error) => tracing::debug!(%error, "a peer went before it said who it is"),
+            Err(error) => tracing::debug!(%error, "peer disconnected before the handshake"),
         }
     });
     *answer.status_mut() = StatusCode::SWITCHING_PROTOCOLS;
@@ -202,7 +200,7 @@ pub(super) async fn agree(origin: Origin, tls: Option<&Arc<Tls>>) -> Result<Orig
     let told = join_all(urls.map(|url| async move {
         let told = tokio::time::timeout(MEMBERS_TIMEOUT, members(url, tls)).await;
         let told = told.unwrap_or(Err(io::ErrorKind::TimedOut.into())).inspect_err(|error| {
-            tracing::debug!(url, %error, "no answer about the cluster's members");
+            tracing::debug!(url, %error, "failed to get the member list from peer");
         });
         Some((told.ok()?, is_etcd(url, tls).await.then_some(url)))
     }));
@@ -232,10 +230,10 @@ async fn members(url: &str, tls: Option<&Arc<Tls>>) -> io::Result<Told> {
     let invalid = |what: &str| io::Error::new(io::ErrorKind::InvalidData, what.to_owned());
     let cluster_id = answer.headers().get("x-etcd-cluster-id").and_then(|id| id.to_str().ok());
     let cluster_id = cluster_id.and_then(|id| u64::from_str_radix(id, 16).ok());
-    let cluster_id = cluster_id.ok_or_else(|| invalid("no cluster id"))?;
+    let cluster_id = cluster_id.ok_or_else(|| invalid("response has no cluster ID"))?;
     let body =
         Limited::new(answer.into_body(), MEMBERS_BYTES_MAX).collect().await.map_err(io::Error::other)?;
-    let members = serde_json::from_slice(&body.to_bytes()).map_err(|_| invalid("not a list of members"))?;
+    let members = serde_json::from_slice(&body.to_bytes()).map_err(|_| invalid("malformed member list"))?;
     Ok(Told { cluster_id, members })
 }
 
@@ -243,7 +241,7 @@ async fn members(url: &str, tls: Option<&Arc<Tls>>) -> io::Result<Told> {
 fn may_found(origin: &Origin, told: &Told) -> Result<(), String> {
     if !has_same_flags(told.cluster_id, origin.cluster_id) {
         return Err(format!(
-            "cluster ID mismatch: {:x} by --initial-cluster and its token, {:x} where the others are",
+            "cluster ID mismatch: {:x} from --initial-cluster and its token, but the peers have {:x}",
             origin.cluster_id, told.cluster_id
         ));
     }
@@ -253,8 +251,9 @@ fn may_found(origin: &Origin, told: &Told) -> Result<(), String> {
     }
     if told.cluster_id != origin.cluster_id {
         return Err(
-            "the others begin with data that was restored or imported, and this member has none: make its data directory \
-             from the same backup, with `keelson restore`, or from the same source, with `keelson import`"
+            "the other members were bootstrapped from restored or imported data, and this member has \
+             none: create its data directory from the same backup with `keelson restore`, or from the \
+             same source with `keelson import`"
                 .to_owned(),
         );
     }

@@ -15,7 +15,7 @@ pub(super) fn open_all_files() {
     let limit = getrlimit(Resource::Nofile);
     let most = Rlimit { current: limit.maximum, ..limit };
     if let Err(error) = setrlimit(Resource::Nofile, most) {
-        tracing::warn!(%error, limit = limit.current, "the limit of open files stays");
+        tracing::warn!(%error, limit = limit.current, "failed to raise the open file limit");
     }
 }
 

@@ -45,7 +45,7 @@ async fn round(bell: &Bell, store: &Store, every: Duration, metrics: &DiskMetric
         let step = match engine.scrub_step(STEP_BYTES) {
             Ok(step) => step,
             Err(error) => {
-                tracing::error!(%error, "the scrub cannot go on");
+                tracing::error!(%error, "scrub failed");
                 return;
             }
         };
@@ -53,12 +53,12 @@ async fn round(bell: &Bell, store: &Store, every: Duration, metrics: &DiskMetric
         damages += step.damages.len();
         for damage in &step.damages {
             metrics.damages.inc();
-            tracing::error!(%damage, "the scrub found damage");
+            tracing::error!(%damage, "scrub detected data corruption");
             store.heal(damage);
         }
         if step.round_ended {
             let seconds = began.elapsed().as_secs();
-            tracing::info!(bytes, damages, seconds, "all that is stored was read again");
+            tracing::info!(bytes, damages, seconds, "scrub completed");
             return;
         }
         #[allow(clippy::cast_precision_loss, reason = "as above")]

@@ -152,9 +152,8 @@ impl Settings {
     /// [`ServeError::Config`] if numbers or the keys of tokens do not fit, [`ServeError::Tls`] if a file does not.
     pub fn from_config(config: &Config) -> Result<Settings, ServeError> {
         let quota_bytes = match config.quota_bytes() {
-            Some(bytes) => {
-                i64::try_from(bytes).map_err(|_| ServeError::Config("the quota is too large".to_owned()))?
-            }
+            Some(bytes) => i64::try_from(bytes)
+                .map_err(|_| ServeError::Config("--quota-backend-bytes is too large".to_owned()))?,
             None => -1,
         };
         let open = |tls: &Option<TlsSettings>| tls.clone().map(Tls::open).transpose();

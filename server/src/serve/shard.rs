@@ -164,7 +164,7 @@ async fn serve_with(
     }
     let drained = async { while served.join_next().await.is_some() {} };
     if tokio::time::timeout(DRAIN, drained).await.is_err() {
-        tracing::warn!("connections that did not end in time are cut");
+        tracing::warn!("closing connections that are still open at the shutdown deadline");
     }
 }
 

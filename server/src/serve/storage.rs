@@ -171,5 +171,7 @@ async fn ended(keeper: &mut Option<Ended>) -> Result<(), ServeError> {
     let Some(running) = keeper else { return std::future::pending().await };
     let result = running.await;
     *keeper = None;
-    result.unwrap_or_else(|_| Err(raft::Error::Storage("a keeper of the storage panicked".to_owned()).into()))
+    result.unwrap_or_else(|_| {
+        Err(raft::Error::Storage("a storage maintenance thread panicked".to_owned()).into())
+    })
 }

@@ -67,7 +67,7 @@ impl Host for Threads {
                 Urgency::Behind => setpriority_process(None, BEHIND).map_err(io::Error::from),
             };
             if let Err(error) = heard {
-                tracing::warn!(name, ?urgency, %error, "the thread gets a core when any other would");
+                tracing::warn!(name, ?urgency, %error, "failed to set thread priority");
             }
             runtime.block_on(keeper);
         };

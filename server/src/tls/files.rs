@@ -72,7 +72,7 @@ impl Files {
 pub(super) fn read(path: &Path) -> Result<Vec<u8>, FileError> {
     let found = std::fs::metadata(path).map_err(|error| FileError::new(path, error))?;
     if !found.is_file() {
-        return Err(FileError::new(path, "it is not a file"));
+        return Err(FileError::new(path, "not a regular file"));
     }
     std::fs::read(path).map_err(|error| FileError::new(path, error))
 }

@@ -240,10 +240,10 @@ impl Tls {
         match material {
             Ok(material) => {
                 *self.in_use.lock() = Arc::new(material);
-                tracing::info!(port, "TLS files changed; new connections use them");
+                tracing::info!(port, "reloaded TLS files; new connections use them");
             }
             Err(error) => {
-                tracing::warn!(port, %error, "TLS files changed but cannot be used; those read before stay in use");
+                tracing::warn!(port, %error, "failed to reload TLS files; keeping the previous ones");
             }
         }
     }

@@ -34,8 +34,9 @@ pub(super) fn pair(dir: &Path, hosts: &[String], years: u32) -> Result<Pair, Fil
             return Ok(kept);
         }
     }
-    let failed =
-        |error: &dyn std::fmt::Display| FileError::new(dir, format!("no certificate can be made: {error}"));
+    let failed = |error: &dyn std::fmt::Display| {
+        FileError::new(dir, format!("failed to generate a certificate: {error}"))
+    };
     let now = seconds_since_epoch();
     let until = now.saturating_add(YEAR_SECONDS.saturating_mul(years.into()));
     let date = |seconds| ASN1Time::from_timestamp(seconds).map(|time| time.to_datetime());
@@ -70,7 +71,7 @@ pub(super) fn keep(dir: &Path, pair: &Pair) -> Result<(), FileError> {
         let file =
             std::fs::OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&path);
         file.and_then(|mut file| file.write_all(bytes)).map_err(|error| FileError::new(&path, error))?;
-        tracing::info!(path = %path.display(), "wrote a file for TLS");
+        tracing::info!(path = %path.display(), "wrote generated TLS file");
     }
     Ok(())
 }

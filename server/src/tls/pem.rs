@@ -25,7 +25,7 @@ pub(super) fn certified(paths: &PemFiles, pair: &Pair) -> Result<Arc<SingleCertA
     }
     let path = &paths.key;
     let key = PrivateKeyDer::from_pem_slice(&pair.key)
-        .map_err(|_| FileError::new(path, "there is no private key in it, or it is encrypted"))?;
+        .map_err(|_| FileError::new(path, "no private key found, or it is encrypted"))?;
     let key = key::load(key.secret_der()).ok_or_else(|| {
         FileError::new(path, format!("its private key is malformed or not supported; {SUPPORTED}"))
     })?;
@@ -49,7 +49,10 @@ pub(super) fn roots(path: &Path, bytes: &[u8]) -> Result<Roots, FileError> {
     }
     if let Some((subject, reason)) = skipped.first().filter(|_| roots.is_empty()) {
         let remedy = "use a CA with an ECDSA or Ed25519 key, or RSA of at least 2048 bits";
-        return Err(FileError::new(path, format!("no CA in it is usable: {subject:?}: {reason}; {remedy}")));
+        return Err(FileError::new(
+            path,
+            format!("no usable CA certificate: {subject:?}: {reason}; {remedy}"),
+        ));
     }
     for (subject, reason) in skipped {
         tracing::warn!(path = %path.display(), subject, reason, "skipped a weak or unsupported CA certificate");
@@ -77,16 +80,16 @@ pub(super) fn serials(path: &Path, bytes: &[u8]) -> Result<BTreeSet<Vec<u8>>, Fi
     let pem = CertificateRevocationListDer::from_pem_slice(bytes).ok();
     let der = pem.as_ref().map_or(bytes, |list| list.as_ref());
     let (_, list) = CertificateRevocationList::from_der(der)
-        .map_err(|error| FileError::new(path, format!("it is no revocation list: {error}")))?;
+        .map_err(|error| FileError::new(path, format!("invalid certificate revocation list: {error}")))?;
     Ok(list.iter_revoked_certificates().map(|revoked| revoked.raw_serial().to_vec()).collect())
 }
 
 /// The certificates in a PEM file, at least one.
 fn certificates(path: &Path, bytes: &[u8]) -> Result<Vec<CertificateDer<'static>>, FileError> {
     let found = CertificateDer::pem_slice_iter(bytes).collect::<Result<Vec<_>, _>>();
-    let found = found.map_err(|error| FileError::new(path, format!("it is not PEM: {error}")))?;
+    let found = found.map_err(|error| FileError::new(path, format!("invalid PEM: {error}")))?;
     if found.is_empty() {
-        return Err(FileError::new(path, "there is no certificate in it"));
+        return Err(FileError::new(path, "no certificate found"));
     }
     Ok(found)
 }

@@ -62,7 +62,7 @@ impl Trust {
     ) -> Result<(), Rejection> {
         if self.roots.is_empty() {
             let remedy =
-                "name the CA with --peer-trusted-ca-file on a member, or with --cacert for a subcommand";
+                "specify the CA with --peer-trusted-ca-file on a member, or with --cacert for a subcommand";
             let rejection = Rejection::new("tls: failed to verify certificate: no CA is trusted", remedy);
             return Err(rejection.with_error(CertificateError::UnknownIssuer));
         }

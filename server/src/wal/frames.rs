@@ -97,26 +97,26 @@ impl Frames {
         let frame_at = self.at;
         let (stored, len, end) = match self.find(frame_at)? {
             Found::Frame { stored, len, end } => (stored, len, end),
-            Found::Garbled { end } => return self.torn(frame_at, end, "its record does not decode"),
-            Found::Cut => return Err(self.damaged(frame_at, "the file is cut there")),
+            Found::Garbled { end } => return self.torn(frame_at, end, "failed to decode record"),
+            Found::Cut => return Err(self.damaged(frame_at, "file is truncated")),
             Found::Nothing => return self.end(frame_at),
         };
         let Stored { kind, crc, data } = stored;
         let kind = i32::try_from(kind).ok().and_then(|kind| Kind::try_from(kind).ok());
         if kind == Some(Kind::Crc) {
             if self.crc != 0 && self.crc != crc {
-                return Err(self.damaged(frame_at, "it does not follow on the file before"));
+                return Err(self.damaged(frame_at, "checksum does not continue from the previous file"));
             }
             self.crc = crc;
         } else {
             let sum = crc32c::crc32c_append(self.crc, &data);
             if sum != crc {
-                return self.torn(frame_at, end, "its checksum does not match");
+                return self.torn(frame_at, end, "checksum mismatch");
             }
             self.crc = sum;
         }
         let record = match kind {
-            None => return Err(self.damaged(frame_at, "a record of an unknown kind")),
+            None => return Err(self.damaged(frame_at, "unknown record type")),
             Some(Kind::Entry) => Record::Entry(data),
             Some(Kind::State) => Record::State(data),
             Some(Kind::Metadata) => Record::Metadata(data),
@@ -129,7 +129,7 @@ impl Frames {
     /// The file ends at `at`, unless something was lost there.
     fn end(&mut self, at: u64) -> Result<Next> {
         if self.goes_on_after(at)? {
-            return Err(self.damaged(at, "something was lost there: whole records stand behind it"));
+            return Err(self.damaged(at, "data is missing here, but intact records follow"));
         }
         Ok(Next::End)
     }
@@ -201,8 +201,10 @@ impl Frames {
                     return Ok(true);
                 }
                 if self.work_bytes > work_bytes_max {
-                    return Err(self
-                        .damaged(at, "too much of what follows looks like records to take it for the end"));
+                    return Err(self.damaged(
+                        at,
+                        "too much record-like data follows to treat this as the end of the log",
+                    ));
                 }
                 from += HEAD_BYTES;
             }

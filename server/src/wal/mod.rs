@@ -27,10 +27,10 @@ pub(crate) use record::{ConfChangeKind, EntryKind};
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum LogError {
     /// The system's reason.
-    #[error("its log cannot be read: {0}")]
+    #[error("failed to read the WAL: {0}")]
     Io(String),
     /// A record that is not what it should be.
-    #[error("{file} is damaged at byte {at}: {reason}")]
+    #[error("{file} is corrupt at byte {at}: {reason}")]
     Damaged {
         /// The file's name.
         file: String,
@@ -40,7 +40,7 @@ pub(crate) enum LogError {
         reason: &'static str,
     },
     /// Files or entries are not there.
-    #[error("its log is not whole: {0}")]
+    #[error("the WAL is incomplete: {0}")]
     Gap(String),
 }
 
@@ -129,18 +129,18 @@ impl Log {
         file.read_at(place.at + HEAD_BYTES, &mut bytes).map_err(|error| LogError::Io(error.to_string()))?;
         let stored =
             Stored::decode(&bytes[..]).ok().filter(|stored| crc32c::crc32c(&stored.data) == place.crc);
-        let bytes = stored.ok_or_else(|| damaged("it has changed since it was checked"))?.data;
-        let entry = Entry::decode(&bytes[..]).map_err(|_| damaged("it is no entry"))?;
+        let bytes = stored.ok_or_else(|| damaged("the record has changed since it was checked"))?.data;
+        let entry = Entry::decode(&bytes[..]).map_err(|_| damaged("malformed entry"))?;
         match EntryKind::try_from(entry.kind) {
             Ok(EntryKind::Normal) => Ok(Logged::Request(entry.data)),
             Ok(EntryKind::ConfChange) => {
                 let change = ConfChange::decode(&entry.data[..]);
-                let change = change.map_err(|_| damaged("it is no change of a member"))?;
+                let change = change.map_err(|_| damaged("malformed membership change"))?;
                 let kind = ConfChangeKind::try_from(change.kind);
-                let kind = kind.map_err(|_| damaged("a change of a member of an unknown kind"))?;
+                let kind = kind.map_err(|_| damaged("unknown membership change type"))?;
                 Ok(Logged::Member { kind, member: change.node_id })
             }
-            Ok(EntryKind::ConfChangeV2) | Err(_) => Err(damaged("an entry of a kind that etcd never writes")),
+            Ok(EntryKind::ConfChangeV2) | Err(_) => Err(damaged("unknown entry type")),
         }
     }
 
@@ -156,16 +156,17 @@ impl Log {
                 let damaged = |reason| frames.damaged(frame_at, reason);
                 match record {
                     record::Record::Entry(data) => {
-                        let entry = Entry::decode(&data[..]).map_err(|_| damaged("it is no entry"))?;
+                        let entry = Entry::decode(&data[..]).map_err(|_| damaged("malformed entry"))?;
                         let place = Place { file: number, at: frame_at, len, crc: crc32c::crc32c(&data) };
                         if entry.index <= self.after {
                             let is_foreign = entry.index == self.after && entry.term != term;
-                            foreign = is_foreign.then(|| damaged("the database was written by another log"));
+                            foreign = is_foreign.then(|| damaged("the database does not belong to this WAL"));
                         }
                         self.note(&entry, place).map_err(damaged)?;
                     }
                     record::Record::State(data) => {
-                        let state = HardState::decode(&data[..]).map_err(|_| damaged("it is no state"))?;
+                        let state =
+                            HardState::decode(&data[..]).map_err(|_| damaged("malformed hard state"))?;
                         self.commit = state.commit;
                     }
                     record::Record::Metadata(data) => self.metadata = data,
@@ -179,7 +180,7 @@ impl Log {
         }
         if self.commit > self.last() {
             let (last, commit) = (self.last(), self.commit);
-            return Err(LogError::Gap(format!("it ends at entry {last}, and {commit} was agreed on")));
+            return Err(LogError::Gap(format!("it ends at entry {last}, but the commit index is {commit}")));
         }
         Ok(())
     }
@@ -192,9 +193,7 @@ impl Log {
         }
         let at = usize::try_from(entry.index - self.after - 1).unwrap_or(usize::MAX);
         if at > self.places.len() {
-            return Err(
-                "entries before this one are missing: they are neither in the database nor in the log",
-            );
+            return Err("preceding entries are missing from both the database and the WAL");
         }
         self.places.truncate(at);
         self.places.push(place);
@@ -219,7 +218,7 @@ fn files_from(names: Vec<String>, after: u64) -> Result<Vec<String>> {
     let Some(begin) = files.iter().rposition(|(_, first, _)| *first <= next) else {
         let first = files.first().map(|(_, first, _)| *first);
         return Err(LogError::Gap(match first {
-            None => "there is no file of it".to_owned(),
+            None => "no WAL file found".to_owned(),
             Some(first) => format!("it begins with entry {first}, and the database ends at {after}"),
         }));
     };

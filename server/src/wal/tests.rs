@@ -65,15 +65,15 @@ fn what_is_missing_is_said() {
     gap.entry(1, 1, b"a").entry(1, 3, b"c");
     let file = |number, index, file: &WalFile| (name(number, index), file.allocated());
     for (files, after, want) in [
-        (vec![], 1, "no file of it"),
+        (vec![], 1, "no WAL file found"),
         (vec![file(4, 9, &third)], 7, "begins with entry 9, and the database ends at 7"),
         (vec![(name(0, 0), first.bytes.clone()), file(2, 3, &third)], 1, "a file is missing between"),
-        (vec![file(0, 0, &early)], 1, "ends at entry 1, and 9 was agreed on"),
-        (vec![file(0, 0, &gap)], 1, "entries before this one are missing"),
+        (vec![file(0, 0, &early)], 1, "ends at entry 1, but the commit index is 9"),
+        (vec![file(0, 0, &gap)], 1, "preceding entries are missing"),
         (
             vec![(name(0, 0), third.bytes.clone()), file(1, 9, &first)],
             2,
-            "does not follow on the file before",
+            "does not continue from the previous file",
         ),
     ] {
         let error = open(&files, after).map(|log| log.last()).expect_err(want).to_string();
@@ -82,7 +82,7 @@ fn what_is_missing_is_said() {
     let folder = tempfile::tempdir().expect("a directory");
     std::fs::write(folder.path().join(name(0, 0)), first.allocated()).expect("written");
     let error = Log::open(folder.path(), 2, 5).map(|log| log.last()).expect_err("another term").to_string();
-    assert!(error.contains("written by another log"), "{error}");
+    assert!(error.contains("does not belong to this WAL"), "{error}");
 }
 
 #[test]
@@ -99,22 +99,18 @@ fn a_torn_end_is_left_out_and_damage_is_named() {
         Err(LogError::Damaged { at, reason, .. }) => (at as usize, reason),
         other => panic!("not found damaged: {:?}", other.map(|log| log.last())),
     };
-    assert_eq!(reason(file.bytes[..end - 700].to_vec()), (whole, "the file is cut there"));
+    assert_eq!(reason(file.bytes[..end - 700].to_vec()), (whole, "file is truncated"));
     let mut flipped = file.allocated();
     flipped[end - 20] ^= 1;
-    assert_eq!(
-        reason(flipped),
-        (whole, "its checksum does not match"),
-        "the last record, and no sector is empty"
-    );
+    assert_eq!(reason(flipped), (whole, "checksum mismatch"), "the last record, and no sector is empty");
     // A sector was lost, and what came after it is there.
     file.entry(1, 4, b"d").entry(1, 5, b"e");
     let mut lost = file.allocated();
     lost[whole + 600..end].fill(0);
-    assert_eq!(reason(lost), (whole, "something was lost there: whole records stand behind it"));
+    assert_eq!(reason(lost), (whole, "data is missing here, but intact records follow"));
     let mut lost = file.allocated();
     lost[whole..whole + 600].fill(0);
-    assert_eq!(reason(lost), (whole, "something was lost there: whole records stand behind it"));
+    assert_eq!(reason(lost), (whole, "data is missing here, but intact records follow"));
     let followed = [(name(0, 0), torn), (name(1, 3), WalFile::after(0).allocated())];
     assert!(open(&followed, 1).is_err(), "only the last file can have a torn end");
 }
@@ -177,7 +173,7 @@ fn the_search_behind_the_end_is_complete_or_fails() {
     };
     assert_eq!(log(20_000, 8, false), Ok(1), "a torn end");
     let error = log(20_000, 8, true).expect_err("records behind many false starts");
-    assert!(error.contains("something was lost there"), "{error}");
+    assert!(error.contains("data is missing here"), "{error}");
     let error = log(200_000, 1 << 20, false).expect_err("each false start covers a MiB");
-    assert!(error.contains("too much of what follows"), "{error}");
+    assert!(error.contains("too much record-like data follows"), "{error}");
 }

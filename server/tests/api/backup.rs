@@ -144,10 +144,10 @@ fn every_moment_since_the_compaction_comes_back_and_only_new_files_are_copied() 
     }
     let dir = tempfile::tempdir().expect("a directory");
     for (at, text) in [
-        (At::Revision(299), "no backup has that revision"),
-        (At::Revision(5000), "no backup has that revision"),
-        (At::Time(now_ms() + 1000), "no backup has that time"),
-        (At::Time(5), "no backup has that time"),
+        (At::Revision(299), "no backup covers that revision"),
+        (At::Revision(5000), "no backup covers that revision"),
+        (At::Time(now_ms() + 1000), "no backup covers that time"),
+        (At::Time(5), "no backup covers that time"),
     ] {
         let error = restore(folder.path(), at, &small(dir.path()), &mut |_| ()).expect_err(text).to_string();
         assert!(error.contains(text) && error.contains("revisions 300 to 901"), "{at:?}: {error}");
@@ -178,7 +178,7 @@ fn a_backup_that_was_cut_off_is_none_and_the_next_one_goes_on() {
             told = soon(is_halfway) => told.expect("it goes on"),
         }
         let busy = Catalogue::open(folder.path()).expect_err("one at a time").to_string();
-        assert!(busy.contains("folder of backups") && busy.contains("in use by another process"), "{busy}");
+        assert!(busy.contains("backup location") && busy.contains("in use by another process"), "{busy}");
         let reader = Catalogue::open_read_only(folder.path()).expect("who reads keeps nobody out");
         assert!(reader.backups().is_empty());
         drop(catalogue);
@@ -234,7 +234,7 @@ fn damage_is_found_and_old_backups_go_with_their_files() {
     assert!(matches!(&error, BackupError::Damaged { file, .. } if *file == name), "{name}: {error}");
     std::fs::write(&largest, &bytes[..middle]).expect("written");
     let error = catalogue.check(&newest, &mut |_| ()).expect_err("cut short").to_string();
-    assert!(error.contains("bytes of"), "{error}");
+    assert!(error.contains("bytes, expected"), "{error}");
 }
 
 #[test]
@@ -264,9 +264,9 @@ fn a_revision_is_that_of_the_time_since_the_last_restore() {
         for (at, want, why) in [
             (At::Revision(3), Ok("old3"), "both pasts have it"),
             (At::Revision(5), Ok("new5"), "another one had that number before"),
-            (At::Revision(9), Err("name the time"), "nobody knows whether it will come again"),
+            (At::Revision(9), Err("specify a time instead"), "nobody knows whether it will come again"),
             (At::Time(before), Ok("old9"), "a time is of one past alone"),
-            (At::Time(between), Err("no backup has that time"), "nothing served then"),
+            (At::Time(between), Err("no backup covers that time"), "nothing served then"),
         ] {
             let back =
                 put_back(&client, folder.path(), b"own/", PutBack { at, ..PutBack::default() }, &mut |_| ())
@@ -312,7 +312,7 @@ fn a_moment_that_was_restored_twice_has_two_futures() {
     let dir = tempfile::tempdir().expect("a directory");
     let error = restore(folder.path(), At::Revision(7), &small(dir.path()), &mut |_| ());
     let error = error.expect_err("the first future's, and none of the second").to_string();
-    assert!(error.contains("name the time"), "{error}");
+    assert!(error.contains("specify a time instead"), "{error}");
 }
 
 /// All keys that begin with `own/`, with value and lease.
@@ -588,7 +588,7 @@ fn one_backup_that_cannot_be_read_does_not_keep_anybody_from_the_others() {
         let dir = tempfile::tempdir().expect("a directory");
         let error = restore(folder.path(), At::Newest, &small(dir.path()), &mut |_| ())
             .expect_err("is it the newest?");
-        assert!(error.to_string().contains("damaged"), "{error}");
+        assert!(error.to_string().contains("is corrupt"), "{error}");
         restore(folder.path(), At::Revision(11), &small(dir.path()), &mut |_| ())
             .expect("the first one has it");
         backup(running, folder.path()).await;

@@ -111,15 +111,15 @@ fn truncated_and_unrelated_files_are_rejected() {
     for (bytes, skips_hash_check, reason) in [
         (database.to_vec(), false, "add --skip-hash-check"),
         (gzip(database), false, "add --skip-hash-check"),
-        (database[..database.len() / 2].to_vec(), true, "behind the end of the file"),
+        (database[..database.len() / 2].to_vec(), true, "beyond the end of the file"),
         (cut(gzip(&snapshot)), true, "failed to unpack"),
         (cut(deflated(&[("db", &snapshot)])), true, "truncated zip archive"),
         (flipped, true, "failed to unpack"),
         (deflated(&[("a", &snapshot), ("b", &snapshot)]), false, "has 2 files"),
         (deflated(&[]), false, "has 0 files"),
         (zip(CompressionMethod::DEFLATE64, &[("db", &snapshot)]), false, "other than deflate"),
-        (gzip(&gzip(&snapshot)), false, "no database of etcd"),
-        (gzip(&vec![0; 4 << 20]), false, "no database of etcd"),
+        (gzip(&gzip(&snapshot)), false, "not an etcd database"),
+        (gzip(&vec![0; 4 << 20]), false, "not an etcd database"),
     ] {
         let error = import(&bytes, skips_hash_check, 0).expect_err(reason);
         assert!(error.contains(reason), "{reason}: {error}");

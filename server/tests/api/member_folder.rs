@@ -280,13 +280,13 @@ fn what_cannot_be_moved_in_is_refused_and_leaves_nothing() {
         assert!(refused.contains(want), "{want}: {refused}");
         assert_eq!(std::fs::read_dir(dir.path()).expect("there").count(), 0, "{want}: nothing was written");
     };
-    refused("it has no member/snap/db");
+    refused("member/snap/db is missing");
 
     let unheard_of = Request { unheard_of: Some(pb::AuthEnableRequest {}), ..Request::default() };
     database.with_log(etcd, &encoded(&[put("a", 0), unheard_of]), 2);
-    refused("is a request of an unknown kind. Let etcd write it");
+    refused("is a request of an unknown type. To apply it");
     database.with_log(etcd, &[b"\x12\x03PUT\x1a\x04/1/a".to_vec()], 1);
-    refused("is a request of etcd's API v2");
+    refused("is an etcd v2 API request");
 
     let add_voter = [0x10, 0, 0x18, 9];
     let mut log = WalFile::after(0);
@@ -294,7 +294,7 @@ fn what_cannot_be_moved_in_is_refused_and_leaves_nothing() {
     log.entry(database.term, database.index + 2, &put("a", 0).encode_to_vec());
     log.state(database.term, database.index + 1);
     database.write(etcd, &log);
-    refused("is perhaps agreed on and perhaps not");
+    refused("is not known to be committed");
     log.state(database.term, database.index + 2);
     database.write(etcd, &log);
     let dir = tempfile::tempdir().expect("a directory");
@@ -302,13 +302,13 @@ fn what_cannot_be_moved_in_is_refused_and_leaves_nothing() {
 
     let full = pb::AlarmRequest { action: 1, member_id: 1, alarm: pb::AlarmType::Corrupt as i32 };
     database.with_log(etcd, &encoded(&[Request { alarm: Some(full), ..Request::default() }, put("a", 0)]), 2);
-    refused("refused by the alarm CORRUPT");
+    refused("blocked by a CORRUPT alarm");
 
     database.with_log(etcd, &[], 0);
     let db = etcd.join("member").join("snap").join("db");
     let running = std::fs::File::open(&db).expect("there");
     running.lock().expect("as etcd does");
-    refused("etcd is running on it");
+    refused("in use by a running etcd");
     drop(running);
 
     let replaced = |from: &[u8], to: &[u8]| {
@@ -318,13 +318,13 @@ fn what_cannot_be_moved_in_is_refused_and_leaves_nothing() {
         std::fs::write(&db, bytes).expect("written");
     };
     replaced(b"alarm", b"alarx");
-    refused("a bucket that is not etcd's");
+    refused("unknown bucket");
     replaced(b"storageVersion3.", b"storageVersion4.");
-    refused("a version of etcd that is newer than 3.7");
+    refused("a version of etcd newer than 3.7");
     replaced(b"term", b"torm");
     refused("written by etcd 3.4 or older");
     std::fs::write(&db, &database.bytes[..database.bytes.len() / 2]).expect("written");
-    refused("is damaged");
+    refused("is corrupt");
 
     std::fs::remove_dir_all(etcd.join("member").join("wal")).expect("removed");
     std::fs::write(&db, &database.bytes).expect("written");

@@ -167,11 +167,11 @@ fn what_is_no_copy_is_refused() {
     let mut flipped = copy.clone();
     flipped[9_000] ^= 1;
     for (bytes, reason) in [
-        (Vec::new(), "has no checksum"),
-        (database.to_vec(), "has no checksum"),
-        (copy[..copy.len() - 512].to_vec(), "does not match"),
-        (flipped, "does not match"),
-        (summed(vec![7; 8192]), "no database of etcd"),
+        (Vec::new(), "no checksum at the end"),
+        (database.to_vec(), "no checksum at the end"),
+        (copy[..copy.len() - 512].to_vec(), "checksum mismatch"),
+        (flipped, "checksum mismatch"),
+        (summed(vec![7; 8192]), "not an etcd database"),
     ] {
         let (refused, dir) = import(&bytes);
         let refused = refused.expect_err(reason);

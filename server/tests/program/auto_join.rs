@@ -202,7 +202,7 @@ async fn new_members_wait_for_the_only_one_that_has_data() {
     others.iter().for_each(|(_, lines)| drop(lines.find("runs without --auto-join")));
     first.0.end("TERM");
     let first = cluster.start(0, "--initial-cluster-token=other");
-    others.iter().for_each(|(_, lines)| drop(lines.find("another --initial-cluster-token")));
+    others.iter().for_each(|(_, lines)| drop(lines.find("a different --initial-cluster-token")));
     first.0.end("TERM");
 
     let _first = cluster.start(0, "");

@@ -129,10 +129,7 @@ fn backups_go_to_s3_and_come_back() {
         Ok("2 changes up to revision 3"),
     );
     expect(keelson(&format!("check {data}")), Ok("revision 3"));
-    expect(
-        keelson(&format!("restore --from s3://bucket/other --data-dir {data}2")),
-        Err("there is no backup"),
-    );
+    expect(keelson(&format!("restore --from s3://bucket/other --data-dir {data}2")), Err("no backup found"));
     expect(keelson("check s3://bucket/main"), Ok("all intact"));
     let corrupted = named(".tab").remove(0);
     objects.lock().get_mut(&corrupted).unwrap()[20] ^= 1;

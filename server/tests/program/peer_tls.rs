@@ -110,14 +110,14 @@ fn members_speak_only_to_those_who_belong_to_them() {
         let line = first.1.find(want);
         assert!(line.contains("rejected connection on peer endpoint"), "{why}: {line}");
         assert!(line.contains(r#""ip-addresses":"["#), "{why}: {line}");
-        lines.find("cannot reach a peer");
+        lines.find("failed to reach peer");
         drop(refused);
     }
 
     // Its files are replaced while it tries.
     let pair = theirs.issue("m2", "127.0.0.1", |_| {});
     let (third, lines) = cluster.start(2, &cluster.files("m2", &pair));
-    lines.find("cannot reach a peer");
+    lines.find("failed to reach peer");
     good("m2").write(dir.path(), "m2");
     lines.find("ready to serve client requests");
     run(async {

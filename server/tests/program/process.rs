@@ -125,8 +125,13 @@ fn what_it_refuses_it_says_and_leaves_alone() {
             "cannot listen on unix://",
             "two on one Unix socket",
         ),
-        (member(&foreign, port(), port()), 1, "has no store, but checkpoint", "a name that Keelson uses"),
-        (member(&etcds, port(), port()), 1, "is a data directory of etcd", "etcd's directory"),
+        (
+            member(&foreign, port(), port()),
+            1,
+            "has no store, but contains checkpoint",
+            "a name that Keelson uses",
+        ),
+        (member(&etcds, port(), port()), 1, "is an etcd data directory", "etcd's directory"),
     ] {
         // The one that runs writes on into its own.
         let watched = || -> Vec<_> {
@@ -245,7 +250,7 @@ fn memory_is_locked_or_the_log_says_what_is_missing() {
     let status = std::fs::read_to_string(format!("/proc/{}/status", running.id())).expect("Linux has it");
     let locked = status.lines().find_map(|line| line.strip_prefix("VmLck:")).expect("it is listed");
     // Which of the two depends on the privileges of the tests.
-    lines.find(if locked.trim() == "0 kB" { "LimitMEMLOCK=infinity" } else { "locked the memory" });
+    lines.find(if locked.trim() == "0 kB" { "LimitMEMLOCK=infinity" } else { "locked process memory" });
     running.end("TERM");
 }
 

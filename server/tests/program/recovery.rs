@@ -75,7 +75,7 @@ async fn a_survivor_never_serves_without_the_authentication_that_it_acknowledged
     assert_eq!(page(address, "GET", "/livez").await.text, "ok\n", "a restart would not help");
 
     let others = [1, 2].map(|n| start(dir.path(), &ports, n));
-    survivor.1.find("a leader confirmed the end of the log");
+    survivor.1.find("leader confirmed the end of the log");
     assert_eq!(anonymous().await.message(), "etcdserver: user name is empty");
     others.iter().for_each(|(_, lines)| drop(lines.find(READY)));
     for (running, lines) in others.into_iter().chain([survivor]) {

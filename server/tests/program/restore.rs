@@ -133,7 +133,7 @@ fn a_member_that_is_alone_despite_its_flags_warns() {
     run(dir, "restore --from backup --data-dir a").unwrap();
     start(dir, &nodes[0].listening()).end("TERM");
     let (_running, lines) = Running::begin(keelson(&words(&nodes[0].among(&nodes))).current_dir(dir));
-    lines.find("this member is a cluster by itself");
+    lines.find("this member is a single-member cluster");
 }
 
 #[test]

@@ -84,5 +84,5 @@ impl File for ReadOnly {
 }
 
 fn refused() -> io::Error {
-    io::Error::new(io::ErrorKind::PermissionDenied, "opened for reading alone")
+    io::Error::new(io::ErrorKind::PermissionDenied, "opened read-only")
 }

@@ -28,10 +28,10 @@ fn foreign_directories_are_refused_and_left_alone() {
         (&["member"][..], "it belongs to etcd", "etcd's data"),
         (
             &["00000001.seg"],
-            "CURRENT at offset 0: is not there, and segments of the log are",
+            "CURRENT at offset 0: file is missing, but log segments exist",
             "CURRENT was lost",
         ),
-        (&["00000001.tab"], "CURRENT at offset 0: is not there, and tables are", "CURRENT was lost"),
+        (&["00000001.tab"], "CURRENT at offset 0: file is missing, but tables exist", "CURRENT was lost"),
     ] {
         let disk = MemoryDisk::new();
         for name in names {

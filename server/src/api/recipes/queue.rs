@@ -177,7 +177,7 @@ impl Drop for Waiting<'_> {
             let (store, place) = (self.store.clone(), self.place.clone());
             runtime.spawn(async move {
                 if let Err(error) = place.leave(&store).await {
-                    tracing::info!(%error, "the key of somebody who gave up waiting stays until its lease ends");
+                    tracing::info!(%error, "failed to delete the key of a canceled waiter; it remains until its lease expires");
                 }
             });
         }

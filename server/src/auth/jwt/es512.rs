@@ -60,13 +60,13 @@ impl Keys {
 
 fn private_key(path: &Path) -> Result<SigningKey, JwtError> {
     let key = PrivateKeyDer::from_pem_slice(&file(path)?);
-    let key = key.map_err(|_| broken(path, "there is no private key in it, or it is encrypted"))?;
+    let key = key.map_err(|_| broken(path, "no private key found, or it is encrypted"))?;
     let key = p521::SecretKey::from_der(key.secret_der());
     Ok(key.map_err(|_| broken(path, "ES512 needs a private key on the curve P-521"))?.into())
 }
 
 fn public_key(path: &Path) -> Result<VerifyingKey, JwtError> {
-    let (_, pem) = parse_x509_pem(&file(path)?).map_err(|_| broken(path, "there is no public key in it"))?;
+    let (_, pem) = parse_x509_pem(&file(path)?).map_err(|_| broken(path, "no public key found"))?;
     let certificate = pem.parse_x509().ok();
     let der = certificate.as_ref().map_or(&pem.contents[..], |certificate| certificate.public_key().raw);
     VerifyingKey::from_public_key_der(der)

@@ -61,7 +61,7 @@ pub(super) fn file(path: &Path) -> Result<Vec<u8>, JwtError> {
     let found = std::fs::metadata(path).map_err(|error| broken(path, error))?;
     // What is no file is not opened: a pipe would never end.
     if !found.is_file() {
-        return Err(broken(path, "it is not a file"));
+        return Err(broken(path, "not a regular file"));
     }
     std::fs::read(path).map_err(|error| broken(path, error))
 }
@@ -78,20 +78,20 @@ fn private_key(path: &Path, method: Algorithm) -> Result<(Vec<u8>, Vec<u8>), Jwt
         match PrivateKeyDer::from_pem_slice(&text) {
             Ok(PrivateKeyDer::Sec1(key)) => in_pkcs8(key.secret_sec1_der(), method),
             Ok(key) => key.secret_der().to_vec(),
-            Err(_) => return Err(broken(path, "there is no private key in it, or it is encrypted")),
+            Err(_) => return Err(broken(path, "no private key found, or it is encrypted")),
         }
     };
     let public = crypto::public_key(method, &private);
     let public =
-        public.ok_or_else(|| broken(path, format!("the private key in it is none for {method:?}")))?;
+        public.ok_or_else(|| broken(path, format!("the private key is not valid for {method:?}")))?;
     Ok((private, public))
 }
 
 /// A public key as ring takes it.
 fn public_key(path: &Path, method: Algorithm) -> Result<Vec<u8>, JwtError> {
     let text = file(path)?;
-    let (_, pem) = parse_x509_pem(&text).map_err(|_| broken(path, "there is no public key in it"))?;
-    let wrong = || broken(path, format!("the public key in it is none for {method:?}"));
+    let (_, pem) = parse_x509_pem(&text).map_err(|_| broken(path, "no public key found"))?;
+    let wrong = || broken(path, format!("the public key is not valid for {method:?}"));
     let certificate;
     let key = match pem.label.as_str() {
         "RSA PUBLIC KEY" if method.family() == AlgorithmFamily::Rsa => return Ok(pem.contents),
@@ -104,7 +104,7 @@ fn public_key(path: &Path, method: Algorithm) -> Result<Vec<u8>, JwtError> {
     let fits = match (key.parsed().map_err(|_| wrong())?, method) {
         (PublicKey::RSA(rsa), _) if method.family() == AlgorithmFamily::Rsa => {
             if rsa.key_size() < RSA_BITS_MIN {
-                return Err(broken(path, format!("RSA keys must have {RSA_BITS_MIN} bits at least")));
+                return Err(broken(path, format!("RSA keys must have at least {RSA_BITS_MIN} bits")));
             }
             true
         }

@@ -101,16 +101,16 @@ fn keys_must_fit_their_method() {
         ("RS256", Some("rsa-pkcs1.pem"), Some("rsa.pub"), None),
         ("RS256", None, None, Some("auth: missing key data")),
         ("HS256", None, Some("secret"), Some("auth: missing key data")),
-        ("RS256", Some("ec256.pem"), None, Some("the private key in it is none for RS256")),
-        ("ES256", Some("ec384.pem"), None, Some("the private key in it is none for ES256")),
-        ("ES384", None, Some("ec256.pub"), Some("the public key in it is none for ES384")),
+        ("RS256", Some("ec256.pem"), None, Some("the private key is not valid for RS256")),
+        ("ES256", Some("ec384.pem"), None, Some("the private key is not valid for ES256")),
+        ("ES384", None, Some("ec256.pub"), Some("the public key is not valid for ES384")),
         ("ES512", Some("ec384.pem"), None, Some("ES512 needs a private key")),
         ("ES512", None, Some("ec256.pub"), Some("ES512 needs a public key")),
-        ("EdDSA", None, Some("rsa.pub"), Some("the public key in it is none for EdDSA")),
-        ("RS256", None, Some("secret"), Some("there is no public key in it")),
-        ("RS256", Some("secret"), None, Some("there is no private key in it")),
+        ("EdDSA", None, Some("rsa.pub"), Some("the public key is not valid for EdDSA")),
+        ("RS256", None, Some("secret"), Some("no public key found")),
+        ("RS256", Some("secret"), None, Some("no private key found")),
         ("RS256", Some("absent"), None, Some("No such file")),
-        ("RS256", Some(""), None, Some("it is not a file")),
+        ("RS256", Some(""), None, Some("not a regular file")),
     ] {
         let error = open(method, private, public).err().map(|error| error.to_string());
         assert_eq!(error.is_some(), want.is_some(), "{method} {private:?} {public:?}: {error:?}");

@@ -42,8 +42,8 @@ impl Lock {
     }
 
     fn acquire_breaking(client: &Client, stale: Duration) -> io::Result<Lock> {
-        let random =
-            generate::<[u8; 16]>(&SystemRandom::new()).map_err(|_| io::Error::other("no randomness"))?;
+        let random = generate::<[u8; 16]>(&SystemRandom::new())
+            .map_err(|_| io::Error::other("failed to generate random bytes"))?;
         let name = format!("{PREFIX}{:032x}", u128::from_le_bytes(random.expose()));
         let refreshed = Arc::new(Mutex::new(clock::since_epoch()));
         client.put(&name, CONTENT.to_owned())?;

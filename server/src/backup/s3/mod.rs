@@ -73,7 +73,7 @@ impl Storage for Bucket {
             async move {
                 match store.get(&key).await {
                     Ok(found) if found.meta.size > sealed_json::BYTES_MAX => {
-                        Ok(Err("it is too large".to_owned()))
+                        Ok(Err("object is too large".to_owned()))
                     }
                     Ok(found) => Ok(sealed_json::decode(&found.bytes().await?).map(Some)),
                     Err(object_store::Error::NotFound { .. }) => Ok(Ok(None)),

@@ -133,7 +133,7 @@ struct Writer {
 
 impl Writer {
     fn take(&mut self) -> io::Result<BufWriter> {
-        self.writer.take().ok_or_else(|| io::Error::new(UNAVAILABLE, "the upload has failed"))
+        self.writer.take().ok_or_else(|| io::Error::new(UNAVAILABLE, "upload failed"))
     }
 }
 

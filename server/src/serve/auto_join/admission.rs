@@ -53,7 +53,7 @@ impl Admission {
     async fn admit(&self, request: JoinRequest) -> Result<Admitted, Rejection> {
         let conflict = |reason: String| (StatusCode::CONFLICT, reason);
         if request.token != self.token {
-            return Err(conflict("this cluster has another --initial-cluster-token".to_owned()));
+            return Err(conflict("this cluster has a different --initial-cluster-token".to_owned()));
         }
         self.store
             .linearizable_barrier()

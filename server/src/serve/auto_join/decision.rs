@@ -39,11 +39,13 @@ pub(super) fn decide(
             Err(reason) => obstacles.push(format!("{listed} may have data ({reason})")),
             // An outdated DNS record must not let one process agree twice.
             Ok(Status::Empty { name, .. }) if name != listed => {
-                obstacles.push(format!("the address of {listed} leads to {name:?}"));
+                obstacles.push(format!("the address of {listed} reaches member {name:?}"));
             }
-            Ok(Status::Empty { fingerprint, .. }) if *fingerprint != settings.fingerprint() => obstacles.push(format!(
-                "{listed} has another --initial-cluster, --initial-cluster-token, --raft-groups or --raft-boundaries"
-            )),
+            Ok(Status::Empty { fingerprint, .. }) if *fingerprint != settings.fingerprint() => obstacles
+                .push(format!(
+                    "{listed} has a different --initial-cluster, --initial-cluster-token, --raft-groups or \
+                 --raft-boundaries"
+                )),
             Ok(Status::Empty { id, .. }) => ids.push(*id),
             Ok(Status::Member) => unreachable!("handled above"),
         }
@@ -90,13 +92,13 @@ mod tests {
             (seen, [b(), down()], "c may have data", "silence is not agreement"),
             (seen, [b(), Ok(Status::Member)], "Exists([1])", "c has data"),
             (None, [down(), Ok(Status::Member)], "Exists([1])", "one member is enough to join"),
-            (seen, [b(), b()], "the address of c leads to", "one process at two addresses"),
-            (seen, [b(), empty("c", 2, "--initial-cluster-token=x")], "c has another", "another token"),
-            (seen, [b(), empty("c", 2, "--raft-groups=2")], "c has another", "other groups"),
+            (seen, [b(), b()], "the address of c reaches", "one process at two addresses"),
+            (seen, [b(), empty("c", 2, "--initial-cluster-token=x")], "c has a different", "another token"),
+            (seen, [b(), empty("c", 2, "--raft-groups=2")], "c has a different", "other groups"),
             (
                 seen,
                 [b(), empty("c", 2, "--initial-cluster=b=http://b:1,c=http://c:1")],
-                "c has another",
+                "c has a different",
                 "b would found too",
             ),
         ] {

@@ -131,7 +131,7 @@ fn a_rejected_start_does_not_convert() {
     let fixture = Fixture::unpack("c6e6d92", "small");
     let (succeeded, output) =
         fixture.run(&format!("{} --raft-groups=3", flags(1, ([127, 0, 0, 1], port()).into())));
-    assert!(!succeeded && output.contains("leave the flag out"), "{output}");
+    assert!(!succeeded && output.contains("remove the flag"), "{output}");
     assert!(fixture.run("check m1").1.starts_with("format 1"));
 }
 
