@@ -7,7 +7,11 @@ mod body;
 #[macro_use]
 mod target;
 
-#[path = "../../server/src/backup"]
+mod tools {
+    pub(crate) use crate::backup;
+}
+
+#[path = "../../server/src/tools/backup"]
 mod backup {
     mod catalogue;
     mod entry;

@@ -11,6 +11,7 @@ mod target;
 
 #[path = "../../server/src/api"]
 mod api {
+    pub(crate) mod deadline;
     mod nested;
 
     pub(crate) use nested::NestedTxn;
@@ -20,13 +21,12 @@ mod pb {
     include!(concat!(env!("OUT_DIR"), "/pb.rs"));
 }
 
-#[path = "../../server/src/serve"]
-mod serve {
-    #[path = "fuzz/grpc.rs"]
+#[path = "../../server/src/serve/request"]
+mod request {
+    #[path = "fuzz.rs"]
     pub(crate) mod body;
-    mod deadline;
     mod rows;
     mod tap;
 }
 
-target!(serve::body);
+target!(request::body);

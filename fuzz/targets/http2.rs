@@ -5,9 +5,9 @@
 #[macro_use]
 mod target;
 
-#[path = "../../server/src/serve"]
-mod serve {
-    #[path = "fuzz/http2.rs"]
+#[path = "../../server/src/serve/connection"]
+mod connection {
+    #[path = "fuzz.rs"]
     pub(crate) mod body;
     mod gather;
     mod intake;
@@ -15,4 +15,4 @@ mod serve {
     mod probe;
 }
 
-target!(serve::body);
+target!(connection::body);

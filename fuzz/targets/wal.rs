@@ -4,9 +4,13 @@
 
 #[path = "../../server/src/fuzz/wal.rs"]
 mod body;
-#[path = "../../server/src/wal/mod.rs"]
+#[path = "../../server/src/tools/wal/mod.rs"]
 mod wal;
 #[macro_use]
 mod target;
+
+mod tools {
+    pub(crate) use crate::wal;
+}
 
 target!(body);

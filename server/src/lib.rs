@@ -1,48 +1,54 @@
 //! The `keelson` program: etcd's API on Keelson's store.
 //!
 //! READING ORDER
-//! 1. [`config`]: flags, environment and file; [`logging`]: log lines.
-//! 2. [`pb`]: what is generated from `proto/`.
-//! 3. [`error`]: the one table of codes and texts; `limits`: limits on requests that etcd does not have.
-//! 4. [`api`]: the gRPC services. [`http`]: health, version, metrics; `gateway`: the services as JSON.
-//! 5. [`flag`]: telling many tasks that something ends; `clock`: the calendar.
-//! 6. [`tls`]: certificates, and who shows which. [`auth`]: who is calling, by a password, a token or a certificate.
-//! 7. [`serve`]: sockets, shards, threads; start and end.
-//! 8. [`backup`]: backups and what is made from them; `checkpoints`: a running member's files for one;
-//!    `taken`: clients that stop in the middle of a copy.
-//! 9. [`import`], [`migrate`]: moving in from etcd, from files (`bolt`, `wal`) or from one that serves; [`mirror`]: and back.
-//!    [`client`]: asking another store; [`follow`]: hearing of all its changes; [`diff`]: what changed there.
+//! 1. [`config`]: flags, environment and file; [`logging`]: log lines; `clock`: wall time; [`flag`]: signals shutdown to many tasks.
+//! 2. [`pb`]: the protobuf messages and service traits. [`error`]: the one table of status codes and texts; `limits`: limits on requests
+//!    that etcd does not have.
+//! 3. [`tls`]: certificates; [`auth`]: authentication by password, token or certificate.
+//! 4. [`client`]: a client of etcd's API; [`discovery`]: finds the initial members; `peers`: connections to other members.
+//! 5. `serve_error`: why a server does not start; `runtime`: threads and executors; [`traces`]: exports spans.
+//! 6. `bolt`: etcd's database format, which snapshots write and imports read; `checkpoints`: a running member's files for a backup;
+//!    `taken`: detects clients that stall during a copy.
+//! 7. [`api`]: the gRPC services; [`http`]: health, version, metrics; `gateway`: the services as JSON.
+//! 8. `settings`: what a member is started with; `data_dir`: checks, creates and locks its data directory.
+//! 9. `tools`: the offline tools [`backup`], [`import`], [`migrate`], [`mirror`], [`diff`], and [`follow`] under them.
+//! 10. [`serve`]: start-up, requests, connections, the member and its background work.
 //!
-//! A request walks: socket → `serve::connection` → `serve::front` → `api` → [`raft::Store`], and back.
+//! Nothing imports `serve`. Only its start-up imports a tool, `import`, for `--import-etcd-data`. The test in `layers` checks both.
+//!
+//! A request goes: socket → `serve::connection` → `serve::request` → `api` → [`raft::Store`], and back.
 //!
 //! WHAT IT DOES NOT KNOW: what a key is worth. Every rule of etcd about keys, revisions, leases and watches is
 //! behind [`raft::Store`]; here is only how it is asked and answered.
 
 pub mod api;
 pub mod auth;
-pub mod backup;
 mod bolt;
 mod checkpoints;
 pub mod client;
 mod clock;
 pub mod config;
-pub mod diff;
+mod data_dir;
 pub mod discovery;
 pub mod error;
 pub mod flag;
-pub mod follow;
 #[cfg(test)]
 mod fuzz;
 mod gateway;
 pub mod http;
-pub mod import;
+#[cfg(test)]
+mod layers;
 mod limits;
 pub mod logging;
-pub mod migrate;
-pub mod mirror;
 pub mod pb;
+mod peers;
+mod runtime;
 pub mod serve;
+mod serve_error;
+mod settings;
 mod taken;
 pub mod tls;
+mod tools;
 pub mod traces;
-mod wal;
+
+pub use tools::{backup, diff, follow, import, migrate, mirror};

@@ -3,6 +3,7 @@
 //! * [`codec`]: messages on the wire; `nested`: transactions inside transactions.
 //! * `translate`: protobuf ↔ typed, field by field.
 //! * `call`: what every call passes: counted, metadata checked, header of the answer.
+//! * `deadline`: enforces `grpc-timeout`.
 //! * `unary`: one request, one answer, for what is called most: KV. All else passes through tonic.
 //! * one file for each service: `kv`, `watch`, `lease`, `cluster`, `maintenance`, `auth`; `range`: KV's two ranges, on `rows`, which
 //!   puts messages of any length on the wire piece by piece; `framing`: how such messages look there; `hash`, `snapshot`,
@@ -20,6 +21,7 @@ mod backups;
 mod call;
 mod cluster;
 pub mod codec;
+pub(crate) mod deadline;
 mod downgrade;
 mod framing;
 mod groups;

@@ -14,7 +14,7 @@ use raft::request::Member;
 use raft::{Identity, Import, Origin};
 use serde_json::json;
 
-use crate::backup::Catalogue;
+use crate::tools::backup::Catalogue;
 
 /// Entries of one input that are written.
 const ENTRIES_MAX: usize = 8;

@@ -12,7 +12,7 @@ use bytes::Buf as _;
 use engine::disk::{Disk as _, MemoryDisk};
 use prost::Message as _;
 
-use crate::wal::{Log, LogError};
+use crate::tools::wal::{Log, LogError};
 use fixture::{Record, WalFile, name};
 
 #[path = "../../tests/common/wal.rs"]

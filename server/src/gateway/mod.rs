@@ -33,7 +33,8 @@ use requests::Values;
 use routes::Route;
 
 use crate::api::Readers;
-use crate::serve::{Executor, timeout_of_header};
+use crate::api::deadline::duration as timeout_of_header;
+use crate::runtime::executor::Executor;
 
 /// What the metadata of a call is called in the headers of a request.
 const METADATA_PREFIX: &str = "grpc-metadata-";

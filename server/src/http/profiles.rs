@@ -19,7 +19,7 @@ use serde::Deserialize;
 use tokio::sync::oneshot;
 
 use super::{PLAIN, error};
-use crate::serve::start_thread;
+use crate::runtime::thread::start as start_thread;
 
 /// Samples of a second of CPU time: Go's rate, less one so as not to keep step with timers.
 const RATE_HZ: i32 = 99;

@@ -14,21 +14,23 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::{Semaphore, oneshot};
 use tonic::body::Body;
 
-use super::auto_join::{Admission, AutoJoin, Candidate, promote_self};
-use super::connection::Connections;
-use super::executor::Executor;
-use super::front::Surface;
-use super::life::{self, End, Start};
-use super::listener::{Listener, Security};
+use super::connection::listener::{Listener, Security};
+use super::connection::{Connections, room};
+use super::member::life::{self, End, Start};
+use super::member::threads::Threads;
 use super::member::{self, Member};
-use super::permissions::restrict_for_server;
-use super::placement::Placement;
-use super::settings::{ListenSettings, Settings};
+use super::request::front::Surface;
 use super::shard::{self, Arrival, Door};
-use super::thread::{self, Threads};
-use super::{ServeError, conversion, data_dir, peers, room};
+use super::startup::auto_join::{Admission, AutoJoin, Candidate, promote_self};
+use super::startup::{conversion, first_start};
+use crate::data_dir::permissions::restrict_for_server;
 use crate::flag::{Flag, FlagPole};
-use crate::{checkpoints, clock, http as pages};
+use crate::runtime::executor::Executor;
+use crate::runtime::placement::Placement;
+use crate::runtime::thread;
+use crate::serve_error::ServeError;
+use crate::settings::{ListenSettings, Settings};
+use crate::{checkpoints, clock, data_dir, http as pages, peers};
 
 /// Pause after a connection could not be accepted, most likely for want of files.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
@@ -108,7 +110,7 @@ async fn serve(
             let routes = Admission::router(member.store(), &settings, auto_join);
             member = member.with_peer_routes(routes);
         } else {
-            super::first_start::warn_if_alone(&settings, &member.store().members());
+            first_start::warn_if_alone(&settings, &member.store().members());
         }
         serve_all(member, &settings, (listeners, has_member), ready)
     })

@@ -1,23 +1,14 @@
 //! The process: sockets, shards, threads, start and end.
 //!
-//! READING ORDER
-//! 1. `settings`: what a server is started with.
-//! 2. `data_dir`: whose the directory is; `listener`: where it listens; `room`: for how many; `notify`: whom it tells that it is ready;
-//!    `mlock`: keeping memory out of swap; `conversion`: a directory of format 1;
-//!    `first_start`: which cluster restored or imported data starts as; `auto_join`: whether an empty member founds or joins.
-//! 3. `front`: one request of one connection: to a gRPC service or to HTTP; `metadata`: what is kept of its headers;
-//!    `deadline`: when it must have ended; `unread`: what is left of its body; `slow`: whether it took too long,
-//!    with `tap`, `rows` and `describe`: what passed, in words; `traced`: its span, if somebody traces it; `audit`: whether it
-//!    administers, which is told of.
-//! 4. `connection`: one connection; `pings`: whether its client pings too often; `probe`: which ping can wait; `intake` and
-//!    `streams`: its share of the thread; `shard`: a share of the connections; `placement` and `executor`: on which thread that runs.
-//! 5. `peers`: how other members are reached, and asked who they are, before and after a first start. `keepers`: what
-//!    writes and tidies the log and the tables; `scrubber`: what reads all again; `storage`: all three under a store, and what
-//!    they run on.
-//! 6. `compactor`: compaction by itself; `leader`: whether there is one. [`Member`]: opening the store, and what serves
-//!    its connections; it needs no socket and no thread. [`live`]: its life from the opening to the end.
-//! 7. `thread`: the process's threads; `home`: the shard that opens the store and accepts for all.
-//! 8. [`Server`]: start and stop from outside; [`run`]: the whole life of the program.
+//! READING ORDER (each imports only those before it)
+//! 1. `startup`: what happens to the process and the data directory before the store opens.
+//! 2. `request`: one request, from its headers to the end of its response.
+//! 3. `connection`: listeners, sockets, HTTP/2, and a connection's share of its thread.
+//! 4. `member`: the store, its services and its background work. [`Member`] and [`live`] need no socket and no thread.
+//! 5. `shard`: a share of the connections; `home`: the shard that opens the store and accepts for all.
+//! 6. [`Server`]: start and stop from outside; [`run`]: the whole life of the program.
+//!
+//! [`Settings`], [`ServeError`] and the data directory are defined below this module, because the offline tools use them too.
 //!
 //! THREADS
 //! * `keelson-shard-N`: one current-thread tokio runtime each, at most one per core. Shard 0 is the home shard; while it has time
@@ -31,115 +22,32 @@
 //! * `keelson-hash`: hashes passwords, behind all others. `keelson-traces`: sends traces, if they are wanted; `keelson-profile`: writes a
 //!   profile.
 
-mod audit;
-mod auto_join;
-mod compactor;
 mod connection;
-mod conversion;
-mod data_dir;
-mod deadline;
-mod describe;
-mod executor;
-mod first_start;
-mod front;
-#[cfg(test)]
-mod fuzz;
-mod gather;
 mod home;
-mod intake;
-mod keepers;
-mod leader;
-mod life;
-mod listener;
 mod member;
-mod metadata;
-mod mlock;
-mod notify;
-mod peers;
-mod permissions;
-mod pings;
-mod placement;
-mod probe;
-mod room;
-mod rows;
-mod scrubber;
-mod settings;
+mod request;
 mod shard;
-mod slow;
-mod socket;
-mod storage;
-mod streams;
-mod tap;
-mod thread;
-mod traced;
-mod unread;
+mod startup;
 
 use std::net::SocketAddr;
 use std::sync::mpsc::RecvTimeoutError;
 
 use crate::config::{ClusterState, Config, ids};
+use crate::data_dir;
 use crate::discovery::Discovery;
 use crate::flag::FlagPole;
-use crate::import::in_place;
-use crate::tls::FileError;
+use crate::runtime::thread;
+use crate::tools::import::in_place;
+use connection::room;
+use startup::auto_join::AutoJoin;
+use startup::{first_start, mlock, notify};
 
-use auto_join::AutoJoin;
-pub(crate) use data_dir::{ETCD_SOURCE, IMPORTED_STORE, MIGRATING, UNPACKING};
-pub(crate) use data_dir::{clear, finish_new, has_store, make_new as new_data_dir};
-pub(crate) use deadline::duration as timeout_of_header;
-pub(crate) use executor::Executor;
-pub use life::{End, Start, live};
+pub use crate::peers::dialer_over;
+pub use crate::serve_error::ServeError;
+pub use crate::settings::{ListenSettings, Observation, Settings, SlowLimits};
+pub use member::life::{End, Start, live};
+pub use member::storage::{Host, Keeper, Urgency};
 pub use member::{Member, Port};
-pub use peers::dialer_over;
-pub use settings::{ListenSettings, Observation, Settings};
-pub use slow::SlowLimits;
-pub use storage::{Host, Keeper, Urgency};
-pub(crate) use thread::start as start_thread;
-
-/// Why the server does not start, or ended by itself.
-#[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
-pub enum ServeError {
-    /// The configuration does not fit what is stored, or a first start.
-    #[error("{0}")]
-    Config(String),
-    /// The data directory cannot be made.
-    #[error("data directory {path}: {reason}")]
-    DataDir {
-        /// The directory.
-        path: String,
-        /// Why.
-        reason: String,
-    },
-    /// What is in the data directory cannot be used.
-    #[error("{0}")]
-    Open(engine::Error),
-    /// A file of TLS is not what it should be.
-    #[error("TLS: {0}")]
-    Tls(#[from] FileError),
-    /// An address cannot be listened on.
-    #[error("cannot listen on {address}: {source}")]
-    Listen {
-        /// The address.
-        address: String,
-        /// The system's reason.
-        source: std::io::Error,
-    },
-    /// The system gives no thread or no runtime.
-    #[error("cannot start {what}: {source}")]
-    Thread {
-        /// What was to start.
-        what: String,
-        /// The system's reason.
-        source: std::io::Error,
-    },
-    /// The store cannot open, or failed while it served.
-    #[error("{0}")]
-    Store(#[from] raft::Error),
-    /// The disk failed while the server ran; nothing more can be promised.
-    #[error("storage failed: {0}")]
-    Storage(#[from] engine::Error),
-}
 
 /// A server that accepts and answers.
 #[derive(Debug)]

@@ -8,14 +8,14 @@ use tokio::runtime::{Builder, Handle, Runtime};
 use tokio::sync::{Notify, OwnedSemaphorePermit, mpsc, oneshot};
 use tokio::task::JoinSet;
 
-use super::ServeError;
 use super::connection::Connections;
-use super::front::{Front, Parts, Surface};
-use super::listener::Security;
+use super::connection::listener::Security;
+use super::connection::socket::Socket;
 use super::member::Member;
-use super::socket::Socket;
+use super::request::front::{Front, Parts, Surface};
 use crate::flag::Flag;
 use crate::limits::watch_quota;
+use crate::serve_error::ServeError;
 
 /// Time that what is under way has to be answered once the server ends.
 const DRAIN: Duration = Duration::from_secs(3);
@@ -176,7 +176,7 @@ mod tests {
     fn the_emptiest_shard_is_given_the_next() {
         let (doors, queues): (Vec<_>, Vec<_>) = (0..3).map(|_| door()).unzip();
         let open = || doors.iter().map(|door| door.open.load(Ordering::Relaxed)).collect::<Vec<_>>();
-        let room = super::super::room::unlimited();
+        let room = crate::serve::connection::room::unlimited();
         let connect = || {
             let (socket, _) = std::os::unix::net::UnixStream::pair().expect("a pair");
             let place = Arc::clone(&room).try_acquire_owned().expect("there is room");

@@ -1,0 +1,131 @@
+//! The client's deadline: `grpc-timeout`. What is not answered by then ends with `DEADLINE_EXCEEDED`.
+//!
+//! Calls without one cost a look at their headers. A call that has ended leaves nothing behind; whether a write that was
+//! under way happens is as open as if the client had gone.
+
+use std::pin::Pin;
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use bytes::Bytes;
+use http::HeaderMap;
+use http_body::{Frame, SizeHint};
+use tokio::time::{Instant, Sleep};
+use tonic::Status;
+use tonic::body::Body;
+
+use crate::error::Refusal;
+
+/// The header, of at most eight digits and a unit.
+const TIMEOUT: &str = "grpc-timeout";
+const DIGITS_MAX: usize = 8;
+
+/// When a call must have ended.
+#[derive(Debug)]
+pub(crate) struct Deadline {
+    at: Instant,
+    passes: Pin<Box<Sleep>>,
+}
+
+impl Deadline {
+    /// The deadline of a call that came just now, if it has one.
+    ///
+    /// # Errors
+    /// [`Refusal::Timeout`] if the header is none.
+    pub(crate) fn of(headers: &HeaderMap) -> Result<Option<Deadline>, Refusal> {
+        let Some(value) = headers.get(TIMEOUT) else { return Ok(None) };
+        let timeout = duration(value.as_bytes())
+            .ok_or_else(|| Refusal::Timeout(String::from_utf8_lossy(value.as_bytes()).into_owned()))?;
+        // One that is further away than the clock goes never comes.
+        let deadline = Instant::now().checked_add(timeout);
+        Ok(deadline.map(|at| Deadline { at, passes: Box::pin(tokio::time::sleep_until(at)) }))
+    }
+
+    /// Ready once it has passed.
+    pub(crate) fn poll(&mut self, context: &mut Context<'_>) -> Poll<()> {
+        // The timer is no finer than a millisecond.
+        if self.at <= Instant::now() { Poll::Ready(()) } else { self.passes.as_mut().poll(context) }
+    }
+}
+
+/// The time that a client gives a call, as the header has it; `None` if it is none.
+pub(crate) fn duration(text: &[u8]) -> Option<Duration> {
+    let (unit, digits) = text.split_last()?;
+    if digits.is_empty() || digits.len() > DIGITS_MAX || !digits.iter().all(u8::is_ascii_digit) {
+        return None;
+    }
+    let count = digits.iter().fold(0, |count, digit| count * 10 + u64::from(digit - b'0'));
+    match unit {
+        b'H' => Some(Duration::from_secs(count * 3600)),
+        b'M' => Some(Duration::from_secs(count * 60)),
+        b'S' => Some(Duration::from_secs(count)),
+        b'm' => Some(Duration::from_millis(count)),
+        b'u' => Some(Duration::from_micros(count)),
+        b'n' => Some(Duration::from_nanos(count)),
+        _ => None,
+    }
+}
+
+/// The body of an answer that ends at a deadline, whatever is still to come.
+pub(crate) struct Limited {
+    /// `None` once the deadline has passed.
+    body: Option<Body>,
+    deadline: Deadline,
+}
+
+impl Limited {
+    pub(crate) fn new(body: Body, deadline: Deadline) -> Limited {
+        Limited { body: Some(body), deadline }
+    }
+}
+
+impl http_body::Body for Limited {
+    type Data = Bytes;
+    type Error = Status;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
+        let limited = &mut *self;
+        let Some(body) = &mut limited.body else { return Poll::Ready(None) };
+        if limited.deadline.poll(context).is_pending() {
+            return Pin::new(body).poll_frame(context);
+        }
+        limited.body = None;
+        let mut trailers = HeaderMap::new();
+        Status::from(Refusal::DeadlineExceeded).add_header(&mut trailers)?;
+        Poll::Ready(Some(Ok(Frame::trailers(trailers))))
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.body.as_ref().is_none_or(Body::is_end_stream)
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        SizeHint::default()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn timeouts_are_read_as_grpc_writes_them() {
+        for (text, want, why) in [
+            ("1n", Some(Duration::from_nanos(1)), "the least"),
+            ("500m", Some(Duration::from_millis(500)), "milliseconds are small"),
+            ("2M", Some(Duration::from_secs(120)), "minutes are large"),
+            ("99999999H", Some(Duration::from_secs(99_999_999 * 3600)), "the most"),
+            ("0S", Some(Duration::ZERO), "no time at all"),
+            ("100000000S", None, "nine digits"),
+            ("-1S", None, "below zero"),
+            ("S", None, "no number"),
+            ("10", None, "no unit"),
+            ("", None, "nothing"),
+        ] {
+            assert_eq!(duration(text.as_bytes()), want, "{text}: {why}");
+        }
+    }
+}

@@ -1,0 +1,292 @@
+//! The data directory, before its files are anybody's business: whose it is, who uses it, and making it.
+//!
+//! INVARIANTS
+//! * [`look`] changes nothing. A start that it refuses leaves no trace.
+//! * [`take_existing`] makes nothing: a directory that was never used has no file to lock, and so nobody to take it from.
+//! * Only [`make`] makes anything. It is called last, when all else that can be refused has not been.
+//! * Files that are not Keelson's, such as those of a launcher, stop nothing and are never removed.
+
+pub(crate) mod permissions;
+
+use std::os::unix::fs::DirBuilderExt as _;
+use std::path::Path;
+
+use engine::disk::{DirDisk, Disk as _};
+
+use crate::checkpoints;
+use crate::serve_error::ServeError;
+
+/// The file that a store with data has.
+const MANIFEST_POINTER: &str = "CURRENT";
+/// The file that a member has which was started before.
+const IDENTITY: &str = "IDENTITY";
+/// The file that a running member holds the lock of.
+const LOCK: &str = "LOCK";
+/// Marks a directory into which a store is being written from outside, until it has its identity: what is there may look like nothing yet.
+const UNFINISHED: &str = "UNFINISHED";
+/// The snapshot of the source during a migration.
+pub(crate) const MIGRATING: &str = "MIGRATING";
+/// A compressed snapshot is unpacked into this file, whose name is removed at once.
+pub(crate) const UNPACKING: &str = "UNPACKING";
+/// Records which state of etcd's database `--import-etcd-data` imported.
+pub(crate) const ETCD_SOURCE: &str = "ETCD-SOURCE";
+/// The subdirectory of etcd's data directory into which `--import-etcd-data` writes the store.
+pub(crate) const IMPORTED_STORE: &str = "keelson-store";
+/// What a first start that was cut off leaves.
+const LEFTOVERS: [&str; 6] = [LOCK, "CURRENT.new", "IDENTITY.new", "JOINING", "MANIFEST-", "LOG-END"];
+
+/// Whether a member was started on the directory before.
+pub(crate) fn has_member(path: &Path) -> bool {
+    path.join(IDENTITY).exists()
+}
+
+/// Whether the directory has a store, or the remains of one, that is not an unfinished import.
+pub(crate) fn has_store(path: &Path) -> bool {
+    has_member(path) || path.join(MANIFEST_POINTER).exists() && !path.join(UNFINISHED).exists()
+}
+
+/// Whether Keelson may create, overwrite or remove an entry with this name.
+fn is_ours(name: &str) -> bool {
+    let own = [UNFINISHED, MIGRATING, UNPACKING, ETCD_SOURCE, checkpoints::FOLDER];
+    raft::is_store_file(name) || own.contains(&name) || name.strip_suffix(".new") == Some(ETCD_SOURCE)
+}
+
+/// Refuses a directory that is somebody else's.
+///
+/// # Errors
+/// [`ServeError::Config`] naming the directory and what is in it; [`ServeError::DataDir`] if it cannot be read.
+pub(crate) fn look(path: &Path) -> Result<(), ServeError> {
+    let entries = match std::fs::read_dir(path) {
+        Ok(entries) => entries,
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(()),
+        Err(error) => return Err(failed(path, &error)),
+    };
+    let mut names = Vec::new();
+    for entry in entries {
+        let name = entry.map_err(|error| failed(path, &error))?.file_name();
+        names.push(name.to_string_lossy().into_owned());
+    }
+    names.sort();
+    match strangers(&names) {
+        None => {
+            let unrelated = names.iter().find(|name| !is_ours(name) && *name != "lost+found");
+            if let Some(file) = unrelated.filter(|_| !has_store(path)) {
+                tracing::warn!(data_dir = %path.display(), file, "creating a new store in a directory with unrelated files");
+            }
+            Ok(())
+        }
+        Some(reason) => Err(ServeError::Config(format!(
+            "{} {reason}; or choose another directory with --data-dir",
+            path.display()
+        ))),
+    }
+}
+
+/// Why a directory with these names in it, sorted, is not one of ours.
+fn strangers(names: &[String]) -> Option<String> {
+    let has = |name: &str| names.iter().any(|other| other == name);
+    let has_store = has(MANIFEST_POINTER) || has(IDENTITY);
+    let reason = if has_store && (has("member") || has(IMPORTED_STORE)) {
+        Some("holds the files of both etcd and Keelson: move one set away")
+    } else if has("member") && has(IMPORTED_STORE) {
+        Some(
+            "has etcd's data in `member` and Keelson's in `keelson-store`, from --import-etcd-data: move both away if they are not \
+             needed, or start the server with that flag",
+        )
+    } else if has("member") {
+        Some(
+            "is an etcd data directory: start the server with --import-etcd-data to import it in place, \
+             or copy it into a new directory with `keelson import --from`",
+        )
+    } else if has("snap") && has("wal") {
+        Some(
+            "is the `member` subdirectory of an etcd data directory: start the server on the parent with \
+             --import-etcd-data, or copy it into a new directory with `keelson import --from`",
+        )
+    } else if has(IMPORTED_STORE) {
+        Some(
+            "has the subdirectory keelson-store, from --import-etcd-data: move it away if its data is not needed",
+        )
+    } else {
+        None
+    };
+    if let Some(reason) = reason {
+        return Some(reason.to_owned());
+    }
+    if has(UNFINISHED) && !has(IDENTITY) {
+        let text = "holds the files of an interrupted import, restore or migration: run that command again";
+        return Some(text.to_owned());
+    }
+    if has_store {
+        return None;
+    }
+    let strange =
+        names.iter().find(|name| is_ours(name) && !LEFTOVERS.iter().any(|ours| name.starts_with(ours)))?;
+    Some(if strange.ends_with(".seg") || strange.ends_with(".tab") {
+        format!(
+            "has data ({strange}) but no {MANIFEST_POINTER}, which points to the manifest; restore that \
+             file"
+        )
+    } else {
+        format!(
+            "has no store, but contains {strange}, a file name that Keelson reserves: move that file away"
+        )
+    })
+}
+
+/// Takes a directory that was used before for this process alone; `None` if it never was.
+///
+/// # Errors
+/// [`ServeError::Open`] if another process uses it, or it cannot be written.
+pub(crate) fn take_existing(path: &Path) -> Result<Option<DirDisk>, ServeError> {
+    if !path.join(LOCK).exists() {
+        return Ok(None);
+    }
+    DirDisk::open(path).map(Some).map_err(ServeError::Open)
+}
+
+/// Makes a directory if there is none, and takes it for this process alone.
+///
+/// # Errors
+/// [`ServeError::DataDir`] if it cannot be made; else as [`take_existing`].
+pub(crate) fn make(path: &Path) -> Result<DirDisk, ServeError> {
+    let made = std::fs::DirBuilder::new().recursive(true).mode(0o700).create(path);
+    made.map_err(|error| failed(path, &error))?;
+    DirDisk::open(path).map_err(ServeError::Open)
+}
+
+/// Makes a directory for a store that is written from outside, marks it until [`finish_new`], and takes it for this process alone. It must
+/// have none of Keelson's files but what a refused start leaves, or what another such store has left that was cut off: that goes.
+///
+/// # Errors
+/// [`ServeError::Config`] if there is something; else as [`make`].
+pub(crate) fn make_new(path: &Path) -> Result<DirDisk, ServeError> {
+    if path.join(UNFINISHED).exists() && !path.join(IDENTITY).exists() {
+        let held = DirDisk::open(path).map_err(ServeError::Open)?;
+        clear(path).map_err(|error| failed(path, &error))?;
+        drop(held);
+    }
+    look(path)?;
+    let is_something = |entry: std::io::Result<std::fs::DirEntry>| {
+        entry.is_ok_and(|entry| entry.file_name() != LOCK && is_ours(&entry.file_name().to_string_lossy()))
+    };
+    let is_used = std::fs::read_dir(path).is_ok_and(|mut entries| entries.any(is_something));
+    if is_used {
+        return Err(ServeError::Config(format!(
+            "{} is not empty; specify a new directory with --data-dir",
+            path.display()
+        )));
+    }
+    let disk = permissions::restrict_for_command(make(path)?);
+    let marked = disk.create(UNFINISHED).and_then(|_| disk.sync_dir());
+    marked.map_err(|error| failed(path, &error))?;
+    Ok(disk)
+}
+
+/// The store that was begun with [`make_new`] has its identity, and is a member's.
+pub(crate) fn finish_new(disk: &DirDisk) -> std::io::Result<()> {
+    disk.remove(UNFINISHED)?;
+    disk.sync_dir()
+}
+
+/// Removes Keelson's files from a directory that had none before. The mark goes last, since what is there until then may look
+/// like a first start that was cut off.
+pub(crate) fn clear(path: &Path) -> std::io::Result<()> {
+    for entry in std::fs::read_dir(path)? {
+        let entry = entry?;
+        let name = entry.file_name();
+        if is_ours(&name.to_string_lossy()) && name != UNFINISHED && !entry.file_type()?.is_dir() {
+            std::fs::remove_file(entry.path())?;
+        }
+    }
+    match std::fs::remove_file(path.join(UNFINISHED)) {
+        Err(error) if error.kind() != std::io::ErrorKind::NotFound => Err(error),
+        _ => Ok(()),
+    }
+}
+
+fn failed(path: &Path, error: &std::io::Error) -> ServeError {
+    ServeError::DataDir { path: path.display().to_string(), reason: error.to_string() }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn whose_a_directory_is() {
+        for (names, want, why) in [
+            ("", None, "empty"),
+            ("lost+found", None, "a file system's root"),
+            ("LOCK", None, "a start was refused once"),
+            ("LOCK MANIFEST-000001 CURRENT.new LOG-END", None, "a first start was cut off"),
+            (
+                "LOCK UNFINISHED",
+                Some("holds the files of an interrupted import"),
+                "a restore was cut off at its beginning",
+            ),
+            (
+                "CURRENT UNFINISHED",
+                Some("holds the files of an interrupted import"),
+                "the same, a little later",
+            ),
+            ("IDENTITY UNFINISHED", None, "a member's: only the mark is left"),
+            ("CURRENT IDENTITY 00000001.seg", None, "a member's"),
+            ("CURRENT notes.txt", None, "a member's, and a file that somebody put there"),
+            ("IDENTITY", None, "a member's whose data is gone: said when it is opened"),
+            ("member", Some("is an etcd data directory"), "etcd's"),
+            ("snap wal", Some("is the `member` subdirectory"), "etcd's member directory"),
+            ("CURRENT member", Some("holds the files of both etcd and Keelson"), "both: nobody may touch it"),
+            ("config name new_member_envs", None, "a launcher's files"),
+            ("LOCK LOCKFILE member_id snap", None, "the same, with similar names"),
+            ("checkpoint", Some("has no store, but contains checkpoint"), "a start would remove it"),
+            ("words.sort", Some("has no store, but contains words.sort"), "the engine would remove it"),
+            ("PEERS", Some("has no store, but contains PEERS"), "the remains of a member"),
+            ("keelson-store", Some("has the subdirectory"), "never an empty store beside imported data"),
+            ("00000001.seg", Some("has data (00000001.seg) but no CURRENT"), "ours, without its head"),
+        ] {
+            let names: Vec<String> = names.split_whitespace().map(str::to_owned).collect();
+            let got = strangers(&names);
+            match want {
+                None => assert_eq!(got, None, "{names:?}: {why}"),
+                Some(want) => {
+                    let got = got.unwrap_or_else(|| panic!("{names:?}: {why}: not refused"));
+                    assert!(got.starts_with(want), "{names:?}: {why}: {got}");
+                }
+            }
+        }
+    }
+
+    #[test]
+    fn nobody_starts_on_a_store_whose_making_was_cut_off() {
+        let dir = tempfile::tempdir().expect("a directory");
+        std::fs::create_dir(dir.path().join("lost+found")).expect("made");
+        drop(make_new(dir.path()).expect("the root of a file system is empty"));
+        std::fs::write(dir.path().join(MANIFEST_POINTER), "").expect("written");
+        let error = look(dir.path()).expect_err("it looks like a first start").to_string();
+        assert!(error.contains("interrupted"), "{error}");
+        std::fs::write(dir.path().join("config"), "").expect("written");
+        let again = make_new(dir.path()).expect("it begins anew");
+        assert!(dir.path().join("config").exists(), "a launcher's file stays");
+        assert!(!dir.path().join(MANIFEST_POINTER).exists());
+        finish_new(&again).expect("ended");
+        look(dir.path()).expect("nothing is left");
+    }
+
+    #[test]
+    fn only_making_makes_anything() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let path = dir.path().join("a").join("b");
+        look(&path).expect("nothing is nobody's");
+        assert!(take_existing(&path).expect("nothing to take").is_none());
+        assert!(!dir.path().join("a").exists(), "looking makes nothing");
+        let held = make(&path).expect("made");
+        let error = take_existing(&path).expect_err("it is held").to_string();
+        assert!(error.contains("in use by another process"), "{error}");
+        drop(held);
+        assert!(take_existing(&path).expect("free again").is_some());
+        let file = dir.path().join("file");
+        std::fs::write(&file, "text").expect("written");
+        assert!(matches!(look(&file), Err(ServeError::DataDir { .. })), "a file is no directory");
+    }
+}

@@ -1,0 +1,39 @@
+//! Restricts an existing data directory, and the files that earlier versions left in it, to their owner.
+
+use engine::disk::{DirDisk, PermissionWarning};
+
+/// What a member keeps in its data directory besides the engine's files. Small files are replaced through `NAME.new`.
+const MEMBER_FILES: [&str; 10] = [
+    "IDENTITY",
+    "PEERS",
+    "COMMITTED",
+    "JOINING",
+    "UNFINISHED",
+    "MIGRATING",
+    super::UNPACKING,
+    super::ETCD_SOURCE,
+    "fixtures",
+    crate::checkpoints::FOLDER,
+];
+
+/// Restricts the directory of a starting member; logs what cannot be restricted.
+pub(crate) fn restrict_for_server(disk: DirDisk) -> DirDisk {
+    for warning in restrict(&disk) {
+        tracing::warn!(%warning, "data directory permissions are too open");
+    }
+    disk
+}
+
+/// Restricts the directory that a subcommand fills. Subcommands have no log, so warnings go to stderr.
+pub(super) fn restrict_for_command(disk: DirDisk) -> DirDisk {
+    for warning in restrict(&disk) {
+        eprintln!("keelson: warning: {warning}");
+    }
+    disk
+}
+
+fn restrict(disk: &DirDisk) -> Vec<PermissionWarning> {
+    disk.restrict_permissions(&|name| {
+        engine::is_store_file(name) || MEMBER_FILES.contains(&name.strip_suffix(".new").unwrap_or(name))
+    })
+}

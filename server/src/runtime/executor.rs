@@ -1,0 +1,82 @@
+//! Runs the tasks of a shard where `placement` wants them: on the shard's own thread, or on that of the home shard.
+//!
+//! A task moves when it is next woken: its future becomes a new task of the other runtime. Its socket follows (`socket`). Its timers stay,
+//! and wake it from where they are.
+//!
+//! INVARIANTS
+//! * No two tasks of a shard run at once, not even while some have moved and others not. The shard's watch hub counts on that.
+//! * After [`Executor::end`] none runs again, so none meets a timer whose runtime is gone.
+
+use std::future::poll_fn;
+use std::sync::Arc;
+use std::task::{Poll, ready};
+use std::time::Duration;
+
+use futures_util::future::BoxFuture;
+use parking_lot::Mutex;
+use tokio::runtime::Handle;
+
+use super::placement::Placement;
+
+/// How long a task waits for another of its shard that still runs on the other thread.
+const PATIENCE: Duration = Duration::from_millis(1);
+
+/// See the module's text. By default it is that of a home shard, whose tasks stay in the runtime that starts them. Cheap to clone.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Executor(Option<Arc<Movable>>);
+
+#[derive(Debug)]
+struct Movable {
+    placement: Arc<Placement>,
+    home: Handle,
+    own: Handle,
+    /// Whether the shard has ended. Held while one of its tasks runs.
+    has_ended: Mutex<bool>,
+}
+
+impl Executor {
+    /// That of a shard with its `own` runtime.
+    pub(crate) fn movable(placement: Arc<Placement>, home: Handle, own: Handle) -> Self {
+        Executor(Some(Arc::new(Movable { placement, home, own, has_ended: Mutex::new(false) })))
+    }
+
+    /// Starts a task of the shard.
+    pub(crate) fn spawn(&self, task: BoxFuture<'static, ()>) {
+        match &self.0 {
+            None => drop(tokio::spawn(task)),
+            Some(shard) => shard.spawn(task),
+        }
+    }
+
+    /// Before the shard's own runtime ends: tasks that are left elsewhere are dropped when they are woken.
+    pub(crate) fn end(&self) {
+        if let Some(shard) = &self.0 {
+            *shard.has_ended.lock() = true;
+        }
+    }
+}
+
+impl Movable {
+    fn spawn(self: &Arc<Self>, task: BoxFuture<'static, ()>) {
+        let (shard, is_spread, mut task) = (Arc::clone(self), self.placement.is_spread(), Some(task));
+        let runtime = if is_spread { &self.own } else { &self.home };
+        runtime.spawn(poll_fn(move |context| {
+            if let Some(task) = task.take_if(|_| shard.placement.is_spread() != is_spread) {
+                shard.spawn(task);
+                return Poll::Ready(());
+            }
+            let Some(has_ended) = shard.has_ended.try_lock_for(PATIENCE) else {
+                // Such work is not for the thread that raft needs, nor is waiting for it.
+                shard.placement.spread();
+                context.waker().wake_by_ref();
+                return Poll::Pending;
+            };
+            if let Some(task) = task.as_mut().filter(|_| !*has_ended) {
+                ready!(task.as_mut().poll(context));
+            }
+            // What it does as it is dropped is part of its turn.
+            task = None;
+            Poll::Ready(())
+        }));
+    }
+}

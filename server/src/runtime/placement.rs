@@ -1,0 +1,134 @@
+//! Whether shards have threads of their own, or all share that of the home shard.
+//!
+//! A write on another shard wakes the home shard's thread, which wakes that shard's and those of all shards with watchers. Under load these
+//! wake-ups are shared by many requests. A quiet server pays them for each, with cold caches on every core. So shards are *packed* on one
+//! thread while it has time to spare, and *spread* as soon as it has not.
+//!
+//! Nothing ticks here: the load is looked at when a task asks where it is to run.
+//!
+//! Does not know: how tasks get there, which is in `executor`.
+
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tokio::runtime::Handle;
+use tokio::time::Instant;
+
+/// Packed shards are spread once their thread was busy for this share of this time. Waiting for the disk counts as busy.
+const SPREAD: (f64, Duration) = (0.85, Duration::from_millis(25));
+/// They are packed again once all their threads together were busy for less than this share of this time.
+const PACK: (f64, Duration) = (0.6, Duration::from_millis(250));
+
+/// See the module's text. One for all shards.
+#[derive(Debug)]
+pub(crate) struct Placement {
+    /// Those of all shards.
+    runtimes: Vec<Handle>,
+    is_spread: AtomicBool,
+    began: Instant,
+    /// When the load is next looked at, milliseconds since `began`.
+    due_ms: AtomicU64,
+    last: Mutex<Look>,
+}
+
+/// What the threads had done at some time since the beginning.
+#[derive(Debug)]
+struct Look {
+    at: Duration,
+    threads: Vec<Worked>,
+}
+
+/// What a thread has done so far.
+#[derive(Debug, Clone, Copy)]
+struct Worked {
+    /// Without the last few dozen polls, however long they took, unless it sleeps.
+    busy: Duration,
+    /// How often it fell asleep or woke: even while it is awake.
+    turns: u64,
+}
+
+impl Placement {
+    /// For shards with these runtimes.
+    pub(crate) fn new(runtimes: Vec<Handle>) -> Self {
+        let last = Mutex::new(Look::new(Duration::ZERO, &runtimes));
+        let (is_spread, due_ms) = (AtomicBool::new(false), AtomicU64::new(0));
+        Placement { runtimes, is_spread, began: Instant::now(), due_ms, last }
+    }
+
+    /// Whether shards are to run on their own threads now. Costs a look at the clock.
+    pub(super) fn is_spread(&self) -> bool {
+        let at = self.began.elapsed();
+        if at >= Duration::from_millis(self.due_ms.load(Ordering::Relaxed))
+            // Another thread may be looking.
+            && let Some(mut last) = self.last.try_lock()
+        {
+            let look = Look::new(at, &self.runtimes);
+            if let Some(is_spread) = decide(self.is_spread.load(Ordering::Relaxed), &last, &look) {
+                *last = look;
+                self.set(is_spread, at);
+            }
+        }
+        self.is_spread.load(Ordering::Relaxed)
+    }
+
+    /// Spreads them for a while, whatever the load was.
+    pub(crate) fn spread(&self) {
+        self.set(true, self.began.elapsed());
+    }
+
+    fn set(&self, is_spread: bool, at: Duration) {
+        let due = at + rule(is_spread).1;
+        self.due_ms.store(u64::try_from(due.as_millis() + 1).unwrap_or(u64::MAX), Ordering::Relaxed);
+        self.is_spread.store(is_spread, Ordering::Relaxed);
+    }
+}
+
+impl Look {
+    fn new(at: Duration, runtimes: &[Handle]) -> Look {
+        let threads = runtimes.iter().map(Handle::metrics).map(|metrics| Worked {
+            busy: metrics.worker_total_busy_duration(0),
+            turns: metrics.worker_park_unpark_count(0),
+        });
+        Look { at, threads: threads.collect() }
+    }
+}
+
+fn rule(is_spread: bool) -> (f64, Duration) {
+    if is_spread { PACK } else { SPREAD }
+}
+
+/// Whether shards are to be spread; `None` if the two looks are too close to tell.
+fn decide(is_spread: bool, before: &Look, now: &Look) -> Option<bool> {
+    let ((share, time), passed) = (rule(is_spread), now.at.saturating_sub(before.at));
+    let busy = before.threads.iter().zip(&now.threads).map(|(before, now)| {
+        let never_slept = now.turns == before.turns && now.turns.is_multiple_of(2);
+        if never_slept { passed } else { now.busy.saturating_sub(before.busy) }
+    });
+    (passed >= time).then(|| busy.sum::<Duration>() >= passed.mul_f64(share))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn shards_are_spread_soon_and_packed_late() {
+        let look = |at_ms, busy_ms, turns| {
+            let asleep = Worked { busy: Duration::ZERO, turns: 1 };
+            let threads = vec![Worked { busy: Duration::from_millis(busy_ms), turns }, asleep];
+            Look { at: Duration::from_millis(at_ms), threads }
+        };
+        for (is_spread, now, want, why) in [
+            (false, look(5, 5, 2), None, "one long request says nothing"),
+            (false, look(30, 29, 2), Some(true), "no time to spare"),
+            (false, look(1000, 700, 2), Some(false), "between the two bounds all stays"),
+            (true, look(1000, 700, 2), Some(true), "either way"),
+            (true, look(100, 0, 2), None, "a pause says nothing"),
+            (true, look(300, 100, 2), Some(false), "one thread can do it"),
+            (true, look(300, 0, 0), Some(true), "it is too busy to tell how busy it is"),
+        ] {
+            assert_eq!(decide(is_spread, &look(0, 0, 0), &now), want, "{why}");
+        }
+    }
+}

@@ -1,0 +1,264 @@
+//! One connection: HTTP/1.1 or HTTP/2, whichever the client begins with; inside TLS where the listener says so.
+//!
+//! READING ORDER
+//! 1. `listener`: accepts connections; `room`: limits their number; `socket`: an accepted one, which follows its shard between threads.
+//! 2. This file: serves one connection.
+//! 3. `gather`: coalesces writes; `pings`: enforces the keepalive policy; `probe`: delays responses to bandwidth probes.
+//! 4. `intake` and `streams`: limit a connection's share of its thread.
+
+#[cfg(test)]
+mod fuzz;
+mod gather;
+mod intake;
+pub(super) mod listener;
+mod pings;
+#[cfg(test)]
+mod placement_tests;
+mod probe;
+pub(super) mod room;
+pub(super) mod socket;
+mod streams;
+
+use std::convert::Infallible;
+use std::future::poll_fn;
+use std::pin::pin;
+use std::time::Duration;
+
+use futures_util::FutureExt as _;
+use http::{Request, Response};
+use hyper::body::Incoming;
+use hyper::service::{Service, service_fn};
+use hyper_util::rt::{TokioIo, TokioTimer};
+use hyper_util::server::conn::auto;
+use tokio::io::{AsyncRead, AsyncWrite};
+use tonic::body::Body;
+
+use super::request::slow::Remote;
+use crate::flag::Flag;
+use crate::runtime::executor::Executor;
+use crate::settings::ListenSettings;
+use crate::tls::Session;
+use gather::{Gathered, Spare};
+use intake::Intake;
+use listener::Security;
+use pings::Guarded;
+use socket::Socket;
+use streams::Streams;
+
+/// Bytes that a client may send on one stream before it is told that they were read.
+const STREAM_WINDOW_BYTES: u32 = 1024 * 1024;
+/// The same for all streams of a connection.
+const CONNECTION_WINDOW_BYTES: u32 = 8 * 1024 * 1024;
+/// Bytes of a request's headers, with HTTP/2's 32 for each field.
+const HEADER_LIST_BYTES: u32 = 512 * 1024;
+/// Streams that a client may have begun and reset before any of them was looked at: more than one turn reads, see
+/// [`Intake`].
+const UNSEEN_RESETS_MAX: usize = 8192;
+/// Time that an HTTP/1 client has for its headers, as in etcd.
+const HEADER_TIMEOUT: Duration = Duration::from_secs(5 * 60);
+/// The first byte of a TLS handshake, which no HTTP begins with.
+const HANDSHAKE: u8 = 0x16;
+/// A wait that never ends, for a timer that must have an end.
+const FOR_EVER: Duration = Duration::from_secs(365 * 24 * 60 * 60);
+
+/// How the connections of a shard are served.
+#[derive(Clone)]
+pub(super) struct Connections {
+    executor: Executor,
+    max_concurrent_streams: u32,
+    keepalive_interval: Option<Duration>,
+    keepalive_timeout: Duration,
+    ping_min_time: Duration,
+    spare: Spare,
+}
+
+impl Connections {
+    pub(super) fn new(listen: &ListenSettings, executor: Executor) -> Self {
+        Connections {
+            executor,
+            max_concurrent_streams: listen.max_concurrent_streams,
+            keepalive_interval: listen.keepalive_interval,
+            keepalive_timeout: listen.keepalive_timeout.unwrap_or(FOR_EVER),
+            ping_min_time: listen.keepalive_min_time,
+            spare: Spare::default(),
+        }
+    }
+
+    /// hyper's settings for one connection, with a new task for its streams.
+    fn builder(&self) -> auto::Builder<Streams> {
+        let mut builder = auto::Builder::new(Streams::spawn(&self.executor));
+        builder.http1().timer(TokioTimer::new()).header_read_timeout(HEADER_TIMEOUT);
+        builder
+            .http2()
+            .timer(TokioTimer::new())
+            // No answer of gRPC has one.
+            .auto_date_header(false)
+            .initial_stream_window_size(STREAM_WINDOW_BYTES)
+            .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
+            .max_concurrent_streams(self.max_concurrent_streams)
+            .max_header_list_size(HEADER_LIST_BYTES)
+            .max_pending_accept_reset_streams(UNSEEN_RESETS_MAX)
+            .keep_alive_interval(self.keepalive_interval)
+            .keep_alive_timeout(self.keepalive_timeout);
+        builder
+    }
+
+    /// Serves a connection until either side ends it, or `stopping` is raised and what was under way is answered. `front`
+    /// makes what its requests meet, from what TLS tells of the other end.
+    pub(super) async fn serve<F>(
+        self,
+        socket: Socket,
+        security: Security,
+        remote: Remote,
+        front: impl FnOnce(Option<Session>) -> F,
+        mut stopping: Flag,
+    ) where
+        F: Service<Request<Incoming>, Response = Response<Body>, Error = Infallible> + Send + 'static,
+        F::Future: Send + 'static,
+    {
+        // A socket that this runtime cannot take is closed; the client tries again.
+        let Ok(stream) = socket.into_stream() else { return };
+        let tls = match security {
+            Security::Clear => None,
+            Security::Tls(tls) => Some(tls),
+            Security::Either(tls) => {
+                let first = tokio::select! {
+                    first = stream.first_byte() => first,
+                    () = stopping.raised() => return,
+                };
+                first.is_ok_and(|first| first == HANDSHAKE).then_some(tls)
+            }
+        };
+        match tls {
+            None => self.serve_stream(stream, front(None), stopping).await,
+            Some(tls) => {
+                let accepted = tokio::select! {
+                    accepted = tls.accept(stream, remote, remote.ip()) => accepted,
+                    () = stopping.raised() => return,
+                };
+                if let Some((stream, session)) = accepted {
+                    self.serve_stream(stream, front(Some(session)), stopping).await;
+                }
+            }
+        }
+    }
+
+    /// The same for a stream that is in this runtime already.
+    pub(super) async fn serve_stream<S, F>(self, stream: S, front: F, mut stopping: Flag)
+    where
+        S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
+        F: Service<Request<Incoming>, Response = Response<Body>, Error = Infallible> + Send + 'static,
+        F::Future: Send + 'static,
+    {
+        let (builder, intake) = (self.builder(), Intake::default());
+        let written = Gathered::new(stream, self.spare);
+        let stream = TokioIo::new(Guarded::new(written.clone(), self.ping_min_time, intake.clone()));
+        let queue = intake.clone();
+        let service = service_fn(move |request| {
+            let (queued, response) = (queue.queue(), front.call(request));
+            async move {
+                queued.start().await;
+                response.await
+            }
+        });
+        let mut connection = pin!(builder.serve_connection_with_upgrades(stream, service));
+        let mut stop = pin!(stopping.raised().fuse());
+        let turns = pin!(poll_fn(|context| {
+            if stop.as_mut().poll(context).is_ready() {
+                connection.as_mut().graceful_shutdown();
+            }
+            intake.begin_turn();
+            connection.as_mut().poll(context)
+        }));
+        let ended = written.turns(turns).await;
+        if let Err(error) = ended {
+            // Clients come and go without a word; only the curious want to know.
+            tracing::debug!(%error, "connection ended");
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+    use std::sync::atomic::{AtomicUsize, Ordering};
+
+    use tokio::io::AsyncWriteExt as _;
+    use tokio::time::{Instant, timeout};
+
+    use super::streams::SLICE;
+    use super::*;
+    use crate::flag::FlagPole;
+
+    /// The most requests that a connection accepted and started between two turns of another task, and the most that waited to start.
+    #[derive(Debug, Default)]
+    struct Peaks {
+        accepted: usize,
+        started: usize,
+        queued: usize,
+    }
+
+    /// Sends 50,000 requests at once, each of which keeps the thread for `work`, and observes until `count` have started.
+    async fn flood(work: Duration, count: usize) -> Peaks {
+        let (mut client, server) = tokio::io::duplex(16 << 20);
+        let mut sent = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0".to_vec();
+        for n in 0..50_000u32 {
+            // HEADERS that end the stream: GET, http, /.
+            sent.extend([&[0, 0, 3, 1, 5][..], &(2 * n + 1).to_be_bytes(), &[0x82, 0x86, 0x84]].concat());
+        }
+        client.write_all(&sent).await.expect("there is room");
+        let counts = Arc::new([AtomicUsize::new(0), AtomicUsize::new(0)]);
+        let counted = Arc::clone(&counts);
+        let front = service_fn(move |_| {
+            let counted = Arc::clone(&counted);
+            counted[0].fetch_add(1, Ordering::Relaxed);
+            async move {
+                counted[1].fetch_add(1, Ordering::Relaxed);
+                let until = Instant::now() + work;
+                while Instant::now() < until {}
+                Ok(Response::new(Body::empty()))
+            }
+        });
+        let connections = Connections {
+            executor: Executor::default(),
+            max_concurrent_streams: u32::MAX,
+            keepalive_interval: None,
+            keepalive_timeout: FOR_EVER,
+            ping_min_time: Duration::ZERO,
+            spare: Spare::default(),
+        };
+        let stopping = FlagPole::default();
+        tokio::spawn(connections.serve_stream(server, front, stopping.flag()));
+        let observer = tokio::spawn(async move {
+            let (mut peaks, mut before) = (Peaks::default(), [0, 0]);
+            while before[1] < count {
+                tokio::task::yield_now().await;
+                let [accepted, started] = counts.each_ref().map(|count| count.load(Ordering::Relaxed));
+                peaks.accepted = peaks.accepted.max(accepted - before[0]);
+                peaks.started = peaks.started.max(started - before[1]);
+                peaks.queued = peaks.queued.max(accepted - started);
+                before = [accepted, started];
+            }
+            peaks
+        });
+        timeout(Duration::from_secs(120), observer).await.expect("requests are served").expect("no panic")
+    }
+
+    #[tokio::test]
+    async fn a_flood_of_requests_is_read_no_faster_than_it_is_served() {
+        let peaks = flood(Duration::ZERO, 50_000).await;
+        // One read may have more than a thousand of these requests.
+        assert!(peaks.accepted < 5000 && peaks.queued < 5000, "{peaks:?}");
+    }
+
+    #[tokio::test]
+    async fn busy_streams_of_a_connection_share_one_time_slice() {
+        let peaks = flood(SLICE, 100).await;
+        assert!(peaks.started <= 2, "{peaks:?}");
+    }
+
+    #[test]
+    fn mutated_http2_frames_pass_unchanged() {
+        crate::fuzz::mutate::run(2000, &fuzz::seeds(), fuzz::check);
+    }
+}

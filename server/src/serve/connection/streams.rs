@@ -1,0 +1,138 @@
+//! Runs all streams of an HTTP/2 connection in one task, a time slice at a time.
+//!
+//! The runtime is fair to tasks. With a task for each stream, a connection with 10,000 busy streams would get 10,000 times the share of
+//! any other, and of raft. Here it gets one slice, and then every other task and socket has its turn.
+//!
+//! Does not know: how many streams are accepted, which is in `intake`.
+//!
+//! INVARIANTS
+//! * Streams are polled in the order in which they became ready.
+//! * A panic ends only the stream that it occurs in.
+
+use std::future::poll_fn;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::pin::Pin;
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
+
+use futures_util::future::BoxFuture;
+use futures_util::stream::{FuturesUnordered, StreamExt as _};
+use parking_lot::Mutex;
+use tokio::sync::mpsc;
+use tokio::task::{coop, yield_now};
+use tokio::time::Instant;
+
+use crate::runtime::executor::Executor;
+
+/// Time after which a connection's task polls no further stream before it yields.
+pub(super) const SLICE: Duration = Duration::from_millis(1);
+
+type Stream = BoxFuture<'static, ()>;
+
+/// hyper's executor for one connection. The queue is bounded by `intake`.
+#[derive(Debug, Clone)]
+pub(super) struct Streams(mpsc::UnboundedSender<Stream>);
+
+impl Streams {
+    /// Starts the task. It ends once all clones of the result are dropped and all streams have ended.
+    pub(super) fn spawn(executor: &Executor) -> Streams {
+        let (sender, accepted) = mpsc::unbounded_channel();
+        executor.spawn(Box::pin(run(accepted)));
+        Streams(sender)
+    }
+}
+
+impl<F: Future<Output = ()> + Send + 'static> hyper::rt::Executor<F> for Streams {
+    fn execute(&self, stream: F) {
+        // The task is gone only if its shard has ended; dropping the stream resets it.
+        let _ = self.0.send(Box::pin(stream));
+    }
+}
+
+async fn run(mut accepted: mpsc::UnboundedReceiver<Stream>) {
+    let slice = Slice(Mutex::new(Instant::now()));
+    let mut running = FuturesUnordered::new();
+    let mut batch = Vec::new();
+    loop {
+        let is_done = poll_fn(|context| {
+            slice.begin();
+            let is_closed = loop {
+                match accepted.poll_recv_many(context, &mut batch, usize::MAX) {
+                    Poll::Ready(0) => break true,
+                    Poll::Ready(_) => running.extend(batch.drain(..).map(|stream| slice.runs(stream))),
+                    Poll::Pending => break false,
+                }
+            };
+            while let Some(interrupted) = ready!(running.poll_next_unpin(context)) {
+                running.extend(interrupted.map(|stream| slice.runs(stream)));
+                if slice.is_over() {
+                    return Poll::Ready(false);
+                }
+            }
+            if is_closed { Poll::Ready(true) } else { Poll::Pending }
+        });
+        if is_done.await {
+            return;
+        }
+        // In a set of its own it is polled only when the runtime wakes it: a stream that becomes ready must not end the pause.
+        FuturesUnordered::from_iter([yield_now()]).next().await;
+    }
+}
+
+/// When the current slice ends.
+struct Slice(Mutex<Instant>);
+
+impl Slice {
+    fn begin(&self) {
+        *self.0.lock() = Instant::now() + SLICE;
+    }
+
+    /// Also once tokio's budget for the task is used up: no further stream could make progress.
+    fn is_over(&self) -> bool {
+        !coop::has_budget_remaining() || Instant::now() >= *self.0.lock()
+    }
+
+    fn runs(&self, stream: Stream) -> Running<'_> {
+        Running { stream: Some(stream), slice: self }
+    }
+}
+
+/// Resolves to `None` when the stream has ended, and to the stream itself when it has used up the slice: that is the only way to stop a
+/// [`FuturesUnordered`] from polling the next one.
+struct Running<'a> {
+    stream: Option<Stream>,
+    slice: &'a Slice,
+}
+
+impl Future for Running<'_> {
+    type Output = Option<Stream>;
+
+    fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Stream>> {
+        let stream = self.stream.as_mut().expect("not polled after it has resolved");
+        // The panic hook has reported a panic, as it does for a task.
+        match catch_unwind(AssertUnwindSafe(|| stream.as_mut().poll(context))) {
+            Ok(Poll::Ready(())) | Err(_) => Poll::Ready(None),
+            Ok(Poll::Pending) if self.slice.is_over() => Poll::Ready(self.stream.take()),
+            Ok(Poll::Pending) => Poll::Pending,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use hyper::rt::Executor as _;
+    use tokio::sync::oneshot;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_stream_outlives_its_connection_and_the_panic_of_another() {
+        let streams = Streams::spawn(&Executor::default());
+        let ((resume, resumed), (finish, finished)) = (oneshot::channel(), oneshot::channel());
+        streams.execute(async { finish.send(resumed.await).expect("the test waits") });
+        streams.execute(async { panic!("intended") });
+        streams.execute(async { resume.send(7).expect("the first stream waits") });
+        drop(streams);
+        assert_eq!(finished.await, Ok(Ok(7)));
+    }
+}

@@ -1,0 +1,166 @@
+//! The keepers that drive the storage's steps: one writes and syncs the log, one reads what of it is no longer in memory,
+//! one does upkeep; another is in `scrubber`.
+//!
+//! They are the same in the process and in a simulation; [`Host`] says what differs.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use engine::Work;
+use raft::{Committer, LogReads, Store};
+use tokio::sync::Notify;
+
+use super::storage::Host;
+use crate::clock;
+use crate::http::metrics::disk::DiskMetrics;
+use crate::serve_error::ServeError;
+
+/// Bytes that one step of upkeep may move.
+const STEP_BYTES: u64 = 4 * 1024 * 1024;
+/// Pause of upkeep when there is nothing to do.
+const IDLE_PAUSE: Duration = Duration::from_millis(100);
+/// Pause of upkeep when the disk is full, or fails.
+const FAILED_PAUSE: Duration = Duration::from_secs(1);
+
+/// Wakes a keeper that waits when it has nothing to do, and ends it. Ringing costs one atomic exchange unless the
+/// keeper waits.
+#[derive(Debug, Default)]
+pub(super) struct Bell {
+    rings: Notify,
+    ended: AtomicBool,
+}
+
+impl Bell {
+    /// There is work.
+    pub(super) fn ring(&self) {
+        self.rings.notify_one();
+    }
+
+    /// There will be no more work than there is.
+    pub(super) fn end(&self) {
+        self.ended.store(true, Ordering::SeqCst);
+        self.ring();
+    }
+
+    /// Waits for so long, or until the end; `true` if that has come.
+    pub(super) async fn sleep(&self, time: Duration) -> bool {
+        // Nothing but the end rings the bell of a keeper that sleeps.
+        self.has_ended() || tokio::time::timeout(time, self.rung()).await.is_ok()
+    }
+
+    fn has_ended(&self) -> bool {
+        self.ended.load(Ordering::SeqCst)
+    }
+
+    /// Waits for a ring since the last one waited for.
+    async fn rung(&self) {
+        self.rings.notified().await;
+    }
+
+    /// Waits for a ring, for `most` at most.
+    async fn rung_within(&self, most: Duration) {
+        // Either is a reason to look again.
+        let _ = tokio::time::timeout(most, self.rung()).await;
+    }
+}
+
+/// Lets the time pass that the disk takes for a step.
+pub(super) async fn take_time(host: &dyn Host) {
+    let time = host.step_time();
+    if !time.is_zero() {
+        tokio::time::sleep(time).await;
+    }
+}
+
+/// Writes and syncs the log whenever `bell` rings, until it ends and nothing waits.
+///
+/// # Errors
+/// [`ServeError::Storage`]: the log takes nothing more.
+pub(super) async fn keep_log(
+    bell: Arc<Bell>,
+    committer: Arc<Committer>,
+    metrics: Arc<DiskMetrics>,
+    host: Arc<dyn Host>,
+) -> Result<(), ServeError> {
+    loop {
+        // Looked at before the step, so that one step follows everything that came before the end.
+        let ended = bell.has_ended();
+        take_time(&*host).await;
+        let began = clock::now();
+        metrics.set_writing(Some(began));
+        let has_written = committer.step()?;
+        metrics.set_writing(None);
+        if has_written {
+            metrics.synced(began.elapsed());
+        } else if ended {
+            return Ok(committer.end()?);
+        } else {
+            bell.rung().await;
+        }
+    }
+}
+
+/// Reads the log for whoever must not wait for the disk, until `bell` ends.
+///
+/// # Errors
+/// None: what cannot be read is told to whoever asked.
+pub(super) async fn keep_reads(
+    bell: Arc<Bell>,
+    mut reads: LogReads,
+    host: Arc<dyn Host>,
+) -> Result<(), ServeError> {
+    loop {
+        let read = tokio::select! {
+            biased;
+            // Nothing but the end rings.
+            () = bell.rung() => return Ok(()),
+            Some(read) = reads.next() => read,
+            else => return Ok(()),
+        };
+        take_time(&*host).await;
+        read.run();
+    }
+}
+
+/// Does the engine's upkeep until `bell` ends. What is damaged is told once and left alone, and what cannot be written
+/// is tried again: the rest goes on.
+///
+/// # Errors
+/// [`ServeError::Storage`]: the log takes nothing more.
+pub(super) async fn keep_engine(
+    bell: Arc<Bell>,
+    store: Store,
+    metrics: Arc<DiskMetrics>,
+    host: Arc<dyn Host>,
+) -> Result<(), ServeError> {
+    let mut failing = false;
+    while !bell.has_ended() {
+        take_time(&*host).await;
+        let began = clock::now();
+        match store.maintain_step(STEP_BYTES) {
+            Ok(Work::Idle) => {
+                bell.rung_within(IDLE_PAUSE).await;
+                continue;
+            }
+            Ok(Work::Flushed(_)) => metrics.flushed(began.elapsed()),
+            Ok(Work::Damaged(_) | Work::More) => {}
+            Err(error) => {
+                if let Some(poison) = store.engine().log().poisoned() {
+                    return Err(poison.into());
+                }
+                if !failing {
+                    tracing::error!(%error, "storage maintenance failed; retrying every second");
+                }
+                failing = true;
+                bell.rung_within(FAILED_PAUSE).await;
+                continue;
+            }
+        }
+        failing = false;
+        // Whoever waits for an answer needs the core too.
+        let rest = 1.0 / store.upkeep_share() - 1.0;
+        bell.rung_within(began.elapsed().mul_f64(rest)).await;
+    }
+    Ok(())
+}

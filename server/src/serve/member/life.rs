@@ -1,0 +1,163 @@
+//! The life of a member, wherever it runs: opened, serving, ended in order.
+//!
+//! The process gives it a directory, threads and sockets (`home`); a simulation gives it a world of its own.
+//!
+//! ORDER OF THE END: no new connection; streams end; another member leads, if this one did; what is under way is answered,
+//! for a few seconds at most; the store ends; the log is written out; its keepers end.
+//!
+//! A member that was away for too long ends in the same order, to be started again at once: it then gets a new store from the others.
+//! Whoever runs it lets nothing of the old life go on.
+
+use std::sync::Arc;
+
+use engine::disk::Disk;
+
+use super::Member;
+use super::storage::{Host, Storage, Urgency};
+use crate::api::Readers;
+use crate::auth::Passwords;
+use crate::checkpoints::Checkpoints;
+use crate::flag::{Flag, FlagPole};
+use crate::http::metrics::Metrics;
+use crate::serve_error::ServeError;
+use crate::settings::Settings;
+
+/// What a member is started with.
+pub struct Start<'a> {
+    /// Its settings; where it listens is up to whoever serves its connections.
+    pub settings: &'a Settings,
+    /// Its data.
+    pub disk: Arc<dyn Disk>,
+    /// Where chance comes from; differs from one start to the next.
+    pub seed: u64,
+    /// What it runs on.
+    pub host: Arc<dyn Host>,
+    /// Raised to end it.
+    pub stop: Flag,
+}
+
+impl std::fmt::Debug for Start<'_> {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Start").field("settings", self.settings).finish_non_exhaustive()
+    }
+}
+
+/// How a member ended that did not fail.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum End {
+    /// It was asked to, or has left the cluster.
+    Over,
+    /// It is too far behind the others, or what it has is damaged: it is to be started again, and then gets a copy of what they have.
+    Behind,
+}
+
+/// Opens a member in the runtime of the calling task, which becomes the home shard, and runs it until its flag is raised
+/// or it fails.
+///
+/// `serve` begins to take connections: from members at once, from clients after [`Member::joined`], until
+/// [`Member::stopping`] is raised. What it gives waits until the last of them has ended.
+///
+/// # Errors
+/// Why it could not open or had to end.
+pub async fn live<Serving, Served>(
+    start: Start<'_>,
+    serve: impl FnOnce(Member) -> Serving,
+) -> Result<End, ServeError>
+where
+    Serving: Future<Output = Result<Served, ServeError>>,
+    Served: Future<Output = ()>,
+{
+    let Start { settings, disk, seed, host, stop: mut asked_to_stop } = start;
+    let metrics = Metrics::with(settings.observation.metrics);
+    let mut storage = Storage::new(Arc::clone(&host));
+    let opened = tokio::select! {
+        biased;
+        () = asked_to_stop.raised() => None,
+        opened = storage.open(settings, Arc::clone(&disk), seed, &metrics) => Some(opened),
+    };
+    let store = match opened {
+        Some(Ok(store)) => store,
+        Some(Err(error)) => {
+            // Its own end may be for the same reason, or none.
+            let _ = storage.end().await;
+            return Err(error);
+        }
+        None => return storage.end().await.map(|()| End::Over),
+    };
+    let (passwords, hashing) = Passwords::new(settings.auth.bcrypt_cost);
+    let (checkpoints, copying) = Checkpoints::new(settings.data_dir.clone());
+    let (readers, reading) = Readers::new();
+    // They end with the member, and nobody waits for them.
+    let behind = host
+        .run("keelson-hash", Urgency::Behind, Box::pin(hashing))
+        .and_then(|()| host.run("keelson-backup", Urgency::Behind, Box::pin(copying)))
+        .and_then(|()| host.run("keelson-history", Urgency::Behind, Box::pin(reading)));
+    let stopping = FlagPole::new();
+    let raises = stopping.clone();
+    let relay = tokio::spawn(async move {
+        asked_to_stop.raised().await;
+        raises.set(true);
+    });
+    let parts = (passwords, checkpoints, readers);
+    let member = Member::begin(store.clone(), settings, parts, metrics, stopping.flag());
+    let serving = match behind {
+        Ok(()) => serve(member.clone()).await,
+        Err(error) => Err(error),
+    };
+    let mut ends = stopping.flag();
+    let (served, failed) = match serving {
+        Ok(served) => {
+            let failed = tokio::select! {
+                biased;
+                failed = storage.failed() => failed.map(|()| End::Over),
+                reason = store.failed() => end_for(reason),
+                () = ends.raised() => Ok(End::Over),
+            };
+            (Some(served), failed)
+        }
+        Err(error) => (None, Err(error)),
+    };
+    relay.abort();
+    stopping.set(true);
+    if failed.is_ok() {
+        // Before anything ends: what is under way here is then finished by way of the new leader.
+        store.hand_over().await;
+    }
+    member.retire().await;
+    if let Some(served) = served {
+        served.await;
+    }
+    store.shutdown().await;
+    let ended = match failed {
+        Ok(End::Behind) => {
+            if let Err(error) = store.give_up(&*disk) {
+                // It opens as it is, and is told the same again.
+                tracing::warn!(%error, "failed to discard the local store before installing a snapshot");
+            }
+            Ok(End::Behind)
+        }
+        ended => ended,
+    };
+    drop((member, store));
+    let closed = storage.end().await;
+    ended.and_then(|ended| closed.map(|()| ended))
+}
+
+/// A member that was removed has ended well, as an etcd has; so has one that gets a new store.
+fn end_for(reason: raft::Error) -> Result<End, ServeError> {
+    match reason {
+        raft::Error::Behind { .. } => {
+            tracing::warn!(error = %reason, "member is too far behind; installing a snapshot from a peer");
+            return Ok(End::Behind);
+        }
+        raft::Error::Damaged => {
+            tracing::warn!("corruption cannot be repaired in place; installing a snapshot from a peer");
+            return Ok(End::Behind);
+        }
+        raft::Error::Removed => {}
+        reason => return Err(reason.into()),
+    }
+    tracing::warn!(error = %reason, "server error");
+    tracing::warn!("data-dir used by this member must be removed");
+    Ok(End::Over)
+}

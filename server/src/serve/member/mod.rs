@@ -1,0 +1,454 @@
+//! A member apart from threads, sockets and clocks: how its store is opened, and what serves its connections.
+//!
+//! The process puts it on a directory, threads and sockets (`home`), a simulation on a world of its own.
+//!
+//! READING ORDER
+//! 1. This file: opens the store and builds its services.
+//! 2. `compactor`: auto-compaction; `leader`: tracks whether the cluster has a leader.
+//! 3. `keepers`: write the log and maintain the tables; `scrubber`: verifies stored data; `storage`: starts and stops them on a host;
+//!    `threads`: the host of a real process.
+//! 4. `life`: the member from opening to shutdown.
+
+mod compactor;
+mod keepers;
+mod leader;
+pub(super) mod life;
+mod scrubber;
+pub(super) mod storage;
+pub(super) mod threads;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use engine::disk::Disk;
+use engine::{Engine, Opened, Options};
+use raft::auth::Caller;
+use raft::request::Member as MemberFacts;
+use raft::{Budget, Committer, Identity, LogReads, Store, StoreConfig};
+use tokio::io::{AsyncRead, AsyncWrite};
+use tonic::codec::CompressionEncoding;
+use tonic_health::ServingStatus;
+use tonic_health::pb::health_server::HealthServer;
+use tonic_health::server::{HealthReporter, HealthService};
+
+use super::connection::Connections;
+use super::request::front::{Front, Parts, Surface};
+use super::request::slow::{Remote, Slow};
+use super::startup::first_start;
+use crate::api::{AskedHashes, Context, Limits, Readers, Services};
+use crate::auth::{Logins, Passwords};
+use crate::checkpoints::Checkpoints;
+use crate::flag::{Flag, FlagPole};
+use crate::http::metrics::Metrics;
+use crate::http::metrics::store::Facts;
+use crate::http::{self, Access, Pages, View};
+use crate::runtime::executor::Executor;
+use crate::serve_error::ServeError;
+use crate::settings::{ListenSettings, Settings};
+use crate::traces::Traces;
+
+/// How long a member waits for a quorum before it serves.
+const JOINING_MAX: Duration = Duration::from_secs(5);
+
+/// The file that a store with data has.
+const MANIFEST_POINTER: &str = "CURRENT";
+/// The file that a member has which was started before.
+const IDENTITY: &str = "IDENTITY";
+
+/// Opens engine and store of the member in `disk`, or makes a new one, in the runtime of the calling task, which
+/// becomes the home shard. What is drawn by chance comes from `seed`, which must differ from one opening to the next.
+/// `wake` and `keep` are those of [`Store::open`].
+///
+/// # Errors
+/// [`ServeError::Config`] if identity and data do not belong together, [`ServeError::Open`] and
+/// [`ServeError::Store`].
+pub(super) async fn open_store(
+    settings: &Settings,
+    disk: Arc<dyn Disk>,
+    seed: u64,
+    wake: Arc<dyn Fn() + Send + Sync>,
+    keep: impl FnOnce(Arc<Committer>, LogReads),
+) -> Result<Store, ServeError> {
+    let mut options = settings.engine.clone();
+    options.log.seed = seed;
+    let (mut opened, known, is_newcomer) = open_engine(settings, &disk, &options, seed).await?;
+    if let (Err(reason), Some(identity)) = (&opened, &known) {
+        let dialer = settings.dialer.clone();
+        if raft::renew_damaged(&disk, &options, identity, dialer, settings.election_ms, reason).await? {
+            opened = open_engine(settings, &disk, &options, seed).await?.0;
+        }
+    }
+    let opened = opened.map_err(ServeError::Open)?;
+    // Who has only just come has nobody to forget: as etcd, it takes no notice.
+    let forces_new_cluster = settings.force_new_cluster && !is_newcomer && known.is_some();
+    let (opened, identity) = match known {
+        Some(identity) if is_newcomer => (opened, identity),
+        Some(identity) => first_start::check(settings, &options, opened, identity)?,
+        None => new_identity(settings, disk.as_ref(), &opened, seed).map(|identity| (opened, identity))?,
+    };
+    let began = identity.origin.division.groups;
+    // Who came later knows nothing of the beginning.
+    if settings.raft_groups != 0 && identity.origin.founds && settings.raft_groups != began {
+        return Err(ServeError::Config(format!(
+            "this cluster was created with {began} raft groups, not --raft-groups={}; remove the flag",
+            settings.raft_groups
+        )));
+    }
+    let config = StoreConfig {
+        member: MemberFacts {
+            id: identity.origin.member_id,
+            name: settings.name.clone(),
+            peer_urls: settings.peer_urls.clone(),
+            client_urls: settings.client_urls.clone(),
+            is_learner: false,
+        },
+        identity,
+        dialer: settings.dialer.clone(),
+        member_rules: settings.member_rules,
+        forces_new_cluster,
+        heartbeat_ms: settings.heartbeat_ms,
+        election_ms: settings.election_ms,
+        max_txn_ops: settings.max_txn_ops,
+        max_request_bytes: settings.max_request_bytes,
+        part_keys: settings.part_keys,
+        quota_bytes: settings.quota_bytes,
+        kept_log_bytes: settings.kept_log_bytes,
+        compare_ms: settings.compare_ms,
+        clears_alarms: settings.clears_alarms,
+        progress_interval_ms: settings.progress_interval_ms,
+        wall_clock: settings.wall_clock,
+        answers: Budget::new(settings.answer_bytes),
+        seed,
+    };
+    Ok(Store::open(opened, config, wake, keep).await?)
+}
+
+/// Opens the engine, once a member that is to get what the others have has got it. Gives who the member is, if it was started before,
+/// and whether it has only just got its data.
+async fn open_engine(
+    settings: &Settings,
+    disk: &Arc<dyn Disk>,
+    options: &Options,
+    seed: u64,
+) -> Result<(engine::Result<Opened>, Option<Identity>, bool), ServeError> {
+    let newcomer = newcomer(settings, disk, seed)?;
+    if let Some(identity) = &newcomer {
+        let (disk, dialer) = (Arc::clone(disk), settings.dialer.clone());
+        raft::join(disk, options.clone(), identity, dialer, settings.election_ms).await?;
+    }
+    let known = known_identity(disk.as_ref())?;
+    Ok((Engine::open(Arc::clone(disk), options.clone()), known, newcomer.is_some()))
+}
+
+/// Who this member is, if it does not have yet what the others have: it joins them, or was too far behind.
+fn newcomer(
+    settings: &Settings,
+    disk: &Arc<dyn Disk>,
+    store_id: u64,
+) -> Result<Option<Identity>, ServeError> {
+    if let Some(identity) = raft::unfinished(disk.as_ref())? {
+        return Ok(Some(identity));
+    }
+    let names = disk.list().map_err(|error| ServeError::Open(engine::Error::io("data directory", &error)))?;
+    let is_used = names.iter().any(|name| name == IDENTITY);
+    let joins = settings.bootstrap.as_ref().is_ok_and(|origin| !origin.founds);
+    if !joins || is_used {
+        return Ok(None);
+    }
+    check_empty(settings, disk)?;
+    let origin = settings.bootstrap.clone().map_err(ServeError::Config)?;
+    Ok(Some(Identity::new(origin, store_id)))
+}
+
+/// Rejects a directory without an identity unless it has no data either. An interrupted first start may have left an empty engine.
+pub(super) fn check_empty(settings: &Settings, disk: &Arc<dyn Disk>) -> Result<(), ServeError> {
+    let names = disk.list().map_err(|error| ServeError::Open(engine::Error::io("data directory", &error)))?;
+    if !names.iter().any(|name| name == MANIFEST_POINTER) {
+        return Ok(());
+    }
+    check_unused(&Engine::open(Arc::clone(disk), settings.engine.clone()).map_err(ServeError::Open)?)
+}
+
+fn check_unused(opened: &Opened) -> Result<(), ServeError> {
+    if opened.state.is_some() || opened.engine.log().bounds(0).is_some() {
+        return Err(ServeError::Config(
+            "the data directory has data but no IDENTITY, which identifies the member; restore that file"
+                .to_owned(),
+        ));
+    }
+    Ok(())
+}
+
+/// Who this member is, if it was started before.
+fn known_identity(disk: &dyn Disk) -> Result<Option<Identity>, ServeError> {
+    let identity = Identity::load(disk)?;
+    let names = disk.list().map_err(|error| ServeError::Open(engine::Error::io("data directory", &error)))?;
+    if identity.is_some() && !names.iter().any(|name| name == MANIFEST_POINTER) {
+        // It may have voted and acknowledged what is gone: under its id it would break promises.
+        return Err(ServeError::Config(format!(
+            "the data directory identifies a member (IDENTITY) but its data is missing (no \
+             {MANIFEST_POINTER}); restore the directory, or start a new member on an empty one"
+        )));
+    }
+    Ok(identity)
+}
+
+/// Who a new member becomes, stored before it says a word.
+fn new_identity(
+    settings: &Settings,
+    disk: &dyn Disk,
+    opened: &Opened,
+    store_id: u64,
+) -> Result<Identity, ServeError> {
+    check_unused(opened)?;
+    let origin = settings.bootstrap.clone().map_err(ServeError::Config)?;
+    let identity = Identity::new(origin, store_id);
+    identity.store(disk)?;
+    Ok(identity)
+}
+
+/// What every shard makes its services from.
+#[derive(Clone)]
+pub struct Member {
+    store: Store,
+    logins: Arc<Logins>,
+    checkpoints: Checkpoints,
+    readers: Readers,
+    hashes: Arc<AskedHashes>,
+    limits: Limits,
+    request_timeout: Duration,
+    metrics: Arc<Metrics>,
+    slow: Arc<Slow>,
+    traces: Option<Arc<Traces>>,
+    stopping: Flag,
+    leaderless: Flag,
+    health: HealthReporter,
+    executor: Executor,
+    connections: Connections,
+    access: Arc<Access>,
+    pages: Pages,
+    /// Further routes of the peer port.
+    peer_routes: axum::Router,
+}
+
+impl std::fmt::Debug for Member {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Member").field("store", &self.store).finish_non_exhaustive()
+    }
+}
+
+impl Member {
+    /// Begins to serve an open store: starts the tasks that a member has once, in the runtime of the calling task.
+    /// Connections and streams end when `stopping` is raised.
+    #[must_use]
+    pub(super) fn begin(
+        store: Store,
+        settings: &Settings,
+        (passwords, checkpoints, readers): (Passwords, Checkpoints, Readers),
+        metrics: Arc<Metrics>,
+        stopping: Flag,
+    ) -> Member {
+        let compacted = metrics.grpc.compaction_last.clone();
+        tokio::spawn(compactor::run(store.clone(), settings.auto_compaction, compacted));
+        let leaderless = FlagPole::new();
+        let facts =
+            Facts { quota_bytes: settings.quota_bytes, feature_gates: settings.observation.feature_gates };
+        metrics.add_store(store.clone(), facts);
+        let member = Member {
+            logins: Arc::new(Logins::new(&settings.auth, passwords)),
+            checkpoints,
+            readers,
+            hashes: Arc::default(),
+            limits: Limits {
+                max_request_bytes: settings.max_request_bytes,
+                quota_bytes: settings.quota_bytes,
+            },
+            request_timeout: settings.request_timeout(),
+            slow: Arc::new(Slow {
+                limits: settings.observation.slow,
+                applies: metrics.slow_applies.clone(),
+                lease_ttls: metrics.lease_ttls.clone(),
+            }),
+            traces: settings.traces.clone(),
+            metrics,
+            stopping,
+            leaderless: leaderless.flag(),
+            health: HealthReporter::new(),
+            executor: Executor::default(),
+            connections: Connections::new(&settings.listen, Executor::default()),
+            access: Arc::new(settings.listen.access.clone()),
+            pages: Pages {
+                has_gateway: settings.listen.has_gateway,
+                has_profiles: settings.listen.has_profiles,
+            },
+            peer_routes: axum::Router::new(),
+            store: store.clone(),
+        };
+        tokio::spawn(report_health(store.clone(), member.health.clone(), member.stopping()));
+        tokio::spawn(leader::watch(store, settings.election_ms, leaderless));
+        member
+    }
+
+    /// The same member, with these routes on its peer port too.
+    pub(super) fn with_peer_routes(self, peer_routes: axum::Router) -> Member {
+        Member { peer_routes, ..self }
+    }
+
+    /// Its store.
+    #[must_use]
+    pub fn store(&self) -> &Store {
+        &self.store
+    }
+
+    /// The ids of the cluster and of the member.
+    pub(super) fn ids(&self) -> (u64, u64) {
+        (self.store.cluster_id(), self.store.member_id())
+    }
+
+    /// Waits until a quorum knows this member and it can serve; but not for ever: it serves then what it can, as etcd
+    /// does.
+    pub async fn joined(&self) {
+        let mut stopping = self.stopping.clone();
+        tokio::select! {
+            biased;
+            // If it failed, whoever runs the member is told by the store.
+            _ = self.store.joined() => {}
+            () = stopping.raised() => {}
+            () = tokio::time::sleep(JOINING_MAX) => {
+                tracing::warn!("timed out waiting for the ready notification: no quorum is reachable, or this member is not a voter yet");
+                if let Err(error) = self.store.check_recovered() {
+                    tracing::warn!(%error, "rejecting client requests until a leader confirms the log");
+                }
+                // The cluster is told its name and URLs as soon as it can hear them.
+                let (store, mut stopping) = (self.store.clone(), self.stopping.clone());
+                tokio::spawn(async move {
+                    tokio::select! {
+                        biased;
+                        () = stopping.raised() => {}
+                        _ = store.joined() => {}
+                    }
+                });
+            }
+        }
+    }
+
+    /// The same member for another shard, whose tasks `executor` runs.
+    pub(super) fn new_shard(&self, listen: &ListenSettings, executor: Executor) -> Member {
+        let (store, task) = self.store.new_shard();
+        executor.spawn(Box::pin(task));
+        Member { store, connections: Connections::new(listen, executor.clone()), executor, ..self.clone() }
+    }
+
+    /// What serves clients' connections in this runtime.
+    #[must_use]
+    pub fn client_port(&self) -> Port {
+        Port {
+            connections: self.connections.clone(),
+            front: Front {
+                parts: self.parts(),
+                surface: Surface::Client,
+                remote: Remote::Unknown,
+                session: None,
+                watches: crate::limits::watch_quota(),
+                in_use: None,
+            },
+            stopping: self.stopping.clone(),
+        }
+    }
+
+    /// What serves other members' connections. Only for the home shard, in whose runtime the store was opened.
+    #[must_use]
+    pub fn peer_port(&self) -> Port {
+        let port = self.client_port();
+        Port { front: Front { surface: Surface::Peer, ..port.front }, ..port }
+    }
+
+    /// Tells whoever asks for the member's health that it serves no more.
+    pub async fn retire(&self) {
+        self.health.set_service_status("", ServingStatus::NotServing).await;
+    }
+
+    /// What this shard serves.
+    pub(super) fn parts(&self) -> Arc<Parts> {
+        let view = View {
+            store: self.store.clone(),
+            metrics: Arc::clone(&self.metrics),
+            request_timeout: self.request_timeout,
+        };
+        let context = Context {
+            store: self.store.clone(),
+            public: self.store.asked_by(Caller::Nobody),
+            logins: Arc::clone(&self.logins),
+            metrics: Arc::clone(&self.metrics),
+            checkpoints: self.checkpoints.clone(),
+            readers: self.readers.clone(),
+            hashes: Arc::clone(&self.hashes),
+            limits: self.limits,
+            stopping: self.stopping.clone(),
+            leaderless: self.leaderless.clone(),
+        };
+        Arc::new(Parts {
+            executor: self.executor.clone(),
+            metrics_of_calls: Arc::clone(&self.metrics),
+            slow: Arc::clone(&self.slow),
+            traces: self.traces.clone(),
+            services: Services::new(context),
+            health: HealthServer::new(HealthService::from_health_reporter(self.health.clone()))
+                .accept_compressed(CompressionEncoding::Gzip)
+                .send_compressed(CompressionEncoding::Gzip),
+            client: http::client_router(view.clone(), Arc::clone(&self.access), self.pages),
+            metrics: http::metrics_router(view.clone()),
+            peer: http::peer_router(view).merge(self.peer_routes.clone()),
+            store: self.store.clone(),
+            logins: Arc::clone(&self.logins),
+        })
+    }
+
+    pub(super) fn connections(&self) -> Connections {
+        self.connections.clone()
+    }
+
+    /// Raised when the member ends: no connection is taken from then on.
+    #[must_use]
+    pub fn stopping(&self) -> Flag {
+        self.stopping.clone()
+    }
+}
+
+/// Keeps gRPC's health service in step with the store's availability until the member stops.
+async fn report_health(store: Store, health: HealthReporter, mut stopping: Flag) {
+    for (is_available, status) in
+        [(false, ServingStatus::NotServing), (true, ServingStatus::Serving)].into_iter().cycle()
+    {
+        tokio::select! {
+            biased;
+            () = stopping.raised() => return,
+            () = store.until_available(is_available) => health.set_service_status("", status).await,
+        }
+    }
+}
+
+/// Serves connections that somebody else accepted. Cheap to clone.
+#[derive(Clone)]
+pub struct Port {
+    connections: Connections,
+    front: Front,
+    stopping: Flag,
+}
+
+impl std::fmt::Debug for Port {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Port").finish_non_exhaustive()
+    }
+}
+
+impl Port {
+    /// Serves one connection until either side ends it, or the member stops and what was under way is answered.
+    pub async fn serve<S>(self, stream: S)
+    where
+        S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
+    {
+        let front = Front { watches: crate::limits::watch_quota(), ..self.front };
+        self.connections.serve_stream(stream, front, self.stopping).await;
+    }
+}

@@ -1,0 +1,178 @@
+//! The storage under a member, from its opening to its end: the keepers that do its steps.
+//!
+//! Where the keepers run says the [`Host`]: the process gives each a thread; a simulation makes them tasks, and lets
+//! virtual time pass before each step, since its disk takes none.
+
+use std::pin::Pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use engine::disk::Disk;
+use raft::{Committer, LogReads, Store};
+use tokio::sync::oneshot;
+
+use super::keepers::{self, Bell};
+use super::scrubber;
+use crate::http::metrics::Metrics;
+use crate::serve_error::ServeError;
+use crate::settings::Settings;
+
+/// How soon a keeper's work is to be done, where others want the same cores.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Urgency {
+    /// At once: its steps are short, and everybody waits for them.
+    Prompt,
+    /// As all else.
+    Usual,
+    /// After all else.
+    Behind,
+}
+
+/// What a member runs on.
+pub trait Host: Send + Sync + 'static {
+    /// Runs a keeper to its end, in a runtime whose time the keeper may wait for. Its steps block on the disk.
+    ///
+    /// # Errors
+    /// [`ServeError::Thread`] if there is nothing to run it on.
+    fn run(&self, name: &'static str, urgency: Urgency, keeper: Keeper) -> Result<(), ServeError>;
+
+    /// How long the disk takes for a step of the storage, where that time does not pass by itself.
+    fn step_time(&self) -> Duration {
+        Duration::ZERO
+    }
+}
+
+/// What does the steps of a part of the storage, until its end.
+pub type Keeper = Pin<Box<dyn Future<Output = ()> + Send>>;
+
+type Ended = oneshot::Receiver<Result<(), ServeError>>;
+
+/// See the module's text.
+pub(super) struct Storage {
+    host: Arc<dyn Host>,
+    log_bell: Arc<Bell>,
+    upkeep_bell: Arc<Bell>,
+    scrub_bell: Arc<Bell>,
+    reads_bell: Arc<Bell>,
+    log: Option<Ended>,
+    upkeep: Option<Ended>,
+    scrub: Option<Ended>,
+    reads: Option<Ended>,
+}
+
+impl Storage {
+    pub(super) fn new(host: Arc<dyn Host>) -> Self {
+        Storage {
+            host,
+            log_bell: Arc::default(),
+            upkeep_bell: Arc::default(),
+            scrub_bell: Arc::default(),
+            reads_bell: Arc::default(),
+            log: None,
+            upkeep: None,
+            scrub: None,
+            reads: None,
+        }
+    }
+
+    /// Opens engine and store, and starts what keeps them going. What is drawn by chance comes from `seed`, which must
+    /// differ from one opening to the next.
+    ///
+    /// # Errors
+    /// As [`super::open_store`], and [`ServeError::Thread`]. [`Storage::end`] is due then too.
+    pub(super) async fn open(
+        &mut self,
+        settings: &Settings,
+        disk: Arc<dyn Disk>,
+        seed: u64,
+        metrics: &Arc<Metrics>,
+    ) -> Result<Store, ServeError> {
+        let bell = Arc::clone(&self.log_bell);
+        let wake = Arc::new(move || bell.ring());
+        let mut started = Ok(());
+        let store = super::open_store(settings, disk, seed, wake, |committer, reads| {
+            started = self.keep_log(committer, reads, metrics);
+        });
+        let store = store.await;
+        started?;
+        let store = store?;
+        let (bell, disk) = (Arc::clone(&self.upkeep_bell), Arc::clone(&metrics.disk));
+        let keeper = keepers::keep_engine(bell, store.clone(), disk, Arc::clone(&self.host));
+        self.upkeep = Some(self.start("keelson-maintain", Urgency::Usual, keeper)?);
+        let (bell, disk) = (Arc::clone(&self.scrub_bell), Arc::clone(&metrics.disk));
+        let keeper = scrubber::keep_scrubbed(
+            bell,
+            store.clone(),
+            settings.scrub_interval,
+            disk,
+            Arc::clone(&self.host),
+        );
+        self.scrub = Some(self.start("keelson-scrub", Urgency::Usual, async move {
+            keeper.await;
+            Ok(())
+        })?);
+        Ok(store)
+    }
+
+    fn keep_log(
+        &mut self,
+        committer: Arc<Committer>,
+        reads: LogReads,
+        metrics: &Metrics,
+    ) -> Result<(), ServeError> {
+        let (bell, disk) = (Arc::clone(&self.log_bell), Arc::clone(&metrics.disk));
+        let keeper = keepers::keep_log(bell, committer, disk, Arc::clone(&self.host));
+        self.log = Some(self.start("keelson-log", Urgency::Prompt, keeper)?);
+        let keeper = keepers::keep_reads(Arc::clone(&self.reads_bell), reads, Arc::clone(&self.host));
+        self.reads = Some(self.start("keelson-reads", Urgency::Usual, keeper)?);
+        Ok(())
+    }
+
+    /// Waits until a keeper ends that should not; gives the reason. Safe to drop and call again until it returns.
+    pub(super) async fn failed(&mut self) -> Result<(), ServeError> {
+        tokio::select! {
+            biased;
+            result = ended(&mut self.log) => result,
+            result = ended(&mut self.upkeep) => result,
+            result = ended(&mut self.reads) => result,
+        }
+    }
+
+    /// Writes out what waits, and ends the keepers.
+    ///
+    /// # Errors
+    /// Why one of them had to end, if that was not told before.
+    pub(super) async fn end(&mut self) -> Result<(), ServeError> {
+        self.log_bell.end();
+        self.upkeep_bell.end();
+        self.scrub_bell.end();
+        self.reads_bell.end();
+        let log = if self.log.is_some() { ended(&mut self.log).await } else { Ok(()) };
+        let upkeep = if self.upkeep.is_some() { ended(&mut self.upkeep).await } else { Ok(()) };
+        let scrub = if self.scrub.is_some() { ended(&mut self.scrub).await } else { Ok(()) };
+        let reads = if self.reads.is_some() { ended(&mut self.reads).await } else { Ok(()) };
+        log.and(upkeep).and(scrub).and(reads)
+    }
+
+    fn start(
+        &self,
+        name: &'static str,
+        urgency: Urgency,
+        keeper: impl Future<Output = Result<(), ServeError>> + Send + 'static,
+    ) -> Result<Ended, ServeError> {
+        let (end, ended) = oneshot::channel();
+        // Its end is told by `ended`, also if it panics.
+        self.host.run(name, urgency, Box::pin(async move { drop(end.send(keeper.await)) }))?;
+        Ok(ended)
+    }
+}
+
+/// Waits for the end of a keeper, for ever if it has not started or its end was told. A panic ends it as a failure.
+async fn ended(keeper: &mut Option<Ended>) -> Result<(), ServeError> {
+    let Some(running) = keeper else { return std::future::pending().await };
+    let result = running.await;
+    *keeper = None;
+    result.unwrap_or_else(|_| {
+        Err(raft::Error::Storage("a storage maintenance thread panicked".to_owned()).into())
+    })
+}

@@ -1,0 +1,379 @@
+//! One request: which service or page it is for.
+//!
+//! gRPC requests are told by their content type, since both kinds may come over HTTP/2, and go to their service
+//! by the first part of the path, without a router in between. What tonic answers by itself is put in etcd's
+//! words on the way out; such answers have their status in the headers, so others cost one look.
+
+use std::convert::Infallible;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+
+use axum::Router;
+use futures_util::FutureExt as _;
+use http::{HeaderMap, HeaderValue, Request, Response, StatusCode, header};
+use http_body::Body as _;
+use hyper::body::Incoming;
+use parking_lot::Mutex;
+use raft::auth::Caller;
+use raft::{Store, WatchQuota};
+use tokio::sync::oneshot;
+use tonic::Status;
+use tonic::body::Body;
+use tonic_health::pb::health_server::HealthServer;
+use tonic_health::server::HealthService;
+use tower::Service;
+
+use super::audit::Audit;
+use super::metadata;
+use super::slow::{Call, Remote, Slow};
+use super::tap::{Counted, Kept, Noted, Source, Watched};
+use super::traced::Traced;
+use super::unread::Unread;
+use crate::api::Services;
+use crate::api::deadline::{Deadline, Limited};
+use crate::auth::{Credentials, Logins, Need};
+use crate::error::{Refusal, status, worded_by_tonic};
+use crate::gateway;
+use crate::http::metrics::Metrics;
+use crate::http::metrics::grpc::Method;
+use crate::peers;
+use crate::runtime::executor::Executor;
+use crate::tls::Session;
+use crate::traces::Traces;
+
+/// What is served at a listener.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Surface {
+    /// gRPC and pages for clients.
+    Client,
+    /// gRPC alone.
+    Grpc,
+    /// Pages for clients alone.
+    Http,
+    /// Metrics and health.
+    Metrics,
+    /// Raft's messages of other members, and pages for them.
+    Peer,
+}
+
+impl Surface {
+    /// What a log line calls it.
+    pub(crate) fn traffic(self) -> &'static str {
+        match self {
+            Surface::Client => "grpc+http",
+            Surface::Grpc => "grpc",
+            Surface::Http => "http",
+            Surface::Metrics => "metrics",
+            Surface::Peer => "peer",
+        }
+    }
+
+    fn has_grpc(self) -> bool {
+        matches!(self, Surface::Client | Surface::Grpc)
+    }
+}
+
+/// Everything that a shard serves.
+pub(crate) struct Parts {
+    pub(crate) executor: Executor,
+    pub(crate) metrics_of_calls: Arc<Metrics>,
+    pub(crate) slow: Arc<Slow>,
+    pub(crate) traces: Option<Arc<Traces>>,
+    pub(crate) services: Services,
+    pub(crate) health: HealthServer<HealthService>,
+    pub(crate) client: Router,
+    pub(crate) metrics: Router,
+    pub(crate) peer: Router,
+    pub(crate) store: Store,
+    pub(crate) logins: Arc<Logins>,
+}
+
+/// What a connection's requests meet. Cheap to clone.
+#[derive(Clone)]
+pub(crate) struct Front {
+    pub(crate) parts: Arc<Parts>,
+    pub(crate) surface: Surface,
+    /// Where the other end is.
+    pub(crate) remote: Remote,
+    /// What TLS tells of the other end: with a client's certificate, who it is. `None` in the clear.
+    pub(crate) session: Option<Session>,
+    /// Shared by all watch streams of the connection.
+    pub(crate) watches: WatchQuota,
+    /// Dropped with the last clone: the connection is then no longer in use, nor a WebSocket that it became.
+    #[expect(dead_code, reason = "only its end is of interest")]
+    pub(crate) in_use: Option<Arc<oneshot::Sender<Infallible>>>,
+}
+
+type Boxed = Pin<Box<dyn Future<Output = Result<Response<Body>, Infallible>> + Send>>;
+
+impl hyper::service::Service<Request<Incoming>> for Front {
+    type Response = Response<Body>;
+    type Error = Infallible;
+    type Future = Answering;
+
+    fn call(&self, request: Request<Incoming>) -> Answering {
+        let kind = request.headers().get(header::CONTENT_TYPE).map(HeaderValue::as_bytes);
+        let is_grpc = kind.is_some_and(|kind| kind.starts_with(b"application/grpc"));
+        if is_grpc && self.surface.has_grpc() {
+            self.observed(request.map(Source::Wire))
+        } else {
+            self.page(request)
+        }
+    }
+}
+
+impl Front {
+    /// A gRPC call whose messages are counted, that ends at its deadline, and is told of if it takes too long.
+    fn observed(&self, mut request: Request<Source>) -> Answering {
+        let deadline = match Deadline::of(request.headers()) {
+            Ok(deadline) => deadline,
+            Err(refusal) => return refused(refusal),
+        };
+        let method = Method::at(request.uri().path());
+        // Before anything is decided from replicated state, authentication included.
+        if let (Some(method), Err(error)) = (method, self.parts.store.check_recovered()) {
+            let rejected = status(&error);
+            self.parts.metrics_of_calls.grpc.begin(method).end(rejected.code());
+            return Answering::new(Box::pin(std::future::ready(Ok(rejected.into_http()))), None);
+        }
+        let mut traced = match (&self.parts.traces, method) {
+            (Some(traces), Some(method)) => Traced::begin(traces, method.path(), request.headers()),
+            _ => None,
+        };
+        metadata::reduce(request.headers_mut());
+        let calls = &self.parts.metrics_of_calls.grpc;
+        let mut call = None;
+        let (mut kept, mut received, mut sent) = (None, None, None);
+        match method {
+            Some(method) if method.is_unary() => {
+                let request = Arc::new(Mutex::new(Kept::default()));
+                kept = Some(Arc::clone(&request));
+                call = Some(Call::begin(Arc::clone(&self.parts.slow), method.path(), self.remote, request));
+            }
+            Some(method) => {
+                received = (!method.has_one_request()).then(|| Counted::new(calls.received(method)));
+                sent = Some(Counted::new(calls.sent(method)));
+            }
+            None => {}
+        }
+        if let Some(traced) = &mut traced {
+            traced.asks(kept.as_ref());
+        }
+        let audit = method.and_then(|method| Audit::begin(method, self.remote, kept.as_ref()));
+        let request = request.map(|body| Noted::new(body, kept, received));
+        let answering = match method {
+            Some(method) if self.parts.store.has_auth() || !method.has_one_request() || audit.is_some() => {
+                self.identified(method, request, audit)
+            }
+            _ => self.grpc(request),
+        };
+        Answering { call, sent, traced, deadline, ..answering }
+    }
+
+    /// A call for which it matters who calls: now, at a later request of its stream, or to whoever reads the log.
+    fn identified(&self, method: Method, mut request: Request<Noted>, mut audit: Option<Audit>) -> Answering {
+        let credentials = Credentials::of(request.headers(), self.session.as_ref());
+        if !method.has_one_request() {
+            request.extensions_mut().insert(credentials.clone());
+        }
+        let has_auth = self.parts.store.has_auth();
+        if !has_auth && audit.is_none() {
+            return self.grpc(request);
+        }
+        let front = self.clone();
+        let answer = async move {
+            let parts = &front.parts;
+            let caller = if has_auth {
+                parts.logins.caller(&credentials, &parts.store).await
+            } else {
+                credentials.certified().map_or(Caller::Nobody, |name| parts.store.certified(name.to_owned()))
+            };
+            if let (Some(audit), Caller::User { name, .. }) = (&mut audit, &caller) {
+                audit.by(name);
+            }
+            let response = match front.admit(method, &caller) {
+                Ok(()) => {
+                    request.extensions_mut().insert(caller);
+                    front.grpc(request).await?
+                }
+                Err(error) => {
+                    let refused = status(&error);
+                    parts.metrics_of_calls.grpc.begin(method).end(refused.code());
+                    refused.into_http()
+                }
+            };
+            if let Some(audit) = audit {
+                audit.answered(&response);
+            }
+            Ok(response)
+        };
+        Answering::new(Box::pin(answer), None)
+    }
+
+    /// Whether `caller` may call a method at all.
+    fn admit(&self, method: Method, caller: &Caller) -> raft::Result<()> {
+        let store = || self.parts.store.asked_by(caller.clone());
+        match Need::of(method) {
+            Need::Store => Ok(()),
+            Need::Somebody => store().check_somebody(),
+            Need::Root => store().check_root(),
+        }
+    }
+
+    fn grpc(&self, request: Request<Noted>) -> Answering {
+        let parts = &self.parts;
+        let path = request.uri().path();
+        let (service, method) =
+            path.strip_prefix('/').and_then(|path| path.rsplit_once('/')).unwrap_or((path, ""));
+        let (service, answer): (&'static str, Boxed) = match service {
+            "etcdserverpb.KV" => match parts.services.kv(request) {
+                Some(answer) => ("etcdserverpb.KV", answer),
+                None => return refused(Refusal::UnknownMethod("etcdserverpb.KV")),
+            },
+            "etcdserverpb.Watch" if method == "Watch" => {
+                let answer = parts.services.watch(request, self.watches.clone());
+                ("etcdserverpb.Watch", Box::pin(async move { Ok(answer.await) }))
+            }
+            "etcdserverpb.Watch" => return refused(Refusal::UnknownMethod("etcdserverpb.Watch")),
+            "etcdserverpb.Lease" => ("etcdserverpb.Lease", parts.services.lease.clone().call(request)),
+            "etcdserverpb.Cluster" => ("etcdserverpb.Cluster", parts.services.cluster.clone().call(request)),
+            "etcdserverpb.Maintenance" => {
+                ("etcdserverpb.Maintenance", parts.services.maintenance.clone().call(request))
+            }
+            "grpc.health.v1.Health" => ("grpc.health.v1.Health", parts.health.clone().call(request)),
+            "etcdserverpb.Auth" => ("etcdserverpb.Auth", parts.services.auth.clone().call(request)),
+            "v3lockpb.Lock" => ("v3lockpb.Lock", parts.services.lock.clone().call(request)),
+            "v3electionpb.Election" => {
+                ("v3electionpb.Election", parts.services.election.clone().call(request))
+            }
+            "keelsonpb.Backups" => ("keelsonpb.Backups", parts.services.backups.clone().call(request)),
+            "keelsonpb.Versions" => ("keelsonpb.Versions", parts.services.versions.clone().call(request)),
+            "keelsonpb.Groups" => ("keelsonpb.Groups", parts.services.groups.clone().call(request)),
+            unknown => return refused(Refusal::UnknownService(unknown.to_owned())),
+        };
+        Answering::new(answer, Some(service))
+    }
+
+    fn page(&self, mut request: Request<Incoming>) -> Answering {
+        if self.surface == Surface::Peer && request.uri().path() == peers::PATH {
+            let answer = peers::upgrade(&mut request, self.parts.store.clone());
+            return Answering::new(Box::pin(std::future::ready(Ok(answer))), None);
+        }
+        if let Some(session) = &self.session {
+            request.extensions_mut().insert(session.clone());
+        }
+        let router = match self.surface {
+            Surface::Client | Surface::Http => {
+                if request.uri().path().starts_with("/v3") {
+                    request.extensions_mut().insert(self.calls());
+                }
+                &self.parts.client
+            }
+            Surface::Metrics => &self.parts.metrics,
+            Surface::Peer => &self.parts.peer,
+            Surface::Grpc => {
+                let mut response = Status::from(Refusal::NotGrpc).into_http();
+                *response.status_mut() = StatusCode::UNSUPPORTED_MEDIA_TYPE;
+                return Answering::new(Box::pin(std::future::ready(Ok(response))), None);
+            }
+        };
+        let mut router = router.clone();
+        let (request, unread) = Unread::of(request);
+        let answer = async move {
+            let mut response = router.call(request).await?.map(Body::new);
+            unread.finish(&mut response).await;
+            Ok(response)
+        };
+        Answering::new(Box::pin(answer), None)
+    }
+}
+
+impl Front {
+    /// Makes gRPC calls for the JSON gateway.
+    fn calls(&self) -> gateway::Calls {
+        let front = self.clone();
+        let make = move |request: Request<Body>| {
+            let answering = front.observed(request.map(Source::Gateway));
+            async { answering.await.unwrap_or_else(|never| match never {}) }.boxed()
+        };
+        let certified = Credentials::of(&HeaderMap::new(), self.session.as_ref());
+        gateway::Calls {
+            message_bytes_max: self.parts.services.message_bytes_max(),
+            readers: self.parts.services.readers(),
+            loses_name: certified.certified().is_some() && self.parts.store.has_auth(),
+            executor: self.parts.executor.clone(),
+            make: Arc::new(make),
+        }
+    }
+}
+
+fn refused(refusal: Refusal) -> Answering {
+    let response = Status::from(refusal).into_http();
+    Answering::new(Box::pin(std::future::ready(Ok(response))), None)
+}
+
+/// An answer on its way.
+pub(crate) struct Answering {
+    answer: Boxed,
+    /// The gRPC service that makes it.
+    service: Option<&'static str>,
+    /// The call, if it is a unary one.
+    call: Option<Call>,
+    /// Counts the answers, if they are a stream.
+    sent: Option<Counted>,
+    /// Its span, if it is traced.
+    traced: Option<Traced>,
+    deadline: Option<Deadline>,
+}
+
+impl Answering {
+    fn new(answer: Boxed, service: Option<&'static str>) -> Answering {
+        Answering { answer, service, call: None, sent: None, traced: None, deadline: None }
+    }
+}
+
+impl Future for Answering {
+    type Output = Result<Response<Body>, Infallible>;
+
+    fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
+        let is_late = self.deadline.as_mut().is_some_and(|deadline| deadline.poll(context).is_ready());
+        let mut response = if is_late {
+            Status::from(Refusal::DeadlineExceeded).into_http()
+        } else {
+            let Poll::Ready(Ok(response)) = self.answer.as_mut().poll(context) else { return Poll::Pending };
+            response
+        };
+        if let Some(service) = self.service {
+            response = in_etcds_words(response, service);
+        }
+        if let Some(call) = self.call.take() {
+            response = call.answered(response);
+        }
+        if let Some(sent) = self.sent.take() {
+            response = response.map(|body| Body::new(Watched::new(body, sent)));
+        }
+        if let Some(deadline) = self.deadline.take()
+            && !response.body().is_end_stream()
+        {
+            response = response.map(|body| Body::new(Limited::new(body, deadline)));
+        }
+        if let Some(traced) = self.traced.take() {
+            response = traced.answered(response);
+        }
+        Poll::Ready(Ok(response))
+    }
+}
+
+/// Puts what tonic answers by itself in etcd's words.
+fn in_etcds_words(response: Response<Body>, service: &'static str) -> Response<Body> {
+    if !response.headers().contains_key(Status::GRPC_STATUS) {
+        return response;
+    }
+    let refusal = match response.extensions().get::<Status>() {
+        Some(status) => worded_by_tonic(status),
+        // Only the answer to an unknown method has no status to look at.
+        None => Some(Refusal::UnknownMethod(service)),
+    };
+    refusal.map_or(response, |refusal| Status::from(refusal).into_http())
+}

@@ -1,0 +1,24 @@
+//! One request, from its headers to the end of its response. It knows no sockets.
+//!
+//! READING ORDER
+//! 1. `front`: routes the request to a gRPC service or an HTTP handler.
+//! 2. `metadata`: which headers are kept; `unread`: drains the rest of an HTTP/1 body.
+//! 3. `tap`: observes bodies as they pass; `rows`: counts the keys of a range response; `describe`: requests and responses as log text.
+//! 4. `slow`: logs slow requests; `traced`: tracing spans; `audit`: logs administrative requests.
+
+mod audit;
+mod describe;
+pub(super) mod front;
+#[cfg(test)]
+mod fuzz;
+mod metadata;
+mod rows;
+pub(super) mod slow;
+mod tap;
+mod traced;
+mod unread;
+
+#[test]
+fn mutated_grpc_bodies_read_as_with_prost() {
+    crate::fuzz::mutate::run(3000, &fuzz::seeds(), fuzz::check);
+}

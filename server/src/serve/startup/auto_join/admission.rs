@@ -1,0 +1,189 @@
+//! The serving member: it adds an empty peer to the cluster, and first removes the member that the peer was before it lost its data.
+//!
+//! The changes are made with this member's own authority, so they work with authentication on. That grants nothing new: a client that
+//! passes the peer port's TLS can act as a member already. The leader applies the same rules as to `etcdctl member`.
+//!
+//! INVARIANT: a member is removed only if, after it was read from the member list, an empty process responded at its peer URLs. A delayed
+//! request or a second process with the same flags therefore cannot remove a running member.
+
+use std::sync::Arc;
+
+use axum::Router;
+use axum::body::Body;
+use axum::extract::State;
+use axum::response::{IntoResponse as _, Response};
+use axum::routing::get;
+use http::{StatusCode, header};
+use raft::Store;
+use raft::request::{Member, MemberChange};
+use serde::Serialize;
+
+use super::AutoJoin;
+use super::protocol::{self, ADMISSION_TIMEOUT, Admitted, BODY_BYTES_MAX, JoinRequest, Status, URLS_MAX};
+use crate::config::Url;
+use crate::settings::Settings;
+use crate::tls::Tls;
+
+type Rejection = (StatusCode, String);
+
+/// What a member needs to admit others.
+#[derive(Clone)]
+pub(in crate::serve) struct Admission {
+    store: Store,
+    token: String,
+    tls: Option<Arc<Tls>>,
+    /// False with `--max-learners=0`. Raft gives a new voter its vote only once it has the log, too.
+    adds_learners: bool,
+}
+
+impl Admission {
+    /// The routes for the peer port.
+    pub(in crate::serve) fn router(store: &Store, settings: &Settings, auto_join: &AutoJoin) -> Router {
+        let admission = Admission {
+            store: store.clone(),
+            token: auto_join.token.clone(),
+            tls: settings.listen.peer_tls.clone(),
+            adds_learners: settings.member_rules.learners_max > 0,
+        };
+        Router::new()
+            .route(protocol::PATH, get(async || json(&Status::Member)).post(join))
+            .with_state(admission)
+    }
+
+    async fn admit(&self, request: JoinRequest) -> Result<Admitted, Rejection> {
+        let conflict = |reason: String| (StatusCode::CONFLICT, reason);
+        if request.token != self.token {
+            return Err(conflict("this cluster has a different --initial-cluster-token".to_owned()));
+        }
+        self.store
+            .linearizable_barrier()
+            .await
+            .map_err(|error| unavailable("the cluster has no quorum", &error))?;
+        let (cluster_id, members) = (self.store.cluster_id(), self.store.members());
+        if members.iter().any(|member| member.id == request.id && member.peer_urls == request.peer_urls) {
+            return Ok(Admitted { cluster_id, members });
+        }
+        let predecessor = predecessor(&members, &request).map_err(conflict)?;
+        match protocol::status(&request.peer_urls, self.tls.as_ref()).await {
+            Ok(Status::Empty { id, .. }) if id == request.id => {}
+            Ok(_) => {
+                return Err(conflict("another process responds at the new member's peer URLs".to_owned()));
+            }
+            Err(reason) => return Err(conflict(format!("cannot reach the new member: {reason}"))),
+        }
+        let JoinRequest { id, name, peer_urls, .. } = request;
+        if let Some(lost) = predecessor {
+            let removed = self.store.member_change(MemberChange::Remove(lost)).await;
+            removed.map_err(|error| unavailable("cannot remove the member that lost its data", &error))?;
+            tracing::warn!(name, member_id = %format_args!("{lost:x}"), "removed a member that lost its data");
+        }
+        let member = Member { id, peer_urls, is_learner: self.adds_learners, ..Member::default() };
+        let added = self.store.member_change(MemberChange::Add(member)).await;
+        let members = added.map_err(|error| unavailable("cannot add a member yet", &error))?;
+        tracing::info!(name, member_id = %format_args!("{id:x}"), "added a member at its own request");
+        Ok(Admitted { cluster_id, members })
+    }
+}
+
+pub(super) fn json(value: &impl Serialize) -> Response {
+    ([(header::CONTENT_TYPE, "application/json")], serde_json::to_vec(value).expect("plain data"))
+        .into_response()
+}
+
+async fn join(State(admission): State<Admission>, body: Body) -> Result<Response, Rejection> {
+    let admitted = async {
+        let body = axum::body::to_bytes(body, BODY_BYTES_MAX).await.map_err(|error| error.to_string());
+        let request = body.and_then(|body| parse(&body));
+        admission
+            .admit(request.map_err(|reason| (StatusCode::BAD_REQUEST, format!("invalid request: {reason}")))?)
+            .await
+    };
+    match tokio::time::timeout(ADMISSION_TIMEOUT, admitted).await {
+        Ok(admitted) => Ok(json(&admitted?)),
+        Err(_) => Err(unavailable("the cluster has no quorum", &raft::Error::Timeout)),
+    }
+}
+
+fn parse(body: &[u8]) -> Result<JoinRequest, String> {
+    let mut request: JoinRequest = serde_json::from_slice(body).map_err(|error| error.to_string())?;
+    if request.id == 0 || !(1..=URLS_MAX).contains(&request.peer_urls.len()) {
+        return Err(format!("it needs an id other than 0, and 1 to {URLS_MAX} peer URLs"));
+    }
+    for url in &request.peer_urls {
+        url.parse::<Url>().map_err(|error| format!("peer URL: {error}"))?;
+    }
+    request.peer_urls.sort();
+    Ok(request)
+}
+
+/// The member that `request` replaces: the one with the same peer URLs. A partial match is left to the operator.
+fn predecessor(members: &[Member], request: &JoinRequest) -> Result<Option<u64>, String> {
+    let mut found = None;
+    for member in members {
+        let is_shared = |url: &String| request.peer_urls.contains(url);
+        if member.peer_urls.iter().all(is_shared)
+            && request.peer_urls.iter().all(|url| member.peer_urls.contains(url))
+        {
+            found = Some(member.id);
+        } else if member.peer_urls.iter().any(is_shared)
+            || !member.name.is_empty() && member.name == request.name
+        {
+            return Err(format!(
+                "member {:x} has this name or one of these peer URLs, but is registered with {}; correct the flags, or remove it \
+                 with `etcdctl member remove`",
+                member.id,
+                member.peer_urls.join(",")
+            ));
+        }
+    }
+    Ok(found)
+}
+
+fn unavailable(what: &str, error: &raft::Error) -> Rejection {
+    (StatusCode::SERVICE_UNAVAILABLE, format!("{what}: {error}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_member_with_the_same_peer_urls_is_replaced() {
+        let urls = |text: &str| text.split(',').map(str::to_owned).collect::<Vec<_>>();
+        let member = |id, name: &str, at| Member {
+            id,
+            name: name.to_owned(),
+            peer_urls: urls(at),
+            ..Member::default()
+        };
+        let members = [member(1, "a", "a1,a2"), member(2, "", "b1")];
+        for (name, at, want, why) in [
+            ("a", "a2,a1", Some(Some(1)), "it lost its data"),
+            ("b", "b1", Some(Some(2)), "it may have voted before it published its name"),
+            ("c", "c1", Some(None), "a new member"),
+            ("a", "a3", None, "the old entry would stay as a voter"),
+            ("c", "a1", None, "member 1 may still run at a2"),
+        ] {
+            let request =
+                JoinRequest { id: 9, name: name.to_owned(), peer_urls: urls(at), token: String::new() };
+            assert_eq!(predecessor(&members, &request).ok(), want, "{why}");
+        }
+    }
+
+    #[test]
+    fn malformed_requests_are_rejected() {
+        let body = |id: u64, urls: &[&str]| {
+            serde_json::json!({"id": id, "name": "a", "peer_urls": urls, "token": ""}).to_string()
+        };
+        assert!(parse(body(u64::MAX, &["http://a:1"]).as_bytes()).is_ok());
+        for body in [
+            String::new(),
+            body(0, &["http://a:1"]),
+            body(1, &[]),
+            body(1, &["a"]),
+            body(1, &["http://a:1"; URLS_MAX + 1]),
+        ] {
+            assert!(parse(body.as_bytes()).is_err(), "{body}");
+        }
+    }
+}

@@ -1,0 +1,134 @@
+//! `--auto-join`: a member without data finds out from its peers whether to found a cluster or to join one.
+//!
+//! Only the first member of `--initial-cluster` founds, alone. All others join it as learners, as does every member that is added or has
+//! lost its data later. So there is no second founder to race with, and no member id follows from the flags.
+//!
+//! READING ORDER
+//! 1. `protocol`: the two requests on the peer port.
+//! 2. `decision`: what follows from the peers' responses. Pure; `simtest/models/src/founding.rs` checks the rule exhaustively.
+//! 3. `start`: the member that starts. `admission`: the member that admits it.
+//!
+//! INVARIANTS
+//! * A cluster is founded only if, at one moment, every other listed member was running and empty.
+//! * Each process without data draws a new member id, so a lost vote or log entry is never attributed to it.
+//! * Nothing here deletes data.
+
+mod admission;
+mod decision;
+mod protocol;
+mod start;
+
+use raft::Origin;
+use raft::request::Member;
+
+use crate::config::Config;
+use crate::serve_error::ServeError;
+
+pub(in crate::serve) use admission::Admission;
+pub(in crate::serve) use start::{Candidate, promote_self};
+
+/// The settings of `--auto-join`.
+#[derive(Debug, Clone)]
+pub(crate) struct AutoJoin {
+    /// The cluster that the flags describe. Its ids only serve to compare flags.
+    listed: Origin,
+    token: String,
+    /// Whether `--auto-join-recover` names this member.
+    recovers: bool,
+}
+
+impl AutoJoin {
+    /// `None` without the flag.
+    ///
+    /// # Errors
+    /// [`ServeError::Config`] if the other flags do not fit it.
+    pub(crate) fn from_config(config: &Config) -> Result<Option<AutoJoin>, ServeError> {
+        let rejected = |reason: &str| Err(ServeError::Config(reason.to_owned()));
+        let survivor = config.auto_join_recover.as_ref();
+        if !config.auto_join {
+            return if survivor.is_some() {
+                rejected("--auto-join-recover needs --auto-join")
+            } else {
+                Ok(None)
+            };
+        }
+        if config.discovery.is_some() {
+            return rejected(
+                "--auto-join takes the members from --initial-cluster; remove the discovery flags",
+            );
+        }
+        let listed =
+            config.bootstrap().map_err(|error| ServeError::Config(format!("--auto-join: {error}")))?;
+        if listed.members.iter().any(|member| member.peer_urls.len() > protocol::URLS_MAX) {
+            return rejected(&format!(
+                "--auto-join allows at most {} peer URLs for a member",
+                protocol::URLS_MAX
+            ));
+        }
+        if let Some(name) = survivor {
+            if !listed.members.iter().any(|member| member.name == *name) {
+                return rejected(&format!("--auto-join-recover: --initial-cluster has no member {name:?}"));
+            }
+            if listed.members.len() == 1 {
+                return rejected("--auto-join-recover needs the lost members in --initial-cluster too");
+            }
+        }
+        let token = config.initial_cluster_token.clone();
+        Ok(Some(AutoJoin { listed, token, recovers: survivor == Some(&config.name) }))
+    }
+
+    fn myself(&self) -> &Member {
+        let myself = self.listed.members.iter().find(|member| member.id == self.listed.member_id);
+        myself.expect("the flags were checked to list this member")
+    }
+
+    fn peers(&self) -> impl Iterator<Item = &Member> {
+        self.listed.members.iter().filter(|member| member.id != self.listed.member_id)
+    }
+
+    /// The only member that may found an empty cluster: the first by name.
+    fn founder(&self) -> &Member {
+        &self.listed.members[0]
+    }
+
+    /// Equal on members that have the same peer URLs, token, raft groups and founder.
+    fn fingerprint(&self) -> u64 {
+        crate::config::ids::cluster_id(&[self.listed.cluster_id, self.founder().id])
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::config::{Invocation, load};
+
+    /// Member `name` of a, b and c, with more flags.
+    pub(super) fn settings(name: &str, more: &str) -> Result<Option<AutoJoin>, ServeError> {
+        let args = format!(
+            "--name={name} --initial-advertise-peer-urls=http://{name}:1 \
+             --initial-cluster=c=http://c:1,a=http://a:1,b=http://b:1 {more}"
+        );
+        match load(args.split_whitespace().map(Into::into), std::iter::empty()) {
+            Ok(Invocation::Serve(config)) => AutoJoin::from_config(&config),
+            _ => panic!("{args} is no configuration"),
+        }
+    }
+
+    #[test]
+    fn flags_that_do_not_fit_are_rejected() {
+        for (name, flags, want) in [
+            ("a", "--auto-join-recover=a", "needs --auto-join"),
+            ("a", "--auto-join --auto-join-recover=d", "has no member \"d\""),
+            (
+                "a",
+                "--auto-join --auto-join-recover=a --initial-cluster=a=http://a:1",
+                "needs the lost members",
+            ),
+            ("d", "--auto-join", "couldn't find local name"),
+        ] {
+            let error = settings(name, flags).expect_err(flags).to_string();
+            assert!(error.contains(want), "{flags}: {error}");
+        }
+        assert!(settings("a", "").unwrap().is_none());
+    }
+}

@@ -1,0 +1,255 @@
+//! The first start on restored or imported data: the cluster it was created for must be the one that the flags describe.
+//!
+//! | the data was created for | the flags describe | result |
+//! | --- | --- | --- |
+//! | any members | the same peer URLs, or no cluster at all | it starts as created |
+//! | one member, which is the default | another new cluster | it takes its identity from the flags |
+//! | several members | another cluster, or another of its members | rejected |
+//! | any members | joining another cluster, or nothing valid | rejected |
+//!
+//! Later starts ignore these flags, as etcd does. So does the first start of a member that has already run as etcd under the same peer
+//! URLs: its `--initial-cluster` is outdated if members were added or removed since.
+
+use std::collections::BTreeSet;
+use std::path::Path;
+use std::sync::Arc;
+
+use engine::disk::DirDisk;
+use engine::{Engine, Opened, Options};
+use raft::request::Member;
+use raft::{Identity, Origin, Unstarted};
+
+use super::notify;
+use crate::config::Config;
+use crate::data_dir::ETCD_SOURCE;
+use crate::serve_error::ServeError;
+use crate::settings::Settings;
+use crate::tools::import::{ImportError, in_place};
+
+/// What a member advertises if no flag says otherwise.
+const DEFAULT_PEER_URL: &str = "http://localhost:2380";
+
+/// Imports etcd's directory `source` into the data directory of `settings`, with the member's identity.
+///
+/// # Errors
+/// [`ServeError::Config`] if it cannot be imported, or belongs to another cluster than the flags describe.
+pub(crate) fn import_etcd_data(
+    source: &Path,
+    config: &Config,
+    settings: &Settings,
+) -> Result<(), ServeError> {
+    let (from, to) = (source.display(), settings.data_dir.display());
+    let choose = |stored: Origin, has_run| {
+        let adopted =
+            reconcile(&stored, &described_for_etcd(config, &stored, has_run), config.force_new_cluster)?;
+        tracing::info!(%from, %to, "importing etcd's data");
+        notify::starting();
+        Ok(adopted.unwrap_or(stored))
+    };
+    let imported =
+        in_place::run(source, config.etcd_wal_dir.as_deref(), settings, choose, &mut |_| notify::starting());
+    let imported = imported.map_err(|error| match error {
+        ImportError::Target(error) => error,
+        error => ServeError::Config(format!("--import-etcd-data: {error}")),
+    })?;
+    tracing::info!(%from, %to, revision = imported.revision, "imported etcd's data");
+    Ok(())
+}
+
+/// For a directory that has a member, completes `settings.bootstrap` with what the flags leave open.
+pub(crate) fn describe(config: &Config, settings: &mut Settings) {
+    // Errors are reported when the store is opened.
+    let disk = DirDisk::open_unlocked(&settings.data_dir).ok();
+    if let Some(identity) = disk.and_then(|disk| Identity::load(&disk).ok().flatten()) {
+        // An import in place has compared the flags already.
+        let is_checked = settings.data_dir.join(ETCD_SOURCE).exists();
+        settings.bootstrap =
+            if is_checked { Ok(identity.origin) } else { described(config, &identity.origin) };
+    }
+}
+
+/// Applies the module's table if `opened` has never been started. Returns the store and its identity.
+///
+/// # Errors
+/// [`ServeError::Config`] if the start is rejected; [`ServeError::Store`] and [`ServeError::Open`] from the disk.
+pub(crate) fn check(
+    settings: &Settings,
+    options: &Options,
+    opened: Opened,
+    identity: Identity,
+) -> Result<(Opened, Identity), ServeError> {
+    if !Unstarted::is(&opened, &identity)? {
+        return Ok((opened, identity));
+    }
+    let adopted = reconcile(&identity.origin, &settings.bootstrap, settings.force_new_cluster)?;
+    let disk = Arc::clone(opened.engine.disk());
+    let store = Unstarted::open(opened, identity)?;
+    let identity = match adopted {
+        Some(origin) => {
+            tracing::info!(
+                initial_cluster = pairs(&origin),
+                "restored data takes its members from the flags"
+            );
+            store.adopt(origin)?
+        }
+        None => store.complete()?,
+    };
+    Ok((Engine::open(disk, options.clone()).map_err(ServeError::Open)?, identity))
+}
+
+/// Warns if this member is a cluster by itself although the flags list several: each of them may be serving its own copy of the data.
+pub(crate) fn warn_if_alone(settings: &Settings, members: &[Member]) {
+    let listed = settings.bootstrap.as_ref().map_or(0, |origin| origin.members.len());
+    if members.len() == 1 && listed > 1 && !settings.force_new_cluster {
+        tracing::warn!(
+            listed,
+            "this member is a single-member cluster, and --initial-cluster is ignored after the first \
+             start; if the other members serve restored copies, they will diverge: restore all again, or \
+             add them with `etcdctl member add`"
+        );
+    }
+}
+
+/// The cluster that the flags describe. What they leave open is as in `stored`: etcd's own recovery procedure starts restored members
+/// without `--initial-cluster`.
+fn described(config: &Config, stored: &Origin) -> Result<Origin, String> {
+    let flags = config.bootstrap().map_err(|error| error.to_string());
+    let advertised = &config.initial_advertise_peer_urls;
+    let has_peer_urls = advertised[..] != [DEFAULT_PEER_URL];
+    let is_founder = has_peer_urls && flags.as_ref().is_ok_and(|origin| origin.founds);
+    if config.has_initial_cluster || stored.members.len() == 1 && (is_founder || config.discovery.is_some()) {
+        return flags;
+    }
+    let is_me = |member: &&Member| has_peer_urls && urls(member) == advertised.iter().collect();
+    let member_id = stored.members.iter().find(is_me).map_or(stored.member_id, |member| member.id);
+    Ok(Origin { member_id, ..stored.clone() })
+}
+
+/// As [`described`], for data from etcd's directory.
+fn described_for_etcd(config: &Config, stored: &Origin, has_run: bool) -> Result<Origin, String> {
+    let advertised = config.initial_advertise_peer_urls.iter().collect();
+    let is_same_member = has_run && own(stored).is_some_and(|own| urls(own) == advertised);
+    if is_same_member { Ok(stored.clone()) } else { described(config, stored) }
+}
+
+/// The identity that data created for `stored` takes instead; `None` if it keeps its own.
+fn reconcile(
+    stored: &Origin,
+    described: &Result<Origin, String>,
+    forces_new_cluster: bool,
+) -> Result<Option<Origin>, ServeError> {
+    let flags = match described {
+        // That flag describes the cluster: this member alone.
+        _ if forces_new_cluster => return Ok(None),
+        Ok(origin) if is_same(origin, stored) => return Ok(None),
+        Ok(origin) if origin.founds && stored.members.len() == 1 => return Ok(Some(origin.clone())),
+        Ok(origin) => {
+            let state = if origin.founds { "" } else { " --initial-cluster-state=existing" };
+            format!("the flags specify {}{state}", as_flags(origin))
+        }
+        Err(reason) => format!("the flags describe no cluster ({reason})"),
+    };
+    let remedy = if stored.members.len() == 1 {
+        "Start it with --initial-cluster-state=new and an --initial-cluster of all members that have this data"
+    } else {
+        "Start it once with the flags it was created for, or restore it again with the flags of this start"
+    };
+    let created = as_flags(stored);
+    Err(ServeError::Config(format!("the data was restored or imported for {created}, but {flags}. {remedy}")))
+}
+
+/// Whether both are the same member among the same members. Ids are not compared: a restore often uses a token of its own.
+fn is_same(one: &Origin, other: &Origin) -> bool {
+    fn all(origin: &Origin) -> BTreeSet<BTreeSet<&String>> {
+        origin.members.iter().map(urls).collect()
+    }
+    all(one) == all(other) && own(one).map(urls) == own(other).map(urls)
+}
+
+fn own(origin: &Origin) -> Option<&Member> {
+    origin.members.iter().find(|member| member.id == origin.member_id)
+}
+
+fn urls(member: &Member) -> BTreeSet<&String> {
+    member.peer_urls.iter().collect()
+}
+
+fn as_flags(origin: &Origin) -> String {
+    let (name, urls) =
+        own(origin).map(|member| (&member.name[..], &member.peer_urls[..])).unwrap_or_default();
+    format!(
+        "--name={name} --initial-advertise-peer-urls={} --initial-cluster={}",
+        urls.join(","),
+        pairs(origin)
+    )
+}
+
+/// The members in the notation of `--initial-cluster`.
+fn pairs(origin: &Origin) -> String {
+    let members = origin.members.iter();
+    let pairs =
+        members.flat_map(|member| member.peer_urls.iter().map(|url| format!("{}={url}", member.name)));
+    pairs.collect::<Vec<_>>().join(",")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::config::{Invocation, load};
+
+    fn config(args: &str) -> Config {
+        let args = args
+            .replace("THREE", "--initial-cluster=a=http://a:1,b=http://b:1,c=http://c:1")
+            .replace("AS_A", "--name=a --initial-advertise-peer-urls=http://a:1")
+            .replace("AS_B", "--name=b --initial-advertise-peer-urls=http://b:1");
+        match load(args.split_whitespace().map(Into::into), std::iter::empty()) {
+            Ok(Invocation::Serve(config)) => Config::clone(&config),
+            _ => panic!("{args} is no configuration"),
+        }
+    }
+
+    #[test]
+    fn a_member_that_ran_as_etcd_keeps_its_cluster_despite_outdated_flags() {
+        let (keeps, adopts, rejected) = (Some(false), Some(true), None);
+        let alone = "AS_A --initial-cluster=a=http://a:1";
+        for (members, has_run, started, want, why) in [
+            ("AS_A THREE", true, alone, keeps, "kubeadm's first node"),
+            (alone, true, "AS_A THREE --initial-cluster-state=existing", keeps, "the others were removed"),
+            ("AS_A THREE", true, "AS_B THREE", rejected, "another member's directory"),
+            ("AS_A THREE", false, alone, rejected, "restored for three"),
+            (alone, false, "AS_A THREE", adopts, "restored for one"),
+        ] {
+            let (stored, config) = (config(members).bootstrap().unwrap(), config(started));
+            let got = reconcile(&stored, &described_for_etcd(&config, &stored, has_run), false);
+            assert_eq!(got.as_ref().ok().map(Option::is_some), want, "{why}: {got:?}");
+        }
+    }
+
+    #[test]
+    fn restored_data_starts_as_the_cluster_that_the_flags_describe_or_not_at_all() {
+        let (keeps, adopts, rejected) = (Some(false), Some(true), None);
+        for (restored, started, want, why) in [
+            ("", "", keeps, "no flags at all"),
+            ("", "AS_A THREE", adopts, "restored without flags"),
+            ("", "AS_A", adopts, "a single member at its own URL"),
+            ("", "--initial-advertise-peer-urls=http://a:1", keeps, "no cluster is described"),
+            ("", "AS_A THREE --initial-cluster-state=existing", rejected, "it would not join"),
+            ("", "--name=d THREE", rejected, "not one of the three"),
+            ("", "AS_A --discovery-srv=example.test", rejected, "the members are unknown"),
+            ("AS_A", "", keeps, "defaults describe nothing"),
+            ("AS_A THREE", "AS_A THREE", keeps, "the same flags"),
+            ("AS_A THREE --initial-cluster-token=new", "AS_A THREE", keeps, "the restore had its own token"),
+            ("AS_A THREE", "AS_A THREE --initial-cluster-state=existing", keeps, "the same members"),
+            ("AS_A THREE", "AS_A", keeps, "etcd's recovery procedure"),
+            ("AS_A THREE", "AS_A --discovery-srv=example.test", keeps, "discovery is over"),
+            ("AS_A THREE", "AS_B", rejected, "a copy of another member's directory"),
+            ("AS_A THREE", "AS_B THREE", rejected, "the same"),
+            ("AS_A THREE", "AS_A --initial-cluster=a=http://a:1", rejected, "it would split from the others"),
+            ("AS_A THREE", "AS_A --initial-cluster=a=http://a:1 --force-new-cluster", keeps, "on purpose"),
+        ] {
+            let (stored, config) = (config(restored).bootstrap().unwrap(), config(started));
+            let got = reconcile(&stored, &described(&config, &stored), config.force_new_cluster);
+            assert_eq!(got.as_ref().ok().map(Option::is_some), want, "{why}: {got:?}");
+        }
+    }
+}

@@ -1,0 +1,59 @@
+//! Backups of a member in a folder: `keelson backup`; and what is made from them: `keelson restore`.
+//!
+//! A backup is a checkpoint of a running member, copied file by file. Files that never change are kept once for all backups that have
+//! them, so that the next backup copies only what is new. Each backup has the whole history from the compaction on: what was there at any
+//! revision or time in between can be had again.
+//!
+//! * `location`: a directory or a URL; `storage`: its files; `s3`: the same in a bucket.
+//! * `catalogue`: the folder and what is in it; `entry`: one backup there; `names`: which file names are valid there.
+//! * `save`: one more backup.
+//! * `restore`: a data directory from one; `put_back`: some keys of a store that serves.
+
+mod catalogue;
+mod entry;
+mod location;
+mod names;
+mod put_back;
+mod restore;
+mod s3;
+mod save;
+mod storage;
+
+use crate::client::ClientError;
+use crate::serve_error::ServeError;
+pub use catalogue::Catalogue;
+pub use entry::Backup;
+pub use location::holds_backups;
+pub use put_back::{Back, ExpiredKeys, PutBack, put_back, put_back_with};
+pub use restore::{At, Restored, restore, restore_bumped};
+pub use save::{Progress, Saved, save};
+
+/// Why there is no backup, or nothing is made from one.
+#[derive(Debug, thiserror::Error)]
+pub enum BackupError {
+    /// The store that is to be saved.
+    #[error(transparent)]
+    Store(#[from] ClientError),
+    /// The folder cannot be used, or written.
+    #[error("{0}")]
+    Folder(String),
+    /// A file is not as it was written.
+    #[error("{file} is corrupt: {reason}")]
+    Damaged {
+        /// Its name in the folder.
+        file: String,
+        /// What is wrong with it.
+        reason: String,
+    },
+    /// No backup has what is asked for.
+    #[error("{0}")]
+    NotThere(String),
+    /// The new data directory or the flags cannot be used.
+    #[error(transparent)]
+    Target(#[from] ServeError),
+    /// It ended in the middle; the data directory is empty again.
+    #[error("restore did not complete: {0}")]
+    Interrupted(raft::Error),
+}
+
+type Result<T> = std::result::Result<T, BackupError>;

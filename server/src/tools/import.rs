@@ -1,0 +1,252 @@
+//! A data directory made from what etcd has: `keelson import`.
+//!
+//! The source is what `etcdctl snapshot save` writes, from etcd or from Keelson, or the data directory of an etcd that was
+//! stopped. Keys come with their revisions, versions and history down to the compaction revision, leases with the time they had
+//! left, users and roles; the next change gets the next revision. So watches go on where they were, and nothing that clients remember
+//! becomes wrong. Members are those of the flags: each member of a new cluster imports the same source.
+//!
+//! READING ORDER: `source`: what there is; `compressed`: zip and gzip; `database`: its keys and the rest; `logged`, `tail`: what a member's
+//! log has beside; `in_place`: the import by a server that is started on etcd's directory.
+//!
+//! INVARIANT: the source is never written to. What cannot be imported leaves nothing behind.
+
+mod compressed;
+mod database;
+pub(crate) mod in_place;
+mod logged;
+mod source;
+mod tail;
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use engine::Revision;
+use engine::disk::DirDisk;
+use raft::{Identity, Import, Origin};
+
+use crate::bolt::ReadError;
+use crate::clock;
+use crate::data_dir::{IMPORTED_STORE, clear, finish_new, has_store, make_new as new_data_dir};
+use crate::serve_error::ServeError;
+use crate::settings::Settings;
+use compressed::Format;
+pub(crate) use database::Database;
+use database::{bump_marker, change};
+use source::Source;
+use tail::TailError;
+
+/// Changes between two reports of how far it is.
+const TOLD_EVERY: u64 = 10_000;
+
+/// Why nothing was imported.
+#[derive(Debug, thiserror::Error)]
+pub enum ImportError {
+    /// What was to be imported cannot be used; nothing was written.
+    #[error("{file}: {reason}")]
+    Source {
+        /// Its name.
+        file: String,
+        /// What is wrong with it.
+        reason: String,
+    },
+    /// The data directory or the flags cannot be used.
+    #[error(transparent)]
+    Target(#[from] ServeError),
+    /// It ended in the middle, because of the source or of the disk. What was written is gone again.
+    #[error("import did not complete, and {directory} was emptied: {reason}")]
+    Interrupted {
+        /// What was begun.
+        directory: String,
+        /// Why it was not ended.
+        reason: String,
+    },
+    /// The same, and what was written is still there.
+    #[error("import did not complete; remove {directory}: {reason}")]
+    Left {
+        /// What was begun.
+        directory: String,
+        /// Why it was not ended.
+        reason: String,
+    },
+}
+
+/// What was imported.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub struct Imported {
+    /// Changes of keys in the database.
+    pub changes: u64,
+    /// Entries of a member's log that were not in its database yet.
+    pub entries: u64,
+    /// Leases.
+    pub leases: u64,
+    /// The newest revision.
+    pub revision: i64,
+}
+
+/// Options of an import, as those of `etcdutl snapshot restore`.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+#[non_exhaustive]
+pub struct ImportOptions {
+    /// Accept a snapshot without a checksum, such as a copy of `member/snap/db`, or with a wrong one.
+    pub skips_hash_check: bool,
+    /// Raise the revision by this much and compact to it; 0 keeps revision and history.
+    pub revision_bump: u64,
+    /// Where etcd kept its WAL, if not in the data directory that is imported.
+    pub wal_dir: Option<PathBuf>,
+}
+
+/// The directory that holds the store of `data_dir`: itself, or the subdirectory that `--import-etcd-data` created.
+#[must_use]
+pub fn store_dir(data_dir: &Path) -> PathBuf {
+    let imported = data_dir.join(IMPORTED_STORE);
+    if has_store(&imported) && !has_store(data_dir) { imported } else { data_dir.to_owned() }
+}
+
+/// Makes the data directory of `settings` from `source`. `told` hears how many changes were imported, now and then.
+///
+/// # Errors
+/// [`ImportError`]. A directory that already has a store is rejected.
+pub fn run(source: &Path, settings: &Settings, told: &mut dyn FnMut(u64)) -> Result<Imported, ImportError> {
+    run_with(source, settings, ImportOptions::default(), told)
+}
+
+/// As [`run`], with `options`.
+///
+/// # Errors
+/// As [`run`].
+pub fn run_with(
+    source: &Path,
+    settings: &Settings,
+    options: ImportOptions,
+    progress: &mut dyn FnMut(u64),
+) -> Result<Imported, ImportError> {
+    let rejected = |reason| ImportError::Source { file: source.display().to_string(), reason };
+    let origin = settings.bootstrap.clone().map_err(ServeError::Config)?;
+    let create = || new_data_dir(&settings.data_dir).map(Arc::new);
+    check_kind(source).map_err(rejected)?;
+    if source.is_dir() {
+        let opened = Source::directory(source, options.wal_dir.as_deref(), settings).map_err(rejected)?;
+        return write(&opened, create()?, origin, settings, options, progress);
+    }
+    let file = source::open(source).map_err(rejected)?;
+    // Without the checksum nothing else would reveal a database that etcd is writing to.
+    let _lock = options.skips_hash_check.then(|| source::lock(source)).transpose().map_err(rejected)?;
+    let open = |file| Source::snapshot(file, options.skips_hash_check);
+    let (opened, disk) = match Format::of(&*file).map_err(|error| rejected(error.to_string()))? {
+        None => (open(file).map_err(rejected)?, create()?),
+        Some(format) => {
+            let disk = create()?;
+            let opened = format.unpack(file, &*disk).and_then(open);
+            // If this fails, the directory stays marked as unfinished.
+            (opened.inspect_err(|_| _ = clear(&settings.data_dir)).map_err(rejected)?, disk)
+        }
+    };
+    write(&opened, disk, origin, settings, options, progress)
+}
+
+/// Rejects what is neither a snapshot file nor etcd's current data, with the command that takes it.
+fn check_kind(source: &Path) -> Result<(), String> {
+    if store_dir(source) != source {
+        return Err(format!(
+            "already imported in place (--import-etcd-data), so etcd's files lack all later writes. \
+             Import a snapshot of the running member instead; for etcd's old state, specify {}",
+            source.join("member").display()
+        ));
+    }
+    let reason = if source.to_str().is_some_and(|text| text.contains("://")) && !source.exists() {
+        "a URL cannot be imported: download the snapshot first, or use `keelson restore` for backups in S3"
+    } else if source.is_dir() && crate::backup::holds_backups(source) {
+        "it holds Keelson backups: use `keelson restore --from`"
+    } else if source.exists() && !source.is_dir() && !source.is_file() {
+        "a pipe or device cannot be imported: save the snapshot to a file first"
+    } else {
+        return Ok(());
+    };
+    Err(reason.to_owned())
+}
+
+/// Fills the new data directory `disk` and completes it; empties it if that fails.
+fn write(
+    source: &Source,
+    disk: Arc<DirDisk>,
+    origin: Origin,
+    settings: &Settings,
+    options: ImportOptions,
+    progress: &mut dyn FnMut(u64),
+) -> Result<Imported, ImportError> {
+    let identity = Identity::new(origin, clock::seed());
+    let filled = fill(source, Arc::clone(&disk), identity, settings, options.revision_bump, progress);
+    let filled = filled.and_then(|imported| {
+        finish_new(&disk).map_err(|error| error.to_string())?;
+        Ok(imported)
+    });
+    filled.map_err(|reason| {
+        let directory = settings.data_dir.display().to_string();
+        if clear(&settings.data_dir).is_ok() {
+            ImportError::Interrupted { directory, reason }
+        } else {
+            ImportError::Left { directory, reason }
+        }
+    })
+}
+
+fn fill(
+    source: &Source,
+    disk: Arc<DirDisk>,
+    identity: Identity,
+    settings: &Settings,
+    bump: u64,
+    told: &mut dyn FnMut(u64),
+) -> Result<Imported, String> {
+    let Keys { import, changes, .. } = keys(&source.database, disk, identity, settings, told)?;
+    let text = |error: raft::Error| error.to_string();
+    let mut requests = import.into_tail().map_err(text)?;
+    let mut entries = 0;
+    if let Some(tail) = &source.tail {
+        let mut take = |asker: &raft::Asker, request| requests.apply(asker, request).map(drop);
+        entries = tail.each(&mut take).map_err(|error: TailError| error.to_string())?;
+    }
+    let leases = requests.leases() as u64;
+    Ok(Imported { changes, entries, leases, revision: requests.finish_bumped(bump).map_err(text)? })
+}
+
+/// An import that has the keys of a database.
+pub(crate) struct Keys {
+    pub(crate) import: Import,
+    /// Changes that were imported.
+    pub(crate) changes: u64,
+    /// The newest marker of `etcdutl snapshot restore --bump-revision`. Markers are not imported; the compaction revision has their effect.
+    pub(crate) bump_marker: Option<Revision>,
+}
+
+/// Takes in what `database` has.
+pub(crate) fn keys(
+    database: &Database,
+    disk: Arc<DirDisk>,
+    identity: Identity,
+    settings: &Settings,
+    told: &mut dyn FnMut(u64),
+) -> Result<Keys, String> {
+    let damaged = |error: ReadError| error.to_string();
+    let text = |error: raft::Error| error.to_string();
+    let compacted = database.compacted().map_err(damaged)?;
+    let leases = database.leases().map_err(damaged)?;
+    let accounts = database.accounts().map_err(damaged)?;
+    let mut stored = database.changes().map_err(damaged)?;
+    let mut options = settings.engine.clone();
+    options.log.seed = clock::seed();
+    let mut import = Import::begin(disk, options, identity, compacted, &leases, accounts).map_err(text)?;
+    let (mut changes, mut marker) = (0u64, None);
+    while let Some((key, value)) = stored.next_item().map_err(damaged)? {
+        if let Some(revision) = bump_marker(&key, &value, compacted) {
+            marker = Some(revision);
+            continue;
+        }
+        import.add(change(&key, value)?).map_err(text)?;
+        changes += 1;
+        if changes.is_multiple_of(TOLD_EVERY) {
+            told(changes);
+        }
+    }
+    Ok(Keys { import, changes, bump_marker: marker })
+}

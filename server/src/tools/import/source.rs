@@ -1,0 +1,164 @@
+//! Opening what is imported: a copy, or the folder of a member that was stopped.
+
+use std::fs::File as StdFile;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use engine::disk::{DirDisk, Disk as _, File};
+use raft::{Division, Origin};
+use ring::digest::{Context, SHA256};
+
+use super::database::Database;
+use super::tail::{Owner, Tail, TailError};
+use crate::bolt::Reader;
+use crate::settings::Settings;
+use crate::tools::wal::Log;
+
+/// Bytes of the sum behind a copy; a database without one is a whole number of these blocks long.
+const SUM_BYTES: u64 = 32;
+const BLOCK_BYTES: u64 = 512;
+/// Bytes read at once for the sum.
+const READ_BYTES: u64 = 1024 * 1024;
+
+/// What is imported, looked through as far as can be done without reading all keys.
+pub(super) struct Source {
+    pub(super) database: Database,
+    /// What a member's log has beside.
+    pub(super) tail: Option<Tail>,
+    /// Keeps etcd from starting on a member's folder while it is read.
+    _lock: Option<StdFile>,
+}
+
+impl Source {
+    /// Opens a snapshot that is not compressed. With `skips_hash_check` it need not have a checksum, and one that it has is ignored.
+    ///
+    /// # Errors
+    /// The reason, with what to do about it.
+    pub(super) fn snapshot(file: Arc<dyn File>, skips_hash_check: bool) -> Result<Source, String> {
+        let mut len = file.len().map_err(|error| error.to_string())?;
+        let has_sum = len % BLOCK_BYTES == SUM_BYTES;
+        if has_sum {
+            len -= SUM_BYTES;
+        }
+        if !skips_hash_check {
+            if !has_sum {
+                return Err("no checksum at the end of the file: it is truncated, or was not written by `etcdctl snapshot save`. For a copy of member/snap/db, add --skip-hash-check"
+                    .to_owned());
+            }
+            check_sum(&*file, len)?;
+        }
+        let database = Reader::open(file, len).and_then(Database::new).map_err(|error| error.to_string())?;
+        Ok(Source { database, tail: None, _lock: None })
+    }
+
+    /// Opens a member's directory: the data directory or `member` in it.
+    ///
+    /// # Errors
+    /// The reason, with what to do about it.
+    pub(super) fn directory(
+        path: &Path,
+        wal_dir: Option<&Path>,
+        settings: &Settings,
+    ) -> Result<Source, String> {
+        let ttl_seconds_min =
+            i64::try_from((settings.election_ms * 3 / 2).div_ceil(1000)).unwrap_or(i64::MAX);
+        folder(path, wal_dir, ttl_seconds_min)
+    }
+
+    /// The identity that the member has in etcd, as that of a founder.
+    ///
+    /// # Errors
+    /// The reason if it is unknown, or the cluster cannot be founded with these members.
+    pub(super) fn origin(&self) -> Result<Origin, String> {
+        let tail = self.tail.as_ref().ok_or("a snapshot has no member ID")?;
+        let Owner { member_id, cluster_id } = tail.owner().ok_or("its WAL has no member ID")?;
+        tail.check_members().map_err(|error| error.to_string())?;
+        let members = self.database.members().map_err(|error| error.to_string())?;
+        let instead = "or use `keelson import`, which takes the members from its flags";
+        if let Some(learner) = members.iter().find(|member| member.is_learner) {
+            return Err(format!(
+                "member {:x} is a learner: promote or remove it in etcd, {instead}",
+                learner.id
+            ));
+        }
+        if members.iter().all(|member| member.id != member_id) {
+            return Err(format!(
+                "member {member_id:x} is not in its cluster: use another member's data, {instead}"
+            ));
+        }
+        Ok(Origin { cluster_id, member_id, founds: true, members, division: Division::default() })
+    }
+}
+
+fn folder(path: &Path, wal_dir: Option<&Path>, ttl_seconds_min: i64) -> Result<Source, String> {
+    let candidates = [path.join("member"), path.to_owned()];
+    let has_database = |folder: &&PathBuf| folder.join("snap").join("db").is_file();
+    let folder = candidates
+        .iter()
+        .find(has_database)
+        .ok_or("not an etcd data directory: member/snap/db is missing")?;
+    let log_folder = wal_dir.map_or_else(|| folder.join("wal"), Path::to_owned);
+    if !log_folder.is_dir() {
+        return Err(format!(
+            "no WAL found in {}: set --wal-dir as it was set for etcd",
+            log_folder.display()
+        ));
+    }
+    let database = folder.join("snap").join("db");
+    let lock = lock(&database)?;
+    let file = open(&database)?;
+    let len = file.len().map_err(|error| error.to_string())?;
+    let text = |error: &dyn std::fmt::Display| format!("{}: {error}", database.display());
+    let database = Reader::open(file, len).and_then(Database::new).map_err(|error| text(&error))?;
+    let position = database.position().map_err(|error| text(&error))?;
+    let alarms = database.alarms().map_err(|error| text(&error))?;
+    let log = Log::open(&log_folder, position.index, position.term).map_err(|error| error.to_string())?;
+    let tail = Tail::new(log, position, alarms, ttl_seconds_min);
+    tail.each(&mut |_, _| Ok(())).map_err(|error: TailError| error.to_string())?;
+    Ok(Source { database, tail: Some(tail), _lock: Some(lock) })
+}
+
+/// Takes the lock that etcd holds while it runs, beside others who only read.
+#[allow(clippy::disallowed_methods, reason = "another program's file, which is locked and not read here")]
+pub(super) fn lock(database: &Path) -> Result<StdFile, String> {
+    let file = StdFile::open(database).map_err(|error| error.to_string())?;
+    match file.try_lock_shared() {
+        Ok(()) => Ok(file),
+        Err(std::fs::TryLockError::WouldBlock) => {
+            Err("in use by a running etcd: stop it first, or import a snapshot from `etcdctl snapshot save`"
+                .to_owned())
+        }
+        Err(std::fs::TryLockError::Error(error)) => Err(format!("failed to lock it: {error}")),
+    }
+}
+
+/// Opens a file for reading.
+pub(super) fn open(path: &Path) -> Result<Arc<dyn File>, String> {
+    let (Some(folder), Some(name)) = (path.parent(), path.file_name().and_then(|name| name.to_str())) else {
+        return Err("not a regular file".to_owned());
+    };
+    let folder = if folder.as_os_str().is_empty() { Path::new(".") } else { folder };
+    let disk = DirDisk::open_unlocked(folder).map_err(|error| error.to_string())?;
+    disk.open(name).map_err(|error| error.to_string())
+}
+
+/// Holds the first `len` bytes against the sum behind them.
+fn check_sum(file: &dyn File, len: u64) -> Result<(), String> {
+    let said = |error: io::Error| error.to_string();
+    let (mut sum, mut at) = (Context::new(&SHA256), 0);
+    let mut buffer = vec![0; usize::try_from(READ_BYTES).expect("1 MiB")];
+    while at < len {
+        let part = &mut buffer[..usize::try_from(READ_BYTES.min(len - at)).expect("at most 1 MiB")];
+        file.read_at(at, part).map_err(said)?;
+        sum.update(part);
+        at += part.len() as u64;
+    }
+    let mut told = [0; 32];
+    file.read_at(len, &mut told).map_err(said)?;
+    if sum.finish().as_ref() == told {
+        Ok(())
+    } else {
+        Err("checksum mismatch: the snapshot is corrupt".to_owned())
+    }
+}

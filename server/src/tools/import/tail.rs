@@ -1,0 +1,155 @@
+//! The end of a member's log, which its database does not have yet: which entries count, and what they do.
+//!
+//! WHICH ENTRIES COUNT: those that raft knows to be agreed on. Of those behind them nobody can say it from one member's files,
+//! since the others may have acknowledged them: then the import is refused. But where the member is the only voter, all that lies in
+//! its log counts: etcd would agree on it with itself when it starts.
+
+use std::collections::BTreeSet;
+
+use prost::Message;
+use raft::request::{Txn, TxnOp};
+use raft::{Asker, LoggedRequest};
+
+use super::database::{Alarms, Position};
+use super::logged::{Meaning, meaning};
+use crate::pb::etcdserverpb::AlarmType;
+use crate::pb::etcdserverpb::alarm_request::AlarmAction;
+use crate::tools::wal::{ConfChangeKind, Log, LogError, Logged};
+
+/// Why the end of the log cannot be applied.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum TailError {
+    /// The log itself.
+    #[error(transparent)]
+    Log(#[from] LogError),
+    /// Nobody can say what etcd would make of it.
+    #[error(
+        "WAL entry {index} is not applied to the database yet, and is {reason}. To apply it, start etcd \
+         on the directory once and stop it with SIGTERM; or import a snapshot from `etcdctl snapshot \
+         save`"
+    )]
+    Unsure {
+        /// raft index.
+        index: u64,
+        /// What is wrong with it.
+        reason: &'static str,
+    },
+    /// What takes the requests in has failed.
+    #[error(transparent)]
+    Target(#[from] raft::Error),
+}
+
+/// Whose log it is: etcd's `Metadata`.
+#[derive(Clone, PartialEq, Message)]
+pub(super) struct Owner {
+    #[prost(uint64, tag = "1")]
+    pub(super) member_id: u64,
+    #[prost(uint64, tag = "2")]
+    pub(super) cluster_id: u64,
+}
+
+/// See the module's text.
+pub(super) struct Tail {
+    log: Log,
+    after: u64,
+    voters: BTreeSet<u64>,
+    alarms: Alarms,
+    ttl_seconds_min: i64,
+}
+
+impl Tail {
+    /// What `log` has behind `position`. Leases get at least `ttl_seconds_min`, as from any leader.
+    pub(super) fn new(log: Log, position: Position, alarms: Alarms, ttl_seconds_min: i64) -> Tail {
+        Tail { log, after: position.index, voters: position.voters, alarms, ttl_seconds_min }
+    }
+
+    /// Gives `take` each request that counts, in order; gives how many entries there are.
+    ///
+    /// # Errors
+    /// [`TailError`]; that it can be applied shows only at the end, so call this with a `take` that does nothing first.
+    pub(super) fn each(
+        &self,
+        take: &mut dyn FnMut(&Asker, LoggedRequest) -> raft::Result<()>,
+    ) -> Result<u64, TailError> {
+        let (mut voters, mut alarms) = (self.voters.clone(), self.alarms.clone());
+        for index in self.after + 1..=self.log.last() {
+            let unsure = |reason| TailError::Unsure { index, reason };
+            let entry = self.log.entry(index)?;
+            if matches!(&entry, Logged::Request(data) if data.is_empty()) {
+                continue;
+            }
+            if index > self.log.commit() && voters.len() != 1 {
+                return Err(unsure("not known to be committed"));
+            }
+            let data = match entry {
+                Logged::Request(data) => data,
+                Logged::Member { kind, member } => {
+                    match kind {
+                        ConfChangeKind::AddVoter => _ = voters.insert(member),
+                        ConfChangeKind::Remove | ConfChangeKind::AddLearner => _ = voters.remove(&member),
+                        ConfChangeKind::Update => {}
+                    }
+                    continue;
+                }
+            };
+            match meaning(&data).map_err(unsure)? {
+                Meaning::Nothing => {}
+                Meaning::Alarm(alarm) => {
+                    let which = (alarm.member_id, alarm.alarm);
+                    match AlarmAction::try_from(alarm.action) {
+                        Ok(AlarmAction::Activate) if alarm.alarm != 0 => _ = alarms.insert(which),
+                        Ok(AlarmAction::Deactivate) => _ = alarms.remove(&which),
+                        _ => {}
+                    }
+                }
+                Meaning::Requests(asker, requests) => {
+                    if alarms.iter().any(|(_, kind)| *kind == AlarmType::Corrupt as i32) {
+                        return Err(unsure("blocked by a CORRUPT alarm (use a member with intact data)"));
+                    }
+                    let is_full = alarms.iter().any(|(_, kind)| *kind == AlarmType::Nospace as i32);
+                    for request in requests.into_iter().filter(|request| !is_full || !needs_space(request)) {
+                        take(&asker, self.raised(request))?;
+                    }
+                }
+            }
+        }
+        Ok(self.log.last().saturating_sub(self.after))
+    }
+
+    /// The member that wrote the log; `None` if the log does not name it.
+    pub(super) fn owner(&self) -> Option<Owner> {
+        Owner::decode(&self.log.metadata[..]).ok().filter(|owner| owner.member_id != 0)
+    }
+
+    /// Checks that the database has the current members.
+    ///
+    /// # Errors
+    /// [`TailError::Unsure`] if the log changes them later.
+    pub(super) fn check_members(&self) -> Result<(), TailError> {
+        for index in self.after + 1..=self.log.last() {
+            if let Logged::Member { .. } = self.log.entry(index)? {
+                return Err(TailError::Unsure { index, reason: "a membership change" });
+            }
+        }
+        Ok(())
+    }
+
+    fn raised(&self, mut request: LoggedRequest) -> LoggedRequest {
+        if let LoggedRequest::LeaseGrant(grant) = &mut request {
+            grant.ttl_seconds = grant.ttl_seconds.max(self.ttl_seconds_min);
+        }
+        request
+    }
+}
+
+/// Whether etcd refuses it while the alarm NOSPACE is on.
+fn needs_space(request: &LoggedRequest) -> bool {
+    let puts = |Txn { success, failure, .. }: &Txn| {
+        success.iter().chain(failure).any(|op| matches!(op, TxnOp::Put(_)))
+    };
+    match request {
+        LoggedRequest::Put(_) | LoggedRequest::LeaseGrant(_) => true,
+        LoggedRequest::Txn(txn) => puts(txn),
+        _ => false,
+    }
+}
