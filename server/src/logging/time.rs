@@ -2,27 +2,15 @@
 
 use std::time::Duration;
 
+use jiff::Timestamp;
+use jiff::civil::DateTime;
+use jiff::tz::Offset;
+
 pub(super) const SECONDS_PER_DAY: i64 = 24 * 60 * 60;
-/// Days from the first of March of the year 0 to 1970.
-const EPOCH_DAYS: i64 = 719_468;
-/// Days of 400 years, after which the calendar repeats.
-const ERA_DAYS: i64 = 146_097;
 
 /// A time since 1970 like `2026-12-01T02:03:04.567890Z`.
 pub(crate) fn time_text(since_epoch: Duration) -> String {
-    let seconds = i64::try_from(since_epoch.as_secs()).unwrap_or(i64::MAX);
-    // Years begin in March, so that the day that is not always there is their last.
-    let days = seconds / SECONDS_PER_DAY + EPOCH_DAYS;
-    let (era, day) = (days / ERA_DAYS, days % ERA_DAYS);
-    let year = (day - day / 1_460 + day / 36_524 - day / 146_096) / 365;
-    let day = day - (365 * year + year / 4 - year / 100);
-    let month = (5 * day + 2) / 153;
-    let day = day - (153 * month + 2) / 5 + 1;
-    let (year, month) = (era * 400 + year, month + 3);
-    let (year, month) = if month > 12 { (year + 1, month - 12) } else { (year, month) };
-    let (hour, minute, second) = (seconds / 3600 % 24, seconds / 60 % 60, seconds % 60);
-    let micros = since_epoch.subsec_micros();
-    format!("{year:04}-{month:02}-{day:02}T{hour:02}:{minute:02}:{second:02}.{micros:06}Z")
+    format!("{:.6}", Timestamp::UNIX_EPOCH.checked_add(since_epoch).unwrap_or(Timestamp::MAX))
 }
 
 /// Seconds since 1970 of a time like `2026-12-01T02-03-04.567`; colons for the later dashes will do.
@@ -30,6 +18,7 @@ pub(super) fn seconds(time: &str) -> Option<i64> {
     if time.len() < 23 || !time.is_ascii() {
         return None;
     }
+    // `strptime` alone would accept fewer digits and spaces.
     let separators = time.bytes().enumerate().all(|(position, byte)| match position {
         4 | 7 => byte == b'-',
         10 => byte == b'T',
@@ -41,20 +30,8 @@ pub(super) fn seconds(time: &str) -> Option<i64> {
     if !separators {
         return None;
     }
-    let part = |from: usize, to: usize| time[from..to].parse::<i64>().ok();
-    let (year, month, day) = (part(0, 4)?, part(5, 7)?, part(8, 10)?);
-    if !(1..=12).contains(&month) || !(1..=31).contains(&day) {
-        return None;
-    }
-    // Years begin in March here too.
-    let (year, month) = if month > 2 { (year, month - 3) } else { (year - 1, month + 9) };
-    let days = 365 * year + year.div_euclid(4) - year.div_euclid(100)
-        + year.div_euclid(400)
-        + (153 * month + 2) / 5
-        + day
-        - 1
-        - EPOCH_DAYS;
-    Some(days * SECONDS_PER_DAY + part(11, 13)? * 3600 + part(14, 16)? * 60 + part(17, 19)?)
+    let time = DateTime::strptime("%Y-%m-%dT%H-%M-%S", time[..19].replace(':', "-")).ok()?;
+    Some(Offset::UTC.to_timestamp(time).ok()?.as_second())
 }
 
 #[cfg(test)]
@@ -69,6 +46,7 @@ mod tests {
             ("2000-03-01T00-00-00.000", Some(951_868_800), "the day after"),
             ("2026-12-01T02-03-04.567", Some(1_796_090_584), "of late"),
             ("2026-13-01T02-03-04.567", None, "no such month"),
+            ("2026-02-30T02-03-04.567", None, "no such day"),
             ("2026-12-01 02-03-04.567", None, "no T"),
             ("note", None, "no time"),
         ] {
