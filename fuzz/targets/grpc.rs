@@ -17,9 +17,7 @@ mod api {
     pub(crate) use nested::NestedTxn;
 }
 
-mod pb {
-    include!(concat!(env!("OUT_DIR"), "/pb.rs"));
-}
+use keelson_proto as pb;
 
 #[path = "../../server/src/serve/request"]
 mod request {

@@ -34,24 +34,13 @@ mod transaction;
 
 use std::time::Duration;
 
+use keelson_proto::rpc::etcdserverpb::kv_client::KvClient;
 use rand::Rng as _;
 use tonic::metadata::{Ascii, MetadataValue};
 use tonic::transport::Channel;
 use tonic::{Code, Request, Status};
 
-use pb::etcdserverpb::kv_client::KvClient;
 pub use transaction::Transaction;
-
-/// What is generated from the protocol.
-#[allow(missing_docs, unreachable_pub, clippy::all, clippy::pedantic, reason = "generated")]
-mod pb {
-    pub mod mvccpb {
-        tonic::include_proto!("mvccpb");
-    }
-    pub mod etcdserverpb {
-        tonic::include_proto!("etcdserverpb");
-    }
-}
 
 /// Longest pause before the second try; each further one may be twice as long.
 const PAUSE: Duration = Duration::from_millis(4);

@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 use std::ops::Bound;
 
 use bytes::Bytes;
+use keelson_proto::etcdserverpb::{RangeRequest, RangeResponse};
 
 use crate::commit::{Reads, Writes, request};
-use crate::pb::etcdserverpb::{RangeRequest, RangeResponse};
 use crate::{Client, Error, Isolation, is_unknown};
 
 /// Keys asked for at once.

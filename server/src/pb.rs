@@ -1,25 +1,37 @@
-//! What `build.rs` generates from `proto/`, one module for each package.
+//! The messages of `keelson-proto`, one module for each package, with the servers of its services.
 
 #![allow(missing_docs, clippy::all, reason = "generated; the .proto files carry the texts")]
 
-/// The `.proto` files themselves, as descriptors.
-pub const DESCRIPTORS: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/descriptors.bin"));
+pub use keelson_proto::{DESCRIPTORS, authpb, mvccpb};
 
-pub mod authpb {
-    include!(concat!(env!("OUT_DIR"), "/authpb.rs"));
-}
 pub mod etcdserverpb {
-    include!(concat!(env!("OUT_DIR"), "/etcdserverpb.rs"));
+    pub use keelson_proto::etcdserverpb::*;
+
+    use crate::api::codec::CountingCodec as ServerCodec;
+
+    keelson_proto::servers!(etcdserverpb);
 }
+
 pub mod keelsonpb {
-    include!(concat!(env!("OUT_DIR"), "/keelsonpb.rs"));
+    pub use keelson_proto::keelsonpb::*;
+
+    use crate::api::codec::CountingCodec as ServerCodec;
+
+    keelson_proto::servers!(keelsonpb);
 }
-pub mod mvccpb {
-    include!(concat!(env!("OUT_DIR"), "/mvccpb.rs"));
-}
+
 pub mod v3electionpb {
-    include!(concat!(env!("OUT_DIR"), "/v3electionpb.rs"));
+    pub use keelson_proto::v3electionpb::*;
+
+    use crate::api::codec::CountingCodec as ServerCodec;
+
+    keelson_proto::servers!(v3electionpb);
 }
+
 pub mod v3lockpb {
-    include!(concat!(env!("OUT_DIR"), "/v3lockpb.rs"));
+    pub use keelson_proto::v3lockpb::*;
+
+    use crate::api::codec::CountingCodec as ServerCodec;
+
+    keelson_proto::servers!(v3lockpb);
 }

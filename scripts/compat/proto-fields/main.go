@@ -13,7 +13,7 @@
 //
 // Run in this folder, after a change of etcd's version in go.mod:
 //
-//	go run . > ../../../server/proto/etcd-fields.txt
+//	go run . > ../../../server/testdata/etcd-fields.txt
 package main
 
 import (

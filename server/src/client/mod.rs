@@ -1,7 +1,7 @@
 //! A client of etcd's API, for commands that read or write another store.
 //!
 //! `options`: where that store is and who asks; `endpoint`: one address of it; `connection`: HTTP/2 to there;
-//! `diagnosis`: why that failed; [`rpc`]: what is generated from `proto/`.
+//! `diagnosis`: why that failed; [`rpc`]: the generated gRPC clients.
 //! A client has one connection, and does not mend it: who wants to go on after an error connects again.
 
 mod connection;
@@ -16,6 +16,7 @@ use tonic::Status;
 
 use crate::pb::etcdserverpb as pb;
 pub use connection::Connection;
+pub use keelson_proto::rpc;
 pub use options::{ClientOptions, PemPaths};
 use rpc::etcdserverpb::auth_client::AuthClient;
 use rpc::etcdserverpb::kv_client::KvClient;
@@ -25,23 +26,6 @@ use rpc::etcdserverpb::watch_client::WatchClient;
 use rpc::keelsonpb::backups_client::BackupsClient;
 use rpc::keelsonpb::groups_client::GroupsClient;
 use rpc::keelsonpb::versions_client::VersionsClient;
-
-/// Clients of the services.
-#[allow(missing_docs, unreachable_pub, clippy::all, reason = "generated")]
-pub mod rpc {
-    pub mod etcdserverpb {
-        include!(concat!(env!("OUT_DIR"), "/clients/etcdserverpb.rs"));
-    }
-    pub mod keelsonpb {
-        include!(concat!(env!("OUT_DIR"), "/clients/keelsonpb.rs"));
-    }
-    pub mod v3electionpb {
-        include!(concat!(env!("OUT_DIR"), "/clients/v3electionpb.rs"));
-    }
-    pub mod v3lockpb {
-        include!(concat!(env!("OUT_DIR"), "/clients/v3lockpb.rs"));
-    }
-}
 
 /// How long a member may take to say whether it has a leader.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(5);

@@ -321,8 +321,7 @@ const OPEN: [&str; 2] = ["/etcdserverpb.Auth/Authenticate", "/etcdserverpb.Auth/
 #[test]
 fn every_method_looks_at_who_calls() {
     let calls = calls();
-    let descriptors: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/descriptors.bin"));
-    let files = FileDescriptorSet::decode(descriptors).expect("build.rs wrote it").file;
+    let files = FileDescriptorSet::decode(server::pb::DESCRIPTORS).expect("build.rs wrote it").file;
     let services = files.iter().flat_map(|file| file.service.iter().map(|service| (file.package(), service)));
     let methods: BTreeSet<String> = services
         .flat_map(|(package, service)| {

@@ -1,4 +1,4 @@
-//! A whole server, asked over gRPC by clients generated from the same `proto/`.
+//! A whole server, asked over gRPC by clients generated from the same `.proto` files.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;

@@ -1,7 +1,7 @@
 //! Our .proto files against etcd's own descriptors, fact by fact.
 //!
-//! `proto/etcd-fields.txt` is written by `scripts/compat/proto-fields` from the Go packages of etcd; here the same
-//! list is made from the descriptors that `build.rs` compiled.
+//! `testdata/etcd-fields.txt` is written by `scripts/compat/proto-fields` from the Go packages of etcd; here the same
+//! list is made from the descriptors that `keelson-proto` compiled.
 
 use prost::Message as _;
 use prost_types::field_descriptor_proto::{Label, Type};
@@ -9,8 +9,8 @@ use prost_types::{
     DescriptorProto, EnumDescriptorProto, FieldDescriptorProto, FileDescriptorSet, ServiceDescriptorProto,
 };
 
-const OURS: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/descriptors.bin"));
-const ETCDS: &str = include_str!("../../proto/etcd-fields.txt");
+const OURS: &[u8] = server::pb::DESCRIPTORS;
+const ETCDS: &str = include_str!("../../testdata/etcd-fields.txt");
 
 #[test]
 fn proto_files_agree_with_etcd() {

@@ -8,6 +8,13 @@ mod encode;
 
 use std::collections::BTreeSet;
 
+use server::client::rpc::etcdserverpb::auth_client::AuthClient;
+use server::client::rpc::etcdserverpb::cluster_client::ClusterClient;
+use server::client::rpc::etcdserverpb::kv_client::KvClient;
+use server::client::rpc::etcdserverpb::lease_client::LeaseClient;
+use server::client::rpc::etcdserverpb::maintenance_client::MaintenanceClient;
+use server::client::rpc::etcdserverpb::watch_client::WatchClient;
+use server::client::rpc::keelsonpb::groups_client::GroupsClient;
 use server::pb::{etcdserverpb as pb, keelsonpb};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::UnboundedReceiverStream;
@@ -19,20 +26,7 @@ use raft::request::{Member, OwnedRange, RangeChange};
 
 use crate::op::{Answer, Refusal, Request, WatchMessage, WatchRequest};
 
-#[allow(missing_docs, unreachable_pub, clippy::all, reason = "generated")]
-mod generated {
-    include!(concat!(env!("OUT_DIR"), "/etcdserverpb.rs"));
-    include!(concat!(env!("OUT_DIR"), "/keelsonpb.rs"));
-}
-
 pub(crate) use auth::{AuthRequest, Token};
-use generated::auth_client::AuthClient;
-use generated::cluster_client::ClusterClient;
-use generated::groups_client::GroupsClient;
-use generated::kv_client::KvClient;
-use generated::lease_client::LeaseClient;
-use generated::maintenance_client::MaintenanceClient;
-use generated::watch_client::WatchClient;
 
 /// What is asked about the members of a cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -453,7 +453,7 @@ mod tests {
 
     #[test]
     fn methods_are_named_as_in_the_protocol() {
-        let facts = include_str!("../../../proto/etcd-fields.txt");
+        let facts = include_str!("../../../testdata/etcd-fields.txt");
         // What is not etcd's is in no facts of it.
         let etcds = METHODS.iter().filter(|(service, ..)| !service.starts_with("keelsonpb."));
         for (service, name, kind) in etcds {
