@@ -7,18 +7,18 @@ use clap::{Args, Parser, Subcommand, ValueEnum};
 use jiff::Timestamp;
 use operator::api::{Share, Span};
 
-/// Drains and recycles the nodes of a Kubernetes cluster, by policies.
+/// Drains and recycles the nodes of a Kubernetes cluster according to policies.
 #[derive(Parser)]
 #[command(
     name = "keelson-operator",
     version,
     after_help = "\
-Begin with a look at your cluster; these change nothing:
+Start with these read-only commands:
   keelson-operator lint                  disruption budgets that would block drains
   keelson-operator plan NODE             what would happen if NODE were drained now
   keelson-operator plan --policies FILE  what policies would do before you apply them
 
-Exit codes: 0 done, 1 error, 2 wrong usage, 4 something blocks a drain."
+Exit codes: 0 success, 1 error, 2 usage error, 4 a drain is blocked."
 )]
 pub(crate) struct Cli {
     #[command(subcommand)]
@@ -27,16 +27,16 @@ pub(crate) struct Cli {
 
 #[derive(Subcommand)]
 pub(crate) enum Command {
-    /// Says which nodes would be drained, when, and why not; changes nothing
+    /// Shows which nodes would be drained and when, and what blocks the others; read-only
     #[command(after_help = "\
-For each node: `now`, `next` (a budget has no room yet), a time (it is due then, and a window is open), `blocked` (a pod
-or an opt-out prevents the drain) or `stays`. Then its pods, if something holds them:
-  waiting        others must be healthy first; it goes by itself
-  stuck          others should be healthy, and don't get there
-  never          its PodDisruptionBudget lets none go, however healthy all are; the node is drained last, on trial
-  misconfigured  the budget can't be worked out, or there are two
+Each node is shown as `now`, `next` (waiting for a budget), a time (when it is due and a window is open), `blocked` (a pod
+or an opt-out prevents the drain) or `stays`. Pods that cannot be evicted yet follow, with the reason:
+  waiting        other replicas must become healthy first; no action is needed
+  stuck          other replicas are failing to become healthy
+  never          its PodDisruptionBudget allows no eviction even if all replicas are healthy; the node is attempted last
+  misconfigured  the PodDisruptionBudget cannot be evaluated, or more than one matches
   opt-out, unmanaged, emptyDir
-                 the policy's `drain` says that such pods stay
+                 the policy's `drain` settings forbid evicting such pods
 
 Examples:
   keelson-operator plan
@@ -44,24 +44,24 @@ Examples:
   keelson-operator plan --policies policies.yaml --at 2026-12-24T22:00:00Z
   kubectl get nodes,pods,pdb -A -o json | keelson-operator plan -f - node-7")]
     Plan {
-        /// Nodes to drain by hand, whatever policies say; without any, policies decide
+        /// Nodes to drain manually, regardless of policies; if omitted, policies select the nodes
         #[arg(value_name = "NODE")]
         by_hand: Vec<String>,
-        /// Take policies and migrations from these files, in place of the cluster's
+        /// Read policies and migrations from these files instead of the cluster
         #[arg(long, value_name = "PATH")]
         policies: Vec<PathBuf>,
-        /// Nodes of the whole cluster that may be away at once: a number or a share
+        /// Maximum number or percentage of unavailable nodes in the whole cluster
         #[arg(long, value_name = "N|N%", default_value = "10%")]
         max_unavailable: Share,
-        /// Name every pod
+        /// List every pod
         #[arg(long)]
         pods: bool,
         #[command(flatten)]
         look: Look,
     },
-    /// Names disruption budgets that can never allow an eviction, and replicated workloads without one
+    /// Reports disruption budgets that can never allow an eviction, and replicated workloads without one
     #[command(after_help = "\
-Works on manifests that no cluster has seen yet, so it can guard a repository:
+Also works on manifests that have not been applied, for example in CI:
   keelson-operator lint -f deploy/
 
 Exits with 4 if something blocks drains.")]
@@ -69,72 +69,72 @@ Exits with 4 if something blocks drains.")]
         #[command(flatten)]
         look: Look,
     },
-    /// Empties a node by evictions, and says what holds it
+    /// Drains a node by evicting its pods, and reports what blocks the drain
     #[command(after_help = "\
-The node is cordoned and marked; then its pods are evicted, those of kube-system last, and it ends once they are gone. If a pod
-is `misconfigured`, `opt-out`, `unmanaged` or `emptyDir`, nothing is touched (exit code 4). A PodDisruptionBudget that allows no
-eviction is tried for the policy's `drain.tryBlocked` (10m). What is not empty in time is undone: the node takes pods again. Budgets
-and windows of policies are not asked; `plan NODE` tells of them.
+Cordons and marks the node, evicts its pods (kube-system last), and exits once they are gone. If a pod is `misconfigured`,
+`opt-out`, `unmanaged` or `emptyDir`, nothing is changed (exit code 4). Evictions that a PodDisruptionBudget never allows are retried
+for the policy's `drain.tryBlocked` (10m). A drain that misses its deadline is rolled back, and the node is uncordoned. Policy budgets
+and windows are ignored; `plan NODE` shows them.
 
-Ended by ^C it leaves the node locked: call it again to go on, or `undrain` to give up.")]
+After Ctrl-C the node stays locked: run `drain` again to resume, or `undrain` to cancel.")]
     Drain {
-        /// The node
+        /// Node name
         node: String,
-        /// How long it may take; without it, what the node's policy says, or 2h
+        /// Drain timeout; defaults to that of the node's policy, or 2h
         #[arg(long, value_name = "TIME")]
         deadline: Option<Span>,
-        /// At the deadline delete what is left, whatever disruption budgets say, instead of undoing
+        /// At the deadline, delete the remaining pods regardless of disruption budgets instead of rolling back
         #[arg(long)]
         force: bool,
-        /// The context of the kubeconfig to use
+        /// kubeconfig context to use
         #[arg(long)]
         context: Option<String>,
     },
-    /// Lets a node take pods again: takes back what `drain` did to it
+    /// Reverts `drain` and makes the node schedulable again
     Undrain {
-        /// The node
+        /// Node name
         node: String,
-        /// The context of the kubeconfig to use
+        /// kubeconfig context to use
         #[arg(long)]
         context: Option<String>,
     },
-    /// Carries out policies, migrations and drains, until it is told to end
+    /// Runs the controller for policies, migrations and drains until it is terminated
     #[command(after_help = "\
-Runs in the cluster; the Helm chart starts two replicas, of which one works. Its HTTP server answers /livez, /readyz and
-/metrics. To see what it would do before it may do anything:
+Runs in the cluster; the Helm chart starts two replicas, of which one is active. It serves /livez, /readyz and
+/metrics over HTTP. For a dry run:
   keelson-operator run --observe-only")]
     Run {
-        /// Settings for the whole cluster, in YAML: maxUnavailable, force, providers
+        /// Cluster-wide settings file, in YAML: maxUnavailable, force, providers
         #[arg(long, value_name = "FILE")]
         config: Option<PathBuf>,
-        /// Where to answer probes and Prometheus
+        /// Listen address for health probes and metrics
         #[arg(long, value_name = "ADDRESS", default_value = "0.0.0.0:8080")]
         listen: std::net::SocketAddr,
-        /// Change nothing, and say what would be changed
+        /// Report intended changes without making them
         #[arg(long)]
         observe_only: bool,
         /// The name of this replica
         #[arg(long, env = "POD_NAME", default_value = "keelson-operator")]
         name: String,
-        /// The context of the kubeconfig to use
+        /// kubeconfig context to use
         #[arg(long)]
         context: Option<String>,
     },
     /// Prints or creates NodeMigrations, from flags or from Clusterman's manifests
     #[command(after_help = "\
-The condition says what nodes shall be; those that are not are replaced. Examples:
+The condition describes the desired nodes; nodes that do not match are replaced. Examples:
   keelson-operator migrate --pool web --trait kernel --operator ge --target 6.8.0-101 | keelson-operator plan --policies -
   keelson-operator migrate --pool web --trait kernel --operator ge --target 6.8.0-101 --create
   keelson-operator migrate --from clusterman.yaml | kubectl apply -f -")]
     Migrate(Migrate),
-    /// Prints the definitions of all kinds, for `kubectl apply -f -`
+    /// Prints all CustomResourceDefinitions, for `kubectl apply -f -`
     Crds,
 }
 
 /// Where migrations come from, and where they go.
 #[derive(Args)]
 pub(crate) struct Migrate {
-    /// Files or folders with manifests, `-` for standard input
+    /// Manifest files or directories, `-` for standard input
     #[arg(long, value_name = "PATH", required_unless_present = "pool", conflicts_with = "FromFlags")]
     pub(crate) from: Vec<PathBuf>,
     #[command(flatten)]
@@ -145,7 +145,7 @@ pub(crate) struct Migrate {
     /// Create the migrations in the cluster instead of printing them
     #[arg(long)]
     pub(crate) create: bool,
-    /// The context of the kubeconfig to use
+    /// kubeconfig context to use
     #[arg(long, requires = "create")]
     pub(crate) context: Option<String>,
 }
@@ -177,16 +177,16 @@ pub(crate) struct FromFlags {
 /// What to look at, and how to tell it.
 #[derive(Args)]
 pub(crate) struct Look {
-    /// Read the cluster from files or folders of manifests, `-` for standard input, and ask no API server
+    /// Read the cluster state from manifest files or directories (`-` for standard input) instead of the API server
     #[arg(short = 'f', long = "manifests", value_name = "PATH")]
     pub(crate) manifests: Vec<PathBuf>,
-    /// The context of the kubeconfig to use
+    /// kubeconfig context to use
     #[arg(long, conflicts_with = "manifests")]
     pub(crate) context: Option<String>,
-    /// The time that is meant, as 2026-12-24T22:00:00Z; without it: now
+    /// Time to evaluate at, such as 2026-12-24T22:00:00Z; defaults to now
     #[arg(long, value_name = "TIME")]
     pub(crate) at: Option<Timestamp>,
-    /// How to print
+    /// Output format
     #[arg(short, long, value_enum, default_value_t = Output::Text)]
     pub(crate) output: Output,
 }

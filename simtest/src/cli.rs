@@ -7,7 +7,7 @@ use clap::Parser as _;
 
 use crate::workload::{Profile, REQUEST_BYTES_MAX};
 
-/// Runs random workloads and checks every answer against a model of etcd.
+/// Runs random workloads and checks every response against a model of etcd.
 #[derive(Debug, Clone, clap::Parser)]
 #[command(name = "simtest", version)]
 pub struct Arguments {
@@ -42,13 +42,13 @@ impl Arguments {
 /// What the program does.
 #[derive(Debug, Clone, clap::Subcommand)]
 pub enum Command {
-    /// Runs the simulated world of a seed.
+    /// Runs the simulation for one seed.
     Run(RunArguments),
-    /// Runs the worlds of many seeds, each in a process of its own.
+    /// Runs the simulation for a range of seeds, each in its own process.
     Seeds(SeedsArguments),
-    /// Runs the plan in a file.
+    /// Replays a plan from a file.
     Replay(ReplayArguments),
-    /// Makes the plan in a file smaller, as long as it fails in the same way.
+    /// Shrinks a failing plan while it still fails in the same way.
     Shrink(ShrinkArguments),
     /// Runs a workload against a server. `simtest --endpoint URL` does the same.
     Endpoint(EndpointArguments),
@@ -57,25 +57,25 @@ pub enum Command {
 /// Flags of `simtest run`.
 #[derive(Debug, Clone, clap::Args)]
 pub struct RunArguments {
-    /// Where everything comes from.
+    /// Seed that determines the whole run.
     #[arg(long)]
     pub seed: u64,
-    /// Members of the cluster.
+    /// Number of members.
     #[arg(long, default_value_t = 1, value_parser = members)]
     pub members: usize,
-    /// Raft groups of the cluster.
+    /// Number of raft groups.
     #[arg(long, default_value_t = 1)]
     pub groups: u32,
-    /// Without faults.
+    /// Disable fault injection.
     #[arg(long)]
     pub calm: bool,
-    /// Write down here all that happens, line by line.
+    /// Write a trace of all events to this file, one per line.
     #[arg(long)]
     pub trace: Option<PathBuf>,
-    /// Write the plan down here, for `replay` and `shrink`.
+    /// Write the plan to this file, for `replay` and `shrink`.
     #[arg(long)]
     pub plan: Option<PathBuf>,
-    /// Tell on stderr what the members log, for example `info,openraft=off`.
+    /// Print the members' logs to stderr with this filter, for example `info,openraft=off`.
     #[arg(long, value_name = "FILTER")]
     pub log: Option<String>,
 }
@@ -83,19 +83,19 @@ pub struct RunArguments {
 /// Flags of `simtest seeds`.
 #[derive(Debug, Clone, clap::Args)]
 pub struct SeedsArguments {
-    /// The seeds, as FIRST..END; END is the first that is not run.
+    /// Seed range, as FIRST..END; END is exclusive.
     #[arg(value_parser = seeds)]
     pub seeds: std::ops::Range<u64>,
-    /// Members of the cluster.
+    /// Number of members.
     #[arg(long, default_value_t = 1, value_parser = members)]
     pub members: usize,
-    /// Raft groups of the cluster.
+    /// Number of raft groups.
     #[arg(long, default_value_t = 1)]
     pub groups: u32,
-    /// Processes at once; as many as there are cores if not given.
+    /// Number of parallel processes; defaults to the number of cores.
     #[arg(long)]
     pub jobs: Option<usize>,
-    /// Run no more seeds once one has failed.
+    /// Stop after the first failing seed.
     #[arg(long)]
     pub until_failure: bool,
 }
@@ -103,12 +103,12 @@ pub struct SeedsArguments {
 /// Flags of `simtest replay`.
 #[derive(Debug, Clone, clap::Args)]
 pub struct ReplayArguments {
-    /// A plan, as `run --plan` writes it.
+    /// Plan file written by `run --plan`.
     pub plan: PathBuf,
-    /// Write down here all that happens, line by line.
+    /// Write a trace of all events to this file, one per line.
     #[arg(long)]
     pub trace: Option<PathBuf>,
-    /// Tell on stderr what the members log, for example `info,openraft=off`.
+    /// Print the members' logs to stderr with this filter, for example `info,openraft=off`.
     #[arg(long, value_name = "FILTER")]
     pub log: Option<String>,
 }
@@ -116,37 +116,37 @@ pub struct ReplayArguments {
 /// Flags of `simtest shrink`.
 #[derive(Debug, Clone, clap::Args)]
 pub struct ShrinkArguments {
-    /// A plan that fails. The smaller one takes its place.
+    /// Failing plan file. It is overwritten with the shrunk plan.
     pub plan: PathBuf,
 }
 
 /// Flags of `simtest endpoint`.
 #[derive(Debug, Clone, clap::Args)]
 pub struct EndpointArguments {
-    /// The server's URL. Its store must have no keys and no leases, and nobody else may use it.
+    /// Client URL of the server. It must have no keys, no leases and no other clients.
     pub url: String,
-    /// Where the choices come from.
+    /// Random seed.
     #[arg(long, default_value_t = 1)]
     pub seed: u64,
-    /// How many operations to run.
+    /// Number of operations to run.
     #[arg(long, default_value_t = 100_000)]
     pub operations: u64,
-    /// End after the window of operations that is under way after so many seconds.
+    /// Stop after this many seconds, once the current window of operations completes.
     #[arg(long)]
     pub seconds: Option<u64>,
-    /// What to run.
+    /// Workload profile.
     #[arg(long, value_enum, default_value_t = Profile::Mixed)]
     pub profile: Profile,
-    /// How many clients run at once.
+    /// Number of concurrent clients.
     #[arg(long, default_value_t = 8)]
     pub clients: u32,
-    /// The largest write that the server takes, bytes: its --max-request-bytes.
+    /// The server's --max-request-bytes.
     #[arg(long, default_value_t = REQUEST_BYTES_MAX)]
     pub max_request_bytes: usize,
-    /// The server's process, whose memory is looked at after each window.
+    /// PID of the server, whose memory is sampled after each window.
     #[arg(long, requires = "memory_mib_max")]
     pub pid: Option<u32>,
-    /// The most memory that the server may have of its own, MiB, however long the run is.
+    /// Limit in MiB on the server's private memory, regardless of the length of the run.
     #[arg(long, requires = "pid")]
     pub memory_mib_max: Option<u64>,
 }

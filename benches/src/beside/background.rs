@@ -38,23 +38,23 @@ const TTL_SECONDS: i64 = 86_400;
 pub(crate) enum Kind {
     /// Revoke a lease that has --amount keys.
     Lease,
-    /// Delete --amount keys by one request.
+    /// Delete --amount keys in one request.
     Delete,
-    /// A watcher reads --amount old changes.
+    /// Watch from --amount changes in the past.
     CatchUp,
-    /// List --amount keys by one unary Range.
+    /// List --amount keys with one unary Range.
     List,
-    /// List --amount keys by RangeStream.
+    /// List --amount keys with RangeStream.
     Stream,
-    /// Compact --amount changes away, in as many steps as --pieces, each until the store gets no smaller.
+    /// Compact --amount changes in --pieces steps; each step waits until the store stops shrinking.
     Compact,
     /// Defragment, with --amount keys in the store.
     Defragment,
     /// Take a snapshot, as a backup does, with --amount keys in the store.
     Snapshot,
-    /// Make a checkpoint each second, as `keelson backup` does first, with --amount keys in the store. etcd has none.
+    /// Create a checkpoint every second, as `keelson backup` does first, with --amount keys in the store. Keelson only.
     Checkpoint,
-    /// Nothing: what the two windows differ by themselves.
+    /// No background work: measures the noise between the two windows.
     Nothing,
 }
 

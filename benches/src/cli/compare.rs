@@ -9,55 +9,55 @@ use super::positive;
 /// Options of `compare`.
 #[derive(Debug, Args)]
 pub(crate) struct CompareArgs {
-    /// Cases to run; `put*` is all whose name begins so [default: all but those that begin with `long-`].
+    /// Cases to run; `put*` matches by prefix [default: all except those that start with `long-`].
     pub(crate) cases: Vec<String>,
-    /// Name all cases and end.
+    /// List all cases and exit.
     #[arg(long)]
     pub(crate) list_cases: bool,
-    /// etcd's binary [default: $PEERS/bin/etcd, $PEERS being ~/.cache/keelson-peers if not set].
+    /// Path to the etcd binary [default: $PEERS/bin/etcd; $PEERS defaults to ~/.cache/keelson-peers].
     #[arg(long)]
     pub(crate) etcd: Option<PathBuf>,
-    /// Keelson's binary [default: keelson beside this program].
+    /// Path to the keelson binary [default: keelson in this binary's directory].
     #[arg(long)]
     pub(crate) keelson: Option<PathBuf>,
-    /// One more flag of etcd, as --etcd-flag=--quota-backend-bytes=8589934592.
+    /// Extra flag for etcd, such as --etcd-flag=--quota-backend-bytes=8589934592.
     #[arg(long, value_name = "FLAG", allow_hyphen_values = true)]
     pub(crate) etcd_flag: Vec<String>,
-    /// One more flag of Keelson.
+    /// Extra flag for Keelson.
     #[arg(long, value_name = "FLAG", allow_hyphen_values = true)]
     pub(crate) keelson_flag: Vec<String>,
-    /// Run Keelson alone: for stores on which etcd would take hours.
+    /// Run only Keelson, for data sets on which etcd would take hours.
     #[arg(long)]
     pub(crate) without_etcd: bool,
-    /// Rounds; which one goes first changes by round.
+    /// Number of rounds; the order of the two servers alternates.
     #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u32).range(1..))]
     pub(crate) rounds: u32,
-    /// Seconds of one load.
+    /// Duration of each load in seconds.
     #[arg(long, default_value_t = 5.0, value_parser = positive)]
     pub(crate) seconds: f64,
-    /// Keys in the stores of the cases that count, page and list; several sizes as 100000,1000000. Values are 1 KiB.
+    /// Number of keys for the count, page and list cases; separate several sizes with commas. Values are 1 KiB.
     #[arg(long, default_value = "200000", value_delimiter = ',')]
     pub(crate) keys: Vec<u64>,
-    /// Where both keep their data while it runs. What decides is its disk.
+    /// Directory for both servers' data. Its disk determines the results.
     #[arg(long, default_value = "target/compare")]
     pub(crate) directory: PathBuf,
-    /// Members of etcd and of Keelson, all on this machine. With several, loads go to the leader, CPU and memory are summed,
-    /// and `restart` is the time from the leader's kill -9 to the first read at another member.
+    /// Cluster size for both etcd and Keelson, all on this machine. With several members, load goes to the leader, CPU and memory
+    /// are summed, and `restart` is the time from kill -9 of the leader to the first read on another member.
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u8).range(1..=7))]
     pub(crate) members: u8,
-    /// The servers' port; those behind it are used too, two for each member of either side.
+    /// First port to use; each member of either cluster takes two consecutive ports.
     #[arg(long, default_value_t = 24890)]
     pub(crate) port: u16,
-    /// Where table, plots and samples go.
+    /// Output directory for the table, plots and samples.
     #[arg(long, default_value = "docs/benchmarks")]
     pub(crate) out: PathBuf,
-    /// Their name there: NAME.md, NAME.json, NAME-ratios.svg.
+    /// Base name of the output files: NAME.md, NAME.json, NAME-ratios.svg.
     #[arg(long, default_value = "compare")]
     pub(crate) name: String,
-    /// Go on with what NAME.json has of a run that was cut off.
+    /// Resume an interrupted run from NAME.json.
     #[arg(long, conflicts_with = "render")]
     pub(crate) resume: bool,
-    /// Run nothing: make table and plots anew from NAME.json.
+    /// Regenerate the table and plots from NAME.json without running anything.
     #[arg(long)]
     pub(crate) render: bool,
 }

@@ -10,49 +10,49 @@ use crate::load::process::Processes;
 /// Options of `kubemix`.
 #[derive(Debug, Args)]
 pub(crate) struct KubeArgs {
-    /// The server. Keys under /registry/ are deleted first.
+    /// Client URL of the server. Keys under /registry/ are deleted first.
     #[arg(long, default_value = "http://127.0.0.1:2379")]
     pub(crate) endpoint: Endpoint,
-    /// Nodes; leases make most of the writes, one in ten seconds each.
+    /// Number of nodes. Most writes are node lease renewals, one per node every ten seconds.
     #[arg(long, default_value_t = 1000, value_parser = clap::value_parser!(u32).range(1..=1_000_000))]
     pub(crate) nodes: u32,
-    /// Pods started and stopped a second [default: nodes / 250].
+    /// Pods started and stopped per second [default: nodes / 250].
     #[arg(long)]
     pub(crate) churn: Option<f64>,
-    /// API servers; each watches everything and lists everything in turn.
+    /// Number of API servers; each watches all resources and lists them in turn.
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..=100))]
     pub(crate) apiservers: u16,
-    /// Components with a leader election.
+    /// Number of components that use leader election.
     #[arg(long, default_value_t = 20)]
     pub(crate) leaders: u16,
-    /// Seconds in which an API server lists every resource once.
+    /// Period in seconds in which an API server lists every resource once.
     #[arg(long, default_value_t = 375.0, value_parser = positive)]
     pub(crate) scan_seconds: f64,
-    /// Seconds between two compactions, each to where the store was at the one before.
+    /// Compaction interval in seconds; each compacts to the revision that was current at the previous one.
     #[arg(long, default_value_t = 300.0, value_parser = positive)]
     pub(crate) compact_seconds: f64,
-    /// Pods by node when the run begins.
+    /// Initial pods per node.
     #[arg(long, default_value_t = 10)]
     pub(crate) pods_by_node: u16,
-    /// Reads of single objects a second beside those that writes bring with them.
+    /// Single-object reads per second, in addition to those caused by writes.
     #[arg(long, default_value_t = 0.0)]
     pub(crate) reads: f64,
-    /// Seconds that an event lives; kube-apiserver's own default is an hour.
+    /// Event TTL in seconds; kube-apiserver's default is one hour.
     #[arg(long, default_value_t = 3660, value_parser = clap::value_parser!(u32).range(1..))]
     pub(crate) event_ttl: u32,
-    /// Say how things stand after each so many seconds: whether a long run stays as it began.
+    /// Print interim results at this interval, to show drift in a long run.
     #[arg(long, value_parser = positive, value_name = "SECONDS")]
     pub(crate) every: Option<f64>,
-    /// What happens at half of the time.
+    /// Load spike to trigger halfway through the run.
     #[arg(long, value_enum, default_value_t = Storm::Quiet)]
     pub(crate) storm: Storm,
-    /// Length of the run.
+    /// Duration of the run in seconds.
     #[arg(long, default_value_t = 30.0, value_parser = positive)]
     pub(crate) seconds: f64,
-    /// Seed of names, sizes, values and arrivals.
+    /// Random seed for names, sizes, values and arrival times.
     #[arg(long, default_value_t = 1)]
     pub(crate) seed: u64,
-    /// The server's process: print its CPU by call, and memory.
+    /// PID of the server; reports its CPU time per request and memory.
     #[arg(long)]
     pub(crate) server_pid: Option<Processes>,
     /// Print JSON.

@@ -17,44 +17,44 @@ const SECONDS_DEFAULT: f64 = 5.0;
 /// Options of all loads.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct LoadArgs {
-    /// The server.
+    /// Client URL of the server.
     #[arg(long, default_value = "http://127.0.0.1:2379")]
     pub(crate) endpoint: Endpoint,
-    /// TCP connections.
+    /// Number of TCP connections.
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..))]
     pub(crate) connections: u16,
-    /// Calls in flight on each connection.
+    /// Concurrent requests per connection.
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..))]
     pub(crate) calls: u16,
-    /// Stop after so many operations [default: 1 for list and count].
+    /// Stop after this many operations [default: 1 for list and count].
     #[arg(long, conflicts_with = "seconds")]
     pub(crate) total: Option<u64>,
-    /// Stop after so many seconds [default: 5 otherwise].
+    /// Stop after this many seconds [default: 5, except for list and count].
     #[arg(long, value_parser = positive)]
     pub(crate) seconds: Option<f64>,
-    /// Seconds of the same load before anything is measured.
+    /// Warm-up duration in seconds, not measured.
     #[arg(long, value_parser = positive)]
     pub(crate) warm_up: Option<f64>,
-    /// Operations a second, started on time whatever the server does; latency counts from the intended start. A server
-    /// that is too slow makes the run longer. Without it, as fast as answers come.
+    /// Operations per second, open loop: latency is measured from the scheduled start, and a slow server prolongs the run.
+    /// Without it, each request is sent when the previous response arrives.
     #[arg(long, value_parser = positive)]
     pub(crate) rate: Option<f64>,
-    /// Keys begin so.
+    /// Key prefix.
     #[arg(long, default_value = "/load/")]
     pub(crate) prefix: String,
-    /// Bytes of a key.
+    /// Key size in bytes.
     #[arg(long, default_value_t = 60)]
     pub(crate) key_size: usize,
-    /// Bytes of a value: random, incompressible.
+    /// Value size in bytes. Values are random and incompressible.
     #[arg(long, default_value_t = 1024)]
     pub(crate) value_size: usize,
-    /// Different keys.
+    /// Number of distinct keys.
     #[arg(long, default_value_t = 100_000, value_parser = clap::value_parser!(u64).range(1..))]
     pub(crate) keys: u64,
-    /// Seed of keys and values.
+    /// Random seed for keys and values.
     #[arg(long, default_value_t = 1)]
     pub(crate) seed: u64,
-    /// The server's process: print its CPU by operation, memory and bytes written.
+    /// PID of the server; reports its CPU time per operation, memory and bytes written.
     #[arg(long)]
     pub(crate) server_pid: Option<Processes>,
     /// Print JSON.
@@ -84,7 +84,7 @@ impl LoadArgs {
 pub(crate) struct GetArgs {
     #[command(flatten)]
     pub(crate) load: LoadArgs,
-    /// Let the member answer from what it has, without asking its peers.
+    /// Use serializable reads instead of linearizable ones.
     #[arg(long)]
     pub(crate) serializable: bool,
 }
@@ -94,7 +94,7 @@ pub(crate) struct GetArgs {
 pub(crate) struct LoginArgs {
     #[command(flatten)]
     pub(crate) load: LoadArgs,
-    /// Who, as NAME:PASSWORD.
+    /// Credentials, as NAME:PASSWORD.
     #[arg(long)]
     pub(crate) user: String,
 }
@@ -104,22 +104,22 @@ pub(crate) struct LoginArgs {
 pub(crate) struct ListArgs {
     #[command(flatten)]
     pub(crate) load: LoadArgs,
-    /// Rows of a page; 0 is all.
+    /// Keys per page; 0 means no limit.
     #[arg(long, default_value_t = 0)]
     pub(crate) limit: i64,
-    /// No values.
+    /// Request only keys.
     #[arg(long)]
     pub(crate) keys_only: bool,
-    /// Only the count.
+    /// Request only the count.
     #[arg(long, conflicts_with = "keys_only")]
     pub(crate) count_only: bool,
-    /// By RangeStream.
+    /// Use RangeStream.
     #[arg(long)]
     pub(crate) stream: bool,
-    /// Let the member answer from what it has, without asking its peers.
+    /// Use serializable reads instead of linearizable ones.
     #[arg(long)]
     pub(crate) serializable: bool,
-    /// Begin each list at a random key, as pages further down do.
+    /// Start each list at a random key, like the later pages of a paginated list.
     #[arg(long)]
     pub(crate) random_start: bool,
 }
@@ -129,10 +129,10 @@ pub(crate) struct ListArgs {
 pub(crate) struct CountArgs {
     #[command(flatten)]
     pub(crate) load: LoadArgs,
-    /// Count from a random key on, as each page of a list does.
+    /// Count from a random start key, as each page of a list does.
     #[arg(long)]
     pub(crate) random_start: bool,
-    /// Count at a random revision, in a store that was never compacted.
+    /// Count at a random revision. The store must never have been compacted.
     #[arg(long)]
     pub(crate) random_revision: bool,
 }
@@ -142,16 +142,16 @@ pub(crate) struct CountArgs {
 pub(crate) struct PageArgs {
     #[command(flatten)]
     pub(crate) load: LoadArgs,
-    /// Rows of a page.
+    /// Keys per page.
     #[arg(long, default_value_t = 500, value_parser = clap::value_parser!(u32).range(1..))]
     pub(crate) limit: u32,
-    /// Which pages.
+    /// Pages to read.
     #[arg(long, value_enum, default_value_t = Choice::Walk)]
     pub(crate) pages: Choice,
-    /// No values.
+    /// Request only keys.
     #[arg(long)]
     pub(crate) keys_only: bool,
-    /// Let the member answer from what it has, without asking its peers.
+    /// Use serializable reads instead of linearizable ones.
     #[arg(long)]
     pub(crate) serializable: bool,
 }
@@ -161,10 +161,10 @@ pub(crate) struct PageArgs {
 pub(crate) struct StreamArgs {
     #[command(flatten)]
     pub(crate) load: LoadArgs,
-    /// By one unary Range instead.
+    /// Use a single unary Range instead.
     #[arg(long)]
     pub(crate) unary: bool,
-    /// Let the member answer from what it has, without asking its peers.
+    /// Use serializable reads instead of linearizable ones.
     #[arg(long)]
     pub(crate) serializable: bool,
 }
@@ -174,8 +174,8 @@ pub(crate) struct StreamArgs {
 pub(crate) struct MixedArgs {
     #[command(flatten)]
     pub(crate) load: LoadArgs,
-    /// Kinds of calls and their weights: get, stale (a serializable get), put, update, page (500 rows from anywhere),
-    /// list (all, by RangeStream), count.
+    /// Request types and their weights: get, stale (a serializable get), put, update, page (500 keys from a random key), list
+    /// (all keys, with RangeStream), count.
     #[arg(long, default_value = "get=50,put=25,update=20,page=4,count=1")]
     pub(crate) mix: Weights,
 }
@@ -185,10 +185,10 @@ pub(crate) struct MixedArgs {
 pub(crate) struct FillArgs {
     #[command(flatten)]
     pub(crate) load: LoadArgs,
-    /// Keys of one transaction; etcd allows 128.
+    /// Keys per transaction; etcd allows 128.
     #[arg(long, default_value_t = 64, value_parser = clap::value_parser!(u64).range(1..))]
     pub(crate) keys_per_txn: u64,
-    /// Write the keys in no order, so that neighbours have revisions and values far apart.
+    /// Write the keys in random order, so that adjacent keys have distant revisions and value locations.
     #[arg(long)]
     pub(crate) scattered: bool,
 }
@@ -201,7 +201,7 @@ pub(crate) fn check_slots(args: &LoadArgs) -> Result<(), Failure> {
     let slots = u64::from(args.connections) * u64::from(args.calls);
     if args.keys < slots {
         return Err(Failure::Usage(format!(
-            "{slots} callers need at least as many --keys to have keys of their own"
+            "--keys must be at least {slots}, so that each concurrent caller has its own keys"
         )));
     }
     Ok(())

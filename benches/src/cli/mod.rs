@@ -48,7 +48,7 @@ https:// endpoints are reached as etcdctl reaches them, with the files that ETCD
 
 Exit status: 0 if all went well, 1 if any call failed or any promise was broken, 2 for a wrong command line.";
 
-/// A lean load generator and a checker for any etcd endpoint.
+/// Load generator and consistency checker for any etcd endpoint.
 #[derive(Debug, Parser)]
 #[command(name = "keelson-load", version, after_help = EXAMPLES)]
 pub(crate) struct CommandLine {
@@ -62,39 +62,39 @@ pub(crate) struct CommandLine {
 pub(crate) enum Command {
     /// Put random values to random keys.
     Put(LoadArgs),
-    /// kube-apiserver's update of random keys: put if the mod revision is the one known, else read.
+    /// Update random keys as kube-apiserver does: put if the mod revision matches, otherwise get.
     TxnUpdate(LoadArgs),
     /// Read random keys.
     Get(GetArgs),
-    /// Log in with a password, over and over.
+    /// Authenticate with a password repeatedly.
     Login(LoginArgs),
-    /// List all keys, or a page; answers are counted in bytes, not decoded.
+    /// List all keys or one page; responses are measured in bytes, not decoded.
     List(ListArgs),
     /// Count all keys and print the count.
     Count(CountArgs),
     /// Write every key once.
     Load(FillArgs),
-    /// Pages of a list: first pages, whole walks, or pages from anywhere.
+    /// Read pages of a list: the first page, all pages in order, or random pages.
     Page(PageArgs),
-    /// All keys by RangeStream, over and over: throughput, CPU and memory of big lists.
+    /// List all keys repeatedly with RangeStream; reports throughput, CPU and memory.
     RangeStream(StreamArgs),
-    /// A mixture of calls at a rate.
+    /// Run a weighted mix of requests.
     Mixed(MixedArgs),
-    /// Puts at a rate through an idle window and one with background work: what the work does to their latency.
+    /// Compare put latency at a fixed rate with and without background work.
     Beside(BesideArgs),
-    /// Watchers of a prefix, and a writer: events a second, time from put to event, memory and set-up time of the watchers.
+    /// Run watchers and a writer; reports events per second, put-to-event latency, memory and watch setup time.
     Watch(WatchArgs),
-    /// Streams that nobody reads: what they cost the server in memory, and whether it gives it back.
+    /// Open streams without reading them; reports the server's memory use and whether it is released.
     Unread(UnreadArgs),
-    /// What a Kubernetes cluster of so many nodes does to its store.
+    /// Simulate the workload of a Kubernetes cluster of a given size.
     Kubemix(KubeArgs),
-    /// etcd and Keelson in turn, over several rounds: medians, spreads and ratios, as a table and as plots.
+    /// Benchmark etcd and Keelson in alternating rounds; writes medians, spreads and ratios as a table and plots.
     Compare(CompareArgs),
-    /// Start a server, time it to its first linearizable read, kill it.
+    /// Measure the time from server start to the first linearizable read, then kill the server.
     StartTime(StartTimeArgs),
-    /// Load a server, kill -9 it, start it again, check every promise; over and over.
+    /// Repeatedly load a server, kill -9 it, restart it and verify its consistency and durability.
     KillRounds(KillRoundsArgs),
-    /// Load a running server for a while, then check every promise. Deletes the keys under /keelson-rounds/ first.
+    /// Load a running server, then verify its consistency. Deletes the keys under /keelson-rounds/ first.
     Verify(VerifyArgs),
 }
 

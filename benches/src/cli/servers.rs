@@ -11,16 +11,16 @@ use crate::rounds::names::VALUE_BYTES_MIN;
 /// Options of starting a server.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct ServerArgs {
-    /// Shell command that starts the server. It must not fork: its process is the one that is killed.
+    /// Shell command that starts the server. It must not fork, because its process is the one that is killed.
     #[arg(long)]
     pub(crate) server_cmd: String,
-    /// Where the server will listen.
+    /// Client URL that the server will listen on.
     #[arg(long, default_value = "http://127.0.0.1:2379")]
     pub(crate) endpoint: Endpoint,
-    /// Its output is appended here.
+    /// File that the server's output is appended to.
     #[arg(long, default_value = "/dev/null")]
     pub(crate) server_log: PathBuf,
-    /// How long it may take to start.
+    /// Startup timeout in seconds.
     #[arg(long, default_value_t = 60)]
     pub(crate) ready_seconds: u64,
 }
@@ -30,7 +30,7 @@ pub(crate) struct ServerArgs {
 pub(crate) struct StartTimeArgs {
     #[command(flatten)]
     pub(crate) server: ServerArgs,
-    /// How many times.
+    /// Number of starts.
     #[arg(long, default_value_t = 1)]
     pub(crate) rounds: u64,
     /// Print JSON.
@@ -41,19 +41,19 @@ pub(crate) struct StartTimeArgs {
 /// Options of what the rounds' writers do.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct WriterArgs {
-    /// TCP connections of writers.
+    /// Number of TCP connections for writers.
     #[arg(long, default_value_t = 4, value_parser = clap::value_parser!(u16).range(1..))]
     pub(crate) connections: u16,
-    /// Writers on each connection.
+    /// Writers per connection.
     #[arg(long, default_value_t = 4, value_parser = clap::value_parser!(u16).range(1..))]
     pub(crate) calls: u16,
-    /// Different keys; few, so that writers meet.
+    /// Number of distinct keys; keep it small so that writers conflict.
     #[arg(long, default_value_t = 200, value_parser = clap::value_parser!(u32).range(1..=1_000_000))]
     pub(crate) keys: u32,
-    /// Bytes of a value.
+    /// Value size in bytes.
     #[arg(long, default_value_t = 256, value_parser = value_size)]
     pub(crate) value_size: usize,
-    /// Seed of what is random.
+    /// Random seed.
     #[arg(long, default_value_t = 1)]
     pub(crate) seed: u64,
 }
@@ -65,16 +65,16 @@ pub(crate) struct KillRoundsArgs {
     pub(crate) server: ServerArgs,
     #[command(flatten)]
     pub(crate) writers: WriterArgs,
-    /// Rounds.
+    /// Number of rounds.
     #[arg(long, default_value_t = 10)]
     pub(crate) rounds: u64,
-    /// Shortest and longest load of a round, in milliseconds.
+    /// Minimum and maximum load duration per round, in milliseconds.
     #[arg(long, default_value = "500..2000", value_parser = milliseconds)]
     pub(crate) round_ms: (u64, u64),
-    /// How often, in percent, the server is also killed while it starts.
+    /// Percentage of rounds in which the server is also killed during startup.
     #[arg(long, default_value_t = 20, value_parser = clap::value_parser!(u32).range(..=100))]
     pub(crate) kill_starting_percent: u32,
-    /// Compact in every so many rounds; 0 is never.
+    /// Compact every N rounds; 0 disables compaction.
     #[arg(long, default_value_t = 10)]
     pub(crate) compact_every: u64,
 }
@@ -82,12 +82,12 @@ pub(crate) struct KillRoundsArgs {
 /// Options of `verify`.
 #[derive(Debug, Args)]
 pub(crate) struct VerifyArgs {
-    /// The server.
+    /// Client URL of the server.
     #[arg(long, default_value = "http://127.0.0.1:2379")]
     pub(crate) endpoint: Endpoint,
     #[command(flatten)]
     pub(crate) writers: WriterArgs,
-    /// Seconds of load.
+    /// Load duration in seconds.
     #[arg(long, default_value_t = 5.0, value_parser = positive)]
     pub(crate) seconds: f64,
 }
@@ -95,7 +95,7 @@ pub(crate) struct VerifyArgs {
 fn value_size(text: &str) -> Result<usize, String> {
     match text.parse::<usize>() {
         Ok(size) if size >= VALUE_BYTES_MIN => Ok(size),
-        _ => Err(format!("must be at least {VALUE_BYTES_MIN}, to name the write")),
+        _ => Err(format!("must be at least {VALUE_BYTES_MIN}, to hold the ID of the write")),
     }
 }
 

@@ -41,11 +41,11 @@ const UPDATES_BY_LOST_NODE: usize = 30;
 /// A storm at half of the run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 pub(crate) enum Storm {
-    /// None.
+    /// No load spike.
     Quiet,
-    /// An API server starts: all lists and all watches at once.
+    /// An API server restarts and issues all lists and watches at once.
     Restart,
-    /// One node of a hundred is lost: 30 pod updates for each, at once.
+    /// 1% of the nodes fail, causing 30 pod updates each, all at once.
     NotReady,
 }
 

@@ -20,11 +20,11 @@ use crate::client::{Connection, Failure};
 /// Which pages.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 pub(crate) enum Choice {
-    /// The first page, over and over.
+    /// The first page, repeatedly.
     First,
     /// All pages from the first to the last, then again.
     Walk,
-    /// Pages that begin at a random key.
+    /// Pages that start at a random key.
     Random,
 }
 

@@ -43,9 +43,9 @@ use knowledge::Knowledge;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum, serde::Serialize, serde::Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Profile {
-    /// Every operation that exists, on few keys.
+    /// All operation types, on a small set of keys.
     Mixed,
-    /// What a Kubernetes API server asks.
+    /// The requests of a Kubernetes API server.
     Kubernetes,
 }
 
