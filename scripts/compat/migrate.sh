@@ -53,7 +53,7 @@ member_flags "$new"
 ended=$(now_ms)
 serve "$new" "$BIN/keelson" --data-dir "$work/keelson"
 etcdctl_at "$new" put after x >/dev/null
-took=$(grep -o '[0-9]* ms after' "$work/moved" | cut -d' ' -f1)
+took=$(grep -o 'cutover took [0-9]* ms' "$work/moved" | cut -d' ' -f3)
 echo "  pause: $(($(now_ms) - ended + took)) ms"
 kill "$writer" 2>/dev/null || true
 etcdctl_at "$new" del after >/dev/null

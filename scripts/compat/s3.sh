@@ -62,7 +62,7 @@ pids+=("$slow")
 await "$slow" is_locked
 fails 'another backup is running' "${backup[@]}"
 wait "$slow"
-grep '1 older ones removed' slow
+grep 'old backups removed: 1$' slow
 succeeds 'backups: 2, .* all intact' check "$url"
 
 succeeds 'up to revision 41' restore --from "$url" --at 41 --data-dir restored
@@ -71,7 +71,7 @@ pids+=("$MEMBER_PID")
 [ "$(content "$restored")" = "$before" ]
 before=$(content "$source")
 etcdctl_at "$source" del a/ --prefix >/dev/null
-succeeds '40 come back' restore --from "$url" --prefix a/ --endpoints "127.0.0.1:$source"
+succeeds '40 recreated' restore --from "$url" --prefix a/ --endpoints "127.0.0.1:$source"
 [ "$(content "$source")" = "$before" ]
 
 AWS_SECRET_ACCESS_KEY=wrong fails 'SignatureDoesNotMatch' "${backup[@]}"

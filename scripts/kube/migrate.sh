@@ -34,7 +34,7 @@ say "migrating at revision $(revision)"
 "$SERVER" migrate --from "$CLIENT" --data-dir "$DIR/keelson" --at-once --stop-writes "${MEMBER_FLAGS[@]}" >"$DIR/moved" 2>&1 ||
   { finding "migrate: $(tail -3 "$DIR/moved")"; exit 1; }
 stopped=$(now_ms)
-took=$(grep -o '[0-9]* ms after' "$DIR/moved" | cut -d' ' -f1)
+took=$(grep -o 'cutover took [0-9]* ms' "$DIR/moved" | cut -d' ' -f3)
 stop_processes KILL "$MEMBER_PID"
 start "$SERVER" --data-dir "$DIR/keelson"
 say "Keelson serves at revision $(revision), $(($(now_ms) - stopped + took)) ms after puts were stopped"

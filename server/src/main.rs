@@ -41,7 +41,7 @@ fn main() -> ExitCode {
     match server::serve::run(&config, release_memory) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
-            tracing::error!(%error, "keelson ends");
+            tracing::error!(%error, "exiting after a fatal error");
             eprintln!("keelson: {error}");
             ExitCode::FAILURE
         }

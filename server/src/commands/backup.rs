@@ -15,31 +15,31 @@ use super::{Failure, bytes};
 
 /// What the flags do not say.
 const HOW: &str = "\
-Each backup is whole, and copies only what no earlier one in the folder has. Whatever was there between the last compaction and the
-backup can be had again: see `keelson restore`. An interrupted backup leaves nothing to clean up; the next one goes on with its files.
+Every backup is complete, but only files that earlier backups in the destination lack are copied. `keelson restore` can restore any
+revision between the last compaction and the backup. An interrupted backup needs no cleanup; the next one reuses its files.
 
   keelson backup --endpoints http://10.0.0.1:2379 --to /backups/main --keep 48
   keelson backup --endpoints http://10.0.0.1:2379 --to s3://backups/main --keep 48
 
-For S3, set AWS_REGION and credentials as for the AWS CLI, and AWS_ENDPOINT_URL for a compatible server.";
+For S3, set AWS_REGION and credentials as for the AWS CLI, and AWS_ENDPOINT_URL for an S3-compatible server.";
 
-/// Saves a member that serves to a folder, incrementally
+/// Back up a running member incrementally, to a directory or to S3
 #[derive(Debug, Parser)]
 #[command(name = "keelson backup", bin_name = "keelson backup", after_help = HOW)]
 struct Flags {
-    /// The directory, or s3://BUCKET/PREFIX, with all backups of this cluster
+    /// Directory or s3://BUCKET/PREFIX that holds all backups of this cluster
     #[arg(long, value_name = "DIR")]
     to: PathBuf,
-    /// Bytes a second at most: a size like 50MiB, or a bare number of MB
+    /// Maximum transfer rate per second: a size like 50MiB, or a bare number of MB
     #[arg(long, value_name = "SIZE", value_parser = super::flags::rate)]
     rate: Option<u64>,
-    /// Remove all backups but the newest N afterwards
+    /// Keep only the newest N backups
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
     keep: Option<u32>,
-    /// Make none: tell which there are
+    /// List existing backups instead of creating one
     #[arg(long, conflicts_with_all = ["rate", "keep"])]
     list: bool,
-    /// Make none: read all files of the newest one, and say whether they are whole
+    /// Verify all files of the newest backup instead of creating one
     #[arg(long, conflicts_with_all = ["rate", "keep", "list"])]
     check: bool,
     #[command(flatten)]
@@ -71,10 +71,10 @@ pub(super) fn run(words: &[OsString]) -> Result<String, Failure> {
     })??;
     drop(progress);
     let Saved { backup, copied_bytes } = saved;
-    let mut text = format!("{}, {} of them copied\n", line(&backup), bytes(copied_bytes));
+    let mut text = format!("{}, {} copied\n", line(&backup), bytes(copied_bytes));
     if let Some(keep) = flags.keep {
         gone += catalogue.prune(keep as usize).map_err(failed)?;
-        let _ = writeln!(text, "{gone} older ones removed");
+        let _ = writeln!(text, "old backups removed: {gone}");
     }
     Ok(text)
 }
@@ -86,7 +86,7 @@ fn warn(catalogue: &Catalogue) {
     }
     for error in catalogue.unreadable() {
         eprintln!(
-            "keelson: {error}. Remove it if it cannot be had again: until then no file is removed that may be its own"
+            "keelson: {error}. Delete it if it cannot be recovered; until then, files that it may reference are not pruned"
         );
     }
 }
@@ -125,7 +125,7 @@ pub(super) fn check_all(path: &Path, json: bool) -> Result<(String, bool), Backu
 
 fn list(catalogue: &Catalogue) -> String {
     let (abandoned, present) = catalogue.backups().split_at(catalogue.abandoned());
-    let abandoned = abandoned.iter().map(|backup| line(backup) + ", before a restore\n");
+    let abandoned = abandoned.iter().map(|backup| line(backup) + ", predates a restore\n");
     abandoned.chain(present.iter().map(|backup| line(backup) + "\n")).collect()
 }
 
@@ -143,5 +143,5 @@ fn check(catalogue: &Catalogue) -> Result<String, Failure> {
     };
     catalogue.check(newest, &mut told).map_err(|error| Failure::failed(&error))?;
     drop(progress);
-    Ok(format!("{}: everything is whole\n", line(newest)))
+    Ok(format!("{}: no corruption found\n", line(newest)))
 }

@@ -10,10 +10,10 @@ const BUMP_MAX: u64 = 1_000_000_000_000_000;
 /// How far the revision of the new store is raised.
 #[derive(Debug, Clone, clap::Args)]
 pub(super) struct BumpFlags {
-    /// Add this to the revision, so that clients never see it decrease. Use the same number on every member. Needs --mark-compacted
+    /// Add N to the revision, so that clients never see it decrease. Use the same N on every member. Requires --mark-compacted
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(..=BUMP_MAX))]
     bump_revision: Option<u64>,
-    /// Compact to the raised revision, so that older watches end and clients list again. Needs --bump-revision
+    /// Mark the bumped revision as compacted, so that older watches are canceled and clients list again. Requires --bump-revision
     #[arg(long, value_name = "BOOL", action = ArgAction::Set, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     mark_compacted: Option<bool>,
 }

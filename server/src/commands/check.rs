@@ -22,7 +22,9 @@ pub(super) fn run(directory: &Path, json: bool) -> engine::Result<(String, bool)
     teller.end();
     match Identity::load(&*disk) {
         Ok(Some(_)) => {}
-        Ok(None) => report.damages.push(identity("is not there, and says whose the data is".to_owned())),
+        Ok(None) => report
+            .damages
+            .push(identity("the file is missing; it holds the member and cluster IDs".to_owned())),
         Err(error) => report.damages.push(identity(error.to_string())),
     }
     let whole = report.damages.is_empty();
@@ -68,7 +70,7 @@ fn for_people(report: &Report) -> String {
     let mut text = String::new();
     for damage in &report.damages {
         // Writing to a String cannot fail; as below.
-        let _ = writeln!(text, "damaged: {damage}");
+        let _ = writeln!(text, "corrupt: {damage}");
     }
     let Report { segments, frames, records, tables, versions, keys, values, revision, compacted, .. } =
         report;
@@ -80,9 +82,9 @@ fn for_people(report: &Report) -> String {
         super::bytes(report.bytes)
     );
     let _ = match report.damages.len() {
-        0 => writeln!(text, "everything is whole"),
-        1 => writeln!(text, "one place is damaged"),
-        count => writeln!(text, "{count} places are damaged"),
+        0 => writeln!(text, "no corruption found"),
+        1 => writeln!(text, "corruption found in 1 location"),
+        count => writeln!(text, "corruption found in {count} locations"),
     };
     text
 }
@@ -117,14 +119,14 @@ mod tests {
     #[test]
     fn a_report_names_what_is_damaged() {
         let mut report = Report { segments: 2, bytes: 4096, ..Report::default() };
-        assert!(for_people(&report).ends_with("4.0 KiB read\neverything is whole\n"));
+        assert!(for_people(&report).ends_with("4.0 KiB read\nno corruption found\n"));
         report.damages.push(Damage {
             file: "00000001.seg".to_owned(),
             offset: 77,
             reason: "frame".to_owned(),
         });
         let text = for_people(&report);
-        assert!(text.starts_with("damaged: 00000001.seg at offset 77: frame\nlog: 2 segments"), "{text}");
+        assert!(text.starts_with("corrupt: 00000001.seg at offset 77: frame\nlog: 2 segments"), "{text}");
         let value: serde_json::Value = serde_json::from_str(&as_json(&report)).unwrap();
         assert_eq!((&value["whole"], &value["damages"][0]["offset"]), (&json!(false), &json!(77)));
     }

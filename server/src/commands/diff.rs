@@ -13,17 +13,17 @@ use server::pb::mvccpb::KeyValue;
 use super::Failure;
 use super::flags::{StoreFlags, parse};
 
-/// Says which keys are not the same at two revisions of a store that serves: + created, ~ changed, - deleted
+/// List the keys that differ between two revisions of a running cluster: + created, ~ changed, - deleted
 #[derive(Debug, Parser)]
 #[command(name = "keelson diff", bin_name = "keelson diff")]
 struct Flags {
-    /// The two revisions; without B up to now
+    /// Revisions to compare; B defaults to the current revision
     #[arg(long, value_name = "A..B", value_parser = revisions)]
     rev: (i64, i64),
-    /// Only keys that begin with this
+    /// Compare only keys with this prefix
     #[arg(long, default_value = "")]
     prefix: String,
-    /// A JSON object a line
+    /// Print one JSON object per line
     #[arg(long)]
     json: bool,
     #[command(flatten)]
@@ -33,10 +33,10 @@ struct Flags {
 /// Reads `A..B` or `A..`, whose end is 0 then.
 fn revisions(text: &str) -> Result<(i64, i64), String> {
     let read = |text: &str| text.parse::<i64>().ok().filter(|revision| *revision > 0);
-    let (from, to) = text.split_once("..").ok_or("two revisions with .. between them")?;
-    let from = read(from).ok_or("the first is no revision")?;
-    let to = if to.is_empty() { 0 } else { read(to).ok_or("the second is no revision")? };
-    if to != 0 && to < from { Err("the second is before the first".to_owned()) } else { Ok((from, to)) }
+    let (from, to) = text.split_once("..").ok_or("expected A..B or A.., such as 100..200")?;
+    let from = read(from).ok_or("A must be a revision greater than 0")?;
+    let to = if to.is_empty() { 0 } else { read(to).ok_or("B must be a revision greater than 0")? };
+    if to != 0 && to < from { Err("B must not be less than A".to_owned()) } else { Ok((from, to)) }
 }
 
 /// Runs the command with the words after it.
@@ -107,10 +107,10 @@ mod tests {
         for (text, want) in [
             ("3..7", Ok((3, 7))),
             ("3..", Ok((3, 0))),
-            ("7..3", Err("the second is before the first")),
-            ("..3", Err("the first is no revision")),
-            ("3..x", Err("the second is no revision")),
-            ("3", Err("two revisions with .. between them")),
+            ("7..3", Err("B must not be less than A")),
+            ("..3", Err("A must be a revision greater than 0")),
+            ("3..x", Err("B must be a revision greater than 0")),
+            ("3", Err("expected A..B or A.., such as 100..200")),
         ] {
             assert_eq!(revisions(text), want.map_err(str::to_owned), "{text}");
         }

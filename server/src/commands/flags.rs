@@ -12,16 +12,16 @@ use server::client::{ClientOptions, PemPaths};
 /// Who asks a store, and how its certificate is checked: etcdctl's flags and variables.
 #[derive(Debug, Clone, clap::Args)]
 pub(super) struct AccessFlags {
-    /// The authority that signed the store's certificate; without it those that the system trusts
+    /// CA bundle used to verify the server's certificate; defaults to the system's trusted CAs
     #[arg(long, global = true, value_name = "FILE", env = "ETCDCTL_CACERT")]
     cacert: Option<PathBuf>,
-    /// A certificate to show to the store
+    /// Client certificate file
     #[arg(long, global = true, value_name = "FILE", env = "ETCDCTL_CERT", requires = "key")]
     cert: Option<PathBuf>,
-    /// The key of that certificate
+    /// Private key file for --cert
     #[arg(long, global = true, value_name = "FILE", env = "ETCDCTL_KEY", requires = "cert")]
     key: Option<PathBuf>,
-    /// With false, endpoints without a scheme use TLS even without --cacert or --cert
+    /// If false, endpoints without a scheme use TLS even without --cacert or --cert
     #[arg(
         long,
         global = true,
@@ -43,10 +43,10 @@ pub(super) struct AccessFlags {
     #[arg(action = ArgAction::Set, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     #[arg(value_parser = BoolishValueParser::new())]
     insecure_skip_tls_verify: bool,
-    /// Who asks, where the store wants to know
+    /// User to authenticate as
     #[arg(long, global = true, value_name = "NAME[:PASSWORD]", env = "ETCDCTL_USER", hide_env_values = true)]
     user: Option<String>,
-    /// The password, if --user has none; without either, a terminal is prompted
+    /// Password, if --user does not include one; prompted for on a terminal if neither does
     #[arg(long, global = true, env = "ETCDCTL_PASSWORD", hide_env_values = true)]
     password: Option<String>,
     /// The password from the prompt, which serves both stores of a command.
@@ -97,7 +97,7 @@ fn prompt_password() -> String {
 /// The store that a command is about.
 #[derive(Debug, Clone, clap::Args)]
 pub(super) struct StoreFlags {
-    /// Members of the store, with commas between them; the first that answers is asked
+    /// Comma-separated client URLs of the cluster; the first that responds is used
     #[arg(
         long,
         global = true,
@@ -138,7 +138,7 @@ pub(super) fn rate(text: &str) -> Result<u64, String> {
         Err(_) => server::config::parse_size(text.strip_suffix("/s").unwrap_or(text))
             .map_err(|error| error.to_string())?,
     };
-    if bytes == 0 { Err("the rate must be above 0".to_owned()) } else { Ok(bytes) }
+    if bytes == 0 { Err("the rate must be greater than 0".to_owned()) } else { Ok(bytes) }
 }
 
 /// Reads the words of a command.

@@ -32,7 +32,7 @@ pub(super) fn report(disk: &Arc<dyn Disk>, json: bool) -> engine::Result<Option<
 fn for_people(found: &Result<Summary, Damage>) -> String {
     match found {
         Err(damage) => format!(
-            "{HEADING}, unless it is corrupt\ndamaged: {damage}\nreading stopped there; restore the directory from a copy\n"
+            "{HEADING}, unless it is corrupt\ncorrupt: {damage}\nthe check stopped at this error; restore the directory from a backup\n"
         ),
         Ok(Summary {
             cluster_id,
@@ -49,7 +49,7 @@ fn for_people(found: &Result<Summary, Damage>) -> String {
         }) => format!(
             "{HEADING}\nmember {member_id:x} of cluster {cluster_id:x}\n\
              revision {revision}, compacted at {compacted}: {keys} keys, {versions} versions, {leases} leases, {alarms} alarms\n\
-             {segments} segments, {tables} tables\neverything is whole\n"
+             {segments} segments, {tables} tables\nno corruption found\n"
         ),
     }
 }

@@ -13,13 +13,13 @@ use super::Failure;
 use super::flags::{StoreFlags, parse};
 use super::table::table;
 
-/// Shows the raft groups as the member that is asked knows them
+/// Show the raft groups as seen by one member, add a group, or set a group's leader
 #[derive(Debug, Parser)]
 #[command(name = "keelson groups", bin_name = "keelson groups")]
 struct Flags {
     #[command(subcommand)]
     change: Option<Change>,
-    /// A JSON object a group
+    /// Print one JSON object per group
     #[arg(long, global = true)]
     json: bool,
     #[command(flatten)]
@@ -28,14 +28,14 @@ struct Flags {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Subcommand)]
 enum Change {
-    /// Begins another group. It owns nothing until ranges are moved to it, with `keelson ranges move`
+    /// Add a group. It owns no keys until you assign ranges to it with `keelson ranges move`
     Add,
-    /// Has a group led by a member, whenever that one can. The home group, 0, is moved with `etcdctl move-leader`
+    /// Set the preferred leader of a group. For the home group, 0, use `etcdctl move-leader`
     Lead {
-        /// The group's number
+        /// Group number
         #[arg(long)]
         group: u32,
-        /// The member's id, as `etcdctl member list` shows it; 0: the one that the group's number says
+        /// Member ID, as shown by `etcdctl member list`; 0 restores the default, which is chosen by group number
         #[arg(long, value_name = "MEMBER", value_parser = member)]
         to: u64,
     },
@@ -43,7 +43,8 @@ enum Change {
 
 /// Reads a member's id, which is shown in hexadecimal.
 fn member(text: &str) -> Result<u64, String> {
-    u64::from_str_radix(text, 16).map_err(|_| "a member's id is a hexadecimal number".to_owned())
+    u64::from_str_radix(text, 16)
+        .map_err(|_| "expected a hexadecimal member ID, as shown by `etcdctl member list`".to_owned())
 }
 
 /// Runs the command with the words after it.

@@ -15,25 +15,25 @@ use super::progress::{Progress, Unit};
 
 /// What the flags of the command do not say.
 const HOW: &str = "\
-All other flags are the server's. Then start the member with the same ones. Nothing is written to what is imported.
+All other flags are server flags; start the member with the same ones afterwards. The source is not modified.
 
   keelson import --from /var/lib/etcd --data-dir /var/lib/keelson
   keelson --data-dir /var/lib/keelson
 
-Each member of a cluster of several imports the same FILE, or a copy of the same DIR, with its own --name, --initial-cluster and
---initial-advertise-peer-urls.";
+For a multi-member cluster, import the same FILE, or a copy of the same DIR, on every member, each with its own --name,
+--initial-cluster and --initial-advertise-peer-urls.";
 
-/// Makes the data directory of a new member from what etcd has: all keys with their revisions and history, leases, users and roles
+/// Create a data directory from an etcd snapshot or data directory, including revisions, history, leases, users and roles
 #[derive(Debug, Parser)]
 #[command(
     name = "keelson import",
     bin_name = "keelson import",
-    override_usage = "keelson import --from FILE|DIR --data-dir NEW_DIR [flags of the server]",
+    override_usage = "keelson import --from FILE|DIR --data-dir NEW_DIR [server flags]",
     after_help = HOW
 )]
 struct Flags {
-    /// What `etcdctl snapshot save` wrote, from etcd or from Keelson, also as zip or gzip; or the data directory of an etcd that is
-    /// stopped, however it ended
+    /// Snapshot from `etcdctl snapshot save` (of etcd or Keelson; may be zip or gzip), or the data directory of a stopped or
+    /// crashed etcd
     #[arg(long, value_name = "FILE|DIR")]
     from: PathBuf,
     /// Do not verify the checksum of FILE. Required for a copy of member/snap/db, which has none
@@ -61,7 +61,9 @@ pub(super) fn run(words: &[OsString]) -> Result<String, Failure> {
     drop(progress);
     let Imported { changes, entries, leases, revision } =
         imported.map_err(|error| Failure::failed(&error))?;
-    let log = if entries > 0 { format!(", {entries} entries of the log behind them") } else { String::new() };
+    let log = if entries > 0 { format!(", {entries} WAL entries") } else { String::new() };
     let directory = settings.data_dir.display();
-    Ok(format!("{directory} has {changes} changes{log} and {leases} leases up to revision {revision}\n"))
+    Ok(format!(
+        "imported {changes} changes{log} and {leases} leases up to revision {revision} into {directory}\n"
+    ))
 }

@@ -41,11 +41,11 @@ fn for_people(inventory: &Inventory, identity: &Who) -> String {
                 origin.member_id, origin.cluster_id
             )
         }
-        Ok(None) => writeln!(text, "no IDENTITY: it is not told whose this is"),
-        Err(reason) => writeln!(text, "damaged: {reason}"),
+        Ok(None) => writeln!(text, "no IDENTITY file: member and cluster IDs are unknown"),
+        Err(reason) => writeln!(text, "corrupt: {reason}"),
     };
     for damage in &inventory.damages {
-        let _ = writeln!(text, "damaged: {damage}");
+        let _ = writeln!(text, "corrupt: {damage}");
     }
     let _ = writeln!(
         text,
@@ -56,7 +56,7 @@ fn for_people(inventory: &Inventory, identity: &Who) -> String {
         let applied = inventory.applied.groups.get(group).copied().unwrap_or(0);
         let _ = writeln!(
             text,
-            "group {group}: log up to entry {} of term {}, purged up to {}, in tables up to {applied}",
+            "group {group}: last log index {} (term {}), purged up to {}, flushed up to {applied}",
             bounds.last.1, bounds.last.0, bounds.purged.1
         );
     }
@@ -81,7 +81,7 @@ fn for_people(inventory: &Inventory, identity: &Who) -> String {
     for segment in &inventory.log.segments {
         let _ = writeln!(
             text,
-            "  {} {:>10}  uid {}, {} pointed to",
+            "  {} {:>10}  uid {}, {} referenced",
             segment.file,
             bytes(segment.used_bytes),
             segment.uid,
@@ -89,17 +89,17 @@ fn for_people(inventory: &Inventory, identity: &Who) -> String {
         );
     }
     if !inventory.runs.is_empty() {
-        let _ = writeln!(text, "\nvalues that were moved out of segments, oldest first");
+        let _ = writeln!(text, "\nruns (values moved out of segments), oldest first");
     }
     for run in &inventory.runs {
         let live = bytes(pointed_to(inventory, FileId::run(run.uid)));
-        let _ = writeln!(text, "  {} {:>10}  {live} pointed to", run.file, bytes(run.bytes));
+        let _ = writeln!(text, "  {} {:>10}  {live} referenced", run.file, bytes(run.bytes));
     }
     for (file, len) in &inventory.log.free {
         let _ = writeln!(text, "  {file} {:>10}  free", bytes(*len));
     }
     for file in &inventory.others {
-        let _ = writeln!(text, "  {file}  left over");
+        let _ = writeln!(text, "  {file}  unreferenced");
     }
     text
 }

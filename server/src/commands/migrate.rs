@@ -14,35 +14,34 @@ use super::waiting::{asked, interrupted};
 
 /// What the flags of the command do not say.
 const HOW: &str = "\
-All other flags are the server's. The source is copied while it serves, and followed. Once the new store is in step:
+All other flags are server flags. The command copies the source while it serves, then replicates its changes. Once it has caught up:
 
-  1. stop who writes to the source (or let --stop-writes do it),
-  2. press Enter, or send SIGUSR1: the last changes come, both stores compare their whole history,
-  3. start the server with the same flags, and point the clients there.
+  1. Stop all writes to the source, or use --stop-writes.
+  2. Press Enter or send SIGUSR1 to cut over: the last changes are copied, and the full history of both stores is compared.
+  3. Start the member with the same server flags, and point the clients to it.
 
-Revisions go on, so watches and what clients remember stay right. Until the hand-over has ended well, nothing is changed but the
-new directory, which an interrupted migration leaves to the next one.
+Revisions are preserved, so watches and client caches stay valid. Until the cutover, only the new directory is modified.
+If the migration is interrupted, run it again with the same directory.
 
   keelson migrate --from http://10.0.0.1:2379 --data-dir /var/lib/keelson
   keelson --data-dir /var/lib/keelson";
 
-/// Makes the data directory of a new member from a store that goes on serving: keys with their revisions and history, leases,
-/// users and roles
+/// Create a data directory from a running etcd, including revisions, history, leases, users and roles
 #[derive(Debug, Parser)]
 #[command(
     name = "keelson migrate",
     bin_name = "keelson migrate",
-    override_usage = "keelson migrate --from URLS --data-dir NEW_DIR [flags of the server]",
+    override_usage = "keelson migrate --from URLS --data-dir NEW_DIR [server flags]",
     after_help = HOW
 )]
 struct Flags {
-    /// Members of the source, with commas between them; the first that answers is copied
+    /// Comma-separated client URLs of the source; the first member that responds is copied
     #[arg(long, value_name = "URLS", value_delimiter = ',', required = true)]
     from: Vec<String>,
-    /// Hand over as soon as the store is in step, without being asked
+    /// Cut over as soon as the copy has caught up, without waiting for confirmation
     #[arg(long)]
     at_once: bool,
-    /// Let the source refuse puts from the hand-over on, by the alarm NOSPACE. `etcdctl alarm disarm` there takes it back
+    /// Raise the NOSPACE alarm on the source at cutover, so that it rejects puts. Undo with `etcdctl alarm disarm` on the source
     #[arg(long)]
     stop_writes: bool,
     #[command(flatten)]
@@ -68,11 +67,11 @@ pub(super) fn run(words: &[OsString]) -> Result<String, Failure> {
             }
             () = interrupted() => {
                 let stopped = if flags.stop_writes {
-                    ". If the hand-over had begun the source refuses puts: run `etcdctl alarm disarm` there"
+                    ". If the cutover had started, the source rejects puts: run `etcdctl alarm disarm` on it"
                 } else {
                     ""
                 };
-                Err(Failure::failed(&format!("interrupted; the next migration starts over{stopped}")))
+                Err(Failure::failed(&format!("interrupted; run the command again to restart the migration{stopped}")))
             }
         }
     };
@@ -86,21 +85,25 @@ fn tell(progress: &mut Progress, step: migrate::Progress, at_once: bool) {
         migrate::Progress::Copying(done, all) => progress.tell("copying", done, Unit::Bytes(all)),
         migrate::Progress::Importing(changes) => progress.tell("writing changes", changes, Unit::Count(0)),
         migrate::Progress::Following(here, there) => {
-            progress.tell("following", here.cast_unsigned(), Unit::Count(there.cast_unsigned()));
+            progress.tell("replicating", here.cast_unsigned(), Unit::Count(there.cast_unsigned()));
         }
         migrate::Progress::InStep(revision) => {
-            let what_now = if at_once { "" } else { ": stop who writes to the source, then press Enter" };
-            progress.say(&format!("in step at revision {revision}{what_now}"));
+            let what_now = if at_once { "" } else { ": stop all writes to the source, then press Enter" };
+            progress.say(&format!("caught up at revision {revision}{what_now}"));
         }
         migrate::Progress::Waiting(revision) => {
-            progress.tell("still written to, revision", revision.cast_unsigned(), Unit::Count(0));
+            progress.tell(
+                "waiting for writes to stop, source at revision",
+                revision.cast_unsigned(),
+                Unit::Count(0),
+            );
         }
         migrate::Progress::Verifying(revision) => {
             progress.say(&format!("comparing the history up to revision {revision}"));
         }
         migrate::Progress::LeftStopped(reason) => {
             progress
-                .say(&format!("the source still refuses puts ({reason}): run `etcdctl alarm disarm` there"));
+                .say(&format!("the source still rejects puts ({reason}): run `etcdctl alarm disarm` on it"));
         }
     }
 }
@@ -109,12 +112,12 @@ fn report(settings: &Settings, migrated: &Migrated) -> String {
     let Migrated { revision, hash, pause, written_since } = migrated;
     let directory = settings.data_dir.display();
     let mut text = format!(
-        "{directory} has all up to revision {revision}, hash {hash:08x} here and there, {} ms after the hand-over began\n",
+        "migrated to {directory} up to revision {revision}; hash {hash:08x} matches the source; cutover took {} ms\n",
         pause.as_millis()
     );
     if let Some(now) = written_since {
         text += &format!(
-            "WARNING: the source is at revision {now} by now: somebody still writes there, and that is not here\n"
+            "WARNING: the source is now at revision {now}: writes after the cutover were not migrated; stop the writers and migrate again\n"
         );
     }
     text

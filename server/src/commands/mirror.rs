@@ -12,28 +12,30 @@ use super::waiting::{asked, interrupted};
 
 /// What the flags do not say.
 const HOW: &str = "\
-Begin with a copy, and etcd on it:
+Start the target etcd from a snapshot of the source:
 
   etcdctl --endpoints http://10.0.0.1:2379 snapshot save copy.db
   etcdutl snapshot restore copy.db --data-dir /var/lib/etcd
   etcd --data-dir /var/lib/etcd --listen-client-urls http://10.0.0.9:2379 --advertise-client-urls http://10.0.0.9:2379
   keelson mirror --endpoints http://10.0.0.1:2379 --to http://10.0.0.9:2379
 
-Revisions, versions and leases are the same in both, so clients can go over to etcd at any time: stop who writes, press Enter (or
-send SIGUSR1), and point the clients there once both are found equal. Nobody else may write to etcd before. Leases end there while nobody
-mirrors, and take revisions: begin as soon as etcd serves, and after an interruption before the shortest lease is over (15 s with Kubernetes).";
+Revisions, versions and leases are identical in both, so you can cut over to etcd at any time: stop all writes, press Enter (or send
+SIGUSR1), wait until the histories are verified, and point the clients to etcd. Until then, no other client may write to etcd.
 
-/// Keeps an etcd equal to a store that serves, revision by revision: the way back
+While the mirror is not running, leases expire on the target, which consumes revisions. Start the mirror as soon as etcd serves.
+After an interruption, restart it before the shortest lease expires (15 s with Kubernetes).";
+
+/// Replicate a running cluster to an etcd, revision by revision, to migrate back
 #[derive(Debug, Parser)]
 #[command(name = "keelson mirror", bin_name = "keelson mirror", after_help = HOW)]
 struct Flags {
-    /// Members of the etcd that follows, with commas between them
+    /// Comma-separated client URLs of the target etcd
     #[arg(long, value_name = "URLS", value_delimiter = ',', required = true)]
     to: Vec<String>,
-    /// The target's own --max-txn-ops
+    /// Value of --max-txn-ops on the target
     #[arg(long, value_name = "N", default_value_t = 128)]
     max_txn_ops: usize,
-    /// End as soon as both are equal, without being asked
+    /// Exit as soon as the target has caught up, without waiting for confirmation
     #[arg(long)]
     at_once: bool,
     #[command(flatten)]
@@ -47,12 +49,12 @@ pub(super) fn run(words: &[OsString]) -> Result<String, Failure> {
     let mut progress = Progress::new();
     let mut told = |step| match step {
         mirror::Progress::Begun(revision) => {
-            progress.say(&format!("the target is a copy of the source at revision {revision}"));
+            progress.say(&format!("the target matches the source at revision {revision}"));
         }
         mirror::Progress::Following(here, there) => {
-            progress.tell("following", here.cast_unsigned(), Unit::Count(there.cast_unsigned()));
+            progress.tell("replicating", here.cast_unsigned(), Unit::Count(there.cast_unsigned()));
         }
-        mirror::Progress::InStep(revision) => progress.say(&format!("in step at revision {revision}")),
+        mirror::Progress::InStep(revision) => progress.say(&format!("caught up at revision {revision}")),
     };
     let asked = async {
         if !flags.at_once {
@@ -64,10 +66,10 @@ pub(super) fn run(words: &[OsString]) -> Result<String, Failure> {
             mirrored = mirror::run(&source, &target, flags.max_txn_ops, asked, &mut told) => {
                 mirrored.map_err(|error| Failure::failed(&error))
             }
-            () = interrupted() => Err(Failure::failed(&"interrupted; the same command goes on, if no lease ends at the target before")),
+            () = interrupted() => Err(Failure::failed(&"interrupted; to resume, run the same command before a lease expires on the target")),
         }
     };
     let Mirrored { revision, hash } = super::block_on(run)??;
     drop(progress);
-    Ok(format!("both have the same history up to revision {revision}, hash {hash:08x}\n"))
+    Ok(format!("source and target have the same history up to revision {revision}, hash {hash:08x}\n"))
 }

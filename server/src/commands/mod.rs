@@ -38,9 +38,14 @@ use failure::Failure;
 
 /// What is printed after an error in the command line.
 const USAGE: &str = "\
-Usage: keelson check DIR [--json]     verify a data directory, or all backups in DIR
-       keelson inspect DIR [--json]   what is in it
-       keelson help                   all commands";
+Usage: keelson check DIR [--json]     check an offline data directory, or all backups in DIR, for corruption
+       keelson inspect DIR [--json]   show the contents of an offline data directory
+       keelson help                   list all commands
+
+Options:
+      --json  Print the report as JSON
+
+DIR is not modified. Exit codes: 0 intact, 1 corrupt, unreadable or in use, 2 usage error.";
 
 /// One of the commands, with its words read.
 #[derive(Debug, PartialEq, Eq)]
@@ -90,7 +95,7 @@ pub(crate) fn run(args: &[OsString]) -> Option<ExitCode> {
         (What::Inspect, false) => inspect::run(directory, *json).map_err(|error| error.to_string()),
         (What::Check, true) => backup::check_all(directory, *json).map_err(|error| error.to_string()),
         (What::Inspect, true) => {
-            Err("these are backups, not a data directory: list them with `keelson backup --list --to`"
+            Err("the directory contains backups, not member data; list them with `keelson backup --list --to DIR`"
                 .to_owned())
         }
     };
@@ -153,11 +158,13 @@ fn parse(what: What, words: &[OsString]) -> Result<Option<Command>, String> {
             Some("--help" | "-help" | "-h") => return Ok(None),
             Some("--json" | "-json") => json = true,
             Some(flag) if flag.starts_with('-') => return Err(format!("{flag:?} is not a valid flag")),
-            _ if directory.is_some() => return Err(format!("{} is one directory too many", word.display())),
+            _ if directory.is_some() => {
+                return Err(format!("unexpected argument {}: expected one directory", word.display()));
+            }
             _ => directory = Some(PathBuf::from(word)),
         }
     }
-    let directory = directory.ok_or("a data directory is to be named")?;
+    let directory = directory.ok_or("missing argument DIR, the data directory")?;
     Ok(Some(Command { what, directory, json }))
 }
 
@@ -166,7 +173,10 @@ fn open(directory: &std::path::Path) -> engine::Result<Arc<dyn Disk>> {
     let disk = DirDisk::open_read_only(&server::import::store_dir(directory))?;
     let names = disk.list().map_err(|error| engine::Error::io("data directory", &error))?;
     if names.iter().any(|name| name == "member") {
-        let text = format!("{} is a data directory of etcd", directory.display());
+        let text = format!(
+            "{} is an etcd data directory; use etcdutl on it, or convert it with `keelson import`",
+            directory.display()
+        );
         return Err(engine::Error::Refused(text));
     }
     Ok(Arc::new(disk))
@@ -198,8 +208,8 @@ mod tests {
             (&["d", "--json"], command("d", true)),
             (&["-json", "d"], command("d", true)),
             (&["d", "--help"], Ok(None)),
-            (&[], Err("a data directory is to be named".to_owned())),
-            (&["d", "e"], Err("e is one directory too many".to_owned())),
+            (&[], Err("missing argument DIR, the data directory".to_owned())),
+            (&["d", "e"], Err("unexpected argument e: expected one directory".to_owned())),
             (&["d", "--fix"], Err("\"--fix\" is not a valid flag".to_owned())),
         ] {
             let words: Vec<OsString> = words.iter().map(OsString::from).collect();

@@ -14,13 +14,13 @@ use super::Failure;
 use super::flags::{StoreFlags, parse};
 use super::table::table;
 
-/// Shows which raft group owns which keys, and changes that while clients go on
+/// Show which raft group owns which keys, or split, merge and move ranges online
 #[derive(Debug, Parser)]
 #[command(name = "keelson ranges", bin_name = "keelson ranges", after_help = EXAMPLES)]
 struct Flags {
     #[command(subcommand)]
     change: Option<Change>,
-    /// A JSON object a range
+    /// Print one JSON object per range
     #[arg(long, global = true)]
     json: bool,
     #[command(flatten)]
@@ -28,31 +28,31 @@ struct Flags {
 }
 
 const EXAMPLES: &str = "\
-Events of Kubernetes to group 2:
+Move Kubernetes events to group 2:
   keelson ranges split --at /registry/events/
   keelson ranges split --at /registry/events0
   keelson ranges move /registry/events/ --to 2";
 
 #[derive(Debug, Clone, PartialEq, Eq, Subcommand)]
 enum Change {
-    /// Lets a range begin at a key
+    /// Split a range at a key
     Split {
-        /// The key
+        /// First key of the new range
         #[arg(long, value_name = "KEY")]
         at: String,
     },
-    /// Joins the range that begins at a key with the one before it, which has the same owner
+    /// Merge the range that starts at a key into the preceding range, which must belong to the same group
     Merge {
-        /// The key
+        /// First key of the range to merge
         #[arg(long, value_name = "KEY")]
         at: String,
     },
-    /// Gives the range that has a key to another group
+    /// Move the range that contains a key to another group
     Move {
-        /// A key in it
+        /// Any key in the range
         #[arg(value_name = "KEY")]
         range: String,
-        /// The group's number; 0 is the home group
+        /// Number of the target group; 0 is the home group
         #[arg(long, value_name = "GROUP")]
         to: u32,
     },

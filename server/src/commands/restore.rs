@@ -17,43 +17,47 @@ use super::{Failure, diff};
 
 /// What the flags of the command do not say.
 const HOW: &str = "\
-With --prefix keys go back into the store at --endpoints, which goes on serving. Without it all other flags are the server's. Then start the member with the same ones.
+Without --prefix, all other flags are server flags; start the member with the same ones afterwards.
 
   keelson backup --to /backups/main --list
   keelson restore --from /backups/main --at 2026-12-20T09:30:00Z --data-dir /var/lib/keelson
   keelson --data-dir /var/lib/keelson
 
-  keelson restore --from /backups/main --at 2026-12-20T09:30:00Z --prefix /registry/secrets/shop/ --dry-run
+To restore a multi-member cluster, restore every member from the same backups with the same --at, each with its own --name,
+--initial-cluster and --initial-advertise-peer-urls. Restart clients that have seen later revisions, or use --bump-revision and
+--mark-compacted to make them list again.
 
-Each member of a cluster of several restores the same moment from the same folder, with its own --name, --initial-cluster and
---initial-advertise-peer-urls. Clients that remember later revisions must be restarted, unless --bump-revision and
---mark-compacted make them list again.";
+With --prefix, keys are restored into the running cluster at --endpoints.
 
-/// Makes the data directory of a new member from a backup, as the store was at any revision or time that it has; or puts some keys back
+  keelson restore --from /backups/main --at 2026-12-20T09:30:00Z --prefix /registry/secrets/shop/ --dry-run";
+
+/// Restore a data directory, or a key prefix in a running cluster, from a backup at any revision or time that it covers
 #[derive(Debug, Parser)]
 #[command(
     name = "keelson restore",
     bin_name = "keelson restore",
-    override_usage = "keelson restore --from DIR [--at REVISION|TIME] --data-dir NEW_DIR [flags of the server]\n       \
+    override_usage = "keelson restore --from DIR [--at REVISION|TIME] --data-dir NEW_DIR [server flags]\n       \
                       keelson restore --from DIR [--at REVISION|TIME] --prefix KEY [--dry-run] [--delete-new] --endpoints URLS",
     after_help = HOW
 )]
 struct Flags {
-    /// The directory or s3://BUCKET/PREFIX that `keelson backup` writes to
+    /// Directory or s3://BUCKET/PREFIX written by `keelson backup`
     #[arg(long, value_name = "DIR")]
     from: PathBuf,
-    /// A revision, or a time such as 2026-12-20T09:30:00Z, "2026-12-20 09:30:00 UTC" or "5m ago"; without it the newest backup
+    /// Revision or time to restore, such as 2026-12-20T09:30:00Z, "2026-12-20 09:30:00 UTC" or "5m ago"; defaults to the newest
+    /// backup
     #[arg(long, value_name = "REVISION|TIME", value_parser = super::moment::parse)]
     at: Option<At>,
     #[command(flatten)]
     bump: BumpFlags,
-    /// Make no data directory: put the keys that begin with this back into a store that serves. Who changes one meanwhile wins
+    /// Restore the keys with this prefix into a running cluster instead of creating a data directory. Keys that are modified
+    /// concurrently are skipped
     #[arg(long, value_name = "KEY", conflicts_with = "BumpFlags")]
     prefix: Option<String>,
-    /// Only tell what would be done: + comes back, ~ gets its old value, - is deleted
+    /// Print the changes without applying them: + recreated, ~ reverted, - deleted
     #[arg(long, requires = "prefix")]
     dry_run: bool,
-    /// Delete keys that came later, too
+    /// Also delete keys that were created after the restore point
     #[arg(long, requires = "prefix")]
     delete_new: bool,
     /// Also restore keys whose lease has expired or been revoked, without that lease. By default they are skipped and listed
@@ -68,7 +72,7 @@ pub(super) fn run(words: &[OsString]) -> Result<String, Failure> {
     let (flags, others) = parse_own::<Flags>(words)?;
     if let Some(prefix) = &flags.prefix {
         return match others.first() {
-            Some(word) => Err(Failure::failed(&format!("{} does not go with --prefix", word.display()))),
+            Some(word) => Err(Failure::failed(&format!("{} cannot be used with --prefix", word.display()))),
             None => put_back(&flags, prefix),
         };
     }
@@ -85,7 +89,9 @@ pub(super) fn run(words: &[OsString]) -> Result<String, Failure> {
     drop(progress);
     let Restored { revision, changes, from } = restored.map_err(|error| Failure::failed(&error))?;
     let directory = settings.data_dir.display();
-    Ok(format!("{directory} has {changes} changes up to revision {revision}, from the backup of {from}\n"))
+    Ok(format!(
+        "restored {changes} changes up to revision {revision} into {directory}, from the backup of {from}\n"
+    ))
 }
 
 /// Puts keys back into a store that serves.
@@ -106,15 +112,15 @@ fn put_back(flags: &Flags, prefix: &str) -> Result<String, Failure> {
         back.map_err(|error| Failure::failed(&error))
     })??;
     let Back { revision, counts: Counts { created, changed, deleted }, left } = back;
-    let would = if flags.dry_run { "would " } else { "" };
+    let would = if flags.dry_run { "would be " } else { "" };
     let mut text = format!(
-        "as of revision {revision}: {created} {would}come back, {changed} {would}get their old value, {deleted} {would}go\n"
+        "as of revision {revision}: {created} {would}recreated, {changed} {would}reverted, {deleted} {would}deleted\n"
     );
     for key in expired {
         text += &format!("{action}: {}\n", key.escape_ascii());
     }
     for key in left {
-        text += &format!("left alone, since somebody has changed it meanwhile: {}\n", key.escape_ascii());
+        text += &format!("skipped, modified during the restore: {}\n", key.escape_ascii());
     }
     Ok(text)
 }

@@ -11,7 +11,7 @@ use super::Failure;
 use super::flags::{StoreFlags, parse};
 use super::table::table;
 
-/// Shows the cluster version and each member's release, as the member that is asked knows them
+/// Show the cluster version and the release of each member, as seen by one member
 #[derive(Debug, Parser)]
 #[command(name = "keelson versions", bin_name = "keelson versions")]
 struct Flags {

@@ -91,7 +91,7 @@ fn usage(message: String, hint: Option<String>) -> ConfigError {
 fn similar(command: &clap::Command, name: &str) -> Option<String> {
     if name.starts_with("experimental-") {
         return Some(
-            "etcd 3.7 has no --experimental flags: most live on without that word or as --feature-gates"
+            "etcd 3.7 has no --experimental flags: remove the experimental- prefix, or use --feature-gates"
                 .to_owned(),
         );
     }

@@ -32,13 +32,13 @@ pub(super) fn jwt(
             return Err(broken(format!("options after {kind:?} must be KEY=VALUE")));
         };
         if known.insert(name, value).is_some() {
-            return Err(broken("an option is given twice".to_owned()));
+            return Err(broken("duplicate option; set each option once".to_owned()));
         }
     }
     match kind {
         "simple" | "" => return Ok(None),
         "jwt" => {}
-        _ => return Err(broken(format!("unknown token type {kind:?}: write simple or jwt"))),
+        _ => return Err(broken(format!("unknown token type {kind:?}: expected simple or jwt"))),
     }
     let mut take = |name| known.remove(name).filter(|value| !value.is_empty());
     let method =
@@ -87,7 +87,7 @@ mod tests {
             ("foo", "unknown token type"),
             ("simple,x", "must be KEY=VALUE"),
             ("jwt,sign-method=HS256,priv-key=a=secret", "must be KEY=VALUE"),
-            ("jwt,ttl=1m,ttl=1m", "given twice"),
+            ("jwt,ttl=1m,ttl=1m", "duplicate option"),
             ("jwt", "auth: invalid auth signature method"),
             ("jwt,sign-method=none,priv-key=/k", "auth: invalid auth signature method"),
             ("jwt,sign-method=RS256", "auth: missing key data"),

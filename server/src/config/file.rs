@@ -189,19 +189,23 @@ fn add(settings: &mut Vec<Given>, flag: &str, key: String, value: &Node) -> Resu
         (Kind::Switch, _) => return Err(wrong_type(&key, "true or false", value)),
         // The flag's parser knows sizes with units, and the numbers of YAML 1.1.
         (Kind::Number, Node::Text(text)) => whole(value).unwrap_or_else(|| text.clone()),
-        (Kind::Number, _) => whole(value).ok_or_else(|| wrong_type(&key, "a whole number", value))?,
+        (Kind::Number, _) => whole(value).ok_or_else(|| wrong_type(&key, "an integer", value))?,
         (Kind::Duration, _) => match (whole(value), value) {
             (Some(nanoseconds), _) => format!("{nanoseconds}ns"),
             (None, Node::Text(text)) => text.clone(),
             _ => {
-                return Err(wrong_type(&key, "a duration like 10m, or a whole number of nanoseconds", value));
+                return Err(wrong_type(
+                    &key,
+                    "a duration like 10m, or an integer number of nanoseconds",
+                    value,
+                ));
             }
         },
         (Kind::List, Node::List(items)) => words(&key, items)?,
         (Kind::List | Kind::Text, Node::Text(text)) => text.clone(),
-        (Kind::List, _) => return Err(wrong_type(&key, "a list of texts", value)),
+        (Kind::List, _) => return Err(wrong_type(&key, "a list of strings", value)),
         (Kind::Text, Node::Integer(number)) if flag == "auto-compaction-retention" => number.to_string(),
-        (Kind::Text, _) => return Err(wrong_type(&key, "text in quotes", value)),
+        (Kind::Text, _) => return Err(wrong_type(&key, "a quoted string", value)),
     };
     // In a file, though not on the command line, etcd takes these for "the default".
     let is_unset = matches!(
@@ -233,7 +237,7 @@ fn whole(value: &Node) -> Option<String> {
 fn words(key: &str, items: &[Node]) -> Result<String, ConfigError> {
     let texts = items.iter().map(|item| match item {
         Node::Text(text) => Ok(text.as_str()),
-        other => Err(wrong_type(key, "a list of texts", other)),
+        other => Err(wrong_type(key, "a list of strings", other)),
     });
     Ok(texts.collect::<Result<Vec<_>, _>>()?.join(","))
 }
@@ -339,13 +343,13 @@ mod tests {
             ("name:\u{a0}a\ndata-dir: /d", "line 1 has a no-break space"),
             ("name:\u{a0}a", "line 1 has a no-break space"),
             ("socket-options:\n\treuse-port: true", "line 2 is indented with a tab"),
-            ("name: 5", "name must be text in quotes, not a number"),
-            ("election-timeout: 1.5", "whole number"),
+            ("name: 5", "name must be a quoted string, not a number"),
+            ("election-timeout: 1.5", "an integer"),
             ("watch-progress-notify-interval: 0.5", "a duration like 10m"),
             ("pre-vote: \"false\"", "pre-vote must be true or false, not text"),
             ("pre-vote: 1", "pre-vote must be true or false, not a number"),
-            ("log-outputs: [1]", "log-outputs must be a list of texts"),
-            ("feature-gates: {InitialCorruptCheck: true}", "must be text in quotes, not a mapping"),
+            ("log-outputs: [1]", "log-outputs must be a list of strings"),
+            ("feature-gates: {InitialCorruptCheck: true}", "must be a quoted string, not a mapping"),
             ("peer-transport-security: 3", "peer-transport-security must be a mapping"),
         ] {
             let error = settings(text, &mut Vec::new()).expect_err(text);

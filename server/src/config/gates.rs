@@ -169,7 +169,7 @@ mod tests {
             ),
             ("Foo=true", None, "unknown"),
             ("InitialCorruptCheck", None, "no value"),
-            ("InitialCorruptCheck=maybe", None, "not a boolean"),
+            ("InitialCorruptCheck=maybe", None, "invalid boolean"),
         ] {
             assert_eq!(text.parse::<FeatureGates>().ok(), want, "{text:?}: {why}");
         }

@@ -13,14 +13,14 @@ pub(crate) const USAGE: &str = "\
 Usage: keelson [flags]
 
   keelson --name NAME --data-dir DIR   start a member
-  keelson COMMAND [flags]              run a command, such as backup or check
-  keelson --help                       list all commands and flags
+  keelson COMMAND [flags]              run a subcommand, such as backup or check
+  keelson --help                       list all subcommands and flags
   keelson --version                    print the version";
 
 /// The subcommands of the binary, each with a line of help.
 pub const COMMANDS: &[(&str, &str)] = &[
     ("backup", "Back up a running member, incrementally"),
-    ("restore", "Create a data directory from a backup, as of any revision or time; or restore some keys"),
+    ("restore", "Restore a data directory or a key prefix from a backup, at any revision or time"),
     ("import", "Create a data directory from an etcd snapshot or data directory"),
     ("migrate", "Create a data directory from a running etcd"),
     ("mirror", "Replicate a running cluster to an etcd"),
@@ -28,8 +28,8 @@ pub const COMMANDS: &[(&str, &str)] = &[
     ("ranges", "Show or change which raft group owns which keys"),
     ("groups", "Show raft groups and their leaders, or change them"),
     ("versions", "Show the cluster version and the release of each member"),
-    ("check", "Check a data directory that is not in use for corruption"),
-    ("inspect", "Show what a data directory that is not in use contains"),
+    ("check", "Check an offline data directory or backups for corruption"),
+    ("inspect", "Show the contents of an offline data directory"),
 ];
 
 /// The release of etcd whose API and flags this is.
@@ -53,12 +53,14 @@ pub(crate) fn version() -> String {
 const INTRODUCTION: &str = "\
 Start a member:  keelson --name NAME --data-dir /var/lib/keelson
 
-It then serves etcd's API on http://localhost:2379, for this machine alone. Flags are those of etcd; -name x, --name x
-and --name=x are the same, a switch takes its value after = only. The variable ETCD_DATA_DIR stands for --data-dir, and
-so on; in the last section variables begin with KEELSON_. A flag wins over its variable. With --config-file, only the
-file counts. Sizes take units (8GiB, 16Mi, 1.5GB), durations are written as 500ms, 1h30m or 7d.
+By default it serves the etcd API on http://localhost:2379, to local clients only.
 
-Commands (keelson help COMMAND shows the flags of each):
+Keelson accepts etcd's flags. `-name x`, `--name x` and `--name=x` are equivalent; a boolean flag takes a value only
+after `=`. Each flag has an environment variable, such as ETCD_DATA_DIR for --data-dir; those of Keelson's own flags
+start with KEELSON_. A flag overrides its variable. With --config-file, other flags and variables are ignored.
+Sizes accept units (8GiB, 16Mi, 1.5GB). Durations are written as 500ms, 1h30m or 7d.
+
+Commands (run `keelson help COMMAND` for the flags of each):
 ";
 
 /// The text of `--help`.
@@ -98,7 +100,7 @@ fn describe(text: &mut String, argument: &clap::Arg) {
         words.push('.');
     }
     if let Some(reason) = no_effect_reason(flag) {
-        let _ = write!(words, " Accepted without effect: {reason}.");
+        let _ = write!(words, " No effect in Keelson: {reason}.");
     }
     if let Some(variable) = variable_of(argument).filter(|variable| variable.starts_with("KEELSON_")) {
         let _ = write!(words, " [{variable}]");

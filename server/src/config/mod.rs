@@ -90,7 +90,8 @@ fn load_on(
     if let Some(command @ ("gateway" | "grpc-proxy")) = args.first().and_then(|word| word.to_str()) {
         return Err(ConfigError::Unsupported {
             setting: command.to_owned(),
-            reason: "Keelson has no such command; etcd's own works in front of it".to_owned(),
+            reason: "Keelson has no such command; run it with the etcd binary, in front of Keelson"
+                .to_owned(),
         });
     }
     let args_are_help = args == ["help"];
@@ -139,11 +140,12 @@ fn config_file(flag: String, variables: &environment::Variables) -> Option<PathB
 fn stray(word: &str, before: &[given::Given]) -> ConfigError {
     let message = format!("{word:?} is not a valid flag");
     match before.last() {
-        Some(_) if COMMANDS.iter().any(|(name, _)| *name == word) => {
-            ConfigError::invalid_with_hint(message, format!("a command comes first: keelson {word} [flags]"))
-        }
+        Some(_) if COMMANDS.iter().any(|(name, _)| *name == word) => ConfigError::invalid_with_hint(
+            message,
+            format!("the command must come first: keelson {word} [flags]"),
+        ),
         Some(one) if one.value == "true" && word.parse::<values::Switch>().is_ok() => {
-            ConfigError::invalid_with_hint(message, format!("write --{}={word}", one.flag))
+            ConfigError::invalid_with_hint(message, format!("use --{}={word}", one.flag))
         }
         Some(_) => ConfigError::invalid(message),
         None => {

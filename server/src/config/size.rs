@@ -18,7 +18,8 @@ pub fn parse_size(text: &str) -> Result<u64, ValueError> {
     if let Ok(Whole(bytes)) = text.parse() {
         return Ok(bytes);
     }
-    let malformed = || ValueError::new("not a size: write a number of bytes, or 16MiB, 8Gi or 1.5GB");
+    let malformed =
+        || ValueError::new("invalid size: expected a number of bytes, or a size like 16MiB, 8Gi or 1.5GB");
     let unit = text.trim_start_matches(|letter: char| letter.is_ascii_digit() || letter == '.');
     let number = &text[..text.len() - unit.len()];
     let (whole, fraction) = number.split_once('.').unwrap_or((number, "0"));

@@ -11,22 +11,22 @@ use super::given::Given;
 use super::notice::Notice;
 use super::values::{Kind, Switch, kind_of};
 
-const NO_CALLS: &str = "a member does not call itself";
-const ONE_ATTEMPT: &str = "connections to a discovery service have limits of their own";
-const ONLY_ETCD_FILES: &str = "Keelson has no such files";
-const ONLY_BBOLT: &str = "Keelson has no bbolt database";
-const OWN_LIMITS: &str = "connections between members have limits of their own";
-const NO_BATCHES: &str = "compaction removes old versions in the engine's own merges";
+const NO_CALLS: &str = "a member does not connect to its own client URLs";
+const ONE_ATTEMPT: &str = "connections to the discovery service use built-in timeouts";
+const ONLY_ETCD_FILES: &str = "there are no snapshot or WAL files to retain";
+const ONLY_BBOLT: &str = "there is no bbolt backend";
+const OWN_LIMITS: &str = "peer connections use built-in timeouts";
+const NO_BATCHES: &str = "background table merges remove compacted versions";
 
 /// Every flag that does not simply work.
 const TABLE: &[(&str, &str)] = &[
     // Member
     (
         "wal-dir",
-        "the log is also the value store and stays in the data directory; put --data-dir on the fast disk",
+        "the log also stores the values and is always in the data directory; put --data-dir on the fast disk",
     ),
-    ("snapshot-count", "Keelson reclaims its log by bytes"),
-    ("initial-election-tick-advance", "a single member elects itself at once"),
+    ("snapshot-count", "the log is truncated by size, not by entry count"),
+    ("initial-election-tick-advance", "a single member elects itself immediately"),
     ("max-snapshots", ONLY_ETCD_FILES),
     ("max-wals", ONLY_ETCD_FILES),
     ("backend-bbolt-freelist-type", ONLY_BBOLT),
@@ -39,20 +39,20 @@ const TABLE: &[(&str, &str)] = &[
     ("discovery-dial-timeout", ONE_ATTEMPT),
     ("discovery-keepalive-time", ONE_ATTEMPT),
     ("discovery-keepalive-timeout", ONE_ATTEMPT),
-    ("pre-vote", "elections always ask before they vote"),
-    ("v2-deprecation", "there is no version 2 store"),
+    ("pre-vote", "pre-vote is always enabled"),
+    ("v2-deprecation", "there is no v2 store"),
     // Security
     ("client-cert-file", NO_CALLS),
     ("client-key-file", NO_CALLS),
     // Features
-    ("compact-hash-check-time", "members are compared every --compare-interval"),
+    ("compact-hash-check-time", "consistency checks run every --compare-interval"),
     ("compaction-batch-limit", NO_BATCHES),
     ("compaction-sleep-interval", NO_BATCHES),
-    ("downgrade-check-time", "no downgrade ever begins"),
-    ("bootstrap-defrag-threshold-megabytes", "there is nothing to defragment"),
-    ("snapshot-catchup-entries", "the log is kept for members by bytes: --kept-log-bytes"),
+    ("downgrade-check-time", "enabling a downgrade is not supported"),
+    ("bootstrap-defrag-threshold-megabytes", "space is reclaimed in the background"),
+    ("snapshot-catchup-entries", "the log is retained by size; use --kept-log-bytes"),
     // Unsafe
-    ("unsafe-no-fsync", "Keelson always syncs before it acknowledges"),
+    ("unsafe-no-fsync", "writes are always synced before they are acknowledged"),
 ];
 
 /// Why `flag` has no effect; `None` if it works.

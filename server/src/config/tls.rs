@@ -172,7 +172,7 @@ fn peer_settings(
         (Certificate::Own { .. }, Some(_), _) => {
             return Err(ConfigError::Unsupported {
                 setting: setting_of(given, "peer-auto-tls"),
-                reason: "nobody vouches for such certificates; leave --peer-trusted-ca-file out".to_owned(),
+                reason: "self-signed certificates cannot be verified against a CA; remove --peer-trusted-ca-file, or use --peer-cert-file".to_owned(),
             });
         }
         (Certificate::Files(_), None, false) => {
@@ -306,10 +306,7 @@ impl Asked<'_> {
         match demands.iter().find(|(_, is_set)| *is_set) {
             Some((flag, _)) => Err(ConfigError::Unsupported {
                 setting: setting_of(given, flag),
-                reason: format!(
-                    "name the authorities that vouch for certificates with --{}",
-                    self.trusted_ca.0
-                ),
+                reason: format!("a CA is required to verify certificates; set --{}", self.trusted_ca.0),
             }),
             None => Ok(()),
         }
@@ -320,7 +317,11 @@ impl Asked<'_> {
             let bare = name.trim_start_matches('[').trim_end_matches(']');
             ServerName::try_from(bare.to_owned()).map_err(|_| {
                 let flag = self.hosts.0;
-                broken_rule(given, flag, format!("--{flag}: {name:?} is neither a host name nor an address"))
+                broken_rule(
+                    given,
+                    flag,
+                    format!("--{flag}: {name:?} is neither a host name nor an IP address"),
+                )
             })
         };
         names.iter().map(parse).collect()

@@ -332,11 +332,11 @@ fn auto_compaction(
                 Ok(revisions) if revisions > 0 => {
                     notices.push(warning(format!(
                         "--{RETENTION}={retention} keeps {revisions} revisions with --{MODE}=revision; \
-                         set --{MODE}=periodic to keep a time"
+                         set --{MODE}=periodic to retain a duration"
                     )));
                     Ok(AutoCompaction::Revisions(revisions))
                 }
-                _ => Err(malformed("a number of revisions, as --auto-compaction-mode=revision wants")),
+                _ => Err(malformed("a number of revisions, which --auto-compaction-mode=revision requires")),
             },
         },
         "periodic" => {
@@ -355,9 +355,11 @@ fn auto_compaction(
             }
         }
         "" => Err(broken_rule(given, MODE, format!("undefined --{MODE}"))),
-        other => {
-            Err(broken_rule(given, MODE, format!("unknown --{MODE} {other:?}: write periodic or revision")))
-        }
+        other => Err(broken_rule(
+            given,
+            MODE,
+            format!("unknown --{MODE} {other:?}: expected periodic or revision"),
+        )),
     }
 }
 

@@ -79,7 +79,7 @@ impl FromStr for Switch {
         match text {
             "1" | "t" | "T" | "true" | "TRUE" | "True" => Ok(Switch(true)),
             "0" | "f" | "F" | "false" | "FALSE" | "False" => Ok(Switch(false)),
-            _ => Err(ValueError::new("not a boolean: write true or false")),
+            _ => Err(ValueError::new("invalid boolean: expected true or false")),
         }
     }
 }
@@ -142,9 +142,9 @@ fn magnitude(text: &str) -> Result<u64, ValueError> {
         text.starts_with(|first: char| first.is_ascii_digit()) && text.ends_with(['s', 'm', 'h', 'd']);
     let malformed = || {
         ValueError::new(if has_unit {
-            "not a whole number: leave out the unit, which --help states"
+            "invalid integer: omit the unit; see --help for the unit of this flag"
         } else {
-            "not a whole number"
+            "invalid integer"
         })
     };
     let lower = text.to_ascii_lowercase();
@@ -247,7 +247,8 @@ impl FromStr for GoDuration {
     type Err = ValueError;
 
     fn from_str(text: &str) -> Result<Self, ValueError> {
-        let malformed = || ValueError::new("not a duration: write 300ms, 10s, 1m30s, 2h or 7d");
+        let malformed =
+            || ValueError::new("invalid duration: expected a value like 300ms, 10s, 1m30s, 2h or 7d");
         let out_of_range = || ValueError::new("duration out of range");
         let (negative, mut rest) = split_sign(text);
         if rest == "0" {

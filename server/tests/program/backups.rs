@@ -106,7 +106,7 @@ fn backups_go_to_s3_and_come_back() {
         let backup = format!("backup --to s3://bucket/main --keep 2 --endpoints {}", running.client);
         expect(with_key("wrong", &backup), Err("InvalidAccessKeyId"));
         expect(with_key("", &backup), Err("no AWS credentials found"));
-        for (key, want) in [("a", "to 2,"), ("b", "to 3,"), ("c", "1 older ones removed")] {
+        for (key, want) in [("a", "to 2,"), ("b", "to 3,"), ("c", "old backups removed: 1\n")] {
             put(&connection, key).await;
             expect(keelson(&backup), Ok(want));
         }
@@ -120,7 +120,7 @@ fn backups_go_to_s3_and_come_back() {
         let delete = pb::DeleteRangeRequest { key: "b".into(), ..Default::default() };
         soon(KvClient::new(connection).delete_range(delete)).await.unwrap();
         let put_back = format!("restore --from s3://bucket/main --endpoints {} --prefix", running.client);
-        expect(keelson(&format!("{put_back} b")), Ok("1 come back"));
+        expect(keelson(&format!("{put_back} b")), Ok("1 recreated"));
         expect(keelson(&format!("{put_back} /b")), Err("no key with the prefix \"/b\""));
     });
     let data = dir.path().join("new/data").display().to_string();
@@ -159,7 +159,7 @@ fn check_reads_every_backup_in_a_directory() {
         std::fs::read_dir(path).unwrap().map(|entry| entry.unwrap().file_name().into_string().unwrap());
     let older = names.filter(|name| name.ends_with("-CURRENT")).min().unwrap();
     std::fs::remove_file(dir.path().join(&older)).unwrap();
-    expect(run(&["backup", "--to", path, "--check"], &[]), Ok("whole"));
+    expect(run(&["backup", "--to", path, "--check"], &[]), Ok("no corruption found"));
     expect(run(&["check", path], &[]), Err(&format!("corrupt: {older}")));
     expect(run(&["check", path, "--json"], &[]), Err("\"whole\": false"));
 }

@@ -9,86 +9,87 @@ use crate::config::values::{GoDuration, Signed, Switch, ValueError, Words};
 #[derive(clap::Args, Debug)]
 #[command(next_help_heading = "Clustering")]
 pub(crate) struct ClusteringFlags {
-    /// This member's peer URLs, as the other members reach them.
+    /// Peer URLs that this member advertises to the rest of the cluster.
     #[arg(long, default_value = "http://localhost:2380")]
     pub(crate) initial_advertise_peer_urls: UrlList,
-    /// The members to start a cluster with: NAME=URL pairs, separated by commas. Empty means this member alone.
-    /// Ignored once the member has data.
+    /// Members of the initial cluster, as comma-separated NAME=URL pairs. Empty means a single-member cluster. Ignored once the
+    /// member has data.
     #[arg(long, default_value = DEFAULT_INITIAL_CLUSTER)]
     pub(crate) initial_cluster: String,
-    /// 'new' to start a cluster, 'existing' to join one that knows this member. Ignored once the member has data.
+    /// 'new' to bootstrap a cluster, 'existing' to join one that this member was added to. Ignored once the member has data.
     #[arg(long, default_value = "new")]
     pub(crate) initial_cluster_state: ClusterState,
-    /// A word that makes the ids of this cluster differ from those of another with the same URLs.
+    /// Bootstrap token. Clusters with the same URLs and different tokens get different cluster and member IDs.
     #[arg(long, default_value = "etcd-cluster")]
     pub(crate) initial_cluster_token: String,
-    /// This member's client URLs, as clients reach them. Required on the command line with --listen-client-urls.
+    /// Client URLs that this member advertises. Required if --listen-client-urls is set by flag or environment variable.
     #[arg(long, default_value = "http://localhost:2379")]
     pub(crate) advertise_client_urls: UrlList,
-    /// Discovery service: token of the cluster.
+    /// Token of the cluster in the discovery service.
     #[arg(long, default_value = "")]
     pub(crate) discovery_token: String,
-    /// Discovery service: its endpoints.
+    /// Comma-separated endpoints of the discovery service.
     #[arg(long, default_value = "")]
     pub(crate) discovery_endpoints: Words,
-    /// Discovery service: time to connect.
+    /// Dial timeout for the discovery service.
     #[arg(long, default_value = "2s")]
     pub(crate) discovery_dial_timeout: GoDuration,
-    /// Discovery service: time for an answer.
+    /// Request timeout for the discovery service.
     #[arg(long, default_value = "5s")]
     pub(crate) discovery_request_timeout: GoDuration,
-    /// Discovery service: time between pings.
+    /// Interval between keepalive pings to the discovery service.
     #[arg(long, default_value = "2s")]
     pub(crate) discovery_keepalive_time: GoDuration,
-    /// Discovery service: time to wait for the answer to a ping.
+    /// Timeout of a keepalive ping to the discovery service.
     #[arg(long, default_value = "6s")]
     pub(crate) discovery_keepalive_timeout: GoDuration,
-    /// Discovery service: connect without TLS.
+    /// Connect to the discovery service without TLS.
     #[arg(long, default_value = "true")]
     pub(crate) discovery_insecure_transport: Switch,
-    /// Discovery service: do not verify its certificate.
+    /// Skip verification of the discovery service's certificate.
     #[arg(long, default_value = "false")]
     pub(crate) discovery_insecure_skip_tls_verify: Switch,
-    /// Discovery service: client certificate.
+    /// Client certificate file for the discovery service.
     #[arg(long, default_value = "")]
     pub(crate) discovery_cert: String,
-    /// Discovery service: key of the client certificate.
+    /// Private key file for --discovery-cert.
     #[arg(long, default_value = "")]
     pub(crate) discovery_key: String,
-    /// Discovery service: certificates of the authorities to trust.
+    /// CA bundle used to verify the discovery service's certificate.
     #[arg(long, default_value = "")]
     pub(crate) discovery_cacert: String,
-    /// Discovery service: user.
+    /// User name for the discovery service.
     #[arg(long, default_value = "")]
     pub(crate) discovery_user: String,
-    /// Discovery service: password.
+    /// Password for the discovery service.
     #[arg(long, default_value = "")]
     pub(crate) discovery_password: String,
-    /// What to do when discovery fails; only 'exit'.
+    /// Behavior when discovery fails. Only 'exit' is supported.
     #[arg(long, default_value = "exit")]
     pub(crate) discovery_fallback: DiscoveryFallback,
-    /// DNS domain whose SRV records name the members.
+    /// DNS domain whose SRV records list the initial members.
     #[arg(long, default_value = "")]
     pub(crate) discovery_srv: String,
-    /// Suffix of the SRV service name.
+    /// Suffix of the SRV service name used in DNS discovery.
     #[arg(long, default_value = "")]
     pub(crate) discovery_srv_name: String,
-    /// Refuse membership changes that would lose the quorum.
+    /// Reject membership changes that would cause quorum loss.
     #[arg(long, default_value = "true")]
     pub(crate) strict_reconfig_check: Switch,
-    /// Ask for votes tentatively before standing for election.
+    /// Run raft's pre-vote phase before an election.
     #[arg(long, default_value = "true")]
     pub(crate) pre_vote: Switch,
-    /// What automatic compaction keeps: a time ('5m'; a bare number is hours) or a number of revisions. 0 turns it off.
+    /// History that auto-compaction retains: a duration ('5m'; a bare number is hours) or a number of revisions. 0 disables
+    /// auto-compaction.
     #[arg(long, default_value = "0")]
     pub(crate) auto_compaction_retention: String,
-    /// How to read --auto-compaction-retention: 'periodic' or 'revision'.
+    /// Interpret --auto-compaction-retention as a duration ('periodic') or a number of revisions ('revision').
     #[arg(long, default_value = "periodic")]
     pub(crate) auto_compaction_mode: String,
-    /// Most learners the cluster may have.
+    /// Maximum number of learners in the cluster.
     #[arg(long, default_value = "1")]
     pub(crate) max_learners: Signed,
-    /// Phase of etcd's farewell to its version 2 store. Deprecated.
+    /// Deprecation stage of etcd's v2 store. Deprecated.
     #[arg(long, default_value = "write-only")]
     pub(crate) v2_deprecation: StoreV2Deprecation,
 }
@@ -112,7 +113,7 @@ impl FromStr for ClusterState {
         match text {
             "new" => Ok(ClusterState::New),
             "existing" => Ok(ClusterState::Existing),
-            _ => Err(ValueError::new("invalid value: write new or existing")),
+            _ => Err(ValueError::new("invalid value: expected new or existing")),
         }
     }
 }
@@ -141,7 +142,7 @@ impl FromStr for DiscoveryFallback {
         match text {
             "exit" => Ok(DiscoveryFallback::Exit),
             "proxy" => Ok(DiscoveryFallback::Proxy),
-            _ => Err(ValueError::new("invalid value: write exit")),
+            _ => Err(ValueError::new("invalid value: expected exit")),
         }
     }
 }
@@ -157,7 +158,7 @@ impl FromStr for StoreV2Deprecation {
         const PHASES: [&str; 4] = ["write-only", "write-only-skip-check", "write-only-drop-data", "gone"];
         match text.split(',').find(|phase| !PHASES.contains(phase)) {
             Some(unknown) => {
-                Err(ValueError::new(format!("invalid value {unknown:?}: write {}", PHASES.join(" or "))))
+                Err(ValueError::new(format!("invalid value {unknown:?}: expected {}", PHASES.join(" or "))))
             }
             None => Ok(StoreV2Deprecation),
         }

@@ -85,8 +85,8 @@ pub(crate) struct Flags {
 #[derive(clap::Args, Debug)]
 #[command(next_help_heading = "Program")]
 pub(crate) struct ProgramFlags {
-    /// Path to a configuration file in YAML or JSON: keys are the flags' names, a bare duration is nanoseconds. If it
-    /// is given, all other flags and variables are ignored.
+    /// Path to a YAML or JSON configuration file. Keys are flag names; a duration without a unit is in nanoseconds. If set, all
+    /// other flags and environment variables are ignored.
     #[arg(long, default_value = "")]
     pub(crate) config_file: String,
     /// Print the version and exit.

@@ -5,10 +5,10 @@ use crate::config::values::Switch;
 #[derive(clap::Args, Debug)]
 #[command(next_help_heading = "Unsafe")]
 pub(crate) struct UnsafeFlags {
-    /// Make a cluster of this member alone out of its data, because a majority is lost for good. For one start.
+    /// Force a single-member cluster from this member's data, to recover from permanent quorum loss. Set it for one start only.
     #[arg(long, default_value = "false")]
     pub(crate) force_new_cluster: Switch,
-    /// Never sync to disk.
+    /// Disable fsync in etcd.
     #[arg(long, default_value = "false")]
     pub(crate) unsafe_no_fsync: Switch,
 }

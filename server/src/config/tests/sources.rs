@@ -96,10 +96,10 @@ fn files_are_validated_as_flags_are() {
         ),
         (
             "listen-peer-urls: https://127.0.0.1:1\npeer-transport-security: {auto-tls: true, client-cert-auth: true}",
-            "peer-transport-security.client-cert-auth in the configuration file: name the authorities",
+            "peer-transport-security.client-cert-auth in the configuration file: a CA is required",
         ),
-        ("corrupt-check-time: '5'", "not a duration"),
-        ("election-timeout: abc", "election-timeout in the configuration file: not a whole number"),
+        ("corrupt-check-time: '5'", "invalid duration"),
+        ("election-timeout: abc", "election-timeout in the configuration file: invalid integer"),
         ("[]", "must be a mapping"),
     ] {
         let error = from_file(text).expect_err(text);

@@ -77,12 +77,9 @@ fn what_does_not_fit_together_is_refused() {
     for (args, want) in [
         ("", "must be provided for client url https://127.0.0.1:1 with HTTPS scheme"),
         ("--cert-file=/c", "KeyFile and CertFile must both be present[key: , cert: /c]"),
-        ("--cert-file=/c --key-file=/k --client-cert-auth", "--client-cert-auth: name the authorities"),
-        ("--cert-file=/c --key-file=/k --client-crl-file=/r", "--client-crl-file: name the authorities"),
-        (
-            "--auto-tls --client-cert-allowed-hostname=h",
-            "--client-cert-allowed-hostname: name the authorities",
-        ),
+        ("--cert-file=/c --key-file=/k --client-cert-auth", "--client-cert-auth: a CA is required"),
+        ("--cert-file=/c --key-file=/k --client-crl-file=/r", "--client-crl-file: a CA is required"),
+        ("--auto-tls --client-cert-allowed-hostname=h", "--client-cert-allowed-hostname: a CA is required"),
         ("--auto-tls --trusted-ca-file=/ca --client-cert-allowed-hostname=a/b", "is neither a host name nor"),
         (
             "--auto-tls --trusted-ca-file=/ca --client-cert-allowed-hostname=a --client-cert-allowed-cn=a",
@@ -127,12 +124,12 @@ fn members_trust_nobody_blindly() {
         ("--peer-cert-file=/c", "KeyFile and CertFile must both be present[key: , cert: /c]"),
         (
             "--peer-cert-file=/c --peer-key-file=/k --peer-client-cert-auth --peer-insecure-accept-any",
-            "--peer-client-cert-auth: name the authorities",
+            "--peer-client-cert-auth: a CA is required",
         ),
-        ("--peer-auto-tls --peer-client-cert-auth", "--peer-client-cert-auth: name the authorities"),
+        ("--peer-auto-tls --peer-client-cert-auth", "--peer-client-cert-auth: a CA is required"),
         (
             "--peer-auto-tls --peer-trusted-ca-file=/ca",
-            "--peer-auto-tls: nobody vouches for such certificates",
+            "--peer-auto-tls: self-signed certificates cannot be verified against a CA",
         ),
         (
             "--peer-auto-tls --peer-client-cert-file=/cc",

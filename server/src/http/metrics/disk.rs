@@ -37,7 +37,7 @@ impl DiskMetrics {
             ),
             damages: counter(
                 "keelson_scrub_damages_total",
-                "Damaged places found by reading everything again.",
+                "Total number of corrupt locations found by the scrub. The log names the file and offset of each.",
             ),
             writing_since: Mutex::default(),
         };

@@ -12,20 +12,20 @@ const G: MetricType = MetricType::GAUGE;
 const C: MetricType = MetricType::COUNTER;
 
 const TABLE: &Table = &[
-    ("keelson_engine_memtable_bytes", G, "Bytes of keys and versions that are in memory only."),
-    ("keelson_engine_tables", G, "Tables of the index."),
-    ("keelson_engine_table_bytes", G, "Bytes of the index on disk."),
-    ("keelson_engine_log_segments", G, "Segments of the log that are full and still needed."),
-    ("keelson_engine_runs", G, "Files of values that were moved out of the log."),
-    ("keelson_engine_run_bytes", G, "Bytes of values that were moved out of the log."),
-    ("keelson_engine_flushes_total", C, "Memtables written to the disk since the start."),
-    ("keelson_engine_logged_bytes_total", C, "Bytes of the log written since the start."),
-    ("keelson_engine_flushed_bytes_total", C, "Bytes of the index written by flushes since the start."),
-    ("keelson_engine_merges_total", C, "Merges of tables since the start."),
-    ("keelson_engine_merged_bytes_total", C, "Bytes of the index written by merges since the start."),
-    ("keelson_engine_moved_bytes_total", C, "Bytes of values moved to free space since the start."),
-    ("keelson_engine_segments_released_total", C, "Segments of the log given back since the start."),
-    ("keelson_engine_short_of_space", G, "1 while the disk has hardly any room left."),
+    ("keelson_engine_memtable_bytes", G, "Size of the memtables in bytes."),
+    ("keelson_engine_tables", G, "Number of index tables."),
+    ("keelson_engine_table_bytes", G, "Size of the index tables on disk in bytes."),
+    ("keelson_engine_log_segments", G, "Number of sealed log segments that are still in use."),
+    ("keelson_engine_runs", G, "Number of runs: files of live values moved out of log segments."),
+    ("keelson_engine_run_bytes", G, "Size of the runs on disk in bytes."),
+    ("keelson_engine_flushes_total", C, "Total number of memtable flushes."),
+    ("keelson_engine_logged_bytes_total", C, "Total bytes written to the log."),
+    ("keelson_engine_flushed_bytes_total", C, "Total bytes of tables written by flushes."),
+    ("keelson_engine_merges_total", C, "Total number of table merges."),
+    ("keelson_engine_merged_bytes_total", C, "Total bytes of tables written by merges."),
+    ("keelson_engine_moved_bytes_total", C, "Total bytes of live values rewritten to reclaim space."),
+    ("keelson_engine_segments_released_total", C, "Total number of log segments released for reuse."),
+    ("keelson_engine_short_of_space", G, "1 if the disk is nearly full, 0 otherwise."),
 ];
 
 /// Reads the engine on every scrape.

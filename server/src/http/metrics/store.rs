@@ -50,28 +50,34 @@ const TABLE: &Table = &[
     (
         "keelson_mended_total",
         C,
-        "Damaged values and entries of the log that were written again from other members.",
+        "Total number of corrupt values and log entries repaired from a peer. An increase indicates a failing disk.",
     ),
     (
         "keelson_members_differ_total",
         C,
-        "How often a member was found to have something else than the others.",
+        "Total number of times that this member, as leader, found a member's data to differ from the others'. Should always \
+         be 0. A member that differs from the majority is rebuilt from a snapshot.",
     ),
     (
         "keelson_group_transactions_total",
         C,
-        "Transactions over several raft groups that this member ended, as leader of the home group.",
+        "Total number of cross-group transactions that this member decided as leader of the home group.",
     ),
     (
         "keelson_group_transactions_lost_total",
         C,
-        "Transactions over several raft groups that were lost with its leadership, and had no effect.",
+        "Total number of cross-group transactions aborted without effect because this member lost leadership.",
     ),
-    ("keelson_peer_refusals_total", C, "Connections and messages of peers that were refused."),
+    (
+        "keelson_peer_refusals_total",
+        C,
+        "Total number of peer connections and messages rejected as malformed or unauthorized. The log names the sender.",
+    ),
     (
         "keelson_raft_log_held_bytes",
         G,
-        "Bytes of the log that are kept only because another member may lack them.",
+        "Bytes of log retained only for unavailable or lagging members; with one raft group, at most --kept-log-bytes. Not \
+         counted in the database size or the quota.",
     ),
 ];
 

@@ -8,15 +8,15 @@ use super::family::{Table, descriptions, families, ones};
 
 const CLUSTER: &str = "keelson_cluster_version";
 const TABLE: &Table = &[
-    (CLUSTER, MetricType::GAUGE, "The format version that the cluster uses."),
+    (CLUSTER, MetricType::GAUGE, "Cluster version: the format version that all members use."),
     (
         "keelson_max_cluster_version",
         MetricType::GAUGE,
-        "The highest cluster version that this member allows.",
+        "Highest cluster version that this member allows; see --max-cluster-version.",
     ),
 ];
 const BUILD: (&str, MetricType, &str) =
-    ("keelson_build_info", MetricType::GAUGE, "Keelson's own version and commit. Always 1.");
+    ("keelson_build_info", MetricType::GAUGE, "Version and commit of the Keelson binary. Always 1.");
 
 /// Reads the store on every scrape.
 #[derive(Clone)]
