@@ -16,6 +16,7 @@ mod peer_tls;
 mod process;
 mod ranges;
 mod recovery;
+mod reference;
 mod releases;
 mod restore;
 mod secrets;

@@ -1,0 +1,120 @@
+//! metrics.md, from the `/metrics` of a member of a two-member cluster.
+
+#![allow(clippy::disallowed_methods, reason = "tests the real binary in real time")]
+
+use std::collections::BTreeSet;
+use std::net::SocketAddr;
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+use server::pb::etcdserverpb::MemberListRequest;
+
+use super::{check_page, code, header, row};
+use crate::common::clients::etcdserverpb::cluster_client::ClusterClient;
+use crate::common::program::{Running, keelson, member, port};
+use crate::common::scrape::Scrape;
+use crate::common::{Connection, page, soon};
+
+const INTRODUCTION: &str = "\
+# Metrics
+
+Each member serves `/metrics` in the Prometheus text format on its client URLs and on `--listen-metrics-urls`. Counters reset when the
+process restarts. For alerts, see [Troubleshooting](../operate/troubleshooting.md).
+";
+
+const ETCD: &str = "\
+## etcd-compatible metrics
+
+These have etcd's names, types, labels and help texts, so etcd's dashboards and alerts work unchanged.
+[Compatibility](compatibility.md) lists the etcd metrics that Keelson does not export.
+
+| Metric | Exported |
+| --- | --- |
+| `etcd_network_peer_*` | in a cluster with more than one member |
+| `etcd_server_client_requests_total` | after the first gRPC request |
+| `etcd_server_healthcheck`, `etcd_server_healthchecks_total` | after the first request to `/livez` or `/readyz` |
+| `grpc_server_handling_seconds` | with `--metrics=extensive` |
+
+Keelson has no bbolt backend, so some metrics measure the nearest equivalent:
+
+| Metric | Meaning in Keelson |
+| --- | --- |
+| `etcd_disk_wal_fsync_duration_seconds` | time to write and sync one frame of the log |
+| `etcd_disk_backend_commit_duration_seconds` | time of a background step that flushes a memtable |
+| `etcd_mvcc_db_total_size_in_bytes` | retained log, runs and tables, without files awaiting reuse and `keelson_raft_log_held_bytes` |
+| `etcd_mvcc_db_total_size_in_use_in_bytes` | the index and the values that it references |
+| `etcd_server_slow_apply_total` | requests slower than `--warning-apply-duration` |
+
+The full list:
+";
+
+const PREFIXES: [&str; 6] = ["keelson_", "etcd_", "grpc_server_", "process_", "os_", "promhttp_"];
+
+#[tokio::test]
+async fn the_metrics_page_is_up_to_date() {
+    let members = [(); 2].map(|()| (tempfile::tempdir().expect("a directory"), port(), port()));
+    let cluster = format!("m0=http://127.0.0.1:{},m1=http://127.0.0.1:{}", members[0].2, members[1].2);
+    let running = [0, 1].map(|index| {
+        let (dir, client, peer) = &members[index];
+        let mut command = keelson(&member(dir.path(), *client, *peer));
+        command.args([format!("--name=m{index}"), format!("--initial-cluster={cluster}")]);
+        Running::begin(command.arg("--metrics=extensive"))
+    });
+    running[0].1.find("ready to serve client requests");
+    let text = scrape_all(([127, 0, 0, 1], members[0].1).into()).await;
+
+    let scrape = Scrape::new(&text);
+    let columns = header(&["Metric", "Type", "Labels", "Description"]);
+    let (mut own, mut etcd) = (columns.clone(), columns);
+    for (name, kind) in &scrape.types {
+        let start = format!("# HELP {name} ");
+        let help = text.lines().find_map(|line| line.strip_prefix(&start)).expect("a HELP line");
+        let table = if name.starts_with("keelson_") { &mut own } else { &mut etcd };
+        *table += &row(&[&code(name), kind, &labels(&scrape, name), help]);
+    }
+    check_page("metrics.md", &format!("{INTRODUCTION}\n## Keelson's metrics\n\n{own}\n{ETCD}\n{etcd}"));
+}
+
+/// Uses the member until it exports every family that the source declares, and returns that scrape.
+async fn scrape_all(address: SocketAddr) -> String {
+    let mut cluster = ClusterClient::new(Connection::new(address).await);
+    soon(cluster.member_list(MemberListRequest::default())).await.expect("the member list");
+    page(address, "GET", "/livez").await;
+    let mut declared = BTreeSet::new();
+    collect_declared(&Path::new(env!("CARGO_MANIFEST_DIR")).join("src/http/metrics"), &mut declared);
+    assert!(!declared.is_empty(), "no metrics found in the source");
+    let deadline = Instant::now() + Duration::from_secs(20);
+    loop {
+        let text = page(address, "GET", "/metrics").await.text;
+        let exported = Scrape::new(&text).types;
+        let missing: Vec<_> = declared.iter().filter(|name| !exported.contains_key(*name)).collect();
+        if missing.is_empty() {
+            return text;
+        }
+        assert!(Instant::now() < deadline, "not exported; make this test trigger them: {missing:?}");
+        tokio::time::sleep(Duration::from_millis(100)).await;
+    }
+}
+
+/// Adds the string literals below `path` that are metric names. A scrape alone would miss a family that has no series yet.
+fn collect_declared(path: &Path, names: &mut BTreeSet<String>) {
+    if path.is_dir() {
+        for entry in std::fs::read_dir(path).expect("a readable directory") {
+            collect_declared(&entry.expect("an entry").path(), names);
+        }
+    } else if path.extension().is_some_and(|extension| extension == "rs") {
+        let is_name = |text: &&str| {
+            PREFIXES.iter().any(|prefix| text.starts_with(prefix))
+                && text.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_')
+        };
+        let source = std::fs::read_to_string(path).expect("a readable file");
+        names.extend(source.split('"').filter(is_name).map(str::to_owned));
+    }
+}
+
+/// The label names of `family`, without a histogram's `le`.
+fn labels(scrape: &Scrape, family: &str) -> String {
+    let series = scrape.series.iter().filter(|series| series.family(&scrape.types) == family);
+    let names: BTreeSet<&String> = series.flat_map(|series| series.labels.keys()).collect();
+    names.into_iter().filter(|name| *name != "le").map(|name| code(name)).collect::<Vec<_>>().join(", ")
+}
