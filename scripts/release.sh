@@ -6,7 +6,7 @@
 #
 # It asks no network, and makes the same bytes each time from the same commit with the same compiler. --url is where the folder
 # will be served: the charts' index names it. Without names, both are made. --target is x86_64-unknown-linux-gnu or
-# aarch64-unknown-linux-gnu, by default this machine's; docs/install.md says what cross-compiling needs.
+# aarch64-unknown-linux-gnu, by default this machine's; docs/operate/install.md says what cross-compiling needs.
 set -euo pipefail
 # shellcheck source=scripts/lib.sh
 . "$(dirname "$0")/lib.sh"

@@ -1,10 +1,10 @@
 # Values of the keelson chart. `helm install` checks them against values.schema.json.
 
-# 1, 3 or 5. Raise it at any time. Before lowering it, remove the members: see docs/helm.md.
+# 1, 3 or 5. Raise it at any time. Before lowering it, remove the members: see docs/operate/helm.md.
 replicas: 3
 # An empty pod joins the cluster, and founds one only if all pods are empty. Turn it off only for an image without --auto-join.
 autoJoin: true
-# After a majority of volumes is lost: the pod whose data the cluster continues with. See docs/helm.md.
+# After a majority of volumes is lost: the pod whose data the cluster continues with. See docs/operate/helm.md.
 recoverFrom: ""
 
 image:
@@ -18,7 +18,7 @@ imagePullSecrets: []
 
 tls:
   # Secrets with tls.crt, tls.key and ca.crt, for clients and between members. The certificates are for NAME-peers.NAMESPACE.svc with all
-  # names below it, and that of clients for NAME.NAMESPACE.svc too. They are read again when they change. docs/helm.md lists the names.
+  # names below it, and that of clients for NAME.NAMESPACE.svc too. They are read again when they change. docs/operate/helm.md lists the names.
   clientSecretName: ""
   peerSecretName: ""
 # Serves without TLS to whoever reaches it. Without this, a chart without both secrets is refused.

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Runs the commands that the chart `keelson` renders as processes, with TLS and the chart's user, through the procedures of docs/helm.md:
+# Runs the commands that the chart `keelson` renders as processes, with TLS and the chart's user, through the procedures of docs/operate/helm.md:
 # scaling up and down, lost volumes, recovery, backup and restore, and the upgrade from the released chart.
 #
 #   scripts/kube/chart-scenarios.sh
@@ -83,7 +83,7 @@ waiting() {
   done
 }
 
-# Removes members in the way of docs/helm.md.
+# Removes members in the way of docs/operate/helm.md.
 remove() { for n; do wait_until ctl 0 member remove "$(member_id 0 "$n")"; done; }
 
 backup_job() {

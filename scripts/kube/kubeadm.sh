@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Checks deploy/kubeadm and the runbooks of docs/kubernetes.md with the real kubeadm, etcd and kube-apiserver: init, the switch of three
+# Checks deploy/kubeadm and the runbooks of docs/operate/kubernetes.md with the real kubeadm, etcd and kube-apiserver: init, the switch of three
 # nodes from etcd, join, upgrade, a manifest written without the patches, and the switch back.
 #
 #   scripts/kube/kubeadm.sh

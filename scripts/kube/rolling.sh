@@ -85,7 +85,7 @@ if [ "$SCHEME" = https ]; then
   wait_for "members healthy with new certificates" 20 3 healthy
 fi
 
-restart() { # N: as docs/operating.md says
+restart() { # N: as docs/operate/cluster.md says
   kill_member "$1" TERM
   restart_member "$1"
   wait_for "m$1 restarted, members healthy" 60 3 healthy

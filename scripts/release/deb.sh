@@ -36,7 +36,7 @@ doc=$tree/usr/share/doc/keelson
 install -D -m 755 "$binary" "$tree/usr/bin/keelson"
 install -D -m 644 packaging/debian/keelson.service "$tree/lib/systemd/system/keelson.service"
 install -D -m 644 packaging/debian/keelson.yaml "$tree/etc/keelson/keelson.yaml"
-install -D -m 644 -t "$doc" packaging/debian/copyright docs/{install,operating,messages}.md
+install -D -m 644 -t "$doc" packaging/debian/copyright docs/operate/*.md
 install -D -m 755 -t "$tree/DEBIAN" packaging/debian/{postinst,prerm,postrm}
 gzip -9nc CHANGELOG.md >"$doc/NEWS.gz"
 printf 'keelson (%s) unstable; urgency=medium\n\n  * See NEWS.gz.\n\n -- %s  %s\n' \

@@ -1,4 +1,4 @@
-# Runs Keelson's image in kubeadm's etcd pod. See "kubeadm" in docs/kubernetes.md.
+# Runs Keelson's image in kubeadm's etcd pod. See "Use kubeadm" in docs/operate/kubernetes.md.
 spec:
   containers:
   - name: etcd
