@@ -1,4 +1,4 @@
-# A small cluster to try `keelson-operator plan` on. Ages are as of 2026-12-17; see docs/operator.md.
+# A small cluster to try `keelson-operator plan` on. Ages are as of 2026-12-17; see docs/node-operator/guide.md.
 apiVersion: ops.keelson.dev/v1alpha1
 kind: NodePolicy
 metadata: {name: default}

@@ -195,7 +195,7 @@ mod tests {
 
     #[test]
     fn settings_are_read_as_they_are_documented() {
-        let text = include_str!("../../docs/operator.md");
+        let text = include_str!("../../docs/node-operator/guide.md");
         let (_, text) = text.split_once("```yaml\nproviders:").expect("an example");
         let (text, _) = text.split_once("```").expect("its end");
         let settings = Settings::parse(&format!("providers:{text}")).expect("it is right");

@@ -147,7 +147,7 @@ fn rows(table: &mut String, place: &str, schema: &Value) {
 fn docs_list_all_fields() {
     let mut text = "# Fields of keelson-operator's kinds\n\n\
                     Made of the types. `kubectl explain nodepolicy.spec.budget` says the same. For what they are about, see\n\
-                    [operator.md](operator.md).\n"
+                    [guide.md](guide.md).\n"
         .to_owned();
     for definition in definitions() {
         let definition = serde_json::to_value(&definition).expect("plain data");
@@ -158,5 +158,5 @@ fn docs_list_all_fields() {
             .expect("a string takes it");
         rows(&mut text, "", &schema["properties"]["spec"]);
     }
-    compare("docs/operator-fields.md", &text);
+    compare("docs/node-operator/fields.md", &text);
 }

@@ -308,7 +308,8 @@ fn scripts_print_what_they_say() {
 #[test]
 fn the_documents_show_what_the_example_prints() {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR"));
-    let document = std::fs::read_to_string(folder.join("../docs/operator.md")).expect("it is there");
+    let document =
+        std::fs::read_to_string(folder.join("../docs/node-operator/guide.md")).expect("it is there");
     let (_, rest) = document.split_once("```text\n").expect("it shows an output");
     let (shown, _) = rest.split_once("```").expect("the output ends");
     let cluster = manifests::read(&[folder.join("examples/shop.yaml")]).expect("it can be read");
