@@ -31,7 +31,7 @@ pub const KIND_BATCH: u8 = 2;
 #[error("malformed batch: {0}")]
 pub struct Malformed(pub &'static str);
 
-/// What orders a batch: see the fence rule in docs/revisions.md.
+/// What orders a batch: see the fence rule in docs/internals/replication.md.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Header {
     /// Raft term of the fence under which the batch was evaluated.

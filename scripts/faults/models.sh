@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Thousands of runs of the model of the revision order (docs/ordering.md), with what they went through.
+# Thousands of runs of the model of the revision order (docs/internals/groups.md), with what they went through.
 #
 #   scripts/faults/models.sh [--from SEED] [--runs 5000] [--steps 4000] [--bug NAME] [--trace]
 #

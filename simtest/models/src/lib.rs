@@ -1,6 +1,6 @@
-//! A model of the protocol that gives many raft groups one dense revision order (`docs/ordering.md`).
+//! A model of the protocol that gives many raft groups one dense revision order (`docs/internals/groups.md`).
 //!
-//! It shares no code with the product: where the two differ, one of them is wrong. Raft itself is abstract here, a log whose
+//! It shares no code with the server, which implements a special case of it. Raft itself is abstract here, a log whose
 //! committed part stays. A seed decides what happens next; promises are judged at each step, and at the end, when faults
 //! are over, everything must finish and all members hold the same.
 //!
