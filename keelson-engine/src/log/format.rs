@@ -1,4 +1,4 @@
-//! The bytes of a segment: header, seal, frame header and record head. docs/file-format.md says the same
+//! The bytes of a segment: header, seal, frame header and record head. docs/reference/file-format.md says the same
 //! in prose. This file encodes and decodes; it knows no files and no meaning.
 //!
 //! LAYOUT (little-endian; every crc is CRC-32 IEEE)

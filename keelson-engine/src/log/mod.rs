@@ -3,7 +3,7 @@
 //! are numbers to it, bodies are bytes.
 //!
 //! READING ORDER
-//! 1. `format`, `footer`, `checkpoint`: the bytes; docs/file-format.md in prose.
+//! 1. `format`, `footer`, `checkpoint`: the bytes; docs/reference/file-format.md in prose.
 //! 2. `frame`, `segment`, `pool`: a group commit, a file in use, files waiting for use.
 //! 3. `index`, `tail`, `state`: what is where, and what is still in memory.
 //! 4. `commit`, `prepare`: writing; `read`, `window`: reading; `survey`, `scan`, `recover`: opening.
