@@ -2,6 +2,8 @@
 //!
 //! An error here means that a change breaks code written against that release; the comment at the end of the line names the item.
 //! `scripts/upgrade/api.py` generates the included files.
+//!
+//! `file_format` checks the file format pages of the manual against what a release wrote.
 
 #![allow(
     unused,
@@ -20,3 +22,7 @@ mod release_c6e6d92 {
 mod release_1068678 {
     include!("../releases/1068678/api.rs");
 }
+
+#[cfg(test)]
+#[warn(unused, clippy::all)]
+mod file_format;
