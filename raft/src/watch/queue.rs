@@ -337,7 +337,7 @@ mod tests {
     fn watcher(state: &mut StreamState, id: i64) {
         let manner = Manner { prev_kv: false, fragment: false, compacted: 0 };
         let range = KeyRange::all();
-        let _permit = crate::WatchQuota::default().admit(0).expect("no limit");
+        let _permit = crate::watch::WatchQuota::default().admit(0).expect("no limit");
         let watcher = Watcher {
             range,
             next: 1,

@@ -53,7 +53,7 @@ impl Disk for Staged {
 
     fn list(&self) -> io::Result<Vec<String>> {
         let all = self.0.list()?;
-        let ours = all.iter().filter(|name| crate::is_store_file(name));
+        let ours = all.iter().filter(|name| crate::local::is_store_file(name));
         let mut names: Vec<String> =
             ours.filter_map(|name| name.strip_suffix(STAGED_SUFFIX)).map(Into::into).collect();
         names.sort();
