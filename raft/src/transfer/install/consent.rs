@@ -20,12 +20,12 @@ use crate::types::{Dialer, Result, codec};
 /// Pause before the others are asked again whether they agree to a new store.
 const PAUSE_WITHOUT_CONSENT: Duration = Duration::from_secs(1);
 
-/// Has the store in `disk`, which cannot be opened for `reason`, made anew by [`join`], once all other members agree: each has
-/// everything that this one has. `false` if that is no way out: `reason` is no damage, the log is damaged too, or too few others
+/// Has the store in `disk`, which cannot be opened for `reason`, made anew by [`super::join()`], once all other members agree: each
+/// has everything that this one has. `false` if that is no way out: `reason` is no damage, the log is damaged too, or too few others
 /// are there to keep what there is. Waits for as long as they do not agree; nothing is changed before.
 ///
 /// # Errors
-/// [`Error::Storage`] if it cannot be written down.
+/// [`crate::Error::Storage`] if it cannot be written down.
 pub async fn renew_damaged(
     disk: &Arc<dyn Disk>,
     options: &Options,
