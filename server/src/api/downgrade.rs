@@ -51,7 +51,7 @@ mod tests {
     #[test]
     fn what_etcd_says_of_each_target() {
         use DowngradeAction::{Cancel, Enable, Validate};
-        let one_format = Refusal::NotImplemented("Downgrade: its storage has one format");
+        let one_format = Refusal::NotImplemented("Downgrade: its storage format cannot be lowered");
         for (action, version, want) in [
             (Validate as i32, "3.6.0", Ok("3.7")),
             (Validate as i32, "3.6", Ok("3.7")),
