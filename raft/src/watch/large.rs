@@ -11,8 +11,7 @@ use engine::KeyRange;
 use engine::batch::{Decoder, Item, Malformed};
 
 use super::events::Event;
-use super::sources::Sources;
-use super::stream::before;
+use super::sources::{Sources, before};
 use crate::state::{KeyChange, LargeChange, Note};
 use crate::types::{Counters, Error, HOME, Result};
 

@@ -14,7 +14,7 @@ use std::sync::Arc;
 use engine::KeyRange;
 use tokio::sync::{Notify, OwnedSemaphorePermit};
 
-use super::stream::WatchAnswer;
+use super::messages::WatchAnswer;
 use crate::replica::Batch;
 use crate::state::{KeyChange, LargeChange};
 use crate::types::{Budget, Held};

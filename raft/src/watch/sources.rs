@@ -2,11 +2,14 @@
 
 use std::sync::Arc;
 
-use engine::Engine;
+use engine::{Engine, Space};
 
+use crate::eval::{EngineView, View};
 use crate::local::StoreConfig;
 use crate::replica::{AppliedState, Tail};
-use crate::types::Counters;
+use crate::state::KeyChange;
+use crate::types::request::KeyValue;
+use crate::types::{Counters, Result};
 
 /// See the module's text.
 pub(crate) struct Sources {
@@ -18,4 +21,17 @@ pub(crate) struct Sources {
     pub(crate) tail: Arc<Tail>,
     pub(crate) counters: Arc<Counters>,
     pub(crate) config: Arc<StoreConfig>,
+}
+
+/// The pair as it was before a change.
+///
+/// # Errors
+/// [`crate::Error::Compacted`], [`crate::Error::Storage`].
+pub(super) fn before(sources: &Sources, change: &KeyChange) -> Result<Option<KeyValue>> {
+    let view = EngineView::latest(&sources.engine);
+    match sources.engine.get(Space::Kv, &change.key, change.revision - 1) {
+        Ok(None) => Ok(None),
+        Ok(Some(meta)) => view.pair(&meta.into()).map(Some),
+        Err(error) => Err(error.into()),
+    }
 }

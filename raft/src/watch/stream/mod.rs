@@ -1,0 +1,238 @@
+//! One gRPC stream's watchers.
+//!
+//! Requests change the state at once; answers are pulled one by one with [`WatchStream::next`]. What is
+//! queued comes in order; lagging watchers of the stream read the log together, in turn with the queue.
+
+mod catch_up;
+mod progress;
+mod responses;
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use rand::SeedableRng;
+use rand::rngs::SmallRng;
+use tokio::sync::Notify;
+use tokio::time::Instant;
+
+use self::progress::{confirmed, note_interval};
+use self::responses::GivingLarge;
+use super::hub::Hub;
+use super::large::EventPieces;
+use super::messages::{WatchAnswer, WatchCreate};
+use super::queue::{Manner, Queued, Watcher};
+use super::quota::WatchQuota;
+use crate::consensus::{Confirmation, Confirmer};
+use crate::eval::key_range;
+use crate::state::HistoryPoint;
+use crate::types::{Counters, Result};
+
+/// The watchers of one gRPC stream. It is used by one task, on the shard whose store opened it.
+pub struct WatchStream {
+    hub: Arc<Hub>,
+    confirmer: Confirmer,
+    /// The quorum's word that is waited for before progress is told.
+    confirming: Option<Confirmation>,
+    id: u64,
+    quota: WatchQuota,
+    changed: Arc<Notify>,
+    /// Goes before anything else.
+    giving_large: Option<GivingLarge>,
+    /// Lagging watchers are next to be served.
+    catch_up_next: bool,
+    /// Where the last read of the log ended.
+    resume: Option<HistoryPoint>,
+    /// Progress was asked for and leadership not confirmed since.
+    progress_asked: bool,
+    /// When watchers that want it are told their progress.
+    next_note: Instant,
+    random: SmallRng,
+}
+
+impl std::fmt::Debug for WatchStream {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("WatchStream").field("id", &self.id).finish_non_exhaustive()
+    }
+}
+
+impl WatchStream {
+    pub(crate) fn new(hub: Arc<Hub>, confirmer: Confirmer) -> Self {
+        let changed = Arc::new(Notify::new());
+        let id = hub.open_stream(Arc::clone(&changed));
+        let mut random = SmallRng::seed_from_u64(hub.sources.config.seed ^ id);
+        let next_note = Instant::now() + note_interval(&hub, &mut random);
+        WatchStream {
+            hub,
+            confirmer,
+            confirming: None,
+            id,
+            quota: WatchQuota::default(),
+            changed,
+            giving_large: None,
+            catch_up_next: false,
+            resume: None,
+            progress_asked: false,
+            next_note,
+            random,
+        }
+    }
+
+    /// Limits the watches that are created from now on; one beyond the quota is created and cancelled in one response.
+    #[must_use]
+    pub fn with_quota(mut self, quota: WatchQuota) -> Self {
+        self.quota = quota;
+        self
+    }
+
+    /// Begins a watch; the answer comes with [`WatchStream::next`].
+    pub fn create(&mut self, create: WatchCreate) {
+        let refused = |reason| WatchAnswer {
+            watch_id: -1,
+            revision: self.hub.sources.engine.revision(),
+            created: true,
+            canceled: true,
+            cancel_reason: reason,
+            ..WatchAnswer::default()
+        };
+        let key = if create.key.is_empty() { Bytes::from_static(&[0]) } else { create.key };
+        let range = key_range(&key, &create.range_end);
+        let refusal = if create.start_revision < 0 {
+            Some("etcdserver: mvcc: required revision has been compacted")
+        } else if create.refusal.is_some() {
+            create.refusal
+        } else if range.end.as_ref().is_some_and(|end| *end <= range.start) {
+            Some("mvcc: watcher range is empty")
+        } else if create.watch_id != 0
+            && self.hub.lock().streams[&self.id].watchers.contains_key(&create.watch_id)
+        {
+            Some("mvcc: duplicate watch ID provided on the WatchStream")
+        } else {
+            None
+        };
+        let watches = self.hub.lock().streams[&self.id].watchers.len();
+        let permit = match refusal.map_or_else(|| self.quota.admit(watches), Err) {
+            Ok(permit) => permit,
+            Err(reason) => {
+                let answer = refused(reason);
+                self.hub.lock().streams.get_mut(&self.id).expect("an open stream").answer(answer);
+                return;
+            }
+        };
+        let compacted = self.hub.sources.engine.compacted();
+        let revision = self.hub.add();
+        let mut inner = self.hub.lock();
+        let position = inner.position;
+        let state = inner.streams.get_mut(&self.id).expect("an open stream");
+        let mut watch_id = create.watch_id;
+        if watch_id == 0 {
+            while state.watchers.contains_key(&state.next_id) {
+                state.next_id += 1;
+            }
+            watch_id = state.next_id;
+            state.next_id += 1;
+        }
+        let next = if create.start_revision == 0 { revision + 1 } else { create.start_revision };
+        let watcher = Watcher {
+            range: range.clone(),
+            next,
+            start: create.start_revision,
+            no_put: create.no_put,
+            no_delete: create.no_delete,
+            manner: Manner { prev_kv: create.prev_kv, fragment: create.fragment, compacted },
+            told: create.progress_notify.then_some(false),
+            _permit: permit,
+        };
+        state.watchers.insert(watch_id, watcher);
+        state.answer(WatchAnswer { watch_id, revision, created: true, ..WatchAnswer::default() });
+        if next > position {
+            inner.go_live(&range, (self.id, watch_id));
+        } else {
+            state.lagging.insert(watch_id);
+            Counters::add(&self.hub.sources.counters.slow_watchers, 1);
+        }
+    }
+
+    /// Ends a watch; nothing happens if there is no such one.
+    pub fn cancel(&mut self, watch_id: i64) {
+        if !self.hub.remove(self.id, watch_id) {
+            return;
+        }
+        let revision = self.hub.sources.engine.revision();
+        let answer = WatchAnswer { watch_id, revision, canceled: true, ..WatchAnswer::default() };
+        self.hub.lock().streams.get_mut(&self.id).expect("an open stream").answer(answer);
+    }
+
+    /// Asks how far the stream is. It is answered once every watcher of it has been given everything up to a
+    /// revision at least as new as any that was answered before; never if it has no watcher, or one that
+    /// waits for a revision still to come.
+    pub fn progress(&mut self) {
+        if self.confirmer.is_needed() {
+            self.progress_asked = true;
+            self.changed.notify_one();
+        } else {
+            self.note_progress();
+        }
+    }
+
+    /// Waits for the next answer. Safe to drop and call again.
+    ///
+    /// # Errors
+    /// [`crate::Error::Storage`] if history cannot be read.
+    pub async fn next(&mut self) -> Result<WatchAnswer> {
+        loop {
+            if self.giving_large.is_some() {
+                if let Some(answer) = self.give_large()? {
+                    return Ok(answer);
+                }
+                tokio::task::yield_now().await;
+                continue;
+            }
+            if self.progress_asked && self.confirming.is_none() {
+                self.progress_asked = false;
+                self.confirming = Some(self.confirmer.ask());
+            }
+            self.catch_up_next = !self.catch_up_next;
+            if self.catch_up_next && self.has_room() && self.catch_up()? {
+                // A piece of history is a good deal of work, and others wait for this shard.
+                tokio::task::yield_now().await;
+                continue;
+            }
+            let queued = self.hub.lock().streams.get_mut(&self.id).expect("an open stream").pop();
+            match queued {
+                Some(Queued::Answer(answer)) => return Ok(answer),
+                Some(Queued::Changes(changes)) => {
+                    if let Some(answer) = self.give(changes)? {
+                        return Ok(answer);
+                    }
+                    continue;
+                }
+                Some(Queued::Large { watch_id, manner, range, change }) => {
+                    let prev_kv = manner.prev_kv && change.revision > manner.compacted;
+                    let pieces = EventPieces::new(Arc::clone(&self.hub.sources), change, range, prev_kv);
+                    self.giving_large = Some(GivingLarge::new(watch_id, manner.fragment, pieces));
+                    continue;
+                }
+                None => {}
+            }
+            if !self.hub.lock().streams[&self.id].lagging.is_empty() {
+                self.catch_up_next = false;
+                continue;
+            }
+            tokio::select! {
+                biased;
+                () = self.changed.notified() => {}
+                () = confirmed(&mut self.confirming) => {
+                    self.confirming = None;
+                    self.note_progress();
+                }
+                () = tokio::time::sleep_until(self.next_note) => self.note_idle(),
+            }
+        }
+    }
+}
+
+impl Drop for WatchStream {
+    fn drop(&mut self) {
+        self.hub.close_stream(self.id);
+    }
+}

@@ -1,0 +1,82 @@
+//! Progress notifications: those that the client requests, and the periodic ones.
+
+use std::time::Duration;
+
+use rand::Rng;
+use rand::rngs::SmallRng;
+use tokio::time::Instant;
+
+use super::WatchStream;
+use crate::consensus::Confirmation;
+use crate::watch::hub::Hub;
+use crate::watch::messages::WatchAnswer;
+
+impl WatchStream {
+    /// Takes up a request for progress; leadership is confirmed.
+    pub(super) fn note_progress(&self) {
+        let revision = self.hub.sources.engine.revision();
+        let mut inner = self.hub.lock();
+        let state = inner.streams.get_mut(&self.id).expect("an open stream");
+        let waits_for_future = state.watchers.values().any(|watcher| revision < watcher.start);
+        if state.watchers.is_empty() || waits_for_future {
+            return;
+        }
+        state.progress_at = Some(revision);
+        inner.want_progress.insert(self.id);
+        inner.give_progress();
+    }
+
+    /// Tells watchers that want it how far they are, if they were told nothing since the last time.
+    pub(super) fn note_idle(&mut self) {
+        self.next_note = Instant::now() + note_interval(&self.hub, &mut self.random);
+        let mut inner = self.hub.lock();
+        let position = inner.position;
+        let state = inner.streams.get_mut(&self.id).expect("an open stream");
+        let mut idle = Vec::new();
+        for (id, watcher) in &mut state.watchers {
+            let Some(told) = &mut watcher.told else { continue };
+            if !std::mem::take(told) && !state.lagging.contains(id) && position >= watcher.start {
+                idle.push(*id);
+            }
+        }
+        for watch_id in idle {
+            state.answer(WatchAnswer { watch_id, revision: position, ..WatchAnswer::default() });
+        }
+    }
+}
+
+/// Time to the next progress note, with up to a tenth more, so that streams do not all speak at once.
+pub(super) fn note_interval(hub: &Hub, random: &mut SmallRng) -> Duration {
+    let ms = hub.sources.config.progress_interval_ms.max(1);
+    Duration::from_millis(ms + random.random_range(0..=ms / 10))
+}
+
+/// Waits for the quorum's word; for ever if none was asked for, or the store has ended.
+pub(super) async fn confirmed(confirming: &mut Option<Confirmation>) {
+    if let Some(word) = confirming {
+        if word.await.is_ok() {
+            return;
+        }
+        // It will not come, and may not be waited for again.
+        *confirming = None;
+    }
+    std::future::pending().await
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::confirmed;
+
+    #[tokio::test(start_paused = true)]
+    async fn the_word_of_a_store_that_has_ended_is_waited_for_again_and_again() {
+        let (store, word) = tokio::sync::oneshot::channel();
+        drop(store);
+        let mut confirming = Some(word);
+        for _ in 0..2 {
+            let waited = tokio::time::timeout(Duration::from_secs(1), confirmed(&mut confirming)).await;
+            waited.expect_err("it never comes");
+        }
+    }
+}

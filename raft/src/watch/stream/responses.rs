@@ -1,0 +1,215 @@
+//! Turns queued changes into responses: their size, fragments, and previous values.
+
+use std::sync::Arc;
+
+use super::WatchStream;
+use crate::state::KeyChange;
+use crate::types::request::KeyValue;
+use crate::types::{Counters, Error, Result};
+use crate::watch::events::{Event, Events, SharedEvents, encoded_pair_max};
+use crate::watch::large::EventPieces;
+use crate::watch::messages::WatchAnswer;
+use crate::watch::queue::{Changes, Manner};
+use crate::watch::sources::before;
+
+/// Keys and values of an answer, bytes, after which it ends with the revision that it is at.
+pub(super) const ANSWER_BYTES: usize = 32 * 1024;
+/// What fragments may exceed the request limit by, bytes, as etcd's.
+const FRAGMENT_OVERHEAD: usize = 512 * 1024;
+/// Upper bound of the encoded size of a fragment without its events, bytes: the header, the watch id and the flag.
+const FRAGMENT_FIELDS_BYTES: usize = 64;
+
+/// A large change on its way to one watcher.
+pub(super) struct GivingLarge {
+    watch_id: i64,
+    fragment: bool,
+    pieces: EventPieces,
+    /// For the next answer, and their bytes: as encoded if the watcher takes fragments, else of keys and values.
+    events: Vec<Event>,
+    bytes: usize,
+}
+
+impl GivingLarge {
+    pub(super) fn new(watch_id: i64, fragment: bool, pieces: EventPieces) -> Self {
+        GivingLarge { watch_id, fragment, pieces, events: Vec::new(), bytes: 0 }
+    }
+
+    /// Takes a full fragment, if there are more events than fit into `bytes_max`. It has at least one event, and leaves at least one.
+    fn take_fragment(&mut self, bytes_max: usize) -> Option<Vec<Event>> {
+        if self.bytes <= bytes_max || self.events.len() < 2 {
+            return None;
+        }
+        let (mut count, mut bytes) = (0, 0);
+        for size in self.events.iter().map(Event::encoded_max) {
+            if count > 0 && bytes + size > bytes_max {
+                break;
+            }
+            (count, bytes) = (count + 1, bytes + size);
+        }
+        self.bytes -= bytes;
+        let rest = self.events.split_off(count);
+        Some(std::mem::replace(&mut self.events, rest))
+    }
+}
+
+/// How full an answer is.
+struct Filling {
+    count: usize,
+    bytes: usize,
+    /// Revision of the last change.
+    last: Option<i64>,
+    /// Bytes after which a revision may be told in pieces, if the watcher takes them.
+    fragment_bytes: Option<usize>,
+}
+
+/// Where an answer ends before all is told.
+#[derive(Clone, Copy)]
+struct End {
+    revision: i64,
+    /// Whether there is more of that revision.
+    fragment: bool,
+}
+
+impl Filling {
+    fn new(fragment_bytes: Option<usize>) -> Self {
+        Filling { count: 0, bytes: 0, last: None, fragment_bytes }
+    }
+
+    /// Takes in a change of so many bytes, unless the answer is to end before it.
+    fn add(&mut self, revision: i64, size: usize) -> Option<End> {
+        let bytes = self.bytes + size;
+        if let Some(last) = self.last {
+            let is_next = revision != last;
+            let fragment = !is_next && self.fragment_bytes.is_some_and(|most| bytes >= most);
+            if is_next && bytes > ANSWER_BYTES || fragment {
+                return Some(End { revision: last, fragment });
+            }
+        }
+        (self.bytes, self.last) = (bytes, Some(revision));
+        self.count += 1;
+        None
+    }
+}
+
+impl WatchStream {
+    /// The next answer, with all changes of a revision unless the watcher takes fragments; `None` if it ended the watcher.
+    ///
+    /// A pair as it was before the compaction that there was when the watch began is left out, as in etcd. If a later
+    /// compaction was quicker than the watcher, it ends: clients take a change without that pair for a new key.
+    pub(super) fn give(&mut self, mut changes: Changes) -> Result<Option<WatchAnswer>> {
+        let (watch_id, manner, first) = (changes.watch_id, changes.manner, changes.told);
+        let mut filling = Filling::new(manner.fragment.then_some(self.fragment_bytes()));
+        let is_shared = !manner.prev_kv && changes.batch.encodings.are_wanted();
+        let (mut own, mut bytes) = (Vec::new(), 0);
+        let mut end = None;
+        for change in changes.to_tell() {
+            let mut size = change.size();
+            if !is_shared {
+                // A change that is told with the next answer is read again for it.
+                let previous = match self.previous(change, manner) {
+                    Err(Error::Compacted) => {
+                        self.end_compacted(watch_id);
+                        return Ok(None);
+                    }
+                    previous => previous?,
+                };
+                size += previous.as_ref().map_or(0, encoded_pair_max);
+                own.push(Event { prev_kv: previous, ..Event::of(change) });
+            }
+            end = filling.add(change.revision, size);
+            if end.is_some() {
+                own.truncate(filling.count);
+                break;
+            }
+            bytes += change.size();
+        }
+        changes.told += filling.count;
+        changes.bytes -= bytes;
+        let (revision, fragment) = end.map_or((changes.revision, false), |end| (end.revision, end.fragment));
+        let events = if is_shared {
+            let places = if first == 0 && end.is_none() {
+                std::mem::take(&mut changes.picks)
+            } else {
+                changes.picks[first..changes.told].to_vec()
+            };
+            Events::Shared(SharedEvents { batch: Arc::clone(&changes.batch), places })
+        } else {
+            Events::Own(own)
+        };
+        if end.is_some() {
+            self.hub.lock().streams.get_mut(&self.id).expect("an open stream").put_back(changes);
+        }
+        Ok(Some(WatchAnswer { watch_id, revision, fragment, events, ..WatchAnswer::default() }))
+    }
+
+    /// One step towards the next answer with a large change. All of it is one answer, of which what does not fit into a piece is
+    /// read as it is sent, unless the watcher takes fragments.
+    pub(super) fn give_large(&mut self) -> Result<Option<WatchAnswer>> {
+        let (piece_bytes, fragment_bytes) =
+            (self.hub.sources.config.answers.piece_bytes(), self.fragment_bytes());
+        let giving = self.giving_large.as_mut().expect("it was looked at");
+        let (watch_id, revision) = (giving.watch_id, giving.pieces.revision());
+        let answer = |events| WatchAnswer {
+            watch_id,
+            revision,
+            events: Events::Own(events),
+            ..WatchAnswer::default()
+        };
+        if giving.fragment
+            && let Some(full) = giving.take_fragment(fragment_bytes)
+        {
+            return Ok(Some(WatchAnswer { fragment: true, ..answer(full) }));
+        }
+        let piece = match giving.pieces.step(piece_bytes) {
+            Err(Error::Compacted) => {
+                self.giving_large = None;
+                self.end_compacted(watch_id);
+                return Ok(None);
+            }
+            piece => piece?,
+        };
+        let Some(events) = piece else {
+            let events = self.giving_large.take().expect("it is there").events;
+            return Ok((!events.is_empty()).then(|| answer(events)));
+        };
+        if events.is_empty() {
+            return Ok(None);
+        }
+        Counters::add(&self.hub.sources.counters.events, events.len() as u64);
+        let size = if giving.fragment { Event::encoded_max } else { Event::size };
+        giving.bytes += events.iter().map(size).sum::<usize>();
+        giving.events.extend(events);
+        if giving.fragment || giving.bytes < piece_bytes {
+            return Ok(None);
+        }
+        let GivingLarge { events, pieces, .. } = self.giving_large.take().expect("it is there");
+        Ok(Some(WatchAnswer { rest: Some(pieces), ..answer(events) }))
+    }
+
+    /// Encoded bytes of a fragment's events at most, unless it has only one.
+    fn fragment_bytes(&self) -> usize {
+        self.hub.sources.config.max_request_bytes.saturating_add(FRAGMENT_OVERHEAD - FRAGMENT_FIELDS_BYTES)
+    }
+
+    /// Ends a watcher that was to be told what was compacted.
+    fn end_compacted(&self, watch_id: i64) {
+        let lives = self.hub.lock().streams.get_mut(&self.id).expect("an open stream").forget(watch_id);
+        if lives && self.hub.remove(self.id, watch_id) {
+            // Progress that is queued promises what this watcher is not told any more: its end comes before.
+            let answer = self.compacted(watch_id);
+            self.hub.lock().streams.get_mut(&self.id).expect("an open stream").answer_first(answer);
+        }
+    }
+
+    pub(super) fn compacted(&self, watch_id: i64) -> WatchAnswer {
+        let compact_revision = self.hub.sources.applied.compacted();
+        WatchAnswer { watch_id, canceled: true, compact_revision, ..WatchAnswer::default() }
+    }
+
+    /// The pair as it was before a change, if the watcher wants it.
+    fn previous(&self, change: &KeyChange, manner: Manner) -> Result<Option<KeyValue>> {
+        let is_new = change.put.as_ref().is_some_and(|put| put.create == change.revision);
+        let is_wanted = manner.prev_kv && change.revision > manner.compacted && !is_new;
+        if is_wanted { before(&self.hub.sources, change) } else { Ok(None) }
+    }
+}
