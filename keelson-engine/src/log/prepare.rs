@@ -15,6 +15,9 @@ use std::io::IoSlice;
 /// Zeros written at once, bytes.
 pub(super) const AHEAD_BYTES: u64 = 256 << 10;
 
+/// Zeros that are written ahead between two syncs, bytes. A whole segment's would hold up the log's own syncs for hundreds of milliseconds.
+const UNSYNCED_BYTES_MAX: u64 = 4 << 20;
+
 /// `len` zeros in short parts: a frame that goes there later costs more the longer they were.
 pub(super) fn zeros<'a>(len: u64) -> impl Iterator<Item = IoSlice<'a>> {
     static ZEROS: [u8; 32 << 10] = [0; 32 << 10];
@@ -162,20 +165,24 @@ impl Log {
         let name = file.name.clone();
         let failed = |error| Error::io(&name, &error);
         let target = u64::from(self.options.segment_bytes);
-        let mut left = budget.max(1);
+        let (start, mut left) = (file.len, budget.max(1));
         while file.len < target && left > 0 {
             let len = left.min(target - file.len).min(AHEAD_BYTES);
             file.file.write_at(file.len, &zeros(len).collect::<Vec<_>>()).map_err(failed)?;
             file.len += len;
             left -= len;
         }
-        if file.len < target {
+        if file.len < target && file.len / UNSYNCED_BYTES_MAX == start / UNSYNCED_BYTES_MAX {
             return Ok(true);
         }
         if let Err(error) = file.file.sync() {
             // No later sync says anything about what was written so far.
             file.len = file.synced_len;
             return Err(failed(error));
+        }
+        if file.len < target {
+            // Its name may not be durable yet, so it does not count as synced.
+            return Ok(true);
         }
         file.synced_len = file.len;
         if !file.name_durable {
