@@ -14,6 +14,7 @@ pub(super) async fn report_elections(mut raft_group: Group, counters: Arc<Counte
     // The leader at the last check, and the last one that there was; 0 is none.
     let (mut current, mut previous) = (0, 0);
     let (mut reported_term, mut campaigned_in) = (0, 0);
+    let mut is_silent = false;
     loop {
         let (leader, term, has_campaigned) = {
             let server = raft_group.server.borrow_and_update();
@@ -26,7 +27,7 @@ pub(super) async fn report_elections(mut raft_group: Group, counters: Arc<Counte
                 is_running && candidate.voted_for == raft_group.member,
             )
         };
-        if leader == 0 && current != 0 {
+        if leader == 0 && current != 0 && !is_silent {
             tracing::warn!(group, term, previous = %format_args!("{current:x}"), "lost leader");
         }
         if has_campaigned && term > campaigned_in {
@@ -35,13 +36,27 @@ pub(super) async fn report_elections(mut raft_group: Group, counters: Arc<Counte
         }
         if leader != 0 && (leader != current || term != reported_term) {
             tracing::info!(group, term, leader = %format_args!("{leader:x}"), previous = %format_args!("{previous:x}"), "leader changed");
-            (previous, reported_term) = (leader, term);
+            (previous, reported_term, is_silent) = (leader, term, false);
         }
         if group == HOME && leader != 0 && leader != current {
             Counters::add(&counters.leader_changes, 1);
         }
         current = leader;
-        if raft_group.server.changed().await.is_err() {
+        let Ok(changed) = tokio::time::timeout(raft_group.election, raft_group.server.changed()).await else {
+            // Without a quorum no pre-vote succeeds, so raft keeps naming a leader that is gone.
+            let was_silent =
+                std::mem::replace(&mut is_silent, current != 0 && raft_group.status().leader == 0);
+            let leader = format_args!("{current:x}");
+            match (was_silent, is_silent) {
+                (false, true) => tracing::warn!(group, term, previous = %leader, "lost leader"),
+                (true, false) if current != 0 => {
+                    tracing::info!(group, term, %leader, "leader is reachable again")
+                }
+                _ => {}
+            }
+            continue;
+        };
+        if changed.is_err() {
             return;
         }
     }
