@@ -49,7 +49,7 @@ pub(super) fn run(words: &[OsString]) -> Result<String, Failure> {
     let mut options = ImportOptions::default();
     options.skips_hash_check = skip_hash_check.unwrap_or(false);
     options.revision_bump = bump.amount()?;
-    let config = match config::load(others.into_iter(), std::env::vars_os())? {
+    let config = match config::load_offline(others.into_iter(), std::env::vars_os())? {
         Invocation::Serve(config) => config,
         Invocation::Version(text) | Invocation::Help(text) => return Ok(text),
     };

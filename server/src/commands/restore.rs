@@ -78,7 +78,7 @@ pub(super) fn run(words: &[OsString]) -> Result<String, Failure> {
     }
     let Flags { from, at, bump, .. } = flags;
     let bump = bump.amount()?;
-    let config = match config::load(others.into_iter(), std::env::vars_os())? {
+    let config = match config::load_offline(others.into_iter(), std::env::vars_os())? {
         Invocation::Serve(config) => config,
         Invocation::Version(text) | Invocation::Help(text) => return Ok(text),
     };

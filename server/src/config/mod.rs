@@ -67,6 +67,14 @@ pub enum Invocation {
     Help(String),
 }
 
+/// What a configuration is read for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Purpose {
+    Serve,
+    /// Nothing listens or connects, so the TLS flags have no effect.
+    Offline,
+}
+
 /// Reads the command line and the environment, and the configuration file if one of them names it.
 ///
 /// `args` are the words after the program's name.
@@ -77,13 +85,25 @@ pub fn load(
     args: impl Iterator<Item = OsString>,
     env: impl Iterator<Item = (OsString, OsString)>,
 ) -> Result<Invocation, ConfigError> {
-    load_on(args, env, host::default_host)
+    load_on(args, env, Purpose::Serve, host::default_host)
+}
+
+/// Like [`load`], for a command that only writes a member's data directory: `https` URLs need no certificates, as with `etcdutl`.
+///
+/// # Errors
+/// As [`load`].
+pub fn load_offline(
+    args: impl Iterator<Item = OsString>,
+    env: impl Iterator<Item = (OsString, OsString)>,
+) -> Result<Invocation, ConfigError> {
+    load_on(args, env, Purpose::Offline, host::default_host)
 }
 
 /// `load`, on a machine whose address is what `default_host` finds.
 fn load_on(
     args: impl Iterator<Item = OsString>,
     env: impl Iterator<Item = (OsString, OsString)>,
+    purpose: Purpose,
     default_host: impl FnOnce() -> Option<IpAddr>,
 ) -> Result<Invocation, ConfigError> {
     let args: Vec<OsString> = args.collect();
@@ -124,7 +144,7 @@ fn load_on(
     };
     let flags = given::parse(&given)?;
     let source = if file.is_some() { Source::File } else { Source::Words };
-    validate::validate(flags, &given, source, default_host, notices)
+    validate::validate(flags, &given, source, purpose, default_host, notices)
         .map(|config| Invocation::Serve(Box::new(config)))
 }
 

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use raft::{Division, FormatVersion};
 
+use super::Purpose;
 use super::addresses::{self, Source};
 use super::allowed::Allowed;
 use super::auth_token;
@@ -33,10 +34,11 @@ const ELECTION_MS_MAX: u64 = 50_000;
 ///
 /// # Errors
 /// [`ConfigError::Invalid`] or [`ConfigError::Unsupported`], naming the setting.
-pub(crate) fn validate(
+pub(super) fn validate(
     flags: Flags,
     given: &[Given],
     source: Source,
+    purpose: Purpose,
     default_host: impl FnOnce() -> Option<IpAddr>,
     mut notices: Vec<Notice>,
 ) -> Result<Config, ConfigError> {
@@ -70,9 +72,14 @@ pub(crate) fn validate(
     };
     let clients: Vec<_> = addresses.listen_client.iter().chain(&addresses.listen_client_http).collect();
     let listeners = (clients.as_slice(), addresses.listen_metrics.as_slice());
-    let client_tls = tls::for_clients(&flags, given, listeners, &data_dir, &mut notices)?;
     let others = addresses.initial_cluster.iter().flat_map(|member| &member.peer_urls);
-    let peer_tls = tls::for_peers(&flags, given, &addresses.listen_peer, others, &data_dir, &mut notices)?;
+    let (client_tls, peer_tls) = match purpose {
+        Purpose::Serve => (
+            tls::for_clients(&flags, given, listeners, &data_dir, &mut notices)?,
+            tls::for_peers(&flags, given, &addresses.listen_peer, others, &data_dir, &mut notices)?,
+        ),
+        Purpose::Offline => (None, None),
+    };
     let name = flags.member.name;
     let traces = traces(&flags.monitoring, given)?;
     let token = match &discovery {

@@ -21,7 +21,9 @@ fn words(text: &str) -> Vec<OsString> {
 fn load_with(args: &[OsString], env: &[(&str, &str)]) -> Result<Invocation, ConfigError> {
     let env: Vec<(OsString, OsString)> =
         env.iter().map(|(name, value)| (OsString::from(name), OsString::from(value))).collect();
-    load_on(args.iter().cloned(), env.into_iter(), || Some("10.0.0.7".parse().expect("an address")))
+    load_on(args.iter().cloned(), env.into_iter(), super::Purpose::Serve, || {
+        Some("10.0.0.7".parse().expect("an address"))
+    })
 }
 
 fn try_config(args: &str, env: &[(&str, &str)]) -> Result<Config, ConfigError> {

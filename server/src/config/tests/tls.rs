@@ -170,3 +170,13 @@ fn weak_cipher_suites_are_skipped_with_a_warning() {
     let config = config("--cipher-suites=TLS_RSA_WITH_AES_128_CBC_SHA,TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256");
     assert!(told(&config.notices, "never negotiated: TLS_RSA_WITH_AES_128_CBC_SHA"), "{:?}", config.notices);
 }
+
+#[test]
+fn a_restore_needs_no_certificates_for_https_urls() {
+    let url = "https://10.0.0.1:2380";
+    let words = format!("--name=a --initial-advertise-peer-urls={url} --initial-cluster=a={url}");
+    let loaded = crate::config::load_offline(words.split(' ').map(Into::into), std::iter::empty());
+    let Ok(crate::config::Invocation::Serve(config)) = loaded else { panic!("{loaded:?}") };
+    assert_eq!(config.initial_advertise_peer_urls[0].to_string(), url);
+    assert!(config.peer_tls.is_none());
+}

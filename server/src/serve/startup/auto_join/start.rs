@@ -101,7 +101,7 @@ impl Candidate {
                 Decision::Found => return None,
                 Decision::Confirm(ids) => previous = Some(ids),
                 Decision::Wait(reason) => {
-                    log.waiting("waiting for peers before founding or joining a cluster", reason)
+                    log.waiting("waiting for peers before bootstrapping or joining a cluster", reason)
                 }
             }
             sleep(RETRY_PAUSE).await;
@@ -109,7 +109,7 @@ impl Candidate {
     }
 
     fn found(&self) -> Origin {
-        tracing::info!("no listed member has data; founding a new cluster");
+        tracing::info!("no listed member has data; bootstrapping a new cluster");
         let myself = Member { id: self.id, ..self.settings.myself().clone() };
         // The cluster id is new too, so that neither an old volume nor a backup directory mistakes this cluster for an earlier one.
         let origin = Origin::alone(ids::cluster_id(&[self.id]), myself);
