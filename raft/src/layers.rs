@@ -3,13 +3,14 @@
 use std::path::{Path, PathBuf};
 
 /// From the bottom.
-const FLOORS: [&str; 13] = [
+const FLOORS: [&str; 14] = [
     "types",
     "local",
     "transport",
     "state",
     "eval",
     "replica",
+    "admission",
     "consensus",
     "read",
     "watch",

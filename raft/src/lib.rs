@@ -10,6 +10,7 @@
 //! | `state` | the replicated state, a pure function of the log | I/O, clocks, raft |
 //! | `eval` | etcd's reads, writes and permissions, as functions of a view | tasks, leaders |
 //! | `replica` | the applied state, and the other values that tasks share | raft, connections |
+//! | `admission` | classes, fair queues, rate limits: whether a request runs now, waits or is shed | leaders |
 //! | `consensus` | openraft on the engine's log, its state machines, read index | how requests are evaluated |
 //! | `read`, `watch` | ranges in chunks; watch hubs, cursors, history | evaluators |
 //! | `leader` | evaluators: batching, admission, leases, cuts, locks | routing |
@@ -17,13 +18,14 @@
 //! | `cluster` | routing, membership, space, the cluster version | the API |
 //! | `store` | [`Store`], the public face | any rule |
 //!
-//! A write goes from [`Store`] through the router to an evaluator, which computes effects, revision and response; then through raft to
+//! A write goes from [`Store`] through admission and the router to an evaluator, which computes effects, revision and response; then through raft to
 //! the log, with one sync for all that waits; then into the index; and last to watches and the client. Followers apply effects without
 //! reading.
 //!
 //! WHAT IT DOES NOT KNOW: protobuf, sockets, flags, threads. Tasks run on the tokio runtime that opens the store. Work that blocks on the
 //! disk comes as steps that the owner calls: writing the log ([`Committer`]), reading it ([`LogReads`]), and the engine's maintenance.
 
+mod admission;
 mod cluster;
 mod consensus;
 mod eval;
@@ -60,7 +62,7 @@ pub use transfer::{
 pub use transport::PeerTraffic;
 pub use types::{
     Budget, Build, Connection, Dialer, Dialing, Error, FormatVersion, Held, MemberVersion, Result, auth,
-    request,
+    policy, request,
 };
 #[allow(deprecated, reason = "exported for users of the first release")]
 pub use watch::SharedEncoding;

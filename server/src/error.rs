@@ -96,6 +96,12 @@ pub fn answer(error: &Error) -> (Code, Cow<'static, str>) {
         Error::Unconfirmed | Error::DiskFull => {
             return (Code::Unavailable, Cow::Owned(format!("keelson: {error}")));
         }
+        Error::InvalidPolicy(reason) => {
+            return (Code::InvalidArgument, Cow::Owned(format!("keelson: invalid policy: {reason}")));
+        }
+        Error::Version(reason) => {
+            return (Code::FailedPrecondition, Cow::Owned(format!("keelson: {reason}")));
+        }
         Error::Timeout => (Code::Unavailable, "etcdserver: request timed out"),
         Error::LeaderChanged => {
             (Code::Unavailable, "etcdserver: request timed out, possibly due to previous leader failure")

@@ -20,8 +20,7 @@ fn main() -> ExitCode {
     let config = match config::load(args.into_iter(), std::env::vars_os()) {
         Ok(Invocation::Serve(config)) => config,
         Ok(Invocation::Version(text) | Invocation::Help(text)) => {
-            print!("{text}");
-            return ExitCode::SUCCESS;
+            return commands::output::finish(&text, ExitCode::SUCCESS);
         }
         Err(error) => return refuse(&error),
     };

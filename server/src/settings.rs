@@ -60,7 +60,7 @@ pub struct Settings {
     pub kept_log_bytes: u64,
     /// Interval of the leader's comparisons of what members have, milliseconds; 0: never.
     pub compare_ms: u64,
-    /// Whether the NOSPACE alarm ends by itself.
+    /// Whether the NOSPACE alarm ends by itself, and class system may write within the reserve meanwhile.
     pub clears_alarms: bool,
     /// Raft groups that the cluster must have; 0: as many as it has.
     pub raft_groups: u32,

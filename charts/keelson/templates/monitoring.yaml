@@ -26,3 +26,13 @@ spec:
   endpoints:
   - {port: metrics, interval: 30s}
 {{- end }}
+{{- if .Values.monitoring.alerts }}
+---
+apiVersion: monitoring.coreos.com/v1
+kind: PrometheusRule
+metadata:
+  name: {{ include "name" . }}
+  namespace: {{ .Release.Namespace }}
+  labels: {{- include "labels" . | nindent 4 }}
+spec: {{- .Files.Get "files/alerts.yaml" | trim | nindent 2 }}
+{{- end }}

@@ -118,7 +118,13 @@ impl DiskGuard {
         }
     }
 
-    pub(super) fn report(&self) -> DiskReport {
+    /// The response to a peer whose disk is full.
+    pub(super) fn report_to_peer(&self) -> DiskReport {
+        self.availability.note_peer_disk_full();
+        self.report()
+    }
+
+    fn report(&self) -> DiskReport {
         DiskReport {
             has_space: !self.engine.is_short_of_space(),
             has_leader: self.groups.home.status().leader != 0,

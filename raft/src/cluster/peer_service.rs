@@ -73,7 +73,7 @@ impl PeerService {
                 codec::encode(&router.serve_confirmation(from, decode_request(&request)?).await)
             }
             kinds::REACH => codec::encode(&self.probe.local()),
-            kinds::DISK => codec::encode(&self.disk_guard.report()),
+            kinds::DISK => codec::encode(&self.disk_guard.report_to_peer()),
             kinds::PREPARE_VERSION => codec::encode(&self.version.prepare(decode_request(&request)?)),
             kinds::IMAGE => codec::encode(&self.images.give(from, decode_request(&request)?).await),
             _ => return Err(io::Error::new(io::ErrorKind::InvalidData, "unknown request type")),

@@ -60,7 +60,16 @@ impl SpaceMonitor {
                 }
                 continue;
             }
-            saving.get_or_insert_with(|| self.engine.save_space());
+            if saving.is_none() {
+                saving = Some(self.engine.save_space());
+                // The first class writes on, so no compaction is at the newest revision, and the history after it keeps its segment. That
+                // must not be the segment with the data to be freed. A full disk has no such writes, and no segment to spare.
+                if !self.engine.is_short_of_space() {
+                    self.engine.end_early();
+                    // If it fails, the space is freed by a later compaction.
+                    let _ = self.router.submit(Command::Mark, HOME_SHARD).await;
+                }
+            }
             if checks_with_room > 0 {
                 if checks_with_room >= CHECKS_BEFORE_CLEARING && self.clear_alarm().await {
                     checks_with_room = 0;

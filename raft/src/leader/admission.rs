@@ -1,33 +1,47 @@
 //! Whether a leader accepts a request, in any group. In order: the CORRUPT alarm, the NOSPACE alarm, the free disk, the quota, and the
 //! engine's back-pressure. A request that adds no data is subject to the first alone, so deletions and compactions always work.
+//!
+//! THE RESERVE. The first class may write beyond the quota and under its alarm, so that a control plane stays up while an operator cleans
+//! up. There is no reserve on a full disk, this member's or a peer's: its last free blocks are needed for deletions. Nor is there one under
+//! an alarm that an operator raised.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::time::Duration;
 
 use engine::Engine;
 
 use crate::local::StoreConfig;
-use crate::replica::{Availability, Participation};
+use crate::replica::{AppliedState, Availability, Participation};
+use crate::types::policy::Policy;
 use crate::types::request::{Alarm, AlarmKind, Put, Txn, TxnOp};
-use crate::types::{Command, Error, Write};
+use crate::types::{Command, Error, FormatVersion, Result, Write};
 
 /// What etcd's quota charges for a put beside its key and value, bytes.
 const PUT_OVERHEAD: usize = 256;
 /// What it charges for a lease.
 const LEASE_COST: usize = 64;
 
-/// See the module's text.
-#[derive(Clone)]
+/// The smallest reserve, bytes. It is also what the first class may write while a flush is overdue.
+const RESERVE_BYTES_MIN: u64 = 16 * 1024 * 1024;
+
+/// See the module's text. Each evaluator has its own.
 pub(crate) struct Admission {
     engine: Arc<Engine>,
     availability: Arc<Availability>,
+    applied: Arc<AppliedState>,
     /// 0: no quota.
     quota_bytes: u64,
+    /// `false` where the alarm is to behave as in etcd.
+    has_reserve: bool,
+    election: Duration,
+    /// Bytes that were admitted since the flush became overdue.
+    overdue_bytes: u64,
 }
 
 /// How full the engine is. Sampled once for all requests of a turn.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Usage {
+pub(super) struct Fill {
     /// Bytes that count against the quota.
     db_size: u64,
     is_flush_overdue: bool,
@@ -42,12 +56,12 @@ pub(super) struct Demand {
     touches_data: bool,
 }
 
-/// Why a request is not accepted.
-#[derive(Debug, PartialEq, Eq)]
-pub(super) enum Rejection {
-    With(Error),
+/// The decision on a request.
+#[derive(Debug)]
+pub(super) struct Decision {
+    pub(super) result: Result<()>,
     /// This member has run out of space and no alarm is on yet: the caller must raise it.
-    OutOfSpace(Shortage),
+    pub(super) shortage: Option<Shortage>,
 }
 
 /// The cause of a new NOSPACE alarm.
@@ -79,7 +93,8 @@ impl Demand {
             | Command::GroupLogFloor { .. }
             | Command::Range(_)
             | Command::Lead { .. }
-            | Command::GroupAdd => Demand { bytes: 0, touches_data: false },
+            | Command::GroupAdd
+            | Command::SetPolicy(_) => Demand { bytes: 0, touches_data: false },
         }
     }
 
@@ -94,45 +109,95 @@ impl Demand {
 }
 
 impl Admission {
-    pub(crate) fn new(engine: Arc<Engine>, availability: Arc<Availability>, config: &StoreConfig) -> Self {
-        Admission { engine, availability, quota_bytes: u64::try_from(config.quota_bytes).unwrap_or(0) }
+    pub(crate) fn new(
+        engine: Arc<Engine>,
+        applied: Arc<AppliedState>,
+        availability: Arc<Availability>,
+        config: &StoreConfig,
+    ) -> Self {
+        Admission {
+            engine,
+            availability,
+            applied,
+            quota_bytes: u64::try_from(config.quota_bytes).unwrap_or(0),
+            has_reserve: config.clears_alarms,
+            election: Duration::from_millis(config.election_ms),
+            overdue_bytes: 0,
+        }
     }
 
-    pub(super) fn usage(&self) -> Usage {
-        Usage { db_size: self.engine.db_size_bytes(), is_flush_overdue: self.engine.is_flush_overdue() }
+    pub(super) fn fill(&self) -> Fill {
+        Fill { db_size: self.engine.db_size_bytes(), is_flush_overdue: self.engine.is_flush_overdue() }
     }
 
-    /// `decides_alone`: this leader is its group's only voter.
-    ///
-    /// # Errors
-    /// The first reason, in the order given in the module's text.
+    /// Rejects a request for the first reason that applies. `decides_alone`: this leader is its group's only voter.
     pub(super) fn check(
-        &self,
+        &mut self,
         demand: Demand,
+        is_first_class: impl Fn(&Policy) -> bool,
         alarms: &BTreeSet<Alarm>,
-        usage: Usage,
+        fill: Fill,
         decides_alone: bool,
-    ) -> std::result::Result<(), Rejection> {
+    ) -> Decision {
+        let decided = |result| Decision { result, shortage: None };
         let is_on = |kind| alarms.iter().any(|alarm| alarm.kind == kind);
         if demand.touches_data && is_on(AlarmKind::Corrupt) {
-            return Err(Rejection::With(Error::CorruptAlarm));
+            return decided(Err(Error::CorruptAlarm));
         }
         if demand.bytes == 0 {
-            return Ok(());
+            return decided(Ok(()));
         }
-        if is_on(AlarmKind::NoSpace) {
-            return Err(Rejection::With(Error::NoSpace));
-        }
+        let (db_size, quota) = (fill.db_size, self.quota_bytes);
+        let (is_alarm_on, size_after) = (is_on(AlarmKind::NoSpace), db_size + demand.bytes as u64);
         let is_disk_full = self.engine.is_short_of_space();
-        if is_disk_full && !decides_alone && self.availability.participation() != Participation::Required {
+        if !is_alarm_on
+            && is_disk_full
+            && !decides_alone
+            && self.availability.participation() != Participation::Required
+        {
             // A member with free space may take over (see `cluster::disk_guard`); the request is retried until that is decided.
-            return Err(Rejection::With(Error::NoLeader));
+            return decided(Err(Error::NoLeader));
         }
-        let (db_size, quota) = (usage.db_size, self.quota_bytes);
-        if is_disk_full || quota > 0 && db_size + demand.bytes as u64 >= quota {
-            return Err(Rejection::OutOfSpace(Shortage { is_disk_full, db_size, quota }));
+        let is_full = is_alarm_on || is_disk_full || quota > 0 && size_after >= quota;
+        let result = if is_full && (is_disk_full || !self.fits_reserve(size_after, &is_first_class)) {
+            Err(Error::NoSpace)
+        } else {
+            self.check_back_pressure(demand, fill, &is_first_class)
+        };
+        Decision {
+            result,
+            shortage: (is_full && !is_alarm_on).then_some(Shortage { is_disk_full, db_size, quota }),
         }
-        if usage.is_flush_overdue { Err(Rejection::With(Error::TooManyRequests)) } else { Ok(()) }
+    }
+
+    fn fits_reserve(&self, size_after: u64, is_first_class: &impl Fn(&Policy) -> bool) -> bool {
+        let policy = Arc::clone(&self.applied.policy());
+        let reserve = (self.quota_bytes / 100 * u64::from(policy.reserve_percent)).max(RESERVE_BYTES_MIN);
+        self.has_reserve
+            && policy.reserve_percent > 0
+            && self.quota_bytes > 0
+            && size_after < self.quota_bytes.saturating_add(reserve)
+            && is_first_class(&policy)
+            && !self.applied.has_manual_nospace_alarm()
+            // Members of version 2 do not report a full disk.
+            && self.applied.cluster_version() >= FormatVersion::V3
+            && !self.availability.was_peer_disk_full(2 * self.election)
+    }
+
+    fn check_back_pressure(
+        &mut self,
+        demand: Demand,
+        fill: Fill,
+        is_first_class: &impl Fn(&Policy) -> bool,
+    ) -> Result<()> {
+        if !fill.is_flush_overdue {
+            self.overdue_bytes = 0;
+        } else if self.overdue_bytes < RESERVE_BYTES_MIN && is_first_class(&self.applied.policy()) {
+            self.overdue_bytes += demand.bytes as u64;
+        } else {
+            return Err(Error::TooManyRequests);
+        }
+        Ok(())
     }
 }
 

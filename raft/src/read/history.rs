@@ -9,6 +9,7 @@ use bytes::Bytes;
 use engine::{Engine, HistoryPages, PageStep, PastVersion, Pin, Revision};
 
 use super::pieces::RowSize;
+use crate::admission::Pacer;
 use crate::eval::{EngineView, View};
 use crate::replica::AppliedState;
 use crate::types::request::KeyValue;
@@ -35,6 +36,7 @@ pub struct PastChange {
 /// A history opened for reading.
 pub struct HistoryRead {
     engine: Arc<Engine>,
+    pacer: Pacer,
     revision: i64,
     newest: i64,
     compacted: i64,
@@ -52,7 +54,12 @@ impl std::fmt::Debug for HistoryRead {
 impl HistoryRead {
     /// Opens the history up to `revision`, as etcd's HashKV takes it: 0 is the newest, and nothing is at or below a
     /// negative one.
-    pub(crate) fn new(engine: Arc<Engine>, applied: &AppliedState, revision: i64) -> Result<Self> {
+    pub(crate) fn new(
+        engine: Arc<Engine>,
+        applied: &AppliedState,
+        pacer: Pacer,
+        revision: i64,
+    ) -> Result<Self> {
         let view = EngineView::latest(&engine);
         let newest = view.revision();
         let never = applied.compacted().min(0);
@@ -68,6 +75,7 @@ impl HistoryRead {
         drop(view);
         Ok(HistoryRead {
             engine,
+            pacer,
             revision,
             newest,
             compacted: if compacted > 0 { compacted } else { never },
@@ -109,6 +117,7 @@ impl HistoryRead {
     pub async fn measure(&mut self, mut each: impl FnMut(Revision, bool, &RowSize)) -> Result<()> {
         let Some(pages) = &mut self.pages else { return Ok(()) };
         loop {
+            let turn = self.pacer.turn().await;
             match pages.step(STEP_VERSIONS)? {
                 PageStep::Sorting => {}
                 PageStep::Page(page) => {
@@ -129,6 +138,7 @@ impl HistoryRead {
                 }
                 PageStep::End => return Ok(pages.restart()?),
             }
+            drop(turn);
             tokio::task::yield_now().await;
         }
     }
@@ -140,16 +150,19 @@ impl HistoryRead {
     /// As [`HistoryRead::measure`].
     pub async fn next(&mut self) -> Result<Option<Vec<PastChange>>> {
         let Some(pages) = &mut self.pages else { return Ok(None) };
-        let taken = loop {
-            match pages.step(if pages.is_sorted() { STEP_VALUES } else { STEP_VERSIONS })? {
-                PageStep::Sorting => tokio::task::yield_now().await,
-                PageStep::Page(page) => break page,
+        loop {
+            let turn = self.pacer.turn().await;
+            let read = match pages.step(if pages.is_sorted() { STEP_VALUES } else { STEP_VERSIONS })? {
+                PageStep::Sorting => None,
+                PageStep::Page(page) => Some(changes(&self.engine, page)?),
                 PageStep::End => return Ok(None),
+            };
+            drop(turn);
+            tokio::task::yield_now().await;
+            if read.is_some() {
+                return Ok(read);
             }
-        };
-        let changes = changes(&self.engine, taken)?;
-        tokio::task::yield_now().await;
-        Ok(Some(changes))
+        }
     }
 }
 

@@ -11,6 +11,7 @@ use engine::Engine;
 use engine::PinTime;
 
 use super::cursor::Cursor;
+use crate::admission::Pacer;
 use crate::eval::{EngineView, Row, View};
 use crate::types::request::{KeyValue, Range, RangeAnswer};
 use crate::types::{Budget, Held, Result};
@@ -52,6 +53,7 @@ pub struct RangePieces {
     cursor: Cursor,
     /// Pays for the rows that are read ahead.
     budget: Arc<Budget>,
+    pacer: Pacer,
     /// Rows that were looked at and not given yet.
     ahead: Option<Ahead>,
     keys_only: bool,
@@ -93,6 +95,7 @@ impl RangePieces {
     pub(crate) fn new(
         engine: Arc<Engine>,
         budget: Arc<Budget>,
+        pacer: Pacer,
         request: &Range,
         revision: i64,
         count: i64,
@@ -100,6 +103,7 @@ impl RangePieces {
         RangePieces {
             cursor: Cursor::new(engine, request, revision),
             budget,
+            pacer,
             ahead: None,
             keys_only: request.keys_only,
             wanted: request.rows_max(),
@@ -140,7 +144,9 @@ impl RangePieces {
         // What is looked at ahead is to take about as much memory as the piece, not more.
         let keys = (bytes_max / ROW_BYTES).clamp(1, STEP_KEYS);
         loop {
+            let turn = self.pacer.turn().await;
             bytes += self.step(keys, bytes_max.saturating_sub(bytes), &mut piece.kvs)?;
+            drop(turn);
             if self.wanted == 0 {
                 piece.last = Some(self.measure(|_| 0).await?.1);
                 return Ok(piece);
@@ -152,7 +158,6 @@ impl RangePieces {
             if bytes >= bytes_max {
                 return Ok(piece);
             }
-            tokio::task::yield_now().await;
         }
     }
 
@@ -180,10 +185,10 @@ impl RangePieces {
         let engine = Arc::clone(&cursor.engine);
         let mut rows = Vec::new();
         while !more && !cursor.has_ended() {
+            let _turn = self.pacer.turn().await;
             rows.clear();
             cursor.step(&EngineView::latest(&engine), STEP_KEYS, &mut rows)?;
             more = add(&rows);
-            tokio::task::yield_now().await;
         }
         Ok((sum, more))
     }

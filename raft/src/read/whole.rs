@@ -5,6 +5,7 @@ use std::sync::Arc;
 use engine::Engine;
 
 use super::history::HistoryRead;
+use crate::admission::Pacer;
 use crate::replica::{AppliedState, Leadership};
 use crate::types::auth::Accounts;
 use crate::types::request::{Alarm, Member};
@@ -46,11 +47,12 @@ impl WholeRead {
         engine: &Arc<Engine>,
         applied: &AppliedState,
         leadership: &Leadership,
+        pacer: &Pacer,
     ) -> Result<Self> {
         loop {
             let now_ms = leadership.lease_time_ms(applied);
             let state = applied.snapshot();
-            match HistoryRead::new(Arc::clone(engine), applied, state.revision) {
+            match HistoryRead::new(Arc::clone(engine), applied, pacer.clone(), state.revision) {
                 // Its keys come a moment after the state, or were compacted a moment ago: look again.
                 Err(Error::FutureRevision | Error::Compacted) => tokio::task::yield_now().await,
                 Err(error) => return Err(error),

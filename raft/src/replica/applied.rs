@@ -16,7 +16,8 @@ use tokio::sync::watch;
 
 use super::auth::Published;
 use crate::state::{GroupState, HistoryPoint, HomeState, Lease, Order, Place, Ranges};
-use crate::types::request::{Alarm, Member};
+use crate::types::policy::Policy;
+use crate::types::request::{Alarm, AlarmKind, Member};
 use crate::types::{Error, FormatVersion, HOME, Lock, Result, TxnId};
 
 /// The read side.
@@ -26,6 +27,8 @@ pub(crate) struct AppliedState {
     auth: Published,
     /// Likewise.
     ranges: RwLock<Ranges>,
+    /// Likewise.
+    policy: RwLock<Arc<Policy>>,
     /// Raft index up to which the log is applied and visible.
     index: watch::Sender<u64>,
     /// Raft index up to which every member has the log.
@@ -125,6 +128,10 @@ impl AppliedState {
         &self.auth
     }
 
+    pub(crate) fn policy(&self) -> RwLockReadGuard<'_, Arc<Policy>> {
+        self.policy.read()
+    }
+
     // --- history ---
 
     /// The compaction revision; −1 before the first compaction.
@@ -195,6 +202,15 @@ impl AppliedState {
     /// Members whose NOSPACE alarm was raised for lack of space, not by an operator.
     pub(crate) fn out_of_space(&self) -> BTreeSet<u64> {
         self.state.lock().short.clone()
+    }
+
+    /// Whether an operator has raised a NOSPACE alarm.
+    pub(crate) fn has_manual_nospace_alarm(&self) -> bool {
+        let state = self.state.lock();
+        state
+            .alarms
+            .iter()
+            .any(|alarm| alarm.kind == AlarmKind::NoSpace && !state.short.contains(&alarm.member))
     }
 
     // --- members ---
@@ -296,6 +312,7 @@ impl StateWriter {
         StateWriter(Arc::new(AppliedState {
             auth: Published::new(state.auth.clone()),
             ranges: RwLock::new(state.ranges.clone()),
+            policy: RwLock::new(policy_of(&state)),
             index: watch::Sender::new(state.index),
             log_floor: watch::Sender::new(state.log_floor),
             members_changed: watch::Sender::new(()),
@@ -326,6 +343,13 @@ impl StateWriter {
         *self.0.ranges.write() = ranges;
     }
 
+    /// Makes the state's policy the one that requests are admitted by, and returns it.
+    pub(crate) fn publish_policy(&self) -> Arc<Policy> {
+        let policy = policy_of(&self.lock());
+        *self.0.policy.write() = Arc::clone(&policy);
+        policy
+    }
+
     /// Notifies the subscribers of [`AppliedState::subscribe_members`].
     pub(crate) fn publish_members(&self) {
         let applied = &self.0;
@@ -342,4 +366,8 @@ impl StateWriter {
             self.0.log_floor.send_replace(log_floor);
         }
     }
+}
+
+fn policy_of(state: &HomeState) -> Arc<Policy> {
+    state.policy.clone().unwrap_or_default().into()
 }

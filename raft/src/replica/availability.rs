@@ -47,6 +47,8 @@ pub(crate) struct Availability {
     participation: AtomicU8,
     /// Since when a committed entry has been waiting for this member's sync.
     syncing_since: Mutex<Option<Instant>>,
+    /// When a peer last asked for the state of this disk, which it does while its own is full.
+    peer_disk_full_at: Mutex<Option<Instant>>,
     /// Signalled when the disk becomes full, or has space again.
     pub(crate) space_changed: Notify,
     changes: watch::Sender<()>,
@@ -103,6 +105,15 @@ impl Availability {
         if self.participation.swap(participation as u8, Ordering::AcqRel) != participation as u8 {
             self.changes.send_replace(());
         }
+    }
+
+    pub(crate) fn note_peer_disk_full(&self) {
+        *self.peer_disk_full_at.lock() = Some(Instant::now());
+    }
+
+    /// Whether a peer has had a full disk within the last `time`.
+    pub(crate) fn was_peer_disk_full(&self, time: Duration) -> bool {
+        self.peer_disk_full_at.lock().is_some_and(|at| at.elapsed() <= time)
     }
 
     /// Notes that applying waits for a sync from now on, or no longer does.

@@ -6,6 +6,7 @@
 //! | --- | --- | --- |
 //! | `applied`, `auth` | the replicated state, as applied | the state machine |
 //! | `tail` | recent changes, for watches | the state machine |
+//! | `usage` | live bytes and keys under each quota | the state machine, the count |
 //! | `groups`, `registry` | the progress of groups other than home | their state machines |
 //! | `proposals` | batches in flight, with their responses | the home evaluator |
 //! | `leadership`, `lease_clock` | whether reads need a quorum; lease time | the home evaluator |
@@ -31,6 +32,7 @@ mod proposals;
 mod registry;
 mod shards;
 mod tail;
+mod usage;
 
 pub(crate) use applied::{AppliedState, LockView, StateWriter};
 pub(crate) use availability::{Availability, Participation};
@@ -45,3 +47,4 @@ pub(crate) use proposals::{Pending, Proposals};
 pub(crate) use registry::Registry;
 pub(crate) use shards::{HOME_SHARD, HubPort, Shards};
 pub(crate) use tail::{Batch, Recent, Tail};
+pub(crate) use usage::{Size, Usage};

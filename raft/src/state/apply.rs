@@ -17,7 +17,7 @@ use super::home::{HomeState, Parts};
 use super::note::Note;
 
 /// Bytes of log between two points of the sparse index from revisions to the log.
-const HISTORY_STEP_BYTES: u64 = 256 * 1024;
+pub(super) const HISTORY_STEP_BYTES: u64 = 256 * 1024;
 
 impl HomeState {
     /// Applies the batch at `index`. `Some(header)` if it counted. `effects` is added to, never cleared.

@@ -5,13 +5,16 @@ use engine::KeyRange;
 use super::effects::Effects;
 use super::home::HomeState;
 use super::note::Note;
+use crate::types::policy::Policy;
 use crate::types::request::{Alarm, AlarmKind};
 
 impl HomeState {
     /// Applies a note that cannot be malformed.
     pub(super) fn note(&mut self, note: Note, effects: &mut Effects) {
         match note {
-            Note::Fence | Note::Mark => {}
+            Note::Fence => {}
+            // It starts a segment. With a history point after it, a later compaction frees the segments before it.
+            Note::Mark => self.history_bytes = super::apply::HISTORY_STEP_BYTES,
             Note::Part
             | Note::PartsEnd { .. }
             | Note::Auth(_)
@@ -66,6 +69,11 @@ impl HomeState {
             Note::ClusterVersion(version) => {
                 self.cluster_version = self.cluster_version.max(version);
                 effects.members = true;
+            }
+            Note::Policy(policy) => {
+                // The default one is not stored, so that it follows later releases.
+                self.policy = Some(policy).filter(|policy| **policy != Policy::default());
+                effects.policy = true;
             }
             Note::LogFloor(index) => self.log_floor = self.log_floor.max(index),
             Note::GroupLogFloor { group, index } => {

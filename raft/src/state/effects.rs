@@ -50,6 +50,8 @@ pub(crate) struct Effects {
     pub(crate) members: bool,
     /// Users, roles or sessions changed. To be made known before the writes are.
     pub(crate) auth: bool,
+    /// The admission policy changed.
+    pub(crate) policy: bool,
     /// Keys changed hands.
     pub(crate) ranges: bool,
     /// Something that stood still for a transaction is free.

@@ -17,6 +17,7 @@ use super::groups::{Locks, Place, Ranges};
 use super::history::{HistoryPoint, HistoryStart};
 use super::lease::Leases;
 use super::order::Order;
+use crate::types::policy::Policy;
 use crate::types::request::{Alarm, Member};
 use crate::types::{FormatVersion, HOME};
 
@@ -83,6 +84,9 @@ pub(crate) struct HomeState {
     /// The format version in use.
     #[serde(default, skip_serializing_if = "FormatVersion::is_default")]
     pub(crate) cluster_version: FormatVersion,
+    /// The admission policy; `None` is the default one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) policy: Option<Box<Policy>>,
     /// The other groups.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) groups: BTreeMap<GroupId, GroupState>,
@@ -122,6 +126,7 @@ impl Default for HomeState {
             stores: BTreeMap::new(),
             log_floor: 0,
             cluster_version: FormatVersion::default(),
+            policy: None,
             groups: BTreeMap::new(),
             ranges: Ranges::default(),
             locks: Locks::default(),

@@ -1,6 +1,6 @@
 //! Changes of replicated state that are not keys, as they lie in a batch (see [`engine::batch`]).
 //!
-//! LAYOUT: one tag byte, then fixed little-endian fields; `MemberUpdate` carries JSON, since it is rare and
+//! LAYOUT: one tag byte, then fixed little-endian fields; `MemberUpdate` and `Policy` carry JSON, since they are rare and
 //! read by people; `Auth` and what concerns several groups are what postcard makes of them. The decoder takes any bytes without panicking.
 
 use bytes::Bytes;
@@ -11,6 +11,7 @@ use serde::de::DeserializeOwned;
 use super::groups::Cut;
 use crate::types::auth::AuthChange;
 use crate::types::codec::encode;
+use crate::types::policy::Policy;
 use crate::types::request::{Alarm, AlarmKind, Member};
 use crate::types::{FormatVersion, Lock};
 
@@ -72,6 +73,8 @@ pub(crate) enum Note {
     Lead { group: GroupId, member: u64 },
     /// The cluster version is raised. Every member's directory is marked with it already.
     ClusterVersion(FormatVersion),
+    /// The admission policy is replaced. Since format version 3.
+    Policy(Box<Policy>),
 }
 
 impl Note {
@@ -155,6 +158,9 @@ impl Note {
             Note::Merge(key) => packed(&mut out, 23, encode(key)),
             Note::Lead { group, member } => packed(&mut out, 24, encode(&(group, member))),
             Note::ClusterVersion(version) => packed(&mut out, 25, encode(version)),
+            Note::Policy(policy) => {
+                packed(&mut out, 26, serde_json::to_vec(policy).expect("plain data").into())
+            }
         }
         out
     }
@@ -220,6 +226,10 @@ impl Note {
                 Note::Lead { group, member }
             }
             25 => Note::ClusterVersion(fields.packed()?),
+            26 => Note::Policy(
+                serde_json::from_slice(std::mem::take(&mut fields.0))
+                    .map_err(|_| Malformed("invalid policy"))?,
+            ),
             _ => return Err(Malformed("unknown note type")),
         };
         if fields.0.is_empty() { Ok(note) } else { Err(Malformed("trailing bytes after note")) }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use engine::{Engine, Space};
 
 use super::Store;
+use crate::admission::{Pacer, Profile, Turn};
 use crate::eval::{
     EngineView, View, check_delete_range, check_put, check_range, check_range_stream, check_txn,
     comes_in_pieces, evaluate_read_only, key_range, range, read_revision, rows_to_read,
@@ -27,7 +28,9 @@ impl Store {
     /// confirmed [`Error::NoLeader`].
     pub async fn range(&self, request: Range) -> Result<At<RangeAnswer>> {
         check_range(&request)?;
+        let pacer = self.admit_read(&Profile::of_range(&request))?;
         self.before_read(request.serializable).await?;
+        let _turn = turn(pacer).await;
         Counters::add(&self.parts.counters.ranges, 1);
         let engine = &self.parts.engine;
         read_newest(engine, |view| {
@@ -46,7 +49,9 @@ impl Store {
             return Ok(At { revision, answer: RangeRead::Whole(answer) });
         }
         check_range(&request)?;
+        let pacer = self.admit_read(&Profile::of_range(&request))?.expect("only a list comes in pieces");
         self.before_read(request.serializable).await?;
+        let _turn = pacer.turn().await;
         Counters::add(&self.parts.counters.ranges, 1);
         let view = EngineView::latest(&self.parts.engine);
         self.check_read(&request.key, &request.range_end)?;
@@ -56,6 +61,7 @@ impl Store {
         let pieces = RangePieces::new(
             Arc::clone(&self.parts.engine),
             Arc::clone(self.answers()),
+            pacer,
             &request,
             revision,
             count,
@@ -172,7 +178,9 @@ impl Store {
         if !txn.is_read_only() {
             return self.write(Write::Txn(txn), wanted).await;
         }
+        let pacer = self.admit_read(&Profile::of_txn(&txn))?;
         self.before_read(txn.is_serializable()).await?;
+        let _turn = turn(pacer).await;
         // Not the engine's, which is 0 also if there was no compaction. The engine itself reports a later one.
         let compacted = self.parts.applied.compacted();
         read_newest(&self.parts.engine, |view| {
@@ -200,6 +208,11 @@ impl Store {
         Ok(self.parts.engine.revision())
     }
 
+    /// Returns the pacer of a read that is no point read.
+    fn admit_read(&self, profile: &Profile<'_>) -> Result<Option<Pacer>> {
+        self.parts.gate.admit_read(profile, self.sender(), &self.shard.turns)
+    }
+
     /// Waits until the applied state is new enough for a read.
     async fn before_read(&self, is_serializable: bool) -> Result<()> {
         if is_serializable { self.check_complete() } else { self.confirm().await }
@@ -211,6 +224,11 @@ impl Store {
         let answer = wanted(answer).expect("an operation answers in its own kind");
         Ok(At { revision, answer })
     }
+}
+
+/// Waits for the turn of a read that runs in one step, unless it is a point read.
+async fn turn(pacer: Option<Pacer>) -> Option<Turn> {
+    Some(pacer?.turn().await)
 }
 
 /// Reads at the newest revision, and retries if that is compacted meanwhile.

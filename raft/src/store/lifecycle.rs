@@ -26,7 +26,7 @@ impl Store {
 
     /// Serves a connection that another member's [`crate::Dialer`] made, until it ends. To be called in the runtime of the home shard.
     pub async fn serve_peer(&self, connection: impl Connection) {
-        self.parts.peer_service.serve(Box::new(connection), self.shard).await;
+        self.parts.peer_service.serve(Box::new(connection), self.shard.number).await;
     }
 
     /// Waits until this member can no longer serve, which may be never, and returns the reason. The process should then exit.
@@ -75,7 +75,7 @@ impl Store {
                 let publish = Command::MemberStart(config.member.clone(), config.identity.store_id);
                 // A forced new cluster is in the log before this command is.
                 if !config.forces_new_cluster && self.is_published()
-                    || router.submit(publish, self.shard).await.is_ok()
+                    || router.submit(publish, self.shard.number).await.is_ok()
                 {
                     break;
                 }

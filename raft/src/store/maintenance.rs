@@ -5,6 +5,7 @@ use std::sync::Arc;
 use super::{Parts, Store};
 use crate::cluster::Reclaimer;
 use crate::read::{HistoryRead, WholeRead};
+use crate::types::policy::Method;
 use crate::types::request::Alarm;
 use crate::types::{Command, Response, Result};
 
@@ -59,7 +60,12 @@ impl Store {
     pub fn history_read(&self, revision: i64) -> Result<HistoryRead> {
         self.check_complete()?;
         self.check_root()?;
-        HistoryRead::new(Arc::clone(&self.parts.engine), &self.parts.applied, revision)
+        HistoryRead::new(
+            Arc::clone(&self.parts.engine),
+            &self.parts.applied,
+            self.pacer(Method::Snapshot),
+            revision,
+        )
     }
 
     /// Opens all that this member has now, for a snapshot.
@@ -70,7 +76,13 @@ impl Store {
     pub async fn whole_read(&self) -> Result<WholeRead> {
         self.check_complete()?;
         self.check_root()?;
-        WholeRead::new(&self.parts.engine, &self.parts.applied, &self.parts.leadership).await
+        WholeRead::new(
+            &self.parts.engine,
+            &self.parts.applied,
+            &self.parts.leadership,
+            &self.pacer(Method::Snapshot),
+        )
+        .await
     }
 
     async fn change_alarm(&self, command: Command) -> Result<Vec<Alarm>> {
@@ -83,6 +95,14 @@ impl Store {
 
     fn reclaimer(&self) -> Reclaimer<'_> {
         let Parts { engine, applied, leadership, flushes, router, .. } = &*self.parts;
-        Reclaimer { engine, applied, leadership, flushes, home: self.home(), router, shard: self.shard }
+        Reclaimer {
+            engine,
+            applied,
+            leadership,
+            flushes,
+            home: self.home(),
+            router,
+            shard: self.shard.number,
+        }
     }
 }

@@ -7,7 +7,7 @@
 //! A handle has a caller: the member's own may do everything, a client's what [`Store::asked_by`] says.
 //!
 //! * `open`: builds all parts, and starts their tasks. `lifecycle`: joining, stopping, failing. `recovery`: whether the member may serve.
-//! * `kv`, `lease`, `maintenance`, `cluster`, `auth`: etcd's services. `groups`, `versions`: Keelson's own.
+//! * `kv`, `lease`, `maintenance`, `cluster`, `auth`: etcd's services. `groups`, `policy`, `versions`: Keelson's own.
 //! * `status`: status and metrics. `background`: the steps that the owner runs on its own threads.
 
 mod auth;
@@ -19,6 +19,7 @@ mod lease;
 mod lifecycle;
 mod maintenance;
 mod open;
+mod policy;
 mod recovery;
 mod status;
 #[cfg(test)]
@@ -33,15 +34,17 @@ use engine::Engine;
 use futures_util::FutureExt as _;
 use futures_util::future;
 
+use crate::admission::{Gate, Pacer, Profile, Sender, Turns};
 use crate::cluster::{PeerService, Router, VersionRaiser};
 use crate::consensus::{Confirmer, Group, GroupSet, Memberships};
 use crate::local::{CommitFile, StoreConfig, Versions};
 use crate::replica::{
     AppliedState, Availability, CorruptFiles, Flushes, Holds, HubPort, Leadership, Lifecycle, OtherGroups,
-    Shards,
+    Shards, Usage,
 };
 use crate::transport::Links;
 use crate::types::auth::Caller;
+use crate::types::policy::{Client, Method};
 use crate::types::request::At;
 use crate::types::{Command, Counters, Error, Response, Result};
 use crate::watch::{Hub, Sources, WatchStream};
@@ -50,9 +53,16 @@ use crate::watch::{Hub, Sources, WatchStream};
 #[derive(Clone)]
 pub struct Store {
     parts: Arc<Parts>,
-    hub: Arc<Hub>,
-    shard: usize,
+    shard: Arc<Shard>,
     caller: Caller,
+    client: Client,
+}
+
+/// What the handles of one shard share.
+struct Shard {
+    number: usize,
+    hub: Arc<Hub>,
+    turns: Arc<Turns>,
 }
 
 /// What the methods of [`Store`] use. It is private to this floor: the floors below get only the parts that they use.
@@ -68,6 +78,8 @@ struct Parts {
     holds: Arc<Holds>,
     corrupt: Arc<CorruptFiles>,
     counters: Arc<Counters>,
+    usage: Arc<Usage>,
+    gate: Arc<Gate>,
     versions: Arc<Versions>,
     memberships: Arc<Memberships>,
     commit_file: CommitFile,
@@ -83,7 +95,7 @@ struct Parts {
 
 impl std::fmt::Debug for Store {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Store").field("shard", &self.shard).finish_non_exhaustive()
+        f.debug_struct("Store").field("shard", &self.shard.number).finish_non_exhaustive()
     }
 }
 
@@ -91,8 +103,8 @@ impl Store {
     /// A handle for another shard, and a task for that shard to run. The tasks of a shard may change their thread, but never run two at
     /// once.
     pub fn new_shard(&self) -> (Store, impl Future<Output = ()> + Send + use<>) {
-        let (hub, shard, task) = add_shard(&self.parts.shards, Arc::clone(&self.parts.watch_sources));
-        (Store { hub, shard, ..self.clone() }, task)
+        let (shard, task) = add_shard(&self.parts.shards, Arc::clone(&self.parts.watch_sources));
+        (Store { shard, ..self.clone() }, task)
     }
 
     /// A handle for the runtime of the calling task, which runs the new shard's task.
@@ -107,7 +119,19 @@ impl Store {
     /// A stream for watchers, to be used by one task of this shard.
     #[must_use]
     pub fn watch_stream(&self) -> WatchStream {
-        WatchStream::new(Arc::clone(&self.hub), self.parts.confirmer.clone())
+        let (gate, turns) = (Arc::clone(&self.parts.gate), Arc::clone(&self.shard.turns));
+        let (caller, client) = (self.caller.clone(), self.client);
+        let new_pacer = move || gate.pacer(Method::Watch, Sender { caller: &caller, client }, &turns);
+        WatchStream::new(Arc::clone(&self.shard.hub), self.parts.confirmer.clone(), Box::new(new_pacer))
+    }
+
+    fn sender(&self) -> Sender<'_> {
+        Sender { caller: &self.caller, client: self.client }
+    }
+
+    /// The pacer for a long read that is never shed.
+    fn pacer(&self, method: Method) -> Pacer {
+        self.parts.gate.pacer(method, self.sender(), &self.shard.turns)
     }
 
     fn home(&self) -> &Group {
@@ -127,22 +151,29 @@ impl Store {
             return Err(Error::Stopped);
         }
         parts.availability.check_replicating()?;
-        let _slot = parts.router.reserve()?;
+
         if self.caller == Caller::Impostor {
             return Err(Error::InvalidToken);
         }
-        parts.router.submit(command.by(self.caller.clone()), self.shard).await
+        let permit = parts.gate.admit_command(&command, self.sender()).await?;
+        let _slot = parts.router.reserve()?;
+        let result = parts.router.submit(command.by(self.caller.clone()), self.shard.number).await;
+        if let (Some(mut permit), Ok(response)) = (permit, &result) {
+            permit.charge(Profile::cost_of_response(&response.answer));
+        }
+        result
     }
 }
 
-/// Adds a shard. Returns its watch hub, its number, and the task that it must run.
+/// Adds a shard. Returns it with the task that it must run.
 fn add_shard(
     shards: &Shards,
     sources: Arc<Sources>,
-) -> (Arc<Hub>, usize, impl Future<Output = ()> + Send + use<>) {
+) -> (Arc<Shard>, impl Future<Output = ()> + Send + use<>) {
     let port = Arc::new(HubPort::default());
     let hub = Hub::new(sources, Arc::clone(&port));
-    let (shard, deliveries) = shards.add(port);
-    let task = future::join(deliveries, Arc::clone(&hub).run()).map(drop);
-    (hub, shard, task)
+    let (number, deliveries) = shards.add(port);
+    let turns = Arc::new(Turns::default());
+    let task = future::join3(deliveries, Arc::clone(&hub).run(), turns.rounds()).map(drop);
+    (Arc::new(Shard { number, hub, turns }), task)
 }

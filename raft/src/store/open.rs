@@ -11,6 +11,7 @@ use parking_lot::Mutex;
 use tokio::sync::mpsc;
 
 use super::{Parts, Store, add_shard};
+use crate::admission::{Gate, keep_counted};
 use crate::cluster::{
     Comparer, DiskGuard, PeerService, Peers, Reconciler, Router, RouterInputs, SpaceMonitor, VersionRaiser,
 };
@@ -25,11 +26,12 @@ use crate::leader::{
 use crate::local::{CommitFile, Met, StoreConfig, Versions};
 use crate::replica::{
     Availability, CorruptFiles, Flushes, GroupProgress, HOME_SHARD, Holds, Leadership, Lifecycle,
-    OtherGroups, Proposals, Registry, Shards, StateWriter, Tail,
+    OtherGroups, Proposals, Registry, Shards, StateWriter, Tail, Usage,
 };
 use crate::state::HomeState;
 use crate::transfer::{ImageSource, Repairer};
 use crate::types::auth::Caller;
+use crate::types::policy::{Client, Method};
 use crate::types::{Counters, HOME, Result};
 use crate::watch::Sources;
 
@@ -64,6 +66,9 @@ impl Store {
         let tail = Arc::new(Tail::new(stored.home.revision));
         let state = StateWriter::new(stored.home, config.member.id, config.identity.origin.members.clone());
         let applied = Arc::clone(state.reader());
+        let usage = Arc::new(Usage::default());
+        usage.set_quotas(&applied.policy().quotas);
+        let gate = Arc::new(Gate::new(applied.clone(), Duration::from_millis(config.request_ms())));
         let flushes = Arc::new(Flushes::new(flushed(HOME)));
         let (counters, lifecycle) = (Arc::<Counters>::default(), Arc::<Lifecycle>::default());
         let (leadership, availability) = (Arc::<Leadership>::default(), Arc::<Availability>::default());
@@ -96,6 +101,7 @@ impl Store {
             publisher: Publisher {
                 engine: engine.clone(),
                 tail: tail.clone(),
+                usage: usage.clone(),
                 shards: shards.clone(),
                 availability: availability.clone(),
                 counters: counters.clone(),
@@ -114,8 +120,8 @@ impl Store {
             counters: counters.clone(),
             config: config.clone(),
         });
-        let (hub, shard, shard_task) = add_shard(&shards, watch_sources.clone());
-        assert_eq!(shard, HOME_SHARD, "the first shard is the home shard");
+        let (shard, shard_task) = add_shard(&shards, watch_sources.clone());
+        assert_eq!(shard.number, HOME_SHARD, "the first shard is the home shard");
         tokio::spawn(shard_task);
         let (home_queue, home_inbox) = Inbox::channel();
         let evaluators = Evaluators { home_queue: home_queue.downgrade(), group_queues: Arc::default() };
@@ -203,6 +209,8 @@ impl Store {
             holds,
             corrupt,
             counters,
+            usage,
+            gate,
             versions,
             memberships,
             commit_file,
@@ -221,7 +229,11 @@ impl Store {
         }
         tokio::spawn(evaluators.start_created_groups(Arc::downgrade(&parts), started.created));
         start_cluster_tasks(&parts, space, disk_guard);
-        Ok(Store { parts, hub, shard, caller: Caller::Member })
+        let store = Store { parts, shard, caller: Caller::Member, client: Client::default() };
+        let (engine, usage, pacer) =
+            (store.parts.engine.clone(), store.parts.usage.clone(), store.pacer(Method::List));
+        spawn_until_stopped(&store.parts, async move { keep_counted(&engine, &usage, &pacer).await });
+        Ok(store)
     }
 
     /// The number of raft groups in an opened store, including the home group. A store that was never flushed may have more.
@@ -252,6 +264,7 @@ impl Evaluators {
             counters: parts.counters.clone(),
             flushed: parts.flushes.flushed.subscribe(),
             admission: admission(parts),
+            usage: parts.usage.clone(),
             retention: retention(parts),
             to_groups: ToGroups {
                 groups: parts.groups.clone(),
@@ -277,6 +290,7 @@ impl Evaluators {
             progress: parts.other_groups.progress.get(id).expect("the state machine added it"),
             shards: parts.shards.clone(),
             admission: admission(parts),
+            usage: parts.usage.clone(),
             retention: retention(parts),
             probe: parts.peer_service.probe.clone(),
             to_home: ToHome {
@@ -347,7 +361,7 @@ fn spawn_until_stopped<T: Send + 'static>(parts: &Parts, task: impl Future<Outpu
 }
 
 fn admission(parts: &Parts) -> Admission {
-    Admission::new(parts.engine.clone(), parts.availability.clone(), &parts.config)
+    Admission::new(parts.engine.clone(), parts.applied.clone(), parts.availability.clone(), &parts.config)
 }
 
 fn retention(parts: &Parts) -> Retention {

@@ -65,6 +65,8 @@ pub(crate) enum Command {
     },
     /// Creates a group.
     GroupAdd,
+    /// Replaces the admission policy with this JSON. Since format version 3.
+    SetPolicy(String),
 }
 
 /// A request that a member makes of its own home evaluator. It has no encoding, so no peer can send one.

@@ -229,6 +229,11 @@ pub enum Error {
     /// Stored data or the cluster has a format version that this member does not support or allow; see the text.
     #[error("{0}")]
     Version(String),
+
+    // Sent only in response to a change of the policy.
+    /// The policy contradicts itself or exceeds a limit; see the text.
+    #[error("invalid policy: {0}")]
+    InvalidPolicy(String),
 }
 
 impl From<engine::Error> for Error {

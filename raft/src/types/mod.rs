@@ -2,6 +2,7 @@
 //!
 //! * [`request`], [`auth`], `error`: what callers send and receive.
 //! * `command`, `reply`: what an evaluator is sent, and how it responds. `lock`: a group's part in a transaction over several groups.
+//! * [`policy`], `policy_check`: classes, rate limits and quotas.
 //! * `version`: format versions. `codec`: the encoding of peer messages.
 //! * `budget`, `dialer`: memory and connections, both provided by the owner of the store. `counters`: metrics.
 
@@ -15,6 +16,8 @@ mod error;
 #[cfg(test)]
 pub(crate) mod golden;
 mod lock;
+pub mod policy;
+mod policy_check;
 mod reply;
 pub mod request;
 mod version;

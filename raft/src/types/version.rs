@@ -28,7 +28,7 @@ pub struct FormatVersion(u32);
 impl FormatVersion {
     /// The formats of release 1068678, which reports no version.
     pub const V2: FormatVersion = FormatVersion(2);
-    /// Adds the cluster version to the log and to the stored state.
+    /// Adds the cluster version and the admission policy to the log and to the stored state.
     pub const V3: FormatVersion = FormatVersion(3);
     /// The lowest version that this binary can run a cluster at.
     pub const OLDEST: FormatVersion = FormatVersion::V2;

@@ -387,6 +387,8 @@ async fn a_single_member_begins_a_group_and_finds_it_again() {
 async fn requests_do_not_stand_before_the_entries_that_they_wait_for() {
     let cluster = started().await;
     spread(&cluster).await;
+    // All of them are to be in flight at once.
+    cluster.server(2).set_policy(serde_json::json!({"write_window_bytes": 1 << 30})).await;
     let lease = cluster.server(1).grant(7, 600).await;
     let value = "v".repeat(1 << 20);
     // Member 2 leads the group of these keys, and the home leader waits for its entries.

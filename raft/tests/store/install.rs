@@ -61,6 +61,10 @@ async fn a_member_that_was_away_for_too_long_gets_a_new_store() {
     let leader = cluster.leader().await;
     let [other, away] = [leader % 3 + 1, (leader + 1) % 3 + 1];
     cluster.server(leader).put("old", "1").await;
+    cluster
+        .server(leader)
+        .set_policy(serde_json::json!({"quotas": [{"prefix": "l", "hard_keys": 100}]}))
+        .await;
     let vote = cluster.store(away).engine().log().vote(0);
     assert!(vote.is_some());
     cluster.kill(away).await;
@@ -86,6 +90,7 @@ async fn a_member_that_was_away_for_too_long_gets_a_new_store() {
     stream.create(WatchCreate { key: bytes("l00"), start_revision, ..WatchCreate::default() });
     assert!(next(&mut stream).await.created);
     assert!(events(&next(&mut stream).await)[0].starts_with("put l00="));
+    assert_eq!(cluster.store(away).policy(), cluster.store(leader).policy());
     // It counts as before.
     cluster.kill(other).await;
     let revision = cluster.server(leader).put("new", "2").await;

@@ -14,6 +14,8 @@ mod members;
 mod ordering;
 mod partitions;
 mod parts;
+mod policy;
+mod quotas;
 mod read;
 mod recovery;
 mod repair;

@@ -4,11 +4,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use engine::disk::MemoryDisk;
-use raft::request::{Alarm, AlarmKind};
+use raft::request::{Alarm, AlarmKind, TxnOp};
 use raft::{Error, StoreConfig, WatchCreate};
 
 use crate::harness::division::three;
-use crate::harness::{Server, bytes, config, events, next, put, small};
+use crate::harness::{Server, bytes, config, events, next, put, small, txn};
 
 /// Overwrites ten keys until there is no space; gives the number of the last put that was taken.
 async fn fill(server: &Server, from: u32) -> u32 {
@@ -198,4 +198,77 @@ async fn the_alarm_stays_until_there_has_been_room_for_some_seconds() {
     assert_eq!(server.store.alarms().len(), 1, "a runbook still finds the alarm to disarm");
     tokio::time::sleep(Duration::from_secs(7)).await;
     assert_eq!(server.store.alarms(), []);
+}
+
+const HEARTBEAT: &str = "/registry/leases/kube-node-lease/n1";
+
+/// A store with a quota of 100 kB, under its alarm.
+async fn full(clears_alarms: bool) -> Server {
+    let config = StoreConfig { quota_bytes: 100_000, clears_alarms, ..config() };
+    let server = Server::open_with(&MemoryDisk::new(), small(), config).await;
+    server.until_version_3().await;
+    fill(&server, 1).await;
+    server
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_first_class_writes_under_the_alarm_until_its_reserve_is_used() {
+    let server = full(true).await;
+    server.put(HEARTBEAT, "renewed").await;
+    server.grant(1, 60).await;
+    let both = txn(vec![], vec![TxnOp::Put(put(HEARTBEAT, "x")), TxnOp::Put(put("other", "x"))], vec![]);
+    assert_eq!(server.store.txn(both).await.map(drop), Err(Error::NoSpace), "one key does not lift another");
+    let (mebibyte, mut written) = ("x".repeat(1 << 20), 0);
+    while server.store.put(put(HEARTBEAT, &mebibyte)).await.is_ok() {
+        written += 1;
+        assert!(written <= 16, "the smallest reserve is 16 MiB");
+        tokio::time::sleep(Duration::from_millis(200)).await;
+    }
+    assert!(written >= 14, "{written} MiB");
+    assert_eq!(server.store.put(put(HEARTBEAT, &mebibyte)).await.map(drop), Err(Error::NoSpace));
+    server.delete(HEARTBEAT).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn there_is_no_reserve_with_etcds_behaviour_a_manual_alarm_or_a_full_disk() {
+    let is_rejected = async |server: &Server, why: &str| {
+        assert_eq!(server.store.put(put(HEARTBEAT, "x")).await.map(drop), Err(Error::NoSpace), "{why}");
+    };
+    is_rejected(&full(false).await, "the alarm is as in etcd").await;
+
+    let server = full(true).await;
+    server.set_policy(serde_json::json!({"reserve_percent": 0})).await;
+    is_rejected(&server, "the policy has no reserve").await;
+
+    let (disk, config) = (MemoryDisk::new(), StoreConfig { quota_bytes: 1 << 30, ..config() });
+    let server = Server::open_with(&disk, small(), config).await;
+    server.until_version_3().await;
+    let alarm = Alarm { member: server.store.member_id(), kind: AlarmKind::NoSpace };
+    server.store.alarm_raise(alarm).await.expect("raised");
+    is_rejected(&server, "an operator has stopped all writes").await;
+    server.store.alarm_clear(alarm).await.expect("cleared");
+    disk.set_room(1 << 20);
+    fill(&server, 1).await;
+    is_rejected(&server, "the disk is full").await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn one_compaction_ends_the_alarm_although_heartbeats_follow_it() {
+    // All of the quota is in one segment.
+    let mut options = small();
+    options.log.segment_bytes = 1 << 20;
+    let config = StoreConfig { quota_bytes: 100_000, ..config() };
+    let server = Server::open_with(&MemoryDisk::new(), options, config).await;
+    server.until_version_3().await;
+    let last = fill(&server, 1).await;
+    tokio::time::sleep(Duration::from_secs(2)).await;
+    let revision = server.put(HEARTBEAT, "before").await;
+    server.put(HEARTBEAT, "after").await;
+    server.store.compact(revision).await.expect("compacted");
+    for _ in 0..15 {
+        server.put(HEARTBEAT, "renewed").await;
+        tokio::time::sleep(Duration::from_secs(1)).await;
+    }
+    assert_eq!(server.store.alarms(), [], "{:?}", server.store.engine().stats());
+    check(&server, last).await;
 }

@@ -1,10 +1,9 @@
 //! What every call passes on its way in and out.
 
-use std::borrow::Cow;
-
 use http::{Extensions, HeaderMap, HeaderValue};
 use raft::Store;
 use raft::auth::Caller;
+use raft::policy::Client;
 use tonic::codec::CompressionEncoding;
 use tonic::metadata::MetadataMap;
 use tonic::{Code, Response, Status};
@@ -26,6 +25,11 @@ pub(super) fn compression(headers: &HeaderMap) -> Result<Option<CompressionEncod
         Some(b"gzip") => Ok(Some(CompressionEncoding::Gzip)),
         Some(other) => Err(Refusal::UnknownCompression(String::from_utf8_lossy(other).into_owned())),
     }
+}
+
+/// The client that sent a request. KV requests do not carry it: an extension would cost each of them two allocations.
+pub(super) fn client(extensions: &Extensions) -> Client {
+    extensions.get().copied().unwrap_or_default()
 }
 
 /// A call that was admitted.
@@ -91,23 +95,28 @@ impl Context {
         Ok(needs_leader)
     }
 
-    /// The store as it is for whoever sent the request with these `extensions`.
-    pub(super) fn asked_by(&self, extensions: &Extensions) -> Cow<'_, Store> {
+    /// The store for the caller and the client in a request's `extensions`.
+    pub(super) fn asked_by(&self, extensions: &Extensions) -> Store {
+        self.store_for(extensions, client(extensions))
+    }
+
+    /// The store for `client`, and the caller in a request's `extensions`.
+    pub(super) fn store_for(&self, extensions: &Extensions, client: Client) -> Store {
         if self.public.has_auth()
             && let Some(caller) = extensions.get::<Caller>()
         {
-            return Cow::Owned(self.store.asked_by(caller.clone()));
+            return self.store.asked_by(caller.clone()).for_client(client);
         }
-        Cow::Borrowed(&self.public)
+        self.public.clone().for_client(client)
     }
 
     /// The store as it is now for whoever began a stream with these `credentials`.
-    pub(super) fn asked_with(&self, credentials: &Credentials) -> Cow<'_, Store> {
+    pub(super) fn asked_with(&self, credentials: &Credentials, client: Client) -> Store {
         if self.public.has_auth() {
             let caller = self.logins.caller_now(credentials, &self.store);
-            return Cow::Owned(self.store.asked_by(caller));
+            return self.store.asked_by(caller).for_client(client);
         }
-        Cow::Borrowed(&self.public)
+        self.public.clone().for_client(client)
     }
 
     /// The header of an answer that holds at `revision`.

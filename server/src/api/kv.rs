@@ -7,6 +7,7 @@ use bytes::Bytes;
 use http::Request;
 use prost::{Message as _, encoding};
 use raft::Store;
+use raft::policy::Client;
 use raft::request::{Txn, TxnOp};
 use tonic::Status;
 
@@ -27,15 +28,16 @@ pub(super) fn answer<B: Received>(
     context: Arc<Context>,
     request: Request<B>,
     largest: usize,
+    client: Client,
 ) -> Option<Pin<Box<dyn Future<Output = Answered> + Send>>> {
     let (_, method) = request.uri().path().rsplit_once('/')?;
     Some(match method {
-        "Range" => Box::pin(range::answer(context, request, largest)),
-        "RangeStream" => Box::pin(range::answer_stream(context, request, largest)),
-        "Put" => Box::pin(unary::answer::<PutRequest, B>(context, request, largest)),
-        "DeleteRange" => Box::pin(unary::answer::<DeleteRangeRequest, B>(context, request, largest)),
-        "Txn" => Box::pin(unary::answer::<NestedTxn, B>(context, request, largest)),
-        "Compact" => Box::pin(unary::answer::<CompactionRequest, B>(context, request, largest)),
+        "Range" => Box::pin(range::answer(context, request, largest, client)),
+        "RangeStream" => Box::pin(range::answer_stream(context, request, largest, client)),
+        "Put" => Box::pin(unary::answer::<PutRequest, B>(context, request, largest, client)),
+        "DeleteRange" => Box::pin(unary::answer::<DeleteRangeRequest, B>(context, request, largest, client)),
+        "Txn" => Box::pin(unary::answer::<NestedTxn, B>(context, request, largest, client)),
+        "Compact" => Box::pin(unary::answer::<CompactionRequest, B>(context, request, largest, client)),
         _ => return None,
     })
 }

@@ -5,11 +5,12 @@ use std::sync::Arc;
 use futures_util::future::BoxFuture;
 use futures_util::stream::{self, BoxStream, FuturesOrdered, StreamExt as _};
 use raft::Store;
+use raft::policy::Client;
 use raft::request::LeaseGrant;
 use tonic::{Code, Request, Response, Status, Streaming};
 
 use super::Context;
-use super::call::{Call, Endings};
+use super::call::{self, Call, Endings};
 use crate::auth::Credentials;
 use crate::error::{status, worded_by_tonic};
 use crate::http::metrics::grpc::Method;
@@ -105,6 +106,7 @@ impl Lease for LeaseApi {
             context: Arc::clone(&self.0),
             call,
             credentials: request.extensions().get().cloned().unwrap_or_default(),
+            client: call::client(request.extensions()),
             requests: Some(request.into_inner()),
             renewals: FuturesOrdered::new(),
         };
@@ -138,6 +140,7 @@ struct Session {
     context: Arc<Context>,
     call: Call,
     credentials: Credentials,
+    client: Client,
     /// `None` once the client has said that no more will come.
     requests: Option<Streaming<LeaseKeepAliveRequest>>,
     renewals: FuturesOrdered<BoxFuture<'static, Renewed>>,
@@ -190,7 +193,7 @@ impl Session {
         let context = Arc::clone(&self.context);
         // The header first: a renewal must never claim a revision at which the lease is already revoked.
         let header = context.header(context.store.revision());
-        let store = context.asked_with(&self.credentials).into_owned();
+        let store = context.asked_with(&self.credentials, self.client);
         self.renewals.push_back(Box::pin(async move {
             let at = store.lease_keep_alive(id).await.map_err(|error| status(&error))?;
             Ok(LeaseKeepAliveResponse { header, id, ttl: at.answer })

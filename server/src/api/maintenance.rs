@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use raft::Store;
 use raft::request::{Alarm, AlarmKind, Status as State};
 use tonic::{Request, Response, Status};
 
@@ -82,14 +83,14 @@ impl MaintenanceApi {
         }
     }
 
-    async fn hash_kv(&self, request: HashKvRequest) -> Result<HashKvResponse, Status> {
+    async fn hash_kv(&self, store: &Store, request: HashKvRequest) -> Result<HashKvResponse, Status> {
         let failed = |error: raft::Error| status(&error);
         let compacted = self.0.store.status().compacted;
         if let Some(known) = self.0.hashes.before_compaction(request.revision, compacted) {
             return Ok(self.hash_kv_answer(known, self.0.store.revision()));
         }
         let timer = self.0.metrics.hash_kv_times.start_timer();
-        let history = self.0.store.history_read(request.revision).map_err(failed)?;
+        let history = store.history_read(request.revision).map_err(failed)?;
         let (hash, history) = self.0.readers.read(hash::hash_kv(history)).await.map_err(failed)?;
         timer.observe_duration();
         let hash = HashOfRevision { hash, revision: history.revision(), compacted: history.compacted() };
@@ -151,14 +152,16 @@ impl Maintenance for MaintenanceApi {
     async fn hash(&self, request: Request<HashRequest>) -> Result<Response<HashResponse>, Status> {
         let call = self.0.begin(Method::MaintenanceHash, request.metadata())?;
         let timer = self.0.metrics.hash_times.start_timer();
-        let hashed = hash::hash_all(&self.0.store, &self.0.readers).await.map_err(|error| status(&error));
+        let store = self.0.asked_by(request.extensions());
+        let hashed = hash::hash_all(&store, &self.0.readers).await.map_err(|error| status(&error));
         timer.observe_duration();
         call.answer(hashed.map(|(hash, revision)| HashResponse { header: self.0.header(revision), hash }))
     }
 
     async fn hash_kv(&self, request: Request<HashKvRequest>) -> Result<Response<HashKvResponse>, Status> {
         let call = self.0.begin(Method::MaintenanceHashKv, request.metadata())?;
-        call.answer(self.hash_kv(request.into_inner()).await)
+        let store = self.0.asked_by(request.extensions());
+        call.answer(self.hash_kv(&store, request.into_inner()).await)
     }
 
     type SnapshotStream = Blobs;
@@ -168,7 +171,7 @@ impl Maintenance for MaintenanceApi {
         request: Request<SnapshotRequest>,
     ) -> Result<Response<Self::SnapshotStream>, Status> {
         let call = self.0.begin(Method::MaintenanceSnapshot, request.metadata())?;
-        match snapshot::begin(&self.0, call).await {
+        match snapshot::begin(&self.0, self.0.asked_by(request.extensions()), call).await {
             Ok(blobs) => Ok(Response::new(blobs)),
             Err((call, status)) => call.answer(Err(status)),
         }

@@ -9,7 +9,7 @@
 //!   puts messages of any length on the wire piece by piece; `framing`: how such messages look there; `hash`, `snapshot`,
 //!   `downgrade`: what `maintenance` needs for these; `readers`: where the whole history is read; `apart`: answers that are made there.
 //! * `recipes`: locks and elections, which are made of the others' calls.
-//! * `groups`, `backups`: what etcd does not have: raft groups and their keys; a member's files.
+//! * `groups`, `backups`, `policies`: what etcd does not have: raft groups and their keys; a member's files; admission control.
 //!
 //! A stream of answers is a state that makes the next answer when it is asked for one: the connection asks
 //! when it can send, so a slow client holds back the reading, and nothing is queued for it. No task is
@@ -30,6 +30,7 @@ mod kv;
 mod lease;
 mod maintenance;
 mod nested;
+mod policies;
 mod range;
 mod readers;
 mod recipes;
@@ -43,6 +44,7 @@ mod watch;
 use std::pin::Pin;
 use std::sync::Arc;
 
+use raft::policy::Client;
 use raft::{Store, WatchQuota};
 use tonic::body::Body;
 use tonic::codec::CompressionEncoding;
@@ -57,6 +59,7 @@ use crate::pb::etcdserverpb::lease_server::LeaseServer;
 use crate::pb::etcdserverpb::maintenance_server::MaintenanceServer;
 use crate::pb::keelsonpb::backups_server::BackupsServer;
 use crate::pb::keelsonpb::groups_server::GroupsServer;
+use crate::pb::keelsonpb::policies_server::PoliciesServer;
 use crate::pb::keelsonpb::versions_server::VersionsServer;
 use crate::pb::v3electionpb::election_server::ElectionServer;
 use crate::pb::v3lockpb::lock_server::LockServer;
@@ -71,6 +74,7 @@ pub(crate) use hash::Hasher;
 use lease::LeaseApi;
 use maintenance::MaintenanceApi;
 pub(crate) use nested::NestedTxn;
+use policies::PoliciesApi;
 pub(crate) use readers::Readers;
 use recipes::{ElectionApi, LockApi};
 pub(crate) use snapshot::StoredLease;
@@ -126,6 +130,7 @@ pub struct Services {
     pub(crate) lock: LockServer<LockApi>,
     pub(crate) election: ElectionServer<ElectionApi>,
     pub(crate) groups: GroupsServer<GroupsApi>,
+    pub(crate) policies: PoliciesServer<PoliciesApi>,
     pub(crate) versions: VersionsServer<VersionsApi>,
     pub(crate) backups: BackupsServer<BackupsApi>,
 }
@@ -152,6 +157,7 @@ impl Services {
             lock: service!(LockServer, LockApi),
             election: service!(ElectionServer, ElectionApi),
             groups: service!(GroupsServer, GroupsApi),
+            policies: service!(PoliciesServer, PoliciesApi),
             versions: service!(VersionsServer, VersionsApi),
             backups: service!(BackupsServer, BackupsApi),
             context,
@@ -186,7 +192,8 @@ impl Services {
     pub(crate) fn kv<B: unary::Received>(
         &self,
         request: http::Request<B>,
+        client: Client,
     ) -> Option<Pin<Box<dyn Future<Output = unary::Answered> + Send>>> {
-        kv::answer(Arc::clone(&self.context), request, self.largest)
+        kv::answer(Arc::clone(&self.context), request, self.largest, client)
     }
 }

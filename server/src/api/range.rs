@@ -12,6 +12,7 @@ use futures_util::stream::{self, StreamExt as _};
 use http::{Request, Response};
 use http_body::Frame;
 use http_body_util::StreamBody;
+use raft::policy::Client;
 use raft::request::At;
 use raft::{RangePieces, RangeRead};
 use tonic::body::Body;
@@ -33,13 +34,14 @@ pub(super) async fn answer<B: Received>(
     context: Arc<Context>,
     request: Request<B>,
     largest: usize,
+    client: Client,
 ) -> Answered {
     Ok(match receive(&context, Method::KvRange, request, largest).await {
         Ok(Asked { request, extensions, reply }) => {
-            let store = context.asked_by(&extensions);
+            let store = context.store_for(&extensions, client);
             let range = translate::range(request);
             if store.is_long(&range) {
-                let (store, readers) = (store.into_owned(), context.readers.clone());
+                let readers = context.readers.clone();
                 let answer = async move {
                     let read = store.range_read(range).await;
                     Ok(respond(context, reply, read, usize::MAX).await)
@@ -60,10 +62,11 @@ pub(super) async fn answer_stream<B: Received>(
     context: Arc<Context>,
     request: Request<B>,
     largest: usize,
+    client: Client,
 ) -> Answered {
     Ok(match receive(&context, Method::KvRangeStream, request, largest).await {
         Ok(Asked { request, extensions, reply }) => {
-            let store = context.asked_by(&extensions);
+            let store = context.store_for(&extensions, client);
             let read = store.range_stream(translate::range(request)).await;
             drop(store);
             respond(context, reply, read, FIRST_CHUNK_ROWS).await

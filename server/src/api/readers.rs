@@ -1,16 +1,29 @@
 //! Who reads the whole history, for snapshots and hashes, and makes answers that take long. That keeps a core busy, so it has a thread of its
 //! own, which no other client waits for.
+//!
+//! At most [`JOBS_MAX`] jobs wait or run at once; further requests are rejected before they have any effect.
 
 use std::pin::Pin;
+use std::sync::Arc;
 
+use futures_util::FutureExt as _;
 use futures_util::stream::{FuturesUnordered, StreamExt as _};
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
+
+/// Jobs that wait or run at once, apart from those of [`Readers::finish`].
+const JOBS_MAX: usize = 1024;
 
 type Reading = Pin<Box<dyn Future<Output = ()> + Send>>;
 
 /// See the module's text. Cheap to clone.
 #[derive(Clone)]
-pub(crate) struct Readers(mpsc::UnboundedSender<Reading>);
+pub(crate) struct Readers {
+    jobs: mpsc::UnboundedSender<Reading>,
+    slots: Arc<Semaphore>,
+}
+
+/// One of the [`JOBS_MAX`] places; released when dropped.
+pub(super) type Slot = OwnedSemaphorePermit;
 
 impl std::fmt::Debug for Readers {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
@@ -34,25 +47,52 @@ impl Readers {
                 }
             }
         };
-        (Readers(begun), keeper)
+        (Readers { jobs: begun, slots: Arc::new(Semaphore::new(JOBS_MAX)) }, keeper)
     }
 
-    /// Begins to read. It ends early if the keeper does.
-    pub(super) fn begin(&self, reading: impl Future<Output = ()> + Send + 'static) {
+    /// Reserves a slot for a job.
+    ///
+    /// # Errors
+    /// [`raft::Error::TooManyRequests`].
+    pub(super) fn reserve(&self) -> raft::Result<Slot> {
+        Arc::clone(&self.slots).try_acquire_owned().map_err(|_| raft::Error::TooManyRequests)
+    }
+
+    /// Begins to read, and holds `slot` meanwhile. It ends early if the keeper does.
+    pub(super) fn begin(&self, slot: Option<Slot>, reading: impl Future<Output = ()> + Send + 'static) {
         // Whoever waits for it is told by the end of its channel.
-        let _ = self.0.send(Box::pin(reading));
+        let _ = self.jobs.send(Box::pin(reading.map(move |()| drop(slot))));
     }
 
     /// Reads, and gives what comes of it. Ends when nobody waits for it any more.
     ///
     /// # Errors
-    /// Those of `reading`; [`raft::Error::Stopped`] if the keeper has ended.
+    /// Those of `reading`; [`raft::Error::TooManyRequests`]; [`raft::Error::Stopped`] if the keeper has ended.
     pub(crate) async fn read<T: Send + 'static>(
         &self,
         reading: impl Future<Output = raft::Result<T>> + Send + 'static,
     ) -> raft::Result<T> {
+        self.run(Some(self.reserve()?), reading).await
+    }
+
+    /// Like [`Readers::read`], but never rejected: for the response to a request that has already taken effect.
+    ///
+    /// # Errors
+    /// Those of `reading`; [`raft::Error::Stopped`].
+    pub(crate) async fn finish<T: Send + 'static>(
+        &self,
+        reading: impl Future<Output = raft::Result<T>> + Send + 'static,
+    ) -> raft::Result<T> {
+        self.run(None, reading).await
+    }
+
+    async fn run<T: Send + 'static>(
+        &self,
+        slot: Option<Slot>,
+        reading: impl Future<Output = raft::Result<T>> + Send + 'static,
+    ) -> raft::Result<T> {
         let (mut answer, answered) = oneshot::channel();
-        self.begin(async move {
+        self.begin(slot, async move {
             tokio::select! {
                 // First: to begin may take long already.
                 biased;
@@ -66,10 +106,7 @@ impl Readers {
 
 #[cfg(test)]
 mod tests {
-    use std::sync::Arc;
     use std::sync::atomic::{AtomicUsize, Ordering};
-
-    use futures_util::FutureExt as _;
 
     use super::*;
 
@@ -90,5 +127,20 @@ mod tests {
             read = readers.read(async { Ok(()) }) => read.expect("read"),
         }
         assert_eq!(begun.load(Ordering::Relaxed), 0);
+    }
+
+    #[tokio::test]
+    async fn jobs_beyond_the_limit_are_rejected_until_others_end() {
+        let (readers, keeper) = Readers::new();
+        tokio::spawn(keeper);
+        let job = || Box::pin(readers.read(std::future::pending::<raft::Result<()>>()));
+        let mut jobs: Vec<_> = std::iter::repeat_with(job).take(JOBS_MAX).collect();
+        assert!(jobs.iter_mut().all(|job| job.now_or_never().is_none()), "all are admitted");
+        assert!(matches!(job().await, Err(raft::Error::TooManyRequests)));
+        readers.finish(async { Ok(()) }).await.expect("a response needs no slot");
+        drop(jobs);
+        let all = readers.slots.acquire_many(JOBS_MAX as u32).await;
+        drop(all.expect("abandoned jobs release their slots"));
+        readers.read(async { Ok(()) }).await.expect("admitted again");
     }
 }

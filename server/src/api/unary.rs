@@ -15,6 +15,7 @@ use http_body::{Body as HttpBody, Frame};
 use http_body_util::{BodyExt as _, BodyStream, StreamBody};
 use prost::Message;
 use raft::Store;
+use raft::policy::Client;
 use tonic::body::Body;
 use tonic::codec::{Codec as _, CompressionEncoding};
 use tonic::metadata::MetadataMap;
@@ -54,10 +55,11 @@ pub(super) async fn answer<M: Unary, B: Received>(
     context: Arc<Context>,
     request: Request<B>,
     largest: usize,
+    client: Client,
 ) -> Answered {
     Ok(match Asked::<M>::receive(&context, M::METHOD, request, largest, Until::End).await {
         Ok(Asked { request, extensions, reply }) => {
-            let store = context.asked_by(&extensions);
+            let store = context.store_for(&extensions, client);
             reply.with(request.answer(&context, &store).await)
         }
         Err(status) => status.into_http(),

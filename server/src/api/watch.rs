@@ -17,6 +17,7 @@ use http_body::{Body as HttpBody, Frame};
 use http_body_util::StreamBody;
 use prost::Message as _;
 use prost::encoding;
+use raft::policy::Client;
 use raft::{Budget, Event, EventPieces, Events, WatchAnswer, WatchCreate, WatchQuota, WatchStream};
 use tonic::body::Body;
 use tonic::codec::{Codec as _, CompressionEncoding};
@@ -83,8 +84,9 @@ where
         context: Arc::clone(context),
         call,
         credentials,
+        client: call::client(&head.extensions),
         requests: Some(requests),
-        watch: context.store.watch_stream().with_quota(quota),
+        watch: context.asked_by(&head.extensions).watch_stream().with_quota(quota),
         rest: None,
     };
     Ok((session, compression))
@@ -230,6 +232,7 @@ struct Session {
     context: Arc<Context>,
     call: Call,
     credentials: Credentials,
+    client: Client,
     /// `None` once the client has said that no more will come; its watches go on.
     requests: Option<Streaming<WatchRequest>>,
     watch: WatchStream,
@@ -325,7 +328,7 @@ impl Session {
 
     /// Why the client may not watch these keys. Who may when the watch begins, may as long as it lasts.
     fn refusal(&self, request: &WatchCreateRequest) -> Option<&'static str> {
-        let store = self.context.asked_with(&self.credentials);
+        let store = self.context.asked_with(&self.credentials, self.client);
         // No key means the first of all.
         let key = if request.key.is_empty() { &[0][..] } else { &request.key };
         store.check_read(key, &request.range_end).err().map(|error| refusal_text(&error))

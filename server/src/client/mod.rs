@@ -25,6 +25,7 @@ use rpc::etcdserverpb::maintenance_client::MaintenanceClient;
 use rpc::etcdserverpb::watch_client::WatchClient;
 use rpc::keelsonpb::backups_client::BackupsClient;
 use rpc::keelsonpb::groups_client::GroupsClient;
+use rpc::keelsonpb::policies_client::PoliciesClient;
 use rpc::keelsonpb::versions_client::VersionsClient;
 
 /// How long a member may take to say whether it has a leader.
@@ -198,6 +199,12 @@ impl Client {
     #[must_use]
     pub fn groups(&self) -> GroupsClient<Connection> {
         GroupsClient::new(self.connection.clone())
+    }
+
+    /// The admission policy. etcd has no such service.
+    #[must_use]
+    pub fn policies(&self) -> PoliciesClient<Connection> {
+        PoliciesClient::new(self.connection.clone()).max_decoding_message_size(usize::MAX)
     }
 
     /// The cluster version and the releases of members. etcd has no such service.

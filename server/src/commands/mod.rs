@@ -2,7 +2,7 @@
 //! `keelson import`, `keelson restore` and `keelson migrate` make one, the
 //! others talk to a store that serves.
 //!
-//! What several need: `flags`, `progress`, `table`, `waiting`, `failure`.
+//! What several need: `flags`, `output`, `progress`, `table`, `waiting`, `failure`.
 //!
 //! Those that look change nothing, not even a lock file is made, and refuse a directory that a process uses. What they find
 //! goes to stdout, for people or as JSON; progress and refusals to stderr. The end is 0 if all is well, 1 if there is
@@ -21,6 +21,8 @@ mod inspect;
 mod migrate;
 mod mirror;
 mod moment;
+pub(crate) mod output;
+mod policy;
 mod progress;
 mod ranges;
 mod restore;
@@ -73,6 +75,7 @@ pub(crate) fn run(args: &[OsString]) -> Option<ExitCode> {
         "diff" => return Some(end(diff::run(&args[1..]))),
         "ranges" => return Some(end(ranges::run(&args[1..]))),
         "groups" => return Some(end(groups::run(&args[1..]))),
+        "policy" => return Some(end(policy::run(&args[1..]))),
         "versions" => return Some(end(versions::run(&args[1..]))),
         "check" => What::Check,
         "inspect" => What::Inspect,
@@ -80,10 +83,7 @@ pub(crate) fn run(args: &[OsString]) -> Option<ExitCode> {
     };
     let command = match parse(what, &args[1..]) {
         Ok(Some(command)) => command,
-        Ok(None) => {
-            println!("{USAGE}");
-            return Some(ExitCode::SUCCESS);
-        }
+        Ok(None) => return Some(output::finish(&format!("{USAGE}\n"), ExitCode::SUCCESS)),
         Err(text) => {
             eprintln!("{text}\n{USAGE}");
             return Some(ExitCode::from(2));
@@ -100,10 +100,7 @@ pub(crate) fn run(args: &[OsString]) -> Option<ExitCode> {
         }
     };
     Some(match found {
-        Ok((text, whole)) => {
-            print!("{text}");
-            if whole { ExitCode::SUCCESS } else { ExitCode::FAILURE }
-        }
+        Ok((text, whole)) => output::finish(&text, if whole { ExitCode::SUCCESS } else { ExitCode::FAILURE }),
         Err(error) => {
             eprintln!("keelson: {error}");
             ExitCode::FAILURE
@@ -125,16 +122,12 @@ fn help(command: &OsString) -> Option<ExitCode> {
 /// Prints what came of a command.
 fn end(result: Result<String, Failure>) -> ExitCode {
     match result {
-        Ok(text) => {
-            print!("{text}");
-            ExitCode::SUCCESS
-        }
+        Ok(text) => output::finish(&text, ExitCode::SUCCESS),
         Err(Failure { text, code: 0 }) => {
-            println!("{}", text.trim_end());
-            ExitCode::SUCCESS
+            output::finish(&format!("{}\n", text.trim_end()), ExitCode::SUCCESS)
         }
         Err(Failure { text, code }) => {
-            eprintln!("{}", text.trim_end());
+            output::report(text.trim_end());
             ExitCode::from(code)
         }
     }

@@ -98,7 +98,10 @@ pub(super) fn run(words: &[OsString]) -> Result<String, Failure> {
 fn put_back(flags: &Flags, prefix: &str) -> Result<String, Failure> {
     let how =
         PutBack { at: flags.at.unwrap_or_default(), deletes: flags.delete_new, is_rehearsal: flags.dry_run };
-    let mut each = |change: &Change| println!("{}", diff::for_people(change));
+    let mut each = |change: &Change| {
+        // The restore must not stop halfway. If stdout stays unwritable, printing the summary fails the command.
+        let _ = super::output::print(&format!("{}\n", diff::for_people(change)));
+    };
     let (expired_keys, action) = if flags.include_expired {
         (ExpiredKeys::Restore, "without its lease, which no longer exists")
     } else {

@@ -27,6 +27,7 @@ pub const COMMANDS: &[(&str, &str)] = &[
     ("diff", "List the keys that changed between two revisions"),
     ("ranges", "Show or change which raft group owns which keys"),
     ("groups", "Show raft groups and their leaders, or change them"),
+    ("policy", "Show or change request classes, rate limits and quotas by prefix"),
     ("versions", "Show the cluster version and the release of each member"),
     ("check", "Check an offline data directory or backups for corruption"),
     ("inspect", "Show the contents of an offline data directory"),

@@ -55,6 +55,7 @@ pub use size::parse_size;
 pub use url::{Encryption, ListenUrl, Place, Scheme, Url};
 pub(crate) use values::GoDuration;
 pub use values::ValueError;
+pub use yaml::{pasted_text_hint, read_text};
 
 /// What the program was asked to do.
 #[derive(Debug)]

@@ -156,7 +156,7 @@ pub struct Config {
     pub scrub_interval: Duration,
     /// How often the leader compares what members have; zero for never.
     pub compare_interval: Duration,
-    /// Whether the NOSPACE alarm stays on when there is space again.
+    /// Whether the NOSPACE alarm stays on when there is space again, and leaves no reserve.
     pub nospace_alarm_stays: bool,
 
     /// What to tell the operator once the log is open: settings without effect, misspelt variables, and the like.

@@ -13,8 +13,8 @@ use serde::de::{self, Deserialize, Deserializer, VariantAccess as _, Visitor};
 use super::error::ConfigError;
 use super::notice::Notice;
 
-/// Largest configuration file; etcd's sample has 5 KB.
-const FILE_BYTES_MAX: u64 = 1 << 20;
+/// Largest configuration file, MiB; etcd's sample has 5 KB.
+const FILE_MIB_MAX: u64 = 1;
 
 /// A YAML value.
 #[derive(Debug, Clone, PartialEq)]
@@ -36,11 +36,20 @@ pub(super) enum Node {
 /// If it cannot be read, is too large, or is neither UTF-8 nor UTF-16.
 #[expect(clippy::disallowed_methods, reason = "the configuration is no part of the store")]
 pub(super) fn read(path: &Path) -> io::Result<String> {
+    read_text(std::fs::File::open(path)?, FILE_MIB_MAX)
+}
+
+/// Reads at most `mib_max` MiB of text: UTF-8, or UTF-16 with a byte order mark.
+///
+/// # Errors
+/// If it cannot be read, is too large, or has another encoding.
+pub fn read_text(source: impl io::Read, mib_max: u64) -> io::Result<String> {
+    let bytes_max = mib_max.saturating_mul(1 << 20);
     let invalid = |text: &str| io::Error::new(io::ErrorKind::InvalidData, text);
     let mut bytes = Vec::new();
-    std::fs::File::open(path)?.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes)?;
-    if bytes.len() as u64 > FILE_BYTES_MAX {
-        return Err(invalid("it is larger than 1 MiB"));
+    source.take(bytes_max.saturating_add(1)).read_to_end(&mut bytes)?;
+    if bytes.len() as u64 > bytes_max {
+        return Err(invalid(&format!("it is larger than {mib_max} MiB")));
     }
     let (text, _, is_malformed) = encoding_rs::UTF_8.decode(&bytes);
     if is_malformed {
@@ -96,7 +105,8 @@ pub(super) fn resolve(entries: &[(String, Node)], repeated: &mut Vec<String>) ->
 }
 
 /// Names the first thing in `text` that copying from a web page leaves behind, and that a parser's message does not reveal.
-pub(super) fn pasted_text_hint(text: &str) -> Option<String> {
+#[must_use]
+pub fn pasted_text_hint(text: &str) -> Option<String> {
     text.lines().zip(1..).find_map(|(line, number)| {
         let line = line.split('#').next().unwrap_or_default();
         let remedy = if line.starts_with("```") {

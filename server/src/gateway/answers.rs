@@ -88,7 +88,7 @@ impl Writer {
         }
         let (kind, mut written) = (self.kind.clone(), std::mem::take(text));
         let writing = async move { Ok(json::write(&kind, message, &mut written).map(|()| written)) };
-        *text = self.readers.read(writing).await.map_err(|error| status(&error))??;
+        *text = self.readers.finish(writing).await.map_err(|error| status(&error))??;
         Ok(())
     }
 }

@@ -120,9 +120,11 @@ async fn serve_with(
                 let Some(Arrival { socket, surface, security, place }) = arrival else { break };
                 let (executor, parts) = (&parts.executor, Arc::clone(&parts));
                 let remote = socket.remote();
+                let client = parts.clients.next(remote);
                 let (in_use, unused) = oneshot::channel();
                 let front = move |session| {
-                    Front { parts, surface, remote, session, watches: watch_quota(), in_use: Some(Arc::new(in_use)) }
+                    let in_use = Some(Arc::new(in_use));
+                    Front { parts, surface, remote, client, session, watches: watch_quota(), in_use }
                 };
                 let connection = connections.clone().serve(socket, security, remote, front, stopping.clone());
                 let open = Arc::clone(&arrivals.open);

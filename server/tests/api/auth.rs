@@ -217,6 +217,8 @@ fn calls() -> Vec<(&'static str, Vec<u8>, Allowed, &'static str)> {
         "Groups/GroupAdd", groups::GroupAddRequest {}, NOBODY, "how many groups there are";
         "Backups/Checkpoint", groups::CheckpointRequest::default(), NOBODY, "all that there is";
         "Versions/VersionList", groups::VersionListRequest {}, ANYBODY, "like the list of members";
+        "Policies/PolicyGet", groups::PolicyGetRequest {}, NOBODY, "it names users and prefixes";
+        "Policies/PolicySet", groups::PolicySetRequest { policy: "{}".into(), dry_run: false }, NOBODY, "limits";
     }
     let lease = |key, lease| pb::PutRequest { lease, ..put(key) };
     calls! {

@@ -13,6 +13,7 @@ mod files;
 mod logs;
 mod observed;
 mod peer_tls;
+mod policy;
 mod process;
 mod ranges;
 mod recovery;

@@ -10,7 +10,7 @@ use engine::log::GroupId;
 use engine::{Engine, Space};
 
 use super::other_log::OtherLog;
-use crate::replica::{Availability, Shards, StateWriter, Tail};
+use crate::replica::{Availability, Shards, StateWriter, Tail, Usage};
 use crate::state::{Effects, LargeChange, PartsEffect, Place};
 use crate::types::{Counters, Reply, Settled};
 
@@ -31,6 +31,7 @@ pub(super) struct Gathered {
 pub(crate) struct Publisher {
     pub(crate) engine: Arc<Engine>,
     pub(crate) tail: Arc<Tail>,
+    pub(crate) usage: Arc<Usage>,
     pub(crate) shards: Arc<Shards>,
     pub(crate) availability: Arc<Availability>,
     pub(crate) counters: Arc<Counters>,
@@ -62,6 +63,9 @@ impl Publisher {
         }
         if effects.ranges {
             state.publish_ranges();
+        }
+        if effects.policy {
+            self.usage.set_quotas(&state.publish_policy().quotas);
         }
         let (before_large, large) = self.write_to_engine(&mut effects, revision);
         if effects.members {
@@ -101,6 +105,9 @@ impl Publisher {
         Counters::add(&counters.deletes, count(false));
         let parts = effects.parts.take();
         let before_large = revision - i64::from(matches!(parts, Some(PartsEffect::End { .. })));
+        if self.usage.is_active() {
+            self.usage.add_writes(engine, &effects.writes);
+        }
         engine.apply(&effects.writes, before_large);
         let mut large = None;
         match parts {
@@ -108,6 +115,7 @@ impl Publisher {
             Some(PartsEffect::Part(writes)) => engine.stage(&writes),
             Some(PartsEffect::End { ops, change }) => {
                 engine.join(revision);
+                self.usage.recount(&change.keys.0, &change.keys.1);
                 Counters::add(&counters.deletes, u64::from(ops));
                 large = Some(change);
             }

@@ -6,6 +6,7 @@ use super::GroupEvaluator;
 use super::placement::until_outdone;
 use crate::consensus::Group;
 use crate::leader::inbox::{Inbox, TURN_REQUESTS_MAX};
+use crate::leader::quotas::QuotaGuard;
 use crate::leader::terms::{Evaluator, IN_FLIGHT_MAX, check_timer, fence_batch, oldest_applied};
 use crate::state::{Latches, Order};
 use crate::types::{Command, Error, Result, Settled};
@@ -111,6 +112,7 @@ impl Evaluator for GroupEvaluator {
             .shards
             .respond(replies.map(|(reply, ..)| (reply, Settled::failed(Error::LeaderChanged))).collect());
         self.in_flight.clear();
+        self.quotas = QuotaGuard::default();
         self.backlog.clear();
         self.backlog_bytes = 0;
         self.changing = Latches::default();

@@ -24,11 +24,12 @@ use tokio::time::Instant;
 use super::admission::Admission;
 use super::inbox::{Inbox, Queued};
 use super::messages::ToHome;
+use super::quotas::QuotaGuard;
 use super::reachability::ReachabilityProbe;
 use super::terms::run_terms;
 use crate::consensus::{Group, Proposed, Retention};
 use crate::local::StoreConfig;
-use crate::replica::{AppliedState, GroupProgress, Lifecycle, Shards};
+use crate::replica::{AppliedState, GroupProgress, Lifecycle, Shards, Usage};
 use crate::state::{Latches, Order};
 use crate::types::{Lock, TxnId};
 
@@ -40,6 +41,7 @@ pub(crate) struct GroupInputs {
     pub(crate) progress: Arc<GroupProgress>,
     pub(crate) shards: Arc<Shards>,
     pub(crate) admission: Admission,
+    pub(crate) usage: Arc<Usage>,
     pub(crate) retention: Retention,
     pub(crate) probe: ReachabilityProbe,
     pub(crate) to_home: ToHome,
@@ -51,6 +53,7 @@ struct GroupEvaluator {
     group: Group,
     inbox: Inbox,
     order: Order,
+    quotas: QuotaGuard,
     in_flight: VecDeque<Proposed>,
     /// Batches without revisions, oldest first.
     backlog: VecDeque<Backlogged>,
@@ -85,6 +88,7 @@ pub(crate) async fn run_group_evaluator(
         group,
         inbox,
         order: Order::default(),
+        quotas: QuotaGuard::default(),
         in_flight: VecDeque::new(),
         backlog: VecDeque::new(),
         backlog_bytes: 0,

@@ -43,7 +43,7 @@ impl GroupEvaluator {
         // Keys that are locked, or that an earlier request waits for.
         let mut held = Latches::default();
         self.locks.values().flat_map(|lock| &lock.keys).for_each(|keys| held.take(keys));
-        let (usage, mut batch) = (self.io.admission.usage(), GroupBatch::default());
+        let (fill, mut batch) = (self.io.admission.fill(), GroupBatch::default());
         let mut all = std::mem::take(&mut self.blocked);
         all.append(requests);
         for (request, reply) in all.into_iter().filter(|queued| !is_abandoned(queued)) {
@@ -66,7 +66,7 @@ impl GroupEvaluator {
                 continue;
             }
             let Some(reply) = reply else { continue };
-            match self.evaluate(&caller, &write, &touched, usage) {
+            match self.evaluate(&caller, &write, &touched, fill) {
                 Ok(Verdict::Propose(ops, response)) => self.add(&mut batch, ops, reply, response),
                 Ok(Verdict::Redirect(answer)) => {
                     let result = Ok(At { revision: self.io.engine.revision(), answer });

@@ -9,10 +9,12 @@ use engine::batch::{Change, Op};
 use tokio::time::Instant;
 
 use super::GroupEvaluator;
+use crate::admission::{Profile, is_first_class};
 use crate::eval::{Context, EngineView, Layered, Outcome, Overlay, Permit, Touched, deletes_many, evaluate};
-use crate::leader::admission::{Demand, Rejection, Usage};
+use crate::leader::admission::{Demand, Fill};
 use crate::state::BEFORE;
 use crate::types::auth::Caller;
+use crate::types::policy::Policy;
 use crate::types::{Command, Error, Response, Result, Write};
 
 /// Bytes of batches that may wait for their revisions. Beyond that, writes are rejected without effect.
@@ -34,7 +36,7 @@ impl GroupEvaluator {
         caller: &Caller,
         write: &Write,
         touched: &Touched,
-        usage: Usage,
+        fill: Fill,
     ) -> Result<Verdict> {
         let (as_read, at_home) =
             (Ok(Verdict::Redirect(Response::Nothing)), Ok(Verdict::Redirect(Response::Home)));
@@ -49,7 +51,7 @@ impl GroupEvaluator {
         if touched.needs_home {
             return at_home;
         }
-        self.admit(write, usage)?;
+        self.admit(caller, write, fill)?;
         let (applied, no_overlay) = (EngineView::latest(&self.io.engine), Overlay::default());
         let view = Layered::new(&applied, &no_overlay, BEFORE);
         if deletes_many(&view, write, self.io.config.part_keys) {
@@ -66,6 +68,10 @@ impl GroupEvaluator {
         } else if ops.iter().any(has_lease) {
             at_home
         } else {
+            if self.io.usage.is_active() {
+                let applied_seq = self.io.progress.numbered.borrow().0.order.seq;
+                self.quotas.admit(&self.io.usage, &view, &ops, applied_seq, self.order.seq + 1)?;
+            }
             Ok(Verdict::Propose(ops, Response::Op(answer)))
         }
     }
@@ -81,22 +87,24 @@ impl GroupEvaluator {
             || (Permit { auth: &auth.read(), caller, engine: &self.io.engine }).write(write).is_ok()
     }
 
-    fn admit(&mut self, write: &Write, usage: Usage) -> Result<()> {
+    fn admit(&mut self, caller: &Caller, write: &Write, fill: Fill) -> Result<()> {
         let (alarms, decides_alone) = (self.io.applied.alarms(), self.group.standing().decides_alone);
-        match self.io.admission.check(Demand::of_write(write), &alarms, usage, decides_alone) {
-            Ok(()) if self.backlog_bytes > BACKLOG_BYTES_MAX => Err(Error::TooManyRequests),
-            Ok(()) => Ok(()),
-            Err(Rejection::With(error)) => Err(error),
-            Err(Rejection::OutOfSpace(shortage)) => {
-                // Only the home leader can raise the alarm. The retry then meets it, so no client sees the error before the alarm.
-                let interval = Duration::from_millis(self.io.config.election_ms);
-                if self.reported_shortage.is_none_or(|at| at.elapsed() >= interval) {
-                    self.reported_shortage = Some(Instant::now());
-                    shortage.log();
-                    self.io.to_home.send(Command::Short(self.group.member()));
-                }
-                Err(Error::NoLeader)
+        let is_first = |policy: &Policy| is_first_class(policy, &Profile::of_write(write), caller);
+        let decision =
+            self.io.admission.check(Demand::of_write(write), is_first, &alarms, fill, decides_alone);
+        if let Some(shortage) = decision.shortage {
+            let interval = Duration::from_millis(self.io.config.election_ms);
+            if self.reported_shortage.is_none_or(|at| at.elapsed() >= interval) {
+                self.reported_shortage = Some(Instant::now());
+                shortage.log();
+                self.io.to_home.send(Command::Short(self.group.member()));
+            }
+            // Only the home leader can raise the alarm. The retry then meets it, so no client sees the error before the alarm.
+            if decision.result.is_err() {
+                return Err(Error::NoLeader);
             }
         }
+        decision.result?;
+        if self.backlog_bytes > BACKLOG_BYTES_MAX { Err(Error::TooManyRequests) } else { Ok(()) }
     }
 }

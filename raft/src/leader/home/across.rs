@@ -270,7 +270,7 @@ impl HomeEvaluator {
             } else {
                 // Permissions may have changed while it waited.
                 self.authorize(&caller, &command)
-                    .and_then(|()| self.admit(&command, self.io.admission.usage(), &mut notes))
+                    .and_then(|()| self.admit(&caller, &command, self.io.admission.fill(), &mut notes))
                     .and_then(|()| self.evaluate(command, &mut batch, &mut notes))
             };
             self.record(&mut batch, evaluated, &notes, reply);

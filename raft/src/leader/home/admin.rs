@@ -1,10 +1,11 @@
-//! Administrative commands that need nothing but the evaluator's state: compaction, alarms, users and marks.
+//! Administrative commands that need nothing but the evaluator's state: compaction, alarms, users, the policy and marks.
 
 use super::HomeEvaluator;
 use crate::state::Note;
 use crate::types::auth::AuthChange;
+use crate::types::policy::Policy;
 use crate::types::request::{Alarm, AlarmKind};
-use crate::types::{Error, Response, Result};
+use crate::types::{Error, FormatVersion, Response, Result};
 
 impl HomeEvaluator {
     pub(super) fn compact(&mut self, revision: i64, notes: &mut Vec<Note>) -> Result<()> {
@@ -49,6 +50,24 @@ impl HomeEvaluator {
         if self.auth.apply(&change)? {
             notes.push(Note::Auth(change));
         }
+        Ok(())
+    }
+
+    pub(super) fn set_policy(&self, json: &str, notes: &mut Vec<Note>) -> Result<()> {
+        let policy: Box<Policy> =
+            serde_json::from_str(json).map_err(|error| Error::InvalidPolicy(error.to_string()))?;
+        policy.check().map_err(Error::InvalidPolicy)?;
+        if self.io.applied.cluster_version() < FormatVersion::V3 {
+            // The sender has applied the raise, and this member is about to.
+            return Err(Error::NoLeader);
+        }
+        tracing::info!(
+            rules = policy.rules.len(),
+            rate_limits = policy.rate_limits.len(),
+            quotas = policy.quotas.len(),
+            "changing the admission policy"
+        );
+        notes.push(Note::Policy(policy));
         Ok(())
     }
 

@@ -1,12 +1,14 @@
 //! The checks before a command is evaluated: the caller's permissions, then admission. Both see the batches in flight.
 
 use super::HomeEvaluator;
+use crate::admission::{Profile, is_first_class};
 use crate::eval::Permit;
-use crate::leader::admission::{Demand, Rejection, Usage};
+use crate::leader::admission::{Demand, Fill};
 use crate::state::Note;
 use crate::types::auth::{Access, Caller};
+use crate::types::policy::Policy;
 use crate::types::request::{Alarm, AlarmKind};
-use crate::types::{Command, Error, Result};
+use crate::types::{Command, Result};
 
 impl HomeEvaluator {
     /// Whether `caller` may send `command`. The commands that are not named here are either sent by members only, or were checked by
@@ -27,23 +29,36 @@ impl HomeEvaluator {
             | Command::Member(_)
             | Command::Range(_)
             | Command::Lead { .. }
-            | Command::GroupAdd => self.auth.check_root(caller),
+            | Command::GroupAdd
+            | Command::SetPolicy(_) => self.auth.check_root(caller),
             _ => Ok(()),
         }
     }
 
     /// Applies [`crate::leader::Admission`]. If this member is out of space, adds the note that raises its alarm.
-    pub(super) fn admit(&mut self, command: &Command, usage: Usage, notes: &mut Vec<Note>) -> Result<()> {
-        match self.io.admission.check(Demand::of(command), &self.alarms, usage, self.standing.decides_alone) {
-            Ok(()) => Ok(()),
-            Err(Rejection::With(error)) => Err(error),
-            Err(Rejection::OutOfSpace(shortage)) => {
-                shortage.log();
-                let member = self.group.member();
-                self.alarms.insert(Alarm { member, kind: AlarmKind::NoSpace });
-                notes.push(Note::Short { member });
-                Err(Error::NoSpace)
-            }
+    pub(super) fn admit(
+        &mut self,
+        caller: &Caller,
+        command: &Command,
+        fill: Fill,
+        notes: &mut Vec<Note>,
+    ) -> Result<()> {
+        let is_first = |policy: &Policy| {
+            Profile::of_command(command).is_some_and(|profile| is_first_class(policy, &profile, caller))
+        };
+        let decision = self.io.admission.check(
+            Demand::of(command),
+            is_first,
+            &self.alarms,
+            fill,
+            self.standing.decides_alone,
+        );
+        if let Some(shortage) = decision.shortage {
+            shortage.log();
+            let member = self.group.member();
+            self.alarms.insert(Alarm { member, kind: AlarmKind::NoSpace });
+            notes.push(Note::Short { member });
         }
+        decision.result
     }
 }

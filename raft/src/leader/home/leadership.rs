@@ -8,6 +8,7 @@ use super::HomeEvaluator;
 use super::across::Across;
 use crate::consensus::Group;
 use crate::leader::inbox::{Inbox, TURN_REQUESTS_MAX};
+use crate::leader::quotas::QuotaGuard;
 use crate::leader::terms::{Evaluator, IN_FLIGHT_MAX, check_timer, fence_batch, oldest_applied};
 use crate::replica::LeaseClock;
 use crate::types::{Command, Counters, Error, Internal, Result};
@@ -109,6 +110,7 @@ impl Evaluator for HomeEvaluator {
         self.io.leadership.set_lease_clock(None);
         self.io.shards.respond(self.io.proposals.fail_all(reason));
         self.in_flight.clear();
+        self.quotas = QuotaGuard::default();
         self.overlay.clear();
         // These drop their replies, which tells the clients that their requests had no effect.
         self.large = None;

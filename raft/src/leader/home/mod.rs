@@ -39,11 +39,12 @@ use tokio::time::Instant;
 use super::admission::Admission;
 use super::inbox::{Inbox, Queued};
 use super::messages::ToGroups;
+use super::quotas::QuotaGuard;
 use super::terms::run_terms;
 use crate::consensus::{Group, Retention, Standing};
 use crate::eval::Overlay;
 use crate::local::StoreConfig;
-use crate::replica::{AppliedState, Leadership, Lifecycle, OtherGroups, Proposals, Shards};
+use crate::replica::{AppliedState, Leadership, Lifecycle, OtherGroups, Proposals, Shards, Usage};
 use crate::state::{Auth, Leases, Order, Place, Ranges};
 use crate::types::Counters;
 use crate::types::request::Alarm;
@@ -64,6 +65,7 @@ pub(crate) struct HomeInputs {
     /// Raft index up to which this member's tables hold the log.
     pub(crate) flushed: watch::Receiver<u64>,
     pub(crate) admission: Admission,
+    pub(crate) usage: Arc<Usage>,
     pub(crate) retention: Retention,
     pub(crate) to_groups: ToGroups,
 }
@@ -77,6 +79,7 @@ struct HomeEvaluator {
     overlay: Overlay,
     in_flight: VecDeque<InFlight>,
     order: Order,
+    quotas: QuotaGuard,
     revision: i64,
     compacted: i64,
     leases: Leases,
@@ -114,6 +117,7 @@ pub(crate) async fn run_home_evaluator(
         overlay: Overlay::default(),
         in_flight: VecDeque::new(),
         order: Order::default(),
+        quotas: QuotaGuard::default(),
         revision: 0,
         compacted: -1,
         leases: Leases::default(),

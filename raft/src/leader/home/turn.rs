@@ -3,7 +3,7 @@
 use super::HomeEvaluator;
 use super::batch::{Building, Evaluated, expected_bytes};
 use super::large::LargeDeletion;
-use crate::leader::admission::Usage;
+use crate::leader::admission::Fill;
 use crate::leader::inbox::{Queued, is_abandoned};
 use crate::leader::terms::BATCH_BYTES;
 use crate::state::Note;
@@ -15,13 +15,13 @@ impl HomeEvaluator {
     /// # Errors
     /// Why this leader must stop evaluating.
     pub(super) async fn turn(&mut self, requests: &mut Vec<Queued>) -> Result<()> {
-        let usage = self.io.admission.usage();
+        let fill = self.io.admission.fill();
         // No more than is needed: the log keeps the batch in memory for a while.
         let capacity = expected_bytes(requests).min(BATCH_BYTES);
         let mut batch = self.new_batch(capacity);
         for (request, reply) in requests.drain(..).filter(|queued| !is_abandoned(queued)) {
             match request {
-                Request::Command(command) => self.dispatch(command, reply, usage, &mut batch).await?,
+                Request::Command(command) => self.dispatch(command, reply, fill, &mut batch).await?,
                 Request::Internal(request) => self.dispatch_internal(request, reply, &mut batch).await?,
             }
             if batch.encoder.len() >= BATCH_BYTES {
@@ -44,7 +44,7 @@ impl HomeEvaluator {
         &mut self,
         command: Command,
         reply: Option<Reply>,
-        usage: Usage,
+        fill: Fill,
         batch: &mut Building,
     ) -> Result<()> {
         let (caller, command) = command.split_caller();
@@ -92,14 +92,14 @@ impl HomeEvaluator {
             self.propose_and_drain(batch).await?;
         }
         let mut notes = Vec::new();
-        let evaluated = match (self.admit(&command, usage, &mut notes), command) {
+        let evaluated = match (self.admit(&caller, &command, fill, &mut notes), command) {
             (Err(error), _) => Err(error),
             (Ok(()), Command::Write(write)) => match self.outcome(&write) {
                 Ok(outcome) if self.is_blocked(&outcome.ops) => {
                     self.blocked.push((Command::Write(write).by(caller).into(), reply));
                     return Ok(());
                 }
-                outcome => outcome.map(|outcome| self.add_write(outcome, batch)),
+                outcome => outcome.and_then(|outcome| self.add_write(outcome, batch)),
             },
             (Ok(()), command) => self.evaluate(command, batch, &mut notes),
         };
@@ -117,7 +117,7 @@ impl HomeEvaluator {
         let done = |()| Response::Done;
         let response = match command {
             Command::Write(write) => {
-                return self.outcome(&write).map(|outcome| self.add_write(outcome, batch));
+                return self.outcome(&write).and_then(|outcome| self.add_write(outcome, batch));
             }
             Command::LeaseRevoke(id) => return self.revoke_lease(id, batch).map(|()| (Response::Done, true)),
             Command::LeaseGrant(grant) => self.grant_lease(grant, batch, notes),
@@ -127,6 +127,7 @@ impl HomeEvaluator {
             Command::AlarmClear(alarm) => Ok(self.clear_alarm(alarm, notes)),
             Command::Short(member) => Ok(self.report_out_of_space(member, notes)),
             Command::Auth(change) => self.change_auth(change, notes).map(done),
+            Command::SetPolicy(json) => self.set_policy(&json, notes).map(done),
             Command::Mark => Ok(self.mark(notes)),
             Command::LogFloor(index) => Ok(only_note(Note::LogFloor(index), notes)),
             Command::GroupLogFloor { group, index } => {

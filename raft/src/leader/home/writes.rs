@@ -27,10 +27,24 @@ impl HomeEvaluator {
     }
 
     /// Adds the outcome of a write to the batch. Returns the response, and whether keys change.
-    pub(super) fn add_write(&mut self, outcome: Outcome, batch: &mut Building) -> (Response, bool) {
+    ///
+    /// # Errors
+    /// [`crate::Error::NoSpace`] if it exceeds a hard quota.
+    pub(super) fn add_write(&mut self, outcome: Outcome, batch: &mut Building) -> Result<(Response, bool)> {
         let Outcome { ops, rows, answer } = outcome;
         if ops.is_empty() {
-            return (Response::Op(answer), false);
+            return Ok((Response::Op(answer), false));
+        }
+        if self.io.usage.is_active() {
+            let applied = EngineView::latest(&self.io.engine);
+            let view = Layered::new(&applied, &self.overlay, self.revision);
+            self.quotas.admit(
+                &self.io.usage,
+                &view,
+                &ops,
+                self.io.engine.revision().cast_unsigned(),
+                self.revision.cast_unsigned() + 1,
+            )?;
         }
         self.revision += 1;
         batch.encoder.txn(&ops);
@@ -39,6 +53,6 @@ impl HomeEvaluator {
             self.overlay.put(&op.key, self.revision, row);
             batch.keys += 1;
         }
-        (Response::Op(answer), true)
+        Ok((Response::Op(answer), true))
     }
 }

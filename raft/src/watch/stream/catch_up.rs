@@ -9,9 +9,20 @@ use crate::types::{Counters, Error, Result};
 use crate::watch::history;
 
 impl WatchStream {
-    /// Whether lagging watchers may read on.
-    pub(super) fn has_room(&self) -> bool {
-        self.hub.lock().streams[&self.id].has_room(self.history_bytes())
+    /// Whether watchers lag, and have room to read on.
+    pub(super) fn may_catch_up(&mut self) -> bool {
+        let inner = self.hub.lock();
+        let state = &inner.streams[&self.id];
+        if state.lagging.is_empty() {
+            self.pacer = None;
+            return false;
+        }
+        state.has_room(self.history_bytes())
+    }
+
+    pub(super) async fn catch_up_in_turn(&mut self) -> Result<bool> {
+        let _turn = self.pacer.get_or_insert_with(&self.new_pacer).turn().await;
+        self.catch_up()
     }
 
     /// How much of the history is read for the next answer, bytes: what does not go with that would stay in memory for as long as
@@ -21,7 +32,7 @@ impl WatchStream {
     }
 
     /// One step of the lagging watchers; whether there was anything to do.
-    pub(super) fn catch_up(&mut self) -> Result<bool> {
+    fn catch_up(&mut self) -> Result<bool> {
         let (from, position) = {
             let mut inner = self.hub.lock();
             let position = inner.position;

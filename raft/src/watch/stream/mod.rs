@@ -22,6 +22,7 @@ use super::large::EventPieces;
 use super::messages::{WatchAnswer, WatchCreate};
 use super::queue::{Manner, Queued, Watcher};
 use super::quota::WatchQuota;
+use crate::admission::Pacer;
 use crate::consensus::{Confirmation, Confirmer};
 use crate::eval::key_range;
 use crate::state::HistoryPoint;
@@ -31,6 +32,10 @@ use crate::types::{Counters, Result};
 pub struct WatchStream {
     hub: Arc<Hub>,
     confirmer: Confirmer,
+    /// Classifies a catch-up by the policy of the moment.
+    new_pacer: Box<dyn Fn() -> Pacer + Send + Sync>,
+    /// While watchers lag.
+    pacer: Option<Pacer>,
     /// The quorum's word that is waited for before progress is told.
     confirming: Option<Confirmation>,
     id: u64,
@@ -56,7 +61,11 @@ impl std::fmt::Debug for WatchStream {
 }
 
 impl WatchStream {
-    pub(crate) fn new(hub: Arc<Hub>, confirmer: Confirmer) -> Self {
+    pub(crate) fn new(
+        hub: Arc<Hub>,
+        confirmer: Confirmer,
+        new_pacer: Box<dyn Fn() -> Pacer + Send + Sync>,
+    ) -> Self {
         let changed = Arc::new(Notify::new());
         let id = hub.open_stream(Arc::clone(&changed));
         let mut random = SmallRng::seed_from_u64(hub.sources.config.seed ^ id);
@@ -64,6 +73,8 @@ impl WatchStream {
         WatchStream {
             hub,
             confirmer,
+            new_pacer,
+            pacer: None,
             confirming: None,
             id,
             quota: WatchQuota::default(),
@@ -192,7 +203,7 @@ impl WatchStream {
                 self.confirming = Some(self.confirmer.ask());
             }
             self.catch_up_next = !self.catch_up_next;
-            if self.catch_up_next && self.has_room() && self.catch_up()? {
+            if self.catch_up_next && self.may_catch_up() && self.catch_up_in_turn().await? {
                 // A piece of history is a good deal of work, and others wait for this shard.
                 tokio::task::yield_now().await;
                 continue;

@@ -84,7 +84,7 @@ impl Election for ElectionApi {
         request: Request<CampaignRequest>,
     ) -> Result<Response<CampaignResponse>, Status> {
         let call = self.0.begin(Method::ElectionCampaign, request.metadata())?;
-        let store = self.0.asked_by(request.extensions()).into_owned();
+        let store = self.0.asked_by(request.extensions());
         let mut endings = self.0.endings(call.needs_leader);
         let elected = tokio::select! {
             elected = self.campaign(&store, request.into_inner()) => elected,
@@ -98,13 +98,13 @@ impl Election for ElectionApi {
         request: Request<ProclaimRequest>,
     ) -> Result<Response<ProclaimResponse>, Status> {
         let call = self.0.begin(Method::ElectionProclaim, request.metadata())?;
-        let store = self.0.asked_by(request.extensions()).into_owned();
+        let store = self.0.asked_by(request.extensions());
         call.answer(self.proclaim(&store, request.into_inner()).await)
     }
 
     async fn leader(&self, request: Request<LeaderRequest>) -> Result<Response<LeaderResponse>, Status> {
         let call = self.0.begin(Method::ElectionLeader, request.metadata())?;
-        let store = self.0.asked_by(request.extensions()).into_owned();
+        let store = self.0.asked_by(request.extensions());
         call.answer(self.leader(&store, request.into_inner()).await)
     }
 
@@ -115,14 +115,14 @@ impl Election for ElectionApi {
         request: Request<LeaderRequest>,
     ) -> Result<Response<Self::ObserveStream>, Status> {
         let call = self.0.begin(Method::ElectionObserve, request.metadata())?;
-        let store = self.0.asked_by(request.extensions()).into_owned();
+        let store = self.0.asked_by(request.extensions());
         let queue = Queue::of(&request.get_ref().name);
         Ok(Response::new(observe::leaders(Arc::clone(&self.0), call, store, queue)))
     }
 
     async fn resign(&self, request: Request<ResignRequest>) -> Result<Response<ResignResponse>, Status> {
         let call = self.0.begin(Method::ElectionResign, request.metadata())?;
-        let store = self.0.asked_by(request.extensions()).into_owned();
+        let store = self.0.asked_by(request.extensions());
         call.answer(self.resign(&store, request.into_inner()).await)
     }
 }

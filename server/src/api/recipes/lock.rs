@@ -40,7 +40,7 @@ impl LockApi {
 impl Lock for LockApi {
     async fn lock(&self, request: Request<LockRequest>) -> Result<Response<LockResponse>, Status> {
         let call = self.0.begin(Method::Lock, request.metadata())?;
-        let store = self.0.asked_by(request.extensions()).into_owned();
+        let store = self.0.asked_by(request.extensions());
         let mut endings = self.0.endings(call.needs_leader);
         let locked = tokio::select! {
             locked = self.lock(&store, request.into_inner()) => locked,
@@ -51,7 +51,7 @@ impl Lock for LockApi {
 
     async fn unlock(&self, request: Request<UnlockRequest>) -> Result<Response<UnlockResponse>, Status> {
         let call = self.0.begin(Method::Unlock, request.metadata())?;
-        let store = self.0.asked_by(request.extensions()).into_owned();
+        let store = self.0.asked_by(request.extensions());
         call.answer(self.unlock(&store, request.into_inner()).await)
     }
 }

@@ -15,7 +15,7 @@ use prometheus::HistogramTimer;
 use prost::Message;
 use raft::auth::{RoleRecord, UserRecord};
 use raft::request::{Alarm, Member};
-use raft::{GrantedLease, WholeRead};
+use raft::{GrantedLease, Store, WholeRead};
 use serde_json::json;
 use tokio::sync::mpsc;
 use tonic::{Code, Status};
@@ -40,13 +40,14 @@ pub(super) type Blobs = BoxStream<'static, Result<SnapshotResponse, Status>>;
 ///
 /// # Errors
 /// Those of the store, as a client hears of them.
-pub(super) async fn begin(context: &Context, call: Call) -> Result<Blobs, (Call, Status)> {
-    let whole = match context.store.whole_read().await {
-        Ok(whole) => whole,
+pub(super) async fn begin(context: &Context, store: Store, call: Call) -> Result<Blobs, (Call, Status)> {
+    let opening = async { raft::Result::Ok((context.readers.reserve()?, store.whole_read().await?)) };
+    let (slot, whole) = match opening.await {
+        Ok(opened) => opened,
         Err(error) => return Err((call, status(&error))),
     };
     let (answers, answered) = mpsc::channel(WAITING_MAX);
-    context.readers.begin(make(whole, answers));
+    context.readers.begin(Some(slot), make(whole, answers));
     let sending = Sending {
         timer: context.metrics.snapshot_times.start_timer(),
         endings: context.endings(call.needs_leader),

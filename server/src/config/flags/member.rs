@@ -47,8 +47,8 @@ pub(crate) struct MemberFlags {
     /// Lock the process's memory in RAM. Requires CAP_IPC_LOCK or an unlimited RLIMIT_MEMLOCK.
     #[arg(long, default_value = "false")]
     pub(crate) memory_mlock: Switch,
-    /// Storage quota. Above it the member raises the NOSPACE alarm, and puts and new leases are rejected. 0 means 2 GiB; a
-    /// negative value disables the quota.
+    /// Storage quota. Above it the member raises the NOSPACE alarm, and puts are rejected, except for a reserve for class
+    /// system. 0 means 2 GiB; a negative value disables the quota.
     #[arg(long, default_value = "0")]
     pub(crate) quota_backend_bytes: SignedSize,
     /// Freelist type of etcd's bbolt backend.

@@ -32,7 +32,8 @@ pub(crate) struct OwnFlags {
     /// takes precedence.
     #[arg(long, default_value = "10m0s")]
     pub(crate) compare_interval: GoDuration,
-    /// Keep the NOSPACE alarm active until it is disarmed, as etcd does. By default it clears once space is available.
+    /// Handle the NOSPACE alarm as etcd does: it stays until it is disarmed, and rejects all puts and lease grants. By default it
+    /// clears once space is available, and class system may write within a reserve. Set it on every member.
     #[arg(long, default_value = "false")]
     pub(crate) nospace_alarm_stays: Switch,
     /// If --data-dir is an etcd data directory, import it at startup and keep the member's identity. etcd's files are not

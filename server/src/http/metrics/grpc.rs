@@ -112,6 +112,8 @@ methods! {
     GroupsGroupAdd = "keelsonpb.Groups", "GroupAdd", "unary";
     BackupsCheckpoint = "keelsonpb.Backups", "Checkpoint", "bidi_stream";
     VersionsVersionList = "keelsonpb.Versions", "VersionList", "unary";
+    PoliciesPolicyGet = "keelsonpb.Policies", "PolicyGet", "unary";
+    PoliciesPolicySet = "keelsonpb.Policies", "PolicySet", "unary";
 }
 
 impl Method {

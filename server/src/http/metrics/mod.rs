@@ -4,11 +4,13 @@
 //! * [`clients`]: requests by the version of the client.
 //! * [`disk`]: how long syncs and flushes take, observed by the threads that do them.
 //! * [`store`]: what the store knows of itself, read when somebody asks; `peers`: what passes between members.
+//! * `admission`: requests by class, and quotas by prefix.
 //! * [`process`]: the process as the kernel sees it, read when somebody asks.
 //!
 //! Only quantities that exist here are shown. What is counted on the way of a request is an atomic that was
 //! found beforehand: no name is looked up, no lock taken.
 
+mod admission;
 pub mod clients;
 pub mod disk;
 mod engine;
@@ -29,6 +31,7 @@ use prometheus::{
 
 use crate::config::MetricsDetail;
 use crate::http::version;
+use admission::AdmissionCollector;
 use clients::ClientMetrics;
 use disk::DiskMetrics;
 use engine::EngineCollector;
@@ -214,6 +217,7 @@ impl Metrics {
         register(&self.registry, &features);
         register(&self.registry, &EngineCollector::new(Arc::clone(store.engine())));
         register(&self.registry, &VersionCollector::new(store.clone()));
+        register(&self.registry, &AdmissionCollector::new(store.clone()));
         register(&self.registry, &PeerCollector::new(store.clone()));
         register(&self.registry, &StoreCollector::new(store, facts));
     }

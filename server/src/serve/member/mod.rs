@@ -23,6 +23,7 @@ use std::time::Duration;
 use engine::disk::Disk;
 use engine::{Engine, Opened, Options};
 use raft::auth::Caller;
+use raft::policy::Client;
 use raft::request::Member as MemberFacts;
 use raft::{Budget, Committer, Identity, LogReads, Store, StoreConfig};
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -32,6 +33,7 @@ use tonic_health::pb::health_server::HealthServer;
 use tonic_health::server::{HealthReporter, HealthService};
 
 use super::connection::Connections;
+use super::request::clients::Clients;
 use super::request::front::{Front, Parts, Surface};
 use super::request::slow::{Remote, Slow};
 use super::startup::first_start;
@@ -215,6 +217,7 @@ pub struct Member {
     checkpoints: Checkpoints,
     readers: Readers,
     hashes: Arc<AskedHashes>,
+    clients: Arc<Clients>,
     limits: Limits,
     request_timeout: Duration,
     metrics: Arc<Metrics>,
@@ -259,6 +262,7 @@ impl Member {
             checkpoints,
             readers,
             hashes: Arc::default(),
+            clients: Arc::default(),
             limits: Limits {
                 max_request_bytes: settings.max_request_bytes,
                 quota_bytes: settings.quota_bytes,
@@ -348,6 +352,7 @@ impl Member {
                 parts: self.parts(),
                 surface: Surface::Client,
                 remote: Remote::Unknown,
+                client: Client::default(),
                 session: None,
                 watches: crate::limits::watch_quota(),
                 in_use: None,
@@ -401,6 +406,7 @@ impl Member {
             peer: http::peer_router(view).merge(self.peer_routes.clone()),
             store: self.store.clone(),
             logins: Arc::clone(&self.logins),
+            clients: Arc::clone(&self.clients),
         })
     }
 
@@ -448,7 +454,8 @@ impl Port {
     where
         S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
     {
-        let front = Front { watches: crate::limits::watch_quota(), ..self.front };
+        let client = self.front.parts.clients.next(self.front.remote);
+        let front = Front { client, watches: crate::limits::watch_quota(), ..self.front };
         self.connections.serve_stream(stream, front, self.stopping).await;
     }
 }

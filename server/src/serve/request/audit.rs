@@ -105,7 +105,11 @@ fn subject(method: Method, message: Bytes) -> Option<String> {
         Method::MaintenanceDowngrade => {
             fields.text("version", &read::<pb::DowngradeRequest>(message).version);
         }
-        Method::GroupsRangeList | Method::GroupsGroupList => return None,
+        Method::GroupsRangeList | Method::GroupsGroupList | Method::PoliciesPolicyGet => return None,
+        Method::PoliciesPolicySet => {
+            let groups::PolicySetRequest { policy, dry_run } = read(message);
+            fields.switch("dry_run", dry_run).text("policy", &policy);
+        }
         Method::GroupsGroupAdd => {}
         Method::GroupsRangeSplit => {
             fields.bytes("key", &read::<groups::RangeSplitRequest>(message).key);

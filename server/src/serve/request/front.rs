@@ -16,6 +16,7 @@ use http_body::Body as _;
 use hyper::body::Incoming;
 use parking_lot::Mutex;
 use raft::auth::Caller;
+use raft::policy::Client;
 use raft::{Store, WatchQuota};
 use tokio::sync::oneshot;
 use tonic::Status;
@@ -25,6 +26,7 @@ use tonic_health::server::HealthService;
 use tower::Service;
 
 use super::audit::Audit;
+use super::clients::Clients;
 use super::metadata;
 use super::slow::{Call, Remote, Slow};
 use super::tap::{Counted, Kept, Noted, Source, Watched};
@@ -87,6 +89,7 @@ pub(crate) struct Parts {
     pub(crate) peer: Router,
     pub(crate) store: Store,
     pub(crate) logins: Arc<Logins>,
+    pub(crate) clients: Arc<Clients>,
 }
 
 /// What a connection's requests meet. Cheap to clone.
@@ -96,6 +99,8 @@ pub(crate) struct Front {
     pub(crate) surface: Surface,
     /// Where the other end is.
     pub(crate) remote: Remote,
+    /// Identifies the connection and its host in the store's fair queues.
+    pub(crate) client: Client,
     /// What TLS tells of the other end: with a client's certificate, who it is. `None` in the clear.
     pub(crate) session: Option<Session>,
     /// Shared by all watch streams of the connection.
@@ -221,13 +226,17 @@ impl Front {
         }
     }
 
-    fn grpc(&self, request: Request<Noted>) -> Answering {
+    fn grpc(&self, mut request: Request<Noted>) -> Answering {
         let parts = &self.parts;
+        // KV, the hot path, gets the client as an argument.
+        if !request.uri().path().starts_with("/etcdserverpb.KV/") {
+            request.extensions_mut().insert(self.client);
+        }
         let path = request.uri().path();
         let (service, method) =
             path.strip_prefix('/').and_then(|path| path.rsplit_once('/')).unwrap_or((path, ""));
         let (service, answer): (&'static str, Boxed) = match service {
-            "etcdserverpb.KV" => match parts.services.kv(request) {
+            "etcdserverpb.KV" => match parts.services.kv(request, self.client) {
                 Some(answer) => ("etcdserverpb.KV", answer),
                 None => return refused(Refusal::UnknownMethod("etcdserverpb.KV")),
             },
@@ -249,6 +258,7 @@ impl Front {
             }
             "keelsonpb.Backups" => ("keelsonpb.Backups", parts.services.backups.clone().call(request)),
             "keelsonpb.Versions" => ("keelsonpb.Versions", parts.services.versions.clone().call(request)),
+            "keelsonpb.Policies" => ("keelsonpb.Policies", parts.services.policies.clone().call(request)),
             "keelsonpb.Groups" => ("keelsonpb.Groups", parts.services.groups.clone().call(request)),
             unknown => return refused(Refusal::UnknownService(unknown.to_owned())),
         };

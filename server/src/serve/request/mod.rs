@@ -2,11 +2,12 @@
 //!
 //! READING ORDER
 //! 1. `front`: routes the request to a gRPC service or an HTTP handler.
-//! 2. `metadata`: which headers are kept; `unread`: drains the rest of an HTTP/1 body.
+//! 2. `clients`: identifies the sender for fair queueing; `metadata`: which headers are kept; `unread`: drains the rest of an HTTP/1 body.
 //! 3. `tap`: observes bodies as they pass; `rows`: counts the keys of a range response; `describe`: requests and responses as log text.
 //! 4. `slow`: logs slow requests; `traced`: tracing spans; `audit`: logs administrative requests.
 
 mod audit;
+pub(super) mod clients;
 mod describe;
 pub(super) mod front;
 #[cfg(test)]

@@ -8,9 +8,11 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use server::pb::etcdserverpb::MemberListRequest;
+use server::pb::keelsonpb::PolicySetRequest;
 
 use super::{check_page, code, header, row};
 use crate::common::clients::etcdserverpb::cluster_client::ClusterClient;
+use crate::common::clients::keelsonpb::policies_client::PoliciesClient;
 use crate::common::program::{Running, keelson, member, port};
 use crate::common::scrape::Scrape;
 use crate::common::{Connection, page, soon};
@@ -20,6 +22,12 @@ const INTRODUCTION: &str = "\
 
 Each member serves `/metrics` in the Prometheus text format on its client URLs and on `--listen-metrics-urls`. Counters reset when the
 process restarts. For alerts, see [Troubleshooting](../operate/troubleshooting.md).
+";
+
+const OWN: &str = "\
+## Keelson's metrics
+
+`keelson_quota_*` has series only for the quotas of the [policy](../operate/overload.md).
 ";
 
 const ETCD: &str = "\
@@ -64,6 +72,11 @@ async fn the_metrics_page_is_up_to_date() {
     let text = scrape_all(([127, 0, 0, 1], members[0].1).into()).await;
 
     let scrape = Scrape::new(&text);
+    let alerts = include_str!("../../../../charts/keelson/files/alerts.yaml");
+    let words = alerts.split(|letter: char| !letter.is_ascii_alphanumeric() && letter != '_');
+    for name in words.filter(|word| word.starts_with("keelson_")) {
+        assert!(!scrape.select(name).is_empty(), "the chart's alerts use {name}, which is not exported");
+    }
     let columns = header(&["Metric", "Type", "Labels", "Description"]);
     let (mut own, mut etcd) = (columns.clone(), columns);
     for (name, kind) in &scrape.types {
@@ -72,7 +85,7 @@ async fn the_metrics_page_is_up_to_date() {
         let table = if name.starts_with("keelson_") { &mut own } else { &mut etcd };
         *table += &row(&[&code(name), kind, &labels(&scrape, name), help]);
     }
-    check_page("metrics.md", &format!("{INTRODUCTION}\n## Keelson's metrics\n\n{own}\n{ETCD}\n{etcd}"));
+    check_page("metrics.md", &format!("{INTRODUCTION}\n{OWN}\n{own}\n{ETCD}\n{etcd}"));
 }
 
 /// Uses the member until it exports every family that the source declares, and returns that scrape.
@@ -84,7 +97,12 @@ async fn scrape_all(address: SocketAddr) -> String {
     collect_declared(&Path::new(env!("CARGO_MANIFEST_DIR")).join("src/http/metrics"), &mut declared);
     assert!(!declared.is_empty(), "no metrics found in the source");
     let deadline = Instant::now() + Duration::from_secs(20);
+    let mut policies = PoliciesClient::new(Connection::new(address).await);
+    let policy = r#"{"quotas": [{"prefix": "a", "hard_bytes": 1, "hard_keys": 1}]}"#;
     loop {
+        // It fails until the cluster version is raised.
+        let _ =
+            soon(policies.policy_set(PolicySetRequest { policy: policy.to_owned(), dry_run: false })).await;
         let text = page(address, "GET", "/metrics").await.text;
         let exported = Scrape::new(&text).types;
         let missing: Vec<_> = declared.iter().filter(|name| !exported.contains_key(*name)).collect();

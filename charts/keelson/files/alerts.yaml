@@ -1,0 +1,29 @@
+groups:
+- name: keelson-overload
+  rules:
+  - alert: KeelsonSystemRequestsShed
+    expr: increase(keelson_admission_shed_total{class="system"}[5m]) > 0
+    labels: {severity: critical}
+    annotations: {summary: "Heartbeats or other system requests are rejected. Check the disk, the rules and the rate limits."}
+  - alert: KeelsonSystemRequestsSlow
+    expr: histogram_quantile(0.99, rate(keelson_admission_wait_seconds_bucket{class="system"}[5m])) > 0.25
+    for: 5m
+    labels: {severity: warning}
+    annotations: {summary: "System requests wait in their queue. Check the disk, and which clients the rules put in class system."}
+  - alert: KeelsonRequestsShed
+    expr: rate(keelson_admission_shed_total{class!="system",reason="queue"}[5m]) > 0
+    for: 10m
+    labels: {severity: warning}
+    annotations: {summary: "The member is overloaded and rejects requests of class {{ $labels.class }}."}
+  - alert: KeelsonSoftQuotaExceeded
+    expr: keelson_quota_soft_exceeded == 1
+    for: 5m
+    labels: {severity: warning}
+    annotations: {summary: "The keys under {{ $labels.prefix }} exceed their soft quota."}
+  - alert: KeelsonHardQuotaNearlyFull
+    expr: >-
+      keelson_quota_used_bytes > ignoring (kind) 0.9 * keelson_quota_limit_bytes{kind="hard"}
+      or keelson_quota_used_keys > ignoring (kind) 0.9 * keelson_quota_limit_keys{kind="hard"}
+    for: 5m
+    labels: {severity: warning}
+    annotations: {summary: "The keys under {{ $labels.prefix }} use over 90 % of their hard quota."}

@@ -1,0 +1,154 @@
+//! The entrance of a member: gives each request its class, and applies the rate limits and the queue for its kind.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::fair_queue::Flow;
+use super::profile::{Profile, user_of};
+use super::rate::Buckets;
+use super::stats::Stats;
+use super::turns::{Pacer, Turns};
+use super::window::{Permit, Sizes, Window};
+use crate::replica::AppliedState;
+use crate::types::auth::{Access, Caller};
+use crate::types::policy::{Class, ClassStats, Client, Keys, Method, Policy};
+use crate::types::{Command, Counters, Error, Result};
+
+/// Marks the sources that are users, so that none is taken for a host.
+const USER_SOURCE: u64 = 1 << 63;
+
+/// The sender of a request.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Sender<'a> {
+    pub(crate) caller: &'a Caller,
+    pub(crate) client: Client,
+}
+
+/// See the module's text.
+pub(crate) struct Gate {
+    applied: Arc<AppliedState>,
+    /// How long a write may wait.
+    timeout: Duration,
+    buckets: Buckets,
+    window: Window,
+    stats: Arc<Stats>,
+}
+
+impl Gate {
+    pub(crate) fn new(applied: Arc<AppliedState>, timeout: Duration) -> Self {
+        Gate {
+            applied,
+            timeout,
+            buckets: Buckets::default(),
+            window: Window::default(),
+            stats: Arc::default(),
+        }
+    }
+
+    /// Waits until a command may be sent to its evaluator. The permit, if there is one, must be held until the response.
+    ///
+    /// # Errors
+    /// [`Error::TooManyRequests`] if the command is shed.
+    pub(crate) async fn admit_command(
+        &self,
+        command: &Command,
+        sender: Sender<'_>,
+    ) -> Result<Option<Permit<'_>>> {
+        let Some(profile) = Profile::of_command(command) else { return Ok(None) };
+        let (flow, sizes) = {
+            let policy = self.applied.policy();
+            (
+                self.flow(&policy, &profile, sender)?,
+                Sizes { window: policy.write_window_bytes, queue: policy.queue_bytes },
+            )
+        };
+        let counters = self.stats.of(flow.class);
+        // Renewals are polled by their response stream, so a client that stops reading would never return their permits.
+        let mut permit = (!matches!(command, Command::LeaseRenew(_)))
+            .then(|| self.window.enter(flow, profile.cost, sizes));
+        // Boxed, so that the future of a write that need not wait stays small.
+        if let Some(permit) = permit.as_mut().filter(|permit| permit.is_queued())
+            && !Box::pin(permit.wait(self.timeout, counters)).await
+        {
+            return Err(self.shed(flow.class));
+        }
+        Counters::add(&counters.served, 1);
+        Ok(permit)
+    }
+
+    /// Admits a read. Returns the pacer for its steps on the shard of `turns`, unless it is a point read.
+    ///
+    /// # Errors
+    /// [`Error::TooManyRequests`] if it is shed.
+    pub(crate) fn admit_read(
+        &self,
+        profile: &Profile<'_>,
+        sender: Sender<'_>,
+        turns: &Arc<Turns>,
+    ) -> Result<Option<Pacer>> {
+        let flow = self.flow(&self.applied.policy(), profile, sender)?;
+        let is_long = profile.method != Method::Get;
+        if is_long && turns.is_full(flow.class) {
+            return Err(self.shed(flow.class));
+        }
+        Counters::add(&self.stats.of(flow.class).served, 1);
+        Ok(is_long.then(|| Pacer::new(Arc::clone(turns), Arc::clone(&self.stats), flow)))
+    }
+
+    /// The pacer for a long read that is never shed.
+    pub(crate) fn pacer(&self, method: Method, sender: Sender<'_>, turns: &Arc<Turns>) -> Pacer {
+        let flow = flow_of(&self.applied.policy(), &Profile::without_keys(method), sender);
+        Counters::add(&self.stats.of(flow.class).served, 1);
+        Pacer::new(Arc::clone(turns), Arc::clone(&self.stats), flow)
+    }
+
+    pub(crate) fn stats(&self) -> Vec<ClassStats> {
+        self.stats.read()
+    }
+
+    /// Classifies a request, and applies the rate limits.
+    fn flow(&self, policy: &Policy, profile: &Profile<'_>, sender: Sender<'_>) -> Result<Flow> {
+        let flow = flow_of(policy, profile, sender);
+        let is_limited = !policy.rate_limits.is_empty()
+            && matches!(profile.method, Method::Get | Method::List | Method::Write)
+            && self.spends_tokens(sender.caller);
+        if is_limited && !self.take_tokens(policy, profile, sender.caller) {
+            Counters::add(&self.stats.of(flow.class).rate_limited, 1);
+            return Err(Error::TooManyRequests);
+        }
+        Ok(flow)
+    }
+
+    /// Keys that the caller has no permission for do not count, or any user could empty the bucket of any prefix.
+    fn take_tokens(&self, policy: &Policy, profile: &Profile<'_>, caller: &Caller) -> bool {
+        let auth = self.applied.auth().read();
+        let is_permitted = |(key, range_end): &Keys<'_>| {
+            [Access::Read, Access::Write]
+                .into_iter()
+                .any(|access| auth.check_keys(caller, access, key, range_end).is_ok())
+        };
+        let keys: Vec<Keys<'_>> = profile.keys().iter().copied().filter(is_permitted).collect();
+        self.buckets.take(&policy.rate_limits, &keys, user_of(caller))
+    }
+
+    /// The member's own health checks do not; nor do requests that authentication will reject, or anyone could empty a bucket.
+    fn spends_tokens(&self, caller: &Caller) -> bool {
+        match caller {
+            Caller::User { .. } => true,
+            Caller::Nobody => !self.applied.auth().is_enabled(),
+            Caller::Impostor | Caller::Member => false,
+        }
+    }
+
+    fn shed(&self, class: Class) -> Error {
+        Counters::add(&self.stats.of(class).shed, 1);
+        Error::TooManyRequests
+    }
+}
+
+fn flow_of(policy: &Policy, profile: &Profile<'_>, Sender { caller, client }: Sender<'_>) -> Flow {
+    let class = profile.class(policy, caller);
+    let source = user_of(caller)
+        .map_or(client.host & !USER_SOURCE, |name| u64::from(crc32fast::hash(name.as_bytes())) | USER_SOURCE);
+    Flow { class, weight: policy.weights.of(class), source, connection: client.connection }
+}

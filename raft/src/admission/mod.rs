@@ -1,0 +1,26 @@
+//! Decides, on the member that receives a request, whether it runs now, waits or is shed. The rules are in [`crate::policy`].
+//!
+//! Requests wait here and nowhere else for long: with the writes in flight bounded, the queues behind this floor (forwarding, evaluator,
+//! log) stay short, so the order of the fair queue is the order of service.
+//!
+//! * `profile`: the method, keys and cost of a request. `gate`: classifies it, and applies the following.
+//! * `fair_queue`: weighted fairness among classes, sources and connections.
+//! * `window`: bytes of writes in flight; `window_size`: how many. `turns`: a shard's time for long reads. `rate`: token buckets.
+//! * `stats`: counters by class. `count`: counts the keys under a quota, which the evaluators enforce.
+//!
+//! INVARIANT: a request is shed only before it is sent to an evaluator, so a shed request has no effect.
+
+mod count;
+mod fair_queue;
+mod gate;
+mod profile;
+mod rate;
+mod stats;
+mod turns;
+mod window;
+mod window_size;
+
+pub(crate) use count::{keep_counted, measure};
+pub(crate) use gate::{Gate, Sender};
+pub(crate) use profile::{Profile, is_first_class};
+pub(crate) use turns::{Pacer, Turn, Turns};

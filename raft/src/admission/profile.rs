@@ -1,0 +1,137 @@
+//! What admission needs to know of a request: its method, its keys, and its cost.
+
+use std::slice;
+
+use crate::types::auth::Caller;
+use crate::types::policy::{Class, Keys, Method, Policy};
+use crate::types::request::{Compare, CompareTarget, Range, Txn, TxnOp, TxnOpAnswer};
+use crate::types::{Command, Response, Write};
+
+/// The cost of an operation, or of a key that it deletes or returns, beside its bytes. As in etcd's quota.
+const OPERATION_COST: u64 = 256;
+
+/// See the module's text.
+pub(crate) struct Profile<'a> {
+    pub(super) method: Method,
+    /// Bytes of keys and values, with [`OPERATION_COST`] for each operation.
+    pub(super) cost: u64,
+    keys: KeyList<'a>,
+}
+
+/// Without an allocation for the most common requests.
+enum KeyList<'a> {
+    One(Keys<'a>),
+    Many(Vec<Keys<'a>>),
+}
+
+impl<'a> Profile<'a> {
+    pub(crate) fn without_keys(method: Method) -> Self {
+        Profile { method, cost: OPERATION_COST, keys: KeyList::Many(Vec::new()) }
+    }
+
+    pub(crate) fn of_range(range: &'a Range) -> Self {
+        let method = if range.range_end.is_empty() { Method::Get } else { Method::List };
+        Profile::single(method, (&range.key, &range.range_end), 0)
+    }
+
+    pub(crate) fn of_txn(txn: &'a Txn) -> Self {
+        let mut keys = Vec::with_capacity(txn.compare.len() + txn.success.len() + txn.failure.len());
+        let value_bytes = collect_keys(txn, &mut keys);
+        let method = match txn.is_read_only() {
+            false => Method::Write,
+            true if keys.iter().all(|(_, range_end)| range_end.is_empty()) => Method::Get,
+            true => Method::List,
+        };
+        let key_bytes: usize = keys.iter().map(|(key, range_end)| key.len() + range_end.len()).sum();
+        let operations = (txn.success.len().max(txn.failure.len())).max(1) as u64;
+        Profile {
+            method,
+            cost: (key_bytes + value_bytes) as u64 + operations * OPERATION_COST,
+            keys: KeyList::Many(keys),
+        }
+    }
+
+    pub(crate) fn of_write(write: &'a Write) -> Self {
+        match write {
+            Write::Put(put) => Profile::single(Method::Write, (&put.key, b""), put.value.len()),
+            Write::DeleteRange(delete) => Profile::single(Method::Write, (&delete.key, &delete.range_end), 0),
+            Write::Txn(txn) => Profile::of_txn(txn),
+        }
+    }
+
+    /// `None` for administration, which has no class and is never held back.
+    pub(crate) fn of_command(command: &'a Command) -> Option<Self> {
+        match command {
+            Command::Write(write) => Some(Profile::of_write(write)),
+            Command::LeaseGrant(_) | Command::LeaseRenew(_) | Command::LeaseRevoke(_) => {
+                Some(Profile::without_keys(Method::Lease))
+            }
+            Command::Compact(_) => Some(Profile::without_keys(Method::Compact)),
+            _ => None,
+        }
+    }
+
+    /// The cost that only the response shows: the keys that a write has deleted or read.
+    pub(crate) fn cost_of_response(response: &Response) -> u64 {
+        fn keys(answer: &TxnOpAnswer) -> u64 {
+            match answer {
+                TxnOpAnswer::Put(_) => 0,
+                TxnOpAnswer::DeleteRange(deleted) => deleted.deleted.cast_unsigned().saturating_sub(1),
+                TxnOpAnswer::Range(read) => (read.kvs.len() as u64).saturating_sub(1),
+                TxnOpAnswer::Txn(txn) => txn.answers.iter().map(keys).sum(),
+            }
+        }
+        if let Response::Op(answer) = response { keys(answer) * OPERATION_COST } else { 0 }
+    }
+
+    pub(super) fn keys(&self) -> &[Keys<'a>] {
+        match &self.keys {
+            KeyList::One(keys) => slice::from_ref(keys),
+            KeyList::Many(keys) => keys,
+        }
+    }
+
+    pub(super) fn class(&self, policy: &Policy, caller: &Caller) -> Class {
+        policy.classify(self.method, self.keys(), user_of(caller)).0
+    }
+
+    fn single(method: Method, keys: Keys<'a>, value_bytes: usize) -> Self {
+        Profile {
+            method,
+            cost: (keys.0.len() + keys.1.len() + value_bytes) as u64 + OPERATION_COST,
+            keys: KeyList::One(keys),
+        }
+    }
+}
+
+/// Whether a request is of [`Class::System`].
+pub(crate) fn is_first_class(policy: &Policy, profile: &Profile<'_>, caller: &Caller) -> bool {
+    profile.class(policy, caller) == Class::System
+}
+
+pub(super) fn user_of(caller: &Caller) -> Option<&str> {
+    if let Caller::User { name, .. } = caller { Some(name) } else { None }
+}
+
+/// Appends the keys of both branches, and of nested transactions. Returns the bytes of all values, which are in memory meanwhile.
+fn collect_keys<'a>(txn: &'a Txn, keys: &mut Vec<Keys<'a>>) -> usize {
+    keys.extend(txn.compare.iter().map(|compare| (&compare.key[..], &compare.range_end[..])));
+    let compared = |compare: &Compare| match &compare.target {
+        CompareTarget::Value(value) => value.len(),
+        _ => 0,
+    };
+    let mut value_bytes = txn.compare.iter().map(compared).sum();
+    for op in txn.success.iter().chain(&txn.failure) {
+        match op {
+            TxnOp::Range(range) => keys.push((&range.key, &range.range_end)),
+            TxnOp::DeleteRange(delete) => keys.push((&delete.key, &delete.range_end)),
+            TxnOp::Put(put) => {
+                keys.push((&put.key, b""));
+                value_bytes += put.value.len();
+            }
+            TxnOp::Txn(nested) => value_bytes += collect_keys(nested, keys),
+            TxnOp::Unknown => {}
+        }
+    }
+    value_bytes
+}

@@ -1,0 +1,217 @@
+//! Shares a shard's time for long reads: lists, watches that catch up, snapshots.
+//!
+//! They run in steps. In each ROUND the steps get one slice of time; then every other task and socket of the shard runs. However many long
+//! reads there are, a short request therefore waits about one slice at each hop. Steps that do not fit into the round wait in the fair
+//! queue, at the cost of their reader's last step, and are charged what they really took afterwards.
+//!
+//! A turn is never handed back, so a reader that is not polled (its client has stopped reading) blocks no other.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use parking_lot::Mutex;
+use tokio::sync::{Notify, oneshot};
+use tokio::time::Instant;
+
+use super::fair_queue::{FairQueue, Flow};
+use super::stats::Stats;
+use crate::types::policy::Class;
+
+/// Time for steps in one round, microseconds.
+const SLICE_US: i64 = 500;
+/// The least that a step is charged, and the estimate for a reader's first, microseconds.
+const STEP_US_MIN: u64 = 50;
+/// Steps of one class that may wait on a shard before new lists are shed.
+const WAITING_MAX: usize = 16_384;
+
+/// The rounds of one shard.
+#[derive(Default)]
+pub(crate) struct Turns {
+    state: Mutex<State>,
+    queued: Notify,
+}
+
+#[derive(Default)]
+struct State {
+    /// Microseconds of this round's slice that are used or promised.
+    used_us: i64,
+    queue: FairQueue<oneshot::Sender<()>>,
+    /// The shard has ended; readers on other threads go on unpaced.
+    is_closed: bool,
+}
+
+/// Takes the turns of one long read. Cheap to clone.
+#[derive(Clone)]
+pub(crate) struct Pacer(Arc<Reader>);
+
+struct Reader {
+    turns: Arc<Turns>,
+    stats: Arc<Stats>,
+    flow: Flow,
+    estimate_us: AtomicU64,
+}
+
+/// One step, which is charged when this is dropped. Not to be held over an await.
+pub(crate) struct Turn {
+    pacer: Pacer,
+    started: Instant,
+    /// What it was charged in advance, if it had to wait.
+    prepaid_us: Option<u64>,
+}
+
+/// Closes the turns when their task ends.
+struct Closer(Arc<Turns>);
+
+impl Turns {
+    /// The task that starts each round. It sleeps while no step waits.
+    pub(crate) fn rounds(self: &Arc<Self>) -> impl Future<Output = ()> + Send + use<> {
+        let closer = Closer(Arc::clone(self));
+        async move {
+            let closer = closer;
+            loop {
+                closer.0.queued.notified().await;
+                loop {
+                    // The runtime polls its sockets and runs all other ready tasks before this returns.
+                    tokio::task::yield_now().await;
+                    if !closer.0.start_round() {
+                        break;
+                    }
+                }
+            }
+        }
+    }
+
+    /// Whether a class has so many steps waiting that it takes no new reader.
+    pub(super) fn is_full(&self, class: Class) -> bool {
+        self.state.lock().queue.load(class).0 >= WAITING_MAX
+    }
+
+    /// Grants turns for one slice. Returns whether steps still wait.
+    fn start_round(&self) -> bool {
+        let mut state = self.state.lock();
+        state.used_us = 0;
+        while state.used_us < SLICE_US
+            && let Some((estimate_us, grant)) = state.queue.pop()
+        {
+            if grant.send(()).is_ok() {
+                state.used_us += estimate_us.cast_signed();
+            }
+        }
+        !state.queue.is_empty()
+    }
+}
+
+impl Drop for Closer {
+    fn drop(&mut self) {
+        *self.0.state.lock() = State { is_closed: true, ..State::default() };
+    }
+}
+
+impl Pacer {
+    pub(super) fn new(turns: Arc<Turns>, stats: Arc<Stats>, flow: Flow) -> Pacer {
+        Pacer(Arc::new(Reader { turns, stats, flow, estimate_us: AtomicU64::new(STEP_US_MIN) }))
+    }
+
+    /// Waits until the next step may run. Cancel safe.
+    pub(crate) async fn turn(&self) -> Turn {
+        let Reader { turns, stats, flow, estimate_us } = &*self.0;
+        let estimate_us = estimate_us.load(Ordering::Relaxed);
+        let granted = {
+            let mut state = turns.state.lock();
+            let must_wait = !state.is_closed && (state.used_us >= SLICE_US || !state.queue.is_empty());
+            must_wait.then(|| {
+                let (grant, granted) = oneshot::channel();
+                state.queue.push(flow, estimate_us, grant);
+                granted
+            })
+        };
+        let prepaid_us = granted.is_some().then_some(estimate_us);
+        if let Some(granted) = granted {
+            turns.queued.notify_one();
+            let _wait = stats.of(flow.class).start_wait();
+            // An error means that the shard has ended.
+            let _ = granted.await;
+        }
+        Turn { pacer: self.clone(), started: Instant::now(), prepaid_us }
+    }
+}
+
+impl Drop for Turn {
+    fn drop(&mut self) {
+        let reader = &*self.pacer.0;
+        let took_us =
+            u64::from(u32::try_from(self.started.elapsed().as_micros()).unwrap_or(u32::MAX)).max(STEP_US_MIN);
+        reader.estimate_us.store(took_us, Ordering::Relaxed);
+        let mut state = reader.turns.state.lock();
+        state.used_us += took_us.cast_signed() - self.prepaid_us.unwrap_or(0).cast_signed();
+        if let Some(prepaid_us) =
+            self.prepaid_us.filter(|prepaid_us| *prepaid_us < took_us && !state.queue.is_empty())
+        {
+            state.queue.charge(&reader.flow, took_us - prepaid_us);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_util::FutureExt as _;
+
+    use super::*;
+
+    const STEPS_A_ROUND: u64 = SLICE_US.cast_unsigned() / STEP_US_MIN;
+
+    fn pacer(turns: &Arc<Turns>, class: Class, weight: u32, connection: u64) -> Pacer {
+        Pacer::new(Arc::clone(turns), Arc::default(), Flow { class, weight, source: 0, connection })
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn many_readers_get_one_slice_a_round_and_share_it_by_weight() {
+        let turns = Arc::new(Turns::default());
+        tokio::spawn(turns.rounds());
+        let steps = Arc::new([AtomicU64::new(0), AtomicU64::new(0)]);
+        for connection in 0..100 {
+            let (class, weight) = [(Class::Lists, 4), (Class::Bulk, 1)][connection as usize % 2];
+            let (pacer, steps) = (pacer(&turns, class, weight, connection), Arc::clone(&steps));
+            tokio::spawn(async move {
+                loop {
+                    let _turn = pacer.turn().await;
+                    steps[connection as usize % 2].fetch_add(1, Ordering::Relaxed);
+                }
+            });
+        }
+        let observer = tokio::spawn(async move {
+            let mut before = 0;
+            for _ in 0..500 {
+                tokio::task::yield_now().await;
+                let all: u64 = steps.iter().map(|steps| steps.load(Ordering::Relaxed)).sum();
+                assert!(
+                    all - before <= 2 * STEPS_A_ROUND,
+                    "{} steps between two turns of another task",
+                    all - before
+                );
+                before = all;
+            }
+            steps.each_ref().map(|steps| steps.load(Ordering::Relaxed))
+        });
+        let [lists, bulk] = observer.await.expect("no panic");
+        assert!(bulk > 100 && (35..=45).contains(&(lists * 10 / bulk)), "{lists} to {bulk}");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_stalled_reader_blocks_no_other_and_none_outlives_its_shard() {
+        let turns = Arc::new(Turns::default());
+        let rounds = tokio::spawn(turns.rounds());
+        let (stalled, other) = (pacer(&turns, Class::Lists, 1, 1), pacer(&turns, Class::Lists, 1, 2));
+        while other.turn().now_or_never().is_some() {}
+        let mut never_polled_again = Box::pin(stalled.turn());
+        assert!((&mut never_polled_again).now_or_never().is_none());
+        for _ in 0..10 * STEPS_A_ROUND {
+            other.turn().await;
+        }
+        rounds.abort();
+        for _ in 0..10 * STEPS_A_ROUND {
+            other.turn().await;
+        }
+        assert!(turns.state.lock().is_closed);
+    }
+}

@@ -1,0 +1,195 @@
+//! Bounds the bytes of writes that a member has in flight. Further writes wait in the fair queue, which is bounded too.
+//!
+//! A write is admitted while the window is not full, whatever its own size: so the window is exceeded by one write at most, and a large
+//! write does not starve. The first class also has a small window of its own, so that a heartbeat need not wait for a commit of others.
+//!
+//! INVARIANT: while writes wait, at least one is in flight, whose end admits the next.
+
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tokio::sync::oneshot;
+use tokio::time::Instant;
+
+use super::fair_queue::{FairQueue, Flow};
+use super::stats::ClassCounters;
+use super::window_size::WindowSize;
+use crate::types::policy::Class;
+
+/// Writes that may wait in one class, however small they are.
+const WAITING_MAX: usize = 32_768;
+/// The first class's own window is this fraction of the common one.
+const FIRST_CLASS_DIVISOR: u64 = 8;
+
+/// The policy's sizes, bytes.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Sizes {
+    pub(super) window: u64,
+    pub(super) queue: u64,
+}
+
+/// See the module's text.
+#[derive(Default)]
+pub(super) struct Window(Mutex<State>);
+
+#[derive(Default)]
+struct State {
+    size: WindowSize,
+    in_flight: u64,
+    /// In the first class's own window.
+    first_class_in_flight: u64,
+    /// Sending admits a write; dropping the sender sheds it.
+    queue: FairQueue<oneshot::Sender<()>>,
+}
+
+/// A write's place in the window, until it is dropped.
+pub(crate) struct Permit<'a> {
+    window: &'a Window,
+    flow: Flow,
+    cost: u64,
+    admitted_at: Instant,
+    /// Once the write has succeeded, what it cost beyond its estimate.
+    extra_cost: Option<u64>,
+    place: Place,
+}
+
+enum Place {
+    Common,
+    FirstClass,
+    Queued(oneshot::Receiver<()>),
+}
+
+impl Window {
+    /// Admits a write at once, or queues it: see [`Permit::is_queued`].
+    pub(super) fn enter(&self, flow: Flow, cost: u64, sizes: Sizes) -> Permit<'_> {
+        let mut state = self.0.lock();
+        state.size.set_ceiling(sizes.window);
+        let place = if flow.class == Class::System
+            && state.first_class_in_flight < sizes.window / FIRST_CLASS_DIVISOR
+        {
+            state.first_class_in_flight += cost;
+            Place::FirstClass
+        } else if state.queue.is_empty() && state.in_flight < state.size.bytes() {
+            state.in_flight += cost;
+            Place::Common
+        } else {
+            let (admit, admitted) = oneshot::channel();
+            state.queue.push(&flow, cost, admit);
+            // One write may always wait, however large.
+            while matches!(state.queue.load(flow.class), (len, bytes) if len > WAITING_MAX || len > 1 && bytes > sizes.queue)
+            {
+                state.queue.evict(flow.class);
+            }
+            Place::Queued(admitted)
+        };
+        Permit { window: self, flow, cost, admitted_at: Instant::now(), extra_cost: None, place }
+    }
+}
+
+impl Permit<'_> {
+    pub(super) fn is_queued(&self) -> bool {
+        matches!(self.place, Place::Queued(_))
+    }
+
+    /// Waits until the write is admitted. Returns `false` if it was shed, or has waited for `timeout`.
+    pub(super) async fn wait(&mut self, timeout: Duration, counters: &ClassCounters) -> bool {
+        let Place::Queued(admitted) = &mut self.place else { return true };
+        let _wait = counters.start_wait();
+        let is_admitted = matches!(tokio::time::timeout(timeout, admitted).await, Ok(Ok(())));
+        if is_admitted {
+            (self.place, self.admitted_at) = (Place::Common, Instant::now());
+        }
+        is_admitted
+    }
+
+    /// Marks the write as successful, and charges its client for work that the estimate did not cover.
+    pub(crate) fn charge(&mut self, cost: u64) {
+        self.extra_cost = Some(cost);
+    }
+}
+
+impl Drop for Permit<'_> {
+    fn drop(&mut self) {
+        if let Place::Queued(admitted) = &mut self.place {
+            // It may have been admitted just now. If not, its entry in the queue is skipped.
+            admitted.close();
+            if admitted.try_recv().is_err() {
+                return;
+            }
+        }
+        // A rejection is quicker than any commit, so it says nothing about the window.
+        let latency = self.extra_cost.map(|_| self.admitted_at.elapsed());
+        let mut state = self.window.0.lock();
+        match self.place {
+            Place::FirstClass => state.first_class_in_flight -= self.cost,
+            Place::Common | Place::Queued(_) => state.in_flight -= self.cost,
+        }
+        let is_congested = !state.queue.is_empty();
+        if let Some(latency) = latency {
+            state.size.observe(self.cost, latency, is_congested);
+        }
+        if !is_congested {
+            return;
+        }
+        if let Some(extra_cost @ 1..) = self.extra_cost {
+            state.queue.charge(&self.flow, extra_cost);
+        }
+        while state.in_flight < state.size.bytes()
+            && let Some((cost, admit)) = state.queue.pop()
+        {
+            if admit.send(()).is_ok() {
+                state.in_flight += cost;
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const SIZES: Sizes = Sizes { window: 800, queue: 1000 };
+
+    fn enter(window: &Window, class: Class, connection: u64, cost: u64) -> Permit<'_> {
+        window.enter(Flow { class, weight: 1, source: 0, connection }, cost, SIZES)
+    }
+
+    async fn is_admitted(permit: &mut Permit<'_>) -> bool {
+        permit.wait(Duration::from_secs(7), &ClassCounters::default()).await
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_full_window_queues_all_but_the_first_class_and_sheds_the_greedy() {
+        let window = Window::default();
+        let large = enter(&window, Class::Default, 1, 5000);
+        assert!(!large.is_queued(), "any write fits into an empty window");
+        let heartbeat = enter(&window, Class::System, 2, 100);
+        assert!(!heartbeat.is_queued());
+        assert!(enter(&window, Class::System, 2, 1).is_queued(), "the first class's own window is bounded");
+        let [mut old, mut new] = [500, 500].map(|cost| enter(&window, Class::Default, 1, cost));
+        let mut modest = enter(&window, Class::Default, 2, 100);
+        drop(large);
+        assert_eq!(
+            [is_admitted(&mut old).await, is_admitted(&mut new).await, is_admitted(&mut modest).await],
+            [true, false, true]
+        );
+        drop((heartbeat, old, new, modest));
+        let state = window.0.lock();
+        assert_eq!((state.in_flight, state.first_class_in_flight), (0, 0));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_write_that_gives_up_leaves_nothing_behind() {
+        let window = Window::default();
+        let first = enter(&window, Class::Default, 1, 800);
+        let mut late = enter(&window, Class::Default, 1, 100);
+        assert!(!is_admitted(&mut late).await, "it times out");
+        drop(late);
+        let [unaware, mut next] = [800, 100].map(|cost| enter(&window, Class::Default, 1, cost));
+        drop(first);
+        // Admitted, but dropped before it learns of that.
+        drop(unaware);
+        assert!(is_admitted(&mut next).await);
+        assert_eq!(window.0.lock().in_flight, 100);
+    }
+}

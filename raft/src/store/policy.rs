@@ -1,0 +1,73 @@
+//! The admission policy, and what this member has admitted under it.
+
+use std::sync::Arc;
+
+use super::Store;
+use crate::admission::measure;
+use crate::types::policy::{ClassStats, Client, Method, Policy, Quota, QuotaUsage};
+use crate::types::request::At;
+use crate::types::{Command, Error, FormatVersion, Result};
+
+impl Store {
+    /// The same store, for the requests of one client connection. Handles without one count as a single client.
+    #[must_use]
+    pub fn for_client(self, client: Client) -> Store {
+        Store { client, ..self }
+    }
+
+    /// The policy, as this member has applied it. Call [`Store::linearizable_barrier`] first for the newest.
+    #[must_use]
+    pub fn policy(&self) -> Arc<Policy> {
+        Arc::clone(&self.parts.applied.policy())
+    }
+
+    /// Checks that [`Store::set_policy`] would accept a policy.
+    ///
+    /// # Errors
+    /// [`Error::PermissionDenied`] for all but root; [`Error::InvalidPolicy`]; [`Error::Version`] below cluster version 3.
+    pub fn check_policy(&self, policy: &Policy) -> Result<()> {
+        self.check_root()?;
+        policy.check().map_err(Error::InvalidPolicy)?;
+        if !self.allows(FormatVersion::V3) {
+            return Err(Error::Version(format!(
+                "changing the policy needs cluster version 3, but the cluster is at {}; upgrade all members and remove \
+                 --max-cluster-version",
+                self.cluster_version()
+            )));
+        }
+        Ok(())
+    }
+
+    /// Replaces the policy of the cluster. No policy, quota or alarm keeps root from doing so.
+    ///
+    /// # Errors
+    /// As [`Store::check_policy`]; [`Error::LeaderChanged`] if the outcome is unknown.
+    pub async fn set_policy(&self, policy: &Policy) -> Result<At<()>> {
+        self.check_policy(policy)?;
+        let json = serde_json::to_string(policy).expect("plain data");
+        let At { revision, .. } = self.submit(Command::SetPolicy(json)).await?;
+        Ok(At { revision, answer: () })
+    }
+
+    /// The usage of each quota of the policy, by prefix.
+    #[must_use]
+    pub fn quota_usage(&self) -> Vec<QuotaUsage> {
+        self.parts.usage.report()
+    }
+
+    /// Counts the keys under a quota that need not be in the policy. Reads the index, at the pace of a list; writes meanwhile may be
+    /// missed.
+    ///
+    /// # Errors
+    /// [`Error::PermissionDenied`] for all but root; [`Error::Storage`].
+    pub async fn measure_quota(&self, quota: &Quota) -> Result<QuotaUsage> {
+        self.check_root()?;
+        measure(&self.parts.engine, quota, &self.pacer(Method::List)).await
+    }
+
+    /// What this member has admitted, delayed and shed, for each class.
+    #[must_use]
+    pub fn class_stats(&self) -> Vec<ClassStats> {
+        self.parts.gate.stats()
+    }
+}

@@ -1,0 +1,367 @@
+//! The admission policy: the classes of requests, their weights, rate limits, and quotas by prefix. It is one replicated setting.
+//!
+//! Its JSON form is what operators write and what the log holds. Every field is optional; one that is left out has its default.
+
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+
+/// Rules, and rate limits, of a policy at most.
+pub const RULES_MAX: usize = 256;
+/// Prefixes, and users, of one rule at most.
+pub const CONDITIONS_MAX: usize = 64;
+/// Quotas of a policy at most.
+pub const QUOTAS_MAX: usize = 10_000;
+/// Bytes of a policy's JSON at most.
+pub const POLICY_BYTES_MAX: usize = 1024 * 1024;
+/// The highest weight.
+pub const WEIGHT_MAX: u32 = 1000;
+
+/// A class of requests.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Class {
+    /// The first class: what keeps a control plane alive. It alone may write within the reserve of a full store.
+    System,
+    /// Point reads and other writes.
+    Default,
+    /// Kubernetes' events.
+    Events,
+    /// Lists, and watches that catch up.
+    Lists,
+    /// Snapshots and hashes.
+    Bulk,
+}
+
+/// The kinds of request that rules tell apart.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+#[non_exhaustive]
+pub enum Method {
+    /// A range of one key, or a read-only transaction of such.
+    Get,
+    /// Any other range or read-only transaction.
+    List,
+    /// A put, a deletion, or a transaction with one.
+    Write,
+    /// The grant, renewal or revocation of a lease.
+    Lease,
+    /// A compaction.
+    Compact,
+    /// A watch that reads history to catch up.
+    Watch,
+    /// A snapshot or a hash.
+    Snapshot,
+}
+
+/// See the module's text.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+#[non_exhaustive]
+pub struct Policy {
+    /// The first rule that matches a request gives its class; if none does, it is [`Class::Default`].
+    pub rules: Vec<Rule>,
+    /// The share of each class while requests wait.
+    pub weights: Weights,
+    /// Every limit that matches a request applies to it.
+    pub rate_limits: Vec<RateLimit>,
+    /// Every quota whose prefix a key has applies to it.
+    pub quotas: Vec<Quota>,
+    /// Bytes of writes that a member has in flight at most; further writes wait in the fair queue.
+    pub write_window_bytes: u64,
+    /// Bytes of writes that may wait in each class of a member; further writes are shed.
+    pub queue_bytes: u64,
+    /// How far [`Class::System`] may write beyond the store's quota, in percent of it. 0 is etcd's behaviour.
+    pub reserve_percent: u32,
+}
+
+/// Gives a class to the requests that meet all its conditions. An empty list is no condition.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+#[non_exhaustive]
+pub struct Rule {
+    /// The class.
+    pub class: Class,
+    /// The request is of one of these.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub methods: Vec<Method>,
+    /// The request has keys, and each lies within one of these.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub prefixes: Vec<String>,
+    /// The caller is one of these. Callers have names only while authentication is on.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub users: Vec<String>,
+}
+
+/// The weight of each class, from 1 to [`WEIGHT_MAX`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+#[allow(missing_docs, reason = "one for each class")]
+pub struct Weights {
+    pub system: u32,
+    pub default: u32,
+    pub events: u32,
+    pub lists: u32,
+    pub bulk: u32,
+}
+
+/// A token bucket, on each member, for the gets, lists and writes of a user, on a prefix, or both.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+#[non_exhaustive]
+pub struct RateLimit {
+    /// Only this user's requests.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub user: Option<String>,
+    /// Only requests that touch a key with this prefix.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub prefix: Option<String>,
+    /// The sustained rate.
+    pub requests_per_second: u32,
+    /// Requests that may arrive at once; by default those of one second.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub burst: Option<u32>,
+}
+
+/// Limits on the live keys with a prefix. A soft limit is logged and shown; a hard one rejects writes that would grow beyond it.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+#[non_exhaustive]
+pub struct Quota {
+    /// Empty for all keys.
+    pub prefix: String,
+    /// Of keys and their newest values.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub soft_bytes: Option<u64>,
+    /// Likewise.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub hard_bytes: Option<u64>,
+    /// Number of keys.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub soft_keys: Option<u64>,
+    /// Likewise.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub hard_keys: Option<u64>,
+}
+
+/// The live keys under a quota, as one member has applied them.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct QuotaUsage {
+    /// The quota.
+    pub quota: Quota,
+    /// Bytes of the keys and their newest values.
+    pub bytes: u64,
+    /// Number of keys.
+    pub keys: u64,
+    /// `false` while the member is still counting; the figures are then too low.
+    pub is_exact: bool,
+}
+
+/// Upper bounds of [`ClassStats::waits`], microseconds.
+pub const WAIT_BUCKETS_US: [u64; 8] = [1_000, 4_000, 16_000, 64_000, 256_000, 1_000_000, 4_000_000, u64::MAX];
+
+/// What one member has done with the requests of a class since it started.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct ClassStats {
+    /// The class.
+    pub class: Class,
+    /// Requests that were admitted.
+    pub served: u64,
+    /// Requests that were shed because their queue was full, or they had waited too long.
+    pub shed: u64,
+    /// Requests that were rejected by a rate limit.
+    pub rate_limited: u64,
+    /// Writes, and steps of long reads, that wait now.
+    pub waiting: u64,
+    /// Those that had to wait, by the first of [`WAIT_BUCKETS_US`] that their wait did not exceed.
+    pub waits: [u64; WAIT_BUCKETS_US.len()],
+    /// The sum of their waits, microseconds.
+    pub waited_us: u64,
+}
+
+/// The source of requests, for fairness within a class. Sources share a class equally, and a source's connections share its part.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub struct Client {
+    /// Stands for the host. An authenticated user is one source instead, from whichever host.
+    pub host: u64,
+    /// Stands for the connection.
+    pub connection: u64,
+}
+
+/// The keys of one operation, as in a range request.
+pub type Keys<'a> = (&'a [u8], &'a [u8]);
+
+impl Class {
+    /// All classes, the first class first.
+    pub const ALL: [Class; 5] = [Class::System, Class::Default, Class::Events, Class::Lists, Class::Bulk];
+
+    /// Its name in a policy and in metrics.
+    #[must_use]
+    pub fn name(self) -> &'static str {
+        ["system", "default", "events", "lists", "bulk"][self as usize]
+    }
+}
+
+impl fmt::Display for Class {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(self.name())
+    }
+}
+
+impl Default for Weights {
+    fn default() -> Self {
+        Weights { system: 64, default: 16, events: 8, lists: 4, bulk: 1 }
+    }
+}
+
+impl Weights {
+    /// The weight of a class.
+    #[must_use]
+    pub fn of(&self, class: Class) -> u32 {
+        [self.system, self.default, self.events, self.lists, self.bulk][class as usize]
+    }
+}
+
+impl Default for Policy {
+    /// Fits Kubernetes with its default `--etcd-prefix`.
+    fn default() -> Self {
+        let rule = |class, methods: &[Method], prefixes: &[&str]| Rule {
+            class,
+            methods: methods.to_vec(),
+            prefixes: prefixes.iter().map(|prefix| (*prefix).to_owned()).collect(),
+            users: Vec::new(),
+        };
+        let heartbeats =
+            ["/registry/leases/", "/registry/masterleases/", "/registry/health", "compact_rev_key"];
+        Policy {
+            rules: vec![
+                rule(Class::System, &[Method::Lease, Method::Compact], &[]),
+                rule(Class::System, &[Method::Get, Method::Write], &heartbeats),
+                rule(Class::Lists, &[Method::List, Method::Watch], &[]),
+                rule(Class::Bulk, &[Method::Snapshot], &[]),
+                rule(Class::Events, &[], &["/registry/events/"]),
+            ],
+            weights: Weights::default(),
+            rate_limits: Vec::new(),
+            quotas: Vec::new(),
+            write_window_bytes: 2 << 20,
+            queue_bytes: 64 << 20,
+            reserve_percent: 10,
+        }
+    }
+}
+
+impl Policy {
+    /// The class of a request, and the index of the rule that gives it.
+    #[must_use]
+    pub fn classify(&self, method: Method, keys: &[Keys<'_>], user: Option<&str>) -> (Class, Option<usize>) {
+        let index = self.rules.iter().position(|rule| rule.matches(method, keys, user));
+        (index.map_or(Class::Default, |index| self.rules[index].class), index)
+    }
+}
+
+impl Rule {
+    fn matches(&self, method: Method, keys: &[Keys<'_>], user: Option<&str>) -> bool {
+        let is_within =
+            |keys: &Keys<'_>| self.prefixes.iter().any(|prefix| lies_within(*keys, prefix.as_bytes()));
+        (self.methods.is_empty() || self.methods.contains(&method))
+            && (self.prefixes.is_empty() || !keys.is_empty() && keys.iter().all(is_within))
+            && (self.users.is_empty() || self.users.iter().any(|name| Some(name.as_str()) == user))
+    }
+}
+
+impl RateLimit {
+    pub(crate) fn matches(&self, keys: &[Keys<'_>], user: Option<&str>) -> bool {
+        self.user.as_deref().is_none_or(|name| Some(name) == user)
+            && self
+                .prefix
+                .as_ref()
+                .is_none_or(|prefix| keys.iter().any(|keys| overlaps(*keys, prefix.as_bytes())))
+    }
+}
+
+impl QuotaUsage {
+    /// Whether the keys exceed a soft limit.
+    #[must_use]
+    pub fn exceeds_soft(&self) -> bool {
+        self.quota.soft_bytes.is_some_and(|limit| self.bytes > limit)
+            || self.quota.soft_keys.is_some_and(|limit| self.keys > limit)
+    }
+
+    /// Whether the keys have reached a hard limit, so that they cannot grow.
+    #[must_use]
+    pub fn has_reached_hard(&self) -> bool {
+        self.quota.hard_bytes.is_some_and(|limit| self.bytes >= limit)
+            || self.quota.hard_keys.is_some_and(|limit| self.keys >= limit)
+    }
+}
+
+/// Whether all these keys have the prefix. A prefix is UTF-8, so its last byte is below 0xff.
+fn lies_within((key, range_end): Keys<'_>, prefix: &[u8]) -> bool {
+    let Some((last, head)) = prefix.split_last() else { return true };
+    key.starts_with(prefix)
+        && (range_end.is_empty()
+            || range_end != [0]
+                && (range_end.starts_with(prefix) || range_end.split_last() == Some((&(last + 1), head))))
+}
+
+/// Whether any of these keys has the prefix.
+fn overlaps((key, range_end): Keys<'_>, prefix: &[u8]) -> bool {
+    key.starts_with(prefix) || key < prefix && (range_end == [0] || range_end > prefix)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_default_rules_fit_kubernetes() {
+        let lease = ("/registry/leases/kube-node-lease/n1", "");
+        for (method, keys, want, why) in [
+            (Method::Lease, &[][..], Class::System, "a keep-alive"),
+            (Method::Write, &[lease, lease], Class::System, "a heartbeat's transaction"),
+            (Method::Write, &[("compact_rev_key", "")], Class::System, "the compactor's claim"),
+            (Method::Get, &[("/registry/health", "")], Class::System, "the API server's health check"),
+            (
+                Method::Write,
+                &[lease, ("/registry/pods/a", "")],
+                Class::Default,
+                "one key does not lift the others",
+            ),
+            (Method::Write, &[], Class::Default, "no keys are within no prefix"),
+            (
+                Method::Write,
+                &[("/registry/leases/", "/registry/leases0")],
+                Class::System,
+                "exactly the prefix",
+            ),
+            (Method::Write, &[("/registry/leases/", "/registry/m")], Class::Default, "beyond the prefix"),
+            (Method::Write, &[("/registry/leases/", "\0")], Class::Default, "to the end of all keys"),
+            (Method::List, &[("/registry/leases/", "/registry/leases0")], Class::Lists, "a list of leases"),
+            (Method::Write, &[("/registry/events/a", "")], Class::Events, "an event"),
+            (Method::Get, &[("/registry/pods/a", "")], Class::Default, "a point read"),
+            (Method::Watch, &[], Class::Lists, "catching up"),
+            (Method::Snapshot, &[], Class::Bulk, "a snapshot"),
+        ] {
+            let keys: Vec<Keys<'_>> =
+                keys.iter().map(|(key, end)| (key.as_bytes(), end.as_bytes())).collect();
+            assert_eq!(Policy::default().classify(method, &keys, None).0, want, "{why}");
+        }
+    }
+
+    #[test]
+    fn a_rate_limit_covers_every_request_that_touches_its_prefix() {
+        for (key, end, want) in [
+            ("b/1", "", true),
+            ("a", "", false),
+            ("a", "b/", false),
+            ("a", "b/1", true),
+            ("a", "\0", true),
+            ("c", "\0", false),
+        ] {
+            assert_eq!(overlaps((key.as_bytes(), end.as_bytes()), b"b/"), want, "{key}..{end}");
+        }
+    }
+}

@@ -1,0 +1,149 @@
+//! The admission policy: its replication, the fair queue of writes, shedding and rate limits.
+
+use std::time::Duration;
+
+use engine::disk::MemoryDisk;
+use raft::auth::{AuthChange, Caller};
+use raft::policy::{Class, Client, Policy};
+use raft::request::Range;
+use raft::{Error, Store};
+use serde_json::json;
+use tokio::task::JoinHandle;
+
+use crate::harness::cluster::Cluster;
+use crate::harness::{Server, bytes, policy, put};
+
+const HEARTBEAT: &str = "/registry/leases/kube-node-lease/n1";
+
+/// Sends a put on a connection of its own host; the task gives its revision.
+fn send(store: &Store, host: u64, key: &str, value_bytes: usize) -> JoinHandle<raft::Result<i64>> {
+    let store = store.clone().for_client(Client { host, connection: host });
+    let request = put(key, &"x".repeat(value_bytes));
+    tokio::spawn(async move { Ok(store.put(request).await?.revision) })
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_policy_is_replicated_and_survives_a_restart_of_all() {
+    let mut cluster = Cluster::start(3).await;
+    let follower = cluster.leader().await % 3 + 1;
+    let wanted = json!({"weights": {"lists": 9}, "quotas": [{"prefix": "a/", "hard_keys": 1}]});
+    cluster.server(follower).set_policy(wanted.clone()).await;
+    let invalid = cluster.store(follower).set_policy(&policy(json!({"weights": {"bulk": 0}}))).await;
+    assert!(matches!(invalid, Err(Error::InvalidPolicy(_))), "{invalid:?}");
+    // The second restart follows a flush, so the policy is read from the stored state, not the log.
+    for filler_bytes in [0, 300_000] {
+        cluster.server(1).put("filler", &"x".repeat(filler_bytes)).await;
+        tokio::time::sleep(Duration::from_secs(2)).await;
+        for id in 1..=3 {
+            cluster.kill(id).await;
+            cluster.open(id).await;
+        }
+        for id in 1..=3 {
+            cluster.joined(id).await;
+            assert_eq!(*cluster.store(id).policy(), policy(wanted.clone()), "member {id}");
+        }
+    }
+    cluster.leader().await;
+    cluster.store(1).set_policy(&Policy::default()).await.expect("reset");
+    assert_eq!(*cluster.store(1).policy(), Policy::default());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_flood_is_shed_without_effect_while_heartbeats_and_other_clients_go_first() {
+    let cluster = Cluster::start(3).await;
+    let leader = cluster.leader().await;
+    cluster.server(leader).set_policy(json!({"write_window_bytes": 65_536, "queue_bytes": 1 << 20})).await;
+    for id in [leader, leader % 3 + 1] {
+        let (server, store) = (cluster.server(id), cluster.store(id));
+        let before = store.linearizable_barrier().await.expect("the policy has arrived");
+        let keys: Vec<String> = (0..300).map(|n| format!("flood/{id}/{n}")).collect();
+        let flood: Vec<_> = keys.iter().map(|key| send(store, 1, key, 10_000)).collect();
+        let (heartbeat, modest) = (send(store, 1, HEARTBEAT, 500), send(store, 2, "modest", 10_000));
+
+        let window = 7;
+        let heartbeat = heartbeat.await.expect("no panic").expect("a heartbeat is served");
+        assert!(heartbeat - before <= window + 1, "it was write {}", heartbeat - before);
+        let modest = modest.await.expect("no panic").expect("another client is not shed");
+        assert!(modest - before <= window + 4, "it was write {}", modest - before);
+
+        let (mut shed, mut last) = (0, 0);
+        for (key, sent) in keys.iter().zip(flood) {
+            match sent.await.expect("no panic") {
+                Ok(revision) => {
+                    assert!(std::mem::replace(&mut last, revision) < revision, "{key} is out of order");
+                }
+                Err(error) => {
+                    assert_eq!((error, server.get(key, 0).await), (Error::TooManyRequests, None), "{key}");
+                    shed += 1;
+                }
+            }
+        }
+        assert!((150..=200).contains(&shed), "{shed} shed; the queue holds about 100");
+        assert_eq!(store.revision(), before + 302 - shed);
+        let stats = store.class_stats()[Class::Default as usize];
+        assert_eq!((stats.shed, stats.waiting), (shed.cast_unsigned(), 0));
+        assert_eq!(store.class_stats()[Class::System as usize].shed, 0);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_burst_within_the_bounds_is_served_whole_and_an_abandoned_write_is_not() {
+    let server = Server::open(&MemoryDisk::new()).await;
+    server.syncs.send_replace(false);
+    let burst: Vec<_> = (0..500).map(|n| send(&server.store, 1, &format!("k{n}"), 10_000)).collect();
+    let abandoned = send(&server.store, 1, "abandoned", 1);
+    tokio::time::sleep(Duration::from_millis(100)).await;
+    abandoned.abort();
+    abandoned.await.expect_err("it was still waiting");
+    server.syncs.send_replace(true);
+    for sent in burst {
+        sent.await.expect("no panic").expect("nothing is shed");
+    }
+    assert_eq!(server.put("after", "").await, 502);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_rate_limit_covers_its_prefix_alone_and_never_the_policy() {
+    let mut server = Server::open(&MemoryDisk::new()).await;
+    server.store = server.store.asked_by(Caller::Nobody);
+    server.set_policy(json!({"rate_limits": [{"prefix": "a/", "requests_per_second": 1, "burst": 3}]})).await;
+    for _ in 0..3 {
+        server.put("a/1", "").await;
+    }
+    assert_eq!(server.store.put(put("a/2", "")).await.map(drop), Err(Error::TooManyRequests));
+    let all = Range { key: bytes("\0"), range_end: bytes("\0"), ..Range::default() };
+    assert_eq!(server.store.range(all).await.map(drop), Err(Error::TooManyRequests), "a list touches it");
+    server.put("b", "").await;
+    tokio::time::sleep(Duration::from_millis(1100)).await;
+    assert_eq!(server.get("a/2", 0).await, None);
+    assert_eq!(server.store.class_stats().iter().map(|stats| stats.rate_limited).sum::<u64>(), 2);
+
+    server.set_policy(json!({"rate_limits": [{"prefix": "", "requests_per_second": 1}]})).await;
+    server.put("b", "").await;
+    assert_eq!(server.store.put(put("b", "")).await.map(drop), Err(Error::TooManyRequests));
+    server.set_policy(json!({})).await;
+    server.put("b", "").await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn denied_requests_leave_the_rate_limit_of_a_prefix_to_its_users() {
+    let server = Server::open(&MemoryDisk::new()).await;
+    server.set_policy(json!({"rate_limits": [{"prefix": "a/", "requests_per_second": 1}]})).await;
+    for change in [
+        AuthChange::AddUser { name: "root".to_owned(), password: None },
+        AuthChange::AddUser { name: "guest".to_owned(), password: None },
+        AuthChange::GrantRole { user: "root".to_owned(), role: "root".to_owned() },
+        AuthChange::Enable,
+    ] {
+        server.store.auth_change(change).await.expect("changed");
+    }
+    let put_as = async |name: &str| {
+        let store = server.store.asked_by(server.store.certified(name.to_owned()));
+        store.put(put("a/1", "")).await.map(drop)
+    };
+    for _ in 0..3 {
+        assert_eq!(put_as("guest").await, Err(Error::PermissionDenied));
+    }
+    assert_eq!(put_as("root").await, Ok(()));
+    assert_eq!(put_as("root").await, Err(Error::TooManyRequests));
+}

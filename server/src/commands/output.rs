@@ -1,0 +1,30 @@
+//! Writes to stdout and stderr. Unlike `print!`, it does not panic if the reader has gone, as in `keelson policy | head -1`.
+
+use std::io::{self, Write as _};
+use std::process::ExitCode;
+
+/// Prints a command's result and returns `code`, or 1 if the result could not be written.
+pub(crate) fn finish(text: &str, code: ExitCode) -> ExitCode {
+    match print(text) {
+        Ok(()) => code,
+        Err(error) => {
+            report(&format!("keelson: cannot write to stdout: {error}"));
+            ExitCode::FAILURE
+        }
+    }
+}
+
+/// Writes to stdout. A closed pipe is no error: its reader has all that it wants.
+pub(super) fn print(text: &str) -> io::Result<()> {
+    let mut out = io::stdout().lock();
+    match out.write_all(text.as_bytes()).and_then(|()| out.flush()) {
+        Err(error) if error.kind() == io::ErrorKind::BrokenPipe => Ok(()),
+        written => written,
+    }
+}
+
+/// Writes a line to stderr.
+pub(super) fn report(line: &str) {
+    // There is nowhere left to report a failure.
+    let _ = writeln!(io::stderr(), "{line}");
+}

@@ -1,0 +1,155 @@
+//! Admission control: requests by class, and the usage of quotas by prefix.
+
+use prometheus::core::{Collector, Desc};
+use prometheus::proto::{Bucket, Counter, Gauge, Histogram, Metric, MetricFamily, MetricType};
+use raft::Store;
+use raft::policy::{ClassStats, QuotaUsage, WAIT_BUCKETS_US};
+
+use super::family::{descriptions, family, labelled};
+
+/// A family's name, type and help, and its series for one class or quota.
+type Family<T> = (&'static str, MetricType, &'static str, fn(&T) -> Vec<Metric>);
+
+const BY_CLASS: [Family<ClassStats>; 4] = [
+    ("keelson_admission_served_total", MetricType::COUNTER, "Requests that were admitted.", |stats| {
+        vec![counter([class(stats)], stats.served)]
+    }),
+    (
+        "keelson_admission_shed_total",
+        MetricType::COUNTER,
+        "Requests that were rejected: by a rate limit (rate_limit), or because their queue was full or too slow (queue).",
+        |stats| {
+            let shed = |reason: &str, count| counter([class(stats), ("reason", reason.to_owned())], count);
+            vec![shed("queue", stats.shed), shed("rate_limit", stats.rate_limited)]
+        },
+    ),
+    (
+        "keelson_admission_waiting",
+        MetricType::GAUGE,
+        "Writes and steps of long reads that are queued.",
+        |stats| vec![gauge([class(stats)], stats.waiting)],
+    ),
+    (
+        "keelson_admission_wait_seconds",
+        MetricType::HISTOGRAM,
+        "Time spent in a queue by the writes and steps of long reads that had to wait.",
+        |stats| vec![waits(stats)],
+    ),
+];
+
+const BY_QUOTA: [Family<QuotaUsage>; 6] = [
+    (
+        "keelson_quota_used_bytes",
+        MetricType::GAUGE,
+        "Bytes of the live keys under a quota, with their newest values.",
+        |usage| vec![gauge([prefix(usage)], usage.bytes)],
+    ),
+    ("keelson_quota_used_keys", MetricType::GAUGE, "Live keys under a quota.", |usage| {
+        vec![gauge([prefix(usage)], usage.keys)]
+    }),
+    ("keelson_quota_limit_bytes", MetricType::GAUGE, "A quota's soft or hard limit in bytes.", |usage| {
+        limits(usage, usage.quota.soft_bytes, usage.quota.hard_bytes)
+    }),
+    ("keelson_quota_limit_keys", MetricType::GAUGE, "A quota's soft or hard limit in keys.", |usage| {
+        limits(usage, usage.quota.soft_keys, usage.quota.hard_keys)
+    }),
+    (
+        "keelson_quota_soft_exceeded",
+        MetricType::GAUGE,
+        "1 while a quota's usage is above a soft limit.",
+        |usage| vec![gauge([prefix(usage)], usage.exceeds_soft().into())],
+    ),
+    (
+        "keelson_quota_counting",
+        MetricType::GAUGE,
+        "1 while the member recounts the keys under a quota; its usage then reads too low.",
+        |usage| vec![gauge([prefix(usage)], (!usage.is_exact).into())],
+    ),
+];
+
+/// Reads the store on every scrape.
+#[derive(Clone)]
+pub(super) struct AdmissionCollector {
+    store: Store,
+    descriptions: Vec<Desc>,
+}
+
+impl AdmissionCollector {
+    pub(super) fn new(store: Store) -> Self {
+        let by_class = descriptions(&BY_CLASS.map(|(name, kind, help, _)| (name, kind, help)));
+        let by_quota = descriptions(&BY_QUOTA.map(|(name, kind, help, _)| (name, kind, help)));
+        AdmissionCollector { store, descriptions: [by_class, by_quota].concat() }
+    }
+}
+
+impl Collector for AdmissionCollector {
+    fn desc(&self) -> Vec<&Desc> {
+        self.descriptions.iter().collect()
+    }
+
+    fn collect(&self) -> Vec<MetricFamily> {
+        let mut all = families(&BY_CLASS, &self.store.class_stats());
+        all.extend(families(&BY_QUOTA, &self.store.quota_usage()));
+        all
+    }
+}
+
+/// The registry leaves out a family without series.
+fn families<T>(table: &[Family<T>], items: &[T]) -> Vec<MetricFamily> {
+    let filled = |&(name, kind, help, series): &Family<T>| {
+        let mut family = family(name, kind, help);
+        family.set_metric(items.iter().flat_map(series).collect());
+        family
+    };
+    table.iter().map(filled).collect()
+}
+
+fn class(stats: &ClassStats) -> (&'static str, String) {
+    ("class", stats.class.name().to_owned())
+}
+
+/// The text format would pass control characters through, so they are escaped.
+fn prefix(usage: &QuotaUsage) -> (&'static str, String) {
+    ("prefix", usage.quota.prefix.escape_debug().to_string())
+}
+
+fn limits(usage: &QuotaUsage, soft: Option<u64>, hard: Option<u64>) -> Vec<Metric> {
+    let limit =
+        |kind: &str, value: Option<u64>| Some(gauge([("kind", kind.to_owned()), prefix(usage)], value?));
+    limit("soft", soft).into_iter().chain(limit("hard", hard)).collect()
+}
+
+fn counter<const N: usize>(labels: [(&str, String); N], value: u64) -> Metric {
+    let (mut metric, mut counter) = (labelled(labels), Counter::default());
+    counter.set_value(value as f64);
+    metric.set_counter(counter);
+    metric
+}
+
+fn gauge<const N: usize>(labels: [(&str, String); N], value: u64) -> Metric {
+    let (mut metric, mut gauge) = (labelled(labels), Gauge::default());
+    gauge.set_value(value as f64);
+    metric.set_gauge(gauge);
+    metric
+}
+
+fn waits(stats: &ClassStats) -> Metric {
+    let seconds = |microseconds: u64| microseconds as f64 / 1e6;
+    let (mut count, mut buckets) = (0, Vec::new());
+    for (bound_us, waits) in WAIT_BUCKETS_US.into_iter().zip(stats.waits) {
+        count += waits;
+        // The encoder adds the infinite bucket.
+        if bound_us != u64::MAX {
+            let mut bucket = Bucket::default();
+            bucket.set_upper_bound(seconds(bound_us));
+            bucket.set_cumulative_count(count);
+            buckets.push(bucket);
+        }
+    }
+    let (mut metric, mut histogram) = (labelled([class(stats)]), Histogram::default());
+    histogram.set_bucket(buckets);
+    histogram.set_sample_count(count);
+    histogram.set_sample_sum(seconds(stats.waited_us));
+    metric.set_histogram(histogram);
+    metric
+}
