@@ -66,6 +66,9 @@ pub struct RunArguments {
     /// Number of raft groups.
     #[arg(long, default_value_t = 1)]
     pub groups: u32,
+    /// Add a noisy client and heartbeats, under a small admission policy.
+    #[arg(long)]
+    pub noisy: bool,
     /// Disable fault injection.
     #[arg(long)]
     pub calm: bool,
@@ -92,6 +95,9 @@ pub struct SeedsArguments {
     /// Number of raft groups.
     #[arg(long, default_value_t = 1)]
     pub groups: u32,
+    /// Add a noisy client and heartbeats, under a small admission policy.
+    #[arg(long)]
+    pub noisy: bool,
     /// Number of parallel processes; defaults to the number of cores.
     #[arg(long)]
     pub jobs: Option<usize>,

@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
+use crate::model::refuse;
 use crate::op::{Answer, Refusal, Request, WatchMessage, WatchRequest};
 
 /// A moment of a run.
@@ -143,4 +144,15 @@ pub struct History {
     pub final_read: Stamp,
     /// When all clients had ended.
     pub ended: Stamp,
+}
+
+impl History {
+    /// Marks every request that got `too many requests` as rejected: it must have had no effect, and is no failure of liveness.
+    /// Its gRPC code alone leaves the outcome unknown.
+    pub(crate) fn mark_shed_as_rejected(&mut self) {
+        let shed = Outcome::Unknown(refuse::too_many_requests());
+        for operation in self.operations.iter_mut().filter(|operation| operation.outcome == shed) {
+            operation.outcome = Outcome::Refused(refuse::too_many_requests());
+        }
+    }
 }

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc;
 
 use serde::Serialize;
-use simtest::checkers::{GUARANTEES, OF_ONE_MEMBER, OF_RECOVERY};
+use simtest::checkers::{GUARANTEES, OF_NOISE, OF_ONE_MEMBER, OF_RECOVERY};
 use simtest::cli::SeedsArguments;
 use simtest::world::{Coverage, Plan};
 
@@ -47,8 +47,10 @@ pub(crate) fn run(arguments: &SeedsArguments) -> ExitCode {
                         return;
                     }
                     let seed_text = seed.to_string();
-                    let ran =
-                        child::run(&["run", "--seed", &seed_text, "--members", members, "--groups", groups]);
+                    let mut words =
+                        vec!["run", "--seed", &seed_text, "--members", members, "--groups", groups];
+                    words.extend(arguments.noisy.then_some("--noisy"));
+                    let ran = child::run(&words);
                     // Whoever listens does so to the end.
                     let _ = tell.send((seed, ran));
                 }
@@ -62,14 +64,20 @@ pub(crate) fn run(arguments: &SeedsArguments) -> ExitCode {
             }
         }
     });
-    summary.below_floor = summary.coverage.below_floor(summary.seeds, arguments.members, arguments.groups);
+    summary.below_floor = if arguments.noisy {
+        summary.coverage.below_noisy_floor(summary.seeds)
+    } else {
+        summary.coverage.below_floor(summary.seeds, arguments.members, arguments.groups)
+    };
     let is_judged = |guarantee: &&&str| arguments.members == 1 || !OF_ONE_MEMBER.contains(*guarantee);
-    let recovers = |seed| Plan::is_recovery(seed, arguments.members);
+    let recovers = |seed| !arguments.noisy && Plan::is_recovery(seed, arguments.members);
     let of_histories = if arguments.seeds.clone().all(recovers) { &[][..] } else { &GUARANTEES };
     let of_recovery = if arguments.seeds.clone().any(recovers) { &OF_RECOVERY[..] } else { &[] };
+    let of_noise = if arguments.noisy { &OF_NOISE[..] } else { &[] };
     let idle = of_histories
         .iter()
         .chain(of_recovery)
+        .chain(of_noise)
         .filter(is_judged)
         .filter(|which| !summary.judged.contains_key(**which));
     summary.below_floor.extend(idle.map(|guarantee| format!("nothing was judged by {guarantee}")));

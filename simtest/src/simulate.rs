@@ -21,6 +21,7 @@ pub(crate) fn run(arguments: &RunArguments) -> ExitCode {
     let draw = if arguments.calm { Plan::calm } else { Plan::new };
     let (groups, moves_ranges) = (arguments.groups, arguments.groups > 1);
     let plan = Plan { groups, moves_ranges, ..draw(arguments.seed, arguments.members) };
+    let plan = if arguments.noisy { plan.with_noise() } else { plan };
     if let Some(path) = &arguments.plan
         && let Err(error) = store(&plan, path)
     {

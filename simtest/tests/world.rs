@@ -3,6 +3,8 @@
 use std::process::Command;
 
 use serde_json::Value;
+use simtest::world::Plan;
+use simtest::world::plan::{Fault, Timed};
 
 /// What the program prints.
 fn simtest(arguments: &[&str]) -> Value {
@@ -10,6 +12,32 @@ fn simtest(arguments: &[&str]) -> Value {
     let (printed, errors) = (String::from_utf8_lossy(&ran.stdout), String::from_utf8_lossy(&ran.stderr));
     assert!(ran.status.success(), "{arguments:?}: {printed}{errors}");
     serde_json::from_str(&printed).expect("a report")
+}
+
+/// Runs a noisy world that is cut down to two bursts, a power cut in the first one, and the storm. Returns its coverage.
+fn short_noisy_world(members: usize, groups: u32, quota_bytes: Option<u64>) -> Value {
+    let fault = Fault::PowerCut { after: 1, in_table: false, down_ms: 200 };
+    let plan = Plan {
+        groups,
+        moves_ranges: groups > 1,
+        quota_bytes,
+        faults: vec![Timed { at_ms: 2_000, member: 0, fault }],
+        calm_ms: 3_000,
+        duration_ms: 4_500,
+        ..Plan::calm(1, members).with_noise()
+    };
+    let file = tempfile::NamedTempFile::new().expect("a temporary file");
+    serde_json::to_writer(std::io::BufWriter::new(&file), &plan).expect("the plan is written");
+    let report = simtest(&["replay", file.path().to_str().expect("a name")]);
+    for guarantee in simtest::checkers::OF_NOISE {
+        assert!(report["judged"][guarantee].as_u64() > Some(0), "{guarantee} checked nothing: {report}");
+    }
+    for what in
+        ["power_cuts", "shed", "rate_limited", "heartbeats_in_a_flood", "flood_puts_over_the_heartbeat_bound"]
+    {
+        assert!(report["coverage"][what].as_u64() > Some(0), "no {what}: {report}");
+    }
+    report["coverage"].clone()
 }
 
 #[test]
@@ -70,4 +98,28 @@ fn a_minority_that_restarts_alone_takes_nothing_back() {
     for (what, least) in [("blackouts", 2), ("rejected_unconfirmed", 1)] {
         assert!(summary["coverage"][what].as_u64() >= Some(least), "too few {what}: {summary}");
     }
+}
+
+#[test]
+fn heartbeats_pass_a_noisy_client_that_fills_one_member() {
+    let coverage = short_noisy_world(1, 1, Some(1 << 20));
+    assert!(coverage["heartbeats_in_the_reserve"].as_u64() > Some(0), "the store never was full: {coverage}");
+}
+
+#[test]
+fn heartbeats_pass_a_noisy_client_on_three_members() {
+    let coverage = short_noisy_world(3, 1, None);
+    assert!(
+        coverage["rejected_by_prefix_quota"].as_u64() > Some(0),
+        "the quota was never reached: {coverage}"
+    );
+}
+
+#[test]
+fn heartbeats_pass_a_noisy_client_on_three_groups() {
+    let coverage = short_noisy_world(3, 3, None);
+    assert!(
+        coverage["rejected_by_prefix_quota"].as_u64() > Some(0),
+        "the quota was never reached: {coverage}"
+    );
 }

@@ -85,7 +85,7 @@ fn answered(
 }
 
 fn refused(case: &Case<'_>, model: &Model, operation: &Operation, refusal: &Refusal) -> Option<Violation> {
-    if [refuse::no_space(), refuse::too_large()].contains(refusal) {
+    if [refuse::no_space(), refuse::too_large(), refuse::too_many_requests()].contains(refusal) {
         // Judged by itself.
         return None;
     }

@@ -17,8 +17,10 @@ mod describe;
 mod durable;
 mod facts;
 mod hash;
+mod heartbeats;
 mod leases;
 mod liveness;
+mod quota;
 mod real_time;
 pub(crate) mod recovery;
 mod replay;
@@ -41,6 +43,7 @@ use crate::model::Model;
 use crate::op::KeyValue;
 use facts::{Bounds, Compactions};
 use leases::book::Book;
+pub(crate) use quota::HardQuota;
 
 /// What the checkers take for granted.
 #[derive(Debug, Clone)]
@@ -83,6 +86,16 @@ impl Default for Options {
     }
 }
 
+/// What the checkers know of a noisy world.
+#[derive(Debug, Clone)]
+pub(crate) struct Noise {
+    /// When the flood was continuous and nothing else went on, in the history's time.
+    pub(crate) storm: Range<Duration>,
+    /// How long a heartbeat may take then.
+    pub(crate) heartbeat_max: Duration,
+    pub(crate) quota: HardQuota,
+}
+
 /// A guarantee that did not hold.
 #[derive(Debug, Clone, PartialEq, Eq, serde::Serialize)]
 pub struct Violation {
@@ -106,6 +119,7 @@ pub fn check_all(history: &History, options: &Options) -> Vec<Violation> {
 pub(crate) struct Case<'a> {
     pub(crate) history: &'a History,
     pub(crate) options: &'a Options,
+    pub(crate) noise: Option<&'a Noise>,
     pub(crate) bounds: Bounds,
     pub(crate) compactions: Compactions,
     pub(crate) book: Book,
@@ -121,6 +135,9 @@ pub const OF_ONE_MEMBER: [&str; 1] = ["lease_left"];
 
 /// Guarantees that recovery worlds judge, which only clusters have.
 pub const OF_RECOVERY: [&str; 3] = ["member_backups", "member_denials", "member_reads"];
+
+/// Guarantees that only noisy worlds check.
+pub const OF_NOISE: [&str; 2] = ["heartbeats", "quota"];
 
 /// Every guarantee that is judged of a history.
 pub const GUARANTEES: [&str; 29] = [
@@ -176,6 +193,7 @@ impl Case<'_> {
 #[derive(Debug)]
 pub struct Judge {
     options: Options,
+    noise: Option<Noise>,
     /// What carries over from the last window; `None` before the first.
     carried: Option<Carried>,
     judged: Judged,
@@ -196,7 +214,12 @@ impl Judge {
     /// Before the first window.
     #[must_use]
     pub fn new(options: Options) -> Judge {
-        Judge { options, carried: None, judged: Judged::new() }
+        Judge { options, noise: None, carried: None, judged: Judged::new() }
+    }
+
+    /// The same for a noisy world, which has one window.
+    pub(crate) fn with_noise(self, noise: Option<Noise>) -> Judge {
+        Judge { noise, ..self }
     }
 
     /// Every guarantee that the next window violates.
@@ -217,6 +240,7 @@ impl Judge {
         let mut case = Case {
             history,
             options: &self.options,
+            noise: self.noise.as_ref(),
             bounds: Bounds::new(history),
             compactions,
             book,
@@ -243,6 +267,8 @@ impl Judge {
         violations.extend(durable::durable(&case, &model));
         violations.extend(liveness::liveness(&case));
         violations.extend(space::space(&case));
+        violations.extend(heartbeats::heartbeats(&case));
+        violations.extend(quota::quota(&case, &model, &replayed));
         let Case { compactions, book, judged, .. } = case;
         self.judged = judged.into_inner();
         self.carried = Some(Carried { model, compactions, book, pending, end: history.ended.order });

@@ -264,6 +264,7 @@ mod tests {
 
     use crate::checkers::testing::{answer_of, at, found, held};
     use crate::history::{Operation, Outcome};
+    use crate::model::refuse;
     use crate::op::{Answer, Delete, Refusal, Request};
 
     #[test]
@@ -287,6 +288,14 @@ mod tests {
                 crate::op::Request::Put(put) => put.lease = 7,
                 other => panic!("{other:?} is no put"),
             }
+        });
+    }
+
+    #[test]
+    fn a_shed_write_explains_no_revision() {
+        found("order", "the put of revision 6 was shed", |history| {
+            history.operations[10].outcome = Outcome::Unknown(refuse::too_many_requests());
+            history.mark_shed_as_rejected();
         });
     }
 

@@ -1,4 +1,7 @@
 //! A full disk refuses what needs space, and nothing else; not before it is full, and not for long once there is room.
+//!
+//! No request has to be rejected under the NOSPACE alarm, so both etcd and the reserve of the first class pass. Only a noisy world
+//! requires the reserve.
 
 use std::ops::Range;
 use std::time::Duration;
@@ -7,6 +10,7 @@ use crate::checkers::{Case, Violation, describe};
 use crate::history::{Operation, Outcome};
 use crate::model::refuse;
 use crate::op::{Answer, Request, TxnOp};
+use crate::workload::noise::{HEARTBEAT_PREFIX, puts_under};
 
 /// Refusals for want of space that have no reason.
 pub(crate) fn space(case: &Case<'_>) -> Vec<Violation> {
@@ -27,8 +31,15 @@ pub(crate) fn space(case: &Case<'_>) -> Vec<Violation> {
         }
         let reason = if !needs_space(&operation.request) {
             "it needs none"
+        } else if case.noise.is_some_and(|noise| puts_under(&operation.request, noise.quota.prefix)) {
+            continue;
         } else if !may_be_full(case, &full, operation) {
             "there was room"
+        } else if case.noise.is_some()
+            && puts_under(&operation.request, HEARTBEAT_PREFIX)
+            && !meets(&full, operation)
+        {
+            "the first class has a reserve"
         } else {
             continue;
         };
@@ -60,8 +71,13 @@ fn full(case: &Case<'_>) -> Vec<Range<Duration>> {
 
 /// Whether the quota can be used up, or the disk be `full`, for all that is known, while `operation` was under way.
 fn may_be_full(case: &Case<'_>, full: &[Range<Duration>], operation: &Operation) -> bool {
+    case.options.has_quota || meets(full, operation)
+}
+
+/// Whether `operation` was under way in one of the periods of a `full` disk.
+fn meets(full: &[Range<Duration>], operation: &Operation) -> bool {
     let (from, to) = (operation.invoked.time, operation.completed.time);
-    case.options.has_quota || full.iter().any(|full| full.start <= to && from <= full.end)
+    full.iter().any(|full| full.start <= to && from <= full.end)
 }
 
 /// Whether `request` may make the store larger.
@@ -84,11 +100,12 @@ pub(crate) fn needs_space(request: &Request) -> bool {
 mod tests {
     use std::time::Duration;
 
-    use crate::checkers::testing::{answer_of, found, good};
-    use crate::checkers::{Options, check_all};
+    use crate::checkers::testing::{answer_of, found, good, noise, rejected_put};
+    use crate::checkers::{Judge, Options, check_all};
     use crate::history::{History, Outcome};
     use crate::model::refuse;
     use crate::op::{Answer, Request};
+    use crate::workload::noise::{HEARTBEAT_PREFIX, QUOTA_PREFIX};
 
     /// Refuses the first operation of the history that is `wanted` for want of space.
     fn deny(history: &mut History, wanted: fn(&Request) -> bool) -> Duration {
@@ -96,6 +113,28 @@ mod tests {
         let operation = operation.expect("there is one");
         operation.outcome = Outcome::Refused(refuse::no_space());
         operation.invoked.time
+    }
+
+    #[test]
+    fn prefix_quotas_and_the_reserve() {
+        for (key, has_quota, is_noisy, is_wrong, why) in [
+            (QUOTA_PREFIX, false, true, false, "the prefix has a hard quota"),
+            (QUOTA_PREFIX, false, false, true, "only in a noisy world"),
+            ("other", false, true, true, "only that prefix"),
+            ("other", true, true, false, "the store's quota"),
+            (HEARTBEAT_PREFIX, true, true, true, "the first class has a reserve"),
+            (HEARTBEAT_PREFIX, true, false, false, "etcd has none"),
+        ] {
+            let mut history = good();
+            history.operations.push(rejected_put(key, refuse::no_space()));
+            let mut judge =
+                Judge::new(Options { has_quota, ..Options::default() }).with_noise(is_noisy.then(noise));
+            assert_eq!(
+                judge.window(&history).iter().any(|violation| violation.guarantee == "space"),
+                is_wrong,
+                "{why}"
+            );
+        }
     }
 
     #[test]

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use crate::checkers::{Options, check_all};
+use crate::checkers::{HardQuota, Judge, Noise, Options, check_all};
 use crate::history::{History, Operation, Outcome, Resumed, Stamp, Stream, StreamEnd};
 use crate::model::{Model, refuse};
 use crate::op::{
@@ -12,6 +12,7 @@ use crate::op::{
     Range, RangeAnswer, Refusal, Request, StatusAnswer, Txn, TxnAnswer, TxnOp, WatchCreate, WatchMessage,
     WatchRequest,
 };
+use crate::workload::noise::QUOTA_PREFIX;
 
 /// Asserts that `corrupt` makes the good history violate `guarantee`.
 pub(crate) fn found(guarantee: &str, why: &str, corrupt: impl FnOnce(&mut History)) {
@@ -34,6 +35,34 @@ fn violated(change: impl FnOnce(&mut History)) -> Vec<(&'static str, String)> {
     change(&mut history);
     let violations = check_all(&history, &options());
     violations.into_iter().map(|violation| (violation.guarantee, violation.message)).collect()
+}
+
+/// The guarantees that the good history violates after `change`, in a noisy world.
+pub(crate) fn violated_with_noise(noise: Noise, change: impl FnOnce(&mut History)) -> Vec<&'static str> {
+    let mut history = good();
+    change(&mut history);
+    let violations = Judge::new(options()).with_noise(Some(noise)).window(&history);
+    violations.into_iter().map(|violation| violation.guarantee).collect()
+}
+
+/// A noisy world without a storm.
+pub(crate) fn noise() -> Noise {
+    Noise {
+        storm: Duration::ZERO..Duration::ZERO,
+        heartbeat_max: Duration::from_millis(100),
+        quota: HardQuota { prefix: QUOTA_PREFIX, bytes_max: 0, keys_max: 0, recounts: Vec::new() },
+    }
+}
+
+/// A put that comes after all operations of the good history, and is rejected.
+pub(crate) fn rejected_put(key: &'static str, reason: Refusal) -> Operation {
+    Operation {
+        client: 0,
+        invoked: after(24, 5),
+        completed: after(24, 6),
+        request: Request::Put(Put { key: bytes(key), ..Put::default() }),
+        outcome: Outcome::Refused(reason),
+    }
 }
 
 /// The lost answer was the last fault.

@@ -2,6 +2,7 @@
 
 use crate::op::Refusal;
 
+const UNKNOWN: i32 = 2;
 const INVALID_ARGUMENT: i32 = 3;
 const NOT_FOUND: i32 = 5;
 const RESOURCE_EXHAUSTED: i32 = 8;
@@ -101,6 +102,12 @@ pub fn stream_revision_filters() -> Refusal {
 #[must_use]
 pub fn too_large() -> Refusal {
     refusal(INVALID_ARGUMENT, "etcdserver: request is too large")
+}
+
+/// A request that was shed, or is over a rate limit.
+#[must_use]
+pub fn too_many_requests() -> Refusal {
+    refusal(UNKNOWN, "etcdserver: too many requests")
 }
 
 /// What needs space when there is none.

@@ -7,7 +7,7 @@
 //!
 //! READING ORDER
 //! 1. [`run`] and [`Session`]. 2. `clients`, `keeper`, `streams`, `witness`: the tasks. 3. `mixed`, `kubernetes`: what they
-//!    ask. 4. `knowledge`, `chance`: what they choose from. `recovery` is a workload of its own.
+//!    ask. 4. `knowledge`, `chance`: what they choose from. `recovery` is a workload of its own; `noise` adds clients to this one.
 //!
 //! INVARIANTS
 //! * Time is tokio's and chance comes from the seed; nothing iterates over a hash map; no thread is started.
@@ -20,6 +20,7 @@ mod keeper;
 mod knowledge;
 mod kubernetes;
 mod mixed;
+pub(crate) mod noise;
 pub(crate) mod recovery;
 mod streams;
 mod witness;
@@ -121,11 +122,7 @@ pub async fn run(
     options: Options,
     operations: Operations,
 ) -> History {
-    let mut session = Session::new(channels, profile, seed, options);
-    match session.open().await {
-        Ok(()) => session.window(operations).await,
-        Err(_) => session.given_up(),
-    }
+    Session::new(channels, profile, seed, options).run(operations).await
 }
 
 /// Why a store can't be used for a run.
@@ -155,6 +152,7 @@ pub struct Session {
     profile: Profile,
     seed: u64,
     options: Options,
+    noise: Option<noise::Setup>,
     clock: Clock,
     known: Arc<Mutex<Knowledge>>,
     /// What the driver itself asked since the last window.
@@ -178,6 +176,7 @@ impl Session {
             profile,
             seed,
             options,
+            noise: None,
             clock: Clock::new(),
             known: Arc::default(),
             asked: Vec::new(),
@@ -185,6 +184,19 @@ impl Session {
             windows: 0,
             revision: 0,
             first_compacted: -1,
+        }
+    }
+
+    /// The same with the clients of a noisy world.
+    pub(crate) fn with_noise(self, noise: Option<noise::Setup>) -> Session {
+        Session { noise, ..self }
+    }
+
+    /// A run of one window; see [`run`].
+    pub(crate) async fn run(mut self, operations: Operations) -> History {
+        match self.open().await {
+            Ok(()) => self.window(operations).await,
+            Err(_) => self.given_up(),
         }
     }
 
@@ -274,6 +286,7 @@ impl Session {
             watchers.spawn(watcher.run(self.kept.remove(&client)));
         }
         let witness = tokio::spawn(self.witness(watching).run());
+        let noise = self.noisy_clients(seed).map(|noise| tokio::spawn(noise.run(worked.clone())));
 
         let mut history = History {
             first_revision: self.revision,
@@ -286,6 +299,9 @@ impl Session {
         drop(working);
         while let Some(done) = keepers.join_next().await {
             history.operations.extend(done.expect("a keeper does not panic"));
+        }
+        if let Some(noise) = noise {
+            history.operations.extend(noise.await.expect("a noisy client does not panic"));
         }
         self.read_everything(&mut history).await;
         // Without a last read nothing is due; the watchers end.
@@ -383,6 +399,17 @@ impl Session {
             options: self.options.clone(),
             working,
         }
+    }
+
+    fn noisy_clients(&self, seed: u64) -> Option<noise::NoisyClients> {
+        Some(noise::NoisyClients {
+            setup: self.noise.clone()?,
+            first_client: self.options.clients + self.options.watchers + 2 + self.options.keepers,
+            seed,
+            known: Arc::clone(&self.known),
+            clock: self.clock.clone(),
+            options: self.options.clone(),
+        })
     }
 
     fn watcher(&self, client: u32, seed: u64, phase: watch::Receiver<Phase>) -> streams::Watcher {

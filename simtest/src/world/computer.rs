@@ -10,6 +10,7 @@ use super::dice::Dice;
 use super::disk::{Cut, Machine, Ordered, Rot};
 use super::member::{self, Told, Wire};
 use super::network::{Host, Network};
+use super::noise::Noise;
 use super::plan::{Outage, Times};
 use super::process::Process;
 use super::trace::Trace;
@@ -22,6 +23,7 @@ pub(super) struct Computer {
     pub(super) host: Host,
     pub(super) disk: Machine,
     settings: Settings,
+    noise: Option<Arc<Noise>>,
     running: Option<Running>,
     /// When the next process starts, if none runs.
     start_ms: Option<u64>,
@@ -67,6 +69,7 @@ impl Computer {
             host,
             disk: Machine::new(network.clone(), host, trace.clone()),
             settings,
+            noise: None,
             running: None,
             start_ms: founds.then_some(0),
             disk_times,
@@ -81,6 +84,11 @@ impl Computer {
             network,
             trace,
         }
+    }
+
+    /// The same in a noisy world.
+    pub(super) fn with_noise(self, noise: Option<Arc<Noise>>) -> Computer {
+        Computer { noise, ..self }
     }
 
     /// Runs its process for a tick, and sees to what ended.
@@ -148,6 +156,7 @@ impl Computer {
             host: self.host,
             seed: self.dice.draw(),
             wire: Arc::clone(&wire),
+            noise: self.noise.clone(),
         };
         let process = Process::start(now_ms, member::run(start));
         self.running = Some(Running { process, wire, down_ms: None });

@@ -53,6 +53,16 @@ const LONE_FLOORS: [(&str, u64); 4] = [
     ("lies_refused_by_name", 30),
 ];
 
+/// The same of noisy worlds, of any shape, beside [`FLOORS`].
+const NOISY_FLOORS: [(&str, u64); 6] = [
+    ("shed", 50_000),
+    ("rate_limited", 10_000),
+    ("rejected_by_prefix_quota", 2_000),
+    ("heartbeats_in_a_flood", 20_000),
+    ("heartbeats_in_the_reserve", 1_000),
+    ("flood_puts_over_the_heartbeat_bound", 10_000),
+];
+
 /// Fewer seeds than these say nothing about floors.
 const SEEDS_MIN: u64 = 100;
 
@@ -67,17 +77,24 @@ impl Coverage {
     /// What happened less often in `seeds` runs with so many members and raft groups than it must; a few runs may miss anything.
     #[must_use]
     pub fn below_floor(&self, seeds: u64, members: usize, groups: u32) -> Vec<String> {
+        let others = if members > 1 { &CLUSTER_FLOORS[..] } else { &LONE_FLOORS[..] };
+        let of_groups = if members > 1 && groups > 1 { &GROUP_FLOORS[..] } else { &[] };
+        self.below(seeds, FLOORS.iter().chain(others).chain(of_groups))
+    }
+
+    /// The same for noisy worlds.
+    #[must_use]
+    pub fn below_noisy_floor(&self, seeds: u64) -> Vec<String> {
+        self.below(seeds, FLOORS.iter().chain(&NOISY_FLOORS))
+    }
+
+    fn below<'a>(&self, seeds: u64, floors: impl Iterator<Item = &'a (&'a str, u64)>) -> Vec<String> {
         if seeds < SEEDS_MIN {
             return Vec::new();
         }
         let least = |floor: u64| floor * seeds / 1000;
-        let others = if members > 1 { &CLUSTER_FLOORS[..] } else { &LONE_FLOORS[..] };
-        let of_groups = if members > 1 && groups > 1 { &GROUP_FLOORS[..] } else { &[] };
-        let counts = FLOORS
-            .iter()
-            .chain(others)
-            .chain(of_groups)
-            .map(|(what, floor)| (*what, self.0.get(*what).copied().unwrap_or(0), least(*floor)));
+        let counts =
+            floors.map(|(what, floor)| (*what, self.0.get(*what).copied().unwrap_or(0), least(*floor)));
         counts
             .filter(|(_, count, least)| count < least)
             .map(|(what, count, least)| format!("{what}: {count} of {least}"))

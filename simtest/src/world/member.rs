@@ -19,6 +19,7 @@ use tokio::task::JoinSet;
 
 use super::dice::Dice;
 use super::network::{Host, Listener, Network, Port};
+use super::noise::Noise;
 use super::plan::Times;
 
 /// Time that connections have to end in at a clean stop, as in the process.
@@ -77,6 +78,7 @@ pub(super) struct Start {
     pub(super) host: Host,
     pub(super) seed: u64,
     pub(super) wire: Arc<Wire>,
+    pub(super) noise: Option<Arc<Noise>>,
 }
 
 /// Runs keepers as tasks, and takes its disk's time from the world.
@@ -99,10 +101,10 @@ impl Hardware for Tasks {
 
 /// The whole life of a process; its end is put on the wire.
 pub(super) async fn run(start: Start) {
-    let Start { settings, disk, network, host, seed, wire } = start;
+    let Start { settings, disk, network, host, seed, wire, noise } = start;
     let tasks = Tasks { wire: Arc::clone(&wire), dice: Mutex::new(Dice::new(seed).apart(1)) };
     let life = Life { settings: &settings, disk, seed, host: Arc::new(tasks), stop: wire.stop.flag() };
-    let ended = live(life, |member| serve(member, &network, host, &wire)).await;
+    let ended = live(life, |member| serve(member, &network, host, &wire, noise)).await;
     *wire.ended.lock() = Some(ended);
 }
 
@@ -112,10 +114,15 @@ async fn serve(
     network: &Network,
     host: Host,
     wire: &Arc<Wire>,
+    noise: Option<Arc<Noise>>,
 ) -> Result<impl Future<Output = ()> + use<>, ServeError> {
     // Others must reach this member before it can serve.
     tokio::spawn(accept(network.listen(host, Port::Peer), member.peer_port(), member.stopping()));
     tokio::spawn(tell(member.store().clone(), Arc::clone(wire)));
+    if let Some(noise) = noise {
+        tokio::spawn(Arc::clone(&noise).set_policy(member.store().clone(), wire.stop.flag()));
+        tokio::spawn(noise.report(member.store().clone(), host, wire.stop.flag()));
+    }
     member.joined().await;
     let accepting =
         tokio::spawn(accept(network.listen(host, Port::Client), member.client_port(), member.stopping()));

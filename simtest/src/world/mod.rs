@@ -4,7 +4,7 @@
 //! READING ORDER
 //! 1. [`plan`]: a run as one value. 2. [`system`] and `process`: time, and who lives in it. 3. `network`, `disk`,
 //!    `member`, and the `computer` that it runs on. 4. [`run`]: the loop that moves them all; `remains`: what is left by a
-//!    disk that lied. `trace`: what is written down of it; `coverage`: what happened.
+//!    disk that lied. `trace`: what is written down of it; `coverage`: what happened. `noise`: overload.
 //!
 //! INVARIANTS
 //! * Nothing of a run depends on anything but its [`Plan`]: in a program that answers the system's clocks and random
@@ -20,6 +20,7 @@ mod leaders;
 mod member;
 mod mover;
 mod network;
+mod noise;
 mod operator;
 mod panics;
 pub mod plan;
@@ -47,7 +48,8 @@ use crate::model::refuse;
 use crate::op::{Answer, Delete, Put, Range, Request};
 use crate::settings;
 use crate::tally::Tally;
-use crate::workload::{self, Operations, REQUEST_BYTES_MAX, recovery};
+use crate::workload::noise::{Setup, Stage};
+use crate::workload::{self, Operations, REQUEST_BYTES_MAX, Session, recovery};
 use computer::Computer;
 pub use coverage::Coverage;
 use dice::Dice;
@@ -56,6 +58,7 @@ use leaders::Leaders;
 use mover::Mover;
 pub use network::Delays;
 use network::{Host, Network, Port};
+use noise::Noise;
 use operator::{Operator, Order, Replacement};
 pub use plan::Plan;
 use plan::{Fault, Timed, Times};
@@ -149,7 +152,7 @@ pub fn run(plan: &Plan, trace: &Trace) -> Report {
         request_bytes_max: Some(plan.request_bytes_max.unwrap_or(REQUEST_BYTES_MAX)),
         ..checkers::Options::default()
     };
-    let mut judge = Judge::new(options);
+    let mut judge = Judge::new(options).with_noise(world.noise.as_ref().map(|noise| noise.facts(plan)));
     let mut violations =
         if failure.is_none() && !plan.recovers { judge.window(&history) } else { Vec::new() };
     let mut judged = judge.judged().clone();
@@ -166,6 +169,9 @@ pub fn run(plan: &Plan, trace: &Trace) -> Report {
         failure = Some(wrong);
     }
     world.coverage.note(&history, &plan.full());
+    if let Some(noise) = &world.noise {
+        world.coverage.add(&noise.coverage(plan, &history));
+    }
     for operation in &history.operations {
         trace.line("client", format_args!("{operation:?}"));
     }
@@ -206,6 +212,9 @@ struct World {
     replacing: Arc<AtomicBool>,
     /// Who moves ranges between raft groups, if anybody does.
     mover: Option<Mover>,
+    noise: Option<Arc<Noise>>,
+    /// The last stage of the noise that the world has acted on.
+    stage: Stage,
     /// Whether members of this cluster come and go.
     changes_members: bool,
     /// How many have founded it.
@@ -256,11 +265,13 @@ impl World {
     fn new(plan: &Plan, trace: Trace) -> World {
         let dice = Dice::new(plan.seed);
         let network = Network::new(dice.apart(2), plan.network, trace.clone());
+        let noise = (plan.noisy && !plan.recovers).then(Noise::new);
         let member = |host: Host| {
             let settings = Settings { dialer: member::dialer(&network, host), ..settings_of(plan, host) };
             let dice = if host == 1 { dice.apart(3) } else { dice.apart(1_000 + host as u64) };
             let founds = host <= plan.founders();
             Computer::new(host, founds, settings, plan.disk, dice, network.clone(), trace.clone())
+                .with_noise(noise.clone())
         };
         let members = (1..=plan.members).map(member).collect();
         let history = Arc::new(Mutex::new(None));
@@ -273,7 +284,13 @@ impl World {
         } else {
             Process::start(
                 0,
-                ask(plan.clone(), network.clone(), Arc::clone(&replacing), Arc::clone(&history)),
+                ask(
+                    plan.clone(),
+                    network.clone(),
+                    noise.clone(),
+                    Arc::clone(&replacing),
+                    Arc::clone(&history),
+                ),
             )
         };
         let mover = (plan.groups > 1 && plan.moves_ranges)
@@ -291,6 +308,8 @@ impl World {
             access,
             operator: None,
             mover,
+            noise,
+            stage: Stage::NoPolicy,
             replacing,
             changes_members: plan.changes_members(),
             founders: plan.founders(),
@@ -310,9 +329,7 @@ impl World {
     /// lone member has lied, it ends with its power, and what it does with the remains is looked at.
     fn run(&mut self) -> Result<(History, Option<Remains>), String> {
         let history = self.until("the clients end", |world| world.history.lock().take())??;
-        if let Some(mover) = self.mover.take() {
-            self.coverage.add(&mover.done());
-        }
+        self.stop_mover();
         self.trace.event("world", format_args!("the clients have ended"));
         if let Some(from_ms) = self.lies_from_ms {
             return Ok((history, Some(self.remains(from_ms)?)));
@@ -383,8 +400,39 @@ impl World {
             mover.tick(self.now_ms);
         }
         self.operate();
+        self.follow_noise();
         self.now_ms += process::TICK_MS;
         Ok(())
+    }
+
+    fn stop_mover(&mut self) {
+        if let Some(mover) = self.mover.take() {
+            self.coverage.add(&mover.done());
+        }
+    }
+
+    /// Sets the conditions of the stage that the noisy clients have reached.
+    fn follow_noise(&mut self) {
+        let Some(noise) = &self.noise else { return };
+        let stage = *noise.stage.borrow();
+        if std::mem::replace(&mut self.stage, stage) == stage {
+            return;
+        }
+        self.trace.event("world", format_args!("noise: {stage:?}"));
+        let (delays, times) = match stage {
+            Stage::NoPolicy | Stage::Bursts | Stage::Settled => return,
+            Stage::Settling => return self.stop_mover(),
+            Stage::Storm => {
+                noise.begin_storm();
+                (noise::STORM_NETWORK, noise::STORM_DISK)
+            }
+            Stage::Over => {
+                noise.end_storm();
+                self.usual
+            }
+        };
+        self.network.set_delays(delays);
+        self.members.iter_mut().for_each(|member| member.set_disk_times(times));
     }
 
     fn begin(&mut self, timed: &Timed) {
@@ -564,7 +612,8 @@ fn settings_of(plan: &Plan, host: Host) -> Settings {
     }
     if plan.groups > 1 {
         flags.push(format!("--raft-groups={}", plan.groups));
-        flags.push(format!("--raft-boundaries={BOUNDARIES}"));
+        let more = if plan.noisy { format!(",{}", noise::BOUNDARY) } else { String::new() };
+        flags.push(format!("--raft-boundaries={BOUNDARIES}{more}"));
     }
     let flags: Vec<&str> = flags.iter().map(String::as_str).collect();
     let mut settings = settings::of_flags(&flags).expect("the program starts with these flags");
@@ -594,7 +643,13 @@ fn settings_of(plan: &Plan, host: Host) -> Settings {
 }
 
 /// Runs the plan's clients to their end; looks then whether all members have the same.
-async fn ask(plan: Plan, network: Network, replacing: Arc<AtomicBool>, seen: Seen) {
+async fn ask(
+    plan: Plan,
+    network: Network,
+    noise: Option<Arc<Noise>>,
+    replacing: Arc<AtomicBool>,
+    seen: Seen,
+) {
     let options = workload::Options {
         clients: u32::try_from(plan.clients.len()).expect("a few clients"),
         watchers: plan.watchers,
@@ -606,8 +661,21 @@ async fn ask(plan: Plan, network: Network, replacing: Arc<AtomicBool>, seen: See
     };
     let channels: Vec<Channel> = (1..=plan.members).map(|host| channel(&network, host)).collect();
     let operations = Operations::Given(plan.clients.clone());
-    let history = workload::run(channels.clone(), plan.profile, plan.seed, options, operations).await;
+    let setup = noise.as_ref().map(|noise| Setup {
+        channels: (1..=plan.members).map(|host| channel(&network, host)).collect(),
+        stage: noise.stage.clone(),
+        faults_end: Duration::from_millis(plan.calm_ms),
+    });
+    let session = Session::new(channels.clone(), plan.profile, plan.seed, options).with_noise(setup);
+    let mut history = session.run(operations).await;
     until_replaced(&replacing).await;
+    let mut usage = Ok(());
+    if let Some(noise) = noise {
+        history.mark_shed_as_rejected();
+        if history.final_revision.is_some() {
+            usage = noise.compare_usage(Client::new(channels[0].clone()), plan.members).await;
+        }
+    }
     let members = || channels.iter().cloned().map(Client::new).collect();
     let well = match history.final_revision {
         _ if replacing.load(Ordering::Relaxed) => Err("a member cannot be replaced".to_owned()),
@@ -622,7 +690,7 @@ async fn ask(plan: Plan, network: Network, replacing: Arc<AtomicBool>, seen: See
         // What is wrong is told by the checkers.
         None => Ok(()),
     };
-    *seen.lock() = Some(well.map(|()| history));
+    *seen.lock() = Some(well.and(usage).map(|()| history));
 }
 
 /// Runs the clients of a recovery world to their end; then every member must serve again, and have the same.

@@ -34,6 +34,9 @@ pub struct Plan {
     /// Whether clients run the recovery workload instead of `profile`: serializable reads, backups and changes of permissions.
     #[serde(default)]
     pub recovers: bool,
+    /// Whether a small admission policy is set, and further clients flood the members and send heartbeats. Not with `recovers`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub noisy: bool,
     /// What clients ask.
     pub profile: Profile,
     /// The operations of each client.
@@ -320,6 +323,20 @@ impl Plan {
         plan
     }
 
+    /// The same world with noisy clients. A recovery world gets the usual clients back, and keeps its faults.
+    #[must_use]
+    pub fn with_noise(self) -> Plan {
+        let Plan { clients, watchers, keepers, quota_bytes, .. } =
+            if self.recovers { Plan::calm(self.seed, self.members) } else { self.clone() };
+        // A write window fits into a segment and into the log's tail; otherwise a commit would take a varying number of disk steps.
+        let sizes = Sizes {
+            segment_bytes: self.sizes.segment_bytes.max(256 << 10),
+            tail_bytes: 1 << 20,
+            ..self.sizes
+        };
+        Plan { noisy: true, recovers: false, sizes, clients, watchers, keepers, quota_bytes, ..self }
+    }
+
     /// Whether `seed` draws a recovery world. Every second world of a cluster has blackouts, and half of those are recovery worlds.
     #[must_use]
     pub fn is_recovery(seed: u64, members: usize) -> bool {
@@ -343,6 +360,7 @@ impl Plan {
             groups: 1,
             moves_ranges: false,
             recovers: false,
+            noisy: false,
             profile,
             clients: clients.collect(),
             watchers: 3,
@@ -376,7 +394,8 @@ impl Plan {
         let others = self.watchers as usize
             + self.keepers as usize
             + usize::from(self.quota_bytes.is_some())
-            + usize::from(self.moves_ranges);
+            + usize::from(self.moves_ranges)
+            + usize::from(self.noisy);
         1_000 * faults + operations + others + self.clients.len()
     }
 
@@ -418,11 +437,11 @@ impl Plan {
     /// How many ways there are to leave something out.
     #[must_use]
     pub fn reductions(&self) -> usize {
-        self.faults.len() + self.clients.len() * CUTS.len() + 5
+        self.faults.len() + self.clients.len() * CUTS.len() + 6
     }
 
     /// The plan without a part of it: a fault, then some of a client's operations, then a watcher, a keeper, the quota, the
-    /// moves of ranges, the lies.
+    /// moves of ranges, the noise, the lies.
     #[must_use]
     pub fn reduced(&self, way: usize) -> Option<Plan> {
         let mut plan = self.clone();
@@ -442,6 +461,7 @@ impl Plan {
             1 => plan.keepers = plan.keepers.checked_sub(1)?,
             2 => plan.quota_bytes = None,
             3 => plan.moves_ranges = false,
+            4 => plan.noisy = false,
             _ => plan.lies_from_ms = None,
         }
         Some(plan)

@@ -149,7 +149,7 @@ impl Book {
                 note(*id, *granted_ttl > 0);
             }
             (Request::Revoke { id }, Outcome::Answered(_)) => note(*id, true),
-            (Request::Revoke { id }, Outcome::Refused(_)) => note(*id, false),
+            (Request::Revoke { id }, Outcome::Refused(refusal)) if refusal.code == 5 => note(*id, false),
             (Request::Grant { id, .. }, Outcome::Refused(refusal)) if refusal.code == 9 => note(*id, true),
             (Request::Put(put), Outcome::Answered(_)) if put.lease != 0 => note(put.lease, true),
             (Request::Put(put), Outcome::Refused(refusal)) if refusal.code == 5 => note(put.lease, false),
