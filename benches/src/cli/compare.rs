@@ -9,7 +9,7 @@ use super::positive;
 /// Options of `compare`.
 #[derive(Debug, Args)]
 pub(crate) struct CompareArgs {
-    /// Cases to run; `put*` matches by prefix [default: all except those that start with `long-`].
+    /// Cases to run; `put*` matches by prefix [default: all except those that start with `long-` or `storm`].
     pub(crate) cases: Vec<String>,
     /// List all cases and exit.
     #[arg(long)]
@@ -32,10 +32,10 @@ pub(crate) struct CompareArgs {
     /// Number of rounds; the order of the two servers alternates.
     #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u32).range(1..))]
     pub(crate) rounds: u32,
-    /// Duration of each load in seconds.
+    /// Duration of each load in seconds; a storm takes four times as long.
     #[arg(long, default_value_t = 5.0, value_parser = positive)]
     pub(crate) seconds: f64,
-    /// Number of keys for the count, page and list cases; separate several sizes with commas. Values are 1 KiB.
+    /// Number of keys for the count, page, list and storm cases; separate several sizes with commas. Values are 1 KiB.
     #[arg(long, default_value = "200000", value_delimiter = ',')]
     pub(crate) keys: Vec<u64>,
     /// Directory for both servers' data. Its disk determines the results.

@@ -39,6 +39,9 @@ pub(crate) struct LoadArgs {
     /// Without it, each request is sent when the previous response arrives.
     #[arg(long, value_parser = positive)]
     pub(crate) rate: Option<f64>,
+    /// End on time even if the server is behind --rate; operations that have not started by then are skipped.
+    #[arg(long, requires_all = ["rate", "seconds"])]
+    pub(crate) hard_stop: bool,
     /// Key prefix.
     #[arg(long, default_value = "/load/")]
     pub(crate) prefix: String,
@@ -67,6 +70,7 @@ impl LoadArgs {
     pub(crate) fn plan(&self, total: Option<u64>) -> Plan {
         let limit = match (self.total, self.seconds, total) {
             (Some(total), _, _) | (None, None, Some(total)) => Limit::Operations(total),
+            (None, Some(seconds), _) if self.hard_stop => Limit::Deadline(Duration::from_secs_f64(seconds)),
             (None, seconds, _) => Limit::Time(Duration::from_secs_f64(seconds.unwrap_or(SECONDS_DEFAULT))),
         };
         Plan {

@@ -148,6 +148,7 @@ mod tests {
             ("put --total 5 --seconds 5", "two limits"),
             ("put --connections 0", "no connection"),
             ("put --rate 0", "never"),
+            ("put --hard-stop --seconds 1", "no schedule"),
             ("put --rate nan", "no number"),
             ("put --endpoint https://127.0.0.1", "no port"),
             ("list --keys-only --count-only", "two answers"),

@@ -17,6 +17,7 @@ pub(crate) mod path {
     pub(crate) const COMPACT: &str = "/etcdserverpb.KV/Compact";
     pub(crate) const LEASE_GRANT: &str = "/etcdserverpb.Lease/LeaseGrant";
     pub(crate) const LEASE_REVOKE: &str = "/etcdserverpb.Lease/LeaseRevoke";
+    pub(crate) const ALARM: &str = "/etcdserverpb.Maintenance/Alarm";
     pub(crate) const DEFRAGMENT: &str = "/etcdserverpb.Maintenance/Defragment";
     pub(crate) const SNAPSHOT: &str = "/etcdserverpb.Maintenance/Snapshot";
     pub(crate) const CHECKPOINT: &str = "/keelsonpb.Backups/Checkpoint";
@@ -24,6 +25,8 @@ pub(crate) mod path {
     pub(crate) const WATCH: &str = "/etcdserverpb.Watch/Watch";
 }
 
+/// `AlarmAction::DEACTIVATE` of etcd.
+pub(crate) const ALARM_DEACTIVATE: i32 = 2;
 /// `CompareTarget::MOD` of etcd.
 pub(crate) const COMPARE_TARGET_MOD: i32 = 2;
 /// `EventType::DELETE` of etcd.
@@ -273,6 +276,31 @@ pub(crate) struct StatusResponse {
 
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct DefragmentRequest {}
+
+/// `action` 0 lists the active alarms.
+#[derive(Clone, PartialEq, Message)]
+pub(crate) struct AlarmRequest {
+    #[prost(int32, tag = "1")]
+    pub(crate) action: i32,
+    #[prost(uint64, tag = "2")]
+    pub(crate) member_id: u64,
+    #[prost(int32, tag = "3")]
+    pub(crate) alarm: i32,
+}
+
+#[derive(Clone, PartialEq, Message)]
+pub(crate) struct AlarmMember {
+    #[prost(uint64, tag = "1")]
+    pub(crate) member_id: u64,
+    #[prost(int32, tag = "2")]
+    pub(crate) alarm: i32,
+}
+
+#[derive(Clone, PartialEq, Message)]
+pub(crate) struct AlarmResponse {
+    #[prost(message, repeated, tag = "2")]
+    pub(crate) alarms: Vec<AlarmMember>,
+}
 
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct SnapshotRequest {}

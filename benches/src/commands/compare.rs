@@ -29,7 +29,8 @@ fn etcd_default() -> PathBuf {
 
 fn binary(given: Option<&PathBuf>, default: impl FnOnce() -> PathBuf) -> Result<PathBuf, Failure> {
     let path = given.cloned().unwrap_or_else(default);
-    fs::canonicalize(&path).map_err(|error| Failure::Usage(format!("no `{}`: {error}", path.display())))
+    fs::canonicalize(&path)
+        .map_err(|error| Failure::Usage(format!("cannot find `{}`: {error}", path.display())))
 }
 
 /// Writes samples, table and plots; returns the table.
@@ -91,6 +92,7 @@ pub(super) async fn compare(args: &CompareArgs) -> Result<bool, Failure> {
         port: args.port,
         members: args.members,
         without_etcd: args.without_etcd,
+        quota_bytes: None,
     };
     let keep = |comparison: &Comparison| write(&args.out, &args.name, comparison, &groups).map(drop);
     let begun = if args.resume { Some(kept(args)?) } else { None };

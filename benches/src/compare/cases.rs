@@ -1,9 +1,10 @@
 //! The cases: which load runs on which store, and what of its report is compared.
 
 use super::figures::{self, Figure};
+use super::storm::{self, Storm};
 
 /// What runs.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq)]
 pub(crate) enum Run {
     /// A subcommand of this program, without endpoint and process.
     Load(Vec<String>),
@@ -17,6 +18,8 @@ pub(crate) enum Run {
     Restart,
     /// The same ten times, each at a random moment of a subcommand.
     Kills(Vec<String>),
+    /// Heartbeats during an overload, and the recovery from it.
+    Storm(Storm),
 }
 
 impl Run {
@@ -24,7 +27,7 @@ impl Run {
     fn words(&self) -> Vec<String> {
         match self {
             Run::Load(words) | Run::Cold(words) | Run::Churn(words) | Run::Kills(words) => words.clone(),
-            Run::Rest | Run::Restart => Vec::new(),
+            Run::Rest | Run::Restart | Run::Storm(_) => Vec::new(),
         }
     }
 }
@@ -45,6 +48,11 @@ pub(crate) struct Case {
 }
 
 impl Case {
+    /// Whether it runs when no case is named. The others take minutes, or gigabytes of memory and disk.
+    fn is_default(&self) -> bool {
+        !self.name.starts_with(LONG) && !matches!(self.run, Run::Storm(_))
+    }
+
     /// Its name with the store's size: what samples are kept under.
     pub(crate) fn id(&self) -> String {
         self.keys.map_or(self.name.to_owned(), |keys| format!("{}, {} keys", self.name, short(keys)))
@@ -65,6 +73,10 @@ pub(crate) struct Group {
 pub(crate) struct Store {
     /// Keys that it holds.
     pub(crate) keys: Option<u64>,
+    /// Their prefix, if not the default of `load`.
+    pub(crate) prefix: Option<&'static str>,
+    /// The quota, if the cases are meant to reach it.
+    pub(crate) quota_bytes: Option<u64>,
     /// Whether they were written in no order.
     pub(crate) is_scattered: bool,
     /// For work that etcd has nothing like: Keelson runs alone, with these flags.
@@ -100,7 +112,7 @@ pub(crate) fn list() -> Vec<(&'static str, String)> {
     all.iter().flat_map(|group| group.cases.iter().map(|case| (case.name, case.title.clone()))).collect()
 }
 
-/// Picks cases by name; a name that ends in `*` stands for all that begin so. Nothing picks all but the long ones.
+/// Picks cases by name; a name that ends in `*` stands for all that begin so. Without names, picks the default cases.
 ///
 /// # Errors
 /// The name that is none.
@@ -112,13 +124,13 @@ pub(crate) fn picked(names: &[String], seconds: f64, sizes: &[u64]) -> Result<Ve
     let mut groups = all(seconds, sizes);
     for name in names {
         if !groups.iter().flat_map(|group| &group.cases).any(|case| is(name, case)) {
-            return Err(format!("no case `{name}`; --list-cases names them"));
+            return Err(format!("unknown case `{name}`; see --list-cases"));
         }
     }
     for group in &mut groups {
-        group.cases.retain(|case| {
-            names.iter().any(|name| is(name, case)) || names.is_empty() && !case.name.starts_with(LONG)
-        });
+        group
+            .cases
+            .retain(|case| names.iter().any(|name| is(name, case)) || names.is_empty() && case.is_default());
     }
     groups.retain(|group| !group.cases.is_empty());
     Ok(groups)
@@ -143,12 +155,12 @@ fn all(seconds: f64, sizes: &[u64]) -> Vec<Group> {
         Group {
             store: Store::default(),
             cases: vec![
-                case("put-1", "puts by one caller", "put", figures::WRITES),
-                case("put-64", "puts by 64 callers", "put --connections 8 --calls 8", figures::WRITES),
-                case("put-1000", "puts by 1000 callers", "put --connections 10 --calls 100", figures::WRITES),
+                case("put-1", "puts by one client", "put", figures::WRITES),
+                case("put-64", "puts by 64 clients", "put --connections 8 --calls 8", figures::WRITES),
+                case("put-1000", "puts by 1000 clients", "put --connections 10 --calls 100", figures::WRITES),
                 case(
                     "insert-300",
-                    "new keys by 300 callers, 70 bytes and 512: how KubeBrain was measured",
+                    "inserts of 70-byte keys and 512-byte values by 300 clients, as in KubeBrain's benchmark",
                     "put --connections 30 --calls 10 --keys 1000000000 --key-size 70 --value-size 512",
                     figures::KUBEBRAIN,
                 ),
@@ -157,34 +169,34 @@ fn all(seconds: f64, sizes: &[u64]) -> Vec<Group> {
         Group {
             store: Store::of(KEYS),
             cases: vec![
-                case("get-1", "linearizable gets by one caller", "get", figures::READS),
+                case("get-1", "linearizable gets by one client", "get", figures::READS),
                 case(
                     "get-64",
-                    "linearizable gets by 64 callers",
+                    "linearizable gets by 64 clients",
                     "get --connections 8 --calls 8",
                     figures::READS,
                 ),
                 case(
                     "update-64",
-                    "kube-apiserver's updates by 64 callers",
+                    "kube-apiserver's updates by 64 clients",
                     "txn-update --connections 8 --calls 8",
                     figures::WRITES,
                 ),
                 case(
                     "put-2k",
-                    "2,000 puts a second",
+                    "2,000 puts per second",
                     "put --connections 8 --calls 8 --rate 2000",
                     figures::AT_RATE,
                 ),
                 case(
                     "mixed-2k",
-                    "2,000 calls a second: 70 % gets, 20 % puts, 10 % updates",
+                    "2,000 requests per second: 70 % gets, 20 % puts, 10 % updates",
                     "mixed --connections 8 --calls 8 --rate 2000 --mix get=70,put=20,update=10",
                     figures::AT_RATE,
                 ),
                 case(
                     "mixed-300",
-                    "half gets, half puts by 300 callers",
+                    "half gets, half puts by 300 clients",
                     "mixed --connections 30 --calls 10 --value-size 512 --mix get=50,put=50",
                     figures::KUBEBRAIN,
                 ),
@@ -202,43 +214,43 @@ fn all(seconds: f64, sizes: &[u64]) -> Vec<Group> {
             cases: vec![
                 sized(
                     "get-absent",
-                    "a key that does not exist, one caller",
+                    "gets of a missing key, one client",
                     "get --prefix /absent/",
                     figures::SMALL,
                 ),
-                sized("count", "a count of all keys, one caller", &format!("count {list}"), figures::SMALL),
+                sized("count", "a count of all keys, one client", &format!("count {list}"), figures::SMALL),
                 sized(
                     "page-first",
-                    "the first 500 of all keys",
+                    "the first page of 500 keys",
                     &format!("page {list} --pages first"),
                     figures::SMALL,
                 ),
                 sized(
                     "page-any",
-                    "500 keys from anywhere, to the end of all",
+                    "a page of 500 keys, starting at a random key",
                     &format!("page {list} --pages random"),
                     figures::SMALL,
                 ),
                 sized(
                     "list-stream",
-                    "all keys by RangeStream",
+                    "a list of all keys with RangeStream",
                     &format!("range-stream {list}"),
                     figures::LISTS,
                 ),
                 sized(
                     "list-unary",
-                    "all keys by one Range",
+                    "a list of all keys with one Range",
                     &format!("range-stream --unary {list}"),
                     figures::LISTS,
                 ),
-                Case { run: Run::Rest, ..sized("rest", "a server with nothing to do", "", figures::REST) },
+                Case { run: Run::Rest, ..sized("rest", "an idle server", "", figures::REST) },
                 Case {
                     run: Run::Restart,
                     ..sized("restart", "kill -9, then a linearizable read", "", figures::RESTART)
                 },
                 cold(sized(
                     "list-cold",
-                    "all keys by RangeStream, once, just started and with nothing in the system's cache",
+                    "one list of all keys with RangeStream, after a restart with an empty page cache",
                     &format!("range-stream {list} --total 1"),
                     figures::MEMORY,
                 )),
@@ -249,30 +261,49 @@ fn all(seconds: f64, sizes: &[u64]) -> Vec<Group> {
             cases: vec![
                 sized(
                     "count-any",
-                    "a count from any key on, of keys that were written in no order",
+                    "a count from a random key, of keys written in random order",
                     "count --random-start",
                     figures::SMALL,
                 ),
                 sized(
                     "count-old",
-                    "the same at any revision",
+                    "count-any at a random revision",
                     "count --random-start --random-revision",
                     figures::SMALL,
                 ),
                 sized(
                     "long-puts",
-                    "half a minute of puts by 64 callers, all over the store",
+                    "30 s of puts to random keys by 64 clients",
                     "put --connections 8 --calls 8 --seconds 30",
                     figures::STEADY,
                 ),
                 kills(sized(
                     "long-kills",
-                    "ten times kill -9 at a random moment of such puts, then a linearizable read",
+                    "kill -9 at a random moment of long-puts, then a linearizable read; ten times",
                     "put --connections 8 --calls 8 --seconds 60",
                     figures::KILLS,
                 )),
             ],
         });
+        for (name, title, fills_quota) in [
+            (
+                "storm",
+                "500 heartbeats per second, while 16 clients list all pods and 512 put 100 KB values up to the quota",
+                true,
+            ),
+            (
+                "storm-below-quota",
+                "500 heartbeats per second, while 16 clients list all pods and 512 put up to 200 MB/s below the quota",
+                false,
+            ),
+        ] {
+            let quota_bytes = fills_quota.then(|| storm::quota_bytes(*keys));
+            let run = Run::Storm(Storm { seconds, fills_quota });
+            groups.push(Group {
+                store: Store { prefix: Some(storm::PODS), quota_bytes, ..Store::of(*keys) },
+                cases: vec![Case { run, ..sized(name, title, "", figures::STORM) }],
+            });
+        }
     }
     groups.extend([
         Group {
@@ -280,13 +311,13 @@ fn all(seconds: f64, sizes: &[u64]) -> Vec<Group> {
             cases: vec![
                 case(
                     "watch-100",
-                    "2,000 puts a second to 100 watchers",
+                    "2,000 puts per second to 100 watchers",
                     "watch --watchers 100 --connections 10 --rate 2000",
                     figures::FANOUT,
                 ),
                 case(
                     "progress",
-                    "20 progress requests a second under 5,000 events a second",
+                    "20 progress requests per second under 5,000 events per second",
                     "watch --watchers 5 --connections 5 --rate 1000 --progress 20",
                     figures::PROGRESS,
                 ),
@@ -294,43 +325,43 @@ fn all(seconds: f64, sizes: &[u64]) -> Vec<Group> {
         },
         alone(case(
             "watch-10k",
-            "10,000 watchers on 100 connections, 2,000 events a second",
+            "10,000 watchers on 100 connections, 2,000 events per second",
             "watch --watchers 10000 --connections 100 --prefixes 1000 --rate 200",
             figures::CROWD,
         )),
         alone(case(
             "beside-lease",
-            "2,000 puts a second while leases of 100,000 keys are revoked",
+            "2,000 puts per second while leases of 100,000 keys are revoked",
             "beside --background lease",
             figures::BESIDE,
         )),
         alone(case(
             "beside-delete",
-            "2,000 puts a second while 100,000 keys at a time are deleted",
+            "2,000 puts per second while 100,000 keys at a time are deleted",
             "beside --background delete",
             figures::BESIDE,
         )),
         alone(case(
             "beside-catch-up",
-            "2,000 puts a second while a watcher catches up 500,000 changes",
+            "2,000 puts per second while a watcher catches up on 500,000 changes",
             "beside --background catch-up",
             figures::BESIDE,
         )),
         alone(case(
             "beside-list",
-            "2,000 puts a second while 100,000 keys are listed",
+            "2,000 puts per second while 100,000 keys are listed",
             "beside --background stream --background-value-size 1024",
             figures::BESIDE,
         )),
         alone(case(
             "beside-compact",
-            "2,000 puts a second while 100,000 changes are compacted",
+            "2,000 puts per second while 100,000 changes are compacted",
             "beside --background compact",
             figures::BESIDE,
         )),
         alone(case(
             "beside-snapshot",
-            "2,000 puts a second while snapshots of 100,000 keys are taken",
+            "2,000 puts per second while snapshots of 100,000 keys are taken",
             "beside --background snapshot --background-value-size 1024",
             figures::BESIDE,
         )),
@@ -338,7 +369,7 @@ fn all(seconds: f64, sizes: &[u64]) -> Vec<Group> {
             store: Store { own_flags: Some(&[]), ..Store::default() },
             cases: vec![case(
                 "beside-checkpoint",
-                "2,000 puts a second and a checkpoint of 100,000 keys each second; Keelson alone",
+                "2,000 puts per second and a checkpoint of 100,000 keys each second; Keelson only",
                 "beside --background checkpoint --background-value-size 1024",
                 figures::BESIDE,
             )],
@@ -347,7 +378,7 @@ fn all(seconds: f64, sizes: &[u64]) -> Vec<Group> {
             store: Store { own_flags: Some(&["--scrub-interval=1s"]), ..Store::of(KEYS) },
             cases: vec![case(
                 "beside-scrub",
-                "put-2k while the scrub reads as fast as it ever does; Keelson alone",
+                "put-2k while the scrub runs at its highest rate; Keelson only",
                 "put --connections 8 --calls 8 --rate 2000",
                 figures::AT_RATE,
             )],
@@ -363,13 +394,13 @@ fn all(seconds: f64, sizes: &[u64]) -> Vec<Group> {
             cases: vec![
                 case(
                     "long-steady",
-                    "the second minute of puts by 64 callers",
+                    "the second minute of puts by 64 clients",
                     "put --connections 8 --calls 8 --warm-up 60 --seconds 60",
                     figures::STEADY,
                 ),
                 case(
                     "long-steady-5k",
-                    "behind it, 5,000 puts a second for half a minute",
+                    "5,000 puts per second for 30 s, after long-steady",
                     "put --connections 8 --calls 8 --rate 5000 --seconds 30",
                     figures::STEADY_AT_RATE,
                 ),
@@ -380,7 +411,7 @@ fn all(seconds: f64, sizes: &[u64]) -> Vec<Group> {
             cases: vec![
                 case(
                     "long-list",
-                    "a million keys, listed once by RangeStream",
+                    "a million keys, listed once with RangeStream",
                     "range-stream --prefix /load/ --total 1",
                     figures::MEMORY,
                 ),
@@ -412,13 +443,13 @@ fn all(seconds: f64, sizes: &[u64]) -> Vec<Group> {
                 ),
                 case(
                     "long-cluster-list",
-                    "all of it by RangeStream, once",
+                    "one list of that cluster's keys with RangeStream",
                     "range-stream --prefix /registry/ --total 1",
                     figures::MEMORY,
                 ),
                 Case {
                     run: Run::Restart,
-                    ..case("long-cluster-restart", "its restart", "", figures::RESTART)
+                    ..case("long-cluster-restart", "a restart with that cluster's keys", "", figures::RESTART)
                 },
             ],
         },
@@ -463,6 +494,7 @@ mod tests {
         assert_eq!(names(&["long-o*"]), ["long-overwrites"]);
         let all = names(&[]);
         assert!(all.iter().all(|name| !name.starts_with(LONG)), "what takes minutes runs only when named");
+        assert!(all.iter().all(|name| !name.starts_with("storm")), "storms run only when named");
         let different: std::collections::BTreeSet<_> = all.iter().collect();
         assert_eq!(all.len(), different.len(), "no two cases keep their samples under one id");
     }

@@ -57,15 +57,14 @@ const WRITTEN: Figure = figure("disk bytes per user byte", Better::Less, |report
     let user = at(report, "/operations")? * at(report, "/row_bytes")?;
     Some(at(report, "/device_written_bytes")? / user)
 });
-const FLUSHES: Figure = figure("flushes meanwhile", Better::Neither, |report| at(report, "/upkeep/flushes"));
-const MERGES: Figure = figure("merges meanwhile", Better::Neither, |report| at(report, "/upkeep/merges"));
-const MOVED: Figure =
-    figure("MiB moved meanwhile", Better::Neither, |report| at(report, "/upkeep/moved_mib"));
+const FLUSHES: Figure = figure("flushes", Better::Neither, |report| at(report, "/upkeep/flushes"));
+const MERGES: Figure = figure("merges", Better::Neither, |report| at(report, "/upkeep/merges"));
+const MOVED: Figure = figure("MiB moved", Better::Neither, |report| at(report, "/upkeep/moved_mib"));
 const ON_DISK: Figure = figure("MiB on disk", Better::Less, |report| mib(report, "/data_bytes"));
 const RESIDENT: Figure =
     figure("RSS MiB after", Better::Less, |report| mib(report, "/server/resident_bytes_after"));
 /// What is below 1 MiB is 1: a ratio of two noises would say nothing.
-const GROWTH: Figure = plotted("RSS MiB grown to the peak", Better::Less, |report| {
+const GROWTH: Figure = plotted("peak RSS growth MiB", Better::Less, |report| {
     let before = at(report, "/server/resident_bytes_before")?;
     Some(((at(report, "/server/resident_bytes_peak")? - before) / MIB).max(1.0))
 });
@@ -86,7 +85,7 @@ pub(crate) const READS: &[Figure] = &[
     P99,
     CPU,
     CLIENT_CPU,
-    figure("bytes/answer", Better::Neither, |report| {
+    figure("bytes/response", Better::Neither, |report| {
         Some(at(report, "/received_bytes")? / at(report, "/operations")?)
     }),
 ];
@@ -108,7 +107,7 @@ pub(crate) const LISTS: &[Figure] = &[
 pub(crate) const MEMORY: &[Figure] = &[
     figure("s", Better::Less, |report| at(report, "/seconds")),
     plotted("RSS MiB before", Better::Less, |report| mib(report, "/server/resident_bytes_before")),
-    plotted("RSS MiB at the peak", Better::Less, |report| mib(report, "/server/resident_bytes_peak")),
+    plotted("peak RSS MiB", Better::Less, |report| mib(report, "/server/resident_bytes_peak")),
     RESIDENT,
 ];
 /// Overwriting, and what is left of it once history is compacted.
@@ -118,7 +117,7 @@ pub(crate) const CHURN: &[Figure] = &[
     P99,
     CPU,
     WRITTEN,
-    figure("RSS MiB at the peak", Better::Less, |report| mib(report, "/server/resident_bytes_peak")),
+    figure("peak RSS MiB", Better::Less, |report| mib(report, "/server/resident_bytes_peak")),
     plotted("RSS MiB, compacted", Better::Less, |report| mib(report, "/resident_bytes")),
     plotted("MiB on disk, compacted", Better::Less, |report| mib(report, "/data_bytes")),
     FLUSHES,
@@ -142,17 +141,13 @@ pub(crate) const FANOUT: &[Figure] = &[
 ];
 /// Progress requests.
 pub(crate) const PROGRESS: &[Figure] = &[
-    figure("answered after p50 ms", Better::Less, |report| {
-        Some(at(report, "/progress/latency_us/p50")? / 1e3)
-    }),
-    plotted("answered after p99 ms", Better::Less, |report| {
-        Some(at(report, "/progress/latency_us/p99")? / 1e3)
-    }),
+    figure("response p50 ms", Better::Less, |report| Some(at(report, "/progress/latency_us/p50")? / 1e3)),
+    plotted("response p99 ms", Better::Less, |report| Some(at(report, "/progress/latency_us/p99")? / 1e3)),
     figure("put to event p99 ms", Better::Less, |report| Some(at(report, "/latency_us/p99")? / 1e3)),
 ];
 /// Many watchers.
 pub(crate) const CROWD: &[Figure] = &[
-    plotted("set-up s", Better::Less, |report| at(report, "/setup/seconds")),
+    plotted("setup s", Better::Less, |report| at(report, "/setup/seconds")),
     plotted("RSS KiB per watcher", Better::Less, |report| {
         let before = at(report, "/setup/resident_bytes_before")?;
         Some((at(report, "/setup/resident_bytes_after")? - before) / at(report, "/watchers")? / 1024.0)
@@ -162,21 +157,50 @@ pub(crate) const CROWD: &[Figure] = &[
 /// Puts beside background work.
 pub(crate) const BESIDE: &[Figure] = &[
     figure("put p99 ms, idle", Better::Less, |report| Some(at(report, "/idle/latency_us/p99")? / 1e3)),
-    plotted("put p99 ms, beside", Better::Less, |report| Some(at(report, "/beside/latency_us/p99")? / 1e3)),
-    figure("slowest put ms, beside", Better::Less, |report| {
-        Some(at(report, "/beside/latency_us/max")? / 1e3)
-    }),
-    figure("p99 beside / idle", Better::Less, |report| at(report, "/p99_ratio")),
-    figure("p50 beside / idle", Better::Less, |report| at(report, "/p50_ratio")),
-    figure("s per piece of background", Better::Less, |report| {
+    plotted("put p99 ms, busy", Better::Less, |report| Some(at(report, "/beside/latency_us/p99")? / 1e3)),
+    figure("slowest put ms, busy", Better::Less, |report| Some(at(report, "/beside/latency_us/max")? / 1e3)),
+    figure("p99 busy / idle", Better::Less, |report| at(report, "/p99_ratio")),
+    figure("p50 busy / idle", Better::Less, |report| at(report, "/p50_ratio")),
+    figure("s per background operation", Better::Less, |report| {
         let pieces = report.pointer("/piece_seconds")?.as_array()?;
         let sum: f64 = pieces.iter().filter_map(Value::as_f64).sum();
         (!pieces.is_empty()).then(|| sum / pieces.len() as f64)
     }),
 ];
+/// Heartbeats during an overload, and the recovery from it.
+pub(crate) const STORM: &[Figure] = &[
+    // Not the load's count of errors: it stops sending if its connection breaks.
+    figure("heartbeats failed", Better::Less, |report| {
+        Some(at(report, "/heartbeats_scheduled")? - at(report, "/heartbeats/operations")?)
+    }),
+    figure("heartbeats scheduled", Better::Neither, |report| at(report, "/heartbeats_scheduled")),
+    figure("heartbeat p50 ms", Better::Less, |report| heartbeat_ms(report, "p50")),
+    plotted("heartbeat p99 ms", Better::Less, |report| heartbeat_ms(report, "p99")),
+    figure("slowest heartbeat ms", Better::Less, |report| heartbeat_ms(report, "max")),
+    figure("large puts/s", Better::Neither, |report| at(report, "/puts/operations_per_second")),
+    figure("large puts failed", Better::Neither, |report| at(report, "/puts/errors")),
+    figure("lists/s", Better::More, |report| at(report, "/lists/operations_per_second")),
+    figure("lists failed", Better::Neither, |report| at(report, "/lists/errors")),
+    plotted("peak RSS MiB, largest member", Better::Less, |report| mib(report, "/member_peak_bytes")),
+    figure("s to finish pending requests", Better::Less, |report| at(report, "/overrun_seconds")),
+    figure("alarm raised (1 = yes)", Better::Neither, |report| at(report, "/alarm_raised")),
+    figure("s from delete to no alarm", Better::Less, |report| at(report, "/cleanup_seconds")),
+    figure("small puts/s before", Better::More, |report| at(report, "/before/operations_per_second")),
+    figure("small puts/s after", Better::More, |report| at(report, "/after/operations_per_second")),
+    figure("small puts after / before", Better::More, |report| {
+        Some(at(report, "/after/operations_per_second")? / at(report, "/before/operations_per_second")?)
+    }),
+];
+
+/// A percentile of the heartbeats that succeeded; `None` if none did.
+fn heartbeat_ms(report: &Value, percentile: &str) -> Option<f64> {
+    let micros = at(report, &format!("/heartbeats/latency_us/{percentile}"))?;
+    (at(report, "/heartbeats/operations")? > 0.0).then_some(micros / 1e3)
+}
+
 /// A Kubernetes cluster.
 pub(crate) const CLUSTER: &[Figure] = &[
-    figure("s to fill it", Better::Less, |report| at(report, "/fill_seconds")),
+    figure("fill time s", Better::Less, |report| at(report, "/fill_seconds")),
     figure("writes/s", Better::Neither, |report| at(report, "/writes_per_second")),
     figure("write p50 ms", Better::Less, |report| Some(at(report, "/write_latency_us/p50")? / 1e3)),
     plotted("write p99 ms", Better::Less, |report| Some(at(report, "/write_latency_us/p99")? / 1e3)),
@@ -185,7 +209,7 @@ pub(crate) const CLUSTER: &[Figure] = &[
     }),
     plotted("put to event p99 ms", Better::Less, |report| Some(at(report, "/watch_latency_us/p99")? / 1e3)),
     plotted("progress p99 ms", Better::Less, |report| Some(at(report, "/progress_latency_us/p99")? / 1e3)),
-    plotted("server CPU µs/call", Better::Less, |report| at(report, "/server/cpu_us_per_operation")),
+    plotted("server CPU µs/request", Better::Less, |report| at(report, "/server/cpu_us_per_operation")),
     RESIDENT,
 ];
 /// A restart.

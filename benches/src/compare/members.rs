@@ -16,7 +16,7 @@ use crate::rounds::server::Server;
 /// How long a server may take to start.
 const READY_PATIENCE: Duration = Duration::from_secs(120);
 
-/// What both may store: more than a case writes. By itself etcd would stop at 2 GiB.
+/// The quota unless a case sets one: more than any case writes. By default etcd would stop at 2 GiB.
 const QUOTA_BYTES: u64 = 64 << 30;
 
 /// All members of one side, running.
@@ -54,7 +54,7 @@ impl Options {
             ("--listen-peer-urls", &peer),
             ("--initial-advertise-peer-urls", &peer),
             ("--initial-cluster", &cluster.join(",")),
-            ("--quota-backend-bytes", &QUOTA_BYTES.to_string()),
+            ("--quota-backend-bytes", &self.quota_bytes.unwrap_or(QUOTA_BYTES).to_string()),
             ("--log-level", "error"),
         ] {
             words.extend([flag.to_owned(), value.to_owned()]);
@@ -88,6 +88,11 @@ impl Members {
         Processes(self.servers.iter().map(|(_, server)| server.pid()).collect())
     }
 
+    /// The client ports of all members.
+    pub(super) fn ports(&self) -> impl Iterator<Item = u16> + '_ {
+        self.servers.iter().map(|(port, _)| *port)
+    }
+
     /// The client port of the member that leads.
     ///
     /// # Errors
@@ -101,7 +106,7 @@ impl Members {
                 return Ok(*port);
             }
         }
-        Err(Failure::Transport("no member says that it leads".to_owned()))
+        Err(Failure::Transport("no member is the leader".to_owned()))
     }
 
     /// Kills the leader with SIGKILL, and waits until another member answers a linearizable read.

@@ -9,7 +9,7 @@
 //! Loads run as processes of their own, by this same program: what one leaves behind does not touch the next.
 //!
 //! Reading order: [`figures`] (what is read from a report), [`cases`], [`machine`], [`members`], [`upkeep`], [`trial`] (one case on one
-//! server), [`runner`], [`samples`] (medians and ratios), [`table`], [`plot`].
+//! server), [`storm`], [`runner`], [`samples`] (medians and ratios), [`table`], [`plot`].
 
 pub(crate) mod cases;
 pub(crate) mod figures;
@@ -18,6 +18,7 @@ mod members;
 pub(crate) mod plot;
 pub(crate) mod runner;
 pub(crate) mod samples;
+mod storm;
 pub(crate) mod table;
 mod trial;
 mod upkeep;

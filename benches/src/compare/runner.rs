@@ -44,6 +44,8 @@ pub(crate) struct Options {
     pub(crate) members: u8,
     /// Keelson runs alone.
     pub(crate) without_etcd: bool,
+    /// The servers' quota, if the running group sets one.
+    pub(crate) quota_bytes: Option<u64>,
 }
 
 impl Options {
@@ -86,6 +88,7 @@ async fn started(options: &Options, side: Side, group: &Group) -> Result<Members
         let words = ["load", "--keys", &keys, "--connections", "4", "--calls", "2", "--json", "--endpoint"];
         let mut words: Vec<String> = words.map(str::to_owned).to_vec();
         words.push(format!("http://127.0.0.1:{}", members.leader().await?));
+        words.extend(group.store.prefix.map(|prefix| format!("--prefix={prefix}")));
         words.extend(group.store.is_scattered.then(|| "--scattered".to_owned()));
         if let Some(failure) = trial::failure(&trial::load(&options.directory, &words).await?) {
             return Err(Failure::Transport(format!("filling {}: {failure}", side.name())));
@@ -103,6 +106,7 @@ async fn run_group(options: &Options, group: &Group, round: u32) -> Result<Vec<S
     let _ = Command::new("sync").status();
     let mut servers = BTreeMap::new();
     let options = &mut options.clone();
+    options.quota_bytes = group.store.quota_bytes;
     options.keelson.flags.extend(group.store.own_flags.into_iter().flatten().map(|flag| (*flag).to_owned()));
     for &side in options.sides(group) {
         remove(&options.data(side))?;
@@ -121,7 +125,10 @@ async fn run_group(options: &Options, group: &Group, round: u32) -> Result<Vec<S
             let (figures, failure, others_cores) = match trial::run(options, side, members, case).await {
                 Ok((report, others)) => match trial::failure(&report) {
                     Some(failure) => (BTreeMap::new(), Some(failure), others),
-                    None => (trial::figures(case, &report), None, others),
+                    None => {
+                        let incomplete = report["incomplete"].as_str().map(str::to_owned);
+                        (trial::figures(case, &report), incomplete, others)
+                    }
                 },
                 Err(failure) => (BTreeMap::new(), Some(failure.to_string()), None),
             };
@@ -161,9 +168,8 @@ pub(crate) async fn run(
     };
     if let Some(begun) = begun {
         if !begun.is_like(&comparison) {
-            let reason =
-                "the samples are of another machine, other versions, or other --seconds, --keys or --members";
-            return Err(Failure::Usage(format!("cannot go on: {reason}")));
+            let reason = "the samples are from a different machine, version, --seconds, --keys or --members";
+            return Err(Failure::Usage(format!("cannot resume: {reason}")));
         }
         comparison = begun;
     }

@@ -39,7 +39,7 @@ pub(crate) struct Sample {
     pub(crate) side: Side,
     /// The round, from 1.
     pub(crate) round: u32,
-    /// Figures by name. Empty if it failed.
+    /// Figures by name. If it failed, only those of the phases that it completed.
     pub(crate) figures: BTreeMap<String, f64>,
     /// Why it failed.
     pub(crate) failure: Option<String>,

@@ -24,12 +24,12 @@ fn cell(spread: Option<Spread>) -> String {
 
 /// The page; `plots` are names of pictures beside it.
 pub(crate) fn page(comparison: &Comparison, groups: &[Group], plots: &[(String, &str)]) -> String {
-    let mut out = String::from("# Keelson beside etcd\n\n");
+    let mut out = String::from("# Keelson compared with etcd\n\n");
     let machine = &comparison.machine;
     let loads: Vec<String> = comparison.loads.iter().map(|load| format!("{load:.1}")).collect();
     let _ = writeln!(
         out,
-        "{} rounds, loads of {} s. {} cores of {}, {:.0} GiB, Linux {}. Load average after each round: {}.\n",
+        "Rounds: {}, with loads of {} s. {} cores of {}, {:.0} GiB, Linux {}. Load average after each round: {}.\n",
         comparison.rounds,
         comparison.seconds,
         machine.cores,
@@ -41,7 +41,7 @@ pub(crate) fn page(comparison: &Comparison, groups: &[Group], plots: &[(String, 
     if comparison.members > 1 {
         let _ = writeln!(
             out,
-            "Each side is a cluster of {} members on this machine; loads go to its leader, CPU and memory are those of all.\n",
+            "Each side is a cluster of {} members on this machine; load goes to its leader. CPU and memory are summed unless a figure says otherwise.\n",
             comparison.members
         );
     }
@@ -49,9 +49,9 @@ pub(crate) fn page(comparison: &Comparison, groups: &[Group], plots: &[(String, 
         let _ = writeln!(out, "* {version}");
     }
     out.push_str(
-        "\nEach cell is the median over the rounds, with least and greatest. *Keelson / etcd* is taken of the medians. \
-         *Better by* is the median of the ratios within each round: above 1 means that Keelson is better, whichever way \
-         the figure goes. *Others* is how many cores other processes kept busy during the case.\n\n",
+        "\nEach cell is the median over the rounds, with minimum and maximum. *Keelson / etcd* is the ratio of the medians. \
+         *Better by* is the median of the ratios within each round: above 1 means that Keelson is better, whether the \
+         figure should be high or low. *Others* is how many cores other processes kept busy during the case.\n\n",
     );
     for (name, alt) in plots {
         let _ = writeln!(out, "![{alt}]({name})\n");
@@ -71,6 +71,7 @@ pub(crate) fn page(comparison: &Comparison, groups: &[Group], plots: &[(String, 
                 continue;
             }
             let part = etcd.zip(keelson).map(|(etcd, keelson)| 100.0 * keelson.median / etcd.median);
+            let part = part.filter(|part| part.is_finite());
             let ratio = match figure.better {
                 Better::Neither => String::new(),
                 better => cell(comparison.ratio(&id, figure.name, better)),
@@ -88,13 +89,15 @@ pub(crate) fn page(comparison: &Comparison, groups: &[Group], plots: &[(String, 
             );
         }
     }
-    out.push_str("\nThe cases:\n\n");
+    out.push_str("\nCases:\n\n");
     for case in groups.iter().flat_map(|group| &group.cases) {
         let _ = writeln!(out, "* {}: {}", case.id(), case.title);
     }
     let failures: Vec<_> = comparison.failures().collect();
     if !failures.is_empty() {
-        out.push_str("\nRuns that failed and are in no figure:\n\n");
+        out.push_str(
+            "\nFailed runs, excluded from the figures except for the phases of a storm that completed:\n\n",
+        );
         for (sample, failure) in failures {
             let _ = writeln!(
                 out,

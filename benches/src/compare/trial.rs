@@ -75,7 +75,15 @@ impl Drop for Load {
 /// # Errors
 /// [`Failure`] if it could not run; what it said is in there.
 pub(super) async fn load(directory: &Path, words: &[String]) -> Result<Value, Failure> {
-    let (report, complaint) = (directory.join("report.json"), directory.join("complaint.txt"));
+    named_load(directory, "load", words).await
+}
+
+/// Like [`load`], with the output in files called `name`. Concurrent loads need different names.
+///
+/// # Errors
+/// As [`load`].
+pub(super) async fn named_load(directory: &Path, name: &str, words: &[String]) -> Result<Value, Failure> {
+    let (report, complaint) = (directory.join(format!("{name}.json")), directory.join(format!("{name}.err")));
     let create = |path: &Path| OpenOptions::new().create(true).write(true).truncate(true).open(path);
     let mut child = Load(
         Command::new(std::env::current_exe()?)
@@ -100,7 +108,7 @@ pub(super) fn failure(report: &Value) -> Option<String> {
         return Some(format!("{errors} errors: {}", report["error_kinds"]));
     }
     let (failed, operations) = (report.get("compares_failed")?.as_u64()?, report["operations"].as_u64()?);
-    (failed * 100 > operations).then(|| format!("{failed} compares of {operations} calls failed"))
+    (failed * 100 > operations).then(|| format!("{failed} compares failed in {operations} requests"))
 }
 
 /// The figures of a case in a report.
@@ -140,6 +148,10 @@ pub(super) async fn run(
             report["data_bytes"] = json!(disk_bytes(&options.data(side)));
             report["resident_bytes"] = json!(members.processes().sample()?.resident_bytes);
             Ok((report, others))
+        }
+        Run::Storm(storm) => {
+            let others = Others::begin(Some(members.processes()));
+            Ok((storm.run(options, side, members).await?, others.cores()))
         }
         Run::Rest => {
             let (processes, others) = (members.processes(), Others::begin(Some(members.processes())));
@@ -260,7 +272,7 @@ fn forget_files() -> Result<(), Failure> {
     // What is not written yet cannot be forgotten.
     let _ = Command::new("sync").status();
     fs::write("/proc/sys/vm/drop_caches", ALL)
-        .map_err(|error| Failure::Usage(format!("only root can empty the system's cache: {error}")))
+        .map_err(|error| Failure::Usage(format!("dropping the page cache needs root: {error}")))
 }
 
 #[cfg(test)]
@@ -275,6 +287,6 @@ mod tests {
         assert_eq!(failure(&json!({"start_ms": [1.5]})), None, "a report that counts none");
         let updates = |failed| failure(&json!({"errors": 0, "operations": 1000, "compares_failed": failed}));
         assert_eq!(updates(10), None);
-        assert_eq!(updates(11).as_deref(), Some("11 compares of 1000 calls failed"));
+        assert_eq!(updates(11).as_deref(), Some("11 compares failed in 1000 requests"));
     }
 }

@@ -31,6 +31,8 @@ pub(crate) enum Limit {
     Operations(u64),
     /// After so much time.
     Time(Duration),
+    /// After so much time, even if an open loop is behind its schedule.
+    Deadline(Duration),
 }
 
 /// How to drive.
@@ -145,7 +147,10 @@ pub(crate) async fn drive<W: Work + 'static>(
     let (total, until) = match (plan.limit, plan.rate) {
         (Limit::Operations(total), _) => (total, None),
         (Limit::Time(time), Some(rate)) => ((time.as_secs_f64() * rate).ceil() as u64, None),
-        (Limit::Time(time), None) => (u64::MAX, Some(start + time)),
+        (Limit::Deadline(time), Some(rate)) => {
+            ((time.as_secs_f64() * rate).ceil() as u64, Some(start + time))
+        }
+        (Limit::Time(time) | Limit::Deadline(time), None) => (u64::MAX, Some(start + time)),
     };
     let tally = RefCell::new(Tally::new());
     let shared = Rc::new(Shared { start, started: Cell::new(0), total, until, rate: plan.rate, tally });
@@ -242,6 +247,14 @@ mod tests {
         let open = pinged(Limit::Operations(200), Some(500.0), 20).await;
         // 100 ms of the stall's 300 at 500 a second: some 100 operations waited at least that long.
         assert!(slow(&open) >= 90, "{} operations waited", slow(&open));
+    }
+
+    #[tokio::test(flavor = "local")]
+    async fn a_deadline_drops_the_backlog_of_an_open_loop() {
+        let time = Duration::from_millis(100);
+        assert_eq!(pinged(Limit::Time(time), Some(500.0), 0).await.latency.len(), 50);
+        let started = pinged(Limit::Deadline(time), Some(500.0), 0).await.latency.len();
+        assert!(started <= 2, "{started} operations, but both slots stalled until after the deadline");
     }
 
     #[test]
