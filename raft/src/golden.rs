@@ -17,7 +17,7 @@ use crate::consensus::StoredState;
 use crate::leader::Reachability;
 use crate::local::Announcement;
 use crate::local::identity::Identity;
-use crate::state::Note;
+use crate::state::{Note, Place};
 use crate::transfer::{Piece, Want};
 use crate::transport::kinds;
 use crate::types::auth::{Access, AuthChange, Caller};
@@ -60,6 +60,8 @@ fn codecs() -> Vec<Codec> {
         Codec::postcard::<DiskReport>("DISK.response"),
         Codec::postcard::<FormatVersion>("PREPARE_VERSION"),
         Codec::postcard::<Result<()>>("PREPARE_VERSION.response"),
+        Codec::postcard::<(GroupId, Place)>("REPORT"),
+        Codec::postcard::<()>("REPORT.response"),
         Codec::postcard::<Announcement>("Announcement"),
         // Enums within the above.
         Codec::postcard::<Access>("Access"),

@@ -65,6 +65,11 @@ impl PeerService {
                 let (group, command) = decode_request(&request)?;
                 codec::encode(&router.serve_command(Some(group), command, shard).await)
             }
+            kinds::REPORT => {
+                let (group, place) = decode_request(&request)?;
+                self.raft.other_groups.report(group, place);
+                Bytes::new()
+            }
             kinds::TIME_TO_LIVE => {
                 let (id, with_keys) = decode_request(&request)?;
                 codec::encode(&router.serve_time_to_live(id, with_keys).await)

@@ -25,7 +25,7 @@ use tokio::sync::{mpsc, oneshot};
 
 use super::formats;
 use super::types::{TypeConfig, entry_of, founding, log_id, position, record_of};
-use crate::replica::GroupProgress;
+use crate::replica::{GroupProgress, OtherGroups};
 use crate::types::{Error, HOME, Result};
 
 /// Bodies read from the log in one go, bytes.
@@ -178,7 +178,7 @@ pub(super) struct LogStore {
     log: Arc<Log>,
     group: GroupId,
     /// Told when the log changes, unless it is the home group's.
-    progress: Option<Arc<GroupProgress>>,
+    progress: Option<(Arc<GroupProgress>, Arc<OtherGroups>)>,
     committer: Arc<Committer>,
     reads: mpsc::UnboundedSender<LogRead>,
 }
@@ -191,13 +191,16 @@ impl LogStore {
     }
 
     /// That of another group.
-    pub(super) fn of(&self, group: GroupId, progress: Arc<GroupProgress>) -> Self {
-        LogStore { group, progress: Some(progress), ..self.clone() }
+    pub(super) fn of(&self, group: GroupId, progress: Arc<GroupProgress>, all: Arc<OtherGroups>) -> Self {
+        LogStore { group, progress: Some((progress, all)), ..self.clone() }
     }
 
     fn note_change(&self) {
-        if let Some(progress) = &self.progress {
+        if let Some((progress, all)) = &self.progress {
             progress.appended.notify_one();
+            if progress.reported.take_ahead() {
+                all.commits.notify_one();
+            }
         }
     }
 

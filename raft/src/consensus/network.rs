@@ -3,6 +3,10 @@
 //! Entries go out one request after another without waiting for answers, up to [`IN_FLIGHT`]; openraft is asked for the
 //! next only when there is room, so what a slow follower holds in this member's memory is bounded. Answers are handed
 //! back in the order of the requests. A connection that ends takes all of a session's answers with it.
+//!
+//! COMMIT NOTICES are requests without entries. In a group other than home no follower waits for one: entries are applied by a cut, and
+//! the home leader gets a report. So the notice is held back, and the next append or heartbeat carries the commit index. openraft matches
+//! responses by log id, not by count.
 
 use std::collections::VecDeque;
 use std::future::Future;
@@ -25,7 +29,9 @@ use super::formats::Format;
 use super::reversions::{Reversions, Sent};
 use super::types::TypeConfig;
 use super::wire;
+use crate::replica::AppliedState;
 use crate::transport::{Answer, CallError, Lane, Link, Links};
+use crate::types::{FormatVersion, HOME};
 
 /// Requests to append, and bytes of them, that may wait for their answers.
 const IN_FLIGHT: (usize, usize) = (16, 8 * 1024 * 1024);
@@ -35,6 +41,7 @@ pub(super) struct Network {
     pub(super) links: Arc<Links>,
     pub(super) group: GroupId,
     pub(super) reversions: Arc<Reversions>,
+    pub(super) applied: Arc<AppliedState>,
 }
 
 /// What openraft sends to a peer with.
@@ -42,6 +49,7 @@ pub(super) struct Peer {
     group: GroupId,
     target: u64,
     reversions: Arc<Reversions>,
+    applied: Arc<AppliedState>,
     /// For entries, and for heartbeats if it was made for them.
     appends: Link,
     control: Link,
@@ -52,13 +60,14 @@ impl RaftNetworkFactory<TypeConfig> for Network {
 
     async fn new_client(&mut self, target: u64, _: &EmptyNode) -> Peer {
         let (appends, control) = (self.links.to(target, Lane::Data), self.links.to(target, Lane::Control));
-        Peer { group: self.group, target, reversions: Arc::clone(&self.reversions), appends, control }
+        let (reversions, applied) = (Arc::clone(&self.reversions), Arc::clone(&self.applied));
+        Peer { group: self.group, target, reversions, applied, appends, control }
     }
 
     async fn new_heartbeat_client(&mut self, target: u64, _: &EmptyNode) -> Peer {
         let control = self.links.to(target, Lane::Control);
-        let reversions = Arc::clone(&self.reversions);
-        Peer { group: self.group, target, reversions, appends: control.clone(), control }
+        let (reversions, applied) = (Arc::clone(&self.reversions), Arc::clone(&self.applied));
+        Peer { group: self.group, target, reversions, applied, appends: control.clone(), control }
     }
 }
 
@@ -83,9 +92,12 @@ struct Session<S> {
     group: GroupId,
     target: u64,
     reversions: Arc<Reversions>,
+    applied: Arc<AppliedState>,
     link: Link,
     /// `None` at its end.
     input: Option<S>,
+    /// A request without entries. It is sent only if it is the last one, as a heartbeat or a probe is.
+    held: Option<AppendEntriesRequest<TypeConfig>>,
     sent: VecDeque<(usize, Sent, Answer)>,
     sent_bytes: usize,
 }
@@ -103,10 +115,15 @@ impl<S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Unpin> Session<S> {
                     return Some(answer.map_err(unanswered).and_then(|answer| self.response(sent, &answer)));
                 }
                 request = input(&mut self.input), if has_room && self.input.is_some() => {
-                    let Some(request) = request else {
+                    let held = self.held.take();
+                    if request.is_none() {
                         self.input = None;
+                    }
+                    let Some(request) = request.or(held) else { continue };
+                    if request.entries.is_empty() && self.input.is_some() && self.has_reports() {
+                        self.held = Some(request);
                         continue;
-                    };
+                    }
                     if request.entries.is_empty() {
                         // It tells only what is committed; those who wait for that here are answered first.
                         tokio::task::yield_now().await;
@@ -123,6 +140,10 @@ impl<S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Unpin> Session<S> {
                 else => return None,
             }
         }
+    }
+
+    fn has_reports(&self) -> bool {
+        self.group != HOME && self.applied.cluster_version() >= FormatVersion::V3
     }
 
     /// What openraft is to see of a response. It retries a member that is unreachable after a pause, and others at once.
@@ -184,8 +205,10 @@ impl RaftNetworkV2<TypeConfig> for Peer {
             group: self.group,
             target: self.target,
             reversions: Arc::clone(&self.reversions),
+            applied: Arc::clone(&self.applied),
             link: self.appends.clone(),
             input: Some(input),
+            held: None,
             sent: VecDeque::new(),
             sent_bytes: 0,
         };

@@ -11,7 +11,8 @@ use tokio::sync::mpsc;
 use super::inbox::{Queue, Queued};
 use crate::consensus::{Group, GroupSet};
 use crate::replica::Registry;
-use crate::transport::{Lane, Links, kinds};
+use crate::state::Place;
+use crate::transport::{Answer, Lane, Links, kinds};
 use crate::types::{Command, Lock, codec};
 
 /// The home evaluator's way to the other groups.
@@ -23,6 +24,7 @@ pub(crate) struct ToGroups {
 }
 
 /// Another group's way to the home evaluator. It does not keep that one running.
+#[derive(Clone)]
 pub(crate) struct ToHome {
     pub(crate) group: Arc<Group>,
     pub(crate) queue: mpsc::WeakUnboundedSender<Queued>,
@@ -43,6 +45,12 @@ impl ToGroups {
 }
 
 impl ToHome {
+    /// Reports a group's commit position, unless this member leads the home group and so knows it.
+    pub(super) fn report(&self, group: GroupId, place: Place) -> Option<Answer> {
+        let leader = self.group.leader().filter(|leader| *leader != self.group.member())?;
+        Some(self.links.to(leader, Lane::Control).send(kinds::REPORT, vec![codec::encode(&(group, place))]))
+    }
+
     pub(super) fn send(&self, command: Command) {
         match self.group.leader() {
             Some(leader) if leader == self.group.member() => {

@@ -234,6 +234,11 @@ impl AppliedState {
         self.state.lock().members.keys().copied().collect()
     }
 
+    /// The number of [`AppliedState::logged_members`].
+    pub(crate) fn member_count(&self) -> usize {
+        self.state.lock().members.len()
+    }
+
     /// One of [`AppliedState::logged_members`].
     pub(crate) fn member(&self, id: u64) -> Option<Member> {
         self.state.lock().members.get(&id).cloned()

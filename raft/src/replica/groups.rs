@@ -2,10 +2,12 @@
 
 use std::collections::VecDeque;
 
+use engine::log::GroupId;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 
 use super::registry::Registry;
+use super::reported::Reported;
 use crate::state::{Order, Place};
 use crate::types::{Reply, Response};
 
@@ -21,6 +23,8 @@ pub(crate) struct OtherGroups {
 pub(crate) struct GroupProgress {
     /// What is committed, as far as this member knows.
     pub(crate) committed: watch::Sender<Place>,
+    /// What the group's leader has reported as committed.
+    pub(crate) reported: Reported,
     /// Signalled when the group's log changes on this member. The home state machine waits for it.
     pub(crate) appended: Notify,
     /// Up to where its entries have revisions, and a count of releases of locks and moves of ranges. Its evaluator waits for both.
@@ -41,6 +45,14 @@ pub(crate) struct Unnumbered {
 }
 
 impl OtherGroups {
+    /// Takes the commit position that a group's leader reports.
+    pub(crate) fn report(&self, group: GroupId, place: Place) {
+        if let Some(progress) = self.progress.get(group) {
+            progress.reported.record(place);
+            self.commits.notify_one();
+        }
+    }
+
     pub(crate) fn is_empty(&self) -> bool {
         self.progress.is_empty()
     }
@@ -51,6 +63,7 @@ impl GroupProgress {
     pub(crate) fn new(numbered: Place, flushed: u64, log_floor: u64) -> GroupProgress {
         GroupProgress {
             committed: watch::Sender::new(numbered),
+            reported: Reported::default(),
             appended: Notify::new(),
             numbered: watch::Sender::new((numbered, 0)),
             flushed: watch::Sender::new(flushed),

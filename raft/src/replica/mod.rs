@@ -30,6 +30,7 @@ mod lease_clock;
 mod lifecycle;
 mod proposals;
 mod registry;
+mod reported;
 mod shards;
 mod tail;
 mod usage;

@@ -53,7 +53,8 @@ pub(crate) enum Note {
     MemberRemove { member: u64 },
     /// Users, roles or sessions change.
     Auth(AuthChange),
-    /// What other groups have committed gets its revisions, in this order; a group is named once. The only item of its batch.
+    /// What other groups have committed gets its revisions, in this order; a group is named once. The last item of its batch; up to
+    /// format version 2, the only one.
     Cuts(Vec<Cut>),
     /// A group begins.
     Born(GroupId),

@@ -18,3 +18,5 @@ pub(crate) const REACH: u8 = 21;
 pub(crate) const DISK: u8 = 22;
 /// Mark your directory with this format version. The response is a `Result<()>`; only for peers that have announced the version.
 pub(crate) const PREPARE_VERSION: u8 = 23;
+/// A group's leader reports its commit position to the home leader: `(group, place)`. The response is empty. Since format version 3.
+pub(crate) const REPORT: u8 = 24;

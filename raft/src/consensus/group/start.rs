@@ -51,8 +51,12 @@ impl Starter {
         let member = self.config.member.id;
         let (log, snapshots) = (store.view(), machine.snapshots().clone());
         let reversions = Arc::new(Reversions::default());
-        let network =
-            Network { links: Arc::clone(&self.links), group: id, reversions: Arc::clone(&reversions) };
+        let network = Network {
+            links: Arc::clone(&self.links),
+            group: id,
+            reversions: Arc::clone(&reversions),
+            applied: Arc::clone(&self.applied),
+        };
         let raft = Raft::new(member, Arc::new(raft_config(&self.config)?), network, store, machine).await;
         let raft = raft.map_err(fatal)?;
         let group = Group {

@@ -89,13 +89,13 @@ impl Home {
     }
 }
 
-/// The cuts in a batch of the home group, if it has any.
+/// The cuts at the end of a batch of the home group, if it has any.
 fn cuts_in(body: &Bytes) -> Option<Vec<Cut>> {
-    let mut batch = Decoder::new(body.clone()).ok()?;
-    if !batch.is_at_note() {
-        return None;
+    let (mut batch, mut ops) = (Decoder::new(body.clone()).ok()?, Vec::new());
+    while batch.items_left() > 1 {
+        batch.next_item(&mut ops).ok()?;
     }
-    let Ok(Some(Item::Note(bytes))) = batch.next_item(&mut Vec::new()) else { return None };
+    let Ok(Some(Item::Note(bytes))) = batch.next_item(&mut ops) else { return None };
     match Note::decode(&bytes) {
         Ok(Note::Cuts(cuts)) => Some(cuts),
         _ => None,

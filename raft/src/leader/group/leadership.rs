@@ -11,8 +11,8 @@ use crate::leader::terms::{Evaluator, IN_FLIGHT_MAX, check_timer, fence_batch, o
 use crate::state::{Latches, Order};
 use crate::types::{Command, Error, Result, Settled};
 
-/// This many requests are worth a batch beside one in flight. Fewer wait: each batch costs every member a sync, and the home group a part
-/// of a cut.
+/// This many requests are worth a batch while the last one is not cut yet. Fewer wait: each batch costs every member a sync, and would
+/// mostly end up in the same cut as the next.
 const REQUESTS_WORTH_A_BATCH: usize = 32;
 
 impl Evaluator for GroupEvaluator {
@@ -62,7 +62,7 @@ impl Evaluator for GroupEvaluator {
         loop {
             let has_room = self.in_flight.len() < IN_FLIGHT_MAX;
             let takes_requests =
-                self.in_flight.is_empty() || has_room && self.inbox.len() >= REQUESTS_WORTH_A_BATCH;
+                has_room && (self.backlog.is_empty() || self.inbox.len() >= REQUESTS_WORTH_A_BATCH);
             let step = tokio::select! {
                 biased;
                 lost = group.until_not_leader(term) => return lost,
@@ -80,7 +80,12 @@ impl Evaluator for GroupEvaluator {
                         return Error::LeaderChanged;
                     }
                     self.settle(order);
-                    if self.blocked.is_empty() { Ok(()) } else { self.turn(&mut requests).await }
+                    if self.blocked.is_empty() {
+                        Ok(())
+                    } else {
+                        self.inbox.take_ready(&mut requests);
+                        self.turn(&mut requests).await
+                    }
                 }
                 taken = self.inbox.take(&mut requests), if takes_requests => {
                     if taken == 0 {

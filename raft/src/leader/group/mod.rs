@@ -5,12 +5,13 @@
 //!
 //! * `leadership`: the start and end of a term, and the event loop in between.
 //! * `turn`: orders requests, and builds batches. `writes`: evaluates one write.
-//! * `placement`: which member should lead the group.
+//! * `placement`: which member should lead the group. `reports`: tells the home leader what is committed.
 //!
 //! INVARIANT: when a leader starts evaluating, all entries before its fence have revisions and are applied on this member.
 
 mod leadership;
 mod placement;
+mod reports;
 mod turn;
 mod writes;
 
@@ -83,6 +84,8 @@ pub(crate) async fn run_group_evaluator(
     inbox: Inbox,
     lifecycle: Arc<Lifecycle>,
 ) {
+    let reports =
+        reports::report_commits(group.clone(), io.progress.clone(), io.applied.clone(), io.to_home.clone());
     let evaluator = GroupEvaluator {
         io,
         group,
@@ -98,5 +101,9 @@ pub(crate) async fn run_group_evaluator(
         outdone_checks: 0,
         reported_shortage: None,
     };
-    run_terms(evaluator, lifecycle).await;
+    tokio::select! {
+        biased;
+        () = reports => {}
+        () = run_terms(evaluator, lifecycle) => {}
+    }
 }

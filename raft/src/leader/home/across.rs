@@ -275,7 +275,7 @@ impl HomeEvaluator {
             };
             self.record(&mut batch, evaluated, &notes, reply);
         }
-        self.propose(batch).await?;
+        self.propose_with_cut(batch).await?;
         self.start_waiting_across();
         self.retry_blocked().await
     }

@@ -5,7 +5,8 @@
 //! acknowledged a write in between.
 //!
 //! THE ONLY VOTER proposes no small batch behind a large one: requests that arrive a moment later would wait for both syncs and need a
-//! third. In a cluster a second batch always pays, since it travels while the first is synced.
+//! third. In a cluster a second batch always pays, since it travels while the first is synced. With several groups the leader gathers
+//! too: the requests then share an entry with the next cut.
 
 use engine::batch::{Encoder, Header};
 use tokio::time::Instant;
@@ -20,7 +21,7 @@ use crate::types::request::At;
 use crate::types::{Reply, Request, Response, Result, Settled};
 
 /// A batch with this many requests suggests that more are about to arrive.
-const BUSY_REQUESTS: usize = 8;
+pub(super) const BUSY_REQUESTS: usize = 8;
 /// This many requests, or bytes of them, are worth a batch behind a busy one: evaluating them takes about as long as a fast sync.
 const WORTH_A_BATCH: (usize, usize) = (32, 64 * 1024);
 
@@ -32,7 +33,8 @@ pub(super) struct Building {
     pub(super) keys: usize,
     /// Whether it attaches keys to leases or detaches them.
     pub(super) attaches: bool,
-    pub(super) is_cut: bool,
+    /// The number of transactions in the cut at its end, if it has one.
+    pub(super) cut: Option<usize>,
     replies: Vec<(Reply, Settled)>,
 }
 
@@ -40,10 +42,11 @@ pub(super) struct Building {
 pub(super) struct InFlight {
     /// Whether it assigns revisions to the entries of other groups.
     pub(super) is_cut: bool,
+    /// Whether it has [`BUSY_REQUESTS`], counting those in its cut.
+    pub(super) is_busy: bool,
     pub(super) proposed: Proposed,
     revision: i64,
     attaches: bool,
-    requests: usize,
 }
 
 /// A response, and whether the request changed keys.
@@ -61,9 +64,9 @@ pub(super) fn expected_bytes(requests: &[Queued]) -> usize {
 impl HomeEvaluator {
     /// Whether `requests` are to be evaluated now, and not together with those that arrive until the batch in flight is applied.
     pub(super) fn is_batch_due(&self, requests: &[Queued]) -> bool {
-        // Cuts and parts follow each other without a pause, so waiting for their end could take for ever.
-        let gathers = self.standing.decides_alone && self.groups.is_empty() && self.large.is_none();
-        let is_busy = self.in_flight.front().is_some_and(|batch| batch.requests >= BUSY_REQUESTS);
+        // Parts follow each other without a pause, so waiting for their end could take for ever.
+        let gathers = (self.standing.decides_alone || !self.groups.is_empty()) && self.large.is_none();
+        let is_busy = self.in_flight.front().is_some_and(|batch| batch.is_busy);
         let is_worth_it = || requests.len() >= WORTH_A_BATCH.0 || expected_bytes(requests) >= WORTH_A_BATCH.1;
         !requests.is_empty() && (!gathers || !is_busy || is_worth_it())
     }
@@ -75,7 +78,7 @@ impl HomeEvaluator {
             lease_time_ms: self.lease_time_ms(),
             keys: 0,
             attaches: false,
-            is_cut: false,
+            cut: None,
             replies: Vec::new(),
         }
     }
@@ -115,16 +118,16 @@ impl HomeEvaluator {
         self.order.seq += 1;
         let header = self.header(self.order.seq, batch.lease_time_ms);
         let body = batch.encoder.finish(&header);
-        let (revision, requests) = (self.revision, batch.replies.len());
+        let (revision, requests) = (self.revision, batch.replies.len() + batch.cut.unwrap_or(0));
         self.io.proposals.push(Pending { order: self.order, revision, replies: batch.replies });
         let proposed = self.group.propose(self.order.term, body).await?;
         self.last_proposal = Instant::now();
         self.in_flight.push_back(InFlight {
-            is_cut: batch.is_cut,
+            is_cut: batch.cut.is_some(),
+            is_busy: requests >= BUSY_REQUESTS,
             proposed,
             revision,
             attaches: batch.attaches,
-            requests,
         });
         Ok(())
     }

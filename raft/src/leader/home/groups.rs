@@ -1,4 +1,4 @@
-//! The other groups, as the home leader manages them: cuts, new groups, and the ownership of ranges.
+//! The other groups, as the home leader manages them: new groups, and the ownership of ranges.
 
 use engine::KeyRange;
 use engine::log::GroupId;
@@ -6,7 +6,7 @@ use engine::log::GroupId;
 use super::HomeEvaluator;
 use crate::eval::Touched;
 use crate::local::identity::Division;
-use crate::state::{Cut, Note, Place};
+use crate::state::{Note, Place};
 use crate::types::request::RangeChange;
 use crate::types::{Command, Error, HOME, Response, Result};
 
@@ -14,27 +14,6 @@ use crate::types::{Command, Error, HOME, Response, Result};
 const LAG_ENTRIES_MAX: u64 = 100;
 
 impl HomeEvaluator {
-    /// Assigns revisions to what the other groups have committed.
-    pub(super) async fn cut(&mut self) -> Result<()> {
-        let mut cuts = Vec::new();
-        for (group, from) in &mut self.groups {
-            // A group that was only just created has committed nothing.
-            let Some(progress) = self.io.other_groups.progress.get(*group) else { continue };
-            let to = *progress.committed.borrow();
-            if to.index > from.index {
-                cuts.push(Cut { group: *group, from: std::mem::replace(from, to), to });
-            }
-        }
-        if cuts.is_empty() {
-            return Ok(());
-        }
-        self.revision += cuts.iter().map(Cut::revisions).sum::<i64>();
-        let mut batch = self.new_batch(0);
-        batch.encoder.note(&Note::Cuts(cuts).encode());
-        batch.is_cut = true;
-        self.propose(batch).await
-    }
-
     /// Whether the home group owns all keys of a command.
     pub(super) fn owns(&self, command: &Command) -> bool {
         let Command::Write(write) = command else { return true };

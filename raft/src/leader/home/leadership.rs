@@ -41,7 +41,7 @@ impl Evaluator for HomeEvaluator {
         self.io.leadership.set_lease_clock(Some(LeaseClock::new(state.lease_time_ms, now, Some(now))));
         self.update_standing();
         // Other groups may have committed entries meanwhile.
-        self.io.other_groups.commits.notify_one();
+        self.cuts.is_wanted = !self.groups.is_empty();
         Ok(())
     }
 
@@ -61,9 +61,8 @@ impl Evaluator for HomeEvaluator {
             let standing = self.standing;
             let decidable = if has_room { self.decidable() } else { None };
             let lock_retry = self.across.retry_at();
-            // One at a time: all that is committed meanwhile, in any group, goes into the next cut.
-            let may_cut =
-                has_room && !self.groups.is_empty() && !self.in_flight.iter().any(|batch| batch.is_cut);
+            let awaits_commits = !self.cuts.is_wanted && !self.groups.is_empty();
+            let (paced_cut, is_cut_due) = (self.paced_cut_at(), self.is_cut_due());
             let step = tokio::select! {
                 biased;
                 changed = self.group.until_standing_changes(term, standing) => match changed {
@@ -74,14 +73,18 @@ impl Evaluator for HomeEvaluator {
                     }
                 },
                 applied = oldest_applied(self.in_flight.front_mut().map(|batch| &mut batch.proposed)) => applied.map(|()| self.settle_oldest()),
-                () = std::future::ready(()), if has_room && self.is_batch_due(&requests) => {
+                () = self.io.other_groups.commits.notified(), if awaits_commits => {
+                    self.cuts.is_wanted = true;
+                    Ok(())
+                }
+                () = std::future::ready(()), if has_room && (self.is_batch_due(&requests) || is_cut_due) => {
                     self.inbox.take_ready(&mut requests);
                     self.turn(&mut requests).await
                 }
                 () = std::future::ready(()), if decidable.is_some() => {
                     self.decide(decidable.expect("checked above")).await
                 }
-                () = self.io.other_groups.commits.notified(), if may_cut => self.cut().await,
+                () = tokio::time::sleep_until(paced_cut.unwrap_or(self.last_proposal)), if paced_cut.is_some() => Ok(()),
                 () = tokio::time::sleep_until(lock_retry.unwrap_or(self.last_proposal)), if lock_retry.is_some() => {
                     self.request_locks();
                     Ok(())

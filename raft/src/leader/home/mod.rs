@@ -7,7 +7,7 @@
 //! * `leadership`: the start and end of a term, and the event loop in between.
 //! * `turn`: dispatches each request. `admit`: permissions and admission. `batch`: building and proposing batches.
 //! * `writes`, `leases`, `admin`, `members`, `groups`: the requests, by subject.
-//! * `large`: deletions that take several batches. `across`: transactions over several groups.
+//! * `large`: deletions that take several batches. `across`: transactions over several groups. `cuts`: revisions for other groups.
 //!
 //! INVARIANTS
 //! * `revision`, `compacted`, `leases`, `alarms`, `auth`, `groups` and `ranges` are what the home state will hold once all batches in
@@ -18,6 +18,7 @@ mod across;
 mod admin;
 mod admit;
 mod batch;
+mod cuts;
 mod groups;
 mod large;
 mod leadership;
@@ -50,6 +51,7 @@ use crate::types::Counters;
 use crate::types::request::Alarm;
 use across::Across;
 use batch::InFlight;
+use cuts::CutPacing;
 use large::LargeDeletion;
 
 /// What the home evaluator reads and writes.
@@ -87,6 +89,7 @@ struct HomeEvaluator {
     auth: Auth,
     /// Up to where the other groups' entries have revisions.
     groups: BTreeMap<GroupId, Place>,
+    cuts: CutPacing,
     ranges: Ranges,
     across: Across,
     /// At most one is in progress.
@@ -124,6 +127,7 @@ pub(crate) async fn run_home_evaluator(
         alarms: BTreeSet::new(),
         auth: Auth::default(),
         groups: BTreeMap::new(),
+        cuts: CutPacing::default(),
         ranges: Ranges::default(),
         across: Across::default(),
         large: None,

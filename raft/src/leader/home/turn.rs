@@ -31,7 +31,7 @@ impl HomeEvaluator {
                 tokio::task::yield_now().await;
             }
         }
-        self.propose(batch).await
+        self.propose_with_cut(batch).await
     }
 
     /// Retries the requests that were set aside.

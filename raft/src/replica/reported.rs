@@ -1,0 +1,71 @@
+//! The commit position that a group's leader has reported to this member.
+//!
+//! A report can overtake the entries that it names. It is then kept, and the home evaluator is woken again when the group's log grows.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use parking_lot::Mutex;
+
+use crate::state::Place;
+
+/// See the module's text.
+#[derive(Default)]
+pub(crate) struct Reported {
+    /// The highest.
+    place: Mutex<Place>,
+    /// Whether the log lacked `place` at the last check.
+    is_ahead: AtomicBool,
+}
+
+impl Reported {
+    /// Reports may arrive late and in any order.
+    pub(crate) fn record(&self, place: Place) {
+        let mut known = self.place.lock();
+        if place.index > known.index {
+            *known = place;
+        }
+    }
+
+    /// The position, if the log whose `last` entry has this term and raft index contains it.
+    ///
+    /// A log is a prefix of the log of its last entry's leader, and every leader from a committed entry's term on has that entry.
+    pub(crate) fn within(&self, last: impl FnOnce() -> (u64, u64)) -> Option<Place> {
+        let place = *self.place.lock();
+        // Set before the log is read, so that no append goes unnoticed.
+        self.is_ahead.store(true, Ordering::SeqCst);
+        let (term, index) = last();
+        let is_there = term >= place.term && index >= place.index;
+        if is_there {
+            self.is_ahead.store(false, Ordering::SeqCst);
+        }
+        is_there.then_some(place)
+    }
+
+    /// To be called after the log has changed. Returns whether [`Reported::within`] is worth another call.
+    pub(crate) fn take_ahead(&self) -> bool {
+        self.is_ahead.swap(false, Ordering::SeqCst)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_report_counts_once_the_log_has_its_entry() {
+        let reported = Reported::default();
+        let place = |term, index| Place { term, index, ..Place::default() };
+        reported.record(place(3, 9));
+        reported.record(place(3, 7));
+        for (last, counts, why) in [
+            ((3, 8), false, "the entry has not arrived"),
+            ((2, 12), false, "a deposed leader's entries are in its place"),
+            ((4, 8), false, "a newer leader is still sending it"),
+            ((3, 9), true, "the entry itself"),
+            ((4, 10), true, "a newer leader's log contains it"),
+        ] {
+            assert_eq!(reported.within(|| last), counts.then(|| place(3, 9)), "{why}");
+            assert_eq!(reported.take_ahead(), !counts, "{why}");
+        }
+    }
+}
