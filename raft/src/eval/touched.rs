@@ -12,7 +12,7 @@ use crate::types::request::{Txn, TxnOp};
 pub(crate) struct Touched {
     /// Of both branches, and of nested transactions.
     pub(crate) keys: Vec<KeyRange>,
-    /// It attaches keys to a lease, or chooses by itself of which revisions it reads: the home group alone can say how that ends.
+    /// It chooses by itself of which revisions it reads: the home group alone can say how that ends.
     pub(crate) needs_home: bool,
     /// Leases that keys are attached to.
     pub(crate) leases: Vec<i64>,
@@ -49,7 +49,6 @@ impl Touched {
 
     fn put(&mut self, key: &Bytes, lease: i64) {
         if lease != 0 {
-            self.needs_home = true;
             self.leases.push(lease);
         }
         self.add(key, &Bytes::new());

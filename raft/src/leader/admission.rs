@@ -78,9 +78,11 @@ impl Demand {
             Command::Write(write) => Demand::of_write(write),
             Command::By(_, command) => Demand { touches_data: true, ..Demand::of(command) },
             Command::LeaseGrant(_) => Demand { bytes: LEASE_COST, touches_data: true },
-            Command::Across(_) | Command::Compact(_) | Command::LeaseRevoke(_) | Command::Lock(_) => {
-                Demand { bytes: 0, touches_data: true }
-            }
+            Command::Across(_)
+            | Command::Compact(_)
+            | Command::LeaseRevoke(_)
+            | Command::Lock(_)
+            | Command::LockWithLease(..) => Demand { bytes: 0, touches_data: true },
             Command::LeaseRenew(_)
             | Command::AlarmRaise(_)
             | Command::AlarmClear(_)

@@ -32,10 +32,13 @@ pub(crate) struct ToHome {
 }
 
 impl ToGroups {
-    /// Requests a lock from a group.
-    pub(super) fn request_lock(&self, id: GroupId, lock: Lock) {
+    /// Requests a lock from a group, on keys and perhaps on a lease.
+    pub(super) fn request_lock(&self, id: GroupId, lock: Lock, lease: Option<i64>) {
         let Some((group, queue)) = self.groups.others.get(id).zip(self.queues.get(id)) else { return };
-        let command = Command::Lock(lock);
+        let command = match lease {
+            None => Command::Lock(lock),
+            Some(lease) => Command::LockWithLease(lock, lease),
+        };
         match group.leader() {
             Some(leader) if leader == group.member() => drop(queue.send((command.into(), None))),
             Some(leader) => send_one_way(&self.links, leader, kinds::ASK_GROUP, &(id, command)),

@@ -181,6 +181,11 @@ impl AppliedState {
         self.state.lock().leases.get(id).copied()
     }
 
+    /// Whether a group other than home may attach keys to all of these leases.
+    pub(crate) fn are_open(&self, leases: &[i64], group: GroupId) -> bool {
+        leases.iter().all(|lease| self.state.lock().open_leases.is_open(*lease, group))
+    }
+
     /// All leases, by deadline.
     pub(crate) fn lease_ids(&self) -> Vec<i64> {
         self.state.lock().leases.ids_by_deadline()
@@ -308,6 +313,11 @@ impl LockView<'_> {
     /// The locks of a group that a cut has passed.
     pub(crate) fn of(&self, group: GroupId) -> impl Iterator<Item = &Lock> {
         self.state.locks.of(group)
+    }
+
+    /// Likewise, its locks on leases.
+    pub(crate) fn leases_of(&self, group: GroupId) -> impl Iterator<Item = (TxnId, i64)> {
+        self.state.locks.leases_of(group)
     }
 }
 

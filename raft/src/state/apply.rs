@@ -95,7 +95,9 @@ impl HomeState {
                         effects.auth = true;
                     }
                     Note::Cuts(cuts) => effects.numbering = Some(self.cut(cuts)?),
-                    Note::Lock(_) => return Err(Malformed("lock in the home group's log")),
+                    Note::Lock(_) | Note::LeaseLock { .. } => {
+                        return Err(Malformed("lock in the home group's log"));
+                    }
                     Note::Split(key) => {
                         self.ranges
                             .split(&key)

@@ -56,8 +56,9 @@ impl HomeState {
                 }
                 Item::Note(bytes) => match Note::decode(&bytes)? {
                     Note::Fence | Note::Mark => {}
-                    Note::Lock(_) if self.follows_keys_alone => {}
+                    Note::Lock(_) | Note::LeaseLock { .. } if self.follows_keys_alone => {}
                     Note::Lock(lock) => self.locks.stand(group, lock, &self.order),
+                    Note::LeaseLock { txn, id } => self.locks.stand_on_lease(group, txn, id, &self.order),
                     _ => return Err(Malformed("note is valid only in the home group")),
                 },
             }

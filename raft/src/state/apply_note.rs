@@ -20,6 +20,7 @@ impl HomeState {
             | Note::Auth(_)
             | Note::Cuts(_)
             | Note::Lock(_)
+            | Note::LeaseLock { .. }
             | Note::Split(_)
             | Note::Merge(_) => unreachable!("they can be malformed"),
             Note::Compact(revision) => {
@@ -35,7 +36,9 @@ impl HomeState {
             Note::LeaseRenew { id } => self.leases.renew(id, self.lease_time_ms),
             Note::LeaseRevoke { id } => {
                 self.leases.end(id);
+                self.open_leases.close(id);
             }
+            Note::LeaseOpen { id, group } => _ = self.open_leases.open(id, group),
             Note::AlarmRaise(alarm) => {
                 self.alarms.insert(alarm);
                 self.forget_short(alarm);

@@ -13,7 +13,7 @@ use engine::log::GroupId;
 use serde::{Deserialize, Serialize};
 
 use super::auth::Auth;
-use super::groups::{Locks, Place, Ranges};
+use super::groups::{Locks, OpenLeases, Place, Ranges};
 use super::history::{HistoryPoint, HistoryStart};
 use super::lease::Leases;
 use super::order::Order;
@@ -96,6 +96,9 @@ pub(crate) struct HomeState {
     /// What stands still for transactions over several groups.
     #[serde(default)]
     pub(crate) locks: Locks,
+    /// Which of the other groups may attach keys to which leases.
+    #[serde(default, skip_serializing_if = "OpenLeases::is_empty")]
+    pub(crate) open_leases: OpenLeases,
     /// Sparse index from revisions to the log.
     pub(crate) history: VecDeque<HistoryStart>,
     /// Bytes of entries since the last point of `history`.
@@ -130,6 +133,7 @@ impl Default for HomeState {
             groups: BTreeMap::new(),
             ranges: Ranges::default(),
             locks: Locks::default(),
+            open_leases: OpenLeases::default(),
             history: VecDeque::new(),
             history_bytes: 0,
             parts: None,

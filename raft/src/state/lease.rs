@@ -15,6 +15,9 @@ use serde::{Deserialize, Serialize};
 /// etcd's largest time to live, seconds.
 pub(crate) const TTL_SECONDS_MAX: i64 = 9_000_000_000;
 
+/// A deadline that no time to live reaches.
+const SUSPENDED: u64 = u64::MAX;
+
 /// One lease.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Lease {
@@ -43,11 +46,24 @@ impl Leases {
 
     /// Begins or renews a lease at `now_ms` of lease time.
     pub(crate) fn start(&mut self, id: i64, ttl_seconds: i64, now_ms: u64) {
-        self.end(id);
         let ttl_ms = u64::try_from(ttl_seconds).unwrap_or(0).saturating_mul(1000);
-        let deadline_ms = now_ms.saturating_add(ttl_ms);
-        self.leases.insert(id, Lease { ttl_seconds, deadline_ms });
-        self.by_deadline.insert((deadline_ms, id));
+        self.set(id, Lease { ttl_seconds, deadline_ms: now_ms.saturating_add(ttl_ms) });
+    }
+
+    /// In a leader's copy: takes an expired lease out of the order of deadlines until it is resumed or renewed.
+    pub(crate) fn suspend(&mut self, id: i64) {
+        if let Some(&lease) = self.leases.get(&id) {
+            self.set(id, Lease { deadline_ms: SUSPENDED, ..lease });
+        }
+    }
+
+    /// Makes a suspended lease due again. Returns whether it was suspended.
+    pub(crate) fn resume(&mut self, id: i64) -> bool {
+        let Some(&lease) = self.leases.get(&id).filter(|lease| lease.deadline_ms == SUSPENDED) else {
+            return false;
+        };
+        self.set(id, Lease { deadline_ms: 0, ..lease });
+        true
     }
 
     /// Begins a lease with less time left than it was granted, at 0 of lease time.
@@ -85,6 +101,12 @@ impl Leases {
     /// Ids, soonest deadline first.
     pub(crate) fn ids_by_deadline(&self) -> Vec<i64> {
         self.by_deadline.iter().map(|(_, id)| *id).collect()
+    }
+
+    fn set(&mut self, id: i64, lease: Lease) {
+        self.end(id);
+        self.leases.insert(id, lease);
+        self.by_deadline.insert((lease.deadline_ms, id));
     }
 }
 

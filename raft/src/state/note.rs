@@ -13,7 +13,7 @@ use crate::types::auth::AuthChange;
 use crate::types::codec::encode;
 use crate::types::policy::Policy;
 use crate::types::request::{Alarm, AlarmKind, Member};
-use crate::types::{FormatVersion, Lock};
+use crate::types::{FormatVersion, Lock, TxnId};
 
 /// One such change.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -76,6 +76,11 @@ pub(crate) enum Note {
     ClusterVersion(FormatVersion),
     /// The admission policy is replaced. Since format version 3.
     Policy(Box<Policy>),
+    /// A group may attach keys to a lease by itself, until the lease ends. Since format version 3.
+    LeaseOpen { id: i64, group: GroupId },
+    /// In the log of another group than home, in the batch of the transaction's `Lock`: no key is attached to this lease until the
+    /// transaction is over. Since format version 3.
+    LeaseLock { txn: TxnId, id: i64 },
 }
 
 impl Note {
@@ -159,6 +164,8 @@ impl Note {
             Note::Merge(key) => packed(&mut out, 23, encode(key)),
             Note::Lead { group, member } => packed(&mut out, 24, encode(&(group, member))),
             Note::ClusterVersion(version) => packed(&mut out, 25, encode(version)),
+            Note::LeaseOpen { id, group } => packed(&mut out, 27, encode(&(id, group))),
+            Note::LeaseLock { txn, id } => packed(&mut out, 28, encode(&(txn, id))),
             Note::Policy(policy) => {
                 packed(&mut out, 26, serde_json::to_vec(policy).expect("plain data").into())
             }
@@ -231,6 +238,14 @@ impl Note {
                 serde_json::from_slice(std::mem::take(&mut fields.0))
                     .map_err(|_| Malformed("invalid policy"))?,
             ),
+            27 => {
+                let (id, group) = fields.packed()?;
+                Note::LeaseOpen { id, group }
+            }
+            28 => {
+                let (txn, id) = fields.packed()?;
+                Note::LeaseLock { txn, id }
+            }
             _ => return Err(Malformed("unknown note type")),
         };
         if fields.0.is_empty() { Ok(note) } else { Err(Malformed("trailing bytes after note")) }
@@ -272,7 +287,6 @@ impl Fields<'_> {
 mod tests {
     use super::*;
     use crate::state::Place;
-    use crate::types::TxnId;
     use engine::KeyRange;
     use proptest::prelude::*;
 

@@ -67,6 +67,8 @@ pub(crate) enum Command {
     GroupAdd,
     /// Replaces the admission policy with this JSON. Since format version 3.
     SetPolicy(String),
+    /// For groups other than home: locks keys, and a lease that is being revoked. Since format version 3.
+    LockWithLease(Lock, i64),
 }
 
 /// A request that a member makes of its own home evaluator. It has no encoding, so no peer can send one.

@@ -239,7 +239,7 @@ async fn ranges_split_move_and_merge_under_their_clients() {
     assert_eq!(told(&mut watching, want.len()).await, want);
     let groups = server.store.groups().expect("they are known");
     let figures: Vec<_> = groups.iter().map(|group| (group.ranges, group.keys, group.txns)).collect();
-    assert_eq!(figures, [(1, 0, 3), (1, 1, 2), (2, 3, 1)]);
+    assert_eq!(figures, [(1, 0, 2), (1, 1, 2), (2, 3, 2)]);
     server.kill().await;
 
     let server = open(&disk).await;

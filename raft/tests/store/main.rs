@@ -5,7 +5,9 @@
 mod harness;
 
 mod cluster;
+mod cuts;
 mod deprecated;
+mod group_leases;
 mod groups;
 mod install;
 mod kv;

@@ -1,7 +1,7 @@
 //! Routes a write in a cluster with several groups.
 //!
 //! It goes to the leader of the group that owns its keys, by this member's ranges. The home leader runs one that concerns several groups
-//! or a lease. One that would change nothing is served here, as a read.
+//! or a lease that is not open for the group. One that would change nothing is served here, as a read.
 
 use engine::log::GroupId;
 
@@ -26,7 +26,11 @@ impl Router {
             let owner = self.owner_of(&touched);
             let result = match owner {
                 Some(HOME) => self.try_home(&command, shard).await,
-                Some(group) if !is_across && !touched.needs_home => {
+                Some(group)
+                    if !is_across
+                        && !touched.needs_home
+                        && self.io.applied.are_open(&touched.leases, group) =>
+                {
                     self.try_group(group, &command, shard).await
                 }
                 _ => self.try_home(&command.clone().across(), shard).await,

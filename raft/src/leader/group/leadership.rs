@@ -49,6 +49,7 @@ impl Evaluator for GroupEvaluator {
             return Err(Error::LeaderChanged);
         }
         self.locks = applied.locks().of(group.id()).map(|lock| (lock.txn, lock.clone())).collect();
+        self.locked_leases = applied.locks().leases_of(group.id()).collect();
         // The transactions that released other locks are in the index by then.
         applied.until_index(applied.position().1).await;
         Ok(())

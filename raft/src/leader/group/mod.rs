@@ -62,6 +62,8 @@ struct GroupEvaluator {
     /// The keys of the backlog.
     changing: Latches,
     locks: BTreeMap<TxnId, Lock>,
+    /// The lease of each of `locks` that has one.
+    locked_leases: BTreeMap<TxnId, i64>,
     /// Requests that wait for keys, in order.
     blocked: Vec<Queued>,
     /// Consecutive checks that found a better connected member.
@@ -97,6 +99,7 @@ pub(crate) async fn run_group_evaluator(
         backlog_bytes: 0,
         changing: Latches::default(),
         locks: BTreeMap::new(),
+        locked_leases: BTreeMap::new(),
         blocked: Vec::new(),
         outdone_checks: 0,
         reported_shortage: None,

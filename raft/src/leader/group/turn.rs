@@ -2,7 +2,7 @@
 //!
 //! A write that reads or changes a key whose last change has no revision yet waits for the cut, and so does every later request that
 //! overlaps it. So all writes are evaluated on known revisions, and only a write's own revision is open in its response. Keys that are
-//! locked for a transaction of the home group wait for its end.
+//! locked for a transaction of the home group wait for its end, and so do puts with a locked lease.
 
 use bytes::Bytes;
 use engine::batch::{Encoder, Header, Op};
@@ -38,12 +38,15 @@ impl GroupEvaluator {
             let locks = self.io.applied.locks();
             if locks.is_visible() {
                 self.locks.retain(|txn, _| !locks.is_over(*txn));
+                self.locked_leases.retain(|txn, _| !locks.is_over(*txn));
             }
         }
         // Keys that are locked, or that an earlier request waits for.
         let mut held = Latches::default();
         self.locks.values().flat_map(|lock| &lock.keys).for_each(|keys| held.take(keys));
         let (fill, mut batch) = (self.io.admission.fill(), GroupBatch::default());
+        // A batch has transactions or notes, so the locks of this turn follow its writes.
+        let mut new_locks = GroupBatch::default();
         let mut all = std::mem::take(&mut self.blocked);
         all.append(requests);
         for (request, reply) in all.into_iter().filter(|queued| !is_abandoned(queued)) {
@@ -52,15 +55,20 @@ impl GroupEvaluator {
             let (caller, write) = match command.split_caller() {
                 (caller, Command::Write(write)) => (caller, write),
                 (_, Command::Lock(lock)) => {
-                    self.propose(std::mem::take(&mut batch)).await?;
-                    lock.keys.iter().for_each(|keys| held.take(keys));
-                    self.lock(lock).await?;
+                    self.lock(lock, None, &mut held, &mut new_locks);
+                    continue;
+                }
+                (_, Command::LockWithLease(lock, lease)) => {
+                    self.lock(lock, Some(lease), &mut held, &mut new_locks);
                     continue;
                 }
                 _ => continue,
             };
             let touched = Touched::by(&write);
-            if touched.keys.iter().any(|keys| held.meets(keys) || self.changing.meets(keys)) {
+            let is_locked = |lease| self.locked_leases.values().any(|locked| locked == lease);
+            if touched.keys.iter().any(|keys| held.meets(keys) || self.changing.meets(keys))
+                || touched.leases.iter().any(is_locked)
+            {
                 touched.keys.iter().for_each(|keys| held.take(keys));
                 self.blocked.push((Command::Write(write).by(caller).into(), reply));
                 continue;
@@ -78,7 +86,8 @@ impl GroupEvaluator {
                 self.propose(std::mem::take(&mut batch)).await?;
             }
         }
-        self.propose(batch).await
+        self.propose(batch).await?;
+        self.propose(new_locks).await
     }
 
     pub(super) fn header(&self, seq: u64) -> Header {
@@ -97,16 +106,19 @@ impl GroupEvaluator {
         batch.replies.push((reply, response, txn));
     }
 
-    /// Locks keys for a transaction, unless they are locked already or the transaction has ended.
-    async fn lock(&mut self, lock: Lock) -> Result<()> {
+    /// Locks keys, and perhaps a lease, for a transaction, unless they are locked already or the transaction has ended.
+    fn lock(&mut self, lock: Lock, lease: Option<i64>, held: &mut Latches, batch: &mut GroupBatch) {
         let is_over = self.io.applied.locks().is_over(lock.txn);
         if is_over || self.locks.contains_key(&lock.txn) {
-            return Ok(());
+            return;
         }
-        let mut batch = GroupBatch::default();
         batch.encoder.note(&Note::Lock(lock.clone()).encode());
+        if let Some(id) = lease {
+            batch.encoder.note(&Note::LeaseLock { txn: lock.txn, id }.encode());
+            self.locked_leases.insert(lock.txn, id);
+        }
+        lock.keys.iter().for_each(|keys| held.take(keys));
         self.locks.insert(lock.txn, lock);
-        self.propose(batch).await
     }
 
     async fn propose(&mut self, batch: GroupBatch) -> Result<()> {

@@ -1,7 +1,7 @@
 //! Evaluates one write in a group other than home.
 //!
-//! The group decides only writes that change keys without leases. One that would change nothing, or fails, goes back to the member that
-//! received it, to be served as a read. One that involves a lease, or deletes many keys, goes to the home group.
+//! The group decides only writes that change keys. One that would change nothing, or fails, goes back to the member that received it, to be
+//! served as a read. One that names a lease which is not open for the group, or deletes many keys, goes to the home group.
 
 use std::time::Duration;
 
@@ -15,7 +15,7 @@ use crate::leader::admission::{Demand, Fill};
 use crate::state::BEFORE;
 use crate::types::auth::Caller;
 use crate::types::policy::Policy;
-use crate::types::{Command, Error, Response, Result, Write};
+use crate::types::{Command, Error, FormatVersion, Response, Result, Write};
 
 /// Bytes of batches that may wait for their revisions. Beyond that, writes are rejected without effect.
 const BACKLOG_BYTES_MAX: usize = 64 * 1024 * 1024;
@@ -48,7 +48,7 @@ impl GroupEvaluator {
         if !self.is_authorized(caller, write) {
             return as_read;
         }
-        if touched.needs_home {
+        if touched.needs_home || !self.may_attach(caller, &touched.leases) {
             return at_home;
         }
         self.admit(caller, write, fill)?;
@@ -57,15 +57,17 @@ impl GroupEvaluator {
         if deletes_many(&view, write, self.io.config.part_keys) {
             return at_home;
         }
+        // A lease that is open and not locked exists.
         let context =
-            Context { compacted: self.io.applied.compacted(), lease_exists: &|_| false, holds_up: true };
+            Context { compacted: self.io.applied.compacted(), lease_exists: &|_| true, holds_up: true };
         // The read reports the error.
         let Ok(Outcome { ops, answer, .. }) = evaluate(&view, write, &context) else { return as_read };
         let has_lease =
             |op: &Op| op.old_lease != 0 || matches!(op.change, Change::Put { lease, .. } if lease != 0);
         if ops.is_empty() {
             as_read
-        } else if ops.iter().any(has_lease) {
+        } else if ops.iter().any(has_lease) && self.io.applied.cluster_version() < FormatVersion::V3 {
+            // Up to version 2, the home leader relies on making all changes of attachments.
             at_home
         } else {
             if self.io.usage.is_active() {
@@ -79,6 +81,14 @@ impl GroupEvaluator {
     fn owns(&self, touched: &Touched) -> bool {
         let ranges = self.io.applied.ranges();
         touched.keys.iter().all(|keys| ranges.owner_of(keys) == Some(self.group.id()))
+    }
+
+    /// A user other than root needs permission for all keys of the lease, and this member may not have applied those of other groups.
+    fn may_attach(&self, caller: &Caller, leases: &[i64]) -> bool {
+        let (applied, auth) = (&self.io.applied, self.io.applied.auth());
+        leases.is_empty()
+            || applied.are_open(leases, self.group.id())
+                && (!auth.is_enabled() || auth.read().check_root(caller).is_ok())
     }
 
     fn is_authorized(&self, caller: &Caller, write: &Write) -> bool {

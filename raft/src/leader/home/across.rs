@@ -9,8 +9,8 @@
 //! All this is in the memory of the home leader. If it loses leadership, nothing has happened: the next fence ends the locks. A group that
 //! does not lock in time also ends the transaction without effect.
 //!
-//! A lease may hold keys of other groups. Only this evaluator attaches and detaches keys, so a revocation knows them all: it locks them,
-//! and requests that would attach or detach one wait.
+//! The revocation of a lease with keys in other groups is such a transaction (see `revocation`). Requests that would attach or detach a
+//! key here wait for it.
 //!
 //! A range moves to another group in the same way, so that no write hits it meanwhile. So do changes of users: the leaders of other groups
 //! check permissions against their applied state, and could otherwise accept a forbidden write for a moment longer.
@@ -24,8 +24,9 @@ use engine::log::GroupId;
 use tokio::time::Instant;
 
 use super::HomeEvaluator;
+use super::batch::Building;
 use super::large::LargeDeletion;
-use crate::eval::{Touched, attached_keys};
+use crate::eval::Touched;
 use crate::replica::LockView;
 use crate::state::{Latches, Note};
 use crate::types::auth::Caller;
@@ -46,18 +47,56 @@ struct Transaction {
     leases: Vec<i64>,
     /// What each group has to lock; empty until it runs.
     locks: BTreeMap<GroupId, Vec<KeyRange>>,
+    /// The numbers under which it has locked other keys.
+    earlier_phases: Vec<u64>,
     deadline: Instant,
 }
 
 impl Transaction {
-    /// Its leases, and whether it revokes them.
-    fn leases(&self) -> impl Iterator<Item = (i64, bool)> {
-        let revokes = matches!(self.command, Command::LeaseRevoke(_));
-        self.leases.iter().map(move |lease| (*lease, revokes))
+    fn revokes(&self) -> Option<i64> {
+        if let Command::LeaseRevoke(id) = self.command { Some(id) } else { None }
+    }
+
+    /// The one group that a write concerns, with its leases: the next such write need not come here.
+    fn opens(&self) -> Option<(GroupId, Vec<i64>)> {
+        let (group, _) = self.locks.first_key_value()?;
+        (self.revokes().is_none() && self.locks.len() == 1).then(|| (*group, self.leases.clone()))
     }
 
     fn has_all_locks(&self, txn: TxnId, locks: &LockView<'_>) -> bool {
         self.locks.keys().all(|group| locks.is_held(*group, txn))
+    }
+}
+
+/// The keys and leases of earlier transactions.
+///
+/// A revocation needs its lease exclusively, while any number of writes may attach keys to it. Revocations share keys with each other,
+/// since each deletes only those that are attached to its own lease at the end.
+#[derive(Default)]
+struct Claims {
+    of_revocations: (Latches, BTreeSet<i64>),
+    of_others: (Latches, BTreeSet<i64>),
+}
+
+impl Claims {
+    fn add(&mut self, txn: &Transaction) {
+        let (keys, leases) =
+            if txn.revokes().is_some() { &mut self.of_revocations } else { &mut self.of_others };
+        txn.keys.iter().for_each(|claimed| keys.take(claimed));
+        leases.extend(&txn.leases);
+    }
+
+    fn conflict_with(&self, txn: &Transaction) -> bool {
+        let on_keys = |(keys, _): &(Latches, _)| txn.keys.iter().any(|claimed| keys.meets(claimed));
+        let on_leases =
+            |(_, leases): &(_, BTreeSet<i64>)| txn.leases.iter().any(|lease| leases.contains(lease));
+        on_keys(&self.of_others)
+            || on_leases(&self.of_revocations)
+            || if txn.revokes().is_some() {
+                on_leases(&self.of_others)
+            } else {
+                on_keys(&self.of_revocations)
+            }
     }
 }
 
@@ -69,6 +108,8 @@ pub(super) struct Across {
     running: BTreeMap<u64, Transaction>,
     /// In order of arrival.
     waiting: Vec<Transaction>,
+    /// Those of all transactions.
+    earlier_phases: BTreeSet<u64>,
     /// Leases that are being revoked.
     revoking: BTreeSet<i64>,
     retry_at: Option<Instant>,
@@ -86,10 +127,6 @@ impl Across {
         self.revoking.contains(&lease)
     }
 
-    pub(super) fn is_revoking_any(&self) -> bool {
-        !self.revoking.is_empty()
-    }
-
     /// When locks are to be requested again; `None` if none is missing.
     pub(super) fn retry_at(&self) -> Option<Instant> {
         self.retry_at
@@ -105,44 +142,32 @@ impl Across {
         self.running.len() as u64
     }
 
-    /// The note that ends a transaction which no longer runs.
+    /// The note that ends a transaction, or a phase, which no longer runs.
     fn decision(&self, number: u64) -> Note {
-        Note::Decide { number, live: self.running.keys().next().copied().unwrap_or(self.next) }
+        let oldest = self.running.keys().next().into_iter().chain(self.earlier_phases.first()).min();
+        Note::Decide { number, live: oldest.copied().unwrap_or(self.next) }
     }
 }
 
 impl HomeEvaluator {
-    /// The keys that a command other than a write must lock; none if it concerns no other group.
-    pub(super) fn keys_to_lock(&self, command: &Command) -> Result<Vec<KeyRange>> {
+    /// The keys that a command other than a write must lock; `None` if it concerns no other group.
+    pub(super) fn keys_to_lock(&self, command: &Command) -> Result<Option<Vec<KeyRange>>> {
         if self.groups.is_empty() {
-            return Ok(Vec::new());
+            return Ok(None);
         }
         match command {
-            Command::LeaseRevoke(id) if self.leases.get(*id).is_some() => self.attached_elsewhere(*id),
+            Command::LeaseRevoke(id) if self.leases.get(*id).is_some() => self.keys_of_revocation(*id),
             // A change that is rejected, or has no effect, needs no lock.
             Command::Auth(change) if !change.is_session() && self.auth.clone().apply(change) == Ok(true) => {
-                Ok(vec![KeyRange::all()])
+                Ok(Some(vec![KeyRange::all()]))
             }
             Command::Range(RangeChange::Move { key, to })
                 if self.is_group(*to) && self.ranges.owner(key) != *to =>
             {
-                Ok(vec![self.ranges.around(key)])
+                Ok(Some(vec![self.ranges.around(key)]))
             }
-            _ => Ok(Vec::new()),
+            _ => Ok(None),
         }
-    }
-
-    /// The keys of a lease, if other groups own some of them. No change of attachments may be in flight.
-    pub(super) fn attached_elsewhere(&self, lease: i64) -> Result<Vec<KeyRange>> {
-        if self.groups.is_empty() {
-            return Ok(Vec::new());
-        }
-        let attached = attached_keys(&self.io.engine, lease)?;
-        if attached.iter().all(|key| self.ranges.owner(key) == HOME) {
-            return Ok(Vec::new());
-        }
-        // Those of the home group too: they must not move meanwhile.
-        Ok(attached.iter().map(|key| KeyRange::single(key)).collect())
     }
 
     /// Queues a transaction: a write, or a command that must lock `keys`.
@@ -172,6 +197,7 @@ impl HomeEvaluator {
             keys,
             leases,
             locks: BTreeMap::new(),
+            earlier_phases: Vec::new(),
             deadline,
         });
         self.start_waiting_across();
@@ -179,19 +205,11 @@ impl HomeEvaluator {
 
     /// Starts every waiting transaction that conflicts with no earlier one.
     pub(super) fn start_waiting_across(&mut self) {
-        let (mut taken, mut leases) = (Latches::default(), BTreeSet::new());
-        for running in self.across.running.values() {
-            running.keys.iter().for_each(|keys| taken.take(keys));
-            leases.extend(running.leases());
-        }
+        let mut claims = Claims::default();
+        self.across.running.values().for_each(|running| claims.add(running));
         for mut next in std::mem::take(&mut self.across.waiting) {
-            // A revocation needs its lease exclusively; any number of transactions may attach keys.
-            let is_taken = |(lease, revokes): (i64, bool)| {
-                leases.contains(&(lease, true)) || revokes && leases.contains(&(lease, false))
-            };
-            let must_wait = next.keys.iter().any(|keys| taken.meets(keys)) || next.leases().any(is_taken);
-            next.keys.iter().for_each(|keys| taken.take(keys));
-            leases.extend(next.leases());
+            let must_wait = claims.conflict_with(&next);
+            claims.add(&next);
             if must_wait {
                 self.across.waiting.push(next);
                 continue;
@@ -200,6 +218,9 @@ impl HomeEvaluator {
                 if group != HOME {
                     next.locks.entry(group).or_default().push(keys);
                 }
+            }
+            for group in next.revokes().into_iter().flat_map(|lease| self.open_leases.groups(lease)) {
+                next.locks.entry(group).or_default();
             }
             self.across.running.insert(self.across.next, next);
             self.across.next += 1;
@@ -214,7 +235,8 @@ impl HomeEvaluator {
         for (number, running) in &self.across.running {
             let txn = self.txn_id(*number);
             for (group, keys) in running.locks.iter().filter(|(group, _)| !locks.is_held(**group, txn)) {
-                self.io.to_groups.request_lock(*group, Lock { txn, keys: keys.clone() });
+                let lease = running.revokes().filter(|lease| self.open_leases.is_open(*lease, *group));
+                self.io.to_groups.request_lock(*group, Lock { txn, keys: keys.clone() }, lease);
                 self.across.retry_at = Some(Instant::now() + LOCK_RETRY);
             }
         }
@@ -240,12 +262,16 @@ impl HomeEvaluator {
     /// Ends a transaction, with its effects if it has all its locks. A large deletion only starts here.
     pub(super) async fn decide(&mut self, number: u64) -> Result<()> {
         self.settle_attachments(&mut self.new_batch(0)).await?;
-        if let Some(keys) = self.changed_attachments(number)? {
-            return self.restart_across(number, keys).await;
+        let running = &self.across.running[&number];
+        let is_locked = running.has_all_locks(self.txn_id(number), &self.io.applied.locks());
+        if let Some(lease) = running.revokes().filter(|_| is_locked)
+            && let Some(keys) = self.keys_of_next_phase(lease, &running.keys)?
+        {
+            self.start_next_phase(number, keys);
+            return Ok(());
         }
-        let txn = self.txn_id(number);
         let running = self.across.running.get_mut(&number).expect("it runs");
-        let is_locked = running.has_all_locks(txn, &self.io.applied.locks());
+        let opens = running.opens();
         let (caller, command, reply) =
             (running.caller.clone(), running.command.clone(), running.reply.take());
         let first_range = running.keys.first().cloned();
@@ -259,7 +285,7 @@ impl HomeEvaluator {
             return Ok(());
         }
         let mut batch = self.new_batch(0);
-        batch.encoder.note(&self.end_across(number).encode());
+        self.end_across(number, &mut batch);
         // After a timeout the reply is dropped, which tells the client that the request had no effect.
         if is_locked {
             Counters::add(&self.io.counters.across_decided, 1);
@@ -273,6 +299,9 @@ impl HomeEvaluator {
                     .and_then(|()| self.admit(&caller, &command, self.io.admission.fill(), &mut notes))
                     .and_then(|()| self.evaluate(command, &mut batch, &mut notes))
             };
+            if let (Some((group, leases)), Ok((_, true))) = (opens, &evaluated) {
+                self.open_leases_for(group, &leases, &mut notes);
+            }
             self.record(&mut batch, evaluated, &notes, reply);
         }
         self.propose_with_cut(batch).await?;
@@ -280,35 +309,32 @@ impl HomeEvaluator {
         self.retry_blocked().await
     }
 
-    /// Forgets a transaction; returns the note that ends it.
-    pub(super) fn end_across(&mut self, number: u64) -> Note {
+    /// Forgets a transaction, and adds the notes that end it to `batch`.
+    pub(super) fn end_across(&mut self, number: u64, batch: &mut Building) {
         let ended = self.across.running.remove(&number).expect("it runs");
-        if let Command::LeaseRevoke(id) = ended.command {
-            self.across.revoking.remove(&id);
+        for phase in ended.earlier_phases.iter().chain([&number]) {
+            self.across.earlier_phases.remove(phase);
+            batch.encoder.note(&self.across.decision(*phase).encode());
         }
-        self.across.decision(number)
+        if let Some(id) = ended.revokes() {
+            self.across.revoking.remove(&id);
+            self.expiry.finish(id);
+            self.expiry.resume(&mut self.leases);
+            // If it has expired and is not revoked now, that is tried again.
+            self.leases.resume(id);
+        }
     }
 
     fn txn_id(&self, number: u64) -> TxnId {
         TxnId { term: self.order.term, generation: self.order.generation, number }
     }
 
-    /// The keys that a revocation must lock, if earlier requests have attached or detached some since it started.
-    fn changed_attachments(&self, number: u64) -> Result<Option<Vec<KeyRange>>> {
-        let running = &self.across.running[&number];
-        let Command::LeaseRevoke(id) = running.command else { return Ok(None) };
-        let keys = self.attached_elsewhere(id)?;
-        Ok((keys != running.keys).then_some(keys))
-    }
-
-    /// Restarts a transaction with other keys, ahead of all that wait.
-    async fn restart_across(&mut self, number: u64, keys: Vec<KeyRange>) -> Result<()> {
-        let running = self.across.running.remove(&number).expect("it runs");
+    /// Runs a transaction again with other keys, ahead of all that wait. Its locks stay until it ends.
+    fn start_next_phase(&mut self, number: u64, keys: Vec<KeyRange>) {
+        let mut running = self.across.running.remove(&number).expect("it runs");
+        running.earlier_phases.push(number);
+        self.across.earlier_phases.insert(number);
         self.across.waiting.insert(0, Transaction { keys, locks: BTreeMap::new(), ..running });
-        let mut batch = self.new_batch(0);
-        batch.encoder.note(&self.across.decision(number).encode());
-        self.propose(batch).await?;
         self.start_waiting_across();
-        Ok(())
     }
 }

@@ -189,8 +189,7 @@ impl HomeEvaluator {
         let first = self.io.applied.first_part().expect("parts are applied");
         let mut batch = self.new_batch(0);
         if let Some(number) = large.across {
-            let decided = self.end_across(number);
-            batch.encoder.note(&decided.encode());
+            self.end_across(number, &mut batch);
         }
         self.revision += 1;
         let answer = match large.keys {
@@ -218,7 +217,8 @@ impl HomeEvaluator {
     async fn give_up(&mut self, large: LargeDeletion, error: Error) -> Result<()> {
         self.drain().await?;
         if let Some(number) = large.across {
-            self.end_across(number);
+            // The new fence ends its locks.
+            self.end_across(number, &mut self.new_batch(0));
         }
         self.begin(self.order.term).await?;
         self.across.retry_now();

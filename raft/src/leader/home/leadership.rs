@@ -6,6 +6,7 @@ use tokio::time::Instant;
 
 use super::HomeEvaluator;
 use super::across::Across;
+use super::expiry::Expiry;
 use crate::consensus::Group;
 use crate::leader::inbox::{Inbox, TURN_REQUESTS_MAX};
 use crate::leader::quotas::QuotaGuard;
@@ -35,6 +36,7 @@ impl Evaluator for HomeEvaluator {
         (self.revision, self.compacted) = (state.revision, state.compacted);
         (self.leases, self.alarms, self.auth, self.ranges) =
             (state.leases, state.alarms, state.auth, state.ranges);
+        self.open_leases = state.open_leases;
         self.groups = state.groups.iter().map(|(group, state)| (*group, state.numbered)).collect();
         // Only now: entries that were committed before the fence carry lease time too.
         let now = Instant::now();
@@ -119,6 +121,7 @@ impl Evaluator for HomeEvaluator {
         self.large = None;
         Counters::add(&self.io.counters.across_lost, self.across.running());
         self.across = Across::default();
+        self.expiry = Expiry::default();
         self.blocked.clear();
     }
 }

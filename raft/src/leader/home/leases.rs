@@ -83,6 +83,7 @@ impl HomeEvaluator {
     /// Ends a lease; the caller deletes its keys in the same batch.
     pub(super) fn end_lease(&mut self, id: i64, batch: &mut Building) {
         self.leases.end(id);
+        self.open_leases.close(id);
         batch.encoder.note(&Note::LeaseRevoke { id }.encode());
         Counters::add(&self.io.counters.leases_revoked, 1);
     }
@@ -122,13 +123,10 @@ impl HomeEvaluator {
         self.settle_attachments(&mut batch).await?;
         for _ in 0..EXPIRED_MAX {
             let Some(id) = expired(&self.leases) else { break };
-            Counters::add(&self.io.counters.leases_expired, 1);
-            let elsewhere = self.attached_elsewhere(id)?;
-            if !elsewhere.is_empty() {
-                self.propose(batch).await?;
-                self.start_across(Caller::Member, Command::LeaseRevoke(id), elsewhere, None);
-                return Ok(());
+            if self.expire_across(id)? {
+                continue;
             }
+            Counters::add(&self.io.counters.leases_expired, 1);
             if let Some(keys) = self.large_deletion_of(&Command::LeaseRevoke(id)) {
                 self.propose_and_drain(&mut batch).await?;
                 self.large = Some(LargeDeletion::new(keys, None, None));
@@ -140,11 +138,26 @@ impl HomeEvaluator {
                 break;
             }
         }
+        self.expiry.resume(&mut self.leases);
         self.propose(batch).await
+    }
+
+    /// Starts or queues the revocation of an expired lease that concerns other groups. Returns `false` if it concerns none.
+    fn expire_across(&mut self, id: i64) -> Result<bool> {
+        if !self.across.is_revoking(id) {
+            let Some(keys) = self.keys_of_revocation(id)? else { return Ok(false) };
+            let needed = self.groups_of_revocation(id, &keys);
+            if self.expiry.admit(id, needed) {
+                Counters::add(&self.io.counters.leases_expired, 1);
+                self.start_across(Caller::Member, Command::LeaseRevoke(id), keys, None);
+            }
+        }
+        self.leases.suspend(id);
+        Ok(true)
     }
 
     /// An expired lease may hold keys that are being deleted, so it waits.
     fn is_expiry_paused(&self) -> bool {
-        self.large.is_some() || self.across.is_revoking_any()
+        self.large.is_some()
     }
 }

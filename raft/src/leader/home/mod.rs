@@ -8,10 +8,11 @@
 //! * `turn`: dispatches each request. `admit`: permissions and admission. `batch`: building and proposing batches.
 //! * `writes`, `leases`, `admin`, `members`, `groups`: the requests, by subject.
 //! * `large`: deletions that take several batches. `across`: transactions over several groups. `cuts`: revisions for other groups.
+//! * `revocation`, `expiry`: leases with keys in other groups.
 //!
 //! INVARIANTS
-//! * `revision`, `compacted`, `leases`, `alarms`, `auth`, `groups` and `ranges` are what the home state will hold once all batches in
-//!   flight are applied. The state machine asserts the revision of each batch.
+//! * `revision`, `compacted`, `leases`, `open_leases`, `alarms`, `auth`, `groups` and `ranges` are what the home state will hold once all
+//!   batches in flight are applied. The state machine asserts the revision of each batch.
 //! * `order.seq` is the number of the last batch proposed after the fence.
 
 mod across;
@@ -19,11 +20,13 @@ mod admin;
 mod admit;
 mod batch;
 mod cuts;
+mod expiry;
 mod groups;
 mod large;
 mod leadership;
 mod leases;
 mod members;
+mod revocation;
 mod turn;
 mod writes;
 
@@ -46,12 +49,13 @@ use crate::consensus::{Group, Retention, Standing};
 use crate::eval::Overlay;
 use crate::local::StoreConfig;
 use crate::replica::{AppliedState, Leadership, Lifecycle, OtherGroups, Proposals, Shards, Usage};
-use crate::state::{Auth, Leases, Order, Place, Ranges};
+use crate::state::{Auth, Leases, OpenLeases, Order, Place, Ranges};
 use crate::types::Counters;
 use crate::types::request::Alarm;
 use across::Across;
 use batch::InFlight;
 use cuts::CutPacing;
+use expiry::Expiry;
 use large::LargeDeletion;
 
 /// What the home evaluator reads and writes.
@@ -84,7 +88,10 @@ struct HomeEvaluator {
     quotas: QuotaGuard,
     revision: i64,
     compacted: i64,
+    /// An expired lease is suspended here while its revocation waits.
     leases: Leases,
+    open_leases: OpenLeases,
+    expiry: Expiry,
     alarms: BTreeSet<Alarm>,
     auth: Auth,
     /// Up to where the other groups' entries have revisions.
@@ -124,6 +131,8 @@ pub(crate) async fn run_home_evaluator(
         revision: 0,
         compacted: -1,
         leases: Leases::default(),
+        open_leases: OpenLeases::default(),
+        expiry: Expiry::default(),
         alarms: BTreeSet::new(),
         auth: Auth::default(),
         groups: BTreeMap::new(),

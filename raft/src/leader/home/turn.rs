@@ -64,8 +64,8 @@ impl HomeEvaluator {
             self.settle_attachments(batch).await?;
         }
         match self.authorize(&caller, &command).and_then(|()| self.keys_to_lock(&command)) {
-            Ok(keys) if is_across || !keys.is_empty() => {
-                self.start_across(caller, command, keys, reply);
+            Ok(keys) if is_across || keys.is_some() => {
+                self.start_across(caller, command, keys.unwrap_or_default(), reply);
                 return Ok(());
             }
             Ok(_) => {}
@@ -139,7 +139,7 @@ impl HomeEvaluator {
             Command::Lead { group, member } => self.prefer_leader(group, member, notes).map(done),
             Command::GroupAdd => self.add_group(notes).map(Response::Group),
             // No member sends these here, and they have no effect.
-            Command::By(..) | Command::Lock(_) => Ok(Response::Done),
+            Command::By(..) | Command::Lock(_) | Command::LockWithLease(..) => Ok(Response::Done),
             Command::Across(_) => unreachable!("`dispatch` made it a write"),
         };
         response.map(|response| (response, false))

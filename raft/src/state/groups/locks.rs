@@ -20,6 +20,9 @@ use crate::types::{Lock, TxnId};
 pub(crate) struct Locks {
     /// Those that a cut has passed: every write of their group before them has its revision.
     standing: Vec<(GroupId, Lock)>,
+    /// Likewise, locks on leases. Each comes with a lock on keys.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    leases: Vec<(GroupId, TxnId, i64)>,
     /// Numbers of the last fence's transactions that are over, from `live` on.
     over: BTreeSet<u64>,
     /// All below are over.
@@ -44,9 +47,22 @@ impl Locks {
         }
     }
 
+    /// A group's lock on a lease stands.
+    pub(crate) fn stand_on_lease(&mut self, group: GroupId, txn: TxnId, lease: i64, order: &Order) {
+        if !self.is_over(txn, order) {
+            self.leases.push((group, txn, lease));
+        }
+    }
+
+    /// The leases that a group has locked, each with its transaction.
+    pub(crate) fn leases_of(&self, group: GroupId) -> impl Iterator<Item = (TxnId, i64)> {
+        self.leases.iter().filter(move |(of, ..)| *of == group).map(|(_, txn, lease)| (*txn, *lease))
+    }
+
     /// A transaction of the last fence is over, and all below `live`.
     pub(crate) fn end(&mut self, number: u64, live: u64) {
         self.standing.retain(|(_, lock)| lock.txn.number != number);
+        self.leases.retain(|(_, txn, _)| txn.number != number);
         self.over.insert(number);
         self.live = self.live.max(live);
         self.over.retain(|number| *number >= live);

@@ -12,16 +12,19 @@
 //! * `place`: how far a log goes and what of it counts; cuts.
 //! * `ranges`: which group owns which keys.
 //! * `locks`: what stands still for whom.
+//! * `openings`: which groups may attach keys to which leases.
 //! * `answer`: answers that were made before their revision was known.
 //!
 //! All are plain data and pure functions of the logs.
 
 mod answer;
 mod locks;
+mod openings;
 mod place;
 mod ranges;
 
 pub(crate) use answer::{BEFORE, number};
 pub(crate) use locks::{Latches, Locks};
+pub(crate) use openings::OpenLeases;
 pub(crate) use place::{Cut, Place};
 pub(crate) use ranges::Ranges;

@@ -26,6 +26,16 @@ pub(crate) async fn started() -> Cluster {
     cluster
 }
 
+/// The same at cluster version 3, with leaders as after [`spread`].
+pub(crate) async fn settled() -> Cluster {
+    let cluster = started().await;
+    for id in 1..=3 {
+        cluster.server(id).until_version_3().await;
+    }
+    spread(&cluster).await;
+    cluster
+}
+
 /// Waits until each group is led by the member that its number says, and home by the first.
 pub(crate) async fn spread(cluster: &Cluster) {
     for _ in 0..1_000 {

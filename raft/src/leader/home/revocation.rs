@@ -1,0 +1,60 @@
+//! Leases with keys in other groups than home: opening them, and finding what their revocation must lock.
+//!
+//! The first put with a lease in a group runs here, as a transaction over several groups, and opens the lease for that group. From then on
+//! the group attaches keys by itself. Any group may detach or delete its keys.
+//!
+//! A revocation locks the attached keys, and the lease itself in its open groups. Once those locks are held, all attachments are applied
+//! here and no more can follow. If one is of a key that is not locked, a second phase locks it while the first phase's locks stay.
+
+use engine::KeyRange;
+use engine::log::GroupId;
+
+use super::HomeEvaluator;
+use super::expiry::Needed;
+use crate::eval::attached_keys;
+use crate::state::Note;
+use crate::types::{FormatVersion, HOME, Result};
+
+impl HomeEvaluator {
+    /// Lets a group attach keys to those of `leases` that exist.
+    pub(super) fn open_leases_for(&mut self, group: GroupId, leases: &[i64], notes: &mut Vec<Note>) {
+        for &id in leases {
+            if self.leases.get(id).is_some()
+                && self.io.applied.cluster_version() >= FormatVersion::V3
+                && self.open_leases.open(id, group)
+            {
+                notes.push(Note::LeaseOpen { id, group });
+            }
+        }
+    }
+
+    /// The keys of a lease, in order; `None` if its revocation concerns no other group. No change of attachments by this evaluator may be
+    /// in flight.
+    pub(super) fn keys_of_revocation(&self, lease: i64) -> Result<Option<Vec<KeyRange>>> {
+        if self.groups.is_empty() {
+            return Ok(None);
+        }
+        let attached = attached_keys(&self.io.engine, lease)?;
+        let is_open = self.open_leases.groups(lease).next().is_some();
+        let needs_locks = is_open || attached.iter().any(|key| self.ranges.owner(key) != HOME);
+        // Those of the home group too: they must not move meanwhile.
+        Ok(needs_locks.then(|| attached.iter().map(|key| KeyRange::single(key)).collect()))
+    }
+
+    /// The keys for another phase, if the lease has some that are not among the `locked` ones.
+    pub(super) fn keys_of_next_phase(
+        &self,
+        lease: i64,
+        locked: &[KeyRange],
+    ) -> Result<Option<Vec<KeyRange>>> {
+        let is_locked =
+            |key: &KeyRange| locked.binary_search_by(|locked| locked.start.cmp(&key.start)).is_ok();
+        Ok(self.keys_of_revocation(lease)?.filter(|attached| !attached.iter().all(is_locked)))
+    }
+
+    /// The groups that the revocation of a lease with these keys needs locks from.
+    pub(super) fn groups_of_revocation(&self, lease: i64, keys: &[KeyRange]) -> Needed {
+        let owners = keys.iter().map(|key| self.ranges.owner(&key.start)).filter(|owner| *owner != HOME);
+        owners.chain(self.open_leases.groups(lease)).collect()
+    }
+}

@@ -1,0 +1,37 @@
+//! Which groups may attach keys to which leases by themselves.
+//!
+//! INVARIANT: an open lease is revoked only while every group that it is open for holds a lock on it.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use engine::log::GroupId;
+use serde::{Deserialize, Serialize};
+
+/// The groups other than home that each lease is open for. No set is empty.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[serde(transparent)]
+pub(crate) struct OpenLeases(BTreeMap<i64, BTreeSet<GroupId>>);
+
+impl OpenLeases {
+    pub(crate) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    pub(crate) fn is_open(&self, lease: i64, group: GroupId) -> bool {
+        self.0.get(&lease).is_some_and(|groups| groups.contains(&group))
+    }
+
+    pub(crate) fn groups(&self, lease: i64) -> impl Iterator<Item = GroupId> {
+        self.0.get(&lease).into_iter().flatten().copied()
+    }
+
+    /// Returns whether the lease was closed for the group.
+    pub(crate) fn open(&mut self, lease: i64, group: GroupId) -> bool {
+        self.0.entry(lease).or_default().insert(group)
+    }
+
+    /// The lease has ended.
+    pub(crate) fn close(&mut self, lease: i64) {
+        self.0.remove(&lease);
+    }
+}

@@ -1,0 +1,118 @@
+//! Leases whose keys belong to groups other than home.
+
+use std::time::Duration;
+
+use futures_util::future::{join, join_all};
+use raft::request::{Put, Range};
+use raft::{Error, Store};
+use tokio::time::{Instant, sleep};
+
+use crate::harness::division::{settled, to};
+use crate::harness::{bytes, put};
+
+async fn attach(store: &Store, key: &str, lease: i64) -> raft::Result<i64> {
+    store.put(Put { lease, ..put(key, "x") }).await.map(|put| put.revision)
+}
+
+async fn count(store: &Store, start: &str, end: &str) -> i64 {
+    let range = Range { key: bytes(start), range_end: bytes(end), count_only: true, ..Range::default() };
+    store.range(range).await.expect("counted").answer.count
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_the_first_put_with_a_lease_goes_through_the_home_leader() {
+    let cluster = settled().await;
+    let (store, lease) = (cluster.store(3), cluster.server(1).grant(7, 60).await);
+    let through_home = || cluster.store(1).metrics().across_decided;
+    for key in ["b1", "b2", "b3", "b1"] {
+        attach(store, key, lease).await.expect("attached");
+    }
+    cluster.server(3).put("b2", "detached").await;
+    cluster.server(3).delete("b3").await;
+    assert_eq!(through_home(), 1);
+    attach(store, "c1", lease).await.expect("attached");
+    assert_eq!(through_home(), 2, "once for each group");
+    let status = store.lease_time_to_live(lease, true).await.expect("it lives").answer;
+    assert_eq!(status.keys, [bytes("b1"), bytes("c1")]);
+
+    store.lease_revoke(lease).await.expect("revoked");
+    assert_eq!(count(store, "b", "d").await, 1, "the detached key stays");
+    assert_eq!(attach(store, "b1", lease).await, Err(Error::LeaseNotFound));
+    cluster.server(1).grant(lease, 60).await;
+    let before = through_home();
+    attach(store, "b1", lease).await.expect("attached");
+    assert_eq!(through_home(), before + 1, "a new lease with the same id is not open");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_revocation_ends_while_groups_keep_attaching_keys_and_leaves_none() {
+    let cluster = settled().await;
+    let lease = cluster.server(1).grant(7, 60).await;
+    for key in ["b", "c"] {
+        attach(cluster.store(1), key, lease).await.expect("opened");
+    }
+    // The groups attach keys that the home leader does not know of when the revocation starts.
+    (2..=3).for_each(|id| cluster.network.hold(id, 1, true));
+    let writer = async |(id, prefix): (u64, &str)| {
+        let mut last = 0;
+        for n in 0.. {
+            match attach(cluster.store(id), &format!("{prefix}{id}-{n}"), lease).await {
+                Ok(revision) => last = revision,
+                Err(Error::LeaseNotFound) => break,
+                Err(error) => panic!("{error}"),
+            }
+        }
+        last
+    };
+    let revoke = async {
+        sleep(Duration::from_millis(10)).await;
+        let release = async {
+            sleep(Duration::from_millis(10)).await;
+            (2..=3).for_each(|id| cluster.network.hold(id, 1, false));
+        };
+        join(cluster.store(1).lease_revoke(lease), release).await.0.expect("revoked").revision
+    };
+    let (attached, revoked) =
+        join(join_all([(2, "b"), (3, "c"), (2, "c"), (3, "b")].map(writer)), revoke).await;
+    assert!(revoked > 4, "keys were attached meanwhile");
+    assert_eq!(attached.into_iter().max(), Some(revoked - 1));
+    assert_eq!(count(cluster.store(2), "b", "d").await, 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_lease_takes_keys_that_moved_to_a_group_for_which_it_is_not_open() {
+    let cluster = settled().await;
+    let (store, lease) = (cluster.store(1), cluster.server(1).grant(7, 60).await);
+    for key in ["b1", "b2"] {
+        attach(store, key, lease).await.expect("attached");
+    }
+    store.range_change(to("b", 2)).await.expect("moved");
+    store.lease_revoke(lease).await.expect("revoked");
+    assert_eq!(count(store, "b", "c").await, 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn leases_expire_while_revocations_wait_for_a_group_without_a_leader() {
+    let cluster = settled().await;
+    let store = cluster.store(1);
+    // More than are revoked at a time, and all due before the others.
+    let keys =
+        (1..=70).map(|id| (id, format!("c{id}"))).chain([(101, "a".to_owned()), (102, "b".to_owned())]);
+    let keys: Vec<(i64, String)> = keys.collect();
+    let granted = Instant::now();
+    join_all(keys.iter().map(|(id, _)| cluster.server(1).grant(*id, 10))).await;
+    for (id, key) in &keys {
+        attach(store, key, *id).await.expect("attached");
+    }
+    // An election takes at least 750 ms.
+    tokio::time::sleep_until(granted + Duration::from_millis(9_900)).await;
+    cluster.network.cut(3, true);
+    sleep(Duration::from_millis(400)).await;
+    assert_eq!(count(store, "a", "c").await, 0, "these need no lock from the group of `c`");
+    assert_eq!(count(store, "c", "d").await, 70);
+    let deadline = Instant::now() + Duration::from_secs(10);
+    while count(store, "c", "d").await > 0 {
+        assert!(Instant::now() < deadline, "the others expire once their group has a leader");
+        sleep(Duration::from_millis(50)).await;
+    }
+}
