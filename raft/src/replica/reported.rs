@@ -28,7 +28,8 @@ impl Reported {
 
     /// The position, if the log whose `last` entry has this term and raft index contains it.
     ///
-    /// A log is a prefix of the log of its last entry's leader, and every leader from a committed entry's term on has that entry.
+    /// A log is a prefix of the log of its last entry's leader, and an entry that was committed in its own term is in the log of every
+    /// leader from that term on.
     pub(crate) fn within(&self, last: impl FnOnce() -> (u64, u64)) -> Option<Place> {
         let place = *self.place.lock();
         // Set before the log is read, so that no append goes unnoticed.

@@ -25,7 +25,8 @@ pub(super) async fn report_commits(
     // The sender lives as long as `progress`.
     while committed.changed().await.is_ok() {
         let place = *committed.borrow_and_update();
-        if group.leads_in().is_some() && applied.cluster_version() >= FormatVersion::V3 {
+        // Only of an entry that was committed in its own term can the receiver tell, by its last entry, whether it has it.
+        if group.leads_in() == Some(place.term) && applied.cluster_version() >= FormatVersion::V3 {
             _response = to_home.report(group.id(), place);
         }
     }
