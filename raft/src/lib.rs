@@ -62,7 +62,7 @@ pub use transfer::{
 pub use transport::PeerTraffic;
 pub use types::{
     Budget, Build, Connection, Dialer, Dialing, Error, FormatVersion, Held, MemberVersion, Result, auth,
-    policy, request,
+    policy, ranges, request,
 };
 #[allow(deprecated, reason = "exported for users of the first release")]
 pub use watch::SharedEncoding;

@@ -4,7 +4,7 @@
 //!   `peer_service`: serves the connections of other members.
 //! * `members`: keeps raft's membership in step with the members. `version`: raises the cluster version.
 //! * `space`: the NOSPACE alarm. `reclaim`: flushing and freeing space on request. `disk_guard`: full and stalled disks.
-//! * `compare`: checks that all members have the same data.
+//! * `compare`: checks that all members have the same data. `ranges`: splits, merges and moves ranges by the range policy.
 //!
 //! It knows nothing of the API: the store checks requests before they get here.
 
@@ -13,6 +13,7 @@ mod disk_guard;
 mod members;
 mod peer_service;
 mod peers;
+mod ranges;
 mod reclaim;
 mod router;
 mod space;
@@ -25,6 +26,7 @@ pub(crate) use disk_guard::DiskReport;
 pub(crate) use members::{Reconciler, until_followed};
 pub(crate) use peer_service::PeerService;
 pub(crate) use peers::Peers;
+pub(crate) use ranges::{RangeInputs, RangeManager};
 pub(crate) use reclaim::Reclaimer;
 pub(crate) use router::{Router, RouterInputs};
 pub(crate) use space::SpaceMonitor;

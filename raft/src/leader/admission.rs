@@ -96,6 +96,8 @@ impl Demand {
             | Command::Range(_)
             | Command::Lead { .. }
             | Command::GroupAdd
+            | Command::SetRangePolicy(_)
+            | Command::RangeStep(_)
             | Command::SetPolicy(_) => Demand { bytes: 0, touches_data: false },
         }
     }

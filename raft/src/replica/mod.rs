@@ -7,6 +7,7 @@
 //! | `applied`, `auth` | the replicated state, as applied | the state machine |
 //! | `tail` | recent changes, for watches | the state machine |
 //! | `usage` | live bytes and keys under each quota | the state machine, the count |
+//! | `load` | a sample of the keys written | the state machine |
 //! | `groups`, `registry` | the progress of groups other than home | their state machines |
 //! | `proposals` | batches in flight, with their responses | the home evaluator |
 //! | `leadership`, `lease_clock` | whether reads need a quorum; lease time | the home evaluator |
@@ -28,6 +29,7 @@ mod holds;
 mod leadership;
 mod lease_clock;
 mod lifecycle;
+mod load;
 mod proposals;
 mod registry;
 mod reported;
@@ -44,6 +46,7 @@ pub(crate) use holds::{Holds, Indexes};
 pub(crate) use leadership::Leadership;
 pub(crate) use lease_clock::LeaseClock;
 pub(crate) use lifecycle::Lifecycle;
+pub(crate) use load::{LoadSampler, Sample};
 pub(crate) use proposals::{Pending, Proposals};
 pub(crate) use registry::Registry;
 pub(crate) use shards::{HOME_SHARD, HubPort, Shards};

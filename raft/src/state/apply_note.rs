@@ -78,6 +78,14 @@ impl HomeState {
                 self.policy = Some(policy).filter(|policy| **policy != Policy::default());
                 effects.policy = true;
             }
+            Note::RangePolicy(policy) => {
+                self.ranges.automatic.set_policy(policy);
+                effects.ranges = true;
+            }
+            Note::Placed(placed) => {
+                self.ranges.automatic.record(placed);
+                effects.ranges = true;
+            }
             Note::LogFloor(index) => self.log_floor = self.log_floor.max(index),
             Note::GroupLogFloor { group, index } => {
                 if let Some(group) = self.groups.get_mut(&group) {
@@ -85,6 +93,7 @@ impl HomeState {
                 }
             }
             Note::Lead { group, member } => {
+                effects.ranges |= self.ranges.automatic.leaders.remove(&group);
                 if let Some(group) = self.groups.get_mut(&group) {
                     group.leader = member;
                 }

@@ -8,10 +8,11 @@ use engine::batch::Malformed;
 use engine::log::GroupId;
 use serde::de::DeserializeOwned;
 
-use super::groups::Cut;
+use super::groups::{Cut, Placed};
 use crate::types::auth::AuthChange;
 use crate::types::codec::encode;
 use crate::types::policy::Policy;
+use crate::types::ranges::RangePolicy;
 use crate::types::request::{Alarm, AlarmKind, Member};
 use crate::types::{FormatVersion, Lock, TxnId};
 
@@ -81,6 +82,10 @@ pub(crate) enum Note {
     /// In the log of another group than home, in the batch of the transaction's `Lock`: no key is attached to this lease until the
     /// transaction is over. Since format version 3.
     LeaseLock { txn: TxnId, id: i64 },
+    /// The range policy is replaced. Since format version 3.
+    RangePolicy(Box<RangePolicy>),
+    /// Whether the reconciler or an operator chose a boundary or a leader. Since format version 3.
+    Placed(Placed),
 }
 
 impl Note {
@@ -169,6 +174,10 @@ impl Note {
             Note::Policy(policy) => {
                 packed(&mut out, 26, serde_json::to_vec(policy).expect("plain data").into())
             }
+            Note::RangePolicy(policy) => {
+                packed(&mut out, 31, serde_json::to_vec(policy).expect("plain data").into())
+            }
+            Note::Placed(placed) => packed(&mut out, 32, encode(placed)),
         }
         out
     }
@@ -246,6 +255,11 @@ impl Note {
                 let (txn, id) = fields.packed()?;
                 Note::LeaseLock { txn, id }
             }
+            31 => Note::RangePolicy(
+                serde_json::from_slice(std::mem::take(&mut fields.0))
+                    .map_err(|_| Malformed("invalid range policy"))?,
+            ),
+            32 => Note::Placed(fields.packed()?),
             _ => return Err(Malformed("unknown note type")),
         };
         if fields.0.is_empty() { Ok(note) } else { Err(Malformed("trailing bytes after note")) }

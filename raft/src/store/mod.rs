@@ -7,7 +7,7 @@
 //! A handle has a caller: the member's own may do everything, a client's what [`Store::asked_by`] says.
 //!
 //! * `open`: builds all parts, and starts their tasks. `lifecycle`: joining, stopping, failing. `recovery`: whether the member may serve.
-//! * `kv`, `lease`, `maintenance`, `cluster`, `auth`: etcd's services. `groups`, `policy`, `versions`: Keelson's own.
+//! * `kv`, `lease`, `maintenance`, `cluster`, `auth`: etcd's services. `groups`, `policy`, `ranges`, `versions`: Keelson's own.
 //! * `status`: status and metrics. `background`: the steps that the owner runs on its own threads.
 
 mod auth;
@@ -20,6 +20,7 @@ mod lifecycle;
 mod maintenance;
 mod open;
 mod policy;
+mod ranges;
 mod recovery;
 mod status;
 #[cfg(test)]
@@ -35,7 +36,7 @@ use futures_util::FutureExt as _;
 use futures_util::future;
 
 use crate::admission::{Gate, Pacer, Profile, Sender, Turns};
-use crate::cluster::{PeerService, Router, VersionRaiser};
+use crate::cluster::{PeerService, RangeManager, Router, VersionRaiser};
 use crate::consensus::{Confirmer, Group, GroupSet, Memberships};
 use crate::local::{CommitFile, StoreConfig, Versions};
 use crate::replica::{
@@ -90,6 +91,7 @@ struct Parts {
     links: Arc<Links>,
     router: Arc<Router>,
     version_raiser: Arc<VersionRaiser>,
+    range_manager: Arc<RangeManager>,
     peer_service: PeerService,
 }
 

@@ -13,7 +13,8 @@ use tokio::sync::mpsc;
 use super::{Parts, Store, add_shard};
 use crate::admission::{Gate, keep_counted};
 use crate::cluster::{
-    Comparer, DiskGuard, PeerService, Peers, Reconciler, Router, RouterInputs, SpaceMonitor, VersionRaiser,
+    Comparer, DiskGuard, PeerService, Peers, RangeInputs, RangeManager, Reconciler, Router, RouterInputs,
+    SpaceMonitor, VersionRaiser,
 };
 use crate::consensus::{
     Committer, Confirmer, Group, GroupSet, LogReads, Memberships, Outputs, Publisher, RaftService, Retention,
@@ -26,7 +27,7 @@ use crate::leader::{
 use crate::local::{CommitFile, Met, StoreConfig, Versions};
 use crate::replica::{
     Availability, CorruptFiles, Flushes, GroupProgress, HOME_SHARD, Holds, Leadership, Lifecycle,
-    OtherGroups, Proposals, Registry, Shards, StateWriter, Tail, Usage,
+    LoadSampler, OtherGroups, Proposals, Registry, Shards, StateWriter, Tail, Usage,
 };
 use crate::state::HomeState;
 use crate::transfer::{ImageSource, Repairer};
@@ -68,6 +69,7 @@ impl Store {
         let applied = Arc::clone(state.reader());
         let usage = Arc::new(Usage::default());
         usage.set_quotas(&applied.policy().quotas);
+        let load = Arc::new(LoadSampler::new(config.seed));
         let gate = Arc::new(Gate::new(applied.clone(), Duration::from_millis(config.request_ms())));
         let flushes = Arc::new(Flushes::new(flushed(HOME)));
         let (counters, lifecycle) = (Arc::<Counters>::default(), Arc::<Lifecycle>::default());
@@ -102,6 +104,7 @@ impl Store {
                 engine: engine.clone(),
                 tail: tail.clone(),
                 usage: usage.clone(),
+                load: load.clone(),
                 shards: shards.clone(),
                 availability: availability.clone(),
                 counters: counters.clone(),
@@ -148,6 +151,14 @@ impl Store {
             links: links.clone(),
             router: router.clone(),
         });
+        let range_manager = Arc::new(RangeManager::new(RangeInputs {
+            engine: engine.clone(),
+            applied: applied.clone(),
+            load,
+            groups: groups.clone(),
+            links: links.clone(),
+            router: router.clone(),
+        }));
         let space = Arc::new(SpaceMonitor {
             config: config.clone(),
             engine: engine.clone(),
@@ -221,6 +232,7 @@ impl Store {
             links,
             router,
             version_raiser,
+            range_manager,
             peer_service,
         });
         evaluators.start_home(&parts, home_inbox, proposals);
@@ -331,6 +343,8 @@ fn start_cluster_tasks(parts: &Parts, space: Arc<SpaceMonitor>, disk: Arc<DiskGu
     });
     let version = parts.version_raiser.clone();
     spawn_until_stopped(parts, async move { version.run().await });
+    let ranges = parts.range_manager.clone();
+    spawn_until_stopped(parts, async move { ranges.run().await });
     let repairer = Repairer {
         engine: parts.engine.clone(),
         applied: parts.applied.clone(),

@@ -202,3 +202,41 @@ async fn a_watch_that_begins_while_its_revision_is_applied_is_told_of_it() {
         told.expect("an answer").events.iter().map(|event| event.kv.mod_revision).collect();
     assert_eq!(revisions, [first + 1], "the revision that it was asked to begin at");
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_stale_step_of_the_range_reconciler_changes_nothing() {
+    use crate::types::Command;
+    use crate::types::ranges::{RangeAction, RangePolicy, Step};
+    use crate::types::request::RangeChange;
+
+    let store = alone().await;
+    assert_eq!(store.group_add().await, Ok(1));
+    store.range_change(RangeChange::Split("h".into())).await.expect("by hand");
+    store.group_lead(1, 7).await.expect("by hand");
+    store.set_range_policy(&RangePolicy::default()).await.expect("the first policy");
+    let split = |at: &'static str| RangeAction::Split { at: at.into() };
+    let merge = |at: &'static str| RangeAction::Merge { at: at.into() };
+    let go = |from, to| RangeAction::Move { start: "m".into(), end: None, from, to };
+    for (action, (start, end), policy_version, is_current, why) in [
+        (split("m"), ("h", None), 0, false, "an earlier policy"),
+        (split("m"), ("", None), 1, false, "the range was split meanwhile"),
+        (go(0, 1), ("m", None), 1, false, "there is no such range"),
+        (split("m"), ("h", None), 1, true, "current"),
+        (split("m"), ("h", None), 1, false, "repeated"),
+        (merge("h"), ("", Some("m")), 1, false, "a boundary made by hand"),
+        (go(0, 2), ("m", None), 1, false, "there is no such group"),
+        (go(0, 1), ("m", None), 1, true, "current"),
+        (go(0, 1), ("m", None), 1, false, "the owner has changed"),
+        (merge("m"), ("h", None), 1, false, "the owners differ"),
+        (go(1, 0), ("m", None), 1, true, "current"),
+        (merge("m"), ("h", Some("z")), 1, false, "the second range has grown"),
+        (merge("m"), ("h", None), 1, true, "current"),
+        (RangeAction::Lead { group: 1, member: 7 }, ("", None), 1, false, "a leader set by hand"),
+    ] {
+        let before = store.ranges();
+        let step = Step { action, span: (start.into(), end.map(Bytes::from)), policy_version };
+        let result = store.submit(Command::RangeStep(Box::new(step))).await.map(drop);
+        assert_eq!(result, if is_current { Ok(()) } else { Err(Error::RangeNotFound) }, "{why}");
+        assert_eq!(store.ranges() != before, is_current, "{why}");
+    }
+}

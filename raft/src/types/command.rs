@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 use super::auth::{AuthChange, Caller};
 use super::codec;
 use super::lock::Lock;
+use super::ranges::Step;
 use super::request::{
     Alarm, DeleteRange, LeaseGrant, Member, MemberChange, Put, RangeChange, Txn, TxnOpAnswer,
 };
@@ -69,6 +70,10 @@ pub(crate) enum Command {
     SetPolicy(String),
     /// For groups other than home: locks keys, and a lease that is being revoked. Since format version 3.
     LockWithLease(Lock, i64),
+    /// Replaces the range policy with this JSON. Since format version 3.
+    SetRangePolicy(String),
+    /// An action of the range reconciler. Since format version 3.
+    RangeStep(Box<Step>),
 }
 
 /// A request that a member makes of its own home evaluator. It has no encoding, so no peer can send one.

@@ -3,6 +3,7 @@
 //! * [`request`], [`auth`], `error`: what callers send and receive.
 //! * `command`, `reply`: what an evaluator is sent, and how it responds. `lock`: a group's part in a transaction over several groups.
 //! * [`policy`], `policy_check`: classes, rate limits and quotas.
+//! * [`ranges`], `range_rules`: when ranges split, merge and move by themselves.
 //! * `version`: format versions. `codec`: the encoding of peer messages.
 //! * `budget`, `dialer`: memory and connections, both provided by the owner of the store. `counters`: metrics.
 
@@ -18,6 +19,8 @@ pub(crate) mod golden;
 mod lock;
 pub mod policy;
 mod policy_check;
+mod range_rules;
+pub mod ranges;
 mod reply;
 pub mod request;
 mod version;
@@ -28,6 +31,7 @@ pub(crate) use counters::Counters;
 pub use dialer::{Connection, Dialer, Dialing};
 pub use error::{Error, Result};
 pub(crate) use lock::{Lock, TxnId};
+pub(crate) use range_rules::path_of;
 pub(crate) use reply::{Reply, Settled};
 pub use version::{Build, FormatVersion, MemberVersion};
 

@@ -18,6 +18,7 @@ mod partitions;
 mod parts;
 mod policy;
 mod quotas;
+mod ranges;
 mod read;
 mod recovery;
 mod repair;

@@ -10,7 +10,7 @@ use engine::log::GroupId;
 use engine::{Engine, Space};
 
 use super::other_log::OtherLog;
-use crate::replica::{Availability, Shards, StateWriter, Tail, Usage};
+use crate::replica::{Availability, LoadSampler, Shards, StateWriter, Tail, Usage};
 use crate::state::{Effects, LargeChange, PartsEffect, Place};
 use crate::types::{Counters, Reply, Settled};
 
@@ -32,6 +32,7 @@ pub(crate) struct Publisher {
     pub(crate) engine: Arc<Engine>,
     pub(crate) tail: Arc<Tail>,
     pub(crate) usage: Arc<Usage>,
+    pub(crate) load: Arc<LoadSampler>,
     pub(crate) shards: Arc<Shards>,
     pub(crate) availability: Arc<Availability>,
     pub(crate) counters: Arc<Counters>,
@@ -66,6 +67,9 @@ impl Publisher {
         }
         if effects.policy {
             self.usage.set_quotas(&state.publish_policy().quotas);
+        }
+        if !others.is_empty() {
+            self.load.add_writes(&effects.writes);
         }
         let (before_large, large) = self.write_to_engine(&mut effects, revision);
         if effects.members {

@@ -166,6 +166,7 @@ impl HomeEvaluator {
             {
                 Ok(Some(vec![self.ranges.around(key)]))
             }
+            Command::RangeStep(step) => Ok(super::range_steps::keys_to_lock(step)),
             _ => Ok(None),
         }
     }

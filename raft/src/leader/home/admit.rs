@@ -30,6 +30,7 @@ impl HomeEvaluator {
             | Command::Range(_)
             | Command::Lead { .. }
             | Command::GroupAdd
+            | Command::SetRangePolicy(_)
             | Command::SetPolicy(_) => self.auth.check_root(caller),
             _ => Ok(()),
         }

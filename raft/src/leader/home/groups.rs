@@ -6,7 +6,7 @@ use engine::log::GroupId;
 use super::HomeEvaluator;
 use crate::eval::Touched;
 use crate::local::identity::Division;
-use crate::state::{Note, Place};
+use crate::state::{Note, Place, Placed};
 use crate::types::request::RangeChange;
 use crate::types::{Command, Error, HOME, Response, Result};
 
@@ -70,6 +70,9 @@ impl HomeEvaluator {
     /// The changes of ranges that need no lock. A move to another group is in `across`.
     pub(super) fn change_ranges(&mut self, change: RangeChange, notes: &mut Vec<Note>) -> Result<()> {
         match change {
+            RangeChange::Split(at) if self.ranges.automatic.boundaries.contains(&at) => {
+                notes.push(self.place(Placed::PermanentBoundary(at)));
+            }
             RangeChange::Split(at) => {
                 self.ranges.split(&at)?;
                 notes.push(Note::Split(at));

@@ -6,7 +6,7 @@
 //!
 //! * `leadership`: the start and end of a term, and the event loop in between.
 //! * `turn`: dispatches each request. `admit`: permissions and admission. `batch`: building and proposing batches.
-//! * `writes`, `leases`, `admin`, `members`, `groups`: the requests, by subject.
+//! * `writes`, `leases`, `admin`, `members`, `groups`, `range_steps`: the requests, by subject.
 //! * `large`: deletions that take several batches. `across`: transactions over several groups. `cuts`: revisions for other groups.
 //! * `revocation`, `expiry`: leases with keys in other groups.
 //!
@@ -26,6 +26,7 @@ mod large;
 mod leadership;
 mod leases;
 mod members;
+mod range_steps;
 mod revocation;
 mod turn;
 mod writes;

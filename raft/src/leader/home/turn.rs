@@ -87,7 +87,8 @@ impl HomeEvaluator {
         if matches!(
             command,
             Command::MemberStart(..) | Command::Member(_) | Command::Short(_) | Command::GroupAdd
-        ) {
+        ) || matches!(&command, Command::RangeStep(step) if step.is_lead())
+        {
             // The members are read from the applied state.
             self.propose_and_drain(batch).await?;
         }
@@ -128,6 +129,8 @@ impl HomeEvaluator {
             Command::Short(member) => Ok(self.report_out_of_space(member, notes)),
             Command::Auth(change) => self.change_auth(change, notes).map(done),
             Command::SetPolicy(json) => self.set_policy(&json, notes).map(done),
+            Command::SetRangePolicy(json) => self.set_range_policy(&json, notes).map(done),
+            Command::RangeStep(step) => self.take_step(*step, notes).map(done),
             Command::Mark => Ok(self.mark(notes)),
             Command::LogFloor(index) => Ok(only_note(Note::LogFloor(index), notes)),
             Command::GroupLogFloor { group, index } => {

@@ -10,7 +10,7 @@
 //! no groups.
 //!
 //! * `place`: how far a log goes and what of it counts; cuts.
-//! * `ranges`: which group owns which keys.
+//! * `ranges`: which group owns which keys. `automatic`: the range policy, and what the reconciler has chosen.
 //! * `locks`: what stands still for whom.
 //! * `openings`: which groups may attach keys to which leases.
 //! * `answer`: answers that were made before their revision was known.
@@ -18,12 +18,14 @@
 //! All are plain data and pure functions of the logs.
 
 mod answer;
+mod automatic;
 mod locks;
 mod openings;
 mod place;
 mod ranges;
 
 pub(crate) use answer::{BEFORE, number};
+pub(crate) use automatic::Placed;
 pub(crate) use locks::{Latches, Locks};
 pub(crate) use openings::OpenLeases;
 pub(crate) use place::{Cut, Place};

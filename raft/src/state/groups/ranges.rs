@@ -5,6 +5,7 @@ use engine::KeyRange;
 use engine::log::GroupId;
 use serde::{Deserialize, Serialize};
 
+use super::automatic::Automatic;
 use crate::types::{Error, HOME, Result};
 
 /// Intervals that cover all keys, each with its owner.
@@ -12,12 +13,14 @@ use crate::types::{Error, HOME, Result};
 pub(crate) struct Ranges {
     /// First key and owner of each, in order. Invariant: the first begins with the empty key, which is before all others.
     starts: Vec<(Bytes, GroupId)>,
+    #[serde(default, skip_serializing_if = "Automatic::is_default")]
+    pub(crate) automatic: Automatic,
 }
 
 impl Default for Ranges {
     /// Everything is the home group's.
     fn default() -> Self {
-        Ranges { starts: vec![(Bytes::new(), HOME)] }
+        Ranges { starts: vec![(Bytes::new(), HOME)], automatic: Automatic::default() }
     }
 }
 
@@ -107,6 +110,7 @@ impl Ranges {
             return Err(Error::RangeOwners);
         }
         self.starts.remove(at);
+        self.automatic.boundaries.remove(key);
         Ok(())
     }
 

@@ -1,0 +1,66 @@
+//! Chooses the key at which a range is split: the one nearest to the middle of its bytes or writes that the rules allow.
+
+use std::collections::BTreeSet;
+
+use bytes::Bytes;
+use engine::KeyRange;
+
+use super::Point;
+use crate::types::path_of;
+use crate::types::ranges::RangePolicy;
+
+/// Gives a key above the first and not above the second, if its rule has one.
+type Between<'a> = &'a dyn Fn(&[u8], &[u8]) -> Option<Bytes>;
+
+/// A key within `keys` that leaves points on both sides, and at least `percent_min` of the weight on each. It is at the fewest path
+/// segments that have one, or else anywhere if the policy allows that.
+pub(super) fn split_key(
+    policy: &RangePolicy,
+    keys: &KeyRange,
+    points: &[Point],
+    percent_min: u64,
+) -> Option<Bytes> {
+    let total: u64 = points.iter().map(|point| point.weight).sum();
+    let best = |boundary: Between<'_>| {
+        let mut below = 0;
+        let candidates = points.windows(2).filter_map(|pair| {
+            below += pair[0].weight;
+            let (low, high, lighter) = (&pair[0].key, &pair[1].key, below.min(total - below));
+            if low == high || lighter * 100 < total * percent_min {
+                return None;
+            }
+            let key = outside_undivided(policy, boundary(low, high)?, low, high)?;
+            (key > keys.start && keys.contains(&key)).then_some((lighter, key))
+        });
+        candidates.max_by_key(|(lighter, _)| *lighter).map(|(_, key)| key)
+    };
+    let counts: BTreeSet<u32> = policy.segment_rules().map(|(count, _)| count).collect();
+    let by_rule =
+        counts.into_iter().find_map(|count| best(&|low, high| between_paths(policy, count, low, high)));
+    by_rule.or_else(|| policy.split_anywhere.then(|| best(&|low, high| Some(shortest_between(low, high))))?)
+}
+
+/// The start of the path of `high`, or the end of that of `low`, if they are not in one path of `count` segments.
+fn between_paths(policy: &RangePolicy, count: u32, low: &[u8], high: &[u8]) -> Option<Bytes> {
+    let path_without = |key: &[u8], other: &[u8]| {
+        let path = path_of(key, count).filter(|path| !other.starts_with(path))?;
+        let mut rules = policy.segment_rules();
+        rules
+            .any(|(of, prefix)| of == count && key.starts_with(prefix.as_bytes()))
+            .then(|| KeyRange::prefix(path))
+    };
+    path_without(high, low).map(|path| path.start).or_else(|| path_without(low, high)?.end)
+}
+
+/// The shortest key above `low` and not above `high`.
+fn shortest_between(low: &[u8], high: &[u8]) -> Bytes {
+    let shared = low.iter().zip(high).take_while(|(a, b)| a == b).count();
+    Bytes::copy_from_slice(&high[..=shared])
+}
+
+/// `key`, or if it is inside a `never_inside` prefix, an end of that prefix that also parts `low` from `high`.
+fn outside_undivided(policy: &RangePolicy, key: Bytes, low: &Bytes, high: &Bytes) -> Option<Bytes> {
+    let Some(prefix) = policy.divided_by(&key) else { return Some(key) };
+    let KeyRange { start, end } = KeyRange::prefix(prefix);
+    std::iter::once(start).chain(end).find(|key| low < key && key <= high)
+}

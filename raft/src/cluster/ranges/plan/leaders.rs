@@ -1,0 +1,59 @@
+//! Spreads the groups' leaders over the available voters, one group a plan.
+//!
+//! The home leader also orders the writes of all other groups, so it counts for more, and its member is the last to get another group.
+//! The home leader itself is never moved, nor a leader that an operator has chosen.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+
+use engine::KeyRange;
+
+use super::{Condition, GroupView, Planner};
+use crate::types::HOME;
+use crate::types::ranges::RangeAction;
+
+/// What leading the home group counts for.
+const HOME_WEIGHT: u64 = 3;
+/// What leading another group counts for.
+const WEIGHT: u64 = 2;
+
+impl Planner<'_> {
+    pub(super) fn spread_leaders(&mut self) {
+        let (groups, members) = (&self.layout.groups, &self.layout.members);
+        // A preferred leader that is available is about to take over.
+        let leader = |group: &GroupView| {
+            if members.contains(&group.preferred) { group.preferred } else { group.leader }
+        };
+        if !self.policy.spread_leaders || !groups.values().all(|group| members.contains(&leader(group))) {
+            return;
+        }
+        let mut weights: BTreeMap<u64, u64> = members.iter().map(|member| (*member, 0)).collect();
+        for (id, group) in groups {
+            *weights.entry(leader(group)).or_default() += if *id == HOME { HOME_WEIGHT } else { WEIGHT };
+        }
+        let Some((&to, &least)) = weights.iter().min_by_key(|(_, weight)| **weight) else { return };
+        let crowded =
+            groups.iter().filter(|(id, group)| **id != HOME && weights[&leader(group)] > least + WEIGHT);
+        let best = crowded.min_by_key(|(_, group)| {
+            (group.is_set_by_hand, self.must_rest(group.leader_age), Reverse(weights[&leader(group)]))
+        });
+        let Some((&id, group)) = best else { return };
+        let led_by = |member: u64| groups.values().filter(|group| leader(group) == member).count();
+        let from = leader(group);
+        let home =
+            if groups.get(&HOME).map(leader) == Some(from) { ", the home group among them," } else { "" };
+        let reason = format!(
+            "member {from:x} leads {} groups{home} and member {to:x} leads {}",
+            led_by(from),
+            led_by(to)
+        );
+        if group.is_set_by_hand {
+            return self.note(format!("{reason}, but the leader of group {id} was set by hand"));
+        }
+        let hold = self.must_hold(Condition::UnevenLeaders, self.policy.move_after_seconds);
+        match hold.max(self.must_rest(group.leader_age)) {
+            Some(left) => self.note(format!("{reason}; a leader moves if that holds for {left} s more")),
+            None => self.act(RangeAction::Lead { group: id, member: to }, KeyRange::all(), reason),
+        }
+    }
+}

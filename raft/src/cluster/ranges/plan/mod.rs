@@ -1,0 +1,188 @@
+//! The planner: a pure function from the policy and the measured ranges to actions, each with its reason.
+//!
+//! What the rules and pins demand comes first. Then `split` divides large and hot ranges, at a key from `boundary`; `balance` evens out
+//! the groups' load; `merge` joins small cold neighbours; `leaders` spreads the leaders. A range that one of them changes is left alone
+//! by the later ones.
+//!
+//! NO FLAPPING. Nothing that an action brings about is a reason for the opposite action:
+//! * Ranges merge only below half of what splits them.
+//! * Moves start above `move_above_mean_percent` and aim for half of it. A move for a merge stays within that aim.
+//! * A leader moves only if the members are more even afterwards.
+//!
+//! A load that changes could still undo an action, so a [`Condition`] must hold for a while, and what has changed rests.
+
+mod balance;
+mod boundary;
+mod leaders;
+mod merge;
+mod split;
+#[cfg(test)]
+mod tests;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use bytes::Bytes;
+use engine::KeyRange;
+use engine::log::GroupId;
+
+use crate::types::ranges::{RangeAction, RangePolicy};
+
+/// A load of one write a second.
+pub(super) const LOAD_UNIT: u64 = 1000;
+/// Notes of a plan at most, beside the one that counts the others.
+const NOTES_MAX: usize = 100;
+
+/// The cluster, as measured.
+#[derive(Debug, Clone)]
+pub(super) struct Layout {
+    /// All of them, in the order of keys.
+    pub(super) ranges: Vec<RangeView>,
+    /// Only the groups that may be given ranges.
+    pub(super) groups: BTreeMap<GroupId, GroupView>,
+    /// The voters that are available.
+    pub(super) members: BTreeSet<u64>,
+    /// The load that one sample stands for.
+    pub(super) load_resolution: u64,
+}
+
+#[derive(Debug, Clone)]
+pub(super) struct RangeView {
+    pub(super) keys: KeyRange,
+    pub(super) group: GroupId,
+    pub(super) bytes: u64,
+    /// In [`LOAD_UNIT`]s.
+    pub(super) load: u64,
+    /// Where its bytes are, in the order of keys. Needed only above `split_bytes`.
+    pub(super) size_points: Vec<Point>,
+    /// Where its writes are, likewise.
+    pub(super) load_points: Vec<Point>,
+    /// Whether the reconciler made the boundary at its start.
+    pub(super) is_automatic: bool,
+    /// Of that boundary.
+    pub(super) boundary_age: Duration,
+    /// Since any of its keys last moved.
+    pub(super) owner_age: Duration,
+}
+
+#[derive(Debug, Clone)]
+pub(super) struct GroupView {
+    /// 0 for none.
+    pub(super) leader: u64,
+    /// 0 unless one was set.
+    pub(super) preferred: u64,
+    pub(super) is_set_by_hand: bool,
+    /// Since its leader or its preferred leader last changed.
+    pub(super) leader_age: Duration,
+}
+
+/// A share of a range's bytes or writes, at a key.
+#[derive(Debug, Clone)]
+pub(super) struct Point {
+    pub(super) key: Bytes,
+    pub(super) weight: u64,
+}
+
+/// What must hold for a while before it is acted on.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Condition {
+    /// The range with this start and end has too many writes.
+    Hot(Bytes, Option<Bytes>),
+    /// The ranges on both sides of this boundary are small and cold.
+    Cold(Bytes),
+    Overloaded(GroupId),
+    UnevenLeaders,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Plan {
+    pub(super) actions: Vec<Planned>,
+    /// Why something is not done.
+    pub(super) notes: Vec<String>,
+    /// Those that hold now.
+    pub(super) conditions: BTreeSet<Condition>,
+}
+
+#[derive(Debug)]
+pub(super) struct Planned {
+    pub(super) action: RangeAction,
+    /// The range to split or move, or the two to merge, as they are after the earlier actions.
+    pub(super) span: KeyRange,
+    pub(super) reason: String,
+}
+
+/// Plans. `held` says how long each condition of the last plan has held without a break.
+pub(super) fn plan(policy: &RangePolicy, layout: &Layout, held: &BTreeMap<Condition, Duration>) -> Plan {
+    let mut loads: BTreeMap<GroupId, u64> = layout.groups.keys().map(|group| (*group, 0)).collect();
+    for range in &layout.ranges {
+        loads.entry(range.group).and_modify(|load| *load += range.load);
+    }
+    let mut planner = Planner {
+        policy,
+        layout,
+        held,
+        required: policy.required_boundaries(),
+        pins: layout.ranges.iter().map(|range| policy.pinned_to(&range.keys)).collect(),
+        is_taken: vec![false; layout.ranges.len()],
+        range_count: layout.ranges.len(),
+        loads,
+        plan: Plan::default(),
+    };
+    planner.split_at_rules();
+    planner.move_pinned();
+    planner.merge_at_rules();
+    planner.split_large_and_hot();
+    planner.balance();
+    planner.merge_small_and_cold();
+    planner.spread_leaders();
+    let mut plan = planner.plan;
+    if plan.notes.len() > NOTES_MAX {
+        let more = plan.notes.drain(NOTES_MAX..).count();
+        plan.notes.push(format!("{more} more notes are not shown"));
+    }
+    plan
+}
+
+/// A plan in the making. Ranges are named by their place in the layout.
+struct Planner<'a> {
+    policy: &'a RangePolicy,
+    layout: &'a Layout,
+    held: &'a BTreeMap<Condition, Duration>,
+    /// The boundaries that rules and pins need, each with its prefix.
+    required: BTreeMap<Bytes, &'a str>,
+    /// The group that each range is pinned to.
+    pins: Vec<Option<GroupId>>,
+    /// Whether an action changes the range, or one of the next plan must.
+    is_taken: Vec<bool>,
+    /// After the splits so far.
+    range_count: usize,
+    /// Of the layout's groups, after the moves so far.
+    loads: BTreeMap<GroupId, u64>,
+    plan: Plan,
+}
+
+impl Planner<'_> {
+    fn act(&mut self, action: RangeAction, span: KeyRange, reason: String) {
+        self.plan.actions.push(Planned { action, span, reason });
+    }
+
+    fn note(&mut self, note: String) {
+        self.plan.notes.push(note);
+    }
+
+    /// Records that a condition holds; returns the seconds that it must still hold for, if any.
+    fn must_hold(&mut self, condition: Condition, seconds: u64) -> Option<u64> {
+        let held = self.held.get(&condition).copied().unwrap_or_default();
+        self.plan.conditions.insert(condition);
+        seconds_left(held, seconds)
+    }
+
+    /// The seconds that something of this age must still rest, if any.
+    fn must_rest(&self, age: Duration) -> Option<u64> {
+        seconds_left(age, self.policy.rest_seconds)
+    }
+}
+
+fn seconds_left(passed: Duration, seconds: u64) -> Option<u64> {
+    seconds.checked_sub(passed.as_secs()).filter(|left| *left > 0)
+}

@@ -1,0 +1,200 @@
+//! What one member knows of the ranges over time: their sizes and load, when they last changed, and since when each condition holds.
+//!
+//! None of it is stored. A member that starts takes every boundary, owner and leader as new, so it waits a whole rest period before it
+//! changes one.
+//!
+//! Keys are counted in every report. Bytes are measured for a few ranges in turn, and for those that are new, have changed much or are
+//! to be split; in between they follow the number of keys.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use engine::log::GroupId;
+use engine::{Engine, KeyRange};
+use tokio::time::Instant;
+
+use super::RangeInputs;
+use super::load::LoadWindow;
+use super::plan::{Condition, GroupView, LOAD_UNIT, Layout, Plan, RangeView, plan};
+use super::size::{IndexReader, Size};
+use crate::state::Ranges;
+use crate::types::Result;
+use crate::types::ranges::{RangePolicy, RangeStats};
+
+/// See the module's text.
+#[derive(Default)]
+pub(super) struct Survey {
+    pub(super) load: LoadWindow,
+    /// In the order of keys.
+    ranges: Vec<Tracked>,
+    /// Each group's leader and preferred leader, and since when it has both.
+    leaders: BTreeMap<GroupId, ((u64, u64), Instant)>,
+    conditions: BTreeMap<Condition, Instant>,
+}
+
+/// The ranges at one moment, and the plan for them.
+pub(super) struct Report {
+    pub(super) policy: RangePolicy,
+    pub(super) policy_version: u64,
+    pub(super) stats: Vec<RangeStats>,
+    pub(super) plan: Plan,
+}
+
+struct Tracked {
+    keys: KeyRange,
+    group: GroupId,
+    /// Since when a range starts here.
+    boundary_since: Instant,
+    /// Since when the group has all of these keys.
+    owner_since: Instant,
+    /// Live keys, and the revision that they were counted at; 0 if they were not.
+    count: (u64, i64),
+    /// The last measurement, and its revision, likewise. It keeps its points only if the range is too large.
+    size: (Size, i64),
+}
+
+impl Survey {
+    /// Brings the survey up to date and plans. Beside the ranges that need it, the `measurements` with the oldest sizes are measured.
+    ///
+    /// # Errors
+    /// [`crate::Error::Storage`].
+    pub(super) async fn report(
+        &mut self,
+        io: &RangeInputs,
+        usable: &BTreeSet<GroupId>,
+        measurements: usize,
+    ) -> Result<Report> {
+        let map = io.applied.ranges().clone();
+        let (policy, now) = (map.automatic.policy(), Instant::now());
+        self.follow(&map, now);
+        self.measure(&io.engine, policy.split_bytes, measurements).await?;
+        let (stats, ranges) = self.ranges.iter().map(|range| self.view(range, &map, &policy, now)).unzip();
+        let layout = Layout {
+            ranges,
+            groups: self.groups(io, &map, usable, now),
+            members: available_voters(io),
+            load_resolution: self.load.resolution(),
+        };
+        let held =
+            self.conditions.iter().map(|(condition, since)| (condition.clone(), now - *since)).collect();
+        let plan = plan(&policy, &layout, &held);
+        let since = |condition: &Condition| {
+            (condition.clone(), self.conditions.get(condition).copied().unwrap_or(now))
+        };
+        self.conditions = plan.conditions.iter().map(since).collect();
+        Ok(Report { policy, policy_version: map.automatic.policy_version, stats, plan })
+    }
+
+    /// Takes over the range map. A range inherits its times from those that had its keys.
+    fn follow(&mut self, map: &Ranges, now: Instant) {
+        let old = std::mem::take(&mut self.ranges);
+        for (keys, group) in map.all() {
+            let first = old.partition_point(|range| range.keys.start <= keys.start).saturating_sub(1);
+            let overlaps = |range: &&Tracked| keys.end.as_ref().is_none_or(|end| range.keys.start < *end);
+            let owners = old[first..].iter().take_while(overlaps);
+            let owner_since =
+                owners.map(|range| if range.group == group { range.owner_since } else { now }).max();
+            let same_start = old.get(first).filter(|range| range.keys.start == keys.start);
+            let same = same_start.filter(|range| range.keys == keys);
+            self.ranges.push(Tracked {
+                group,
+                boundary_since: same_start.map_or(now, |range| range.boundary_since),
+                owner_since: owner_since.unwrap_or(now),
+                count: same.map(|range| range.count).unwrap_or_default(),
+                size: same.map(|range| range.size.clone()).unwrap_or_default(),
+                keys,
+            });
+        }
+    }
+
+    async fn measure(&mut self, engine: &Engine, split_bytes: u64, measurements: usize) -> Result<()> {
+        let (mut index, revision) = (IndexReader::new(engine), engine.revision());
+        let mut oldest_first: Vec<&mut Tracked> = self.ranges.iter_mut().collect();
+        oldest_first.sort_by_key(|range| range.size.1);
+        for (place, range) in oldest_first.into_iter().enumerate() {
+            if range.count.1 != revision {
+                range.count = (index.count(&range.keys).await?, revision);
+            }
+            let (count, (size, measured_at)) = (range.count.0, &range.size);
+            let is_too_large = range.bytes() > split_bytes;
+            let is_due = place < measurements || is_too_large || count.abs_diff(size.keys) > size.keys / 4;
+            if is_due && *measured_at != revision || is_too_large && size.points.is_empty() {
+                let mut size = index.measure(&range.keys, count).await?;
+                if size.bytes <= split_bytes {
+                    size.points = Vec::new();
+                }
+                range.size = (size, revision);
+            }
+        }
+        Ok(())
+    }
+
+    fn view(
+        &self,
+        range: &Tracked,
+        map: &Ranges,
+        policy: &RangePolicy,
+        now: Instant,
+    ) -> (RangeStats, RangeView) {
+        let (keys, load) = (&range.keys, self.load.of(&range.keys));
+        let is_automatic = map.automatic.boundaries.contains(&keys.start);
+        let stats = RangeStats {
+            start: keys.start.clone(),
+            end: keys.end.clone(),
+            group: range.group,
+            keys: range.count.0,
+            bytes: range.bytes(),
+            writes_per_second: (load.writes + LOAD_UNIT / 2) / LOAD_UNIT,
+            write_bytes_per_second: load.bytes_per_second,
+            is_automatic,
+            pinned_to: policy.pinned_to(keys),
+        };
+        let view = RangeView {
+            keys: keys.clone(),
+            group: range.group,
+            bytes: stats.bytes,
+            load: load.writes,
+            size_points: range.size.0.points.clone(),
+            load_points: load.points,
+            is_automatic,
+            boundary_age: now - range.boundary_since,
+            owner_age: now - range.owner_since,
+        };
+        (stats, view)
+    }
+
+    fn groups(
+        &mut self,
+        io: &RangeInputs,
+        map: &Ranges,
+        usable: &BTreeSet<GroupId>,
+        now: Instant,
+    ) -> BTreeMap<GroupId, GroupView> {
+        self.leaders.retain(|id, _| usable.contains(id));
+        let view = |&id: &GroupId| {
+            let leader = io.groups.get(id).map_or(0, |group| group.status().leader);
+            let preferred = io.applied.group(id).map_or(0, |group| group.leader);
+            let known = self.leaders.entry(id).or_insert(((leader, preferred), now));
+            if known.0 != (leader, preferred) {
+                *known = ((leader, preferred), now);
+            }
+            let is_set_by_hand = preferred != 0 && !map.automatic.leaders.contains(&id);
+            (id, GroupView { leader, preferred, is_set_by_hand, leader_age: now - known.1 })
+        };
+        usable.iter().map(view).collect()
+    }
+}
+
+impl Tracked {
+    fn bytes(&self) -> u64 {
+        let size = &self.size.0;
+        let scaled = u128::from(size.bytes) * u128::from(self.count.0) / u128::from(size.keys.max(1));
+        u64::try_from(scaled).unwrap_or(u64::MAX)
+    }
+}
+
+fn available_voters(io: &RangeInputs) -> BTreeSet<u64> {
+    let home = &io.groups.home;
+    let mut voters = &home.configuration().voters & &io.applied.member_ids();
+    voters.retain(|voter| *voter == home.member() || io.links.connected_since(*voter).is_some());
+    voters
+}

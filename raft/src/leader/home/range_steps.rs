@@ -1,0 +1,97 @@
+//! The range policy, and the steps of the range reconciler.
+//!
+//! A step names the ranges and the policy that it was planned on. It is checked against them here, with the batches in flight, and a
+//! move only once it has its lock. So a step that is late, repeated, or from a former leader has no effect.
+
+use engine::KeyRange;
+
+use super::HomeEvaluator;
+use crate::state::{Note, Placed};
+use crate::types::ranges::{RangeAction, RangePolicy, Step};
+use crate::types::{Error, FormatVersion, Result};
+
+impl HomeEvaluator {
+    pub(super) fn set_range_policy(&mut self, json: &str, notes: &mut Vec<Note>) -> Result<()> {
+        let policy: Box<RangePolicy> =
+            serde_json::from_str(json).map_err(|error| Error::InvalidPolicy(error.to_string()))?;
+        policy
+            .check()
+            .and_then(|()| policy.check_pins(|group| self.is_group(group)))
+            .map_err(Error::InvalidPolicy)?;
+        self.check_version_3()?;
+        tracing::info!(
+            paused = policy.paused,
+            boundaries = policy.boundaries.len(),
+            pins = policy.pins.len(),
+            "changing the range policy"
+        );
+        self.ranges.automatic.set_policy(policy.clone());
+        notes.push(Note::RangePolicy(policy));
+        Ok(())
+    }
+
+    /// A move must hold the lock of [`keys_to_lock`]; for a change of leader no batch may be in flight.
+    ///
+    /// # Errors
+    /// [`Error::RangeNotFound`] if the step is stale.
+    pub(super) fn take_step(&mut self, step: Step, notes: &mut Vec<Note>) -> Result<()> {
+        self.check_version_3()?;
+        if !self.is_current(&step) {
+            return Err(Error::RangeNotFound);
+        }
+        let keys = step.keys();
+        match step.action {
+            RangeAction::Split { at } => {
+                self.ranges.split(&at)?;
+                notes.extend([Note::Split(at.clone()), self.place(Placed::AutomaticBoundary(at))]);
+            }
+            RangeAction::Merge { at } => {
+                self.ranges.merge(&at)?;
+                notes.push(Note::Merge(at));
+            }
+            RangeAction::Move { to, .. } => notes.push(self.assign(keys, to)),
+            RangeAction::Lead { group, member } => {
+                self.prefer_leader(group, member, notes)?;
+                notes.push(self.place(Placed::AutomaticLeader(group)));
+            }
+        }
+        Ok(())
+    }
+
+    /// Records who made a choice; returns the note for the log.
+    pub(super) fn place(&mut self, placed: Placed) -> Note {
+        self.ranges.automatic.record(placed.clone());
+        Note::Placed(placed)
+    }
+
+    fn is_current(&self, step: &Step) -> bool {
+        let (ranges, keys) = (&self.ranges, step.keys());
+        let first = ranges.around(&keys.start);
+        step.policy_version == ranges.automatic.policy_version
+            && match &step.action {
+                RangeAction::Split { at } => first == keys && keys.contains(at),
+                RangeAction::Merge { at } => {
+                    first == KeyRange { start: keys.start.clone(), end: Some(at.clone()) }
+                        && ranges.around(at).end == keys.end
+                        && ranges.owner_of(&keys).is_some()
+                        && ranges.automatic.boundaries.contains(at)
+                }
+                RangeAction::Move { from, to, .. } => {
+                    first == keys && ranges.owner(&keys.start) == *from && self.is_group(*to)
+                }
+                RangeAction::Lead { group, .. } => self.io.applied.group(*group).is_some_and(|state| {
+                    state.leader == 0 || self.io.applied.ranges().automatic.leaders.contains(group)
+                }),
+            }
+    }
+
+    fn check_version_3(&self) -> Result<()> {
+        // The sender has applied the raise, and this member is about to.
+        if self.io.applied.cluster_version() < FormatVersion::V3 { Err(Error::NoLeader) } else { Ok(()) }
+    }
+}
+
+/// The keys that must be locked before a step is taken, if any.
+pub(super) fn keys_to_lock(step: &Step) -> Option<Vec<KeyRange>> {
+    matches!(step.action, RangeAction::Move { .. }).then(|| vec![step.keys()])
+}

@@ -1,0 +1,59 @@
+//! The replicated state of automatic range management: the policy, and which choices are the reconciler's.
+//!
+//! The reconciler undoes only its own choices. A boundary or a preferred leader that is not listed here was given at the founding or
+//! by an operator, and stays.
+
+use std::collections::BTreeSet;
+
+use bytes::Bytes;
+use engine::log::GroupId;
+use serde::{Deserialize, Serialize};
+
+use crate::types::ranges::RangePolicy;
+
+/// See the module's text.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub(crate) struct Automatic {
+    /// `None` is the default one, which is not stored so that it follows later releases.
+    policy: Option<Box<RangePolicy>>,
+    /// How often the policy was set.
+    pub(crate) policy_version: u64,
+    /// Invariant: a range starts at each.
+    pub(crate) boundaries: BTreeSet<Bytes>,
+    /// Groups whose preferred leader the reconciler has set.
+    pub(crate) leaders: BTreeSet<GroupId>,
+}
+
+/// Who made a choice. The order of the variants is their encoding.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Placed {
+    /// The reconciler made this boundary.
+    AutomaticBoundary(Bytes),
+    /// An operator has asked for a boundary that the reconciler had made.
+    PermanentBoundary(Bytes),
+    /// The reconciler set this group's preferred leader.
+    AutomaticLeader(GroupId),
+}
+
+impl Automatic {
+    pub(crate) fn is_default(&self) -> bool {
+        *self == Automatic::default()
+    }
+
+    pub(crate) fn policy(&self) -> RangePolicy {
+        self.policy.as_deref().cloned().unwrap_or_default()
+    }
+
+    pub(crate) fn set_policy(&mut self, policy: Box<RangePolicy>) {
+        self.policy = Some(policy).filter(|policy| **policy != RangePolicy::default());
+        self.policy_version += 1;
+    }
+
+    pub(crate) fn record(&mut self, placed: Placed) {
+        match placed {
+            Placed::AutomaticBoundary(key) => self.boundaries.insert(key),
+            Placed::PermanentBoundary(key) => self.boundaries.remove(&key),
+            Placed::AutomaticLeader(group) => self.leaders.insert(group),
+        };
+    }
+}

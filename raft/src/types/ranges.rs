@@ -1,0 +1,283 @@
+//! The range policy, which says when ranges split, merge and move by themselves; and what a member reports of ranges and of the plan.
+//!
+//! The policy is one replicated setting. Its JSON form is what operators write and what the log holds. Every field is optional; one that
+//! is left out has its default, which suits Kubernetes. It has no effect on a cluster with one group.
+
+use std::fmt;
+
+use bytes::Bytes;
+use engine::KeyRange;
+use serde::{Deserialize, Serialize};
+
+/// Boundary rules, and pins, of a policy at most.
+pub const RULES_MAX: usize = 256;
+/// Bytes of a prefix in a policy at most.
+pub const PREFIX_BYTES_MAX: usize = 1024;
+/// Path segments of a rule at most.
+pub const SEGMENTS_MAX: u32 = 16;
+/// The highest [`RangePolicy::ranges_max`].
+pub const RANGES_MAX: u32 = 4096;
+/// The longest period of a policy: 30 days.
+pub const SECONDS_MAX: u64 = 30 * 24 * 3600;
+/// The longest [`RangePolicy::load_window_seconds`].
+pub const WINDOW_SECONDS_MAX: u64 = 600;
+
+/// See the module's text.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+#[non_exhaustive]
+pub struct RangePolicy {
+    /// Nothing is done. Ranges are still measured, and the plan is still shown.
+    pub paused: bool,
+    /// A range with more live bytes is split at once.
+    pub split_bytes: u64,
+    /// A range with more writes is split, once that has held for `split_after_seconds`.
+    pub split_writes_per_second: u64,
+    /// See `split_writes_per_second`.
+    pub split_after_seconds: u64,
+    /// Neighbours merge if together they have fewer live bytes, and no more writes than `merge_writes_per_second`, for
+    /// `merge_after_seconds`. At most half of `split_bytes`; 0 turns merges off.
+    pub merge_bytes: u64,
+    /// At most half of `split_writes_per_second`.
+    pub merge_writes_per_second: u64,
+    /// See `merge_bytes`.
+    pub merge_after_seconds: u64,
+    /// Ranges move away from a group that has more writes than this, and `move_above_mean_percent` more than the mean of the groups, for
+    /// `move_after_seconds`.
+    pub move_writes_per_second: u64,
+    /// From 10 to 1000.
+    pub move_above_mean_percent: u32,
+    /// See `move_writes_per_second`. Leaders must be uneven for as long before one is moved.
+    pub move_after_seconds: u64,
+    /// How long a new boundary stays, a range that has moved stays in its group, and a group keeps a new leader.
+    pub rest_seconds: u64,
+    /// The period that load is averaged over. Ranges are checked ten times in it.
+    pub load_window_seconds: u64,
+    /// Whether the groups' leaders are spread over the members.
+    pub spread_leaders: bool,
+    /// With this many ranges, none is split for its size or load.
+    pub ranges_max: u32,
+    /// Where ranges are split.
+    pub boundaries: Vec<BoundaryRule>,
+    /// Whether a range that no rule gives a boundary for is split at its middle key.
+    pub split_anywhere: bool,
+    /// Prefixes that stay in a given group. Of nested prefixes the longest counts.
+    pub pins: Vec<Pin>,
+}
+
+/// Where ranges are split. In JSON: `{"at": "/a/"}`, `{"segments": {"prefix": "/a/", "count": 2}}`, `{"never_inside": "/a/b/"}`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case", deny_unknown_fields)]
+#[non_exhaustive]
+pub enum BoundaryRule {
+    /// A range always starts at this prefix, and another right after its keys.
+    At(String),
+    /// A range that must be split is split between paths of `count` segments: `/registry/pods/` has two. Of several such rules, the one
+    /// with the fewest segments that divides the range is used.
+    Segments {
+        /// The rule is for keys with this prefix.
+        prefix: String,
+        /// Counted from the start of the key.
+        count: u32,
+    },
+    /// The keys with this prefix are never divided.
+    NeverInside(String),
+}
+
+/// Keeps the keys with a prefix in one group.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+#[non_exhaustive]
+pub struct Pin {
+    /// Empty for all keys.
+    pub prefix: String,
+    /// 0 is the home group.
+    pub group: u32,
+}
+
+/// The size and load of a range, as one member measures them.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct RangeStats {
+    /// First key; empty for the first range.
+    pub start: Bytes,
+    /// The first key after it; `None` for the last range.
+    pub end: Option<Bytes>,
+    /// The owner.
+    pub group: u32,
+    /// Live keys.
+    pub keys: u64,
+    /// Bytes of the live keys and their newest values; an estimate.
+    pub bytes: u64,
+    /// Keys put or deleted, from samples. Always 0 in a cluster with one group.
+    pub writes_per_second: u64,
+    /// Bytes of the keys and values written, likewise.
+    pub write_bytes_per_second: u64,
+    /// Whether the reconciler made the boundary at `start`. It never removes any other.
+    pub is_automatic: bool,
+    /// The group that a pin keeps the range in.
+    pub pinned_to: Option<u32>,
+}
+
+/// What the reconciler would do now, and what it leaves undone.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct RangePlan {
+    /// Why none of the actions is carried out: the policy is paused, the cluster has one group, or its version is below 3.
+    pub inactive: Option<String>,
+    /// In order.
+    pub actions: Vec<PlannedAction>,
+    /// Why something is not done, one sentence each, with keys escaped.
+    pub notes: Vec<String>,
+}
+
+/// An action with its reason.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct PlannedAction {
+    /// What is to be done.
+    pub action: RangeAction,
+    /// One sentence, with keys escaped.
+    pub reason: String,
+}
+
+/// One step of the reconciler. It is displayed as one line, with keys escaped.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum RangeAction {
+    /// A range starts at this key.
+    Split {
+        /// The key.
+        at: Bytes,
+    },
+    /// The range that starts at this key joins the one before it.
+    Merge {
+        /// The key.
+        at: Bytes,
+    },
+    /// A range goes to another group.
+    Move {
+        /// Its first key.
+        start: Bytes,
+        /// The first key after it.
+        end: Option<Bytes>,
+        /// Its owner.
+        from: u32,
+        /// Its next owner.
+        to: u32,
+    },
+    /// A group gets another preferred leader.
+    Lead {
+        /// The group; never the home group.
+        group: u32,
+        /// The member's id.
+        member: u64,
+    },
+}
+
+/// How many actions of one kind this member has attempted since it started, by outcome.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize)]
+#[non_exhaustive]
+pub struct ActionCounts {
+    /// One of [`RangeAction::KINDS`].
+    pub kind: &'static str,
+    /// Committed.
+    pub done: u64,
+    /// Rejected without effect, because the ranges or the policy had changed since it was planned.
+    pub stale: u64,
+    /// Failed, or of unknown outcome. It is retried if the next plan still has it.
+    pub failed: u64,
+}
+
+impl Default for RangePolicy {
+    fn default() -> Self {
+        // A resource; a namespace, or a custom resource; a custom resource's namespace.
+        let kubernetes = |count| BoundaryRule::Segments { prefix: "/registry/".to_owned(), count };
+        RangePolicy {
+            paused: false,
+            split_bytes: 256 << 20,
+            split_writes_per_second: 2000,
+            split_after_seconds: 30,
+            merge_bytes: 64 << 20,
+            merge_writes_per_second: 200,
+            merge_after_seconds: 600,
+            move_writes_per_second: 1000,
+            move_above_mean_percent: 25,
+            move_after_seconds: 300,
+            rest_seconds: 1800,
+            load_window_seconds: 30,
+            spread_leaders: true,
+            ranges_max: 1024,
+            boundaries: [2, 3, 4].map(kubernetes).into(),
+            split_anywhere: true,
+            pins: Vec::new(),
+        }
+    }
+}
+
+impl Pin {
+    /// Keeps the keys with `prefix` in `group`.
+    #[must_use]
+    pub fn new(prefix: impl Into<String>, group: u32) -> Pin {
+        Pin { prefix: prefix.into(), group }
+    }
+}
+
+impl RangeAction {
+    /// The names of the kinds, as in metrics.
+    pub const KINDS: [&str; 4] = ["split", "merge", "move", "lead"];
+
+    /// One of [`RangeAction::KINDS`].
+    #[must_use]
+    pub fn kind(&self) -> &'static str {
+        match self {
+            RangeAction::Split { .. } => "split",
+            RangeAction::Merge { .. } => "merge",
+            RangeAction::Move { .. } => "move",
+            RangeAction::Lead { .. } => "lead",
+        }
+    }
+}
+
+impl fmt::Display for RangeAction {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            RangeAction::Split { at } => write!(f, "split at {}", Quoted(at)),
+            RangeAction::Merge { at } => write!(f, "merge at {}", Quoted(at)),
+            RangeAction::Move { start, from, to, .. } => {
+                write!(f, "move range {} from group {from} to group {to}", Quoted(start))
+            }
+            RangeAction::Lead { group, member } => write!(f, "lead group {group} from member {member:x}"),
+        }
+    }
+}
+
+/// An action with what it was planned on. The home leader rejects it if any of that has changed.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(crate) struct Step {
+    pub(crate) action: RangeAction,
+    /// Start and end of the range to split or move, or of the two to merge.
+    pub(crate) span: (Bytes, Option<Bytes>),
+    /// How often the policy had been set.
+    pub(crate) policy_version: u64,
+}
+
+impl Step {
+    pub(crate) fn keys(&self) -> KeyRange {
+        KeyRange { start: self.span.0.clone(), end: self.span.1.clone() }
+    }
+
+    pub(crate) fn is_lead(&self) -> bool {
+        matches!(self.action, RangeAction::Lead { .. })
+    }
+}
+
+/// Displays a key in quotes, with all but printable ASCII escaped.
+pub(crate) struct Quoted<'a>(pub(crate) &'a [u8]);
+
+impl fmt::Display for Quoted<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "\"{}\"", self.0.escape_ascii())
+    }
+}
