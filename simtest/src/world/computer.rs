@@ -24,6 +24,7 @@ pub(super) struct Computer {
     pub(super) disk: Machine,
     settings: Settings,
     noise: Option<Arc<Noise>>,
+    sets_range_policy: bool,
     running: Option<Running>,
     /// When the next process starts, if none runs.
     start_ms: Option<u64>,
@@ -70,6 +71,7 @@ impl Computer {
             disk: Machine::new(network.clone(), host, trace.clone()),
             settings,
             noise: None,
+            sets_range_policy: false,
             running: None,
             start_ms: founds.then_some(0),
             disk_times,
@@ -89,6 +91,11 @@ impl Computer {
     /// The same in a noisy world.
     pub(super) fn with_noise(self, noise: Option<Arc<Noise>>) -> Computer {
         Computer { noise, ..self }
+    }
+
+    /// The same in a world whose ranges manage themselves.
+    pub(super) fn with_range_policy(self, sets_range_policy: bool) -> Computer {
+        Computer { sets_range_policy, ..self }
     }
 
     /// Runs its process for a tick, and sees to what ended.
@@ -157,6 +164,7 @@ impl Computer {
             seed: self.dice.draw(),
             wire: Arc::clone(&wire),
             noise: self.noise.clone(),
+            sets_range_policy: self.sets_range_policy,
         };
         let process = Process::start(now_ms, member::run(start));
         self.running = Some(Running { process, wire, down_ms: None });

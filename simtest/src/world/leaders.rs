@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use super::computer::Computer;
 use super::coverage::Coverage;
 use super::network::Host;
+use super::range_policy::COVERAGE;
 
 /// What was seen so far.
 #[derive(Debug, Default)]
@@ -19,6 +20,8 @@ pub(super) struct Leaders {
     mended: Vec<u64>,
     /// And of its transactions over several groups.
     across: Vec<(u64, u64)>,
+    /// And of its range reconciler's actions.
+    range_actions: Vec<[u64; COVERAGE.len()]>,
 }
 
 impl Leaders {
@@ -36,6 +39,14 @@ impl Leaders {
             let now = member.told().across;
             coverage.count_many("group_transactions", now.0.saturating_sub(known.0));
             coverage.count_many("group_transactions_lost", now.1.saturating_sub(known.1));
+            *known = now;
+        }
+        self.range_actions.resize(members.len(), Default::default());
+        for (member, known) in members.iter().zip(&mut self.range_actions) {
+            let now = member.told().range_actions;
+            for (kind, what) in COVERAGE.into_iter().enumerate() {
+                coverage.count_many(what, now[kind].saturating_sub(known[kind]));
+            }
             *known = now;
         }
         let all = members.iter().map(|member| (member.host, member.told()));

@@ -21,6 +21,7 @@ use super::dice::Dice;
 use super::network::{Host, Listener, Network, Port};
 use super::noise::Noise;
 use super::plan::Times;
+use super::range_policy;
 
 /// Time that connections have to end in at a clean stop, as in the process.
 const DRAIN: Duration = Duration::from_secs(3);
@@ -41,6 +42,8 @@ pub(super) struct Told {
     pub(super) differ: u64,
     /// Transactions over several groups that it decided, and those that it lost with its leadership.
     pub(super) across: (u64, u64),
+    /// Actions of its range reconciler, by kind.
+    pub(super) range_actions: [u64; range_policy::COVERAGE.len()],
 }
 
 /// What the world and a process tell each other.
@@ -79,6 +82,7 @@ pub(super) struct Start {
     pub(super) seed: u64,
     pub(super) wire: Arc<Wire>,
     pub(super) noise: Option<Arc<Noise>>,
+    pub(super) sets_range_policy: bool,
 }
 
 /// Runs keepers as tasks, and takes its disk's time from the world.
@@ -101,10 +105,11 @@ impl Hardware for Tasks {
 
 /// The whole life of a process; its end is put on the wire.
 pub(super) async fn run(start: Start) {
-    let Start { settings, disk, network, host, seed, wire, noise } = start;
+    let Start { settings, disk, network, host, seed, wire, noise, sets_range_policy } = start;
+    let policy_dice = || sets_range_policy.then(|| Dice::new(seed).apart(2));
     let tasks = Tasks { wire: Arc::clone(&wire), dice: Mutex::new(Dice::new(seed).apart(1)) };
     let life = Life { settings: &settings, disk, seed, host: Arc::new(tasks), stop: wire.stop.flag() };
-    let ended = live(life, |member| serve(member, &network, host, &wire, noise)).await;
+    let ended = live(life, |member| serve(member, &network, host, &wire, noise, policy_dice())).await;
     *wire.ended.lock() = Some(ended);
 }
 
@@ -115,6 +120,7 @@ async fn serve(
     host: Host,
     wire: &Arc<Wire>,
     noise: Option<Arc<Noise>>,
+    policy_dice: Option<Dice>,
 ) -> Result<impl Future<Output = ()> + use<>, ServeError> {
     // Others must reach this member before it can serve.
     tokio::spawn(accept(network.listen(host, Port::Peer), member.peer_port(), member.stopping()));
@@ -122,6 +128,9 @@ async fn serve(
     if let Some(noise) = noise {
         tokio::spawn(Arc::clone(&noise).set_policy(member.store().clone(), wire.stop.flag()));
         tokio::spawn(noise.report(member.store().clone(), host, wire.stop.flag()));
+    }
+    if let Some(dice) = policy_dice {
+        tokio::spawn(range_policy::set(member.store().clone(), dice, wire.stop.flag()));
     }
     member.joined().await;
     let accepting =
@@ -142,7 +151,8 @@ async fn tell(store: Store, wire: Arc<Wire>) {
         let cuts = store.engine().log().metrics().cuts;
         let (mended, differ) = store.damages();
         let (leads_in, across) = (leads.then_some(status.raft_term), store.across_groups());
-        *wire.told.lock() = Told { leads_in, cuts, mended, differ, across };
+        *wire.told.lock() =
+            Told { leads_in, cuts, mended, differ, across, range_actions: range_policy::actions(&store) };
     }
 }
 

@@ -25,6 +25,7 @@ mod operator;
 mod panics;
 pub mod plan;
 mod process;
+mod range_policy;
 mod remains;
 pub mod system;
 mod trace;
@@ -272,6 +273,7 @@ impl World {
             let founds = host <= plan.founders();
             Computer::new(host, founds, settings, plan.disk, dice, network.clone(), trace.clone())
                 .with_noise(noise.clone())
+                .with_range_policy(plan.groups > 1 && plan.moves_ranges)
         };
         let members = (1..=plan.members).map(member).collect();
         let history = Arc::new(Mutex::new(None));
