@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Thousands of runs of the model of the revision order (docs/internals/groups.md), with what they went through.
+# Runs the model of raft groups (docs/internals/groups.md) from many seeds, and counts what the runs covered.
 #
 #   scripts/faults/models.sh [--from SEED] [--runs 5000] [--steps 4000] [--bug NAME] [--trace]
 #

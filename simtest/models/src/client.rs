@@ -1,85 +1,152 @@
-//! What clients ask next.
+//! Clients, and what the members do with their requests: routing, and linearizable reads.
+//!
+//! A read needs only the home group's quorum. A write that a group's leader finds to have no effect is executed as a read.
 
-use std::rc::Rc;
+use crate::entry::{GROUPS, HOME, Index, KEYS, MemberId};
+use crate::planted::Bug;
+use crate::request::{Action, Command, Request, Write};
+use crate::set::Set;
+use crate::tally::Event;
+use crate::world::{Stage, World};
 
-use crate::entry::{HOME, KEYS, Key, Lease};
-use crate::request::{Ask, Compare, Request, Write};
-use crate::world::World;
+/// Requests that clients have under way at most.
+const REQUESTS_MAX: usize = 12;
 
 impl World {
-    pub(crate) fn ask(&mut self) {
-        self.last_id += 1;
-        let ask = self.next_ask();
-        let request = Request { id: self.last_id, acked: self.acked, auth: self.auth, ask };
-        self.requests.push(Rc::new(request));
+    /// Requests that have no response and are in no batch.
+    pub(crate) fn under_way(&self) -> usize {
+        let at_home = self.members.iter().flat_map(|member| &member.home);
+        let in_groups = self.members.iter().flat_map(|member| &member.evaluators).flatten();
+        self.requests.len()
+            + at_home.map(|home| home.inbox.len() + home.across.len()).sum::<usize>()
+            + in_groups.map(|evaluator| evaluator.inbox.len()).sum::<usize>()
     }
 
-    fn next_ask(&mut self) -> Ask {
-        let asks = self.mix.asks;
-        let home = self.home(self.logs[HOME].committed);
-        let mut dice = self.rng.u32(..100);
-        let mut falls = |percent: u32| {
-            let hit = dice < percent;
-            dice = if hit { u32::MAX } else { dice - percent };
-            hit
-        };
-        let several = falls(asks.several_keys);
-        let (reads, moves, revokes) = (falls(asks.reads), falls(asks.moves), falls(asks.revokes));
-        let (grants, auth) = (falls(asks.grants), falls(asks.auth));
-        let (ranges, compactions) = (falls(asks.ranges), falls(asks.compactions));
-        let lease = self.any_lease();
-        match lease {
-            _ if reads => {
-                let revision = self.rng.bool().then(|| self.rng.u32(1..=home.revision));
-                let keys = self.some_keys(3);
-                if self.rng.bool() { Ask::Read(keys, revision) } else { Ask::ReadLocally(keys, revision) }
-            }
-            _ if moves => {
-                let to = if self.chance(30) { HOME } else { self.other_group() };
-                Ask::Move(self.rng.usize(..KEYS), to)
-            }
-            _ if compactions => Ask::Compact(self.rng.u32(home.compacted..=home.revision)),
-            _ if ranges => match self.rng.u32(..10) {
-                0..4 => Ask::Split(self.rng.usize(..KEYS)),
-                4..8 => Ask::Merge(self.rng.usize(..KEYS)),
-                8 if home.last_group + 1 < home.groups.len() => Ask::Birth,
-                _ => {
-                    let idle = |group: &usize| (0..KEYS).all(|key| home.ranges.owner(key) != *group);
-                    let exists = |group: &usize| home.groups[*group].is_some();
-                    let group = (1..home.groups.len()).filter(exists).find(idle);
-                    Ask::Retire(group.unwrap_or_else(|| self.other_group()))
-                }
-            },
-            Some(lease) if revokes => Ask::Revoke(lease),
-            _ if grants && home.leases.len() < self.mix.leases_max => Ask::Grant(self.last_id),
-            _ if auth => Ask::Auth,
-            _ => Ask::Write(self.write(if several { 3 } else { 1 })),
+    /// A client sends a request, unless too many are under way.
+    pub(crate) fn send_any(&mut self) {
+        if self.under_way() < REQUESTS_MAX {
+            let command = self.any_command();
+            self.submit(command);
         }
     }
 
-    fn any_lease(&mut self) -> Option<Lease> {
-        let home = self.home(self.logs[HOME].committed);
-        let at = self.rng.usize(..home.leases.len().max(1));
-        home.leases.iter().nth(at).copied()
+    pub(crate) fn submit(&mut self, command: Command) {
+        self.last_request += 1;
+        let stage = if let Command::Read = command { Stage::Confirm } else { Stage::Route };
+        self.requests.push((Request { id: self.last_request, seen: self.visible, command }, stage));
     }
 
-    fn some_keys(&mut self, most: usize) -> Vec<Key> {
-        let count = self.rng.usize(1..=most);
-        let mut keys = self.rng.choose_multiple(0..KEYS, count);
-        keys.sort_unstable();
-        keys
-    }
-
-    fn write(&mut self, most: usize) -> Write {
-        let keys = self.some_keys(most);
-        let modified = self.plain.at(keys[0], self.plain.revision).map_or(0, |value| value.modified);
-        let compare = match self.rng.u32(..6) {
-            0 => Some(Compare::Version(self.rng.u32(..3))),
-            1 => Some(Compare::Modified(if self.chance(80) { modified } else { 0 })),
-            _ => None,
+    /// Takes any request one stage further, at any member.
+    pub(crate) fn advance(&mut self) {
+        if self.requests.is_empty() {
+            return;
+        }
+        let (request, stage) = self.requests.swap_remove(self.probe.rng.usize(..self.requests.len()));
+        let id = self.probe.rng.usize(..self.members.len());
+        let next = match stage {
+            Stage::Route => self.route(request, id, false),
+            Stage::Across => self.route(request, id, true),
+            Stage::Confirm => Some(self.read_index().map_or(stage, Stage::Read)),
+            Stage::Read(index)
+                if !self.members[id].serves(HOME) || self.members[id].state.index() < index =>
+            {
+                Some(stage)
+            }
+            Stage::Read(_) => self.read(&request, id),
         };
-        let put = self.chance(75);
-        let lease = self.any_lease().filter(|_| put && self.rng.u32(..100) < 60);
-        Write { keys, put, lease, compare, otherwise_delete: self.chance(20) }
+        self.requests.extend(next.map(|stage| (request, stage)));
+    }
+
+    /// Sends a request to an evaluator, by the ranges that a member has applied.
+    fn route(&mut self, request: Request, id: MemberId, is_across: bool) -> Option<Stage> {
+        let owners = match request.command {
+            Command::Write(write) => self.members[id].state.owners_of(write.keys),
+            _ => Set::of(HOME),
+        };
+        let is_across = is_across || owners.len() > 1;
+        let group = owners.first().filter(|_| !is_across).unwrap_or(HOME);
+        let leader = self.probe.pick(self.leaders(group)).map(|leader| &mut self.members[leader]);
+        match leader.map(|member| (&mut member.home, &mut member.evaluators[group])) {
+            Some((Some(home), _)) if group == HOME => home.inbox.push((request, is_across)),
+            Some((_, Some(evaluator))) => evaluator.inbox.push(request),
+            _ => return Some(if is_across { Stage::Across } else { Stage::Route }),
+        }
+        None
+    }
+
+    /// The commit index of a home leader that has committed in its term, and that a majority still follows.
+    fn read_index(&mut self) -> Option<Index> {
+        let id = self.probe.pick(self.leaders(HOME))?;
+        let log = &self.members[id].logs[HOME];
+        let followers =
+            self.members_that(|member| member.serves(HOME) && member.logs[HOME].term <= log.term) - self.away;
+        let is_confirmed = followers.has(id) && followers.len() >= self.majority();
+        let is_current = log.committed().term == log.term;
+        if !is_confirmed || !is_current {
+            self.probe.count(Event::ReadRetried);
+        }
+        let has = |bug| self.probe.has(bug);
+        ((is_confirmed || has(Bug::ReadUnconfirmed)) && (is_current || has(Bug::ReadBeforeFence)))
+            .then_some(log.commit)
+    }
+
+    /// Responds from a member's state. A write that would have an effect by now is routed again.
+    fn read(&mut self, request: &Request, id: MemberId) -> Option<Stage> {
+        let state = &self.members[id].state;
+        if let Command::Write(write) = request.command
+            && write.lease().is_none_or(|lease| state.leases[lease].is_some())
+            && !write.evaluate(request.id, &state.rows, state.permitted).is_empty()
+        {
+            return Some(Stage::Route);
+        }
+        self.checker.read(request, state, &mut self.probe);
+        self.probe.count(Event::Read);
+        None
+    }
+
+    fn any_command(&mut self) -> Command {
+        let (latest, probe, shares) = (self.checker.latest(), &mut self.probe, self.mix.requests);
+        let (key, lease) = (probe.rng.usize(..KEYS), probe.rng.usize(..self.mix.leases));
+        let group = probe.pick(latest.targets()).unwrap_or(HOME);
+        let mut roll = probe.rng.u32(..100);
+        let mut draws = |share: u32| {
+            let is_drawn = roll < share;
+            roll = roll.wrapping_sub(share);
+            is_drawn
+        };
+        if draws(shares.reads) {
+            Command::Read
+        } else if draws(shares.leases) {
+            if latest.leases[lease].is_some() { Command::Revoke(lease) } else { Command::Grant(lease) }
+        } else if draws(shares.moves) {
+            Command::Move(Set::of(key), group)
+        } else if draws(shares.permissions) {
+            Command::Permit((0..KEYS).filter(|_| probe.chance(70)).collect())
+        } else if draws(shares.compactions) {
+            Command::Compact
+        } else if draws(shares.groups) {
+            match latest.groups().len() {
+                ..3 if latest.born.len() < GROUPS => Command::AddGroup,
+                _ if latest.draining.is_empty() => Command::Retire(group),
+                _ => Command::Compact,
+            }
+        } else {
+            let keys =
+                Set::of(key) | Set::of(if draws(shares.two_keys) { probe.rng.usize(..KEYS) } else { key });
+            let modified = keys.first().and_then(|key| latest.rows[key]).map_or(0, |row| row.modified);
+            let action = match probe.rng.u32(..100) {
+                0..10 => Action::Delete,
+                _ if probe.chance(shares.keeping_lease) => Action::PutKeepingLease,
+                _ => {
+                    let is_usable = latest.leases[lease].is_some() || probe.chance(20);
+                    Action::Put((is_usable && probe.chance(shares.with_lease)).then_some(lease))
+                }
+            };
+            let (if_modified, by_user) = (
+                probe.chance(shares.compares).then(|| modified + u32::from(probe.chance(40))),
+                probe.chance(40),
+            );
+            Command::Write(Write { keys, if_modified, action, by_user })
+        }
     }
 }

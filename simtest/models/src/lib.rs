@@ -1,46 +1,43 @@
-//! A model of the protocol that gives many raft groups one dense revision order (`docs/internals/groups.md`).
+//! A model of the protocol that gives several raft groups one revision order without gaps (`docs/internals/groups.md`).
 //!
-//! It shares no code with the server, which implements a special case of it. Raft itself is abstract here, a log whose
-//! committed part stays. A seed decides what happens next; promises are judged at each step, and at the end, when faults
-//! are over, everything must finish and all members hold the same.
+//! It has the server's rules and none of its code. Each member has its own raft logs and one applied position. A seed decides what
+//! happens next. Promises are checked at every step; at the end faults stop, and everything must finish.
+//!
+//! It leaves out changes of the member list, large deletions, splits and merges, watches, and time.
 //!
 //! READING ORDER
-//! 1. `entry`: what logs hold, and which entries count. `log`: a raft group. `ranges`: who owns which keys.
-//! 2. `home`, `stage`: the pure folds, of the home log and of another group's.
-//! 3. `member`: one member's tables, made in two stages. `owners`: how far they can be read. `image`: what laggards get.
-//!    `membership`: members that leave and join.
-//! 4. `request`, `lead`: from requests to effects. `across`: transactions over several groups. `read`: what doesn't write.
-//!    `watch`: what clients are told of changes.
-//! 5. `plain`: the judge. `world`: everything together. `client`, `run`: what happens next. `tally`: how often it did.
-//! 6. `planted`: rules that a run can leave out, to show that the judge notices.
-//! 7. `versions`: a small model of its own, of how the cluster version is raised.
+//! 1. `set`, `request`, `entry`: what clients send, and what logs hold. `state`: what follows from the logs.
+//! 2. `log`, `member`: one member. `raft`: elections and replication. `retention`: purges and installs.
+//! 3. `group`, `home`: the evaluators. `across`: cross-group transactions. `retire`: the end of a group. `client`: routing and reads.
+//! 4. `plain`, `checker`: what must hold. `world`: the cluster. `run`, `mix`: what happens next.
+//! 5. `planted`: rules that a run can leave out, to show that a promise needs them. `probe`, `tally`: the record of a run.
 //!
-//! `founding` is a separate, exhaustive model: when `--auto-join` founds a cluster.
+//! Two separate models are exhaustive: `founding`, of `--auto-join`, and `versions`, of raising the cluster version.
 
 mod across;
+mod checker;
 mod client;
 mod entry;
 #[cfg(test)]
 mod founding;
+mod group;
 mod home;
-mod image;
-mod lead;
 mod log;
 mod member;
-mod membership;
 mod mix;
-mod owners;
 mod plain;
 mod planted;
-mod ranges;
-mod read;
+mod probe;
+mod raft;
 mod request;
+mod retention;
+mod retire;
 mod run;
-mod stage;
+mod set;
+mod state;
 mod tally;
 #[cfg(test)]
 mod versions;
-mod watch;
 mod world;
 
 pub use planted::Bug;

@@ -1,118 +1,85 @@
-//! A raft group, as far as the protocol sees it: what is committed stays, and a change of leader may drop any of the rest.
-//!
-//! Proposals wait in a channel before the log takes them. One of them may be refused while later ones get through, and
-//! what waits can outlive a change of leader: the log takes it then, under the new term.
+//! One member's replica of one raft group. The steps that involve two of them are in `raft`.
 
 use std::collections::VecDeque;
 use std::rc::Rc;
 
-use crate::entry::{Body, Entry, Fence, Group, LogId, Member, Pos};
-use crate::planted::Planted;
-use crate::request::Request;
-use crate::stage::Stage;
+use crate::entry::{Batch, Entry, Index, Item, Order, Place, Term};
+
+/// Members of a cluster at most.
+pub(crate) const MEMBERS_MAX: usize = 5;
 
 #[derive(Debug)]
 pub(crate) struct Log {
-    pub(crate) group: Group,
-    /// The leader's log.
+    /// The newest term that this replica has seen. It votes only for higher ones, so this is also its vote.
+    pub(crate) term: Term,
+    /// By index; entry 0 is empty.
     pub(crate) entries: Vec<Rc<Entry>>,
-    /// Invariant: `committed <= entries.len()`, and never falls.
-    pub(crate) committed: usize,
-    pub(crate) channel: VecDeque<Entry>,
-    pub(crate) leader: Member,
-    pub(crate) term: u32,
-    pub(crate) generation: u32,
-    seq: u32,
-    /// Whether the leader has proposed the fence of its generation.
-    pub(crate) fenced: bool,
-    /// A proposal of this generation was refused, and the leader has not heard of it yet.
-    pub(crate) refused: Option<Entry>,
-    /// Which entries count, after each number of entries. Not kept for the home group.
-    pub(crate) stages: Vec<Stage>,
+    /// Entries up to here are gone. They stay in `entries`, and reading one breaks a promise.
+    pub(crate) purged: Index,
+    /// What this replica knows to be committed. It may have applied more, by a cut.
+    pub(crate) commit: Index,
+    /// The group is retired, and this member has deleted its log and its vote.
+    pub(crate) is_dropped: bool,
+    /// While it believes that it leads.
+    pub(crate) leader: Option<Leader>,
+    /// Proposals that the log has not taken yet. They may outlive a term.
+    pub(crate) proposals: VecDeque<Batch>,
+}
+
+#[derive(Debug)]
+pub(crate) struct Leader {
+    /// What each member has acknowledged in this term.
+    pub(crate) matched: [Index; MEMBERS_MAX],
+    /// Of the last proposal.
+    pub(crate) order: Order,
+    /// A proposal was rejected, and the evaluator does not know yet.
+    pub(crate) is_rejected: bool,
 }
 
 impl Log {
-    pub(crate) fn new(group: Group, leader: Member) -> Log {
+    pub(crate) fn new() -> Log {
         Log {
-            group,
-            entries: Vec::new(),
-            committed: 0,
-            channel: VecDeque::new(),
-            leader,
-            term: 1,
-            generation: 0,
-            seq: 0,
-            fenced: false,
-            refused: None,
-            stages: vec![Stage::default()],
+            term: 0,
+            entries: vec![Rc::default()],
+            purged: 0,
+            commit: 0,
+            is_dropped: false,
+            leader: None,
+            proposals: VecDeque::new(),
         }
     }
 
-    pub(crate) fn fence(&self) -> Fence {
-        Fence { term: self.term, generation: self.generation }
+    pub(crate) fn last(&self) -> Place {
+        self.entries[self.entries.len() - 1].place
     }
 
-    pub(crate) fn propose(&mut self, seen: Pos, body: Body) {
-        if !matches!(body, Body::Fence) {
-            self.seq += 1;
-        }
-        let entry = Entry { log_term: 0, fence: self.fence(), seq: self.seq, seen, body };
-        self.channel.push_back(entry);
+    pub(crate) fn committed(&self) -> Place {
+        self.entries[self.commit].place
     }
 
-    /// The log takes the next proposal. Returns whether there was one.
-    pub(crate) fn append(&mut self, planted: Planted) -> bool {
-        let Some(mut entry) = self.channel.pop_front() else { return false };
-        entry.log_term = self.term;
-        let mut stage = self.stages[self.entries.len()].clone();
-        stage.apply(&entry, self.term, planted);
-        self.stages.push(stage);
-        self.entries.push(Rc::new(entry));
-        true
+    /// Whether the entry at `place.index` has `place.term`. If so, all before it are the same as in any other such log.
+    pub(crate) fn has(&self, place: Place) -> bool {
+        self.entries.get(place.index).is_some_and(|entry| entry.place.term == place.term)
     }
 
-    /// `leader` is elected with the first `kept` entries.
-    pub(crate) fn elect(&mut self, leader: Member, kept: usize) {
-        assert!(kept >= self.committed, "a committed entry of group {} is lost", self.group);
-        self.entries.truncate(kept);
-        self.stages.truncate(kept + 1);
-        self.leader = leader;
-        self.term += 1;
-        self.generation = 0;
-        self.restart_stretch();
+    /// The last index at which this log agrees with another.
+    pub(crate) fn common(&self, other: &[Rc<Entry>]) -> Index {
+        let shorter = self.entries.len().min(other.len());
+        (1..shorter).rev().find(|index| self.has(other[*index].place)).unwrap_or(0)
     }
 
-    /// The log refuses the next proposal. Later ones may still get through. Returns whether there was one.
-    pub(crate) fn refuse(&mut self) -> bool {
-        let Some(entry) = self.channel.pop_front() else { return false };
-        if self.refused.is_none() && entry.fence == self.fence() {
-            self.refused = Some(entry);
-        }
-        true
+    /// Starts a generation of this term with its fence.
+    pub(crate) fn fence(&mut self, generation: u32, matched: [Index; MEMBERS_MAX]) {
+        let order = Order { term: self.term, generation, seq: 0 };
+        self.leader = Some(Leader { matched, order, is_rejected: false });
+        self.proposals.push_back(Batch { order, items: Vec::new() });
     }
 
-    /// The leader learned that a proposal was refused. Returns the requests in it, and in what waits behind it: none of
-    /// them can take effect any more.
-    pub(crate) fn next_generation(&mut self) -> Vec<Rc<Request>> {
-        let void = self.refused.iter().chain(self.channel.iter().filter(|entry| entry.fence == self.fence()));
-        let txns = void.flat_map(|entry| match &entry.body {
-            Body::Txns(txns) => txns.as_slice(),
-            _ => &[],
-        });
-        let requests = txns.map(|txn| txn.request.clone()).collect();
-        self.generation += 1;
-        self.restart_stretch();
-        requests
-    }
-
-    fn restart_stretch(&mut self) {
-        self.seq = 0;
-        self.fenced = false;
-        self.refused = None;
-    }
-
-    /// The name of the first `index` entries.
-    pub(crate) fn id(&self, index: usize) -> LogId {
-        LogId { term: index.checked_sub(1).map_or(0, |last| self.entries[last].log_term), index }
+    /// Proposes the next batch of this generation, and returns its number.
+    pub(crate) fn propose(&mut self, items: Vec<Item>) -> u32 {
+        let order = &mut self.leader.as_mut().expect("only leaders have evaluators").order;
+        order.seq += 1;
+        self.proposals.push_back(Batch { order: *order, items });
+        order.seq
     }
 }

@@ -1,127 +1,135 @@
-//! What a run is about. Rare meetings of two rules need runs in which both happen often.
+//! What a run is about. Two rules rarely meet unless a run has much of both.
 
-/// Drawn from the seed, or wanted by a planted bug.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+/// Drawn from the seed, or chosen by a planted bug.
+#[derive(Clone, Copy, Debug)]
 pub(crate) struct Mix {
-    pub(crate) asks: Asks,
-    /// Leases that exist at the same time, at most.
-    pub(crate) leases_max: usize,
-    /// In percent of the occasions, as all below.
-    pub(crate) elections: u32,
-    pub(crate) group_commits: u32,
+    pub(crate) requests: Requests,
+    pub(crate) members: usize,
+    /// Lease ids in use.
+    pub(crate) leases: usize,
+    /// In percent of the occasions, as are all below.
     pub(crate) cuts: u32,
+    pub(crate) elections: u32,
+    pub(crate) rejections: u32,
     pub(crate) crashes: u32,
-    pub(crate) flushes: u32,
-    pub(crate) images: u32,
-    pub(crate) installs: u32,
-    /// Pairs of a member and a group whose log it gets late, at most.
-    pub(crate) slow_max: usize,
+    pub(crate) absences: u32,
+    pub(crate) slow_logs: u32,
+    pub(crate) timeouts: u32,
 }
 
-/// What clients ask, in percent. The rest are writes, most of one key.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Asks {
-    pub(crate) several_keys: u32,
+/// What clients request, in percent. The rest are writes of one key.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Requests {
     pub(crate) reads: u32,
+    /// Grants and revokes.
+    pub(crate) leases: u32,
     pub(crate) moves: u32,
-    pub(crate) revokes: u32,
-    pub(crate) grants: u32,
-    pub(crate) auth: u32,
-    /// Splits and merges of ranges, births and ends of groups.
-    pub(crate) ranges: u32,
+    pub(crate) permissions: u32,
     pub(crate) compactions: u32,
+    /// Adding and retiring groups.
+    pub(crate) groups: u32,
+    pub(crate) two_keys: u32,
+    /// In percent of the puts: those that keep the key's lease, and of the others those that name one.
+    pub(crate) keeping_lease: u32,
+    pub(crate) with_lease: u32,
+    /// In percent of the writes. Many fail.
+    pub(crate) compares: u32,
 }
+
+const EVEN: Requests = Requests {
+    reads: 10,
+    leases: 8,
+    moves: 5,
+    permissions: 3,
+    compactions: 3,
+    groups: 4,
+    two_keys: 12,
+    keeping_lease: 5,
+    with_lease: 30,
+    compares: 25,
+};
 
 impl Mix {
     /// Something of everything.
     pub(crate) const EVEN: Mix = Mix {
-        asks: Asks {
-            several_keys: 16,
-            reads: 8,
-            moves: 6,
-            revokes: 3,
-            grants: 6,
-            auth: 4,
-            ranges: 6,
-            compactions: 7,
-        },
-        leases_max: 3,
-        elections: 15,
-        group_commits: 100,
-        cuts: 100,
-        crashes: 20,
-        flushes: 100,
-        images: 10,
-        installs: 10,
-        slow_max: 3,
+        requests: EVEN,
+        members: 3,
+        leases: 3,
+        cuts: 60,
+        elections: 10,
+        rejections: 1,
+        crashes: 5,
+        absences: 5,
+        slow_logs: 10,
+        timeouts: 10,
     };
+    /// Groups attach keys while their leases are revoked, with few faults.
     pub(crate) const LEASES: Mix = Mix {
-        asks: Asks {
-            several_keys: 8,
-            reads: 2,
-            moves: 25,
-            revokes: 12,
-            grants: 14,
-            auth: 1,
-            ranges: 6,
-            compactions: 7,
+        requests: Requests {
+            reads: 0,
+            leases: 14,
+            moves: 3,
+            permissions: 0,
+            compactions: 0,
+            groups: 0,
+            two_keys: 4,
+            keeping_lease: 5,
+            with_lease: 85,
+            compares: 10,
         },
-        leases_max: 1,
+        leases: 2,
+        elections: 2,
+        rejections: 0,
+        crashes: 1,
+        absences: 0,
         ..Mix::EVEN
     };
+    /// Leased keys move between groups.
     pub(crate) const MOVES: Mix = Mix {
-        asks: Asks {
-            several_keys: 10,
-            reads: 8,
-            moves: 20,
-            revokes: 2,
-            grants: 3,
-            auth: 1,
-            ranges: 6,
-            compactions: 7,
-        },
+        requests: Requests { moves: 20, leases: 20, with_lease: 50, ..Mix::LEASES.requests },
+        ..Mix::LEASES
+    };
+    /// The same, with cross-group transactions that keep the leases of their keys.
+    pub(crate) const KEEPING: Mix = Mix {
+        requests: Requests { two_keys: 30, keeping_lease: 50, with_lease: 90, ..Mix::MOVES.requests },
+        leases: 1,
+        ..Mix::MOVES
+    };
+    /// Leases are revoked as soon as they are opened, often by a transaction that attaches nothing.
+    pub(crate) const OPENINGS: Mix = Mix {
+        requests: Requests { leases: 30, moves: 0, compares: 90, ..Mix::LEASES.requests },
+        leases: 1,
+        ..Mix::LEASES
+    };
+    /// Nobody leads for long.
+    pub(crate) const ELECTIONS: Mix = Mix {
+        requests: Requests { reads: 20, ..EVEN },
+        elections: 60,
+        rejections: 3,
+        absences: 20,
+        slow_logs: 25,
         ..Mix::EVEN
     };
-    pub(crate) const TRANSACTIONS: Mix = Mix {
-        asks: Asks {
-            several_keys: 45,
-            reads: 4,
-            moves: 4,
-            revokes: 3,
-            grants: 4,
-            auth: 1,
-            ranges: 6,
-            compactions: 7,
-        },
-        ..Mix::EVEN
-    };
-    /// Transactions over several groups, while nobody leads for long and much is lost.
-    pub(crate) const ELECTIONS: Mix =
-        Mix { asks: Mix::TRANSACTIONS.asks, elections: 100, group_commits: 15, ..Mix::EVEN };
-    /// Members hear late of some groups, crash, and come back to tables that wait for logs.
-    pub(crate) const CRASHES: Mix =
-        Mix { asks: Mix::MOVES.asks, crashes: 100, images: 2, installs: 2, slow_max: 9, ..Mix::EVEN };
-    /// Members get images instead of logs, and flush seldom.
-    pub(crate) const IMAGES: Mix = Mix {
-        asks: Asks { several_keys: 25, reads: 20, compactions: 20, ..Mix::MOVES.asks },
-        crashes: 60,
-        flushes: 10,
-        images: 20,
-        installs: 60,
-        slow_max: 9,
-        ..Mix::EVEN
-    };
-
-    /// Transactions over several groups, while members get home images, often and without much between.
+    /// The same among five members.
+    pub(crate) const FIVE: Mix = Mix { members: 5, ..Mix::ELECTIONS };
+    /// Members are left behind, and install stores.
+    pub(crate) const ABSENCES: Mix =
+        Mix { elections: 25, crashes: 15, absences: 40, slow_logs: 30, ..Mix::EVEN };
+    /// Installs follow each other, between elections.
     pub(crate) const INSTALLS: Mix =
-        Mix { asks: Mix::TRANSACTIONS.asks, cuts: 25, images: 0, installs: 100, slow_max: 0, ..Mix::EVEN };
-
-    /// Moves while members hear late of some groups, and nothing is compacted.
-    pub(crate) const LATE: Mix = Mix {
-        asks: Asks { compactions: 0, ..Mix::MOVES.asks },
-        crashes: 2,
-        images: 0,
-        slow_max: 9,
+        Mix { elections: 70, crashes: 20, absences: 30, slow_logs: 70, ..Mix::EVEN };
+    /// The same among five members, where a source may lag behind the majority.
+    pub(crate) const INSTALLS_OF_FIVE: Mix =
+        Mix { members: 5, elections: 10, crashes: 60, absences: 60, ..Mix::INSTALLS };
+    /// Groups with open leases are retired.
+    pub(crate) const RETIRING: Mix =
+        Mix { requests: Requests { groups: 20, moves: 5, ..Mix::LEASES.requests }, ..Mix::LEASES };
+    /// Groups are retired, and their logs dropped, while members lag.
+    pub(crate) const DROPPING: Mix = Mix {
+        requests: Requests { groups: 25, compactions: 15, moves: 0, ..EVEN },
+        crashes: 15,
+        absences: 20,
+        slow_logs: 40,
         ..Mix::EVEN
     };
 
@@ -129,11 +137,14 @@ impl Mix {
         Mix::EVEN,
         Mix::LEASES,
         Mix::MOVES,
-        Mix::TRANSACTIONS,
+        Mix::KEEPING,
+        Mix::OPENINGS,
         Mix::ELECTIONS,
-        Mix::CRASHES,
-        Mix::IMAGES,
+        Mix::FIVE,
+        Mix::ABSENCES,
         Mix::INSTALLS,
-        Mix::LATE,
+        Mix::INSTALLS_OF_FIVE,
+        Mix::RETIRING,
+        Mix::DROPPING,
     ];
 }

@@ -14,7 +14,7 @@ macro_rules! bugs {
             /// All of them.
             pub const ALL: &[Bug] = &[$(Bug::$name,)+];
 
-            /// What is asked for most in runs that look for it.
+            /// The kind of run that finds it soonest.
             pub(crate) fn mix(self) -> Mix {
                 match self { $(Bug::$name => Mix::$mix,)+ }
             }
@@ -23,104 +23,125 @@ macro_rules! bugs {
 }
 
 bugs! {
-    /// A new leader of a group does not know the locks in its log.
-    LocksForgotten EVEN,
-    /// A transaction is decided while writes before its locks have no revision yet.
-    DecideBeforeCut EVEN,
-    /// A new leader evaluates on an older home state than its predecessor did.
-    FloorIgnored EVEN,
-    /// A failed compare is answered from what the evaluator knew.
-    FailureFromEvaluator EVEN,
-    /// The same, with a fresh revision in the header.
-    FailureWithFreshHeader EVEN,
-    /// Entries count though what they were evaluated on never landed.
-    VoidCounts EVEN,
-    /// Leases are not opened for groups, nor frozen when they end.
-    LeaseNotFrozen LEASES,
-    /// The end of a lease does not lock the keys attached to it.
-    AttachedNotLocked LEASES,
-    /// A lease is opened for a group while it ends.
-    OpenWhileEnding LEASES,
-    /// Keys attached while the first attached ones were locked are missed.
-    OnePhase LEASES,
-    /// A range is given away without lock and cut.
-    MoveWithoutLock MOVES,
-    /// A change of users is acknowledged before every group knows of it.
-    AuthAtOnce EVEN,
-    /// A leader reports what it has not committed.
-    ReportBeforeCommit EVEN,
-    /// A leader says that a lock stands before it is committed.
-    LockedBeforeCommit ELECTIONS,
-    /// A lock is asked for once only.
-    LockAskedOnce ELECTIONS,
-    /// A late request to lock for a transaction long over is obeyed.
-    StragglersLock TRANSACTIONS,
-    /// Cuts name entries by index alone.
-    CutWithoutTerm ELECTIONS,
-    /// A cut may name a group twice.
-    CutNamesTwice IMAGES,
-    /// What waits for its group's log is not kept over a crash.
-    TodoLost EVEN,
-    /// After a crash a group's log is read again from what was handed out, not from what was numbered.
-    HandedOutIsNumbered EVEN,
-    /// The home group's image is installed without those of the other groups.
-    InstallWithoutImages EVEN,
-    /// A watch's frontier minds only the groups that own its keys now.
-    FrontierOfOwnersNow MOVES,
-    /// A watch's frontier minds only the groups that own its keys since its cursor.
-    FrontierOfOwnersSinceCursor MOVES,
-    /// A watch's frontier minds only one of its groups.
-    FrontierOfOneGroup MOVES,
-    /// Progress claims what the member has applied of the home log.
-    ProgressIsApplied EVEN,
-    /// Progress may be lower than what was told before.
-    ProgressGoesBack MOVES,
-    /// A client that asks for progress gets the revision of the position confirmed for it.
-    ProgressOfConfirmed MOVES,
-    /// After a crash a member does not know who owned what before.
-    OwnersForgotten CRASHES,
-    /// An image lacks the ranges that left the group.
-    ImageWithoutLeft IMAGES,
-    /// Installing an image raises the group's position without keeping what is in memory.
-    ImageWithoutFlush IMAGES,
-    /// With the home group's image come only the groups of which a cut numbered something.
-    InstallByCuts INSTALLS,
-    /// A member without replicas is told how far a group is, not how far the watched keys are.
-    FeedBeyondFrontier LATE,
-    /// A key that was attached to a lease at home and has just moved is missed when the lease ends.
-    JustMovedMissed LEASES,
-    /// A transaction over several groups attaches keys without opening the lease for their owners.
-    DecideOpensNothing LEASES,
-    /// A former home leader answers reads without asking a quorum.
+    // Logs and reads
+    /// A batch counts though one before it was rejected.
+    VoidCounts ELECTIONS,
+    /// A former home leader gives a read index without a quorum.
     ReadUnconfirmed ELECTIONS,
-    /// A new home leader answers reads before it knows what is committed.
+    /// A new home leader gives a read index before it has committed in its term.
     ReadBeforeFence ELECTIONS,
-    /// Writes are taken however many wait for their revisions.
-    BacklogUnbounded EVEN,
-    /// A move gives away the whole range that holds its first key by then.
-    MoveOfWholeRange MOVES,
-    /// A group ends while a transaction needs it.
-    RetiredWhileNeeded MOVES,
-    /// Leases stay open for a group that is gone.
-    RetiredStaysOpen LEASES,
-    /// A member leaves the home group before it has left the others.
-    HomeLeftFirst EVEN,
-    /// Versions are dropped while older ones may still come from another group.
-    CollectedEarly CRASHES,
-    /// An image's receiver knows only of compactions up to the image's position, not of those the sender had applied.
-    ImageFloorOfPosition IMAGES,
-    /// What an image lacks by compaction is read all the same.
-    ImageFloorIgnored IMAGES,
-    /// A watch goes on over a compaction that it fell behind of.
-    WatchOverCompaction EVEN,
-}
+    /// A group's leader responds to a failed compare from its own state.
+    FailureFromEvaluator EVEN,
 
-/// The bug of a run, if any.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Planted(pub(crate) Option<Bug>);
+    // Writes within one group
+    /// A new leader evaluates before a cut has passed its fence.
+    BeginsBeforeCut ELECTIONS,
+    /// A request does not wait for a write of its keys that has no revision yet.
+    UncutKeysEvaluated EVEN,
+    /// A group's leader writes keys that have moved away.
+    GroupIgnoresOwners MOVES,
+    /// The home leader writes keys that have moved away.
+    HomeIgnoresOwners MOVES,
 
-impl Planted {
-    pub(crate) fn is(self, bug: Bug) -> bool {
-        self.0 == Some(bug)
-    }
+    // Cuts
+    /// A leader reports what it has not committed.
+    ReportBeforeCommit ELECTIONS,
+    /// The home leader cuts up to a report though its own log lacks the entry.
+    ReportWithoutEntry EVEN,
+    /// A cut may end before the last one.
+    LateReportCut EVEN,
+    /// The home leader ignores the commit index of its own replica, so a lost report is never made up for.
+    CutsByReportsOnly EVEN,
+    /// A member applies a cut as soon as its log is long enough.
+    CutWithoutTerm ELECTIONS,
+    /// A cut stands before transactions whose revisions were counted without it.
+    CutNotLast EVEN,
+
+    // Cross-group transactions
+    /// A transaction does not wait for earlier ones on the same keys.
+    TransactionsOverlap MOVES,
+    /// A transaction is decided once its locks are committed, before a cut has passed them.
+    DecideBeforeCut EVEN,
+    /// A new leader of a group does not know the locks in its log.
+    LocksForgotten ELECTIONS,
+    /// A lock is requested only once.
+    LockRequestedOnce EVEN,
+    /// A lock stands though its transaction ended before the cut.
+    LateLockStands ELECTIONS,
+    /// Locks outlive the home leader that requested them.
+    FenceKeepsLocks ELECTIONS,
+    /// A range moves without a lock.
+    MoveWithoutLock MOVES,
+    /// Permissions change without a lock on all keys.
+    PermitWithoutLock EVEN,
+
+    // Leases
+    /// A group attaches keys to a lease that is not open for it.
+    AttachesUnopened LEASES,
+    /// A transaction opens a lease that no longer exists.
+    OpensRevokedLease LEASES,
+    /// A revoke runs beside transactions that attach keys to its lease.
+    OpenedDuringRevoke LEASES,
+    /// A revoke is immediate though a batch in flight opens the lease.
+    OpeningInFlightMissed OPENINGS,
+    /// A revoke locks its lease in the groups that were open when it arrived, not when it starts.
+    OpenGroupsAtArrival LEASES,
+    /// A put that keeps its key's lease opens that lease, though it does not wait for its revoke.
+    KeptLeaseOpened KEEPING,
+    /// A revoke is immediate though attached keys have moved to another group.
+    MovedKeysMissed MOVES,
+    /// A group attaches keys to a lease that is locked.
+    LeaseLockIgnored LEASES,
+    /// A revoke locks the lease, but not its keys.
+    AttachedNotLocked LEASES,
+    /// A revoke does not lock the keys that were attached while it waited for its locks.
+    OnePhase LEASES,
+    /// A second phase waits behind transactions that attach keys to its lease.
+    SecondPhaseQueues LEASES,
+    /// Other decisions count a first phase as over while the second runs.
+    FirstPhaseNotLive LEASES,
+    /// A revoke decides only the number of its second phase.
+    FirstPhaseNotDecided LEASES,
+    /// A revoke waits for the keys of another revoke.
+    RevokesExcludeEachOther LEASES,
+    /// Home writes attach keys to a lease that is being revoked.
+    HomeAttachesDuringRevoke LEASES,
+    /// A revoke waits for the revoke of another lease.
+    OneRevokeAtATime LEASES,
+
+    // Absent members
+    /// A member purges entries that it has applied and not flushed.
+    PurgedBeforeFlush ABSENCES,
+    /// A floor passes an abandoned member where no majority has applied.
+    FloorWithoutMajority INSTALLS,
+    /// A member that gives up its store deletes its entries up to a position that no majority has applied.
+    BaseOfOneMember INSTALLS,
+    /// Only the home leader tells a member that it needs an install.
+    InstallForHomeOnly ABSENCES,
+    /// An install discards the entries behind the image.
+    InstallDropsTail ABSENCES,
+    /// An install discards the member's votes.
+    InstallForgetsVotes INSTALLS,
+    /// A member installs an image that is older than its base.
+    OlderImageInstalled INSTALLS_OF_FIVE,
+
+    // Retiring groups
+    /// A group that owns nothing is retired while a revoke locks its lease there.
+    RetiredWhileLeaseLocked RETIRING,
+    /// Leases stay open for a retired group.
+    RetiredStaysOpen RETIRING,
+    /// A retired group is still cut.
+    RetiredCut RETIRING,
+    /// The cuts of a batch are chosen before that batch retires a group.
+    CutChosenEarly RETIRING,
+    /// A group is retired while a range moves to it.
+    RetiredWhileTarget RETIRING,
+    /// A group is retired while a member lacks its entries.
+    RetiredWhileLagging DROPPING,
+    /// A group is retired after a report that does not cover its last cut.
+    RetiredByOldReport DROPPING,
+    /// The log of a retired group is dropped while watches can start in it.
+    DroppedBeforeCompaction DROPPING,
+    /// The log of a retired group is dropped while a crash would need it.
+    DroppedBeforeFlush DROPPING,
 }

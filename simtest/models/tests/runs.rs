@@ -6,7 +6,7 @@ const PLAN: Plan = Plan { seed: 0, steps: 4_000, bug: None, traced: false };
 
 #[test]
 fn promises_hold() {
-    for seed in 0..60 {
+    for seed in 0..200 {
         let Outcome { broken, .. } = run(Plan { seed, ..PLAN });
         assert_eq!(broken, None, "seed {seed}");
     }
@@ -21,35 +21,28 @@ fn the_same_seed_gives_the_same_run() {
     }
 }
 
-/// Between one run in fifty and one in thousands shows these.
-const RARE: &[Bug] = &[
-    Bug::LockedBeforeCommit,
-    Bug::LockAskedOnce,
-    Bug::CutNamesTwice,
-    Bug::ImageWithoutFlush,
-    Bug::FeedBeyondFrontier,
-    Bug::JustMovedMissed,
-    Bug::DecideOpensNothing,
-    Bug::MoveOfWholeRange,
-    Bug::RetiredStaysOpen,
-    Bug::CollectedEarly,
-    Bug::ImageFloorOfPosition,
-    Bug::ImageFloorIgnored,
+/// Bugs that few runs show, each with the first seed that does. If the model changes, the search goes on from there, and is slow until
+/// the seed is updated: `scripts/faults/models.sh --bug NAME` lists seeds.
+const RARE: &[(Bug, u64)] = &[
+    (Bug::ReadBeforeFence, 99),
+    (Bug::FailureFromEvaluator, 40),
+    (Bug::ReportBeforeCommit, 27),
+    (Bug::CutWithoutTerm, 17),
+    (Bug::KeptLeaseOpened, 973),
+    (Bug::FirstPhaseNotLive, 29),
+    (Bug::InstallDropsTail, 56),
+    (Bug::InstallForgetsVotes, 806),
+    (Bug::OlderImageInstalled, 764),
+    (Bug::RetiredWhileTarget, 71),
+    (Bug::RetiredByOldReport, 40),
 ];
-
-fn missed(bugs: impl Iterator<Item = Bug>, seeds: u64) -> Vec<Bug> {
-    let noticed = |bug, seed| run(Plan { seed, bug: Some(bug), ..PLAN }).broken.is_some();
-    bugs.filter(|bug| !(0..seeds).any(|seed| noticed(*bug, seed))).collect()
-}
 
 #[test]
 fn rules_left_out_are_noticed() {
-    let often = Bug::ALL.iter().copied().filter(|bug| !RARE.contains(bug));
-    assert_eq!(missed(often, 150), []);
-}
-
-#[test]
-#[ignore = "a minute in a release build: cargo test --release -p models -- --ignored"]
-fn rules_left_out_are_noticed_in_many_runs() {
-    assert_eq!(missed(RARE.iter().copied(), 20_000), []);
+    let is_noticed = |bug: Bug| {
+        let first = RARE.iter().find(|(rare, _)| *rare == bug).map_or(0, |(_, seed)| *seed);
+        (first..first + 5_000).any(|seed| run(Plan { seed, bug: Some(bug), ..PLAN }).broken.is_some())
+    };
+    let missed: Vec<Bug> = Bug::ALL.iter().copied().filter(|bug| !is_noticed(*bug)).collect();
+    assert_eq!(missed, []);
 }

@@ -1,0 +1,100 @@
+//! The evaluator of a group other than home.
+//!
+//! It evaluates on its member's applied state. A request waits if it touches a key that is locked or has a write without a
+//! revision, or if it names a lease that is locked. So do all later requests for the same keys.
+
+use std::collections::VecDeque;
+
+use crate::entry::{Group, Item, Lock};
+use crate::log::Log;
+use crate::planted::Bug;
+use crate::probe::Probe;
+use crate::request::{Command, Request};
+use crate::set::Set;
+use crate::state::State;
+use crate::tally::Event;
+use crate::world::Stage;
+
+pub(crate) struct GroupEvaluator {
+    group: Group,
+    pub(crate) inbox: Vec<Request>,
+    /// Proposed or standing.
+    locks: Vec<Lock>,
+    /// The number and the keys of each batch that no cut has passed.
+    uncut: VecDeque<(u32, Set)>,
+}
+
+impl GroupEvaluator {
+    /// Starts once a cut has passed the leader's fence: all writes and locks of its predecessors are applied then.
+    pub(crate) fn begin(group: Group, log: &Log, applied: &State, probe: &Probe) -> Option<GroupEvaluator> {
+        let passed = if probe.has(Bug::BeginsBeforeCut) { log.committed() } else { applied.applied[group] };
+        (passed.order == log.leader.as_ref()?.order).then(|| {
+            let is_known = |lock: &Lock| lock.group == group && !probe.has(Bug::LocksForgotten);
+            let locks = applied.standing.iter().copied().filter(is_known).collect();
+            GroupEvaluator { group, inbox: Vec::new(), locks, uncut: VecDeque::new() }
+        })
+    }
+
+    /// Locks, unless it has already or the transaction is over.
+    pub(crate) fn lock(&mut self, lock: Lock, log: &mut Log, applied: &State, probe: &mut Probe) {
+        if applied.is_over(lock.txn) {
+            probe.count(Event::LateLockRequest);
+        } else if !self.locks.contains(&lock) {
+            self.locks.push(lock);
+            self.uncut.push_back((log.propose(vec![Item::Lock(lock)]), Set::EMPTY));
+        }
+    }
+
+    /// Evaluates the requests that need not wait into one batch. Returns those that go back to their senders.
+    pub(crate) fn turn(
+        &mut self,
+        log: &mut Log,
+        applied: &State,
+        probe: &mut Probe,
+    ) -> Vec<(Request, Stage)> {
+        let cut = applied.applied[self.group].order;
+        let is_own = log.leader.as_ref().is_some_and(|leader| leader.order.fence() == cut.fence());
+        self.uncut.retain(|(seq, _)| !is_own || *seq > cut.seq);
+        self.locks.retain(|lock| !applied.is_over(lock.txn));
+        // Requests gather until the last batch is cut, unless there are many. Here chance decides what is many.
+        if self.inbox.is_empty() || !self.uncut.is_empty() && probe.chance(70) {
+            return Vec::new();
+        }
+        let mut held = self.locks.iter().fold(Set::EMPTY, |held, lock| held | lock.keys);
+        if !probe.has(Bug::UncutKeysEvaluated) {
+            held = self.uncut.iter().fold(held, |held, (_, keys)| held | *keys);
+        }
+        let (mut items, mut changed, mut returned) = (Vec::new(), Set::EMPTY, Vec::new());
+        for request in std::mem::take(&mut self.inbox) {
+            let Command::Write(write) = request.command else { unreachable!("only writes are routed here") };
+            let is_lease_locked =
+                write.lease().is_some() && self.locks.iter().any(|lock| lock.lease == write.lease());
+            if write.keys.meets(held | changed) || is_lease_locked && !probe.has(Bug::LeaseLockIgnored) {
+                probe.count(if is_lease_locked { Event::WaitsForLease } else { Event::WaitsForKey });
+                held = held | write.keys;
+                self.inbox.push(request);
+                continue;
+            }
+            let is_usable = |lease| match probe.has(Bug::AttachesUnopened) {
+                true => Option::is_some(&applied.leases[lease]),
+                false => applied.open(lease).has(self.group),
+            };
+            let ops = write.evaluate(request.id, &applied.rows, applied.permitted);
+            if applied.owners_of(write.keys) != Set::of(self.group) && !probe.has(Bug::GroupIgnoresOwners) {
+                returned.push((request, Stage::Route));
+            } else if !write.lease().is_none_or(is_usable) {
+                returned.push((request, Stage::Across));
+            } else if ops.is_empty() {
+                returned.push((request, Stage::Confirm));
+            } else {
+                probe.tally.add_to(Event::GroupAttaches, u64::from(write.lease().is_some()));
+                changed = changed | ops.iter().map(|(key, _)| *key).collect();
+                items.push(Item::Txn { request, ops, revision: None });
+            }
+        }
+        if !items.is_empty() {
+            self.uncut.push_back((log.propose(items), changed));
+        }
+        returned
+    }
+}
