@@ -114,6 +114,7 @@ pub(crate) async fn run(options: &Options) -> Result<Report, Failure> {
             keys: options.keys.clone(),
             values: (*values).clone(),
             random: slot_random(options.seed, slot),
+            lease: 0,
             framer: Framer::default(),
         },
         spans: Arc::clone(&spans),

@@ -83,6 +83,20 @@ impl LoadArgs {
     }
 }
 
+/// Options of `put`.
+#[derive(Debug, Args)]
+pub(crate) struct PutArgs {
+    #[command(flatten)]
+    pub(crate) load: LoadArgs,
+    /// Attach the keys to this existing lease; hexadecimal, as `etcdctl lease grant` prints it.
+    #[arg(long, value_name = "ID", value_parser = lease_id)]
+    pub(crate) lease: Option<i64>,
+}
+
+fn lease_id(text: &str) -> Result<i64, String> {
+    i64::from_str_radix(text, 16).map_err(|_| "expected a hexadecimal lease ID".to_owned())
+}
+
 /// Options of `get`.
 #[derive(Debug, Args)]
 pub(crate) struct GetArgs {

@@ -14,7 +14,8 @@ pub(crate) use beside::BesideArgs;
 pub(crate) use compare::CompareArgs;
 pub(crate) use kube::KubeArgs;
 pub(crate) use loads::{
-    CountArgs, FillArgs, GetArgs, ListArgs, LoadArgs, LoginArgs, MixedArgs, PageArgs, StreamArgs, check_slots,
+    CountArgs, FillArgs, GetArgs, ListArgs, LoadArgs, LoginArgs, MixedArgs, PageArgs, PutArgs, StreamArgs,
+    check_slots,
 };
 pub(crate) use servers::{KillRoundsArgs, StartTimeArgs, VerifyArgs};
 pub(crate) use unread::UnreadArgs;
@@ -61,7 +62,7 @@ pub(crate) struct CommandLine {
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
     /// Put random values to random keys.
-    Put(LoadArgs),
+    Put(PutArgs),
     /// Update random keys as kube-apiserver does: put if the mod revision matches, otherwise get.
     TxnUpdate(LoadArgs),
     /// Read random keys.
@@ -133,7 +134,7 @@ mod tests {
             ("count", Some(1), Limit::Operations(1), "once if nothing is said"),
             ("count --seconds 2", Some(1), Limit::Time(Duration::from_secs(2)), "said"),
         ] {
-            let (Command::Put(args) | Command::Count(CountArgs { load: args, .. })) =
+            let (Command::Put(PutArgs { load: args, .. }) | Command::Count(CountArgs { load: args, .. })) =
                 parse(line).expect(line)
             else {
                 panic!("{line}")

@@ -6,7 +6,8 @@ use std::rc::Rc;
 
 use super::measure;
 use crate::cli::{
-    CountArgs, FillArgs, GetArgs, ListArgs, LoadArgs, LoginArgs, MixedArgs, PageArgs, StreamArgs, check_slots,
+    CountArgs, FillArgs, GetArgs, ListArgs, LoadArgs, LoginArgs, MixedArgs, PageArgs, PutArgs, StreamArgs,
+    check_slots,
 };
 use crate::client::Failure;
 use crate::client::wire::{self, Framer, frame, path, prefix_end};
@@ -22,12 +23,13 @@ fn keys(args: &LoadArgs) -> Result<Keys, Failure> {
     Keys::new(&args.prefix, args.key_size, args.keys)
 }
 
-pub(super) async fn put(args: &LoadArgs) -> Result<bool, Failure> {
+pub(super) async fn put(PutArgs { load: args, lease }: &PutArgs) -> Result<bool, Failure> {
     let (keys, values) = (keys(args)?, Values::new(args.value_size, args.seed));
     let make = |slot| Put {
         keys: keys.clone(),
         values: values.clone(),
         random: slot_random(args.seed, slot),
+        lease: lease.unwrap_or(0),
         framer: Framer::default(),
     };
     measure("put", args, &args.plan(None), make, BTreeMap::new).await
@@ -171,6 +173,7 @@ pub(super) async fn mixed(args: &MixedArgs) -> Result<bool, Failure> {
                 keys: keys.clone(),
                 values: values.clone(),
                 random: random(slot, 3),
+                lease: 0,
                 framer: Framer::default(),
             },
             update: Update {

@@ -35,6 +35,8 @@ pub(crate) struct Put {
     pub(crate) keys: Keys,
     pub(crate) values: Values,
     pub(crate) random: StdRng,
+    /// The lease of the keys; 0 is none.
+    pub(crate) lease: i64,
     pub(crate) framer: Framer,
 }
 
@@ -42,8 +44,8 @@ impl Work for Put {
     async fn call(&mut self, connection: &mut Connection) -> Result<u64, Failure> {
         let key = self.keys.key(self.random.random_range(0..self.keys.count));
         let value = self.values.pick(&mut self.random);
-        let answer =
-            connection.unary(path::PUT, self.framer.frame(&wire::PutRequest::new(key, value))).await?;
+        let request = wire::PutRequest { key, value, lease: self.lease };
+        let answer = connection.unary(path::PUT, self.framer.frame(&request)).await?;
         Ok(answer.len() as u64)
     }
 }
