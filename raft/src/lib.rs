@@ -59,7 +59,7 @@ pub use transfer::{
     Archive, Asker, Import, ImportTail, ImportedChange, LoggedRequest, Unstarted, format1, join,
     renew_damaged, unfinished,
 };
-pub use transport::PeerTraffic;
+pub use transport::{PeerMessages, PeerTraffic};
 pub use types::{
     Budget, Build, Connection, Dialer, Dialing, Error, FormatVersion, Held, MemberVersion, Result, auth,
     policy, ranges, request,

@@ -7,7 +7,7 @@ use engine::KeyRange;
 
 use super::Store;
 use crate::eval::{EngineView, View};
-use crate::transport::PeerTraffic;
+use crate::transport::{PeerMessages, PeerTraffic};
 use crate::types::request::Status;
 
 /// Quantities for metrics.
@@ -100,6 +100,18 @@ impl Store {
     #[must_use]
     pub fn peer_traffic(&self) -> Vec<PeerTraffic> {
         self.parts.links.us.traffic.read()
+    }
+
+    /// The messages that this member has sent to the others since the start.
+    #[must_use]
+    pub fn peer_messages(&self) -> PeerMessages {
+        self.parts.links.us.traffic.messages()
+    }
+
+    /// Each raft group's number, and how many of its entries this member knows to be committed. The home group is first.
+    #[must_use]
+    pub fn committed_entries(&self) -> Vec<(u32, u64)> {
+        self.parts.groups.all().iter().map(|group| (group.id(), group.status().committed)).collect()
     }
 
     /// Quantities for metrics. Counts the live keys.

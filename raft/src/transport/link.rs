@@ -266,12 +266,14 @@ impl Keeper {
                     if asked.is_empty() {
                         began_to_wait.notify_one();
                     }
+                    let first_id = next_id;
                     // What nobody waits for any more need not be done.
                     for call in calls.drain(..).filter(|call| !call.answer.is_closed()) {
                         outgoing.push(next_id, call.kind, &call.body);
                         asked.insert(next_id, (now, call.answer));
                         next_id += 1;
                     }
+                    counts.requests(self.lane).fetch_add(next_id - first_id, Ordering::Relaxed);
                 }
                 counts.sent.fetch_add(write(&mut writer, &mut outgoing).await?, Ordering::Relaxed);
             }

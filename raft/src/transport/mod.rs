@@ -34,7 +34,7 @@ pub(crate) use hello::{Known, Refused, Us};
 pub(crate) use link::{Answer, CallError, Link};
 pub(crate) use links::Links;
 pub(crate) use port::serve;
-pub use traffic::PeerTraffic;
+pub use traffic::{PeerMessages, PeerTraffic};
 
 #[cfg(test)]
 mod tests;

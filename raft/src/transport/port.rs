@@ -47,6 +47,7 @@ pub(crate) async fn serve<A: Future<Output = Vec<Bytes>>, L: Future<Output = ()>
     let writing = async {
         let (mut taken, mut outgoing) = (Vec::new(), Outgoing::default());
         while made.recv_many(&mut taken, WRITTEN_LATER_MAX).await > 0 {
+            counts.responses.fetch_add(taken.len() as u64, Ordering::Relaxed);
             for (id, kind, body) in taken.drain(..) {
                 outgoing.push(id, kind, &body);
             }

@@ -7,6 +7,8 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 
+use super::Lane;
+
 /// Classes of round trips, see [`PeerTraffic::round_trips`].
 const CLASSES: usize = 17;
 
@@ -33,6 +35,20 @@ impl PeerTraffic {
     pub const FASTEST: Duration = Duration::from_micros(100);
 }
 
+/// The messages that this member has sent to all others since the start.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+#[non_exhaustive]
+pub struct PeerMessages {
+    /// Votes, heartbeats and confirmations.
+    pub control: u64,
+    /// Log entries and chunks of raft snapshots.
+    pub data: u64,
+    /// Forwarded client requests.
+    pub requests: u64,
+    /// Responses to the messages of others, on any lane.
+    pub responses: u64,
+}
+
 /// Counts for each member.
 #[derive(Debug, Default)]
 pub(crate) struct Traffic(Mutex<BTreeMap<u64, Arc<Counts>>>);
@@ -43,6 +59,9 @@ pub(super) struct Counts {
     pub(super) sent: AtomicU64,
     pub(super) received: AtomicU64,
     pub(super) failures: AtomicU64,
+    /// By [`Lane`].
+    requests: [AtomicU64; 3],
+    pub(super) responses: AtomicU64,
     round_trips: [AtomicU64; CLASSES],
     waited_micros: AtomicU64,
 }
@@ -67,9 +86,27 @@ impl Traffic {
         };
         counts.iter().map(one).collect()
     }
+
+    /// The messages to all members together.
+    pub(crate) fn messages(&self) -> PeerMessages {
+        let of = |count: &AtomicU64| count.load(Ordering::Relaxed);
+        let mut all = PeerMessages::default();
+        for counts in self.0.lock().values() {
+            all.control += of(counts.requests(Lane::Control));
+            all.data += of(counts.requests(Lane::Data));
+            all.requests += of(counts.requests(Lane::Requests));
+            all.responses += of(&counts.responses);
+        }
+        all
+    }
 }
 
 impl Counts {
+    /// The count of requests sent on `lane`.
+    pub(super) fn requests(&self, lane: Lane) -> &AtomicU64 {
+        &self.requests[lane as usize]
+    }
+
     pub(super) fn round_trip(&self, took: Duration) {
         let times = took.as_micros().div_ceil(PeerTraffic::FASTEST.as_micros()).max(1);
         // The exponent of the power of two at or above.

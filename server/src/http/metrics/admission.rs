@@ -1,14 +1,11 @@
 //! Admission control: requests by class, and the usage of quotas by prefix.
 
 use prometheus::core::{Collector, Desc};
-use prometheus::proto::{Bucket, Counter, Gauge, Histogram, Metric, MetricFamily, MetricType};
+use prometheus::proto::{Bucket, Histogram, Metric, MetricFamily, MetricType};
 use raft::Store;
 use raft::policy::{ClassStats, QuotaUsage, WAIT_BUCKETS_US};
 
-use super::family::{descriptions, family, labelled};
-
-/// A family's name, type and help, and its series for one class or quota.
-type Family<T> = (&'static str, MetricType, &'static str, fn(&T) -> Vec<Metric>);
+use super::family::{Family, counter, described, filled, gauge, labelled};
 
 const BY_CLASS: [Family<ClassStats>; 4] = [
     ("keelson_admission_served_total", MetricType::COUNTER, "Requests that were admitted.", |stats| {
@@ -76,9 +73,7 @@ pub(super) struct AdmissionCollector {
 
 impl AdmissionCollector {
     pub(super) fn new(store: Store) -> Self {
-        let by_class = descriptions(&BY_CLASS.map(|(name, kind, help, _)| (name, kind, help)));
-        let by_quota = descriptions(&BY_QUOTA.map(|(name, kind, help, _)| (name, kind, help)));
-        AdmissionCollector { store, descriptions: [by_class, by_quota].concat() }
+        AdmissionCollector { store, descriptions: [described(&BY_CLASS), described(&BY_QUOTA)].concat() }
     }
 }
 
@@ -88,20 +83,10 @@ impl Collector for AdmissionCollector {
     }
 
     fn collect(&self) -> Vec<MetricFamily> {
-        let mut all = families(&BY_CLASS, &self.store.class_stats());
-        all.extend(families(&BY_QUOTA, &self.store.quota_usage()));
+        let mut all = filled(&BY_CLASS, &self.store.class_stats());
+        all.extend(filled(&BY_QUOTA, &self.store.quota_usage()));
         all
     }
-}
-
-/// The registry leaves out a family without series.
-fn families<T>(table: &[Family<T>], items: &[T]) -> Vec<MetricFamily> {
-    let filled = |&(name, kind, help, series): &Family<T>| {
-        let mut family = family(name, kind, help);
-        family.set_metric(items.iter().flat_map(series).collect());
-        family
-    };
-    table.iter().map(filled).collect()
 }
 
 fn class(stats: &ClassStats) -> (&'static str, String) {
@@ -117,20 +102,6 @@ fn limits(usage: &QuotaUsage, soft: Option<u64>, hard: Option<u64>) -> Vec<Metri
     let limit =
         |kind: &str, value: Option<u64>| Some(gauge([("kind", kind.to_owned()), prefix(usage)], value?));
     limit("soft", soft).into_iter().chain(limit("hard", hard)).collect()
-}
-
-fn counter<const N: usize>(labels: [(&str, String); N], value: u64) -> Metric {
-    let (mut metric, mut counter) = (labelled(labels), Counter::default());
-    counter.set_value(value as f64);
-    metric.set_counter(counter);
-    metric
-}
-
-fn gauge<const N: usize>(labels: [(&str, String); N], value: u64) -> Metric {
-    let (mut metric, mut gauge) = (labelled(labels), Gauge::default());
-    gauge.set_value(value as f64);
-    metric.set_gauge(gauge);
-    metric
 }
 
 fn waits(stats: &ClassStats) -> Metric {

@@ -79,3 +79,37 @@ pub(crate) fn ones<const N: usize>(
     family.set_metric(children.map(child).collect());
     family
 }
+
+/// A family's name, type and help, and its series for one item, such as a class or a quota.
+pub(super) type Family<T> = (&'static str, MetricType, &'static str, fn(&T) -> Vec<Metric>);
+
+/// Descriptions of `table` for the registry.
+pub(super) fn described<T>(table: &[Family<T>]) -> Vec<Desc> {
+    descriptions(&table.iter().map(|&(name, kind, help, _)| (name, kind, help)).collect::<Vec<_>>())
+}
+
+/// The families of `table` with the series of all `items`. The registry leaves out a family without series.
+pub(super) fn filled<T>(table: &[Family<T>], items: &[T]) -> Vec<MetricFamily> {
+    let fill = |&(name, kind, help, series): &Family<T>| {
+        let mut family = family(name, kind, help);
+        family.set_metric(items.iter().flat_map(series).collect());
+        family
+    };
+    table.iter().map(fill).collect()
+}
+
+/// One series of a counter.
+pub(super) fn counter<const N: usize>(labels: [(&str, String); N], value: u64) -> Metric {
+    let (mut metric, mut counter) = (labelled(labels), Counter::default());
+    counter.set_value(value as f64);
+    metric.set_counter(counter);
+    metric
+}
+
+/// One series of a gauge.
+pub(super) fn gauge<const N: usize>(labels: [(&str, String); N], value: u64) -> Metric {
+    let (mut metric, mut gauge) = (labelled(labels), Gauge::default());
+    gauge.set_value(value as f64);
+    metric.set_gauge(gauge);
+    metric
+}

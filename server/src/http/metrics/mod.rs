@@ -5,6 +5,7 @@
 //! * [`disk`]: how long syncs and flushes take, observed by the threads that do them.
 //! * [`store`]: what the store knows of itself, read when somebody asks; `peers`: what passes between members.
 //! * `admission`: requests by class, and quotas by prefix.
+//! * `groups`: the work of raft groups.
 //! * [`process`]: the process as the kernel sees it, read when somebody asks.
 //!
 //! Only quantities that exist here are shown. What is counted on the way of a request is an atomic that was
@@ -15,6 +16,7 @@ pub mod clients;
 pub mod disk;
 mod engine;
 pub mod family;
+mod groups;
 pub mod grpc;
 mod peers;
 pub mod process;
@@ -35,6 +37,7 @@ use admission::AdmissionCollector;
 use clients::ClientMetrics;
 use disk::DiskMetrics;
 use engine::EngineCollector;
+use groups::GroupCollector;
 use grpc::GrpcMetrics;
 use peers::PeerCollector;
 use process::ProcessCollector;
@@ -218,6 +221,7 @@ impl Metrics {
         register(&self.registry, &EngineCollector::new(Arc::clone(store.engine())));
         register(&self.registry, &VersionCollector::new(store.clone()));
         register(&self.registry, &AdmissionCollector::new(store.clone()));
+        register(&self.registry, &GroupCollector::new(store.clone()));
         register(&self.registry, &PeerCollector::new(store.clone()));
         register(&self.registry, &StoreCollector::new(store, facts));
     }
