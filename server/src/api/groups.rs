@@ -5,7 +5,7 @@ use std::sync::Arc;
 use raft::request::{At, GroupStatus, OwnedRange, RangeChange};
 use tonic::{Request, Response, Status};
 
-use super::Context;
+use super::{Context, reconciler};
 use crate::error::status;
 use crate::http::metrics::grpc::Method;
 use crate::pb::keelsonpb as pb;
@@ -56,6 +56,38 @@ impl pb::groups_server::Groups for GroupsApi {
         };
         let listed: raft::Result<_> = listed.await;
         call.answer(listed.map(|listed| self.ranges(listed)).map_err(|error| status(&error)))
+    }
+
+    async fn range_stats(
+        &self,
+        request: Request<pb::RangeStatsRequest>,
+    ) -> Result<Response<pb::RangeStatsResponse>, Status> {
+        let call = self.0.begin(Method::GroupsRangeStats, request.metadata())?;
+        call.answer(reconciler::stats(&self.0).await.map_err(|error| status(&error)))
+    }
+
+    async fn range_plan(
+        &self,
+        request: Request<pb::RangePlanRequest>,
+    ) -> Result<Response<pb::RangePlanResponse>, Status> {
+        let call = self.0.begin(Method::GroupsRangePlan, request.metadata())?;
+        call.answer(reconciler::plan(&self.0).await.map_err(|error| status(&error)))
+    }
+
+    async fn range_policy_get(
+        &self,
+        request: Request<pb::RangePolicyGetRequest>,
+    ) -> Result<Response<pb::RangePolicyGetResponse>, Status> {
+        let call = self.0.begin(Method::GroupsRangePolicyGet, request.metadata())?;
+        call.answer(reconciler::policy(&self.0).await.map_err(|error| status(&error)))
+    }
+
+    async fn range_policy_set(
+        &self,
+        request: Request<pb::RangePolicySetRequest>,
+    ) -> Result<Response<pb::RangePolicySetResponse>, Status> {
+        let call = self.0.begin(Method::GroupsRangePolicySet, request.metadata())?;
+        call.answer(reconciler::set_policy(&self.0, request.get_ref()).await.map_err(|error| status(&error)))
     }
 
     async fn range_split(

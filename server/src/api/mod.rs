@@ -34,6 +34,7 @@ mod policies;
 mod range;
 mod readers;
 mod recipes;
+mod reconciler;
 mod rows;
 mod snapshot;
 mod translate;

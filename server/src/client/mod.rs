@@ -198,7 +198,7 @@ impl Client {
     /// Raft groups and who owns which keys. etcd has no such service.
     #[must_use]
     pub fn groups(&self) -> GroupsClient<Connection> {
-        GroupsClient::new(self.connection.clone())
+        GroupsClient::new(self.connection.clone()).max_decoding_message_size(usize::MAX)
     }
 
     /// The admission policy. etcd has no such service.

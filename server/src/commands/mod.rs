@@ -2,7 +2,7 @@
 //! `keelson import`, `keelson restore` and `keelson migrate` make one, the
 //! others talk to a store that serves.
 //!
-//! What several need: `flags`, `output`, `progress`, `table`, `waiting`, `failure`.
+//! What several need: `document`, `flags`, `output`, `progress`, `table`, `waiting`, `failure`.
 //!
 //! Those that look change nothing, not even a lock file is made, and refuse a directory that a process uses. What they find
 //! goes to stdout, for people or as JSON; progress and refusals to stderr. The end is 0 if all is well, 1 if there is
@@ -12,6 +12,7 @@ mod backup;
 mod bump;
 mod check;
 mod diff;
+mod document;
 mod failure;
 mod flags;
 mod format1;

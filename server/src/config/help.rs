@@ -25,7 +25,7 @@ pub const COMMANDS: &[(&str, &str)] = &[
     ("migrate", "Create a data directory from a running etcd"),
     ("mirror", "Replicate a running cluster to an etcd"),
     ("diff", "List the keys that changed between two revisions"),
-    ("ranges", "Show or change which raft group owns which keys"),
+    ("ranges", "Show or change ranges of keys, and the policy that manages them"),
     ("groups", "Show raft groups and their leaders, or change them"),
     ("policy", "Show or change request classes, rate limits and quotas by prefix"),
     ("versions", "Show the cluster version and the release of each member"),

@@ -54,7 +54,7 @@ pub use settings::{AutoCompaction, Config, InitialMember, MetricsDetail};
 pub use size::parse_size;
 pub use url::{Encryption, ListenUrl, Place, Scheme, Url};
 pub(crate) use values::GoDuration;
-pub use values::ValueError;
+pub use values::{ValueError, parse_duration};
 pub use yaml::{pasted_text_hint, read_text};
 
 /// What the program was asked to do.

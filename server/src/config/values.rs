@@ -175,6 +175,17 @@ fn magnitude(text: &str) -> Result<u64, ValueError> {
     Ok(value)
 }
 
+/// Parses a duration as the flags do: `300ms`, `1m30s`, `7d`.
+///
+/// # Errors
+/// [`ValueError`] if the text is not a duration, or a negative one.
+pub fn parse_duration(text: &str) -> Result<Duration, ValueError> {
+    match text.parse()? {
+        GoDuration { nanoseconds: ..0 } => Err(ValueError::new("the duration must not be negative")),
+        duration => Ok(duration.at_least_zero()),
+    }
+}
+
 /// A duration in Go's notation: `300ms`, `1m30s`, `1.5h`, `-2s`, `0`; and with days of 24 hours, which Go lacks: `7d`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct GoDuration {

@@ -209,6 +209,10 @@ fn calls() -> Vec<(&'static str, Vec<u8>, Allowed, &'static str)> {
     calls! {
         "keelsonpb":
         "Groups/RangeList", groups::RangeListRequest {}, NOBODY, "who has which keys";
+        "Groups/RangeStats", groups::RangeStatsRequest {}, NOBODY, "it names keys";
+        "Groups/RangePlan", groups::RangePlanRequest {}, NOBODY, "the same";
+        "Groups/RangePolicyGet", groups::RangePolicyGetRequest {}, NOBODY, "it names prefixes";
+        "Groups/RangePolicySet", groups::RangePolicySetRequest { policy: "{}".into(), ..Default::default() }, NOBODY, "ranges";
         "Groups/RangeSplit", groups::RangeSplitRequest { key: "own/a".into() }, NOBODY, "ranges";
         "Groups/RangeMerge", groups::RangeMergeRequest { key: "own/a".into() }, NOBODY, "ranges";
         "Groups/RangeMove", groups::RangeMoveRequest { key: "own/a".into(), group: 0 }, NOBODY, "ranges";

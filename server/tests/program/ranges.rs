@@ -1,10 +1,17 @@
 //! `keelson ranges` and `keelson groups`, run against a member with three raft groups.
 
+#![allow(clippy::disallowed_methods, reason = "tests the real binary in real time")]
+
 use std::process::Command;
+use std::time::{Duration, Instant};
 
 use raft::Division;
+use serde_json::Value;
+use server::pb::etcdserverpb::PutRequest;
 
-use crate::common::{Running, served_with, settings};
+use crate::common::clients::etcdserverpb::kv_client::KvClient;
+use crate::common::scrape::Scrape;
+use crate::common::{Connection, Running, page, served_with, settings, soon};
 
 /// What a command prints, and whether it says that it worked.
 fn run(running: &Running, words: &str) -> (String, bool) {
@@ -13,6 +20,27 @@ fn run(running: &Running, words: &str) -> (String, bool) {
     let done = done.expect("it runs");
     let text = if done.status.success() { done.stdout } else { done.stderr };
     (String::from_utf8(text).expect("text"), done.status.success())
+}
+
+/// The command must succeed or fail as `want` says, and print its text.
+fn check(running: &Running, words: &str, want: Result<&str, &str>) {
+    let (text, worked) = run(running, words);
+    assert_eq!(worked, want.is_ok(), "{words}: {text}");
+    let (Ok(part) | Err(part)) = want;
+    assert!(text.contains(part), "{words}: {text}");
+}
+
+/// Repeats the command until it succeeds and prints `part`.
+fn until(running: &Running, words: &str, part: &str) -> String {
+    let deadline = Instant::now() + Duration::from_secs(30);
+    loop {
+        let (text, worked) = run(running, words);
+        if worked && text.contains(part) {
+            return text;
+        }
+        assert!(Instant::now() < deadline, "{words} does not print {part}: {text}");
+        std::thread::sleep(Duration::from_millis(100));
+    }
 }
 
 #[test]
@@ -27,7 +55,7 @@ fn ranges_are_shown_and_changed_by_hand() {
             ("ranges merge --at c", Ok("b              d        2      0")),
             ("ranges split --at bb", Ok("bb             d        2      0")),
             ("ranges", Ok("the beginning  b        0      0")),
-            ("ranges --json", Ok(r#"{"group":2,"key":"bb","keys":0,"range_end":"d"}"#)),
+            ("ranges --json", Ok(r#""group":2,"key":"bb","keys":0,"pinned_to":null,"range_end":"d""#)),
             ("ranges merge --at b", Err("belongs to another raft group")),
             ("ranges move b --to 7", Err("no such raft group")),
             ("groups", Ok("GROUP  LEADER")),
@@ -35,10 +63,70 @@ fn ranges_are_shown_and_changed_by_hand() {
             ("groups lead --group 1 --to 99", Err("member")),
             ("groups lead --group 1 --to x", Err("hexadecimal")),
         ] {
-            let (text, worked) = run(running, words);
-            assert_eq!(worked, want.is_ok(), "{words}: {text}");
-            let (Ok(part) | Err(part)) = want;
-            assert!(text.contains(part), "{words}: {text}");
+            check(running, words, want);
         }
+    });
+}
+
+#[test]
+fn the_policy_is_changed_and_the_reconciler_follows_its_plan() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let files = tempfile::tempdir().expect("a directory");
+    let set_file = |name: &str, text: &str| {
+        std::fs::write(files.path().join(name), text).expect("written");
+        format!("ranges policy set {}", files.path().join(name).display())
+    };
+    let mut settings = settings(dir.path());
+    let origin = settings.bootstrap.as_mut().expect("it founds a cluster");
+    origin.division = Division { groups: 3, boundaries: vec!["z".to_owned()] };
+    served_with(settings, dir, async |running| {
+        // It fails until the cluster version is raised.
+        until(running, "ranges pause", "+ paused: true");
+        let tenants = "split_bytes: 1MiB\nmerge_bytes: 0\nboundaries:\n- segments: {prefix: /t/, count: 2}\n";
+        for (words, want) in [
+            ("ranges pause", Ok("No changes.")),
+            (
+                "ranges policy set --rest-seconds 90m --dry-run",
+                Ok("- rest_seconds: 30m\n+ rest_seconds: 90m\nDry run"),
+            ),
+            ("ranges policy --json", Ok(r#""rest_seconds":1800"#)),
+            ("ranges policy set --rest-seconds 45", Ok("+ rest_seconds: 45s\nThe policy was changed.")),
+            ("ranges policy set --merge-bytes 1MiB", Ok("+ merge_bytes: 1MiB")),
+            ("ranges policy", Ok("rest_seconds: 45s")),
+            ("ranges policy set --merge-bytes 1GiB", Err("merge_bytes")),
+            ("ranges policy set --split-bytes 8x", Err("invalid size")),
+            ("ranges policy set", Err("required")),
+            (&set_file("pin", "pins: [{prefix: /a/, group: 7}]"), Err("group 7")),
+            (&set_file("typo", "split_byte: 1"), Err("unknown field `split_byte`")),
+            ("ranges policy reset", Ok("+ rest_seconds: 30m")),
+            (&set_file("tenants", tenants), Ok("+ boundaries: {segments: {prefix: \"/t/\", count: 2}}")),
+            ("ranges policy", Ok("paused: true")),
+        ] {
+            check(running, words, want);
+        }
+
+        let mut kv = KvClient::new(Connection::new(running.client).await);
+        for key in ["/t/a/1", "/t/a/2", "/t/b/1", "/t/b/2"] {
+            let put = PutRequest { key: key.into(), value: vec![0; 400 << 10].into(), ..Default::default() };
+            soon(kv.put(put)).await.expect("a put");
+        }
+        let plan: Value = serde_json::from_str(&until(running, "ranges plan --json", "split")).expect("JSON");
+        assert!(plan["inactive"].as_str().is_some_and(|reason| reason.contains("paused")), "{plan}");
+        check(running, "ranges plan", Ok("split at \"/t/"));
+        assert!(!run(running, "ranges").0.contains("automatic"), "nothing is done while paused");
+
+        check(running, "ranges resume", Ok("+ paused: false"));
+        let listed = until(running, "ranges --json", r#""automatic":true"#);
+        let ranges: Vec<Value> =
+            listed.lines().map(|line| serde_json::from_str(line).expect("JSON")).collect();
+        for range in &ranges[..2] {
+            let bytes = range["bytes"].as_u64().expect("a size");
+            assert!(range["keys"] == 2 && (700 << 10..1 << 20).contains(&bytes), "{listed}");
+        }
+        check(running, "ranges plan", Ok("No actions."));
+        let scrape = Scrape::new(&page(running.client, "GET", "/metrics").await.text);
+        assert_eq!(scrape.value(r#"keelson_range_actions_total{kind="split",outcome="done"}"#), 1.0);
+        assert_eq!(scrape.select("keelson_raft_entries_total").len(), 3);
+        assert!(scrape.select("keelson_range_bytes").is_empty(), "keys are exported only on request");
     });
 }

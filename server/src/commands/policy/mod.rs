@@ -1,13 +1,12 @@
 //! `keelson policy`: shows, changes and explains the admission policy.
 //!
-//! `file` reads a policy, `text` prints one, and `review` describes the effects of a new one.
+//! `file` parses a policy, and `review` describes the effects of a new one.
 
 mod file;
 mod review;
-mod text;
 
 use std::ffi::OsString;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use clap::builder::{PossibleValuesParser, TypedValueParser as _};
 use clap::{Parser, Subcommand};
@@ -17,6 +16,7 @@ use server::client::{Client, ClientError, interval};
 use server::pb::keelsonpb::{PolicyGetRequest, PolicySetRequest, QuotaUsage};
 use tonic::{Code, Status};
 
+use super::document::{from_json, read, text, to_json};
 use super::flags::{StoreFlags, parse};
 use super::table::table;
 use super::{Failure, block_on, bytes, output};
@@ -97,7 +97,7 @@ pub(super) fn run(words: &[OsString]) -> Result<String, Failure> {
             let (policy, _) = get(&flags)?;
             Ok(if flags.json { format!("{}\n", to_json(&policy)) } else { text::yaml(&policy) })
         }
-        Action::Set { file, dry_run } => set(&flags, &read(file)?, *dry_run),
+        Action::Set { file, dry_run } => set(&flags, &read(file, file::parse)?, *dry_run),
         Action::Reset { dry_run } => set(&flags, &Policy::default(), *dry_run),
         Action::Usage => usage(&flags),
         Action::Classify(request) => classify(&flags, request),
@@ -107,7 +107,7 @@ pub(super) fn run(words: &[OsString]) -> Result<String, Failure> {
 fn set(flags: &Flags, policy: &Policy, dry_run: bool) -> Result<String, Failure> {
     let request = PolicySetRequest { policy: to_json(policy), dry_run };
     let response = call(flags, async |client| client.policies().policy_set(request).await)?;
-    let changes = review::changes(&from_json(&response.previous_policy)?, policy);
+    let changes = text::changes(&from_json(&response.previous_policy)?, policy);
     let warnings = review::warnings(policy, &response.usage);
     if flags.json {
         return Ok(format!("{}\n", json!({"dry_run": dry_run, "changes": changes, "warnings": warnings})));
@@ -115,12 +115,7 @@ fn set(flags: &Flags, policy: &Policy, dry_run: bool) -> Result<String, Failure>
     for warning in warnings {
         output::report(&format!("keelson: warning: {warning}"));
     }
-    let outcome = match (changes.is_empty(), dry_run) {
-        (true, _) => "No changes.",
-        (false, true) => "Dry run: the policy was not changed.",
-        (false, false) => "The policy was changed.",
-    };
-    Ok(changes.iter().map(String::as_str).chain([outcome]).flat_map(|line| [line, "\n"]).collect())
+    Ok(text::outcome(&changes, dry_run))
 }
 
 fn usage(flags: &Flags) -> Result<String, Failure> {
@@ -170,7 +165,7 @@ fn classify(flags: &Flags, request: &Classify) -> Result<String, Failure> {
         }
     };
     let policy = match &request.file {
-        Some(file) => read(file)?,
+        Some(file) => read(file, file::parse)?,
         None => get(flags)?.0,
     };
     let keys = range.as_ref().map(|(key, end)| (&key[..], &end[..]));
@@ -206,20 +201,4 @@ fn call<T>(
             Err(status) => Err(ClientError::from(status).into()),
         }
     })?
-}
-
-fn read(path: &Path) -> Result<Policy, Failure> {
-    file::read(path).map_err(|reason| Failure::failed(&text::escaped(&reason)))
-}
-
-fn to_json(policy: &Policy) -> String {
-    serde_json::to_string(policy).expect("plain data")
-}
-
-fn from_json(json: &str) -> Result<Policy, Failure> {
-    serde_json::from_str(json).map_err(|error| {
-        Failure::failed(&format!(
-            "cannot decode the server's policy ({error}); use the server's release of keelson"
-        ))
-    })
 }

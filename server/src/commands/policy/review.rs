@@ -1,11 +1,9 @@
-//! What a new policy changes, what in it is probably a mistake, and how close each quota is to its limits.
-
-use std::collections::BTreeSet;
+//! What in a new policy is probably a mistake, and how close each quota is to its limits.
 
 use raft::policy::{Class, Method, Policy, Quota};
 use server::pb::keelsonpb::QuotaUsage;
 
-use super::text::{self, Field, quoted};
+use crate::commands::document::text::quoted;
 
 /// Where Kubernetes keeps node heartbeats and leader elections.
 const LEASES: &str = "/registry/leases/";
@@ -47,17 +45,6 @@ impl<'a> Usage<'a> {
         let limits = [("bytes", bytes, counted.bytes), ("keys", keys, counted.keys)];
         limits.into_iter().filter_map(|(unit, limit, used)| Some((unit, limit?, used)))
     }
-}
-
-/// The lines of `old` that `new` lacks, marked with `-`, then the new ones, marked with `+`.
-pub(super) fn changes(old: &Policy, new: &Policy) -> Vec<String> {
-    let (old, new) = (lines(old), lines(new));
-    let mut changes = Vec::new();
-    for (sign, own, other) in [('-', &old, &new), ('+', &new, &old)] {
-        let other: BTreeSet<&String> = other.iter().collect();
-        changes.extend(own.iter().filter(|line| !other.contains(line)).map(|line| format!("{sign} {line}")));
-    }
-    changes
 }
 
 /// What is valid in `policy`, but may not be intended.
@@ -114,18 +101,6 @@ pub(super) fn warnings(policy: &Policy, counted: &[QuotaUsage]) -> Vec<String> {
     warnings
 }
 
-/// One line for each setting. Rules are numbered, since their order matters.
-fn lines(policy: &Policy) -> Vec<String> {
-    let lines = |(name, field): (String, Field)| match field {
-        Field::One(value) => vec![format!("{name}: {value}")],
-        Field::List(rules) if name == "rules" => {
-            rules.iter().zip(1..).map(|(rule, number)| format!("rule {number}: {rule}")).collect()
-        }
-        Field::List(entries) => entries.iter().map(|entry| format!("{name}: {entry}")).collect(),
-    };
-    text::fields(policy).into_iter().flat_map(lines).collect()
-}
-
 /// Whether writes to [`LEASES`] are in the first class, at least those of one user.
 fn protects_heartbeats(policy: &Policy) -> bool {
     let (key, end) = server::client::interval(LEASES.as_bytes());
@@ -138,6 +113,7 @@ fn protects_heartbeats(policy: &Policy) -> bool {
 mod tests {
     use super::super::file::parse;
     use super::*;
+    use crate::commands::document::text::changes;
 
     #[test]
     fn likely_mistakes_get_a_warning() {

@@ -114,6 +114,10 @@ methods! {
     VersionsVersionList = "keelsonpb.Versions", "VersionList", "unary";
     PoliciesPolicyGet = "keelsonpb.Policies", "PolicyGet", "unary";
     PoliciesPolicySet = "keelsonpb.Policies", "PolicySet", "unary";
+    GroupsRangeStats = "keelsonpb.Groups", "RangeStats", "unary";
+    GroupsRangePlan = "keelsonpb.Groups", "RangePlan", "unary";
+    GroupsRangePolicyGet = "keelsonpb.Groups", "RangePolicyGet", "unary";
+    GroupsRangePolicySet = "keelsonpb.Groups", "RangePolicySet", "unary";
 }
 
 impl Method {

@@ -5,7 +5,7 @@
 //! * [`disk`]: how long syncs and flushes take, observed by the threads that do them.
 //! * [`store`]: what the store knows of itself, read when somebody asks; `peers`: what passes between members.
 //! * `admission`: requests by class, and quotas by prefix.
-//! * `groups`: the work of raft groups.
+//! * `groups`: the work of raft groups; `ranges`: the size and load of ranges, and the reconciler's actions.
 //! * [`process`]: the process as the kernel sees it, read when somebody asks.
 //!
 //! Only quantities that exist here are shown. What is counted on the way of a request is an atomic that was
@@ -20,6 +20,7 @@ mod groups;
 pub mod grpc;
 mod peers;
 pub mod process;
+mod ranges;
 pub mod store;
 mod versions;
 
@@ -41,6 +42,7 @@ use groups::GroupCollector;
 use grpc::GrpcMetrics;
 use peers::PeerCollector;
 use process::ProcessCollector;
+use ranges::RangeCollector;
 use store::{Facts, StoreCollector};
 use versions::VersionCollector;
 
@@ -48,6 +50,7 @@ use versions::VersionCollector;
 #[derive(Debug)]
 pub struct Metrics {
     registry: Registry,
+    detail: MetricsDetail,
     /// Calls.
     pub grpc: GrpcMetrics,
     /// Clients.
@@ -170,6 +173,7 @@ impl Metrics {
             ),
             clients: ClientMetrics::new(&registry),
             registry,
+            detail,
         };
         register(&metrics.registry, &metrics.health_success);
         register(&metrics.registry, &metrics.health_failures);
@@ -222,6 +226,7 @@ impl Metrics {
         register(&self.registry, &VersionCollector::new(store.clone()));
         register(&self.registry, &AdmissionCollector::new(store.clone()));
         register(&self.registry, &GroupCollector::new(store.clone()));
+        register(&self.registry, &RangeCollector::new(store.clone(), self.detail));
         register(&self.registry, &PeerCollector::new(store.clone()));
         register(&self.registry, &StoreCollector::new(store, facts));
     }

@@ -106,6 +106,11 @@ fn subject(method: Method, message: Bytes) -> Option<String> {
             fields.text("version", &read::<pb::DowngradeRequest>(message).version);
         }
         Method::GroupsRangeList | Method::GroupsGroupList | Method::PoliciesPolicyGet => return None,
+        Method::GroupsRangeStats | Method::GroupsRangePlan | Method::GroupsRangePolicyGet => return None,
+        Method::GroupsRangePolicySet => {
+            let groups::RangePolicySetRequest { policy, partial, dry_run } = read(message);
+            fields.switch("dry_run", dry_run).switch("partial", partial).text("policy", &policy);
+        }
         Method::PoliciesPolicySet => {
             let groups::PolicySetRequest { policy, dry_run } = read(message);
             fields.switch("dry_run", dry_run).text("policy", &policy);

@@ -27,7 +27,9 @@ process restarts. For alerts, see [Troubleshooting](../operate/troubleshooting.m
 const OWN: &str = "\
 ## Keelson's metrics
 
-`keelson_quota_*` has series only for the quotas of the [policy](../operate/overload.md).
+`keelson_quota_*` has series only for the quotas of the [policy](../operate/overload.md). The size and load of groups and ranges are exported
+only with [several raft groups](../operate/groups.md#monitor), and those of ranges only with `--metrics=extensive`, because their labels
+contain keys. Log syncs are counted by `etcd_disk_wal_fsync_duration_seconds_count`.
 ";
 
 const ETCD: &str = "\
@@ -66,7 +68,7 @@ async fn the_metrics_page_is_up_to_date() {
         let (dir, client, peer) = &members[index];
         let mut command = keelson(&member(dir.path(), *client, *peer));
         command.args([format!("--name=m{index}"), format!("--initial-cluster={cluster}")]);
-        Running::begin(command.arg("--metrics=extensive"))
+        Running::begin(command.args(["--metrics=extensive", "--raft-groups=2"]))
     });
     running[0].1.find("ready to serve client requests");
     let text = scrape_all(([127, 0, 0, 1], members[0].1).into()).await;

@@ -1,0 +1,146 @@
+//! Prints a policy as YAML that can be read back: one line for each entry of a list, and sizes and periods with units.
+//!
+//! Prefixes and user names are always quoted, with invisible characters escaped. YAML libraries print some of those as they are.
+
+use std::collections::BTreeSet;
+
+use serde::Serialize;
+use serde_norway::Value;
+
+/// A top-level field of a policy, with its values printed.
+enum Field {
+    One(String),
+    List(Vec<String>),
+}
+
+/// The whole policy.
+pub(crate) fn yaml(policy: &impl Serialize) -> String {
+    let print = |(name, field)| match field {
+        Field::One(value) => format!("{name}: {value}\n"),
+        // Without `[]`, so that entries can be added below. For these two that would mean the default.
+        Field::List(entries) if entries.is_empty() && (name == "rules" || name == "boundaries") => {
+            format!("{name}: []\n")
+        }
+        Field::List(entries) => {
+            entries.iter().fold(format!("{name}:\n"), |text, entry| text + "- " + entry + "\n")
+        }
+    };
+    fields(policy).into_iter().map(print).collect()
+}
+
+/// The lines of `old` that `new` lacks, marked with `-`, then the new ones, marked with `+`.
+pub(crate) fn changes<P: Serialize>(old: &P, new: &P) -> Vec<String> {
+    let (old, new) = (lines(old), lines(new));
+    let mut changes = Vec::new();
+    for (sign, own, other) in [('-', &old, &new), ('+', &new, &old)] {
+        let other: BTreeSet<&String> = other.iter().collect();
+        changes.extend(own.iter().filter(|line| !other.contains(line)).map(|line| format!("{sign} {line}")));
+    }
+    changes
+}
+
+/// The report of a command that has set a policy: `changes`, and whether they were made.
+pub(crate) fn outcome(changes: &[String], dry_run: bool) -> String {
+    let outcome = match (changes.is_empty(), dry_run) {
+        (true, _) => "No changes.",
+        (false, true) => "Dry run: the policy was not changed.",
+        (false, false) => "The policy was changed.",
+    };
+    changes.iter().map(String::as_str).chain([outcome]).flat_map(|line| [line, "\n"]).collect()
+}
+
+/// One line for each setting. Rules are numbered, since their order matters.
+fn lines(policy: &impl Serialize) -> Vec<String> {
+    let lines = |(name, field): (String, Field)| match field {
+        Field::One(value) => vec![format!("{name}: {value}")],
+        Field::List(rules) if name == "rules" => {
+            rules.iter().zip(1..).map(|(rule, number)| format!("rule {number}: {rule}")).collect()
+        }
+        Field::List(entries) => entries.iter().map(|entry| format!("{name}: {entry}")).collect(),
+    };
+    fields(policy).into_iter().flat_map(lines).collect()
+}
+
+/// The fields of the policy, by name.
+fn fields(policy: &impl Serialize) -> Vec<(String, Field)> {
+    let Value::Mapping(fields) = tree(policy) else { unreachable!("a policy is a struct") };
+    let field = |(name, value): (&Value, &Value)| {
+        let name = name.as_str().expect("a field name");
+        let field = match value {
+            Value::Sequence(entries) => Field::List(entries.iter().map(|entry| flow(name, entry)).collect()),
+            value => Field::One(flow(name, value)),
+        };
+        (name.to_owned(), field)
+    };
+    fields.iter().map(field).collect()
+}
+
+/// A part of a policy, on one line.
+pub(crate) fn inline(part: &impl Serialize) -> String {
+    flow("", &tree(part))
+}
+
+/// A double-quoted YAML string.
+pub(crate) fn quoted(text: &str) -> String {
+    format!("\"{}\"", escaped(&text.replace('\\', "\\\\").replace('"', "\\\"")))
+}
+
+/// `text` with control characters and other invisible ones as YAML escapes.
+pub(crate) fn escaped(text: &str) -> String {
+    let escape = |letter: char| match u32::from(letter) {
+        0x20..=0x7e => letter.to_string(),
+        _ if letter.escape_debug().len() == 1 => letter.to_string(),
+        code @ ..=0xffff => format!("\\u{code:04x}"),
+        code => format!("\\U{code:08x}"),
+    };
+    text.chars().map(escape).collect()
+}
+
+/// A size in the largest binary unit that states it exactly.
+fn size(bytes: u64) -> String {
+    let units = [(40, "TiB"), (30, "GiB"), (20, "MiB"), (10, "KiB")];
+    let unit = units.into_iter().find(|(shift, _)| bytes != 0 && bytes.trailing_zeros() >= *shift);
+    unit.map_or(bytes.to_string(), |(shift, unit)| format!("{}{unit}", bytes >> shift))
+}
+
+/// A period in the largest unit that states it exactly.
+fn period(seconds: u64) -> String {
+    let unit =
+        [(3600, "h"), (60, "m")].into_iter().find(|(each, _)| seconds != 0 && seconds.is_multiple_of(*each));
+    unit.map_or(format!("{seconds}s"), |(each, unit)| format!("{}{unit}", seconds / each))
+}
+
+fn tree(part: &impl Serialize) -> Value {
+    serde_norway::to_value(part).expect("plain data")
+}
+
+/// The value of the field `name` in YAML's flow style.
+fn flow(name: &str, value: &Value) -> String {
+    match value {
+        Value::String(word) if matches!(name, "class" | "methods") => word.clone(),
+        Value::String(text) => quoted(text),
+        Value::Bool(is_on) => is_on.to_string(),
+        Value::Number(number) => match number.as_u64() {
+            Some(bytes) if name.ends_with("_bytes") => size(bytes),
+            Some(seconds) if name.ends_with("_seconds") => period(seconds),
+            _ => number.to_string(),
+        },
+        // A variant of an enum, written as in JSON.
+        Value::Tagged(variant) => {
+            let tag = variant.tag.to_string();
+            let name = tag.trim_start_matches('!');
+            format!("{{{name}: {}}}", flow(name, &variant.value))
+        }
+        Value::Sequence(items) => {
+            format!("[{}]", items.iter().map(|item| flow(name, item)).collect::<Vec<_>>().join(", "))
+        }
+        Value::Mapping(fields) => {
+            let field = |(name, value): (&Value, &Value)| {
+                let name = name.as_str().expect("a field name");
+                format!("{name}: {}", flow(name, value))
+            };
+            format!("{{{}}}", fields.iter().map(field).collect::<Vec<_>>().join(", "))
+        }
+        other => unreachable!("a policy has no {other:?}"),
+    }
+}

@@ -1,0 +1,142 @@
+//! `keelson ranges`: which raft group owns which keys, changes of that by hand, and the reconciler's plan and policy.
+//!
+//! `report` prints ranges and the plan, `policy` shows and sets the policy, and `file` parses it.
+
+mod file;
+mod policy;
+mod report;
+
+use std::ffi::OsString;
+
+use clap::{Parser, Subcommand};
+use server::client::rpc::keelsonpb::groups_client::GroupsClient;
+use server::client::{Client, Connection};
+use server::pb::keelsonpb::{
+    RangeListRequest, RangeMergeRequest, RangeMoveRequest, RangePlanRequest, RangeSplitRequest,
+    RangeStatsRequest,
+};
+use tonic::{Code, Response, Status};
+
+use super::flags::{StoreFlags, parse};
+use super::{Failure, block_on, output};
+
+const OLD_MEMBER: &str = "the endpoint runs Keelson 1068678 or older; use an upgraded member";
+
+/// Show the ranges with their raft group, size and load; change them online, or the policy that manages them
+#[derive(Debug, Parser)]
+#[command(name = "keelson ranges", bin_name = "keelson ranges", after_help = EXAMPLES)]
+struct Flags {
+    #[command(subcommand)]
+    action: Option<Action>,
+    /// Print JSON; for ranges, one object per line
+    #[arg(long, global = true)]
+    json: bool,
+    #[command(flatten)]
+    store: StoreFlags,
+}
+
+const EXAMPLES: &str = "\
+Move Kubernetes events to group 2:
+  keelson ranges split --at /registry/events/
+  keelson ranges split --at /registry/events0
+  keelson ranges move /registry/events/ --to 2
+
+Edit the policy:
+  keelson ranges policy > ranges.yaml
+  $EDITOR ranges.yaml
+  keelson ranges policy set ranges.yaml";
+
+#[derive(Debug, Subcommand)]
+enum Action {
+    /// Split a range at a key. The reconciler never merges this boundary away
+    Split {
+        /// First key of the new range
+        #[arg(long, value_name = "KEY")]
+        at: String,
+    },
+    /// Merge the range that starts at a key into the preceding range, which must belong to the same group
+    Merge {
+        /// First key of the range to merge
+        #[arg(long, value_name = "KEY")]
+        at: String,
+    },
+    /// Move the range that contains a key to another group
+    Move {
+        /// Any key in the range
+        #[arg(value_name = "KEY")]
+        range: String,
+        /// Number of the target group; 0 is the home group
+        #[arg(long, value_name = "GROUP")]
+        to: u32,
+    },
+    /// Show what the reconciler would do now, and why, without doing it
+    Plan,
+    /// Show or change the policy by which ranges split, merge and move
+    Policy {
+        #[command(subcommand)]
+        action: Option<policy::Action>,
+    },
+    /// Stop automatic splits, merges, moves and leader changes
+    Pause,
+    /// Start them again
+    Resume,
+}
+
+/// Runs the command with the words after it.
+pub(super) fn run(words: &[OsString]) -> Result<String, Failure> {
+    let flags: Flags = parse(words)?;
+    let Some(action) = &flags.action else { return list(&flags) };
+    let changed = match action {
+        Action::Plan => {
+            let plan = call(&flags, async |groups| groups.range_plan(RangePlanRequest {}).await)?;
+            return Ok(report::plan(&plan, flags.json));
+        }
+        Action::Policy { action } => {
+            return policy::run(&flags, action.as_ref().unwrap_or(&policy::Action::Show));
+        }
+        Action::Pause => return policy::set_paused(&flags, true),
+        Action::Resume => return policy::set_paused(&flags, false),
+        Action::Split { at } => call(&flags, async |groups| {
+            groups.range_split(RangeSplitRequest { key: at.clone().into() }).await
+        }),
+        Action::Merge { at } => call(&flags, async |groups| {
+            groups.range_merge(RangeMergeRequest { key: at.clone().into() }).await
+        }),
+        Action::Move { range, to } => {
+            let request = RangeMoveRequest { key: range.clone().into(), group: *to };
+            call(&flags, async |groups| groups.range_move(request).await)
+        }
+    };
+    Ok(report::owners(&changed?.ranges, flags.json))
+}
+
+fn list(flags: &Flags) -> Result<String, Failure> {
+    call(flags, async |groups| match groups.range_stats(RangeStatsRequest {}).await {
+        Err(status) if status.code() == Code::Unimplemented => {
+            let listed = groups.range_list(RangeListRequest {}).await?;
+            output::report(&format!("keelson: warning: no sizes or load: {OLD_MEMBER}"));
+            Ok(listed.map(|listed| report::owners(&listed.ranges, flags.json)))
+        }
+        stats => Ok(stats?.map(|stats| report::stats(&stats, flags.json))),
+    })
+}
+
+/// Connects and sends one request.
+fn call<T>(
+    flags: &Flags,
+    request: impl AsyncFnOnce(&mut GroupsClient<Connection>) -> Result<Response<T>, Status>,
+) -> Result<T, Failure> {
+    block_on(async {
+        let client = Client::connect(&flags.store.store()).await?;
+        match request(&mut client.groups()).await {
+            Ok(response) => Ok(response.into_inner()),
+            Err(status)
+                if status.code() == Code::Unimplemented
+                    && !status.message().starts_with("unknown service") =>
+            {
+                Err(Failure::failed(&OLD_MEMBER))
+            }
+            Err(status) => Err(Failure::failed(&client.explain(status).message())),
+        }
+    })?
+}
