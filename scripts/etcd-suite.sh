@@ -1,10 +1,12 @@
 #!/usr/bin/env bash
 # Runs etcd's own black-box suite (tests/common of its repository) on a server.
 #
-#   scripts/etcd-suite.sh [SERVER [go test flags]]
+#   scripts/etcd-suite.sh [--groups N] [SERVER [go test flags]]
 #
 # SERVER is target/release/keelson if none is given. The suite starts it with etcd's flags, talks to it with etcdctl and
 # etcd's Go client, and reads its log. Without flags those tests run that a cluster of one member without TLS can pass as yet.
+# With --groups every cluster has N raft groups, with boundaries among the suite's keys. Without flags, the KV, Txn, Watch and Lease
+# tests then run, on one member and on three. Initial boundaries are never merged away.
 # The first run builds etcd's tools and the suite from Go modules: it needs Go, the network once, and some minutes.
 # env: PEERS (default ~/.cache/keelson-peers) keeps them, ETCD_VERSION (default 3.7.3).
 # A verdict per test is left in $PEERS/etcd/common.json. It exits with 1 if a test failed, or none ran.
@@ -13,10 +15,19 @@ set -euo pipefail
 . "$(dirname "$0")/lib.sh"
 cd "$ROOT"
 : "${ETCD_VERSION:=3.7.3}"
+GROUP_COUNT=1
+if [ "${1:-}" = --groups ]; then
+  GROUP_COUNT=${2:-}
+  shift 2 || usage
+fi
+[[ ${1:-} != -* && $GROUP_COUNT =~ ^[1-9][0-9]?$ ]] || usage
 SERVER=$(realpath "${1:-target/release/keelson}")
 [ $# -eq 0 ] || shift
 KV='TestKVPut|TestKVGet|TestKVGetStream|TestKVDelete|TestTxn.*|TestWatch'
 OTHERS='TestLease.*|TestStatus|TestMemberList|TestAlarm.*|TestVerifyHashKVAfterCompactAndDefrag'
+# With three groups, foo, key1 and key2 are outside the home group, and the prefixes c and foo span two or three groups.
+BOUNDARIES=ab,b,c/,d,foo,foo1,foo2,foo3,fop,key1,key2,key3,s
+[ $# -gt 0 ] || [ "$GROUP_COUNT" = 1 ] || set -- -test.run "^($KV|TestLease.*)\$/^(NoTLS|Three)\$"
 [ $# -gt 0 ] || set -- -test.run "^($KV|$OTHERS)\$/^NoTLS\$"
 
 if [ ! -x "$PEERS/etcd/common.test" ] || [ ! -x "$PEERS/bin/etcdctl" ]; then scripts/peers/etcd.sh "$ETCD_VERSION"; fi
@@ -25,13 +36,12 @@ if [ ! -x "$PEERS/etcd/common.test" ] || [ ! -x "$PEERS/bin/etcdctl" ]; then scr
 scratch=$(mktemp -d)
 trap 'rm -rf "$scratch"' EXIT
 mkdir "$scratch/bin"
-ln -s "$SERVER" "$scratch/bin/etcd"
-if "$SERVER" --help 2>&1 | grep -q -- --nospace-alarm-stays; then
-  # The suite ends the alarm itself, and waits to be told that there was one.
-  rm "$scratch/bin/etcd"
-  printf '#!/bin/sh\nexec "%s" --nospace-alarm-stays "$@"\n' "$SERVER" >"$scratch/bin/etcd"
-  chmod +x "$scratch/bin/etcd"
-fi
+flags=
+# The suite ends the alarm itself, and waits to be told that there was one.
+if "$SERVER" --help 2>&1 | grep -q -- --nospace-alarm-stays; then flags=--nospace-alarm-stays; fi
+[ "$GROUP_COUNT" = 1 ] || flags+=" --raft-groups=$GROUP_COUNT --raft-boundaries=$BOUNDARIES"
+printf '#!/bin/sh\nexec "%s" %s "$@"\n' "$SERVER" "$flags" >"$scratch/bin/etcd"
+chmod +x "$scratch/bin/etcd"
 ln -s "$PEERS/bin/etcdctl" "$PEERS/bin/etcdutl" "$scratch/bin/"
 cp -r --no-preserve=mode "$(cat "$PEERS/etcd/tests.dir")" "$scratch/tests"
 cd "$scratch/tests/common"

@@ -61,6 +61,32 @@ cpu_ms() { awk -v hz="$(getconf CLK_TCK)" '{printf "%d\n", ($14 + $15) * 1000 / 
 # memory_mib PID VmRSS|VmHWM
 memory_mib() { awk -v field="$2:" '$1 == field {print int($2 / 1024)}' "/proc/$1/status"; }
 
+# Checks that do not end the script. They are collected in $DIR/findings.
+
+say() { echo "$(date +%H:%M:%S) $*"; }
+finding() { echo "$*" >>"$DIR/findings"; }
+# wait_for WHAT SECONDS WANTED COMMAND...: until the command prints WANTED.
+wait_for() {
+  local what=$1 seconds=$2 wanted=$3 got='' start=$SECONDS
+  shift 3
+  while [ $((SECONDS - start)) -lt "$seconds" ]; do
+    got=$("$@" 2>/dev/null) || got="no answer"
+    if [ "$got" = "$wanted" ]; then say "$what: $got after $((SECONDS - start)) s"; return; fi
+    sleep 1
+  done
+  finding "$what: $got instead of $wanted after $seconds s"
+  say "$what: $got instead of $wanted"
+}
+# Prints what was found, and ends the script with 1 if that is anything.
+tell_findings() {
+  if [ -s "$DIR/findings" ]; then
+    echo "FINDINGS"
+    cat "$DIR/findings"
+    exit 1
+  fi
+  echo "no finding"
+}
+
 # One member, of Keelson or of etcd: clients at PORT, peers at PORT + 1
 
 # member_flags PORT: sets the array MEMBER_FLAGS.
@@ -118,6 +144,14 @@ latencies() {
 client_url() { echo "${SCHEME:-http}://127.0.0.1:$((PORT + 10 * ($1 - 1)))"; }
 peer_url() { echo "${SCHEME:-http}://127.0.0.1:$((PORT + 10 * ($1 - 1) + 1))"; }
 client_urls() { echo "$(client_url 1),$(client_url 2),$(client_url 3)"; }
+# metric_sum NAME LABELS MEMBER...: the sum of the series whose labels contain LABELS.
+metric_sum() {
+  local n
+  for n in "${@:3}"; do curl -fsSm 30 "$(client_url "$n")/metrics"; done |
+    awk -v name="$1" -v labels="$2" '$1 ~ "^" name "({|$)" && (labels == "" || index($0, labels)) {sum += $NF} END {printf "%.0f\n", sum}'
+}
+# gateway MEMBER PATH JSON: a request to /v3/PATH; prints the response.
+gateway() { curl -sSm 60 --fail-with-body "$(client_url "$1")/v3/$2" -d "$3"; }
 pid_of() { cat "$DIR/m$1.pid"; }
 cluster_command() { CLUSTER_COMMAND=("$ROOT/scripts/cluster.sh" "${CLUSTER_OPTIONS[@]}" --dir "$DIR" --port "$PORT" --bin "$SERVER"); }
 

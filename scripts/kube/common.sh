@@ -8,7 +8,7 @@
 SERVER=$(realpath -m "${SERVER:-${CARGO_TARGET_DIR:-target}/release/keelson}")
 need "cargo build --release" "$SERVER"
 need "scripts/peers/kube.sh builds it" "$PEERS/bin/kube-apiserver"
-need "scripts/peers/kwok.sh builds it" "$PEERS/bin/kwok"
+[ -n "${APISERVER_ONLY:-}" ] || need "scripts/peers/kwok.sh builds it" "$PEERS/bin/kwok"
 DIR=$(mktemp -d "${TMPDIR:-/tmp}/keelson-kube.XXXXXX")
 export RUN=$DIR/kube
 end_servers() {
@@ -24,20 +24,6 @@ clean_up() {
 trap clean_up EXIT
 trap 'exit 130' INT TERM
 kube() { "$ROOT/scripts/kube/control-plane.sh" "$@"; }
-say() { echo "$(date +%H:%M:%S) $*"; }
-finding() { echo "$*" >>"$DIR/findings"; }
-# wait_for WHAT SECONDS WANTED COMMAND...: until the command prints WANTED.
-wait_for() {
-  local what=$1 seconds=$2 wanted=$3 got='' start=$SECONDS
-  shift 3
-  while [ $((SECONDS - start)) -lt "$seconds" ]; do
-    got=$("$@" 2>/dev/null) || got="no answer"
-    if [ "$got" = "$wanted" ]; then say "$what: $got after $((SECONDS - start)) s"; return; fi
-    sleep 1
-  done
-  finding "$what: $got instead of $wanted after $seconds s"
-  say "$what: $got instead of $wanted"
-}
 all_ready() { kube k get nodes --no-headers | grep -c ' Ready'; }
 running_pods() { kube k get pods -l app=scaled --field-selector=status.phase=Running --no-headers | wc -l; }
 all_pods() { kube k get pods -l app=scaled --no-headers | wc -l; }
@@ -100,13 +86,4 @@ scale_to_and_fro() {
     kube k scale deployment scaled --replicas=0 >/dev/null || true
     wait_for "pods left" 120 0 nudged_all_pods
   done
-}
-# Prints what was found, and ends the script with 1 if that is anything.
-tell_findings() {
-  if [ -s "$DIR/findings" ]; then
-    echo "FINDINGS"
-    cat "$DIR/findings"
-    exit 1
-  fi
-  echo "no finding"
 }

@@ -8,7 +8,7 @@
 #   control-plane.sh down            stop what `up` started (by pid)
 # env: PEERS (default ~/.cache/keelson-peers) has the programs in bin/, RUN ($PEERS/kube/run) gets keys, logs and pids.
 #      APIPORT=26443 is the first of four ports. ETCD=start starts etcd too, at ETCDPORT=32379. NODES=10, REPLICAS=5, KUBECTL,
-#      KWOK_VERSION=0.8.0; APISERVER_EXTRA and KWOK_EXTRA are further flags.
+#      KWOK_VERSION=0.8.0; APISERVER_EXTRA and KWOK_EXTRA are further flags. With APISERVER_ONLY=1, `up` starts nothing else.
 # --advertise-address must not be loopback with the lease reconciler: 192.0.2.1 (TEST-NET-1) is only published, never dialled.
 set -euo pipefail
 # shellcheck source=scripts/lib.sh
@@ -95,7 +95,7 @@ up)
     --endpoint-reconciler-type=lease
   waitfor kube-apiserver 180 k get --raw /readyz
   echo "apiserver ready after $((SECONDS - started)) s: $(k get --raw /version | tr -d '\n ')"
-  components
+  [ -n "${APISERVER_ONLY:-}" ] || components
   ;;
 components) components ;;
 nodes)
