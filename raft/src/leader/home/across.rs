@@ -27,6 +27,7 @@ use super::HomeEvaluator;
 use super::batch::Building;
 use super::large::LargeDeletion;
 use crate::eval::Touched;
+use crate::leader::terms::BATCH_BYTES;
 use crate::replica::LockView;
 use crate::state::{Latches, Note};
 use crate::types::auth::Caller;
@@ -243,28 +244,50 @@ impl HomeEvaluator {
         }
     }
 
-    /// A transaction that has all its locks, or whose deadline has passed.
-    pub(super) fn decidable(&self) -> Option<u64> {
+    /// The transactions that have all their locks, or whose deadline has passed; each with whether it has them.
+    pub(super) fn decidable(&self) -> Vec<(u64, bool)> {
         // A large deletion must find its keys unchanged at its end.
         if self.across.running.is_empty() || self.large.is_some() {
-            return None;
+            return Vec::new();
         }
         let (now, locks) = (Instant::now(), self.io.applied.locks());
         if !locks.is_visible() {
             // Writes before a lock may not be in the index yet. They will be once the batch with the cut is published.
-            return None;
+            return Vec::new();
         }
-        let is_due = |(number, running): &(&u64, &Transaction)| {
-            running.deadline <= now || running.has_all_locks(self.txn_id(**number), &locks)
+        let due = |(number, running): (&u64, &Transaction)| {
+            let is_locked = running.has_all_locks(self.txn_id(*number), &locks);
+            (is_locked || running.deadline <= now).then_some((*number, is_locked))
         };
-        self.across.running.iter().find(is_due).map(|(number, _)| *number)
+        self.across.running.iter().filter_map(due).collect()
     }
 
-    /// Ends a transaction, with its effects if it has all its locks. A large deletion only starts here.
-    pub(super) async fn decide(&mut self, number: u64) -> Result<()> {
-        self.settle_attachments(&mut self.new_batch(0)).await?;
+    /// Ends as many [`HomeEvaluator::decidable`] transactions as fit into one batch.
+    pub(super) async fn decide(&mut self, mut due: Vec<(u64, bool)>) -> Result<()> {
+        let mut batch = self.new_batch(0);
+        // Revocations come first: they read attachments from the applied state, and change none of another lease.
+        let revokes = |number: &u64| self.across.running[number].revokes().is_some();
+        due.sort_by_key(|(number, _)| !revokes(number));
+        if due.first().is_some_and(|(number, _)| revokes(number)) {
+            self.settle_attachments(&mut batch).await?;
+        }
+        for (number, is_locked) in due {
+            self.decide_one(number, is_locked, &mut batch).await?;
+            if self.large.is_some()
+                || batch.encoder.len() >= BATCH_BYTES
+                || batch.keys >= self.io.config.part_keys
+            {
+                break;
+            }
+        }
+        self.propose_with_cut(batch).await?;
+        self.start_waiting_across();
+        self.retry_blocked().await
+    }
+
+    /// Ends a transaction, with its effects if it `is_locked`. A large deletion only starts here.
+    async fn decide_one(&mut self, number: u64, is_locked: bool, batch: &mut Building) -> Result<()> {
         let running = &self.across.running[&number];
-        let is_locked = running.has_all_locks(self.txn_id(number), &self.io.applied.locks());
         if let Some(lease) = running.revokes().filter(|_| is_locked)
             && let Some(keys) = self.keys_of_next_phase(lease, &running.keys)?
         {
@@ -281,12 +304,11 @@ impl HomeEvaluator {
             && self.authorize(&caller, &command).is_ok()
         {
             // Batches in flight may change the same keys.
-            self.drain().await?;
+            self.propose_and_drain(batch).await?;
             self.large = Some(LargeDeletion::new(keys, reply, Some(number)));
             return Ok(());
         }
-        let mut batch = self.new_batch(0);
-        self.end_across(number, &mut batch);
+        self.end_across(number, batch);
         // After a timeout the reply is dropped, which tells the client that the request had no effect.
         if is_locked {
             Counters::add(&self.io.counters.across_decided, 1);
@@ -298,16 +320,14 @@ impl HomeEvaluator {
                 // Permissions may have changed while it waited.
                 self.authorize(&caller, &command)
                     .and_then(|()| self.admit(&caller, &command, self.io.admission.fill(), &mut notes))
-                    .and_then(|()| self.evaluate(command, &mut batch, &mut notes))
+                    .and_then(|()| self.evaluate(command, batch, &mut notes))
             };
             if let (Some((group, leases)), Ok((_, true))) = (opens, &evaluated) {
                 self.open_leases_for(group, &leases, &mut notes);
             }
-            self.record(&mut batch, evaluated, &notes, reply);
+            self.record(batch, evaluated, &notes, reply);
         }
-        self.propose_with_cut(batch).await?;
-        self.start_waiting_across();
-        self.retry_blocked().await
+        Ok(())
     }
 
     /// Forgets a transaction, and adds the notes that end it to `batch`.
@@ -330,12 +350,11 @@ impl HomeEvaluator {
         TxnId { term: self.order.term, generation: self.order.generation, number }
     }
 
-    /// Runs a transaction again with other keys, ahead of all that wait. Its locks stay until it ends.
+    /// Queues a transaction again with other keys, ahead of all that wait. Its locks stay until it ends.
     fn start_next_phase(&mut self, number: u64, keys: Vec<KeyRange>) {
         let mut running = self.across.running.remove(&number).expect("it runs");
         running.earlier_phases.push(number);
         self.across.earlier_phases.insert(number);
         self.across.waiting.insert(0, Transaction { keys, locks: BTreeMap::new(), ..running });
-        self.start_waiting_across();
     }
 }

@@ -61,7 +61,7 @@ impl Evaluator for HomeEvaluator {
             let has_room = self.in_flight.len() < IN_FLIGHT_MAX;
             let lease_work = self.next_lease_work();
             let standing = self.standing;
-            let decidable = if has_room { self.decidable() } else { None };
+            let decidable = if has_room { self.decidable() } else { Vec::new() };
             let lock_retry = self.across.retry_at();
             let awaits_commits = !self.cuts.is_wanted && !self.groups.is_empty();
             let (paced_cut, is_cut_due) = (self.paced_cut_at(), self.is_cut_due());
@@ -83,8 +83,8 @@ impl Evaluator for HomeEvaluator {
                     self.inbox.take_ready(&mut requests);
                     self.turn(&mut requests).await
                 }
-                () = std::future::ready(()), if decidable.is_some() => {
-                    self.decide(decidable.expect("checked above")).await
+                () = std::future::ready(()), if !decidable.is_empty() => {
+                    self.decide(decidable).await
                 }
                 () = tokio::time::sleep_until(paced_cut.unwrap_or(self.last_proposal)), if paced_cut.is_some() => Ok(()),
                 () = tokio::time::sleep_until(lock_retry.unwrap_or(self.last_proposal)), if lock_retry.is_some() => {
