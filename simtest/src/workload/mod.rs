@@ -7,7 +7,8 @@
 //!
 //! READING ORDER
 //! 1. [`run`] and [`Session`]. 2. `clients`, `keeper`, `streams`, `witness`: the tasks. 3. `mixed`, `kubernetes`: what they
-//!    ask. 4. `knowledge`, `chance`: what they choose from. `recovery` is a workload of its own; `noise` adds clients to this one.
+//!    ask. 4. `knowledge`, `chance`: what they choose from. `recovery` is a workload of its own; `noise` adds clients to this one,
+//!    and `hot_key` contention.
 //!
 //! INVARIANTS
 //! * Time is tokio's and chance comes from the seed; nothing iterates over a hash map; no thread is started.
@@ -16,6 +17,7 @@
 
 mod chance;
 mod clients;
+mod hot_key;
 mod keeper;
 mod knowledge;
 mod kubernetes;
@@ -38,6 +40,7 @@ use crate::client::Client;
 use crate::history::{Clock, History, Operation, Outcome};
 use crate::op::{Answer, Range, Request};
 use clients::Work;
+pub use hot_key::HotKey;
 use knowledge::Knowledge;
 
 /// Which mix of operations.
@@ -70,6 +73,8 @@ pub struct Options {
     /// How long the last reads are tried, and the watch streams waited for, after all clients have ended. Faults
     /// must be over by then.
     pub settle: Duration,
+    /// Puts that take the place of the clients' next operations.
+    pub hot_key: HotKey,
 }
 
 /// Largest write that etcd takes if it is not told otherwise, bytes.
@@ -86,6 +91,7 @@ impl Default for Options {
             pause_max: Duration::ZERO,
             request_timeout: Duration::from_secs(5),
             settle: Duration::from_secs(20),
+            hot_key: HotKey::default(),
         }
     }
 }

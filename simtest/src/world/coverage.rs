@@ -38,11 +38,12 @@ const CLUSTER_FLOORS: [(&str, u64); 9] = [
 ];
 
 /// The same of clusters with several raft groups, beside the others.
-const GROUP_FLOORS: [(&str, u64); 7] = [
+const GROUP_FLOORS: [(&str, u64); 8] = [
     ("auto_splits", 1_000),
     ("auto_merges", 300),
     ("auto_moves", 500),
     ("ranges_moved", 10_000),
+    ("hot_ranges_moved", 2_000),
     ("group_transactions", 10_000),
     ("group_transactions_lost", 150),
     ("groups_born", 500),

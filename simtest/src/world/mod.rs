@@ -243,6 +243,7 @@ type Seen = Arc<Mutex<Option<Result<History, String>>>>;
 struct Access {
     network: Network,
     root: Token,
+    hot_key: workload::HotKey,
 }
 
 impl Access {
@@ -278,8 +279,10 @@ impl World {
         let members = (1..=plan.members).map(member).collect();
         let history = Arc::new(Mutex::new(None));
         let replacing = Arc::new(AtomicBool::new(plan.founders() < plan.members));
-        let (access, recovered) =
-            (Access { network: network.clone(), root: Token::default() }, Arc::default());
+        let (access, recovered) = (
+            Access { network: network.clone(), root: Token::default(), hot_key: Default::default() },
+            Arc::default(),
+        );
         let clients = if plan.recovers {
             let seen = (Arc::clone(&recovered), Arc::clone(&history));
             Process::start(0, recover(plan.clone(), access.clone(), Arc::clone(&replacing), seen))
@@ -288,7 +291,7 @@ impl World {
                 0,
                 ask(
                     plan.clone(),
-                    network.clone(),
+                    access.clone(),
                     noise.clone(),
                     Arc::clone(&replacing),
                     Arc::clone(&history),
@@ -647,7 +650,7 @@ fn settings_of(plan: &Plan, host: Host) -> Settings {
 /// Runs the plan's clients to their end; looks then whether all members have the same.
 async fn ask(
     plan: Plan,
-    network: Network,
+    Access { network, hot_key, .. }: Access,
     noise: Option<Arc<Noise>>,
     replacing: Arc<AtomicBool>,
     seen: Seen,
@@ -659,6 +662,7 @@ async fn ask(
         request_bytes_max: plan.request_bytes_max.unwrap_or(REQUEST_BYTES_MAX),
         duration: Duration::from_millis(plan.duration_ms),
         pause_max: Duration::from_millis(plan.pause_max_ms),
+        hot_key,
         ..workload::Options::default()
     };
     let channels: Vec<Channel> = (1..=plan.members).map(|host| channel(&network, host)).collect();

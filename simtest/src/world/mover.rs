@@ -1,5 +1,7 @@
 //! Who moves ranges between raft groups all the time, as people do by hand: splits here, merges there, and now and then a new group.
 //!
+//! Now and then it has all clients write one key, and passes that key's range from group to group without a pause.
+//!
 //! It asks the cluster like any client. What is refused or not answered is given up: another change comes soon.
 
 use std::sync::Arc;
@@ -15,12 +17,20 @@ use super::dice::Dice;
 use super::process::Process;
 use super::trace::Trace;
 use crate::client::Client;
+use crate::workload::HotKey;
 
 /// How long it waits for an answer.
 const TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Groups that it adds at most.
 const GROUPS_ADDED_MAX: u32 = 2;
+
+/// Moves of the hot key's range in a row.
+const HOT_MOVES: u32 = 8;
+/// Puts of the hot key around each of them: two for each client.
+const HOT_PUTS: u32 = 12;
+/// Pause before each of them, in which the new owner takes up writes.
+const HOT_PAUSE: Duration = Duration::from_millis(20);
 
 /// See the module's text.
 pub(super) struct Mover {
@@ -73,6 +83,11 @@ async fn change(
             }
             continue;
         }
+        if dice.one_in(15) {
+            let moves = move_hot_key(client, &access.hot_key, groups, &mut dice).await;
+            done.lock().count_many("hot_ranges_moved", moves);
+            continue;
+        }
         let change = draw(&mut dice, &ranges, groups);
         let asked = async {
             match &change {
@@ -94,6 +109,22 @@ async fn change(
             failed => trace.event("world", format_args!("{change:?}: {failed:?}")),
         }
     }
+}
+
+/// Passes the range of the hot key round the groups while the clients write it; returns how many moves succeeded.
+async fn move_hot_key(client: &mut Client, hot_key: &HotKey, groups: u32, dice: &mut Dice) -> u64 {
+    let first = dice.between(0, u64::from(groups) - 1) as u32;
+    let mut moves = 0;
+    for to in (first..first + HOT_MOVES).map(|to| to % groups) {
+        hot_key.set_puts(HOT_PUTS);
+        tokio::time::sleep(HOT_PAUSE).await;
+        let change = RangeChange::Move { key: HotKey::KEY, to };
+        if !matches!(tokio::time::timeout(TIMEOUT, client.change_ranges(&change)).await, Ok(Ok(_))) {
+            break;
+        }
+        moves += 1;
+    }
+    moves
 }
 
 /// A change that makes sense for `ranges`; none while they are not known.
