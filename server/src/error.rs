@@ -96,6 +96,9 @@ pub fn answer(error: &Error) -> (Code, Cow<'static, str>) {
         Error::Unconfirmed | Error::DiskFull => {
             return (Code::Unavailable, Cow::Owned(format!("keelson: {error}")));
         }
+        Error::HomeGroupRequired | Error::GroupDraining | Error::GroupPinned(_) => {
+            return (Code::FailedPrecondition, Cow::Owned(format!("keelson: {error}")));
+        }
         Error::InvalidPolicy(reason) => {
             return (Code::InvalidArgument, Cow::Owned(format!("keelson: invalid policy: {reason}")));
         }

@@ -30,6 +30,8 @@ struct Group {
     vote: Option<Bytes>,
     /// Term and index of the last purged entry, (0, 0) if none was.
     purged: (u64, u64),
+    /// See [`super::Log::end_group`].
+    is_ended: bool,
     runs: VecDeque<Run>,
 }
 
@@ -161,9 +163,18 @@ impl Index {
         Some(Bounds { purged: group.purged, last })
     }
 
-    /// All groups with their purge marks.
+    /// All groups that have not ended, with their purge marks.
     pub(super) fn purged(&self) -> impl Iterator<Item = (GroupId, (u64, u64))> {
-        self.groups.iter().map(|(id, group)| (*id, group.purged))
+        self.groups.iter().filter(|(_, group)| !group.is_ended).map(|(id, group)| (*id, group.purged))
+    }
+
+    pub(super) fn end(&mut self, group: GroupId) {
+        let group = self.groups.entry(group).or_default();
+        (group.vote, group.is_ended) = (None, true);
+    }
+
+    pub(super) fn ended(&self) -> impl Iterator<Item = GroupId> {
+        self.groups.iter().filter(|(_, group)| group.is_ended).map(|(id, _)| *id)
     }
 
     /// The run with the entry `index` of `group`.

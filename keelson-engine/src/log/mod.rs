@@ -436,7 +436,19 @@ impl Log {
         SegmentPin(self.released.hold())
     }
 
-    /// Groups that the log knows.
+    /// Says that a group gets no further record, and that neither a start nor another node needs its entries. They stay readable until
+    /// their segments are released; its vote and its purge mark are left out of later checkpoints. In memory only: a group that still
+    /// has records in a segment is known again after a start.
+    pub fn end_group(&self, group: GroupId) {
+        self.state.lock().index.end(group);
+    }
+
+    /// Groups for which [`Log::end_group`] was called.
+    pub(crate) fn ended_groups(&self) -> Vec<GroupId> {
+        self.state.lock().index.ended().collect()
+    }
+
+    /// Groups that the log knows, except those that have ended.
     #[must_use]
     pub fn groups(&self) -> Vec<GroupId> {
         self.state.lock().index.purged().map(|(group, _)| group).collect()

@@ -5,6 +5,7 @@
 //! * `members`: keeps raft's membership in step with the members. `version`: raises the cluster version.
 //! * `space`: the NOSPACE alarm. `reclaim`: flushing and freeing space on request. `disk_guard`: full and stalled disks.
 //! * `compare`: checks that all members have the same data. `ranges`: splits, merges and moves ranges by the range policy.
+//! * `retirement`: stops a retired group.
 //!
 //! It knows nothing of the API: the store checks requests before they get here.
 
@@ -15,6 +16,7 @@ mod peer_service;
 mod peers;
 mod ranges;
 mod reclaim;
+mod retirement;
 mod router;
 mod space;
 mod version;
@@ -28,6 +30,7 @@ pub(crate) use peer_service::PeerService;
 pub(crate) use peers::Peers;
 pub(crate) use ranges::{RangeInputs, RangeManager};
 pub(crate) use reclaim::Reclaimer;
+pub(crate) use retirement::{GroupRetirer, end_retired_groups};
 pub(crate) use router::{Router, RouterInputs};
 pub(crate) use space::SpaceMonitor;
 pub(crate) use version::VersionRaiser;

@@ -235,6 +235,11 @@ pub(super) struct LogView {
 }
 
 impl LogView {
+    /// That of another group.
+    pub(super) fn of(&self, group: GroupId) -> LogView {
+        LogView { group, ..self.clone() }
+    }
+
     /// Whose log it is.
     pub(super) fn group(&self) -> GroupId {
         self.group

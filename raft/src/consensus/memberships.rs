@@ -45,6 +45,10 @@ impl Memberships {
         if group == HOME { self.home.lock().clone() } else { self.others.lock()[&group].clone() }
     }
 
+    pub(super) fn remove(&self, group: GroupId) {
+        self.others.lock().remove(&group);
+    }
+
     pub(super) fn set(&self, group: GroupId, membership: StoredMembership) {
         if group == HOME {
             *self.home.lock() = membership;

@@ -98,6 +98,8 @@ impl Demand {
             | Command::GroupAdd
             | Command::SetRangePolicy(_)
             | Command::RangeStep(_)
+            | Command::GroupRetire(_)
+            | Command::GroupDrain { .. }
             | Command::SetPolicy(_) => Demand { bytes: 0, touches_data: false },
         }
     }

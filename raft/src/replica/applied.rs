@@ -17,7 +17,7 @@ use tokio::sync::watch;
 use super::auth::Published;
 use crate::state::{GroupState, HistoryPoint, HomeState, Lease, Order, Place, Ranges};
 use crate::types::policy::Policy;
-use crate::types::request::{Alarm, AlarmKind, Member};
+use crate::types::request::{Alarm, AlarmKind, Member, RetirementStage};
 use crate::types::{Error, FormatVersion, HOME, Lock, Result, TxnId};
 
 /// The read side.
@@ -167,7 +167,11 @@ impl AppliedState {
     /// Raft index up to which every member has a group's log.
     pub(crate) fn log_floor(&self, group: GroupId) -> u64 {
         let state = self.state.lock();
-        if group == HOME { state.log_floor } else { state.groups[&group].log_floor }
+        if group == HOME {
+            state.log_floor
+        } else {
+            state.groups.get(&group).map_or(0, |group| group.log_floor)
+        }
     }
 
     /// Follows the log floor of the home group.
@@ -283,6 +287,20 @@ impl AppliedState {
     pub(crate) fn numbered(&self) -> (i64, Vec<(GroupId, Place)>) {
         let state = self.state.lock();
         (state.revision, state.groups.iter().map(|(id, group)| (*id, group.numbered)).collect())
+    }
+
+    /// The raft index at which a group's last cut ended if it is retired, and 0 if it is dropped. `None` if it has not ended.
+    pub(crate) fn end_of(&self, group: GroupId) -> Option<u64> {
+        let state = self.state.lock();
+        state.has_ended(group).then(|| state.last_cut(group))
+    }
+
+    /// The groups that are draining, or retired and not yet dropped.
+    pub(crate) fn retirements(&self) -> BTreeMap<GroupId, RetirementStage> {
+        let state = self.state.lock();
+        let draining = state.groups.iter().filter(|(_, group)| group.is_draining);
+        let retired = state.retired.keys().map(|id| (*id, RetirementStage::Retired));
+        draining.map(|(id, _)| (*id, RetirementStage::Draining)).chain(retired).collect()
     }
 
     pub(crate) fn ranges(&self) -> RwLockReadGuard<'_, Ranges> {

@@ -1,6 +1,7 @@
 //! The progress of the groups other than home: how far each log is committed, has revisions, and is flushed.
 
 use std::collections::VecDeque;
+use std::sync::Arc;
 
 use engine::log::GroupId;
 use parking_lot::Mutex;
@@ -35,6 +36,10 @@ pub(crate) struct GroupProgress {
     pub(crate) log_floor: watch::Sender<u64>,
     /// Oldest first.
     pub(crate) pending: Mutex<VecDeque<Unnumbered>>,
+    /// The entry that the home state machine waits for, if it does.
+    pub(crate) awaited: Mutex<Option<Place>>,
+    /// Raft index of the home entry that retired the group.
+    retired_at: watch::Sender<Option<u64>>,
 }
 
 /// A batch that this member has proposed and that has no revisions yet.
@@ -69,6 +74,31 @@ impl GroupProgress {
             flushed: watch::Sender::new(flushed),
             log_floor: watch::Sender::new(log_floor),
             pending: Mutex::default(),
+            awaited: Mutex::default(),
+            retired_at: watch::Sender::new(None),
         }
+    }
+
+    /// Reports that the home entry at raft index `at` has retired the group.
+    pub(crate) fn retire(&self, at: u64) {
+        // No cut will pass these batches. Their dropped replies make the routers retry.
+        self.pending.lock().clear();
+        self.retired_at.send_replace(Some(at));
+    }
+
+    /// Waits until the group is retired, which may be never; returns the raft index of the home entry. Cancel safe.
+    pub(crate) async fn until_retired(&self) -> u64 {
+        let at = *self.retired_at.subscribe().wait_for(Option::is_some).await.expect("`self` has the sender");
+        at.expect("waited for")
+    }
+}
+
+/// Runs a task of a group until it ends or the group is retired. The home group has no `progress`.
+pub(crate) async fn unless_retired(progress: Option<Arc<GroupProgress>>, task: impl Future<Output = ()>) {
+    let Some(progress) = progress else { return task.await };
+    tokio::select! {
+        biased;
+        _ = progress.until_retired() => {}
+        () = task => {}
     }
 }

@@ -1,4 +1,4 @@
-//! What a member has for each other raft group than home. Groups come while the cluster runs, and stay.
+//! What a member has for each other raft group than home. Groups come and go while the cluster runs.
 //!
 //! A look costs a lock that nobody holds for longer than another look; whether there is anything at all, which every write asks, costs none.
 
@@ -31,17 +31,19 @@ impl<T> Registry<T> {
         self.all.read().iter().map(|(group, one)| (*group, Arc::clone(one))).collect()
     }
 
-    pub(crate) fn len(&self) -> usize {
-        self.len.load(Ordering::SeqCst)
-    }
-
     pub(crate) fn is_empty(&self) -> bool {
-        self.len() == 0
+        self.len.load(Ordering::SeqCst) == 0
     }
 
     pub(crate) fn add(&self, group: GroupId, one: Arc<T>) {
         let mut all = self.all.write();
         all.insert(group, one);
+        self.len.store(all.len(), Ordering::SeqCst);
+    }
+
+    pub(crate) fn remove(&self, group: GroupId) {
+        let mut all = self.all.write();
+        all.remove(&group);
         self.len.store(all.len(), Ordering::SeqCst);
     }
 }

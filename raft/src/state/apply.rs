@@ -125,6 +125,9 @@ impl HomeState {
             self.history.push_back(self.parts.as_ref().map_or(next, |parts| parts.before.clone()));
             self.history_bytes = 0;
         }
+        if !self.retired.is_empty() {
+            self.drop_retired(effects);
+        }
         if void {
             effects.parts = Some(PartsEffect::Void);
         }

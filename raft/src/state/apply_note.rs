@@ -102,6 +102,8 @@ impl HomeState {
                 self.groups.entry(group).or_default();
                 effects.born.push(group);
             }
+            Note::Drain(group) => self.drain(group),
+            Note::Retire(group) => self.retire(group, effects),
             Note::Assign { start, end, group } => {
                 self.ranges.assign(&KeyRange { start, end }, group);
                 effects.ranges = true;

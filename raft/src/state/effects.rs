@@ -58,6 +58,10 @@ pub(crate) struct Effects {
     pub(crate) frees: bool,
     /// Groups that begin. To be taken before the next batch is applied.
     pub(crate) born: Vec<GroupId>,
+    /// Groups that are retired. Likewise.
+    pub(crate) retired: Vec<GroupId>,
+    /// Retired groups whose log the history no longer needs. Likewise.
+    pub(crate) dropped: Vec<GroupId>,
     /// Comes after all the others. To be taken before the next batch is applied.
     pub(crate) parts: Option<PartsEffect>,
     /// The same. What it says is to be read from the logs of these groups.

@@ -17,6 +17,7 @@ use super::groups::{Locks, OpenLeases, Place, Ranges};
 use super::history::{HistoryPoint, HistoryStart};
 use super::lease::Leases;
 use super::order::Order;
+use super::retire::RetiredGroup;
 use crate::types::policy::Policy;
 use crate::types::request::{Alarm, Member};
 use crate::types::{FormatVersion, HOME};
@@ -34,6 +35,9 @@ pub(crate) struct GroupState {
     /// Who voted in the home group when it was born, and so begins it.
     #[serde(default)]
     pub(crate) founders: BTreeSet<u64>,
+    /// It is being retired.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub(crate) is_draining: bool,
 }
 
 /// The parts, so far, of a transaction whose end is still to come.
@@ -90,6 +94,12 @@ pub(crate) struct HomeState {
     /// The other groups.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) groups: BTreeMap<GroupId, GroupState>,
+    /// Groups that are retired and not yet dropped.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) retired: BTreeMap<GroupId, RetiredGroup>,
+    /// The highest id of a group that was ever retired; 0 if there is none.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub(crate) highest_retired: GroupId,
     /// Which group owns which keys.
     #[serde(default)]
     pub(crate) ranges: Ranges,
@@ -131,6 +141,8 @@ impl Default for HomeState {
             cluster_version: FormatVersion::default(),
             policy: None,
             groups: BTreeMap::new(),
+            retired: BTreeMap::new(),
+            highest_retired: 0,
             ranges: Ranges::default(),
             locks: Locks::default(),
             open_leases: OpenLeases::default(),
@@ -156,4 +168,8 @@ impl HomeState {
             front.into_iter().flat_map(|start| &start.groups).map(|(group, last)| (*group, last + 1));
         std::iter::once((HOME, front.map_or(0, |start| start.point.index))).chain(others)
     }
+}
+
+fn is_default<T: Default + PartialEq>(value: &T) -> bool {
+    *value == T::default()
 }

@@ -2,7 +2,7 @@
 //!
 //! * `note`: the changes in a batch that are not keys. `order`: which batches are valid.
 //! * `lease`, `auth`, `groups`, `history`: the parts of the state. `home`: all of them together.
-//! * `apply`, `apply_note`, `apply_cut`: what an entry does to it.
+//! * `apply`, `apply_note`, `apply_cut`: what an entry does to it. `retire`: the end of a group.
 //! * `effects`, `attachments`, `change`: what applying yields for the engine and for watches.
 
 mod apply;
@@ -18,6 +18,7 @@ mod home;
 mod lease;
 mod note;
 mod order;
+mod retire;
 
 pub(crate) use attachments::{attachment, attachments, holder};
 pub(crate) use auth::Auth;

@@ -82,6 +82,10 @@ pub(crate) enum Note {
     /// In the log of another group than home, in the batch of the transaction's `Lock`: no key is attached to this lease until the
     /// transaction is over. Since format version 3.
     LeaseLock { txn: TxnId, id: i64 },
+    /// A group is to be retired: its ranges move away. Since format version 3.
+    Drain(GroupId),
+    /// A group that owns nothing ends: no cut of it follows. Since format version 3.
+    Retire(GroupId),
     /// The range policy is replaced. Since format version 3.
     RangePolicy(Box<RangePolicy>),
     /// Whether the reconciler or an operator chose a boundary or a leader. Since format version 3.
@@ -171,6 +175,8 @@ impl Note {
             Note::ClusterVersion(version) => packed(&mut out, 25, encode(version)),
             Note::LeaseOpen { id, group } => packed(&mut out, 27, encode(&(id, group))),
             Note::LeaseLock { txn, id } => packed(&mut out, 28, encode(&(txn, id))),
+            Note::Drain(group) => packed(&mut out, 29, encode(group)),
+            Note::Retire(group) => packed(&mut out, 30, encode(group)),
             Note::Policy(policy) => {
                 packed(&mut out, 26, serde_json::to_vec(policy).expect("plain data").into())
             }
@@ -255,6 +261,8 @@ impl Note {
                 let (txn, id) = fields.packed()?;
                 Note::LeaseLock { txn, id }
             }
+            29 => Note::Drain(fields.packed()?),
+            30 => Note::Retire(fields.packed()?),
             31 => Note::RangePolicy(
                 serde_json::from_slice(std::mem::take(&mut fields.0))
                     .map_err(|_| Malformed("invalid range policy"))?,

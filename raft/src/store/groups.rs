@@ -1,5 +1,6 @@
 //! The raft groups of the cluster, and who owns which keys.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use engine::KeyRange;
@@ -7,17 +8,17 @@ use engine::KeyRange;
 use super::Store;
 use crate::consensus::Group;
 use crate::eval::{EngineView, View};
-use crate::types::request::{At, GroupStatus, OwnedRange, RangeChange};
-use crate::types::{Command, HOME, Response, Result};
+use crate::types::request::{At, GroupStatus, OwnedRange, RangeChange, RetirementStage};
+use crate::types::{Command, Error, FormatVersion, HOME, Response, Result};
 
-/// How often to look whether a new group has a leader.
+/// How often to look whether a new group has a leader, or a retired one has stopped.
 const LOOK_EVERY: Duration = Duration::from_millis(10);
 
 impl Store {
     /// Every range with its owner, in the order of keys, as this member has applied it. Counts the keys of each.
     ///
     /// # Errors
-    /// [`crate::Error::PermissionDenied`] for all but root; [`crate::Error::Storage`].
+    /// [`Error::PermissionDenied`] for all but root; [`Error::Storage`].
     pub fn ranges(&self) -> Result<Vec<OwnedRange>> {
         self.check_root()?;
         let ranges: Vec<_> = self.parts.applied.ranges().all().collect();
@@ -34,8 +35,8 @@ impl Store {
     /// that change hands wait for a moment.
     ///
     /// # Errors
-    /// Those of [`crate::Error`] about ranges and groups; [`crate::Error::Timeout`] if a group has no leader;
-    /// [`crate::Error::LeaderChanged`] if the outcome is unknown.
+    /// Those of [`Error`] about ranges and groups; [`Error::Timeout`] if a group has no leader;
+    /// [`Error::LeaderChanged`] if the outcome is unknown.
     pub async fn range_change(&self, change: RangeChange) -> Result<At<Vec<OwnedRange>>> {
         self.check_root()?;
         let At { revision, .. } = self.submit(Command::Range(change)).await?;
@@ -81,7 +82,7 @@ impl Store {
     /// [`Store::move_leader`].
     ///
     /// # Errors
-    /// [`crate::Error::GroupNotFound`], [`crate::Error::MemberNotFound`], [`crate::Error::LeaderChanged`] if the outcome is unknown.
+    /// [`Error::GroupNotFound`], [`Error::MemberNotFound`], [`Error::LeaderChanged`] if the outcome is unknown.
     pub async fn group_lead(&self, group: u32, member: u64) -> Result<()> {
         self.check_root()?;
         self.submit(Command::Lead { group, member }).await.map(drop)
@@ -90,8 +91,8 @@ impl Store {
     /// Begins another group, which owns nothing yet; gives its number once it has a leader, or some seconds later.
     ///
     /// # Errors
-    /// [`crate::Error::Unhealthy`] if a member is away, or on its way in or out; [`crate::Error::TooManyGroups`];
-    /// [`crate::Error::LeaderChanged`] if the outcome is unknown.
+    /// [`Error::Unhealthy`] if a member is away, or on its way in or out; [`Error::TooManyGroups`];
+    /// [`Error::LeaderChanged`] if the outcome is unknown.
     pub async fn group_add(&self) -> Result<u32> {
         self.check_root()?;
         let At { answer: Response::Group(group), .. } = self.submit(Command::GroupAdd).await? else {
@@ -105,6 +106,45 @@ impl Store {
         // It will have one: who asked is not told that it failed.
         let _ = tokio::time::timeout(Duration::from_millis(self.parts.config.request_ms()), has_leader).await;
         Ok(group)
+    }
+
+    /// Moves the ranges of a group to the remaining groups, and retires it. Returns once it has stopped on this member, or some seconds
+    /// later: it stays [`RetirementStage::Draining`] while a member lacks its log. The cluster then finishes the retirement by itself.
+    /// Repeating the call is harmless.
+    ///
+    /// # Errors
+    /// [`Error::PermissionDenied`] for all but root; [`Error::Version`] below cluster version 3; [`Error::HomeGroupRequired`];
+    /// [`Error::GroupNotFound`] if there never was such a group; [`Error::GroupPinned`];
+    /// [`Error::LeaderChanged`] if the outcome is unknown.
+    pub async fn group_retire(&self, group: u32) -> Result<()> {
+        self.check_root()?;
+        if !self.allows(FormatVersion::V3) {
+            return Err(Error::Version(format!(
+                "retiring a raft group needs cluster version 3, but the cluster is at {}; upgrade all members and remove \
+                 --max-cluster-version",
+                self.cluster_version()
+            )));
+        }
+        self.submit(Command::GroupRetire(group)).await?;
+        let has_stopped = async {
+            while self.parts.other_groups.progress.get(group).is_some() {
+                tokio::time::sleep(LOOK_EVERY).await;
+            }
+        };
+        // The retirement is in the log, so it has not failed.
+        let _ =
+            tokio::time::timeout(Duration::from_millis(self.parts.config.request_ms()), has_stopped).await;
+        Ok(())
+    }
+
+    /// The groups that are draining, or retired and not yet dropped, as this member has applied it. [`Store::groups`] lists only the
+    /// draining ones.
+    ///
+    /// # Errors
+    /// [`Error::PermissionDenied`] for all but root.
+    pub fn group_retirements(&self) -> Result<BTreeMap<u32, RetirementStage>> {
+        self.check_root()?;
+        Ok(self.parts.applied.retirements())
     }
 
     fn live_keys(&self, keys: &KeyRange) -> Result<u64> {

@@ -13,8 +13,8 @@ use tokio::sync::mpsc;
 use super::{Parts, Store, add_shard};
 use crate::admission::{Gate, keep_counted};
 use crate::cluster::{
-    Comparer, DiskGuard, PeerService, Peers, RangeInputs, RangeManager, Reconciler, Router, RouterInputs,
-    SpaceMonitor, VersionRaiser,
+    Comparer, DiskGuard, GroupRetirer, PeerService, Peers, RangeInputs, RangeManager, Reconciler, Router,
+    RouterInputs, SpaceMonitor, VersionRaiser, end_retired_groups,
 };
 use crate::consensus::{
     Committer, Confirmer, Group, GroupSet, LogReads, Memberships, Outputs, Publisher, RaftService, Retention,
@@ -27,7 +27,7 @@ use crate::leader::{
 use crate::local::{CommitFile, Met, StoreConfig, Versions};
 use crate::replica::{
     Availability, CorruptFiles, Flushes, GroupProgress, HOME_SHARD, Holds, Leadership, Lifecycle,
-    LoadSampler, OtherGroups, Proposals, Registry, Shards, StateWriter, Tail, Usage,
+    LoadSampler, OtherGroups, Proposals, Registry, Shards, StateWriter, Tail, Usage, unless_retired,
 };
 use crate::state::HomeState;
 use crate::transfer::{ImageSource, Repairer};
@@ -59,6 +59,7 @@ impl Store {
         let met = Met::load(Arc::clone(engine.disk()))?;
         let commit_file = CommitFile::open(Arc::clone(engine.disk()));
         restore_revisions(&engine, &stored.home);
+        end_retired_groups(&engine, &stored.home);
         versions.advance(&**engine.disk(), &config.identity, stored.home.cluster_version)?;
 
         // The replica.
@@ -295,11 +296,12 @@ impl Evaluators {
     /// Starts the tasks of a group other than home, and makes it known to the router.
     fn start_group(&self, parts: &Parts, id: GroupId, group: Group) {
         let (queue, inbox) = Inbox::channel();
+        let progress = parts.other_groups.progress.get(id).expect("the state machine added it");
         let inputs = GroupInputs {
             config: parts.config.clone(),
             engine: parts.engine.clone(),
             applied: parts.applied.clone(),
-            progress: parts.other_groups.progress.get(id).expect("the state machine added it"),
+            progress: progress.clone(),
             shards: parts.shards.clone(),
             admission: admission(parts),
             usage: parts.usage.clone(),
@@ -313,9 +315,22 @@ impl Evaluators {
         };
         self.group_queues.add(id, Arc::new(queue));
         parts.groups.others.add(id, Arc::new(group.clone()));
-        tokio::spawn(run_group_evaluator(inputs, group, inbox, parts.lifecycle.clone()));
+        tokio::spawn(run_group_evaluator(inputs, group.clone(), inbox, parts.lifecycle.clone()));
         let reconciler = reconciler(parts);
-        spawn_until_stopped(parts, async move { reconciler.reconcile(id).await });
+        let reconciling = async move { reconciler.reconcile(id).await };
+        spawn_until_stopped(parts, unless_retired(Some(progress.clone()), reconciling));
+        let retirer = GroupRetirer {
+            election: Duration::from_millis(parts.config.election_ms),
+            engine: parts.engine.clone(),
+            applied: parts.applied.clone(),
+            other_groups: parts.other_groups.clone(),
+            flushes: parts.flushes.clone(),
+            corrupt: parts.corrupt.clone(),
+            groups: parts.groups.clone(),
+            queues: self.group_queues.clone(),
+            links: parts.links.clone(),
+        };
+        spawn_until_stopped(parts, async move { retirer.run(group, progress).await });
     }
 
     /// Runs until the home group's raft ends.
@@ -411,14 +426,15 @@ fn restore_revisions(engine: &Engine, home: &HomeState) {
     engine.apply(&[], home.revision);
 }
 
-/// The groups other than home: those that the cluster was founded with, and those in the stored state.
+/// The groups other than home: those that the cluster was founded with and has not retired, and those in the stored state.
 fn restore_groups(
     config: &StoreConfig,
     stored: &StoredState,
     flushed: impl Fn(GroupId) -> u64,
 ) -> (Arc<OtherGroups>, Arc<Memberships>) {
     let (groups, mut memberships) = (OtherGroups::default(), BTreeMap::new());
-    for id in (1..config.identity.origin.division.groups).chain(stored.home.groups.keys().copied()) {
+    let founded = (1..config.identity.origin.division.groups).filter(|id| !stored.home.has_ended(*id));
+    for id in founded.chain(stored.home.groups.keys().copied()) {
         let state = stored.home.groups.get(&id).cloned().unwrap_or_default();
         groups.progress.add(id, Arc::new(GroupProgress::new(state.numbered, flushed(id), state.log_floor)));
         memberships.insert(id, stored.others.get(&id).cloned().unwrap_or_default());

@@ -151,10 +151,11 @@ impl Repairer {
 
     /// Repairs those of a group, from `next` up to `last`.
     async fn repair_entries_of(&self, id: GroupId, mut next: u64, last: u64) -> Result<Repaired> {
-        let Some(group) = self.groups.get(id) else { return Ok(Repaired::Intact) };
+        // Of a group that has ended, only what the history refers to is needed, and other members may have no more.
+        let last = self.applied.end_of(id).map_or(last, |end| end.min(last));
         let mut width = *ENTRIES.start();
         while next <= last {
-            let read = group.entries(next, (next + width).min(last + 1)).await;
+            let read = self.groups.home.entries_of(id, next, (next + width).min(last + 1)).await;
             match read {
                 // It has gone meanwhile.
                 Ok(entries) if entries.is_empty() => break,

@@ -74,6 +74,13 @@ pub(crate) enum Command {
     SetRangePolicy(String),
     /// An action of the range reconciler. Since format version 3.
     RangeStep(Box<Step>),
+    /// Starts the retirement of a group. Since format version 3.
+    GroupRetire(GroupId),
+    /// From the leader of a draining group; every member has its log up to raft index `replicated`. Since format version 3.
+    GroupDrain {
+        group: GroupId,
+        replicated: Option<u64>,
+    },
 }
 
 /// A request that a member makes of its own home evaluator. It has no encoding, so no peer can send one.

@@ -234,6 +234,17 @@ pub enum Error {
     /// The policy contradicts itself or exceeds a limit; see the text.
     #[error("invalid policy: {0}")]
     InvalidPolicy(String),
+
+    // Sent only once the cluster version is 3. Nothing was done.
+    /// The home group cannot be retired.
+    #[error("the home group, 0, cannot be retired: its log orders all revisions")]
+    HomeGroupRequired,
+    /// A group that is being retired gets no ranges.
+    #[error("the raft group is being retired; choose another group")]
+    GroupDraining,
+    /// A group cannot be retired while the range policy pins this prefix to it.
+    #[error("the range policy pins prefix {0:?} to this raft group; change or remove the pin first")]
+    GroupPinned(String),
 }
 
 impl From<engine::Error> for Error {

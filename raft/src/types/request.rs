@@ -359,6 +359,16 @@ pub struct GroupStatus {
     pub waiting: u64,
 }
 
+/// How far the retirement of a raft group has come.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum RetirementStage {
+    /// It runs until its ranges have moved away and every member has its log.
+    Draining,
+    /// It has stopped. Its log is kept for watches until a later compaction.
+    Retired,
+}
+
 /// Kinds of alarm.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[allow(missing_docs, reason = "the names say it")]

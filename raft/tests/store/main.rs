@@ -23,6 +23,7 @@ mod read;
 mod recovery;
 mod repair;
 mod reports;
+mod retire;
 mod space;
 mod versions;
 mod watch;

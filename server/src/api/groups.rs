@@ -144,4 +144,17 @@ impl pb::groups_server::Groups for GroupsApi {
             Ok(pb::GroupAddResponse { header, group, groups })
         }))
     }
+
+    async fn group_retire(
+        &self,
+        request: Request<pb::GroupRetireRequest>,
+    ) -> Result<Response<pb::GroupRetireResponse>, Status> {
+        let call = self.0.begin(Method::GroupsGroupRetire, request.metadata())?;
+        let retired =
+            self.0.store.group_retire(request.into_inner().group).await.map_err(|error| status(&error));
+        call.answer(retired.and_then(|()| {
+            let pb::GroupListResponse { header, groups } = self.groups()?;
+            Ok(pb::GroupRetireResponse { header, groups })
+        }))
+    }
 }

@@ -6,14 +6,15 @@ use clap::{Parser, Subcommand};
 use serde_json::json;
 use server::client::Client;
 use server::pb::keelsonpb::{
-    GroupAddRequest, GroupAddResponse, GroupLeadRequest, GroupListRequest, GroupListResponse, GroupStatus,
+    GroupAddRequest, GroupAddResponse, GroupLeadRequest, GroupListRequest, GroupListResponse,
+    GroupRetireRequest, GroupRetireResponse, GroupStatus,
 };
 
 use super::Failure;
 use super::flags::{StoreFlags, parse};
 use super::table::table;
 
-/// Show the raft groups as seen by one member, add a group, or set a group's leader
+/// Show the raft groups as seen by one member, add or retire a group, or set a group's leader
 #[derive(Debug, Parser)]
 #[command(name = "keelson groups", bin_name = "keelson groups")]
 struct Flags {
@@ -39,6 +40,11 @@ enum Change {
         #[arg(long, value_name = "MEMBER", value_parser = member)]
         to: u64,
     },
+    /// Move a group's ranges to the remaining groups, and end it. While a member is down, the group stays listed without ranges
+    Retire {
+        /// Group number
+        group: u32,
+    },
 }
 
 /// Reads a member's id, which is shown in hexadecimal.
@@ -51,6 +57,13 @@ fn member(text: &str) -> Result<u64, String> {
 pub(super) fn run(words: &[OsString]) -> Result<String, Failure> {
     let flags: Flags = parse(words)?;
     let groups = super::block_on(ask(&flags))??;
+    if let Some(Change::Retire { group }) = flags.change
+        && groups.iter().any(|status| status.group == group)
+    {
+        eprintln!(
+            "group {group} is still draining; it is retired once its ranges have moved and every member has its log"
+        );
+    }
     if flags.json {
         return Ok(groups.iter().map(as_json).collect());
     }
@@ -76,6 +89,11 @@ async fn ask(flags: &Flags) -> Result<Vec<GroupStatus>, Failure> {
             added.map(|GroupAddResponse { header, groups, .. }| GroupListResponse { header, groups })
         }),
         Some(Change::Lead { group, to }) => groups.group_lead(GroupLeadRequest { group, member: to }).await,
+        Some(Change::Retire { group }) => {
+            groups.group_retire(GroupRetireRequest { group }).await.map(|retired| {
+                retired.map(|GroupRetireResponse { header, groups }| GroupListResponse { header, groups })
+            })
+        }
     };
     Ok(answer.map_err(|status| Failure::failed(&client.explain(status).message()))?.into_inner().groups)
 }

@@ -219,6 +219,7 @@ fn calls() -> Vec<(&'static str, Vec<u8>, Allowed, &'static str)> {
         "Groups/GroupList", groups::GroupListRequest {}, NOBODY, "who leads what";
         "Groups/GroupLead", groups::GroupLeadRequest { group: 1, member: 0 }, NOBODY, "who leads what";
         "Groups/GroupAdd", groups::GroupAddRequest {}, NOBODY, "how many groups there are";
+        "Groups/GroupRetire", groups::GroupRetireRequest { group: 1 }, NOBODY, "how many groups there are";
         "Backups/Checkpoint", groups::CheckpointRequest::default(), NOBODY, "all that there is";
         "Versions/VersionList", groups::VersionListRequest {}, ANYBODY, "like the list of members";
         "Policies/PolicyGet", groups::PolicyGetRequest {}, NOBODY, "it names users and prefixes";

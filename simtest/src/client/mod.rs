@@ -257,6 +257,25 @@ impl Client {
         added.map(|added| added.into_inner().group).map_err(|status| refusal(&status))
     }
 
+    /// The raft groups that run, as the member that answers knows.
+    ///
+    /// # Errors
+    /// As [`Client::ask`].
+    pub async fn groups(&mut self) -> Result<Vec<u32>, Refusal> {
+        let listed = self.groups.group_list(keelsonpb::GroupListRequest {}).await;
+        let groups = listed.map_err(|status| refusal(&status))?.into_inner().groups;
+        Ok(groups.iter().map(|status| status.group).collect())
+    }
+
+    /// Starts the retirement of a raft group, and waits a while for its end.
+    ///
+    /// # Errors
+    /// As [`Client::ask`].
+    pub async fn retire_group(&mut self, group: u32) -> Result<(), Refusal> {
+        let retired = self.groups.group_retire(keelsonpb::GroupRetireRequest { group }).await;
+        retired.map(drop).map_err(|status| refusal(&status))
+    }
+
     /// One renewal on a stream of its own.
     async fn keep_alive(&mut self, id: i64) -> Result<Answer, Status> {
         let once = tokio_stream::once(pb::LeaseKeepAliveRequest { id });

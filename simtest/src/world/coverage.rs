@@ -38,7 +38,7 @@ const CLUSTER_FLOORS: [(&str, u64); 9] = [
 ];
 
 /// The same of clusters with several raft groups, beside the others.
-const GROUP_FLOORS: [(&str, u64); 8] = [
+const GROUP_FLOORS: [(&str, u64); 10] = [
     ("auto_splits", 1_000),
     ("auto_merges", 300),
     ("auto_moves", 500),
@@ -47,6 +47,8 @@ const GROUP_FLOORS: [(&str, u64); 8] = [
     ("group_transactions", 10_000),
     ("group_transactions_lost", 150),
     ("groups_born", 500),
+    ("groups_retired", 300),
+    ("back_to_one_group", 5),
 ];
 
 /// The same of lone members.

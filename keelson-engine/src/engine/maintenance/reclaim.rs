@@ -3,7 +3,7 @@
 //! WHEN A SEGMENT IS NOT NEEDED: it is sealed; no value of a table or a memtable lies in it; and nothing needs it as log:
 //! of each group in it every entry is at or below the flushed boundary (a start does not read it) and the purge mark
 //! (nobody lags behind it), and below the history floor (no watch begins there), now and at the moment of each
-//! [`super::super::Image`]. A run is needed for its values alone.
+//! [`super::super::Image`]. A group that has ended counts as flushed and purged. A run is needed for its values alone.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering;
@@ -51,12 +51,15 @@ impl Marks {
             let (history, images) = (history.floor(group), history.image_floor(group));
             (group, GroupMarks { purged, flushed, history, images })
         };
+        let of_ended =
+            |group| (group, GroupMarks { purged: u64::MAX, flushed: u64::MAX, ..of_group(group).1 });
+        let running = engine.log.groups().into_iter().map(of_group);
         Marks {
             tables: state.tables.iter().map(|table| (table.uid, table.level)).collect(),
             compacted: engine.compacted(),
             is_saving: engine.is_saving(),
             sealed: engine.log.last_sealed(),
-            groups: engine.log.groups().into_iter().map(of_group).collect(),
+            groups: running.chain(engine.log.ended_groups().into_iter().map(of_ended)).collect(),
         }
     }
 

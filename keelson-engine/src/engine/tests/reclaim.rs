@@ -2,6 +2,7 @@
 
 use super::world::{Wish, World};
 use crate::disk::{Disk, MemoryDisk};
+use crate::log::{Kind, Record};
 use crate::{Applied, Engine, KeyRange, Options, Work};
 use bytes::Bytes;
 use std::sync::Arc;
@@ -55,6 +56,39 @@ fn overwritten_and_compacted_segments_are_released_and_used_again() {
     );
     assert!(stats.db_size_bytes <= size_max * 2, "{size_max} grew: {stats:?}");
     world.restart(Some(7));
+    world.check(&KeyRange::all(), world.model.revision, 10);
+}
+
+#[test]
+fn the_log_of_an_ended_group_goes_once_no_watch_and_no_image_needs_it() {
+    const OTHER: u32 = 9;
+    let mut world = World::new();
+    let record = |kind, index| Record { group: OTHER, kind, term: 1, index, body: vec![7; 9_000].into() };
+    let vote = Record { body: Bytes::from_static(b"vote"), ..record(Kind::Vote, 0) };
+    world
+        .engine
+        .log()
+        .append([vote].into_iter().chain((1..=20).map(|index| record(Kind::Entry, index))))
+        .unwrap();
+    while world.engine.log().commit_step().unwrap().is_some() {}
+    for _ in 0..2 {
+        put_all(&mut world, 2000);
+    }
+    world.compact(world.model.revision);
+    flush(&mut world);
+    let is_readable = |world: &mut World| {
+        world.settle();
+        !world.engine.log().entries(OTHER, 1, 2, 1).unwrap().is_empty()
+    };
+    world.engine.log().end_group(OTHER);
+    assert!(is_readable(&mut world), "watches need it");
+    let image = world.engine.image().unwrap();
+    world.engine.set_history_floor(OTHER, u64::MAX);
+    assert!(is_readable(&mut world), "an image needs it");
+    drop(image);
+    assert!(!is_readable(&mut world), "it was neither flushed nor purged, but it has ended");
+    world.restart(Some(1));
+    assert_eq!(world.engine.log().vote(OTHER), None);
     world.check(&KeyRange::all(), world.model.revision, 10);
 }
 

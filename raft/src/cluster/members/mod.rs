@@ -55,7 +55,8 @@ impl Reconciler {
         if self.config.forces_new_cluster && self.groups.home.standing().is_alone {
             self.until_lost_are_removed().await;
         }
-        let mut group = Group::clone(&self.groups.get(id).expect("it has started"));
+        // It may have been retired meanwhile.
+        let Some(mut group) = self.groups.get(id).as_deref().cloned() else { return };
         loop {
             let term = group.until_leader().await;
             // Once that is confirmed, all that leaders before it wrote down is applied here.
@@ -81,8 +82,8 @@ impl Reconciler {
     /// Does what is to be done next, or waits until there is something.
     async fn take_step(&self, id: GroupId, group: &mut Group) {
         let mut changes = self.applied.subscribe_members();
-        let (wanted, others) = (self.applied.logged_members(), self.applied.numbered().1.len());
-        if id == HOME && self.groups.others.len() < others {
+        let (wanted, others) = (self.applied.logged_members(), self.applied.numbered().1);
+        if id == HOME && others.iter().any(|(other, _)| self.groups.get(*other).is_none()) {
             // One that has only just begun may count on who is to leave.
             tokio::time::sleep(PAUSE).await;
             return;

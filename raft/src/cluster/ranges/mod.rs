@@ -64,7 +64,9 @@ impl RangeManager {
 
     /// The groups that may be given ranges.
     pub(crate) fn usable_groups(&self) -> BTreeSet<GroupId> {
-        self.io.applied.numbered().1.into_iter().map(|(group, _)| group).chain([HOME]).collect()
+        let others = self.io.applied.numbered().1.into_iter().map(|(group, _)| group);
+        let retiring = self.io.applied.retirements();
+        others.filter(|group| !retiring.contains_key(group)).chain([HOME]).collect()
     }
 
     /// # Errors

@@ -74,13 +74,14 @@ impl Group {
         }
     }
 
-    /// Term and body of the first entries with `from <= raft index < to`; empty if the first is missing. Entries that are no longer in
-    /// memory are read outside this shard.
+    /// Term and body of the first entries with `from <= raft index < to` in this member's log of `group`, which may be any group, running
+    /// or not; empty if the first is missing. Entries that are no longer in memory are read outside this shard.
     ///
     /// # Errors
     /// [`Error::Storage`].
-    pub(crate) async fn entries(&self, from: u64, to: u64) -> Result<Vec<(u64, Bytes)>> {
-        let read = self.log.entries(from, to).await.map_err(|error| Error::Storage(error.to_string()))?;
+    pub(crate) async fn entries_of(&self, group: GroupId, from: u64, to: u64) -> Result<Vec<(u64, Bytes)>> {
+        let read =
+            self.log.of(group).entries(from, to).await.map_err(|error| Error::Storage(error.to_string()))?;
         Ok(read.into_iter().map(|entry| (entry.term, entry.body)).collect())
     }
 

@@ -20,7 +20,7 @@ use crate::consensus::births::Prepared;
 use crate::consensus::network::Network;
 use crate::consensus::reversions::Reversions;
 use crate::local::StoreConfig;
-use crate::replica::{AppliedState, Flushes, Lifecycle, OtherGroups};
+use crate::replica::{AppliedState, Flushes, Lifecycle, OtherGroups, unless_retired};
 use crate::transport::Links;
 use crate::types::{Counters, Result};
 
@@ -71,15 +71,18 @@ impl Starter {
         };
         initialize(&group, self.founders(id)).await?;
         elect_if_alone(&group).await?;
-        let (flushed, floor) = match self.other_groups.progress.get(id) {
+        let progress = self.other_groups.progress.get(id);
+        let (flushed, floor) = match &progress {
             None => (self.flushes.flushed.subscribe(), self.applied.subscribe_log_floor()),
             Some(progress) => (progress.flushed.subscribe(), progress.log_floor.subscribe()),
         };
         let heartbeat = Duration::from_millis(self.config.heartbeat_ms);
-        tokio::spawn(purge(group.clone(), Arc::clone(&self.applied), snapshots, flushed, floor));
-        tokio::spawn(drive_clock(group.clone(), heartbeat));
-        tokio::spawn(supervise(group.clone(), Arc::clone(&self.lifecycle)));
-        tokio::spawn(readmit(group.clone(), Arc::clone(&self.lifecycle), reversions, heartbeat));
+        let purging = purge(group.clone(), Arc::clone(&self.applied), snapshots, flushed, floor);
+        tokio::spawn(unless_retired(progress.clone(), purging));
+        tokio::spawn(unless_retired(progress.clone(), drive_clock(group.clone(), heartbeat)));
+        tokio::spawn(unless_retired(progress.clone(), supervise(group.clone(), Arc::clone(&self.lifecycle))));
+        let readmitting = readmit(group.clone(), Arc::clone(&self.lifecycle), reversions, heartbeat);
+        tokio::spawn(unless_retired(progress, readmitting));
         tokio::spawn(report_elections(group.clone(), Arc::clone(&self.counters)));
         Ok(group)
     }

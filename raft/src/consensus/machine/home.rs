@@ -124,6 +124,9 @@ impl Home {
                     if let Some(numbering) = gathered.effects.numbering.take() {
                         self.apply_cuts(numbering, &mut gathered).await?;
                     }
+                    if !gathered.effects.retired.is_empty() || !gathered.effects.dropped.is_empty() {
+                        self.end_groups(id.1, &mut gathered);
+                    }
                 }
                 EntryPayload::Blank => self.out.state.lock().skip(id),
                 EntryPayload::Membership(membership) => {
@@ -244,6 +247,21 @@ impl Home {
             self.others.insert(group, self.births.create(group).await?);
         }
         Ok(())
+    }
+
+    /// Lets go of the groups that the entry at raft index `at` has retired or dropped.
+    fn end_groups(&mut self, at: u64, gathered: &mut Gathered) {
+        let retired = std::mem::take(&mut gathered.effects.retired);
+        let dropped = std::mem::take(&mut gathered.effects.dropped);
+        retired.iter().for_each(|group| self.out.memberships.remove(*group));
+        // Their last cuts, and the new owners of their ranges, are visible before they stop.
+        self.publish_so_far(gathered);
+        for group in retired {
+            self.others.remove(&group).expect("a member has every group").progress.retire(at);
+        }
+        for group in dropped {
+            self.out.publisher.engine.set_history_floor(group, u64::MAX);
+        }
     }
 
     fn freeze_if_due(&mut self) {

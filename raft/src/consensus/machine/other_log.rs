@@ -41,8 +41,10 @@ impl OtherLog {
             if lifecycle.is_stopping() {
                 return Err(io::Error::other("store is closed"));
             }
+            *self.progress.awaited.lock() = Some(place);
             self.progress.appended.notified().await;
         }
+        *self.progress.awaited.lock() = None;
         Ok(())
     }
 

@@ -98,6 +98,7 @@ impl Evaluator for GroupEvaluator {
                     self.inbox.drop_abandoned();
                     if has_room {
                         self.report_log_floor();
+                        self.report_drain();
                         self.yield_leadership_if_due().await
                     } else {
                         Ok(())

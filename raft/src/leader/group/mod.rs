@@ -4,11 +4,12 @@
 //! durable then, but have no revision: the home group assigns it with a cut, and only then are they applied and acknowledged.
 //!
 //! * `leadership`: the start and end of a term, and the event loop in between.
-//! * `turn`: orders requests, and builds batches. `writes`: evaluates one write.
+//! * `turn`: orders requests, and builds batches. `writes`: evaluates one write. `drain`: its part in a retirement.
 //! * `placement`: which member should lead the group. `reports`: tells the home leader what is committed.
 //!
 //! INVARIANT: when a leader starts evaluating, all entries before its fence have revisions and are applied on this member.
 
+mod drain;
 mod leadership;
 mod placement;
 mod reports;

@@ -128,6 +128,21 @@ impl Across {
         self.revoking.contains(&lease)
     }
 
+    /// Whether a transaction locks keys or a lease in a group, or is to move a range to it.
+    pub(super) fn needs(&self, group: GroupId) -> bool {
+        self.running.values().chain(&self.waiting).any(|txn| {
+            txn.locks.contains_key(&group)
+                || matches!(txn.command, Command::Range(RangeChange::Move { to, .. }) if to == group)
+        })
+    }
+
+    /// Whether the range with `key` is about to move.
+    pub(super) fn moves(&self, key: &[u8]) -> bool {
+        self.running.values().chain(&self.waiting).any(|txn| {
+            matches!(txn.command, Command::Range(_)) && txn.keys.iter().any(|keys| keys.contains(key))
+        })
+    }
+
     /// When locks are to be requested again; `None` if none is missing.
     pub(super) fn retry_at(&self) -> Option<Instant> {
         self.retry_at
@@ -163,7 +178,7 @@ impl HomeEvaluator {
                 Ok(Some(vec![KeyRange::all()]))
             }
             Command::Range(RangeChange::Move { key, to })
-                if self.is_group(*to) && self.ranges.owner(key) != *to =>
+                if self.check_target(*to).is_ok() && self.ranges.owner(key) != *to =>
             {
                 Ok(Some(vec![self.ranges.around(key)]))
             }

@@ -31,6 +31,7 @@ impl HomeEvaluator {
             | Command::Lead { .. }
             | Command::GroupAdd
             | Command::SetRangePolicy(_)
+            | Command::GroupRetire(_)
             | Command::SetPolicy(_) => self.auth.check_root(caller),
             _ => Ok(()),
         }

@@ -21,10 +21,6 @@ impl HomeEvaluator {
             || Touched::by(write).keys.iter().all(|keys| self.ranges.owner_of(keys) == Some(HOME))
     }
 
-    pub(super) fn is_group(&self, group: GroupId) -> bool {
-        group == HOME || self.groups.contains_key(&group)
-    }
-
     pub(super) fn create_initial_groups(&mut self, notes: &mut Vec<Note>) -> Response {
         for (group, _) in self.io.other_groups.progress.all() {
             self.groups.insert(group, Place::default());
@@ -38,10 +34,9 @@ impl HomeEvaluator {
     /// Creates a group. Every member must be active and up to date, since none can be left behind afterwards, and raft must agree on the
     /// members. No batch may be in flight.
     pub(super) fn add_group(&mut self, notes: &mut Vec<Note>) -> Result<GroupId> {
-        let group = self.groups.keys().last().map_or(1, |last| last + 1);
-        if group >= Division::GROUPS_MAX {
-            return Err(Error::TooManyGroups);
-        }
+        let highest = self.groups.keys().copied().fold(self.retirements.highest, GroupId::max);
+        let has_room = 1 + self.groups.len() < Division::GROUPS_MAX as usize;
+        let group = highest.checked_add(1).filter(|_| has_room).ok_or(Error::TooManyGroups)?;
         let members = self.io.applied.member_ids();
         let is_ready = |member: &u64| {
             *member == self.group.member()
@@ -81,9 +76,8 @@ impl HomeEvaluator {
                 self.ranges.merge(&at)?;
                 notes.push(Note::Merge(at));
             }
-            RangeChange::Move { to, .. } if !self.is_group(to) => return Err(Error::GroupNotFound),
-            // The group owns the range already.
-            RangeChange::Move { .. } => {}
+            // Either it is rejected, or the group owns the range already.
+            RangeChange::Move { to, .. } => self.check_target(to)?,
         }
         Ok(())
     }

@@ -7,6 +7,7 @@ use tokio::time::Instant;
 use super::HomeEvaluator;
 use super::across::Across;
 use super::expiry::Expiry;
+use super::retire::Retirements;
 use crate::consensus::Group;
 use crate::leader::inbox::{Inbox, TURN_REQUESTS_MAX};
 use crate::leader::quotas::QuotaGuard;
@@ -33,6 +34,7 @@ impl Evaluator for HomeEvaluator {
         if state.order != self.order {
             return Err(Error::LeaderChanged);
         }
+        self.retirements = Retirements::of(&state);
         (self.revision, self.compacted) = (state.revision, state.compacted);
         (self.leases, self.alarms, self.auth, self.ranges) =
             (state.leases, state.alarms, state.auth, state.ranges);
@@ -130,7 +132,7 @@ impl HomeEvaluator {
     /// What a new leader must record before it takes requests: the founding of the cluster, or a forced new one.
     fn first_requests(&mut self) -> Vec<Internal> {
         let mut requests = self.initial_members();
-        if self.groups.is_empty() && !self.io.other_groups.is_empty() {
+        if self.groups.is_empty() && self.retirements.highest == 0 && !self.io.other_groups.is_empty() {
             requests.push(Internal::CreateInitialGroups);
         }
         requests

@@ -6,7 +6,7 @@
 //!
 //! * `leadership`: the start and end of a term, and the event loop in between.
 //! * `turn`: dispatches each request. `admit`: permissions and admission. `batch`: building and proposing batches.
-//! * `writes`, `leases`, `admin`, `members`, `groups`, `range_steps`: the requests, by subject.
+//! * `writes`, `leases`, `admin`, `members`, `groups`, `range_steps`, `retire`: the requests, by subject.
 //! * `large`: deletions that take several batches. `across`: transactions over several groups. `cuts`: revisions for other groups.
 //! * `revocation`, `expiry`: leases with keys in other groups.
 //!
@@ -27,6 +27,7 @@ mod leadership;
 mod leases;
 mod members;
 mod range_steps;
+mod retire;
 mod revocation;
 mod turn;
 mod writes;
@@ -58,6 +59,7 @@ use batch::InFlight;
 use cuts::CutPacing;
 use expiry::Expiry;
 use large::LargeDeletion;
+use retire::Retirements;
 
 /// What the home evaluator reads and writes.
 pub(crate) struct HomeInputs {
@@ -99,6 +101,7 @@ struct HomeEvaluator {
     groups: BTreeMap<GroupId, Place>,
     cuts: CutPacing,
     ranges: Ranges,
+    retirements: Retirements,
     across: Across,
     /// At most one is in progress.
     large: Option<LargeDeletion>,
@@ -139,6 +142,7 @@ pub(crate) async fn run_home_evaluator(
         groups: BTreeMap::new(),
         cuts: CutPacing::default(),
         ranges: Ranges::default(),
+        retirements: Retirements::default(),
         across: Across::default(),
         large: None,
         blocked: Vec::new(),

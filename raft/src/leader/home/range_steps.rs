@@ -16,7 +16,7 @@ impl HomeEvaluator {
             serde_json::from_str(json).map_err(|error| Error::InvalidPolicy(error.to_string()))?;
         policy
             .check()
-            .and_then(|()| policy.check_pins(|group| self.is_group(group)))
+            .and_then(|()| policy.check_pins(|group| self.check_target(group).is_ok()))
             .map_err(Error::InvalidPolicy)?;
         self.check_version_3()?;
         tracing::info!(
@@ -77,7 +77,7 @@ impl HomeEvaluator {
                         && ranges.automatic.boundaries.contains(at)
                 }
                 RangeAction::Move { from, to, .. } => {
-                    first == keys && ranges.owner(&keys.start) == *from && self.is_group(*to)
+                    first == keys && ranges.owner(&keys.start) == *from && self.check_target(*to).is_ok()
                 }
                 RangeAction::Lead { group, .. } => self.io.applied.group(*group).is_some_and(|state| {
                     state.leader == 0 || self.io.applied.ranges().automatic.leaders.contains(group)
@@ -85,7 +85,7 @@ impl HomeEvaluator {
             }
     }
 
-    fn check_version_3(&self) -> Result<()> {
+    pub(super) fn check_version_3(&self) -> Result<()> {
         // The sender has applied the raise, and this member is about to.
         if self.io.applied.cluster_version() < FormatVersion::V3 { Err(Error::NoLeader) } else { Ok(()) }
     }

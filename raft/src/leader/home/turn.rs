@@ -141,6 +141,11 @@ impl HomeEvaluator {
             Command::Range(change) => self.change_ranges(change, notes).map(done),
             Command::Lead { group, member } => self.prefer_leader(group, member, notes).map(done),
             Command::GroupAdd => self.add_group(notes).map(Response::Group),
+            Command::GroupRetire(group) => self.start_retirement(group, notes).map(done),
+            Command::GroupDrain { group, replicated } => {
+                self.continue_retirement(group, replicated, notes);
+                Ok(Response::Done)
+            }
             // No member sends these here, and they have no effect.
             Command::By(..) | Command::Lock(_) | Command::LockWithLease(..) => Ok(Response::Done),
             Command::Across(_) => unreachable!("`dispatch` made it a write"),

@@ -30,6 +30,14 @@ impl OpenLeases {
         self.0.entry(lease).or_default().insert(group)
     }
 
+    /// The group is retired.
+    pub(crate) fn close_for(&mut self, group: GroupId) {
+        self.0.retain(|_, groups| {
+            groups.remove(&group);
+            !groups.is_empty()
+        });
+    }
+
     /// The lease has ended.
     pub(crate) fn close(&mut self, lease: i64) {
         self.0.remove(&lease);

@@ -68,6 +68,8 @@ pub(crate) enum Want {
     Renew,
     /// Consent that the asker gives up its store, which reaches so far, for a copy.
     Renewal { reach: Reach },
+    /// Whether this group is retired or dropped. Since format version 3.
+    HasEnded(GroupId),
 }
 
 /// What it is given.
@@ -85,6 +87,8 @@ pub(crate) enum Piece {
     Digest(u32),
     /// In their order; none for one that is not there, or not any more.
     Values(Vec<Option<Bytes>>),
+    /// See [`Want::HasEnded`].
+    HasEnded(bool),
 }
 
 /// A key as it was at the compaction revision.

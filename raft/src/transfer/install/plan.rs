@@ -40,7 +40,7 @@ pub(super) fn has_reached(state: &HomeState, reach: &Reach) -> bool {
         &HOME => (state.term, state.index),
         group => state.groups.get(group).map_or((0, 0), |of| (of.numbered.term, of.numbered.index)),
     };
-    reach.iter().all(|(group, to)| place(group) >= *to)
+    reach.iter().all(|(group, to)| state.has_ended(*group) || place(group) >= *to)
 }
 
 /// See the module's text.

@@ -106,7 +106,7 @@ impl<'a> Replay<'a> {
         if let Some(entry) = self.ahead.get_mut(&group).and_then(VecDeque::pop_front) {
             return Ok(entry);
         }
-        let end = self.home.groups.get(&group).map_or(0, |state| state.numbered.index);
+        let end = self.home.last_cut(group);
         if end < index {
             return Err(malformed("cut references entries beyond the end of its group's log"));
         }

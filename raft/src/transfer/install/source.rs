@@ -61,8 +61,7 @@ impl ImageSource {
                 }
             }
             Want::Entries { group, from, to } => {
-                let group = self.groups.get(group).ok_or(Error::GroupNotFound)?;
-                let entries = group.entries(from, to).await?;
+                let entries = self.groups.home.entries_of(group, from, to).await?;
                 if entries.is_empty() { Err(Error::Compacted) } else { Ok(Piece::Entries(entries)) }
             }
             Want::Hold { behind } => {
@@ -73,6 +72,7 @@ impl ImageSource {
             Want::Digest { revision, compacted } => {
                 digest(&self.engine, revision, compacted).await.map(Piece::Digest)
             }
+            Want::HasEnded(group) => Ok(Piece::HasEnded(self.applied.end_of(group).is_some())),
             Want::Renew => {
                 tracing::error!("local data differs from the majority");
                 self.corrupt.add_whole_store();

@@ -110,6 +110,7 @@ methods! {
     GroupsGroupList = "keelsonpb.Groups", "GroupList", "unary";
     GroupsGroupLead = "keelsonpb.Groups", "GroupLead", "unary";
     GroupsGroupAdd = "keelsonpb.Groups", "GroupAdd", "unary";
+    GroupsGroupRetire = "keelsonpb.Groups", "GroupRetire", "unary";
     BackupsCheckpoint = "keelsonpb.Backups", "Checkpoint", "bidi_stream";
     VersionsVersionList = "keelsonpb.Versions", "VersionList", "unary";
     PoliciesPolicyGet = "keelsonpb.Policies", "PolicyGet", "unary";

@@ -130,6 +130,9 @@ fn subject(method: Method, message: Bytes) -> Option<String> {
             let groups::GroupLeadRequest { group, member } = read(message);
             fields.number("group", group.into()).id("member", member);
         }
+        Method::GroupsGroupRetire => {
+            fields.number("group", read::<groups::GroupRetireRequest>(message).group.into());
+        }
         Method::AuthUserAdd => {
             fields.text("user", &read::<pb::AuthUserAddRequest>(message).name);
         }

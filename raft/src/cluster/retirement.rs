@@ -1,0 +1,93 @@
+//! This member's part in the retirement of a group: it stops the group, and then lets the engine free its log.
+//!
+//! A group is retired only once every member has acknowledged its log. A member that has lost some of it since then waits at a cut, and
+//! the group has no leader any more that could tell it so. It therefore asks its peers, and replaces its store if the group has ended.
+//!
+//! INVARIANT: the log and the vote of a retired group are kept until the flushed state has the retirement. Until then a restart opens the
+//! group again.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use engine::Engine;
+use engine::log::GroupId;
+
+use crate::consensus::{Group, GroupSet, lacks};
+use crate::leader::Queue;
+use crate::replica::{AppliedState, CorruptFiles, Flushes, GroupProgress, OtherGroups, Registry};
+use crate::state::HomeState;
+use crate::transfer::{Piece, Want, fetch};
+use crate::transport::Links;
+use crate::types::FormatVersion;
+
+/// See the module's text.
+pub(crate) struct GroupRetirer {
+    pub(crate) election: Duration,
+    pub(crate) engine: Arc<Engine>,
+    pub(crate) applied: Arc<AppliedState>,
+    pub(crate) other_groups: Arc<OtherGroups>,
+    pub(crate) flushes: Arc<Flushes>,
+    pub(crate) corrupt: Arc<CorruptFiles>,
+    pub(crate) groups: Arc<GroupSet>,
+    pub(crate) queues: Arc<Registry<Queue>>,
+    pub(crate) links: Arc<Links>,
+}
+
+impl GroupRetirer {
+    /// Waits until a group is retired, which may be never, and ends it on this member.
+    pub(crate) async fn run(&self, group: Group, progress: Arc<GroupProgress>) {
+        let id = group.id();
+        let at = loop {
+            match tokio::time::timeout(self.election, progress.until_retired()).await {
+                Ok(at) => break at,
+                Err(_) => self.check_left_behind(&group, &progress).await,
+            }
+        };
+        // The evaluator ends with its queue and its raft. It drops the replies of waiting requests, so their routers retry.
+        self.queues.remove(id);
+        group.shutdown().await;
+        self.groups.others.remove(id);
+        self.other_groups.progress.remove(id);
+        drop((group, progress));
+        tracing::info!(group = id, "retired raft group");
+        // The sender lives as long as `self`.
+        let _ = self.flushes.flushed.subscribe().wait_for(|flushed| *flushed >= at).await;
+        self.engine.log().end_group(id);
+    }
+
+    /// Has this member's store replaced if it waits for entries of a group that its peers have retired.
+    async fn check_left_behind(&self, group: &Group, progress: &GroupProgress) {
+        let Some(awaited) = *progress.awaited.lock() else { return };
+        let id = group.id();
+        let is_missing =
+            || lacks(self.engine.log(), id, (awaited.term, awaited.index)).is_ok_and(|lacks| lacks);
+        if group.status().leader != 0 || !is_missing() {
+            return;
+        }
+        for peer in self.applied.members().into_iter().map(|member| member.id) {
+            if peer == group.member() || !self.links.us.versions.peer_knows(peer, FormatVersion::V3) {
+                continue;
+            }
+            let response = fetch(&self.links, peer, &Want::HasEnded(id), self.election).await;
+            // The entry may have arrived, and the group been retired, since the first check.
+            if response == Some(Piece::HasEnded(true)) && is_missing() && self.corrupt.add_whole_store() {
+                tracing::warn!(
+                    group = id,
+                    index = awaited.index,
+                    "peers have retired a raft group whose entries this member lacks"
+                );
+            }
+        }
+    }
+}
+
+/// Tells an engine that was just opened which groups in its log have ended, by the state of its last flush.
+pub(crate) fn end_retired_groups(engine: &Engine, flushed: &HomeState) {
+    let ended = |group: &GroupId| flushed.has_ended(*group);
+    for group in engine.log().groups().into_iter().filter(ended) {
+        engine.log().end_group(group);
+        if !flushed.retired.contains_key(&group) {
+            engine.set_history_floor(group, u64::MAX);
+        }
+    }
+}

@@ -1,0 +1,21 @@
+//! The periodic report of a draining group's leader, on which the home leader takes the next step of the retirement.
+
+use super::GroupEvaluator;
+use crate::types::Command;
+
+impl GroupEvaluator {
+    /// If the group is draining, tells the home leader whether every member has its log up to the last cut.
+    pub(super) fn report_drain(&self) {
+        let group = self.group.id();
+        let Some(state) = self.io.applied.group(group).filter(|state| state.is_draining) else { return };
+        // Read after the cut: a member that is missing here was added after it, and so installs a state that includes it.
+        let mut members = self.io.applied.member_ids();
+        members.extend(self.group.configuration().members());
+        members.remove(&self.group.member());
+        let has_log = |member: &u64| {
+            self.group.progress(*member).is_some_and(|progress| progress.has >= state.numbered.index)
+        };
+        let replicated = members.iter().all(has_log).then_some(state.numbered.index);
+        self.io.to_home.send(Command::GroupDrain { group, replicated });
+    }
+}
