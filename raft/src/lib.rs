@@ -22,8 +22,9 @@
 //! the log, with one sync for all that waits; then into the index; and last to watches and the client. Followers apply effects without
 //! reading.
 //!
-//! WHAT IT DOES NOT KNOW: protobuf, sockets, flags, threads. Tasks run on the tokio runtime that opens the store. Work that blocks on the
-//! disk comes as steps that the owner calls: writing the log ([`Committer`]), reading it ([`LogReads`]), and the engine's maintenance.
+//! WHAT IT DOES NOT KNOW: protobuf, sockets, flags, threads. Tasks run on the tokio runtime that opens the store, or where a [`Spawner`]
+//! starts them. Work that blocks on the disk comes as steps that the owner calls: writing the log ([`Committer`]), reading it
+//! ([`LogReads`]), and the engine's maintenance.
 
 mod admission;
 mod cluster;
@@ -61,8 +62,8 @@ pub use transfer::{
 };
 pub use transport::{PeerMessages, PeerTraffic};
 pub use types::{
-    Budget, Build, Connection, Dialer, Dialing, Error, FormatVersion, Held, MemberVersion, Result, auth,
-    policy, ranges, request,
+    Budget, Build, Connection, Dialer, Dialing, Error, FormatVersion, Held, MemberVersion, Result, Spawner,
+    Task, auth, policy, ranges, request,
 };
 #[allow(deprecated, reason = "exported for users of the first release")]
 pub use watch::SharedEncoding;

@@ -14,7 +14,7 @@ use super::version::VersionRaiser;
 use crate::consensus::RaftService;
 use crate::leader::ReachabilityProbe;
 use crate::transfer::ImageSource;
-use crate::transport::{Links, kinds, serve};
+use crate::transport::{Admitted, Links, admit, kinds};
 use crate::types::{Connection, Counters, codec};
 
 /// See the module's text.
@@ -33,8 +33,14 @@ pub(crate) struct PeerService {
 }
 
 impl PeerService {
+    /// Exchanges hellos; `None` if the connection is rejected or ends.
+    pub(crate) async fn admit(&self, connection: Box<dyn Connection>) -> Option<Admitted> {
+        let admitted = admit(connection, &self.links.us, self.links.silence).await;
+        admitted.inspect_err(|error| self.report_end(error)).ok()
+    }
+
     /// Serves a connection until it ends. To be called on `shard`.
-    pub(crate) async fn serve(&self, connection: Box<dyn Connection>, shard: usize) {
+    pub(crate) async fn serve(&self, connection: Admitted, shard: usize) {
         let respond = async |from, kind, request: Bytes| {
             // An empty response tells the peer that its request had no effect.
             vec![self.handle(from, kind, request, shard).await.unwrap_or_else(|error| {
@@ -43,14 +49,8 @@ impl PeerService {
             })]
         };
         let excluded = |member| self.peers.until_excluded(member);
-        match serve(connection, &self.links.us, self.links.silence, respond, excluded).await {
-            Ok(()) => {}
-            Err(error)
-                if matches!(error.kind(), io::ErrorKind::InvalidData | io::ErrorKind::PermissionDenied) =>
-            {
-                self.reject(error.to_string())
-            }
-            Err(error) => tracing::info!(%error, "peer connection closed"),
+        if let Err(error) = connection.serve(&self.links.us, self.links.silence, respond, excluded).await {
+            self.report_end(&error);
         }
     }
 
@@ -83,6 +83,13 @@ impl PeerService {
             kinds::IMAGE => codec::encode(&self.images.give(from, decode_request(&request)?).await),
             _ => return Err(io::Error::new(io::ErrorKind::InvalidData, "unknown request type")),
         })
+    }
+
+    fn report_end(&self, error: &io::Error) {
+        match error.kind() {
+            io::ErrorKind::InvalidData | io::ErrorKind::PermissionDenied => self.reject(error.to_string()),
+            _ => tracing::info!(%error, "peer connection closed"),
+        }
     }
 
     /// Counts a rejection, and logs it unless it repeats the last one.

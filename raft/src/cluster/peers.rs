@@ -12,7 +12,7 @@ use crate::local::identity::Identity;
 use crate::local::{Met, StoreConfig, Versions};
 use crate::replica::{AppliedState, Lifecycle};
 use crate::transport::{Known, Links, Refused, Us};
-use crate::types::Error;
+use crate::types::{Error, Spawners};
 
 /// See the module's text.
 pub(crate) struct Peers {
@@ -37,8 +37,14 @@ impl Peers {
         Peers { member, applied, memberships, versions, met, announced_urls: Mutex::default() }
     }
 
-    /// The links to the other members, kept in the runtime of the calling task. The store fails if a peer shuts this member out.
-    pub(crate) fn links(self: &Arc<Self>, config: &StoreConfig, lifecycle: Arc<Lifecycle>) -> Links {
+    /// The links to the other members, kept on the home shard, which calls this, or on their group's.
+    /// The store fails if a peer shuts this member out.
+    pub(crate) fn links(
+        self: &Arc<Self>,
+        config: &StoreConfig,
+        lifecycle: Arc<Lifecycle>,
+        spawners: Spawners,
+    ) -> Links {
         let Identity { store_id, origin, .. } = &config.identity;
         let [known, met, ours, announced, theirs] = std::array::from_fn(|_| Arc::clone(self));
         Links {
@@ -61,6 +67,7 @@ impl Peers {
             silence: Duration::from_millis(config.election_ms),
             seed: config.seed,
             runtime: Handle::current(),
+            spawners,
             made: Mutex::default(),
         }
     }

@@ -48,6 +48,7 @@ impl GroupRetirer {
         group.shutdown().await;
         self.groups.others.remove(id);
         self.other_groups.progress.remove(id);
+        self.links.close_group(id);
         drop((group, progress));
         tracing::info!(group = id, "retired raft group");
         // The sender lives as long as `self`.

@@ -1,6 +1,7 @@
 //! Raft groups on the engine's log. Only this floor names openraft. It evaluates no request.
 //!
 //! * `types`: openraft's type parameters, and how entries look in the log. `formats`: our own types for what is sent or stored of openraft's.
+//! * `runtime`: starts openraft's tasks on their group's shard.
 //! * `log_store`: openraft's log on [`engine::log::Log`], with group commit ([`Committer`]) and disk reads outside the home shard
 //!   ([`LogReads`]).
 //! * `machine`: openraft's state machines. `snapshots`: the positions that stand for raft snapshots. `memberships`: raft's
@@ -25,6 +26,7 @@ mod memberships;
 mod network;
 mod replay;
 mod reversions;
+mod runtime;
 mod snapshots;
 mod startup;
 mod types;

@@ -59,7 +59,8 @@ impl RaftNetworkFactory<TypeConfig> for Network {
     type Network = Peer;
 
     async fn new_client(&mut self, target: u64, _: &EmptyNode) -> Peer {
-        let (appends, control) = (self.links.to(target, Lane::Data), self.links.to(target, Lane::Control));
+        let (appends, control) =
+            (self.links.for_group(target, Lane::Data, self.group), self.links.to(target, Lane::Control));
         let (reversions, applied) = (Arc::clone(&self.reversions), Arc::clone(&self.applied));
         Peer { group: self.group, target, reversions, applied, appends, control }
     }

@@ -18,10 +18,10 @@ use openraft::impls::Entry;
 use openraft::type_config::alias::{CommittedLeaderIdOf, EntryOf, LogIdOf, PayloadOf, StoredMembershipOf};
 use openraft::{EmptyNode, EntryPayload, Membership};
 use openraft_rt::deterministic_rng::DeterministicRng;
-use openraft_rt_tokio::TokioRuntime;
 use serde::{Deserialize, Serialize};
 
 use super::formats;
+use super::runtime::ShardRuntime;
 use crate::state::{BodyAt, HomeState};
 use crate::types::{Error, FormatVersion, HOME, Result};
 
@@ -39,7 +39,7 @@ openraft::declare_raft_types!(
         NodeId = u64,
         Node = EmptyNode,
         LeaderId = openraft::impls::leader_id_std::LeaderId<u64, u64>,
-        AsyncRuntime = DeterministicRng<TokioRuntime>,
+        AsyncRuntime = DeterministicRng<ShardRuntime>,
 );
 
 /// A batch, as its bytes.

@@ -1,6 +1,6 @@
 //! The values that the tasks of a running member share, each with one purpose. A task is given only those that it uses.
 //!
-//! The home shard's tasks write them, and all shards read them. No lock is held over an await or a disk read.
+//! The tasks of the raft groups write them, and all shards read them. No lock is held over an await or a disk read.
 //!
 //! | module | holds | written by |
 //! | --- | --- | --- |

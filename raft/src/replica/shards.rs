@@ -1,4 +1,4 @@
-//! Delivers responses and watch notifications from the home shard to all shards.
+//! Delivers responses and watch notifications to all shards.
 //!
 //! Each shard gets one message for each batch, since a message costs a system call and may wake a thread.
 
@@ -10,7 +10,7 @@ use tokio::sync::{Notify, mpsc};
 
 use crate::types::{Reply, Settled};
 
-/// The shard that runs the evaluators, raft and the background tasks.
+/// The shard that runs the home group, the state machine and the background tasks.
 pub(crate) const HOME_SHARD: usize = 0;
 
 /// See the module's text.
@@ -51,6 +51,16 @@ impl Shards {
             }
         };
         (shards.len() - 1, receive)
+    }
+
+    /// Sends responses from a shard that need not be the home shard.
+    pub(crate) fn respond_from_group(&self, mut replies: Vec<(Reply, Settled)>) {
+        while let Some((Reply { shard, .. }, _)) = replies.first() {
+            let shard = *shard;
+            let replies = replies.extract_if(.., |(reply, _)| reply.shard == shard).collect();
+            // A shard that has ended has no waiting requests.
+            drop(self.0.read()[shard].deliveries.send(Delivery { replies, has_changes: false }));
+        }
     }
 
     /// Sends responses. To be called on the home shard.

@@ -1,5 +1,6 @@
 //! A store's life after opening: joining its cluster, serving peers, and stopping or failing.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use engine::disk::Disk;
@@ -24,9 +25,17 @@ impl Store {
         }
     }
 
-    /// Serves a connection that another member's [`crate::Dialer`] made, until it ends. To be called in the runtime of the home shard.
+    /// Serves a connection that another member's [`crate::Dialer`] made, until it ends. To be called in the runtime of the home shard;
+    /// the connection of another group than home moves on to that group's shard.
     pub async fn serve_peer(&self, connection: impl Connection) {
-        self.parts.peer_service.serve(Box::new(connection), self.shard.number).await;
+        let Some(connection) = self.parts.peer_service.admit(Box::new(connection)).await else { return };
+        match self.parts.group_shards.of(connection.group) {
+            None => self.parts.peer_service.serve(connection, self.shard.number).await,
+            Some((spawner, shard)) => {
+                let parts = Arc::clone(&self.parts);
+                spawner.run(async move { parts.peer_service.serve(connection, shard).await }).await;
+            }
+        }
     }
 
     /// Waits until this member can no longer serve, which may be never, and returns the reason. The process should then exit.

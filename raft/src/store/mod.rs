@@ -1,18 +1,20 @@
 //! The public face of the crate. It checks requests and passes them down; the rules are on the floors below.
 //!
-//! A [`Store`] is a handle for one shard. The one that [`Store::open`] returns belongs to the home shard, where the evaluators and raft
-//! run; [`Store::new_shard`] makes one for another shard. Reads run on the caller's shard. Writes go to an evaluator, and their responses
+//! A [`Store`] is a handle for one shard. The one that [`Store::open`] returns belongs to the home shard, where the home group
+//! runs; [`Store::new_shard`] makes one for another shard. Reads run on the caller's shard. Writes go to an evaluator, and their responses
 //! return in one message for each shard and batch.
 //!
 //! A handle has a caller: the member's own may do everything, a client's what [`Store::asked_by`] says.
 //!
 //! * `open`: builds all parts, and starts their tasks. `lifecycle`: joining, stopping, failing. `recovery`: whether the member may serve.
+//! * `group_shards`: the shards of the other groups.
 //! * `kv`, `lease`, `maintenance`, `cluster`, `auth`: etcd's services. `groups`, `policy`, `ranges`, `versions`: Keelson's own.
 //! * `status`: status and metrics. `background`: the steps that the owner runs on its own threads.
 
 mod auth;
 mod background;
 mod cluster;
+mod group_shards;
 mod groups;
 mod kv;
 mod lease;
@@ -43,12 +45,13 @@ use crate::replica::{
     AppliedState, Availability, CorruptFiles, Flushes, Holds, HubPort, Leadership, Lifecycle, OtherGroups,
     Shards, Usage,
 };
-use crate::transport::Links;
+use crate::transport::{Links, Relays};
 use crate::types::auth::Caller;
 use crate::types::policy::{Client, Method};
 use crate::types::request::At;
 use crate::types::{Command, Counters, Error, Response, Result};
 use crate::watch::{Hub, Sources, WatchStream};
+use group_shards::GroupShards;
 
 /// See the module's text. Cheap to clone.
 #[derive(Clone)]
@@ -85,6 +88,8 @@ struct Parts {
     memberships: Arc<Memberships>,
     commit_file: CommitFile,
     shards: Arc<Shards>,
+    relays: Arc<Relays>,
+    group_shards: GroupShards,
     watch_sources: Arc<Sources>,
     groups: Arc<GroupSet>,
     confirmer: Confirmer,
@@ -105,7 +110,8 @@ impl Store {
     /// A handle for another shard, and a task for that shard to run. The tasks of a shard may change their thread, but never run two at
     /// once.
     pub fn new_shard(&self) -> (Store, impl Future<Output = ()> + Send + use<>) {
-        let (shard, task) = add_shard(&self.parts.shards, Arc::clone(&self.parts.watch_sources));
+        let (shard, task) =
+            add_shard(&self.parts.shards, &self.parts.relays, Arc::clone(&self.parts.watch_sources));
         (Store { shard, ..self.clone() }, task)
     }
 
@@ -170,12 +176,14 @@ impl Store {
 /// Adds a shard. Returns it with the task that it must run.
 fn add_shard(
     shards: &Shards,
+    relays: &Relays,
     sources: Arc<Sources>,
 ) -> (Arc<Shard>, impl Future<Output = ()> + Send + use<>) {
     let port = Arc::new(HubPort::default());
     let hub = Hub::new(sources, Arc::clone(&port));
     let (number, deliveries) = shards.add(port);
     let turns = Arc::new(Turns::default());
-    let task = future::join3(deliveries, Arc::clone(&hub).run(), turns.rounds()).map(drop);
+    let task =
+        future::join4(deliveries, relays.add(number), Arc::clone(&hub).run(), turns.rounds()).map(drop);
     (Arc::new(Shard { number, hub, turns }), task)
 }

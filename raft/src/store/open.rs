@@ -10,7 +10,7 @@ use futures_util::future;
 use parking_lot::Mutex;
 use tokio::sync::mpsc;
 
-use super::{Parts, Store, add_shard};
+use super::{GroupShards, Parts, Store, add_shard};
 use crate::admission::{Gate, keep_counted};
 use crate::cluster::{
     Comparer, DiskGuard, GroupRetirer, PeerService, Peers, RangeInputs, RangeManager, Reconciler, Router,
@@ -31,9 +31,10 @@ use crate::replica::{
 };
 use crate::state::HomeState;
 use crate::transfer::{ImageSource, Repairer};
+use crate::transport::Relays;
 use crate::types::auth::Caller;
 use crate::types::policy::{Client, Method};
-use crate::types::{Counters, HOME, Result};
+use crate::types::{Counters, HOME, Result, Spawner, Spawners};
 use crate::watch::Sources;
 
 impl Store {
@@ -49,6 +50,21 @@ impl Store {
     pub async fn open(
         opened: Opened,
         config: StoreConfig,
+        wake: Arc<dyn Fn() + Send + Sync>,
+        keep: impl FnOnce(Arc<Committer>, LogReads),
+    ) -> Result<Store> {
+        Store::open_with_spawners(opened, config, Vec::new(), wake, keep).await
+    }
+
+    /// As [`Store::open`], but the raft groups other than home run on the shards of `spawners`, round-robin: each with its raft instance,
+    /// its evaluator and its peer connections. A connection must therefore be usable from the runtimes of those shards.
+    ///
+    /// # Errors
+    /// As [`Store::open`].
+    pub async fn open_with_spawners(
+        opened: Opened,
+        config: StoreConfig,
+        spawners: Vec<Spawner>,
         wake: Arc<dyn Fn() + Send + Sync>,
         keep: impl FnOnce(Arc<Committer>, LogReads),
     ) -> Result<Store> {
@@ -79,6 +95,7 @@ impl Store {
         let (shards, proposals) = (Arc::<Shards>::default(), Arc::new(Proposals::new(counters.clone())));
 
         // Raft.
+        let spawners = Spawners::new(spawners);
         let peers = Arc::new(Peers::new(
             config.member.id,
             applied.clone(),
@@ -86,7 +103,7 @@ impl Store {
             versions.clone(),
             met,
         ));
-        let links = Arc::new(peers.links(&config, lifecycle.clone()));
+        let links = Arc::new(peers.links(&config, lifecycle.clone(), spawners.clone()));
         let starter = Starter {
             config: config.clone(),
             links: links.clone(),
@@ -95,6 +112,7 @@ impl Store {
             flushes: flushes.clone(),
             lifecycle: lifecycle.clone(),
             counters: counters.clone(),
+            spawners: spawners.clone(),
         };
         let outputs = Outputs {
             state,
@@ -124,7 +142,8 @@ impl Store {
             counters: counters.clone(),
             config: config.clone(),
         });
-        let (shard, shard_task) = add_shard(&shards, watch_sources.clone());
+        let relays = Arc::<Relays>::default();
+        let (shard, shard_task) = add_shard(&shards, &relays, watch_sources.clone());
         assert_eq!(shard.number, HOME_SHARD, "the first shard is the home shard");
         tokio::spawn(shard_task);
         let (home_queue, home_inbox) = Inbox::channel();
@@ -138,6 +157,7 @@ impl Store {
             lifecycle: lifecycle.clone(),
             groups: groups.clone(),
             links: links.clone(),
+            relays: relays.clone(),
             confirmer: confirmer.clone(),
             home_queue,
             group_queues: evaluators.group_queues.clone(),
@@ -226,7 +246,9 @@ impl Store {
             versions,
             memberships,
             commit_file,
+            group_shards: GroupShards::new(spawners, shards.clone()),
             shards,
+            relays,
             watch_sources,
             groups,
             confirmer,
@@ -315,7 +337,8 @@ impl Evaluators {
         };
         self.group_queues.add(id, Arc::new(queue));
         parts.groups.others.add(id, Arc::new(group.clone()));
-        tokio::spawn(run_group_evaluator(inputs, group.clone(), inbox, parts.lifecycle.clone()));
+        let evaluating = run_group_evaluator(inputs, group.clone(), inbox, parts.lifecycle.clone());
+        parts.group_shards.spawners.spawn(id, evaluating);
         let reconciler = reconciler(parts);
         let reconciling = async move { reconciler.reconcile(id).await };
         spawn_until_stopped(parts, unless_retired(Some(progress.clone()), reconciling));

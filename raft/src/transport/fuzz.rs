@@ -15,7 +15,7 @@ use super::frame::Outgoing;
 use super::hello::{Hello, Known, Us};
 use super::link::{Keeper, Link};
 use super::port::{ALIVE, HELLO, serve};
-use crate::types::{Connection, Dialer};
+use crate::types::{Connection, Dialer, HOME};
 
 const HEADER_BYTES: usize = 17;
 const SILENCE: Duration = Duration::from_secs(1);
@@ -73,7 +73,17 @@ pub(crate) async fn dial(bytes: &[u8], chunk_bytes: usize) -> Vec<Bytes> {
         Box::pin(std::future::ready(once.lock().take().ok_or(std::io::ErrorKind::ConnectionRefused.into())))
     });
     let (urls, lane) = (Arc::new(|_| Vec::new()), Lane::Control);
-    let keeper = Keeper { us: us(1), to: 2, lane, control: None, dialer, urls, silence: SILENCE, seed: 1 };
+    let keeper = Keeper {
+        us: us(1),
+        to: 2,
+        lane,
+        group: HOME,
+        control: None,
+        dialer,
+        urls,
+        silence: SILENCE,
+        seed: 1,
+    };
     let (link, keeping) = Link::new(keeper);
     let calls = futures_util::future::join_all((0..CALLS).map(|_| link.send(1, Vec::new())));
     let calling =

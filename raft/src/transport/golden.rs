@@ -1,6 +1,7 @@
 //! Frames and hellos for [`crate::golden`].
 
 use bytes::{Buf as _, Bytes};
+use engine::log::GroupId;
 use futures_util::FutureExt as _;
 
 use super::frame::{Frame, Incoming, Outgoing};
@@ -12,6 +13,7 @@ pub(crate) fn codecs() -> Vec<Codec> {
     vec![
         Codec::new::<(u64, u8, Bytes)>("Frame", encode_frame, decode_frame),
         Codec::new::<(Hello, Vec<String>)>("HELLO", |(hello, urls)| hello.encode(&urls), codec::decode),
+        Codec::postcard::<GroupId>("HELLO.group"),
         Codec::postcard::<Result<u64, Refused>>("HELLO.response"),
         Codec::postcard::<Refused>("Refused"),
     ]

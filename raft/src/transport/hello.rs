@@ -13,16 +13,21 @@
 //!
 //! VERSIONS. A hello and its response end with an [`Announcement`]. Release 1068678 ignores bytes behind what it knows, and demands
 //! exactly [`FORMAT`], which therefore stays as it is. Each side rejects the other if their ranges of versions do not overlap.
+//!
+//! GROUPS. The hello of a connection for a group other than home has that group's id behind the announcement. It only selects a shard, so a
+//! member that ignores it serves the connection all the same.
 
 use std::fmt;
 use std::io;
 use std::sync::Arc;
 
+use engine::log::GroupId;
 use serde::{Deserialize, Serialize};
 
 use super::traffic::Traffic;
 use crate::local::identity::has_same_flags;
 use crate::local::{Announcement, Versions};
+use crate::types::HOME;
 
 /// Begins every hello.
 const MAGIC: u32 = 0x4b50_4545;
@@ -142,11 +147,23 @@ fn announcement(rest: &[u8]) -> Result<Option<Announcement>, Refused> {
     announced.map_err(|_| Refused::For("malformed announcement of versions".to_owned()))
 }
 
+/// The group that the connection of an admitted hello is for.
+pub(super) fn group_of(hello: &[u8]) -> GroupId {
+    postcard::from_bytes::<(Hello, Vec<String>, Announcement, GroupId)>(hello)
+        .map_or(HOME, |(.., group)| group)
+}
+
 impl Us {
     /// The hello for member `to`.
     pub(super) fn hello(&self, to: u64) -> Vec<u8> {
         let hello = Hello::new(self, to).encode(&(self.urls)());
         postcard::to_extend(&self.versions.announcement(), hello).expect("plain data")
+    }
+
+    /// The same, on a connection for `group`.
+    pub(super) fn hello_for(&self, to: u64, group: GroupId) -> Vec<u8> {
+        let hello = self.hello(to);
+        if group == HOME { hello } else { postcard::to_extend(&group, hello).expect("plain data") }
     }
 
     /// Judges a hello: who is there, and what to answer.
@@ -365,6 +382,20 @@ mod tests {
         assert!(one.versions.peer_knows(2, FormatVersion::V3));
         let cut = one.judge(&[old_hello, vec![3]].concat()).0;
         assert!(cut.unwrap_err().to_string().contains("malformed announcement"));
+    }
+
+    #[test]
+    fn a_hello_names_a_group_other_than_home_at_its_end() {
+        let (here, from) = (us(7, 1, 10), us(7, 2, 20));
+        for (hello, want, why) in [
+            (from.hello_for(1, HOME), HOME, "the home group"),
+            (from.hello_for(1, 3), 3, "another group"),
+            (golden::bytes_of("HELLO"), HOME, "release 1068678"),
+        ] {
+            assert_eq!((here.judge(&hello).0, group_of(&hello)), (Ok(2), want), "{why}");
+        }
+        assert_eq!(from.hello_for(1, HOME), from.hello(1));
+        assert_eq!(from.hello_for(1, 3), [from.hello(1), vec![3]].concat());
     }
 
     #[test]

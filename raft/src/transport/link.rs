@@ -13,6 +13,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use bytes::{Buf as _, Bytes};
+use engine::log::GroupId;
 use parking_lot::Mutex;
 use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
@@ -48,11 +49,20 @@ pub(crate) enum CallError {
 /// An answer to come. Safe to poll again after dropping a wait for it.
 pub(crate) type Answer = oneshot::Receiver<Result<Bytes, CallError>>;
 
-struct Call {
+/// A request that is yet to be written.
+pub(super) struct Call {
     kind: u8,
     body: Vec<Bytes>,
     bytes: usize,
     answer: oneshot::Sender<Result<Bytes, CallError>>,
+}
+
+impl Call {
+    pub(super) fn new(kind: u8, body: Vec<Bytes>) -> (Call, Answer) {
+        let (answer, answered) = oneshot::channel();
+        let bytes = body.iter().map(Bytes::len).sum();
+        (Call { kind, body, bytes, answer }, answered)
+    }
 }
 
 /// Requests to one member on one lane. Cheap to clone; the connection ends with the last one.
@@ -86,6 +96,8 @@ pub(crate) struct Keeper {
     /// Who is dialled.
     pub(crate) to: u64,
     pub(crate) lane: Lane,
+    /// The raft group that the connection is for.
+    pub(crate) group: GroupId,
     /// Tells of the link for control to the same member, unless this is it.
     pub(super) control: Option<Connected>,
     pub(crate) dialer: Dialer,
@@ -109,16 +121,19 @@ impl Link {
 
     /// Sends a request, whose body is the pieces one after the other. Requests go out in the order of these calls.
     pub(crate) fn send(&self, kind: u8, body: Vec<Bytes>) -> Answer {
-        let (answer, answered) = oneshot::channel();
-        let bytes = body.iter().map(Bytes::len).sum();
-        if self.queued.fetch_add(bytes, Ordering::Relaxed) > QUEUED_BYTES_MAX {
-            self.queued.fetch_sub(bytes, Ordering::Relaxed);
-            // The receiver is at hand.
-            let _ = answer.send(Err(CallError::Unsent));
-        } else if let Err(closed) = self.calls.send(Call { kind, body, bytes, answer }) {
+        let (call, answer) = Call::new(kind, body);
+        self.enqueue(call);
+        answer
+    }
+
+    pub(super) fn enqueue(&self, call: Call) {
+        if self.queued.fetch_add(call.bytes, Ordering::Relaxed) > QUEUED_BYTES_MAX {
+            self.queued.fetch_sub(call.bytes, Ordering::Relaxed);
+            // The caller may be gone.
+            let _ = call.answer.send(Err(CallError::Unsent));
+        } else if let Err(closed) = self.calls.send(call) {
             let _ = closed.0.answer.send(Err(CallError::Unsent));
         }
-        answered
     }
 
     /// Waits until there is no connection.
@@ -224,7 +239,7 @@ impl Keeper {
         let connecting = async {
             let mut connection = self.dialer.dial((self.urls)(self.to)).await?;
             let mut hello = Outgoing::default();
-            hello.push(0, HELLO, &[self.us.hello(self.to).into()]);
+            hello.push(0, HELLO, &[self.us.hello_for(self.to, self.group).into()]);
             write(&mut connection, &mut hello).await?;
             let mut incoming = Incoming::of_stranger(&mut connection);
             let Frame { kind: HELLO, body, .. } = incoming.next().await? else {

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use engine::log::GroupId;
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
 use tokio::time::Instant;
@@ -11,7 +12,7 @@ use tokio::time::Instant;
 use super::Lane;
 use super::hello::Us;
 use super::link::{Keeper, Link};
-use crate::types::Dialer;
+use crate::types::{Dialer, HOME, Spawners};
 
 /// See the module's text. Their connections end with it, and with the links taken from it.
 pub(crate) struct Links {
@@ -23,33 +24,47 @@ pub(crate) struct Links {
     pub(crate) silence: Duration,
     /// Seed of the pauses between attempts to connect.
     pub(crate) seed: u64,
-    /// Where connections are kept.
+    /// That of the home shard, which keeps the connections unless their group has another shard.
     pub(crate) runtime: Handle,
-    pub(crate) made: Mutex<BTreeMap<(u64, Lane), Link>>,
+    pub(crate) spawners: Spawners,
+    pub(crate) made: Mutex<Made>,
 }
+
+/// By member, lane and group.
+type Made = BTreeMap<(u64, Lane, GroupId), Link>;
 
 impl Links {
     /// The link to a member on a lane.
     pub(crate) fn to(&self, member: u64, lane: Lane) -> Link {
-        self.among(&mut self.made.lock(), member, lane)
+        self.for_group(member, lane, HOME)
     }
 
-    fn among(&self, made: &mut BTreeMap<(u64, Lane), Link>, member: u64, lane: Lane) -> Link {
-        if let Some(link) = made.get(&(member, lane)) {
+    /// The same for the messages of one raft group. Its connection runs on that group's shard.
+    pub(crate) fn for_group(&self, member: u64, lane: Lane, group: GroupId) -> Link {
+        self.among(&mut self.made.lock(), member, lane, group)
+    }
+
+    fn among(&self, made: &mut Made, member: u64, lane: Lane, group: GroupId) -> Link {
+        if let Some(link) = made.get(&(member, lane, group)) {
             return link.clone();
         }
         let (link, kept) = Link::new(Keeper {
             us: self.us.clone(),
             to: member,
             lane,
-            control: (lane != Lane::Control).then(|| self.among(made, member, Lane::Control).connected()),
+            group,
+            control: (lane != Lane::Control)
+                .then(|| self.among(made, member, Lane::Control, HOME).connected()),
             dialer: self.dialer.clone(),
             urls: Arc::clone(&self.urls),
             silence: self.silence,
-            seed: self.seed ^ member.rotate_left(lane as u32),
+            seed: self.seed ^ member.rotate_left(lane as u32) ^ u64::from(group),
         });
-        self.runtime.spawn(kept);
-        made.insert((member, lane), link.clone());
+        match self.spawners.of(group) {
+            Some(spawner) => spawner.spawn(kept),
+            None => drop(self.runtime.spawn(kept)),
+        }
+        made.insert((member, lane, group), link.clone());
         link
     }
 
@@ -60,7 +75,12 @@ impl Links {
 
     /// Ends the connections to all but `members` once nobody uses their links any more.
     pub(crate) fn keep(&self, members: &BTreeSet<u64>) {
-        self.made.lock().retain(|(member, _), _| members.contains(member));
+        self.made.lock().retain(|(member, ..), _| members.contains(member));
+    }
+
+    /// Ends the connections of a retired group once nobody uses their links any more.
+    pub(crate) fn close_group(&self, group: GroupId) {
+        self.made.lock().retain(|(.., of), _| *of != group);
     }
 
     /// Ends all connections once nobody uses their links any more.

@@ -5,6 +5,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
+use engine::log::GroupId;
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
 use tokio::io::AsyncReadExt as _;
@@ -12,7 +13,7 @@ use tokio::sync::mpsc;
 use tokio::time::MissedTickBehavior;
 
 use super::frame::{Frame, Incoming, Outgoing, invalid};
-use super::hello::{Refused, Us};
+use super::hello::{Refused, Us, group_of};
 use super::link::write;
 use crate::types::Connection;
 
@@ -27,85 +28,123 @@ pub(super) const UNDER_WAY_BYTES_MAX: usize = 64 * 1024 * 1024;
 /// Answers that may wait to be written.
 const WRITTEN_LATER_MAX: usize = 256;
 
-/// Serves a connection that another member dialled, until it ends. `answer` is given the member, kind and body of each
-/// request, and is called and first polled in the order in which they came. `silence` is what the other side allows. Once
-/// `left` ends for a member it is listened to no more.
+/// A connection that another member dialled, after the hellos.
+pub(crate) struct Admitted {
+    connection: Box<dyn Connection>,
+    from: u64,
+    /// The raft group that it is for, as the other member says.
+    pub(crate) group: GroupId,
+}
+
+/// Exchanges hellos on a connection that another member dialled. `silence` is what the other side allows.
 ///
 /// # Errors
-/// Why it ended.
-pub(crate) async fn serve<A: Future<Output = Vec<Bytes>>, L: Future<Output = ()>>(
+/// Why it is rejected, or has ended.
+pub(crate) async fn admit(
     mut connection: Box<dyn Connection>,
+    us: &Us,
+    silence: Duration,
+) -> io::Result<Admitted> {
+    let (from, group) = tokio::time::timeout(silence, greet(&mut connection, us, silence)).await??;
+    Ok(Admitted { connection, from, group })
+}
+
+impl Admitted {
+    /// Serves the connection until it ends. `answer` is given the member, kind and body of each request, and is called and first polled in
+    /// the order in which they came. Once `left` ends for a member it is listened to no more.
+    ///
+    /// # Errors
+    /// Why it ended.
+    pub(crate) async fn serve<A: Future<Output = Vec<Bytes>>, L: Future<Output = ()>>(
+        self,
+        us: &Us,
+        silence: Duration,
+        answer: impl Fn(u64, u8, Bytes) -> A,
+        left: impl FnOnce(u64) -> L,
+    ) -> io::Result<()> {
+        let Admitted { connection, from, .. } = self;
+        let counts = us.traffic.with(from);
+        let (reader, mut writer) = tokio::io::split(connection);
+        let (answers, mut made) = mpsc::channel::<Made>(WRITTEN_LATER_MAX);
+        let writing = async {
+            let (mut taken, mut outgoing) = (Vec::new(), Outgoing::default());
+            while made.recv_many(&mut taken, WRITTEN_LATER_MAX).await > 0 {
+                counts.responses.fetch_add(taken.len() as u64, Ordering::Relaxed);
+                for (id, kind, body) in taken.drain(..) {
+                    outgoing.push(id, kind, &body);
+                }
+                counts.sent.fetch_add(write(&mut writer, &mut outgoing).await?, Ordering::Relaxed);
+            }
+            Ok(())
+        };
+        let working = async {
+            let mut incoming = Incoming::new(reader);
+            let (mut under_way, mut under_way_bytes) = (FuturesUnordered::new(), 0);
+            // Runs while there are requests; an idle connection costs nothing.
+            let mut look = tokio::time::interval(silence / 4);
+            look.set_missed_tick_behavior(MissedTickBehavior::Delay);
+            loop {
+                // A large request may be long on its way, and whoever sends it hears nothing else meanwhile.
+                let is_busy = !under_way.is_empty() || !incoming.is_drained();
+                tokio::select! {
+                    biased;
+                    Some((id, len, body)) = under_way.next() => {
+                        under_way_bytes -= len;
+                        if answers.send((id, 0, body)).await.is_err() {
+                            return Ok(());
+                        }
+                    }
+                    frame = incoming.more(),
+                        if under_way.len() < UNDER_WAY_MAX && under_way_bytes < UNDER_WAY_BYTES_MAX =>
+                    {
+                        let frame = frame?;
+                        if !is_busy {
+                            look.reset();
+                        }
+                        let Some(frame) = frame else { continue };
+                        counts.received.fetch_add(frame.bytes(), Ordering::Relaxed);
+                        let Frame { id, kind, body } = frame;
+                        let len = body.len();
+                        under_way_bytes += len;
+                        let answering = answer(from, kind, body);
+                        under_way.push(async move { (id, len, answering.await) });
+                    }
+                    _ = look.tick(), if is_busy => {
+                        // If answers wait to be written, they tell as much.
+                        let _ = answers.try_send((0, ALIVE, Vec::new()));
+                    }
+                }
+            }
+        };
+        tokio::select! {
+            ended = writing => ended,
+            ended = working => ended,
+            () = left(from) => Ok(()),
+        }
+    }
+}
+
+/// Admits a connection and serves it.
+#[cfg(any(test, feature = "fuzzing"))]
+pub(super) async fn serve<A: Future<Output = Vec<Bytes>>, L: Future<Output = ()>>(
+    connection: Box<dyn Connection>,
     us: &Us,
     silence: Duration,
     answer: impl Fn(u64, u8, Bytes) -> A,
     left: impl FnOnce(u64) -> L,
 ) -> io::Result<()> {
-    let from = tokio::time::timeout(silence, admit(&mut connection, us, silence)).await??;
-    let counts = us.traffic.with(from);
-    let (reader, mut writer) = tokio::io::split(connection);
-    let (answers, mut made) = mpsc::channel::<Made>(WRITTEN_LATER_MAX);
-    let writing = async {
-        let (mut taken, mut outgoing) = (Vec::new(), Outgoing::default());
-        while made.recv_many(&mut taken, WRITTEN_LATER_MAX).await > 0 {
-            counts.responses.fetch_add(taken.len() as u64, Ordering::Relaxed);
-            for (id, kind, body) in taken.drain(..) {
-                outgoing.push(id, kind, &body);
-            }
-            counts.sent.fetch_add(write(&mut writer, &mut outgoing).await?, Ordering::Relaxed);
-        }
-        Ok(())
-    };
-    let working = async {
-        let mut incoming = Incoming::new(reader);
-        let (mut under_way, mut under_way_bytes) = (FuturesUnordered::new(), 0);
-        // Runs while there are requests; an idle connection costs nothing.
-        let mut look = tokio::time::interval(silence / 4);
-        look.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        loop {
-            // A large request may be long on its way, and whoever sends it hears nothing else meanwhile.
-            let is_busy = !under_way.is_empty() || !incoming.is_drained();
-            tokio::select! {
-                biased;
-                Some((id, len, body)) = under_way.next() => {
-                    under_way_bytes -= len;
-                    if answers.send((id, 0, body)).await.is_err() {
-                        return Ok(());
-                    }
-                }
-                frame = incoming.more(),
-                    if under_way.len() < UNDER_WAY_MAX && under_way_bytes < UNDER_WAY_BYTES_MAX =>
-                {
-                    let frame = frame?;
-                    if !is_busy {
-                        look.reset();
-                    }
-                    let Some(frame) = frame else { continue };
-                    counts.received.fetch_add(frame.bytes(), Ordering::Relaxed);
-                    let Frame { id, kind, body } = frame;
-                    let len = body.len();
-                    under_way_bytes += len;
-                    let answering = answer(from, kind, body);
-                    under_way.push(async move { (id, len, answering.await) });
-                }
-                _ = look.tick(), if is_busy => {
-                    // If answers wait to be written, they tell as much.
-                    let _ = answers.try_send((0, ALIVE, Vec::new()));
-                }
-            }
-        }
-    };
-    tokio::select! {
-        ended = writing => ended,
-        ended = working => ended,
-        () = left(from) => Ok(()),
-    }
+    admit(connection, us, silence).await?.serve(us, silence, answer, left).await
 }
 
 /// An answer: id, kind, body.
 type Made = (u64, u8, Vec<Bytes>);
 
-/// Exchanges hellos; gives the member at the other end.
-async fn admit(connection: &mut Box<dyn Connection>, us: &Us, silence: Duration) -> io::Result<u64> {
+/// Exchanges hellos; gives the member at the other end, and the group that it names.
+async fn greet(
+    connection: &mut Box<dyn Connection>,
+    us: &Us,
+    silence: Duration,
+) -> io::Result<(u64, GroupId)> {
     let mut incoming = Incoming::of_stranger(&mut *connection);
     let Frame { kind: HELLO, body, .. } = incoming.next().await? else {
         return Err(invalid("no handshake request"));
@@ -123,5 +162,6 @@ async fn admit(connection: &mut Box<dyn Connection>, us: &Us, silence: Duration)
         let hung_up = async { while connection.read(&mut rest).await.is_ok_and(|read| read > 0) {} };
         let _ = tokio::time::timeout(silence / 2, hung_up).await;
     }
-    judged.map_err(|reason| io::Error::new(io::ErrorKind::PermissionDenied, reason))
+    let from = judged.map_err(|reason| io::Error::new(io::ErrorKind::PermissionDenied, reason))?;
+    Ok((from, group_of(&body)))
 }

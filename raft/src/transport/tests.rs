@@ -11,8 +11,9 @@ use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, Du
 use tokio::sync::mpsc;
 
 use super::link::Keeper;
+use super::port::serve;
 use super::*;
-use crate::types::{Connection, Dialer};
+use crate::types::{Connection, Dialer, HOME};
 
 const SILENCE: Duration = Duration::from_secs(1);
 
@@ -45,7 +46,8 @@ fn link_on(lane: Lane, control: Option<&Link>) -> (Link, mpsc::UnboundedReceiver
     });
     let urls = Arc::new(|_| vec!["http://two".to_owned()]);
     let control = control.map(Link::connected);
-    let keeper = Keeper { us: us(1), to: 2, lane, control, dialer, urls, silence: SILENCE, seed: 1 };
+    let keeper =
+        Keeper { us: us(1), to: 2, lane, group: HOME, control, dialer, urls, silence: SILENCE, seed: 1 };
     let (link, kept) = Link::new(keeper);
     tokio::spawn(kept);
     (link, arrivals)

@@ -5,7 +5,7 @@
 //! * [`policy`], `policy_check`: classes, rate limits and quotas.
 //! * [`ranges`], `range_rules`: when ranges split, merge and move by themselves.
 //! * `version`: format versions. `codec`: the encoding of peer messages.
-//! * `budget`, `dialer`: memory and connections, both provided by the owner of the store. `counters`: metrics.
+//! * `budget`, `dialer`, `spawner`: memory, connections and shards, all provided by the owner of the store. `counters`: metrics.
 
 pub mod auth;
 mod budget;
@@ -23,6 +23,7 @@ mod range_rules;
 pub mod ranges;
 mod reply;
 pub mod request;
+mod spawner;
 mod version;
 
 pub use budget::{Budget, Held};
@@ -33,6 +34,8 @@ pub use error::{Error, Result};
 pub(crate) use lock::{Lock, TxnId};
 pub(crate) use range_rules::path_of;
 pub(crate) use reply::{Reply, Settled};
+pub(crate) use spawner::Spawners;
+pub use spawner::{Spawner, Task};
 pub use version::{Build, FormatVersion, MemberVersion};
 
 /// The group whose log defines the order of revisions.

@@ -25,5 +25,6 @@ mod repair;
 mod reports;
 mod retire;
 mod space;
+mod threads;
 mod versions;
 mod watch;

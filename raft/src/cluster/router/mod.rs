@@ -17,6 +17,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
+use bytes::Bytes;
 use engine::Engine;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -24,7 +25,7 @@ use serde::de::DeserializeOwned;
 use crate::consensus::{Confirmer, Group, GroupSet};
 use crate::leader::Queue;
 use crate::replica::{AppliedState, HOME_SHARD, Leadership, Lifecycle, Registry};
-use crate::transport::{CallError, Lane, Links, kinds};
+use crate::transport::{CallError, Lane, Links, Relays, kinds};
 use crate::types::request::At;
 use crate::types::{Command, Error, Internal, Reply, Request, Response, Result, codec};
 
@@ -41,6 +42,7 @@ pub(crate) struct RouterInputs {
     pub(crate) lifecycle: Arc<Lifecycle>,
     pub(crate) groups: Arc<GroupSet>,
     pub(crate) links: Arc<Links>,
+    pub(crate) relays: Arc<Relays>,
     pub(crate) confirmer: Confirmer,
     /// This member's evaluator of the home group.
     pub(crate) home_queue: Queue,
@@ -191,18 +193,29 @@ impl Router {
         request: &impl Serialize,
     ) -> Result<At<T>> {
         let link = self.io.links.to(leader, Lane::Requests);
-        let response = link.call(kind, vec![codec::encode(request)]).await.map_err(|error| match error {
-            CallError::Unsent => Error::NoLeader,
-            CallError::Unanswered => Error::LeaderChanged,
-        })?;
-        if response.is_empty() {
-            // The leader could not decode the request, so it had no effect.
-            return Err(Error::NoLeader);
-        }
-        let (result, index): (Result<At<T>>, u64) = codec::decode(&response).ok_or(Error::LeaderChanged)?;
-        if !matches!(result, Err(Error::NoLeader)) {
-            self.io.applied.until_index(index).await;
-        }
+        let (result, index) = forwarded_result(link.call(kind, vec![codec::encode(request)]).await)?;
+        self.io.applied.until_index(index).await;
         result
+    }
+}
+
+/// The result of a forwarded request, and the raft index of the home log that it rests on.
+///
+/// # Errors
+/// [`Error::NoLeader`] if the request had no effect; [`Error::LeaderChanged`] if the outcome is unknown.
+fn forwarded_result<T: DeserializeOwned>(
+    response: std::result::Result<Bytes, CallError>,
+) -> Result<(Result<At<T>>, u64)> {
+    let response = response.map_err(|error| match error {
+        CallError::Unsent => Error::NoLeader,
+        CallError::Unanswered => Error::LeaderChanged,
+    })?;
+    if response.is_empty() {
+        // The leader could not decode the request, so it had no effect.
+        return Err(Error::NoLeader);
+    }
+    match codec::decode(&response).ok_or(Error::LeaderChanged)? {
+        (Err(Error::NoLeader), _) => Err(Error::NoLeader),
+        decoded => Ok(decoded),
     }
 }

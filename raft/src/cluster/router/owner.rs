@@ -5,12 +5,12 @@
 
 use engine::log::GroupId;
 
-use super::{RETRY_PAUSE, Router};
+use super::{RETRY_PAUSE, Router, forwarded_result};
 use crate::eval::{Context, EngineView, Permit, Touched, View, evaluate};
-use crate::transport::kinds;
+use crate::transport::{Lane, kinds};
 use crate::types::auth::Caller;
 use crate::types::request::At;
-use crate::types::{Command, Error, HOME, Response, Result, Write};
+use crate::types::{Command, Error, HOME, Response, Result, Write, codec};
 
 impl Router {
     /// `write` is the one in `command`.
@@ -68,7 +68,15 @@ impl Router {
             Some(leader) if leader == group.member() => {
                 self.evaluate_here(&queue, command.clone().into(), shard).await
             }
-            Some(leader) => self.forward(leader, kinds::ASK_GROUP, &(id, command)).await,
+            Some(leader) => {
+                // The link, the state machine and this request may be on three threads.
+                let (link, relay) =
+                    (self.io.links.for_group(leader, Lane::Requests, id), self.io.relays.of(shard));
+                let response = relay.call(link, kinds::ASK_GROUP, vec![codec::encode(&(id, command))]).await;
+                let (result, index) = forwarded_result(response)?;
+                relay.wait(self.io.applied.until_index(index)).await;
+                result
+            }
             None => Err(Error::NoLeader),
         }
     }

@@ -8,7 +8,6 @@ use engine::log::GroupId;
 use openraft::error::{InitializeError, RaftError};
 use openraft::{Config, EmptyNode, SnapshotPolicy};
 use openraft_rt::deterministic_rng::DeterministicRng;
-use openraft_rt_tokio::TokioRuntime;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
@@ -19,10 +18,11 @@ use super::{Group, Raft, fatal};
 use crate::consensus::births::Prepared;
 use crate::consensus::network::Network;
 use crate::consensus::reversions::Reversions;
+use crate::consensus::runtime::{ShardRuntime, on_shard};
 use crate::local::StoreConfig;
 use crate::replica::{AppliedState, Flushes, Lifecycle, OtherGroups, unless_retired};
 use crate::transport::Links;
-use crate::types::{Counters, Result};
+use crate::types::{Counters, Result, Spawners};
 
 /// What every group of a member is started with.
 #[derive(Clone)]
@@ -34,15 +34,16 @@ pub(crate) struct Starter {
     pub(crate) flushes: Arc<Flushes>,
     pub(crate) lifecycle: Arc<Lifecycle>,
     pub(crate) counters: Arc<Counters>,
+    pub(crate) spawners: Spawners,
 }
 
 /// Runs `task` so that all randomness in the raft instances that it starts comes from `seed`.
 pub(crate) async fn with_seed<T>(seed: u64, task: impl Future<Output = T>) -> T {
-    DeterministicRng::<TokioRuntime>::scope(seed, task).await
+    DeterministicRng::<ShardRuntime>::scope(seed, task).await
 }
 
 impl Starter {
-    /// Starts a group. Each founder of a new group initializes it with all founders.
+    /// Starts a group on its shard. Each founder of a new group initializes it with all founders.
     ///
     /// # Errors
     /// [`Error::Storage`].
@@ -57,8 +58,8 @@ impl Starter {
             reversions: Arc::clone(&reversions),
             applied: Arc::clone(&self.applied),
         };
-        let raft = Raft::new(member, Arc::new(raft_config(&self.config)?), network, store, machine).await;
-        let raft = raft.map_err(fatal)?;
+        let raft = Raft::new(member, Arc::new(raft_config(&self.config)?), network, store, machine);
+        let raft = on_shard(self.spawners.of(id), raft).await.map_err(fatal)?;
         let group = Group {
             server: raft.server_metrics(),
             data: raft.data_metrics(),
@@ -78,12 +79,15 @@ impl Starter {
         };
         let heartbeat = Duration::from_millis(self.config.heartbeat_ms);
         let purging = purge(group.clone(), Arc::clone(&self.applied), snapshots, flushed, floor);
-        tokio::spawn(unless_retired(progress.clone(), purging));
-        tokio::spawn(unless_retired(progress.clone(), drive_clock(group.clone(), heartbeat)));
-        tokio::spawn(unless_retired(progress.clone(), supervise(group.clone(), Arc::clone(&self.lifecycle))));
+        self.spawners.spawn(id, unless_retired(progress.clone(), purging));
+        self.spawners.spawn(id, unless_retired(progress.clone(), drive_clock(group.clone(), heartbeat)));
+        self.spawners.spawn(
+            id,
+            unless_retired(progress.clone(), supervise(group.clone(), Arc::clone(&self.lifecycle))),
+        );
         let readmitting = readmit(group.clone(), Arc::clone(&self.lifecycle), reversions, heartbeat);
-        tokio::spawn(unless_retired(progress, readmitting));
-        tokio::spawn(report_elections(group.clone(), Arc::clone(&self.counters)));
+        self.spawners.spawn(id, unless_retired(progress, readmitting));
+        self.spawners.spawn(id, report_elections(group.clone(), Arc::clone(&self.counters)));
         Ok(group)
     }
 

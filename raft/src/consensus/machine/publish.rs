@@ -1,7 +1,8 @@
 //! Makes applied entries visible.
 //!
-//! ORDER: permissions and ranges, then the engine's index, then the applied index, then watches, then responses. So a response is
-//! never seen before its write, and no key is shown under outdated permissions.
+//! ORDER: permissions, the engine's index, ranges, the applied index, the progress of the other groups, watches, responses. Other threads
+//! see each step as it happens. So no key is shown under outdated permissions, a group owns a range only with all earlier writes to it,
+//! and a response is never seen before its write. `leader::group::visible` relies on this order.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -62,9 +63,6 @@ impl Publisher {
         if effects.auth {
             state.publish_auth();
         }
-        if effects.ranges {
-            state.publish_ranges();
-        }
         if effects.policy {
             self.usage.set_quotas(&state.publish_policy().quotas);
         }
@@ -72,15 +70,15 @@ impl Publisher {
             self.load.add_writes(&effects.writes);
         }
         let (before_large, large) = self.write_to_engine(&mut effects, revision);
+        if effects.ranges {
+            state.publish_ranges();
+        }
         if effects.members {
             state.publish_members();
         }
         Counters::add(&self.counters.proposals_applied, entries);
         self.availability.note_applied((term, applied));
         state.publish_index(applied, log_floor);
-        let mut has_changes = self.tail.push(before_large, want_events.then_some(effects.events));
-        has_changes |= large.is_some_and(|change| self.tail.push_large(change));
-        self.shards.deliver(replies, has_changes);
         for (group, floor) in group_floors {
             if let Some(log) = others.get(&group) {
                 log.progress.log_floor.send_if_modified(|known| std::mem::replace(known, floor) != floor);
@@ -96,6 +94,9 @@ impl Publisher {
                 });
             }
         }
+        let mut has_changes = self.tail.push(before_large, want_events.then_some(effects.events));
+        has_changes |= large.is_some_and(|change| self.tail.push_large(change));
+        self.shards.deliver(replies, has_changes);
     }
 
     /// Brings the engine to `revision`. If a large deletion ends there, returns it with the revision before; else `revision` alone.

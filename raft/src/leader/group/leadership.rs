@@ -43,7 +43,7 @@ impl Evaluator for GroupEvaluator {
             }
             () = self.inbox.keep_dropping_abandoned(election) => {}
         }
-        // The state machine runs on this shard, so these three reads see one state.
+        // The state may advance between these reads, so their order matters: see `visible`.
         let applied = &self.io.applied;
         if applied.group(group.id()).is_none_or(|state| state.numbered.order != self.order) {
             return Err(Error::LeaderChanged);
@@ -115,9 +115,9 @@ impl Evaluator for GroupEvaluator {
     fn reset(&mut self, _: &Error) {
         let pending = std::mem::take(&mut *self.io.progress.pending.lock());
         let replies = pending.into_iter().flat_map(|batch| batch.replies);
-        self.io
-            .shards
-            .respond(replies.map(|(reply, ..)| (reply, Settled::failed(Error::LeaderChanged))).collect());
+        self.io.shards.respond_from_group(
+            replies.map(|(reply, ..)| (reply, Settled::failed(Error::LeaderChanged))).collect(),
+        );
         self.in_flight.clear();
         self.quotas = QuotaGuard::default();
         self.backlog.clear();

@@ -5,6 +5,7 @@
 //!
 //! * `leadership`: the start and end of a term, and the event loop in between.
 //! * `turn`: orders requests, and builds batches. `writes`: evaluates one write. `drain`: its part in a retirement.
+//! * `visible`: what it may conclude from the applied state, which changes on another thread.
 //! * `placement`: which member should lead the group. `reports`: tells the home leader what is committed.
 //!
 //! INVARIANT: when a leader starts evaluating, all entries before its fence have revisions and are applied on this member.
@@ -14,6 +15,7 @@ mod leadership;
 mod placement;
 mod reports;
 mod turn;
+mod visible;
 mod writes;
 
 use std::collections::{BTreeMap, VecDeque};
@@ -33,7 +35,8 @@ use crate::consensus::{Group, Proposed, Retention};
 use crate::local::StoreConfig;
 use crate::replica::{AppliedState, GroupProgress, Lifecycle, Shards, Usage};
 use crate::state::{Latches, Order};
-use crate::types::{Lock, TxnId};
+use crate::types::{Lock, Reply, Settled, TxnId};
+use visible::Visible;
 
 /// What the evaluator of a group reads and writes.
 pub(crate) struct GroupInputs {
@@ -65,6 +68,9 @@ struct GroupEvaluator {
     locks: BTreeMap<TxnId, Lock>,
     /// The lease of each of `locks` that has one.
     locked_leases: BTreeMap<TxnId, i64>,
+    visible: Visible,
+    /// Responses of this turn that need no revision. They are sent together.
+    responses: Vec<(Reply, Settled)>,
     /// Requests that wait for keys, in order.
     blocked: Vec<Queued>,
     /// Consecutive checks that found a better connected member.
@@ -101,6 +107,8 @@ pub(crate) async fn run_group_evaluator(
         changing: Latches::default(),
         locks: BTreeMap::new(),
         locked_leases: BTreeMap::new(),
+        visible: Visible::default(),
+        responses: Vec::new(),
         blocked: Vec::new(),
         outdone_checks: 0,
         reported_shortage: None,

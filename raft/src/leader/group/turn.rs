@@ -34,13 +34,7 @@ impl Default for GroupBatch {
 impl GroupEvaluator {
     /// Takes the requests that were set aside, then all of `requests`, and proposes their effects.
     pub(super) async fn turn(&mut self, requests: &mut Vec<Queued>) -> Result<()> {
-        {
-            let locks = self.io.applied.locks();
-            if locks.is_visible() {
-                self.locks.retain(|txn, _| !locks.is_over(*txn));
-                self.locked_leases.retain(|txn, _| !locks.is_over(*txn));
-            }
-        }
+        self.refresh().await;
         // Keys that are locked, or that an earlier request waits for.
         let mut held = Latches::default();
         self.locks.values().flat_map(|lock| &lock.keys).for_each(|keys| held.take(keys));
@@ -78,9 +72,9 @@ impl GroupEvaluator {
                 Ok(Verdict::Propose(ops, response)) => self.add(&mut batch, ops, reply, response),
                 Ok(Verdict::Redirect(answer)) => {
                     let result = Ok(At { revision: self.io.engine.revision(), answer });
-                    self.io.shards.respond(vec![(reply, Settled { result, confirm: None })]);
+                    self.responses.push((reply, Settled { result, confirm: None }));
                 }
-                Err(error) => self.io.shards.respond(vec![(reply, Settled::failed(error))]),
+                Err(error) => self.responses.push((reply, Settled::failed(error))),
             }
             if batch.encoder.len() >= BATCH_BYTES {
                 self.propose(std::mem::take(&mut batch)).await?;
@@ -122,6 +116,7 @@ impl GroupEvaluator {
     }
 
     async fn propose(&mut self, batch: GroupBatch) -> Result<()> {
+        self.io.shards.respond_from_group(std::mem::take(&mut self.responses));
         if batch.encoder.is_empty() {
             return Ok(());
         }

@@ -58,8 +58,7 @@ impl GroupEvaluator {
             return at_home;
         }
         // A lease that is open and not locked exists.
-        let context =
-            Context { compacted: self.io.applied.compacted(), lease_exists: &|_| true, holds_up: true };
+        let context = Context { compacted: self.visible.compacted, lease_exists: &|_| true, holds_up: true };
         // The read reports the error.
         let Ok(Outcome { ops, answer, .. }) = evaluate(&view, write, &context) else { return as_read };
         let has_lease =
@@ -72,7 +71,11 @@ impl GroupEvaluator {
         } else {
             if self.io.usage.is_active() {
                 let applied_seq = self.io.progress.numbered.borrow().0.order.seq;
-                self.quotas.admit(&self.io.usage, &view, &ops, applied_seq, self.order.seq + 1)?;
+                match self.quotas.admit(&self.io.usage, &view, &ops, applied_seq, self.order.seq + 1) {
+                    // A compaction has passed the view.
+                    Err(Error::Compacted) => return Err(Error::NoLeader),
+                    admitted => admitted?,
+                }
             }
             Ok(Verdict::Propose(ops, Response::Op(answer)))
         }
@@ -98,10 +101,10 @@ impl GroupEvaluator {
     }
 
     fn admit(&mut self, caller: &Caller, write: &Write, fill: Fill) -> Result<()> {
-        let (alarms, decides_alone) = (self.io.applied.alarms(), self.group.standing().decides_alone);
+        let (alarms, decides_alone) = (&self.visible.alarms, self.group.standing().decides_alone);
         let is_first = |policy: &Policy| is_first_class(policy, &Profile::of_write(write), caller);
         let decision =
-            self.io.admission.check(Demand::of_write(write), is_first, &alarms, fill, decides_alone);
+            self.io.admission.check(Demand::of_write(write), is_first, alarms, fill, decides_alone);
         if let Some(shortage) = decision.shortage {
             let interval = Duration::from_millis(self.io.config.election_ms);
             if self.reported_shortage.is_none_or(|at| at.elapsed() >= interval) {

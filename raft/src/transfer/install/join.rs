@@ -18,7 +18,7 @@ use crate::local::identity::Identity;
 use crate::local::{Versions, identity, is_store_file};
 use crate::replica::Indexes;
 use crate::transport::{Known, Lane, Links, Us, kinds};
-use crate::types::{Dialer, Error, Result, codec};
+use crate::types::{Dialer, Error, Result, Spawners, codec};
 
 /// The file that a process holds the lock of.
 const LOCK: &str = "LOCK";
@@ -198,6 +198,7 @@ pub(super) fn join_links(
         silence: Duration::from_millis(election_ms),
         seed: identity.store_id,
         runtime: Handle::current(),
+        spawners: Spawners::default(),
         made: Mutex::default(),
     }
 }

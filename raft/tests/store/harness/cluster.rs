@@ -7,7 +7,9 @@ use std::time::Duration;
 use engine::Options;
 use engine::disk::MemoryDisk;
 use raft::request::{Member, MemberChange};
-use raft::{Build, Dialer, Division, FormatVersion, Identity, MemberRules, Origin, Store, StoreConfig};
+use raft::{
+    Build, Dialer, Division, FormatVersion, Identity, MemberRules, Origin, Spawner, Store, StoreConfig,
+};
 
 use super::network::Network;
 use super::{Server, config, small};
@@ -38,6 +40,8 @@ pub(crate) struct Cluster {
     pub(crate) forces_new_cluster: bool,
     /// How the engines of members are set, from their next opening on.
     pub(crate) options: Options,
+    /// The shards for the groups other than home, from the next opening on. All members share them.
+    pub(crate) spawners: Vec<Spawner>,
     /// The number that each member's store has.
     stores: Vec<u64>,
     starts: u64,
@@ -87,6 +91,7 @@ impl Cluster {
             rules: MemberRules::default(),
             forces_new_cluster: false,
             options: small(),
+            spawners: Vec::new(),
             stores: (1..=members).collect(),
             starts: 0,
         }
@@ -109,7 +114,8 @@ impl Cluster {
             quota_bytes: self.quotas.get(&id).copied().unwrap_or(0),
             ..config()
         };
-        let server = Server::begin(&self.disks[at], self.options.clone(), config).await;
+        let server =
+            Server::begin_on(&self.disks[at], self.options.clone(), config, self.spawners.clone()).await;
         self.network.listen(member.peer_urls[0].clone(), id, server.store.clone());
         self.servers[at] = Some(server);
     }

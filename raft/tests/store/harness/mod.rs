@@ -16,8 +16,8 @@ use raft::request::{
     Compare, CompareResult, CompareTarget, DeleteRange, KeyValue, LeaseGrant, Member, Put, Range, Txn, TxnOp,
 };
 use raft::{
-    Budget, Committer, Dialer, Identity, LogReads, MemberRules, Origin, Store, StoreConfig, WatchAnswer,
-    WatchStream,
+    Budget, Committer, Dialer, Identity, LogReads, MemberRules, Origin, Spawner, Store, StoreConfig,
+    WatchAnswer, WatchStream,
 };
 use tokio::sync::{Notify, watch};
 
@@ -86,6 +86,16 @@ impl Server {
 
     /// Opens a store without waiting until it serves.
     pub(crate) async fn begin(disk: &MemoryDisk, options: Options, config: StoreConfig) -> Server {
+        Server::begin_on(disk, options, config, Vec::new()).await
+    }
+
+    /// The same, with shards for the groups other than home.
+    pub(crate) async fn begin_on(
+        disk: &MemoryDisk,
+        options: Options,
+        config: StoreConfig,
+        spawners: Vec<Spawner>,
+    ) -> Server {
         let opened = Engine::open(Arc::new(disk.clone()), options).expect("the engine opens");
         let work = Arc::new(Notify::new());
         let wake = Arc::clone(&work);
@@ -112,7 +122,8 @@ impl Server {
                 }
             }));
         };
-        let opening = Store::open(opened, config, Arc::new(move || wake.notify_one()), keep);
+        let opening =
+            Store::open_with_spawners(opened, config, spawners, Arc::new(move || wake.notify_one()), keep);
         let store = opening.await.expect("the store opens");
         let maintained = store.clone();
         let (upkeep, mut goes_on) = watch::channel(true);

@@ -1,0 +1,62 @@
+//! What a group's evaluator may conclude from the applied state, which the state machine changes on another thread.
+//!
+//! The state machine changes the STATE entry by entry. Later it publishes a run of entries, in this order: permissions, the engine's index,
+//! ranges, the applied index, the group's `numbered`. The evaluator never stops it, so each read may see a later moment than the one before,
+//! and the state may be ahead of the index. The state holds only committed entries.
+//!
+//! CLAIM: when a write is evaluated, the index has every earlier change of its keys, and no other change of them can come before its own.
+//! Such a change has one of three origins:
+//! * This group. Its keys are in `changing` until `numbered`, which follows the index, has passed it. A new leader first waits until
+//!   `numbered` has passed its fence.
+//! * The home leader, while this group owns the keys. It needs a lock of this group. The evaluator keeps a lock until the applied index has
+//!   reached the entry that ends it: see [`GroupEvaluator::refresh`]. A new leader takes over the locks of the state, and then waits for
+//!   the applied index likewise, on account of those that the state has dropped.
+//! * An earlier owner. Ranges follow the index, and ownership is checked before the index is read. A range is given away only under a lock,
+//!   and ranges precede the applied index: so the evaluator knows of the loss before it drops the lock.
+//!
+//! So a write's keys are the same at every revision from the ownership check on, and it does not matter which one the engine's view has.
+//! If a compaction passes that revision meanwhile, the read fails and the write is routed again.
+//!
+//! Permissions change under a lock of all keys, and are published first. Whether a lease is open is read from the state, ahead of the index.
+//! That is safe: an open lease ends only under a lock of this group, which holds back puts with it, and the state has closed it before the
+//! evaluator drops that lock. Alarms and versions may be ahead as well, since they say nothing of a key's contents.
+//!
+//! Quota usage precedes `numbered`. Between the two a batch counts twice, but none of its responses has been sent yet.
+
+use std::collections::BTreeSet;
+
+use super::GroupEvaluator;
+use crate::types::TxnId;
+use crate::types::request::Alarm;
+
+/// The part of the state that every write needs. It is copied once a turn, since the state machine holds the state's lock for whole batches.
+#[derive(Default)]
+pub(super) struct Visible {
+    pub(super) alarms: BTreeSet<Alarm>,
+    /// The compaction revision; −1 before the first compaction.
+    pub(super) compacted: i64,
+}
+
+impl GroupEvaluator {
+    /// Starts a turn: drops the locks of transactions that have ended, and copies [`Visible`].
+    ///
+    /// It waits only if a lock has ended in entries that are being published. The target is fixed, so later entries cannot prolong that.
+    pub(super) async fn refresh(&mut self) {
+        let applied = &self.io.applied;
+        if !self.locks.is_empty() {
+            let ended: Vec<TxnId> = {
+                let locks = applied.locks();
+                self.locks.keys().copied().filter(|txn| locks.is_over(*txn)).collect()
+            };
+            if !ended.is_empty() {
+                applied.until_index(applied.position().1).await;
+                for txn in &ended {
+                    self.locks.remove(txn);
+                    self.locked_leases.remove(txn);
+                }
+            }
+        }
+        let summary = applied.summary();
+        self.visible = Visible { alarms: summary.alarms.into_iter().collect(), compacted: summary.compacted };
+    }
+}

@@ -1,0 +1,34 @@
+//! The shards that run the groups other than home, as places where forwarded requests wait for their responses.
+
+use std::sync::{Arc, OnceLock};
+
+use engine::log::GroupId;
+
+use crate::replica::Shards;
+use crate::types::{Spawner, Spawners};
+
+/// See the module's text.
+pub(super) struct GroupShards {
+    pub(super) spawners: Spawners,
+    shards: Arc<Shards>,
+    /// The number of each spawner's shard. It gets one with its first connection, so a cluster with one group delivers to none of them.
+    numbers: Vec<OnceLock<usize>>,
+}
+
+impl GroupShards {
+    pub(super) fn new(spawners: Spawners, shards: Arc<Shards>) -> Self {
+        GroupShards { numbers: vec![OnceLock::new(); spawners.len()], spawners, shards }
+    }
+
+    /// The spawner and the number of a group's shard; `None` if that is the home shard.
+    pub(super) fn of(&self, group: GroupId) -> Option<(&Spawner, usize)> {
+        let (spawner, position) = self.spawners.of(group).zip(self.spawners.position(group))?;
+        let number = self.numbers[position].get_or_init(|| {
+            // It has no watchers.
+            let (number, deliveries) = self.shards.add(Arc::default());
+            spawner.spawn(deliveries);
+            number
+        });
+        Some((spawner, *number))
+    }
+}

@@ -1,0 +1,141 @@
+//! Gathers the wake-ups between the requests of one shard and links that run on other threads.
+//!
+//! Waking a task of another thread costs a system call. A request that called a link directly would pay one to wake the link, and the link
+//! one to wake the request. A relay is a task of the requests' shard, which runs after all that are ready there. It hands their calls to the
+//! links in one burst, and it is the only task that another thread wakes for a burst of responses.
+//!
+//! The queue holds a few jobs for each request in progress, and the router bounds those.
+
+use std::collections::BTreeMap;
+use std::future::poll_fn;
+use std::pin::pin;
+use std::sync::Arc;
+use std::task::{Context, Wake, Waker};
+
+use bytes::Bytes;
+use parking_lot::RwLock;
+use tokio::sync::mpsc;
+
+use super::link::{Call, CallError, Link};
+
+/// The relays of the shards that have clients, by shard number.
+#[derive(Default)]
+pub(crate) struct Relays(RwLock<BTreeMap<usize, Relay>>);
+
+/// See the module's text. Cheap to clone.
+#[derive(Clone)]
+pub(crate) struct Relay(mpsc::UnboundedSender<Job>);
+
+enum Job {
+    Send(Link, Call),
+    Wake(Waker),
+}
+
+/// Wakes a task by way of a relay.
+struct Relayed {
+    relay: Relay,
+    task: Waker,
+}
+
+impl Relays {
+    /// Adds the relay of `shard`. Returns the task that the shard must run for as long as it runs requests.
+    pub(crate) fn add(&self, shard: usize) -> impl Future<Output = ()> + Send + use<> {
+        let (relay, task) = Relay::new();
+        self.0.write().insert(shard, relay);
+        task
+    }
+
+    /// The relay of a shard that was added.
+    pub(crate) fn of(&self, shard: usize) -> Relay {
+        self.0.read()[&shard].clone()
+    }
+}
+
+impl Relay {
+    fn new() -> (Relay, impl Future<Output = ()> + Send + use<>) {
+        let (jobs, mut queued) = mpsc::unbounded_channel();
+        let run = async move {
+            let mut jobs = Vec::new();
+            while queued.recv_many(&mut jobs, usize::MAX).await > 0 {
+                for job in jobs.drain(..) {
+                    match job {
+                        Job::Send(link, call) => link.enqueue(call),
+                        Job::Wake(task) => task.wake(),
+                    }
+                }
+            }
+        };
+        (Relay(jobs), run)
+    }
+
+    /// As [`Link::call`].
+    pub(crate) async fn call(&self, link: Link, kind: u8, body: Vec<Bytes>) -> Result<Bytes, CallError> {
+        let (call, answer) = Call::new(kind, body);
+        self.0.send(Job::Send(link, call)).map_err(|_| CallError::Unsent)?;
+        self.wait(answer).await.unwrap_or(Err(CallError::Unanswered))
+    }
+
+    /// Waits for an event that another thread signals to many requests at once.
+    pub(crate) async fn wait<T>(&self, event: impl Future<Output = T>) -> T {
+        let mut event = pin!(event);
+        poll_fn(|context| {
+            let waker = Waker::from(Arc::new(Relayed { relay: self.clone(), task: context.waker().clone() }));
+            event.as_mut().poll(&mut Context::from_waker(&waker))
+        })
+        .await
+    }
+}
+
+impl Wake for Relayed {
+    fn wake(self: Arc<Self>) {
+        self.wake_by_ref();
+    }
+
+    fn wake_by_ref(self: &Arc<Self>) {
+        if self.relay.0.send(Job::Wake(self.task.clone())).is_err() {
+            // The shard has ended.
+            self.task.wake_by_ref();
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::atomic::{AtomicUsize, Ordering};
+
+    use tokio::sync::oneshot;
+
+    use super::*;
+
+    #[derive(Default)]
+    struct Wakes(AtomicUsize);
+
+    impl Wake for Wakes {
+        fn wake(self: Arc<Self>) {
+            self.0.fetch_add(1, Ordering::Relaxed);
+        }
+    }
+
+    fn poll(task: std::pin::Pin<&mut impl Future>, wakes: &Arc<Wakes>) -> bool {
+        task.poll(&mut Context::from_waker(&Arc::clone(wakes).into())).is_ready()
+    }
+
+    #[test]
+    fn a_burst_of_responses_wakes_the_relay_once() {
+        let (relay, run) = Relay::new();
+        let (of_relay, of_requests) = (Arc::<Wakes>::default(), Arc::<Wakes>::default());
+        let counts = || [&of_relay, &of_requests].map(|wakes| wakes.0.load(Ordering::Relaxed));
+        let mut run = pin!(run);
+        let (responders, mut requests): (Vec<_>, Vec<_>) = (0..50)
+            .map(|_| oneshot::channel::<()>())
+            .map(|(responder, response)| (responder, Box::pin(relay.wait(response))))
+            .unzip();
+        assert!(!poll(run.as_mut(), &of_relay));
+        assert!(!requests.iter_mut().any(|request| poll(request.as_mut(), &of_requests)));
+        responders.into_iter().for_each(|responder| responder.send(()).expect("the request waits"));
+        assert_eq!(counts(), [1, 0]);
+        assert!(!poll(run.as_mut(), &of_relay));
+        assert_eq!(counts(), [1, 50]);
+        assert!(requests.iter_mut().all(|request| poll(request.as_mut(), &of_requests)));
+    }
+}

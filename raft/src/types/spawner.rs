@@ -1,0 +1,102 @@
+//! Where the tasks of the groups other than home run: on shards that the owner of the store provides. It knows no threads.
+
+use std::fmt;
+use std::pin::Pin;
+use std::sync::Arc;
+
+use engine::log::GroupId;
+use tokio::sync::oneshot;
+
+/// A task for a [`Spawner`].
+pub type Task = Pin<Box<dyn Future<Output = ()> + Send>>;
+
+/// Starts tasks on one shard other than the home shard. Cheap to clone.
+///
+/// The tasks of a shard must be polled inside a tokio runtime with timers. They may change their thread, but must never run two at once,
+/// and must keep running until [`crate::Store::shutdown`] has returned.
+#[derive(Clone)]
+pub struct Spawner(Arc<dyn Fn(Task) + Send + Sync>);
+
+/// The shards that the groups other than home are assigned to, round-robin. Without any, all groups run on the home shard.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Spawners(Arc<[Spawner]>);
+
+impl Spawner {
+    /// A spawner that starts tasks with `spawn`, which is called from any thread and must not block.
+    pub fn new(spawn: impl Fn(Task) + Send + Sync + 'static) -> Self {
+        Spawner(Arc::new(spawn))
+    }
+
+    pub(crate) fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
+        (self.0)(Box::pin(task));
+    }
+
+    /// Runs `task` on the shard, and waits until it or the shard has ended. Dropping the wait ends the task.
+    pub(crate) async fn run(&self, task: impl Future<Output = ()> + Send + 'static) {
+        let (mut running, ended) = oneshot::channel::<()>();
+        self.spawn(async move {
+            tokio::select! {
+                biased;
+                () = task => {}
+                () = running.closed() => {}
+            }
+        });
+        let _ = ended.await;
+    }
+}
+
+impl fmt::Debug for Spawner {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Spawner")
+    }
+}
+
+impl Spawners {
+    pub(crate) fn new(spawners: Vec<Spawner>) -> Self {
+        Spawners(spawners.into())
+    }
+
+    pub(crate) fn len(&self) -> usize {
+        self.0.len()
+    }
+
+    /// The position of a group's spawner among those given; `None` if the group runs on the home shard.
+    pub(crate) fn position(&self, group: GroupId) -> Option<usize> {
+        (group.checked_sub(1)? as usize).checked_rem(self.0.len())
+    }
+
+    /// `None` if the group runs on the home shard.
+    pub(crate) fn of(&self, group: GroupId) -> Option<&Spawner> {
+        self.position(group).map(|position| &self.0[position])
+    }
+
+    /// Starts a task on a group's shard. To be called on the home shard.
+    pub(crate) fn spawn(&self, group: GroupId, task: impl Future<Output = ()> + Send + 'static) {
+        match self.of(group) {
+            Some(spawner) => spawner.spawn(task),
+            None => drop(tokio::spawn(task)),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn groups_other_than_home_take_the_shards_in_turn() {
+        for (shards, want, why) in [
+            (0, [None; 4], "one core"),
+            (
+                1,
+                [None, Some(0), Some(0), Some(0)],
+                "the home shard applies for all, and gets no further group",
+            ),
+            (2, [None, Some(0), Some(1), Some(0)], "more groups than shards"),
+            (9, [None, Some(0), Some(1), Some(2)], "a shard each"),
+        ] {
+            let spawners = Spawners::new(vec![Spawner::new(drop); shards]);
+            assert_eq!([0, 1, 2, 3].map(|group| spawners.position(group)), want, "{why}");
+        }
+    }
+}
