@@ -25,6 +25,7 @@ use tokio::net::{TcpStream, UnixStream};
 use tonic::body::Body;
 
 use crate::config::Url;
+use crate::runtime::stream::Stream;
 use crate::tls::Tls;
 
 /// Where raft's stream begins.
@@ -122,12 +123,12 @@ pub(crate) async fn connect(url: &str, tls: Option<&Arc<Tls>>) -> io::Result<Box
     let url: Url =
         url.parse().map_err(|error| io::Error::new(io::ErrorKind::InvalidInput, format!("{error}")))?;
     let (stream, host): (Box<dyn Connection>, _) = if url.scheme().is_unix() {
-        (Box::new(UnixStream::connect(url.path()).await?), "localhost")
+        (Box::new(Stream::unix(UnixStream::connect(url.path()).await?)), "localhost")
     } else {
         let addresses = tokio::net::lookup_host((url.host(), url.port())).await?;
         let stream = first(addresses.map(TcpStream::connect)).await?;
         stream.set_nodelay(true)?;
-        (Box::new(stream), url.host())
+        (Box::new(Stream::tcp(stream)), url.host())
     };
     match tls {
         _ if !url.scheme().is_secure() => Ok(stream),

@@ -16,8 +16,8 @@ use std::fs::{File, OpenOptions};
 use std::io::{self, Write};
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
-use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 
+use crossbeam_channel::{Receiver, Sender, bounded};
 use flate2::Compression;
 use flate2::write::GzEncoder;
 use serde_json::Value;
@@ -103,7 +103,7 @@ pub(super) struct RotatingFile {
     /// Bytes in `file`.
     bytes: u64,
     /// Wakes the thread that tidies; it ends with this.
-    tidy: SyncSender<()>,
+    tidy: Sender<()>,
 }
 
 impl RotatingFile {
@@ -118,7 +118,7 @@ impl RotatingFile {
         let file = append_to(path)?;
         let bytes = file.metadata()?.len();
         // One ring is enough for however many files were put aside.
-        let (tidy, rung) = sync_channel(1);
+        let (tidy, rung) = bounded(1);
         let backups = Backups { path: path.to_owned(), settings: settings.clone(), clock };
         std::thread::Builder::new()
             .name("keelson-log-files".to_owned())

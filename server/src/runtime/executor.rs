@@ -1,10 +1,11 @@
 //! Runs the tasks of a shard where `placement` wants them: on the shard's own thread, or on that of the home shard.
 //!
-//! A task moves when it is next woken: its future becomes a new task of the other runtime. Its socket follows (`socket`). Its timers stay,
+//! A task moves when it is next woken: its future becomes a new task of the other runtime. Its socket follows (`stream`). Its timers stay,
 //! and wake it from where they are.
 //!
 //! INVARIANTS
-//! * No two tasks of a shard run at once, not even while some have moved and others not. The shard's watch hub counts on that.
+//! * No two tasks of an executor run at once, not even while some have moved and others not. The shard's watch hub counts on that,
+//!   and so do the tasks of a raft group.
 //! * After [`Executor::end`] none runs again, so none meets a timer whose runtime is gone.
 
 use std::future::poll_fn;

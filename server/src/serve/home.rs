@@ -1,17 +1,16 @@
 //! The home shard: opens the store, accepts connections for all shards, and ends everything in order.
 
-use std::convert::Infallible;
 use std::net::SocketAddr;
-use std::sync::{Arc, mpsc};
+use std::sync::Arc;
 use std::time::Duration;
 
+use crossbeam_channel::Sender;
 use engine::disk::Disk;
 use http::Request;
 use hyper::body::Incoming;
 use hyper::service::service_fn;
-use tokio::runtime::Handle;
 use tokio::signal::unix::{SignalKind, signal};
-use tokio::sync::{Semaphore, oneshot};
+use tokio::sync::Semaphore;
 use tonic::body::Body;
 
 use super::connection::listener::{Listener, Security};
@@ -26,8 +25,7 @@ use super::startup::{conversion, first_start};
 use crate::data_dir::permissions::restrict_for_server;
 use crate::flag::{Flag, FlagPole};
 use crate::runtime::executor::Executor;
-use crate::runtime::placement::Placement;
-use crate::runtime::thread;
+use crate::runtime::shard_threads::{self, ShardThreads};
 use crate::serve_error::ServeError;
 use crate::settings::{ListenSettings, Settings};
 use crate::{checkpoints, clock, data_dir, http as pages, peers};
@@ -43,20 +41,25 @@ pub(super) fn run(
     settings: Settings,
     auto_join: Option<&AutoJoin>,
     stop: FlagPole,
-    ready: &mpsc::Sender<Vec<SocketAddr>>,
+    ready: &Sender<Vec<SocketAddr>>,
 ) -> Result<(), ServeError> {
-    // With its runtime goes whatever is left of a member that is started again.
-    while shard::runtime()?.block_on(serve(settings.clone(), auto_join, stop.clone(), ready))? == End::Behind
-    {
+    // With its runtimes goes whatever is left of a member that is started again.
+    loop {
+        let runtime = shard_threads::runtime()?;
+        let threads = ShardThreads::start(runtime.handle(), settings.shards_max)?;
+        if runtime.block_on(serve(settings.clone(), &threads, auto_join, stop.clone(), ready))? != End::Behind
+        {
+            return Ok(());
+        }
     }
-    Ok(())
 }
 
 async fn serve(
     mut settings: Settings,
+    threads: &ShardThreads,
     auto_join: Option<&AutoJoin>,
     stop: FlagPole,
-    ready: &mpsc::Sender<Vec<SocketAddr>>,
+    ready: &Sender<Vec<SocketAddr>>,
 ) -> Result<End, ServeError> {
     if settings.signals {
         stop_on_signals(stop.clone())?;
@@ -101,7 +104,7 @@ async fn serve(
         disk,
         // What is drawn must differ from one start to the next.
         seed: clock::seed(),
-        host: Arc::new(Threads),
+        host: Arc::new(Threads { spawners: threads.for_groups() }),
         stop: stop.flag(),
     };
     life::live(start, |mut member| {
@@ -112,7 +115,7 @@ async fn serve(
         } else {
             first_start::warn_if_alone(&settings, &member.store().members());
         }
-        serve_all(member, &settings, (listeners, has_member), ready)
+        serve_all(member, &settings, threads, (listeners, has_member), ready)
     })
     .await
 }
@@ -178,25 +181,18 @@ fn answer_early(
 async fn serve_all(
     member: Member,
     settings: &Settings,
+    threads: &ShardThreads,
     (listeners, has_member): (Vec<Arc<Listener>>, FlagPole),
-    ready: &mpsc::Sender<Vec<SocketAddr>>,
+    ready: &Sender<Vec<SocketAddr>>,
 ) -> Result<impl Future<Output = ()>, ServeError> {
     // Not before the store is there: the directory of a first start that was cut off would seem to be somebody's.
     for tls in [&settings.listen.tls, &settings.listen.peer_tls].into_iter().flatten() {
         tls.keep()?;
     }
-    let cores = std::thread::available_parallelism().map_or(1, usize::from);
-    let mut threads = Vec::new();
-    for n in 1..cores.min(settings.shards_max) {
-        threads.push(start_thread(n)?);
-    }
-    let runtimes = threads.iter().map(|(runtime, _)| runtime.clone()).chain([Handle::current()]);
-    let placement = Arc::new(Placement::new(runtimes.collect()));
     let (home_door, arrivals) = shard::door();
     let mut doors = vec![home_door];
     let mut shards = Vec::new();
-    for (runtime, keeps_thread) in threads {
-        let executor = Executor::movable(Arc::clone(&placement), Handle::current(), runtime.clone());
+    for (executor, runtime) in threads.for_clients() {
         let (door, arrivals) = arrivals.next_door();
         let member = member.new_shard(&settings.listen, executor.clone());
         let served = shard::serve(&member, arrivals, settings.release_memory);
@@ -204,7 +200,6 @@ async fn serve_all(
         shards.push(runtime.spawn(async move {
             served.await;
             executor.end();
-            drop(keeps_thread);
         }));
     }
     let home = shard::serve(&member, arrivals, settings.release_memory);
@@ -212,7 +207,7 @@ async fn serve_all(
     let addresses = listeners.iter().filter_map(|listener| listener.socket_address()).collect();
     let (for_peers, for_clients): (Vec<_>, Vec<_>) =
         listeners.into_iter().partition(|listener| listener.surface == Surface::Peer);
-    // Others must reach this member before it can serve. Their connections belong to the home shard, where raft is.
+    // Others must reach this member before it can serve. The home shard takes their connections, and passes on those of other groups.
     for listener in for_peers {
         announce(&listener);
         let give = giving(&doors[..1]);
@@ -337,13 +332,4 @@ async fn accept(listener: Arc<Listener>, give: impl Fn(Arrival), room: Arc<Semap
 fn giving(doors: &[Door]) -> impl Fn(Arrival) + use<> {
     let doors = doors.to_vec();
     move |arrival| shard::give(&doors, arrival)
-}
-
-/// Starts the thread of shard `n`. Gives its runtime, which ends when the other thing that it gives is dropped.
-fn start_thread(n: usize) -> Result<(Handle, oneshot::Sender<Infallible>), ServeError> {
-    let runtime = shard::runtime()?;
-    let (handle, (keep, dropped)) = (runtime.handle().clone(), oneshot::channel());
-    // Nobody joins it.
-    let _detached = thread::start(&format!("keelson-shard-{n}"), move || runtime.block_on(dropped))?;
-    Ok((handle, keep))
 }

@@ -12,7 +12,7 @@
 //!
 //! THREADS
 //! * `keelson-shard-N`: one current-thread tokio runtime each, at most one per core. Shard 0 is the home shard; while it has time
-//!   to spare, its thread runs the others too.
+//!   to spare, its thread runs the others too. The raft groups other than home run on the other shards.
 //! * `keelson-log`: writes and syncs what the log has gathered, one frame for all that waits.
 //! * `keelson-reads`: reads the log where it is no longer in memory, for members that catch up and for a start.
 //! * `keelson-maintain`: flushes, merges, frees space, one bounded step at a time.
@@ -30,13 +30,14 @@ mod shard;
 mod startup;
 
 use std::net::SocketAddr;
-use std::sync::mpsc::RecvTimeoutError;
+
+use crossbeam_channel::RecvTimeoutError;
 
 use crate::config::{ClusterState, Config, ids};
 use crate::data_dir;
 use crate::discovery::Discovery;
 use crate::flag::FlagPole;
-use crate::runtime::thread;
+use crate::runtime::{shard_threads, thread};
 use crate::tools::import::in_place;
 use connection::room;
 use startup::auto_join::AutoJoin;
@@ -69,7 +70,7 @@ impl Server {
 
     fn start_with(settings: Settings, auto_join: Option<AutoJoin>) -> Result<Server, ServeError> {
         let stop = FlagPole::new();
-        let (ready, started) = std::sync::mpsc::channel();
+        let (ready, started) = crossbeam_channel::unbounded();
         let home = {
             let stop = stop.clone();
             thread::start("keelson-shard-0", move || home::run(settings, auto_join.as_ref(), stop, &ready))?
@@ -156,7 +157,7 @@ fn discover(config: &Config) -> Result<Option<Config>, ServeError> {
         return Err(ServeError::Config(reason.to_owned()));
     }
     let id = ids::member_id(&config.initial_advertise_peer_urls, &config.initial_cluster_token);
-    let runtime = shard::runtime()?;
+    let runtime = shard_threads::runtime()?;
     let members = runtime.block_on(discovery.members(&config.myself(), id));
     let members = members.map_err(|error| ServeError::Config(error.to_string()))?;
     Ok(Some(config.founded_by(members)))

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use tokio::runtime::{Builder, Handle, Runtime};
+use tokio::runtime::Handle;
 use tokio::sync::{Notify, OwnedSemaphorePermit, mpsc, oneshot};
 use tokio::task::JoinSet;
 
@@ -15,7 +15,6 @@ use super::member::Member;
 use super::request::front::{Front, Parts, Surface};
 use crate::flag::Flag;
 use crate::limits::watch_quota;
-use crate::serve_error::ServeError;
 
 /// Time that what is under way has to be answered once the server ends.
 const DRAIN: Duration = Duration::from_secs(3);
@@ -82,15 +81,6 @@ pub(super) fn give(doors: &[Door], arrival: Arrival) {
         // A shard that is gone serves nobody: the connection closes.
         let _ = door.arrivals.send(arrival);
     }
-}
-
-/// The runtime of a shard.
-///
-/// # Errors
-/// [`ServeError::Thread`].
-pub(super) fn runtime() -> Result<Runtime, ServeError> {
-    let built = Builder::new_current_thread().enable_all().build();
-    built.map_err(|source| ServeError::Thread { what: "a runtime".to_owned(), source })
 }
 
 /// Serves what arrives until the member stops, and then what is under way, for a few seconds at most. Calls

@@ -1,7 +1,7 @@
 //! One connection: HTTP/1.1 or HTTP/2, whichever the client begins with; inside TLS where the listener says so.
 //!
 //! READING ORDER
-//! 1. `listener`: accepts connections; `room`: limits their number; `socket`: an accepted one, which follows its shard between threads.
+//! 1. `listener`: accepts connections; `room`: limits their number; `socket`: an accepted one.
 //! 2. This file: serves one connection.
 //! 3. `gather`: coalesces writes; `pings`: enforces the keepalive policy; `probe`: delays responses to bandwidth probes.
 //! 4. `intake` and `streams`: limit a connection's share of its thread.

@@ -13,8 +13,7 @@ use tokio::time::{Instant, sleep, timeout};
 use super::socket::Socket;
 use crate::runtime::executor::Executor;
 use crate::runtime::placement::Placement;
-use crate::runtime::thread;
-use crate::serve::shard;
+use crate::runtime::{shard_threads, thread};
 
 /// Is busy for as many milliseconds as each byte says, and answers whether it ran at `home`.
 async fn work(socket: Socket, home: Handle, is_running: Arc<AtomicBool>) {
@@ -30,7 +29,7 @@ async fn work(socket: Socket, home: Handle, is_running: Arc<AtomicBool>) {
 
 #[tokio::test]
 async fn tasks_and_their_sockets_leave_a_busy_thread_and_come_back() {
-    let (home, own) = (Handle::current(), shard::runtime().expect("a runtime"));
+    let (home, own) = (Handle::current(), shard_threads::runtime().expect("a runtime"));
     let placement = Arc::new(Placement::new(vec![home.clone(), own.handle().clone()]));
     let executor = Executor::movable(placement, home.clone(), own.handle().clone());
     let (stop, stopped) = oneshot::channel::<()>();

@@ -1,20 +1,13 @@
-//! A connection that was accepted, on its way from the thread that accepts to the shard that serves, and with that shard from thread to
-//! thread.
+//! A connection that was accepted, on its way from the thread that accepts to the shard that serves.
 
 use std::io;
 use std::net::SocketAddr;
-use std::os::fd::AsFd;
-use std::pin::Pin;
-use std::task::{Context, Poll};
 use std::time::Duration;
 
-use raft::Connection;
-use rustix::net::{RecvFlags, recv};
 use socket2::{SockRef, TcpKeepalive};
-use tokio::io::{AsyncRead, AsyncWrite, Interest, ReadBuf};
 use tokio::net::{TcpStream, UnixStream};
-use tokio::runtime::{self, Handle};
 
+use crate::runtime::stream::Stream;
 use crate::serve::request::slow::Remote;
 
 /// Time without a word after which the system asks whether the other end is still there, and between two such probes; as in etcd.
@@ -45,11 +38,10 @@ impl Socket {
 
     /// Takes it into the runtime of the calling task.
     pub(super) fn into_stream(self) -> io::Result<Stream> {
-        let registered = match self {
-            Socket::Tcp(stream) => Registered::Tcp(TcpStream::from_std(stream)?),
-            Socket::Unix(stream) => Registered::Unix(UnixStream::from_std(stream)?),
-        };
-        Ok(Stream { registered: Some(registered), runtime: Handle::current().id() })
+        match self {
+            Socket::Tcp(stream) => TcpStream::from_std(stream).map(Stream::tcp),
+            Socket::Unix(stream) => UnixStream::from_std(stream).map(Stream::unix),
+        }
     }
 
     /// Who is at the other end.
@@ -63,92 +55,6 @@ impl Socket {
             },
             Socket::Unix(_) => Remote::Unix,
         }
-    }
-}
-
-/// A connection in a runtime: in that of the task that used it last, so that no other thread is woken for it. One task at a time uses it.
-#[derive(Debug)]
-pub(super) struct Stream {
-    /// `None` once a runtime could not take it.
-    registered: Option<Registered>,
-    runtime: runtime::Id,
-}
-
-#[derive(Debug)]
-enum Registered {
-    Tcp(TcpStream),
-    Unix(UnixStream),
-}
-
-impl Stream {
-    /// Waits for the first byte that the other end sends, and leaves it there. Safe to drop and call again.
-    pub(super) async fn first_byte(&self) -> io::Result<u8> {
-        match self.registered.as_ref().ok_or(io::ErrorKind::NotConnected)? {
-            Registered::Tcp(stream) => stream.async_io(Interest::READABLE, || peek(stream)).await,
-            Registered::Unix(stream) => stream.async_io(Interest::READABLE, || peek(stream)).await,
-        }
-    }
-
-    /// The connection in the runtime of the calling task.
-    fn here(&mut self) -> io::Result<Pin<&mut dyn Connection>> {
-        match self.registered.take_if(|_| self.runtime != Handle::current().id()) {
-            Some(Registered::Tcp(stream)) => *self = Socket::Tcp(stream.into_std()?).into_stream()?,
-            Some(Registered::Unix(stream)) => *self = Socket::Unix(stream.into_std()?).into_stream()?,
-            None => {}
-        }
-        match self.registered.as_mut().ok_or(io::ErrorKind::NotConnected)? {
-            Registered::Tcp(stream) => Ok(Pin::new(stream)),
-            Registered::Unix(stream) => Ok(Pin::new(stream)),
-        }
-    }
-}
-
-impl AsyncRead for Stream {
-    fn poll_read(
-        mut self: Pin<&mut Self>,
-        context: &mut Context<'_>,
-        buffer: &mut ReadBuf<'_>,
-    ) -> Poll<io::Result<()>> {
-        self.here()?.poll_read(context, buffer)
-    }
-}
-
-impl AsyncWrite for Stream {
-    fn poll_write(
-        mut self: Pin<&mut Self>,
-        context: &mut Context<'_>,
-        bytes: &[u8],
-    ) -> Poll<io::Result<usize>> {
-        self.here()?.poll_write(context, bytes)
-    }
-
-    fn poll_write_vectored(
-        mut self: Pin<&mut Self>,
-        context: &mut Context<'_>,
-        parts: &[io::IoSlice<'_>],
-    ) -> Poll<io::Result<usize>> {
-        self.here()?.poll_write_vectored(context, parts)
-    }
-
-    fn is_write_vectored(&self) -> bool {
-        true
-    }
-
-    /// A socket keeps nothing back.
-    fn poll_flush(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Poll::Ready(Ok(()))
-    }
-
-    fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        self.here()?.poll_shutdown(context)
-    }
-}
-
-fn peek(socket: impl AsFd) -> io::Result<u8> {
-    let mut byte = [0];
-    match recv(socket, &mut byte, RecvFlags::PEEK)? {
-        (0, _) => Err(io::ErrorKind::UnexpectedEof.into()),
-        _ => Ok(byte[0]),
     }
 }
 

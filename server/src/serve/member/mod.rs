@@ -25,7 +25,7 @@ use engine::{Engine, Opened, Options};
 use raft::auth::Caller;
 use raft::policy::Client;
 use raft::request::Member as MemberFacts;
-use raft::{Budget, Committer, Identity, LogReads, Store, StoreConfig};
+use raft::{Budget, Committer, Identity, LogReads, Spawner, Store, StoreConfig};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tonic::codec::CompressionEncoding;
 use tonic_health::ServingStatus;
@@ -59,7 +59,7 @@ const IDENTITY: &str = "IDENTITY";
 
 /// Opens engine and store of the member in `disk`, or makes a new one, in the runtime of the calling task, which
 /// becomes the home shard. What is drawn by chance comes from `seed`, which must differ from one opening to the next.
-/// `wake` and `keep` are those of [`Store::open`].
+/// `spawners`, `wake` and `keep` are those of [`Store::open_with_spawners`].
 ///
 /// # Errors
 /// [`ServeError::Config`] if identity and data do not belong together, [`ServeError::Open`] and
@@ -68,6 +68,7 @@ pub(super) async fn open_store(
     settings: &Settings,
     disk: Arc<dyn Disk>,
     seed: u64,
+    spawners: Vec<Spawner>,
     wake: Arc<dyn Fn() + Send + Sync>,
     keep: impl FnOnce(Arc<Committer>, LogReads),
 ) -> Result<Store, ServeError> {
@@ -122,7 +123,7 @@ pub(super) async fn open_store(
         answers: Budget::new(settings.answer_bytes),
         seed,
     };
-    Ok(Store::open(opened, config, wake, keep).await?)
+    Ok(Store::open_with_spawners(opened, config, spawners, wake, keep).await?)
 }
 
 /// Opens the engine, once a member that is to get what the others have has got it. Gives who the member is, if it was started before,

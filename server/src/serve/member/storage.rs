@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use engine::disk::Disk;
-use raft::{Committer, LogReads, Store};
+use raft::{Committer, LogReads, Spawner, Store};
 use tokio::sync::oneshot;
 
 use super::keepers::{self, Bell};
@@ -39,6 +39,11 @@ pub trait Host: Send + Sync + 'static {
     /// How long the disk takes for a step of the storage, where that time does not pass by itself.
     fn step_time(&self) -> Duration {
         Duration::ZERO
+    }
+
+    /// The shards for the raft groups other than home. Without any, all groups run on the home shard.
+    fn spawners(&self) -> Vec<Spawner> {
+        Vec::new()
     }
 }
 
@@ -90,9 +95,10 @@ impl Storage {
         let bell = Arc::clone(&self.log_bell);
         let wake = Arc::new(move || bell.ring());
         let mut started = Ok(());
-        let store = super::open_store(settings, disk, seed, wake, |committer, reads| {
-            started = self.keep_log(committer, reads, metrics);
-        });
+        let store =
+            super::open_store(settings, disk, seed, self.host.spawners(), wake, |committer, reads| {
+                started = self.keep_log(committer, reads, metrics);
+            });
         let store = store.await;
         started?;
         let store = store?;

@@ -2,6 +2,7 @@
 
 use std::io;
 
+use raft::Spawner;
 use rustix::process::setpriority_process;
 use tokio::runtime::Builder;
 
@@ -36,7 +37,10 @@ fn be_prompt() -> io::Result<()> {
 
 /// Gives each keeper of the storage a thread: it blocks on the disk.
 #[derive(Debug)]
-pub(crate) struct Threads;
+pub(crate) struct Threads {
+    /// Those of the shards other than home.
+    pub(crate) spawners: Vec<Spawner>,
+}
 
 impl Host for Threads {
     fn run(&self, name: &'static str, urgency: Urgency, keeper: Keeper) -> Result<(), ServeError> {
@@ -56,5 +60,9 @@ impl Host for Threads {
         };
         // Whoever waits for the keeper's end is told by the keeper; nobody joins it.
         start(name, run).map(drop)
+    }
+
+    fn spawners(&self) -> Vec<Spawner> {
+        self.spawners.clone()
     }
 }

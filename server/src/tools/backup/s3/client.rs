@@ -3,7 +3,7 @@
 //! The catalogue and the engine are synchronous and may be called from a runtime's thread, so requests run on a thread of their own.
 
 use std::io;
-use std::sync::{Arc, mpsc};
+use std::sync::Arc;
 
 use object_store::path::Path as Key;
 use object_store::{ObjectMeta, ObjectStore, ObjectStoreExt as _};
@@ -49,7 +49,7 @@ impl Client {
         &self,
         request: impl Future<Output = object_store::Result<T>> + Send + 'static,
     ) -> io::Result<T> {
-        let (sender, response) = mpsc::sync_channel(1);
+        let (sender, response) = crossbeam_channel::bounded(1);
         self.runtime.spawn(async move { _ = sender.send(request.await) });
         let response =
             response.recv().map_err(|_| io::Error::new(UNAVAILABLE, "the S3 request was aborted"))?;

@@ -1,0 +1,89 @@
+//! The threads of the shards other than home.
+//!
+//! They start before the store opens and end after it has shut down, since raft groups run on them. All of them end before the home shard's
+//! runtime does, whose timers their tasks may hold.
+
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::thread::JoinHandle;
+
+use raft::Spawner;
+use tokio::runtime::{Builder, Handle, Runtime};
+use tokio::sync::oneshot;
+
+use super::executor::Executor;
+use super::placement::Placement;
+use super::thread;
+use crate::serve_error::ServeError;
+
+/// See the module's text. Dropping it drops their tasks, and waits for the threads.
+#[derive(Debug)]
+pub(crate) struct ShardThreads {
+    shards: Vec<Shard>,
+}
+
+#[derive(Debug)]
+struct Shard {
+    /// For connections and watches. They end before the store does.
+    clients: Executor,
+    /// For raft groups and their peer connections.
+    groups: Executor,
+    runtime: Handle,
+    keeps_running: oneshot::Sender<Infallible>,
+    thread: JoinHandle<()>,
+}
+
+/// The runtime of a shard.
+///
+/// # Errors
+/// [`ServeError::Thread`].
+pub(crate) fn runtime() -> Result<Runtime, ServeError> {
+    let built = Builder::new_current_thread().enable_all().build();
+    built.map_err(|source| ServeError::Thread { what: "a runtime".to_owned(), source })
+}
+
+impl ShardThreads {
+    /// Starts a thread for each core but one, and for `shards_max` shards at most, counting the one that runs in `home`.
+    ///
+    /// # Errors
+    /// [`ServeError::Thread`].
+    pub(crate) fn start(home: &Handle, shards_max: usize) -> Result<ShardThreads, ServeError> {
+        let cores = std::thread::available_parallelism().map_or(1, usize::from);
+        let runtimes = (1..cores.min(shards_max)).map(|_| runtime()).collect::<Result<Vec<_>, _>>()?;
+        let handles = runtimes.iter().map(Runtime::handle).chain([home]).cloned();
+        let placement = Arc::new(Placement::new(handles.collect()));
+        let mut threads = ShardThreads { shards: Vec::new() };
+        for (n, runtime) in (1..).zip(runtimes) {
+            let executor =
+                || Executor::movable(Arc::clone(&placement), home.clone(), runtime.handle().clone());
+            let (clients, groups, handle) = (executor(), executor(), runtime.handle().clone());
+            let (keeps_running, ended) = oneshot::channel();
+            let thread = thread::start(&format!("keelson-shard-{n}"), move || _ = runtime.block_on(ended))?;
+            threads.shards.push(Shard { clients, groups, runtime: handle, keeps_running, thread });
+        }
+        Ok(threads)
+    }
+
+    /// The executor for the clients of each shard, and the runtime of its thread.
+    pub(crate) fn for_clients(&self) -> impl Iterator<Item = (Executor, &Handle)> {
+        self.shards.iter().map(|shard| (shard.clients.clone(), &shard.runtime))
+    }
+
+    /// The spawner for the raft groups of each shard.
+    pub(crate) fn for_groups(&self) -> Vec<Spawner> {
+        let executors = self.shards.iter().map(|shard| shard.groups.clone());
+        executors.map(|executor| Spawner::new(move |task| executor.spawn(task))).collect()
+    }
+}
+
+impl Drop for ShardThreads {
+    fn drop(&mut self) {
+        // All of them first: a task may hold a timer of any thread.
+        self.shards.iter().flat_map(|shard| [&shard.clients, &shard.groups]).for_each(Executor::end);
+        for Shard { keeps_running, thread, .. } in self.shards.drain(..) {
+            drop(keeps_running);
+            // The panic hook has reported a panic.
+            let _ = thread.join();
+        }
+    }
+}

@@ -1,0 +1,108 @@
+//! A socket that follows its task from thread to thread.
+
+use std::io;
+use std::os::fd::AsFd;
+use std::pin::Pin;
+use std::task::{Context, Poll};
+
+use raft::Connection;
+use rustix::net::{RecvFlags, recv};
+use tokio::io::{AsyncRead, AsyncWrite, Interest, ReadBuf};
+use tokio::net::{TcpStream, UnixStream};
+use tokio::runtime::{self, Handle};
+
+/// A connection in a runtime: in that of the task that used it last, so that no other thread is woken for it. One task at a time uses it.
+#[derive(Debug)]
+pub(crate) struct Stream {
+    /// `None` once a runtime could not take it.
+    registered: Option<Registered>,
+    runtime: runtime::Id,
+}
+
+#[derive(Debug)]
+enum Registered {
+    Tcp(TcpStream),
+    Unix(UnixStream),
+}
+
+impl Stream {
+    /// `stream` is registered with the runtime of the calling task.
+    pub(crate) fn tcp(stream: TcpStream) -> Stream {
+        Stream { registered: Some(Registered::Tcp(stream)), runtime: Handle::current().id() }
+    }
+
+    /// Likewise.
+    pub(crate) fn unix(stream: UnixStream) -> Stream {
+        Stream { registered: Some(Registered::Unix(stream)), runtime: Handle::current().id() }
+    }
+
+    /// Waits for the first byte that the other end sends, and leaves it there. Safe to drop and call again.
+    pub(crate) async fn first_byte(&self) -> io::Result<u8> {
+        match self.registered.as_ref().ok_or(io::ErrorKind::NotConnected)? {
+            Registered::Tcp(stream) => stream.async_io(Interest::READABLE, || peek(stream)).await,
+            Registered::Unix(stream) => stream.async_io(Interest::READABLE, || peek(stream)).await,
+        }
+    }
+
+    /// The connection in the runtime of the calling task.
+    fn here(&mut self) -> io::Result<Pin<&mut dyn Connection>> {
+        match self.registered.take_if(|_| self.runtime != Handle::current().id()) {
+            Some(Registered::Tcp(stream)) => *self = Stream::tcp(TcpStream::from_std(stream.into_std()?)?),
+            Some(Registered::Unix(stream)) => *self = Stream::unix(UnixStream::from_std(stream.into_std()?)?),
+            None => {}
+        }
+        match self.registered.as_mut().ok_or(io::ErrorKind::NotConnected)? {
+            Registered::Tcp(stream) => Ok(Pin::new(stream)),
+            Registered::Unix(stream) => Ok(Pin::new(stream)),
+        }
+    }
+}
+
+impl AsyncRead for Stream {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        self.here()?.poll_read(context, buffer)
+    }
+}
+
+impl AsyncWrite for Stream {
+    fn poll_write(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        self.here()?.poll_write(context, bytes)
+    }
+
+    fn poll_write_vectored(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        parts: &[io::IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        self.here()?.poll_write_vectored(context, parts)
+    }
+
+    fn is_write_vectored(&self) -> bool {
+        true
+    }
+
+    /// A socket keeps nothing back.
+    fn poll_flush(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Poll::Ready(Ok(()))
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        self.here()?.poll_shutdown(context)
+    }
+}
+
+fn peek(socket: impl AsFd) -> io::Result<u8> {
+    let mut byte = [0];
+    match recv(socket, &mut byte, RecvFlags::PEEK)? {
+        (0, _) => Err(io::ErrorKind::UnexpectedEof.into()),
+        _ => Ok(byte[0]),
+    }
+}
