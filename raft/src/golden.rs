@@ -56,6 +56,8 @@ fn codecs() -> Vec<Codec> {
         Codec::postcard::<Result<Piece>>("IMAGE.response"),
         Codec::postcard::<()>("REACH"),
         Codec::postcard::<Reachability>("REACH.response"),
+        Codec::postcard::<()>("APPLIED"),
+        Codec::postcard::<crate::replica::Position>("APPLIED.response"),
         Codec::postcard::<()>("DISK"),
         Codec::postcard::<DiskReport>("DISK.response"),
         Codec::postcard::<FormatVersion>("PREPARE_VERSION"),

@@ -78,6 +78,7 @@ impl PeerService {
                 codec::encode(&router.serve_confirmation(from, decode_request(&request)?).await)
             }
             kinds::REACH => codec::encode(&self.probe.local()),
+            kinds::APPLIED => codec::encode(&self.raft.applied.position_in_all_groups()),
             kinds::DISK => codec::encode(&self.disk_guard.report_to_peer()),
             kinds::PREPARE_VERSION => codec::encode(&self.version.prepare(decode_request(&request)?)),
             kinds::IMAGE => codec::encode(&self.images.give(from, decode_request(&request)?).await),

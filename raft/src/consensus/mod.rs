@@ -10,9 +10,11 @@
 //! * `group`: one running group. `group_set`: all groups of a member. `confirm`: read index, one round for all waiting reads.
 //! * `replay`: what a member applies before raft starts. `startup`: the order in which groups are opened. `births`: groups that are
 //!   created later.
+//! * `majority`: how far a majority has applied all groups. `discarded`: what a forced new cluster loses.
 
 mod births;
 mod confirm;
+mod discarded;
 mod formats;
 #[cfg(any(test, feature = "fuzzing"))]
 pub(crate) mod fuzz;
@@ -22,6 +24,7 @@ mod group;
 mod group_set;
 mod log_store;
 mod machine;
+mod majority;
 mod memberships;
 mod network;
 mod replay;
@@ -40,6 +43,7 @@ pub(crate) use group_set::GroupSet;
 pub(crate) use log_store::vote_record;
 pub use log_store::{Committer, LogRead, LogReads};
 pub(crate) use machine::{Outputs, Publisher};
+pub(crate) use majority::Majority;
 pub(crate) use memberships::Memberships;
 pub(crate) use startup::start_groups;
 pub(crate) use types::{StoredState, founding};

@@ -7,6 +7,7 @@ use engine::log::GroupId;
 use tokio::sync::mpsc;
 
 use super::births::{Births, Prepared};
+use super::discarded;
 use super::group::{Group, Starter, raft_config};
 use super::log_store::{Committer, LogReads, LogStore, Wake};
 use super::machine::{Home, Machine, Outputs};
@@ -52,27 +53,31 @@ pub(crate) async fn start_groups(
     let is_forced = starter.config.forces_new_cluster;
     let known = if is_forced { Known::All } else { Known::UpTo(committed) };
     let Replayed { applied, unconfirmed } = recover(&starter, &mut home, known).await?;
-    match unconfirmed {
-        Some((_, last)) if is_forced => tracing::warn!(
-            first = applied.1 + 1,
-            last,
-            "discarding log entries that depend on entries held only by lost members"
-        ),
-        Some(tail) => {
-            tracing::info!(
-                applied = applied.1,
-                last = tail.1,
-                "the end of the log is not known to be committed; not serving until a leader confirms it"
-            );
-            availability.await_confirmation(tail);
-        }
-        None => {}
+    if let Some(tail) = unconfirmed.filter(|_| !is_forced) {
+        tracing::info!(
+            applied = applied.1,
+            last = tail.1,
+            "the end of the log is not known to be committed; not serving until a leader confirms it"
+        );
+        availability.await_confirmation(tail);
     }
     let mut prepared = home.machine.end_replay();
+    let mut ends = Vec::new();
     for group in &mut prepared {
         let progress = starter.other_groups.progress.get(group.id).expect("it was opened");
         let numbered = progress.numbered.borrow().0;
-        recover(&starter, group, Known::UpTo((numbered.term, numbered.index))).await?;
+        ends.push(recover(&starter, group, Known::UpTo((numbered.term, numbered.index))).await?.applied);
+    }
+    // A cluster that never began has nothing to go on with.
+    if is_forced && starter.applied.index() > 0 {
+        let logs: Vec<_> =
+            prepared.iter().zip(&ends).map(|(group, end)| (group.store.view(), end.1)).collect();
+        discarded::report(&starter.applied.snapshot(), &home.store.view(), &logs).await;
+        // Each log ends where it was replayed to, with this member as the only voter. The home group's is the last: a member that is
+        // alone there after a crash is alone in all groups.
+        for (group, end) in prepared.iter().zip(ends).chain([(&home, applied)]) {
+            group.store.leave_to(starter.config.member.id, end)?;
+        }
     }
 
     let mut others = BTreeMap::new();
@@ -82,16 +87,9 @@ pub(crate) async fn start_groups(
     Ok(Started { home: starter.start(home).await?, others, created })
 }
 
-/// Replays a group's log. If the member goes on as a new cluster, the log ends there, with this member as the only voter: in another
-/// group than home, later entries may rest on entries of the home group that this member never got.
+/// Replays a group's log.
 async fn recover(starter: &Starter, group: &mut Prepared, known: Known) -> Result<Replayed> {
-    let member = starter.config.member.id;
-    let replayed = replay(&mut group.machine, &mut group.store, member, known).await.map_err(storage)?;
-    // A cluster that never began has nothing to go on with.
-    if starter.config.forces_new_cluster && starter.applied.index() > 0 {
-        group.store.leave_to(member, replayed.applied)?;
-    }
-    Ok(replayed)
+    replay(&mut group.machine, &mut group.store, starter.config.member.id, known).await.map_err(storage)
 }
 
 fn storage(error: std::io::Error) -> Error {

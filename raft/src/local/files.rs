@@ -6,7 +6,8 @@
 use engine::log::{LOG_END, RESERVE};
 
 /// Files with a fixed name. Those that are replaced atomically are written with the suffix `.new` first.
-const FIXED: [&str; 8] = ["COMMITTED", "CURRENT", "IDENTITY", "JOINING", "LOCK", LOG_END, "PEERS", RESERVE];
+const FIXED: [&str; 9] =
+    ["COMMITTED", "CURRENT", "IDENTITY", "JOINING", "KEPT", "LOCK", LOG_END, "PEERS", RESERVE];
 /// The engine claims every file with one of these suffixes.
 const SUFFIXES: [&str; 4] = [".run", ".seg", ".sort", ".tab"];
 

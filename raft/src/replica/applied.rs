@@ -303,6 +303,11 @@ impl AppliedState {
         draining.map(|(id, _)| (*id, RetirementStage::Draining)).chain(retired).collect()
     }
 
+    /// The last entry of each group that is in the state. All entries up to there are durable on this member.
+    pub(crate) fn position_in_all_groups(&self) -> super::Position {
+        super::groups::position_of(&self.state.lock())
+    }
+
     pub(crate) fn ranges(&self) -> RwLockReadGuard<'_, Ranges> {
         self.ranges.read()
     }

@@ -1,6 +1,6 @@
 //! The progress of the groups other than home: how far each log is committed, has revisions, and is flushed.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use engine::log::GroupId;
@@ -9,8 +9,17 @@ use tokio::sync::{Notify, watch};
 
 use super::registry::Registry;
 use super::reported::Reported;
-use crate::state::{Order, Place};
-use crate::types::{Reply, Response};
+use crate::state::{HomeState, Order, Place};
+use crate::types::{HOME, Reply, Response};
+
+/// Term and raft index of an entry of each group. The home group's comes first, so the positions of states compare as their home entries do.
+pub(crate) type Position = BTreeMap<GroupId, (u64, u64)>;
+
+/// The last entry of each group that a state has applied.
+pub(crate) fn position_of(state: &HomeState) -> Position {
+    let others = state.groups.iter().map(|(id, group)| (*id, (group.numbered.term, group.numbered.index)));
+    others.chain([(HOME, (state.term, state.index))]).collect()
+}
 
 /// All of them. A member has every group.
 #[derive(Default)]

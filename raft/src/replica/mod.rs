@@ -41,7 +41,7 @@ pub(crate) use applied::{AppliedState, LockView, StateWriter};
 pub(crate) use availability::{Availability, Participation};
 pub(crate) use corruption::{CorruptFiles, WHOLE_STORE};
 pub(crate) use flushes::Flushes;
-pub(crate) use groups::{GroupProgress, OtherGroups, Unnumbered, unless_retired};
+pub(crate) use groups::{GroupProgress, OtherGroups, Position, Unnumbered, position_of, unless_retired};
 pub(crate) use holds::{Holds, Indexes};
 pub(crate) use leadership::Leadership;
 pub(crate) use lease_clock::LeaseClock;

@@ -6,7 +6,7 @@ use std::time::Duration;
 use engine::disk::Disk;
 
 use super::{Parts, Store};
-use crate::transfer::{give_up, renew};
+use crate::transfer::{give_up, give_up_keeping, renew};
 use crate::types::{Command, Connection, Error, Result};
 
 /// Pause before a member retries publishing itself, or checks again whether it votes.
@@ -68,9 +68,15 @@ impl Store {
     /// [`Error::Storage`].
     pub fn give_up(&self, disk: &dyn Disk) -> Result<()> {
         let (log, members) = (self.parts.engine.log(), self.members());
-        match self.parts.lifecycle.failure() {
-            Some(Error::Behind { term, index }) => give_up(disk, log, (term, index), members),
-            Some(Error::Damaged) => renew(disk, log, members),
+        let raft = &self.parts.peer_service.raft;
+        let lacked = *raft.lacked.lock();
+        match (self.parts.lifecycle.failure(), lacked) {
+            (Some(Error::Behind { term, index }), None) => give_up(disk, log, (term, index), members),
+            (Some(Error::Behind { term, index }), Some(group)) => {
+                let (applied, majority) = (raft.applied.position_in_all_groups(), raft.majority.known());
+                give_up_keeping(disk, log, (group, (term, index)), (&applied, &majority), members)
+            }
+            (Some(Error::Damaged), _) => renew(disk, log, members),
             _ => Ok(()),
         }
     }

@@ -17,8 +17,8 @@ use crate::cluster::{
     RouterInputs, SpaceMonitor, VersionRaiser, end_retired_groups,
 };
 use crate::consensus::{
-    Committer, Confirmer, Group, GroupSet, LogReads, Memberships, Outputs, Publisher, RaftService, Retention,
-    Starter, StoredState, start_groups, with_seed,
+    Committer, Confirmer, Group, GroupSet, LogReads, Majority, Memberships, Outputs, Publisher, RaftService,
+    Retention, Starter, StoredState, start_groups, with_seed,
 };
 use crate::leader::{
     Admission, GroupInputs, HomeInputs, Inbox, Queue, Queued, ReachabilityProbe, ToGroups, ToHome,
@@ -208,6 +208,9 @@ impl Store {
                 availability: availability.clone(),
                 corrupt: corrupt.clone(),
                 lifecycle: lifecycle.clone(),
+                applied: applied.clone(),
+                majority: Arc::new(Majority::new(applied.clone(), memberships.clone(), links.clone())),
+                lacked: Mutex::default(),
             },
             router: router.clone(),
             probe: ReachabilityProbe {
@@ -422,6 +425,7 @@ fn retention(parts: &Parts) -> Retention {
         applied: parts.applied.clone(),
         other_groups: parts.other_groups.clone(),
         holds: parts.holds.clone(),
+        majority: parts.peer_service.raft.majority.clone(),
         kept_log_bytes: parts.config.kept_log_bytes,
     }
 }

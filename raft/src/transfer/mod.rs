@@ -17,6 +17,6 @@ mod repair;
 pub use archive::Archive;
 pub(crate) use digest::digest;
 pub use import::{Asker, Import, ImportTail, ImportedChange, LoggedRequest, Unstarted};
-pub(crate) use install::{ImageSource, Piece, Want, fetch, give_up, renew};
+pub(crate) use install::{ImageSource, Piece, Want, fetch, give_up, give_up_keeping, renew};
 pub use install::{join, renew_damaged, unfinished};
 pub(crate) use repair::Repairer;

@@ -20,3 +20,5 @@ pub(crate) const DISK: u8 = 22;
 pub(crate) const PREPARE_VERSION: u8 = 23;
 /// A group's leader reports its commit position to the home leader: `(group, place)`. The response is empty. Since format version 3.
 pub(crate) const REPORT: u8 = 24;
+/// How far have you applied the log of each group? The response is a `Position`; only at cluster version 3.
+pub(crate) const APPLIED: u8 = 27;

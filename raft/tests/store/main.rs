@@ -4,6 +4,7 @@
 
 mod harness;
 
+mod absent;
 mod cluster;
 mod cuts;
 mod deprecated;

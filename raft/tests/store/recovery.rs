@@ -10,6 +10,7 @@ use tokio::time::{sleep, timeout};
 
 use crate::harness::cluster::Cluster;
 use crate::harness::division::{spread, started};
+use crate::harness::logs::warnings_of;
 use crate::harness::{bytes, put};
 
 const DEADLINE: Duration = Duration::from_secs(30);
@@ -159,14 +160,43 @@ async fn a_new_cluster_ends_before_a_cut_of_entries_that_only_lost_members_had()
     cluster.network.hold(2, 3, true);
     cluster.server(1).put("b-lost", "v").await;
     cluster.server(1).put("a-later", "v").await;
+    cluster.server(1).put("a-last", "v").await;
+    // Member 3 leads group 2, and evaluates this write although it lags. It cannot respond.
+    assert!(timeout(Duration::from_millis(50), cluster.store(1).put(put("c-later", "v"))).await.is_err());
     sleep(Duration::from_millis(50)).await;
     assert_eq!(cluster.store(3).revision(), revision, "it waits for the entry");
     black_out(&mut cluster, 3).await;
     cluster.forces_new_cluster = true;
-    cluster.open(3).await;
+    let warnings = warnings_of(cluster.open(3)).await;
+    for (start, end) in [
+        ("group=0", "discarded_transactions=2 lost_revisions=2"),
+        ("group=1", "discarded_entries=0 discarded_transactions=0 lost_revisions=1"),
+        ("group=2", "discarded_entries=1 discarded_transactions=1 lost_revisions=1"),
+        ("from this revision", &format!("revision={revision} lost_revisions=4")),
+    ] {
+        let is_it = |line: &String| line.contains(start) && line.ends_with(end);
+        assert!(warnings.iter().any(is_it), "{start} {end}: {warnings:#?}");
+    }
     cluster.joined(3).await;
     assert_eq!(local(cluster.store(3)).await, Ok((revision, 6)));
     assert_eq!(write(&cluster, 3, 1).await, revision + 3);
+
+    // The cluster grows again, and every group goes on without the survivor.
+    cluster.forces_new_cluster = false;
+    cluster.kill(3).await;
+    cluster.open(3).await;
+    cluster.joined(3).await;
+    for id in [4, 5] {
+        // Long enough for the others to count as healthy.
+        sleep(Duration::from_secs(6)).await;
+        assert_eq!(cluster.add(false).await, Ok(id));
+        cluster.join(id).await;
+        cluster.joined(id).await;
+    }
+    cluster.kill(3).await;
+    sleep(Duration::from_secs(5)).await;
+    assert_eq!(write(&cluster, 4, 3).await, revision + 12);
+    assert_eq!(local(cluster.store(4)).await, Ok((revision + 12, 9)));
 }
 
 #[tokio::test(start_paused = true)]

@@ -3,11 +3,12 @@
 use engine::disk::{DirDisk, PermissionWarning};
 
 /// What a member keeps in its data directory besides the engine's files. Small files are replaced through `NAME.new`.
-const MEMBER_FILES: [&str; 10] = [
+const MEMBER_FILES: [&str; 11] = [
     "IDENTITY",
     "PEERS",
     "COMMITTED",
     "JOINING",
+    "KEPT",
     "UNFINISHED",
     "MIGRATING",
     super::UNPACKING,

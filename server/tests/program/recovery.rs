@@ -18,11 +18,16 @@ const READY: &str = "ready to serve client requests";
 
 /// Starts member `n`; `ports` are those for clients and for peers of each member.
 fn start(dir: &Path, ports: &[[u16; 2]; 3], n: usize) -> (Running, Lines) {
+    start_with(dir, ports, n, &[])
+}
+
+/// The same with more flags.
+fn start_with(dir: &Path, ports: &[[u16; 2]; 3], n: usize, flags: &[&str]) -> (Running, Lines) {
     let url = |port: u16| format!("http://127.0.0.1:{port}");
     let cluster: Vec<_> =
         ports.iter().enumerate().map(|(n, [_, peer])| format!("m{n}={}", url(*peer))).collect();
     let [client, peer] = ports[n].map(url);
-    Running::begin(&mut keelson(&[
+    let mut command = keelson(&[
         format!("--name=m{n}"),
         format!("--data-dir={}", dir.join(format!("m{n}")).display()),
         format!("--listen-client-urls={client}"),
@@ -31,7 +36,8 @@ fn start(dir: &Path, ports: &[[u16; 2]; 3], n: usize) -> (Running, Lines) {
         format!("--initial-advertise-peer-urls={peer}"),
         format!("--initial-cluster={}", cluster.join(",")),
         "--bcrypt-cost=4".to_owned(),
-    ]))
+    ]);
+    Running::begin(command.args(flags))
 }
 
 #[tokio::test]
@@ -84,4 +90,34 @@ async fn a_survivor_never_serves_without_the_authentication_that_it_acknowledged
             lines.rest().into_iter().filter(|line| line.contains(r#""level":"error""#)).collect();
         assert_eq!(errors, [""; 0], "a clean stop is no error");
     }
+}
+
+#[tokio::test]
+async fn a_new_cluster_with_three_groups_is_forced_and_says_where_it_goes_on() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let ports = [(); 3].map(|()| [port(), port()]);
+    let address = ([127, 0, 0, 1], ports[0][0]).into();
+    let write_to_each_group = async || {
+        let (mut kv, mut revision) = (KvClient::new(Connection::new(address).await), 0);
+        for key in ["a", "b", "c"] {
+            let written = soon(kv.put(PutRequest { key: key.into(), ..PutRequest::default() })).await;
+            revision = written.expect("written").into_inner().header.expect("a header").revision;
+        }
+        revision
+    };
+    let groups = ["--raft-groups=3", "--raft-boundaries=b,c,d"];
+    let members = [0, 1, 2].map(|n| start_with(dir.path(), &ports, n, &groups));
+    members.iter().for_each(|(_, lines)| drop(lines.find(READY)));
+    assert_eq!(write_to_each_group().await, 4);
+    drop(members);
+
+    let (_running, lines) = start_with(dir.path(), &ports, 0, &["--force-new-cluster"]);
+    for group in 0..3 {
+        let line = lines.find("forcing a new cluster:");
+        assert!(line.contains(&format!(r#""group":{group}"#)), "{line}");
+    }
+    let line = lines.find("forcing a new cluster from this revision");
+    assert!(line.contains(r#""revision":4"#) && line.contains(r#""lost_revisions":0"#), "{line}");
+    lines.find(READY);
+    assert_eq!(write_to_each_group().await, 7);
 }

@@ -8,14 +8,16 @@ use engine::log::{GroupId, Log};
 use openraft::async_runtime::WatchReceiver as _;
 use openraft::raft::{AppendEntriesRequest, StreamAppendError};
 use openraft::type_config::alias::{LogIdOf, VoteOf};
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::Group;
 use crate::consensus::group_set::GroupSet;
+use crate::consensus::majority::Majority;
 use crate::consensus::types::{TypeConfig, position};
 use crate::consensus::wire;
-use crate::replica::{Availability, CorruptFiles, Lifecycle, OtherGroups, Participation};
-use crate::types::Error;
+use crate::replica::{AppliedState, Availability, CorruptFiles, Lifecycle, OtherGroups, Participation};
+use crate::types::{Error, FormatVersion};
 
 /// See the module's text.
 pub(crate) struct RaftService {
@@ -25,6 +27,10 @@ pub(crate) struct RaftService {
     pub(crate) availability: Arc<Availability>,
     pub(crate) corrupt: Arc<CorruptFiles>,
     pub(crate) lifecycle: Arc<Lifecycle>,
+    pub(crate) applied: Arc<AppliedState>,
+    pub(crate) majority: Arc<Majority>,
+    /// With several groups: the first one in which this member was found to be too far behind.
+    pub(crate) lacked: Mutex<Option<GroupId>>,
 }
 
 impl RaftService {
@@ -72,7 +78,11 @@ impl RaftService {
                     self.lifecycle.fail(Error::Behind { term, index });
                     return None;
                 }
-                // With several groups nothing is purged that a member lacks (see `retention`), unless it installed its store from one
+                Ok(true) if self.applied.cluster_version() >= FormatVersion::V3 => {
+                    self.fail_behind(group.id(), (term, index));
+                    return None;
+                }
+                // Below that version nothing is purged that a member lacks (see `retention`), unless it installed its store from one
                 // that lagged. It may hold entries of other groups that few members have, so the others must agree first.
                 Ok(true) => {
                     if self.corrupt.add_whole_store() {
@@ -85,6 +95,21 @@ impl RaftService {
             }
         }
         Some(group.server.borrow_watched().vote)
+    }
+
+    /// Ends a store with several groups. It first learns how far a majority has applied them: only later entries need to be saved.
+    fn fail_behind(&self, group: GroupId, (term, index): (u64, u64)) {
+        let mut lacked = self.lacked.lock();
+        if lacked.is_some() {
+            return;
+        }
+        *lacked = Some(group);
+        tracing::warn!(group, term, index, "peers have purged log entries that this member needs");
+        let (majority, lifecycle) = (Arc::clone(&self.majority), Arc::clone(&self.lifecycle));
+        tokio::spawn(async move {
+            majority.poll().await;
+            lifecycle.fail(Error::Behind { term, index });
+        });
     }
 }
 

@@ -2,19 +2,29 @@
 //!
 //! The leader computes the LOG FLOOR, up to which no member needs the log, and replicates it. Each member purges what is both below the
 //! floor and in its own tables.
+//!
+//! A member that is unavailable for too long is ABANDONED: the floor passes it, and it must replace its store when it returns
+//! (`transfer::install`). All groups share the log's segments, so the limit is on the bytes of all groups together, and each leader
+//! applies it to the same measure.
+//!
+//! INVARIANT: with several groups, the floor passes a member only up to a position that a majority has applied (`majority`). All that the
+//! member has applied, in any group, is before that position; so it is on a majority without the member, which may discard it.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
 use engine::Engine;
+use engine::log::{GroupId, SegmentInfo};
 use openraft::async_runtime::WatchReceiver as _;
 use tokio::sync::watch;
 
 use super::Group;
+use crate::consensus::majority::Majority;
 use crate::consensus::snapshots::Snapshots;
 use crate::consensus::types::position;
 use crate::replica::{AppliedState, Holds, OtherGroups};
+use crate::types::FormatVersion;
 
 /// How long a raft snapshot, which is only a position, may take.
 const SNAPSHOT_WAIT: Duration = Duration::from_secs(5);
@@ -26,7 +36,8 @@ pub(crate) struct Retention {
     pub(crate) applied: Arc<AppliedState>,
     pub(crate) other_groups: Arc<OtherGroups>,
     pub(crate) holds: Arc<Holds>,
-    /// Bytes of log that are kept only for members that are down.
+    pub(crate) majority: Arc<Majority>,
+    /// Bytes of log, of all groups together, that are kept only for members that are down.
     pub(crate) kept_log_bytes: u64,
 }
 
@@ -43,31 +54,44 @@ impl Retention {
     /// Raft index up to which every member has the log, durably, and no member that installs a store needs it. `None` if this member
     /// does not lead, or does not know the progress of all.
     ///
-    /// With one group, a member that has been down for too long does not count; nor does one that installs a store, once the disk is
-    /// nearly full. With several groups both count: a member may hold the last copy of what it acknowledged in another group, and must
-    /// not have to discard its store.
+    /// An abandoned member does not count; nor does one that installs a store, once the disk is nearly full. With several groups below
+    /// cluster version 3 both count: a member of that version cannot carry entries over to a new store.
     fn floor(&self, group: &Group) -> Option<u64> {
         let mut members = self.applied.member_ids();
         members.extend(group.configuration().members());
         let is_only_group = self.other_groups.is_empty();
-        if is_only_group && self.engine.log_held_bytes() > self.kept_log_bytes {
+        let may_abandon = is_only_group || self.applied.cluster_version() >= FormatVersion::V3;
+        let mut floor = replicated_to(group, &members);
+        if may_abandon && self.engine.log_held_bytes() > self.kept_log_bytes {
             members.retain(|member| !self.is_abandoned(group, *member));
+            let without = replicated_to(group, &members);
+            if without > floor {
+                let applied = if is_only_group { u64::MAX } else { self.majority.index(group.id()) };
+                floor = floor.max(without.min(Some(applied)));
+            }
         }
-        let replicated = replicated_to(group, &members)?;
-        if is_only_group && self.engine.is_short_of_space() {
-            return Some(replicated);
+        if may_abandon && self.engine.is_short_of_space() {
+            return floor;
         }
-        Some(replicated.min(self.holds.floor(group.id())))
+        Some(floor?.min(self.holds.floor(group.id())))
     }
 
-    /// Whether a member is down, and lacks more of the log than may be kept for it.
+    /// Whether a member does not respond in this group, and more log than may be kept was written since the first entry that it lacks.
     fn is_abandoned(&self, group: &Group, member: u64) -> bool {
         let progress = group.progress(member);
         let has = progress.map_or(0, |progress| progress.has);
         member != group.member
             && !progress.is_some_and(|progress| progress.is_active)
-            && self.engine.log().bytes_behind(group.id(), has) > self.kept_log_bytes
+            && bytes_since(&self.engine.log().sealed(), group.id(), has) > self.kept_log_bytes
     }
+}
+
+/// Bytes of the segments from the first one with an entry of `group` after raft index `has`, whatever groups fill them. A group that is
+/// nearly idle holds a whole segment with each entry, and no group's own segments need reach the limit for their sum to exceed it.
+fn bytes_since(sealed: &[SegmentInfo], group: GroupId, has: u64) -> u64 {
+    let is_lacked =
+        |segment: &SegmentInfo| segment.groups.iter().any(|(of, _, last)| *of == group && *last > has);
+    sealed.iter().skip_while(|segment| !is_lacked(segment)).map(|segment| segment.bytes).sum()
 }
 
 /// Raft index up to which each of `members` has the log, durably.

@@ -28,6 +28,8 @@ pub(super) enum Failure {
     Here(Error),
     /// Others are in the cluster than was known here: these.
     Members(Vec<Member>),
+    /// The entries that were saved from the old store are lost, for this reason.
+    Kept(&'static str),
 }
 
 impl From<engine::Error> for Failure {
@@ -71,7 +73,7 @@ pub(super) async fn copy(
     }
     // The log is kept for a member from when it was added on.
     let knows_us = identity.origin.founds || home.members.contains_key(&identity.origin.member_id);
-    if !knows_us || !has_reached(home, &plan.reach) {
+    if !knows_us || !plan.accepts(home) {
         // It is behind too.
         return Err(Failure::There(Error::NoLeader));
     }
@@ -100,7 +102,8 @@ pub(super) async fn copy(
     if let Some(first) = home.history.front() {
         Replay::new(source, &mut target, &first.point, home).run().await?;
     }
-    target.finish(&stored, &plan.votes).await?;
+    let kept = plan.kept.as_ref().filter(|_| !has_reached(home, &plan.reach));
+    target.finish(&stored, &plan.votes, kept).await?;
     Ok(home.revision)
 }
 

@@ -11,9 +11,9 @@ use futures_util::future::join_all;
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
 
-use super::Want;
 use super::copy::{Failure, Source, copy};
 use super::plan::{self, Plan, Reach};
+use super::{Want, kept};
 use crate::local::identity::Identity;
 use crate::local::{Versions, identity, is_store_file};
 use crate::replica::Indexes;
@@ -35,6 +35,8 @@ pub(super) const HOLD_INTERVAL: Duration = Duration::from_secs(2);
 /// [`Error::Storage`] if the directory cannot be read, or written.
 pub fn unfinished(disk: &dyn Disk) -> Result<Option<Identity>> {
     if !disk.list().map_err(failed)?.iter().any(|name| name == plan::FILE) {
+        // A crash may have left it, before the store was marked or after it was complete.
+        kept::remove(disk).map_err(failed)?;
         return Ok(None);
     }
     let identity = Identity::load(disk)?;
@@ -85,6 +87,7 @@ pub async fn join(
             match copied {
                 Ok(revision) => {
                     disk.remove(plan::FILE).and_then(|()| disk.sync_dir()).map_err(failed)?;
+                    kept::remove(&*disk).map_err(failed)?;
                     tracing::info!(from = %format_args!("{other:x}"), revision, "snapshot installed");
                     return Ok(());
                 }
@@ -92,9 +95,20 @@ pub async fn join(
                     // What is there is of no use to anybody, and others may need the room.
                     clear(&*disk).map_err(failed)?;
                     tracing::warn!("not enough disk space to install a snapshot; retrying");
+                    // The next attempt copies a later image. Otherwise the others would keep their logs for as long as this one fails.
+                    let nothing = reaches.into_inner().into_keys().map(|group| (group, u64::MAX));
+                    hold(&links, &others, nothing.collect()).await;
                     tokio::time::sleep(PAUSE_WITHOUT_SPACE).await;
                 }
                 Err(Failure::Here(error)) => return Err(error),
+                Err(Failure::Kept(reason)) => {
+                    tracing::error!(
+                        file = kept::FILE,
+                        reason,
+                        "the saved log entries are corrupt; waiting for a snapshot that includes them"
+                    );
+                    plan.kept = None;
+                }
                 Err(Failure::Members(members)) => {
                     // Whoever leads has to keep the log for this one, so all have to be told.
                     plan.members = members;
@@ -132,7 +146,7 @@ fn begin(disk: &dyn Disk, identity: &Identity) -> Result<Plan> {
         return Ok(plan);
     }
     let members = identity.origin.members.clone();
-    let plan = Plan { members, votes: BTreeMap::new(), reach: Reach::new() };
+    let plan = Plan { members, votes: BTreeMap::new(), reach: Reach::new(), kept: None };
     plan.store(disk)?;
     identity.store(disk)?;
     Ok(plan)
@@ -160,7 +174,7 @@ async fn keep_held(links: &Links, others: &[u64], reaches: &Mutex<Indexes>) {
 /// Removes what an attempt has left.
 fn clear(disk: &dyn Disk) -> std::io::Result<()> {
     for name in disk.list()? {
-        if is_store_file(&name) && ![plan::FILE, LOCK, identity::FILE].contains(&name.as_str()) {
+        if is_store_file(&name) && ![plan::FILE, kept::FILE, LOCK, identity::FILE].contains(&name.as_str()) {
             disk.remove(&name)?;
         }
     }

@@ -11,7 +11,8 @@
 //! So that the log goes on from p, it tells the others what they must keep for it ([`Want::Hold`]), until it is a follower.
 //!
 //! A member that was away is told by the leader that what it lacks is gone. Its store ends then, is marked as unfinished (`plan`)
-//! and made anew like that of a newcomer: the disk never has to take two, and there is one way to do it.
+//! and made anew like that of a newcomer: the disk never has to take two, and there is one way to do it. With several groups it
+//! carries over the entries that the image may lack (`kept`).
 //!
 //! It asks piece by piece (`source`), and each piece says by itself which it is. The other side keeps what it shows readable, however often
 //! the cluster compacts meanwhile: until the newcomer is done, or silent for some seconds, or the disk is short of space. If a compaction then
@@ -20,6 +21,7 @@
 mod consent;
 mod copy;
 mod join;
+mod kept;
 mod plan;
 mod replay;
 mod source;
@@ -40,7 +42,7 @@ use plan::Reach;
 pub(crate) use consent::all_agree;
 pub use consent::renew_damaged;
 pub use join::{join, unfinished};
-pub(crate) use plan::{give_up, reach_of, renew};
+pub(crate) use plan::{give_up, give_up_keeping, reach_of, renew};
 pub(crate) use source::ImageSource;
 
 /// Up to where a state has applied each group's log.

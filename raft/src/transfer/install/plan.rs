@@ -5,8 +5,8 @@
 //! and reaches at least as far as the entry that it lacked. Everything that it may have acknowledged behind that entry was
 //! written in its place and is void, or else it would have the entry.
 //!
-//! With several groups only a newcomer can be too far behind, if whoever gave it its store was. It, and who is damaged, asks the others first, and
-//! its new store reaches as far as the old one, in every group.
+//! With several groups it may be ahead in the other groups, so it saves their last entries for the new store (`kept`). Without those, as
+//! after corruption, the image must reach as far as the old store did, in every group.
 
 use std::collections::BTreeMap;
 
@@ -15,8 +15,10 @@ use engine::disk::Disk;
 use engine::log::{GroupId, Log};
 use serde::{Deserialize, Serialize};
 
+use super::kept::Kept;
 use crate::consensus::lacks;
 use crate::local::sealed_json;
+use crate::replica::Position;
 use crate::state::HomeState;
 use crate::types::request::Member;
 use crate::types::{HOME, Result};
@@ -50,11 +52,22 @@ pub(super) struct Plan {
     pub(super) members: Vec<Member>,
     /// The newest vote in each group, as it stood in the log.
     pub(super) votes: BTreeMap<GroupId, Bytes>,
-    /// Up to where the new store must reach at least.
+    /// Up to where the image must reach at least, unless `kept` makes up for the rest.
     pub(super) reach: Reach,
+    /// The entries that were saved from the old store.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) kept: Option<Kept>,
 }
 
 impl Plan {
+    /// Whether the image at `state` is recent enough.
+    pub(super) fn accepts(&self, state: &HomeState) -> bool {
+        match &self.kept {
+            Some(kept) => (state.term, state.index) >= kept.reach,
+            None => has_reached(state, &self.reach),
+        }
+    }
+
     pub(super) fn load(disk: &dyn Disk) -> Result<Option<Plan>> {
         sealed_json::load(disk, FILE)
     }
@@ -62,7 +75,7 @@ impl Plan {
     /// What a member must keep to that has this log: its votes, and all entries that it may have acknowledged.
     pub(super) fn keeping_to(log: &Log, members: Vec<Member>) -> Plan {
         let votes = log.groups().into_iter().filter_map(|group| Some((group, log.vote(group)?)));
-        Plan { members, votes: votes.collect(), reach: reach_of(log) }
+        Plan { members, votes: votes.collect(), reach: reach_of(log), kept: None }
     }
 
     pub(super) fn store(&self, disk: &dyn Disk) -> Result<()> {
@@ -80,6 +93,25 @@ pub(crate) fn give_up(disk: &dyn Disk, log: &Log, place: (u64, u64), members: Ve
         return Ok(());
     }
     Plan { reach: [(HOME, place)].into(), ..Plan::keeping_to(log, members) }.store(disk)
+}
+
+/// The same with several groups, if the store still lacks the entry at `place` of `group`. First saves the entries that follow what this
+/// member and a `majority` have applied.
+///
+/// # Errors
+/// [`crate::Error::Storage`]; the store is then unchanged.
+pub(crate) fn give_up_keeping(
+    disk: &dyn Disk,
+    log: &Log,
+    (group, place): (GroupId, (u64, u64)),
+    (applied, majority): (&Position, &Position),
+    members: Vec<Member>,
+) -> Result<()> {
+    if !lacks(log, group, place)? {
+        return Ok(());
+    }
+    let kept = Kept::save(disk, log, applied, majority)?;
+    Plan { kept: Some(kept), ..Plan::keeping_to(log, members) }.store(disk)
 }
 
 /// Marks a store, whose raft has ended, as one to be made anew because of its damage, to which the others have agreed.
@@ -121,6 +153,7 @@ mod tests {
             members: vec![Member::default()],
             votes: [(HOME, Bytes::from_static(b"v"))].into(),
             reach: [(HOME, (2, 7)), (1, (1, 3))].into(),
+            kept: None,
         };
         plan.store(&disk).expect("stored");
         assert_eq!(Plan::load(&disk), Ok(Some(plan)));

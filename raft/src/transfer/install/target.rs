@@ -7,10 +7,11 @@ use engine::log::{Entry, GroupId, Kind, Record};
 use engine::{Applied, Engine, Revision, Space, Write};
 
 use super::copy::{Failure, malformed};
+use super::kept::Kept;
 use super::plan::Reach;
 use super::{Row, ends};
 use crate::consensus::{StoredState, vote_record};
-use crate::replica::Indexes;
+use crate::replica::{Indexes, position_of};
 use crate::state::{Effects, PartsEffect, attachment};
 use crate::transfer::loader::{Loader, append_entries, append_records, body_at, flush_steps};
 use crate::types::HOME;
@@ -88,12 +89,16 @@ impl Target {
         self.flush_if_due().await
     }
 
-    /// Makes it the store of a member that has applied the logs up to `stored`, and has cast these votes.
-    pub(super) async fn finish(self, stored: &StoredState, votes: &BTreeMap<GroupId, Bytes>) -> Result<()> {
+    /// Makes it the store of a member that has applied the logs up to `stored`, has cast these votes, and has `kept` entries after them.
+    pub(super) async fn finish(
+        self,
+        stored: &StoredState,
+        votes: &BTreeMap<GroupId, Bytes>,
+        kept: Option<&Kept>,
+    ) -> Result<()> {
         let (home, log) = (&stored.home, self.engine.log());
-        let others =
-            home.groups.iter().map(|(group, state)| (*group, (state.numbered.term, state.numbered.index)));
-        for (group, last) in std::iter::once((HOME, (home.term, home.index))).chain(others) {
+        let image = position_of(home);
+        for (&group, &last) in &image {
             // Raft's log starts behind this entry.
             let (term, index) = self.first.get(&group).copied().unwrap_or(last);
             if index > 0 {
@@ -105,6 +110,10 @@ impl Target {
         }
         for (group, vote) in votes {
             append_records(log, [vote_record(*group, vote.clone()).map_err(Failure::Here)?])?;
+        }
+        if let Some(kept) = kept {
+            let entries = kept.restore(&**self.engine.disk(), log, &image)?;
+            tracing::info!(entries, "kept the log entries that follow the snapshot");
         }
         self.engine.apply(&[], home.revision);
         self.flush(ends(home), stored.encode()).await?;

@@ -2,6 +2,7 @@
 
 pub(crate) mod cluster;
 pub(crate) mod division;
+pub(crate) mod logs;
 pub(crate) mod network;
 
 use std::sync::Arc;

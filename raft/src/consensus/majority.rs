@@ -1,0 +1,102 @@
+//! How far a majority of the voters has applied the logs of all groups.
+//!
+//! Raft tells that an entry is on a majority, but that majority differs by group, and may include a member that is about to replace its
+//! store. A member that has applied a position has the entries of ALL groups up to it, durably. So what a majority has applied survives
+//! the store of any member that lags behind it.
+//!
+//! The voters are polled on demand, and only while a member lags too far. Only for cluster version 3.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use engine::log::GroupId;
+use futures_util::future::join_all;
+use parking_lot::Mutex;
+
+use super::memberships::Memberships;
+use crate::replica::{AppliedState, Position};
+use crate::transport::{Lane, Links, kinds};
+use crate::types::codec;
+
+/// See the module's text.
+pub(crate) struct Majority {
+    applied: Arc<AppliedState>,
+    memberships: Arc<Memberships>,
+    links: Arc<Links>,
+    /// The highest result of any poll; empty before the first.
+    known: Mutex<Position>,
+    is_polling: AtomicBool,
+}
+
+impl Majority {
+    pub(crate) fn new(applied: Arc<AppliedState>, memberships: Arc<Memberships>, links: Arc<Links>) -> Self {
+        Majority { applied, memberships, links, known: Mutex::default(), is_polling: AtomicBool::new(false) }
+    }
+
+    /// A position that a majority has applied, as of the last poll; empty if none is known.
+    pub(crate) fn known(&self) -> Position {
+        self.known.lock().clone()
+    }
+
+    /// Raft index up to which a majority is known to have applied a group's log. Starts a poll for the next call.
+    pub(super) fn index(self: &Arc<Self>, group: GroupId) -> u64 {
+        if !self.is_polling.swap(true, Ordering::SeqCst) {
+            let majority = Arc::clone(self);
+            tokio::spawn(async move {
+                majority.poll().await;
+                majority.is_polling.store(false, Ordering::SeqCst);
+            });
+        }
+        self.known.lock().get(&group).map_or(0, |(_, index)| *index)
+    }
+
+    /// Requests the position of each voter of the home group. Takes at most half an election timeout.
+    pub(super) async fn poll(&self) {
+        let voters = self.memberships.home().voters;
+        let responses = join_all(voters.iter().map(|voter| self.position_of(*voter))).await;
+        if let Some(position) = reached_by_majority(responses) {
+            let mut known = self.known.lock();
+            if position > *known {
+                *known = position;
+            }
+        }
+    }
+
+    async fn position_of(&self, member: u64) -> Option<Position> {
+        if member == self.links.us.member_id {
+            return Some(self.applied.position_in_all_groups());
+        }
+        let link = self.links.to(member, Lane::Control);
+        let response = tokio::time::timeout(self.links.silence / 2, link.call(kinds::APPLIED, Vec::new()));
+        codec::decode(&response.await.ok()?.ok()?)
+    }
+}
+
+/// The highest position that more than half of the voters have reached; `None` stands for a voter that did not respond.
+fn reached_by_majority(mut voters: Vec<Option<Position>>) -> Option<Position> {
+    voters.sort_unstable();
+    let median = voters.len().checked_sub(1)? / 2;
+    voters.swap_remove(median)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::types::HOME;
+
+    #[test]
+    fn only_what_more_than_half_have_applied_counts() {
+        let at = |index: u64| (index > 0).then(|| Position::from([(HOME, (1, index)), (1, (1, 2))]));
+        for (voters, want, why) in [
+            (&[][..], 0, "no voters are known"),
+            (&[7], 7, "a single voter"),
+            (&[7, 5], 5, "both of two"),
+            (&[9, 3, 7], 7, "two of three"),
+            (&[9, 0, 7], 7, "one does not respond"),
+            (&[9, 0, 0], 0, "two do not respond"),
+            (&[9, 8, 3, 0], 3, "half is no majority"),
+        ] {
+            assert_eq!(reached_by_majority(voters.iter().copied().map(at).collect()), at(want), "{why}");
+        }
+    }
+}
