@@ -8,6 +8,7 @@ use server::serve::{End, Settings};
 use super::coverage::Coverage;
 use super::dice::Dice;
 use super::disk::{Cut, Machine, Ordered, Rot};
+use super::installs::OldStore;
 use super::member::{self, Told, Wire};
 use super::network::{Host, Network};
 use super::noise::Noise;
@@ -40,6 +41,8 @@ pub(super) struct Computer {
     leaves: bool,
     /// Whether it gave its store up, and has no other yet.
     is_copying: bool,
+    /// The store that it gave up, until the new one is checked against it.
+    old_store: Option<OldStore>,
     /// Until when its process stands still.
     paused_ms: u64,
     starts: u64,
@@ -80,6 +83,7 @@ impl Computer {
             refusal: None,
             leaves: false,
             is_copying: false,
+            old_store: None,
             paused_ms: 0,
             starts: 0,
             dice,
@@ -116,6 +120,11 @@ impl Computer {
             return Err("the leader found that members have not the same".to_owned());
         }
         self.is_copying &= !*running.wire.served.lock();
+        if let Some(old) = self.old_store.take_if(|_| OldStore::is_replaced(&*self.disk.contents()))
+            && self.rots.is_empty()
+        {
+            old.check(&*self.disk.contents(), &self.settings.engine, coverage)?;
+        }
         if let Some(end) = self.disk.ended() {
             self.end(end, now_ms, coverage);
             return Ok(());
@@ -130,6 +139,7 @@ impl Computer {
             (Ok(End::Behind), down_ms) => {
                 coverage.count("installs");
                 self.is_copying = true;
+                self.old_store = OldStore::read(&*self.disk.contents(), &self.settings.engine, coverage);
                 self.leave(now_ms + down_ms.unwrap_or(1));
             }
             (Ok(End::Over), _) if self.leaves => {
@@ -265,6 +275,7 @@ impl Computer {
     fn take_new_disk(&mut self) {
         self.disk = Machine::new(self.network.clone(), self.host, self.trace.clone());
         self.rots.clear();
+        self.old_store = None;
         self.is_copying = false;
     }
 

@@ -38,10 +38,12 @@ const CLUSTER_FLOORS: [(&str, u64); 9] = [
 ];
 
 /// The same of clusters with several raft groups, beside the others.
-const GROUP_FLOORS: [(&str, u64); 10] = [
+const GROUP_FLOORS: [(&str, u64); 12] = [
     ("auto_splits", 1_000),
     ("auto_merges", 300),
     ("auto_moves", 500),
+    ("absent_members_installed", 100),
+    ("installs_keeping_entries", 10),
     ("ranges_moved", 10_000),
     ("hot_ranges_moved", 2_000),
     ("group_transactions", 10_000),

@@ -4,7 +4,8 @@
 //! READING ORDER
 //! 1. [`plan`]: a run as one value. 2. [`system`] and `process`: time, and who lives in it. 3. `network`, `disk`,
 //!    `member`, and the `computer` that it runs on. 4. [`run`]: the loop that moves them all; `remains`: what is left by a
-//!    disk that lied. `trace`: what is written down of it; `coverage`: what happened. `noise`: overload.
+//!    disk that lied; `installs`: what a new store must keep.
+//!    `trace`: what is written down of it; `coverage`: what happened. `noise`: overload.
 //!
 //! INVARIANTS
 //! * Nothing of a run depends on anything but its [`Plan`]: in a program that answers the system's clocks and random
@@ -16,6 +17,7 @@ mod computer;
 mod coverage;
 mod dice;
 mod disk;
+mod installs;
 mod leaders;
 mod member;
 mod mover;
@@ -636,7 +638,7 @@ fn settings_of(plan: &Plan, host: Host) -> Settings {
     settings.engine.log_bytes_max_since_flush = 4 * u64::from(plan.sizes.segment_bytes);
     settings.engine.block_cache_bytes = plan.sizes.block_cache_bytes;
     // Who is away while a segment is filled needs a new store.
-    settings.kept_log_bytes = 0;
+    settings.kept_log_bytes = if plan.keeps_whole_log() == Some(host - 1) { u64::MAX } else { 0 };
     settings.compare_ms = COMPARE_MS;
     if plan.members > 1 {
         // What others can heal has to be found.

@@ -323,6 +323,37 @@ impl Plan {
         plan
     }
 
+    /// The same world with so many raft groups, and ranges that move between them.
+    ///
+    /// In every fourth world of a cluster one member is absent for long, and another one is killed when it returns. The third keeps the
+    /// log of the groups that it leads, so the absent one catches up in those, and is one of the two members that have their last entries
+    /// when it learns that it is too far behind in another.
+    #[must_use]
+    pub fn with_groups(self, groups: u32) -> Plan {
+        let mut plan = Plan { groups, moves_ranges: groups > 1, ..self };
+        if let Some(keeper) = plan.keeps_whole_log().filter(|_| !plan.faults.is_empty()) {
+            let mut dice = Dice::new(plan.seed).apart(6);
+            let [absent, killed] = dice.pick(&[[1, 2], [2, 1]]).map(|step| (keeper + step) % plan.members);
+            let (at_ms, down_ms) = (dice.between(2_000, 4_000), dice.between(12_000, 15_000));
+            let kill = Fault::Kill { after: 0, down_ms: dice.between(2_000, 5_000) };
+            // The others must write, compact and flush meanwhile, or they purge nothing.
+            plan.faults.retain(|timed| timed.at_ms > at_ms + down_ms + 1_000);
+            (plan.profile, plan.pause_max_ms, plan.joiners) = (Profile::Mixed, 50, 0);
+            (plan.request_bytes_max, plan.quota_bytes) = (None, None);
+            plan.sizes.segment_bytes = 64 << 10;
+            plan.faults.push(Timed { at_ms, member: absent, fault: Fault::Stop { down_ms } });
+            plan.faults.push(Timed { at_ms: at_ms + down_ms - 200, member: killed, fault: kill });
+            plan.faults.sort_by_key(|timed| timed.at_ms);
+        }
+        plan
+    }
+
+    /// The member, counted from 0, that never abandons another one as leader; see [`Plan::with_groups`].
+    pub(super) fn keeps_whole_log(&self) -> Option<usize> {
+        let has_one = self.groups > 1 && self.members > 2 && self.seed % 4 == 1;
+        has_one.then(|| (self.seed / 2 % self.members as u64) as usize)
+    }
+
     /// The same world with noisy clients. A recovery world gets the usual clients back, and keeps its faults.
     #[must_use]
     pub fn with_noise(self) -> Plan {
