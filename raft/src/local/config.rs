@@ -50,7 +50,7 @@ pub struct StoreConfig {
     /// Space that keys may use before the NOSPACE alarm, bytes; 0 and below: no quota.
     pub quota_bytes: i64,
     /// Bytes of the log kept only for members that are away; one that lacks more gets a copy of another's store when it comes
-    /// back. Without effect in a cluster with several raft groups: it keeps them all.
+    /// back. With several raft groups it takes effect from cluster version 3.
     pub kept_log_bytes: u64,
     /// Whether the NOSPACE alarm ends by itself once there is space again; etcd's stays until it is disarmed.
     pub clears_alarms: bool,

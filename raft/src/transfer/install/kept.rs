@@ -68,12 +68,14 @@ impl Kept {
         Ok(Kept { base, reach, bytes })
     }
 
-    /// Appends to `log`, which ends at `image`, the saved entries that follow the image. Returns how many they are.
+    /// Appends to `log`, which ends at `image`, the saved entries that follow the image, except those of a group that `has_ended`.
+    /// Returns how many they are.
     pub(super) fn restore(
         &self,
         disk: &dyn Disk,
         log: &Log,
         image: &Position,
+        has_ended: impl Fn(GroupId) -> bool,
     ) -> std::result::Result<u64, Failure> {
         if self.bytes == 0 {
             return Ok(0);
@@ -88,7 +90,10 @@ impl Kept {
         while offset < self.bytes {
             let (group, first, entries) = read_chunk(&*file, &mut offset, self.bytes)?;
             let previous = previous.get_mut(&group).ok_or(Failure::Kept("it has an unknown group"))?;
-            // Of a group that the image lacks all entries are kept, or none: it is yet to be created, or no longer exists.
+            if has_ended(group) {
+                continue;
+            }
+            // A group that the image lacks is yet to be created.
             let end = image.get(&group).copied().unwrap_or_default();
             let mut records = Vec::new();
             for ((term, body), index) in entries.into_iter().zip(first..) {
@@ -220,12 +225,14 @@ mod tests {
             (None, None, None, &[1, 2, 3, 4, 5], "the group is created after the image"),
             (None, None, Some((1, 2)), &[3, 4, 5], "the group is created after the base"),
             (Some((1, 1)), None, None, &[], "the group no longer exists"),
+            (None, None, None, &[], "the group is created and retired after the base"),
         ] {
             let (disk, new) = (MemoryDisk::new(), empty());
+            let has_ended = image.is_none() && want.is_empty();
             let majority = majority.map_or_else(Position::new, |place| at(8, Some(place)));
             let kept = Kept::save(&disk, old.log(), &at(5, applied), &majority).expect("saved");
             assert_eq!(kept.reach, (1, if majority.is_empty() { 6 } else { 8 }), "{why}");
-            let restored = kept.restore(&disk.crash(1), new.log(), &at(9, image)).ok();
+            let restored = kept.restore(&disk.crash(1), new.log(), &at(9, image), |_| has_ended).ok();
             assert_eq!(restored, Some(want.len() as u64), "{why}");
             let first = want.first().copied().unwrap_or(6);
             let read = |engine: &Engine| {
@@ -251,7 +258,7 @@ mod tests {
             let disk = MemoryDisk::new();
             let kept = Kept::save(&disk, old.log(), &position, &Position::new()).expect("saved");
             corrupt(&disk);
-            let restored = kept.restore(&disk, empty().log(), &position);
+            let restored = kept.restore(&disk, empty().log(), &position, |_| false);
             assert!(matches!(restored, Err(Failure::Kept(reason)) if reason == want), "{want}");
         }
     }

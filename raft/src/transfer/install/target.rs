@@ -112,7 +112,7 @@ impl Target {
             append_records(log, [vote_record(*group, vote.clone()).map_err(Failure::Here)?])?;
         }
         if let Some(kept) = kept {
-            let entries = kept.restore(&**self.engine.disk(), log, &image)?;
+            let entries = kept.restore(&**self.engine.disk(), log, &image, |group| home.has_ended(group))?;
             tracing::info!(entries, "kept the log entries that follow the snapshot");
         }
         self.engine.apply(&[], home.revision);
