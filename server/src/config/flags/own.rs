@@ -53,7 +53,7 @@ pub(crate) struct OwnFlags {
     #[arg(long, default_value = "0")]
     pub(crate) max_cluster_version: Whole32,
     /// Number of raft groups in a new cluster, each with its own leader. 0 means one, or the number that the existing cluster
-    /// has. Multiple groups are experimental (tested in simulation): do not use them for your only copy of any data.
+    /// has.
     #[arg(long, default_value = "0")]
     pub(crate) raft_groups: Whole32,
     /// Comma-separated initial split keys of a new cluster; the ranges are assigned to raft groups round-robin. Empty means

@@ -76,8 +76,8 @@ const TABLE: &Table = &[
     (
         "keelson_raft_log_held_bytes",
         G,
-        "Bytes of log retained only for unavailable or lagging members; with one raft group, at most --kept-log-bytes. Not \
-         counted in the database size or the quota.",
+        "Bytes of log retained only for unavailable or lagging members; limited by --kept-log-bytes. Not counted \
+         in the database size or the quota.",
     ),
 ];
 
