@@ -58,7 +58,7 @@ impl Asker {
             if failed {
                 member = (member + 1) % self.members.len();
                 pause(&mut random, BACK_OFF_MAX).await;
-            } else if !self.options.hot_key.has_puts() {
+            } else if !self.known.lock().bursts.is_running() {
                 pause(&mut random, self.options.pause_max).await;
             }
         }
@@ -79,8 +79,8 @@ impl Asker {
             Work::Given(numbers) => numbers.next()?,
         };
         let mut random = StdRng::seed_from_u64(number);
-        if let Some(put) = self.options.hot_key.take_put(&mut known) {
-            return Some((put, random));
+        if let Some(request) = known.bursts.clone().take(&mut known) {
+            return Some((request, random));
         }
         let request = match self.profile {
             Profile::Mixed if number.is_multiple_of(RARE) => mixed::rare(&mut random, &mut known),

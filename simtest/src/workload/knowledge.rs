@@ -8,6 +8,7 @@ use bytes::Bytes;
 
 use crate::history::Outcome;
 use crate::op::{Answer, KeyValue, OpAnswer, Put, Request, Txn, TxnOp};
+use crate::workload::Bursts;
 
 /// Leases that the clients remember; the oldest is forgotten for a new one.
 const LEASES_MAX: usize = 64;
@@ -37,6 +38,7 @@ pub(crate) struct Knowledge {
     pub(crate) remaining: u64,
     /// When the clients end, in the history's time.
     pub(crate) until: Duration,
+    pub(super) bursts: Bursts,
 }
 
 impl Knowledge {

@@ -81,7 +81,7 @@ fn key(random: &mut StdRng) -> Bytes {
     plain_key(skewed(random, KEYS))
 }
 
-fn plain_key(index: usize) -> Bytes {
+pub(super) fn plain_key(index: usize) -> Bytes {
     Bytes::from(format!("{}/{index:02}", char::from(b'a' + (index % 8) as u8)))
 }
 

@@ -8,16 +8,16 @@
 //! READING ORDER
 //! 1. [`run`] and [`Session`]. 2. `clients`, `keeper`, `streams`, `witness`: the tasks. 3. `mixed`, `kubernetes`: what they
 //!    ask. 4. `knowledge`, `chance`: what they choose from. `recovery` is a workload of its own; `noise` adds clients to this one,
-//!    and `hot_key` contention.
+//!    and `bursts` contention.
 //!
 //! INVARIANTS
 //! * Time is tokio's and chance comes from the seed; nothing iterates over a hash map; no thread is started.
 //! * A lease id is asked for once, so a lease has one life.
 //! * No client compacts beyond what the witness has seen.
 
+mod bursts;
 mod chance;
 mod clients;
-mod hot_key;
 mod keeper;
 mod knowledge;
 mod kubernetes;
@@ -39,8 +39,8 @@ use tonic::transport::Channel;
 use crate::client::Client;
 use crate::history::{Clock, History, Operation, Outcome};
 use crate::op::{Answer, Range, Request};
+pub(crate) use bursts::{Bursts, HOT_KEY};
 use clients::Work;
-pub use hot_key::HotKey;
 use knowledge::Knowledge;
 
 /// Which mix of operations.
@@ -73,8 +73,6 @@ pub struct Options {
     /// How long the last reads are tried, and the watch streams waited for, after all clients have ended. Faults
     /// must be over by then.
     pub settle: Duration,
-    /// Puts that take the place of the clients' next operations.
-    pub hot_key: HotKey,
 }
 
 /// Largest write that etcd takes if it is not told otherwise, bytes.
@@ -91,7 +89,6 @@ impl Default for Options {
             pause_max: Duration::ZERO,
             request_timeout: Duration::from_secs(5),
             settle: Duration::from_secs(20),
-            hot_key: HotKey::default(),
         }
     }
 }
@@ -196,6 +193,12 @@ impl Session {
     /// The same with the clients of a noisy world.
     pub(crate) fn with_noise(self, noise: Option<noise::Setup>) -> Session {
         Session { noise, ..self }
+    }
+
+    /// The same with bursts that the world starts.
+    pub(crate) fn with_bursts(self, bursts: Bursts) -> Session {
+        self.known.lock().bursts = bursts;
+        self
     }
 
     /// A run of one window; see [`run`].

@@ -245,7 +245,7 @@ type Seen = Arc<Mutex<Option<Result<History, String>>>>;
 struct Access {
     network: Network,
     root: Token,
-    hot_key: workload::HotKey,
+    bursts: workload::Bursts,
 }
 
 impl Access {
@@ -282,7 +282,7 @@ impl World {
         let history = Arc::new(Mutex::new(None));
         let replacing = Arc::new(AtomicBool::new(plan.founders() < plan.members));
         let (access, recovered) = (
-            Access { network: network.clone(), root: Token::default(), hot_key: Default::default() },
+            Access { network: network.clone(), root: Token::default(), bursts: Default::default() },
             Arc::default(),
         );
         let clients = if plan.recovers {
@@ -652,7 +652,7 @@ fn settings_of(plan: &Plan, host: Host) -> Settings {
 /// Runs the plan's clients to their end; looks then whether all members have the same.
 async fn ask(
     plan: Plan,
-    Access { network, hot_key, .. }: Access,
+    Access { network, bursts, .. }: Access,
     noise: Option<Arc<Noise>>,
     replacing: Arc<AtomicBool>,
     seen: Seen,
@@ -664,7 +664,6 @@ async fn ask(
         request_bytes_max: plan.request_bytes_max.unwrap_or(REQUEST_BYTES_MAX),
         duration: Duration::from_millis(plan.duration_ms),
         pause_max: Duration::from_millis(plan.pause_max_ms),
-        hot_key,
         ..workload::Options::default()
     };
     let channels: Vec<Channel> = (1..=plan.members).map(|host| channel(&network, host)).collect();
@@ -674,7 +673,9 @@ async fn ask(
         stage: noise.stage.clone(),
         faults_end: Duration::from_millis(plan.calm_ms),
     });
-    let session = Session::new(channels.clone(), plan.profile, plan.seed, options).with_noise(setup);
+    let session = Session::new(channels.clone(), plan.profile, plan.seed, options)
+        .with_noise(setup)
+        .with_bursts(bursts);
     let mut history = session.run(operations).await;
     until_replaced(&replacing).await;
     let mut usage = Ok(());

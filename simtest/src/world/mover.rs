@@ -1,6 +1,7 @@
 //! Who moves ranges between raft groups all the time, as people do by hand: splits here, merges there, and adds and retires groups.
 //!
-//! Now and then it has all clients write one key, and passes that key's range from group to group without a pause.
+//! Now and then it has all clients write one key, and passes that key's range from group to group without a pause; or attach
+//! keys to a lease while it is revoked.
 //!
 //! It asks the cluster like any client. What is refused or not answered is given up: another change comes soon.
 
@@ -18,7 +19,7 @@ use super::dice::Dice;
 use super::process::Process;
 use super::trace::Trace;
 use crate::client::Client;
-use crate::workload::HotKey;
+use crate::workload::{Bursts, HOT_KEY};
 
 /// How long it waits for an answer.
 const TIMEOUT: Duration = Duration::from_secs(5);
@@ -99,8 +100,12 @@ async fn change(
             continue;
         }
         if groups.len() > 1 && dice.one_in(15) {
-            let moves = move_hot_key(client, &access.hot_key, &groups, &mut dice).await;
+            let moves = move_hot_key(client, &access.bursts, &groups, &mut dice).await;
             done.lock().count_many("hot_ranges_moved", moves);
+            continue;
+        }
+        if groups.len() > 1 && dice.one_in(15) {
+            access.bursts.revoke_busy_lease();
             continue;
         }
         let change = draw(&mut dice, &ranges, &groups);
@@ -127,13 +132,13 @@ async fn change(
 }
 
 /// Passes the range of the hot key round the groups while the clients write it; returns how many moves succeeded.
-async fn move_hot_key(client: &mut Client, hot_key: &HotKey, groups: &[u32], dice: &mut Dice) -> u64 {
+async fn move_hot_key(client: &mut Client, bursts: &Bursts, groups: &[u32], dice: &mut Dice) -> u64 {
     let first = dice.between(0, groups.len() as u64 - 1) as usize;
     let mut moves = 0;
     for &to in groups.iter().cycle().skip(first).take(HOT_MOVES) {
-        hot_key.set_puts(HOT_PUTS);
+        bursts.put_hot_key(HOT_PUTS);
         tokio::time::sleep(HOT_PAUSE).await;
-        let change = RangeChange::Move { key: HotKey::KEY, to };
+        let change = RangeChange::Move { key: HOT_KEY, to };
         if !matches!(tokio::time::timeout(TIMEOUT, client.change_ranges(&change)).await, Ok(Ok(_))) {
             break;
         }

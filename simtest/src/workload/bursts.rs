@@ -1,0 +1,83 @@
+//! Requests that all clients send at once and without a pause, in place of their next operations.
+//!
+//! Some faults show only if two leaders evaluate conflicting requests within a few milliseconds: writes of a key while its range moves,
+//! or puts with a lease while it is revoked. Clients that pause between requests and spread them over many keys hardly ever cause that.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use parking_lot::Mutex;
+
+use crate::op::{Put, Request};
+use crate::workload::chance::value;
+use crate::workload::knowledge::Knowledge;
+use crate::workload::mixed::plain_key;
+
+/// The most frequent key of the mixed profile, so other requests meet it too.
+pub(crate) const HOT_KEY: Bytes = Bytes::from_static(b"a/00");
+
+/// Puts with a lease before its revocation, the first of which open it, and after it.
+const LEASE_PUTS: (usize, usize) = (18, 18);
+
+/// The burst in progress. Clones share it.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Bursts(Arc<Mutex<Option<Burst>>>);
+
+#[derive(Debug)]
+enum Burst {
+    HotKey {
+        left: u32,
+    },
+    /// The lease is the newest one at the first request.
+    Lease {
+        id: Option<i64>,
+        sent: usize,
+    },
+}
+
+impl Bursts {
+    /// Starts so many puts of [`HOT_KEY`]. They have no lease, so that the key's owner evaluates them.
+    pub(crate) fn put_hot_key(&self, puts: u32) {
+        *self.0.lock() = Some(Burst::HotKey { left: puts });
+    }
+
+    /// Starts puts of different keys with one lease, which is revoked in the middle of them.
+    pub(crate) fn revoke_busy_lease(&self) {
+        *self.0.lock() = Some(Burst::Lease { id: None, sent: 0 });
+    }
+
+    pub(super) fn is_running(&self) -> bool {
+        self.0.lock().is_some()
+    }
+
+    /// The next request, if a burst is in progress.
+    pub(super) fn take(&self, known: &mut Knowledge) -> Option<Request> {
+        let mut burst = self.0.lock();
+        let request = burst.as_mut()?.next(known);
+        if request.is_none() {
+            *burst = None;
+        }
+        request
+    }
+}
+
+impl Burst {
+    fn next(&mut self, known: &mut Knowledge) -> Option<Request> {
+        let (key, lease) = match self {
+            Burst::HotKey { left } => {
+                *left = left.checked_sub(1)?;
+                (HOT_KEY, 0)
+            }
+            Burst::Lease { id, sent } => {
+                let (lease, number) = (*id.insert(id.or(known.leases.last().copied())?), *sent);
+                *sent += 1;
+                if number == LEASE_PUTS.0 {
+                    return Some(Request::Revoke { id: lease });
+                }
+                (Some(plain_key(number)).filter(|_| number <= LEASE_PUTS.0 + LEASE_PUTS.1)?, lease)
+            }
+        };
+        let value = value(known.number(), 0);
+        Some(Request::Put(Put { key, value, lease, prev_kv: true, ..Put::default() }))
+    }
+}
