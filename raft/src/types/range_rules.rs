@@ -25,7 +25,7 @@ impl RangePolicy {
     pub(crate) fn check_pins(&self, is_usable: impl Fn(u32) -> bool) -> Result<(), String> {
         self.pins.iter().find(|pin| !is_usable(pin.group)).map_or(Ok(()), |pin| {
             Err(format!(
-                "prefix {} is pinned to group {}, which does not exist or is not active; `keelson groups` lists the groups",
+                "prefix {} is pinned to group {}, which does not exist or is being retired; see `keelson groups` and `keelson ranges plan`",
                 Quoted(pin.prefix.as_bytes()),
                 pin.group
             ))

@@ -170,6 +170,8 @@ async fn a_group_drains_until_an_unavailable_member_has_its_log() {
     let want = write(cluster.server(1), "b", 20, "x").await;
     cluster.store(1).group_retire(1).await.expect("accepted");
     assert_eq!(stage(cluster.store(1), 1), Some(Draining));
+    let notes = cluster.store(1).range_plan().await.expect("planned").notes;
+    assert!(notes[0].starts_with("group 1 is draining"), "{notes:?}");
     assert!(owners(cluster.server(1)).iter().all(|(_, group)| *group != 1));
     assert_eq!(cluster.store(2).range_change(to("c", 1)).await, Err(Error::GroupDraining));
 

@@ -29,7 +29,7 @@ struct Flags {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Subcommand)]
 enum Change {
-    /// Add a group. It owns no keys until you assign ranges to it with `keelson ranges move`
+    /// Add a group. It owns no keys until the reconciler or `keelson ranges move` gives it ranges
     Add,
     /// Set the preferred leader of a group. For the home group, 0, use `etcdctl move-leader`
     Lead {
@@ -56,6 +56,11 @@ fn member(text: &str) -> Result<u64, String> {
 /// Runs the command with the words after it.
 pub(super) fn run(words: &[OsString]) -> Result<String, Failure> {
     let flags: Flags = parse(words)?;
+    if let Some(Change::Lead { group: 0, .. }) = flags.change {
+        return Err(Failure::failed(
+            &"group 0 is the home group; move its leader with `etcdctl move-leader`",
+        ));
+    }
     let groups = super::block_on(ask(&flags))??;
     if let Some(Change::Retire { group }) = flags.change
         && groups.iter().any(|status| status.group == group)

@@ -60,6 +60,7 @@ fn ranges_are_shown_and_changed_by_hand() {
             ("ranges move b --to 7", Err("no such raft group")),
             ("groups", Ok("GROUP  LEADER")),
             ("groups lead --group 1 --to 0", Ok("GROUP  LEADER")),
+            ("groups lead --group 0 --to 0", Err("etcdctl move-leader")),
             ("groups lead --group 1 --to 99", Err("member")),
             ("groups lead --group 1 --to x", Err("hexadecimal")),
         ] {
@@ -82,7 +83,7 @@ fn the_policy_is_changed_and_the_reconciler_follows_its_plan() {
     served_with(settings, dir, async |running| {
         // It fails until the cluster version is raised.
         until(running, "ranges pause", "+ paused: true");
-        let tenants = "split_bytes: 1MiB\nmerge_bytes: 0\nboundaries:\n- segments: {prefix: /t/, count: 2}\n";
+        let tenants = "paused: false\nsplit_bytes: 1MiB\nmerge_bytes: 0\nboundaries:\n- segments: {prefix: /t/, count: 2}\n";
         for (words, want) in [
             ("ranges pause", Ok("No changes.")),
             (

@@ -26,6 +26,7 @@ use crate::consensus::GroupSet;
 use crate::replica::{AppliedState, LoadSampler};
 use crate::transport::Links;
 use crate::types::ranges::{ActionCounts, PlannedAction, RangeAction, RangePlan, RangePolicy, RangeStats};
+use crate::types::request::RetirementStage;
 use crate::types::{FormatVersion, HOME, Result};
 use survey::{Report, Survey};
 
@@ -83,13 +84,17 @@ impl RangeManager {
             return Ok(RangePlan { inactive, ..RangePlan::default() });
         }
         let Report { policy, plan, .. } = self.report(REQUEST_MEASUREMENTS).await?;
+        let retirements = self.io.applied.retirements().into_iter();
+        let draining = retirements.filter(|(_, stage)| *stage == RetirementStage::Draining).map(|(group, _)| {
+            format!("group {group} is draining; it is retired once its ranges have moved and every member has its log")
+        });
         let actions = plan.actions.into_iter();
         Ok(RangePlan {
             inactive: self.why_inactive(&policy).map(str::to_owned),
             actions: actions
                 .map(|planned| PlannedAction { action: planned.action, reason: planned.reason })
                 .collect(),
-            notes: plan.notes,
+            notes: draining.chain(plan.notes).collect(),
         })
     }
 

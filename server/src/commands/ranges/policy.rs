@@ -18,7 +18,7 @@ pub(super) enum Action {
     Show,
     /// Replace the policy with a file, or change single thresholds
     ///
-    /// A field that the file omits gets its default, but `paused` keeps its value. Flags override the file. Without a file, only the
+    /// A field that the file omits gets its default, but only `resume` ends a pause. Flags override the file. Without a file, only the
     /// flags' fields change.
     #[command(group = ArgGroup::new("change").required(true).multiple(true))]
     Set {
@@ -75,6 +75,8 @@ pub(super) fn run(flags: &Flags, action: &Action) -> Result<String, Failure> {
                 Some(path) => document::read(path, file::parse)?,
                 None => Map::new(),
             };
+            // A file that was exported before a pause has `paused: false`, and is set to preview it.
+            fields.retain(|name, value| name != "paused" || *value != Value::Bool(false));
             fields.extend(document::given(thresholds));
             set(flags, &fields.into(), file.is_none(), *dry_run)
         }
