@@ -39,18 +39,18 @@ const CLUSTER_FLOORS: [(&str, u64); 9] = [
 
 /// The same of clusters with several raft groups, beside the others.
 const GROUP_FLOORS: [(&str, u64); 12] = [
-    ("auto_splits", 1_000),
-    ("auto_merges", 300),
-    ("auto_moves", 500),
+    ("auto_splits", 10_000),
+    ("auto_merges", 10_000),
+    ("auto_moves", 10_000),
     ("absent_members_installed", 100),
     ("installs_keeping_entries", 10),
     ("ranges_moved", 10_000),
-    ("hot_ranges_moved", 2_000),
+    ("hot_ranges_moved", 10_000),
     ("group_transactions", 10_000),
     ("group_transactions_lost", 150),
     ("groups_born", 500),
-    ("groups_retired", 300),
-    ("back_to_one_group", 5),
+    ("groups_retired", 1_000),
+    ("back_to_one_group", 100),
 ];
 
 /// The same of lone members.

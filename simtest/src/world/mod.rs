@@ -735,15 +735,17 @@ async fn until_replaced(replacing: &AtomicBool) {
 
 /// Compares what the members have, once each has all up to `revision`.
 async fn alike(mut members: Vec<Client>, revision: i64) -> Result<(), String> {
-    let begun = system::now_ms();
+    let (begun, mut request) = (system::now_ms(), Request::Hash { revision });
     loop {
         let mut hashes = Vec::new();
         for member in &mut members {
-            let request = Request::Hash { revision };
             let asked = tokio::time::timeout(Duration::from_secs(1), member.ask(&request)).await;
             hashes.push(match asked {
                 Err(_) => Err("no answer".to_owned()),
                 Ok(Err(refusal)) => Err(refusal.text),
+                Ok(Ok(Answer::Hash(answer))) if answer.hash_revision != revision => {
+                    Err(format!("{answer:?}"))
+                }
                 Ok(Ok(Answer::Hash(answer))) => Ok((answer.hash, answer.compacted)),
                 Ok(Ok(other)) => Err(format!("{other:?} is no hash")),
             });
@@ -756,6 +758,10 @@ async fn alike(mut members: Vec<Client>, revision: i64) -> Result<(), String> {
         }
         if is_comparable || system::now_ms() - begun > ALIKE_MS {
             return Err(format!("members differ at revision {revision}: {hashes:?}"));
+        }
+        if known.len() == members.len() && known.iter().any(|hash| hash.1 == revision) {
+            // As in etcd, a member may keep returning the hash from before the compaction to this revision; but not for the newest.
+            request = Request::Hash { revision: 0 };
         }
         tokio::time::sleep(Duration::from_millis(200)).await;
     }
