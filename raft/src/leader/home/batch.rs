@@ -21,7 +21,7 @@ use crate::types::request::At;
 use crate::types::{Reply, Request, Response, Result, Settled};
 
 /// A batch with this many requests suggests that more are about to arrive.
-pub(super) const BUSY_REQUESTS: usize = 8;
+const BUSY_REQUESTS: usize = 8;
 /// This many requests, or bytes of them, are worth a batch behind a busy one: evaluating them takes about as long as a fast sync.
 const WORTH_A_BATCH: (usize, usize) = (32, 64 * 1024);
 
@@ -66,7 +66,8 @@ impl HomeEvaluator {
     pub(super) fn is_batch_due(&self, requests: &[Queued]) -> bool {
         // Parts follow each other without a pause, so waiting for their end could take for ever.
         let gathers = (self.standing.decides_alone || !self.groups.is_empty()) && self.large.is_none();
-        let is_busy = self.in_flight.front().is_some_and(|batch| batch.is_busy);
+        let is_busy =
+            self.in_flight.front().is_some_and(|batch| batch.is_busy) || self.cuts.paused_until.is_some();
         let is_worth_it = || requests.len() >= WORTH_A_BATCH.0 || expected_bytes(requests) >= WORTH_A_BATCH.1;
         !requests.is_empty() && (!gathers || !is_busy || is_worth_it())
     }
@@ -122,6 +123,7 @@ impl HomeEvaluator {
         self.io.proposals.push(Pending { order: self.order, revision, replies: batch.replies });
         let proposed = self.group.propose(self.order.term, body).await?;
         self.last_proposal = Instant::now();
+        self.cuts.paused_until = None;
         self.in_flight.push_back(InFlight {
             is_cut: batch.cut.is_some(),
             is_busy: requests >= BUSY_REQUESTS,
@@ -162,6 +164,9 @@ impl HomeEvaluator {
     pub(super) fn settle_oldest(&mut self) {
         let applied = self.in_flight.pop_front().expect("it was awaited");
         self.overlay.settle(applied.revision);
+        if applied.is_busy && !self.groups.is_empty() {
+            self.start_pause();
+        }
     }
 
     pub(super) fn header(&mut self, seq: u64, lease_time_ms: u64) -> Header {

@@ -1,41 +1,65 @@
 //! When the home leader cuts the other groups' logs, and how far.
 //!
 //! Every entry costs each member a sync and some messages, whatever it holds. So a cut is the last item of any batch that is proposed
-//! anyway, and gets an entry of its own only if no other cut is in flight. Under load such entries are also paced.
+//! anyway, and gets an entry of its own only if no other cut is in flight.
+//!
+//! PACING. Once a busy batch is applied, the groups in its cut propose what they have gathered. The home leader pauses until they have
+//! committed that, so that one entry serves them all and its own requests. A group that misses a pause is not waited for until its next cut.
 //!
 //! INVARIANT: a cut names only entries that are committed, and that this member's log has.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use engine::log::GroupId;
 use tokio::time::Instant;
 
 use super::HomeEvaluator;
-use super::batch::{BUSY_REQUESTS, Building};
+use super::batch::Building;
 use crate::state::{Cut, Note, Place};
 use crate::types::{FormatVersion, Result};
 
-/// Time between two busy cuts, for each member: about what an entry costs a member in CPU.
-const PACE_PER_MEMBER: Duration = Duration::from_micros(250);
+/// The longest pause, for each member, since each pays for an entry. A group needs about one sync and one round trip.
+const PAUSE_PER_MEMBER: Duration = Duration::from_millis(1);
 
 /// What the next cut waits for.
 #[derive(Default)]
 pub(super) struct CutPacing {
     /// Some group may have committed entries since the last cut.
     pub(super) is_wanted: bool,
-    /// Set after a busy cut.
-    not_before: Option<Instant>,
+    pub(super) paused_until: Option<Instant>,
+    /// The groups that a pause waits for.
+    active: BTreeSet<GroupId>,
 }
 
 impl HomeEvaluator {
     /// Whether a cut is to be proposed now, even if no request is waiting.
     pub(super) fn is_cut_due(&self) -> bool {
-        self.may_cut() && self.paced_cut_at().is_none()
+        self.cuts.is_wanted
+            && self.cuts.paused_until.is_none()
+            && !self.in_flight.iter().any(|batch| batch.is_cut || batch.is_busy)
     }
 
-    /// When the pause ends, if a cut waits for nothing else.
-    pub(super) fn paced_cut_at(&self) -> Option<Instant> {
-        self.cuts.not_before.filter(|at| self.may_cut() && *at > Instant::now())
+    /// A busy batch has been applied.
+    pub(super) fn start_pause(&mut self) {
+        if self.in_flight.is_empty() && !self.has_all_commits() {
+            let members = u32::try_from(self.io.applied.member_count()).expect("a few");
+            self.cuts.paused_until = Some(Instant::now() + PAUSE_PER_MEMBER * members);
+        }
+    }
+
+    /// Some group may have committed entries.
+    pub(super) fn note_commits(&mut self) {
+        self.cuts.is_wanted = true;
+        if self.cuts.paused_until.is_some() && self.has_all_commits() {
+            self.cuts.paused_until = None;
+        }
+    }
+
+    /// The pause has lasted its full time. The next cut tells which groups are active.
+    pub(super) fn end_pause(&mut self) {
+        self.cuts.paused_until = None;
+        self.cuts.active.clear();
     }
 
     /// Proposes `batch`, with a cut at its end if there is anything to cut.
@@ -56,28 +80,29 @@ impl HomeEvaluator {
         self.propose(batch).await
     }
 
-    fn may_cut(&self) -> bool {
-        self.cuts.is_wanted && !self.in_flight.iter().any(|batch| batch.is_cut || batch.is_busy)
+    fn has_all_commits(&self) -> bool {
+        self.cuts
+            .active
+            .iter()
+            .all(|group| !self.groups.contains_key(group) || self.next_cut(*group).is_some())
+    }
+
+    fn next_cut(&self, group: GroupId) -> Option<Cut> {
+        let from = self.groups[&group];
+        self.committed(group).filter(|to| to.index > from.index).map(|to| Cut { group, from, to })
     }
 
     fn add_cut(&mut self, batch: &mut Building) {
         self.cuts.is_wanted = false;
-        let advanced = |(group, from): (&GroupId, &Place)| {
-            let to = self.committed(*group).filter(|to| to.index > from.index)?;
-            Some(Cut { group: *group, from: *from, to })
-        };
-        let cuts: Vec<Cut> = self.groups.iter().filter_map(advanced).collect();
+        let cuts: Vec<Cut> = self.groups.keys().filter_map(|group| self.next_cut(*group)).collect();
         if cuts.is_empty() {
             return;
         }
         self.groups.extend(cuts.iter().map(|cut| (cut.group, cut.to)));
+        self.cuts.active.extend(cuts.iter().filter(|cut| cut.revisions() > 0).map(|cut| cut.group));
         let revisions: i64 = cuts.iter().map(Cut::revisions).sum();
         self.revision += revisions;
         batch.cut = Some(usize::try_from(revisions).expect("a count"));
-        self.cuts.not_before = batch.cut.is_some_and(|txns| txns >= BUSY_REQUESTS).then(|| {
-            let members = u32::try_from(self.io.applied.member_count()).expect("a few");
-            Instant::now() + PACE_PER_MEMBER * members
-        });
         batch.encoder.note(&Note::Cuts(cuts).encode());
     }
 

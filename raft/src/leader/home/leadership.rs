@@ -65,8 +65,9 @@ impl Evaluator for HomeEvaluator {
             let standing = self.standing;
             let decidable = if has_room { self.decidable() } else { Vec::new() };
             let lock_retry = self.across.retry_at();
-            let awaits_commits = !self.cuts.is_wanted && !self.groups.is_empty();
-            let (paced_cut, is_cut_due) = (self.paced_cut_at(), self.is_cut_due());
+            let pause = self.cuts.paused_until;
+            let awaits_commits = !self.groups.is_empty() && (!self.cuts.is_wanted || pause.is_some());
+            let is_cut_due = self.is_cut_due();
             let step = tokio::select! {
                 biased;
                 changed = self.group.until_standing_changes(term, standing) => match changed {
@@ -78,7 +79,7 @@ impl Evaluator for HomeEvaluator {
                 },
                 applied = oldest_applied(self.in_flight.front_mut().map(|batch| &mut batch.proposed)) => applied.map(|()| self.settle_oldest()),
                 () = self.io.other_groups.commits.notified(), if awaits_commits => {
-                    self.cuts.is_wanted = true;
+                    self.note_commits();
                     Ok(())
                 }
                 () = std::future::ready(()), if has_room && (self.is_batch_due(&requests) || is_cut_due) => {
@@ -88,7 +89,10 @@ impl Evaluator for HomeEvaluator {
                 () = std::future::ready(()), if !decidable.is_empty() => {
                     self.decide(decidable).await
                 }
-                () = tokio::time::sleep_until(paced_cut.unwrap_or(self.last_proposal)), if paced_cut.is_some() => Ok(()),
+                () = tokio::time::sleep_until(pause.unwrap_or(self.last_proposal)), if pause.is_some() => {
+                    self.end_pause();
+                    Ok(())
+                }
                 () = tokio::time::sleep_until(lock_retry.unwrap_or(self.last_proposal)), if lock_retry.is_some() => {
                     self.request_locks();
                     Ok(())
