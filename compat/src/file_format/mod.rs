@@ -25,8 +25,8 @@ const TEXT: &str = concat!(
 );
 
 /// Structures that occur in no fixture; only their offsets are checked.
-const NOT_IN_FIXTURES: [&str; 6] =
-    ["Checkpoint truncation", "COMMITTED", "Added run", "Run header", "Run footer", "Run block"];
+const NOT_IN_FIXTURES: [&str; 7] =
+    ["Checkpoint truncation", "COMMITTED", "KEPT", "Added run", "Run header", "Run footer", "Run block"];
 
 #[test]
 fn the_pages_decode_a_single_member() {

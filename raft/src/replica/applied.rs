@@ -295,6 +295,12 @@ impl AppliedState {
         state.has_ended(group).then(|| state.last_cut(group))
     }
 
+    /// The highest id that a group has or had.
+    pub(crate) fn highest_group(&self) -> GroupId {
+        let state = self.state.lock();
+        state.groups.keys().copied().fold(state.highest_retired, GroupId::max)
+    }
+
     /// The groups that are draining, or retired and not yet dropped.
     pub(crate) fn retirements(&self) -> BTreeMap<GroupId, RetirementStage> {
         let state = self.state.lock();

@@ -18,10 +18,11 @@ const READY: &str = "ready to serve client requests";
 
 /// Starts member `n`; `ports` are those for clients and for peers of each member.
 fn start(dir: &Path, ports: &[[u16; 2]; 3], n: usize) -> (Running, Lines) {
-    start_with(dir, ports, n, &[])
+    // A late raise of the version would be an entry that tells the survivor what is committed.
+    start_with(dir, ports, n, &["--max-cluster-version=2"])
 }
 
-/// The same with more flags.
+/// The same with other flags.
 fn start_with(dir: &Path, ports: &[[u16; 2]; 3], n: usize, flags: &[&str]) -> (Running, Lines) {
     let url = |port: u16| format!("http://127.0.0.1:{port}");
     let cluster: Vec<_> =

@@ -16,6 +16,7 @@ use crate::consensus::group_set::GroupSet;
 use crate::consensus::majority::Majority;
 use crate::consensus::types::{TypeConfig, position};
 use crate::consensus::wire;
+use crate::local::identity::Division;
 use crate::replica::{AppliedState, Availability, CorruptFiles, Lifecycle, OtherGroups, Participation};
 use crate::types::{Error, FormatVersion};
 
@@ -41,6 +42,9 @@ impl RaftService {
     pub(crate) async fn handle(&self, kind: u8, mut message: Bytes) -> io::Result<Bytes> {
         let id = wire::group_of(&mut message)?;
         let Some(group) = self.groups.get(id) else {
+            if id > self.applied.highest_group().saturating_add(Division::GROUPS_MAX) {
+                return Err(io::Error::new(io::ErrorKind::InvalidData, "message for an unknown group"));
+            }
             // The group was only just created, and the sender retries; or it is retired, and the sender is about to learn that.
             return Ok(Bytes::new());
         };

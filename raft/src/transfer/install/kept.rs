@@ -244,6 +244,18 @@ mod tests {
     }
 
     #[test]
+    fn the_file_has_the_bytes_of_format_version_3() {
+        let (disk, old) = (MemoryDisk::new(), empty());
+        let entry =
+            |index| Record { group: 1, kind: Kind::Entry, term: 3, index, body: Bytes::from_static(b"ab") };
+        append_records(old.log(), [1, 2].map(entry)).expect("appended");
+        let kept = Kept::save(&disk, old.log(), &at(5, Some((3, 1))), &Position::new()).expect("saved");
+        let mut bytes = vec![0; kept.bytes as usize];
+        disk.open(FILE).and_then(|file| file.read_at(0, &mut bytes)).expect("read");
+        assert_eq!(bytes, [7, 0, 0, 0, 99, 125, 216, 133, 1, 2, 1, 3, 2, 97, 98]);
+    }
+
+    #[test]
     fn a_corrupt_file_is_never_taken_for_a_shorter_one() {
         let old = old();
         let position = at(5, Some((1, 3)));
