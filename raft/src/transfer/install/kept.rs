@@ -260,7 +260,8 @@ mod tests {
         let old = old();
         let position = at(5, Some((1, 3)));
         let flip = |offset| move |disk: &MemoryDisk| disk.flip_bit(FILE, offset, 7);
-        let faults: [(&dyn Fn(&MemoryDisk), &str); 4] = [
+        type Corrupt<'a> = &'a dyn Fn(&MemoryDisk);
+        let faults: [(Corrupt<'_>, &str); 4] = [
             (&flip(3), "a chunk is longer than the file"),
             (&flip(100), "checksum mismatch"),
             (&|disk| disk.put_file(FILE, Vec::new()), "it has another length than was written"),
