@@ -6,8 +6,8 @@
 //!
 //! A handle has a caller: the member's own may do everything, a client's what [`Store::asked_by`] says.
 //!
-//! * `open`: builds all parts, and starts their tasks. `lifecycle`: joining, stopping, failing. `recovery`: whether the member may serve.
-//! * `group_shards`: the shards of the other groups.
+//! * `open`: builds all parts. `tasks`: starts their tasks. `lifecycle`: joining, stopping, failing.
+//! * `recovery`: whether the member may serve. `group_shards`: the shards of the other groups.
 //! * `kv`, `lease`, `maintenance`, `cluster`, `auth`: etcd's services. `groups`, `policy`, `ranges`, `versions`: Keelson's own.
 //! * `status`: status and metrics. `background`: the steps that the owner runs on its own threads.
 
@@ -25,6 +25,7 @@ mod policy;
 mod ranges;
 mod recovery;
 mod status;
+mod tasks;
 #[cfg(test)]
 mod tests;
 mod versions;

@@ -1,36 +1,32 @@
-//! Builds the parts of a store from the bottom floor up, hands each task the ones that it uses, and starts the tasks.
+//! Builds the parts of a store from the bottom floor up, and has `tasks` start its tasks.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
 use std::time::Duration;
 
 use engine::log::GroupId;
 use engine::{Engine, Opened};
-use futures_util::future;
 use parking_lot::Mutex;
-use tokio::sync::mpsc;
 
+use super::tasks::{Evaluators, spawn_until_stopped, start_cluster_tasks};
 use super::{GroupShards, Parts, Store, add_shard};
 use crate::admission::{Gate, keep_counted};
 use crate::cluster::{
-    Comparer, DiskGuard, GroupRetirer, PeerService, Peers, RangeInputs, RangeManager, Reconciler, Router,
-    RouterInputs, SpaceMonitor, VersionRaiser, end_retired_groups,
+    DiskGuard, PeerService, Peers, RangeInputs, RangeManager, Router, RouterInputs, SpaceMonitor,
+    VersionRaiser, end_retired_groups,
 };
 use crate::consensus::{
-    Committer, Confirmer, Group, GroupSet, LogReads, Majority, Memberships, Outputs, Publisher, RaftService,
-    Retention, Starter, StoredState, start_groups, with_seed,
+    Committer, Confirmer, GroupSet, LogReads, Majority, Memberships, Outputs, Publisher, RaftService,
+    Starter, StoredState, start_groups, with_seed,
 };
-use crate::leader::{
-    Admission, GroupInputs, HomeInputs, Inbox, Queue, Queued, ReachabilityProbe, ToGroups, ToHome,
-    run_group_evaluator, run_home_evaluator,
-};
+use crate::leader::{Inbox, ReachabilityProbe};
 use crate::local::{CommitFile, Met, StoreConfig, Versions};
 use crate::replica::{
     Availability, CorruptFiles, Flushes, GroupProgress, HOME_SHARD, Holds, Leadership, Lifecycle,
-    LoadSampler, OtherGroups, Proposals, Registry, Shards, StateWriter, Tail, Usage, unless_retired,
+    LoadSampler, OtherGroups, Proposals, Registry, Shards, StateWriter, Tail, Usage,
 };
 use crate::state::HomeState;
-use crate::transfer::{ImageSource, Repairer};
+use crate::transfer::ImageSource;
 use crate::transport::Relays;
 use crate::types::auth::Caller;
 use crate::types::policy::{Client, Method};
@@ -280,164 +276,6 @@ impl Store {
     /// [`crate::Error::Storage`] if the stored state cannot be used.
     pub fn groups_in(opened: &Opened) -> Result<usize> {
         StoredState::groups_in(opened.state.as_deref())
-    }
-}
-
-/// The queues of this member's evaluators.
-struct Evaluators {
-    home_queue: mpsc::WeakUnboundedSender<Queued>,
-    group_queues: Arc<Registry<Queue>>,
-}
-
-impl Evaluators {
-    fn start_home(&self, parts: &Parts, inbox: Inbox, proposals: Arc<Proposals>) {
-        let inputs = HomeInputs {
-            config: parts.config.clone(),
-            engine: parts.engine.clone(),
-            applied: parts.applied.clone(),
-            other_groups: parts.other_groups.clone(),
-            leadership: parts.leadership.clone(),
-            proposals,
-            shards: parts.shards.clone(),
-            counters: parts.counters.clone(),
-            flushed: parts.flushes.flushed.subscribe(),
-            admission: admission(parts),
-            usage: parts.usage.clone(),
-            retention: retention(parts),
-            to_groups: ToGroups {
-                groups: parts.groups.clone(),
-                queues: self.group_queues.clone(),
-                links: parts.links.clone(),
-            },
-        };
-        tokio::spawn(run_home_evaluator(
-            inputs,
-            Group::clone(&parts.groups.home),
-            inbox,
-            parts.lifecycle.clone(),
-        ));
-    }
-
-    /// Starts the tasks of a group other than home, and makes it known to the router.
-    fn start_group(&self, parts: &Parts, id: GroupId, group: Group) {
-        let (queue, inbox) = Inbox::channel();
-        let progress = parts.other_groups.progress.get(id).expect("the state machine added it");
-        let inputs = GroupInputs {
-            config: parts.config.clone(),
-            engine: parts.engine.clone(),
-            applied: parts.applied.clone(),
-            progress: progress.clone(),
-            shards: parts.shards.clone(),
-            admission: admission(parts),
-            usage: parts.usage.clone(),
-            retention: retention(parts),
-            probe: parts.peer_service.probe.clone(),
-            to_home: ToHome {
-                group: parts.groups.home.clone(),
-                queue: self.home_queue.clone(),
-                links: parts.links.clone(),
-            },
-        };
-        self.group_queues.add(id, Arc::new(queue));
-        parts.groups.others.add(id, Arc::new(group.clone()));
-        let evaluating = run_group_evaluator(inputs, group.clone(), inbox, parts.lifecycle.clone());
-        parts.group_shards.spawners.spawn(id, evaluating);
-        let reconciler = reconciler(parts);
-        let reconciling = async move { reconciler.reconcile(id).await };
-        spawn_until_stopped(parts, unless_retired(Some(progress.clone()), reconciling));
-        let retirer = GroupRetirer {
-            election: Duration::from_millis(parts.config.election_ms),
-            engine: parts.engine.clone(),
-            applied: parts.applied.clone(),
-            other_groups: parts.other_groups.clone(),
-            flushes: parts.flushes.clone(),
-            corrupt: parts.corrupt.clone(),
-            groups: parts.groups.clone(),
-            queues: self.group_queues.clone(),
-            links: parts.links.clone(),
-        };
-        spawn_until_stopped(parts, async move { retirer.run(group, progress).await });
-    }
-
-    /// Runs until the home group's raft ends.
-    async fn start_created_groups(
-        self,
-        parts: Weak<Parts>,
-        mut created: mpsc::UnboundedReceiver<(GroupId, Group)>,
-    ) {
-        while let Some((id, group)) = created.recv().await {
-            match parts.upgrade().filter(|parts| !parts.lifecycle.is_stopping()) {
-                Some(parts) => self.start_group(&parts, id, group),
-                // `Store::shutdown` does not know of this group.
-                None => group.shutdown().await,
-            }
-        }
-    }
-}
-
-fn start_cluster_tasks(parts: &Parts, space: Arc<SpaceMonitor>, disk: Arc<DiskGuard>) {
-    spawn_until_stopped(parts, async move { space.run().await });
-    spawn_until_stopped(parts, async move { disk.run().await });
-    let reconciler = reconciler(parts);
-    spawn_until_stopped(parts, async move {
-        future::join(reconciler.reconcile(HOME), reconciler.keep_connected()).await
-    });
-    let version = parts.version_raiser.clone();
-    spawn_until_stopped(parts, async move { version.run().await });
-    let ranges = parts.range_manager.clone();
-    spawn_until_stopped(parts, async move { ranges.run().await });
-    let repairer = Repairer {
-        engine: parts.engine.clone(),
-        applied: parts.applied.clone(),
-        groups: parts.groups.clone(),
-        links: parts.links.clone(),
-        corrupt: parts.corrupt.clone(),
-        holds: parts.holds.clone(),
-        lifecycle: parts.lifecycle.clone(),
-        counters: parts.counters.clone(),
-    };
-    spawn_until_stopped(parts, async move { repairer.run().await });
-    let comparer = Comparer {
-        interval: Duration::from_millis(parts.config.compare_ms),
-        engine: parts.engine.clone(),
-        applied: parts.applied.clone(),
-        home: parts.groups.home.clone(),
-        links: parts.links.clone(),
-        router: parts.router.clone(),
-        corrupt: parts.corrupt.clone(),
-        counters: parts.counters.clone(),
-    };
-    spawn_until_stopped(parts, async move { comparer.run().await });
-}
-
-fn spawn_until_stopped<T: Send + 'static>(parts: &Parts, task: impl Future<Output = T> + Send + 'static) {
-    let lifecycle = parts.lifecycle.clone();
-    tokio::spawn(async move { lifecycle.run(task).await });
-}
-
-fn admission(parts: &Parts) -> Admission {
-    Admission::new(parts.engine.clone(), parts.applied.clone(), parts.availability.clone(), &parts.config)
-}
-
-fn retention(parts: &Parts) -> Retention {
-    Retention {
-        engine: parts.engine.clone(),
-        applied: parts.applied.clone(),
-        other_groups: parts.other_groups.clone(),
-        holds: parts.holds.clone(),
-        majority: parts.peer_service.raft.majority.clone(),
-        kept_log_bytes: parts.config.kept_log_bytes,
-    }
-}
-
-fn reconciler(parts: &Parts) -> Reconciler {
-    Reconciler {
-        config: parts.config.clone(),
-        applied: parts.applied.clone(),
-        memberships: parts.memberships.clone(),
-        groups: parts.groups.clone(),
-        links: parts.links.clone(),
-        router: parts.router.clone(),
     }
 }
 

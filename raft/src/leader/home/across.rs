@@ -4,7 +4,7 @@
 //! 2. Each group that owns some of them is asked for a lock, repeatedly, until it has one: an entry of its log.
 //! 3. Once a cut has passed a group's lock, all earlier writes of these keys are applied here, and no later one can follow.
 //! 4. When that holds in all groups, the command is evaluated like any other, with the home keys as they are then. Its batch ends the
-//!    transaction and its locks, and has all its effects under one revision.
+//!    transaction and its locks, and has all its effects under one revision (see `decide`).
 //!
 //! All this is in the memory of the home leader. If it loses leadership, nothing has happened: the next fence ends the locks. A group that
 //! does not lock in time also ends the transaction without effect.
@@ -25,46 +25,44 @@ use tokio::time::Instant;
 
 use super::HomeEvaluator;
 use super::batch::Building;
-use super::large::LargeDeletion;
 use crate::eval::Touched;
-use crate::leader::terms::BATCH_BYTES;
 use crate::replica::LockView;
 use crate::state::{Latches, Note};
 use crate::types::auth::Caller;
 use crate::types::request::RangeChange;
-use crate::types::{Command, Counters, HOME, Lock, Reply, Response, Result, TxnId};
+use crate::types::{Command, HOME, Lock, Reply, Result, TxnId};
 
 /// Pause before a lock is requested again.
 const LOCK_RETRY: Duration = Duration::from_millis(50);
 
 /// A transaction that runs, or waits for its turn.
-struct Transaction {
-    caller: Caller,
-    command: Command,
-    reply: Option<Reply>,
+pub(super) struct Transaction {
+    pub(super) caller: Caller,
+    pub(super) command: Command,
+    pub(super) reply: Option<Reply>,
     /// All keys that it concerns. Of a move: the range as it was when requested, whatever is split or merged later.
-    keys: Vec<KeyRange>,
+    pub(super) keys: Vec<KeyRange>,
     /// Leases that it revokes, or attaches keys to.
     leases: Vec<i64>,
     /// What each group has to lock; empty until it runs.
     locks: BTreeMap<GroupId, Vec<KeyRange>>,
     /// The numbers under which it has locked other keys.
     earlier_phases: Vec<u64>,
-    deadline: Instant,
+    pub(super) deadline: Instant,
 }
 
 impl Transaction {
-    fn revokes(&self) -> Option<i64> {
+    pub(super) fn revokes(&self) -> Option<i64> {
         if let Command::LeaseRevoke(id) = self.command { Some(id) } else { None }
     }
 
     /// The one group that a write concerns, with its leases: the next such write need not come here.
-    fn opens(&self) -> Option<(GroupId, Vec<i64>)> {
+    pub(super) fn opens(&self) -> Option<(GroupId, Vec<i64>)> {
         let (group, _) = self.locks.first_key_value()?;
         (self.revokes().is_none() && self.locks.len() == 1).then(|| (*group, self.leases.clone()))
     }
 
-    fn has_all_locks(&self, txn: TxnId, locks: &LockView<'_>) -> bool {
+    pub(super) fn has_all_locks(&self, txn: TxnId, locks: &LockView<'_>) -> bool {
         self.locks.keys().all(|group| locks.is_held(*group, txn))
     }
 }
@@ -106,7 +104,7 @@ impl Claims {
 pub(super) struct Across {
     /// Number of the next transaction.
     next: u64,
-    running: BTreeMap<u64, Transaction>,
+    pub(super) running: BTreeMap<u64, Transaction>,
     /// In order of arrival.
     waiting: Vec<Transaction>,
     /// Those of all transactions.
@@ -259,92 +257,6 @@ impl HomeEvaluator {
         }
     }
 
-    /// The transactions that have all their locks, or whose deadline has passed; each with whether it has them.
-    pub(super) fn decidable(&self) -> Vec<(u64, bool)> {
-        // A large deletion must find its keys unchanged at its end.
-        if self.across.running.is_empty() || self.large.is_some() {
-            return Vec::new();
-        }
-        let (now, locks) = (Instant::now(), self.io.applied.locks());
-        if !locks.is_visible() {
-            // Writes before a lock may not be in the index yet. They will be once the batch with the cut is published.
-            return Vec::new();
-        }
-        let due = |(number, running): (&u64, &Transaction)| {
-            let is_locked = running.has_all_locks(self.txn_id(*number), &locks);
-            (is_locked || running.deadline <= now).then_some((*number, is_locked))
-        };
-        self.across.running.iter().filter_map(due).collect()
-    }
-
-    /// Ends as many [`HomeEvaluator::decidable`] transactions as fit into one batch.
-    pub(super) async fn decide(&mut self, mut due: Vec<(u64, bool)>) -> Result<()> {
-        let mut batch = self.new_batch(0);
-        // Revocations come first: they read attachments from the applied state, and change none of another lease.
-        let revokes = |number: &u64| self.across.running[number].revokes().is_some();
-        due.sort_by_key(|(number, _)| !revokes(number));
-        if due.first().is_some_and(|(number, _)| revokes(number)) {
-            self.settle_attachments(&mut batch).await?;
-        }
-        for (number, is_locked) in due {
-            self.decide_one(number, is_locked, &mut batch).await?;
-            if self.large.is_some()
-                || batch.encoder.len() >= BATCH_BYTES
-                || batch.keys >= self.io.config.part_keys
-            {
-                break;
-            }
-        }
-        self.propose_with_cut(batch).await?;
-        self.start_waiting_across();
-        self.retry_blocked().await
-    }
-
-    /// Ends a transaction, with its effects if it `is_locked`. A large deletion only starts here.
-    async fn decide_one(&mut self, number: u64, is_locked: bool, batch: &mut Building) -> Result<()> {
-        let running = &self.across.running[&number];
-        if let Some(lease) = running.revokes().filter(|_| is_locked)
-            && let Some(keys) = self.keys_of_next_phase(lease, &running.keys)?
-        {
-            self.start_next_phase(number, keys);
-            return Ok(());
-        }
-        let running = self.across.running.get_mut(&number).expect("it runs");
-        let opens = running.opens();
-        let (caller, command, reply) =
-            (running.caller.clone(), running.command.clone(), running.reply.take());
-        let first_range = running.keys.first().cloned();
-        if is_locked
-            && let Some(keys) = self.large_deletion_of(&command)
-            && self.authorize(&caller, &command).is_ok()
-        {
-            // Batches in flight may change the same keys.
-            self.propose_and_drain(batch).await?;
-            self.large = Some(LargeDeletion::new(keys, reply, Some(number)));
-            return Ok(());
-        }
-        self.end_across(number, batch);
-        // After a timeout the reply is dropped, which tells the client that the request had no effect.
-        if is_locked {
-            Counters::add(&self.io.counters.across_decided, 1);
-            let mut notes = Vec::new();
-            let evaluated = if let Command::Range(RangeChange::Move { to, .. }) = command {
-                notes.push(self.assign(first_range.expect("a move locks its range"), to));
-                Ok((Response::Done, false))
-            } else {
-                // Permissions may have changed while it waited.
-                self.authorize(&caller, &command)
-                    .and_then(|()| self.admit(&caller, &command, self.io.admission.fill(), &mut notes))
-                    .and_then(|()| self.evaluate(command, batch, &mut notes))
-            };
-            if let (Some((group, leases)), Ok((_, true))) = (opens, &evaluated) {
-                self.open_leases_for(group, &leases, &mut notes);
-            }
-            self.record(batch, evaluated, &notes, reply);
-        }
-        Ok(())
-    }
-
     /// Forgets a transaction, and adds the notes that end it to `batch`.
     pub(super) fn end_across(&mut self, number: u64, batch: &mut Building) {
         let ended = self.across.running.remove(&number).expect("it runs");
@@ -361,12 +273,12 @@ impl HomeEvaluator {
         }
     }
 
-    fn txn_id(&self, number: u64) -> TxnId {
+    pub(super) fn txn_id(&self, number: u64) -> TxnId {
         TxnId { term: self.order.term, generation: self.order.generation, number }
     }
 
     /// Queues a transaction again with other keys, ahead of all that wait. Its locks stay until it ends.
-    fn start_next_phase(&mut self, number: u64, keys: Vec<KeyRange>) {
+    pub(super) fn start_next_phase(&mut self, number: u64, keys: Vec<KeyRange>) {
         let mut running = self.across.running.remove(&number).expect("it runs");
         running.earlier_phases.push(number);
         self.across.earlier_phases.insert(number);

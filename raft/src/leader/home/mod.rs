@@ -7,7 +7,7 @@
 //! * `leadership`: the start and end of a term, and the event loop in between.
 //! * `turn`: dispatches each request. `admit`: permissions and admission. `batch`: building and proposing batches.
 //! * `writes`, `leases`, `admin`, `members`, `groups`, `range_steps`, `retire`: the requests, by subject.
-//! * `large`: deletions that take several batches. `across`: transactions over several groups. `cuts`: revisions for other groups.
+//! * `large`: deletions that take several batches. `across`, `decide`: transactions over several groups. `cuts`: revisions for other groups.
 //! * `revocation`, `expiry`: leases with keys in other groups.
 //!
 //! INVARIANTS
@@ -20,6 +20,7 @@ mod admin;
 mod admit;
 mod batch;
 mod cuts;
+mod decide;
 mod expiry;
 mod groups;
 mod large;

@@ -1,0 +1,180 @@
+//! Starts the tasks of a store, each with the parts that it uses.
+
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use engine::log::GroupId;
+use futures_util::future;
+use tokio::sync::mpsc;
+
+use super::Parts;
+use crate::cluster::{Comparer, DiskGuard, GroupRetirer, Reconciler, SpaceMonitor};
+use crate::consensus::{Group, Retention};
+use crate::leader::{
+    Admission, GroupInputs, HomeInputs, Inbox, Queue, Queued, ToGroups, ToHome, run_group_evaluator,
+    run_home_evaluator,
+};
+use crate::replica::{Proposals, Registry, unless_retired};
+use crate::transfer::Repairer;
+use crate::types::HOME;
+
+/// The queues of this member's evaluators.
+pub(super) struct Evaluators {
+    pub(super) home_queue: mpsc::WeakUnboundedSender<Queued>,
+    pub(super) group_queues: Arc<Registry<Queue>>,
+}
+
+impl Evaluators {
+    pub(super) fn start_home(&self, parts: &Parts, inbox: Inbox, proposals: Arc<Proposals>) {
+        let inputs = HomeInputs {
+            config: parts.config.clone(),
+            engine: parts.engine.clone(),
+            applied: parts.applied.clone(),
+            other_groups: parts.other_groups.clone(),
+            leadership: parts.leadership.clone(),
+            proposals,
+            shards: parts.shards.clone(),
+            counters: parts.counters.clone(),
+            flushed: parts.flushes.flushed.subscribe(),
+            admission: admission(parts),
+            usage: parts.usage.clone(),
+            retention: retention(parts),
+            to_groups: ToGroups {
+                groups: parts.groups.clone(),
+                queues: self.group_queues.clone(),
+                links: parts.links.clone(),
+            },
+        };
+        tokio::spawn(run_home_evaluator(
+            inputs,
+            Group::clone(&parts.groups.home),
+            inbox,
+            parts.lifecycle.clone(),
+        ));
+    }
+
+    /// Starts the tasks of a group other than home, and makes it known to the router.
+    pub(super) fn start_group(&self, parts: &Parts, id: GroupId, group: Group) {
+        let (queue, inbox) = Inbox::channel();
+        let progress = parts.other_groups.progress.get(id).expect("the state machine added it");
+        let inputs = GroupInputs {
+            config: parts.config.clone(),
+            engine: parts.engine.clone(),
+            applied: parts.applied.clone(),
+            progress: progress.clone(),
+            shards: parts.shards.clone(),
+            admission: admission(parts),
+            usage: parts.usage.clone(),
+            retention: retention(parts),
+            probe: parts.peer_service.probe.clone(),
+            to_home: ToHome {
+                group: parts.groups.home.clone(),
+                queue: self.home_queue.clone(),
+                links: parts.links.clone(),
+            },
+        };
+        self.group_queues.add(id, Arc::new(queue));
+        parts.groups.others.add(id, Arc::new(group.clone()));
+        let evaluating = run_group_evaluator(inputs, group.clone(), inbox, parts.lifecycle.clone());
+        parts.group_shards.spawners.spawn(id, evaluating);
+        let reconciler = reconciler(parts);
+        let reconciling = async move { reconciler.reconcile(id).await };
+        spawn_until_stopped(parts, unless_retired(Some(progress.clone()), reconciling));
+        let retirer = GroupRetirer {
+            election: Duration::from_millis(parts.config.election_ms),
+            engine: parts.engine.clone(),
+            applied: parts.applied.clone(),
+            other_groups: parts.other_groups.clone(),
+            flushes: parts.flushes.clone(),
+            corrupt: parts.corrupt.clone(),
+            groups: parts.groups.clone(),
+            queues: self.group_queues.clone(),
+            links: parts.links.clone(),
+        };
+        spawn_until_stopped(parts, async move { retirer.run(group, progress).await });
+    }
+
+    /// Runs until the home group's raft ends.
+    pub(super) async fn start_created_groups(
+        self,
+        parts: Weak<Parts>,
+        mut created: mpsc::UnboundedReceiver<(GroupId, Group)>,
+    ) {
+        while let Some((id, group)) = created.recv().await {
+            match parts.upgrade().filter(|parts| !parts.lifecycle.is_stopping()) {
+                Some(parts) => self.start_group(&parts, id, group),
+                // `Store::shutdown` does not know of this group.
+                None => group.shutdown().await,
+            }
+        }
+    }
+}
+
+pub(super) fn start_cluster_tasks(parts: &Parts, space: Arc<SpaceMonitor>, disk: Arc<DiskGuard>) {
+    spawn_until_stopped(parts, async move { space.run().await });
+    spawn_until_stopped(parts, async move { disk.run().await });
+    let reconciler = reconciler(parts);
+    spawn_until_stopped(parts, async move {
+        future::join(reconciler.reconcile(HOME), reconciler.keep_connected()).await
+    });
+    let version = parts.version_raiser.clone();
+    spawn_until_stopped(parts, async move { version.run().await });
+    let ranges = parts.range_manager.clone();
+    spawn_until_stopped(parts, async move { ranges.run().await });
+    let repairer = Repairer {
+        engine: parts.engine.clone(),
+        applied: parts.applied.clone(),
+        groups: parts.groups.clone(),
+        links: parts.links.clone(),
+        corrupt: parts.corrupt.clone(),
+        holds: parts.holds.clone(),
+        lifecycle: parts.lifecycle.clone(),
+        counters: parts.counters.clone(),
+    };
+    spawn_until_stopped(parts, async move { repairer.run().await });
+    let comparer = Comparer {
+        interval: Duration::from_millis(parts.config.compare_ms),
+        engine: parts.engine.clone(),
+        applied: parts.applied.clone(),
+        home: parts.groups.home.clone(),
+        links: parts.links.clone(),
+        router: parts.router.clone(),
+        corrupt: parts.corrupt.clone(),
+        counters: parts.counters.clone(),
+    };
+    spawn_until_stopped(parts, async move { comparer.run().await });
+}
+
+pub(super) fn spawn_until_stopped<T: Send + 'static>(
+    parts: &Parts,
+    task: impl Future<Output = T> + Send + 'static,
+) {
+    let lifecycle = parts.lifecycle.clone();
+    tokio::spawn(async move { lifecycle.run(task).await });
+}
+
+fn admission(parts: &Parts) -> Admission {
+    Admission::new(parts.engine.clone(), parts.applied.clone(), parts.availability.clone(), &parts.config)
+}
+
+fn retention(parts: &Parts) -> Retention {
+    Retention {
+        engine: parts.engine.clone(),
+        applied: parts.applied.clone(),
+        other_groups: parts.other_groups.clone(),
+        holds: parts.holds.clone(),
+        majority: parts.peer_service.raft.majority.clone(),
+        kept_log_bytes: parts.config.kept_log_bytes,
+    }
+}
+
+fn reconciler(parts: &Parts) -> Reconciler {
+    Reconciler {
+        config: parts.config.clone(),
+        applied: parts.applied.clone(),
+        memberships: parts.memberships.clone(),
+        groups: parts.groups.clone(),
+        links: parts.links.clone(),
+        router: parts.router.clone(),
+    }
+}
