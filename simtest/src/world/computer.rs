@@ -326,6 +326,11 @@ impl Computer {
         self.rots.extend(rots);
     }
 
+    /// Whether its disk has corruption, for which the member may be about to discard its store.
+    pub(super) fn has_rot(&self) -> bool {
+        !self.rots.is_empty()
+    }
+
     /// Turns the machine off and puts right what has rotted.
     pub(super) fn repair(&mut self, now_ms: u64, coverage: &mut Coverage) {
         if self.rots.is_empty() {

@@ -518,6 +518,11 @@ impl World {
         if !self.changes_members || self.operator.is_some() || self.members.iter().any(has_no_data) {
             return;
         }
+        // A member that has the others' consent to discard its store relies on this disk before it starts copying.
+        let may_discard = |(other, member): (usize, &Computer)| other != at && member.has_rot();
+        if is_lost && self.members.iter().enumerate().any(may_discard) {
+            return;
+        }
         let task = Replacement {
             host: self.members[at].host,
             noticed: Duration::from_millis(if is_lost { NOTICED_MS } else { 0 }),
