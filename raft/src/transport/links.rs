@@ -78,7 +78,7 @@ impl Links {
         self.made.lock().retain(|(member, ..), _| members.contains(member));
     }
 
-    /// Ends the connections of a retired group once nobody uses their links any more.
+    /// Closes the connections of a retired group once their last link is dropped.
     pub(crate) fn close_group(&self, group: GroupId) {
         self.made.lock().retain(|(.., of), _| *of != group);
     }

@@ -1,7 +1,7 @@
 //! When the home leader cuts the other groups' logs, and how far.
 //!
-//! Every entry costs each member a sync and some messages, whatever it holds. So a cut is the last item of any batch that is proposed
-//! anyway, and gets an entry of its own only if no other cut is in flight.
+//! Every entry costs each member a sync and some messages, whatever it holds. So a cut is the last item of the next batch of requests
+//! or decisions, and gets an entry of its own only if no other cut is in flight.
 //!
 //! PACING. Once a busy batch is applied, the groups in its cut propose what they have gathered. The home leader pauses until they have
 //! committed that, so that one entry serves them all and its own requests. A group that misses a pause is not waited for until its next cut.

@@ -11,7 +11,7 @@
 //! So that the log goes on from p, it tells the others what they must keep for it ([`Want::Hold`]), until it is a follower.
 //!
 //! A member that was away is told by the leader that what it lacks is gone. Its store ends then, is marked as unfinished (`plan`)
-//! and made anew like that of a newcomer: the disk never has to take two, and there is one way to do it. With several groups it
+//! and installed again like that of a new member, so the disk never holds two stores. With several groups it
 //! carries over the entries that the image may lack (`kept`).
 //!
 //! It asks piece by piece (`source`), and each piece says by itself which it is. The other side keeps what it shows readable, however often
