@@ -122,7 +122,8 @@ async fn serve(job: &mut Job, folder: &Path) -> Result<(), Status> {
     job.store.flush().await.map_err(|error| status(&error))?;
     let failed = |error: &dyn std::fmt::Display| Status::internal(format!("keelson: checkpoint: {error}"));
     let files = job.store.engine().checkpoint(folder).map_err(|error| failed(&error))?;
-    let disk = DirDisk::open_read_only(folder).map_err(|error| failed(&error))?;
+    // Only this job uses the directory. A child process that was forked meanwhile could still hold the writer's lock.
+    let disk = DirDisk::open_unlocked(folder).map_err(|error| failed(&error))?;
     let told = files.iter().map(|CheckpointFile { name, bytes, content }| pb::CheckpointFile {
         name: name.clone(),
         bytes: *bytes,
