@@ -24,6 +24,7 @@ mod maintenance;
 mod mend;
 mod open;
 mod scrub;
+mod transfer;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
@@ -555,7 +556,7 @@ impl Engine {
     }
 
     /// All versions in `range` with `from <= main revision <= to`, tombstones too, sorted by revision. Those
-    /// that the compaction revision gives up are left out, merged away or not.
+    /// that the compaction revision gives up are left out, merged away or not; so are transfers.
     ///
     /// # Errors
     /// [`Error::Corrupt`] and [`Error::Io`] from a table.

@@ -11,6 +11,17 @@ pub struct Revision {
     pub sub: u32,
 }
 
+impl Revision {
+    /// From this `sub` on, a position is that of a transfer: a key that comes from another store or goes to one, after all changes of
+    /// revision `main`. See [`crate::Engine::adopt`].
+    pub const FIRST_TRANSFER_SUB: u32 = 1 << 31;
+
+    /// The position above all changes of revision `main` and at or below all its transfers.
+    pub(crate) fn first_transfer(main: i64) -> Self {
+        Revision { main, sub: Revision::FIRST_TRANSFER_SUB }
+    }
+}
+
 /// Keyspaces of one engine. They share log and tables and never meet in a read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[repr(u8)]

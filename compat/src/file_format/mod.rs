@@ -41,6 +41,19 @@ fn the_pages_decode_a_member_with_three_groups() {
 }
 
 #[test]
+fn the_pages_decode_a_table_with_transfers() {
+    let file = include_bytes!("../../../keelson-engine/tests/golden/transfers.tab");
+    assert_eq!(
+        table::transfers(&Pages::parse(TEXT), &bytes::Bytes::from_static(file)),
+        [
+            r#"1 a at 9 weight -1 origin None put None"#,
+            r#"1 b at 9 weight 1 origin Some((4, 2)) put Some((3, b"value"))"#,
+            r#"2 \x00\x00\x00\x00\x00\x00\x00\x07a at 9 weight -1 origin None put None"#,
+        ]
+    );
+}
+
+#[test]
 fn the_pages_decode_every_golden_note() {
     golden::check(&Pages::parse(TEXT), &golden::load());
 }

@@ -15,7 +15,15 @@ struct Entry {
     weight: i128,
     /// The `file` of its value pointer.
     file: Option<i128>,
+    /// Revision and sub-revision of the put that an adopted version stands for.
+    origin: Option<(i128, i128)>,
     version: Version,
+}
+
+impl Entry {
+    fn is_transfer(&self) -> bool {
+        self.version.sub >= 1 << 31
+    }
 }
 
 /// The versions of users' keys in the table that the manifest lists as `listed`.
@@ -24,13 +32,30 @@ pub(super) fn read(pages: &Pages, listed: &Value, file: &Bytes, log: &Log) -> Ve
     assert_eq!(Cursor::new(pages, file, 0).read("Table header")["uid"], listed["uid"]);
     let trailer = file.slice(file.len() - pages.size("Trailer")..);
     assert_eq!(listed["trailer_crc"].int(), crc(&trailer));
+    let entries = entries(pages, file, &log.segments);
+    entries.into_iter().filter(|entry| entry.keyspace == 1).map(|entry| entry.version).collect()
+}
+
+/// A line for each transfer in a table whose values are inline.
+pub(super) fn transfers(pages: &Pages, file: &Bytes) -> Vec<String> {
+    let line = |Entry { keyspace, weight, origin, version, .. }| {
+        let (key, revision) = (version.key.escape_ascii(), version.revision);
+        let put = version.put.map(|put| (put.create_revision, put.value));
+        format!("{keyspace} {key} at {revision} weight {weight} origin {origin:?} put {put:?}")
+    };
+    entries(pages, file, &BTreeMap::new()).into_iter().filter(Entry::is_transfer).map(line).collect()
+}
+
+fn entries(pages: &Pages, file: &Bytes, segments: &BTreeMap<i128, Bytes>) -> Vec<Entry> {
+    let header = Cursor::new(pages, file, 0).read("Table header");
+    let trailer = file.slice(file.len() - pages.size("Trailer")..);
     let footer = decode(pages, "Table footer", &section(file, &decode(pages, "Trailer", &trailer)));
-    assert_eq!(footer["uid"], listed["uid"]);
+    assert_eq!(footer["uid"], header["uid"]);
 
     let index = decode(pages, "Block index", &section(file, &footer["block_index"]));
     let mut entries = Vec::new();
     for (number, handle) in index["blocks"].list().iter().enumerate() {
-        let block = read_block(pages, handle, number, file, log);
+        let block = read_block(pages, handle, number, file, segments);
         let first = &block[0].version;
         assert_eq!(
             (handle["first_key"].bytes(), handle["first_revision"].int(), handle["first_sub"].int()),
@@ -43,7 +68,8 @@ pub(super) fn read(pages: &Pages, listed: &Value, file: &Bytes, log: &Log) -> Ve
     check_footer(&footer, &entries);
     check_filter(pages, &section(file, &footer["filter"]), &entries);
     check_timeline(pages, &footer, file, &entries);
-    entries.into_iter().filter(|entry| entry.keyspace == 1).map(|entry| entry.version).collect()
+    assert_eq!(header["format"].int(), if entries.iter().any(Entry::is_transfer) { 4 } else { 3 });
+    entries
 }
 
 /// The verified bytes that a value with `offset`, `len` and `crc` points to.
@@ -53,7 +79,13 @@ fn section(file: &Bytes, place: &Value) -> Bytes {
     bytes
 }
 
-fn read_block(pages: &Pages, handle: &Value, number: usize, file: &Bytes, log: &Log) -> Vec<Entry> {
+fn read_block(
+    pages: &Pages,
+    handle: &Value,
+    number: usize,
+    file: &Bytes,
+    segments: &BTreeMap<i128, Bytes>,
+) -> Vec<Entry> {
     let mut block = section(file, &handle["block"]);
     let trailer = block.split_off(block.len() - pages.size("Block trailer"));
     let count = decode(pages, "Block trailer", &trailer)["restart_count"].size();
@@ -72,7 +104,7 @@ fn read_block(pages: &Pages, handle: &Value, number: usize, file: &Bytes, log: &
         revision += entry["revision_delta"].int();
         let pointer = entry.get("pointer");
         // Segments have even numbers; the fixtures have no runs.
-        let pointed = pointer.map(|pointer| section(&log.segments[&(pointer["file"].int() / 2)], pointer));
+        let pointed = pointer.map(|pointer| section(&segments[&(pointer["file"].int() / 2)], pointer));
         let put =
             pointed.or_else(|| entry.get("value").map(|value| value.bytes().clone())).map(|value| Put {
                 create_revision: revision - entry["age"].int(),
@@ -84,8 +116,9 @@ fn read_block(pages: &Pages, handle: &Value, number: usize, file: &Bytes, log: &
         entries.push(Entry {
             keyspace: handle["keyspace"].int(),
             block: number,
-            weight: [0, 1, -1, or_zero("weight")][entry["flags"].size() >> 4],
+            weight: [0, 1, -1, or_zero("weight")][entry["flags"].size() >> 4 & 3],
             file: pointer.map(|pointer| pointer["file"].int()),
+            origin: entry.get("origin_age").map(|age| (revision - age.int(), entry["origin_sub"].int())),
             version: Version { key: key.clone().into(), revision, sub: or_zero("sub"), put },
         });
     }
@@ -125,7 +158,8 @@ fn check_footer(footer: &Value, entries: &[Entry]) {
     assert_eq!(keys.last(), Some(&(footer["last_keyspace"].int(), footer["last_key"].bytes())));
 
     let compacted = footer["compacted"].int();
-    let base = entries.iter().filter(|entry| entry.version.revision <= compacted);
+    let base =
+        entries.iter().filter(|entry| (entry.version.revision, entry.is_transfer()) < (compacted, true));
     assert_eq!(footer["base_weight"].int(), weight(base.clone()));
     let counted = base.filter(|entry| entry.version.put.is_some() || entry.version.revision < compacted);
     assert_eq!(footer["base_versions"].size(), counted.count());

@@ -82,7 +82,7 @@ impl SumsWalk {
                 continue;
             };
             let size = (key.len() + size_of_val(version)) as u64;
-            let entry = (version.revision, i64::from(version.weight), version.value.is_some());
+            let entry = (version.revision(), i64::from(version.weight), version.value.is_some());
             let pointer = match &version.value {
                 Some(Value::Pointer(pointer)) => Some(*pointer),
                 Some(Value::Inline(_)) | None => None,

@@ -10,7 +10,7 @@ use super::Engine;
 use crate::error::{Error, Result};
 use crate::log::GroupId;
 use crate::mvcc::view::View;
-use crate::mvcc::{Direction, KeyMeta, KeyRange};
+use crate::mvcc::{KeyMeta, KeyRange};
 use crate::types::Space;
 use crate::values::Pin;
 
@@ -88,7 +88,7 @@ impl Engine {
     }
 
     /// The first `limit` of the users' keys in `range` as an image has them; with `deleted` those that were deleted right at its
-    /// revision.
+    /// revision. The transfers at that revision are not part of an image.
     ///
     /// # Errors
     /// [`Error::Corrupt`] and [`Error::Io`] from a table.
@@ -107,8 +107,6 @@ impl Engine {
             found.truncate(limit);
             return Ok(found);
         }
-        let mut found = Vec::new();
-        self.noted(view.scan(Space::Kv, range, *revision, Direction::Forward, limit, &mut found))?;
-        Ok(found)
+        self.noted(view.keys_before_transfers(range, *revision, limit))
     }
 }

@@ -112,7 +112,7 @@ impl Engine {
                 && let Err(Error::Corrupt { .. } | Error::Io { .. }) = self.values.one(value)
             {
                 let key = Bytes::copy_from_slice(key);
-                found.values.push(LostValue { key, revision: version.revision, pointer: *pointer });
+                found.values.push(LostValue { key, revision: version.revision(), pointer: *pointer });
             }
             merged.advance()?;
         }

@@ -9,4 +9,5 @@ mod reclaim;
 mod refusals;
 mod scrub;
 mod story;
+mod transfers;
 pub(crate) mod world;

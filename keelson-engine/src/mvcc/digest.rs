@@ -3,6 +3,9 @@
 //!
 //! CRC-32 over every version of users' keys that compaction leaves, key by key: key, revisions, version, lease, and the checksum of
 //! the value, which the index has. So no value is read, and nothing is sorted or kept: the index is walked once, bit by bit.
+//!
+//! Transfers count, but for those at the last revision, of which more may come. An adopted version that compaction has passed counts as
+//! the change at its origin: that is what a store has that was copied from an image.
 
 use std::sync::Arc;
 
@@ -14,13 +17,14 @@ use super::view::View;
 use crate::error::Result;
 use crate::table::Version;
 use crate::table::versions::MergedVersions;
-use crate::types::Value;
+use crate::types::{Revision, Value};
 
 /// A sum being made; see the module's text.
 #[derive(Debug)]
 pub struct Digest {
     versions: MergedVersions,
     compacted: i64,
+    to: i64,
     rule: Rule,
     key: Vec<u8>,
     hasher: Hasher,
@@ -30,7 +34,14 @@ impl Digest {
     /// Begins with the versions up to main revision `to` that compaction at `compacted` leaves.
     pub(crate) fn new(view: &Arc<View>, compacted: i64, to: i64) -> Result<Self> {
         let versions = everything(view, to)?;
-        Ok(Digest { versions, compacted, rule: Rule::new(compacted), key: Vec::new(), hasher: Hasher::new() })
+        Ok(Digest {
+            versions,
+            compacted,
+            to,
+            rule: Rule::new(compacted),
+            key: Vec::new(),
+            hasher: Hasher::new(),
+        })
     }
 
     /// The compaction revision that decided which versions count.
@@ -55,7 +66,10 @@ impl Digest {
                 self.end_key();
                 self.key = next;
             }
-            if let Some(kept) = self.rule.push(version) {
+            if let Some(kept) = self.rule.push(version).filter(|kept| !kept.is_after(self.to)) {
+                if kept.is_transfer() {
+                    self.hasher.update(&kept.main.to_le_bytes());
+                }
                 self.add(&kept);
             }
             self.versions.advance()?;
@@ -70,7 +84,9 @@ impl Digest {
     }
 
     fn add(&mut self, version: &Version) {
-        let Version { revision, create, version: number, lease, value, .. } = version;
+        let Version { create, version: number, lease, value, .. } = version;
+        // How a store numbers the transfers of one revision is its own matter.
+        let revision = version.modified().min(Revision::first_transfer(version.main));
         let value = match value {
             None => 0,
             Some(Value::Inline(bytes)) => 1 << 32 | u64::from(crc32fast::hash(bytes)),

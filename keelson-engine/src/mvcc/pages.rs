@@ -4,6 +4,9 @@
 //! The index is sorted by key, so all of it is walked once, and what it has is sorted: in memory if it fits, else in a
 //! file ([`super::sort`]). All this is done in steps, so that nobody waits for it.
 //!
+//! Transfers are no changes, and are left out. But once compaction has passed a transfer, the store that released the key has dropped
+//! it: then the adopted version is given, at its origin. So the histories of all stores together have each change once.
+//!
 //! INVARIANT: all versions are of one view and one compaction revision, whatever merges do meanwhile.
 
 use std::sync::Arc;
@@ -13,7 +16,7 @@ use super::sort::{Merge, Scratch, Sorter};
 use super::view::View;
 use crate::error::Result;
 use crate::table::versions::{MergedVersions, Versions};
-use crate::table::{KeyMeta, KeyRange};
+use crate::table::{KeyMeta, KeyRange, Version};
 use crate::types::Space;
 
 /// A version in a history.
@@ -21,7 +24,7 @@ use crate::types::Space;
 pub struct PastVersion {
     /// The version.
     pub meta: KeyMeta,
-    /// Whether it is its key's newest at the revision that the history ends with.
+    /// Whether it is its key's newest at the revision that the history ends with, among those that this store gives.
     pub newest: bool,
 }
 
@@ -150,7 +153,7 @@ impl Walk {
                 self.end_key()?;
                 self.key = next;
             }
-            if let Some(kept) = self.rule.push(version) {
+            if let Some(kept) = self.rule.push(version).filter(|kept| !kept.is_transfer()) {
                 let newest = !std::mem::replace(&mut self.newer_seen, true);
                 self.sorter.push(&self.key, &kept, newest)?;
             }
@@ -160,7 +163,8 @@ impl Walk {
     }
 
     fn end_key(&mut self) -> Result<()> {
-        if let Some(kept) = self.rule.end_key(true) {
+        let is_release = |kept: &Version| kept.is_transfer() && kept.is_tombstone();
+        if let Some(kept) = self.rule.end_key(true).filter(|kept| !is_release(kept)) {
             self.sorter.push(&self.key, &kept, !self.newer_seen)?;
         }
         self.newer_seen = false;

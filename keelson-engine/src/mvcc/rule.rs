@@ -1,7 +1,7 @@
 //! Which versions a compaction revision leaves: etcd's rule, and where the weights go.
 //!
 //! For each key, with C the compaction revision:
-//! * every version above C stays;
+//! * every version above C stays. Transfers at C count as above it: they may come after the compaction;
 //! * of those at or below C the newest stays, so that a read at C finds it;
 //! * unless it is a tombstone below C. A tombstone exactly at C stays until a later compaction, as in etcd.
 //!   What was deleted and created again within the one revision C stays as well: its newest version is a put;
@@ -28,7 +28,7 @@ impl Rule {
 
     /// Takes the next version of the key; gives it back if it stays whatever follows.
     pub(crate) fn push(&mut self, version: Version) -> Option<Version> {
-        if version.revision.main > self.compacted {
+        if version.is_after(self.compacted) {
             return Some(version);
         }
         match &mut self.base {
@@ -48,7 +48,7 @@ impl Rule {
     pub(crate) fn end_key(&mut self, complete: bool) -> Option<Version> {
         let base = self.base.take()?;
         // A tombstone that still carries a weight would take it along out of the world: it stays.
-        let goes = complete && base.is_tombstone() && base.revision.main < self.compacted && base.weight == 0;
+        let goes = complete && base.is_tombstone() && base.main < self.compacted && base.weight == 0;
         if goes { None } else { Some(base) }
     }
 }
@@ -56,7 +56,7 @@ impl Rule {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::types::{Revision, Value};
+    use crate::types::Value;
     use bytes::Bytes;
     use proptest::prelude::*;
 
@@ -65,7 +65,7 @@ mod tests {
 
     fn version((main, sub, weight): Short) -> Version {
         let value = (weight >= 0).then(|| Value::Inline(Bytes::new()));
-        Version { revision: Revision { main, sub }, create: 0, version: 0, lease: 0, weight, value }
+        Version { main, sub, origin: None, create: 0, version: 0, lease: 0, weight, value }
     }
 
     fn apply(newest_first: &[Short], compacted: i64, with_oldest: bool) -> Vec<Version> {
@@ -79,6 +79,7 @@ mod tests {
     fn the_rule_case_by_case() {
         let deleted = [(7, 0, -1), (5, 0, 0), (3, 0, 1)];
         let recreated = [(7, 1, 1), (7, 0, -1), (3, 0, 1)];
+        let released = [(7, crate::Revision::FIRST_TRANSFER_SUB, -1), (3, 0, 1)];
         for (versions, compacted, with_oldest, want, why) in [
             (&deleted[..], 2, true, &[(7, 0, -1), (5, 0, 0), (3, 0, 1)][..], "all are newer"),
             (&deleted, 3, true, &[(7, 0, -1), (5, 0, 0), (3, 0, 1)], "the newest at C stays"),
@@ -93,11 +94,13 @@ mod tests {
             (&recreated, 8, true, &[(7, 1, 1)], "and later too"),
             (&recreated, 6, true, &[(7, 1, 1), (7, 0, -1), (3, 0, 1)], "not reached yet"),
             (&[(7, 1, -1), (7, 0, 1)], 7, true, &[(7, 1, 0)], "created and deleted at C: tombstone stays"),
+            (&released, 7, true, &released, "a transfer at C is later than C"),
+            (&released, 8, true, &[], "and goes with the next compaction"),
             (&[(7, 1, -1), (7, 0, 1)], 8, true, &[], "and goes later"),
         ] {
             let got: Vec<Short> = apply(versions, compacted, with_oldest)
                 .iter()
-                .map(|kept| (kept.revision.main, kept.revision.sub, kept.weight))
+                .map(|kept| (kept.main, kept.sub, kept.weight))
                 .collect();
             assert_eq!(got, want, "{why}");
         }
@@ -119,9 +122,9 @@ mod tests {
                 versions.insert(0, (main, 0, weight));
             }
             let read = |versions: &[Version], at: i64| versions.iter()
-                .find(|version| version.revision.main <= at)
+                .find(|version| version.main <= at)
                 .filter(|version| !version.is_tombstone())
-                .map(|version| version.revision);
+                .map(|version| version.revision());
             let before: Vec<Version> = versions.iter().map(|short| version(*short)).collect();
             let mut highest = 0;
             let mut now = before.clone();
@@ -138,7 +141,7 @@ mod tests {
                     now = kept;
                     for at in highest..=main + 1 {
                         prop_assert_eq!(read(&now, at), read(&before, at), "at {}", at);
-                        let weight: i32 = now.iter().filter(|version| version.revision.main <= at).map(|v| v.weight).sum();
+                        let weight: i32 = now.iter().filter(|version| version.main <= at).map(|v| v.weight).sum();
                         prop_assert_eq!(weight, i32::from(read(&before, at).is_some()), "weight at {}", at);
                     }
                 }

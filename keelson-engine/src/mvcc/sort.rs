@@ -88,7 +88,7 @@ impl Sorter {
     pub(super) fn push(&mut self, key: &[u8], version: &Version, newest: bool) -> Result<()> {
         let from = self.records.len();
         put_record(key, version, newest, &mut self.records);
-        self.places.push(Place { revision: version.revision, from, to: self.records.len() });
+        self.places.push(Place { revision: version.modified(), from, to: self.records.len() });
         if self.records.len() + size_of::<Place>() * self.places.len() < self.scratch.memory_bytes {
             return Ok(());
         }
@@ -261,10 +261,11 @@ fn put_record(key: &[u8], version: &Version, newest: bool, out: &mut Vec<u8>) {
         Some(Value::Pointer(_)) => POINTER,
     };
     out.push(if newest { kind | NEWEST } else { kind });
-    for number in [version.revision.main, version.create, version.version, version.lease] {
+    let modified = version.modified();
+    for number in [modified.main, version.create, version.version, version.lease] {
         put_varint(out, zigzag(number));
     }
-    put_varint(out, version.revision.sub.into());
+    put_varint(out, modified.sub.into());
     put_varint(out, key.len() as u64);
     out.extend_from_slice(key);
     match &version.value {
@@ -315,7 +316,7 @@ mod tests {
     }
 
     fn version(main: i64, sub: u32, value: Option<Value>) -> Version {
-        Version { revision: Revision { main, sub }, create: 1, version: 2, lease: -3, weight: 0, value }
+        Version { main, sub, origin: None, create: 1, version: 2, lease: -3, weight: 0, value }
     }
 
     fn value() -> impl Strategy<Value = Option<Value>> {

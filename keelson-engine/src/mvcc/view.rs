@@ -2,7 +2,8 @@
 //!
 //! A view is immutable but for the writes that its active memtable goes on to get; those have higher
 //! revisions than any that a reader of the view asks for. So a read needs no lock across its steps, and
-//! whatever is flushed, merged or removed meanwhile stays readable through the view.
+//! whatever is flushed, merged or removed meanwhile stays readable through the view. Transfers are the exception: a read at the latest
+//! revision may see a part of one that happens meanwhile.
 
 use std::sync::Arc;
 
@@ -101,17 +102,7 @@ impl View {
         if limit == 0 || range.is_empty() {
             return Ok(());
         }
-        let question = Question { space, range: range.clone(), main, direction };
-        let mut sources: Vec<_> = self
-            .memtables()
-            .map(|memtable| Visible::of_memtable(Arc::clone(memtable), question.clone()))
-            .collect();
-        for row in self.tables.meeting(space, range) {
-            if row.iter().any(|table| table.footer().revisions.min <= main) {
-                sources.push(Visible::of_tables(row, question.clone())?);
-            }
-        }
-        let mut merged = MergedVisible::new(direction, sources)?;
+        let mut merged = self.visible(&Question { space, range: range.clone(), main, direction })?;
         let mut found = 0;
         while let Some(next) = merged.next()? {
             if next.version.is_tombstone() {
@@ -126,8 +117,35 @@ impl View {
         Ok(())
     }
 
+    /// The first `limit` of the users' keys in `range` as of revision `main`, before its transfers.
+    pub(crate) fn keys_before_transfers(
+        &self,
+        range: &KeyRange,
+        main: i64,
+        limit: usize,
+    ) -> Result<Vec<KeyMeta>> {
+        let (space, direction, mut found) = (Space::Kv, Direction::Forward, Vec::new());
+        let mut merged = self.visible(&Question { space, range: range.clone(), main, direction })?;
+        while found.len() < limit
+            && let Some(mut next) = merged.next()?
+        {
+            if next.version.is_after(main) {
+                let mut versions = self.versions(space, &KeyRange::single(&next.key), (i64::MIN, main))?;
+                while versions.peek().is_some_and(|(_, version)| version.is_after(main)) {
+                    versions.advance()?;
+                }
+                let Some((_, version)) = versions.peek() else { continue };
+                next.version = crate::table::reader::detached(version);
+            }
+            if !next.version.is_tombstone() {
+                found.push(next.into_meta());
+            }
+        }
+        Ok(found)
+    }
+
     /// The versions in `range` with a main revision in `from..=to` that compaction at `compacted` leaves,
-    /// whether or not a merge has removed the others yet; sorted by revision.
+    /// whether or not a merge has removed the others yet; sorted by revision, without transfers.
     pub(crate) fn history(
         &self,
         space: Space,
@@ -137,21 +155,14 @@ impl View {
     ) -> Result<Vec<KeyMeta>> {
         // Whether a version at or below the compaction revision stays is decided by those between them.
         let window = if from > compacted { (from, to) } else { (i64::MIN, to.max(compacted)) };
-        let mut sources: Vec<_> = self
-            .memtables()
-            .map(|memtable| Versions::of_memtable(Arc::clone(memtable), space, range.clone(), window))
-            .collect();
-        for row in self.tables.meeting(space, range) {
-            if row.iter().any(|table| table.footer().revisions.meet(window)) {
-                sources.push(Versions::of_tables(row, space, range.clone(), window, true)?);
-            }
-        }
-        let mut merged = MergedVersions::new(sources);
+        let mut merged = self.versions(space, range, window)?;
         let mut rule = Rule::new(compacted);
         let mut key = bytes::Bytes::new();
         let mut out = Vec::new();
         let mut keep = |key: &bytes::Bytes, version: Option<crate::table::Version>| {
-            if let Some(version) = version.filter(|version| (from..=to).contains(&version.revision.main)) {
+            if let Some(version) =
+                version.filter(|version| !version.is_transfer() && (from..=to).contains(&version.main))
+            {
                 let version = crate::table::reader::detached(&version);
                 out.push(crate::table::Found { key: key.clone(), version }.into_meta());
             }
@@ -167,6 +178,32 @@ impl View {
         keep(&key, rule.end_key(true));
         out.sort_by_key(|meta| meta.modified);
         Ok(out)
+    }
+
+    fn visible(&self, question: &Question) -> Result<MergedVisible> {
+        let mut sources: Vec<_> = self
+            .memtables()
+            .map(|memtable| Visible::of_memtable(Arc::clone(memtable), question.clone()))
+            .collect();
+        for row in self.tables.meeting(question.space, &question.range) {
+            if row.iter().any(|table| table.footer().revisions.min <= question.main) {
+                sources.push(Visible::of_tables(row, question.clone())?);
+            }
+        }
+        MergedVisible::new(question.direction, sources)
+    }
+
+    fn versions(&self, space: Space, range: &KeyRange, window: (i64, i64)) -> Result<MergedVersions> {
+        let mut sources: Vec<_> = self
+            .memtables()
+            .map(|memtable| Versions::of_memtable(Arc::clone(memtable), space, range.clone(), window))
+            .collect();
+        for row in self.tables.meeting(space, range) {
+            if row.iter().any(|table| table.footer().revisions.meet(window)) {
+                sources.push(Versions::of_tables(row, space, range.clone(), window, true)?);
+            }
+        }
+        Ok(MergedVersions::new(sources))
     }
 }
 

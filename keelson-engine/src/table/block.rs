@@ -9,9 +9,10 @@
 //! ```text
 //! | entry ... | interval: offset u32, weight before i32 ... | n_intervals u32 |
 //! entry: | shared varint | rest_len varint | rest of the key | flags u8 | main zigzag | sub varint, if flagged |
+//!        | main - origin's main zigzag, origin's sub varint, if flagged |
 //!        | main - create zigzag | version varint | lease zigzag, if flagged | weight zigzag, if flagged |
 //!        | inline value: len varint, bytes; or pointer: file, offset, len varint, crc u32 |
-//! flags: bit 0 tombstone, 1 inline value, 2 sub, 3 lease, 4-5 weight: 0, +1, -1, or 3: stated
+//! flags: bit 0 tombstone, 1 inline value, 2 sub, 3 lease, 4-5 weight: 0, +1, -1, or 3: stated, 6 origin
 //! ```
 //! `main` is the difference to the entry before, or itself in the first entry of an interval.
 //! The decoder takes any bytes without panicking.
@@ -35,7 +36,8 @@ const INLINE: u8 = 1 << 1;
 const SUB: u8 = 1 << 2;
 const LEASE: u8 = 1 << 3;
 const WEIGHT_SHIFT: u8 = 4;
-const FLAGS_MAX: u8 = (1 << 6) - 1;
+const ORIGIN: u8 = 1 << 6;
+const FLAGS_MAX: u8 = (1 << 7) - 1;
 
 /// The order of entries: key ascending, then revision descending.
 pub(crate) fn order(a: (&[u8], Revision), b: (&[u8], Revision)) -> Ordering {
@@ -73,7 +75,7 @@ impl Builder {
         put_version(bytes, version, self.last_main);
         self.last_key.truncate(shared);
         self.last_key.extend_from_slice(&key[shared..]);
-        self.last_main = version.revision.main;
+        self.last_main = version.main;
     }
 
     /// Bytes that the block would have now.
@@ -110,14 +112,19 @@ fn put_version(bytes: &mut Vec<u8>, version: &Version, last_main: i64) {
         Some(Value::Inline(_)) => INLINE,
         Some(Value::Pointer(_)) => 0,
     };
-    let sub = if version.revision.sub == 0 { 0 } else { SUB };
+    let sub = if version.sub == 0 { 0 } else { SUB };
     let lease = if version.lease == 0 { 0 } else { LEASE };
-    bytes.put_u8(kind | sub | lease | weight_code << WEIGHT_SHIFT);
-    put_varint(bytes, zigzag(version.revision.main.wrapping_sub(last_main)));
+    let origin = if version.origin.is_none() { 0 } else { ORIGIN };
+    bytes.put_u8(kind | sub | lease | origin | weight_code << WEIGHT_SHIFT);
+    put_varint(bytes, zigzag(version.main.wrapping_sub(last_main)));
     if sub != 0 {
-        put_varint(bytes, u64::from(version.revision.sub));
+        put_varint(bytes, u64::from(version.sub));
     }
-    put_varint(bytes, zigzag(version.revision.main.wrapping_sub(version.create)));
+    if let Some(origin) = &version.origin {
+        put_varint(bytes, zigzag(version.main.wrapping_sub(origin.main)));
+        put_varint(bytes, u64::from(origin.sub));
+    }
+    put_varint(bytes, zigzag(version.main.wrapping_sub(version.create)));
     put_varint(bytes, version.version.cast_unsigned());
     if lease != 0 {
         put_varint(bytes, zigzag(version.lease));
@@ -217,7 +224,7 @@ impl Block {
         while fields.left() > 0 {
             last_key = key(&mut fields, last_key, &mut out.keys)?;
             let version = self.version(&mut fields, last_main)?;
-            last_main = version.revision.main;
+            last_main = version.main;
             out.entries.push((last_key, version));
         }
         Ok(())
@@ -246,7 +253,7 @@ impl Block {
         for at in first..=last {
             self.interval(at, &mut interval)?;
             let below = interval.entries[..interval.below(key)].iter().map(|(_, version)| version);
-            let counted = below.filter(|version| upto.is_none_or(|main| version.revision.main <= main));
+            let counted = below.filter(|version| upto.is_none_or(|main| version.main <= main));
             sum += counted.map(|version| i64::from(version.weight)).sum::<i64>();
         }
         Ok(sum)
@@ -283,10 +290,15 @@ impl Block {
         }
         let main = fields.zigzag()?.wrapping_add(last_main);
         let sub = if flags & SUB != 0 { fields.varint32()? } else { 0 };
+        let origin = if flags & ORIGIN != 0 {
+            Some(Box::new(Revision { main: main.wrapping_sub(fields.zigzag()?), sub: fields.varint32()? }))
+        } else {
+            None
+        };
         let create = main.wrapping_sub(fields.zigzag()?);
         let version = fields.varint()?.cast_signed();
         let lease = if flags & LEASE != 0 { fields.zigzag()? } else { 0 };
-        let weight = match flags >> WEIGHT_SHIFT {
+        let weight = match (flags >> WEIGHT_SHIFT) & 3 {
             0 => 0,
             1 => 1,
             2 => -1,
@@ -301,7 +313,7 @@ impl Block {
             let (offset, len) = (fields.varint32()?, fields.varint32()?);
             Some(Value::Pointer(Pointer { file, offset, len, crc: fields.u32()? }))
         };
-        Ok(Version { revision: Revision { main, sub }, create, version, lease, weight, value })
+        Ok(Version { main, sub, origin, create, version, lease, weight, value })
     }
 }
 
@@ -334,9 +346,12 @@ pub(crate) mod tests {
                 Pointer { file: FileId::decode(file), offset, len, crc }
             ))),
         ];
-        (any::<(i64, i64, i64, i64)>(), prop_oneof![Just(0u32), any::<u32>()], -3i32..4, value).prop_map(
-            |((main, create, version, lease), sub, weight, value)| Version {
-                revision: Revision { main, sub },
+        let sub = prop_oneof![Just(0u32), any::<u32>()];
+        (any::<(i64, i64, i64, i64)>(), sub, any::<Option<(i64, u32)>>(), -3i32..4, value).prop_map(
+            |((main, create, version, lease), sub, origin, weight, value)| Version {
+                main,
+                sub,
+                origin: origin.map(|(main, sub)| Box::new(Revision { main, sub })),
                 create,
                 version,
                 lease: lease % 3,
@@ -349,8 +364,8 @@ pub(crate) mod tests {
     fn any_entries() -> impl Strategy<Value = Vec<(Vec<u8>, Version)>> {
         let key = proptest::collection::vec(0u8..3, 0..6);
         proptest::collection::vec((key, any_version()), 1..100).prop_map(|mut entries| {
-            entries.sort_by(|a, b| order((&a.0, a.1.revision), (&b.0, b.1.revision)));
-            entries.dedup_by(|a, b| a.0 == b.0 && a.1.revision == b.1.revision);
+            entries.sort_by(|a, b| order((&a.0, a.1.revision()), (&b.0, b.1.revision())));
+            entries.dedup_by(|a, b| a.0 == b.0 && a.1.revision() == b.1.revision());
             entries
         })
     }
@@ -382,7 +397,7 @@ pub(crate) mod tests {
             }
             prop_assert_eq!(&got, &entries);
             for (position, (key, version)) in entries.iter().enumerate() {
-                prop_assert_eq!(block.seek((key, version.revision)).unwrap(), position / INTERVAL_ENTRIES);
+                prop_assert_eq!(block.seek((key, version.revision())).unwrap(), position / INTERVAL_ENTRIES);
             }
         }
 

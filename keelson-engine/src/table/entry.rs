@@ -33,7 +33,7 @@ pub struct KeyMeta {
     pub key: Bytes,
     /// Revision that created it.
     pub create: i64,
-    /// Revision of this version.
+    /// Revision of the change that wrote this version, also if it was adopted later.
     pub modified: Revision,
     /// etcd's version: 1 at creation, +1 with each put.
     pub version: i64,
@@ -44,10 +44,16 @@ pub struct KeyMeta {
 }
 
 /// A version as memtable and tables keep it; its key stands beside it.
+///
+/// Its position is two fields, since a [`Revision`] has padding that would make every version longer.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Version {
-    /// When the change happened.
-    pub(crate) revision: Revision,
+    /// Main revision of its position: when the change or the transfer happened.
+    pub(crate) main: i64,
+    /// Sub-revision of its position.
+    pub(crate) sub: u32,
+    /// Of an adopted version: the position of the change that wrote it, in another store.
+    pub(crate) origin: Option<Box<Revision>>,
     /// Revision that created the key.
     pub(crate) create: i64,
     /// etcd's version.
@@ -60,6 +66,8 @@ pub(crate) struct Version {
     pub(crate) value: Option<Value>,
 }
 
+const _: () = assert!(size_of::<Version>() <= 88, "a memtable holds millions of versions");
+
 impl Version {
     /// The version that `write` makes. An inline value is copied, so that it holds no log buffer.
     pub(crate) fn of(write: &Write) -> Self {
@@ -68,13 +76,35 @@ impl Version {
             other => other.clone(),
         };
         Version {
-            revision: write.revision,
+            main: write.revision.main,
+            sub: write.revision.sub,
+            origin: None,
             create: write.create,
             version: write.version,
             lease: write.lease,
             weight: i32::from(write.weight),
             value,
         }
+    }
+
+    /// Its position, by which the versions of a key are sorted.
+    pub(crate) fn revision(&self) -> Revision {
+        Revision { main: self.main, sub: self.sub }
+    }
+
+    /// The position of the change that wrote it.
+    pub(crate) fn modified(&self) -> Revision {
+        self.origin.as_deref().copied().unwrap_or(self.revision())
+    }
+
+    /// Whether it adopts or releases its key.
+    pub(crate) fn is_transfer(&self) -> bool {
+        self.sub >= Revision::FIRST_TRANSFER_SUB
+    }
+
+    /// Whether it comes after all changes of revision `main`. The transfers at `main` do.
+    pub(crate) fn is_after(&self, main: i64) -> bool {
+        self.revision() >= Revision::first_transfer(main)
     }
 
     /// Whether the version says that the key ended.
@@ -105,7 +135,7 @@ impl Found {
         KeyMeta {
             key,
             create: version.create,
-            modified: version.revision,
+            modified: version.modified(),
             version: version.version,
             lease: version.lease,
             value: version.value,

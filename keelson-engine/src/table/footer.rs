@@ -24,8 +24,10 @@ use crate::types::{FileId, Space};
 pub(crate) const HEADER_LEN: usize = 20;
 /// Length of the trailer.
 pub(crate) const TRAILER_LEN: usize = 20;
-/// The format that this program writes and reads.
+/// The format of a table without transfers.
 pub(crate) const FORMAT: u16 = 3;
+/// The format of a table with a transfer, which a reader of [`FORMAT`] would take for a change.
+pub(crate) const FORMAT_WITH_TRANSFERS: u16 = 4;
 /// Magic number of a table's header.
 pub(crate) const MAGIC: u32 = u32::from_le_bytes(*b"KTAB");
 const TRAILER_MAGIC: u32 = u32::from_le_bytes(*b"KEND");
@@ -55,10 +57,10 @@ pub(crate) struct Footer {
     pub(crate) index: Section,
     /// Compaction revision by whose rule the table was written.
     pub(crate) compacted: i64,
-    /// Versions at or below `compacted`, without tombstones exactly at it: of these, those that are not
+    /// Versions at or below `compacted`, without tombstones and transfers exactly at it: of these, those that are not
     /// visible at `compacted` are superfluous.
     pub(crate) base_versions: u64,
-    /// Sum of the weights of the versions at or below `compacted`.
+    /// Sum of the weights of the versions at or below `compacted`, without transfers exactly at it.
     pub(crate) base_weight: i64,
     /// Distinct keys.
     pub(crate) keys: u64,

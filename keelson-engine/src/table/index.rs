@@ -81,7 +81,7 @@ impl Revisions {
     pub(crate) const NONE: Revisions = Revisions { min: i64::MAX, max: i64::MIN, newest_weight: 0 };
 
     pub(crate) fn add(&mut self, version: &Version) {
-        let main = version.revision.main;
+        let main = version.main;
         self.min = self.min.min(main);
         self.max = self.max.max(main);
         if version.weight != 0 {

@@ -66,10 +66,22 @@ impl Memtable {
     /// # Panics
     /// If a write's revision is below that of the key's newest version.
     pub(crate) fn apply(&self, writes: &[Write]) {
+        self.insert(writes, Version::of);
+    }
+
+    /// As [`Memtable::apply`], but each write creates its key at position `at`, and its own revision becomes its origin.
+    pub(crate) fn adopt(&self, writes: &[Write], at: Revision) {
+        self.insert(writes, |write| {
+            let origin = Some(Box::new(write.revision));
+            Version { main: at.main, sub: at.sub, origin, weight: 1, ..Version::of(write) }
+        });
+    }
+
+    fn insert(&self, writes: &[Write], version_of: impl Fn(&Write) -> Version) {
         let mut content = self.content.write();
         let mut added = 0;
         for write in writes {
-            added += content.insert(write);
+            added += content.insert(write, version_of(write));
         }
         self.bytes.fetch_add(added as u64, Ordering::Relaxed);
     }
@@ -83,7 +95,7 @@ impl Memtable {
     /// A version as readers see it, with its key.
     fn found(&self, key: &Bytes, version: &Version) -> Found {
         let mut version = version.clone();
-        version.revision.main += self.origin.load(Ordering::Acquire);
+        version.main += self.origin.load(Ordering::Acquire);
         Found { key: key.clone(), version }
     }
 
@@ -197,14 +209,13 @@ impl Memtable {
                 return Some(Resume { key: slot.key.clone(), below: TOP });
             }
             let below = resume.filter(|resume| resume.key == slot.key).map_or(TOP, |resume| resume.below);
-            let upto = slot.versions.partition_point(|v| v.revision < below && v.revision.main <= window.1);
+            let upto = slot.versions.partition_point(|v| v.revision() < below && v.main <= window.1);
             for version in slot.versions[..upto].iter().rev() {
-                if version.revision.main < window.0 {
+                if version.main < window.0 {
                     break;
                 }
                 if out.len() >= CHUNK {
-                    let below =
-                        Revision { main: version.revision.main, sub: version.revision.sub.saturating_add(1) };
+                    let below = Revision { main: version.main, sub: version.sub.saturating_add(1) };
                     return Some(Resume { key: slot.key.clone(), below });
                 }
                 out.push_back(self.found(&slot.key, version));
@@ -226,8 +237,7 @@ impl Content {
     }
 
     /// Returns the bytes added, approximately.
-    fn insert(&mut self, write: &Write) -> usize {
-        let version = Version::of(write);
+    fn insert(&mut self, write: &Write, version: Version) -> usize {
         if let Some((file, len)) = version.stored_bytes() {
             self.log_bytes += len;
             if self.last_file != Some(file) {

@@ -18,6 +18,7 @@
 //!   newer source has a higher revision than every version of it in an older one.
 //! * Weights: for each key and each revision R at or above the compaction revision, the weights of its
 //!   versions up to R, over all sources, sum to 1 if the key is visible at R and to 0 if not.
+//! * A version's revision is its position. That of an adopted version is a transfer's, and the change that wrote it is its origin.
 //! * A table is never changed; it is complete and synced before the manifest names it.
 
 mod applied;

@@ -11,7 +11,10 @@ use quick_cache::Weighter;
 use super::Version;
 use super::block::{Block, Interval};
 use super::filter::{Filter, hash};
-use super::footer::{FORMAT, Footer, HEADER_LEN, MAGIC, Section, TRAILER_LEN, decode_header, decode_trailer};
+use super::footer::{
+    FORMAT, FORMAT_WITH_TRANSFERS, Footer, HEADER_LEN, MAGIC, Section, TRAILER_LEN, decode_header,
+    decode_trailer,
+};
 use super::index::BlockIndex;
 use super::verify::Verification;
 use super::writer::{TableRecord, file_name};
@@ -100,9 +103,9 @@ impl Table {
         }
         let header = read(&*file, &name, 0, HEADER_LEN)?;
         let header = decode_header(MAGIC, &header).map_err(|reason| corrupt(0, reason))?;
-        if header.format != FORMAT {
+        if !matches!(header.format, FORMAT | FORMAT_WITH_TRANSFERS) {
             return Err(Error::Refused(format!(
-                "{name} has table format {}, but this binary supports format {FORMAT}",
+                "{name} has table format {}, but this binary supports formats {FORMAT} and {FORMAT_WITH_TRANSFERS}",
                 header.format
             )));
         }
@@ -218,7 +221,7 @@ impl Table {
                 if found != key {
                     return Ok(None);
                 }
-                if version.revision.main <= main {
+                if version.main <= main {
                     return Ok(Some(detached(version)));
                 }
             }

@@ -147,7 +147,7 @@ impl TableVersions {
                     self.rest = Vec::new().into_iter();
                     return Ok(());
                 }
-                let main = version.revision.main;
+                let main = version.main;
                 if self.window.0 <= main && main <= self.window.1 {
                     self.position = Some(at);
                     return Ok(());
@@ -209,7 +209,7 @@ impl MergedVersions {
         let mut due: Option<(usize, (&[u8], Revision))> = None;
         for (at, source) in self.sources.iter().enumerate() {
             let Some((key, version)) = source.peek() else { continue };
-            let candidate = (key, version.revision);
+            let candidate = (key, version.revision());
             if due.is_none_or(|(_, best)| order(candidate, best) == Ordering::Less) {
                 due = Some((at, candidate));
             }

@@ -211,7 +211,7 @@ impl ForwardVisible {
                 break;
             }
             self.position = Some(at + 1);
-            if version.revision.main <= self.question.main && self.given.as_deref() != Some(key) {
+            if version.main <= self.question.main && self.given.as_deref() != Some(key) {
                 let given = self.given.get_or_insert_default();
                 given.clear();
                 given.extend_from_slice(key);
@@ -262,7 +262,7 @@ impl BackwardVisible {
                 // All versions of the key are in this interval.
                 self.position = Some(first);
                 let mut versions = (first..position).map(|at| interval.entry(at).1);
-                versions.find(|version| version.revision.main <= self.question.main).map(detached)
+                versions.find(|version| version.main <= self.question.main).map(detached)
             } else {
                 let Question { space, main, .. } = self.question;
                 let version = self.walker.table().find(space, &key, main)?;

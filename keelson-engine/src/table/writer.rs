@@ -11,7 +11,9 @@ use std::sync::Arc;
 use bytes::{BufMut, Bytes};
 
 use super::filter::{self, hash};
-use super::footer::{FORMAT, Footer, HEADER_LEN, MAGIC, Section, Slice, encode_header, encode_trailer};
+use super::footer::{
+    FORMAT, FORMAT_WITH_TRANSFERS, Footer, HEADER_LEN, MAGIC, Section, Slice, encode_header, encode_trailer,
+};
 use super::index::{BlockEntry, Revisions, Sums};
 use super::{Applied, Version, block, timeline};
 use crate::disk::{Disk, File};
@@ -80,6 +82,7 @@ pub(crate) struct Writer {
     first: Option<(Space, Bytes)>,
     last: Option<(Space, Vec<u8>, Revision)>,
     files: BTreeMap<FileId, u64>,
+    has_transfers: bool,
 }
 
 impl Writer {
@@ -112,6 +115,7 @@ impl Writer {
             first: None,
             last: None,
             files: BTreeMap::new(),
+            has_transfers: false,
         })
     }
 
@@ -132,9 +136,10 @@ impl Writer {
             Some((last_space, last_key, last_revision)) => {
                 let same = *last_space == space && last_key == key;
                 assert!(
-                    (*last_space, &last_key[..]) < (space, key) || same && version.revision < *last_revision,
+                    (*last_space, &last_key[..]) < (space, key)
+                        || same && version.revision() < *last_revision,
                     "{:?} of {key:?} after {last_revision:?} of {last_key:?} in {}",
-                    version.revision,
+                    version.revision(),
                     self.name
                 );
                 if *last_space != space {
@@ -150,28 +155,27 @@ impl Writer {
         }
         match &mut self.last {
             Some((last_space, last_key, last_revision)) => {
-                (*last_space, *last_revision) = (space, version.revision);
+                (*last_space, *last_revision) = (space, version.revision());
                 last_key.clear();
                 last_key.extend_from_slice(key);
             }
             None => {
                 self.first = Some((space, Bytes::copy_from_slice(key)));
-                self.last = Some((space, key.to_vec(), version.revision));
+                self.last = Some((space, key.to_vec(), version.revision()));
             }
         }
         if self.block.is_empty() {
-            self.block_first = Some((space, Bytes::copy_from_slice(key), version.revision));
+            self.block_first = Some((space, Bytes::copy_from_slice(key), version.revision()));
         }
         self.block.add(key, version);
         self.block_revisions.add(version);
         self.revisions.add(version);
         self.sums.add(version);
-        let main = version.revision.main;
+        let main = version.main;
         self.timeline.add(self.n_blocks, main, version.weight);
-        if main < self.plan.compacted || main == self.plan.compacted && !version.is_tombstone() {
-            self.base_versions += 1;
-        }
-        if main <= self.plan.compacted {
+        self.has_transfers |= version.is_transfer();
+        if !version.is_after(self.plan.compacted) {
+            self.base_versions += u64::from(main < self.plan.compacted || !version.is_tombstone());
             self.base_weight += i64::from(version.weight);
         }
         if let Some((file, len)) = version.stored_bytes() {
@@ -223,6 +227,13 @@ impl Writer {
         let trailer = encode_trailer(footer);
         self.buffer.extend_from_slice(&trailer);
         self.write()?;
+        if self.has_transfers {
+            // The header was written before that was known.
+            let header = encode_header(MAGIC, FORMAT_WITH_TRANSFERS, self.uid);
+            self.file
+                .write_at(0, &[IoSlice::new(&header)])
+                .map_err(|source| Error::io(&self.name, &source))?;
+        }
         self.file.sync().map_err(|source| Error::io(&self.name, &source))?;
         let crc = crc32fast::hash(&trailer);
         Ok(TableRecord { uid: self.uid, len: self.written, crc, level: self.plan.level })

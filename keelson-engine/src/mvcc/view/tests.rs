@@ -295,7 +295,10 @@ fn every_flipped_bit_of_a_table_is_found_and_named() {
     other[16..20].copy_from_slice(&crc);
     disk.put_file(&name, other);
     let error = read(&disk).unwrap_err();
-    assert_eq!(error.to_string(), "00000009.tab has table format 9, but this binary supports format 3");
+    assert_eq!(
+        error.to_string(),
+        "00000009.tab has table format 9, but this binary supports formats 3 and 4"
+    );
     disk.remove(&name).unwrap();
     assert!(matches!(read(&disk), Err(Error::Corrupt { file, .. }) if file == name), "a missing table");
 }

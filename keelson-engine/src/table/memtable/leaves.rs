@@ -72,7 +72,7 @@ impl Leaves {
         let at = self.branch_of(key);
         let is_last = at + 1 == self.branches.len();
         let Branch { leaves: branch, totals } = &mut self.branches[at];
-        totals.add(version.revision.main, version.weight.into());
+        totals.add(version.main, version.weight.into());
         let below = branch.holder(key);
         let is_last = is_last && below + 1 == branch.items().len();
         let leaf = branch.item_mut(below);
@@ -185,14 +185,13 @@ impl Leaf {
     fn new(slots: Vec<Box<Slot>>) -> Self {
         let (mut weights, mut known_from) = (Vec::with_capacity(slots.len()), 0);
         for slot in &slots {
-            let weighing =
-                slot.versions.partition_point(|version| version.revision.main <= slot.newest_weight);
+            let weighing = slot.versions.partition_point(|version| version.main <= slot.newest_weight);
             if weighing > VERSIONS_MAX {
                 weights.push((slot.newest_weight, slot.weight.into()));
                 known_from = slot.newest_weight.max(known_from);
             } else {
                 let versions = slot.versions[..weighing].iter();
-                weights.extend(versions.map(|version| (version.revision.main, version.weight.into())));
+                weights.extend(versions.map(|version| (version.main, version.weight.into())));
             }
         }
         let totals = Totals::of(weights, known_from);
@@ -219,7 +218,7 @@ impl Leaf {
 
     /// Adds a version to the slot at `position`.
     fn push(&mut self, position: usize, version: Version) {
-        self.totals.add(version.revision.main, version.weight.into());
+        self.totals.add(version.main, version.weight.into());
         self.slots.item_mut(position).push(version);
     }
 
@@ -232,7 +231,7 @@ impl Leaf {
 
 impl Slot {
     fn new(key: &[u8], version: Version) -> Box<Self> {
-        let newest_weight = if version.weight == 0 { 0 } else { version.revision.main };
+        let newest_weight = if version.weight == 0 { 0 } else { version.main };
         let weight = version.weight;
         let mut versions = SmallVec::new();
         versions.push(version);
@@ -242,16 +241,16 @@ impl Slot {
     fn push(&mut self, version: Version) {
         self.weight += version.weight;
         if version.weight != 0 {
-            self.newest_weight = version.revision.main;
+            self.newest_weight = version.main;
         }
         let newest = self.versions.last_mut().expect("a slot has versions");
         assert!(
-            newest.revision <= version.revision,
+            newest.revision() <= version.revision(),
             "a write at {:?} after one at {:?} of the same key",
-            version.revision,
-            newest.revision
+            version.revision(),
+            newest.revision()
         );
-        if newest.revision == version.revision {
+        if newest.revision() == version.revision() {
             *newest = Version { weight: newest.weight + version.weight, ..version };
         } else {
             self.versions.push(version);
@@ -261,10 +260,10 @@ impl Slot {
     /// The newest version at or below `main`.
     pub(super) fn at(&self, main: i64) -> Option<&Version> {
         let newest = self.versions.last()?;
-        if newest.revision.main <= main {
+        if newest.main <= main {
             return Some(newest);
         }
-        let upto = self.versions.partition_point(|version| version.revision.main <= main);
+        let upto = self.versions.partition_point(|version| version.main <= main);
         self.versions[..upto].last()
     }
 
@@ -272,7 +271,7 @@ impl Slot {
         if self.newest_weight <= main {
             return i64::from(self.weight);
         }
-        let older = self.versions.iter().take_while(|version| version.revision.main <= main);
+        let older = self.versions.iter().take_while(|version| version.main <= main);
         older.map(|version| i64::from(version.weight)).sum()
     }
 }
@@ -280,7 +279,6 @@ impl Slot {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::types::Revision;
     use proptest::prelude::*;
     use std::collections::BTreeSet;
 
@@ -298,7 +296,7 @@ mod tests {
         fn keys_are_in_order_and_found(keys in proptest::collection::vec(key(), 1..1000), others in proptest::collection::vec(key(), 50)) {
             let (mut leaves, mut model) = (Leaves::default(), BTreeSet::new());
             for (main, key) in (1..).zip(&keys) {
-                let version = Version { revision: Revision { main, sub: 0 }, create: main, version: 1, lease: 0, weight: 1, value: None };
+                let version = Version { main, sub: 0, origin: None, create: main, version: 1, lease: 0, weight: 1, value: None };
                 prop_assert_eq!(leaves.insert(key, version), model.insert(key.clone()));
             }
             prop_assert!(leaves.slots_from(b"").map(|slot| &slot.key[..]).eq(model.iter().map(|key| &key[..])));

@@ -31,7 +31,7 @@ fn all_visible(
     let mut result = Vec::new();
     while let Some(range) = rest {
         rest = table.visible(Space::Kv, &range, main, direction, 100, &mut found);
-        result.extend(found.drain(..).map(|found| (found.key, found.version.revision)));
+        result.extend(found.drain(..).map(|found| (found.key, found.version.revision())));
     }
     result
 }
@@ -67,13 +67,13 @@ proptest! {
             prop_assert_eq!(&all_visible(&table, &range, main, Direction::Backward), &want);
             for (key, versions) in &model {
                 let want = versions.iter().rev().find(|version| version.0 <= main).map(|version| version.0);
-                let got = table.get(Space::Kv, &key.to_be_bytes(), main).map(|found| found.version.revision.main);
+                let got = table.get(Space::Kv, &key.to_be_bytes(), main).map(|found| found.version.main);
                 prop_assert_eq!(got, want);
             }
             let (mut found, mut resume, mut got) = (VecDeque::new(), None, Vec::new());
             loop {
                 resume = table.versions(Space::Kv, &range, (main / 2, main), resume.as_ref(), &mut found);
-                got.extend(found.drain(..).map(|found| (found.key, found.version.revision.main)));
+                got.extend(found.drain(..).map(|found| (found.key, found.version.main)));
                 if resume.is_none() { break; }
             }
             let want: Vec<_> = inside().flat_map(|(key, versions)| {
@@ -95,7 +95,7 @@ fn a_hot_key_comes_out_in_chunks() {
     loop {
         resume = table.versions(Space::Kv, &KeyRange::all(), (0, i64::MAX), resume.as_ref(), &mut found);
         assert!(found.len() <= CHUNK);
-        got.extend(found.drain(..).map(|found| found.version.revision));
+        got.extend(found.drain(..).map(|found| found.version.revision()));
         if resume.is_none() {
             break;
         }
