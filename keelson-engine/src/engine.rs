@@ -258,7 +258,8 @@ impl Engine {
         &self.log
     }
 
-    /// Takes in one batch of applied changes; afterwards `revision` is the latest.
+    /// Takes in one batch of applied changes; afterwards `revision` is the latest. Tombstones at the position of a transfer release
+    /// their keys; see [`Engine::adopt`].
     ///
     /// # Panics
     /// If `revision` goes back, or a key's write comes after a newer one of the same key.

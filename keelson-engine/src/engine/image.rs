@@ -11,7 +11,7 @@ use crate::error::{Error, Result};
 use crate::log::GroupId;
 use crate::mvcc::view::View;
 use crate::mvcc::{KeyMeta, KeyRange};
-use crate::types::Space;
+use crate::types::{Revision, Space};
 use crate::values::Pin;
 
 /// Raft indexes by group; 0 for a group that is not named.
@@ -108,5 +108,26 @@ impl Engine {
             return Ok(found);
         }
         self.noted(view.keys_before_transfers(range, *revision, limit))
+    }
+
+    /// The newest change of a user's key above the image's revision and up to `to`, which was applied before the image was taken.
+    /// Transfers are no changes.
+    ///
+    /// # Errors
+    /// As [`Engine::keys_of`].
+    pub fn last_change(&self, image: &Image, key: &[u8], to: i64) -> Result<Option<Revision>> {
+        let found = self.noted(image.view.find(key, to, |version| !version.is_transfer()))?;
+        Ok(found.map(|version| version.revision()).filter(|revision| revision.main > image.revision))
+    }
+
+    /// Whether one of the users' keys exists at `revision`, before its transfers or after those applied so far. So a key that is on its
+    /// way to another store counts. `revision` is not below the image's, and was applied before the image was taken.
+    ///
+    /// # Errors
+    /// As [`Engine::keys_of`].
+    pub fn has_keys(&self, image: &Image, revision: i64) -> Result<bool> {
+        let (view, all) = (&image.view, KeyRange::all());
+        Ok(self.count_in(view, Space::Kv, &all, revision)? > 0
+            || !self.noted(view.keys_before_transfers(&all, revision, 1))?.is_empty())
     }
 }

@@ -34,7 +34,7 @@ pub enum Place {
 pub struct LostValue {
     /// Its key.
     pub key: Bytes,
-    /// The revision that wrote it.
+    /// The revision that wrote it, or the position at which it was adopted: what [`Engine::value_at`] takes.
     pub revision: Revision,
     pointer: Pointer,
 }
@@ -117,6 +117,27 @@ impl Engine {
             merged.advance()?;
         }
         Ok(found)
+    }
+
+    /// The value that a store with the same history has written or adopted for a user's key at position `at`; `None` if there is none,
+    /// or if compaction hides it. Unlike a get, it finds a value that was released at the same revision.
+    ///
+    /// # Errors
+    /// [`Error::Corrupt`] and [`Error::Io`] from a table.
+    pub fn value_at(&self, key: &[u8], at: Revision) -> Result<Option<Value>> {
+        let view = self.view();
+        // Taken after the view, as in a history.
+        let main = at.main.max(self.compacted());
+        let is_adopted = at.sub >= Revision::FIRST_TRANSFER_SUB;
+        let found = if is_adopted && at.main == main {
+            let found = view.find(key, main, |version| !version.is_after(main) || !version.is_tombstone());
+            self.noted(found)?.filter(|version| version.is_after(main))
+        } else {
+            // A copy of a store has what was adopted before the compaction revision at its origin.
+            let found = self.noted(view.find(key, main, |version| !version.is_after(main)))?;
+            found.filter(|version| version.modified() == at || is_adopted && version.modified() < at)
+        };
+        Ok(found.and_then(|version| version.value))
     }
 
     /// Writes a value again where it was; `false` if `value` is not what was there. Durable on return.

@@ -13,7 +13,7 @@ use crate::table::levels::Levels;
 use crate::table::memtable::Memtable;
 use crate::table::versions::{MergedVersions, Versions};
 use crate::table::visible::{MergedVisible, Question, Visible};
-use crate::table::{Direction, KeyMeta, KeyRange};
+use crate::table::{Direction, KeyMeta, KeyRange, Version};
 use crate::types::Space;
 
 /// What a read looks into, from the newest to the oldest.
@@ -49,13 +49,8 @@ impl View {
                 return Ok(Some(found.into_meta()));
             }
         }
-        for table in self.tables.of_key(space, key) {
-            if let Some(version) = table.get(space, key, main)? {
-                let key = bytes::Bytes::copy_from_slice(key);
-                return Ok(Some(crate::table::Found { key, version }.into_meta()));
-            }
-        }
-        Ok(None)
+        let found = |version| crate::table::Found { key: bytes::Bytes::copy_from_slice(key), version };
+        Ok(self.newest_in_tables(space, key, main)?.map(|version| found(version).into_meta()))
     }
 
     /// Whether there is a version in `range` above revision `main`. Compaction above it may have left some out.
@@ -130,18 +125,35 @@ impl View {
             && let Some(mut next) = merged.next()?
         {
             if next.version.is_after(main) {
-                let mut versions = self.versions(space, &KeyRange::single(&next.key), (i64::MIN, main))?;
-                while versions.peek().is_some_and(|(_, version)| version.is_after(main)) {
-                    versions.advance()?;
-                }
-                let Some((_, version)) = versions.peek() else { continue };
-                next.version = crate::table::reader::detached(version);
+                let Some(version) = self.find(&next.key, main, |version| !version.is_after(main))? else {
+                    continue;
+                };
+                next.version = version;
             }
             if !next.version.is_tombstone() {
                 found.push(next.into_meta());
             }
         }
         Ok(found)
+    }
+
+    /// The newest version of a user's key at or below revision `main` that `is_wanted`. Walks the versions that are not.
+    pub(crate) fn find(
+        &self,
+        key: &[u8],
+        main: i64,
+        is_wanted: impl Fn(&Version) -> bool,
+    ) -> Result<Option<Version>> {
+        // As a rule it is the newest one, which is found with the filters' help.
+        match self.newest_version(Space::Kv, key, main)? {
+            Some(version) if !is_wanted(&version) => {}
+            newest => return Ok(newest),
+        }
+        let mut versions = self.versions(Space::Kv, &KeyRange::single(key), (i64::MIN, main))?;
+        while versions.peek().is_some_and(|(_, version)| !is_wanted(version)) {
+            versions.advance()?;
+        }
+        Ok(versions.peek().map(|(_, version)| crate::table::reader::detached(version)))
     }
 
     /// The versions in `range` with a main revision in `from..=to` that compaction at `compacted` leaves,
@@ -159,7 +171,7 @@ impl View {
         let mut rule = Rule::new(compacted);
         let mut key = bytes::Bytes::new();
         let mut out = Vec::new();
-        let mut keep = |key: &bytes::Bytes, version: Option<crate::table::Version>| {
+        let mut keep = |key: &bytes::Bytes, version: Option<Version>| {
             if let Some(version) =
                 version.filter(|version| !version.is_transfer() && (from..=to).contains(&version.main))
             {
@@ -178,6 +190,17 @@ impl View {
         keep(&key, rule.end_key(true));
         out.sort_by_key(|meta| meta.modified);
         Ok(out)
+    }
+
+    fn newest_version(&self, space: Space, key: &[u8], main: i64) -> Result<Option<Version>> {
+        if let Some(found) = self.memtables().find_map(|memtable| memtable.get(space, key, main)) {
+            return Ok(Some(found.version));
+        }
+        self.newest_in_tables(space, key, main)
+    }
+
+    fn newest_in_tables(&self, space: Space, key: &[u8], main: i64) -> Result<Option<Version>> {
+        self.tables.of_key(space, key).find_map(|table| table.get(space, key, main).transpose()).transpose()
     }
 
     fn visible(&self, question: &Question) -> Result<MergedVisible> {

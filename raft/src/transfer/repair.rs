@@ -15,7 +15,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use engine::log::{GroupId, SegmentInfo};
-use engine::{Engine, LostValue, LostValues, Place, Space};
+use engine::{Engine, LostValue, LostValues, Place};
 
 use super::install::{Piece, Want, all_agree, fetch, reach_of};
 use crate::consensus::GroupSet;
@@ -230,8 +230,7 @@ impl Repairer {
                 // It has only just started, and has not yet applied again what its tables have.
                 return Ok(false);
             }
-            let seen = engine.get(Space::Kv, &value.key, revision)?;
-            if seen.is_some_and(|seen| seen.modified == value.revision) {
+            if engine.value_at(&value.key, value.revision)?.is_some() {
                 return Ok(false);
             }
         }

@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use engine::{Direction, Engine, Image, KeyMeta, KeyRange, Space};
+use engine::{Direction, Engine, Image, KeyMeta, KeyRange, Revision};
 
 use super::plan::has_reached;
 use super::{Piece, Row, Want, ends};
@@ -103,10 +103,9 @@ async fn values(engine: &Engine, wanted: &[(Bytes, (i64, u32))]) -> Result<Vec<O
         if revision > engine.revision() {
             return Err(Error::FutureRevision);
         }
-        let found = engine.get(Space::Kv, key, revision)?;
-        let found = found.filter(|found| (found.modified.main, found.modified.sub) == (*main, *sub));
+        let found = engine.value_at(key, Revision { main: *main, sub: *sub })?;
         // One that is damaged here too may be whole elsewhere.
-        values.push(found.and_then(|found| engine.value(&found.value?).ok()));
+        values.push(found.and_then(|value| engine.value(&value).ok()));
         if at % STEP_VALUES == STEP_VALUES - 1 {
             tokio::task::yield_now().await;
         }
