@@ -17,7 +17,9 @@ use crate::consensus::StoredState;
 use crate::leader::Reachability;
 use crate::local::Announcement;
 use crate::local::identity::Identity;
-use crate::state::{Note, Place};
+use crate::remote::{Found, Query};
+use crate::replica::Report;
+use crate::state::Note;
 use crate::transfer::{Piece, Want};
 use crate::transport::kinds;
 use crate::types::auth::{Access, AuthChange, Caller};
@@ -62,8 +64,12 @@ fn codecs() -> Vec<Codec> {
         Codec::postcard::<DiskReport>("DISK.response"),
         Codec::postcard::<FormatVersion>("PREPARE_VERSION"),
         Codec::postcard::<Result<()>>("PREPARE_VERSION.response"),
-        Codec::postcard::<(GroupId, Place)>("REPORT"),
+        Codec::postcard::<Report>("REPORT"),
         Codec::postcard::<()>("REPORT.response"),
+        Codec::postcard::<(GroupId, Command)>("ASK_SET"),
+        Codec::postcard::<(Result<At<Response>>, u64, Option<u64>)>("ASK_SET.response"),
+        Codec::postcard::<Query>("QUERY"),
+        Codec::postcard::<Option<Found>>("QUERY.response"),
         Codec::postcard::<Announcement>("Announcement"),
         // Enums within the above.
         Codec::postcard::<Access>("Access"),

@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 
 /// From the bottom.
-const FLOORS: [&str; 14] = [
+const FLOORS: [&str; 15] = [
     "types",
     "local",
     "transport",
@@ -12,6 +12,7 @@ const FLOORS: [&str; 14] = [
     "replica",
     "admission",
     "consensus",
+    "remote",
     "read",
     "watch",
     "leader",

@@ -40,6 +40,7 @@ mod layers;
 mod leader;
 mod local;
 mod read;
+mod remote;
 mod replica;
 mod state;
 mod store;
@@ -63,7 +64,7 @@ pub use transfer::{
 pub use transport::{PeerMessages, PeerTraffic};
 pub use types::{
     Budget, Build, Connection, Dialer, Dialing, Error, FormatVersion, Held, MemberVersion, Result, Spawner,
-    Task, auth, policy, ranges, request,
+    Task, auth, policy, ranges, request, sets,
 };
 #[allow(deprecated, reason = "exported for users of the first release")]
 pub use watch::SharedEncoding;

@@ -93,10 +93,10 @@ pub fn answer(error: &Error) -> (Code, Cow<'static, str>) {
         Error::Stopped | Error::Removed | Error::Wiped | Error::Behind { .. } | Error::Damaged => {
             (Code::Unavailable, "etcdserver: server stopped")
         }
-        Error::Unconfirmed | Error::DiskFull => {
+        Error::Unconfirmed | Error::DiskFull | Error::SetUnavailable(_) => {
             return (Code::Unavailable, Cow::Owned(format!("keelson: {error}")));
         }
-        Error::HomeGroupRequired | Error::GroupDraining | Error::GroupPinned(_) => {
+        Error::HomeGroupRequired | Error::GroupDraining | Error::GroupPinned(_) | Error::SetChange(_) => {
             return (Code::FailedPrecondition, Cow::Owned(format!("keelson: {error}")));
         }
         Error::InvalidPolicy(reason) => {

@@ -13,6 +13,8 @@ use super::router::Router;
 use super::version::VersionRaiser;
 use crate::consensus::RaftService;
 use crate::leader::ReachabilityProbe;
+use crate::remote::Remote;
+use crate::replica::Report;
 use crate::transfer::ImageSource;
 use crate::transport::{Admitted, Links, admit, kinds};
 use crate::types::{Connection, Counters, codec};
@@ -23,6 +25,7 @@ pub(crate) struct PeerService {
     pub(crate) peers: Arc<Peers>,
     pub(crate) raft: RaftService,
     pub(crate) router: Arc<Router>,
+    pub(crate) remote: Arc<Remote>,
     pub(crate) probe: ReachabilityProbe,
     pub(crate) disk_guard: Arc<DiskGuard>,
     pub(crate) version: Arc<VersionRaiser>,
@@ -66,10 +69,16 @@ impl PeerService {
                 codec::encode(&router.serve_command(Some(group), command, shard).await)
             }
             kinds::REPORT => {
-                let (group, place) = decode_request(&request)?;
-                self.raft.other_groups.report(group, place);
+                let report: Report = decode_request(&request)?;
+                self.remote.set_leader(report.group, from);
+                self.raft.other_groups.report(&report);
                 Bytes::new()
             }
+            kinds::ASK_SET => {
+                let (group, command) = decode_request(&request)?;
+                codec::encode(&router.serve_other_set(group, command, shard).await)
+            }
+            kinds::QUERY => codec::encode(&self.remote.serve(decode_request(&request)?).await),
             kinds::TIME_TO_LIVE => {
                 let (id, with_keys) = decode_request(&request)?;
                 codec::encode(&router.serve_time_to_live(id, with_keys).await)

@@ -80,8 +80,12 @@ impl Births {
     /// Opens a group; returns its log, for the home group to apply from.
     pub(super) async fn open(&mut self, id: GroupId, progress: Arc<GroupProgress>) -> io::Result<OtherLog> {
         let store = self.store.of(id, Arc::clone(&progress), Arc::clone(&self.other_groups));
-        let machine =
-            Committed::new(Arc::clone(&self.other_groups), Arc::clone(&progress), self.memberships.get(id));
+        let machine = Committed::new(
+            id,
+            Arc::clone(&self.other_groups),
+            Arc::clone(&progress),
+            self.memberships.get(id),
+        );
         let log = OtherLog::new(store.view(), progress, machine.snapshots().clone());
         let prepared = Prepared { id, store, machine: Machine::Other(machine) };
         if let Some(deferred) = &mut self.deferred {

@@ -1,6 +1,7 @@
 //! From a request to effects.
 //!
 //! * `view`: what a read sees: the engine, and on top of it what is in flight.
+//! * `fetched`: a view of rows from other replica sets.
 //! * `range`: etcd's Range on a view.
 //! * `check`: what is wrong with a request whatever the state.
 //! * `permit`: whether who asks may do it.
@@ -11,6 +12,7 @@
 
 mod attached;
 mod check;
+mod fetched;
 mod overlay;
 mod permit;
 mod range;
@@ -20,6 +22,7 @@ mod write;
 
 pub(crate) use attached::attached_keys;
 pub(crate) use check::{check_delete_range, check_put, check_range, check_range_stream, check_txn};
+pub(crate) use fetched::{Fetched, Need, Needs};
 pub(crate) use overlay::{Layered, Overlay};
 pub(crate) use permit::Permit;
 pub(crate) use range::{RowFilter, comes_in_pieces, key_range, range, read_revision, rows_to_read};

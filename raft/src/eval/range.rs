@@ -80,9 +80,14 @@ impl RowFilter {
     }
 
     pub(crate) fn passes(&self, row: &Row) -> bool {
+        self.admits(row.modified, row.create)
+    }
+
+    /// Whether a row with these revisions passes.
+    pub(crate) fn admits(&self, modified: i64, create: i64) -> bool {
         let within =
             |value: i64, (min, max): (i64, i64)| (min == 0 || value >= min) && (max == 0 || value <= max);
-        within(row.modified, self.modified) && within(row.create, self.create)
+        within(modified, self.modified) && within(create, self.create)
     }
 }
 

@@ -8,6 +8,7 @@ use engine::{Direction, Engine, KeyMeta, KeyRange, Pin, PinTime, Space, Value};
 
 use crate::types::Result;
 use crate::types::request::KeyValue;
+use crate::types::sets::SentRow;
 
 /// Keys, or values, asked of the engine in one call, so that no call holds its locks for long.
 const SCAN_CHUNK: usize = 1024;
@@ -24,6 +25,22 @@ pub(crate) struct Row {
 }
 
 impl Row {
+    /// For its sizes alone.
+    pub(crate) fn without_value(row: &SentRow) -> Row {
+        Row::sent(row, RowValue::Elsewhere { slot: usize::MAX, len: row.value_bytes })
+    }
+
+    pub(super) fn sent(row: &SentRow, value: RowValue) -> Row {
+        Row {
+            key: row.key.clone(),
+            create: row.create,
+            modified: row.modified.0,
+            version: row.version,
+            lease: row.lease,
+            value,
+        }
+    }
+
     fn with(self, value: Bytes) -> KeyValue {
         KeyValue {
             key: self.key,
@@ -43,6 +60,8 @@ pub(crate) enum RowValue {
     Stored(Value),
     /// In memory, not applied yet.
     Memory(Bytes),
+    /// With its holder, until a `Fetched` view has it.
+    Elsewhere { slot: usize, len: u32 },
 }
 
 impl RowValue {
@@ -51,6 +70,7 @@ impl RowValue {
         match self {
             RowValue::Stored(value) => value.len(),
             RowValue::Memory(bytes) => bytes.len(),
+            RowValue::Elsewhere { len, .. } => *len as usize,
         }
     }
 }
@@ -158,18 +178,20 @@ impl View for EngineView<'_> {
         match value {
             RowValue::Stored(value) => Ok(self.engine.value(value)?),
             RowValue::Memory(bytes) => Ok(bytes.clone()),
+            RowValue::Elsewhere { .. } => unreachable!("it is a row of another view"),
         }
     }
 
     fn load_all(&self, rows: &[Row]) -> Result<Vec<Bytes>> {
         let stored = rows.iter().filter_map(|row| match &row.value {
             RowValue::Stored(value) => Some(value),
-            RowValue::Memory(_) => None,
+            RowValue::Memory(_) | RowValue::Elsewhere { .. } => None,
         });
         let mut read = self.engine.values(stored)?.into_iter();
         let value = |row: &Row| match &row.value {
             RowValue::Stored(_) => read.next().expect("one for each that is stored"),
             RowValue::Memory(bytes) => bytes.clone(),
+            RowValue::Elsewhere { .. } => unreachable!("it is a row of another view"),
         };
         Ok(rows.iter().map(value).collect())
     }

@@ -100,8 +100,15 @@ impl Demand {
             | Command::RangeStep(_)
             | Command::GroupRetire(_)
             | Command::GroupDrain { .. }
+            | Command::Set(_)
+            | Command::Receive(..)
             | Command::SetPolicy(_) => Demand { bytes: 0, touches_data: false },
         }
+    }
+
+    /// The rows of a slice.
+    pub(super) fn of_rows(bytes: usize) -> Demand {
+        Demand { bytes, touches_data: false }
     }
 
     pub(super) fn of_write(write: &Write) -> Demand {

@@ -10,13 +10,23 @@ use tokio::sync::mpsc;
 
 use super::inbox::{Queue, Queued};
 use crate::consensus::{Group, GroupSet};
+use crate::remote::{Remote, forwarded_result};
 use crate::replica::Registry;
-use crate::state::Place;
+use crate::replica::{HOME_SHARD, Report};
+use crate::transport::Link;
 use crate::transport::{Answer, Lane, Links, kinds};
+use crate::types::request::At;
 use crate::types::{Command, Lock, codec};
+use crate::types::{Error, Reply, Response, Result};
+use std::time::Duration;
+
+/// Pause before a rejected call is retried.
+const RETRY_PAUSE: Duration = Duration::from_millis(20);
 
 /// The home evaluator's way to the other groups.
+#[derive(Clone)]
 pub(crate) struct ToGroups {
+    pub(crate) remote: Arc<Remote>,
     pub(crate) groups: Arc<GroupSet>,
     /// This member's evaluators of the other groups.
     pub(crate) queues: Arc<Registry<Queue>>,
@@ -34,24 +44,67 @@ pub(crate) struct ToHome {
 impl ToGroups {
     /// Requests a lock from a group, on keys and perhaps on a lease.
     pub(super) fn request_lock(&self, id: GroupId, lock: Lock, lease: Option<i64>) {
-        let Some((group, queue)) = self.groups.others.get(id).zip(self.queues.get(id)) else { return };
         let command = match lease {
             None => Command::Lock(lock),
             Some(lease) => Command::LockWithLease(lock, lease),
         };
+        if !self.remote.applied.placement().is_own(id) {
+            let (to_groups, patience) = (self.clone(), self.remote.patience);
+            tokio::spawn(async move {
+                drop(tokio::time::timeout(patience, to_groups.try_call(id, &command)).await)
+            });
+            return;
+        }
+        let Some((group, queue)) = self.groups.others.get(id).zip(self.queues.get(id)) else { return };
         match group.leader() {
             Some(leader) if leader == group.member() => drop(queue.send((command.into(), None))),
             Some(leader) => send_one_way(&self.links, leader, kinds::ASK_GROUP, &(id, command)),
             None => {}
         }
     }
+
+    /// Sends a command that may be repeated, until the group's leader has taken it.
+    ///
+    /// # Errors
+    /// The reason for its rejection; [`Error::SetUnavailable`].
+    pub(super) async fn call(self, id: GroupId, command: Command) -> Result<()> {
+        let taken = async {
+            loop {
+                match self.try_call(id, &command).await {
+                    Err(Error::NoLeader | Error::LeaderChanged) => tokio::time::sleep(RETRY_PAUSE).await,
+                    result => return result.map(drop),
+                }
+            }
+        };
+        let unavailable = || Error::SetUnavailable(self.remote.applied.placement().sets.of_group(id));
+        tokio::time::timeout(self.remote.patience, taken).await.map_err(|_| unavailable())?
+    }
+
+    async fn try_call(&self, id: GroupId, command: &Command) -> Result<At<Response>> {
+        let send = |link: Link, kind, body| async move { link.call(kind, body).await };
+        if !self.remote.applied.placement().is_own(id) {
+            return self.remote.ask_group(id, command, send).await?.0;
+        }
+        let (group, queue) = self.groups.others.get(id).zip(self.queues.get(id)).ok_or(Error::NoLeader)?;
+        let leader = group.leader().ok_or(Error::NoLeader)?;
+        if leader != group.member() {
+            let link = self.links.for_group(leader, Lane::Requests, id);
+            return forwarded_result(
+                send(link, kinds::ASK_GROUP, vec![codec::encode(&(id, command))]).await,
+            )?
+            .0;
+        }
+        let (reply, response) = Reply::channel(HOME_SHARD);
+        queue.send((command.clone().into(), Some(reply))).map_err(|_| Error::NoLeader)?;
+        response.await.map_err(|_| Error::NoLeader)?.result
+    }
 }
 
 impl ToHome {
     /// Reports a group's commit position, unless this member leads the home group and so knows it.
-    pub(super) fn report(&self, group: GroupId, place: Place) -> Option<Answer> {
+    pub(super) fn report(&self, report: &Report) -> Option<Answer> {
         let leader = self.group.leader().filter(|leader| *leader != self.group.member())?;
-        Some(self.links.to(leader, Lane::Control).send(kinds::REPORT, vec![codec::encode(&(group, place))]))
+        Some(self.links.to(leader, Lane::Control).send(kinds::REPORT, vec![codec::encode(report)]))
     }
 
     pub(super) fn send(&self, command: Command) {

@@ -5,11 +5,12 @@
 
 use std::sync::Arc;
 
-use engine::Engine;
 use engine::KeyRange;
 
 use super::cursor::Cursor;
 use crate::eval::{EngineView, View, key_range};
+use crate::remote::Remote;
+use crate::types::Error;
 use crate::types::Result;
 use crate::types::request::{At, KeyValue, Range};
 
@@ -52,14 +53,14 @@ impl std::fmt::Debug for RangeStream {
 impl RangeStream {
     /// Opens `request`, which asks for key order and has no filter, at `revision`; `newest` is the newest.
     pub(crate) fn new(
-        engine: Arc<Engine>,
+        remote: Arc<Remote>,
         request: &Range,
         revision: i64,
         newest: i64,
         chunk_bytes: usize,
     ) -> Self {
         RangeStream {
-            cursor: Cursor::new(engine, request, revision),
+            cursor: Cursor::new(remote, request, revision),
             all: key_range(&request.key, &request.range_end),
             newest,
             keys_only: request.keys_only,
@@ -80,11 +81,16 @@ impl RangeStream {
         if self.ended {
             return Ok(None);
         }
-        let engine = Arc::clone(&self.cursor.engine);
+        let engine = Arc::clone(&self.cursor.remote.engine);
         let view = EngineView::latest(&engine);
         let asked = self.chunk_rows.min(self.rows_left);
         let mut rows = Vec::new();
         self.cursor.step(&view, asked, &mut rows)?;
+        if !self.cursor.is_local() {
+            return Err(Error::SetChange(
+                "range_chunks cannot wait for other replica sets; use range_stream".into(),
+            ));
+        }
         let mut kvs = Vec::with_capacity(rows.len());
         view.pairs(rows, self.keys_only, &mut kvs)?;
         let bytes: usize = kvs.iter().map(|pair| pair.key.len() + pair.value.len()).sum();

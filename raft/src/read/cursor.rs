@@ -2,17 +2,20 @@
 
 use std::sync::Arc;
 
-use engine::Engine;
 use engine::{Direction, KeyRange, Space};
 
 use crate::eval::{EngineView, Row, RowFilter, after, key_range};
+use crate::remote::{Page, Remote};
 use crate::types::Result;
 use crate::types::request::{Range, SortOrder};
+use crate::types::sets::SentRow;
 
 /// The rows of a range that are still to come, in key order or against it.
 #[derive(Clone)]
 pub(super) struct Cursor {
-    pub(super) engine: Arc<Engine>,
+    pub(super) remote: Arc<Remote>,
+    /// As of when the read began.
+    division: Option<u64>,
     /// Keys not looked at yet.
     left: KeyRange,
     direction: Direction,
@@ -23,16 +26,34 @@ pub(super) struct Cursor {
 }
 
 impl Cursor {
-    pub(super) fn new(engine: Arc<Engine>, request: &Range, revision: i64) -> Self {
+    pub(super) fn new(remote: Arc<Remote>, request: &Range, revision: i64) -> Self {
         let descends = request.sort_order == SortOrder::Descend;
         Cursor {
-            engine,
+            division: remote.applied.division(),
+            remote,
             left: key_range(&request.key, &request.range_end),
             direction: if descends { Direction::Backward } else { Direction::Forward },
             revision,
             filter: RowFilter::of(request),
             ended: false,
         }
+    }
+
+    /// Whether this member's own index has all rows. Once it has not, it never has again.
+    pub(super) fn is_local(&self) -> bool {
+        self.division.is_some() && self.remote.applied.division() == self.division
+    }
+
+    /// As [`Cursor::step`], from the holder of the next keys. It may look at fewer.
+    pub(super) async fn fetch(&mut self, page: Page) -> Result<Vec<SentRow>> {
+        let page = Page { is_descending: self.direction == Direction::Backward, ..page };
+        let (mut rows, rest) = self.remote.page(&self.left, self.revision, page).await?;
+        match rest {
+            Some(rest) => self.left = rest,
+            None => (self.left.end, self.ended) = (Some(self.left.start.clone()), true),
+        }
+        rows.retain(|row| self.filter.admits(row.modified.0, row.create));
+        Ok(rows)
     }
 
     /// Whether rows may be passed over.
@@ -47,11 +68,14 @@ impl Cursor {
 
     /// Looks at `keys` more keys; those that pass the filter are appended to `out`. Reads blocks of tables.
     ///
-    /// The caller holds a view since before, so that the rows' values stay where they are.
+    /// It does nothing unless [`Cursor::is_local`] holds afterwards. The caller holds a view since before, so that the rows' values stay where they are.
     pub(super) fn step(&mut self, view: &EngineView<'_>, keys: usize, out: &mut Vec<Row>) -> Result<()> {
         let mut found = Vec::with_capacity(keys);
         let engine = view.engine();
         engine.scan(Space::Kv, &self.left, self.revision, self.direction, keys, &mut found)?;
+        if !self.is_local() {
+            return Ok(());
+        }
         self.ended = found.len() < keys;
         if let Some(last) = found.last() {
             self.move_behind(&last.key.clone());

@@ -7,12 +7,12 @@
 use std::sync::Arc;
 use std::vec;
 
-use engine::Engine;
 use engine::PinTime;
 
 use super::cursor::Cursor;
 use crate::admission::Pacer;
 use crate::eval::{EngineView, Row, View};
+use crate::remote::{Page, Remote};
 use crate::types::request::{KeyValue, Range, RangeAnswer};
 use crate::types::{Budget, Held, Result};
 
@@ -93,7 +93,7 @@ impl std::fmt::Debug for RangePieces {
 impl RangePieces {
     /// Opens `request`, of which `count` keys are in the range at `revision`.
     pub(crate) fn new(
-        engine: Arc<Engine>,
+        remote: Arc<Remote>,
         budget: Arc<Budget>,
         pacer: Pacer,
         request: &Range,
@@ -101,7 +101,7 @@ impl RangePieces {
         count: i64,
     ) -> Self {
         RangePieces {
-            cursor: Cursor::new(engine, request, revision),
+            cursor: Cursor::new(remote, request, revision),
             budget,
             pacer,
             ahead: None,
@@ -145,8 +145,13 @@ impl RangePieces {
         let keys = (bytes_max / ROW_BYTES).clamp(1, STEP_KEYS);
         loop {
             let turn = self.pacer.turn().await;
-            bytes += self.step(keys, bytes_max.saturating_sub(bytes), &mut piece.kvs)?;
-            drop(turn);
+            if self.cursor.is_local() {
+                bytes += self.step(keys, bytes_max.saturating_sub(bytes), &mut piece.kvs)?;
+                drop(turn);
+            } else {
+                drop(turn);
+                bytes += Box::pin(self.fetch(bytes_max.saturating_sub(bytes), &mut piece.kvs)).await?;
+            }
             if self.wanted == 0 {
                 piece.last = Some(self.measure(|_| 0).await?.1);
                 return Ok(piece);
@@ -182,12 +187,20 @@ impl RangePieces {
         let ahead = self.ahead.as_ref();
         let mut more = ahead.is_some_and(|ahead| add(ahead.rows.as_slice()));
         let mut cursor = ahead.map_or(&self.cursor, |ahead| &ahead.cursor).clone();
-        let engine = Arc::clone(&cursor.engine);
+        let engine = Arc::clone(&cursor.remote.engine);
         let mut rows = Vec::new();
         while !more && !cursor.has_ended() {
-            let _turn = self.pacer.turn().await;
+            let turn = self.pacer.turn().await;
             rows.clear();
-            cursor.step(&EngineView::latest(&engine), STEP_KEYS, &mut rows)?;
+            if cursor.is_local() {
+                cursor.step(&EngineView::latest(&engine), STEP_KEYS, &mut rows)?;
+            } else {
+                drop(turn);
+                let keys = if cursor.is_filtered() { STEP_KEYS } else { self.wanted.saturating_add(1) };
+                rows.extend(
+                    Box::pin(cursor.fetch(Page::of_keys(keys))).await?.iter().map(Row::without_value),
+                );
+            }
             more = add(&rows);
         }
         Ok((sum, more))
@@ -195,7 +208,7 @@ impl RangePieces {
 
     /// Gives wanted rows until they have `bytes_max` bytes; looks at `keys` more keys if none is ahead. Returns the bytes read.
     fn step(&mut self, keys: usize, bytes_max: usize, out: &mut Vec<KeyValue>) -> Result<usize> {
-        let engine = Arc::clone(&self.cursor.engine);
+        let engine = Arc::clone(&self.cursor.remote.engine);
         let view = EngineView::latest(&engine);
         let ahead = match self.ahead.take().filter(|ahead| ahead.time == view.time()) {
             None => self.look_ahead(&view, keys)?,
@@ -219,6 +232,33 @@ impl RangePieces {
             self.ahead = Some(ahead);
         }
         view.pairs(rows, self.keys_only, out)?;
+        Ok(bytes)
+    }
+
+    /// As [`RangePieces::step`], with several replica sets: gives the wanted rows of one page from their holder.
+    async fn fetch(&mut self, bytes_max: usize, out: &mut Vec<KeyValue>) -> Result<usize> {
+        self.ahead = None;
+        if self.wanted == 0 {
+            return Ok(0);
+        }
+        let keys_max = if self.cursor.is_filtered() { STEP_KEYS } else { self.wanted.min(STEP_KEYS) };
+        let bytes_max = if self.keys_only { usize::MAX } else { bytes_max };
+        let mut cursor = self.cursor.clone();
+        let mut rows = cursor
+            .fetch(Page { is_descending: false, keys_max, bytes_max, has_values: !self.keys_only })
+            .await?;
+        if rows.len() > self.wanted {
+            rows.truncate(self.wanted);
+            self.cursor.go_behind(&rows[self.wanted - 1].key);
+        } else {
+            self.cursor = cursor;
+        }
+        self.wanted -= rows.len();
+        let bytes = rows.iter().map(|row| row.key.len() + row.value.len()).sum();
+        out.extend(
+            rows.into_iter()
+                .map(|row| KeyValue { lease: if self.keys_only { 0 } else { row.lease }, ..row.into() }),
+        );
         Ok(bytes)
     }
 

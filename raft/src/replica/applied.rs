@@ -15,6 +15,8 @@ use parking_lot::{Mutex, MutexGuard, RwLock, RwLockReadGuard};
 use tokio::sync::watch;
 
 use super::auth::Published;
+use super::placement::PublishedPlacement;
+use crate::state::Placement;
 use crate::state::{GroupState, HistoryPoint, HomeState, Lease, Order, Place, Ranges};
 use crate::types::policy::Policy;
 use crate::types::request::{Alarm, AlarmKind, Member, RetirementStage};
@@ -22,11 +24,13 @@ use crate::types::{Error, FormatVersion, HOME, Lock, Result, TxnId};
 
 /// The read side.
 pub(crate) struct AppliedState {
-    state: Mutex<HomeState>,
+    pub(super) state: Mutex<HomeState>,
     /// A copy that every request may check without the lock of `state`.
     auth: Published,
     /// Likewise.
     ranges: RwLock<Ranges>,
+    /// Likewise.
+    pub(super) placement: PublishedPlacement,
     /// Likewise.
     policy: RwLock<Arc<Policy>>,
     /// Raft index up to which the log is applied and visible.
@@ -356,6 +360,7 @@ impl StateWriter {
         StateWriter(Arc::new(AppliedState {
             auth: Published::new(state.auth.clone()),
             ranges: RwLock::new(state.ranges.clone()),
+            placement: PublishedPlacement::new(&state),
             policy: RwLock::new(policy_of(&state)),
             index: watch::Sender::new(state.index),
             log_floor: watch::Sender::new(state.log_floor),
@@ -381,10 +386,11 @@ impl StateWriter {
         self.0.auth.set(auth);
     }
 
-    /// Makes the state's ranges those that requests are routed by.
+    /// Makes the state's ranges and placement those that requests are routed by.
     pub(crate) fn publish_ranges(&self) {
-        let ranges = self.lock().ranges.clone();
-        *self.0.ranges.write() = ranges;
+        let placement = Placement::of(&self.lock());
+        *self.0.ranges.write() = placement.ranges.clone();
+        self.0.placement.set(placement);
     }
 
     /// Makes the state's policy the one that requests are admitted by, and returns it.

@@ -9,22 +9,29 @@ use tokio::sync::{Notify, watch};
 
 use super::registry::Registry;
 use super::reported::Reported;
+use super::reports::{Report, Reports};
 use crate::state::{HomeState, Order, Place};
 use crate::types::{HOME, Reply, Response};
 
 /// Term and raft index of an entry of each group. The home group's comes first, so the positions of states compare as their home entries do.
 pub(crate) type Position = BTreeMap<GroupId, (u64, u64)>;
 
-/// The last entry of each group that a state has applied.
+/// The last entry that a state has applied, of each group of its member's set.
 pub(crate) fn position_of(state: &HomeState) -> Position {
-    let others = state.groups.iter().map(|(id, group)| (*id, (group.numbered.term, group.numbered.index)));
+    let others = state
+        .groups
+        .iter()
+        .filter(|(id, _)| state.is_local(**id))
+        .map(|(id, group)| (*id, (group.numbered.term, group.numbered.index)));
     others.chain([(HOME, (state.term, state.index))]).collect()
 }
 
-/// All of them. A member has every group.
+/// All of them. A member has every group of its set.
 #[derive(Default)]
 pub(crate) struct OtherGroups {
     pub(crate) progress: Registry<GroupProgress>,
+    /// Of the groups of all sets.
+    pub(crate) reports: Reports,
     /// Signalled when any of them commits. The home evaluator waits for it.
     pub(crate) commits: Notify,
 }
@@ -60,11 +67,12 @@ pub(crate) struct Unnumbered {
 
 impl OtherGroups {
     /// Takes the commit position that a group's leader reports.
-    pub(crate) fn report(&self, group: GroupId, place: Place) {
-        if let Some(progress) = self.progress.get(group) {
-            progress.reported.record(place);
-            self.commits.notify_one();
+    pub(crate) fn report(&self, report: &Report) {
+        self.reports.record(report);
+        if let Some(progress) = self.progress.get(report.group) {
+            progress.reported.record(report.committed);
         }
+        self.commits.notify_one();
     }
 
     pub(crate) fn is_empty(&self) -> bool {

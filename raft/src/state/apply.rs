@@ -56,7 +56,7 @@ impl HomeState {
         self.history_bytes += bytes;
         self.lease_time_ms = self.lease_time_ms.max(header.lease_time_ms);
         self.wall_time_ms = self.wall_time_ms.max(header.wall_time_ms);
-        let mut ops = Vec::new();
+        let (mut ops, mut slice) = (Vec::new(), None);
         while let Some(item) = decoder.next_item(&mut ops)? {
             if effects.parts.is_some() || effects.numbering.is_some() {
                 return Err(Malformed("unexpected item after the final item of a batch"));
@@ -67,7 +67,9 @@ impl HomeState {
                     for (sub, op) in ops.iter().enumerate() {
                         let sub = u32::try_from(sub)
                             .map_err(|_| Malformed("too many operations in a transaction"))?;
-                        effects.write(Revision { main: self.revision, sub }, op, at, want_events);
+                        if self.indexes(&op.key, self.revision - 1) {
+                            effects.write(Revision { main: self.revision, sub }, op, at, want_events);
+                        }
                     }
                 }
                 Item::Note(bytes) => match Note::decode(&bytes)? {
@@ -95,6 +97,7 @@ impl HomeState {
                         effects.auth = true;
                     }
                     Note::Cuts(cuts) => effects.numbering = Some(self.cut(cuts)?),
+                    Note::Set(note) => slice = self.set_note(note, effects)?.or(slice),
                     Note::Lock(_) | Note::LeaseLock { .. } => {
                         return Err(Malformed("lock in the home group's log"));
                     }
@@ -114,11 +117,15 @@ impl HomeState {
                 },
             }
         }
+        if let Some(slice) = slice {
+            self.slice(&slice, effects)?;
+        }
         // Entries that change no key are needed by no watch: the log may end behind them, as if they were compacted.
         let is_quiet = self.parts.is_none()
             && self.history.len() == 1
             && self.history.front().is_some_and(|start| start.point.revision == self.revision);
-        if effects.compacted == Some(self.revision) || is_quiet {
+        // A state transfer replays the moves at the compaction revision.
+        if (effects.compacted == Some(self.revision) || is_quiet) && !self.sets.has_moved_at(self.revision) {
             // Nothing before the next entry is needed any more, but for parts.
             let next = self.start_at(index + 1);
             self.history.clear();
@@ -163,7 +170,10 @@ impl HomeState {
             if op.change != Change::Delete {
                 return Err(Malformed("transaction part contains a put"));
             }
-            own.write(Revision { main: 0, sub: parts.ops }, op, at, false);
+            // The key is locked until the end, so it does not move.
+            if self.indexes(&op.key, self.revision) {
+                own.write(Revision { main: 0, sub: parts.ops }, op, at, false);
+            }
             parts.ops = parts.ops.checked_add(1).ok_or(Malformed("too many operations in a transaction"))?;
         }
         self.parts = Some(parts);

@@ -8,6 +8,7 @@ use super::effects::{BodyAt, Effects, Numbering};
 use super::groups::Cut;
 use super::home::{GroupState, HomeState};
 use super::note::Note;
+use super::sets::SetNote;
 
 impl HomeState {
     /// Gives revisions to what other groups have committed.
@@ -59,6 +60,10 @@ impl HomeState {
                     Note::Lock(_) | Note::LeaseLock { .. } if self.follows_keys_alone => {}
                     Note::Lock(lock) => self.locks.stand(group, lock, &self.order),
                     Note::LeaseLock { txn, id } => self.locks.stand_on_lease(group, txn, id, &self.order),
+                    Note::Set(SetNote::Rows { txn, modified }) => {
+                        batch.next_item(&mut ops)?;
+                        effects.rows(txn, &modified, &ops, at)?;
+                    }
                     _ => return Err(Malformed("note is valid only in the home group")),
                 },
             }

@@ -5,6 +5,7 @@ use engine::KeyRange;
 use super::effects::Effects;
 use super::home::HomeState;
 use super::note::Note;
+use super::sets::assign;
 use crate::types::policy::Policy;
 use crate::types::request::{Alarm, AlarmKind};
 
@@ -21,12 +22,14 @@ impl HomeState {
             | Note::Cuts(_)
             | Note::Lock(_)
             | Note::LeaseLock { .. }
+            | Note::Set(_)
             | Note::Split(_)
             | Note::Merge(_) => unreachable!("they can be malformed"),
             Note::Compact(revision) => {
                 assert!(revision > self.compacted && revision <= self.revision, "compaction at {revision}");
                 self.compacted = revision;
                 effects.compacted = Some(revision);
+                effects.ranges |= self.sets.compact(revision);
                 // A watch from `revision` on needs the point before it.
                 while self.history.get(1).is_some_and(|second| second.point.revision < revision) {
                     self.history.pop_front();
@@ -64,6 +67,7 @@ impl HomeState {
                 // Nobody else could end them.
                 self.alarms.retain(|alarm| alarm.member != member);
                 self.short.remove(&member);
+                self.sets.members.remove(&member);
                 effects.members = true;
             }
             Note::MemberStore { member, store } => {
@@ -100,12 +104,14 @@ impl HomeState {
             }
             Note::Born(group) => {
                 self.groups.entry(group).or_default();
-                effects.born.push(group);
+                if self.is_local(group) {
+                    effects.born.push(group);
+                }
             }
             Note::Drain(group) => self.drain(group),
             Note::Retire(group) => self.retire(group, effects),
             Note::Assign { start, end, group } => {
-                self.ranges.assign(&KeyRange { start, end }, group);
+                assign(&self.sets, &mut self.ranges, &mut self.open_leases, &KeyRange { start, end }, group);
                 effects.ranges = true;
             }
             Note::Decide { number, live } => {

@@ -1,9 +1,10 @@
 //! The output of applying a batch: writes for the engine, events for watches, and which parts of the state changed.
 
+use crate::types::TxnId;
 use bytes::Bytes;
 use engine::batch::{Change, Op};
 use engine::log::GroupId;
-use engine::{FileId, Pointer, Revision, Space, Value, Write};
+use engine::{Engine, FileId, Pointer, Revision, Space, Value, Write};
 
 use super::attachments::attachment;
 use super::change::{KeyChange, LargeChange, created};
@@ -37,6 +38,28 @@ pub(crate) struct Numbering {
     pub(crate) cuts: Vec<Cut>,
 }
 
+/// The rows of a slice that this member adopts or releases.
+#[derive(Debug)]
+pub(crate) struct Transfer {
+    /// Its position in the index.
+    pub(crate) at: Revision,
+    /// The transaction whose rows it adopts; `None` if it releases.
+    pub(super) adopts: Option<TxnId>,
+    pub(crate) writes: Vec<Write>,
+}
+
+impl Transfer {
+    /// The engine must be at the transfer's revision.
+    pub(crate) fn apply(&self, engine: &Engine) {
+        assert!(!self.writes.is_empty(), "the cut has not passed the rows of {self:?}");
+        if self.adopts.is_some() {
+            engine.adopt(&self.writes, self.at);
+        } else {
+            engine.apply(&self.writes, self.at.main);
+        }
+    }
+}
+
 /// What a valid batch gave.
 #[derive(Debug, Default)]
 pub(crate) struct Effects {
@@ -66,6 +89,10 @@ pub(crate) struct Effects {
     pub(crate) parts: Option<PartsEffect>,
     /// The same. What it says is to be read from the logs of these groups.
     pub(crate) numbering: Option<Numbering>,
+    /// The sets changed, or a slice moved. To be published before the next batch is applied.
+    pub(crate) sets: bool,
+    /// Comes after the writes, those of the cuts included.
+    pub(crate) transfer: Option<Transfer>,
 }
 
 impl Effects {

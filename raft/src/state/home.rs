@@ -18,8 +18,10 @@ use super::history::{HistoryPoint, HistoryStart};
 use super::lease::Leases;
 use super::order::Order;
 use super::retire::RetiredGroup;
+use super::sets::Sets;
 use crate::types::policy::Policy;
 use crate::types::request::{Alarm, Member};
+use crate::types::sets::{FIRST_SET, SetId};
 use crate::types::{FormatVersion, HOME};
 
 /// Another group, as the order of revisions sees it.
@@ -109,6 +111,12 @@ pub(crate) struct HomeState {
     /// Which of the other groups may attach keys to which leases.
     #[serde(default, skip_serializing_if = "OpenLeases::is_empty")]
     pub(crate) open_leases: OpenLeases,
+    /// The replica sets, and the moves between them.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub(crate) sets: Sets,
+    /// The set of the member that has this state. Locks are known only within a set, and only its keys are indexed.
+    #[serde(skip)]
+    pub(crate) own_set: SetId,
     /// Sparse index from revisions to the log.
     pub(crate) history: VecDeque<HistoryStart>,
     /// Bytes of entries since the last point of `history`.
@@ -146,6 +154,8 @@ impl Default for HomeState {
             ranges: Ranges::default(),
             locks: Locks::default(),
             open_leases: OpenLeases::default(),
+            sets: Sets::default(),
+            own_set: FIRST_SET,
             history: VecDeque::new(),
             history_bytes: 0,
             parts: None,
@@ -161,12 +171,18 @@ impl HomeState {
         HomeState { revision, order, index: index - 1, follows_keys_alone: true, ..HomeState::default() }
     }
 
-    /// First raft index that the watch history still needs, of each group.
+    /// Lets a state from [`HomeState::at`] index the keys that `end`, the state that it leads to, says its set held.
+    pub(crate) fn leading_to(self, end: &HomeState) -> HomeState {
+        HomeState { sets: end.sets.clone(), ranges: end.ranges.clone(), own_set: end.own_set, ..self }
+    }
+
+    /// First raft index that the watch history still needs, of each group that this member has.
     pub(crate) fn history_floors(&self) -> impl Iterator<Item = (GroupId, u64)> {
         let front = self.history.front();
         let others =
             front.into_iter().flat_map(|start| &start.groups).map(|(group, last)| (*group, last + 1));
-        std::iter::once((HOME, front.map_or(0, |start| start.point.index))).chain(others)
+        std::iter::once((HOME, front.map_or(0, |start| start.point.index)))
+            .chain(others.filter(|(group, _)| self.is_local(*group)))
     }
 }
 

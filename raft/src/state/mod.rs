@@ -1,7 +1,7 @@
 //! The replicated state, a pure function of the log. It knows no I/O, no clock and no raft.
 //!
 //! * `note`: the changes in a batch that are not keys. `order`: which batches are valid.
-//! * `lease`, `auth`, `groups`, `history`: the parts of the state. `home`: all of them together.
+//! * `lease`, `auth`, `groups`, `sets`, `history`: the parts of the state. `home`: all of them together.
 //! * `apply`, `apply_note`, `apply_cut`: what an entry does to it. `retire`: the end of a group.
 //! * `effects`, `attachments`, `change`: what applying yields for the engine and for watches.
 
@@ -19,8 +19,9 @@ mod lease;
 mod note;
 mod order;
 mod retire;
+mod sets;
 
-pub(crate) use attachments::{attachment, attachments, holder};
+pub(crate) use attachments::{attachment, attachment_key, attachments, holder};
 pub(crate) use auth::Auth;
 pub(crate) use change::{CHANGE_OVERHEAD, KeyChange, LargeChange, PutChange};
 pub(crate) use effects::{BodyAt, Effects, Numbering, PartsEffect};
@@ -30,3 +31,4 @@ pub(crate) use home::{GroupState, HomeState};
 pub(crate) use lease::{Lease, Leases, TTL_SECONDS_MAX};
 pub(crate) use note::Note;
 pub(crate) use order::Order;
+pub(crate) use sets::{Placement, SetNote, Sets, Slice, assign};

@@ -9,6 +9,7 @@ use engine::log::GroupId;
 use serde::de::DeserializeOwned;
 
 use super::groups::{Cut, Placed};
+use super::sets::SetNote;
 use crate::types::auth::AuthChange;
 use crate::types::codec::encode;
 use crate::types::policy::Policy;
@@ -90,12 +91,14 @@ pub(crate) enum Note {
     RangePolicy(Box<RangePolicy>),
     /// Whether the reconciler or an operator chose a boundary or a leader. Since format version 3.
     Placed(Placed),
+    /// Replica sets change, or keys move between them. Since format version 3.
+    Set(SetNote),
 }
 
 impl Note {
     /// Whether it says how keys change, or gives changes of keys their revisions.
     pub(crate) fn is_about_keys(&self) -> bool {
-        matches!(self, Note::Part | Note::PartsEnd { .. } | Note::Cuts(_))
+        matches!(self, Note::Part | Note::PartsEnd { .. } | Note::Cuts(_) | Note::Set(SetNote::Slice(_)))
     }
 
     pub(crate) fn encode(&self) -> Vec<u8> {
@@ -184,6 +187,7 @@ impl Note {
                 packed(&mut out, 31, serde_json::to_vec(policy).expect("plain data").into())
             }
             Note::Placed(placed) => packed(&mut out, 32, encode(placed)),
+            Note::Set(note) => packed(&mut out, 33, encode(note)),
         }
         out
     }
@@ -268,6 +272,7 @@ impl Note {
                     .map_err(|_| Malformed("invalid range policy"))?,
             ),
             32 => Note::Placed(fields.packed()?),
+            33 => Note::Set(fields.packed()?),
             _ => return Err(Malformed("unknown note type")),
         };
         if fields.0.is_empty() { Ok(note) } else { Err(Malformed("trailing bytes after note")) }

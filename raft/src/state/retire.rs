@@ -50,13 +50,20 @@ impl HomeState {
         self.highest_retired = self.highest_retired.max(group);
         // With a history point right after this entry, any later compaction drops the group.
         self.history_bytes = HISTORY_STEP_BYTES;
-        effects.retired.push(group);
+        if self.is_local(group) {
+            effects.retired.push(group);
+        }
     }
 
     /// Forgets the groups that were retired before the history starts.
     pub(super) fn drop_retired(&mut self, effects: &mut Effects) {
         let start = self.history.front().map_or(0, |start| start.point.index);
         let dropped = self.retired.extract_if(.., |_, retired| retired.at < start);
-        effects.dropped.extend(dropped.map(|(group, _)| group));
+        for group in dropped.map(|(group, _)| group).collect::<Vec<_>>() {
+            if self.is_local(group) {
+                effects.dropped.push(group);
+            }
+            effects.ranges |= self.sets.groups.remove(&group).is_some();
+        }
     }
 }

@@ -30,13 +30,19 @@ impl Store {
         check_range(&request)?;
         let pacer = self.admit_read(&Profile::of_range(&request))?;
         self.before_read(request.serializable).await?;
-        let _turn = turn(pacer).await;
+        let turn = turn(pacer).await;
         Counters::add(&self.parts.counters.ranges, 1);
-        let engine = &self.parts.engine;
-        read_newest(engine, |view| {
-            self.check_read(&request.key, &request.range_end)?;
-            range(view, &request, engine.compacted())
-        })
+        let (engine, check) = (&self.parts.engine, || self.check_read(&request.key, &request.range_end));
+        let own =
+            || read_newest(engine, |view| check().and_then(|()| range(view, &request, engine.compacted())));
+        if let Some(result) = self.parts.applied.read_undivided(own) {
+            return result;
+        }
+        drop(turn);
+        // Boxed, so that the future of a read on the fast path stays small.
+        let compacted = engine.compacted();
+        Box::pin(self.parts.remote.evaluate(|view| check().and_then(|()| range(view, &request, compacted))))
+            .await
     }
 
     /// Opens a range that may be too large for one response.
@@ -51,15 +57,38 @@ impl Store {
         check_range(&request)?;
         let pacer = self.admit_read(&Profile::of_range(&request))?.expect("only a list comes in pieces");
         self.before_read(request.serializable).await?;
-        let _turn = pacer.turn().await;
+        let turn = pacer.turn().await;
         Counters::add(&self.parts.counters.ranges, 1);
-        let view = EngineView::latest(&self.parts.engine);
-        self.check_read(&request.key, &request.range_end)?;
-        let newest = view.revision();
-        let revision = read_revision(request.revision, newest, self.parts.engine.compacted())?;
-        let count = view.count(&key_range(&request.key, &request.range_end), revision)?;
+        let (engine, remote) = (&self.parts.engine, &self.parts.remote);
+        let keys = key_range(&request.key, &request.range_end);
+        let revision_of = |newest| {
+            self.check_read(&request.key, &request.range_end)?;
+            read_revision(request.revision, newest, engine.compacted())
+        };
+        let own = self.parts.applied.read_undivided(|| {
+            let view = EngineView::latest(engine);
+            let revision = revision_of(view.revision())?;
+            Ok::<_, Error>((view.revision(), revision, view.count(&keys, revision)?))
+        });
+        drop(turn);
+        let (newest, revision, count) = match own {
+            Some(own) => own?,
+            None if request.revision > 0 => {
+                let newest = engine.revision();
+                let revision = revision_of(newest)?;
+                (newest, revision, Box::pin(remote.count(&keys, revision)).await?)
+            }
+            None => {
+                let count = |newest| {
+                    let (revision, keys) = (revision_of(newest), &keys);
+                    async move { remote.count(keys, revision?).await }
+                };
+                let At { revision, answer } = Box::pin(remote.at_newest(count)).await?;
+                (revision, revision, answer)
+            }
+        };
         let pieces = RangePieces::new(
-            Arc::clone(&self.parts.engine),
+            Arc::clone(remote),
             Arc::clone(self.answers()),
             pacer,
             &request,
@@ -93,7 +122,7 @@ impl Store {
         self.check_read(&request.key, &request.range_end)?;
         let revision = read_revision(request.revision, newest, self.parts.engine.compacted())?;
         Ok(crate::read::RangeStream::new(
-            Arc::clone(&self.parts.engine),
+            Arc::clone(&self.parts.remote),
             &request,
             revision,
             newest,
@@ -180,13 +209,25 @@ impl Store {
         }
         let pacer = self.admit_read(&Profile::of_txn(&txn))?;
         self.before_read(txn.is_serializable()).await?;
-        let _turn = turn(pacer).await;
+        let turn = turn(pacer).await;
         // Not the engine's, which is 0 also if there was no compaction. The engine itself reports a later one.
         let compacted = self.parts.applied.compacted();
-        read_newest(&self.parts.engine, |view| {
-            self.check_txn_read(&txn)?;
-            evaluate_read_only(view, &txn, compacted)
-        })
+        let check = || self.check_txn_read(&txn);
+        let own = || {
+            read_newest(&self.parts.engine, |view| {
+                check().and_then(|()| evaluate_read_only(view, &txn, compacted))
+            })
+        };
+        if let Some(result) = self.parts.applied.read_undivided(own) {
+            return result;
+        }
+        drop(turn);
+        Box::pin(
+            self.parts
+                .remote
+                .evaluate(|view| check().and_then(|()| evaluate_read_only(view, &txn, compacted))),
+        )
+        .await
     }
 
     /// Ends the history before `revision`; reads below it fail from the moment this returns.

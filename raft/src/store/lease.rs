@@ -1,6 +1,7 @@
 //! etcd's Lease service.
 
 use super::Store;
+use crate::types::auth::Access;
 use crate::types::request::{At, LeaseGrant, LeaseStatus};
 use crate::types::{Command, Response, Result};
 
@@ -61,6 +62,9 @@ impl Store {
         self.confirm().await?;
         let ids = self.parts.applied.lease_ids();
         self.check_leases(&ids)?;
+        for id in ids.iter().filter(|_| self.parts.applied.is_divided()) {
+            self.parts.router.check_lease(&self.caller, Access::Read, *id).await?;
+        }
         Ok(At { revision: self.revision(), answer: ids })
     }
 

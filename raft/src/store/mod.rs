@@ -42,6 +42,7 @@ use crate::admission::{Gate, Pacer, Profile, Sender, Turns};
 use crate::cluster::{PeerService, RangeManager, Router, VersionRaiser};
 use crate::consensus::{Confirmer, Group, GroupSet, Memberships};
 use crate::local::{CommitFile, StoreConfig, Versions};
+use crate::remote::Remote;
 use crate::replica::{
     AppliedState, Availability, CorruptFiles, Flushes, Holds, HubPort, Leadership, Lifecycle, OtherGroups,
     Shards, Usage,
@@ -90,6 +91,7 @@ struct Parts {
     commit_file: CommitFile,
     shards: Arc<Shards>,
     relays: Arc<Relays>,
+    remote: Arc<Remote>,
     group_shards: GroupShards,
     watch_sources: Arc<Sources>,
     groups: Arc<GroupSet>,

@@ -21,6 +21,7 @@ use crate::consensus::{
 };
 use crate::leader::{Inbox, ReachabilityProbe};
 use crate::local::{CommitFile, Met, StoreConfig, Versions};
+use crate::remote::Remote;
 use crate::replica::{
     Availability, CorruptFiles, Flushes, GroupProgress, HOME_SHARD, Holds, Leadership, Lifecycle,
     LoadSampler, OtherGroups, Proposals, Registry, Shards, StateWriter, Tail, Usage,
@@ -131,6 +132,7 @@ impl Store {
         let groups = Arc::new(GroupSet { home: Arc::new(started.home), others: Registry::default() });
 
         // The ways in: watches, routing, peers.
+        let remote = Arc::new(Remote::new(&config, engine.clone(), applied.clone(), links.clone()));
         let watch_sources = Arc::new(Sources {
             engine: engine.clone(),
             applied: applied.clone(),
@@ -154,6 +156,7 @@ impl Store {
             groups: groups.clone(),
             links: links.clone(),
             relays: relays.clone(),
+            remote: remote.clone(),
             confirmer: confirmer.clone(),
             home_queue,
             group_queues: evaluators.group_queues.clone(),
@@ -209,6 +212,7 @@ impl Store {
                 lacked: Mutex::default(),
             },
             router: router.clone(),
+            remote: remote.clone(),
             probe: ReachabilityProbe {
                 applied: applied.clone(),
                 availability: availability.clone(),
@@ -248,6 +252,7 @@ impl Store {
             group_shards: GroupShards::new(spawners, shards.clone()),
             shards,
             relays,
+            remote,
             watch_sources,
             groups,
             confirmer,

@@ -39,7 +39,9 @@ impl Evaluators {
             admission: admission(parts),
             usage: parts.usage.clone(),
             retention: retention(parts),
+            remote: parts.remote.clone(),
             to_groups: ToGroups {
+                remote: parts.remote.clone(),
                 groups: parts.groups.clone(),
                 queues: self.group_queues.clone(),
                 links: parts.links.clone(),
@@ -61,6 +63,7 @@ impl Evaluators {
             config: parts.config.clone(),
             engine: parts.engine.clone(),
             applied: parts.applied.clone(),
+            other_groups: parts.other_groups.clone(),
             progress: progress.clone(),
             shards: parts.shards.clone(),
             admission: admission(parts),

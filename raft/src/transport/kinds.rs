@@ -18,7 +18,11 @@ pub(crate) const REACH: u8 = 21;
 pub(crate) const DISK: u8 = 22;
 /// Mark your directory with this format version. The response is a `Result<()>`; only for peers that have announced the version.
 pub(crate) const PREPARE_VERSION: u8 = 23;
-/// A group's leader reports its commit position to the home leader: `(group, place)`. The response is empty. Since format version 3.
+/// A group's leader reports its commit position to the home leader: `(group, place, locks)`. The response is empty. Since format version 3.
 pub(crate) const REPORT: u8 = 24;
 /// How far have you applied the log of each group? The response is a `Position`; only at cluster version 3.
 pub(crate) const APPLIED: u8 = 27;
+/// As [`ASK_GROUP`], from a member of another set. The response ends with the group's leader, if one is known. Since format version 3.
+pub(crate) const ASK_SET: u8 = 28;
+/// Read keys that your set holds: a `Query`. The response is an `Option<Found>`. Since format version 3.
+pub(crate) const QUERY: u8 = 29;

@@ -10,10 +10,12 @@ use serde::{Deserialize, Serialize};
 use super::auth::{AuthChange, Caller};
 use super::codec;
 use super::lock::Lock;
+use super::lock::TxnId;
 use super::ranges::Step;
 use super::request::{
     Alarm, DeleteRange, LeaseGrant, Member, MemberChange, Put, RangeChange, Txn, TxnOpAnswer,
 };
+use super::sets::{SentRow, SetCommand};
 use super::version::FormatVersion;
 
 /// A request that may write keys.
@@ -81,6 +83,10 @@ pub(crate) enum Command {
         group: GroupId,
         replicated: Option<u64>,
     },
+    /// Changes replica sets or their moves. Since format version 3.
+    Set(SetCommand),
+    /// For groups other than home: logs the rows of the slice that a transaction moves here. Since format version 3.
+    Receive(TxnId, Vec<SentRow>),
 }
 
 /// A request that a member makes of its own home evaluator. It has no encoding, so no peer can send one.

@@ -245,6 +245,16 @@ pub enum Error {
     /// A group cannot be retired while the range policy pins this prefix to it.
     #[error("the range policy pins prefix {0:?} to this raft group; change or remove the pin first")]
     GroupPinned(String),
+
+    // Sent only in a cluster with replica sets, or to a request about them. Nothing was done.
+    /// No member of this set responds, or one of its groups has no leader.
+    #[error(
+        "replica set {0} is unavailable: it holds keys that the request needs; restart its members or restore their network"
+    )]
+    SetUnavailable(u32),
+    /// A change of sets or moves does not fit the state; see the text.
+    #[error("{0}")]
+    SetChange(String),
 }
 
 impl From<engine::Error> for Error {

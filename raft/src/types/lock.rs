@@ -15,23 +15,6 @@ pub(crate) struct TxnId {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Lock {
     pub(crate) txn: TxnId,
-    #[serde(with = "intervals")]
+    #[serde(with = "super::interval::list")]
     pub(crate) keys: Vec<KeyRange>,
-}
-
-/// How intervals are written down.
-mod intervals {
-    use bytes::Bytes;
-    use engine::KeyRange;
-    use serde::{Deserialize, Deserializer, Serialize, Serializer};
-
-    pub(super) fn serialize<S: Serializer>(keys: &[KeyRange], to: S) -> Result<S::Ok, S::Error> {
-        let pairs: Vec<_> = keys.iter().map(|keys| (&keys.start, &keys.end)).collect();
-        pairs.serialize(to)
-    }
-
-    pub(super) fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<Vec<KeyRange>, D::Error> {
-        let pairs = Vec::<(Bytes, Option<Bytes>)>::deserialize(from)?;
-        Ok(pairs.into_iter().map(|(start, end)| KeyRange { start, end }).collect())
-    }
 }

@@ -4,7 +4,8 @@
 //! * `command`, `reply`: what an evaluator is sent, and how it responds. `lock`: a group's part in a transaction over several groups.
 //! * [`policy`], `policy_check`: classes, rate limits and quotas.
 //! * [`ranges`], `range_rules`: when ranges split, merge and move by themselves.
-//! * `version`: format versions. `codec`: the encoding of peer messages.
+//! * [`sets`]: replica sets.
+//! * `version`: format versions. `codec`, `interval`: the encoding of peer messages.
 //! * `budget`, `dialer`, `spawner`: memory, connections and shards, all provided by the owner of the store. `counters`: metrics.
 
 pub mod auth;
@@ -16,6 +17,7 @@ mod dialer;
 mod error;
 #[cfg(test)]
 pub(crate) mod golden;
+pub(crate) mod interval;
 mod lock;
 pub mod policy;
 mod policy_check;
@@ -23,6 +25,7 @@ mod range_rules;
 pub mod ranges;
 mod reply;
 pub mod request;
+pub mod sets;
 mod spawner;
 mod version;
 

@@ -25,6 +25,17 @@ impl Router {
         (result, self.io.applied.index())
     }
 
+    /// As [`Router::serve_command`], for a member of another set, which does not know the group's leader.
+    pub(in crate::cluster) async fn serve_other_set(
+        &self,
+        group: GroupId,
+        command: Command,
+        shard: usize,
+    ) -> (Result<At<Response>>, u64, Option<u64>) {
+        let (result, index) = self.serve_command(Some(group), command, shard).await;
+        (result, index, self.io.groups.others.get(group).and_then(|group| group.leader()))
+    }
+
     pub(in crate::cluster) async fn serve_time_to_live(
         &self,
         id: i64,

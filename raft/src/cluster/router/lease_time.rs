@@ -11,7 +11,7 @@ impl Router {
     /// [`Error::Timeout`], [`Error::Stopped`].
     pub(crate) async fn time_to_live(&self, id: i64, with_keys: bool) -> Result<At<LeaseStatus>> {
         if self.io.leadership.leads_alone() {
-            return self.lease_status(id, with_keys);
+            return self.lease_status(id, with_keys).await;
         }
         self.with_timeout(async {
             loop {
@@ -37,22 +37,35 @@ impl Router {
     pub(super) async fn time_to_live_as_leader(&self, id: i64, with_keys: bool) -> Result<At<LeaseStatus>> {
         let term = self.io.confirmer.confirm().await?;
         if self.home().leads_in() == Some(term) {
-            self.lease_status(id, with_keys)
+            self.lease_status(id, with_keys).await
         } else {
             Err(Error::NoLeader)
         }
     }
 
-    fn lease_status(&self, id: i64, with_keys: bool) -> Result<At<LeaseStatus>> {
-        let revision = self.io.engine.revision();
-        let Some(lease) = self.io.applied.lease(id) else {
+    async fn lease_status(&self, id: i64, with_keys: bool) -> Result<At<LeaseStatus>> {
+        let (engine, applied) = (&self.io.engine, &self.io.applied);
+        let own = || {
+            Ok::<_, Error>((
+                engine.revision(),
+                applied.lease(id),
+                if with_keys { attached_keys(engine, id)? } else { Vec::new() },
+            ))
+        };
+        let (revision, lease, keys) = match if with_keys { applied.read_undivided(own) } else { Some(own()) }
+        {
+            Some(own) => own?,
+            None => {
+                self.io.remote.attached(id).await.map(|(view, keys)| (view.revision, view.lease, keys))?
+            }
+        };
+        let Some(lease) = lease else {
             return Ok(At {
                 revision,
                 answer: LeaseStatus { id, ttl_seconds: -1, ..LeaseStatus::default() },
             });
         };
         let left_ms = lease.deadline_ms.saturating_sub(self.io.leadership.lease_time_ms(&self.io.applied));
-        let keys = if with_keys { attached_keys(&self.io.engine, id)? } else { Vec::new() };
         let ttl_seconds = i64::try_from(left_ms / 1000).unwrap_or(i64::MAX);
         Ok(At {
             revision,

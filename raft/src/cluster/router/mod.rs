@@ -7,25 +7,27 @@
 //! [`Error::LeaderChanged`] means that the outcome is unknown: it is never retried.
 //!
 //! * `owner`: writes in a cluster with several groups. `lease_time`: the time that a lease has left.
+//! * `sets`: checks in a cluster with several replica sets.
 //! * `forwarded`: the leader's side of requests from other members.
 
 mod forwarded;
 mod lease_time;
 mod owner;
+mod sets;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use bytes::Bytes;
 use engine::Engine;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use crate::consensus::{Confirmer, Group, GroupSet};
 use crate::leader::Queue;
+use crate::remote::{Remote, forwarded_result};
 use crate::replica::{AppliedState, HOME_SHARD, Leadership, Lifecycle, Registry};
-use crate::transport::{CallError, Lane, Links, Relays, kinds};
+use crate::transport::{Lane, Links, Relays, kinds};
 use crate::types::request::At;
 use crate::types::{Command, Error, Internal, Reply, Request, Response, Result, codec};
 
@@ -43,6 +45,7 @@ pub(crate) struct RouterInputs {
     pub(crate) groups: Arc<GroupSet>,
     pub(crate) links: Arc<Links>,
     pub(crate) relays: Arc<Relays>,
+    pub(crate) remote: Arc<Remote>,
     pub(crate) confirmer: Confirmer,
     /// This member's evaluator of the home group.
     pub(crate) home_queue: Queue,
@@ -96,7 +99,11 @@ impl Router {
     /// # Errors
     /// The reason for its rejection; [`Error::Timeout`].
     pub(crate) async fn submit(&self, command: Command, shard: usize) -> Result<At<Response>> {
-        if !self.io.group_queues.is_empty()
+        let is_divided = self.io.applied.is_divided();
+        if is_divided {
+            self.with_timeout(Box::pin(self.check_across_sets(&command))).await?;
+        }
+        if (is_divided || !self.io.group_queues.is_empty())
             && let Some(write) = command.as_write()
         {
             let write = write.clone();
@@ -196,26 +203,5 @@ impl Router {
         let (result, index) = forwarded_result(link.call(kind, vec![codec::encode(request)]).await)?;
         self.io.applied.until_index(index).await;
         result
-    }
-}
-
-/// The result of a forwarded request, and the raft index of the home log that it rests on.
-///
-/// # Errors
-/// [`Error::NoLeader`] if the request had no effect; [`Error::LeaderChanged`] if the outcome is unknown.
-fn forwarded_result<T: DeserializeOwned>(
-    response: std::result::Result<Bytes, CallError>,
-) -> Result<(Result<At<T>>, u64)> {
-    let response = response.map_err(|error| match error {
-        CallError::Unsent => Error::NoLeader,
-        CallError::Unanswered => Error::LeaderChanged,
-    })?;
-    if response.is_empty() {
-        // The leader could not decode the request, so it had no effect.
-        return Err(Error::NoLeader);
-    }
-    match codec::decode(&response).ok_or(Error::LeaderChanged)? {
-        (Err(Error::NoLeader), _) => Err(Error::NoLeader),
-        decoded => Ok(decoded),
     }
 }

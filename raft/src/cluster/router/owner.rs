@@ -5,12 +5,14 @@
 
 use engine::log::GroupId;
 
-use super::{RETRY_PAUSE, Router, forwarded_result};
+use super::{RETRY_PAUSE, Router};
 use crate::eval::{Context, EngineView, Permit, Touched, View, evaluate};
+use crate::remote::forwarded_result;
 use crate::transport::{Lane, kinds};
 use crate::types::auth::Caller;
 use crate::types::request::At;
 use crate::types::{Command, Error, HOME, Response, Result, Write, codec};
+use tokio::time::Instant;
 
 impl Router {
     /// `write` is the one in `command`.
@@ -21,7 +23,7 @@ impl Router {
         shard: usize,
     ) -> Result<At<Response>> {
         let touched = Touched::by(write);
-        let mut is_across = false;
+        let (mut is_across, started) = (false, Instant::now());
         loop {
             let owner = self.owner_of(&touched);
             let result = match owner {
@@ -44,6 +46,12 @@ impl Router {
                 }
                 Err(Error::NoLeader) if self.io.lifecycle.is_stopping() => return Err(Error::Stopped),
                 Err(Error::NoLeader) => {
+                    if let Some(group) =
+                        owner.filter(|_| self.io.applied.is_divided() && self.home().leader().is_some())
+                        && started.elapsed() >= self.io.remote.patience
+                    {
+                        return Err(Error::SetUnavailable(self.io.applied.placement().sets.of_group(group)));
+                    }
                     let group = owner.and_then(|owner| self.io.groups.get(owner));
                     group.as_deref().unwrap_or(self.home()).leader_changed_within(RETRY_PAUSE).await;
                 }
@@ -61,7 +69,22 @@ impl Router {
     }
 
     /// One attempt at the leader of a group other than home.
-    async fn try_group(&self, id: GroupId, command: &Command, shard: usize) -> Result<At<Response>> {
+    pub(super) async fn try_group(
+        &self,
+        id: GroupId,
+        command: &Command,
+        shard: usize,
+    ) -> Result<At<Response>> {
+        if self.io.applied.is_divided() && !self.io.applied.placement().is_own(id) {
+            let relay = &self.io.relays.of(shard);
+            let (result, index) = self
+                .io
+                .remote
+                .ask_group(id, command, |link, kind, body| relay.call(link, kind, body))
+                .await?;
+            relay.wait(self.io.applied.until_index(index)).await;
+            return result;
+        }
         let (group, queue) =
             self.io.groups.others.get(id).zip(self.io.group_queues.get(id)).ok_or(Error::NoLeader)?;
         match group.leader() {
@@ -88,14 +111,17 @@ impl Router {
         if applied.auth().is_enabled() {
             Permit { auth: &applied.auth().read(), caller, engine }.write(write)?;
         }
-        let view = EngineView::latest(engine);
         let lease_exists = |id| applied.lease(id).is_some();
-        let outcome = evaluate(
-            &view,
-            write,
-            &Context { compacted: applied.compacted(), lease_exists: &lease_exists, holds_up: true },
-        )?;
-        let response = At { revision: view.revision(), answer: Response::Op(outcome.answer) };
-        Ok(outcome.ops.is_empty().then_some(response))
+        let context =
+            || Context { compacted: applied.compacted(), lease_exists: &lease_exists, holds_up: true };
+        let own = applied.read_undivided(|| {
+            let view = EngineView::latest(engine);
+            evaluate(&view, write, &context()).map(|answer| At { revision: view.revision(), answer })
+        });
+        let At { revision, answer: outcome } = match own {
+            Some(outcome) => outcome?,
+            None => self.io.remote.evaluate(|view| evaluate(view, write, &context())).await?,
+        };
+        Ok(outcome.ops.is_empty().then_some(At { revision, answer: Response::Op(outcome.answer) }))
     }
 }

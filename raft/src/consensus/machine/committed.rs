@@ -5,6 +5,8 @@
 use std::io;
 use std::sync::Arc;
 
+use engine::batch::{Decoder, Item, Malformed};
+use engine::log::GroupId;
 use futures_util::Stream;
 use futures_util::StreamExt as _;
 use openraft::EntryPayload;
@@ -14,10 +16,11 @@ use openraft::type_config::alias::{LogIdOf, StoredMembershipOf};
 use crate::consensus::snapshots::Snapshots;
 use crate::consensus::types::{StoredMembership, TypeConfig, log_id, position};
 use crate::replica::{GroupProgress, OtherGroups};
-use crate::state::Place;
+use crate::state::{Note, Place};
 
 /// See the module's text.
 pub(in crate::consensus) struct Committed {
+    id: GroupId,
     groups: Arc<OtherGroups>,
     progress: Arc<GroupProgress>,
     place: Place,
@@ -27,6 +30,7 @@ pub(in crate::consensus) struct Committed {
 
 impl Committed {
     pub(in crate::consensus) fn new(
+        id: GroupId,
         groups: Arc<OtherGroups>,
         progress: Arc<GroupProgress>,
         membership: StoredMembership,
@@ -34,7 +38,7 @@ impl Committed {
         let place = *progress.committed.borrow();
         let (flushed, committed) = (progress.flushed.subscribe(), progress.committed.subscribe());
         let snapshots = Snapshots::new(flushed, Some(committed), (place.term, place.index), &membership);
-        Committed { groups, progress, place, membership, snapshots }
+        Committed { id, groups, progress, place, membership, snapshots }
     }
 
     pub(in crate::consensus) fn snapshots(&self) -> &Snapshots {
@@ -65,13 +69,27 @@ impl Committed {
             let malformed = |error| {
                 io::Error::new(io::ErrorKind::InvalidData, format!("raft group log entry {}: {error}", id.1))
             };
-            self.place.pass(id, &body).map_err(malformed)?;
+            if let Some(batch) = self.place.pass(id, &body).map_err(malformed)? {
+                self.add_locks(id.1, batch).map_err(malformed)?;
+            }
             responders.extend(responder);
         }
         self.progress.committed.send_replace(self.place);
         self.groups.commits.notify_one();
         for responder in responders {
             responder.send(());
+        }
+        Ok(())
+    }
+
+    /// Records the locks of a committed batch, for the reports.
+    fn add_locks(&self, index: u64, mut batch: Decoder) -> Result<(), Malformed> {
+        while batch.is_at_note()
+            && let Some(Item::Note(bytes)) = batch.next_item(&mut Vec::new())?
+        {
+            if let Note::Lock(lock) = Note::decode(&bytes)? {
+                self.groups.reports.add_lock(self.id, index, lock.txn);
+            }
         }
         Ok(())
     }

@@ -47,7 +47,12 @@ impl Home {
     ) -> io::Result<()> {
         let mut revision = numbering.after;
         for cut in numbering.cuts {
-            let log = self.others.get_mut(&cut.group).expect("a member has every group");
+            self.other_groups.reports.forget(&cut);
+            let Some(log) = self.others.get_mut(&cut.group) else {
+                assert!(!self.out.state.lock().is_local(cut.group), "group {} is not open", cut.group);
+                revision += cut.revisions();
+                continue;
+            };
             let mut place = cut.from;
             while place.index < cut.to.index {
                 for entry in log.next(place.index, cut.to).await? {

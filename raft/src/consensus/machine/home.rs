@@ -1,7 +1,7 @@
 //! The home group's state machine: applies committed entries to the home state.
 //!
 //! All entries that openraft hands over in one call, up to a few MiB, become visible together (see `publish`). A part of a large
-//! deletion, or its end, is the last entry of such a run. Cuts are in `cuts`.
+//! deletion, its end, or a change of replica sets is the last entry of such a run. Cuts are in `cuts`.
 //!
 //! INVARIANTS
 //! * The revision after a batch is the one that its evaluator predicted.
@@ -30,7 +30,7 @@ use crate::consensus::memberships::Memberships;
 use crate::consensus::snapshots::Snapshots;
 use crate::consensus::types::{BatchBody, StoredMembership, TypeConfig, log_id, position};
 use crate::local::{StoreConfig, Versions};
-use crate::replica::{Lifecycle, Proposals, StateWriter};
+use crate::replica::{Lifecycle, OtherGroups, Proposals, StateWriter};
 use crate::state::{Order, Place};
 use crate::types::HOME;
 
@@ -50,6 +50,7 @@ pub(crate) struct Outputs {
 pub(in crate::consensus) struct Home {
     pub(super) out: Outputs,
     pub(super) others: BTreeMap<GroupId, OtherLog>,
+    pub(super) other_groups: Arc<OtherGroups>,
     pub(super) lifecycle: Arc<Lifecycle>,
     config: Arc<StoreConfig>,
     snapshots: Snapshots,
@@ -77,7 +78,16 @@ impl Home {
         let (flushed, at) = (starter.flushes.flushed.subscribe(), starter.applied.position());
         let snapshots = Snapshots::new(flushed, None, at, &out.memberships.get(HOME));
         let (lifecycle, config) = (Arc::clone(&starter.lifecycle), Arc::clone(&starter.config));
-        Home { out, others, lifecycle, config, snapshots, births, committer }
+        Home {
+            out,
+            others,
+            other_groups: Arc::clone(&starter.other_groups),
+            lifecycle,
+            config,
+            snapshots,
+            births,
+            committer,
+        }
     }
 
     /// See [`Births::end_replay`].
@@ -140,7 +150,10 @@ impl Home {
             }
             gathered.entries += 1;
             responders.extend(responder);
-            if gathered.bytes >= GATHERED_BYTES_MAX || gathered.effects.parts.is_some() {
+            if gathered.bytes >= GATHERED_BYTES_MAX
+                || gathered.effects.parts.is_some()
+                || gathered.effects.sets
+            {
                 self.publish_so_far(&mut gathered);
                 self.freeze_if_due();
                 // Much more may follow, and raft's heartbeats come from this thread.
@@ -162,8 +175,12 @@ impl Home {
         }
         let home = self.out.state.lock().clone();
         let at = (home.term, home.index);
-        let places: BTreeMap<GroupId, Place> =
-            home.groups.iter().map(|(group, state)| (*group, state.numbered)).collect();
+        let places: BTreeMap<GroupId, Place> = home
+            .groups
+            .iter()
+            .filter(|(group, _)| home.is_local(**group))
+            .map(|(group, state)| (*group, state.numbered))
+            .collect();
         let others = places.iter().map(|(group, place)| (*group, place.index));
         let groups = std::iter::once((HOME, home.index)).chain(others).collect();
         let applied = Applied { revision: home.revision, groups };

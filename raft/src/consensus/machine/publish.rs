@@ -70,7 +70,7 @@ impl Publisher {
             self.load.add_writes(&effects.writes);
         }
         let (before_large, large) = self.write_to_engine(&mut effects, revision);
-        if effects.ranges {
+        if effects.ranges || effects.members {
             state.publish_ranges();
         }
         if effects.members {
@@ -125,6 +125,13 @@ impl Publisher {
                 large = Some(change);
             }
             Some(PartsEffect::Void) => engine.unstage(),
+        }
+        if let Some(transfer) = &effects.transfer {
+            transfer.apply(engine);
+            let mut keys =
+                transfer.writes.iter().filter(|write| write.space == Space::Kv).map(|write| &write.key);
+            let first = keys.next().expect("a transfer has keys");
+            self.usage.recount(first, keys.next_back().unwrap_or(first));
         }
         if let Some(compacted) = effects.compacted {
             engine.compact(compacted);

@@ -5,6 +5,7 @@
 //!
 //! * `leadership`: the start and end of a term, and the event loop in between.
 //! * `turn`: orders requests, and builds batches. `writes`: evaluates one write. `drain`: its part in a retirement.
+//! * `receive`: the rows of a slice from another replica set.
 //! * `visible`: what it may conclude from the applied state, which changes on another thread.
 //! * `placement`: which member should lead the group. `reports`: tells the home leader what is committed.
 //!
@@ -13,6 +14,7 @@
 mod drain;
 mod leadership;
 mod placement;
+mod receive;
 mod reports;
 mod turn;
 mod visible;
@@ -33,6 +35,7 @@ use super::reachability::ReachabilityProbe;
 use super::terms::run_terms;
 use crate::consensus::{Group, Proposed, Retention};
 use crate::local::StoreConfig;
+use crate::replica::OtherGroups;
 use crate::replica::{AppliedState, GroupProgress, Lifecycle, Shards, Usage};
 use crate::state::{Latches, Order};
 use crate::types::{Lock, Reply, Settled, TxnId};
@@ -43,6 +46,7 @@ pub(crate) struct GroupInputs {
     pub(crate) config: Arc<StoreConfig>,
     pub(crate) engine: Arc<Engine>,
     pub(crate) applied: Arc<AppliedState>,
+    pub(crate) other_groups: Arc<OtherGroups>,
     pub(crate) progress: Arc<GroupProgress>,
     pub(crate) shards: Arc<Shards>,
     pub(crate) admission: Admission,
@@ -93,8 +97,13 @@ pub(crate) async fn run_group_evaluator(
     inbox: Inbox,
     lifecycle: Arc<Lifecycle>,
 ) {
-    let reports =
-        reports::report_commits(group.clone(), io.progress.clone(), io.applied.clone(), io.to_home.clone());
+    let reports = reports::report_commits(
+        group.clone(),
+        io.progress.clone(),
+        io.applied.clone(),
+        io.other_groups.clone(),
+        io.to_home.clone(),
+    );
     let evaluator = GroupEvaluator {
         io,
         group,

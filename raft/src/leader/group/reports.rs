@@ -1,7 +1,8 @@
 //! Reports a group's commit position to the home leader, which cuts it.
 //!
 //! One report replaces raft's commit notices to all followers (see `consensus::network`). A lost one is not sent again: the next append
-//! or heartbeat takes the commit index to the home leader's replica of the group.
+//! or heartbeat takes the commit index to the home leader's replica of the group. The home leader has no replica of another set's group, so
+//! that one's report is repeated until it is cut.
 //!
 //! This runs beside the evaluator, since a new leader evaluates nothing until a cut has passed its fence.
 
@@ -10,24 +11,41 @@ use std::sync::Arc;
 use crate::consensus::Group;
 use crate::leader::messages::ToHome;
 use crate::replica::{AppliedState, GroupProgress};
+use crate::replica::{OtherGroups, Report};
 use crate::types::FormatVersion;
+use crate::types::sets::FIRST_SET;
+use std::time::Duration;
+
+/// Pause before a report from outside the first set is repeated.
+const REPEAT: Duration = Duration::from_millis(50);
 
 /// Runs for ever.
 pub(super) async fn report_commits(
     group: Group,
     progress: Arc<GroupProgress>,
     applied: Arc<AppliedState>,
+    other_groups: Arc<OtherGroups>,
     to_home: ToHome,
 ) {
     let mut committed = progress.committed.subscribe();
     // A link drops a request whose response is no longer awaited, so a report that is still queued gives way to the next.
     let mut _response = None;
-    // The sender lives as long as `progress`.
-    while committed.changed().await.is_ok() {
+    let mut repeats = false;
+    loop {
+        tokio::select! {
+            biased;
+            // The sender lives as long as `progress`.
+            _ = committed.changed() => {}
+            () = tokio::time::sleep(REPEAT), if repeats => {}
+        }
         let place = *committed.borrow_and_update();
         // Only of an entry that was committed in its own term can the receiver tell, by its last entry, whether it has it.
-        if group.leads_in() == Some(place.term) && applied.cluster_version() >= FormatVersion::V3 {
-            _response = to_home.report(group.id(), place);
+        let is_due = group.leads_in() == Some(place.term) && place.index > progress.numbered.borrow().0.index;
+        let is_remote = applied.own_set() != FIRST_SET;
+        if is_due && (is_remote || applied.cluster_version() >= FormatVersion::V3) {
+            let locks = other_groups.reports.locks(group.id());
+            _response = to_home.report(&Report { group: group.id(), committed: place, locks });
         }
+        repeats = is_due && is_remote;
     }
 }

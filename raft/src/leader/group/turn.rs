@@ -14,6 +14,7 @@ use crate::leader::inbox::{Queued, is_abandoned};
 use crate::leader::terms::BATCH_BYTES;
 use crate::replica::Unnumbered;
 use crate::state::{Latches, Note, Order};
+use crate::types::Error;
 use crate::types::request::At;
 use crate::types::{Command, Lock, Reply, Request, Response, Result, Settled};
 
@@ -41,6 +42,7 @@ impl GroupEvaluator {
         let (fill, mut batch) = (self.io.admission.fill(), GroupBatch::default());
         // A batch has transactions or notes, so the locks of this turn follow its writes.
         let mut new_locks = GroupBatch::default();
+        let mut slices = Vec::new();
         let mut all = std::mem::take(&mut self.blocked);
         all.append(requests);
         for (request, reply) in all.into_iter().filter(|queued| !is_abandoned(queued)) {
@@ -54,6 +56,21 @@ impl GroupEvaluator {
                 }
                 (_, Command::LockWithLease(lock, lease)) => {
                     self.lock(lock, Some(lease), &mut held, &mut new_locks);
+                    continue;
+                }
+                (_, Command::Receive(txn, rows)) => {
+                    let received = self.receive(txn, rows, fill).map(|encoder| slices.extend(encoder));
+                    self.acknowledge(reply, received);
+                    continue;
+                }
+                // A gateway checks that this group takes requests.
+                (_, Command::Mark) => {
+                    let is_followed = self.group.standing().decides_alone
+                        || self
+                            .group
+                            .quorum_age()
+                            .is_some_and(|age| age.as_millis() < self.io.config.election_ms.into());
+                    self.acknowledge(reply, if is_followed { Ok(()) } else { Err(Error::NoLeader) });
                     continue;
                 }
                 _ => continue,
@@ -81,7 +98,16 @@ impl GroupEvaluator {
             }
         }
         self.propose(batch).await?;
+        for encoder in slices {
+            self.propose(GroupBatch { encoder, ..GroupBatch::default() }).await?;
+        }
         self.propose(new_locks).await
+    }
+
+    /// Responds to a request that is no write.
+    fn acknowledge(&mut self, reply: Option<Reply>, result: Result<()>) {
+        let result = result.map(|()| At { revision: self.io.engine.revision(), answer: Response::Done });
+        self.responses.extend(reply.map(|reply| (reply, Settled { result, confirm: None })));
     }
 
     pub(super) fn header(&self, seq: u64) -> Header {

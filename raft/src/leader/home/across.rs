@@ -25,11 +25,14 @@ use tokio::time::Instant;
 
 use super::HomeEvaluator;
 use super::batch::Building;
+use super::fetches::Supply;
 use crate::eval::Touched;
 use crate::replica::LockView;
+use crate::state::Sets;
 use crate::state::{Latches, Note};
 use crate::types::auth::Caller;
 use crate::types::request::RangeChange;
+use crate::types::sets::FIRST_SET;
 use crate::types::{Command, HOME, Lock, Reply, Result, TxnId};
 
 /// Pause before a lock is requested again.
@@ -48,6 +51,9 @@ pub(super) struct Transaction {
     locks: BTreeMap<GroupId, Vec<KeyRange>>,
     /// The numbers under which it has locked other keys.
     earlier_phases: Vec<u64>,
+    /// The groups that lock the lease which it revokes, in this phase.
+    pub(super) lease_locks: BTreeSet<GroupId>,
+    pub(super) supply: Supply,
     pub(super) deadline: Instant,
 }
 
@@ -56,14 +62,22 @@ impl Transaction {
         if let Command::LeaseRevoke(id) = self.command { Some(id) } else { None }
     }
 
-    /// The one group that a write concerns, with its leases: the next such write need not come here.
-    pub(super) fn opens(&self) -> Option<(GroupId, Vec<i64>)> {
-        let (group, _) = self.locks.first_key_value()?;
-        (self.revokes().is_none() && self.locks.len() == 1).then(|| (*group, self.leases.clone()))
+    /// The groups for which a write opens its leases. If it concerns one group, the next such write need not come here. Outside the
+    /// first set, a revocation finds keys only in open groups.
+    pub(super) fn opens(&self, sets: &Sets) -> Vec<(GroupId, Vec<i64>)> {
+        let opens = |group: &&GroupId| {
+            self.revokes().is_none() && (self.locks.len() == 1 || sets.of_group(**group) != FIRST_SET)
+        };
+        self.locks.keys().filter(opens).map(|group| (*group, self.leases.clone())).collect()
+    }
+
+    /// A group that has not locked.
+    pub(super) fn missing_lock(&self, txn: TxnId, locks: &LockView<'_>) -> Option<GroupId> {
+        self.locks.keys().copied().find(|group| !locks.is_held(*group, txn))
     }
 
     pub(super) fn has_all_locks(&self, txn: TxnId, locks: &LockView<'_>) -> bool {
-        self.locks.keys().all(|group| locks.is_held(*group, txn))
+        self.missing_lock(txn, locks).is_none()
     }
 }
 
@@ -178,9 +192,12 @@ impl HomeEvaluator {
             Command::Range(RangeChange::Move { key, to })
                 if self.check_target(*to).is_ok() && self.ranges.owner(key) != *to =>
             {
-                Ok(Some(vec![self.ranges.around(key)]))
+                // A move between sets locks its slices.
+                Ok(Some(self.ranges.around(key))
+                    .filter(|keys| !self.crosses_sets(keys, *to))
+                    .map(|keys| vec![keys]))
             }
-            Command::RangeStep(step) => Ok(super::range_steps::keys_to_lock(step)),
+            Command::RangeStep(step) => Ok(self.keys_of_step(step)),
             _ => Ok(None),
         }
     }
@@ -204,7 +221,13 @@ impl HomeEvaluator {
             }
             _ => (keys, Vec::new()),
         };
-        let deadline = Instant::now() + Duration::from_millis(self.io.config.request_ms());
+        // With several sets it ends in time to name the one that is unavailable.
+        let time = if self.sets.is_divided() {
+            self.io.remote.patience
+        } else {
+            Duration::from_millis(self.io.config.request_ms())
+        };
+        let deadline = Instant::now() + time;
         self.across.waiting.push(Transaction {
             caller,
             command,
@@ -213,6 +236,8 @@ impl HomeEvaluator {
             leases,
             locks: BTreeMap::new(),
             earlier_phases: Vec::new(),
+            lease_locks: BTreeSet::new(),
+            supply: Supply::Nothing,
             deadline,
         });
         self.start_waiting_across();
@@ -234,8 +259,10 @@ impl HomeEvaluator {
                     next.locks.entry(group).or_default().push(keys);
                 }
             }
-            for group in next.revokes().into_iter().flat_map(|lease| self.open_leases.groups(lease)) {
-                next.locks.entry(group).or_default();
+            next.lease_locks =
+                next.revokes().into_iter().flat_map(|lease| self.open_leases.groups(lease)).collect();
+            for group in &next.lease_locks {
+                next.locks.entry(*group).or_default();
             }
             self.across.running.insert(self.across.next, next);
             self.across.next += 1;
@@ -250,7 +277,7 @@ impl HomeEvaluator {
         for (number, running) in &self.across.running {
             let txn = self.txn_id(*number);
             for (group, keys) in running.locks.iter().filter(|(group, _)| !locks.is_held(**group, txn)) {
-                let lease = running.revokes().filter(|lease| self.open_leases.is_open(*lease, *group));
+                let lease = running.revokes().filter(|_| running.lease_locks.contains(group));
                 self.io.to_groups.request_lock(*group, Lock { txn, keys: keys.clone() }, lease);
                 self.across.retry_at = Some(Instant::now() + LOCK_RETRY);
             }
@@ -282,6 +309,8 @@ impl HomeEvaluator {
         let mut running = self.across.running.remove(&number).expect("it runs");
         running.earlier_phases.push(number);
         self.across.earlier_phases.insert(number);
-        self.across.waiting.insert(0, Transaction { keys, locks: BTreeMap::new(), ..running });
+        self.across
+            .waiting
+            .insert(0, Transaction { keys, locks: BTreeMap::new(), supply: Supply::Nothing, ..running });
     }
 }

@@ -16,6 +16,7 @@ impl HomeEvaluator {
             return Err(Error::FutureRevision);
         }
         self.compacted = revision;
+        self.sets.compact(revision);
         notes.push(Note::Compact(revision));
         Ok(())
     }

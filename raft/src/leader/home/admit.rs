@@ -1,6 +1,7 @@
 //! The checks before a command is evaluated: the caller's permissions, then admission. Both see the batches in flight.
 
 use super::HomeEvaluator;
+use super::fetches::Supply;
 use crate::admission::{Profile, is_first_class};
 use crate::eval::Permit;
 use crate::leader::admission::{Demand, Fill};
@@ -23,13 +24,19 @@ impl HomeEvaluator {
             Command::LeaseGrant(_) => self.auth.check_somebody(caller),
             Command::LeaseRevoke(id) | Command::LeaseRenew(id) => {
                 self.auth.check_somebody(caller)?;
-                permit.lease(Access::Write, *id)
+                match &self.fetches.current {
+                    Supply::Attached(keys) if self.auth.check_root(caller).is_err() => {
+                        keys.iter().try_for_each(|key| self.auth.check_keys(caller, Access::Write, key, b""))
+                    }
+                    _ => permit.lease(Access::Write, *id),
+                }
             }
             Command::Auth(_)
             | Command::Member(_)
             | Command::Range(_)
             | Command::Lead { .. }
             | Command::GroupAdd
+            | Command::Set(_)
             | Command::SetRangePolicy(_)
             | Command::GroupRetire(_)
             | Command::SetPolicy(_) => self.auth.check_root(caller),

@@ -6,7 +6,7 @@
 //! PACING. Once a busy batch is applied, the groups in its cut propose what they have gathered. The home leader pauses until they have
 //! committed that, so that one entry serves them all and its own requests. A group that misses a pause is not waited for until its next cut.
 //!
-//! INVARIANT: a cut names only entries that are committed, and that this member's log has.
+//! INVARIANT: a cut names only entries that are committed, and that this member's log has if the group is of its set.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -16,7 +16,9 @@ use tokio::time::Instant;
 
 use super::HomeEvaluator;
 use super::batch::Building;
+use crate::state::SetNote;
 use crate::state::{Cut, Note, Place};
+use crate::types::sets::FIRST_SET;
 use crate::types::{FormatVersion, Result};
 
 /// The longest pause, for each member, since each pays for an entry. A group needs about one sync and one round trip.
@@ -103,11 +105,22 @@ impl HomeEvaluator {
         let revisions: i64 = cuts.iter().map(Cut::revisions).sum();
         self.revision += revisions;
         batch.cut = Some(usize::try_from(revisions).expect("a count"));
+        if self.sets.is_divided() {
+            self.commit_slice(&cuts, batch);
+            for cut in cuts.iter().filter(|cut| self.sets.of_group(cut.group) != FIRST_SET) {
+                for txn in self.io.other_groups.reports.locks_in(cut) {
+                    batch.encoder.note(&Note::Set(SetNote::Locked { group: cut.group, txn }).encode());
+                }
+            }
+        }
         batch.encoder.note(&Note::Cuts(cuts).encode());
     }
 
     /// How far a group's log may be cut. `None` if the group has not started on this member.
     fn committed(&self, group: GroupId) -> Option<Place> {
+        if self.sets.of_group(group) != FIRST_SET {
+            return self.io.other_groups.reports.committed(group);
+        }
         let progress = self.io.other_groups.progress.get(group)?;
         let own = *progress.committed.borrow();
         let last = || self.io.engine.log().bounds(group).map_or((0, 0), |bounds| bounds.last);

@@ -6,6 +6,7 @@ use engine::log::GroupId;
 use super::HomeEvaluator;
 use crate::eval::Touched;
 use crate::local::identity::Division;
+use crate::state::assign;
 use crate::state::{Note, Place, Placed};
 use crate::types::request::RangeChange;
 use crate::types::{Command, Error, HOME, Response, Result};
@@ -76,15 +77,20 @@ impl HomeEvaluator {
                 self.ranges.merge(&at)?;
                 notes.push(Note::Merge(at));
             }
-            // Either it is rejected, or the group owns the range already.
-            RangeChange::Move { to, .. } => self.check_target(to)?,
+            // It is rejected, the group owns the range already, or it is in another set.
+            RangeChange::Move { key, to } => {
+                self.check_target(to)?;
+                if self.ranges.owner(&key) != to {
+                    self.move_keys(self.ranges.around(&key), to, notes)?;
+                }
+            }
         }
         Ok(())
     }
 
-    /// Gives keys to a group; returns the note for the log.
+    /// Gives keys to a group of the set that has them; returns the note for the log.
     pub(super) fn assign(&mut self, keys: KeyRange, group: GroupId) -> Note {
-        self.ranges.assign(&keys, group);
+        assign(&self.sets, &mut self.ranges, &mut self.open_leases, &keys, group);
         Note::Assign { start: keys.start, end: keys.end, group }
     }
 }

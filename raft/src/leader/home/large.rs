@@ -17,11 +17,16 @@ use engine::batch::{Change, Op};
 use engine::{Direction, KeyRange, Space};
 
 use super::HomeEvaluator;
+use super::fetches::{Arrival, Rows, Supply};
 use crate::eval::{EngineView, Layered, Touched, View, after, key_range, lone_deletion};
 use crate::leader::terms::{BATCH_BYTES, Evaluator};
+use crate::remote::Page;
 use crate::state::{Note, attachments};
 use crate::types::request::{AlarmKind, DeleteRangeAnswer, TxnAnswer, TxnOpAnswer};
+use crate::types::sets::SentRow;
 use crate::types::{Command, Error, Reply, Response, Result, Write};
+use std::collections::VecDeque;
+use std::sync::Arc;
 
 /// Which keys are deleted.
 #[derive(Debug, Clone)]
@@ -63,6 +68,18 @@ pub(super) struct LargeDeletion {
     seq: u64,
     /// The transaction over several groups that it is, if it is one.
     across: Option<u64>,
+    /// With several replica sets, the keys come from their holders instead of this member's index.
+    fetched: Option<FetchedKeys>,
+}
+
+/// The keys of the next parts.
+#[derive(Default)]
+struct FetchedKeys {
+    rows: VecDeque<SentRow>,
+    /// No further rows follow.
+    is_complete: bool,
+    is_awaited: bool,
+    failure: Option<Error>,
 }
 
 impl LargeDeletion {
@@ -72,7 +89,32 @@ impl LargeDeletion {
             Keys::OfLease(id) => attachments(*id),
         };
         let (answer, bounds) = Default::default();
-        LargeDeletion { keys, rest, answer, reply, bounds, seq: 0, across }
+        LargeDeletion { keys, rest, answer, reply, bounds, seq: 0, across, fetched: None }
+    }
+
+    /// Takes its keys from where its transaction got them.
+    pub(super) fn with(self, supply: &Supply) -> Self {
+        let row = |key: &Bytes| SentRow { key: key.clone(), ..SentRow::default() };
+        let fetched = match supply {
+            Supply::View(_) => Some(FetchedKeys::default()),
+            Supply::Attached(keys) => Some(FetchedKeys {
+                rows: keys.iter().map(row).collect(),
+                is_complete: true,
+                ..FetchedKeys::default()
+            }),
+            _ => None,
+        };
+        LargeDeletion { fetched, ..self }
+    }
+
+    /// Takes the next page of its range.
+    pub(super) fn supply(&mut self, page: Result<Rows>) {
+        let fetched = self.fetched.insert(FetchedKeys::default());
+        match page {
+            Ok((rows, Some(rest))) => (fetched.rows, self.rest) = (rows.into(), rest),
+            Ok((rows, None)) => (fetched.rows, fetched.is_complete) = (rows.into(), true),
+            Err(error) => fetched.failure = Some(error),
+        }
     }
 
     /// Whether a change of somebody else must wait.
@@ -90,6 +132,37 @@ impl LargeDeletion {
 
     /// The changes of the next part, `keys_max` at most; none if all parts were taken.
     fn take(&mut self, engine: &engine::Engine, keys_max: usize) -> Result<Vec<Op>> {
+        let ops = if self.fetched.is_some() {
+            self.take_fetched(keys_max)?
+        } else {
+            self.take_stored(engine, keys_max)?
+        };
+        if let (Some(first), Some(last)) = (ops.first(), ops.last()) {
+            if self.answer.deleted == 0 {
+                self.bounds.0 = first.key.clone();
+            }
+            self.bounds.1 = last.key.clone();
+        }
+        self.answer.deleted += ops.len() as i64;
+        Ok(ops)
+    }
+
+    fn take_fetched(&mut self, keys_max: usize) -> Result<Vec<Op>> {
+        let fetched = self.fetched.as_mut().expect("its keys are fetched");
+        fetched.failure.take().map_or(Ok(()), Err)?;
+        let (mut ops, mut bytes) = (Vec::new(), 0);
+        while let Some(row) = fetched.rows.pop_front_if(|_| ops.len() < keys_max && bytes < BATCH_BYTES) {
+            bytes += row.key.len();
+            let old_lease = if let Keys::OfLease(id) = self.keys { id } else { row.lease };
+            ops.push(Op { key: row.key.clone(), old_lease, change: Change::Delete });
+            if matches!(self.keys, Keys::Range { prev_kv: true, .. }) {
+                self.answer.prev_kvs.push(row.into());
+            }
+        }
+        Ok(ops)
+    }
+
+    fn take_stored(&mut self, engine: &engine::Engine, keys_max: usize) -> Result<Vec<Op>> {
         let view = EngineView::latest(engine);
         let space = if matches!(self.keys, Keys::OfLease(_)) { Space::Lease } else { Space::Kv };
         let mut found = Vec::new();
@@ -113,13 +186,6 @@ impl LargeDeletion {
             };
             ops.push(Op { key, old_lease, change: Change::Delete });
         }
-        if let (Some(first), Some(last)) = (ops.first(), ops.last()) {
-            if self.answer.deleted == 0 {
-                self.bounds.0 = first.key.clone();
-            }
-            self.bounds.1 = last.key.clone();
-        }
-        self.answer.deleted += ops.len() as i64;
         Ok(ops)
     }
 }
@@ -130,18 +196,18 @@ impl HomeEvaluator {
         let engine = &self.io.engine;
         // Whoever cannot be counted cannot be deleted either; evaluating it tells why.
         let (keys, count) = match command {
-            Command::Write(write @ (Write::DeleteRange(_) | Write::Txn(_))) => {
-                let applied = EngineView::latest(engine);
-                let view = Layered::new(&applied, &self.overlay, self.revision);
-                let (delete, branch) = lone_deletion(&view, write).ok()??;
-                let keys = key_range(&delete.key, &delete.range_end);
-                let count = view.count(&keys, self.revision).ok()?;
-                let around = |succeeded| Around { succeeded, keys: Touched::by(write).keys };
-                let keys = Keys::Range { keys, prev_kv: delete.prev_kv, txn: branch.map(around) };
-                (keys, count.cast_unsigned())
-            }
+            Command::Write(write @ (Write::DeleteRange(_) | Write::Txn(_))) => match self.fetches.view() {
+                Some(fetched) => counted_deletion(fetched, write)?,
+                None => counted_deletion(
+                    &Layered::new(&EngineView::latest(engine), &self.overlay, self.revision),
+                    write,
+                )?,
+            },
             Command::LeaseRevoke(id) if self.leases.get(*id).is_some() => {
-                let count = engine.count(Space::Lease, &attachments(*id), engine.revision()).ok()?;
+                let count = match &self.fetches.current {
+                    Supply::Attached(keys) => keys.len() as u64,
+                    _ => engine.count(Space::Lease, &attachments(*id), engine.revision()).ok()?,
+                };
                 (Keys::OfLease(*id), count)
             }
             _ => return None,
@@ -165,12 +231,34 @@ impl HomeEvaluator {
     pub(super) fn is_part_due(&self) -> bool {
         // What is under way has the highest numbers.
         let applied = self.order.seq - self.in_flight.len() as u64;
-        self.large.as_ref().is_some_and(|large| large.seq <= applied)
+        self.large.as_ref().is_some_and(|large| {
+            large.seq <= applied && !large.fetched.as_ref().is_some_and(|fetched| fetched.is_awaited)
+        })
     }
 
     /// Proposes the next part, or the end.
     pub(super) async fn next_part(&mut self) -> Result<()> {
         let mut large = self.large.take().expect("it is due");
+        if let Some(fetched) = &mut large.fetched
+            && fetched.rows.is_empty()
+            && !fetched.is_complete
+            && fetched.failure.is_none()
+        {
+            fetched.is_awaited = true;
+            let has_values = matches!(large.keys, Keys::Range { prev_kv: true, .. });
+            let page = Page { has_values, ..Page::of_keys(self.io.config.part_keys) };
+            let (remote, rest) = (Arc::clone(&self.io.remote), large.rest.clone());
+            self.fetches.running.spawn(async move {
+                Arrival::Part(
+                    remote
+                        .at_newest(|revision| remote.page(&rest, revision, page))
+                        .await
+                        .map(|rows| rows.answer),
+                )
+            });
+            self.large = Some(large);
+            return Ok(());
+        }
         let ops = match large.take(&self.io.engine, self.io.config.part_keys) {
             Ok(ops) if ops.is_empty() => return self.end_parts(large).await,
             Ok(ops) => ops,
@@ -226,4 +314,13 @@ impl HomeEvaluator {
         self.record(&mut nothing, Err(error), &[], large.reply);
         self.retry_blocked().await
     }
+}
+
+/// The deletion of a range that is all that `write` does, and the number of its keys.
+fn counted_deletion(view: &impl View, write: &Write) -> Option<(Keys, u64)> {
+    let (delete, branch) = lone_deletion(view, write).ok()??;
+    let keys = key_range(&delete.key, &delete.range_end);
+    let count = view.count(&keys, view.revision()).ok()?;
+    let around = |succeeded| Around { succeeded, keys: Touched::by(write).keys };
+    Some((Keys::Range { keys, prev_kv: delete.prev_kv, txn: branch.map(around) }, count.cast_unsigned()))
 }

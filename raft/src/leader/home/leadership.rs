@@ -38,7 +38,8 @@ impl Evaluator for HomeEvaluator {
         (self.revision, self.compacted) = (state.revision, state.compacted);
         (self.leases, self.alarms, self.auth, self.ranges) =
             (state.leases, state.alarms, state.auth, state.ranges);
-        self.open_leases = state.open_leases;
+        (self.open_leases, self.sets) = (state.open_leases, state.sets);
+        self.forget_fetches();
         self.groups = state.groups.iter().map(|(group, state)| (*group, state.numbered)).collect();
         // Only now: entries that were committed before the fence carry lease time too.
         let now = Instant::now();
@@ -66,6 +67,7 @@ impl Evaluator for HomeEvaluator {
             let decidable = if has_room { self.decidable() } else { Vec::new() };
             let lock_retry = self.across.retry_at();
             let pause = self.cuts.paused_until;
+            let next_slice = self.next_slice_at();
             let awaits_commits = !self.groups.is_empty() && (!self.cuts.is_wanted || pause.is_some());
             let is_cut_due = self.is_cut_due();
             let step = tokio::select! {
@@ -96,6 +98,13 @@ impl Evaluator for HomeEvaluator {
                 () = tokio::time::sleep_until(lock_retry.unwrap_or(self.last_proposal)), if lock_retry.is_some() => {
                     self.request_locks();
                     Ok(())
+                }
+                Some(arrival) = self.fetches.running.join_next(), if !self.fetches.running.is_empty() => {
+                    self.take_arrival(arrival.unwrap_or_else(|error| std::panic::resume_unwind(error.into_panic())));
+                    Ok(())
+                }
+                () = tokio::time::sleep_until(next_slice.unwrap_or(self.last_proposal)), if has_room && next_slice.is_some() => {
+                    self.start_slice().await
                 }
                 // Before new requests: they have their turn while the part is in flight.
                 () = std::future::ready(()), if has_room && self.is_part_due() => self.next_part().await,
@@ -128,6 +137,7 @@ impl Evaluator for HomeEvaluator {
         Counters::add(&self.io.counters.across_lost, self.across.running());
         self.across = Across::default();
         self.expiry = Expiry::default();
+        (self.fetches, self.mover) = Default::default();
         self.blocked.clear();
     }
 }

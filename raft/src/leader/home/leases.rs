@@ -9,7 +9,6 @@ use tokio::time::Instant;
 use super::HomeEvaluator;
 use super::batch::Building;
 use super::large::LargeDeletion;
-use crate::eval::attached_keys;
 use crate::leader::terms::BATCH_BYTES;
 use crate::state::{Leases, Note, TTL_SECONDS_MAX};
 use crate::types::auth::Caller;
@@ -66,7 +65,7 @@ impl HomeEvaluator {
             return Err(Error::LeaseNotFound);
         }
         let delete = |key| Op { key, old_lease: id, change: Change::Delete };
-        let ops: Vec<Op> = attached_keys(&self.io.engine, id)?.into_iter().map(delete).collect();
+        let ops: Vec<Op> = self.attached_keys(id)?.into_iter().map(delete).collect();
         self.end_lease(id, batch);
         if !ops.is_empty() {
             self.revision += 1;

@@ -9,9 +9,10 @@
 //! * `writes`, `leases`, `admin`, `members`, `groups`, `range_steps`, `retire`: the requests, by subject.
 //! * `large`: deletions that take several batches. `across`, `decide`: transactions over several groups. `cuts`: revisions for other groups.
 //! * `revocation`, `expiry`: leases with keys in other groups.
+//! * `sets`: replica sets. `fetches`: rows from other sets. `moves`: ranges on their way to another set.
 //!
 //! INVARIANTS
-//! * `revision`, `compacted`, `leases`, `open_leases`, `alarms`, `auth`, `groups` and `ranges` are what the home state will hold once all
+//! * `revision`, `compacted`, `leases`, `open_leases`, `alarms`, `auth`, `groups`, `sets` and `ranges` are what the home state will hold once all
 //!   batches in flight are applied. The state machine asserts the revision of each batch.
 //! * `order.seq` is the number of the last batch proposed after the fence.
 
@@ -22,14 +23,17 @@ mod batch;
 mod cuts;
 mod decide;
 mod expiry;
+mod fetches;
 mod groups;
 mod large;
 mod leadership;
 mod leases;
 mod members;
+mod moves;
 mod range_steps;
 mod retire;
 mod revocation;
+mod sets;
 mod turn;
 mod writes;
 
@@ -51,7 +55,9 @@ use super::terms::run_terms;
 use crate::consensus::{Group, Retention, Standing};
 use crate::eval::Overlay;
 use crate::local::StoreConfig;
+use crate::remote::Remote;
 use crate::replica::{AppliedState, Leadership, Lifecycle, OtherGroups, Proposals, Shards, Usage};
+use crate::state::Sets;
 use crate::state::{Auth, Leases, OpenLeases, Order, Place, Ranges};
 use crate::types::Counters;
 use crate::types::request::Alarm;
@@ -59,7 +65,9 @@ use across::Across;
 use batch::InFlight;
 use cuts::CutPacing;
 use expiry::Expiry;
+use fetches::Fetches;
 use large::LargeDeletion;
+use moves::Mover;
 use retire::Retirements;
 
 /// What the home evaluator reads and writes.
@@ -78,6 +86,7 @@ pub(crate) struct HomeInputs {
     pub(crate) usage: Arc<Usage>,
     pub(crate) retention: Retention,
     pub(crate) to_groups: ToGroups,
+    pub(crate) remote: Arc<Remote>,
 }
 
 /// See the module's text.
@@ -104,6 +113,9 @@ struct HomeEvaluator {
     ranges: Ranges,
     retirements: Retirements,
     across: Across,
+    sets: Sets,
+    fetches: Fetches,
+    mover: Mover,
     /// At most one is in progress.
     large: Option<LargeDeletion>,
     /// Requests that wait for a large deletion or for the end of a lease, in order.
@@ -145,6 +157,9 @@ pub(crate) async fn run_home_evaluator(
         ranges: Ranges::default(),
         retirements: Retirements::default(),
         across: Across::default(),
+        sets: Sets::default(),
+        fetches: Fetches::default(),
+        mover: Mover::default(),
         large: None,
         blocked: Vec::new(),
         last_proposal: Instant::now(),

@@ -30,7 +30,7 @@ impl HomeEvaluator {
         Ok(())
     }
 
-    /// A move must hold the lock of [`keys_to_lock`]; for a change of leader no batch may be in flight.
+    /// A move must hold the lock of [`HomeEvaluator::keys_of_step`]; for a change of leader no batch may be in flight.
     ///
     /// # Errors
     /// [`Error::RangeNotFound`] if the step is stale.
@@ -49,13 +49,19 @@ impl HomeEvaluator {
                 self.ranges.merge(&at)?;
                 notes.push(Note::Merge(at));
             }
-            RangeAction::Move { to, .. } => notes.push(self.assign(keys, to)),
+            RangeAction::Move { to, .. } => self.move_keys(keys, to, notes)?,
             RangeAction::Lead { group, member } => {
                 self.prefer_leader(group, member, notes)?;
                 notes.push(self.place(Placed::AutomaticLeader(group)));
             }
         }
         Ok(())
+    }
+
+    /// The keys that must be locked before a step is taken, if any.
+    pub(super) fn keys_of_step(&self, step: &Step) -> Option<Vec<KeyRange>> {
+        matches!(step.action, RangeAction::Move { to, .. } if !self.crosses_sets(&step.keys(), to))
+            .then(|| vec![step.keys()])
     }
 
     /// Records who made a choice; returns the note for the log.
@@ -89,9 +95,4 @@ impl HomeEvaluator {
         // The sender has applied the raise, and this member is about to.
         if self.io.applied.cluster_version() < FormatVersion::V3 { Err(Error::NoLeader) } else { Ok(()) }
     }
-}
-
-/// The keys that must be locked before a step is taken, if any.
-pub(super) fn keys_to_lock(step: &Step) -> Option<Vec<KeyRange>> {
-    matches!(step.action, RangeAction::Move { .. }).then(|| vec![step.keys()])
 }

@@ -42,6 +42,11 @@ impl HomeEvaluator {
         if group != HOME && !self.groups.contains_key(&group) {
             return Err(Error::GroupNotFound);
         }
+        if group == HOME && self.sets.is_divided() {
+            return Err(Error::SetChange(
+                "with several replica sets the home group owns no keys; choose another group".into(),
+            ));
+        }
         if self.retirements.draining.contains(&group) { Err(Error::GroupDraining) } else { Ok(()) }
     }
 
@@ -78,7 +83,10 @@ impl HomeEvaluator {
         if self.ranges.all().any(|(_, owner)| owner == group) {
             return self.move_ranges_from(group);
         }
-        if self.across.needs(group) || replicated.is_none_or(|index| index < self.groups[&group].index) {
+        if self.across.needs(group)
+            || self.is_move_target(group)
+            || replicated.is_none_or(|index| index < self.groups[&group].index)
+        {
             return;
         }
         self.groups.remove(&group);
@@ -89,11 +97,13 @@ impl HomeEvaluator {
         notes.push(Note::Retire(group));
     }
 
-    /// Starts moves of a group's first ranges, each to the remaining group with the fewest.
+    /// Starts moves of a group's first ranges, each to the remaining group of its set with the fewest.
     fn move_ranges_from(&mut self, group: GroupId) {
         let targets = std::iter::once(&HOME).chain(self.groups.keys());
-        let mut counts: BTreeMap<GroupId, usize> =
-            targets.filter(|to| self.check_target(**to).is_ok()).map(|to| (*to, 0)).collect();
+        let is_target = |to: &&GroupId| {
+            self.check_target(**to).is_ok() && self.sets.of_group(**to) == self.sets.of_group(group)
+        };
+        let mut counts: BTreeMap<GroupId, usize> = targets.filter(is_target).map(|to| (*to, 0)).collect();
         let mut owned = Vec::new();
         for (keys, owner) in self.ranges.all() {
             if let Some(count) = counts.get_mut(&owner) {
@@ -104,7 +114,8 @@ impl HomeEvaluator {
         }
         owned.retain(|keys| !self.across.moves(&keys.start));
         for keys in owned {
-            let (to, count) = counts.iter_mut().min_by_key(|(_, count)| **count).expect("home never drains");
+            // The last group of a set keeps its ranges until they are moved to another set.
+            let Some((to, count)) = counts.iter_mut().min_by_key(|(_, count)| **count) else { return };
             *count += 1;
             let command = Command::Range(RangeChange::Move { key: keys.start.clone(), to: *to });
             self.start_across(Caller::Member, command, vec![keys], None);

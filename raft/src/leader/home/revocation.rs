@@ -10,8 +10,8 @@ use engine::KeyRange;
 use engine::log::GroupId;
 
 use super::HomeEvaluator;
+use super::across::Transaction;
 use super::expiry::Needed;
-use crate::eval::attached_keys;
 use crate::state::Note;
 use crate::types::{FormatVersion, HOME, Result};
 
@@ -34,22 +34,24 @@ impl HomeEvaluator {
         if self.groups.is_empty() {
             return Ok(None);
         }
-        let attached = attached_keys(&self.io.engine, lease)?;
+        let attached = self.attached_keys(lease)?;
         let is_open = self.open_leases.groups(lease).next().is_some();
         let needs_locks = is_open || attached.iter().any(|key| self.ranges.owner(key) != HOME);
         // Those of the home group too: they must not move meanwhile.
         Ok(needs_locks.then(|| attached.iter().map(|key| KeyRange::single(key)).collect()))
     }
 
-    /// The keys for another phase, if the lease has some that are not among the `locked` ones.
+    /// The keys for another phase, if the lease has keys or open groups that are not locked.
     pub(super) fn keys_of_next_phase(
         &self,
         lease: i64,
-        locked: &[KeyRange],
+        running: &Transaction,
     ) -> Result<Option<Vec<KeyRange>>> {
         let is_locked =
-            |key: &KeyRange| locked.binary_search_by(|locked| locked.start.cmp(&key.start)).is_ok();
-        Ok(self.keys_of_revocation(lease)?.filter(|attached| !attached.iter().all(is_locked)))
+            |key: &KeyRange| running.keys.binary_search_by(|locked| locked.start.cmp(&key.start)).is_ok();
+        // A move may have opened it for another group.
+        let is_closed = self.open_leases.groups(lease).all(|group| running.lease_locks.contains(&group));
+        Ok(self.keys_of_revocation(lease)?.filter(|attached| !is_closed || !attached.iter().all(is_locked)))
     }
 
     /// The groups that the revocation of a lease with these keys needs locks from.

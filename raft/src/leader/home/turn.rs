@@ -86,7 +86,11 @@ impl HomeEvaluator {
         }
         if matches!(
             command,
-            Command::MemberStart(..) | Command::Member(_) | Command::Short(_) | Command::GroupAdd
+            Command::MemberStart(..)
+                | Command::Member(_)
+                | Command::Short(_)
+                | Command::GroupAdd
+                | Command::Set(_)
         ) || matches!(&command, Command::RangeStep(step) if step.is_lead())
         {
             // The members are read from the applied state.
@@ -140,6 +144,7 @@ impl HomeEvaluator {
             Command::MemberStart(member, store) => self.publish_member(member, store, notes).map(done),
             Command::Range(change) => self.change_ranges(change, notes).map(done),
             Command::Lead { group, member } => self.prefer_leader(group, member, notes).map(done),
+            Command::Set(command) => self.set_command(command, notes),
             Command::GroupAdd => self.add_group(notes).map(Response::Group),
             Command::GroupRetire(group) => self.start_retirement(group, notes).map(done),
             Command::GroupDrain { group, replicated } => {
@@ -147,7 +152,9 @@ impl HomeEvaluator {
                 Ok(Response::Done)
             }
             // No member sends these here, and they have no effect.
-            Command::By(..) | Command::Lock(_) | Command::LockWithLease(..) => Ok(Response::Done),
+            Command::By(..) | Command::Lock(_) | Command::LockWithLease(..) | Command::Receive(..) => {
+                Ok(Response::Done)
+            }
             Command::Across(_) => unreachable!("`dispatch` made it a write"),
         };
         response.map(|response| (response, false))

@@ -4,20 +4,22 @@ use engine::batch::Op;
 
 use super::HomeEvaluator;
 use super::batch::Building;
+use crate::eval::Overlay;
 use crate::eval::{Context, EngineView, Layered, Outcome, evaluate};
+use crate::types::sets::FIRST_SET;
 use crate::types::{Response, Result, Write};
 
 impl HomeEvaluator {
     /// Evaluates a write on the newest state, without any effect.
     pub(super) fn outcome(&self, write: &Write) -> Result<Outcome> {
-        let applied = EngineView::latest(&self.io.engine);
-        let view = Layered::new(&applied, &self.overlay, self.revision);
         let lease_exists = |id| self.leases.get(id).is_some();
-        evaluate(
-            &view,
-            write,
-            &Context { compacted: self.compacted, lease_exists: &lease_exists, holds_up: true },
-        )
+        let context = Context { compacted: self.compacted, lease_exists: &lease_exists, holds_up: true };
+        if let Some(fetched) = self.fetches.view() {
+            // No batch in flight changes a key that is locked.
+            return evaluate(&Layered::new(fetched, &Overlay::default(), self.revision), write, &context);
+        }
+        let applied = EngineView::latest(&self.io.engine);
+        evaluate(&Layered::new(&applied, &self.overlay, self.revision), write, &context)
     }
 
     /// Whether one of these changes must wait for a large deletion, or for the end of a lease.
@@ -38,10 +40,13 @@ impl HomeEvaluator {
         if self.io.usage.is_active() {
             let applied = EngineView::latest(&self.io.engine);
             let view = Layered::new(&applied, &self.overlay, self.revision);
+            let is_own = |op: &&Op| self.sets.of_group(self.ranges.owner(&op.key)) == FIRST_SET;
+            let own: Option<Vec<Op>> =
+                self.sets.is_divided().then(|| ops.iter().filter(is_own).cloned().collect());
             self.quotas.admit(
                 &self.io.usage,
                 &view,
-                &ops,
+                own.as_ref().unwrap_or(&ops),
                 self.io.engine.revision().cast_unsigned(),
                 self.revision.cast_unsigned() + 1,
             )?;

@@ -30,6 +30,13 @@ impl OpenLeases {
         self.0.entry(lease).or_default().insert(group)
     }
 
+    /// Opens for `to` all leases that are open for `from`.
+    pub(crate) fn inherit(&mut self, from: GroupId, to: GroupId) {
+        for groups in self.0.values_mut().filter(|groups| groups.contains(&from)) {
+            groups.insert(to);
+        }
+    }
+
     /// The group is retired.
     pub(crate) fn close_for(&mut self, group: GroupId) {
         self.0.retain(|_, groups| {

@@ -9,7 +9,7 @@ use crate::state::order::Order;
 
 /// A place in the log of another group than home: a pure function of that log up to there.
 ///
-/// A batch in such a log has transactions or notes, never both.
+/// A batch in such a log has transactions or notes, never both. The rows of a slice count as part of their note.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub(crate) struct Place {
     /// Raft index of the last entry.

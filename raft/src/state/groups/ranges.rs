@@ -75,6 +75,11 @@ impl Ranges {
         starts.zip(ends).map(|((start, group), end)| (KeyRange { start, end }, group))
     }
 
+    /// The owner of every interval, in order.
+    pub(crate) fn owners(&self) -> impl Iterator<Item = GroupId> {
+        self.starts.iter().map(|(_, group)| *group)
+    }
+
     /// The interval that has `key`.
     pub(crate) fn around(&self, key: &[u8]) -> KeyRange {
         let at = self.at(key);

@@ -37,7 +37,7 @@ impl<'a> Replay<'a> {
         start: &HistoryPoint,
         home: &'a HomeState,
     ) -> Self {
-        Replay { source, target, home, state: HomeState::at(start), ahead: BTreeMap::new() }
+        Replay { source, target, home, state: HomeState::at(start).leading_to(home), ahead: BTreeMap::new() }
     }
 
     /// Gives the target all that happened.
@@ -82,6 +82,10 @@ impl<'a> Replay<'a> {
     async fn number(&mut self, numbering: Numbering, effects: &mut Effects) -> Result<()> {
         let mut revision = numbering.after;
         for cut in numbering.cuts {
+            if !self.home.is_local(cut.group) {
+                revision += cut.revisions();
+                continue;
+            }
             let mut place = cut.from;
             while place.index < cut.to.index {
                 let entry = self.next(cut.group, place.index + 1).await?;

@@ -86,6 +86,10 @@ impl Target {
             Some(PartsEffect::End { .. }) if revision > compacted => self.engine.join(revision),
             Some(PartsEffect::End { .. } | PartsEffect::Void) => self.engine.unstage(),
         }
+        // The image has no transfer at its own revision.
+        if let Some(transfer) = effects.transfer.filter(|transfer| transfer.at.main >= compacted) {
+            transfer.apply(&self.engine);
+        }
         self.flush_if_due().await
     }
 

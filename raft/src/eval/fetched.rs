@@ -1,0 +1,146 @@
+//! A view of rows that were fetched from their holders, for a cluster with several replica sets.
+//!
+//! A read of something that is missing records a [`Need`], and goes on as if nothing were there, so that one run finds many needs.
+//! The result of such a run is discarded. The needs are fetched, and the code runs again, until it lacks nothing.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::Bytes;
+use engine::KeyRange;
+use parking_lot::Mutex;
+
+use super::view::{Row, RowValue, View};
+use crate::types::Result;
+use crate::types::sets::SentRow;
+
+/// A past revision, or `None` for the view's own.
+pub(crate) type When = Option<i64>;
+
+/// The start and end of a [`KeyRange`].
+type Bounds = (Bytes, Option<Bytes>);
+
+/// What a run has lacked.
+#[derive(Debug, Default)]
+pub(crate) struct Needs {
+    /// Keys, with their values.
+    pub(crate) keys: BTreeMap<When, BTreeSet<Bytes>>,
+    pub(crate) ranges: Vec<(When, KeyRange, Need)>,
+}
+
+/// What is needed of an interval.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Need {
+    Count,
+    /// The first so many rows, without values.
+    Rows(usize),
+}
+
+/// See the module's text.
+#[derive(Debug)]
+pub(crate) struct Fetched {
+    revision: i64,
+    keys: BTreeMap<When, BTreeMap<Bytes, Option<Row>>>,
+    counts: BTreeMap<(When, Bounds), i64>,
+    /// With the limit that they were fetched with.
+    rows: BTreeMap<(When, Bounds), (usize, Vec<Row>)>,
+    /// The key of each [`RowValue::Elsewhere`].
+    slots: Vec<(When, Bytes)>,
+    needs: Mutex<Needs>,
+}
+
+impl Fetched {
+    pub(crate) fn new(revision: i64) -> Fetched {
+        let (keys, counts, rows, slots, needs) = Default::default();
+        Fetched { revision, keys, counts, rows, slots, needs }
+    }
+
+    /// What the reads since the last call have lacked; `None` if their results are valid.
+    pub(crate) fn take_needs(&self) -> Option<Needs> {
+        Some(std::mem::take(&mut *self.needs.lock()))
+            .filter(|needs| !needs.keys.is_empty() || !needs.ranges.is_empty())
+    }
+
+    pub(crate) fn add_key(&mut self, when: When, key: Bytes, row: Option<SentRow>) {
+        let row = row.map(|row| Row::sent(&row, RowValue::Memory(row.value.clone())));
+        self.keys.entry(when).or_default().insert(key, row);
+    }
+
+    pub(crate) fn add_count(&mut self, when: When, keys: &KeyRange, count: i64) {
+        self.counts.insert((when, bounds(keys)), count);
+    }
+
+    pub(crate) fn add_rows(&mut self, when: When, keys: &KeyRange, limit: usize, rows: &[SentRow]) {
+        let rows = rows.iter().map(|row| {
+            self.slots.push((when, row.key.clone()));
+            Row::sent(row, RowValue::Elsewhere { slot: self.slots.len() - 1, len: row.value_bytes })
+        });
+        self.rows.insert((when, bounds(keys)), (limit, rows.collect()));
+    }
+
+    fn when(&self, revision: i64) -> When {
+        (revision < self.revision).then_some(revision)
+    }
+
+    fn key(&self, when: When, key: &[u8]) -> Option<Row> {
+        let known = self.keys.get(&when).and_then(|keys| keys.get(key)).cloned();
+        known.unwrap_or_else(|| {
+            self.needs.lock().keys.entry(when).or_default().insert(Bytes::copy_from_slice(key));
+            None
+        })
+    }
+
+    fn need(&self, when: When, keys: &KeyRange, need: Need) {
+        let (need, mut needs) = ((when, keys.clone(), need), self.needs.lock());
+        if !needs.ranges.contains(&need) {
+            needs.ranges.push(need);
+        }
+    }
+}
+
+impl View for Fetched {
+    fn revision(&self) -> i64 {
+        self.revision
+    }
+
+    fn get(&self, key: &[u8], revision: i64) -> Result<Option<Row>> {
+        Ok(self.key(self.when(revision), key))
+    }
+
+    fn rows(&self, range: &KeyRange, revision: i64, limit: usize, out: &mut Vec<Row>) -> Result<()> {
+        let when = self.when(revision);
+        match self.rows.get(&(when, bounds(range))) {
+            Some((fetched, rows)) if *fetched >= limit || rows.len() < *fetched => {
+                out.extend(rows.iter().take(limit).cloned());
+            }
+            _ => self.need(when, range, Need::Rows(limit)),
+        }
+        Ok(())
+    }
+
+    fn count(&self, range: &KeyRange, revision: i64) -> Result<i64> {
+        let when = self.when(revision);
+        Ok(self.counts.get(&(when, bounds(range))).copied().unwrap_or_else(|| {
+            self.need(when, range, Need::Count);
+            0
+        }))
+    }
+
+    fn load(&self, value: &RowValue) -> Result<Bytes> {
+        match value {
+            RowValue::Memory(bytes) => Ok(bytes.clone()),
+            RowValue::Elsewhere { slot, .. } => {
+                let (when, key) = &self.slots[*slot];
+                self.key(*when, key).map_or(Ok(Bytes::new()), |row| self.load(&row.value))
+            }
+            RowValue::Stored(_) => unreachable!("no fetched row points into the engine"),
+        }
+    }
+
+    fn load_all(&self, rows: &[Row]) -> Result<Vec<Bytes>> {
+        rows.iter().map(|row| self.load(&row.value)).collect()
+    }
+}
+
+fn bounds(keys: &KeyRange) -> Bounds {
+    (keys.start.clone(), keys.end.clone())
+}

@@ -1,0 +1,47 @@
+//! The target's part in a move between replica sets: it logs the rows of a slice. The home leader's cut of that entry assigns the slice.
+
+use engine::batch::{Change, Encoder, Op};
+
+use super::GroupEvaluator;
+use crate::leader::admission::{Demand, Fill};
+use crate::state::{Note, SetNote};
+use crate::types::sets::SentRow;
+use crate::types::{Lock, Result, TxnId};
+
+impl GroupEvaluator {
+    /// The batch with the rows; `None` if the log has them already, or their transaction has ended.
+    ///
+    /// # Errors
+    /// Those of admission. Only this member's own space counts: a move is the way out of another set's NOSPACE alarm.
+    pub(super) fn receive(&mut self, txn: TxnId, rows: Vec<SentRow>, fill: Fill) -> Result<Option<Encoder>> {
+        if self.io.applied.locks().is_over(txn) || self.locks.contains_key(&txn) {
+            return Ok(None);
+        }
+        let bytes = rows.iter().map(SentRow::size).sum();
+        let decides_alone = self.group.standing().decides_alone;
+        self.io
+            .admission
+            .check(Demand::of_rows(bytes), |_| false, &Default::default(), fill, decides_alone)
+            .result?;
+
+        // The lock holds no keys. Reports name it, and it keeps a repeated request out of the log.
+        let (lock, mut encoder) = (Lock { txn, keys: Vec::new() }, Encoder::new(bytes));
+        encoder.note(&Note::Lock(lock.clone()).encode());
+        self.locks.insert(txn, lock);
+        if !rows.is_empty() {
+            let modified = rows.iter().map(|row| row.modified).collect();
+            encoder.note(&Note::Set(SetNote::Rows { txn, modified }).encode());
+            encoder.txn(&rows.into_iter().map(put).collect::<Vec<_>>());
+        }
+        Ok(Some(encoder))
+    }
+}
+
+fn put(SentRow { key, create, version, lease, value, .. }: SentRow) -> Op {
+    let value_crc = crc32fast::hash(&value);
+    Op {
+        key,
+        old_lease: 0,
+        change: Change::Put { create: Some(create), version, lease, value, value_crc, value_at: 0 },
+    }
+}

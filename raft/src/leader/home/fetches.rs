@@ -1,0 +1,142 @@
+//! Fetches from other replica sets for the home evaluator, which goes on with other requests meanwhile.
+//!
+//! A transaction that has all its locks is evaluated on a view of fetched rows, for a trial. What the view lacked is fetched, and the
+//! trial is repeated. The real evaluation then lacks nothing. The locks keep the rows current until the transaction is decided.
+//!
+//! INVARIANT: nothing that was fetched outlives the fence under which its locks were taken.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use engine::KeyRange;
+use tokio::task::JoinSet;
+
+use super::HomeEvaluator;
+use crate::eval::{Fetched, attached_keys};
+use crate::types::sets::{SentRow, SetCommand};
+use crate::types::{Command, Error, Result};
+
+/// Rows in key order, and the rest of their interval.
+pub(super) type Rows = (Vec<SentRow>, Option<KeyRange>);
+
+/// What a transaction has of other sets.
+#[derive(Default)]
+pub(super) enum Supply {
+    #[default]
+    Nothing,
+    /// A fetch is running, or the rows of a slice wait for their cut.
+    Awaited,
+    View(Box<Fetched>),
+    /// The keys of the lease that it revokes, in order.
+    Attached(Vec<Bytes>),
+    Failed(Error),
+}
+
+/// The result of a fetch.
+pub(super) enum Arrival {
+    /// For the transaction with this number.
+    Supply(u64, Supply),
+    /// For the next part of the large deletion.
+    Part(Result<Rows>),
+    /// The keys of the next slice, before it is locked.
+    SliceBounds(KeyRange, Result<Rows>),
+    /// The rows of the slice that this transaction has locked.
+    SliceRows(u64, Result<Rows>),
+    /// The target has accepted the rows of this transaction, or has not.
+    SliceSent(u64, Result<()>),
+}
+
+/// The fetches that run, and the supply of the transaction that is being evaluated.
+#[derive(Default)]
+pub(super) struct Fetches {
+    pub(super) running: JoinSet<Arrival>,
+    pub(super) current: Supply,
+}
+
+impl HomeEvaluator {
+    /// Makes the supply of a transaction with all its locks the current one. Returns `false` if it has to wait for a fetch.
+    pub(super) fn supply(&mut self, number: u64) -> bool {
+        let running = self.across.running.get_mut(&number).expect("it runs");
+        let (supply, remote) = (std::mem::take(&mut running.supply), Arc::clone(&self.io.remote));
+        let command = running.command.clone();
+        match (&command, supply) {
+            (Command::Write(write), supply @ (Supply::Nothing | Supply::View(_)))
+                if self.sets.is_divided() =>
+            {
+                let new = || Supply::View(Box::new(Fetched::new(self.io.engine.revision())));
+                self.fetches.current = if matches!(supply, Supply::Nothing) { new() } else { supply };
+                let is_large = self.large_deletion_of(&command).is_some();
+                let needs = |fetches: &Fetches| fetches.view().and_then(Fetched::take_needs);
+                // Until the count is known, the keys may be far too many to fetch.
+                let needs = needs(&self.fetches).or_else(|| {
+                    drop((!is_large).then(|| self.outcome(write)));
+                    needs(&self.fetches)
+                });
+                let Some(needs) = needs else { return true };
+                let Supply::View(mut view) = std::mem::take(&mut self.fetches.current) else {
+                    unreachable!("set above")
+                };
+                self.fetches.running.spawn(async move {
+                    let fetched = remote.fetch_locked(&mut view, &needs).await;
+                    Arrival::Supply(number, fetched.map_or_else(Supply::Failed, |()| Supply::View(view)))
+                });
+            }
+            (&Command::LeaseRevoke(id), Supply::Nothing) if self.sets.is_divided() => {
+                self.fetches.running.spawn(async move {
+                    let fetched = remote.attached(id).await;
+                    Arrival::Supply(
+                        number,
+                        fetched.map_or_else(Supply::Failed, |(_, keys)| Supply::Attached(keys)),
+                    )
+                });
+            }
+            (Command::Set(SetCommand::Slice), Supply::Nothing) if self.fetch_slice(number) => {}
+            (_, supply) => {
+                self.fetches.current = supply;
+                return true;
+            }
+        }
+        self.across.running.get_mut(&number).expect("it runs").supply = Supply::Awaited;
+        false
+    }
+
+    pub(super) fn take_arrival(&mut self, arrival: Arrival) {
+        match arrival {
+            Arrival::Supply(number, supply) => self.set_supply(number, supply),
+            Arrival::Part(rows) => self.large.as_mut().expect("it waits for its part").supply(rows),
+            Arrival::SliceBounds(keys, rows) => self.lock_slice(keys, rows),
+            Arrival::SliceRows(number, rows) => self.send_slice(number, rows),
+            Arrival::SliceSent(_, Ok(())) => {}
+            Arrival::SliceSent(number, Err(error)) => self.set_supply(number, Supply::Failed(error)),
+        }
+    }
+
+    /// The transaction may have timed out meanwhile.
+    pub(super) fn set_supply(&mut self, number: u64, supply: Supply) {
+        if let Some(running) = self.across.running.get_mut(&number) {
+            running.supply = supply;
+        }
+    }
+
+    /// A new fence has ended all locks.
+    pub(super) fn forget_fetches(&mut self) {
+        self.fetches = Fetches::default();
+        self.across.running.values_mut().for_each(|running| running.supply = Supply::Nothing);
+        self.mover.forget_fetches();
+    }
+
+    /// The keys of a lease, in order. With several sets, those of the first set alone unless they have been fetched.
+    pub(super) fn attached_keys(&self, lease: i64) -> Result<Vec<Bytes>> {
+        match &self.fetches.current {
+            Supply::Attached(keys) => Ok(keys.clone()),
+            _ => attached_keys(&self.io.engine, lease),
+        }
+    }
+}
+
+impl Fetches {
+    /// The view on which the current transaction is evaluated, if it is not this member's own index.
+    pub(super) fn view(&self) -> Option<&Fetched> {
+        if let Supply::View(view) = &self.current { Some(view) } else { None }
+    }
+}

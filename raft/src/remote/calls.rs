@@ -1,0 +1,184 @@
+//! Reaches another set: any member for a read, and a group's leader for a command.
+//!
+//! A member keeps calling the one that responded last. At first that is the one with its own rank, which spreads the gateways over a set.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use bytes::Bytes;
+use engine::log::GroupId;
+use parking_lot::Mutex;
+use serde::de::DeserializeOwned;
+use tokio::time::Instant;
+
+use super::Remote;
+use crate::state::Placement;
+use crate::transport::{CallError, Lane, Link, kinds};
+use crate::types::request::At;
+use crate::types::sets::SetId;
+use crate::types::{Command, Error, HOME, Response, Result, codec};
+
+/// Pause after every member of a set has failed.
+const RETRY_PAUSE: Duration = Duration::from_millis(20);
+
+impl Remote {
+    /// Sends a request without effects to one member of another set after the other, until one responds with `Some`. `None` means that
+    /// the member cannot serve it now.
+    ///
+    /// # Errors
+    /// [`Error::SetUnavailable`].
+    pub(crate) async fn call<T: DeserializeOwned>(
+        &self,
+        set: SetId,
+        kind: u8,
+        request: Bytes,
+    ) -> Result<(u64, T)> {
+        let deadline = Instant::now() + self.patience;
+        let mut attempts = 0;
+        while Instant::now() < deadline {
+            let placement = self.applied.placement();
+            let known = self.holders.lock().get(&set).copied();
+            let Some(member) = self.choose(&placement, set, known) else { break };
+            let link = self.link(&placement, set, member);
+            // A member that is only busy gets more time in the next round.
+            let until = deadline.min(Instant::now() + self.election * (1 + attempts / 3));
+            let response = tokio::time::timeout_at(until, link.call(kind, vec![request.clone()])).await;
+            if let Ok(Ok(response)) = response
+                && let Some(Some(response)) = codec::decode(&response)
+            {
+                return Ok((member, response));
+            }
+            replace(&self.holders, set, known, after(placement.members(set), member));
+            attempts += 1;
+            if (attempts as usize).is_multiple_of(placement.members(set).len()) {
+                tokio::time::sleep(RETRY_PAUSE).await;
+            }
+        }
+        Err(Error::SetUnavailable(set))
+    }
+
+    /// The link for reads to a member of a set. It runs on the shard of one of the set's groups, at both ends.
+    pub(crate) fn link(&self, placement: &Placement, set: SetId, member: u64) -> Link {
+        let mut owners = placement.ranges.owners();
+        let group = owners.find(|group| placement.sets.of_group(*group) == set).unwrap_or(HOME);
+        self.links.for_group(member, Lane::Requests, group)
+    }
+
+    /// One attempt at the leader of another set's group. Returns the result, and the raft index of the home log that it rests on.
+    ///
+    /// # Errors
+    /// As [`forwarded_result`].
+    pub(crate) async fn ask_group<F>(
+        &self,
+        group: GroupId,
+        command: &Command,
+        send: impl Fn(Link, u8, Vec<Bytes>) -> F,
+    ) -> Result<(Result<At<Response>>, u64)>
+    where
+        F: Future<Output = std::result::Result<Bytes, CallError>>,
+    {
+        let placement = self.applied.placement();
+        let (set, request) = (placement.sets.of_group(group), codec::encode(&(group, command)));
+        // A rejection that names the leader is followed at once.
+        for _ in 0..2 {
+            let known = self.leaders.lock().get(&group).copied();
+            let member = self.choose(&placement, set, known).ok_or(Error::NoLeader)?;
+            let next = after(placement.members(set), member);
+            let mut attempt =
+                Attempt { remote: self, group, known, next, slow_from: Some(Instant::now() + self.election) };
+            let link = self.links.for_group(member, Lane::Requests, group);
+            let response = send(link, kinds::ASK_SET, vec![request.clone()]).await;
+            attempt.slow_from = None;
+            match decode::<(Result<At<Response>>, u64, Option<u64>)>(response) {
+                Ok((Err(Error::NoLeader), _, leader)) => {
+                    attempt.replace(leader.unwrap_or(next));
+                    if leader.is_none_or(|leader| leader == member) {
+                        break;
+                    }
+                }
+                Ok((result, index, _)) => return Ok((result, index)),
+                Err(error) => {
+                    attempt.replace(next);
+                    return Err(error);
+                }
+            }
+        }
+        Err(Error::NoLeader)
+    }
+
+    /// Records that a member leads a group.
+    pub(crate) fn set_leader(&self, group: GroupId, member: u64) {
+        self.leaders.lock().insert(group, member);
+    }
+
+    /// `known`, if that is still a member of the set.
+    fn choose(&self, placement: &Placement, set: SetId, known: Option<u64>) -> Option<u64> {
+        let members = placement.members(set);
+        known.filter(|known| members.contains(known)).or_else(|| {
+            let rank = placement.members(placement.own_set).iter().position(|member| *member == self.member);
+            members.get(rank.unwrap_or(0) % members.len().max(1)).copied()
+        })
+    }
+}
+
+/// A call to a supposed leader. If it is given up after a long wait, the member may be cut off from its group: the next call goes elsewhere.
+struct Attempt<'a> {
+    remote: &'a Remote,
+    group: GroupId,
+    known: Option<u64>,
+    next: u64,
+    /// `None` once there is a response.
+    slow_from: Option<Instant>,
+}
+
+impl Attempt<'_> {
+    fn replace(&self, leader: u64) {
+        replace(&self.remote.leaders, self.group, self.known, leader);
+    }
+}
+
+impl Drop for Attempt<'_> {
+    fn drop(&mut self) {
+        if self.slow_from.is_some_and(|from| Instant::now() >= from) {
+            self.replace(self.next);
+        }
+    }
+}
+
+/// The result of a forwarded request, and the raft index of the home log that it rests on.
+///
+/// # Errors
+/// [`Error::NoLeader`] if the request had no effect; [`Error::LeaderChanged`] if the outcome is unknown.
+pub(crate) fn forwarded_result<T: DeserializeOwned>(
+    response: std::result::Result<Bytes, CallError>,
+) -> Result<(Result<At<T>>, u64)> {
+    match decode(response)? {
+        (Err(Error::NoLeader), _) => Err(Error::NoLeader),
+        decoded => Ok(decoded),
+    }
+}
+
+fn decode<T: DeserializeOwned>(response: std::result::Result<Bytes, CallError>) -> Result<T> {
+    let response = response.map_err(|error| match error {
+        CallError::Unsent => Error::NoLeader,
+        CallError::Unanswered => Error::LeaderChanged,
+    })?;
+    if response.is_empty() {
+        // The leader could not decode the request, so it had no effect.
+        return Err(Error::NoLeader);
+    }
+    codec::decode(&response).ok_or(Error::LeaderChanged)
+}
+
+/// Changes the member that is called for a set or a group, unless another request has changed it since it was `known`.
+fn replace(members: &Mutex<BTreeMap<u32, u64>>, of: u32, known: Option<u64>, member: u64) {
+    let mut members = members.lock();
+    if members.get(&of).copied() == known {
+        members.insert(of, member);
+    }
+}
+
+/// The member that follows one of `members`, in a ring.
+fn after(members: &[u64], member: u64) -> u64 {
+    members.iter().copied().find(|next| *next > member).unwrap_or(members[0])
+}

@@ -1,0 +1,225 @@
+//! Reads any keys at a revision that this member has applied, from their holders.
+//!
+//! Every function fails with [`Error::Compacted`], [`Error::SetUnavailable`], or [`Error::Storage`] from this member's own index.
+//! [`Error::Timeout`] means that this member lags behind a holder.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use bytes::Bytes;
+use engine::{Direction, KeyRange};
+use futures_util::future::try_join_all;
+
+use super::Remote;
+use super::query::{Found, Page, Query, Subject};
+use crate::eval::{Fetched, Need, Needs, after};
+use crate::replica::LeaseView;
+use crate::state::Placement;
+use crate::transport::kinds;
+use crate::types::request::At;
+use crate::types::sets::{SentRow, SetId};
+use crate::types::{Error, Result, codec};
+
+impl Remote {
+    /// Runs `read` on the newest revision until it has had all that it reads.
+    pub(crate) async fn evaluate<T>(&self, mut read: impl FnMut(&Fetched) -> Result<T>) -> Result<At<T>> {
+        'newest: loop {
+            let revision = self.engine.revision();
+            let mut view = Fetched::new(revision);
+            loop {
+                let result = read(&view);
+                let Some(needs) = view.take_needs() else {
+                    return result.map(|answer| At { revision, answer });
+                };
+                if !self.fetch(&mut view, &needs, revision).await? {
+                    continue 'newest;
+                }
+            }
+        }
+    }
+
+    /// Adds `needs` to a view of keys that are locked, and so are the same at every revision from now on.
+    pub(crate) async fn fetch_locked(&self, view: &mut Fetched, needs: &Needs) -> Result<()> {
+        while !self.fetch(view, needs, self.engine.revision()).await? {}
+        Ok(())
+    }
+
+    /// Runs `read` with the newest revision, and again with a later one if that is compacted meanwhile.
+    pub(crate) async fn at_newest<T, F>(&self, read: impl Fn(i64) -> F) -> Result<At<T>>
+    where
+        F: Future<Output = Result<T>>,
+    {
+        loop {
+            let revision = self.engine.revision();
+            match read(revision).await {
+                Err(Error::Compacted) => self.catch_up(revision + 1, 0).await?,
+                result => return result.map(|answer| At { revision, answer }),
+            }
+        }
+    }
+
+    /// One count for each set that holds some of the keys.
+    pub(crate) async fn count(&self, keys: &KeyRange, revision: i64) -> Result<i64> {
+        'placement: loop {
+            let placement = self.placement_at(revision)?;
+            let sets: BTreeSet<SetId> =
+                placement.holders(keys, revision).into_iter().map(|(_, set)| set).collect();
+            let ask = |set| self.query(set, revision, placement.sets.epoch, Subject::Count(keys.clone()));
+            let mut sum = 0;
+            for found in try_join_all(sets.into_iter().map(ask)).await? {
+                let Some(Found::Count(count)) = found else { continue 'placement };
+                sum += count;
+            }
+            return Ok(sum);
+        }
+    }
+
+    /// The first rows of an interval, all from one holder, and the rest of the interval. There may be a rest without any row.
+    pub(crate) async fn page(
+        &self,
+        keys: &KeyRange,
+        revision: i64,
+        page: Page,
+    ) -> Result<(Vec<SentRow>, Option<KeyRange>)> {
+        loop {
+            let placement = self.placement_at(revision)?;
+            let mut parts = placement.holders(keys, revision).into_iter();
+            let Some((part, set)) = (if page.is_descending { parts.next_back() } else { parts.next() })
+            else {
+                return Ok((Vec::new(), None));
+            };
+            let found =
+                self.query(set, revision, placement.sets.epoch, Subject::Rows(part.clone(), page)).await?;
+            let Some(Found::Rows(rows, may_go_on)) = found else { continue };
+            let rest = match (rows.last().filter(|_| may_go_on), page.is_descending) {
+                (Some(last), false) => Some(keys.after(&last.key, Direction::Forward)),
+                (Some(last), true) => Some(keys.after(&last.key, Direction::Backward)),
+                (None, false) => part.end.map(|start| KeyRange { start, end: keys.end.clone() }),
+                (None, true) => Some(KeyRange { start: keys.start.clone(), end: Some(part.start) }),
+            };
+            return Ok((rows, rest.filter(|rest| !rest.is_empty())));
+        }
+    }
+
+    /// A lease as of this member's newest state, with its keys in order.
+    pub(crate) async fn attached(&self, lease: i64) -> Result<(LeaseView, Vec<Bytes>)> {
+        'state: loop {
+            let view = self.applied.lease_view(lease);
+            self.catch_up(view.revision, view.epoch).await?;
+            let mut keys = Vec::new();
+            for set in &view.sets {
+                let mut from = Some(Bytes::new());
+                while let Some(start) = from {
+                    match self
+                        .query(*set, view.revision, view.epoch, Subject::Attached { lease, from: start })
+                        .await
+                    {
+                        Ok(Some(Found::Attached(found, may_go_on))) => {
+                            from = found.last().filter(|_| may_go_on).map(|last| after(last));
+                            keys.extend(found);
+                        }
+                        Ok(_) => continue 'state,
+                        Err(Error::Compacted) => {
+                            self.catch_up(view.revision + 1, 0).await?;
+                            continue 'state;
+                        }
+                        Err(error) => return Err(error),
+                    }
+                }
+            }
+            keys.sort_unstable();
+            return Ok((view, keys));
+        }
+    }
+
+    /// The placement, if it still knows the holders at `revision`.
+    pub(crate) fn placement_at(&self, revision: i64) -> Result<Arc<Placement>> {
+        // The engine is compacted before the placement forgets moves.
+        let placement = self.applied.placement();
+        if revision < self.engine.compacted() { Err(Error::Compacted) } else { Ok(placement) }
+    }
+
+    /// Waits until this member has applied a revision and an epoch.
+    pub(crate) async fn catch_up(&self, revision: i64, epoch: u32) -> Result<()> {
+        let applied = self.applied.until_at(&self.engine, revision, epoch);
+        tokio::time::timeout(self.patience, applied).await.map_err(|_| Error::Timeout)
+    }
+
+    /// Returns `false` if `now` has been compacted. This member is then past it.
+    async fn fetch(&self, view: &mut Fetched, needs: &Needs, now: i64) -> Result<bool> {
+        let mut at = None;
+        let fetched = async {
+            for (when, keys) in &needs.keys {
+                at = *when;
+                for (key, row) in self.get(keys, when.unwrap_or(now)).await? {
+                    view.add_key(*when, key, row);
+                }
+            }
+            for (when, keys, need) in &needs.ranges {
+                at = *when;
+                let revision = when.unwrap_or(now);
+                match *need {
+                    Need::Count => view.add_count(*when, keys, self.count(keys, revision).await?),
+                    Need::Rows(limit) => {
+                        view.add_rows(*when, keys, limit, &self.first_rows(keys, revision, limit).await?)
+                    }
+                }
+            }
+            Ok(())
+        };
+        match fetched.await {
+            Err(Error::Compacted) if at.is_none() => self.catch_up(now + 1, 0).await.map(|()| false),
+            fetched => fetched.map(|()| true),
+        }
+    }
+
+    async fn get(&self, keys: &BTreeSet<Bytes>, revision: i64) -> Result<BTreeMap<Bytes, Option<SentRow>>> {
+        let (mut rows, mut left) = (BTreeMap::new(), Vec::from_iter(keys.iter().cloned()));
+        while !left.is_empty() {
+            let placement = self.placement_at(revision)?;
+            let mut by_set = BTreeMap::<SetId, Vec<Bytes>>::new();
+            for key in left.drain(..left.len().min(Page::KEYS_MAX)) {
+                by_set.entry(placement.holder(&key, revision)).or_default().push(key);
+            }
+            let asked = by_set.iter().map(|(set, keys)| {
+                self.query(*set, revision, placement.sets.epoch, Subject::Keys(keys.clone()))
+            });
+            for (found, keys) in try_join_all(asked).await?.into_iter().zip(by_set.into_values()) {
+                let found = if let Some(Found::Keys(found)) = found { found } else { Vec::new() };
+                left.extend(keys.iter().skip(found.len()).cloned());
+                rows.extend(keys.into_iter().zip(found));
+            }
+            // This member's own index is read without waiting.
+            if !left.is_empty() {
+                tokio::task::yield_now().await;
+            }
+        }
+        Ok(rows)
+    }
+
+    async fn first_rows(&self, keys: &KeyRange, revision: i64, limit: usize) -> Result<Vec<SentRow>> {
+        let (mut rows, mut rest) = (Vec::new(), Some(keys.clone()));
+        while let Some(keys) = rest.filter(|_| rows.len() < limit) {
+            let found;
+            (found, rest) = self.page(&keys, revision, Page::of_keys(limit - rows.len())).await?;
+            rows.extend(found);
+            tokio::task::yield_now().await;
+        }
+        Ok(rows)
+    }
+
+    /// `None` if keys have moved since `epoch`. This member then knows of it.
+    async fn query(&self, set: SetId, revision: i64, epoch: u32, subject: Subject) -> Result<Option<Found>> {
+        let query = Query { revision, epoch, subject };
+        let found = if set == self.applied.own_set() {
+            self.read(&query)?
+        } else {
+            self.call(set, kinds::QUERY, codec::encode(&query)).await?.1
+        };
+        match found {
+            Found::Compacted => Err(Error::Compacted),
+            Found::Moved(epoch) => self.catch_up(revision, epoch).await.map(|()| None),
+            found => Ok(Some(found)),
+        }
+    }
+}

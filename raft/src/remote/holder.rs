@@ -1,0 +1,97 @@
+//! Serves a [`Query`] from this member's index.
+//!
+//! ORDER: it waits for the revision and the epoch, reads, and only then checks for later moves. The state has a move before the index does.
+
+use engine::{Direction, KeyMeta, Space};
+
+use super::Remote;
+use super::query::{Found, Page, Query, Subject};
+use crate::state::{attachment_key, attachments};
+use crate::types::sets::SentRow;
+use crate::types::{Error, Result};
+
+/// Bytes of values after which the response to [`Subject::Keys`] ends.
+const KEYS_BYTES: usize = 1024 * 1024;
+
+impl Remote {
+    /// For a peer. `None` if another member is to be asked: this one is behind, or its copy is corrupt.
+    pub(crate) async fn serve(&self, query: Query) -> Option<Found> {
+        tokio::time::timeout(
+            self.election / 2,
+            self.applied.until_at(&self.engine, query.revision, query.epoch),
+        )
+        .await
+        .ok()?;
+        self.read(&query).ok()
+    }
+
+    /// This member must have applied the query's revision and epoch.
+    ///
+    /// # Errors
+    /// [`Error::Storage`].
+    pub(super) fn read(&self, query: &Query) -> Result<Found> {
+        let found = match self.look_up(query.revision, &query.subject) {
+            Err(Error::Compacted) => return Ok(Found::Compacted),
+            found => found?,
+        };
+        Ok(self.applied.moved_since(query.revision, query.epoch).map_or(found, Found::Moved))
+    }
+
+    fn look_up(&self, revision: i64, subject: &Subject) -> Result<Found> {
+        let (engine, _pin) = (&self.engine, self.engine.pin());
+        let mut metas = Vec::new();
+        Ok(match subject {
+            Subject::Keys(keys) => {
+                let (mut rows, mut bytes) = (Vec::new(), 0);
+                for key in keys.iter().take(Page::KEYS_MAX) {
+                    let row = self.rows(Vec::from_iter(engine.get(Space::Kv, key, revision)?), true)?.pop();
+                    bytes += row.as_ref().map_or(0, SentRow::size);
+                    rows.push(row);
+                    if bytes >= KEYS_BYTES {
+                        break;
+                    }
+                }
+                Found::Keys(rows)
+            }
+            Subject::Count(keys) => Found::Count(engine.count(Space::Kv, keys, revision)?.cast_signed()),
+            Subject::Rows(keys, page) => {
+                let direction = if page.is_descending { Direction::Backward } else { Direction::Forward };
+                let keys_max = page.keys_max.clamp(1, Page::KEYS_MAX);
+                engine.scan(Space::Kv, keys, revision, direction, keys_max, &mut metas)?;
+                let (found, mut bytes, mut sent) = (metas.len(), 0, 0);
+                let fit = metas.iter().take_while(|meta| {
+                    let has_room = bytes < page.bytes_max.max(1) && sent < Page::BYTES_MAX;
+                    let value = meta.value.as_ref().map_or(0, engine::Value::len);
+                    bytes += meta.key.len() + value;
+                    sent += meta.key.len() + if page.has_values { value } else { 0 };
+                    has_room
+                });
+                metas.truncate(fit.count());
+                let may_go_on = found == keys_max || metas.len() < found;
+                Found::Rows(self.rows(metas, page.has_values)?, may_go_on)
+            }
+            Subject::Attached { lease, from } => {
+                let keys = engine::KeyRange { start: attachment_key(*lease, from), ..attachments(*lease) };
+                engine.scan(Space::Lease, &keys, revision, Direction::Forward, Page::KEYS_MAX, &mut metas)?;
+                let may_go_on = metas.len() == Page::KEYS_MAX;
+                Found::Attached(metas.into_iter().map(|meta| meta.key.slice(8..)).collect(), may_go_on)
+            }
+        })
+    }
+
+    fn rows(&self, metas: Vec<KeyMeta>, has_values: bool) -> Result<Vec<SentRow>> {
+        let stored = metas.iter().filter_map(|meta| meta.value.as_ref());
+        let mut values = if has_values { self.engine.values(stored)? } else { Vec::new() }.into_iter();
+        let row = |meta: KeyMeta| SentRow {
+            value_bytes: u32::try_from(meta.value.as_ref().map_or(0, engine::Value::len))
+                .expect("a value lies in one batch"),
+            value: values.next().unwrap_or_default(),
+            key: meta.key,
+            create: meta.create,
+            modified: (meta.modified.main, meta.modified.sub),
+            version: meta.version,
+            lease: meta.lease,
+        };
+        Ok(metas.into_iter().map(row).collect())
+    }
+}

@@ -1,0 +1,65 @@
+//! Requests to other replica sets (docs/internals/sets.md). It knows where keys are, and nothing of what a client asked.
+//!
+//! * `calls`: reaching some member of a set, or the leader of one of its groups.
+//! * `query`: the reads that a holder serves. `holder`: how it serves them.
+//! * `gather`: reads of any keys, put together from their holders.
+//!
+//! This member's own set is a holder like any other, but is called directly.
+
+mod calls;
+mod gather;
+mod holder;
+mod query;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use engine::Engine;
+use engine::log::GroupId;
+use parking_lot::Mutex;
+
+pub(crate) use calls::forwarded_result;
+pub(crate) use query::Page;
+#[cfg(test)]
+pub(crate) use query::{Found, Query};
+
+use crate::local::StoreConfig;
+use crate::replica::AppliedState;
+use crate::transport::Links;
+use crate::types::sets::SetId;
+
+/// See the module's text.
+pub(crate) struct Remote {
+    pub(crate) engine: Arc<Engine>,
+    pub(crate) applied: Arc<AppliedState>,
+    links: Arc<Links>,
+    member: u64,
+    election: Duration,
+    /// How long a set may fail to respond before the error names it. Shorter than a request may take.
+    pub(crate) patience: Duration,
+    /// The member of each set that responded last.
+    holders: Mutex<BTreeMap<SetId, u64>>,
+    /// The member that is taken to lead each group.
+    leaders: Mutex<BTreeMap<GroupId, u64>>,
+}
+
+impl Remote {
+    pub(crate) fn new(
+        config: &StoreConfig,
+        engine: Arc<Engine>,
+        applied: Arc<AppliedState>,
+        links: Arc<Links>,
+    ) -> Remote {
+        Remote {
+            engine,
+            applied,
+            links,
+            member: config.member.id,
+            election: Duration::from_millis(config.election_ms),
+            patience: Duration::from_millis(config.request_ms() * 3 / 4),
+            holders: Mutex::default(),
+            leaders: Mutex::default(),
+        }
+    }
+}

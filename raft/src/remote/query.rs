@@ -1,0 +1,68 @@
+//! The reads that a holder serves. The order of fields and variants is their encoding. Since format version 3.
+
+use bytes::Bytes;
+use engine::KeyRange;
+use serde::{Deserialize, Serialize};
+
+use crate::types::interval;
+use crate::types::sets::SentRow;
+
+/// One read.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct Query {
+    pub(super) revision: i64,
+    /// The moves that the sender knew of when it chose this holder.
+    pub(super) epoch: u32,
+    pub(super) subject: Subject,
+}
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(super) enum Subject {
+    /// These keys with their values. The response may end early.
+    Keys(Vec<Bytes>),
+    /// The number of keys in an interval that this set holds.
+    Count(#[serde(with = "interval")] KeyRange),
+    Rows(#[serde(with = "interval")] KeyRange, Page),
+    /// The keys of a lease, from a key on.
+    Attached {
+        lease: i64,
+        from: Bytes,
+    },
+}
+
+/// How much of an interval is read.
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+pub(crate) struct Page {
+    pub(crate) is_descending: bool,
+    pub(crate) keys_max: usize,
+    /// Bytes of keys and values after which it ends, whether or not the values are sent.
+    pub(crate) bytes_max: usize,
+    pub(crate) has_values: bool,
+}
+
+impl Page {
+    /// No page has more keys.
+    pub(crate) const KEYS_MAX: usize = 4096;
+    /// No page goes on after so many bytes of keys and values that are sent.
+    pub(crate) const BYTES_MAX: usize = 4 * 1024 * 1024;
+
+    /// The first keys, without values.
+    pub(crate) fn of_keys(keys_max: usize) -> Page {
+        Page { is_descending: false, keys_max, bytes_max: usize::MAX, has_values: false }
+    }
+}
+
+/// The response to a [`Query`].
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) enum Found {
+    /// One for each of the first keys.
+    Keys(Vec<Option<SentRow>>),
+    Count(i64),
+    /// With whether more may follow.
+    Rows(Vec<SentRow>, bool),
+    /// Likewise.
+    Attached(Vec<Bytes>, bool),
+    /// Keys have moved since the sender's epoch. This is the holder's.
+    Moved(u32),
+    Compacted,
+}

@@ -1,0 +1,106 @@
+//! The placement of keys among replica sets, as this member has applied it.
+//!
+//! A cluster that is not divided reads its own index alone. Such a read compares [`AppliedState::division`] before and after: a second set
+//! is published before any key can leave the index.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use engine::Engine;
+use parking_lot::RwLock;
+
+use super::applied::AppliedState;
+use crate::state::{HomeState, Lease, Placement};
+use crate::types::sets::{FIRST_SET, SetId};
+
+/// The published copy. It follows the engine's index.
+pub(super) struct PublishedPlacement {
+    placement: RwLock<Arc<Placement>>,
+    /// That of `placement`.
+    division: AtomicU64,
+    own_set: SetId,
+}
+
+/// A lease as of one state.
+pub(crate) struct LeaseView {
+    pub(crate) revision: i64,
+    pub(crate) epoch: u32,
+    pub(crate) lease: Option<Lease>,
+    /// The sets that may hold keys of it.
+    pub(crate) sets: BTreeSet<SetId>,
+}
+
+impl PublishedPlacement {
+    pub(super) fn new(state: &HomeState) -> Self {
+        PublishedPlacement {
+            placement: RwLock::new(Arc::new(Placement::of(state))),
+            division: AtomicU64::new(state.sets.division),
+            own_set: state.own_set,
+        }
+    }
+
+    pub(super) fn set(&self, placement: Placement) {
+        let division = placement.sets.division;
+        *self.placement.write() = Arc::new(placement);
+        self.division.store(division, Ordering::SeqCst);
+    }
+}
+
+impl AppliedState {
+    pub(crate) fn placement(&self) -> Arc<Placement> {
+        Arc::clone(&self.placement.placement.read())
+    }
+
+    pub(crate) fn own_set(&self) -> SetId {
+        self.placement.own_set
+    }
+
+    /// Whether the cluster has several sets.
+    pub(crate) fn is_divided(&self) -> bool {
+        self.division().is_none()
+    }
+
+    /// `None` if the cluster has several sets. Otherwise a number that is never the same again once it has had several.
+    pub(crate) fn division(&self) -> Option<u64> {
+        let division = self.placement.division.load(Ordering::SeqCst);
+        (division.is_multiple_of(2) && self.own_set() == FIRST_SET).then_some(division)
+    }
+
+    /// Runs a read of this member's own index. `None` if that does not have all keys, or may have lost some meanwhile.
+    pub(crate) fn read_undivided<T>(&self, read: impl FnOnce() -> T) -> Option<T> {
+        let division = self.division()?;
+        Some(read()).filter(|_| self.division() == Some(division))
+    }
+
+    /// Waits until the index has a revision, and the moves before an epoch.
+    pub(crate) async fn until_at(&self, engine: &Engine, revision: i64, epoch: u32) {
+        let is_there = || engine.revision() >= revision && self.placement().sets.epoch >= epoch;
+        loop {
+            let index = self.index();
+            if is_there() {
+                return;
+            }
+            self.until_index(index + 1).await;
+        }
+    }
+
+    /// The newest epoch, if this member's set has gained or lost keys at or below `revision` since `epoch`.
+    pub(crate) fn moved_since(&self, revision: i64, epoch: u32) -> Option<u32> {
+        let state = self.state.lock();
+        // A compaction may have dropped the move from the list.
+        let is_unknown = revision < state.compacted && epoch < state.sets.epoch;
+        (is_unknown || !state.sets.is_unchanged(state.own_set, revision, epoch)).then_some(state.sets.epoch)
+    }
+
+    pub(crate) fn lease_view(&self, id: i64) -> LeaseView {
+        let state = self.state.lock();
+        let open = state.open_leases.groups(id).map(|group| state.sets.of_group(group));
+        LeaseView {
+            revision: state.revision,
+            epoch: state.sets.epoch,
+            lease: state.leases.get(id).copied(),
+            sets: open.chain([FIRST_SET]).collect(),
+        }
+    }
+}

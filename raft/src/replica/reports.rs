@@ -1,0 +1,74 @@
+//! What the home leader knows of the logs that it cuts, beyond its own copies: how far the groups of other sets have committed, and where
+//! the locks are.
+//!
+//! INVARIANT: when a commit position is known, so is every lock up to there that no applied cut has passed.
+
+use std::collections::BTreeMap;
+
+use engine::log::GroupId;
+use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
+
+use crate::state::{Cut, Place};
+use crate::types::TxnId;
+
+/// From a group's leader to the home leader.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct Report {
+    pub(crate) group: GroupId,
+    pub(crate) committed: Place,
+    /// The committed locks that have no cut yet, each with its raft index.
+    pub(crate) locks: Vec<(u64, TxnId)>,
+}
+
+/// See the module's text.
+#[derive(Default)]
+pub(crate) struct Reports {
+    groups: Mutex<BTreeMap<GroupId, Known>>,
+}
+
+#[derive(Default)]
+struct Known {
+    committed: Place,
+    /// By raft index; an entry may have several.
+    locks: std::collections::BTreeSet<(u64, TxnId)>,
+}
+
+impl Reports {
+    /// Reports may arrive late and in any order.
+    pub(crate) fn record(&self, report: &Report) {
+        let mut groups = self.groups.lock();
+        let known = groups.entry(report.group).or_default();
+        known.locks.extend(&report.locks);
+        if report.committed.index > known.committed.index {
+            known.committed = report.committed;
+        }
+    }
+
+    /// This member's copy of a group's log has a committed lock.
+    pub(crate) fn add_lock(&self, group: GroupId, index: u64, txn: TxnId) {
+        self.groups.lock().entry(group).or_default().locks.insert((index, txn));
+    }
+
+    /// The highest position that was reported.
+    pub(crate) fn committed(&self, group: GroupId) -> Option<Place> {
+        self.groups.lock().get(&group).map(|known| known.committed)
+    }
+
+    pub(crate) fn locks(&self, group: GroupId) -> Vec<(u64, TxnId)> {
+        self.groups.lock().get(&group).into_iter().flat_map(|known| known.locks.iter().copied()).collect()
+    }
+
+    /// The transactions whose locks a cut passes.
+    pub(crate) fn locks_in(&self, cut: &Cut) -> impl Iterator<Item = TxnId> + use<> {
+        let passed = cut.from.index + 1..=cut.to.index;
+        self.locks(cut.group).into_iter().filter(move |(index, _)| passed.contains(index)).map(|(_, txn)| txn)
+    }
+
+    /// A cut has been applied.
+    pub(crate) fn forget(&self, cut: &Cut) {
+        if let Some(known) = self.groups.lock().get_mut(&cut.group) {
+            known.locks.retain(|(index, _)| *index > cut.to.index);
+        }
+    }
+}

@@ -1,0 +1,113 @@
+//! Replica sets in the replicated state (docs/internals/sets.md): their members and groups, and the moves of keys between them.
+//!
+//! * `note`: the changes, as they lie in the log. `apply`: their effect on the home state.
+//! * `holders`: which set has a key at a revision.
+//!
+//! INVARIANTS
+//! * `moved` ascends by revision and by epoch. It has every move at or above the compaction revision.
+//! * While the cluster is divided, the home group owns no keys.
+
+mod apply;
+mod holders;
+mod note;
+
+use std::collections::{BTreeMap, VecDeque};
+
+use engine::KeyRange;
+use engine::log::GroupId;
+use serde::{Deserialize, Serialize};
+
+pub(crate) use apply::assign;
+pub(crate) use holders::Placement;
+pub(crate) use note::{SetNote, Slice};
+
+use crate::types::interval;
+use crate::types::sets::{FIRST_SET, MovePace, SetId};
+
+/// See the module's text. The default is a cluster that never had a second set.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub(crate) struct Sets {
+    /// The sets other than the first.
+    pub(crate) others: BTreeMap<SetId, SetState>,
+    /// The highest id that a set has or had.
+    pub(crate) highest: SetId,
+    /// The set of each member outside the first.
+    pub(crate) members: BTreeMap<u64, SetId>,
+    /// The set of each group outside the first, until the group is dropped.
+    pub(crate) groups: BTreeMap<GroupId, SetId>,
+    /// How often the cluster went from one set to several, or back. Odd while it is divided.
+    pub(crate) division: u64,
+    /// The revision at which it was last divided. Every event up to there is the first set's.
+    pub(crate) divided_at: i64,
+    /// Slices that have ever moved between sets.
+    pub(crate) epoch: u32,
+    /// Those that compaction has not passed, oldest first.
+    pub(crate) moved: VecDeque<Moved>,
+    /// Ranges that are still to move; the first is moving.
+    pub(crate) jobs: VecDeque<MoveJob>,
+    pub(crate) pace: MovePace,
+}
+
+/// A set other than the first.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub(crate) struct SetState {
+    /// Its keys are to move to the other sets, and none to it.
+    pub(crate) is_draining: bool,
+}
+
+/// A slice that has moved, or several in a row at one revision.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Moved {
+    #[serde(with = "interval")]
+    pub(crate) keys: KeyRange,
+    pub(crate) from: SetId,
+    pub(crate) to: SetId,
+    /// The first revision at which `to` is the holder.
+    pub(crate) revision: i64,
+    /// The epoch after it.
+    pub(crate) epoch: u32,
+}
+
+/// A range on its way to a group of another set.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct MoveJob {
+    /// All of it.
+    #[serde(with = "interval")]
+    pub(crate) keys: KeyRange,
+    /// The part that has not moved.
+    #[serde(with = "interval")]
+    pub(crate) rest: KeyRange,
+    pub(crate) to: GroupId,
+    pub(crate) moved_keys: u64,
+    pub(crate) moved_bytes: u64,
+    /// Whether the last slice made the boundary at which `rest` starts. The next slice removes it.
+    made_boundary: bool,
+}
+
+impl Sets {
+    /// Moves that may be listed. Further slices wait for a compaction.
+    pub(crate) const MOVED_MAX: usize = 4096;
+    /// Ranges that may wait for their move.
+    pub(crate) const JOBS_MAX: usize = 1024;
+
+    pub(crate) fn is_divided(&self) -> bool {
+        !self.others.is_empty()
+    }
+
+    pub(crate) fn of_group(&self, group: GroupId) -> SetId {
+        self.groups.get(&group).copied().unwrap_or(FIRST_SET)
+    }
+
+    pub(crate) fn of_member(&self, member: u64) -> SetId {
+        self.members.get(&member).copied().unwrap_or(FIRST_SET)
+    }
+
+    pub(crate) fn is_draining(&self, set: SetId) -> bool {
+        self.others.get(&set).is_some_and(|set| set.is_draining)
+    }
+
+    /// All sets, the first one first.
+    pub(crate) fn ids(&self) -> impl Iterator<Item = SetId> {
+        std::iter::once(FIRST_SET).chain(self.others.keys().copied())
+    }
+}

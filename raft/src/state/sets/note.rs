@@ -1,0 +1,77 @@
+//! The notes about replica sets. All are of format version 3.
+
+use bytes::Bytes;
+use engine::KeyRange;
+use engine::log::GroupId;
+use serde::{Deserialize, Serialize};
+
+use crate::types::sets::{MovePace, SetId};
+use crate::types::{TxnId, interval};
+
+/// The order of the variants is their encoding. Append only.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum SetNote {
+    /// A set begins, without members or groups.
+    Add(SetId),
+    /// A member belongs to a set. It precedes the member's first `MemberUpdate`.
+    Member {
+        member: u64,
+        set: SetId,
+    },
+    /// A group belongs to a set. It precedes the group's `Born`.
+    Group {
+        group: GroupId,
+        set: SetId,
+    },
+    /// A set starts or stops draining.
+    Drain {
+        set: SetId,
+        is_draining: bool,
+    },
+    /// A set ends. It has no running group, and no listed move names it.
+    Remove(SetId),
+    /// A range is to move to a group.
+    Queue {
+        #[serde(with = "interval")]
+        keys: KeyRange,
+        to: GroupId,
+    },
+    /// The first `count` moves end where they are.
+    Cancel {
+        count: u32,
+    },
+    /// The first move becomes the last, since it fails.
+    Defer,
+    Pace(MovePace),
+    /// The next slice of the first move goes to its group, at the end of this batch.
+    Slice(Box<Slice>),
+    /// The cut in this batch passes a lock in a group outside the first set.
+    Locked {
+        group: GroupId,
+        txn: TxnId,
+    },
+    /// In the log of the target group, after the transaction's `Lock`: the rows of a slice. The next item has them as puts, which take no
+    /// revision; `modified` has the main and sub revision of each. A slice without rows has no such note.
+    Rows {
+        txn: TxnId,
+        modified: Vec<(i64, u32)>,
+    },
+}
+
+/// One step of a move.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Slice {
+    /// The transaction that locked it. Unless both sets are the same, the cut in this batch passes its rows.
+    pub(crate) txn: TxnId,
+    #[serde(with = "interval")]
+    pub(crate) keys: KeyRange,
+    pub(crate) group: GroupId,
+    pub(crate) from: SetId,
+    pub(crate) to: SetId,
+    /// The epoch before it.
+    pub(crate) epoch: u32,
+    /// Its live keys with their leases, so that the source releases them without reading.
+    pub(crate) live: Vec<(Bytes, i64)>,
+    /// Bytes of their keys and values.
+    pub(crate) bytes: u64,
+}
