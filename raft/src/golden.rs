@@ -68,6 +68,8 @@ fn codecs() -> Vec<Codec> {
         Codec::postcard::<()>("REPORT.response"),
         Codec::postcard::<(GroupId, Command)>("ASK_SET"),
         Codec::postcard::<(Result<At<Response>>, u64, Option<u64>)>("ASK_SET.response"),
+        Codec::postcard::<bool>("SET_SUMMARY"),
+        Codec::postcard::<Option<crate::cluster::SetSummary>>("SET_SUMMARY.response"),
         Codec::postcard::<Query>("QUERY"),
         Codec::postcard::<Option<Found>>("QUERY.response"),
         Codec::postcard::<Announcement>("Announcement"),

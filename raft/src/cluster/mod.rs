@@ -28,6 +28,8 @@ pub(crate) use disk_guard::DiskReport;
 pub(crate) use members::{Reconciler, until_followed};
 pub(crate) use peer_service::PeerService;
 pub(crate) use peers::Peers;
+#[cfg(test)]
+pub(crate) use ranges::SetSummary;
 pub(crate) use ranges::{RangeInputs, RangeManager};
 pub(crate) use reclaim::Reclaimer;
 pub(crate) use retirement::{GroupRetirer, end_retired_groups};

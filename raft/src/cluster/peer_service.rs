@@ -7,6 +7,7 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use serde::de::DeserializeOwned;
 
+use super::RangeManager;
 use super::disk_guard::DiskGuard;
 use super::peers::Peers;
 use super::router::Router;
@@ -25,6 +26,7 @@ pub(crate) struct PeerService {
     pub(crate) peers: Arc<Peers>,
     pub(crate) raft: RaftService,
     pub(crate) router: Arc<Router>,
+    pub(crate) ranges: Arc<RangeManager>,
     pub(crate) remote: Arc<Remote>,
     pub(crate) probe: ReachabilityProbe,
     pub(crate) disk_guard: Arc<DiskGuard>,
@@ -79,6 +81,7 @@ impl PeerService {
                 codec::encode(&router.serve_other_set(group, command, shard).await)
             }
             kinds::QUERY => codec::encode(&self.remote.serve(decode_request(&request)?).await),
+            kinds::SET_SUMMARY => codec::encode(&self.ranges.serve_summary(decode_request(&request)?).await),
             kinds::TIME_TO_LIVE => {
                 let (id, with_keys) = decode_request(&request)?;
                 codec::encode(&router.serve_time_to_live(id, with_keys).await)

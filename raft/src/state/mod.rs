@@ -25,7 +25,7 @@ pub(crate) use attachments::{attachment, attachment_key, attachments, holder};
 pub(crate) use auth::Auth;
 pub(crate) use change::{CHANGE_OVERHEAD, KeyChange, LargeChange, PutChange};
 pub(crate) use effects::{BodyAt, Effects, Numbering, PartsEffect};
-pub(crate) use groups::{BEFORE, Cut, Latches, OpenLeases, Place, Placed, Ranges, number};
+pub(crate) use groups::{BEFORE, Cut, Latches, OpenLeases, Place, Placed, Ranges, meet, number};
 pub(crate) use history::HistoryPoint;
 pub(crate) use home::{GroupState, HomeState};
 pub(crate) use lease::{Lease, Leases, TTL_SECONDS_MAX};

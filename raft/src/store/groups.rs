@@ -15,7 +15,8 @@ use crate::types::{Command, Error, FormatVersion, HOME, Response, Result};
 const LOOK_EVERY: Duration = Duration::from_millis(10);
 
 impl Store {
-    /// Every range with its owner, in the order of keys, as this member has applied it. Counts the keys of each.
+    /// Every range with its owner, in the order of keys, as this member has applied it. Counts the keys of each that this member's
+    /// replica set holds; see [`Store::all_ranges`].
     ///
     /// # Errors
     /// [`Error::PermissionDenied`] for all but root; [`Error::Storage`].
@@ -32,7 +33,7 @@ impl Store {
     }
 
     /// Changes who owns which keys; gives all ranges, as they are then. Clients go on without a break: at most, writes of keys
-    /// that change hands wait for a moment.
+    /// that change hands wait for a moment. A move to another replica set is only started; see [`Store::sets`].
     ///
     /// # Errors
     /// Those of [`Error`] about ranges and groups; [`Error::Timeout`] if a group has no leader;
@@ -40,10 +41,56 @@ impl Store {
     pub async fn range_change(&self, change: RangeChange) -> Result<At<Vec<OwnedRange>>> {
         self.check_root()?;
         let At { revision, .. } = self.submit(Command::Range(change)).await?;
-        Ok(At { revision, answer: self.ranges()? })
+        Ok(At { revision, answer: self.all_ranges().await? })
     }
 
-    /// The raft groups, the home group first, as this member knows them.
+    /// [`Store::ranges`], with the keys of the other replica sets too. Those of a set that does not respond count as 0.
+    ///
+    /// # Errors
+    /// As [`Store::ranges`].
+    pub async fn all_ranges(&self) -> Result<Vec<OwnedRange>> {
+        Ok(self.ranges_and_groups().await?.0)
+    }
+
+    /// [`Store::groups`], with those of the other replica sets too. One of a set that does not respond has no leader.
+    ///
+    /// # Errors
+    /// As [`Store::ranges`].
+    pub async fn all_groups(&self) -> Result<Vec<GroupStatus>> {
+        Ok(self.ranges_and_groups().await?.1)
+    }
+
+    async fn ranges_and_groups(&self) -> Result<(Vec<OwnedRange>, Vec<GroupStatus>)> {
+        let (mut ranges, mut groups) = (self.ranges()?, self.groups()?);
+        if !self.parts.applied.is_divided() {
+            return Ok((ranges, groups));
+        }
+        let (summaries, placement) =
+            (self.parts.range_manager.summaries().await?, self.parts.applied.placement());
+        let summary = |group| summaries.get(&placement.sets.of_group(group));
+        for range in ranges.iter_mut().filter(|range| !placement.is_own(range.group)) {
+            let keys = KeyRange { start: range.start.clone(), end: range.end.clone() };
+            range.keys =
+                summary(range.group).and_then(|summary| summary.range(&keys)).map_or(0, |range| range.count);
+        }
+        for (group, numbered) in
+            self.parts.applied.numbered().1.into_iter().filter(|(group, _)| !placement.is_own(*group))
+        {
+            let owned = || ranges.iter().filter(|range| range.group == group);
+            let (count, keys) = (owned().count() as u64, owned().map(|range| range.keys).sum());
+            let mut status =
+                GroupStatus { group, ranges: count, keys, txns: numbered.txns, ..GroupStatus::default() };
+            if let Some(raft) = summary(group).and_then(|summary| summary.groups.get(&group)) {
+                (status.leader, status.term, status.voters) = (raft.leader, raft.term, raft.voters.clone());
+                status.waiting = raft.committed.saturating_sub(numbered.index);
+            }
+            groups.push(status);
+        }
+        groups.sort_by_key(|status| status.group);
+        Ok((ranges, groups))
+    }
+
+    /// The home group and the groups of this member's replica set, as this member knows them.
     ///
     /// # Errors
     /// As [`Store::ranges`].

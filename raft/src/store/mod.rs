@@ -24,6 +24,7 @@ mod open;
 mod policy;
 mod ranges;
 mod recovery;
+mod sets;
 mod status;
 mod tasks;
 #[cfg(test)]

@@ -175,6 +175,9 @@ impl Store {
             engine: engine.clone(),
             applied: applied.clone(),
             load,
+            other_groups: other_groups.clone(),
+            remote: remote.clone(),
+            quota_bytes: u64::try_from(config.quota_bytes).unwrap_or(0),
             groups: groups.clone(),
             links: links.clone(),
             router: router.clone(),
@@ -212,6 +215,7 @@ impl Store {
                 lacked: Mutex::default(),
             },
             router: router.clone(),
+            ranges: range_manager.clone(),
             remote: remote.clone(),
             probe: ReachabilityProbe {
                 applied: applied.clone(),

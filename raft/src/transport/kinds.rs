@@ -26,3 +26,5 @@ pub(crate) const APPLIED: u8 = 27;
 pub(crate) const ASK_SET: u8 = 28;
 /// Read keys that your set holds: a `Query`. The response is an `Option<Found>`. Since format version 3.
 pub(crate) const QUERY: u8 = 29;
+/// Measure the ranges of your set: whether this is a periodic check. The response is an `Option<SetSummary>`. Since format version 3.
+pub(crate) const SET_SUMMARY: u8 = 35;

@@ -32,6 +32,76 @@ impl Default for MovePace {
     }
 }
 
+/// The replica sets of a cluster, and the moves between them.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+#[non_exhaustive]
+pub struct SetsStatus {
+    /// The set of the member that responds.
+    pub own_set: SetId,
+    /// By id.
+    pub sets: Vec<SetStatus>,
+    /// The first one is in progress.
+    pub moves: Vec<MoveStatus>,
+    /// How fast they go.
+    pub pace: MovePace,
+    /// So many slices have moved since the last compaction that the next one waits for another.
+    pub waits_for_compaction: bool,
+    /// Slices that have moved since the cluster was created.
+    pub slices_moved: u64,
+}
+
+/// One replica set.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+#[non_exhaustive]
+pub struct SetStatus {
+    /// Its number.
+    pub id: SetId,
+    /// Its members, by id.
+    pub members: Vec<u64>,
+    /// Its raft groups, without the home group. A new set has none until all its members have started.
+    pub groups: Vec<u32>,
+    /// Whether its ranges move to the other sets.
+    pub is_draining: bool,
+    /// Ranges that its groups own.
+    pub ranges: u64,
+    /// The revision of its last move, until a compaction has passed it. The set cannot be removed before.
+    pub history_until: Option<i64>,
+    /// Whether one of its members has given the following figures. They are 0 otherwise.
+    pub responded: bool,
+    /// Live keys.
+    pub keys: u64,
+    /// Bytes of live keys and values, estimated.
+    pub live_bytes: u64,
+    /// Averaged over the load window.
+    pub writes_per_second: u64,
+    /// Bytes that count against that member's quota.
+    pub db_bytes: u64,
+    /// That member's quota; 0 for none.
+    pub quota_bytes: u64,
+}
+
+/// A range on its way to another set.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+#[non_exhaustive]
+pub struct MoveStatus {
+    /// Its first key.
+    pub start: Bytes,
+    /// The first key behind it; `None`: it has all that follow.
+    pub end: Option<Bytes>,
+    /// The keys before this one have moved.
+    pub next: Bytes,
+    /// The set that has `next`.
+    pub from_set: SetId,
+    /// The set of `to_group`.
+    pub to_set: SetId,
+    /// The new owner.
+    pub to_group: u32,
+    /// Live keys that have moved.
+    pub moved_keys: u64,
+    /// Bytes of their keys and values.
+    pub moved_bytes: u64,
+}
+
 /// A request to the home leader about sets. The order of the variants is their encoding. Since format version 3.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) enum SetCommand {
@@ -39,6 +109,8 @@ pub(crate) enum SetCommand {
     Pace { paused: Option<bool>, bytes_per_second: Option<u64> },
     /// Ends all moves. The slices that have moved stay where they are.
     CancelMoves,
+    /// Starts or stops draining a set.
+    Drain { set: SetId, is_draining: bool },
     /// The home leader's own transaction for the next slice. From a peer it has no effect.
     Slice,
 }

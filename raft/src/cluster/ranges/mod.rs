@@ -5,6 +5,8 @@
 //!
 //! * `size`: the live bytes of a range. `load`: its writes. `survey`: both for all ranges, with the times since they changed.
 //! * `plan`: a pure function from the survey to actions. `reconciler`: takes them, one at a time.
+//! * `summary`: what a replica set tells the others. Each set measures and plans for its own groups; the home leader also plans the
+//!   moves between sets.
 //!
 //! The reconciler keeps nothing that a crash could lose: each action is one home entry, and the next plan starts from the log's result.
 
@@ -12,7 +14,11 @@ mod load;
 mod plan;
 mod reconciler;
 mod size;
+mod summary;
 mod survey;
+
+#[cfg(test)]
+pub(crate) use summary::SetSummary;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -23,11 +29,19 @@ use parking_lot::Mutex;
 
 use super::router::Router;
 use crate::consensus::GroupSet;
+use crate::remote::Remote;
+use crate::replica::OtherGroups;
 use crate::replica::{AppliedState, LoadSampler};
 use crate::transport::Links;
+use crate::types::Error;
 use crate::types::ranges::{ActionCounts, PlannedAction, RangeAction, RangePlan, RangePolicy, RangeStats};
 use crate::types::request::RetirementStage;
 use crate::types::{FormatVersion, HOME, Result};
+use engine::KeyRange;
+use plan::{Plan, SetView, plan_sets};
+use std::collections::BTreeMap;
+use summary::RangeSummary;
+use survey::Conditions;
 use survey::{Report, Survey};
 
 /// Ranges whose size is measured again for a request, beside those that need it.
@@ -38,6 +52,10 @@ pub(crate) struct RangeInputs {
     pub(crate) engine: Arc<Engine>,
     pub(crate) applied: Arc<AppliedState>,
     pub(crate) load: Arc<LoadSampler>,
+    pub(crate) other_groups: Arc<OtherGroups>,
+    pub(crate) remote: Arc<Remote>,
+    /// 0: no quota.
+    pub(crate) quota_bytes: u64,
     pub(crate) groups: Arc<GroupSet>,
     pub(crate) links: Arc<Links>,
     pub(crate) router: Arc<Router>,
@@ -48,6 +66,7 @@ pub(crate) struct RangeManager {
     io: RangeInputs,
     /// Held while the index is read, which yields to other tasks.
     survey: tokio::sync::Mutex<Survey>,
+    set_conditions: Mutex<Conditions>,
     last_stats: Mutex<Arc<[RangeStats]>>,
     counts: Mutex<[ActionCounts; RangeAction::KINDS.len()]>,
 }
@@ -58,6 +77,7 @@ impl RangeManager {
         RangeManager {
             io,
             survey: Default::default(),
+            set_conditions: Mutex::default(),
             last_stats: Mutex::default(),
             counts: Mutex::new(counts),
         }
@@ -67,13 +87,28 @@ impl RangeManager {
     pub(crate) fn usable_groups(&self) -> BTreeSet<GroupId> {
         let others = self.io.applied.numbered().1.into_iter().map(|(group, _)| group);
         let retiring = self.io.applied.retirements();
-        others.filter(|group| !retiring.contains_key(group)).chain([HOME]).collect()
+        let home = (!self.io.applied.is_divided()).then_some(HOME);
+        others.filter(|group| !retiring.contains_key(group)).chain(home).collect()
     }
 
     /// # Errors
     /// [`crate::Error::Storage`].
     pub(crate) async fn stats(&self) -> Result<Vec<RangeStats>> {
-        Ok(self.report(REQUEST_MEASUREMENTS).await?.stats)
+        let Report { mut stats, own, .. } = self.report(REQUEST_MEASUREMENTS).await?;
+        let (summaries, placement) = (self.with_other_sets(own, false).await, self.io.applied.placement());
+        for stats in stats.iter_mut().filter(|stats| !placement.is_own(stats.group)) {
+            let set = placement.sets.of_group(stats.group);
+            let summary = summaries.get(&set).ok_or(Error::SetUnavailable(set))?;
+            // A range that has only just changed is not measured yet.
+            if let Some(range) =
+                summary.range(&KeyRange { start: stats.start.clone(), end: stats.end.clone() })
+            {
+                (stats.keys, stats.bytes) = (range.count, range.bytes);
+                (stats.writes_per_second, stats.write_bytes_per_second) =
+                    (range.writes_per_second, range.write_bytes_per_second);
+            }
+        }
+        Ok(stats)
     }
 
     /// # Errors
@@ -83,7 +118,10 @@ impl RangeManager {
             let inactive = Some("the cluster has one raft group".to_owned());
             return Ok(RangePlan { inactive, ..RangePlan::default() });
         }
-        let Report { policy, plan, .. } = self.report(REQUEST_MEASUREMENTS).await?;
+        let Report { policy, mut plan, own, .. } = self.report(REQUEST_MEASUREMENTS).await?;
+        let between = self.plan_between_sets(&policy, own).await;
+        plan.actions.extend(between.actions);
+        plan.notes.extend(between.notes);
         let retirements = self.io.applied.retirements().into_iter();
         let draining = retirements.filter(|(_, stage)| *stage == RetirementStage::Draining).map(|(group, _)| {
             format!("group {group} is draining; it is retired once its ranges have moved and every member has its log")
@@ -104,6 +142,49 @@ impl RangeManager {
 
     pub(crate) fn counts(&self) -> Vec<ActionCounts> {
         self.counts.lock().to_vec()
+    }
+
+    /// The moves between replica sets, from the summaries of all.
+    async fn plan_between_sets(&self, policy: &RangePolicy, own: Vec<RangeSummary>) -> Plan {
+        if !self.io.applied.is_divided() {
+            return Plan::default();
+        }
+        let summaries = self.with_other_sets(own, true).await;
+        let (placement, usable) = (self.io.applied.placement(), self.usable_groups());
+        if !placement.sets.jobs.is_empty() {
+            let note = format!(
+                "{} ranges are moving between sets; no further such move is planned until then",
+                placement.sets.jobs.len()
+            );
+            return Plan { notes: vec![note], ..Plan::default() };
+        }
+        let (mut sets, mut notes) = (BTreeMap::new(), Vec::new());
+        for set in placement.sets.ids() {
+            let owned = placement
+                .ranges
+                .all()
+                .filter(|(_, group)| placement.sets.of_group(*group) == set)
+                .map(|(keys, _)| keys);
+            match summaries.get(&set) {
+                Some(summary) if owned.eq(summary.ranges.iter().map(|range| range.keys.clone())) => {
+                    let groups =
+                        summary.groups.iter().filter(|(id, group)| usable.contains(id) && group.leader != 0);
+                    let groups = groups.map(|(id, _)| *id).collect();
+                    sets.insert(
+                        set,
+                        SetView { summary, groups, is_draining: placement.sets.is_draining(set) },
+                    );
+                }
+                // Its ranges have only just changed.
+                Some(_) => return Plan::default(),
+                None => notes.push(format!("set {set} does not respond; no range moves to or from it")),
+            }
+        }
+        let mut conditions = self.set_conditions.lock();
+        let mut plan = plan_sets(policy, &sets, &conditions.held());
+        conditions.follow(&plan);
+        plan.notes.extend(notes);
+        plan
     }
 
     fn has_groups(&self) -> bool {

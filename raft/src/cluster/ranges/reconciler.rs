@@ -15,6 +15,7 @@ use super::load::PERIODS;
 use super::survey::Survey;
 use crate::replica::HOME_SHARD;
 use crate::types::ranges::Step;
+use crate::types::sets::FIRST_SET;
 use crate::types::{Command, Error};
 
 /// Ranges whose size is measured again in one check, beside those that need it.
@@ -82,8 +83,13 @@ impl RangeManager {
             }
         };
         *self.last_stats.lock() = report.stats.into();
-        if self.leads() && self.why_inactive(&report.policy).is_none() {
-            for planned in report.plan.actions {
+        if self.leads() {
+            let mut actions =
+                if self.why_inactive(&report.policy).is_none() { report.plan.actions } else { Vec::new() };
+            if self.io.applied.own_set() == FIRST_SET {
+                actions.extend(self.plan_between_sets(&report.policy, report.own).await.actions);
+            }
+            for planned in actions {
                 let span = (planned.span.start, planned.span.end);
                 let step = Step { action: planned.action, span, policy_version: report.policy_version };
                 if queue.num_requeues(&step) == 0 {
@@ -127,7 +133,11 @@ impl RangeManager {
         result.is_ok()
     }
 
+    /// Whether this member acts for its set: the home leader does, and elsewhere the leader of the set's first group.
     fn leads(&self) -> bool {
-        self.io.groups.home.leads_in().is_some()
+        if self.io.applied.own_set() == FIRST_SET {
+            return self.io.groups.home.leads_in().is_some();
+        }
+        self.io.groups.others.all().first().is_some_and(|(_, group)| group.leads_in().is_some())
     }
 }

@@ -7,18 +7,22 @@
 //! to be split; in between they follow the number of keys.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
+use bytes::Bytes;
 use engine::log::GroupId;
 use engine::{Engine, KeyRange};
 use tokio::time::Instant;
 
 use super::RangeInputs;
 use super::load::LoadWindow;
-use super::plan::{Condition, GroupView, LOAD_UNIT, Layout, Plan, RangeView, plan};
+use super::plan::{Condition, GroupView, LOAD_UNIT, Layout, Plan, RangeView, plan, split_key};
 use super::size::{IndexReader, Size};
-use crate::state::Ranges;
-use crate::types::Result;
+use super::summary::RangeSummary;
+use crate::state::{Placement, Ranges, meet};
 use crate::types::ranges::{RangePolicy, RangeStats};
+use crate::types::sets::FIRST_SET;
+use crate::types::{HOME, Result};
 
 /// See the module's text.
 #[derive(Default)]
@@ -28,7 +32,24 @@ pub(super) struct Survey {
     ranges: Vec<Tracked>,
     /// Each group's leader and preferred leader, and since when it has both.
     leaders: BTreeMap<GroupId, ((u64, u64), Instant)>,
-    conditions: BTreeMap<Condition, Instant>,
+    conditions: Conditions,
+}
+
+/// Since when each condition of the last plan has held.
+#[derive(Default)]
+pub(super) struct Conditions(BTreeMap<Condition, Instant>);
+
+impl Conditions {
+    pub(super) fn held(&self) -> BTreeMap<Condition, Duration> {
+        self.0.iter().map(|(condition, since)| (condition.clone(), since.elapsed())).collect()
+    }
+
+    pub(super) fn follow(&mut self, plan: &Plan) {
+        let since = |condition: &Condition| {
+            (condition.clone(), self.0.get(condition).copied().unwrap_or_else(Instant::now))
+        };
+        self.0 = plan.conditions.iter().map(since).collect();
+    }
 }
 
 /// The ranges at one moment, and the plan for them.
@@ -37,6 +58,8 @@ pub(super) struct Report {
     pub(super) policy_version: u64,
     pub(super) stats: Vec<RangeStats>,
     pub(super) plan: Plan,
+    /// The ranges of this member's set.
+    pub(super) own: Vec<RangeSummary>,
 }
 
 struct Tracked {
@@ -50,6 +73,8 @@ struct Tracked {
     count: (u64, i64),
     /// The last measurement, and its revision, likewise. It keeps its points only if the range is too large.
     size: (Size, i64),
+    /// Where the policy would halve it, by that measurement.
+    middle: Option<Bytes>,
 }
 
 impl Survey {
@@ -63,25 +88,45 @@ impl Survey {
         usable: &BTreeSet<GroupId>,
         measurements: usize,
     ) -> Result<Report> {
-        let map = io.applied.ranges().clone();
+        let placement = io.applied.placement();
+        let map = &placement.ranges;
         let (policy, now) = (map.automatic.policy(), Instant::now());
-        self.follow(&map, now);
-        self.measure(&io.engine, policy.split_bytes, measurements).await?;
-        let (stats, ranges) = self.ranges.iter().map(|range| self.view(range, &map, &policy, now)).unzip();
+        self.follow(map, now);
+        self.measure(&io.engine, &policy, measurements).await?;
+        let (stats, ranges): (Vec<_>, Vec<_>) =
+            self.ranges.iter().map(|range| self.view(range, &placement, &policy, now)).unzip();
+        let own = self
+            .ranges
+            .iter()
+            .zip(&stats)
+            .zip(&ranges)
+            .filter(|((range, _), _)| placement.is_own(range.group));
+        let summary = |((range, stats), view): ((&Tracked, &RangeStats), &RangeView)| RangeSummary {
+            keys: range.keys.clone(),
+            group: range.group,
+            count: stats.keys,
+            bytes: stats.bytes,
+            writes_per_second: stats.writes_per_second,
+            write_bytes_per_second: stats.write_bytes_per_second,
+            owner_age: view.owner_age,
+            split_keys: (
+                range.middle.clone(),
+                placement.sets.is_divided().then(|| view.load_split_key(&policy)).flatten(),
+            ),
+        };
+        let own = own.map(summary).collect();
+        let mut own_groups: BTreeSet<GroupId> = usable.iter().copied().chain([HOME]).collect();
+        own_groups.retain(|group| placement.is_own(*group));
         let layout = Layout {
             ranges,
-            groups: self.groups(io, &map, usable, now),
+            groups: self.groups(io, map, &own_groups, now),
+            is_divided: placement.sets.is_divided(),
             members: available_voters(io),
             load_resolution: self.load.resolution(),
         };
-        let held =
-            self.conditions.iter().map(|(condition, since)| (condition.clone(), now - *since)).collect();
-        let plan = plan(&policy, &layout, &held);
-        let since = |condition: &Condition| {
-            (condition.clone(), self.conditions.get(condition).copied().unwrap_or(now))
-        };
-        self.conditions = plan.conditions.iter().map(since).collect();
-        Ok(Report { policy, policy_version: map.automatic.policy_version, stats, plan })
+        let plan = plan(&policy, &layout, &self.conditions.held());
+        self.conditions.follow(&plan);
+        Ok(Report { policy, policy_version: map.automatic.policy_version, stats, plan, own })
     }
 
     /// Takes over the range map. A range inherits its times from those that had its keys.
@@ -94,19 +139,22 @@ impl Survey {
             let owner_since =
                 owners.map(|range| if range.group == group { range.owner_since } else { now }).max();
             let same_start = old.get(first).filter(|range| range.keys.start == keys.start);
-            let same = same_start.filter(|range| range.keys == keys);
+            // A move between sets changes the size without a new revision.
+            let same = same_start.filter(|range| range.keys == keys && range.group == group);
             self.ranges.push(Tracked {
                 group,
                 boundary_since: same_start.map_or(now, |range| range.boundary_since),
                 owner_since: owner_since.unwrap_or(now),
                 count: same.map(|range| range.count).unwrap_or_default(),
+                middle: same.and_then(|range| range.middle.clone()),
                 size: same.map(|range| range.size.clone()).unwrap_or_default(),
                 keys,
             });
         }
     }
 
-    async fn measure(&mut self, engine: &Engine, split_bytes: u64, measurements: usize) -> Result<()> {
+    async fn measure(&mut self, engine: &Engine, policy: &RangePolicy, measurements: usize) -> Result<()> {
+        let split_bytes = policy.split_bytes;
         let (mut index, revision) = (IndexReader::new(engine), engine.revision());
         let mut oldest_first: Vec<&mut Tracked> = self.ranges.iter_mut().collect();
         oldest_first.sort_by_key(|range| range.size.1);
@@ -119,6 +167,7 @@ impl Survey {
             let is_due = place < measurements || is_too_large || count.abs_diff(size.keys) > size.keys / 4;
             if is_due && *measured_at != revision || is_too_large && size.points.is_empty() {
                 let mut size = index.measure(&range.keys, count).await?;
+                range.middle = split_key(policy, &range.keys, &size.points, 0);
                 if size.bytes <= split_bytes {
                     size.points = Vec::new();
                 }
@@ -131,12 +180,12 @@ impl Survey {
     fn view(
         &self,
         range: &Tracked,
-        map: &Ranges,
+        placement: &Placement,
         policy: &RangePolicy,
         now: Instant,
     ) -> (RangeStats, RangeView) {
         let (keys, load) = (&range.keys, self.load.of(&range.keys));
-        let is_automatic = map.automatic.boundaries.contains(&keys.start);
+        let is_automatic = placement.ranges.automatic.boundaries.contains(&keys.start);
         let stats = RangeStats {
             start: keys.start.clone(),
             end: keys.end.clone(),
@@ -155,6 +204,8 @@ impl Survey {
             load: load.writes,
             size_points: range.size.0.points.clone(),
             load_points: load.points,
+            is_fixed: !placement.is_own(range.group)
+                || placement.sets.jobs.iter().any(|job| meet(&job.keys, keys)),
             is_automatic,
             boundary_age: now - range.boundary_since,
             owner_age: now - range.owner_since,
@@ -194,7 +245,11 @@ impl Tracked {
 
 fn available_voters(io: &RangeInputs) -> BTreeSet<u64> {
     let home = &io.groups.home;
-    let mut voters = &home.configuration().voters & &io.applied.member_ids();
+    let placement = io.applied.placement();
+    let mut voters = match placement.own_set {
+        FIRST_SET => &home.configuration().voters & &io.applied.member_ids(),
+        set => placement.members(set).iter().copied().collect(),
+    };
     voters.retain(|voter| *voter == home.member() || io.links.connected_since(*voter).is_some());
     voters
 }

@@ -19,7 +19,7 @@ use super::fetches::{Arrival, Rows, Supply};
 use crate::remote::Page;
 use crate::state::{Cut, Note, SetNote, Sets, Slice};
 use crate::types::auth::Caller;
-use crate::types::sets::{MovePace, SentRow, SetCommand};
+use crate::types::sets::{FIRST_SET, MovePace, SentRow, SetCommand, SetId};
 use crate::types::{Command, Error, HOME, Result};
 
 /// The slice in progress.
@@ -124,6 +124,18 @@ impl HomeEvaluator {
         if !self.sets.jobs.is_empty() {
             notes.push(self.change_sets(SetNote::Cancel { count: u32::MAX }));
         }
+    }
+
+    /// The range reconciler makes the moves.
+    pub(super) fn drain_set(&mut self, set: SetId, is_draining: bool, notes: &mut Vec<Note>) -> Result<()> {
+        if set == FIRST_SET {
+            return Err(Error::SetChange("replica set 0 cannot be drained: it runs the home group".into()));
+        }
+        if !self.sets.others.contains_key(&set) {
+            return Err(Error::SetChange(format!("there is no replica set {set}")));
+        }
+        notes.push(self.change_sets(SetNote::Drain { set, is_draining }));
+        Ok(())
     }
 
     /// When the next slice is to start, if any is.

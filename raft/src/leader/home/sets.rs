@@ -13,6 +13,7 @@ impl HomeEvaluator {
             SetCommand::Pace { paused, bytes_per_second } => {
                 self.set_pace(paused, bytes_per_second, notes)?
             }
+            SetCommand::Drain { set, is_draining } => self.drain_set(set, is_draining, notes)?,
             SetCommand::CancelMoves => self.cancel_moves(notes),
             SetCommand::Slice => {}
         }

@@ -85,7 +85,7 @@ impl Locks {
 }
 
 /// Whether two intervals have a key in common.
-fn meet(a: &KeyRange, b: &KeyRange) -> bool {
+pub(crate) fn meet(a: &KeyRange, b: &KeyRange) -> bool {
     let before = |a: &KeyRange, b: &KeyRange| a.end.as_ref().is_some_and(|end| *end <= b.start);
     !a.is_empty() && !b.is_empty() && !before(a, b) && !before(b, a)
 }

@@ -26,7 +26,7 @@ mod ranges;
 
 pub(crate) use answer::{BEFORE, number};
 pub(crate) use automatic::Placed;
-pub(crate) use locks::{Latches, Locks};
+pub(crate) use locks::{Latches, Locks, meet};
 pub(crate) use openings::OpenLeases;
 pub(crate) use place::{Cut, Place};
 pub(crate) use ranges::Ranges;

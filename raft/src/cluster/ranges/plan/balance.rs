@@ -25,6 +25,11 @@ impl Planner<'_> {
             let Some(to) = self.pins[at].filter(|to| *to != range.group && !self.is_taken[at]) else {
                 continue;
             };
+            if self.layout.is_divided && !self.layout.groups.contains_key(&to) {
+                // It is to move to another set, and stays as it is until then.
+                self.is_taken[at] = true;
+                continue;
+            }
             let reason = format!("range {} is pinned to group {to}", Quoted(&range.keys.start));
             match [to, range.group].into_iter().find(|group| !self.is_ready(*group)) {
                 Some(group) => {

@@ -14,7 +14,7 @@ type Between<'a> = &'a dyn Fn(&[u8], &[u8]) -> Option<Bytes>;
 
 /// A key within `keys` that leaves points on both sides, and at least `percent_min` of the weight on each. It is at the fewest path
 /// segments that have one, or else anywhere if the policy allows that.
-pub(super) fn split_key(
+pub(in crate::cluster::ranges) fn split_key(
     policy: &RangePolicy,
     keys: &KeyRange,
     points: &[Point],

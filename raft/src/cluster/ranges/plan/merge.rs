@@ -30,7 +30,11 @@ impl Planner<'_> {
             let (key, name) = (&pair[1].keys.start, Quoted(&pair[1].keys.start));
             let (bytes, load) = (pair[0].bytes + pair[1].bytes, pair[0].load + pair[1].load);
             let is_cold = bytes < policy.merge_bytes && load <= policy.merge_writes_per_second * LOAD_UNIT;
-            if !is_cold || !pair[1].is_automatic || self.required.contains_key(key) {
+            if !is_cold
+                || pair.iter().any(|range| range.is_fixed)
+                || !pair[1].is_automatic
+                || self.required.contains_key(key)
+            {
                 continue;
             }
             let reason = format!(

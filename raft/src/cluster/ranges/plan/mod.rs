@@ -2,7 +2,7 @@
 //!
 //! What the rules and pins demand comes first. Then `split` divides large and hot ranges, at a key from `boundary`; `balance` evens out
 //! the groups' load; `merge` joins small cold neighbours; `leaders` spreads the leaders. A range that one of them changes is left alone
-//! by the later ones.
+//! by the later ones. `sets` plans the moves between replica sets.
 //!
 //! NO FLAPPING. Nothing that an action brings about is a reason for the opposite action:
 //! * Ranges merge only below half of what splits them.
@@ -15,9 +15,13 @@ mod balance;
 mod boundary;
 mod leaders;
 mod merge;
+mod sets;
 mod split;
 #[cfg(test)]
 mod tests;
+
+pub(super) use boundary::split_key;
+pub(super) use sets::{SetView, plan_sets};
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -26,6 +30,7 @@ use bytes::Bytes;
 use engine::KeyRange;
 use engine::log::GroupId;
 
+use crate::types::HOME;
 use crate::types::ranges::{RangeAction, RangePolicy};
 
 /// A load of one write a second.
@@ -40,6 +45,8 @@ pub(super) struct Layout {
     pub(super) ranges: Vec<RangeView>,
     /// Only the groups that may be given ranges.
     pub(super) groups: BTreeMap<GroupId, GroupView>,
+    /// With several replica sets these are of one set, and the home group takes no ranges.
+    pub(super) is_divided: bool,
     /// The voters that are available.
     pub(super) members: BTreeSet<u64>,
     /// The load that one sample stands for.
@@ -57,6 +64,8 @@ pub(super) struct RangeView {
     pub(super) size_points: Vec<Point>,
     /// Where its writes are, likewise.
     pub(super) load_points: Vec<Point>,
+    /// It is of another replica set, or on its way to one: the planner leaves it alone.
+    pub(super) is_fixed: bool,
     /// Whether the reconciler made the boundary at its start.
     pub(super) is_automatic: bool,
     /// Of that boundary.
@@ -92,6 +101,7 @@ pub(super) enum Condition {
     Cold(Bytes),
     Overloaded(GroupId),
     UnevenLeaders,
+    UnevenSets(sets::Measure),
 }
 
 #[derive(Debug, Default)]
@@ -113,7 +123,12 @@ pub(super) struct Planned {
 
 /// Plans. `held` says how long each condition of the last plan has held without a break.
 pub(super) fn plan(policy: &RangePolicy, layout: &Layout, held: &BTreeMap<Condition, Duration>) -> Plan {
-    let mut loads: BTreeMap<GroupId, u64> = layout.groups.keys().map(|group| (*group, 0)).collect();
+    let mut loads: BTreeMap<GroupId, u64> = layout
+        .groups
+        .keys()
+        .filter(|group| **group != HOME || !layout.is_divided)
+        .map(|group| (*group, 0))
+        .collect();
     for range in &layout.ranges {
         loads.entry(range.group).and_modify(|load| *load += range.load);
     }
@@ -123,7 +138,7 @@ pub(super) fn plan(policy: &RangePolicy, layout: &Layout, held: &BTreeMap<Condit
         held,
         required: policy.required_boundaries(),
         pins: layout.ranges.iter().map(|range| policy.pinned_to(&range.keys)).collect(),
-        is_taken: vec![false; layout.ranges.len()],
+        is_taken: layout.ranges.iter().map(|range| range.is_fixed).collect(),
         range_count: layout.ranges.len(),
         loads,
         plan: Plan::default(),

@@ -5,13 +5,21 @@
 use bytes::Bytes;
 use engine::KeyRange;
 
+use super::RangeView;
 use super::boundary::split_key;
 use super::{Condition, LOAD_UNIT, Planner};
+use crate::types::ranges::RangePolicy;
 use crate::types::ranges::{Quoted, RangeAction};
 
 /// The share of the writes that each side of a split by load must get, in percent. Otherwise one hot key would have its range shaved
 /// again and again.
 const LOAD_PERCENT_MIN: u64 = 10;
+
+impl RangeView {
+    pub(in crate::cluster::ranges) fn load_split_key(&self, policy: &RangePolicy) -> Option<Bytes> {
+        split_key(policy, &self.keys, &self.load_points, LOAD_PERCENT_MIN)
+    }
+}
 
 impl Planner<'_> {
     pub(super) fn split_at_rules(&mut self) {
@@ -21,7 +29,7 @@ impl Planner<'_> {
         for (key, prefix) in self.required.clone().into_iter().rev() {
             let at = ranges.partition_point(|range| range.keys.start <= key) - 1;
             let KeyRange { start, end } = ranges[at].keys.clone();
-            if start == key {
+            if start == key || ranges[at].is_fixed {
                 continue;
             }
             let end =
@@ -64,8 +72,7 @@ impl Planner<'_> {
     }
 
     pub(super) fn load_split_key(&self, at: usize) -> Option<Bytes> {
-        let range = &self.layout.ranges[at];
-        split_key(self.policy, &range.keys, &range.load_points, LOAD_PERCENT_MIN)
+        self.layout.ranges[at].load_split_key(self.policy)
     }
 
     /// Splits a range if it has a `key` for that and the number of ranges allows it; otherwise says why not.

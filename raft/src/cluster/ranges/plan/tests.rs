@@ -67,6 +67,7 @@ impl Model {
                 load: load_points.iter().map(|point| point.weight * LOAD_UNIT).sum(),
                 keys,
                 group,
+                is_fixed: false,
                 size_points,
                 load_points,
                 is_automatic,
@@ -84,6 +85,7 @@ impl Model {
             ranges: ranges.collect(),
             groups: (0..).zip(self.leaders.iter().map(group)).collect(),
             members: [1, 2, 3].into(),
+            is_divided: false,
             load_resolution: LOAD_UNIT / 10,
         }
     }

@@ -1,0 +1,105 @@
+//! What one replica set tells the others of its ranges and groups. Only its own members can measure them.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use bytes::Bytes;
+use engine::KeyRange;
+use engine::log::GroupId;
+use futures_util::future::join_all;
+use serde::{Deserialize, Serialize};
+
+use super::{REQUEST_MEASUREMENTS, RangeManager};
+use crate::transport::kinds;
+use crate::types::sets::SetId;
+use crate::types::{Result, codec, interval};
+
+/// By set. A set that did not respond is missing.
+pub(crate) type Summaries = BTreeMap<SetId, SetSummary>;
+
+/// One set, as one of its members sees it. The order of the fields is their encoding.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+pub(crate) struct SetSummary {
+    /// Its own, in the order of keys.
+    pub(crate) ranges: Vec<RangeSummary>,
+    pub(crate) groups: BTreeMap<GroupId, GroupSummary>,
+    /// Bytes that count against the member's quota.
+    pub(crate) db_bytes: u64,
+    /// 0: no quota.
+    pub(crate) quota_bytes: u64,
+}
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct RangeSummary {
+    #[serde(with = "interval")]
+    pub(crate) keys: KeyRange,
+    pub(crate) group: GroupId,
+    pub(crate) count: u64,
+    pub(crate) bytes: u64,
+    pub(crate) writes_per_second: u64,
+    pub(crate) write_bytes_per_second: u64,
+    /// Since any of its keys last moved.
+    pub(super) owner_age: Duration,
+    /// Where the policy would halve its bytes, and its writes.
+    pub(super) split_keys: (Option<Bytes>, Option<Bytes>),
+}
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct GroupSummary {
+    /// 0 for none.
+    pub(crate) leader: u64,
+    pub(crate) term: u64,
+    pub(crate) voters: Vec<u64>,
+    /// Raft index up to which its log is committed.
+    pub(crate) committed: u64,
+}
+
+impl RangeManager {
+    /// For a member of another set; `None` if the index cannot be read.
+    pub(crate) async fn serve_summary(&self, is_periodic: bool) -> Option<SetSummary> {
+        let report = self.report(if is_periodic { 0 } else { REQUEST_MEASUREMENTS }).await.ok()?;
+        Some(self.summary(report.own))
+    }
+
+    /// Those of all sets that respond in time.
+    ///
+    /// # Errors
+    /// [`crate::Error::Storage`].
+    pub(crate) async fn summaries(&self) -> Result<Summaries> {
+        let own = self.report(REQUEST_MEASUREMENTS).await?.own;
+        Ok(self.with_other_sets(own, false).await)
+    }
+
+    pub(super) async fn with_other_sets(&self, own: Vec<RangeSummary>, is_periodic: bool) -> Summaries {
+        let (placement, remote) = (self.io.applied.placement(), &self.io.remote);
+        let ask = async |set| {
+            let response = remote.call(set, kinds::SET_SUMMARY, codec::encode(&is_periodic));
+            Some((set, tokio::time::timeout(remote.patience / 2, response).await.ok()?.ok()?.1))
+        };
+        let others = join_all(placement.sets.ids().filter(|set| *set != placement.own_set).map(ask)).await;
+        others.into_iter().flatten().chain([(placement.own_set, self.summary(own))]).collect()
+    }
+
+    fn summary(&self, ranges: Vec<RangeSummary>) -> SetSummary {
+        let groups = self.io.groups.others.all().into_iter().map(|(id, group)| {
+            let (status, voters) = (group.status(), group.configuration().voters.into_iter().collect());
+            let committed =
+                self.io.other_groups.progress.get(id).map_or(0, |group| group.committed.borrow().index);
+            (id, GroupSummary { leader: status.leader, term: status.term, voters, committed })
+        });
+        SetSummary {
+            ranges,
+            groups: groups.collect(),
+            db_bytes: self.io.engine.db_size_bytes(),
+            quota_bytes: self.io.quota_bytes,
+        }
+    }
+}
+
+impl SetSummary {
+    /// The measurements of a range, if the set has exactly that one.
+    pub(crate) fn range(&self, keys: &KeyRange) -> Option<&RangeSummary> {
+        let at = self.ranges.binary_search_by(|range| range.keys.start.cmp(&keys.start)).ok()?;
+        Some(&self.ranges[at]).filter(|range| range.keys == *keys)
+    }
+}

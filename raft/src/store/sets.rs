@@ -1,0 +1,107 @@
+//! Replica sets as an operator sees them, and the moves of keys between them.
+
+use super::Store;
+use crate::state::Sets;
+use crate::types::request::At;
+use crate::types::sets::{MoveStatus, SetCommand, SetId, SetStatus, SetsStatus};
+use crate::types::{Command, Error, FormatVersion, Result};
+
+impl Store {
+    /// The replica sets and their moves, as this member has applied them. One member of each other set is asked for its figures.
+    ///
+    /// # Errors
+    /// [`Error::PermissionDenied`] for all but root; [`Error::Storage`].
+    pub async fn sets(&self) -> Result<At<SetsStatus>> {
+        self.check_root()?;
+        let summaries = self.parts.range_manager.summaries().await?;
+        let mut status = self.sets_without_figures();
+        for set in &mut status.answer.sets {
+            let Some(summary) = summaries.get(&set.id) else { continue };
+            set.responded = true;
+            set.keys = summary.ranges.iter().map(|range| range.count).sum();
+            set.live_bytes = summary.ranges.iter().map(|range| range.bytes).sum();
+            set.writes_per_second = summary.ranges.iter().map(|range| range.writes_per_second).sum();
+            (set.db_bytes, set.quota_bytes) = (summary.db_bytes, summary.quota_bytes);
+        }
+        Ok(status)
+    }
+
+    /// [`Store::sets`] from the applied state alone, for metrics: no set has responded. It checks no permission.
+    #[must_use]
+    pub fn sets_without_figures(&self) -> At<SetsStatus> {
+        let (placement, (revision, groups)) = (self.parts.applied.placement(), self.parts.applied.numbered());
+        let sets = &placement.sets;
+        let set = |id: SetId| SetStatus {
+            id,
+            members: placement.members(id).to_vec(),
+            groups: groups
+                .iter()
+                .map(|(group, _)| *group)
+                .filter(|group| sets.of_group(*group) == id)
+                .collect(),
+            is_draining: sets.is_draining(id),
+            ranges: placement.ranges.owners().filter(|group| sets.of_group(*group) == id).count() as u64,
+            history_until: sets
+                .moved
+                .iter()
+                .rfind(|moved| moved.from == id || moved.to == id)
+                .map(|moved| moved.revision),
+            ..SetStatus::default()
+        };
+        let moves = sets.jobs.iter().map(|job| MoveStatus {
+            start: job.keys.start.clone(),
+            end: job.keys.end.clone(),
+            next: job.rest.start.clone(),
+            from_set: sets.of_group(placement.ranges.owner(&job.rest.start)),
+            to_set: sets.of_group(job.to),
+            to_group: job.to,
+            moved_keys: job.moved_keys,
+            moved_bytes: job.moved_bytes,
+        });
+        let answer = SetsStatus {
+            own_set: placement.own_set,
+            sets: sets.ids().map(set).collect(),
+            moves: moves.collect(),
+            pace: sets.pace,
+            waits_for_compaction: sets.moved.len() >= Sets::MOVED_MAX,
+            slices_moved: sets.epoch.into(),
+        };
+        At { revision, answer }
+    }
+
+    /// Pauses or resumes the moves between sets, or changes their rate. A slice that has started is finished.
+    ///
+    /// # Errors
+    /// [`Error::PermissionDenied`] for all but root; [`Error::Version`] below cluster version 3; [`Error::SetChange`];
+    /// [`Error::LeaderChanged`] if the outcome is unknown.
+    pub async fn pace_moves(&self, paused: Option<bool>, bytes_per_second: Option<u64>) -> Result<()> {
+        self.change_moves(SetCommand::Pace { paused, bytes_per_second }).await
+    }
+
+    /// Ends all moves between sets. The keys that have moved stay in their new set.
+    ///
+    /// # Errors
+    /// As [`Store::pace_moves`].
+    pub async fn cancel_moves(&self) -> Result<()> {
+        self.change_moves(SetCommand::CancelMoves).await
+    }
+
+    /// Starts or stops draining a set: its ranges move to the other sets, and none moves to it.
+    ///
+    /// # Errors
+    /// As [`Store::pace_moves`].
+    pub async fn drain_set(&self, set: SetId, is_draining: bool) -> Result<()> {
+        self.change_moves(SetCommand::Drain { set, is_draining }).await
+    }
+
+    async fn change_moves(&self, command: SetCommand) -> Result<()> {
+        self.check_root()?;
+        if !self.allows(FormatVersion::V3) {
+            return Err(Error::Version(format!(
+                "replica sets need cluster version 3, but the cluster is at {}; upgrade all members and remove --max-cluster-version",
+                self.cluster_version()
+            )));
+        }
+        self.submit(Command::Set(command)).await.map(drop)
+    }
+}
