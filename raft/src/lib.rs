@@ -52,6 +52,7 @@ mod watch;
 pub use consensus::{Committer, LogRead, LogReads};
 pub use local::{
     Division, Identity, MemberRules, Origin, StoreConfig, has_same_flags, is_store_file, sealed_json,
+    set_disagreement,
 };
 pub use read::{GrantedLease, HistoryRead, PastChange, Piece, RangePieces, RangeRead, RowSize, WholeRead};
 #[allow(deprecated, reason = "exported for users of the first release")]

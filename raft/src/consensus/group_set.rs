@@ -7,6 +7,7 @@ use engine::log::GroupId;
 use super::group::Group;
 use crate::replica::Registry;
 use crate::types::HOME;
+use crate::types::sets::{FIRST_SET, SetId};
 
 /// See the module's text.
 pub(crate) struct GroupSet {
@@ -18,6 +19,11 @@ impl GroupSet {
     /// `None` if there is no such group, or it has not started on this member yet.
     pub(crate) fn get(&self, id: GroupId) -> Option<Arc<Group>> {
         if id == HOME { Some(Arc::clone(&self.home)) } else { self.others.get(id) }
+    }
+
+    /// The groups in which the voters of this member's `set` vote.
+    pub(crate) fn voted_in(&self, set: SetId) -> Vec<Group> {
+        self.all().split_off(usize::from(set != FIRST_SET))
     }
 
     /// All groups, the home group first.

@@ -1,6 +1,7 @@
 //! How well a member could lead a group other than home. Such a leader must reach the home leader, or its writes get no revisions; and
 //! it must have applied the home log, or it cannot respond.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -9,6 +10,7 @@ use serde::{Deserialize, Serialize};
 use crate::replica::{AppliedState, Availability};
 use crate::transport::{Lane, Links, kinds};
 use crate::types::codec;
+use crate::types::sets::FIRST_SET;
 
 /// A lead of this many entries of the home log makes no difference.
 const APPLIED_SLACK: u64 = 100;
@@ -16,7 +18,7 @@ const APPLIED_SLACK: u64 = 100;
 /// The response to [`kinds::REACH`].
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
 pub(crate) struct Reachability {
-    /// Members that it is not connected to.
+    /// Members of its own set and of the first one that it is not connected to.
     missed: usize,
     /// Raft index up to which it has applied the home log.
     applied: u64,
@@ -43,7 +45,9 @@ impl Reachability {
 
 impl ReachabilityProbe {
     pub(crate) fn local(&self) -> Reachability {
-        let mut others = self.applied.member_ids();
+        let placement = self.applied.placement();
+        let sets = [FIRST_SET, placement.own_set].map(|set| placement.members(set));
+        let mut others: BTreeSet<u64> = sets.into_iter().flatten().copied().collect();
         others.remove(&self.links.us.member_id);
         let missed = others.iter().filter(|member| self.links.connected_since(**member).is_none()).count();
         // A member that is about to stop replicating is the worst choice.

@@ -4,7 +4,7 @@
 //! the others refuse it under its old id: it may have acknowledged what it no longer knows.
 //!
 //! LAYOUT of the file `IDENTITY` (see `sealed_json`): `{"format":2,"store_id":N,"origin":{"cluster_id":N,"member_id":N,
-//! "founds":B,"members":[...]}}`.
+//! "founds":B,"members":[...]}}`. With replica sets, `"set"` and a founder's `"replication_factor"` follow, and the format is 3.
 
 use bytes::Bytes;
 use engine::KeyRange;
@@ -15,6 +15,7 @@ use serde_json::Value;
 
 use super::sealed_json;
 use crate::types::request::Member;
+use crate::types::sets::{FIRST_SET, SetId};
 use crate::types::{Error, FormatVersion, HOME, Result};
 
 /// The file that has it.
@@ -100,18 +101,22 @@ pub fn has_same_flags(cluster_id: u64, other: u64) -> bool {
 /// See the module's text.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Identity {
-    format: FormatVersion,
+    pub(super) format: FormatVersion,
     /// Drawn by chance when the store was made.
     pub store_id: u64,
     /// How the member came to be.
     pub origin: Origin,
+    #[serde(default, skip_serializing_if = "is_first_set")]
+    pub(super) set: SetId,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) replication_factor: Option<u32>,
 }
 
 impl Identity {
     /// An identity for a new member.
     #[must_use]
     pub fn new(origin: Origin, store_id: u64) -> Self {
-        Identity { format: FORMAT, store_id, origin }
+        Identity { format: FORMAT, store_id, origin, set: FIRST_SET, replication_factor: None }
     }
 
     /// The identity that the directory has; `None` for a new one.
@@ -142,6 +147,11 @@ impl Identity {
         self.format
     }
 
+    /// This member's set, by its directory: this copy may be from before it joined.
+    pub(crate) fn stored_set(&self, disk: &dyn Disk) -> Result<SetId> {
+        Ok(Identity::load(disk)?.map_or(self.set, |stored| stored.set))
+    }
+
     /// Durably raises the format version of this member's directory; never lowers it.
     pub(crate) fn raise_format(&self, disk: &dyn Disk, format: FormatVersion) -> Result<()> {
         let stored = Identity::load(disk)?.unwrap_or_else(|| self.clone());
@@ -151,6 +161,10 @@ impl Identity {
         // An earlier attempt may have failed after its rename.
         disk.sync_dir().map_err(|error| Error::Storage(format!("{FILE}: {error}")))
     }
+}
+
+fn is_first_set(set: &SetId) -> bool {
+    *set == FIRST_SET
 }
 
 #[cfg(test)]

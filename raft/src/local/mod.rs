@@ -1,6 +1,7 @@
 //! What a member knows without the log: its configuration, and the small files beside the engine's.
 //!
 //! * `config`: the settings of the store. `identity`: the member's and the cluster's ids.
+//! * `founding`: the replica sets of a new cluster.
 //! * `versions`: the format versions of this member, its cluster and its peers. `met`: the store ids of peers.
 //! * `commit_file`: the last known commit position.
 //! * [`sealed_json`]: the format of most of these files. `files`: the names of all files of a store.
@@ -8,6 +9,7 @@
 mod commit_file;
 mod config;
 mod files;
+mod founding;
 pub(crate) mod identity;
 mod met;
 pub mod sealed_json;
@@ -17,6 +19,7 @@ pub(crate) use commit_file::CommitFile;
 pub use config::{MemberRules, StoreConfig};
 pub(crate) use files::STAGED_SUFFIX;
 pub use files::is_store_file;
+pub use founding::set_disagreement;
 pub use identity::{Division, Identity, Origin, has_same_flags};
 pub(crate) use met::Met;
 pub(crate) use versions::{Announcement, Versions};

@@ -41,7 +41,7 @@ pub(crate) struct AppliedState {
     members_changed: watch::Sender<()>,
     is_learner: AtomicBool,
     /// This member's id.
-    member: u64,
+    pub(super) member: u64,
     /// The members as of this member's first start.
     initial_members: Vec<Member>,
 }

@@ -3,15 +3,18 @@
 //! A cluster that is not divided reads its own index alone. Such a read compares [`AppliedState::division`] before and after: a second set
 //! is published before any key can leave the index.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use engine::Engine;
+use engine::log::GroupId;
 use parking_lot::RwLock;
 
 use super::applied::AppliedState;
 use crate::state::{HomeState, Lease, Placement};
+use crate::types::HOME;
+use crate::types::request::Member;
 use crate::types::sets::{FIRST_SET, SetId};
 
 /// The published copy. It follows the engine's index.
@@ -54,6 +57,43 @@ impl AppliedState {
 
     pub(crate) fn own_set(&self) -> SetId {
         self.placement.own_set
+    }
+
+    /// The members of a set that the log names, by id.
+    pub(crate) fn members_of(&self, set: SetId) -> BTreeMap<u64, Member> {
+        let state = self.state.lock();
+        let members = state.members.iter().filter(|(id, _)| state.sets.of_member(**id) == set);
+        members.map(|(id, member)| (*id, member.clone())).collect()
+    }
+
+    /// The ids of those that are not learners.
+    pub(crate) fn voters_of(&self, set: SetId) -> BTreeSet<u64> {
+        self.members_of(set).values().filter(|member| !member.is_learner).map(|member| member.id).collect()
+    }
+
+    /// The members that store a group which this member has: all for the home group, else those of its set.
+    pub(crate) fn replicas_of(&self, group: GroupId) -> BTreeSet<u64> {
+        let state = self.state.lock();
+        let stores = |id: &u64| group == HOME || state.sets.of_member(*id) == state.own_set;
+        state.members.keys().copied().filter(stores).collect()
+    }
+
+    /// The same members, each with its role in the group's raft: outside the first set, all are learners of the home group.
+    pub(crate) fn roles_in(&self, group: GroupId) -> BTreeMap<u64, Member> {
+        if group != HOME {
+            return self.members_of(self.own_set());
+        }
+        let state = self.state.lock();
+        let mut members = state.members.clone();
+        members
+            .values_mut()
+            .for_each(|member| member.is_learner |= state.sets.of_member(member.id) != FIRST_SET);
+        members
+    }
+
+    /// The other members of this member's set.
+    pub(crate) fn set_peers(&self) -> Vec<u64> {
+        self.members_of(self.own_set()).into_keys().filter(|id| *id != self.member).collect()
     }
 
     /// Whether the cluster has several sets.

@@ -34,7 +34,7 @@ pub(crate) struct GroupState {
     /// The member that was told to lead it; 0: the one that its number says.
     #[serde(default)]
     pub(crate) leader: u64,
-    /// Who voted in the home group when it was born, and so begins it.
+    /// The voters of its set when it was created, which start it. Known only within that set.
     #[serde(default)]
     pub(crate) founders: BTreeSet<u64>,
     /// It is being retired.

@@ -7,6 +7,7 @@ use super::Store;
 use crate::cluster::until_followed;
 use crate::transport::Lane;
 use crate::types::request::{Member, MemberChange};
+use crate::types::sets::{FIRST_SET, SetId};
 use crate::types::{Command, Error, Response, Result};
 
 /// Interval of the checks whether leadership has moved, beside those at each change.
@@ -39,11 +40,18 @@ impl Store {
         self.home().configuration().voters
     }
 
-    /// Whether this member votes in every raft group. A new member does once it has their logs; until then the cluster cannot spare any
+    /// This member's replica set.
+    #[must_use]
+    pub fn own_set(&self) -> SetId {
+        self.parts.applied.own_set()
+    }
+
+    /// Whether this member votes in every raft group of its set. A new member does once it has their logs; until then the cluster cannot spare any
     /// of the earlier voters.
     #[must_use]
     pub fn votes(&self) -> bool {
-        self.parts.groups.all().iter().all(|group| group.configuration().voters.contains(&self.member_id()))
+        let groups = self.parts.groups.voted_in(self.own_set());
+        groups.iter().all(|group| group.configuration().voters.contains(&self.member_id()))
     }
 
     /// Whether this member is a learner.
@@ -55,9 +63,16 @@ impl Store {
     /// Transfers leadership to another voter, if this member leads. Returns once that one does.
     ///
     /// # Errors
-    /// [`Error::Timeout`] if it does not lead within an election timeout. Some member soon will.
+    /// [`Error::Timeout`] if it does not lead within an election timeout. Some member soon will. [`Error::SetChange`] if it is outside
+    /// the first replica set.
     pub async fn move_leader(&self, to: u64) -> Result<()> {
         self.check_root()?;
+        let set = self.parts.applied.placement().sets.of_member(to);
+        if set != FIRST_SET {
+            return Err(Error::SetChange(format!(
+                "member {to:x} is in replica set {set} and cannot lead the cluster; choose a member of replica set {FIRST_SET}"
+            )));
+        }
         let home = self.home();
         if home.leader() == Some(to) {
             return Ok(());

@@ -66,9 +66,10 @@ impl Store {
         keep: impl FnOnce(Arc<Committer>, LogReads),
     ) -> Result<Store> {
         // What the disk has.
-        let stored = StoredState::open(opened.state.as_deref())?;
+        let mut stored = StoredState::open(opened.state.as_deref())?;
         let (config, engine) = (Arc::new(config), Arc::new(opened.engine));
         let versions = Arc::new(Versions::open(&**engine.disk(), config.dialer.build())?);
+        stored.home.own_set = config.identity.stored_set(&**engine.disk())?;
         let met = Met::load(Arc::clone(engine.disk()))?;
         let commit_file = CommitFile::open(Arc::clone(engine.disk()));
         restore_revisions(&engine, &stored.home);
@@ -300,15 +301,18 @@ fn restore_revisions(engine: &Engine, home: &HomeState) {
     engine.apply(&[], home.revision);
 }
 
-/// The groups other than home: those that the cluster was founded with and has not retired, and those in the stored state.
+/// The groups of this member's set, other than home: those that the cluster was founded with and has not retired, and those in the stored state.
 fn restore_groups(
     config: &StoreConfig,
     stored: &StoredState,
     flushed: impl Fn(GroupId) -> u64,
 ) -> (Arc<OtherGroups>, Arc<Memberships>) {
     let (groups, mut memberships) = (OtherGroups::default(), BTreeMap::new());
-    let founded = (1..config.identity.origin.division.groups).filter(|id| !stored.home.has_ended(*id));
-    for id in founded.chain(stored.home.groups.keys().copied()) {
+    let (identity, home) = (&config.identity, &stored.home);
+    let is_founder =
+        |id: &GroupId| identity.initial_voters(*id).any(|voter| voter == identity.origin.member_id);
+    let founded = (1..identity.origin.division.groups).filter(|id| is_founder(id) && !home.has_ended(*id));
+    for id in founded.chain(home.groups.keys().copied().filter(|id| home.is_local(*id))) {
         let state = stored.home.groups.get(&id).cloned().unwrap_or_default();
         groups.progress.add(id, Arc::new(GroupProgress::new(state.numbered, flushed(id), state.log_floor)));
         memberships.insert(id, stored.others.get(&id).cloned().unwrap_or_default());

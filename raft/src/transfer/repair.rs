@@ -1,4 +1,4 @@
-//! Repairs corruption on this member's disk from other members, which have the same data, though in other files.
+//! Repairs corruption on this member's disk from other members of its replica set, which have the same data, though in other files.
 //!
 //! IN PLACE. Log entries are requested by their index, values by key and revision. The engine accepts only bytes that match its own
 //! checksums, so any member may provide them.
@@ -238,6 +238,9 @@ impl Repairer {
     }
 
     fn others(&self) -> Vec<u64> {
+        if self.applied.is_divided() {
+            return self.applied.set_peers();
+        }
         let members = self.applied.members().into_iter().map(|member| member.id);
         members.filter(|id| *id != self.groups.home.member()).collect()
     }

@@ -26,7 +26,7 @@ use serde::{Deserialize, Serialize};
 
 use super::traffic::Traffic;
 use crate::local::identity::has_same_flags;
-use crate::local::{Announcement, Versions};
+use crate::local::{Announcement, Versions, set_disagreement};
 use crate::types::HOME;
 
 /// Begins every hello.
@@ -191,11 +191,11 @@ impl Us {
             return refused("malformed handshake request");
         };
         if hello.cluster_id != self.cluster_id {
-            let why = if has_same_flags(hello.cluster_id, self.cluster_id) {
-                "; the members were bootstrapped from different data: restore all from the same backup, or import all from the same source"
-            } else {
-                ""
-            };
+            let other_data = has_same_flags(hello.cluster_id, self.cluster_id).then_some(
+                "the members were bootstrapped from different data: restore all from the same backup, or import all from the same source",
+            );
+            let why = other_data.or_else(|| set_disagreement(hello.cluster_id, self.cluster_id));
+            let why = why.map_or_else(String::new, |why| format!("; {why}"));
             return refused(&format!(
                 "cluster ID mismatch: local {:x}, remote {:x}{why}",
                 self.cluster_id, hello.cluster_id

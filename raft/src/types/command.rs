@@ -92,6 +92,8 @@ pub(crate) enum Command {
 /// A request that a member makes of its own home evaluator. It has no encoding, so no peer can send one.
 #[derive(Debug, Clone)]
 pub(crate) enum Internal {
+    /// Creates the replica sets that the cluster is founded with.
+    CreateInitialSets,
     /// Records a founding member.
     AddFounder(Member),
     /// Removes a member that a forced new cluster leaves behind.

@@ -11,6 +11,9 @@ pub type SetId = u32;
 /// The set that votes in the home group. A cluster that is not divided has no other.
 pub const FIRST_SET: SetId = 0;
 
+/// The numbers of members that a set may start with.
+pub const SET_SIZES: [usize; 2] = [3, 5];
+
 /// How fast keys move between sets.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]

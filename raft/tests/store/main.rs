@@ -25,6 +25,7 @@ mod recovery;
 mod repair;
 mod reports;
 mod retire;
+mod sets;
 mod space;
 mod threads;
 mod versions;

@@ -12,6 +12,8 @@
 //! votes in the home group until it votes nowhere else, and gets the logs of all groups until it has left the home group. So it
 //! can lead the home group, if need be, up to its end.
 //!
+//! REPLICA SETS. A group other than home has the members of its set. The home group has all members, but only those of the first set vote.
+//!
 //! LEAVING. A member that was removed takes part until the others have agreed to go on without it. Then nobody listens to it
 //! any more; when it dials again it is told why, and ends. So it must be connected to somebody: every member is, to all.
 //!
@@ -34,6 +36,7 @@ use crate::replica::AppliedState;
 use crate::transport::{Lane, Links};
 use crate::types::HOME;
 use crate::types::request::{Member, MemberChange};
+use crate::types::sets::FIRST_SET;
 use step::{Next, Of, next};
 
 /// Pause before a leader looks again at a member that lacks the log, or tries again what was refused.
@@ -82,9 +85,11 @@ impl Reconciler {
     /// Does what is to be done next, or waits until there is something.
     async fn take_step(&self, id: GroupId, group: &mut Group) {
         let mut changes = self.applied.subscribe_members();
-        let (wanted, others) = (self.applied.logged_members(), self.applied.numbered().1);
-        if id == HOME && others.iter().any(|(other, _)| self.groups.get(*other).is_none()) {
-            // One that has only just begun may count on who is to leave.
+        let wanted = self.applied.roles_in(id);
+        // A group that has only just begun may count on who is to leave. Imported data names the founders before their sets.
+        let awaits_sets = self.config.identity.replication_factor().is_some()
+            && self.applied.placement().sets.highest == FIRST_SET;
+        if awaits_sets || id == HOME && !have_all_started(&self.applied, &self.groups) {
             tokio::time::sleep(PAUSE).await;
             return;
         }
@@ -112,7 +117,7 @@ impl Reconciler {
             Next::Wait => tokio::time::sleep(PAUSE).await,
             // Its evaluator lets another member lead by itself.
             Next::HandOver if id != HOME => tokio::time::sleep(PAUSE).await,
-            Next::Reconfigure(_) if id != HOME && !self.are_members(&wanted).await => {
+            Next::Reconfigure(_) if id != HOME && !self.are_members(id, &wanted).await => {
                 tokio::time::sleep(PAUSE).await;
             }
             Next::Reconfigure(to) => {
@@ -155,8 +160,8 @@ impl Reconciler {
     }
 
     /// Whether these are the members. Who leads another group than home may be late with what the home group says.
-    async fn are_members(&self, members: &BTreeMap<u64, Member>) -> bool {
-        self.router.confirm().await.is_ok() && self.applied.logged_members() == *members
+    async fn are_members(&self, id: GroupId, members: &BTreeMap<u64, Member>) -> bool {
+        self.router.confirm().await.is_ok() && self.applied.roles_in(id) == *members
     }
 
     /// Keeps a connection to each other member, and to no other peer; for ever.
@@ -177,6 +182,11 @@ impl Reconciler {
             }
         }
     }
+}
+
+/// Whether all groups of this member's set run on it.
+fn have_all_started(applied: &AppliedState, groups: &GroupSet) -> bool {
+    applied.position_in_all_groups().into_keys().all(|group| groups.get(group).is_some())
 }
 
 /// Waits until raft has followed a change, but not for ever: nothing is left to do for whoever asked for it.

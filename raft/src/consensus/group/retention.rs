@@ -57,7 +57,7 @@ impl Retention {
     /// An abandoned member does not count; nor does one that installs a store, once the disk is nearly full. With several groups below
     /// cluster version 3 both count: a member of that version cannot carry entries over to a new store.
     fn floor(&self, group: &Group) -> Option<u64> {
-        let mut members = self.applied.member_ids();
+        let mut members = self.applied.replicas_of(group.id());
         members.extend(group.configuration().members());
         let is_only_group = self.other_groups.is_empty();
         let may_abandon = is_only_group || self.applied.cluster_version() >= FormatVersion::V3;

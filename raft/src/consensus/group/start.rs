@@ -93,11 +93,11 @@ impl Starter {
 
     /// The first voters of a group, as far as this member needs to know: a member that joined later is added by them.
     fn founders(&self, group: GroupId) -> BTreeSet<u64> {
-        let origin = &self.config.identity.origin;
-        if group >= origin.division.groups {
-            return self.applied.group(group).map(|group| group.founders).unwrap_or_default();
+        let identity = &self.config.identity;
+        if identity.origin.founds && group < identity.origin.division.groups {
+            return identity.initial_voters(group).collect();
         }
-        origin.members.iter().filter(|_| origin.founds).map(|member| member.id).collect()
+        self.applied.group(group).map(|group| group.founders).unwrap_or_default()
     }
 }
 

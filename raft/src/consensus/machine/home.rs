@@ -33,6 +33,7 @@ use crate::local::{StoreConfig, Versions};
 use crate::replica::{Lifecycle, OtherGroups, Proposals, StateWriter};
 use crate::state::{Order, Place};
 use crate::types::HOME;
+use crate::types::sets::FIRST_SET;
 
 /// Bytes of batches after which the gathered changes are published, which bounds memory while a member replays or catches up.
 const GATHERED_BYTES_MAX: usize = 4 * 1024 * 1024;
@@ -255,9 +256,12 @@ impl Home {
         self.out.versions.advance(&**disk, &self.config.identity, version).map_err(io::Error::other)
     }
 
-    /// Opens a new group. Its founders are the home group's voters at this entry.
+    /// Opens a new group. Its founders are the voters of its set at this entry.
     async fn create_group(&mut self, group: GroupId) -> io::Result<()> {
-        let founders = self.out.memberships.home().voters;
+        let founders = match self.out.state.reader().own_set() {
+            FIRST_SET => self.out.memberships.home().voters,
+            set => self.out.state.reader().voters_of(set),
+        };
         self.out.state.lock().groups.get_mut(&group).expect("the note added it").founders = founders;
         if !self.others.contains_key(&group) {
             self.out.memberships.set(group, StoredMembership::default());

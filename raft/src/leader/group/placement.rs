@@ -51,7 +51,10 @@ impl GroupEvaluator {
             return self.group.successor(|voter| voters.contains(&voter));
         }
         let chosen = self.io.applied.group(id).map_or(0, |group| group.leader);
-        let by_id = || voters.iter().nth(id as usize % voters.len());
+        // The ids of one set's groups may all leave the same remainder.
+        let rank = || self.io.other_groups.progress.all().iter().filter(|(other, _)| *other <= id).count();
+        let number = if self.io.applied.is_divided() { rank() } else { id as usize };
+        let by_id = || voters.iter().nth(number % voters.len());
         let preferred = voters.get(&chosen).or_else(by_id).copied().filter(|preferred| *preferred != me)?;
         if !self.group.progress(preferred).is_some_and(|progress| progress.is_within(LAG_ENTRIES_MAX)) {
             return None;

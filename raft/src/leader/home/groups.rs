@@ -23,11 +23,11 @@ impl HomeEvaluator {
     }
 
     pub(super) fn create_initial_groups(&mut self, notes: &mut Vec<Note>) -> Response {
-        for (group, _) in self.io.other_groups.progress.all() {
+        for group in 1..self.io.config.identity.origin.division.groups {
             self.groups.insert(group, Place::default());
             notes.push(Note::Born(group));
         }
-        let intervals: Vec<_> = self.io.config.identity.origin.division.intervals().collect();
+        let intervals = self.io.config.identity.initial_intervals();
         notes.extend(intervals.into_iter().map(|(keys, group)| self.assign(keys, group)));
         Response::Done
     }

@@ -13,6 +13,7 @@ use crate::leader::inbox::{Inbox, TURN_REQUESTS_MAX};
 use crate::leader::quotas::QuotaGuard;
 use crate::leader::terms::{Evaluator, IN_FLIGHT_MAX, check_timer, fence_batch, oldest_applied};
 use crate::replica::LeaseClock;
+use crate::types::sets::FIRST_SET;
 use crate::types::{Command, Counters, Error, Internal, Result};
 
 impl Evaluator for HomeEvaluator {
@@ -145,7 +146,10 @@ impl Evaluator for HomeEvaluator {
 impl HomeEvaluator {
     /// What a new leader must record before it takes requests: the founding of the cluster, or a forced new one.
     fn first_requests(&mut self) -> Vec<Internal> {
-        let mut requests = self.initial_members();
+        let founds_sets =
+            self.io.config.identity.replication_factor().is_some() && self.sets.highest == FIRST_SET;
+        let mut requests = Vec::from_iter(founds_sets.then_some(Internal::CreateInitialSets));
+        requests.extend(self.initial_members());
         if self.groups.is_empty() && self.retirements.highest == 0 && !self.io.other_groups.is_empty() {
             requests.push(Internal::CreateInitialGroups);
         }

@@ -1,11 +1,33 @@
 //! Commands about replica sets.
 
+use std::sync::Arc;
+
 use super::HomeEvaluator;
-use crate::state::Note;
-use crate::types::sets::SetCommand;
-use crate::types::{Response, Result};
+use crate::state::{Note, SetNote};
+use crate::types::sets::{FIRST_SET, SetCommand};
+use crate::types::{FormatVersion, Response, Result};
 
 impl HomeEvaluator {
+    /// Records the founders' sets, in the batch that records the founders and creates their groups. All of them have marked their
+    /// directories with format version 3.
+    pub(super) fn create_initial_sets(&mut self, notes: &mut Vec<Note>) -> Response {
+        let config = Arc::clone(&self.io.config);
+        notes.push(Note::ClusterVersion(FormatVersion::V3));
+        for (set, members) in config.identity.founding_sets().skip(1) {
+            notes.push(self.change_sets(SetNote::Add(set)));
+            notes.extend(
+                members.iter().map(|member| self.change_sets(SetNote::Member { member: member.id, set })),
+            );
+        }
+        for group in 1..config.identity.origin.division.groups {
+            let set = config.identity.set_of_initial_group(group);
+            if set != FIRST_SET {
+                notes.push(self.change_sets(SetNote::Group { group, set }));
+            }
+        }
+        Response::Done
+    }
+
     /// No batch may be in flight.
     pub(super) fn set_command(&mut self, command: SetCommand, notes: &mut Vec<Note>) -> Result<Response> {
         self.check_version_3()?;

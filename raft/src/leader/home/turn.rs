@@ -174,6 +174,7 @@ impl HomeEvaluator {
                 self.group.transfer_leader(to).await;
                 return Err(Error::NoLeader);
             }
+            Internal::CreateInitialSets => Ok(self.create_initial_sets(&mut notes)),
             Internal::AddFounder(member) => Ok(only_note(Note::MemberUpdate(member), &mut notes)),
             Internal::RemoveLost(member) => Ok(self.remove_lost_member(member, &mut notes)),
             Internal::CreateInitialGroups => Ok(self.create_initial_groups(&mut notes)),

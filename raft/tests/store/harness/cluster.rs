@@ -15,7 +15,7 @@ use super::network::Network;
 use super::{Server, config, small};
 
 /// A member that has not started.
-fn member(id: u64) -> Member {
+pub(crate) fn member(id: u64) -> Member {
     Member { id, peer_urls: vec![format!("http://m{id}")], ..Member::default() }
 }
 
@@ -42,6 +42,8 @@ pub(crate) struct Cluster {
     pub(crate) options: Options,
     /// The shards for the groups other than home, from the next opening on. All members share them.
     pub(crate) spawners: Vec<Spawner>,
+    /// The founders' replication factor.
+    pub(crate) replication_factor: Option<u32>,
     /// The number that each member's store has.
     stores: Vec<u64>,
     starts: u64,
@@ -92,6 +94,7 @@ impl Cluster {
             forces_new_cluster: false,
             options: small(),
             spawners: Vec::new(),
+            replication_factor: None,
             stores: (1..=members).collect(),
             starts: 0,
         }
@@ -103,7 +106,7 @@ impl Cluster {
         let at = usize::try_from(id - 1).expect("small");
         let member = Member { name: format!("m{id}"), ..member(id) };
         let config = StoreConfig {
-            identity: Identity::new(self.origins[at].clone(), self.stores[at]),
+            identity: self.identity(id),
             member: Member { client_urls: vec![format!("http://c{id}")], ..member.clone() },
             dialer: self.dialer(id),
             member_rules: self.rules,
@@ -120,6 +123,15 @@ impl Cluster {
         self.servers[at] = Some(server);
     }
 
+    fn identity(&self, id: u64) -> Identity {
+        let at = usize::try_from(id - 1).expect("small");
+        let identity = Identity::new(self.origins[at].clone(), self.stores[at]);
+        match self.replication_factor.filter(|_| identity.origin.founds) {
+            Some(factor) => identity.with_replication_factor(factor).expect("it fits the members"),
+            None => identity,
+        }
+    }
+
     fn dialer(&self, id: u64) -> Dialer {
         let max = self.max_versions.get(&id).copied().unwrap_or(FormatVersion::NEWEST);
         self.network.dialer(id).announcing(Build::default().with_max_version(max))
@@ -127,16 +139,25 @@ impl Cluster {
 
     /// Has a member added, who does not come yet; gives its id.
     pub(crate) async fn add(&mut self, is_learner: bool) -> raft::Result<u64> {
-        let id = self.stores.len() as u64 + 1;
         let leader = self.leader().await;
-        let added = MemberChange::Add(Member { is_learner, ..member(id) });
+        let added = MemberChange::Add(Member { is_learner, ..member(self.next_id()) });
         let members = self.store(leader).member_change(added).await?;
-        let division = self.origins[0].division.clone();
-        self.origins.push(Origin { cluster_id: 9, member_id: id, founds: false, members, division });
+        Ok(self.expect(members))
+    }
+
+    /// The id of the next member.
+    pub(crate) fn next_id(&self) -> u64 {
+        self.stores.len() as u64 + 1
+    }
+
+    /// Makes room for the next member, which was added to `members`; gives its id.
+    pub(crate) fn expect(&mut self, members: Vec<Member>) -> u64 {
+        let id = self.next_id();
+        self.origins.push(Origin { member_id: id, founds: false, members, ..self.identity(1).origin });
         self.disks.push(MemoryDisk::new());
         self.servers.push(None);
         self.stores.push(id);
-        Ok(id)
+        id
     }
 
     /// Lets a member that was added come: it gets what the others have, and starts.
@@ -152,7 +173,7 @@ impl Cluster {
 
     pub(crate) async fn try_copy_to(&self, id: u64) -> raft::Result<()> {
         let at = usize::try_from(id - 1).expect("small");
-        let identity = Identity::new(self.origins[at].clone(), self.stores[at]);
+        let identity = self.identity(id);
         let disk = Arc::new(self.disks[at].clone());
         raft::join(disk, self.options.clone(), &identity, self.dialer(id), 1000).await
     }
@@ -172,7 +193,7 @@ impl Cluster {
     /// Has a member that cannot be opened, for this reason, ask the others whether it may get a new store.
     pub(crate) async fn renew(&self, id: u64, reason: &engine::Error) -> raft::Result<bool> {
         let at = usize::try_from(id - 1).expect("small");
-        let identity = Identity::new(self.origins[at].clone(), self.stores[at]);
+        let identity = self.identity(id);
         let disk: Arc<dyn engine::disk::Disk> = Arc::new(self.disks[at].clone());
         raft::renew_damaged(&disk, &self.options, &identity, self.dialer(id), 1000, reason).await
     }

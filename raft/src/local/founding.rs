@@ -1,0 +1,182 @@
+//! The replica sets that a cluster is founded with. Every founder derives them from the same flags, before there is a log.
+//!
+//! The members form sets in the order listed. The groups other than home go to the sets in turn, and the intervals to those groups.
+//!
+//! The layout is mixed into the upper half of the cluster id, so founders that disagree on it reject each other, and can tell why:
+//! ```text
+//! | replication factor u8 | checksum of the order u24 | unchanged u32 |
+//! ```
+
+use bytes::Bytes;
+use engine::KeyRange;
+use engine::log::GroupId;
+
+use super::identity::{Division, Identity};
+use crate::types::request::Member;
+use crate::types::sets::{FIRST_SET, SET_SIZES, SetId};
+use crate::types::{Error, FormatVersion, HOME, Result};
+
+const FACTOR_SHIFT: u32 = 56;
+const ORDER_SHIFT: u32 = 32;
+
+impl Identity {
+    /// Makes this the identity of a founder of a cluster whose members form replica sets of `factor`, in the order listed. It gets another
+    /// cluster id, and at least one group for each set. If the members form one set, it stays as it is.
+    ///
+    /// # Errors
+    /// [`Error::SetChange`] if the factor is not 3 or 5, or does not fit the members.
+    pub fn with_replication_factor(mut self, factor: u32) -> Result<Identity> {
+        let refused = |reason: String| Err(Error::SetChange(reason));
+        let (origin, size) = (&mut self.origin, factor as usize);
+        let count = origin.members.len();
+        if !SET_SIZES.contains(&size) {
+            return refused(format!("the replication factor must be 3 or 5, not {factor}"));
+        }
+        let place = origin.members.iter().position(|member| member.id == origin.member_id);
+        let Some(place) = place.filter(|_| origin.founds && self.replication_factor.is_none()) else {
+            return refused("only a founder of a new cluster takes a replication factor, once".into());
+        };
+        if !count.is_multiple_of(size) {
+            return refused(format!(
+                "the number of members, {count}, is not a multiple of the replication factor {factor}; list {} members",
+                count.next_multiple_of(size)
+            ));
+        }
+        if count == size {
+            return Ok(self);
+        }
+        let (sets, sets_max) = (count / size, Division::GROUPS_MAX as usize - 1);
+        if sets > sets_max {
+            return refused(format!(
+                "{count} members form {sets} replica sets, but at most {sets_max} are supported"
+            ));
+        }
+        if origin.members.iter().any(|member| member.is_learner) {
+            return refused("a founder of a replica set cannot be a learner".into());
+        }
+        origin.division.groups = origin.division.groups.max(sets as u32 + 1);
+        let ids: Vec<u8> = origin.members.iter().flat_map(|member| member.id.to_le_bytes()).collect();
+        let order = u64::from(crc32fast::hash(&ids) >> 8);
+        origin.cluster_id ^= u64::from(factor) << FACTOR_SHIFT | order << ORDER_SHIFT;
+        (self.format, self.replication_factor, self.set) =
+            (FormatVersion::V3, Some(factor), (place / size) as SetId);
+        Ok(self)
+    }
+
+    /// The size of the sets, if this member has founded a cluster with several.
+    #[must_use]
+    pub fn replication_factor(&self) -> Option<u32> {
+        self.replication_factor
+    }
+
+    /// This member's replica set. One that joins a cluster learns it in [`crate::join`], and has it in the stored identity from then on.
+    #[must_use]
+    pub fn set(&self) -> SetId {
+        self.set
+    }
+
+    /// The founders of each set; none if this member has joined later.
+    pub(crate) fn founding_sets(&self) -> impl Iterator<Item = (SetId, &[Member])> {
+        let members = if self.origin.founds { &self.origin.members[..] } else { &[] };
+        (FIRST_SET..)
+            .zip(members.chunks(self.replication_factor.map_or(usize::MAX, |factor| factor as usize)))
+    }
+
+    /// The set of a group that the cluster is founded with.
+    pub(crate) fn set_of_initial_group(&self, group: GroupId) -> SetId {
+        if group == HOME { FIRST_SET } else { (group - 1) % self.founding_sets().count().max(1) as SetId }
+    }
+
+    /// The first voters of a group that the cluster is founded with.
+    pub(crate) fn initial_voters(&self, group: GroupId) -> impl Iterator<Item = u64> {
+        let set = self.founding_sets().nth(self.set_of_initial_group(group) as usize);
+        set.into_iter().flat_map(|(_, members)| members).map(|member| member.id)
+    }
+
+    /// Each interval that a group other than home starts with.
+    pub(crate) fn initial_intervals(&self) -> Vec<(KeyRange, GroupId)> {
+        let division = &self.origin.division;
+        if self.replication_factor.is_none() {
+            return division.intervals().collect();
+        }
+        let boundaries = || division.boundaries.iter().map(|start| Bytes::copy_from_slice(start.as_bytes()));
+        let starts = std::iter::once(Bytes::new()).chain(boundaries());
+        let intervals = starts.zip(boundaries().map(Some).chain([None]));
+        intervals.map(|(start, end)| KeyRange { start, end }).zip((1..division.groups).cycle()).collect()
+    }
+}
+
+/// Why two cluster ids differ, if only their founders' replica sets do.
+#[must_use]
+pub fn set_disagreement(cluster_id: u64, other: u64) -> Option<&'static str> {
+    let difference = cluster_id ^ other;
+    if difference == 0 || difference.trailing_zeros() < ORDER_SHIFT {
+        return None;
+    }
+    Some(match difference >> FACTOR_SHIFT {
+        0 => {
+            "the members list --initial-cluster in different orders, and so form different replica sets; list it alike on all"
+        }
+        _ => {
+            "the members disagree on --replication-factor, or one runs a release without replica sets; set it alike on all"
+        }
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::local::Origin;
+
+    fn founder(member_id: u64, ids: impl IntoIterator<Item = u64>) -> Identity {
+        let members = ids.into_iter().map(|id| Member { id, ..Member::default() }).collect();
+        let division = Division { groups: 4, boundaries: ["b", "c", "d"].map(str::to_owned).into() };
+        Identity::new(Origin { cluster_id: 9, member_id, founds: true, members, division }, 1)
+    }
+
+    #[test]
+    fn members_groups_and_intervals_go_to_the_sets_in_order() {
+        let identity = founder(2, [6, 5, 4, 3, 2, 1]).with_replication_factor(3).unwrap();
+        assert_eq!((identity.set(), identity.format_version()), (1, FormatVersion::V3));
+        let voters = |group| identity.initial_voters(group).collect::<Vec<_>>();
+        assert_eq!([0, 1, 2, 3].map(voters), [[6, 5, 4], [6, 5, 4], [3, 2, 1], [6, 5, 4]]);
+        let owners: Vec<_> = identity.initial_intervals().into_iter().map(|(_, group)| group).collect();
+        assert_eq!(owners, [1, 2, 3, 1]);
+        assert_eq!(founder(1, 1..=3).with_replication_factor(3), Ok(founder(1, 1..=3)), "one set");
+        assert_eq!(founder(1, 1..=15).with_replication_factor(3).unwrap().origin.division.groups, 6);
+    }
+
+    #[test]
+    fn a_factor_that_does_not_fit_is_refused() {
+        for (members, factor, want) in [
+            (6, 0, "must be 3 or 5, not 0"),
+            (6, 2, "must be 3 or 5, not 2"),
+            (7, 3, "7, is not a multiple of the replication factor 3; list 9"),
+            (1, 3, "list 3 members"),
+            (48, 3, "at most 15"),
+        ] {
+            let error = founder(1, 1..=members).with_replication_factor(factor).unwrap_err();
+            assert!(error.to_string().contains(want), "{error}");
+        }
+    }
+
+    #[test]
+    fn the_cluster_ids_tell_what_founders_disagree_on() {
+        let id =
+            |identity: Identity, factor| identity.with_replication_factor(factor).unwrap().origin.cluster_id;
+        let ours = id(founder(1, 1..=15), 3);
+        for (theirs, want) in [
+            (id(founder(9, 1..=15), 3), None),
+            (id(founder(1, 1..=15), 5), Some("--replication-factor")),
+            (9, Some("--replication-factor")),
+            (id(founder(1, (1..=15).rev()), 3), Some("different orders")),
+            (ours ^ 1, None),
+        ] {
+            let reason = set_disagreement(ours, theirs);
+            assert!(
+                reason.zip(want).map_or(reason == want, |(reason, want)| reason.contains(want)),
+                "{reason:?}"
+            );
+        }
+    }
+}

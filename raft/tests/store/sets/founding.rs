@@ -1,0 +1,30 @@
+//! A cluster that is founded with two sets.
+
+use raft::FormatVersion;
+
+use super::six;
+use crate::harness::bytes;
+
+#[tokio::test(start_paused = true)]
+async fn every_member_puts_and_gets_the_keys_of_both_sets() {
+    let cluster = six().await;
+    let mut revision = 1;
+    for writer in 1..=6 {
+        for key in ["a", "z"] {
+            let value = format!("{key}{writer}");
+            revision += 1;
+            assert_eq!(cluster.server(writer).put(key, &value).await, revision);
+            for reader in 1..=6 {
+                let found = cluster.server(reader).get(key, 0).await.expect("it was put");
+                assert_eq!((found.value, found.mod_revision), (bytes(&value), revision), "at {reader}");
+            }
+        }
+    }
+    for id in 1..=6 {
+        let store = cluster.store(id);
+        assert_eq!((store.own_set(), store.is_learner()), (u32::from(id > 3), false));
+        assert_eq!((store.voters(), store.cluster_version()), ([1, 2, 3].into(), FormatVersion::V3));
+    }
+    let error = cluster.store(cluster.leader().await).move_leader(4).await.unwrap_err();
+    assert!(error.to_string().contains("choose a member of replica set 0"), "{error}");
+}
