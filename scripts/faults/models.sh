@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
-# Runs the model of raft groups (docs/internals/groups.md) from many seeds, and counts what the runs covered.
+# Runs the models of raft groups and replica sets (docs/internals/{groups,sets}.md) from many seeds, and counts what the runs covered.
 #
-#   scripts/faults/models.sh [--from SEED] [--runs 5000] [--steps 4000] [--bug NAME] [--trace]
+#   scripts/faults/models.sh [--model groups|sets] [--from SEED] [--runs 5000] [--steps N] [--bug NAME] [--trace]
 #
 # Fails if a promise was broken, or if something that runs are about happened too seldom. With --bug it says how many runs
 # noticed that the rule was left out.

@@ -12,7 +12,7 @@
 //! 4. `plain`, `checker`: what must hold. `world`: the cluster. `run`, `mix`: what happens next.
 //! 5. `planted`: rules that a run can leave out, to show that a promise needs them. `probe`, `tally`: the record of a run.
 //!
-//! Two separate models are exhaustive: `founding`, of `--auto-join`, and `versions`, of raising the cluster version.
+//! [`sets`] is a model of replica sets, on top of these rules. Two separate models are exhaustive: `founding`, of `--auto-join`, and `versions`, of raising the cluster version.
 
 mod across;
 mod checker;
@@ -34,6 +34,7 @@ mod retention;
 mod retire;
 mod run;
 mod set;
+pub mod sets;
 mod state;
 mod tally;
 #[cfg(test)]

@@ -6,17 +6,23 @@ use crate::planted::Bug;
 use crate::set::Set;
 use crate::tally::{Event, Tally};
 
-pub(crate) struct Probe {
+pub(crate) struct Probe<B = Bug, T = Tally> {
     pub(crate) rng: fastrand::Rng,
-    pub(crate) bug: Option<Bug>,
-    pub(crate) tally: Tally,
+    pub(crate) bug: Option<B>,
+    pub(crate) tally: T,
     /// The first promise that was broken. It ends the run.
     pub(crate) broken: Option<String>,
     pub(crate) trace: Option<String>,
 }
 
 impl Probe {
-    pub(crate) fn has(&self, bug: Bug) -> bool {
+    pub(crate) fn count(&mut self, event: Event) {
+        self.tally.add_to(event, 1);
+    }
+}
+
+impl<B: Copy + PartialEq, T> Probe<B, T> {
+    pub(crate) fn has(&self, bug: B) -> bool {
         self.bug == Some(bug)
     }
 
@@ -26,10 +32,6 @@ impl Probe {
 
     pub(crate) fn pick(&mut self, among: Set) -> Option<usize> {
         among.iter().nth(self.rng.usize(..among.len().max(1)))
-    }
-
-    pub(crate) fn count(&mut self, event: Event) {
-        self.tally.add_to(event, 1);
     }
 
     pub(crate) fn note(&mut self, line: Arguments<'_>) {

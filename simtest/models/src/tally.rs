@@ -1,5 +1,6 @@
 //! How often what a run is about really happened. Many runs in which something never did have shown nothing of it.
 
+/// Defines a model's `Event` and `Tally`.
 macro_rules! events {
     ($($name:ident $floor:literal,)+) => {
         /// Something that a run goes through.
@@ -9,8 +10,37 @@ macro_rules! events {
         }
 
         const EVENTS: &[(Event, u64)] = &[$((Event::$name, $floor),)+];
+
+        /// Counts by event.
+        #[derive(Clone, Debug)]
+        pub struct Tally([u64; EVENTS.len()]);
+
+        impl Default for Tally {
+            fn default() -> Tally {
+                Tally([0; EVENTS.len()])
+            }
+        }
+
+        impl Tally {
+            pub(crate) fn add_to(&mut self, event: Event, times: u64) {
+                self.0[event as usize] += times;
+            }
+
+            /// Adds what another run went through.
+            pub fn add(&mut self, other: &Tally) {
+                for (sum, count) in self.0.iter_mut().zip(other.0) {
+                    *sum += count;
+                }
+            }
+
+            /// Each event, how often it happened, and how often it must happen in so many runs.
+            pub fn lines(&self, runs: u64) -> impl Iterator<Item = (Event, u64, u64)> {
+                EVENTS.iter().map(move |&(event, floor)| (event, self.0[event as usize], floor * runs / 1000))
+            }
+        }
     };
 }
+pub(crate) use events;
 
 // Each with how often it must happen in a thousand runs.
 events! {
@@ -46,32 +76,4 @@ events! {
     GroupAdded 400,
     Retired 700,
     LogDropped 1_000,
-}
-
-/// Counts by event.
-#[derive(Clone, Debug)]
-pub struct Tally([u64; EVENTS.len()]);
-
-impl Default for Tally {
-    fn default() -> Tally {
-        Tally([0; EVENTS.len()])
-    }
-}
-
-impl Tally {
-    pub(crate) fn add_to(&mut self, event: Event, times: u64) {
-        self.0[event as usize] += times;
-    }
-
-    /// Adds what another run went through.
-    pub fn add(&mut self, other: &Tally) {
-        for (sum, count) in self.0.iter_mut().zip(other.0) {
-            *sum += count;
-        }
-    }
-
-    /// Each event, how often it happened, and how often it must happen in so many runs.
-    pub fn lines(&self, runs: u64) -> impl Iterator<Item = (Event, u64, u64)> {
-        EVENTS.iter().map(move |&(event, floor)| (event, self.0[event as usize], floor * runs / 1000))
-    }
 }

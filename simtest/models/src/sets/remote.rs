@@ -1,0 +1,92 @@
+//! Requests for rows, and how a holder serves them.
+//!
+//! A holder reads and checks in one step here. In the server time passes between them, so it must check for a compaction after
+//! reading too: one may have dropped the move that the read saw.
+//!
+//! PROMISES: unless the revision is compacted, a holder lists every move after the request's epoch.
+
+use super::entry::{REPLICAS, Rows};
+use super::index::Position;
+use super::world::World;
+use super::{Bug, Event};
+use crate::entry::{Index, MemberId, Revision};
+use crate::set::Set;
+
+#[derive(Clone, Copy, Debug)]
+pub(super) enum At {
+    /// Under a lock: the newest rows, once this batch is applied.
+    Newest(Index),
+    /// With the number of moves that the gateway has applied.
+    Revision { revision: Revision, epoch: u32 },
+}
+
+/// One request to several sets. Each returns what it has of `keys`.
+#[derive(Clone, Debug)]
+pub(super) struct Fetch {
+    pub(super) at: At,
+    pub(super) keys: Set,
+    /// Those that have not responded.
+    pub(super) sets: Set,
+    pub(super) rows: Rows,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Rejection {
+    /// The gateway must catch up and retry.
+    Stale,
+    Compacted,
+}
+
+impl Fetch {
+    pub(super) fn new(at: At, keys: Set, sets: Set) -> Fetch {
+        Fetch { at, keys, sets, rows: Vec::new() }
+    }
+}
+
+impl World {
+    /// Tries one member of one of the sets that have not responded.
+    pub(super) fn fetch(&mut self, fetch: &mut Fetch) -> Result<(), Rejection> {
+        let Some(set) = self.probe.pick(fetch.sets) else { return Ok(()) };
+        if !self.checker.state.sets.has(set) {
+            return Err(Rejection::Stale);
+        }
+        let Some(id) = self.any_of(set) else { return Ok(()) };
+        if let Some(position) = self.position(id, fetch.at)? {
+            fetch.rows.extend(self.members[id].store.versions.rows(fetch.keys, position));
+            fetch.sets = fetch.sets - Set::of(set);
+        }
+        Ok(())
+    }
+
+    /// Where a holder reads; `None` while it must wait.
+    fn position(&mut self, id: MemberId, at: At) -> Result<Option<Position>, Rejection> {
+        let (member, probe, set) = (&self.members[id], &mut self.probe, id / REPLICAS);
+        let state = &member.store.state;
+        let (revision, epoch) = match at {
+            At::Newest(index) if state.index < index && !probe.has(Bug::FetchedFromLagging) => {
+                return Ok(None);
+            }
+            At::Newest(_) => return Ok(Some(Position::NEWEST)),
+            At::Revision { revision, epoch } => (revision, epoch),
+        };
+        let indexed = if probe.has(Bug::EpochPublishedEarly) { member.announced() } else { state }.epoch;
+        if state.revision < revision && !probe.has(Bug::RevisionNotAwaited)
+            || indexed < epoch && !probe.has(Bug::EpochNotAwaited)
+        {
+            return Ok(None);
+        }
+        let announced = if probe.has(Bug::MovePublishedLate) { state } else { member.announced() };
+        if revision < announced.compacted && !probe.has(Bug::HolderIgnoresCompaction) {
+            return Err(Rejection::Compacted);
+        }
+        let is_listed = epoch as usize + announced.moves.len() >= announced.epoch as usize;
+        probe.require(is_listed || probe.bug.is_some(), format_args!("reads: epoch {epoch} is not listed"));
+        let mut later =
+            announced.moves.iter().filter(|moved| moved.number >= epoch && moved.revision <= revision);
+        if later.any(|moved| moved.from == set || moved.to == set) && !probe.has(Bug::LaterMovesIgnored) {
+            probe.count(Event::StaleEpoch);
+            return Err(Rejection::Stale);
+        }
+        Ok(Some(Position::after_transfers(revision)))
+    }
+}
