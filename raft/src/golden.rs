@@ -72,6 +72,8 @@ fn codecs() -> Vec<Codec> {
         Codec::postcard::<Option<crate::cluster::SetSummary>>("SET_SUMMARY.response"),
         Codec::postcard::<Query>("QUERY"),
         Codec::postcard::<Option<Found>>("QUERY.response"),
+        Codec::postcard::<crate::watch::WatchRequest>("WATCH"),
+        Codec::postcard::<Option<crate::watch::WatchResponse>>("WATCH.response"),
         Codec::postcard::<Announcement>("Announcement"),
         // Enums within the above.
         Codec::postcard::<Access>("Access"),

@@ -19,6 +19,7 @@ use crate::replica::Report;
 use crate::transfer::ImageSource;
 use crate::transport::{Admitted, Links, admit, kinds};
 use crate::types::{Connection, Counters, codec};
+use crate::watch::Sources;
 
 /// See the module's text.
 pub(crate) struct PeerService {
@@ -28,6 +29,7 @@ pub(crate) struct PeerService {
     pub(crate) router: Arc<Router>,
     pub(crate) ranges: Arc<RangeManager>,
     pub(crate) remote: Arc<Remote>,
+    pub(crate) watch_sources: Arc<Sources>,
     pub(crate) probe: ReachabilityProbe,
     pub(crate) disk_guard: Arc<DiskGuard>,
     pub(crate) version: Arc<VersionRaiser>,
@@ -82,6 +84,7 @@ impl PeerService {
             }
             kinds::QUERY => codec::encode(&self.remote.serve(decode_request(&request)?).await),
             kinds::SET_SUMMARY => codec::encode(&self.ranges.serve_summary(decode_request(&request)?).await),
+            kinds::WATCH => codec::encode(&self.watch_sources.serve(from, decode_request(&request)?).await),
             kinds::TIME_TO_LIVE => {
                 let (id, with_keys) = decode_request(&request)?;
                 codec::encode(&router.serve_time_to_live(id, with_keys).await)

@@ -12,6 +12,7 @@ use engine::log::GroupId;
 use parking_lot::RwLock;
 
 use super::applied::AppliedState;
+use super::event_holders::EventHolders;
 use crate::state::{HomeState, Lease, Placement};
 use crate::types::HOME;
 use crate::types::request::Member;
@@ -20,6 +21,7 @@ use crate::types::sets::{FIRST_SET, SetId};
 /// The published copy. It follows the engine's index.
 pub(super) struct PublishedPlacement {
     placement: RwLock<Arc<Placement>>,
+    event_holders: RwLock<Arc<EventHolders>>,
     /// That of `placement`.
     division: AtomicU64,
     own_set: SetId,
@@ -38,6 +40,7 @@ impl PublishedPlacement {
     pub(super) fn new(state: &HomeState) -> Self {
         PublishedPlacement {
             placement: RwLock::new(Arc::new(Placement::of(state))),
+            event_holders: RwLock::new(Arc::new(EventHolders::new(Placement::of(state), state.compacted))),
             division: AtomicU64::new(state.sets.division),
             own_set: state.own_set,
         }
@@ -45,6 +48,8 @@ impl PublishedPlacement {
 
     pub(super) fn set(&self, placement: Placement) {
         let division = placement.sets.division;
+        let event_holders = self.event_holders.read().then(placement.clone());
+        *self.event_holders.write() = Arc::new(event_holders);
         *self.placement.write() = Arc::new(placement);
         self.division.store(division, Ordering::SeqCst);
     }
@@ -53,6 +58,10 @@ impl PublishedPlacement {
 impl AppliedState {
     pub(crate) fn placement(&self) -> Arc<Placement> {
         Arc::clone(&self.placement.placement.read())
+    }
+
+    pub(crate) fn event_holders(&self) -> Arc<EventHolders> {
+        Arc::clone(&self.placement.event_holders.read())
     }
 
     pub(crate) fn own_set(&self) -> SetId {

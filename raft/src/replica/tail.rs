@@ -1,4 +1,4 @@
-//! The newest changes, in memory, shared by all shards.
+//! The newest changes, in memory, shared by all shards. With several replica sets, only those that this member's set held.
 //!
 //! INVARIANT: batches follow each other without a gap: each begins where the one before it ended.
 
@@ -8,8 +8,9 @@ use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 use parking_lot::RwLock;
+use tokio::sync::Notify;
 
-use crate::state::{KeyChange, LargeChange, PutChange};
+use crate::state::{KeyChange, LargeChange, Previous, PutChange};
 
 /// Keys and values kept at most, bytes.
 const TAIL_BYTES_MAX: usize = 16 * 1024 * 1024;
@@ -47,6 +48,13 @@ impl Batch {
         };
         let copy = |change: &&KeyChange| KeyChange {
             revision: change.revision,
+            sub: change.sub,
+            previous: change.previous.clone().map(|mut previous| {
+                if let Previous::Pair(Some(pair)) = &mut *previous {
+                    (pair.key, pair.value) = (pair.key.to_vec().into(), pair.value.to_vec().into());
+                }
+                previous
+            }),
             key: next(change.key.len()),
             put: change.put.as_ref().map(|put| PutChange { value: next(put.value.len()), ..*put }),
         };
@@ -124,9 +132,10 @@ pub(crate) enum Recent {
 /// See the module's text.
 #[derive(Debug)]
 pub(crate) struct Tail {
-    /// Shards that have watchers; nothing is kept while there are none.
+    /// Shards that have watchers; nothing is kept while there are none, unless the cluster is divided.
     wanted: AtomicUsize,
     kept: RwLock<Kept>,
+    grown: Notify,
 }
 
 #[derive(Debug)]
@@ -142,7 +151,7 @@ impl Tail {
     /// A tail that begins after `revision`.
     pub(crate) fn new(revision: i64) -> Self {
         let kept = Kept { after: revision, last: revision, bytes: 0, batches: VecDeque::new() };
-        Tail { wanted: AtomicUsize::new(0), kept: RwLock::new(kept) }
+        Tail { wanted: AtomicUsize::new(0), kept: RwLock::new(kept), grown: Notify::new() }
     }
 
     /// Whether any shard has watchers.
@@ -157,6 +166,17 @@ impl Tail {
     /// The newest revision of which watches may be told: all up to it can be read from the log.
     pub(crate) fn last(&self) -> i64 {
         self.kept.read().last
+    }
+
+    /// Waits until [`Tail::last`] has reached `revision`.
+    pub(crate) async fn until(&self, revision: i64) {
+        loop {
+            let grown = self.grown.notified();
+            if self.last() >= revision {
+                return;
+            }
+            grown.await;
+        }
     }
 
     /// The revision after which the changes are still here.
@@ -184,11 +204,17 @@ impl Tail {
             return false;
         }
         assert!(revision > kept.last, "revision {revision} applied after {}", kept.last);
-        let after = std::mem::replace(&mut kept.last, revision);
+        let mut after = std::mem::replace(&mut kept.last, revision);
+        self.grown.notify_waiters();
         let Some((changes, large)) = changes else {
             *kept = Kept { after: revision, last: revision, bytes: 0, batches: VecDeque::new() };
             return true;
         };
+        // The revisions of other sets take no bytes, so they must not take a batch each.
+        let is_empty = |batch: &mut Arc<Batch>| batch.changes.is_empty() && batch.large.is_none();
+        if let Some(empty) = kept.batches.pop_back_if(is_empty) {
+            after = empty.after;
+        }
         kept.bytes += changes.iter().map(KeyChange::size).sum::<usize>();
         kept.batches.push_back(Arc::new(Batch {
             after,
@@ -218,6 +244,16 @@ impl Tail {
         let newer = kept.batches.iter().rev().take_while(|batch| batch.last > after).count();
         Recent::Batches(kept.batches.range(kept.batches.len() - newer..).cloned().collect())
     }
+
+    /// The first `count` of them.
+    pub(crate) fn read_first(&self, after: i64, count: usize) -> Recent {
+        let kept = self.kept.read();
+        if after < kept.after {
+            return Recent::Gone(kept.after);
+        }
+        let first = kept.batches.partition_point(|batch| batch.last <= after);
+        Recent::Batches(kept.batches.range(first..).take(count).cloned().collect())
+    }
 }
 
 #[cfg(test)]
@@ -226,7 +262,7 @@ mod tests {
 
     fn change(revision: i64, bytes: usize) -> KeyChange {
         let put = PutChange { create: revision, version: 1, lease: 0, value: Bytes::from(vec![0; bytes]) };
-        KeyChange { revision, key: Bytes::from_static(b"k"), put: Some(put) }
+        KeyChange { revision, sub: 0, key: Bytes::from_static(b"k"), put: Some(put), previous: None }
     }
 
     fn lasts(recent: Recent) -> Result<Vec<i64>, i64> {
@@ -256,6 +292,16 @@ mod tests {
         assert_eq!(lasts(tail.read(4)), Ok(vec![5]), "the newest batch stays, whatever its size");
         tail.push(6, None);
         assert_eq!(lasts(tail.read(5)), Err(6), "changes that were not gathered are in the log only");
+    }
+
+    #[test]
+    fn revisions_without_changes_take_one_batch() {
+        let tail = Tail::new(1);
+        tail.push(2, Some(vec![change(2, 10)]));
+        (3..100).for_each(|revision| _ = tail.push(revision, Some(Vec::new())));
+        assert_eq!(lasts(tail.read(1)), Ok(vec![2, 99]));
+        assert_eq!(lasts(tail.read_first(1, 1)), Ok(vec![2]));
+        assert_eq!(lasts(tail.read_first(50, 1)), Ok(vec![99]));
     }
 
     #[test]

@@ -7,21 +7,35 @@ use engine::KeyRange;
 use engine::batch::Op;
 
 use engine::batch;
+use serde::{Deserialize, Serialize};
+
+use crate::types::request::KeyValue;
 
 /// What a change costs beside its key and value, bytes.
 pub(crate) const CHANGE_OVERHEAD: usize = 96;
 
-/// One change of one key, as watches see it.
-#[derive(Debug, Clone, PartialEq, Eq)]
+/// One change of one key, as watches see it. Sets exchange it since format version 3.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct KeyChange {
     pub(crate) revision: i64,
+    /// Its place within the revision.
+    pub(crate) sub: u32,
     pub(crate) key: Bytes,
     /// `None`: the key was deleted.
     pub(crate) put: Option<PutChange>,
+    /// Set if the key's holder has looked it up for a merged watch.
+    pub(crate) previous: Option<Box<Previous>>,
+}
+
+/// A key before its change.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Previous {
+    Pair(Option<KeyValue>),
+    Compacted,
 }
 
 /// What a put leaves.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct PutChange {
     pub(crate) create: i64,
     pub(crate) version: i64,
@@ -31,7 +45,7 @@ pub(crate) struct PutChange {
 
 impl KeyChange {
     /// The change that `op` makes at `revision`.
-    pub(crate) fn of(revision: i64, op: &Op) -> KeyChange {
+    pub(crate) fn of(revision: i64, sub: u32, op: &Op) -> KeyChange {
         let put = match &op.change {
             batch::Change::Delete => None,
             batch::Change::Put { create, version, lease, value, .. } => Some(PutChange {
@@ -41,11 +55,26 @@ impl KeyChange {
                 value: value.clone(),
             }),
         };
-        KeyChange { revision, key: op.key.clone(), put }
+        KeyChange { revision, sub, key: op.key.clone(), put, previous: None }
+    }
+
+    /// Whether the key did not exist before this revision.
+    pub(crate) fn is_creation(&self) -> bool {
+        self.put.as_ref().is_some_and(|put| put.create == self.revision)
     }
 
     /// Bytes that it holds in memory.
     pub(crate) fn size(&self) -> usize {
+        match self.previous.as_deref() {
+            Some(Previous::Pair(Some(pair))) => {
+                self.event_size() + pair.key.len() + pair.value.len() + CHANGE_OVERHEAD
+            }
+            _ => self.event_size(),
+        }
+    }
+
+    /// The same without the previous pair.
+    pub(crate) fn event_size(&self) -> usize {
         self.key.len() + self.put.as_ref().map_or(0, |put| put.value.len()) + CHANGE_OVERHEAD
     }
 }

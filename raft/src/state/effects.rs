@@ -132,7 +132,7 @@ impl Effects {
             }
         }
         if want_events {
-            self.events.push(KeyChange::of(revision.main, op));
+            self.events.push(KeyChange::of(revision.main, revision.sub, op));
         }
         self.writes.push(write);
     }

@@ -23,7 +23,7 @@ mod sets;
 
 pub(crate) use attachments::{attachment, attachment_key, attachments, holder};
 pub(crate) use auth::Auth;
-pub(crate) use change::{CHANGE_OVERHEAD, KeyChange, LargeChange, PutChange};
+pub(crate) use change::{CHANGE_OVERHEAD, KeyChange, LargeChange, Previous, PutChange};
 pub(crate) use effects::{BodyAt, Effects, Numbering, PartsEffect};
 pub(crate) use groups::{BEFORE, Cut, Latches, OpenLeases, Place, Placed, Ranges, meet, number};
 pub(crate) use history::HistoryPoint;
@@ -31,4 +31,4 @@ pub(crate) use home::{GroupState, HomeState};
 pub(crate) use lease::{Lease, Leases, TTL_SECONDS_MAX};
 pub(crate) use note::Note;
 pub(crate) use order::Order;
-pub(crate) use sets::{Placement, SetNote, Sets, Slice, assign};
+pub(crate) use sets::{Moved, Placement, SetNote, Sets, Slice, assign};

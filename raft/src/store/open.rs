@@ -32,7 +32,7 @@ use crate::transport::Relays;
 use crate::types::auth::Caller;
 use crate::types::policy::{Client, Method};
 use crate::types::{Counters, HOME, Result, Spawner, Spawners};
-use crate::watch::Sources;
+use crate::watch::{SourceState, Sources};
 
 impl Store {
     /// Opens the store of one member in the runtime of the calling task, which becomes the home shard.
@@ -140,7 +140,9 @@ impl Store {
             tail,
             counters: counters.clone(),
             config: config.clone(),
+            merged: SourceState::new(&remote),
         });
+        tokio::spawn(watch_sources.clone().wake_polls());
         let relays = Arc::<Relays>::default();
         let (shard, shard_task) = add_shard(&shards, &relays, watch_sources.clone());
         assert_eq!(shard.number, HOME_SHARD, "the first shard is the home shard");
@@ -218,6 +220,7 @@ impl Store {
             router: router.clone(),
             ranges: range_manager.clone(),
             remote: remote.clone(),
+            watch_sources: watch_sources.clone(),
             probe: ReachabilityProbe {
                 applied: applied.clone(),
                 availability: availability.clone(),

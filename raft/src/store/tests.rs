@@ -191,11 +191,10 @@ async fn a_watch_that_begins_while_its_revision_is_applied_is_told_of_it() {
     stream.create(WatchCreate { key: key.clone(), start_revision: first + 1, ..WatchCreate::default() });
     assert!(stream.next().await.expect("an answer").created);
     let _ = tokio::time::timeout(Duration::from_millis(5), stream.next()).await;
-    store
-        .parts
-        .watch_sources
-        .tail
-        .push(first + 1, Some(vec![KeyChange { revision: first + 1, key, put: None }]));
+    store.parts.watch_sources.tail.push(
+        first + 1,
+        Some(vec![KeyChange { revision: first + 1, sub: 0, key, put: None, previous: None }]),
+    );
     store.parts.shards.deliver(Vec::new(), true);
     let told = tokio::time::timeout(Duration::from_secs(1), stream.next()).await.expect("in time");
     let revisions: Vec<i64> =

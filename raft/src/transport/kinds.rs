@@ -28,3 +28,5 @@ pub(crate) const ASK_SET: u8 = 28;
 pub(crate) const QUERY: u8 = 29;
 /// Measure the ranges of your set: whether this is a periodic check. The response is an `Option<SetSummary>`. Since format version 3.
 pub(crate) const SET_SUMMARY: u8 = 35;
+/// Read changes that your set held: a `WatchRequest`. The response is an `Option<WatchResponse>`. Since format version 3.
+pub(crate) const WATCH: u8 = 30;

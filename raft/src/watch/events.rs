@@ -21,7 +21,7 @@ pub(super) fn encoded_pair_max(pair: &KeyValue) -> usize {
     pair.key.len() + pair.value.len() + PAIR_OVERHEAD
 }
 
-// `KeyChange::size` is used as an upper bound of the encoded size of an event without a previous pair.
+// `KeyChange::event_size` is used as an upper bound of the encoded size of an event without a previous pair.
 const _: () = assert!(PAIR_OVERHEAD + EVENT_OVERHEAD <= CHANGE_OVERHEAD);
 
 /// A change of a key.
@@ -116,7 +116,7 @@ impl SharedEvents {
     /// it. Whoever asks must encode alike.
     pub fn encodings(&self, encode: impl Fn(Event, &mut Vec<u8>)) -> Vec<&Bytes> {
         let encoded = |changes: &[KeyChange]| {
-            let mut bytes = Vec::with_capacity(changes.iter().map(KeyChange::size).sum());
+            let mut bytes = Vec::with_capacity(changes.iter().map(KeyChange::event_size).sum());
             changes.iter().for_each(|change| encode(Event::of(change), &mut bytes));
             bytes.into()
         };

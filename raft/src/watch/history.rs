@@ -4,6 +4,8 @@
 //! point before the revision wanted and walks the entries from there, counting revisions exactly as applying
 //! them did. Of a large deletion it tells where its parts are. Whoever reads on keeps the point that the read ended at. The
 //! changes of the compaction revision itself, if the log does not go back so far, are those that the index has of it.
+//!
+//! With several replica sets it reads only the changes that this member's set held. The other revisions are empty.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -12,14 +14,16 @@ use engine::batch::{Decoder, Item, Malformed};
 use engine::{KeyMeta, KeyRange, Space};
 
 use super::sources::Sources;
-use crate::replica::Batch;
-use crate::state::{Cut, HistoryPoint, KeyChange, LargeChange, Note, PutChange};
+use crate::replica::{Batch, EventHolders};
+use crate::state::{Cut, HistoryPoint, KeyChange, LargeChange, Note, PutChange, SetNote};
 use crate::types::{Error, HOME, Result};
 
 /// Log of another group that is read in one go, bytes.
 const CUT_BYTES: usize = 1024 * 1024;
 /// Bytes of the pieces that a cache holds.
 const CACHE_BYTES_MAX: usize = 4 * 1024 * 1024;
+/// What a piece counts for at least. One with only the revisions of other sets has no changes.
+const CACHED_BYTES_MIN: usize = 1024;
 
 /// A piece of history.
 pub(super) struct Piece {
@@ -106,7 +110,8 @@ impl PieceCache {
     }
 
     pub(super) fn keep(&mut self, piece: &Arc<Piece>) {
-        let bytes = piece.batches.iter().flat_map(|batch| &batch.changes).map(KeyChange::size).sum();
+        let changes = piece.batches.iter().flat_map(|batch| &batch.changes);
+        let bytes = changes.map(KeyChange::size).sum::<usize>().max(CACHED_BYTES_MIN);
         self.pieces.push_back((bytes, Arc::clone(piece)));
         let mut all: usize = self.pieces.iter().map(|(bytes, _)| bytes).sum();
         while all > CACHE_BYTES_MAX
@@ -130,6 +135,8 @@ pub(super) fn read(
 ) -> Result<Piece> {
     // The state is ahead while a batch is applied: its changes are no news before the index has them.
     let applied = sources.applied.index();
+    // Between the two: it has the moves up to `applied`, and the groups from the points on.
+    let holders = sources.applied.event_holders();
     let (point, first) = sources.applied.history_points(from)?;
     // Revision 1 is the empty store; nothing changed there.
     let from = from.max(2);
@@ -179,7 +186,7 @@ pub(super) fn read(
                         Note::PartsEnd { first, keys } => end_of_parts = Some((first, keys)),
                         Note::Cuts(cuts) => {
                             for cut in cuts {
-                                add_cut(sources, &cut, from, &mut batch)?;
+                                add_cut(sources, &holders, &cut, from, &mut batch)?;
                             }
                             at.revision = batch.last;
                             break;
@@ -193,7 +200,10 @@ pub(super) fn read(
                     continue;
                 }
                 match end_of_parts {
-                    None => batch.changes.extend(ops.iter().map(|op| KeyChange::of(at.revision, op))),
+                    None => {
+                        let own = (0..).zip(&ops).filter(|(_, op)| holders.is_own(&op.key, at.revision));
+                        batch.changes.extend(own.map(|(sub, op)| KeyChange::of(at.revision, sub, op)));
+                    }
                     Some((first, keys)) => {
                         let fence = (header.fence_term, header.fence_gen);
                         let entries = first..entry.index;
@@ -205,12 +215,20 @@ pub(super) fn read(
                 batches.push(Arc::new(batch));
             }
         }
+        let after = batches.last().map_or(from - 1, |batch| batch.last);
+        if at.revision > after {
+            batches.push(Arc::new(Batch { after, last: at.revision, ..Batch::default() }));
+        }
     }
     Ok(Piece { from, start, batches, resume: at })
 }
 
 /// Adds what a cut has given revisions to, from revision `from` on.
-fn add_cut(sources: &Sources, cut: &Cut, from: i64, batch: &mut Batch) -> Result<()> {
+fn add_cut(sources: &Sources, holders: &EventHolders, cut: &Cut, from: i64, batch: &mut Batch) -> Result<()> {
+    if cut.revisions() == 0 || batch.last + cut.revisions() < from || !holders.has_group(cut.group) {
+        batch.last += cut.revisions();
+        return Ok(());
+    }
     let mut place = cut.from;
     let mut ops = Vec::new();
     while place.index < cut.to.index {
@@ -226,12 +244,16 @@ fn add_cut(sources: &Sources, cut: &Cut, from: i64, batch: &mut Batch) -> Result
             let passed = place.pass((entry.term, entry.index), &entry.body).map_err(malformed)?;
             let Some(mut decoder) = passed else { continue };
             while let Some(item) = decoder.next_item(&mut ops).map_err(malformed)? {
-                if item != Item::Txn {
+                if let Item::Note(note) = item {
+                    if let Note::Set(SetNote::Rows { .. }) = Note::decode(&note).map_err(malformed)? {
+                        // The rows of a move take no revision.
+                        decoder.next_item(&mut ops).map_err(malformed)?;
+                    }
                     continue;
                 }
                 batch.last += 1;
                 if batch.last >= from {
-                    batch.changes.extend(ops.iter().map(|op| KeyChange::of(batch.last, op)));
+                    batch.changes.extend((0..).zip(&ops).map(|(sub, op)| KeyChange::of(batch.last, sub, op)));
                 }
             }
         }
@@ -253,7 +275,7 @@ fn at_compaction(sources: &Sources, revision: i64) -> Result<Batch> {
                 value: sources.engine.value(value)?,
             }),
         };
-        Ok(KeyChange { revision, key: meta.key, put })
+        Ok(KeyChange { revision, sub: meta.modified.sub, key: meta.key, put, previous: None })
     };
     let changes = found.into_iter().map(change).collect::<Result<_>>()?;
     if sources.engine.compacted() > revision {

@@ -8,7 +8,7 @@
 //!
 //! A hub is used by the tasks of one shard only; its lock is never waited for.
 //!
-//! INVARIANT: every change up to `position` has been offered to every live watcher.
+//! INVARIANT: every change up to `position` has been offered to every live watcher of a stream that is not merged.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -16,6 +16,8 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use engine::KeyRange;
+use futures_util::stream::FuturesUnordered;
+use futures_util::{FutureExt as _, StreamExt as _};
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Notify;
 use tokio::time::Instant;
@@ -23,6 +25,8 @@ use tokio::time::Instant;
 use super::history::{self};
 use super::history::{Piece, PieceCache};
 use super::interest::Interest;
+use super::merged::Cohorts;
+use super::messages::WatchAnswer;
 use super::queue::StreamState;
 use super::sources::Sources;
 use crate::replica::{Batch, HubPort, Recent};
@@ -56,7 +60,11 @@ pub(super) struct Inner {
     /// Revision up to which changes were offered.
     pub(super) position: i64,
     pub(super) streams: BTreeMap<u64, StreamState>,
-    live: Interest,
+    pub(super) live: Interest,
+    /// As [`crate::replica::AppliedState::division`], when it was last looked at. While it is `None`, all streams are merged.
+    pub(super) division: Option<u64>,
+    /// The watchers of merged streams.
+    pub(super) cohorts: Cohorts,
     watchers: usize,
     next_stream: u64,
     /// Streams that wait for a progress answer.
@@ -74,6 +82,8 @@ impl Hub {
             position: 0,
             streams: BTreeMap::new(),
             live: Interest::default(),
+            division: sources.applied.division(),
+            cohorts: Cohorts::default(),
             watchers: 0,
             next_stream: 0,
             want_progress: BTreeSet::new(),
@@ -90,16 +100,20 @@ impl Hub {
 
     /// Offers changes to watchers for ever.
     pub(crate) async fn run(self: Arc<Self>) {
+        // Two tasks in one, each polled only when it is woken itself.
+        let tasks = [self.follow_tail().left_future(), self.run_cohorts().right_future()];
+        FuturesUnordered::from_iter(tasks).next().await;
+    }
+
+    async fn follow_tail(&self) {
         let mut rested = Instant::now();
         loop {
             self.port.woken().await;
             if rested > Instant::now() {
                 tokio::time::sleep_until(rested).await;
             }
-            let events = u32::try_from(self.distribute()).unwrap_or(u32::MAX);
-            let rest = REST_PER_EVENT.saturating_mul(events);
-            if rest >= REST_MIN {
-                rested = Instant::now() + rest.min(REST_MAX);
+            if let Some(rest) = rest_after(self.distribute()) {
+                rested = Instant::now() + rest;
             }
         }
     }
@@ -109,7 +123,11 @@ impl Hub {
         let mut events = 0;
         loop {
             let (position, resume) = {
-                let inner = self.lock();
+                let mut inner = self.lock();
+                if inner.division.is_none() {
+                    inner.position = self.sources.tail.last();
+                    break;
+                }
                 (inner.position, inner.resume)
             };
             let batches = match self.sources.tail.read(position) {
@@ -118,6 +136,7 @@ impl Hub {
                 Recent::Gone(upto) => {
                     let read = history::read(&self.sources, position + 1, resume, READ_BYTES);
                     let mut inner = self.lock();
+                    inner.check_division(&self.sources);
                     let piece = match read {
                         Ok(piece) => piece,
                         Err(error) => {
@@ -137,6 +156,7 @@ impl Hub {
                 }
             };
             let mut inner = self.lock();
+            inner.check_division(&self.sources);
             for batch in batches {
                 events += inner.offer(&self.sources, &batch);
             }
@@ -146,7 +166,8 @@ impl Hub {
         if gone >= inner.look_after {
             inner.let_go(&self.sources, gone);
         }
-        inner.give_progress();
+        inner.check_moves(&self.sources);
+        inner.give_progress(&self.sources);
         events
     }
 
@@ -164,9 +185,12 @@ impl Hub {
 
     pub(super) fn open_stream(&self, changed: Arc<Notify>) -> u64 {
         let mut inner = self.lock();
+        inner.check_division(&self.sources);
         inner.next_stream += 1;
         let id = inner.next_stream;
-        inner.streams.insert(id, StreamState::new(changed));
+        let mut state = StreamState::new(changed);
+        state.merged = inner.division.is_none().then(Box::default);
+        inner.streams.insert(id, state);
         Counters::add(&self.sources.counters.watch_streams, 1);
         id
     }
@@ -195,17 +219,37 @@ impl Hub {
             inner.position = self.sources.tail.last();
             inner.resume = None;
         }
+        inner.check_division(&self.sources);
         self.sources.engine.revision()
     }
 
     /// Ends a watcher; whether it was there. What is queued for it is still told.
     pub(super) fn remove(&self, stream: u64, id: i64) -> bool {
-        let mut inner = self.lock();
+        self.remove_from(&mut self.lock(), stream, id)
+    }
+
+    /// Ends a watcher whose history is gone.
+    pub(super) fn cancel_compacted(&self, inner: &mut Inner, (stream, id): WatcherId) {
+        self.remove_from(inner, stream, id);
+        inner.streams.get_mut(&stream).expect("an open stream").answer(self.compacted(id));
+    }
+
+    /// Tells that a watcher has ended because of a compaction. etcd gives no revision and no reason with this answer.
+    pub(super) fn compacted(&self, watch_id: i64) -> WatchAnswer {
+        let compact_revision = self.sources.compact_revision();
+        WatchAnswer { watch_id, canceled: true, compact_revision, ..WatchAnswer::default() }
+    }
+
+    fn remove_from(&self, inner: &mut Inner, stream: u64, id: i64) -> bool {
         let Some(state) = inner.streams.get_mut(&stream) else { return false };
         let Some(watcher) = state.watchers.remove(&id) else { return false };
-        if state.lagging.remove(&id) {
+        let was_lagging = state.lagging.remove(&id);
+        if was_lagging {
             self.sources.counters.slow_watchers.fetch_sub(1, Ordering::Relaxed);
-        } else {
+        }
+        if state.merged.is_some() {
+            inner.leave((stream, id), &watcher.range);
+        } else if !was_lagging {
             inner.live.remove(&watcher.range, (stream, id));
         }
         inner.watchers -= 1;
@@ -228,40 +272,15 @@ impl Inner {
     /// Queues what live watchers want of `batch`; how many events that is.
     fn offer(&mut self, sources: &Sources, batch: &Arc<Batch>) -> usize {
         if let Some(change) = batch.large.as_ref().filter(|change| change.revision > self.position) {
-            for state in self.streams.values_mut() {
+            for state in self.streams.values_mut().filter(|state| state.merged.is_none()) {
                 let live = state.watchers.keys().filter(|id| !state.lagging.contains(id)).copied();
                 for id in live.collect::<Vec<_>>() {
                     state.queue_large(id, change);
                 }
             }
         }
-        // What watchers of the same keys are told differs only by what each has seen or does not want.
-        let mut concerned: BTreeMap<WatcherId, (&BTreeSet<WatcherId>, Vec<u32>)> = BTreeMap::new();
-        for (place, change) in batch.changes.iter().enumerate().filter(|(_, c)| c.revision > self.position) {
-            let place = u32::try_from(place).expect("a batch of fewer than 4 Gi changes");
-            let mut receivers = 0;
-            self.live.each(&change.key, |same| {
-                let first = same.first().expect("some watcher");
-                concerned.entry(*first).or_insert_with(|| (same, Vec::new())).1.push(place);
-                receivers += same.len();
-            });
-            if receivers > 1 {
-                batch.encodings.want();
-            }
-        }
-        let mut wanted: BTreeMap<WatcherId, Vec<u32>> = BTreeMap::new();
-        for (same, places) in concerned.into_values() {
-            for id in same {
-                let watcher = &self.streams[&id.0].watchers[&id.1];
-                let wants = |place: &u32| watcher.wants(&batch.changes[*place as usize]);
-                let picks: Vec<u32> = places.iter().copied().filter(wants).collect();
-                if !picks.is_empty() {
-                    wanted.insert(*id, picks);
-                }
-            }
-        }
         let mut events = 0;
-        for ((stream, id), picks) in wanted {
+        for ((stream, id), picks) in picks(&self.live, &self.streams, batch, self.position) {
             events += picks.len();
             let state = self.streams.get_mut(&stream).expect("a live watcher has a stream");
             Counters::add(&sources.counters.events, picks.len() as u64);
@@ -280,26 +299,32 @@ impl Inner {
     }
 
     /// Lets streams that nobody reads give back what the tail has let go of.
-    fn let_go(&mut self, sources: &Sources, gone: i64) {
-        let budget = &sources.config.answers;
+    pub(super) fn let_go(&mut self, sources: &Sources, gone: i64) {
+        let (budget, mut merged) = (&sources.config.answers, Vec::new());
         for (stream, state) in &mut self.streams {
             for watch_id in state.let_go(gone, budget.piece_bytes(), budget) {
-                self.live.remove(&state.watchers[&watch_id].range, (*stream, watch_id));
+                if state.merged.is_some() {
+                    merged.push((*stream, watch_id));
+                } else {
+                    self.live.remove(&state.watchers[&watch_id].range, (*stream, watch_id));
+                }
                 Counters::add(&sources.counters.slow_watchers, 1);
             }
             if state.wants_progress() {
                 self.want_progress.insert(*stream);
             }
         }
+        merged.into_iter().for_each(|id| self.lag(sources, id));
         self.look_after = self.position;
     }
 
     /// The hub goes on behind `upto`. Every live watcher reads the log itself from where the hub was, and tells its client what is
     /// wrong with it.
     fn all_lag(&mut self, sources: &Sources, upto: i64) {
-        let next = std::mem::replace(&mut self.position, upto) + 1;
+        let next = self.position + 1;
+        self.position = self.position.max(upto);
         self.resume = None;
-        for state in self.streams.values_mut() {
+        for state in self.streams.values_mut().filter(|state| state.merged.is_none()) {
             for (id, watcher) in &mut state.watchers {
                 if state.lagging.insert(*id) {
                     watcher.next = watcher.next.max(next);
@@ -312,12 +337,60 @@ impl Inner {
     }
 
     /// Queues the progress answers that are due.
-    pub(super) fn give_progress(&mut self) {
-        let position = self.position;
-        let streams = &mut self.streams;
-        self.want_progress.retain(|stream| {
-            let state = streams.get_mut(stream).expect("an open stream");
-            !state.give_progress(position)
+    pub(super) fn give_progress(&mut self, sources: &Sources) {
+        if self.want_progress.is_empty() {
+            return;
+        }
+        let mut waiting = std::mem::take(&mut self.want_progress);
+        waiting.retain(|stream| {
+            let state = self.streams.get_mut(stream).expect("an open stream");
+            if state.merged.is_some() {
+                !self.give_merged_progress(sources, *stream)
+            } else {
+                !state.give_progress(self.position)
+            }
         });
+        self.want_progress = waiting;
     }
+}
+
+/// How long to rest after giving so many events, if at all.
+pub(super) fn rest_after(events: usize) -> Option<Duration> {
+    let rest = REST_PER_EVENT.saturating_mul(u32::try_from(events).unwrap_or(u32::MAX));
+    (rest >= REST_MIN).then(|| rest.min(REST_MAX))
+}
+
+/// The places of the changes above `position` that each of `watchers` wants, if it wants any.
+pub(super) fn picks(
+    watchers: &Interest,
+    streams: &BTreeMap<u64, StreamState>,
+    batch: &Batch,
+    position: i64,
+) -> BTreeMap<WatcherId, Vec<u32>> {
+    // What watchers of the same keys are told differs only by what each has seen or does not want.
+    let mut concerned: BTreeMap<WatcherId, (&BTreeSet<WatcherId>, Vec<u32>)> = BTreeMap::new();
+    for (place, change) in batch.changes.iter().enumerate().filter(|(_, c)| c.revision > position) {
+        let place = u32::try_from(place).expect("a batch of fewer than 4 Gi changes");
+        let mut receivers = 0;
+        watchers.each(&change.key, |same| {
+            let first = same.first().expect("some watcher");
+            concerned.entry(*first).or_insert_with(|| (same, Vec::new())).1.push(place);
+            receivers += same.len();
+        });
+        if receivers > 1 {
+            batch.encodings.want();
+        }
+    }
+    let mut wanted: BTreeMap<WatcherId, Vec<u32>> = BTreeMap::new();
+    for (same, places) in concerned.into_values() {
+        for id in same {
+            let watcher = &streams[&id.0].watchers[&id.1];
+            let wants = |place: &u32| watcher.wants(&batch.changes[*place as usize]);
+            let picks: Vec<u32> = places.iter().copied().filter(wants).collect();
+            if !picks.is_empty() {
+                wanted.insert(*id, picks);
+            }
+        }
+    }
+    wanted
 }

@@ -2,15 +2,16 @@
 //!
 //! They are never in memory as a whole. What is queued for a watcher is where the parts lie in the log; they are read from
 //! there piece by piece, when the client has room. If the log lets go of them before, the watcher ends as one that was
-//! compacted.
+//! compacted. With several replica sets they come from the holders of the keys instead, as does any other revision of that size.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
 
 use engine::KeyRange;
-use engine::batch::{Decoder, Item, Malformed};
+use engine::batch::{Decoder, Item, Malformed, Op};
 
 use super::events::Event;
+use super::merged::Pages;
 use super::sources::{Sources, before};
 use crate::state::{KeyChange, LargeChange, Note};
 use crate::types::{Counters, Error, HOME, Result};
@@ -18,15 +19,26 @@ use crate::types::{Counters, Error, HOME, Result};
 /// Log read in one go, bytes.
 const READ_BYTES: usize = 256 * 1024;
 
-/// The events of one large deletion for one watcher, in order; read from the log as they are asked for.
+/// A revision that is not in memory as a whole.
+#[derive(Debug, Clone)]
+pub(super) enum Large {
+    /// A deletion in this member's log, of keys that were all its own.
+    Logged(LargeChange),
+    /// A revision that its sources give in pages, and which changes the watcher filters out.
+    Paged { revision: i64, no_put: bool, no_delete: bool },
+}
+
+/// The events of one large revision for one watcher, in order; read as they are asked for.
 #[derive(Clone)]
 pub struct EventPieces {
     sources: Arc<Sources>,
-    change: LargeChange,
+    change: Large,
     range: KeyRange,
     prev_kv: bool,
-    /// The next entry to read.
-    next: u64,
+    /// Of a logged change, once reading has begun: the next entry.
+    next: Option<u64>,
+    /// Of a paged one, likewise.
+    pages: Option<Box<Pages>>,
     /// Read and not given yet.
     read: VecDeque<KeyChange>,
 }
@@ -38,16 +50,15 @@ impl std::fmt::Debug for EventPieces {
 }
 
 impl EventPieces {
-    pub(super) fn new(sources: Arc<Sources>, change: LargeChange, range: KeyRange, prev_kv: bool) -> Self {
-        let next = change.entries.start;
-        EventPieces { sources, change, range, prev_kv, next, read: VecDeque::new() }
+    pub(super) fn new(sources: Arc<Sources>, change: Large, range: KeyRange, prev_kv: bool) -> Self {
+        EventPieces { sources, change, range, prev_kv, next: None, pages: None, read: VecDeque::new() }
     }
 
     /// The next events, of about `bytes_max` bytes of keys and values; `None` after the last. Between steps other tasks have
     /// their turn.
     ///
     /// # Errors
-    /// [`Error::Compacted`] if the log no longer has them, [`Error::Storage`].
+    /// [`Error::Compacted`] if the log no longer has them, [`Error::SetUnavailable`], [`Error::Storage`].
     pub async fn next(&mut self, bytes_max: usize) -> Result<Option<Vec<Event>>> {
         let events = self.look(bytes_max).await?;
         let count = events.as_ref().map_or(0, Vec::len);
@@ -57,7 +68,7 @@ impl EventPieces {
 
     async fn look(&mut self, bytes_max: usize) -> Result<Option<Vec<Event>>> {
         loop {
-            let events = self.step(bytes_max)?;
+            let events = self.step(bytes_max).await?;
             tokio::task::yield_now().await;
             if events.as_ref().is_none_or(|events| !events.is_empty()) {
                 return Ok(events);
@@ -77,19 +88,17 @@ impl EventPieces {
         Ok(sum)
     }
 
-    /// One step towards the next events: there may be none yet. `None` after the last.
-    pub(super) fn step(&mut self, bytes_max: usize) -> Result<Option<Vec<Event>>> {
-        if self.read.is_empty() {
-            if self.next == self.change.entries.end {
-                return Ok(None);
-            }
-            self.read_on()?;
+    /// One step towards the next events: there may be none yet. `None` after the last. Safe to drop and call again.
+    pub(super) async fn step(&mut self, bytes_max: usize) -> Result<Option<Vec<Event>>> {
+        if self.read.is_empty() && !self.read_on().await? {
+            return Ok(None);
         }
         let (mut events, mut bytes) = (Vec::new(), 0);
         while bytes < bytes_max
             && let Some(change) = self.read.front()
         {
-            let prev_kv = if self.prev_kv { before(&self.sources, change)? } else { None };
+            let prev_kv =
+                if self.prev_kv && !change.is_creation() { before(&self.sources, change)? } else { None };
             let event = Event { prev_kv, ..Event::of(change) };
             bytes += event.size();
             events.push(event);
@@ -98,34 +107,80 @@ impl EventPieces {
         Ok(Some(events))
     }
 
-    fn read_on(&mut self) -> Result<()> {
-        let LargeChange { revision, entries, fence, .. } = &self.change;
-        let read = self.sources.engine.log().entries(HOME, self.next, entries.end, READ_BYTES)?;
-        if read.first().is_none_or(|entry| entry.index != self.next) {
-            return Err(super::history::missing(&self.sources, *revision, self.next));
-        }
-        let mut ops = Vec::new();
-        for entry in read {
-            self.next = entry.index + 1;
-            let Ok(mut decoder) = Decoder::new(entry.body) else { continue };
-            let header = decoder.header();
-            // Of the fence of a batch that counts, every batch before it counts too.
-            if entry.term != fence.0 || (header.fence_term, header.fence_gen) != *fence {
-                continue;
+    /// Returns `false` if all was read before.
+    async fn read_on(&mut self) -> Result<bool> {
+        match self.change {
+            Large::Logged(ref change) => {
+                let index = self.next.unwrap_or(change.entries.start);
+                if index == change.entries.end {
+                    return Ok(false);
+                }
+                let (parts, next) = read_parts(&self.sources, change, index)?;
+                self.next = Some(next);
+                let wanted = parts.iter().flat_map(|(_, ops)| ops).filter(|op| self.range.contains(&op.key));
+                // Nothing is merged with them, so they need no sub revision.
+                self.read.extend(wanted.map(|op| KeyChange::of(change.revision, 0, op)));
             }
-            let malformed = |error: Malformed| Error::Storage(format!("entry {}: {error}", entry.index));
-            let Some(Item::Note(note)) = decoder.next_item(&mut ops).map_err(malformed)? else { continue };
-            if Note::decode(&note).map_err(malformed)? != Note::Part {
-                continue;
+            Large::Paged { revision, no_put, no_delete } => {
+                let pages = match &mut self.pages {
+                    Some(pages) => pages,
+                    none => {
+                        none.insert(Box::new(Pages::new(&self.sources, revision, &self.range, self.prev_kv)?))
+                    }
+                };
+                let Some(changes) = pages.next(&self.sources).await? else { return Ok(false) };
+                self.read.extend(changes.into_iter().filter(|change| {
+                    let is_filtered = if change.put.is_some() { no_put } else { no_delete };
+                    !is_filtered && self.range.contains(&change.key)
+                }));
             }
-            decoder.next_item(&mut ops).map_err(malformed)?;
-            let wanted = ops.iter().filter(|op| self.range.contains(&op.key));
-            self.read.extend(wanted.map(|op| KeyChange::of(*revision, op)));
         }
-        Ok(())
+        Ok(true)
     }
 
     pub(super) fn revision(&self) -> i64 {
-        self.change.revision
+        self.change.revision()
     }
+}
+
+impl Large {
+    pub(super) fn revision(&self) -> i64 {
+        match self {
+            Large::Logged(LargeChange { revision, .. }) | Large::Paged { revision, .. } => *revision,
+        }
+    }
+}
+
+/// A part of a large deletion: its raft index and its changes.
+type Part = (u64, Vec<Op>);
+
+/// Reads some parts of a large deletion, from raft index `next` on. Returns them, and where to read on.
+///
+/// # Errors
+/// [`Error::Compacted`], [`Error::Storage`].
+pub(super) fn read_parts(sources: &Sources, change: &LargeChange, mut next: u64) -> Result<(Vec<Part>, u64)> {
+    let LargeChange { revision, entries, fence, .. } = change;
+    let read = sources.engine.log().entries(HOME, next, entries.end, READ_BYTES)?;
+    if read.first().is_none_or(|entry| entry.index != next) {
+        return Err(super::history::missing(sources, *revision, next));
+    }
+    let mut parts = Vec::new();
+    for entry in read {
+        next = entry.index + 1;
+        let Ok(mut decoder) = Decoder::new(entry.body) else { continue };
+        let header = decoder.header();
+        // Of the fence of a batch that counts, every batch before it counts too.
+        if entry.term != fence.0 || (header.fence_term, header.fence_gen) != *fence {
+            continue;
+        }
+        let mut ops = Vec::new();
+        let malformed = |error: Malformed| Error::Storage(format!("entry {}: {error}", entry.index));
+        let Some(Item::Note(note)) = decoder.next_item(&mut ops).map_err(malformed)? else { continue };
+        if Note::decode(&note).map_err(malformed)? != Note::Part {
+            continue;
+        }
+        decoder.next_item(&mut ops).map_err(malformed)?;
+        parts.push((entry.index, ops));
+    }
+    Ok((parts, next))
 }

@@ -9,6 +9,7 @@
 //! * `queue`: one gRPC stream's watchers, and what waits for its reader.
 //! * `quota`: how many watches a stream and a connection may have.
 //! * `stream`: its requests and answers: ids, answers in order, catching up, progress.
+//! * `merged`: takes the place of the hub's own reading once the cluster has several replica sets.
 //!
 //! A watcher is a cursor: the next revision it must see. While it keeps up it is *live*, and the hub queues
 //! what it wants. If its stream's queue is full, or it starts in the past, it *lags*: nothing is kept for it
@@ -26,6 +27,7 @@ mod history;
 mod hub;
 mod interest;
 mod large;
+mod merged;
 mod messages;
 mod queue;
 mod quota;
@@ -37,6 +39,9 @@ pub use encoding::SharedEncoding;
 pub use events::{Event, Events, SharedEvents};
 pub(crate) use hub::Hub;
 pub use large::EventPieces;
+pub(crate) use merged::SourceState;
+#[cfg(test)]
+pub(crate) use merged::{WatchRequest, WatchResponse};
 pub use messages::{WatchAnswer, WatchCreate};
 pub use quota::WatchQuota;
 pub(crate) use sources::Sources;

@@ -11,9 +11,12 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
+use bytes::Bytes;
 use engine::KeyRange;
 use tokio::sync::{Notify, OwnedSemaphorePermit};
 
+use super::large::Large;
+use super::merged::MergedStream;
 use super::messages::WatchAnswer;
 use crate::replica::Batch;
 use crate::state::{KeyChange, LargeChange};
@@ -58,7 +61,7 @@ impl Watcher {
 pub(super) enum Queued {
     Answer(WatchAnswer),
     Changes(Changes),
-    Large { watch_id: i64, manner: Manner, range: KeyRange, change: LargeChange },
+    Large { watch_id: i64, manner: Manner, range: KeyRange, change: Large },
 }
 
 impl Queued {
@@ -136,6 +139,10 @@ pub(super) struct StreamState {
     pub(super) next_id: i64,
     /// A progress answer is due once everything up to this revision was queued.
     pub(super) progress_at: Option<i64>,
+    /// The highest revision in the header of a response that was queued, cancellations aside.
+    pub(super) highest: i64,
+    /// Set if its watchers are in cohorts.
+    pub(super) merged: Option<Box<MergedStream>>,
 }
 
 impl StreamState {
@@ -148,6 +155,8 @@ impl StreamState {
             queued_bytes: 0,
             next_id: 0,
             progress_at: None,
+            highest: 0,
+            merged: None,
         }
     }
 
@@ -157,17 +166,31 @@ impl StreamState {
     }
 
     pub(super) fn answer(&mut self, answer: WatchAnswer) {
+        if !answer.canceled {
+            self.highest = self.highest.max(answer.revision);
+        }
         self.queue.push_back(Queued::Answer(answer));
         self.changed.notify_one();
     }
 
     /// Queues changes for a live watcher; `false` if there is no room.
     pub(super) fn queue(&mut self, watch_id: i64, batch: &Arc<Batch>, picks: Vec<u32>) -> bool {
+        self.queue_at(watch_id, batch, picks, batch.last)
+    }
+
+    /// The same, with the revision for the header of their last response.
+    pub(super) fn queue_at(
+        &mut self,
+        watch_id: i64,
+        batch: &Arc<Batch>,
+        picks: Vec<u32>,
+        revision: i64,
+    ) -> bool {
         let bytes: usize = picks.iter().map(|pick| batch.changes[*pick as usize].size()).sum();
         if self.queued_bytes > 0 && self.queued_bytes + bytes > QUEUE_BYTES_MAX {
             return false;
         }
-        self.push_changes(watch_id, Arc::clone(batch), picks, bytes, batch.last, None);
+        self.push_changes(watch_id, Arc::clone(batch), picks, bytes, revision, None);
         true
     }
 
@@ -181,14 +204,27 @@ impl StreamState {
 
     /// Queues a large change for a watcher that may want it, whatever else is queued: it takes no memory.
     pub(super) fn queue_large(&mut self, watch_id: i64, change: &LargeChange) {
-        let watcher = self.watchers.get_mut(&watch_id).expect("a watcher of the stream");
-        if watcher.no_delete || change.revision < watcher.next || !change.may_concern(&watcher.range) {
-            return;
+        let watcher = &self.watchers[&watch_id];
+        if !watcher.no_delete && change.revision >= watcher.next && change.may_concern(&watcher.range) {
+            self.push_large(watch_id, Large::Logged(change.clone()));
         }
+    }
+
+    /// The same for a revision that is read from its sources in pages, with its lowest and its highest key.
+    pub(super) fn queue_pages(&mut self, watch_id: i64, revision: i64, keys: &(Bytes, Bytes)) {
+        let Watcher { ref range, next, no_put, no_delete, .. } = self.watchers[&watch_id];
+        if revision >= next && range.start <= keys.1 && range.end.as_ref().is_none_or(|end| keys.0 < *end) {
+            self.push_large(watch_id, Large::Paged { revision, no_put, no_delete });
+        }
+    }
+
+    fn push_large(&mut self, watch_id: i64, change: Large) {
+        let watcher = self.watchers.get_mut(&watch_id).expect("a watcher of the stream");
         if let Some(told) = &mut watcher.told {
             *told = true;
         }
-        let (manner, range, change) = (watcher.manner, watcher.range.clone(), change.clone());
+        self.highest = self.highest.max(change.revision());
+        let (manner, range) = (watcher.manner, watcher.range.clone());
         self.queue.push_back(Queued::Large { watch_id, manner, range, change });
         self.changed.notify_one();
     }
@@ -207,6 +243,7 @@ impl StreamState {
             *told = true;
         }
         let manner = watcher.manner;
+        self.highest = self.highest.max(revision);
         let changes = Changes { watch_id, manner, batch, picks, told: 0, revision, bytes, held };
         self.queued_bytes += bytes;
         self.queue.push_back(Queued::Changes(changes));
@@ -332,7 +369,6 @@ impl StreamState {
 mod tests {
     use super::*;
     use crate::state::PutChange;
-    use bytes::Bytes;
 
     fn watcher(state: &mut StreamState, id: i64) {
         let manner = Manner { prev_kv: false, fragment: false, compacted: 0 };
@@ -356,7 +392,7 @@ mod tests {
         let change = |revision| {
             let value = Bytes::from(vec![0; 1000]);
             let put = Some(PutChange { create: revision, version: 1, lease: 0, value });
-            KeyChange { revision, key: Bytes::from_static(b"k"), put }
+            KeyChange { revision, sub: 0, key: Bytes::from_static(b"k"), put, previous: None }
         };
         let changes = vec![change(revision), change(revision + 1)];
         Arc::new(Batch { after: revision - 1, last: revision + 1, changes, ..Batch::default() })

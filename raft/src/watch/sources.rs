@@ -4,12 +4,13 @@ use std::sync::Arc;
 
 use engine::{Engine, Space};
 
+use super::merged::SourceState;
 use crate::eval::{EngineView, View};
 use crate::local::StoreConfig;
 use crate::replica::{AppliedState, Tail};
-use crate::state::KeyChange;
+use crate::state::{KeyChange, Previous};
 use crate::types::request::KeyValue;
-use crate::types::{Counters, Result};
+use crate::types::{Counters, Error, Result};
 
 /// See the module's text.
 pub(crate) struct Sources {
@@ -21,6 +22,8 @@ pub(crate) struct Sources {
     pub(crate) tail: Arc<Tail>,
     pub(crate) counters: Arc<Counters>,
     pub(crate) config: Arc<StoreConfig>,
+    /// The changes of other replica sets.
+    pub(crate) merged: SourceState,
 }
 
 /// The pair as it was before a change.
@@ -28,6 +31,11 @@ pub(crate) struct Sources {
 /// # Errors
 /// [`crate::Error::Compacted`], [`crate::Error::Storage`].
 pub(super) fn before(sources: &Sources, change: &KeyChange) -> Result<Option<KeyValue>> {
+    match change.previous.as_deref() {
+        Some(Previous::Pair(pair)) => return Ok(pair.clone()),
+        Some(Previous::Compacted) => return Err(Error::Compacted),
+        None => {}
+    }
     let view = EngineView::latest(&sources.engine);
     match sources.engine.get(Space::Kv, &change.key, change.revision - 1) {
         Ok(None) => Ok(None),

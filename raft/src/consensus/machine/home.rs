@@ -110,7 +110,7 @@ impl Home {
     where
         S: Stream<Item = io::Result<EntryResponder<TypeConfig>>> + Unpin + Send,
     {
-        let mut gathered = self.out.publisher.start_gathering();
+        let mut gathered = self.out.publisher.start_gathering(&self.out.state);
         let (mut responders, mut is_complete) = (Vec::new(), true);
         while let Some(next) = entries.next().await {
             let (entry, responder) = next?;
@@ -199,7 +199,7 @@ impl Home {
     pub(super) fn publish_so_far(&self, gathered: &mut Gathered) {
         let publisher = &self.out.publisher;
         publisher.publish(
-            std::mem::replace(gathered, publisher.start_gathering()),
+            std::mem::replace(gathered, publisher.start_gathering(&self.out.state)),
             &self.out.state,
             &self.others,
         );

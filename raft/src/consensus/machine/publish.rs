@@ -40,8 +40,9 @@ pub(crate) struct Publisher {
 }
 
 impl Publisher {
-    pub(super) fn start_gathering(&self) -> Gathered {
-        Gathered { want_events: self.tail.is_wanted(), ..Gathered::default() }
+    pub(super) fn start_gathering(&self, state: &StateWriter) -> Gathered {
+        // A watcher at another set may turn to this member at any time.
+        Gathered { want_events: self.tail.is_wanted() || state.reader().is_divided(), ..Gathered::default() }
     }
 
     pub(super) fn publish(

@@ -15,7 +15,7 @@ use crate::state::home::HomeState;
 use crate::types::sets::SetId;
 
 /// Where keys, groups and members are, as of one moment.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(crate) struct Placement {
     /// This member's set.
     pub(crate) own_set: SetId,

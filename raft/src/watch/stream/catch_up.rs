@@ -17,7 +17,20 @@ impl WatchStream {
             self.pacer = None;
             return false;
         }
-        state.has_room(self.history_bytes())
+        state.has_room(self.history_bytes()) && (state.merged.is_none() || inner.can_catch_up(self.id))
+    }
+
+    /// Whether lagging watchers wait for this stream to read on.
+    ///
+    /// # Errors
+    /// What a round of theirs has failed with.
+    pub(super) fn must_catch_up(&self) -> Result<bool> {
+        let mut inner = self.hub.lock();
+        let state = inner.streams.get_mut(&self.id).expect("an open stream");
+        match &mut state.merged {
+            None => Ok(!state.lagging.is_empty()),
+            Some(merged) => merged.failure.take().map_or_else(|| Ok(inner.can_catch_up(self.id)), Err),
+        }
     }
 
     pub(super) async fn catch_up_in_turn(&mut self) -> Result<bool> {
@@ -35,6 +48,10 @@ impl WatchStream {
     fn catch_up(&mut self) -> Result<bool> {
         let (from, position) = {
             let mut inner = self.hub.lock();
+            if inner.streams[&self.id].merged.is_some() {
+                inner.catch_up(self.id);
+                return Ok(false);
+            }
             let position = inner.position;
             let id = self.id;
             let state = inner.streams.get_mut(&id).expect("an open stream");
@@ -49,7 +66,7 @@ impl WatchStream {
                     self.hub.sources.counters.slow_watchers.fetch_sub(1, Ordering::Relaxed);
                 }
                 self.resume = None;
-                inner.give_progress();
+                inner.give_progress(&self.hub.sources);
                 return Ok(true);
             }
             (from, position)
@@ -68,7 +85,12 @@ impl WatchStream {
         let bytes = self.history_bytes();
         let reached = piece.last().unwrap_or(position).max(from);
         let mut inner = self.hub.lock();
+        inner.check_division(&self.hub.sources);
         let state = inner.streams.get_mut(&self.id).expect("an open stream");
+        if state.merged.is_some() {
+            // The piece may lack the changes of other sets.
+            return;
+        }
         // Whoever is furthest behind comes first: there may not be room for all.
         let cursors = state.lagging.iter().map(|watch_id| (state.watchers[watch_id].next, *watch_id));
         let mut behind: Vec<(i64, i64)> = cursors.filter(|(next, _)| *next <= reached).collect();
@@ -108,14 +130,7 @@ impl WatchStream {
             state.lagging.iter().copied().filter(|id| state.watchers[id].next < compacted).collect()
         };
         for watch_id in gone {
-            self.hub.remove(self.id, watch_id);
-            self.answer_compacted(watch_id);
+            self.hub.cancel_compacted(&mut self.hub.lock(), (self.id, watch_id));
         }
-    }
-
-    /// Tells that a watcher has ended because of a compaction. etcd gives no revision and no reason with this answer.
-    fn answer_compacted(&self, watch_id: i64) {
-        let answer = self.compacted(watch_id);
-        self.hub.lock().streams.get_mut(&self.id).expect("an open stream").answer(answer);
     }
 }

@@ -155,7 +155,14 @@ impl WatchStream {
         };
         state.watchers.insert(watch_id, watcher);
         state.answer(WatchAnswer { watch_id, revision, created: true, ..WatchAnswer::default() });
-        if next > position {
+        if state.merged.is_some() {
+            // A source may still have what is compacted, but only for watchers that were there before.
+            if next < compacted {
+                self.hub.cancel_compacted(&mut inner, (self.id, watch_id));
+            } else {
+                inner.place(&self.hub.sources, (self.id, watch_id), create.start_revision == 0);
+            }
+        } else if next > position {
             inner.go_live(&range, (self.id, watch_id));
         } else {
             state.lagging.insert(watch_id);
@@ -188,11 +195,12 @@ impl WatchStream {
     /// Waits for the next answer. Safe to drop and call again.
     ///
     /// # Errors
-    /// [`crate::Error::Storage`] if history cannot be read.
+    /// [`crate::Error::Storage`] if history cannot be read; [`crate::Error::SetUnavailable`] if a replica set fails in the middle of a
+    /// large revision.
     pub async fn next(&mut self) -> Result<WatchAnswer> {
         loop {
             if self.giving_large.is_some() {
-                if let Some(answer) = self.give_large()? {
+                if let Some(answer) = self.give_large().await? {
                     return Ok(answer);
                 }
                 tokio::task::yield_now().await;
@@ -218,14 +226,14 @@ impl WatchStream {
                     continue;
                 }
                 Some(Queued::Large { watch_id, manner, range, change }) => {
-                    let prev_kv = manner.prev_kv && change.revision > manner.compacted;
+                    let prev_kv = manner.prev_kv && change.revision() > manner.compacted;
                     let pieces = EventPieces::new(Arc::clone(&self.hub.sources), change, range, prev_kv);
                     self.giving_large = Some(GivingLarge::new(watch_id, manner.fragment, pieces));
                     continue;
                 }
                 None => {}
             }
-            if !self.hub.lock().streams[&self.id].lagging.is_empty() {
+            if self.must_catch_up()? {
                 self.catch_up_next = false;
                 continue;
             }

@@ -21,16 +21,17 @@ impl WatchStream {
         if state.watchers.is_empty() || waits_for_future {
             return;
         }
-        state.progress_at = Some(revision);
+        state.request_progress(revision);
         inner.want_progress.insert(self.id);
-        inner.give_progress();
+        inner.give_progress(&self.hub.sources);
     }
 
     /// Tells watchers that want it how far they are, if they were told nothing since the last time.
     pub(super) fn note_idle(&mut self) {
         self.next_note = Instant::now() + note_interval(&self.hub, &mut self.random);
         let mut inner = self.hub.lock();
-        let position = inner.position;
+        let is_merged = inner.streams[&self.id].merged.is_some();
+        let position = if is_merged { self.hub.sources.engine.revision() } else { inner.position };
         let state = inner.streams.get_mut(&self.id).expect("an open stream");
         let mut idle = Vec::new();
         for (id, watcher) in &mut state.watchers {
@@ -38,6 +39,9 @@ impl WatchStream {
             if !std::mem::take(told) && !state.lagging.contains(id) && position >= watcher.start {
                 idle.push(*id);
             }
+        }
+        if is_merged {
+            return inner.notify_at(self.id, idle, position);
         }
         for watch_id in idle {
             state.answer(WatchAnswer { watch_id, revision: position, ..WatchAnswer::default() });

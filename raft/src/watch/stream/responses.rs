@@ -103,7 +103,7 @@ impl WatchStream {
         let (mut own, mut bytes) = (Vec::new(), 0);
         let mut end = None;
         for change in changes.to_tell() {
-            let mut size = change.size();
+            let mut size = change.event_size();
             if !is_shared {
                 // A change that is told with the next answer is read again for it.
                 let previous = match self.previous(change, manner) {
@@ -144,7 +144,7 @@ impl WatchStream {
 
     /// One step towards the next answer with a large change. All of it is one answer, of which what does not fit into a piece is
     /// read as it is sent, unless the watcher takes fragments.
-    pub(super) fn give_large(&mut self) -> Result<Option<WatchAnswer>> {
+    pub(super) async fn give_large(&mut self) -> Result<Option<WatchAnswer>> {
         let (piece_bytes, fragment_bytes) =
             (self.hub.sources.config.answers.piece_bytes(), self.fragment_bytes());
         let giving = self.giving_large.as_mut().expect("it was looked at");
@@ -160,7 +160,7 @@ impl WatchStream {
         {
             return Ok(Some(WatchAnswer { fragment: true, ..answer(full) }));
         }
-        let piece = match giving.pieces.step(piece_bytes) {
+        let piece = match giving.pieces.step(piece_bytes).await {
             Err(Error::Compacted) => {
                 self.giving_large = None;
                 self.end_compacted(watch_id);
@@ -196,20 +196,14 @@ impl WatchStream {
         let lives = self.hub.lock().streams.get_mut(&self.id).expect("an open stream").forget(watch_id);
         if lives && self.hub.remove(self.id, watch_id) {
             // Progress that is queued promises what this watcher is not told any more: its end comes before.
-            let answer = self.compacted(watch_id);
+            let answer = self.hub.compacted(watch_id);
             self.hub.lock().streams.get_mut(&self.id).expect("an open stream").answer_first(answer);
         }
     }
 
-    pub(super) fn compacted(&self, watch_id: i64) -> WatchAnswer {
-        let compact_revision = self.hub.sources.applied.compacted();
-        WatchAnswer { watch_id, canceled: true, compact_revision, ..WatchAnswer::default() }
-    }
-
     /// The pair as it was before a change, if the watcher wants it.
     fn previous(&self, change: &KeyChange, manner: Manner) -> Result<Option<KeyValue>> {
-        let is_new = change.put.as_ref().is_some_and(|put| put.create == change.revision);
-        let is_wanted = manner.prev_kv && change.revision > manner.compacted && !is_new;
+        let is_wanted = manner.prev_kv && change.revision > manner.compacted && !change.is_creation();
         if is_wanted { before(&self.hub.sources, change) } else { Ok(None) }
     }
 }

@@ -1,0 +1,116 @@
+//! Which set has the events of a key: for revision R, its holder at R − 1.
+//!
+//! The replicated state forgets a move once a compaction has passed it. A watcher that keeps up may still be just below it then, so this
+//! copy remembers the newest of those moves too.
+
+use std::collections::BTreeSet;
+
+use engine::KeyRange;
+use engine::log::GroupId;
+
+use crate::state::{Moved, Placement};
+use crate::types::sets::{FIRST_SET, SetId};
+
+/// Moves that are remembered below the compaction revision.
+const PASSED_MAX: usize = 1024;
+
+/// See the module's text.
+pub(crate) struct EventHolders {
+    /// With the remembered moves.
+    placement: Placement,
+    /// The first revision whose events have known holders. At most the compaction revision.
+    first: i64,
+    /// The epoch after the last move that is forgotten, or 0 if this process has not known it.
+    forgotten_epoch: u32,
+}
+
+impl EventHolders {
+    pub(super) fn new(placement: Placement, compacted: i64) -> Self {
+        let first = if placement.sets.epoch == 0 { 0 } else { compacted };
+        EventHolders { placement, first, forgotten_epoch: 0 }
+    }
+
+    /// The successor of this one. Every move must be in some placement that is passed here.
+    pub(super) fn then(&self, mut placement: Placement) -> Self {
+        let (mut first, mut forgotten_epoch) = (self.first, self.forgotten_epoch);
+        let (known, listed) = (&self.placement.sets.moved, &mut placement.sets.moved);
+        // A compaction drops all moves of a revision or none.
+        let passed =
+            known.partition_point(|moved| listed.front().is_none_or(|next| moved.revision < next.revision));
+        let forgotten = passed.saturating_sub(PASSED_MAX);
+        if let Some(last) = known.range(..forgotten).next_back() {
+            (first, forgotten_epoch) = (last.revision + 1, last.epoch);
+        }
+        known.range(forgotten..passed).rev().for_each(|moved| listed.push_front(moved.clone()));
+        EventHolders { placement, first, forgotten_epoch }
+    }
+
+    /// Whether the other methods are valid from `revision` on.
+    pub(crate) fn knows(&self, revision: i64) -> bool {
+        revision >= self.first
+    }
+
+    /// The sets that have the events of `keys` at `revision`.
+    pub(crate) fn sets(&self, keys: &KeyRange, revision: i64) -> BTreeSet<SetId> {
+        self.placement.holders(keys, revision - 1).into_iter().map(|(_, set)| set).collect()
+    }
+
+    /// Whether this member has the event of `key` at `revision`.
+    pub(crate) fn is_own(&self, key: &[u8], revision: i64) -> bool {
+        self.placement.sets.highest == FIRST_SET
+            || self.placement.holder(key, revision - 1) == self.placement.own_set
+    }
+
+    /// Whether this member has the log of a group that is not dropped.
+    pub(crate) fn has_group(&self, group: GroupId) -> bool {
+        self.placement.is_own(group)
+    }
+
+    /// The newest epoch.
+    pub(crate) fn epoch(&self) -> u32 {
+        self.placement.sets.epoch
+    }
+
+    /// The epoch after the known moves at or below `revision`.
+    pub(crate) fn epoch_at(&self, revision: i64) -> u32 {
+        let moves = &self.placement.sets.moved;
+        let last = moves.range(..moves.partition_point(|moved| moved.revision <= revision)).next_back();
+        last.map_or(self.forgotten_epoch, |moved| moved.epoch)
+    }
+
+    /// The moves after `epoch`, oldest first; `None` if some are forgotten.
+    pub(crate) fn moves_since(&self, epoch: u32) -> Option<impl Iterator<Item = &Moved>> {
+        let moves = &self.placement.sets.moved;
+        (epoch >= self.forgotten_epoch)
+            .then(|| moves.range(moves.partition_point(|moved| moved.epoch <= epoch)..))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::state::HomeState;
+
+    #[test]
+    fn moves_are_remembered_after_a_compaction_up_to_a_limit() {
+        let mut state = HomeState::default();
+        let mut holders = EventHolders::new(Placement::of(&state), -1);
+        // All keys go to set 1 at odd revisions, and back at even ones.
+        let last = PASSED_MAX as u32 + 2;
+        for epoch in 1..=last {
+            let (revision, to) = (i64::from(epoch), epoch % 2);
+            state.sets.moved.push_back(Moved { keys: KeyRange::all(), from: 1 - to, to, revision, epoch });
+        }
+        holders = holders.then(Placement::of(&state));
+        assert!(holders.knows(1));
+        state.sets.compact(i64::from(last) + 1);
+        holders = holders.then(Placement::of(&state));
+        assert!(!holders.knows(2) && holders.knows(3), "the first two moves are forgotten");
+        assert_eq!([3, 4].map(|revision| holders.sets(&KeyRange::all(), revision)), [[0].into(), [1].into()]);
+        assert_eq!([2, 3].map(|revision| holders.epoch_at(revision)), [2, 3]);
+        assert_eq!(
+            [1, 2].map(|epoch| holders.moves_since(epoch).map(Iterator::count)),
+            [None, Some(PASSED_MAX)]
+        );
+    }
+}

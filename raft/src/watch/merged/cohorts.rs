@@ -1,0 +1,233 @@
+//! Which watcher is in which cohort.
+//!
+//! INVARIANTS
+//! * Every watcher of a merged stream is in one cohort. It is among its stream's lagging watchers if that cohort is the stream's own.
+//! * A watcher in a live cohort has been offered all changes up to the cohort's position.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use engine::KeyRange;
+use tokio::sync::Notify;
+use tokio::time::Instant;
+
+use super::wants::Wants;
+use crate::replica::EventHolders;
+use crate::types::sets::SetId;
+use crate::types::{Counters, Error};
+use crate::watch::hub::{Inner, WatcherId};
+use crate::watch::interest::Interest;
+use crate::watch::queue::Watcher;
+use crate::watch::sources::Sources;
+
+/// The cohorts of one shard.
+#[derive(Default)]
+pub(in crate::watch) struct Cohorts {
+    pub(super) all: BTreeMap<CohortId, Cohort>,
+    /// Those that are to start a round.
+    pub(super) due: BTreeSet<CohortId>,
+    /// Wakes the task that runs the rounds.
+    pub(super) changed: Arc<Notify>,
+    /// Bytes of changes that were offered since revision `marked`.
+    pub(super) offered_bytes: usize,
+    pub(super) marked: i64,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct CohortId {
+    /// The stream whose lagging watchers it has; `None` if it is live.
+    pub(super) stream: Option<u64>,
+    /// Its sources, ascending.
+    pub(super) sets: Arc<[SetId]>,
+}
+
+#[derive(Default)]
+pub(super) struct Cohort {
+    /// Unique on this member.
+    pub(super) number: u64,
+    pub(super) watchers: BTreeSet<WatcherId>,
+    pub(super) interest: Interest,
+    /// Covers all watchers, and `departed` former ones.
+    pub(super) wants: Arc<Wants>,
+    pub(super) departed: usize,
+    /// The next round reads the revisions above it. Lagging watchers have cursors of their own, which set it.
+    pub(super) position: i64,
+    /// The watchers were grouped with knowledge of the moves up to this epoch, which are all at or below `position`.
+    pub(super) epoch: u32,
+    /// No round waits for a change while `position` is below it.
+    pub(super) target: i64,
+    /// Watchers that are due a periodic progress notification, each once `position` has reached a revision.
+    pub(super) idle: BTreeMap<WatcherId, i64>,
+    pub(super) running: Option<Running>,
+}
+
+/// A round in progress.
+pub(super) struct Running {
+    pub(super) wants: Arc<Wants>,
+    /// The newest epoch when it began.
+    pub(super) epoch: u32,
+    /// The revision that it is meant to reach. No watcher that joins may end it earlier, or a series of them could starve the others.
+    pub(super) target: i64,
+    /// It may not pass this revision, since it does not read for a watcher that has joined.
+    pub(super) limit: i64,
+    pub(super) hurry: Arc<Notify>,
+}
+
+/// What a stream has in addition, once the cluster is or was divided.
+#[derive(Default)]
+pub(in crate::watch) struct MergedStream {
+    pub(super) cohort_of: BTreeMap<i64, CohortId>,
+    /// How many of its watchers each cohort has.
+    pub(super) cohorts: BTreeMap<CohortId, usize>,
+    /// The revision of a progress request that came while an earlier one was pending.
+    pub(super) next_progress_at: Option<i64>,
+    /// No event above this revision is queued until the pending progress notification is, or until this time.
+    pub(super) barrier: Option<(i64, Instant)>,
+    /// Why this member cannot read the history of a lagging watcher. It ends the stream.
+    pub(in crate::watch) failure: Option<Error>,
+}
+
+impl Cohort {
+    /// Has the cohort reach `revision` without waiting for a change.
+    pub(super) fn hurry(&mut self, revision: i64) {
+        self.target = self.target.max(revision);
+        if let Some(running) = &self.running {
+            running.hurry.notify_one();
+        }
+    }
+
+    /// Whether a watcher can join this live cohort without missing a change.
+    fn admits(&self, watcher: &Watcher) -> bool {
+        let is_served = |running: &Running| watcher.next > running.target || running.wants.covers(watcher);
+        watcher.next > self.position && self.running.as_ref().is_none_or(is_served)
+    }
+}
+
+impl Inner {
+    /// Takes all streams off this member's own changes, if the cluster was divided meanwhile. To be called after reading changes or the
+    /// tail's revision, and before using them: a second set is published before it can hold anything.
+    pub(in crate::watch) fn check_division(&mut self, sources: &Sources) {
+        let division = sources.applied.division();
+        if division == self.division {
+            return;
+        }
+        self.division = division;
+        let mut watchers = Vec::new();
+        for (stream, state) in self.streams.iter_mut().filter(|(_, state)| state.merged.is_none()) {
+            state.merged = Some(Box::default());
+            for (id, watcher) in &mut state.watchers {
+                let is_live = !state.lagging.contains(id);
+                if is_live {
+                    watcher.next = watcher.next.max(self.position + 1);
+                }
+                watchers.push(((*stream, *id), is_live));
+            }
+        }
+        self.live = Interest::default();
+        self.position = sources.tail.last();
+        for (id, is_live) in watchers {
+            self.place(sources, id, is_live);
+        }
+        self.give_progress(sources);
+    }
+
+    /// Puts a watcher into the live cohort for its cursor if it can join that, and else lets it lag. If there is none, it founds one only if
+    /// it `keeps_up`, or needs no history: watchers that join later must not wait for a catch-up.
+    pub(in crate::watch) fn place(&mut self, sources: &Sources, id: WatcherId, keeps_up: bool) {
+        let watcher = self.watcher(id);
+        let live = CohortId { stream: None, sets: sources_of(&sources.applied.event_holders(), watcher) };
+        let is_live = match self.cohorts.all.get(&live) {
+            Some(cohort) => cohort.admits(watcher),
+            None => keeps_up || watcher.next > sources.engine.revision(),
+        };
+        self.join(sources, id, CohortId { stream: (!is_live).then_some(id.0), ..live });
+    }
+
+    /// Lets a watcher read from its cursor, at the pace of its client.
+    pub(in crate::watch) fn lag(&mut self, sources: &Sources, id: WatcherId) {
+        let sets = sources_of(&sources.applied.event_holders(), self.watcher(id));
+        self.join(sources, id, CohortId { stream: Some(id.0), sets });
+    }
+
+    /// Takes a watcher of a merged stream out of its cohort, if it is in one.
+    pub(in crate::watch) fn leave(&mut self, id: WatcherId, keys: &KeyRange) {
+        let merged = self.merged_mut(id.0);
+        let Some(from) = merged.cohort_of.remove(&id.1) else { return };
+        let count = merged.cohorts.get_mut(&from).expect("the watcher was counted");
+        *count -= 1;
+        if *count == 0 {
+            merged.cohorts.remove(&from);
+        }
+        let cohort = self.cohorts.all.get_mut(&from).expect("a cohort with a watcher");
+        cohort.watchers.remove(&id);
+        cohort.idle.remove(&id);
+        cohort.interest.remove(keys, id);
+        cohort.departed += 1;
+        if cohort.watchers.is_empty() && cohort.running.is_none() {
+            self.cohorts.all.remove(&from);
+            self.cohorts.due.remove(&from);
+        }
+    }
+
+    pub(super) fn watcher(&self, id: WatcherId) -> &Watcher {
+        &self.streams[&id.0].watchers[&id.1]
+    }
+
+    /// Moves a watcher's cursor past `revision`.
+    pub(super) fn pass(&mut self, id: WatcherId, revision: i64) {
+        let state = self.streams.get_mut(&id.0).expect("an open stream");
+        let watcher = state.watchers.get_mut(&id.1).expect("a watcher of the stream");
+        watcher.next = watcher.next.max(revision + 1);
+    }
+
+    pub(super) fn merged_mut(&mut self, stream: u64) -> &mut MergedStream {
+        self.streams.get_mut(&stream).and_then(|state| state.merged.as_mut()).expect("a merged stream")
+    }
+
+    fn join(&mut self, sources: &Sources, id: WatcherId, to: CohortId) {
+        if self.merged_mut(id.0).cohort_of.get(&id.1) == Some(&to) {
+            return;
+        }
+        self.leave(id, &self.watcher(id).range.clone());
+        let merged = self.merged_mut(id.0);
+        merged.cohort_of.insert(id.1, to.clone());
+        *merged.cohorts.entry(to.clone()).or_default() += 1;
+
+        let state = self.streams.get_mut(&id.0).expect("an open stream");
+        if to.stream.is_some() {
+            Counters::add(&sources.counters.slow_watchers, u64::from(state.lagging.insert(id.1)));
+            state.changed.notify_one();
+        } else if state.lagging.remove(&id.1) {
+            sources.counters.slow_watchers.fetch_sub(1, Ordering::Relaxed);
+        }
+        let watcher = &state.watchers[&id.1];
+        let cohort = self.cohorts.all.entry(to.clone()).or_insert_with(|| Cohort {
+            number: sources.merged.cohorts.fetch_add(1, Ordering::Relaxed),
+            position: sources.engine.revision().min(watcher.next - 1),
+            ..Cohort::default()
+        });
+        cohort.watchers.insert(id);
+        cohort.interest.insert(&watcher.range, id);
+        if !cohort.wants.covers(watcher) {
+            Arc::make_mut(&mut cohort.wants).add(watcher);
+        }
+        match &mut cohort.running {
+            _ if to.stream.is_some() => {}
+            Some(running) if running.wants.covers(watcher) => {}
+            Some(running) => {
+                running.limit = running.limit.min(watcher.next - 1);
+                running.hurry.notify_one();
+            }
+            None => {
+                self.cohorts.due.insert(to);
+                self.cohorts.changed.notify_one();
+            }
+        }
+    }
+}
+
+/// The sets that have the watcher's next events.
+pub(super) fn sources_of(holders: &EventHolders, watcher: &Watcher) -> Arc<[SetId]> {
+    holders.sets(&watcher.range, watcher.next).into_iter().collect()
+}

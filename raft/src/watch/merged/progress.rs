@@ -1,0 +1,119 @@
+//! Progress notifications of merged streams.
+//!
+//! A client resumes all watches of a stream after the revision of a requested notification. So that revision must not be above any
+//! watcher's position, nor below an event that was sent. Busy cohorts may never meet both conditions by chance. Once all have reached the
+//! requested revision, which shows that their sources are up, the stream therefore sets a BARRIER at its highest event and waits for the
+//! others there.
+
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use super::cohorts::CohortId;
+use crate::watch::hub::Inner;
+use crate::watch::messages::WatchAnswer;
+use crate::watch::queue::StreamState;
+use crate::watch::sources::Sources;
+
+impl StreamState {
+    /// No event above this revision may be queued now.
+    pub(super) fn barrier(&self) -> Option<i64> {
+        self.merged.as_ref()?.barrier.map(|(revision, _)| revision)
+    }
+
+    /// Asks for a progress notification at or above `revision`. On a merged stream it does not postpone one that is pending.
+    pub(in crate::watch) fn request_progress(&mut self, revision: i64) {
+        match &mut self.merged {
+            Some(merged) if self.progress_at.is_some() => merged.next_progress_at = Some(revision),
+            _ => self.progress_at = Some(revision),
+        }
+    }
+
+    fn lift_barrier(&mut self) {
+        if self.merged.as_mut().and_then(|merged| merged.barrier.take()).is_some() {
+            self.changed.notify_one();
+        }
+    }
+}
+
+impl Inner {
+    /// Queues the requested notification if it is due, and else works towards it. Returns whether none is wanted any more.
+    pub(in crate::watch) fn give_merged_progress(&mut self, sources: &Sources, stream: u64) -> bool {
+        while let Some(at) = self.streams[&stream].progress_at {
+            let position = self.reach(sources, stream, at);
+            let state = self.streams.get_mut(&stream).expect("an open stream");
+            let merged = state.merged.as_mut().expect("a merged stream");
+            match position {
+                None => {
+                    if merged.barrier.is_some_and(|(revision, end)| revision < at || end <= Instant::now()) {
+                        state.lift_barrier();
+                    }
+                    return false;
+                }
+                Some(position) if position < state.highest => {
+                    let end = Instant::now() + Duration::from_millis(sources.config.election_ms);
+                    (merged.barrier, state.progress_at) = (Some((state.highest, end)), Some(state.highest));
+                    state.changed.notify_one();
+                    self.cohorts.changed.notify_one();
+                }
+                Some(revision) => {
+                    state.progress_at = merged.next_progress_at.take().filter(|next| *next > revision);
+                    state.answer(WatchAnswer { watch_id: -1, revision, ..WatchAnswer::default() });
+                    state.lift_barrier();
+                }
+            }
+        }
+        true
+    }
+
+    /// When the first barrier is given up.
+    pub(super) fn first_barrier_end(&self) -> Option<Instant> {
+        let barriers =
+            self.want_progress.iter().filter_map(|stream| self.streams[stream].merged.as_ref()?.barrier);
+        barriers.map(|(_, end)| end).min()
+    }
+
+    /// Has these live watchers sent a periodic notification, as soon as their cohorts have reached `revision`.
+    pub(in crate::watch) fn notify_at(&mut self, stream: u64, watch_ids: Vec<i64>, revision: i64) {
+        for watch_id in watch_ids {
+            let id = self.merged_mut(stream).cohort_of[&watch_id].clone();
+            let cohort = self.cohorts.all.get_mut(&id).expect("a cohort with a watcher");
+            cohort.idle.entry((stream, watch_id)).or_insert(revision);
+            if cohort.position < revision {
+                cohort.hurry(revision);
+            }
+        }
+        for id in self.merged_mut(stream).cohorts.keys().cloned().collect::<Vec<_>>() {
+            self.notify_idle(&id);
+        }
+    }
+
+    /// Queues the periodic notifications that a cohort's position allows.
+    pub(super) fn notify_idle(&mut self, id: &CohortId) {
+        let cohort = self.cohorts.all.get_mut(id).expect("a cohort");
+        let revision = cohort.position;
+        for ((stream, watch_id), _) in cohort.idle.extract_if(.., |_, at| *at <= revision) {
+            let state = self.streams.get_mut(&stream).expect("an open stream");
+            // With a barrier, a notification for the whole stream is about to follow.
+            if state.watchers[&watch_id].told == Some(false) && state.barrier().is_none() {
+                state.answer(WatchAnswer { watch_id, revision, ..WatchAnswer::default() });
+            }
+        }
+    }
+
+    /// The lowest position of a stream's watchers, if that is at least `at`. Hurries the live cohorts that are below.
+    fn reach(&mut self, sources: &Sources, stream: u64, at: i64) -> Option<i64> {
+        let (state, mut position) = (&self.streams[&stream], sources.engine.revision());
+        let cohorts = state.merged.as_ref().expect("a merged stream").cohorts.keys();
+        for id in cohorts.filter(|id| id.stream.is_none()) {
+            let cohort = self.cohorts.all.get_mut(id).expect("a cohort with a watcher");
+            if cohort.position < at {
+                cohort.hurry(at);
+            }
+            position = position.min(cohort.position);
+        }
+        let mut lagging = state.lagging.iter().map(|watch_id| state.watchers[watch_id].next - 1);
+        let has_reached = |position: i64| (position >= at).then_some(position);
+        lagging.try_fold(has_reached(position)?, |lowest, position| has_reached(lowest.min(position)))
+    }
+}

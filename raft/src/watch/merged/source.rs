@@ -1,0 +1,260 @@
+//! Serves a [`WatchRequest`] with the changes that this member's set held. Any member of the set gives the same ones.
+//!
+//! The tail is served even below the compaction revision: a watcher that keeps up is not cancelled by a compaction between two rounds.
+
+use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tokio::time::Instant;
+
+use super::parked::ParkedPolls;
+use super::wants::Wants;
+use super::wire::{End, PageStart, Subject, WatchRequest, WatchResponse};
+use crate::remote::Remote;
+use crate::replica::{Batch, Recent};
+use crate::state::{KeyChange, LargeChange, Previous};
+use crate::transport::kinds;
+use crate::types::sets::SetId;
+use crate::types::{Error, Result, codec};
+use crate::watch::history::{self, PieceCache};
+use crate::watch::large::read_parts;
+use crate::watch::sources::{Sources, before};
+
+/// A revision with more bytes of wanted changes is read in pages. No request gets a higher `bytes_max` either.
+const REVISION_BYTES_MAX: usize = 4 * 1024 * 1024;
+/// Batches of the tail, and bytes of the log, that are read in one step.
+const STEP_BATCHES: usize = 1024;
+const STEP_BYTES: usize = 256 * 1024;
+/// Steps after which a response ends, even without a change.
+const STEPS_MAX: usize = 8;
+
+/// What a member keeps for merged watches, as a source and as a gateway.
+pub(crate) struct SourceState {
+    /// Weak, since the hubs outlive the store, and its connections must not.
+    remote: Weak<Remote>,
+    parked: ParkedPolls,
+    cache: Mutex<PieceCache>,
+    /// Cohorts that were ever formed.
+    pub(super) cohorts: AtomicU64,
+    /// The highest compaction revision that a source has reported. It can be ahead of this member's.
+    compacted: AtomicI64,
+}
+
+impl SourceState {
+    pub(crate) fn new(remote: &Arc<Remote>) -> Self {
+        SourceState {
+            remote: Arc::downgrade(remote),
+            parked: ParkedPolls::default(),
+            cache: Mutex::default(),
+            cohorts: AtomicU64::new(0),
+            compacted: AtomicI64::new(-1),
+        }
+    }
+}
+
+impl Sources {
+    /// Wakes long polls for ever.
+    pub(crate) async fn wake_polls(self: Arc<Self>) {
+        self.merged.parked.run(&self.tail).await;
+    }
+
+    /// For a peer. `None` if another member is to be asked: this one is behind, or cannot read its log.
+    pub(crate) async fn serve(&self, from: u64, request: WatchRequest) -> Option<WatchResponse> {
+        if request.revision < 1 || !request.wants.keys.is_valid() || !request.wants.previous.is_valid() {
+            tracing::warn!(member = format_args!("{from:x}"), "rejected malformed watch request");
+            return None;
+        }
+        let deadline = Instant::now() + self.poll_time();
+        tokio::time::timeout_at(deadline, self.tail.until(request.revision)).await.ok()?;
+        let response = self.respond(from, &request, deadline).await;
+        response.inspect_err(|error| tracing::warn!(%error, "failed to read events for a peer")).ok()
+    }
+
+    /// The revision to report with a watcher that is cancelled as compacted.
+    pub(in crate::watch) fn compact_revision(&self) -> i64 {
+        self.applied.compacted().max(self.merged.compacted.load(Ordering::Relaxed))
+    }
+
+    /// Sends a request to a set, which may be this member's.
+    ///
+    /// # Errors
+    /// [`Error::Compacted`], [`Error::SetUnavailable`], [`Error::Stopped`]; [`Error::Storage`] from this member's own log.
+    pub(super) async fn ask(&self, set: SetId, request: WatchRequest) -> Result<WatchResponse> {
+        let response = if set == self.applied.own_set() {
+            self.tail.until(request.revision).await;
+            self.respond(self.config.member.id, &request, Instant::now() + self.poll_time()).await?
+        } else if self.applied.placement().sets.ids().any(|known| known == set) {
+            let remote = self.merged.remote.upgrade().ok_or(Error::Stopped)?;
+            remote.call(set, kinds::WATCH, codec::encode(&request)).await?.1
+        } else {
+            // A set is removed only after a compaction has passed its history.
+            return Err(Error::Compacted);
+        };
+        self.merged.compacted.fetch_max(response.compacted, Ordering::Relaxed);
+        if matches!(response.end, End::Compacted) { Err(Error::Compacted) } else { Ok(response) }
+    }
+
+    /// How long a poll waits: half the time after which the gateway tries another member.
+    fn poll_time(&self) -> Duration {
+        Duration::from_millis(self.config.election_ms) / 2
+    }
+
+    async fn respond(&self, from: u64, request: &WatchRequest, deadline: Instant) -> Result<WatchResponse> {
+        let mut found = Found {
+            sources: self,
+            wants: &request.wants,
+            bytes_max: request.bytes_max.clamp(1, REVISION_BYTES_MAX),
+            changes: Vec::new(),
+            bytes: 0,
+        };
+        let end = match request.subject {
+            Subject::Changes { after, cohort, waits } => {
+                let (id, parked) = ((from, cohort.cast_signed()), &self.merged.parked);
+                parked.release(id);
+                match found.read(after).await {
+                    Ok(End::At(at)) if waits && found.changes.is_empty() && at >= request.revision => {
+                        let timeout = tokio::time::sleep_until(deadline);
+                        found.read(parked.wait(&self.tail, id, &request.wants.keys, at, timeout).await).await
+                    }
+                    end => end,
+                }
+            }
+            Subject::Page(start) => found.read_page(request.revision, start).map(End::Page),
+        };
+        let (changes, end) = match end {
+            Err(Error::Compacted) => (Vec::new(), End::Compacted),
+            end => (found.changes, end?),
+        };
+        Ok(WatchResponse { compacted: self.applied.compacted(), changes, end })
+    }
+
+    /// The next batches with revisions above `after`; none if there is no such revision.
+    fn batches_after(&self, after: i64) -> Result<Vec<Arc<Batch>>> {
+        if let Recent::Batches(batches) = self.tail.read_first(after, STEP_BATCHES) {
+            return Ok(batches);
+        }
+        if after + 1 >= self.applied.compacted()
+            && let Some(piece) = self.merged.cache.lock().find(after + 1)
+        {
+            return Ok(piece.batches.iter().filter(|batch| batch.last > after).cloned().collect());
+        }
+        let piece = Arc::new(history::read(self, after + 1, None, STEP_BYTES)?);
+        self.merged.cache.lock().keep(&piece);
+        Ok(piece.batches.clone())
+    }
+}
+
+/// The changes of a response so far.
+struct Found<'a> {
+    sources: &'a Sources,
+    wants: &'a Wants,
+    bytes_max: usize,
+    changes: Vec<KeyChange>,
+    bytes: usize,
+}
+
+impl Found<'_> {
+    /// Adds whole revisions above `after`.
+    async fn read(&mut self, after: i64) -> Result<End> {
+        // Revision 1 is the empty store.
+        let mut at = after.max(1);
+        for _ in 0..STEPS_MAX {
+            for batch in self.sources.batches_after(at)? {
+                if let Some(end) = self.add_batch(&batch, at)? {
+                    return Ok(end);
+                }
+                at = batch.last;
+            }
+            if at >= self.sources.tail.last() {
+                break;
+            }
+            tokio::task::yield_now().await;
+        }
+        Ok(End::At(at))
+    }
+
+    /// Returns the end of the response, if that is within the batch.
+    fn add_batch(&mut self, batch: &Batch, after: i64) -> Result<Option<End>> {
+        let keys = &self.wants.keys;
+        let changes = &batch.changes[batch.changes.partition_point(|change| change.revision <= after)..];
+        for changes in changes.chunk_by(|one, other| one.revision == other.revision) {
+            let (revision, count, bytes) = (changes[0].revision, self.changes.len(), self.bytes);
+            if bytes >= self.bytes_max {
+                return Ok(Some(End::At(revision - 1)));
+            }
+            let wanted = changes.iter().filter(|change| keys.contains(&change.key));
+            for change in wanted.clone() {
+                self.add(change.clone())?;
+                if self.bytes - bytes > REVISION_BYTES_MAX {
+                    self.changes.truncate(count);
+                    let bounds = wanted.fold((&change.key, &change.key), |(lowest, highest), change| {
+                        (lowest.min(&change.key), highest.max(&change.key))
+                    });
+                    return Ok(Some(End::Large(revision, (bounds.0.clone(), bounds.1.clone()))));
+                }
+            }
+        }
+        let large = batch.large.as_ref().filter(|large| large.revision > after && keys.touches(&large.keys));
+        Ok(large.map(|large| End::Large(large.revision, large.keys.clone())))
+    }
+
+    /// Adds changes of one revision. Returns where the rest starts.
+    fn read_page(&mut self, revision: i64, start: PageStart) -> Result<Option<PageStart>> {
+        let batches = self.sources.batches_after(revision - 1)?;
+        let batch =
+            batches.first().ok_or_else(|| Error::Storage(format!("no history of revision {revision}")))?;
+        if let Some(large) = batch.large.as_ref().filter(|large| large.revision == revision) {
+            return self.read_parts(large, start);
+        }
+        for change in &batch.changes {
+            if change.revision == revision && change.sub >= start.sub && self.wants.keys.contains(&change.key)
+            {
+                if self.bytes >= self.bytes_max {
+                    return Ok(Some(PageStart { sub: change.sub, part: None }));
+                }
+                self.add(change.clone())?;
+            }
+        }
+        Ok(None)
+    }
+
+    fn read_parts(&mut self, large: &LargeChange, start: PageStart) -> Result<Option<PageStart>> {
+        let holders = self.sources.applied.event_holders();
+        if !holders.knows(large.revision) {
+            return Err(Error::Compacted);
+        }
+        let (index, mut sub) = start.part.unwrap_or((large.entries.start, 0));
+        let (parts, next) = read_parts(self.sources, large, index)?;
+        for (index, ops) in parts {
+            let part = Some((index, sub));
+            for op in ops {
+                if sub >= start.sub
+                    && self.wants.keys.contains(&op.key)
+                    && holders.is_own(&op.key, large.revision)
+                {
+                    if self.bytes >= self.bytes_max {
+                        return Ok(Some(PageStart { sub, part }));
+                    }
+                    self.add(KeyChange::of(large.revision, sub, &op))?;
+                }
+                sub += 1;
+            }
+        }
+        Ok((next < large.entries.end)
+            .then_some(PageStart { sub: sub.max(start.sub), part: Some((next, sub)) }))
+    }
+
+    fn add(&mut self, mut change: KeyChange) -> Result<()> {
+        if !change.is_creation() && self.wants.previous.contains(&change.key) {
+            change.previous = Some(Box::new(match before(self.sources, &change) {
+                Err(Error::Compacted) => Previous::Compacted,
+                pair => Previous::Pair(pair?),
+            }));
+        }
+        self.bytes += change.size();
+        self.changes.push(change);
+        Ok(())
+    }
+}
