@@ -1,6 +1,8 @@
 //! Clusters with several replica sets.
 
+mod differential;
 mod founding;
+mod moves;
 
 use raft::Division;
 
