@@ -1,8 +1,10 @@
-//! Checks periodically that all members have the same data.
+//! Checks periodically that all members of a replica set have the same data.
 //!
 //! The leader hashes its history ([`digest`]) and has the others hash theirs, up to the same revision. A member that differs from the
 //! majority is notified, and replaces its store with a copy (see `transfer::repair`). Without a majority it is unknown which member is
 //! right: the CORRUPT alarm then stops all writes, as in etcd.
+//!
+//! Outside the first set, the leader of the set's first group does it.
 //!
 //! Hashes after different compactions cannot be compared; the next round tries again.
 
@@ -14,7 +16,7 @@ use engine::Engine;
 use futures_util::future::join_all;
 
 use super::router::Router;
-use crate::consensus::Group;
+use crate::consensus::GroupSet;
 use crate::replica::{AppliedState, CorruptFiles, HOME_SHARD};
 use crate::transfer::{Piece, Want, digest, fetch};
 use crate::transport::Links;
@@ -30,7 +32,7 @@ pub(crate) struct Comparer {
     pub(crate) interval: Duration,
     pub(crate) engine: Arc<Engine>,
     pub(crate) applied: Arc<AppliedState>,
-    pub(crate) home: Arc<Group>,
+    pub(crate) groups: Arc<GroupSet>,
     pub(crate) links: Arc<Links>,
     pub(crate) router: Arc<Router>,
     pub(crate) corrupt: Arc<CorruptFiles>,
@@ -42,7 +44,11 @@ impl Comparer {
     pub(crate) async fn run(&self) {
         while !self.interval.is_zero() {
             tokio::time::sleep(self.interval).await;
-            if self.home.leads_in().is_some()
+            if self
+                .groups
+                .voted_in(self.applied.own_set())
+                .first()
+                .is_some_and(|group| group.leads_in().is_some())
                 && let Err(error) = self.compare().await
             {
                 tracing::debug!(%error, "failed to compare member hashes");
@@ -51,9 +57,8 @@ impl Comparer {
     }
 
     async fn compare(&self) -> Result<()> {
-        let me = self.home.member();
-        let all: Vec<u64> = self.applied.members().into_iter().map(|member| member.id).collect();
-        let others: Vec<u64> = all.iter().copied().filter(|id| *id != me).collect();
+        let (me, others) = (self.groups.home.member(), self.applied.set_peers());
+        let majority = others.len().div_ceil(2) + 1;
         if others.is_empty() {
             return Ok(());
         }
@@ -66,8 +71,7 @@ impl Comparer {
             Some(Piece::Digest(sum)) => Some((id, sum)),
             _ => None,
         }));
-        let right =
-            sums.values().find(|sum| sums.values().filter(|other| other == sum).count() > all.len() / 2);
+        let right = sums.values().find(|sum| sums.values().filter(|other| other == sum).count() >= majority);
         let Some(right) = right.copied() else {
             if sums.values().all(|sum| *sum == sums[&me]) {
                 return Ok(());

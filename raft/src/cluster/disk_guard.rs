@@ -1,6 +1,6 @@
 //! Keeps one member's disk from stopping the cluster.
 //!
-//! A FULL DISK. The member asks the other voters whether they have space. If a majority has, it hands over its leadership and ignores
+//! A FULL DISK. The member asks the other voters of its replica set whether they have space. If a majority has, it hands over its leadership and ignores
 //! raft until it has space again; it then catches up like a member that was down. Otherwise the cluster needs it: it goes on from its
 //! reserve, and `space` raises the NOSPACE alarm, so that deletions and compactions can still be committed.
 //!
@@ -130,7 +130,12 @@ impl DiskGuard {
             has_leader: self.groups.home.status().leader != 0,
             is_withdrawn: self.availability.participation().is_withdrawn(),
             applied: self.applied.index(),
-            voters: self.groups.all().iter().map(|group| group.configuration().voters).collect(),
+            voters: self
+                .groups
+                .voted_in(self.applied.own_set())
+                .iter()
+                .map(|group| group.configuration().voters)
+                .collect(),
         }
     }
 

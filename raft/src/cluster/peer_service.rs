@@ -9,6 +9,7 @@ use serde::de::DeserializeOwned;
 
 use super::RangeManager;
 use super::disk_guard::DiskGuard;
+use super::members::agreed_voters;
 use super::peers::Peers;
 use super::router::Router;
 use super::version::VersionRaiser;
@@ -94,6 +95,11 @@ impl PeerService {
             }
             kinds::REACH => codec::encode(&self.probe.local()),
             kinds::APPLIED => codec::encode(&self.raft.applied.position_in_all_groups()),
+            kinds::VOTERS => codec::encode(&agreed_voters(
+                &self.raft.applied,
+                &self.raft.groups,
+                decode_request(&request)?,
+            )),
             kinds::DISK => codec::encode(&self.disk_guard.report_to_peer()),
             kinds::PREPARE_VERSION => codec::encode(&self.version.prepare(decode_request(&request)?)),
             kinds::IMAGE => codec::encode(&self.images.give(from, decode_request(&request)?).await),

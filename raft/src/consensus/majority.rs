@@ -4,8 +4,12 @@
 //! store. A member that has applied a position has the entries of ALL groups up to it, durably. So what a majority has applied survives
 //! the store of any member that lags behind it.
 //!
+//! With several replica sets, the voters are those of this member's set. The home log is needed by all sets, so its floor also waits for a
+//! majority of every other set that has a group: otherwise that set would have no member to copy from.
+//!
 //! The voters are polled on demand, and only while a member lags too far. Only for cluster version 3.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -16,15 +20,16 @@ use parking_lot::Mutex;
 use super::memberships::Memberships;
 use crate::replica::{AppliedState, Position};
 use crate::transport::{Lane, Links, kinds};
-use crate::types::codec;
+use crate::types::sets::{FIRST_SET, SetId};
+use crate::types::{HOME, codec};
 
 /// See the module's text.
 pub(crate) struct Majority {
     applied: Arc<AppliedState>,
     memberships: Arc<Memberships>,
     links: Arc<Links>,
-    /// The highest result of any poll; empty before the first.
-    known: Mutex<Position>,
+    /// The highest result of any poll, by set.
+    known: Mutex<BTreeMap<SetId, Position>>,
     is_polling: AtomicBool,
 }
 
@@ -33,29 +38,47 @@ impl Majority {
         Majority { applied, memberships, links, known: Mutex::default(), is_polling: AtomicBool::new(false) }
     }
 
-    /// A position that a majority has applied, as of the last poll; empty if none is known.
+    /// A position that a majority of this member's set has applied, as of the last poll; empty if none is known.
     pub(crate) fn known(&self) -> Position {
-        self.known.lock().clone()
+        self.known.lock().get(&self.applied.own_set()).cloned().unwrap_or_default()
     }
 
-    /// Raft index up to which a majority is known to have applied a group's log. Starts a poll for the next call.
+    /// Raft index up to which a majority of each set that stores it is known to have applied a group's log. Starts a poll for the next call.
     pub(super) fn index(self: &Arc<Self>, group: GroupId) -> u64 {
         if !self.is_polling.swap(true, Ordering::SeqCst) {
             let majority = Arc::clone(self);
             tokio::spawn(async move {
-                majority.poll().await;
+                join_all(majority.sets_of(HOME).into_iter().map(|set| majority.poll_set(set))).await;
                 majority.is_polling.store(false, Ordering::SeqCst);
             });
         }
-        self.known.lock().get(&group).map_or(0, |(_, index)| *index)
+        let (sets, known) = (self.sets_of(group), self.known.lock());
+        let index =
+            |set| known.get(set).and_then(|position| position.get(&group)).map_or(0, |(_, index)| *index);
+        sets.iter().map(index).min().unwrap_or(0)
     }
 
-    /// Requests the position of each voter of the home group. Takes at most half an election timeout.
+    /// Requests the position of each voter of this member's set. Takes at most half an election timeout.
     pub(super) async fn poll(&self) {
-        let voters = self.memberships.home().voters;
+        self.poll_set(self.applied.own_set()).await;
+    }
+
+    /// The sets whose majority counts for a group that this member may lead.
+    fn sets_of(&self, group: GroupId) -> BTreeSet<SetId> {
+        let own = self.applied.own_set();
+        let mut sets =
+            if group == HOME && own == FIRST_SET { self.applied.sets_with_groups() } else { BTreeSet::new() };
+        sets.insert(own);
+        sets
+    }
+
+    async fn poll_set(&self, set: SetId) {
+        let voters =
+            if set == FIRST_SET { self.memberships.home().voters } else { self.applied.voters_of(set) };
         let responses = join_all(voters.iter().map(|voter| self.position_of(*voter))).await;
         if let Some(position) = reached_by_majority(responses) {
             let mut known = self.known.lock();
+            let known = known.entry(set).or_default();
             if position > *known {
                 *known = position;
             }
@@ -82,7 +105,6 @@ fn reached_by_majority(mut voters: Vec<Option<Position>>) -> Option<Position> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::types::HOME;
 
     #[test]
     fn only_what_more_than_half_have_applied_counts() {

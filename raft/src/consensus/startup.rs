@@ -51,6 +51,11 @@ pub(crate) async fn start_groups(
     let mut home = Prepared { id: HOME, store, machine: Machine::Home(Box::new(machine)) };
 
     let is_forced = starter.config.forces_new_cluster;
+    if is_forced {
+        // What is committed tells, and applying that changes nothing.
+        recover(&starter, &mut home, Known::UpTo(committed)).await?;
+        check_undivided(&starter)?;
+    }
     let known = if is_forced { Known::All } else { Known::UpTo(committed) };
     let Replayed { applied, unconfirmed } = recover(&starter, &mut home, known).await?;
     if let Some(tail) = unconfirmed.filter(|_| !is_forced) {
@@ -85,6 +90,18 @@ pub(crate) async fn start_groups(
         others.insert(group.id, starter.start(group).await?);
     }
     Ok(Started { home: starter.start(home).await?, others, created })
+}
+
+/// No member of a cluster with several replica sets has all keys, so none can go on alone.
+fn check_undivided(starter: &Starter) -> Result<()> {
+    if starter.applied.is_divided() || starter.applied.awaits_initial_sets(&starter.config.identity) {
+        return Err(Error::SetChange(
+            "--force-new-cluster is not possible with several replica sets, since this member has only the keys of its own; remove the \
+             flag and bring back a majority of each set, or restore a backup with `keelson restore`"
+                .into(),
+        ));
+    }
+    Ok(())
 }
 
 /// Replays a group's log.

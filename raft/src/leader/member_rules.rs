@@ -17,8 +17,10 @@ const HEALTHY_AFTER: Duration = Duration::from_secs(5);
 
 /// What a change is judged by.
 pub(crate) struct Situation<'a> {
-    /// The members as they are.
+    /// The members of the replica set that changes. Quorums and the limit on learners are its own.
     pub(crate) members: &'a BTreeMap<u64, Member>,
+    /// Those of all sets.
+    pub(crate) all: &'a BTreeMap<u64, Member>,
     /// Those who were removed.
     pub(crate) removed: &'a BTreeMap<u64, Vec<String>>,
     /// Who judges: the leader.
@@ -73,7 +75,7 @@ impl Situation<'_> {
     }
 
     fn check_urls(&self, urls: &[String], id: u64) -> Result<()> {
-        let mut others = self.members.values().filter(|member| member.id != id);
+        let mut others = self.all.values().filter(|member| member.id != id);
         let is_taken = others.any(|member| member.peer_urls.iter().any(|url| urls.contains(url)));
         if is_taken { Err(Error::PeerUrlTaken) } else { Ok(()) }
     }
@@ -93,7 +95,7 @@ impl Situation<'_> {
         if self.removed.contains_key(&member.id) {
             return Err(Error::MemberNotFound);
         }
-        if self.members.contains_key(&member.id) {
+        if self.all.contains_key(&member.id) {
             return Err(Error::MemberExists);
         }
         self.check_urls(&member.peer_urls, member.id)?;

@@ -4,7 +4,7 @@
 //!
 //! The layout is mixed into the upper half of the cluster id, so founders that disagree on it reject each other, and can tell why:
 //! ```text
-//! | replication factor u8 | checksum of the order u24 | unchanged u32 |
+//! | replication factor u8 | checksum of the order and the boundaries u24 | unchanged u32 |
 //! ```
 
 use bytes::Bytes;
@@ -14,7 +14,7 @@ use engine::log::GroupId;
 use super::identity::{Division, Identity};
 use crate::types::request::Member;
 use crate::types::sets::{FIRST_SET, SET_SIZES, SetId};
-use crate::types::{Error, FormatVersion, HOME, Result};
+use crate::types::{Error, FormatVersion, HOME, Result, codec};
 
 const FACTOR_SHIFT: u32 = 56;
 const ORDER_SHIFT: u32 = 32;
@@ -55,8 +55,8 @@ impl Identity {
             return refused("a founder of a replica set cannot be a learner".into());
         }
         origin.division.groups = origin.division.groups.max(sets as u32 + 1);
-        let ids: Vec<u8> = origin.members.iter().flat_map(|member| member.id.to_le_bytes()).collect();
-        let order = u64::from(crc32fast::hash(&ids) >> 8);
+        let ids: Vec<u64> = origin.members.iter().map(|member| member.id).collect();
+        let order = u64::from(crc32fast::hash(&codec::encode(&(ids, &origin.division.boundaries))) >> 8);
         origin.cluster_id ^= u64::from(factor) << FACTOR_SHIFT | order << ORDER_SHIFT;
         (self.format, self.replication_factor, self.set) =
             (FormatVersion::V3, Some(factor), (place / size) as SetId);
@@ -115,7 +115,7 @@ pub fn set_disagreement(cluster_id: u64, other: u64) -> Option<&'static str> {
     }
     Some(match difference >> FACTOR_SHIFT {
         0 => {
-            "the members list --initial-cluster in different orders, and so form different replica sets; list it alike on all"
+            "the members list --initial-cluster in different orders, or disagree on --raft-boundaries; set both alike on all"
         }
         _ => {
             "the members disagree on --replication-factor, or one runs a release without replica sets; set it alike on all"

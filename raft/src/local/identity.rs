@@ -152,6 +152,14 @@ impl Identity {
         Ok(Identity::load(disk)?.map_or(self.set, |stored| stored.set))
     }
 
+    /// Durably records the set that this member has joined.
+    pub(crate) fn record_set(&self, disk: &dyn Disk, set: SetId) -> Result<()> {
+        if set == FIRST_SET {
+            return Ok(());
+        }
+        Identity { set, ..Identity::load(disk)?.unwrap_or_else(|| self.clone()) }.store(disk)
+    }
+
     /// Durably raises the format version of this member's directory; never lowers it.
     pub(crate) fn raise_format(&self, disk: &dyn Disk, format: FormatVersion) -> Result<()> {
         let stored = Identity::load(disk)?.unwrap_or_else(|| self.clone());

@@ -13,6 +13,7 @@ use parking_lot::RwLock;
 
 use super::applied::AppliedState;
 use super::event_holders::EventHolders;
+use crate::local::Identity;
 use crate::state::{HomeState, Lease, Placement};
 use crate::types::HOME;
 use crate::types::request::Member;
@@ -98,6 +99,16 @@ impl AppliedState {
             .values_mut()
             .for_each(|member| member.is_learner |= state.sets.of_member(member.id) != FIRST_SET);
         members
+    }
+
+    /// Whether the cluster is founded with several sets, and the log does not name them yet.
+    pub(crate) fn awaits_initial_sets(&self, identity: &Identity) -> bool {
+        identity.replication_factor().is_some() && self.state.lock().sets.highest == FIRST_SET
+    }
+
+    /// The sets that have a group other than home.
+    pub(crate) fn sets_with_groups(&self) -> BTreeSet<SetId> {
+        self.state.lock().sets_with_groups()
     }
 
     /// The other members of this member's set.

@@ -149,7 +149,7 @@ impl HomeState {
     }
 
     /// The point before the entry at `index`, which is the next one.
-    fn start_at(&self, index: u64) -> HistoryStart {
+    pub(super) fn start_at(&self, index: u64) -> HistoryStart {
         HistoryStart {
             point: HistoryPoint { revision: self.revision, index, order: self.order },
             groups: self.groups.iter().map(|(group, state)| (*group, state.numbered.index)).collect(),

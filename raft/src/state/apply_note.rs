@@ -67,7 +67,6 @@ impl HomeState {
                 // Nobody else could end them.
                 self.alarms.retain(|alarm| alarm.member != member);
                 self.short.remove(&member);
-                self.sets.members.remove(&member);
                 effects.members = true;
             }
             Note::MemberStore { member, store } => {

@@ -176,6 +176,18 @@ impl HomeState {
         HomeState { sets: end.sets.clone(), ranges: end.ranges.clone(), own_set: end.own_set, ..self }
     }
 
+    /// The sets that have a group other than home.
+    pub(crate) fn sets_with_groups(&self) -> BTreeSet<SetId> {
+        self.groups.keys().map(|group| self.sets.of_group(*group)).collect()
+    }
+
+    /// Makes the state of any member that of one whose set has never had a group. It has no keys, so its history starts here.
+    pub(crate) fn start_empty(&mut self) {
+        self.locks.forget_standing();
+        self.history = [self.start_at(self.index + 1)].into();
+        self.history_bytes = 0;
+    }
+
     /// First raft index that the watch history still needs, of each group that this member has.
     pub(crate) fn history_floors(&self) -> impl Iterator<Item = (GroupId, u64)> {
         let front = self.history.front();

@@ -3,6 +3,10 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use bytes::Bytes;
+use engine::KeyRange;
+use futures_util::future;
+
 use super::Store;
 use crate::cluster::until_followed;
 use crate::transport::Lane;
@@ -30,7 +34,7 @@ impl Store {
         let Response::Members(members) = self.submit(Command::Member(change.clone())).await?.answer else {
             unreachable!("the response lists members")
         };
-        until_followed(&self.parts.groups, &change, self.election_timeout()).await;
+        until_followed(&self.parts.applied, &self.parts.groups, &change, self.election_timeout()).await;
         Ok(members)
     }
 
@@ -44,6 +48,21 @@ impl Store {
     #[must_use]
     pub fn own_set(&self) -> SetId {
         self.parts.applied.own_set()
+    }
+
+    /// `key` and `range_end` of a read that needs no other replica set, for health checks. It has all keys if there is one set, and none
+    /// if this member's set owns none.
+    #[must_use]
+    pub fn own_interval(&self) -> (Bytes, Bytes) {
+        let (placement, lowest) = (self.parts.applied.placement(), Bytes::from_static(&[0]));
+        let own = placement
+            .holders(&KeyRange::all(), i64::MAX)
+            .into_iter()
+            .find(|(_, set)| *set == placement.own_set);
+        match own {
+            Some((keys, _)) => (keys.start.max(lowest.clone()), keys.end.unwrap_or(lowest)),
+            None => (Bytes::from_static(&[1]), Bytes::from_static(&[1])),
+        }
     }
 
     /// Whether this member votes in every raft group of its set. A new member does once it has their logs; until then the cluster cannot spare any
@@ -89,6 +108,26 @@ impl Store {
     /// To be called before a clean stop: transfers leadership if this member leads and another one can, which spares clients an election.
     /// Takes an election timeout at most, and no time if no other member is up.
     pub async fn hand_over(&self) {
+        future::join(self.hand_over_home(), self.hand_over_set()).await;
+    }
+
+    /// With several replica sets, all keys are in the groups other than home.
+    async fn hand_over_set(&self) {
+        let (groups, peers) = (self.parts.groups.others.all(), self.parts.applied.set_peers());
+        let led =
+            groups.iter().filter(|(_, group)| self.parts.applied.is_divided() && group.leads_in().is_some());
+        let is_up = |member| peers.contains(&member) && self.parts.links.connected_since(member).is_some();
+        let transfers = led.map(|(_, group)| async move {
+            let Some(successor) = group.successor(is_up) else { return };
+            group.transfer_leader(successor).await;
+            if group.leads_in().is_some() {
+                group.leader_changed_within(self.election_timeout()).await;
+            }
+        });
+        future::join_all(transfers).await;
+    }
+
+    async fn hand_over_home(&self) {
         if self.home().leads_in().is_none() {
             return;
         }

@@ -135,24 +135,32 @@ impl Store {
         self.submit(Command::Lead { group, member }).await.map(drop)
     }
 
-    /// Begins another group, which owns nothing yet; gives its number once it has a leader, or some seconds later.
+    /// Begins another group, which owns nothing yet, in the replica set with the fewest; gives its number once it has a leader, or some seconds later.
     ///
     /// # Errors
     /// [`Error::Unhealthy`] if a member is away, or on its way in or out; [`Error::TooManyGroups`];
     /// [`Error::LeaderChanged`] if the outcome is unknown.
     pub async fn group_add(&self) -> Result<u32> {
         self.check_root()?;
-        let At { answer: Response::Group(group), .. } = self.submit(Command::GroupAdd).await? else {
-            unreachable!("a new group has a number")
+        Ok(self.until_group_is_led(self.submit(Command::GroupAdd).await?.answer).await)
+    }
+
+    /// Returns the new group in `response` once it has a leader, or some seconds later.
+    pub(super) async fn until_group_is_led(&self, response: Response) -> u32 {
+        let Response::Group(id) = response else { unreachable!("a new group has a number") };
+        let is_led = || match self.parts.groups.get(id) {
+            Some(group) => group.leader().is_some(),
+            // In another set, a cut tells.
+            None => self.parts.applied.group(id).is_some_and(|group| group.numbered.index > 0),
         };
         let has_leader = async {
-            while self.parts.groups.get(group).is_none_or(|group| group.leader().is_none()) {
+            while !is_led() {
                 tokio::time::sleep(LOOK_EVERY).await;
             }
         };
         // It will have one: who asked is not told that it failed.
         let _ = tokio::time::timeout(Duration::from_millis(self.parts.config.request_ms()), has_leader).await;
-        Ok(group)
+        id
     }
 
     /// Moves the ranges of a group to the remaining groups, and retires it. Returns once it has stopped on this member, or some seconds
@@ -174,7 +182,9 @@ impl Store {
         }
         self.submit(Command::GroupRetire(group)).await?;
         let has_stopped = async {
-            while self.parts.other_groups.progress.get(group).is_some() {
+            while self.parts.other_groups.progress.get(group).is_some()
+                || self.parts.applied.group(group).is_some()
+            {
                 tokio::time::sleep(LOOK_EVERY).await;
             }
         };

@@ -24,6 +24,7 @@ mod open;
 mod policy;
 mod ranges;
 mod recovery;
+mod set_members;
 mod sets;
 mod status;
 mod tasks;

@@ -139,7 +139,7 @@ pub(super) fn start_cluster_tasks(parts: &Parts, space: Arc<SpaceMonitor>, disk:
         interval: Duration::from_millis(parts.config.compare_ms),
         engine: parts.engine.clone(),
         applied: parts.applied.clone(),
-        home: parts.groups.home.clone(),
+        groups: parts.groups.clone(),
         links: parts.links.clone(),
         router: parts.router.clone(),
         corrupt: parts.corrupt.clone(),

@@ -26,6 +26,8 @@ pub(crate) const APPLIED: u8 = 27;
 pub(crate) const ASK_SET: u8 = 28;
 /// Read keys that your set holds: a `Query`. The response is an `Option<Found>`. Since format version 3.
 pub(crate) const QUERY: u8 = 29;
+/// Who votes in the groups of your set, as of this raft index of the home log? The response is an `Option` of ids. Since format version 3.
+pub(crate) const VOTERS: u8 = 33;
 /// Measure the ranges of your set: whether this is a periodic check. The response is an `Option<SetSummary>`. Since format version 3.
 pub(crate) const SET_SUMMARY: u8 = 35;
 /// Read changes that your set held: a `WatchRequest`. The response is an `Option<WatchResponse>`. Since format version 3.

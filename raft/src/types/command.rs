@@ -126,7 +126,7 @@ pub(crate) enum Response {
     Done,
     /// From a group other than home: the write would change nothing, and must be served as a read.
     Nothing,
-    /// From a group other than home: the home group must run the write.
+    /// From a group other than home: the home group must run the write. To a new replica set: the home group still owns keys.
     Home,
     /// The id of a new group.
     Group(GroupId),

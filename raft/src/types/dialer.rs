@@ -22,18 +22,32 @@ pub type Dialing = Pin<Box<dyn Future<Output = io::Result<Box<dyn Connection>>> 
 pub struct Dialer {
     dial: Arc<dyn Fn(Vec<String>) -> Dialing + Send + Sync>,
     build: Arc<Build>,
+    replication_factor: Option<u32>,
 }
 
 impl Dialer {
     /// A dialer that connects by `dial`.
     pub fn new(dial: impl Fn(Vec<String>) -> Dialing + Send + Sync + 'static) -> Self {
-        Dialer { dial: Arc::new(dial), build: Arc::default() }
+        Dialer { dial: Arc::new(dial), build: Arc::default(), replication_factor: None }
     }
 
     /// Sets the build that the member announces in every hello, and with it the highest cluster version that it allows.
     #[must_use]
     pub fn announcing(self, build: Build) -> Self {
         Dialer { build: Arc::new(build), ..self }
+    }
+
+    /// Sets the replication factor that a founder announces, as part of its cluster id: whoever creates its identity passes it to
+    /// [`crate::Identity::with_replication_factor`].
+    #[must_use]
+    pub fn with_replication_factor(self, replication_factor: Option<u32>) -> Self {
+        Dialer { replication_factor, ..self }
+    }
+
+    /// See [`Dialer::with_replication_factor`].
+    #[must_use]
+    pub fn replication_factor(&self) -> Option<u32> {
+        self.replication_factor
     }
 
     pub(crate) fn build(&self) -> &Build {

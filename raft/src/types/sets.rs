@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use super::request::KeyValue;
+use super::request::{KeyValue, Member};
 
 /// The number of a replica set.
 pub type SetId = u32;
@@ -116,6 +116,14 @@ pub(crate) enum SetCommand {
     Drain { set: SetId, is_draining: bool },
     /// The home leader's own transaction for the next slice. From a peer it has no effect.
     Slice,
+    /// Adds a set of these new members.
+    Add(Vec<Member>),
+    /// Removes a set with its groups and members.
+    Remove(SetId),
+    /// Adds a member to a set.
+    AddMember(Member, SetId),
+    /// Creates a group in a set.
+    AddGroup(SetId),
 }
 
 /// A live key as one member sends it to another.

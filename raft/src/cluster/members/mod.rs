@@ -22,6 +22,7 @@
 //! * It never has a voter that is not, or was not, a member.
 
 mod step;
+mod votes;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -36,8 +37,8 @@ use crate::replica::AppliedState;
 use crate::transport::{Lane, Links};
 use crate::types::HOME;
 use crate::types::request::{Member, MemberChange};
-use crate::types::sets::FIRST_SET;
 use step::{Next, Of, next};
+pub(crate) use votes::agreed_voters;
 
 /// Pause before a leader looks again at a member that lacks the log, or tries again what was refused.
 const PAUSE: Duration = Duration::from_millis(50);
@@ -87,8 +88,7 @@ impl Reconciler {
         let mut changes = self.applied.subscribe_members();
         let wanted = self.applied.roles_in(id);
         // A group that has only just begun may count on who is to leave. Imported data names the founders before their sets.
-        let awaits_sets = self.config.identity.replication_factor().is_some()
-            && self.applied.placement().sets.highest == FIRST_SET;
+        let awaits_sets = self.applied.awaits_initial_sets(&self.config.identity);
         if awaits_sets || id == HOME && !have_all_started(&self.applied, &self.groups) {
             tokio::time::sleep(PAUSE).await;
             return;
@@ -97,8 +97,11 @@ impl Reconciler {
             // Another change is under way.
             None => Next::Rest,
             Some(now) => {
-                let elsewhere =
-                    if id == HOME { self.voters_of_others() } else { self.memberships.home().members() };
+                let elsewhere = if id == HOME {
+                    self.voters_of_others(&now).await
+                } else {
+                    self.memberships.home().members()
+                };
                 let of = match id {
                     HOME => Of::Home { voters_elsewhere: &elsewhere },
                     _ => Of::Other { in_home: &elsewhere },
@@ -153,12 +156,6 @@ impl Reconciler {
         }
     }
 
-    /// Who votes in another group than home, as far as this member knows.
-    fn voters_of_others(&self) -> BTreeSet<u64> {
-        let others = self.groups.others.all();
-        others.iter().flat_map(|(_, group)| group.configuration().voters).collect()
-    }
-
     /// Whether these are the members. Who leads another group than home may be late with what the home group says.
     async fn are_members(&self, id: GroupId, members: &BTreeMap<u64, Member>) -> bool {
         self.router.confirm().await.is_ok() && self.applied.roles_in(id) == *members
@@ -190,20 +187,28 @@ fn have_all_started(applied: &AppliedState, groups: &GroupSet) -> bool {
 }
 
 /// Waits until raft has followed a change, but not for ever: nothing is left to do for whoever asked for it.
-pub(crate) async fn until_followed(groups: &GroupSet, change: &MemberChange, at_most: Duration) {
+pub(crate) async fn until_followed(
+    applied: &AppliedState,
+    groups: &GroupSet,
+    change: &MemberChange,
+    at_most: Duration,
+) {
     let followed = async {
         match change {
             // It leaves the home group last.
             MemberChange::Remove(id) if *id != groups.home.member() => {
                 Group::clone(&groups.home).until_agreed(|now| !now.members().contains(id)).await;
             }
-            MemberChange::Promote(id) => {
-                for mut group in groups.all() {
+            MemberChange::Promote(id) if applied.set_peers().contains(id) || *id == groups.home.member() => {
+                for mut group in groups.voted_in(applied.own_set()) {
                     group.until_agreed(|now| now.voters.contains(id)).await;
                 }
             }
-            // The one will be told, the others need nobody's consent.
-            MemberChange::Remove(_) | MemberChange::Add(_) | MemberChange::Move { .. } => {}
+            // The first will be told, the second votes in another set, and the others need nobody's consent.
+            MemberChange::Remove(_)
+            | MemberChange::Promote(_)
+            | MemberChange::Add(_)
+            | MemberChange::Move { .. } => {}
         }
     };
     // If it takes longer, it is done later.

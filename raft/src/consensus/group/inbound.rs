@@ -78,11 +78,13 @@ impl RaftService {
         if let Some((term, index)) = purged.map(|id| position(&id)) {
             match lacks(&self.log, group.id(), (term, index)) {
                 Ok(false) => {}
-                Ok(true) if self.other_groups.is_empty() => {
+                Ok(true) if self.other_groups.is_empty() && !self.applied.is_divided() => {
                     self.lifecycle.fail(Error::Behind { term, index });
                     return None;
                 }
-                Ok(true) if self.applied.cluster_version() >= FormatVersion::V3 => {
+                Ok(true)
+                    if self.applied.cluster_version() >= FormatVersion::V3 || self.applied.is_divided() =>
+                {
                     self.fail_behind(group.id(), (term, index));
                     return None;
                 }

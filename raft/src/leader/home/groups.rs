@@ -1,14 +1,16 @@
 //! The other groups, as the home leader manages them: new groups, and the ownership of ranges.
 
+use std::collections::BTreeSet;
+
 use engine::KeyRange;
 use engine::log::GroupId;
 
 use super::HomeEvaluator;
 use crate::eval::Touched;
-use crate::local::identity::Division;
 use crate::state::assign;
-use crate::state::{Note, Place, Placed};
+use crate::state::{Note, Place, Placed, SetNote};
 use crate::types::request::RangeChange;
+use crate::types::sets::{FIRST_SET, SetId};
 use crate::types::{Command, Error, HOME, Response, Result};
 
 /// Entries that a member may lag by when a group is created.
@@ -32,24 +34,43 @@ impl HomeEvaluator {
         Response::Done
     }
 
-    /// Creates a group. Every member must be active and up to date, since none can be left behind afterwards, and raft must agree on the
-    /// members. No batch may be in flight.
+    /// Creates a group in the set with the fewest. No batch may be in flight.
     pub(super) fn add_group(&mut self, notes: &mut Vec<Note>) -> Result<GroupId> {
+        let sets = self.sets.ids().filter(|set| self.has_group(*set) && !self.sets.is_draining(*set));
+        let set =
+            sets.min_by_key(|set| self.running_groups(*set).count()).expect("the first set never drains");
+        self.add_group_to(set, notes)
+    }
+
+    /// Creates a group in a set that [is up to date](Self::is_up_to_date). No batch may be in flight.
+    pub(super) fn add_group_to(&mut self, set: SetId, notes: &mut Vec<Note>) -> Result<GroupId> {
+        self.check_set(set)?;
         let highest = self.groups.keys().copied().fold(self.retirements.highest, GroupId::max);
-        let has_room = 1 + self.groups.len() < Division::GROUPS_MAX as usize;
+        let has_room = self.free_groups() > 0 || !self.has_group(set);
         let group = highest.checked_add(1).filter(|_| has_room).ok_or(Error::TooManyGroups)?;
-        let members = self.io.applied.member_ids();
-        let is_ready = |member: &u64| {
-            *member == self.group.member()
-                || self.group.progress(*member).is_some_and(|progress| progress.is_within(LAG_ENTRIES_MAX))
-        };
-        let agreed = self.group.agreed_configuration().map(|agreed| agreed.members());
-        if agreed.as_ref() != Some(&members) || !members.iter().all(is_ready) {
+        if !self.is_up_to_date(set) {
             return Err(Error::Unhealthy);
+        }
+        if set != FIRST_SET {
+            notes.push(self.change_sets(SetNote::Group { group, set }));
         }
         self.groups.insert(group, Place::default());
         notes.push(Note::Born(group));
         Ok(group)
+    }
+
+    /// Whether every member of a set is active and has the home log, and raft agrees on them: a new group can leave none behind.
+    pub(super) fn is_up_to_date(&self, set: SetId) -> bool {
+        let members: BTreeSet<u64> = self.io.applied.members_of(set).into_keys().collect();
+        let is_ready = |member: &u64| {
+            *member == self.group.member()
+                || self.group.progress(*member).is_some_and(|progress| progress.is_within(LAG_ENTRIES_MAX))
+        };
+        let Some(mut agreed) = self.group.agreed_configuration().map(|agreed| agreed.members()) else {
+            return false;
+        };
+        agreed.retain(|member| self.sets.of_member(*member) == set);
+        !members.is_empty() && agreed == members && members.iter().all(is_ready)
     }
 
     pub(super) fn prefer_leader(&self, group: GroupId, member: u64, notes: &mut Vec<Note>) -> Result<()> {
@@ -58,6 +79,12 @@ impl HomeEvaluator {
         }
         if member != 0 && self.io.applied.member(member).is_none() {
             return Err(Error::MemberNotFound);
+        }
+        let set = self.sets.of_group(group);
+        if member != 0 && self.sets.of_member(member) != set {
+            return Err(Error::SetChange(format!(
+                "group {group} is in replica set {set}, and member {member:x} is not; choose a member of that set"
+            )));
         }
         notes.push(Note::Lead { group, member });
         Ok(())

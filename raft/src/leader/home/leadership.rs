@@ -171,7 +171,7 @@ impl HomeEvaluator {
         self.group.quorum_age().map_or(now, |age| now + election.saturating_sub(age))
     }
 
-    /// Extends the lease clock, and raises the log floor.
+    /// Extends the lease clock, creates a new set's first group, and raises the log floor.
     async fn check_periodically(&mut self, now: Instant, has_room: bool) -> Result<()> {
         if !has_room {
             self.inbox.drop_abandoned();
@@ -179,6 +179,9 @@ impl HomeEvaluator {
         if !self.standing.decides_alone {
             let until = self.followed_until(now);
             self.io.leadership.update_lease_clock(|clock| clock.extend(now, until));
+        }
+        if has_room && let Some(command) = self.first_group_due() {
+            return self.turn(&mut vec![(command.into(), None)]).await;
         }
         let useful = self.floor_wanted.max(*self.io.flushed.borrow());
         match self.io.retention.next_floor(&self.group, useful) {

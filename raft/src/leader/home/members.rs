@@ -4,8 +4,10 @@ use std::collections::BTreeSet;
 
 use super::HomeEvaluator;
 use crate::leader::member_rules::{Situation, judge};
-use crate::state::Note;
+use crate::local::MemberRules;
+use crate::state::{Note, SetNote};
 use crate::types::request::{Member, MemberChange};
+use crate::types::sets::{FIRST_SET, SET_SIZES, SetId};
 use crate::types::{Error, FormatVersion, Internal, Response, Result};
 
 impl HomeEvaluator {
@@ -39,14 +41,41 @@ impl HomeEvaluator {
         change: &MemberChange,
         notes: &mut Vec<Note>,
     ) -> Result<Response> {
+        let set = match change {
+            MemberChange::Add(_) => self.set_lacking_member()?,
+            MemberChange::Remove(id) | MemberChange::Promote(id) | MemberChange::Move { id, .. } => {
+                self.sets.of_member(*id)
+            }
+        };
+        self.change_members_of(set, change, notes)
+    }
+
+    /// The same within a given set.
+    pub(super) fn change_members_of(
+        &mut self,
+        set: SetId,
+        change: &MemberChange,
+        notes: &mut Vec<Note>,
+    ) -> Result<Response> {
         let (mut members, links) = (self.io.applied.logged_members(), &self.io.to_groups.links);
+        let rules = self.io.config.member_rules;
+        if let MemberChange::Remove(id) = change
+            && set != FIRST_SET
+            && self.io.applied.voters_of(set).into_iter().eq([*id])
+        {
+            return Err(Error::SetChange(format!(
+                "member {id:x} is the last voter of replica set {set}; drain the set and remove it instead"
+            )));
+        }
         let situation = Situation {
-            members: &members,
+            members: &self.io.applied.members_of(set),
+            all: &members,
             removed: &self.io.applied.removed_members(),
             leader: self.group.member(),
             connected_for: &|member| links.connected_since(member).map(|since| since.elapsed()),
             progress: &|member| self.group.progress(member),
-            rules: self.io.config.member_rules,
+            // A set without a group has no quorum to lose.
+            rules: MemberRules { strict: rules.strict && self.has_group(set), ..rules },
         };
         let note = judge(&situation, change)?;
         tracing::info!(change = %format_args!("{change:x?}"), "changing cluster membership");
@@ -55,11 +84,29 @@ impl HomeEvaluator {
                 members.remove(member);
                 self.alarms.retain(|alarm| alarm.member != *member);
             }
-            Note::MemberUpdate(member) => _ = members.insert(member.id, member.clone()),
+            Note::MemberUpdate(member) => {
+                if members.insert(member.id, member.clone()).is_none() && set != FIRST_SET {
+                    notes.push(self.change_sets(SetNote::Member { member: member.id, set }));
+                }
+            }
             _ => unreachable!("a change of members is one of these"),
         }
         notes.push(note);
         Ok(Response::Members(members.into_values().collect()))
+    }
+
+    /// The set for a new member that names none: the smallest with fewer than three members, or with an even number.
+    fn set_lacking_member(&self) -> Result<SetId> {
+        if !self.sets.is_divided() {
+            return Ok(FIRST_SET);
+        }
+        let sizes = self.sets.ids().map(|set| (self.io.applied.members_of(set).len(), set));
+        let lacking = sizes.filter(|(size, _)| *size < SET_SIZES[0] || size.is_multiple_of(2)).min();
+        lacking.map(|(_, set)| set).ok_or_else(|| {
+            Error::SetChange(
+                "no replica set lacks a member; first remove the member that is replaced, or name the set with `keelson sets`".into(),
+            )
+        })
     }
 
     /// A member sets its own name and client URLs; the rest is the cluster's decision.

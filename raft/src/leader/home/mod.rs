@@ -9,7 +9,7 @@
 //! * `writes`, `leases`, `admin`, `members`, `groups`, `range_steps`, `retire`: the requests, by subject.
 //! * `large`: deletions that take several batches. `across`, `decide`: transactions over several groups. `cuts`: revisions for other groups.
 //! * `revocation`, `expiry`: leases with keys in other groups.
-//! * `sets`: replica sets. `fetches`: rows from other sets. `moves`: ranges on their way to another set.
+//! * `sets`, `set_changes`: replica sets. `fetches`: rows from other sets. `moves`: ranges on their way to another set.
 //!
 //! INVARIANTS
 //! * `revision`, `compacted`, `leases`, `open_leases`, `alarms`, `auth`, `groups`, `sets` and `ranges` are what the home state will hold once all
@@ -33,6 +33,7 @@ mod moves;
 mod range_steps;
 mod retire;
 mod revocation;
+mod set_changes;
 mod sets;
 mod turn;
 mod writes;

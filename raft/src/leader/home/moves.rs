@@ -20,7 +20,7 @@ use crate::remote::Page;
 use crate::state::{Cut, Note, SetNote, Sets, Slice};
 use crate::types::auth::Caller;
 use crate::types::sets::{FIRST_SET, MovePace, SentRow, SetCommand, SetId};
-use crate::types::{Command, Error, HOME, Result};
+use crate::types::{Command, Error, Result};
 
 /// The slice in progress.
 #[derive(Default)]
@@ -63,7 +63,7 @@ impl HomeEvaluator {
     /// # Errors
     /// [`Error::SetChange`].
     pub(super) fn move_keys(&mut self, keys: KeyRange, to: GroupId, notes: &mut Vec<Note>) -> Result<()> {
-        if to == HOME || self.crosses_sets(&keys, to) {
+        if !self.groups.contains_key(&to) || self.crosses_sets(&keys, to) {
             self.check_target(to)?;
         }
         if !self.crosses_sets(&keys, to) {

@@ -3,7 +3,8 @@
 //! The leader of a draining group reports periodically, and each report prompts the next step. That step depends on the replicated state
 //! and the running transactions alone, so any home leader can take it.
 //!
-//! INVARIANT: when a group is retired, every member has its log up to the last cut. No member could get those entries afterwards.
+//! INVARIANT: when a group is retired, every member of its set has its log up to the last cut, or the set ends too. No member could get
+//! those entries afterwards.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -62,6 +63,12 @@ impl HomeEvaluator {
             return Err(Error::GroupPinned(pin.prefix));
         }
         self.check_version_3()?;
+        let set = self.sets.of_group(group);
+        if self.sets.is_divided() && self.running_groups(set).eq([group]) {
+            return Err(Error::SetChange(format!(
+                "group {group} is the last one of replica set {set}; add another group to the set first, or remove the set"
+            )));
+        }
         if self.retirements.draining.insert(group) {
             tracing::info!(group, "draining raft group");
             notes.push(Note::Drain(group));
@@ -89,12 +96,17 @@ impl HomeEvaluator {
         {
             return;
         }
+        notes.push(self.end_group(group));
+    }
+
+    /// Ends a group that owns nothing; returns the note for the log.
+    pub(super) fn end_group(&mut self, group: GroupId) -> Note {
         self.groups.remove(&group);
         self.open_leases.close_for(group);
         self.ranges.automatic.leaders.remove(&group);
         self.retirements.draining.remove(&group);
         self.retirements.highest = self.retirements.highest.max(group);
-        notes.push(Note::Retire(group));
+        Note::Retire(group)
     }
 
     /// Starts moves of a group's first ranges, each to the remaining group of its set with the fewest.

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use super::HomeEvaluator;
 use crate::state::{Note, SetNote};
+use crate::types::request::MemberChange;
 use crate::types::sets::{FIRST_SET, SetCommand};
 use crate::types::{FormatVersion, Response, Result};
 
@@ -38,6 +39,13 @@ impl HomeEvaluator {
             SetCommand::Drain { set, is_draining } => self.drain_set(set, is_draining, notes)?,
             SetCommand::CancelMoves => self.cancel_moves(notes),
             SetCommand::Slice => {}
+            SetCommand::Add(members) => return self.add_set(members, notes),
+            SetCommand::Remove(set) => self.remove_set(set, notes)?,
+            SetCommand::AddMember(member, set) => {
+                self.check_set(set)?;
+                return self.change_members_of(set, &MemberChange::Add(member), notes);
+            }
+            SetCommand::AddGroup(set) => return self.add_group_to(set, notes).map(Response::Group),
         }
         Ok(Response::Done)
     }

@@ -73,6 +73,12 @@ impl Locks {
         *self = Locks::default();
     }
 
+    /// Drops the locks, and keeps which transactions are over.
+    pub(crate) fn forget_standing(&mut self) {
+        self.standing.clear();
+        self.leases.clear();
+    }
+
     /// Those of a group.
     pub(crate) fn of(&self, group: GroupId) -> impl Iterator<Item = &Lock> {
         self.standing.iter().filter(move |(of, _)| *of == group).map(|(_, lock)| lock)

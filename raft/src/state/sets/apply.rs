@@ -44,7 +44,10 @@ impl Sets {
                     set.is_draining = is_draining;
                 }
             }
-            SetNote::Remove(set) => _ = self.others.remove(&set),
+            SetNote::Remove(set) => {
+                self.others.remove(&set);
+                self.members.retain(|_, of| *of != set);
+            }
             SetNote::Queue { ref keys, to } => self.jobs.push_back(MoveJob {
                 keys: keys.clone(),
                 rest: keys.clone(),

@@ -31,7 +31,7 @@ pub(crate) struct Sets {
     pub(crate) others: BTreeMap<SetId, SetState>,
     /// The highest id that a set has or had.
     pub(crate) highest: SetId,
-    /// The set of each member outside the first.
+    /// The set of each member outside the first, until the set is removed: a removed member may vote in it a while longer.
     pub(crate) members: BTreeMap<u64, SetId>,
     /// The set of each group outside the first, until the group is dropped.
     pub(crate) groups: BTreeMap<GroupId, SetId>,

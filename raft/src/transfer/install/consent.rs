@@ -1,4 +1,4 @@
-//! Replacing a corrupt store needs the consent of every other member, so that it is never the last copy of anything.
+//! Replacing a corrupt store needs the consent of every other member of its replica set, so that it is never the last copy of anything.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -44,7 +44,18 @@ pub async fn renew_damaged(
         members.clone_from(&identity.origin.members);
     }
     let me = identity.origin.member_id;
-    let others: Vec<u64> = members.iter().map(|member| member.id).filter(|id| *id != me).collect();
+    let set = identity.stored_set(&**disk)?;
+    let mut others: Vec<u64> = if stored.home.members.is_empty() && identity.origin.founds {
+        identity
+            .founding_sets()
+            .filter(|(of, _)| *of == set)
+            .flat_map(|(_, members)| members)
+            .map(|member| member.id)
+            .collect()
+    } else {
+        members.iter().map(|member| member.id).filter(|id| stored.home.sets.of_member(*id) == set).collect()
+    };
+    others.retain(|id| *id != me);
     if others.len() < 2 {
         return Ok(false);
     }

@@ -18,6 +18,7 @@ use crate::replica::Indexes;
 use crate::state::HomeState;
 use crate::transport::{Link, kinds};
 use crate::types::request::Member;
+use crate::types::sets::FIRST_SET;
 use crate::types::{Error, Result, codec};
 
 /// Why an attempt came to nothing.
@@ -28,6 +29,8 @@ pub(super) enum Failure {
     Here(Error),
     /// Others are in the cluster than was known here: these.
     Members(Vec<Member>),
+    /// The source is in another replica set, as are all of these.
+    OtherSet(Vec<u64>),
     /// The entries that were saved from the old store are lost, for this reason.
     Kept(&'static str),
 }
@@ -39,11 +42,14 @@ impl From<engine::Error> for Failure {
 }
 
 /// A member that has what is wanted.
-pub(super) struct Source(pub(super) Link);
+pub(super) struct Source {
+    pub(super) member: u64,
+    pub(super) link: Link,
+}
 
 impl Source {
     pub(super) async fn ask(&self, want: Want) -> std::result::Result<Piece, Failure> {
-        let answer = self.0.call(kinds::IMAGE, vec![codec::encode(&want)]).await;
+        let answer = self.link.call(kinds::IMAGE, vec![codec::encode(&want)]).await;
         let answer = answer.map_err(|_| Failure::There(Error::NoLeader))?;
         let answer: Option<Result<Piece>> = codec::decode(&answer);
         answer.unwrap_or(Err(Error::NoLeader)).map_err(Failure::There)
@@ -66,23 +72,36 @@ pub(super) async fn copy(
     let Piece::State(state) = source.ask(Want::State).await? else {
         return Err(malformed("response has no state"));
     };
-    let stored = StoredState::open(Some(&state)).map_err(Failure::There)?;
+    let mut stored = StoredState::open(Some(&state)).map_err(Failure::There)?;
+    let set = stored.home.sets.of_member(identity.origin.member_id);
+    stored.home.own_set = set;
+    let is_state_alone = set != FIRST_SET && !stored.home.sets_with_groups().contains(&set);
+    if is_state_alone {
+        stored.home.start_empty();
+        stored.others.clear();
+    }
     let home = &stored.home;
     if let Some(members) = newer_members(plan, home) {
         return Err(Failure::Members(members));
     }
     // The log is kept for a member from when it was added on.
-    let knows_us = identity.origin.founds || home.members.contains_key(&identity.origin.member_id);
+    let founds_one_set = identity.origin.founds && identity.replication_factor().is_none();
+    let knows_us = founds_one_set || home.members.contains_key(&identity.origin.member_id);
     if !knows_us || !plan.accepts(home) {
         // It is behind too.
         return Err(Failure::There(Error::NoLeader));
     }
+    let is_foreign = |member: &u64| home.sets.of_member(*member) != set;
+    if !is_state_alone && is_foreign(&source.member) {
+        return Err(Failure::OtherSet(home.members.keys().copied().filter(is_foreign).collect()));
+    }
     versions.advance(&*disk, identity, home.cluster_version).map_err(Failure::Here)?;
+    identity.record_set(&*disk, set).map_err(Failure::Here)?;
     *reaches.lock() = ends(home);
     let compacted = home.compacted.max(0);
     let mut target = Target::new(Engine::open(disk, options)?.engine, compacted);
     if compacted > 0 {
-        for deleted in [false, true] {
+        for deleted in [false, true].into_iter().filter(|_| !is_state_alone) {
             let mut after = None;
             loop {
                 let Piece::Keys(rows) =

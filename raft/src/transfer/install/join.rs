@@ -1,6 +1,6 @@
 //! The member that gets a store: it tries each peer in turn, and has all of them keep their logs meanwhile.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -64,6 +64,8 @@ pub async fn join(
     let mut plan = begin(&*disk, identity)?;
     let removed = Arc::new(AtomicBool::new(false));
     let me = identity.origin.member_id;
+    // Members of other sets, to be skipped once. They are asked again later, since only they may know of new peers.
+    let mut foreign = BTreeSet::new();
     loop {
         let links = join_links(
             identity,
@@ -74,7 +76,10 @@ pub async fn join(
         );
         let others: Vec<u64> = plan.members.iter().map(|member| member.id).filter(|id| *id != me).collect();
         for other in &others {
-            let source = Source(links.to(*other, Lane::Data));
+            if foreign.remove(other) {
+                continue;
+            }
+            let source = Source { member: *other, link: links.to(*other, Lane::Data) };
             clear(&*disk).map_err(failed)?;
             let reaches = Mutex::default();
             // Before it is said what there is, so that the logs go on from there.
@@ -117,6 +122,9 @@ pub async fn join(
                         tracing::warn!(%error, "failed to persist cluster membership");
                     }
                     break;
+                }
+                Err(Failure::OtherSet(members)) => {
+                    foreign.extend(members.into_iter().filter(|member| member != other));
                 }
                 Err(Failure::There(error @ Error::Compacted)) => {
                     tracing::warn!(from = %format_args!("{other:x}"), %error, "snapshot is no longer available on the peer; restarting the transfer");

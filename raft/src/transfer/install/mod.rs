@@ -14,6 +14,9 @@
 //! and installed again like that of a new member, so the disk never holds two stores. With several groups it
 //! carries over the entries that the image may lack (`kept`).
 //!
+//! REPLICA SETS. The state tells a member its set, and only members of that set have its image. While the set has no group, its image is the
+//! state alone, and any member has that.
+//!
 //! It asks piece by piece (`source`), and each piece says by itself which it is. The other side keeps what it shows readable, however often
 //! the cluster compacts meanwhile: until the newcomer is done, or silent for some seconds, or the disk is short of space. If a compaction then
 //! takes away what is still to come, or the other side restarts or is gone, the newcomer begins anew.
@@ -45,9 +48,10 @@ pub use join::{join, unfinished};
 pub(crate) use plan::{give_up, give_up_keeping, reach_of, renew};
 pub(crate) use source::ImageSource;
 
-/// Up to where a state has applied each group's log.
+/// Up to where a state has applied each group's log. Of another set's log its member needs nothing.
 fn ends(home: &HomeState) -> Indexes {
-    let others = home.groups.iter().map(|(group, state)| (*group, state.numbered.index));
+    let end = |group: GroupId| if home.is_local(group) { home.last_cut(group) } else { u64::MAX };
+    let others = home.groups.keys().map(|group| (*group, end(*group)));
     std::iter::once((HOME, home.index)).chain(others).collect()
 }
 

@@ -110,7 +110,11 @@ pub(crate) fn give_up_keeping(
     if !lacks(log, group, place)? {
         return Ok(());
     }
-    let kept = Kept::save(disk, log, applied, majority)?;
+    let mut kept = Kept::save(disk, log, applied, majority)?;
+    if group == HOME {
+        // A peer that is below the log floor too would only hand on its lack.
+        kept.reach = kept.reach.max(place);
+    }
     Plan { kept: Some(kept), ..Plan::keeping_to(log, members) }.store(disk)
 }
 

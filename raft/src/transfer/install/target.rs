@@ -6,10 +6,10 @@ use bytes::Bytes;
 use engine::log::{Entry, GroupId, Kind, Record};
 use engine::{Applied, Engine, Revision, Space, Write};
 
+use super::Row;
 use super::copy::{Failure, malformed};
 use super::kept::Kept;
 use super::plan::Reach;
-use super::{Row, ends};
 use crate::consensus::{StoredState, vote_record};
 use crate::replica::{Indexes, position_of};
 use crate::state::{Effects, PartsEffect, attachment};
@@ -120,7 +120,7 @@ impl Target {
             tracing::info!(entries, "kept the log entries that follow the snapshot");
         }
         self.engine.apply(&[], home.revision);
-        self.flush(ends(home), stored.encode()).await?;
+        self.flush(image.iter().map(|(group, last)| (*group, last.1)).collect(), stored.encode()).await?;
         Ok(log.note_end()?)
     }
 

@@ -123,7 +123,7 @@ impl Cluster {
         self.servers[at] = Some(server);
     }
 
-    fn identity(&self, id: u64) -> Identity {
+    pub(crate) fn identity(&self, id: u64) -> Identity {
         let at = usize::try_from(id - 1).expect("small");
         let identity = Identity::new(self.origins[at].clone(), self.stores[at]);
         match self.replication_factor.filter(|_| identity.origin.founds) {

@@ -1,0 +1,96 @@
+//! Adds and removes replica sets, and adds members and groups to them.
+
+use futures_util::future::try_join_all;
+
+use super::Store;
+use crate::types::request::{Member, RangeChange};
+use crate::types::sets::{SetCommand, SetId};
+use crate::types::{Command, Error, FormatVersion, HOME, Response, Result};
+
+/// How often the home group's keys are moved away: the range reconciler or an operator may move some back meanwhile.
+const ATTEMPTS_MAX: usize = 4;
+/// Ranges that leave the home group at the same time.
+const MOVES_MAX: usize = 64;
+
+impl Store {
+    /// Adds a replica set of 3 or 5 new members, and returns its id. They then start as after [`Store::member_change`], and the set gets
+    /// its first group once all are up to date.
+    ///
+    /// Before the second set, the home group gives its keys to another group, which is created if need be; nothing is copied. After any
+    /// failure the call may be repeated.
+    ///
+    /// # Errors
+    /// [`Error::PermissionDenied`] for all but root; [`Error::Version`] below cluster version 3; [`Error::SetChange`]; those of [`Error`]
+    /// about members; those of [`Store::group_add`].
+    pub async fn add_set(&self, members: Vec<Member>) -> Result<SetId> {
+        for _ in 0..ATTEMPTS_MAX {
+            if self.change_sets(SetCommand::Add(members.clone())).await? == Response::Done {
+                return Ok(self.parts.applied.placement().sets.of_member(members[0].id));
+            }
+            self.empty_home_group().await?;
+        }
+        Err(Error::SetChange(
+            "ranges keep moving back to the home group; pause the range policy, and retry".into(),
+        ))
+    }
+
+    /// Removes a replica set that holds no keys, with its groups and members. They need not be up.
+    ///
+    /// # Errors
+    /// [`Error::SetChange`] with the reason and the way out; [`Error::LeaderChanged`] if the outcome is unknown; as [`Store::add_set`].
+    pub async fn remove_set(&self, set: SetId) -> Result<()> {
+        self.change_sets(SetCommand::Remove(set)).await.map(drop)
+    }
+
+    /// Adds a member to a given replica set, and returns all members afterwards.
+    ///
+    /// # Errors
+    /// As [`Store::member_change`] and [`Store::remove_set`].
+    pub async fn member_add_to_set(&self, member: Member, set: SetId) -> Result<Vec<Member>> {
+        let Response::Members(members) = self.change_sets(SetCommand::AddMember(member, set)).await? else {
+            unreachable!("the response lists members")
+        };
+        Ok(members)
+    }
+
+    /// As [`Store::group_add`], in a given replica set.
+    ///
+    /// # Errors
+    /// As [`Store::group_add`] and [`Store::remove_set`].
+    pub async fn group_add_to_set(&self, set: SetId) -> Result<u32> {
+        let response = self.change_sets(SetCommand::AddGroup(set)).await?;
+        Ok(self.until_group_is_led(response).await)
+    }
+
+    async fn change_sets(&self, command: SetCommand) -> Result<Response> {
+        self.check_root()?;
+        if !self.allows(FormatVersion::V3) {
+            return Err(Error::Version(format!(
+                "replica sets need cluster version 3, but the cluster is at {}; upgrade all members and remove --max-cluster-version",
+                self.cluster_version()
+            )));
+        }
+        Ok(self.submit(Command::Set(command)).await?.answer)
+    }
+
+    /// Gives the home group's ranges to another group of the only set.
+    async fn empty_home_group(&self) -> Result<()> {
+        let (applied, retiring) = (&self.parts.applied, self.parts.applied.retirements());
+        let running = applied
+            .numbered()
+            .1
+            .into_iter()
+            .map(|(group, _)| group)
+            .find(|group| !retiring.contains_key(group));
+        let to = match running {
+            Some(group) => group,
+            None => self.group_add().await?,
+        };
+        let ranges: Vec<_> = applied.ranges().all().filter(|(_, owner)| *owner == HOME).collect();
+        for ranges in ranges.chunks(MOVES_MAX) {
+            let moves = ranges.iter().map(|(keys, _)| RangeChange::Move { key: keys.start.clone(), to });
+            try_join_all(moves.map(|change| self.submit(Command::Range(change)))).await?;
+        }
+        Ok(())
+    }
+}
