@@ -19,7 +19,7 @@ use hyper::body::Incoming;
 use hyper::client::conn::http1;
 use hyper_util::rt::TokioIo;
 use raft::request::Member;
-use raft::{Connection, Dialer, Origin, Store, has_same_flags};
+use raft::{Connection, Dialer, Origin, Store, has_same_flags, set_disagreement};
 use serde::Deserialize;
 use tokio::net::{TcpStream, UnixStream};
 use tonic::body::Body;
@@ -241,8 +241,10 @@ async fn members(url: &str, tls: Option<&Arc<Tls>>) -> io::Result<Told> {
 /// Judges a founder without data by what one of the others tells.
 fn may_found(origin: &Origin, told: &Told) -> Result<(), String> {
     if !has_same_flags(told.cluster_id, origin.cluster_id) {
+        let why = set_disagreement(told.cluster_id, origin.cluster_id)
+            .map_or_else(String::new, |why| format!("; {why}"));
         return Err(format!(
-            "cluster ID mismatch: {:x} from --initial-cluster and its token, but the peers have {:x}",
+            "cluster ID mismatch: {:x} from --initial-cluster and its token, but the peers have {:x}{why}",
             origin.cluster_id, told.cluster_id
         ));
     }

@@ -34,7 +34,7 @@ pub struct Settings {
     pub listen: ListenSettings,
     /// What a member without data is and becomes part of, or why it cannot start.
     pub bootstrap: Result<Origin, String>,
-    /// How it reaches other members.
+    /// How it reaches other members, and what it announces to them: its build, and the replication factor of a new cluster.
     pub dialer: Dialer,
     /// Which changes of members are refused.
     pub member_rules: MemberRules,
@@ -195,9 +195,11 @@ impl Settings {
                 keepalive_min_time: config.grpc_keepalive_min_time,
             },
             bootstrap: bootstrap.map_err(|error| error.to_string()),
-            dialer: peers::dialer(peer_tls).announcing(
-                Build::new(KEELSON_VERSION, KEELSON_COMMIT).with_max_version(config.max_cluster_version),
-            ),
+            dialer: peers::dialer(peer_tls)
+                .announcing(
+                    Build::new(KEELSON_VERSION, KEELSON_COMMIT).with_max_version(config.max_cluster_version),
+                )
+                .with_replication_factor(config.replication_factor),
             member_rules: MemberRules {
                 strict: config.strict_reconfig_check,
                 learners_max: config.max_learners,

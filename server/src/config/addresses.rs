@@ -149,8 +149,13 @@ fn initial_cluster(
         let name = if name.is_empty() { "default" } else { name };
         return Ok(vec![InitialMember { name: name.to_owned(), peer_urls: advertise_peer.0.clone() }]);
     }
-    parse_members(text)
-        .map_err(|error| broken_rule(given, FLAG, format!("error setting up --initial-cluster: {error}")))
+    let mut members = parse_members(text)
+        .map_err(|error| broken_rule(given, FLAG, format!("error setting up --initial-cluster: {error}")))?;
+    if flags.own.replication_factor.0 != 0 {
+        let names = || text.split(',').filter_map(|pair| pair.split_once('=')).map(|(name, _)| name);
+        members.sort_by_cached_key(|member| names().position(|name| name == member.name));
+    }
+    Ok(members)
 }
 
 fn bindable(given: &[Given], flag: &str, urls: &UrlList) -> Result<Vec<ListenUrl>, ConfigError> {

@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use raft::request::Member;
-use raft::{Division, Origin};
+use raft::{Division, Identity, Origin};
 
 use super::error::ConfigError;
 use super::flags::ClusterState;
@@ -17,11 +17,12 @@ use super::values::ValueError;
 
 impl Config {
     /// Checks who founds the cluster, or is in it, and computes the ids. Those of a cluster that exists are only what
-    /// they would be in a new one: its members have to be asked.
+    /// they would be in a new one: its members have to be asked. Replica sets are not formed yet: see
+    /// [`Identity::with_replication_factor`].
     ///
     /// # Errors
     /// [`ConfigError::Invalid`] if `--initial-cluster` does not name this member with exactly the URLs it advertises,
-    /// or names a URL twice; or if the members are still to be discovered.
+    /// or names a URL twice; if they do not form replica sets; or if they are still to be discovered.
     pub fn bootstrap(&self) -> Result<Origin, ConfigError> {
         if self.discovery.is_some() {
             return Err(ConfigError::invalid("the members of the cluster have not been discovered yet"));
@@ -50,7 +51,7 @@ impl Config {
         };
         let members: Vec<Member> = self.initial_cluster.iter().map(member).collect();
         let mut ids: Vec<u64> = members.iter().map(|member| member.id).collect();
-        let division = match self.raft_groups {
+        let mut division = match self.raft_groups {
             0 | 1 => Division::default(),
             groups => Division { groups, boundaries: self.raft_boundaries.clone() },
         };
@@ -58,13 +59,22 @@ impl Config {
             // Members that were told of other groups begin another cluster, and refuse each other.
             ids.push(ids::member_id(&division.boundaries, &division.groups.to_string()));
         }
-        Ok(Origin {
+        if self.replication_factor.is_some_and(|factor| members.len() > factor as usize) {
+            // Each set gets a group, whatever --raft-groups says.
+            division.boundaries.clone_from(&self.raft_boundaries);
+        }
+        let origin = Origin {
             division,
             cluster_id: ids::cluster_id(&ids),
             member_id: ids::member_id(&listed, &self.initial_cluster_token),
             founds: self.initial_cluster_state == ClusterState::New,
             members,
-        })
+        };
+        if let Some(factor) = self.replication_factor.filter(|_| origin.founds) {
+            let founder = Identity::new(origin.clone(), 0).with_replication_factor(factor);
+            founder.map_err(|error| ConfigError::invalid(format!("--initial-cluster: {error}")))?;
+        }
+        Ok(origin)
     }
 
     /// This member as it would be listed.

@@ -1,7 +1,7 @@
 //! Configuration: etcd's flags, `ETCD_*` variables and configuration file, turned into one typed [`Config`].
 //!
 //! READING ORDER: `values`, `size` and `url` (texts to values), `flags` (all names), `given` (values with where they were
-//! written), `argv`, `environment` and `file` with `yaml` (the three sources), `support` (what has no effect), `addresses`, `discovery`, `tls` and
+//! written), `argv`, `environment` and `file` with `yaml` (the three sources), `support` (what has no effect), `addresses`, `discovery`, `sets`, `tls` and
 //! `validate` (rules between values), `settings` (the result), `notice` (what is told of it), `bootstrap` and `ids` (a
 //! first start), `help`.
 //!
@@ -29,6 +29,7 @@ mod help;
 mod host;
 pub mod ids;
 mod notice;
+mod sets;
 mod settings;
 mod size;
 mod support;

@@ -150,6 +150,8 @@ pub struct Config {
     pub raft_groups: u32,
     /// Where the parts begin that they get in turn, in order.
     pub raft_boundaries: Vec<String>,
+    /// Members of each replica set of a new cluster. With it, `initial_cluster` is in the order listed.
+    pub replication_factor: Option<u32>,
     /// Bytes of a log segment.
     pub log_segment_bytes: u32,
     /// How often everything stored is read again; zero for never.

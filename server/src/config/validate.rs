@@ -62,6 +62,7 @@ pub(super) fn validate(
     let jwt = auth_token::jwt(&flags.auth.auth_token, given, &mut notices)?;
     warn(&flags, given, &mut notices);
 
+    let replication_factor = super::sets::replication_factor(&flags, given)?;
     let addresses = addresses::resolve(&flags, given, source, default_host)?;
     let data_dir = if flags.member.data_dir.is_empty() {
         let data_dir = format!("{}.keelson", flags.member.name);
@@ -156,6 +157,7 @@ pub(super) fn validate(
         max_cluster_version: max_cluster_version(flags.own.max_cluster_version.0, given)?,
         raft_groups: raft_groups(flags.own.raft_groups.0, given)?,
         raft_boundaries: raft_boundaries(flags.own.raft_boundaries.0),
+        replication_factor,
         log_segment_bytes: segment_bytes(flags.own.log_segment_bytes.0, given)?,
         scrub_interval: flags.own.scrub_interval.at_least_zero(),
         compare_interval: unless_zero(flags.features.corrupt_check_time)

@@ -8,7 +8,6 @@ use std::time::Duration;
 use axum::extract::{Path, RawQuery, State};
 use axum::http::{HeaderValue, Method, StatusCode, header};
 use axum::response::{IntoResponse as _, Response};
-use bytes::Bytes;
 use raft::request::{AlarmKind, Range};
 
 use super::{PLAIN, View, error, not_found_page, refuse_method};
@@ -78,18 +77,11 @@ fn available(view: &View, serializable: bool) -> Result<(), String> {
     checked.map_err(|error| crate::error::answer(&error).1.into_owned())
 }
 
-/// Reads the first key there is; gives the text of what went wrong.
+/// Reads the first key of this member's replica set; gives the text of what went wrong.
 async fn read(view: &View, serializable: bool) -> Result<(), String> {
     available(view, serializable)?;
-    let first = Bytes::from_static(&[0]);
-    let range = Range {
-        key: first.clone(),
-        range_end: first,
-        limit: 1,
-        keys_only: true,
-        serializable,
-        ..Range::default()
-    };
+    let (key, range_end) = view.store.own_interval();
+    let range = Range { key, range_end, limit: 1, keys_only: true, serializable, ..Range::default() };
     match tokio::time::timeout(view.request_timeout, view.store.range(range)).await {
         Ok(Ok(_)) => Ok(()),
         Ok(Err(error)) => Err(crate::error::answer(&error).1.into_owned()),

@@ -21,7 +21,7 @@ use super::member::{self, Member};
 use super::request::front::Surface;
 use super::shard::{self, Arrival, Door};
 use super::startup::auto_join::{Admission, AutoJoin, Candidate, promote_self};
-use super::startup::{conversion, first_start};
+use super::startup::{conversion, first_start, sets};
 use crate::data_dir::permissions::restrict_for_server;
 use crate::flag::{Flag, FlagPole};
 use crate::runtime::executor::Executor;
@@ -67,10 +67,14 @@ async fn serve(
     look(&settings)?;
     if !data_dir::has_member(&settings.data_dir)
         && auto_join.is_none()
-        && let Ok(origin) = settings.bootstrap
+        && let Ok(origin) = settings.bootstrap.clone()
     {
-        let agreed = peers::agree(origin, settings.listen.peer_tls.as_ref()).await;
-        settings.bootstrap = Ok(agreed.map_err(ServeError::Config)?);
+        let origin = sets::new_identity(&settings, origin, 0)?.origin;
+        let agreed =
+            peers::agree(origin, settings.listen.peer_tls.as_ref()).await.map_err(ServeError::Config)?;
+        if !agreed.founds {
+            settings.bootstrap = Ok(agreed);
+        }
     }
     // In this order a second server on the same directory and ports hears of the directory, and one that is refused for
     // its ports has made none.

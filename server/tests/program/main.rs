@@ -10,6 +10,7 @@ mod backups;
 mod commands;
 mod discovery;
 mod files;
+mod founding;
 mod logs;
 mod observed;
 mod peer_tls;

@@ -60,6 +60,10 @@ pub(crate) struct OwnFlags {
     /// twelve ranges suited to Kubernetes.
     #[arg(long, default_value = "")]
     pub(crate) raft_boundaries: Words,
+    /// Members of each replica set in a new cluster: 3 or 5. The members of --initial-cluster form sets in the order listed, and each
+    /// set stores only its own keys, in at least one raft group. 0 means one set of all members.
+    #[arg(long, default_value = "0")]
+    pub(crate) replication_factor: Whole32,
     /// With --peer-cert-file and no --peer-trusted-ca-file, accept peer connections without a certificate, as etcd does. Anyone
     /// who can reach the peer port can then act as a member.
     #[arg(long, default_value = "false")]

@@ -36,7 +36,7 @@ use super::connection::Connections;
 use super::request::clients::Clients;
 use super::request::front::{Front, Parts, Surface};
 use super::request::slow::{Remote, Slow};
-use super::startup::first_start;
+use super::startup::{first_start, sets};
 use crate::api::{AskedHashes, Context, Limits, Readers, Services};
 use crate::auth::{Logins, Passwords};
 use crate::checkpoints::Checkpoints;
@@ -89,14 +89,7 @@ pub(super) async fn open_store(
         Some(identity) => first_start::check(settings, &options, opened, identity)?,
         None => new_identity(settings, disk.as_ref(), &opened, seed).map(|identity| (opened, identity))?,
     };
-    let began = identity.origin.division.groups;
-    // Who came later knows nothing of the beginning.
-    if settings.raft_groups != 0 && identity.origin.founds && settings.raft_groups != began {
-        return Err(ServeError::Config(format!(
-            "this cluster was created with {began} raft groups, not --raft-groups={}; remove the flag",
-            settings.raft_groups
-        )));
-    }
+    sets::check_founded(settings, &identity)?;
     let config = StoreConfig {
         member: MemberFacts {
             id: identity.origin.member_id,
@@ -205,7 +198,7 @@ fn new_identity(
 ) -> Result<Identity, ServeError> {
     check_unused(opened)?;
     let origin = settings.bootstrap.clone().map_err(ServeError::Config)?;
-    let identity = Identity::new(origin, store_id);
+    let identity = sets::new_identity(settings, origin, store_id)?;
     identity.store(disk)?;
     Ok(identity)
 }

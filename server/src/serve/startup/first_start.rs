@@ -19,7 +19,7 @@ use engine::{Engine, Opened, Options};
 use raft::request::Member;
 use raft::{Identity, Origin, Unstarted};
 
-use super::notify;
+use super::{notify, sets};
 use crate::config::Config;
 use crate::data_dir::ETCD_SOURCE;
 use crate::serve_error::ServeError;
@@ -82,6 +82,9 @@ pub(crate) fn check(
         return Ok((opened, identity));
     }
     let adopted = reconcile(&identity.origin, &settings.bootstrap, settings.force_new_cluster)?;
+    if let Some(origin) = &adopted {
+        sets::check_adoption(settings, origin)?;
+    }
     let disk = Arc::clone(opened.engine.disk());
     let store = Unstarted::open(opened, identity)?;
     let identity = match adopted {

@@ -3,6 +3,7 @@
 //! * `mlock`: keeps memory out of swap; `notify`: reports progress and readiness to the service manager.
 //! * `conversion`: converts a data directory of format 1.
 //! * `first_start`: which cluster restored or imported data starts as.
+//! * `sets`: the replica sets of a new cluster.
 //! * `auto_join`: whether an empty member founds a cluster or joins one.
 
 pub(super) mod auto_join;
@@ -10,3 +11,4 @@ pub(super) mod conversion;
 pub(super) mod first_start;
 pub(super) mod mlock;
 pub(super) mod notify;
+pub(super) mod sets;

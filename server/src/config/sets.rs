@@ -1,0 +1,25 @@
+//! The rules of `--replication-factor` that hold for every start. Those for founders are in `bootstrap`.
+
+use raft::FormatVersion;
+use raft::sets::SET_SIZES;
+
+use super::error::ConfigError;
+use super::flags::Flags;
+use super::given::{Given, broken_rule};
+
+/// `None` without the flag.
+pub(super) fn replication_factor(flags: &Flags, given: &[Given]) -> Result<Option<u32>, ConfigError> {
+    let factor = flags.own.replication_factor.0;
+    let rule = if factor == 0 {
+        return Ok(None);
+    } else if !SET_SIZES.contains(&(factor as usize)) {
+        "--replication-factor must be 3 or 5, or 0 for one replica set"
+    } else if flags.own.auto_join.0 {
+        "--auto-join founds one replica set; remove --replication-factor, and add further sets with `keelson sets add`"
+    } else if flags.own.max_cluster_version.0 == FormatVersion::V2.number() {
+        "--replication-factor needs cluster version 3; remove --max-cluster-version"
+    } else {
+        return Ok(Some(factor));
+    };
+    Err(broken_rule(given, "replication-factor", rule.to_owned()))
+}

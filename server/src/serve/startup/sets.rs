@@ -1,0 +1,68 @@
+//! `--replication-factor`: it forms the replica sets of a new cluster. A founder that has data must not contradict it.
+//!
+//! A member that joins learns its set from the cluster, and ignores the flag.
+
+use raft::sets::SET_SIZES;
+use raft::{Identity, Origin};
+
+use crate::serve_error::ServeError;
+use crate::settings::Settings;
+
+/// The identity of a member without data.
+///
+/// # Errors
+/// [`ServeError::Config`] if the members do not form sets.
+pub(in crate::serve) fn new_identity(
+    settings: &Settings,
+    origin: Origin,
+    store_id: u64,
+) -> Result<Identity, ServeError> {
+    let factor = settings.dialer.replication_factor().filter(|_| origin.founds);
+    let identity = Identity::new(origin, store_id);
+    let Some(factor) = factor else { return Ok(identity) };
+    identity
+        .with_replication_factor(factor)
+        .map_err(|error| ServeError::Config(format!("--replication-factor: {error}")))
+}
+
+/// Rejects the flags that contradict how a member has founded its cluster.
+///
+/// # Errors
+/// [`ServeError::Config`].
+pub(in crate::serve) fn check_founded(settings: &Settings, identity: &Identity) -> Result<(), ServeError> {
+    let Origin { founds, members, division, .. } = &identity.origin;
+    if !founds {
+        return Ok(());
+    }
+    let size = identity.replication_factor().map_or(members.len(), |factor| factor as usize);
+    // A smaller cluster may have grown to that size since.
+    if let Some(factor) =
+        settings.dialer.replication_factor().filter(|factor| size >= SET_SIZES[0] && *factor as usize != size)
+    {
+        return Err(ServeError::Config(format!(
+            "this cluster was created with replica sets of {size} members, not --replication-factor={factor}; remove the flag"
+        )));
+    }
+    let least = identity.replication_factor().map_or(0, |_| (members.len() / size) as u32 + 1);
+    if settings.raft_groups != 0 && settings.raft_groups.max(least) != division.groups {
+        return Err(ServeError::Config(format!(
+            "this cluster was created with {} raft groups, not --raft-groups={}; remove the flag",
+            division.groups, settings.raft_groups
+        )));
+    }
+    Ok(())
+}
+
+/// Rejects the flag for restored or imported data that is about to take its members from the flags: each would have all keys.
+///
+/// # Errors
+/// [`ServeError::Config`].
+pub(super) fn check_adoption(settings: &Settings, origin: &Origin) -> Result<(), ServeError> {
+    match settings.dialer.replication_factor() {
+        Some(factor) if origin.members.len() > factor as usize => Err(ServeError::Config(format!(
+            "the data was restored or imported for one replica set, so --replication-factor={factor} cannot divide it; start {factor} \
+             members on it, and add further sets with `keelson sets add`"
+        ))),
+        _ => Ok(()),
+    }
+}
