@@ -17,6 +17,7 @@ use crate::consensus::StoredState;
 use crate::leader::Reachability;
 use crate::local::Announcement;
 use crate::local::identity::Identity;
+use crate::read::history_protocol::{Opening, Span, Step, Stepped};
 use crate::remote::{Found, Query};
 use crate::replica::Report;
 use crate::state::Note;
@@ -74,6 +75,10 @@ fn codecs() -> Vec<Codec> {
         Codec::postcard::<Option<Found>>("QUERY.response"),
         Codec::postcard::<crate::watch::WatchRequest>("WATCH"),
         Codec::postcard::<Option<crate::watch::WatchResponse>>("WATCH.response"),
+        Codec::postcard::<(u64, Span)>("OPEN_HISTORY"),
+        Codec::postcard::<Option<Opening>>("OPEN_HISTORY.response"),
+        Codec::postcard::<(u64, Step)>("READ_HISTORY"),
+        Codec::postcard::<Result<Stepped>>("READ_HISTORY.response"),
         Codec::postcard::<Announcement>("Announcement"),
         // Enums within the above.
         Codec::postcard::<Access>("Access"),
@@ -83,6 +88,9 @@ fn codecs() -> Vec<Codec> {
         Codec::postcard::<CompareResult>("CompareResult"),
         Codec::postcard::<CompareTarget>("CompareTarget"),
         Codec::postcard::<Error>("Error"),
+        Codec::postcard::<Opening>("HistoryOpening"),
+        Codec::postcard::<Step>("HistoryStep"),
+        Codec::postcard::<Stepped>("HistoryStepped"),
         Codec::postcard::<MemberChange>("MemberChange"),
         Codec::postcard::<Piece>("Piece"),
         Codec::postcard::<RangeChange>("RangeChange"),

@@ -15,6 +15,7 @@ use super::router::Router;
 use super::version::VersionRaiser;
 use crate::consensus::RaftService;
 use crate::leader::ReachabilityProbe;
+use crate::read::HistorySessions;
 use crate::remote::Remote;
 use crate::replica::Report;
 use crate::transfer::ImageSource;
@@ -35,6 +36,7 @@ pub(crate) struct PeerService {
     pub(crate) disk_guard: Arc<DiskGuard>,
     pub(crate) version: Arc<VersionRaiser>,
     pub(crate) images: ImageSource,
+    pub(crate) histories: HistorySessions,
     pub(crate) counters: Arc<Counters>,
     /// The reason for the last rejection that was logged.
     pub(crate) last_rejection: Mutex<String>,
@@ -102,6 +104,8 @@ impl PeerService {
             )),
             kinds::DISK => codec::encode(&self.disk_guard.report_to_peer()),
             kinds::PREPARE_VERSION => codec::encode(&self.version.prepare(decode_request(&request)?)),
+            kinds::OPEN_HISTORY => codec::encode(&self.histories.open(from, decode_request(&request)?).await),
+            kinds::READ_HISTORY => codec::encode(&self.histories.step(from, decode_request(&request)?).await),
             kinds::IMAGE => codec::encode(&self.images.give(from, decode_request(&request)?).await),
             _ => return Err(io::Error::new(io::ErrorKind::InvalidData, "unknown request type")),
         })

@@ -1,7 +1,7 @@
 //! The history, oldest change first: what a hash or a copy of it is made of.
 //!
 //! The index is sorted by revisions first; then values are read, some at a time. The log segments of the moment when it was opened
-//! stay until it is dropped.
+//! stay until it is dropped. In a cluster with several replica sets, each set does so with its part ([`super::sets`]).
 
 use std::sync::Arc;
 
@@ -9,6 +9,7 @@ use bytes::Bytes;
 use engine::{Engine, HistoryPages, PageStep, PastVersion, Pin, Revision};
 
 use super::pieces::RowSize;
+use super::sets::{Histories, Merged};
 use crate::admission::Pacer;
 use crate::eval::{EngineView, View};
 use crate::replica::AppliedState;
@@ -18,7 +19,7 @@ use crate::types::{Error, Result};
 /// Versions looked at before other tasks have their turn.
 pub(crate) const STEP_VERSIONS: usize = 1024;
 /// Values read before other tasks have their turn.
-const STEP_VALUES: usize = 64;
+pub(super) const STEP_VALUES: usize = 64;
 
 /// A change that compaction has left.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -35,13 +36,25 @@ pub struct PastChange {
 
 /// A history opened for reading.
 pub struct HistoryRead {
-    engine: Arc<Engine>,
-    pacer: Pacer,
     revision: i64,
     newest: i64,
     compacted: i64,
     live_keys: bool,
-    pages: Option<HistoryPages>,
+    changes: Changes,
+}
+
+enum Changes {
+    /// Nothing is at or below a negative revision.
+    None,
+    Own(OwnChanges),
+    OfSets(Merged),
+}
+
+/// The changes in this member's index.
+struct OwnChanges {
+    engine: Arc<Engine>,
+    pacer: Pacer,
+    pages: HistoryPages,
     _pin: Pin,
 }
 
@@ -54,12 +67,31 @@ impl std::fmt::Debug for HistoryRead {
 impl HistoryRead {
     /// Opens the history up to `revision`, as etcd's HashKV takes it: 0 is the newest, and nothing is at or below a
     /// negative one.
-    pub(crate) fn new(
-        engine: Arc<Engine>,
+    ///
+    /// # Errors
+    /// [`Error::FutureRevision`], [`Error::Compacted`], [`Error::Storage`]; with several sets, as [`Merged::open`].
+    pub(crate) async fn open(histories: &Arc<Histories>, pacer: &Pacer, revision: i64) -> Result<Self> {
+        let remote = &histories.remote;
+        if let Some(own) = HistoryRead::of_one_set(&remote.engine, &remote.applied, pacer, revision) {
+            return own;
+        }
+        let merged = Merged::open(histories, pacer, revision).await?;
+        let Merged { revision, newest, compacted, has_keys, .. } = merged;
+        Ok(HistoryRead { revision, newest, compacted, live_keys: has_keys, changes: Changes::OfSets(merged) })
+    }
+
+    /// As [`HistoryRead::open`], without waiting. `None` if other sets have a part of it.
+    pub(crate) fn of_one_set(
+        engine: &Arc<Engine>,
         applied: &AppliedState,
-        pacer: Pacer,
+        pacer: &Pacer,
         revision: i64,
-    ) -> Result<Self> {
+    ) -> Option<Result<Self>> {
+        let own = || HistoryRead::of_index(Arc::clone(engine), applied, pacer.clone(), revision);
+        if revision < 0 { Some(own()) } else { applied.read_undivided(own) }
+    }
+
+    fn of_index(engine: Arc<Engine>, applied: &AppliedState, pacer: Pacer, revision: i64) -> Result<Self> {
         let view = EngineView::latest(&engine);
         let newest = view.revision();
         let never = applied.compacted().min(0);
@@ -74,14 +106,12 @@ impl HistoryRead {
         let pin = engine.pin();
         drop(view);
         Ok(HistoryRead {
-            engine,
-            pacer,
             revision,
             newest,
             compacted: if compacted > 0 { compacted } else { never },
             live_keys,
-            pages,
-            _pin: pin,
+            changes: pages
+                .map_or(Changes::None, |pages| Changes::Own(OwnChanges { engine, pacer, pages, _pin: pin })),
         })
     }
 
@@ -113,9 +143,33 @@ impl HistoryRead {
     /// deleted key has no revisions. Sorts the index and reads no values; between steps other tasks have their turn.
     ///
     /// # Errors
-    /// [`Error::Storage`]; [`Error::NoSpace`] if there is no room to sort so many changes.
-    pub async fn measure(&mut self, mut each: impl FnMut(Revision, bool, &RowSize)) -> Result<()> {
-        let Some(pages) = &mut self.pages else { return Ok(()) };
+    /// [`Error::Storage`]; [`Error::NoSpace`] if there is no room to sort so many changes. With several replica sets also
+    /// [`Error::SetUnavailable`], and [`Error::Timeout`] if a member fails and a compaction keeps others from taking over.
+    pub async fn measure(&mut self, each: impl FnMut(Revision, bool, &RowSize)) -> Result<()> {
+        match &mut self.changes {
+            Changes::None => Ok(()),
+            Changes::Own(own) => own.measure(each).await,
+            Changes::OfSets(merged) => merged.measure(each).await,
+        }
+    }
+
+    /// The next changes, oldest first; `None` at the end. Sorts the index, if that was not done before, and reads values from the
+    /// disk; between steps other tasks have their turn.
+    ///
+    /// # Errors
+    /// As [`HistoryRead::measure`].
+    pub async fn next(&mut self) -> Result<Option<Vec<PastChange>>> {
+        match &mut self.changes {
+            Changes::None => Ok(None),
+            Changes::Own(own) => own.next().await,
+            Changes::OfSets(merged) => merged.next().await,
+        }
+    }
+}
+
+impl OwnChanges {
+    async fn measure(&mut self, mut each: impl FnMut(Revision, bool, &RowSize)) -> Result<()> {
+        let pages = &mut self.pages;
         loop {
             let turn = self.pacer.turn().await;
             match pages.step(STEP_VERSIONS)? {
@@ -143,13 +197,8 @@ impl HistoryRead {
         }
     }
 
-    /// The next changes, oldest first; `None` at the end. Sorts the index, if that was not done before, and reads values from the
-    /// disk; between steps other tasks have their turn.
-    ///
-    /// # Errors
-    /// As [`HistoryRead::measure`].
-    pub async fn next(&mut self) -> Result<Option<Vec<PastChange>>> {
-        let Some(pages) = &mut self.pages else { return Ok(None) };
+    async fn next(&mut self) -> Result<Option<Vec<PastChange>>> {
+        let pages = &mut self.pages;
         loop {
             let turn = self.pacer.turn().await;
             let read = match pages.step(if pages.is_sorted() { STEP_VALUES } else { STEP_VERSIONS })? {

@@ -4,6 +4,7 @@
 //! * `pieces`: a range as pieces of about so many bytes, whose total is known before the first is sent.
 //! * `chunks`: a range in chunks of rows, read without waiting; deprecated.
 //! * `history`: all changes that compaction has left, oldest first, for a hash or a copy of them.
+//! * `sets`: the same over several replica sets.
 //! * `whole`: everything that a member has at one moment, for a copy that others can read.
 //!
 //! INVARIANT: of a range nothing is pinned between two steps. Each step looks at the compaction revision, and a read whose
@@ -13,6 +14,7 @@ mod chunks;
 mod cursor;
 mod history;
 mod pieces;
+mod sets;
 mod whole;
 
 #[allow(deprecated, reason = "exported for users of the first release")]
@@ -20,4 +22,7 @@ pub use chunks::{RangeChunk, RangeStream};
 pub use history::{HistoryRead, PastChange};
 pub(crate) use history::{STEP_VERSIONS, past_changes};
 pub use pieces::{Piece, RangePieces, RangeRead, RowSize};
+#[cfg(test)]
+pub(crate) use sets::protocol as history_protocol;
+pub(crate) use sets::{Histories, HistorySessions};
 pub use whole::{GrantedLease, WholeRead};

@@ -1,12 +1,11 @@
-//! Everything that a member has at one moment: what a copy of it is made of.
+//! Everything in the cluster at one moment of a member: what a copy of it is made of.
 
 use std::sync::Arc;
 
-use engine::Engine;
-
 use super::history::HistoryRead;
+use super::sets::Histories;
 use crate::admission::Pacer;
-use crate::replica::{AppliedState, Leadership};
+use crate::replica::Leadership;
 use crate::types::auth::Accounts;
 use crate::types::request::{Alarm, Member};
 use crate::types::{Error, Result};
@@ -42,17 +41,17 @@ pub struct WholeRead {
 }
 
 impl WholeRead {
-    /// Opens what the member has now.
+    /// Opens the member's state as it is now, and the history of all sets up to there.
     pub(crate) async fn new(
-        engine: &Arc<Engine>,
-        applied: &AppliedState,
+        histories: &Arc<Histories>,
         leadership: &Leadership,
         pacer: &Pacer,
     ) -> Result<Self> {
+        let applied = &histories.remote.applied;
         loop {
             let now_ms = leadership.lease_time_ms(applied);
             let state = applied.snapshot();
-            match HistoryRead::new(Arc::clone(engine), applied, pacer.clone(), state.revision) {
+            match HistoryRead::open(histories, pacer, state.revision).await {
                 // Its keys come a moment after the state, or were compacted a moment ago: look again.
                 Err(Error::FutureRevision | Error::Compacted) => tokio::task::yield_now().await,
                 Err(error) => return Err(error),

@@ -35,7 +35,7 @@ pub(crate) struct Remote {
     pub(crate) applied: Arc<AppliedState>,
     links: Arc<Links>,
     member: u64,
-    election: Duration,
+    pub(crate) election: Duration,
     /// How long a set may fail to respond before the error names it. Shorter than a request may take.
     pub(crate) patience: Duration,
     /// The member of each set that responded last.

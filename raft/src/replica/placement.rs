@@ -14,7 +14,7 @@ use parking_lot::RwLock;
 use super::applied::AppliedState;
 use super::event_holders::EventHolders;
 use crate::local::Identity;
-use crate::state::{HomeState, Lease, Placement};
+use crate::state::{HomeState, Lease, Placement, Sets};
 use crate::types::HOME;
 use crate::types::request::Member;
 use crate::types::sets::{FIRST_SET, SetId};
@@ -151,6 +151,23 @@ impl AppliedState {
         // A compaction may have dropped the move from the list.
         let is_unknown = revision < state.compacted && epoch < state.sets.epoch;
         (is_unknown || !state.sets.is_unchanged(state.own_set, revision, epoch)).then_some(state.sets.epoch)
+    }
+
+    /// The revision, the compaction revision and the sets of one state. The index may be a moment behind it.
+    pub(crate) fn sets_view(&self) -> (i64, i64, Sets) {
+        let state = self.state.lock();
+        (state.revision, state.compacted, state.sets.clone())
+    }
+
+    /// Waits until the state has a compaction at or above `revision`.
+    pub(crate) async fn until_compacted(&self, revision: i64) {
+        loop {
+            let index = self.index();
+            if self.compacted() >= revision {
+                return;
+            }
+            self.until_index(index + 1).await;
+        }
     }
 
     pub(crate) fn lease_view(&self, id: i64) -> LeaseView {

@@ -1,7 +1,5 @@
 //! etcd's Maintenance service: alarms, defragmentation, and the reads behind hashes and snapshots.
 
-use std::sync::Arc;
-
 use super::{Parts, Store};
 use crate::cluster::Reclaimer;
 use crate::read::{HistoryRead, WholeRead};
@@ -53,36 +51,43 @@ impl Store {
         self.reclaimer().flush().await.map(drop)
     }
 
-    /// Opens this member's history up to `revision` (0: the newest), for a hash of it.
+    /// Opens the history up to `revision` (0: this member's newest), for a hash of it. The keys of this member's replica set are read from
+    /// its own index, the others from one member of each set.
     ///
     /// # Errors
-    /// [`crate::Error::FutureRevision`], [`crate::Error::Compacted`], [`crate::Error::Unconfirmed`].
+    /// [`crate::Error::FutureRevision`], [`crate::Error::Compacted`], [`crate::Error::Unconfirmed`]. With several sets also
+    /// [`crate::Error::SetUnavailable`], [`crate::Error::TooManyRequests`] and [`crate::Error::Timeout`].
+    pub async fn open_history(&self, revision: i64) -> Result<HistoryRead> {
+        self.check_complete()?;
+        self.check_root()?;
+        HistoryRead::open(&self.parts.histories, &self.pacer(Method::Snapshot), revision).await
+    }
+
+    /// As [`Store::open_history`] in a cluster with one replica set, without waiting.
+    ///
+    /// # Errors
+    /// As there; [`crate::Error::SetChange`] if the cluster has several sets.
     pub fn history_read(&self, revision: i64) -> Result<HistoryRead> {
         self.check_complete()?;
         self.check_root()?;
-        HistoryRead::new(
-            Arc::clone(&self.parts.engine),
-            &self.parts.applied,
-            self.pacer(Method::Snapshot),
-            revision,
+        let pacer = self.pacer(Method::Snapshot);
+        HistoryRead::of_one_set(&self.parts.engine, &self.parts.applied, &pacer, revision).unwrap_or_else(
+            || {
+                let text = "the history is spread over several replica sets; use Store::open_history";
+                Err(crate::types::Error::SetChange(text.to_owned()))
+            },
         )
     }
 
-    /// Opens all that this member has now, for a snapshot.
+    /// Opens the state that this member has now, and the history of all replica sets up to there, for a snapshot.
     ///
     /// # Errors
     /// [`crate::Error::Storage`]; [`crate::Error::Unconfirmed`] if it could lack data that this member has served; [`crate::Error::NoLeader`] if the
-    /// member has never heard from a leader.
+    /// member has never heard from a leader; with several sets, as [`Store::open_history`].
     pub async fn whole_read(&self) -> Result<WholeRead> {
         self.check_complete()?;
         self.check_root()?;
-        WholeRead::new(
-            &self.parts.engine,
-            &self.parts.applied,
-            &self.parts.leadership,
-            &self.pacer(Method::Snapshot),
-        )
-        .await
+        WholeRead::new(&self.parts.histories, &self.parts.leadership, &self.pacer(Method::Snapshot)).await
     }
 
     async fn change_alarm(&self, command: Command) -> Result<Vec<Alarm>> {

@@ -44,6 +44,7 @@ use crate::admission::{Gate, Pacer, Profile, Sender, Turns};
 use crate::cluster::{PeerService, RangeManager, Router, VersionRaiser};
 use crate::consensus::{Confirmer, Group, GroupSet, Memberships};
 use crate::local::{CommitFile, StoreConfig, Versions};
+use crate::read::Histories;
 use crate::remote::Remote;
 use crate::replica::{
     AppliedState, Availability, CorruptFiles, Flushes, Holds, HubPort, Leadership, Lifecycle, OtherGroups,
@@ -100,6 +101,7 @@ struct Parts {
     confirmer: Confirmer,
     links: Arc<Links>,
     router: Arc<Router>,
+    histories: Arc<Histories>,
     version_raiser: Arc<VersionRaiser>,
     range_manager: Arc<RangeManager>,
     peer_service: PeerService,

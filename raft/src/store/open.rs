@@ -10,7 +10,7 @@ use parking_lot::Mutex;
 
 use super::tasks::{Evaluators, spawn_until_stopped, start_cluster_tasks};
 use super::{GroupShards, Parts, Store, add_shard};
-use crate::admission::{Gate, keep_counted};
+use crate::admission::{Gate, Sender, keep_counted};
 use crate::cluster::{
     DiskGuard, PeerService, Peers, RangeInputs, RangeManager, Router, RouterInputs, SpaceMonitor,
     VersionRaiser, end_retired_groups,
@@ -21,6 +21,7 @@ use crate::consensus::{
 };
 use crate::leader::{Inbox, ReachabilityProbe};
 use crate::local::{CommitFile, Met, StoreConfig, Versions};
+use crate::read::{Histories, HistorySessions};
 use crate::remote::Remote;
 use crate::replica::{
     Availability, CorruptFiles, Flushes, GroupProgress, HOME_SHARD, Holds, Leadership, Lifecycle,
@@ -236,6 +237,16 @@ impl Store {
                 holds: holds.clone(),
                 corrupt: corrupt.clone(),
             },
+            histories: HistorySessions::new(remote.clone(), {
+                let (gate, turns) = (gate.clone(), shard.turns.clone());
+                move || {
+                    gate.pacer(
+                        Method::Snapshot,
+                        Sender { caller: &Caller::Member, client: Client::default() },
+                        &turns,
+                    )
+                }
+            }),
             counters: counters.clone(),
             last_rejection: Mutex::default(),
         };
@@ -260,6 +271,7 @@ impl Store {
             group_shards: GroupShards::new(spawners, shards.clone()),
             shards,
             relays,
+            histories: Arc::new(Histories::new(remote.clone())),
             remote,
             watch_sources,
             groups,

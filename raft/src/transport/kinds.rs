@@ -26,6 +26,10 @@ pub(crate) const APPLIED: u8 = 27;
 pub(crate) const ASK_SET: u8 = 28;
 /// Read keys that your set holds: a `Query`. The response is an `Option<Found>`. Since format version 3.
 pub(crate) const QUERY: u8 = 29;
+/// Open your set's part of a history: `(session, span)`. The response is an `Option<Opening>`. Since format version 3.
+pub(crate) const OPEN_HISTORY: u8 = 31;
+/// Go on with it: `(session, step)`. The response is a `Result<Stepped>`. Since format version 3.
+pub(crate) const READ_HISTORY: u8 = 32;
 /// Who votes in the groups of your set, as of this raft index of the home log? The response is an `Option` of ids. Since format version 3.
 pub(crate) const VOTERS: u8 = 33;
 /// Measure the ranges of your set: whether this is a periodic check. The response is an `Option<SetSummary>`. Since format version 3.

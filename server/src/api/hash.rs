@@ -75,7 +75,7 @@ pub(super) async fn hash_kv(mut history: HistoryRead) -> raft::Result<(u32, Hist
 /// # Errors
 /// As [`HistoryRead::next`] and [`Store::leases`].
 pub(super) async fn hash_all(store: &Store, readers: &Readers) -> raft::Result<(u32, i64)> {
-    let (mut crc, history) = readers.read(hash_kv(store.history_read(0)?)).await?;
+    let (mut crc, history) = readers.read(hash_kv(store.open_history(0).await?)).await?;
     let mut leases = store.leases().await?.answer;
     leases.sort_unstable();
     leases.iter().for_each(|id| crc = crc32c::crc32c_append(crc, &id.to_be_bytes()));

@@ -90,7 +90,7 @@ impl MaintenanceApi {
             return Ok(self.hash_kv_answer(known, self.0.store.revision()));
         }
         let timer = self.0.metrics.hash_kv_times.start_timer();
-        let history = store.history_read(request.revision).map_err(failed)?;
+        let history = store.open_history(request.revision).await.map_err(failed)?;
         let (hash, history) = self.0.readers.read(hash::hash_kv(history)).await.map_err(failed)?;
         timer.observe_duration();
         let hash = HashOfRevision { hash, revision: history.revision(), compacted: history.compacted() };

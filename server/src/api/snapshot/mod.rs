@@ -1,4 +1,4 @@
-//! Maintenance's Snapshot: all that the member has, as etcd's own database file.
+//! Maintenance's Snapshot: the keys of all replica sets and the member's state, as etcd's own database file.
 //!
 //! Any etcd and its tools read it: `etcdctl snapshot save`, `etcdutl snapshot status` and `restore`. It is made while the
 //! member serves, from one moment: the lengths of all changes are read from the index first, so that each page has its

@@ -1,0 +1,163 @@
+//! One set's part of a history, read from this member's index in pages.
+//!
+//! A request names the position after which its page begins. Pages in order cost one pass; any other position starts the pass again.
+//! Tables and values of the moment when it was opened stay until it is dropped.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use engine::{Engine, HistoryPages, Image, PageStep, PastVersion, Value};
+use tokio::time::Instant;
+
+use super::protocol::{LOOKUP_KEYS_MAX, Opening, Position, SentChange, Span, Step, Stepped};
+use crate::admission::Pacer;
+use crate::read::history::{STEP_VALUES, STEP_VERSIONS};
+use crate::remote::Remote;
+use crate::types::sets::SentRow;
+use crate::types::{Error, Result};
+
+/// Changes after which a page ends.
+const PAGE_CHANGES: usize = 4096;
+/// Bytes of keys and values after which a page ends.
+const PAGE_BYTES: usize = 1024 * 1024;
+/// Time after which a page ends, however little it has: the gateway must not take a long sort for a failure.
+const PAGE_TIME: Duration = Duration::from_millis(100);
+
+/// See the module's text.
+pub(super) struct Part {
+    engine: Arc<Engine>,
+    pacer: Pacer,
+    revision: i64,
+    image: Image,
+    pages: HistoryPages,
+    /// The last change that `pages` gave.
+    position: Option<Position>,
+}
+
+/// A page being filled.
+#[derive(Default)]
+struct Page {
+    changes: Vec<SentChange>,
+    bytes: usize,
+    is_last: bool,
+}
+
+impl Part {
+    /// Waits until this member has applied the span, without a time limit. The part is there if the response is [`Opening::Open`].
+    ///
+    /// # Errors
+    /// [`Error::Storage`].
+    pub(super) async fn open(remote: &Remote, pacer: Pacer, span: Span) -> Result<(Opening, Option<Part>)> {
+        let Remote { engine, applied, .. } = remote;
+        let image = loop {
+            let index = applied.index();
+            if engine.revision() >= span.revision
+                && engine.compacted() >= span.compacted
+                && let Some(image) = engine.image()
+            {
+                break image;
+            }
+            applied.until_index(index + 1).await;
+        };
+        let pages = match engine.history_pages(span.revision) {
+            Ok(pages) if pages.compacted() == span.compacted => pages,
+            Ok(_) | Err(engine::Error::Compacted { .. }) => {
+                return Ok((Opening::Compacted(engine.compacted()), None));
+            }
+            Err(error) => return Err(Error::from(error)),
+        };
+        let has_keys = engine.has_keys(&image, span.revision)?;
+        let part =
+            Part { engine: Arc::clone(engine), pacer, revision: span.revision, image, pages, position: None };
+        Ok((Opening::Open { has_keys }, Some(part)))
+    }
+
+    /// Reads the disk; between steps other tasks have their turn.
+    ///
+    /// # Errors
+    /// [`Error::Storage`]; [`Error::NoSpace`] if there is no room to sort so many changes. The part is of no use afterwards.
+    pub(super) async fn step(&mut self, step: &Step) -> Result<Stepped> {
+        match step {
+            Step::Page { after, has_values } => self.page(*after, *has_values).await,
+            Step::LastChanges(keys) => self.last_changes(&keys[..keys.len().min(LOOKUP_KEYS_MAX)]).await,
+            Step::KeepAlive | Step::Close => Ok(Stepped::Done),
+        }
+    }
+
+    async fn page(&mut self, after: Option<Position>, has_values: bool) -> Result<Stepped> {
+        if self.position > after {
+            self.pages.restart()?;
+            self.position = None;
+        }
+        let (mut page, deadline) = (Page::default(), Instant::now() + PAGE_TIME);
+        loop {
+            let turn = self.pacer.turn().await;
+            if self.pages.is_sorted() {
+                self.fill(&mut page, after, has_values)?;
+            } else {
+                self.pages.step(STEP_VERSIONS)?;
+            }
+            drop(turn);
+            tokio::task::yield_now().await;
+            let is_full = page.changes.len() >= PAGE_CHANGES || page.bytes >= PAGE_BYTES;
+            if page.is_last || is_full || Instant::now() >= deadline {
+                return Ok(Stepped::Page { changes: page.changes, is_last: page.is_last });
+            }
+        }
+    }
+
+    /// One step of a page.
+    fn fill(&mut self, page: &mut Page, after: Option<Position>, has_values: bool) -> Result<()> {
+        let mut taken = Vec::new();
+        for _ in 0..if has_values { STEP_VALUES } else { STEP_VERSIONS } {
+            let PageStep::Page(mut next) = self.pages.step(1)? else {
+                page.is_last = true;
+                break;
+            };
+            let past = next.pop().expect("a page is not empty");
+            self.position = Some((past.meta.modified.main, past.meta.modified.sub));
+            if self.position > after {
+                let value = past.meta.value.as_ref().filter(|_| has_values);
+                page.bytes += past.meta.key.len() + value.map_or(0, Value::len);
+                taken.push(past);
+            }
+            if page.bytes >= PAGE_BYTES {
+                break;
+            }
+        }
+        let stored = taken.iter().filter_map(|past| past.meta.value.as_ref());
+        let mut values = if has_values { self.engine.values(stored)? } else { Vec::new() }.into_iter();
+        page.changes.extend(taken.into_iter().map(|PastVersion { meta, newest }| {
+            SentChange {
+                is_deleted: meta.value.is_none(),
+                is_newest: newest,
+                row: SentRow {
+                    value_bytes: u32::try_from(meta.value.as_ref().map_or(0, Value::len))
+                        .expect("a value lies in one batch"),
+                    value: meta.value.and_then(|_| values.next()).unwrap_or_default(),
+                    key: meta.key,
+                    create: meta.create,
+                    modified: (meta.modified.main, meta.modified.sub),
+                    version: meta.version,
+                    lease: meta.lease,
+                },
+            }
+        }));
+        Ok(())
+    }
+
+    async fn last_changes(&self, keys: &[Bytes]) -> Result<Stepped> {
+        let mut found = Vec::with_capacity(keys.len());
+        for keys in keys.chunks(STEP_VALUES) {
+            let turn = self.pacer.turn().await;
+            for key in keys {
+                let last = self.engine.last_change(&self.image, key, self.revision)?;
+                found.push(last.map(|last| (last.main, last.sub)));
+            }
+            drop(turn);
+            tokio::task::yield_now().await;
+        }
+        Ok(Stepped::LastChanges(found))
+    }
+}

@@ -1,0 +1,73 @@
+//! What a gateway and a holder say about a history. The order of fields and variants is their encoding. Since format version 3.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+use crate::types::sets::SentRow;
+
+/// A session without a request for so long ends.
+pub(super) const SESSION_IDLE_MAX: Duration = Duration::from_secs(30);
+/// Keys of one [`Step::LastChanges`].
+pub(super) const LOOKUP_KEYS_MAX: usize = 256;
+
+/// Main revision and sub-revision.
+pub(super) type Position = (i64, u32);
+
+/// What all parts of one history agree on.
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+pub(crate) struct Span {
+    /// The revision that it ends with.
+    pub(super) revision: i64,
+    /// The compaction revision; 0 if there was none.
+    pub(super) compacted: i64,
+}
+
+/// The response to a request to open a session.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) enum Opening {
+    /// With whether the set has a key at the revision.
+    Open { has_keys: bool },
+    /// The holder has applied this later compaction.
+    Compacted(i64),
+    /// The holder has as many sessions as it may.
+    Full,
+}
+
+/// A request in a session. Each may be repeated, also in another session with the same [`Span`].
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) enum Step {
+    /// The next changes after a position, or the first of all.
+    Page {
+        after: Option<Position>,
+        has_values: bool,
+    },
+    /// The newest change of each key above the compaction revision.
+    LastChanges(Vec<Bytes>),
+    KeepAlive,
+    Close,
+}
+
+/// The response to a [`Step`].
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) enum Stepped {
+    /// Oldest first. Empty and not the last while the holder sorts its index.
+    Page {
+        changes: Vec<SentChange>,
+        is_last: bool,
+    },
+    LastChanges(Vec<Option<Position>>),
+    Done,
+    /// The session has expired, or the holder has restarted.
+    NoSession,
+}
+
+/// A change of a key.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct SentChange {
+    pub(super) row: SentRow,
+    pub(super) is_deleted: bool,
+    /// Whether its set has no later change of the key.
+    pub(super) is_newest: bool,
+}
