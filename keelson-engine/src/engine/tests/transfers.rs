@@ -159,8 +159,8 @@ impl Store {
         let compacted = self.engine.compacted();
         self.engine = Engine::open(Arc::new(self.disk.clone()), options()).unwrap().engine;
         self.engine.compact(compacted);
-        for given in self.given[self.flushed..].to_vec() {
-            self.apply(given);
+        for at in self.flushed..self.given.len() {
+            self.apply(self.given[at].clone());
         }
     }
 

@@ -3,6 +3,7 @@
 mod differential;
 mod founding;
 mod growth;
+mod history;
 mod moves;
 mod stores;
 
