@@ -3,7 +3,8 @@
 use std::ffi::OsString;
 use std::path::PathBuf;
 
-use clap::Parser as _;
+use clap::error::ErrorKind;
+use clap::{CommandFactory as _, Parser as _};
 
 use crate::workload::{Profile, REQUEST_BYTES_MAX};
 
@@ -35,7 +36,16 @@ impl Arguments {
             }
             words.insert(1, "endpoint".into());
         }
-        Self::try_parse_from(words)
+        let arguments = Self::try_parse_from(words)?;
+        match arguments.command {
+            Command::Run(RunArguments { members, sets, .. }) | Command::Seeds(SeedsArguments { members, sets, .. })
+                if sets != 1 && members as u64 != 3 * u64::from(sets) =>
+            {
+                let reason = "each replica set has three members: use --members 6 --sets 2, or --members 9 --sets 3";
+                Err(Self::command().error(ErrorKind::ArgumentConflict, reason))
+            }
+            _ => Ok(arguments),
+        }
     }
 }
 
@@ -66,6 +76,9 @@ pub struct RunArguments {
     /// Number of raft groups.
     #[arg(long, default_value_t = 1)]
     pub groups: u32,
+    /// Number of replica sets. Several need three members each.
+    #[arg(long, default_value_t = 1, conflicts_with = "noisy")]
+    pub sets: u32,
     /// Add a noisy client and heartbeats, under a small admission policy.
     #[arg(long)]
     pub noisy: bool,
@@ -95,6 +108,9 @@ pub struct SeedsArguments {
     /// Number of raft groups.
     #[arg(long, default_value_t = 1)]
     pub groups: u32,
+    /// Number of replica sets. Several need three members each.
+    #[arg(long, default_value_t = 1, conflicts_with = "noisy")]
+    pub sets: u32,
     /// Add a noisy client and heartbeats, under a small admission policy.
     #[arg(long)]
     pub noisy: bool,
@@ -129,7 +145,7 @@ pub struct ShrinkArguments {
 /// Flags of `simtest endpoint`.
 #[derive(Debug, Clone, clap::Args)]
 pub struct EndpointArguments {
-    /// Client URL of the server. It must have no keys, no leases and no other clients.
+    /// Client URL of the server, or those of a cluster's members, separated by commas. It must have no keys, no leases and no other clients.
     pub url: String,
     /// Random seed.
     #[arg(long, default_value_t = 1)]
@@ -143,7 +159,7 @@ pub struct EndpointArguments {
     /// Workload profile.
     #[arg(long, value_enum, default_value_t = Profile::Mixed)]
     pub profile: Profile,
-    /// Number of concurrent clients.
+    /// Number of concurrent clients; at least one for each URL.
     #[arg(long, default_value_t = 8)]
     pub clients: u32,
     /// The server's --max-request-bytes.
@@ -193,6 +209,9 @@ mod tests {
             "simtest",
             "simtest --endpoint",
             "simtest --seed 7",
+            "simtest run --seed 7 --members 5 --sets 2",
+            "simtest seeds 1..2 --members 6 --sets 0",
+            "simtest seeds 1..2 --members 6 --sets 2 --noisy",
             "simtest run --seed 7 --endpoint http://a:1",
         ] {
             assert!(parse(line).is_err(), "{line}");

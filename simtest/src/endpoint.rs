@@ -16,7 +16,7 @@ use crate::workload::{self, Operations, Session};
 /// Operations of a window.
 const WINDOW: u64 = 20_000;
 
-/// Connections, over which the clients are spread.
+/// Connections to a single server, over which the clients are spread. Several members get one each.
 const CONNECTIONS: u32 = 4;
 
 /// So many violations are enough.
@@ -75,14 +75,16 @@ pub fn run(arguments: &EndpointArguments) -> ExitCode {
 /// Runs the workload of `arguments` against its endpoint; gives what it did and found.
 pub async fn judge(arguments: &EndpointArguments) -> Summary {
     let url = arguments.url.clone();
+    let urls: Vec<&str> = url.split(',').collect();
+    let clients = arguments.clients.max(u32::try_from(urls.len()).unwrap_or(u32::MAX));
     let mut summary = Summary {
         endpoint: url.clone(),
         profile: format!("{:?}", arguments.profile).to_lowercase(),
         seed: arguments.seed,
-        clients: arguments.clients,
+        clients,
         ..Summary::default()
     };
-    let channels = match channels(&url, arguments.clients) {
+    let channels = match channels(&urls, clients) {
         Ok(channels) => channels,
         Err(error) => {
             summary.failure = Some(format!("{url:?} is no endpoint: {error}"));
@@ -91,7 +93,7 @@ pub async fn judge(arguments: &EndpointArguments) -> Summary {
     };
     let request_bytes_max = arguments.max_request_bytes;
     let options =
-        workload::Options { clients: arguments.clients, request_bytes_max, ..workload::Options::default() };
+        workload::Options { clients, request_bytes_max, ..workload::Options::default() };
     let mut session = Session::new(channels, arguments.profile, arguments.seed, options);
     if let Err(unfit) = session.open().await {
         summary.failure = Some(unfit.to_string());
@@ -99,6 +101,7 @@ pub async fn judge(arguments: &EndpointArguments) -> Summary {
     }
     let mut judge = Judge::new(checkers::Options {
         request_bytes_max: Some(request_bytes_max),
+        several_members: urls.len() > 1,
         ..checkers::Options::default()
     });
     while summary.operations < arguments.operations && summary.violations.len() < VIOLATIONS_MAX {
@@ -160,7 +163,10 @@ fn memory_mib(pid: u32) -> std::io::Result<u64> {
     kib.map(|kib| kib / 1024).ok_or_else(|| std::io::Error::other("the system does not say it"))
 }
 
-fn channels(url: &str, clients: u32) -> Result<Vec<Channel>, tonic::transport::Error> {
-    let endpoint = Endpoint::from_shared(url.to_owned())?.tcp_nodelay(true).http2_adaptive_window(true);
-    Ok((0..clients.clamp(1, CONNECTIONS)).map(|_| endpoint.connect_lazy()).collect())
+fn channels(urls: &[&str], clients: u32) -> Result<Vec<Channel>, tonic::transport::Error> {
+    let connect = |url: &&str| {
+        Ok(Endpoint::from_shared((*url).to_owned())?.tcp_nodelay(true).http2_adaptive_window(true).connect_lazy())
+    };
+    let count = if urls.len() > 1 { urls.len() } else { clients.clamp(1, CONNECTIONS) as usize };
+    urls.iter().cycle().take(count).map(connect).collect()
 }

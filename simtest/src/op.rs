@@ -377,6 +377,11 @@ impl Refusal {
         // A learner leaves the answer to others.
         answered.contains(&self.code) && !self.text.contains("not supported for learner")
     }
+
+    /// Whether it names a replica set that is unavailable. The request has failed, but surely had no effect.
+    pub(crate) fn names_unavailable_set(&self) -> bool {
+        self.text.starts_with("keelson: replica set ") && self.text.contains(" is unavailable")
+    }
 }
 
 /// A change of one key: what a watch reports.

@@ -49,7 +49,11 @@ pub(crate) fn run(arguments: &SeedsArguments) -> ExitCode {
                     let seed_text = seed.to_string();
                     let mut words =
                         vec!["run", "--seed", &seed_text, "--members", members, "--groups", groups];
+                    let sets = arguments.sets.to_string();
                     words.extend(arguments.noisy.then_some("--noisy"));
+                    if arguments.sets > 1 {
+                        words.extend(["--sets", &sets]);
+                    }
                     let ran = child::run(&words);
                     // Whoever listens does so to the end.
                     let _ = tell.send((seed, ran));
@@ -66,6 +70,8 @@ pub(crate) fn run(arguments: &SeedsArguments) -> ExitCode {
     });
     summary.below_floor = if arguments.noisy {
         summary.coverage.below_noisy_floor(summary.seeds)
+    } else if arguments.sets > 1 {
+        summary.coverage.below_set_floor(summary.seeds)
     } else {
         summary.coverage.below_floor(summary.seeds, arguments.members, arguments.groups)
     };

@@ -41,6 +41,7 @@ use std::time::Duration;
 use crate::history::{History, Operation};
 use crate::model::Model;
 use crate::op::KeyValue;
+pub(crate) use facts::written;
 use facts::{Bounds, Compactions};
 use leases::book::Book;
 pub(crate) use quota::HardQuota;

@@ -50,6 +50,7 @@ pub(crate) fn replay(
                 let Some(revision) = written(answer) else { continue };
                 claims.insert(revision, operation);
             }
+            Outcome::Unknown(refusal) if refusal.names_unavailable_set() => {}
             Outcome::Unknown(_) if may_write(&operation.request) => pending.push(operation.clone()),
             _ => {}
         }
@@ -296,6 +297,14 @@ mod tests {
         found("order", "the put of revision 6 was shed", |history| {
             history.operations[10].outcome = Outcome::Unknown(refuse::too_many_requests());
             history.mark_shed_as_rejected();
+        });
+    }
+
+    #[test]
+    fn a_write_that_met_an_unavailable_set_explains_no_revision() {
+        found("order", "the put of revision 6 was rejected", |history| {
+            let text = format!("keelson: {}", raft::Error::SetUnavailable(1));
+            history.operations[10].outcome = Outcome::Unknown(Refusal { code: 14, text });
         });
     }
 

@@ -242,10 +242,14 @@ impl Client {
     /// # Errors
     /// As [`Client::ask`].
     pub async fn voters(&mut self) -> Result<BTreeSet<u64>, Refusal> {
+        Ok(self.voters_by_group().await?.into_iter().reduce(|all, more| &all & &more).unwrap_or_default())
+    }
+
+    /// The voters of each raft group.
+    pub(crate) async fn voters_by_group(&mut self) -> Result<Vec<BTreeSet<u64>>, Refusal> {
         let listed = self.groups.group_list(keelsonpb::GroupListRequest {}).await;
         let groups = listed.map_err(|status| refusal(&status))?.into_inner().groups;
-        let voters = groups.into_iter().map(|group| group.voters.into_iter().collect::<BTreeSet<u64>>());
-        Ok(voters.reduce(|all, more| &all & &more).unwrap_or_default())
+        Ok(groups.into_iter().map(|group| group.voters.into_iter().collect()).collect())
     }
 
     /// Begins another raft group; gives its number.

@@ -2,13 +2,14 @@
 //!
 //! Some faults show only if two leaders evaluate conflicting requests within a few milliseconds: writes of a key while its range moves,
 //! or puts with a lease while it is revoked. Clients that pause between requests and spread them over many keys hardly ever cause that.
+//! Nor do they leave the revision unchanged for several moves between replica sets, so there is also a burst of reads, with the usual pauses.
 
 use std::sync::Arc;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
 
-use crate::op::{Put, Request};
+use crate::op::{Put, Range, Request};
 use crate::workload::chance::value;
 use crate::workload::knowledge::Knowledge;
 use crate::workload::mixed::plain_key;
@@ -26,6 +27,9 @@ pub(crate) struct Bursts(Arc<Mutex<Option<Burst>>>);
 #[derive(Debug)]
 enum Burst {
     HotKey {
+        left: u32,
+    },
+    Reads {
         left: u32,
     },
     /// The lease is the newest one at the first request.
@@ -46,8 +50,14 @@ impl Bursts {
         *self.0.lock() = Some(Burst::Lease { id: None, sent: 0 });
     }
 
-    pub(super) fn is_running(&self) -> bool {
-        self.0.lock().is_some()
+    /// Starts so many lists and counts of all keys.
+    pub(crate) fn only_read(&self, reads: u32) {
+        *self.0.lock() = Some(Burst::Reads { left: reads });
+    }
+
+    /// Whether clients are to leave out their pauses.
+    pub(super) fn is_hurried(&self) -> bool {
+        !matches!(*self.0.lock(), None | Some(Burst::Reads { .. }))
     }
 
     /// The next request, if a burst is in progress.
@@ -67,6 +77,11 @@ impl Burst {
             Burst::HotKey { left } => {
                 *left = left.checked_sub(1)?;
                 (HOT_KEY, 0)
+            }
+            Burst::Reads { left } => {
+                *left = left.checked_sub(1)?;
+                let count_only = left.is_multiple_of(2);
+                return Some(Request::Range(Range { count_only, keys_only: true, ..Range::everything() }));
             }
             Burst::Lease { id, sent } => {
                 let (lease, number) = (*id.insert(id.or(known.leases.last().copied())?), *sent);

@@ -58,7 +58,7 @@ impl Asker {
             if failed {
                 member = (member + 1) % self.members.len();
                 pause(&mut random, BACK_OFF_MAX).await;
-            } else if !self.known.lock().bursts.is_running() {
+            } else if !self.known.lock().bursts.is_hurried() {
                 pause(&mut random, self.options.pause_max).await;
             }
         }

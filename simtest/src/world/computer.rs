@@ -14,6 +14,7 @@ use super::network::{Host, Network};
 use super::noise::Noise;
 use super::plan::{Outage, Times};
 use super::process::Process;
+use super::sets::{self, Sets};
 use super::trace::Trace;
 
 /// How long a process that ended by itself is away, milliseconds.
@@ -26,6 +27,9 @@ pub(super) struct Computer {
     settings: Settings,
     noise: Option<Arc<Noise>>,
     sets_range_policy: bool,
+    sets: Option<Sets>,
+    /// Whether it is switched off for good.
+    is_dismantled: bool,
     running: Option<Running>,
     /// When the next process starts, if none runs.
     start_ms: Option<u64>,
@@ -75,6 +79,8 @@ impl Computer {
             settings,
             noise: None,
             sets_range_policy: false,
+            sets: None,
+            is_dismantled: false,
             running: None,
             start_ms: founds.then_some(0),
             disk_times,
@@ -102,12 +108,17 @@ impl Computer {
         Computer { sets_range_policy, ..self }
     }
 
+    /// The same in a world with replica sets.
+    pub(super) fn with_sets(self, sets: Option<Sets>) -> Computer {
+        Computer { sets, ..self }
+    }
+
     /// Runs its process for a tick, and sees to what ended.
     ///
     /// # Errors
     /// Why the process ended, if nothing that was done to it explains that.
     pub(super) fn tick(&mut self, now_ms: u64, coverage: &mut Coverage) -> Result<(), String> {
-        if self.start_ms.is_some_and(|at| at <= now_ms) {
+        if self.start_ms.is_some_and(|at| at <= now_ms) && !self.is_dismantled {
             self.start(now_ms);
         }
         if self.paused_ms > now_ms {
@@ -138,6 +149,7 @@ impl Computer {
             // It was told to end meanwhile, or comes again at once.
             (Ok(End::Behind), down_ms) => {
                 coverage.count("installs");
+                coverage.count_if("installs_in_a_later_set", self.is_in_a_later_set());
                 self.is_copying = true;
                 self.old_store = OldStore::read(&*self.disk.contents(), &self.settings.engine, coverage);
                 self.leave(now_ms + down_ms.unwrap_or(1));
@@ -175,6 +187,7 @@ impl Computer {
             wire: Arc::clone(&wire),
             noise: self.noise.clone(),
             sets_range_policy: self.sets_range_policy,
+            sets: self.sets.clone(),
         };
         let process = Process::start(now_ms, member::run(start));
         self.running = Some(Running { process, wire, down_ms: None });
@@ -277,6 +290,22 @@ impl Computer {
         self.rots.clear();
         self.old_store = None;
         self.is_copying = false;
+    }
+
+    /// Switches it off for good.
+    pub(super) fn dismantle(&mut self) {
+        self.leave(0);
+        self.is_copying = false;
+        self.is_dismantled = true;
+    }
+
+    pub(super) fn is_dismantled(&self) -> bool {
+        self.is_dismantled
+    }
+
+    /// Whether its member is in another replica set than the first.
+    pub(super) fn is_in_a_later_set(&self) -> bool {
+        self.sets.is_some() && sets::set_of(self.host) > 0
     }
 
     /// Whether its member has yet to join the cluster.

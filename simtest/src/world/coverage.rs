@@ -53,6 +53,33 @@ const GROUP_FLOORS: [(&str, u64); 12] = [
     ("back_to_one_group", 100),
 ];
 
+/// The same of clusters with several replica sets, beside [`FLOORS`].
+const SET_FLOORS: [(&str, u64); 23] = [
+    ("slices_moved", 50_000),
+    ("slices_at_an_unchanged_revision", 5_000),
+    ("leased_keys_moved", 1_000),
+    ("compactions_in_a_move", 1_000),
+    ("moves_back", 500),
+    ("moves_paused", 300),
+    ("moves_cancelled", 300),
+    ("home_leader_crashes_in_a_move", 200),
+    ("source_crashes_in_a_move", 200),
+    ("target_crashes_in_a_move", 200),
+    ("target_set_crashes_in_a_move", 200),
+    ("sets_apart", 300),
+    ("rejected_for_an_unavailable_set", 300),
+    ("transactions_over_sets", 1_000),
+    ("revocations_over_sets", 200),
+    ("large_deletions_over_sets", 100),
+    ("watch_streams_across_a_move", 1_000),
+    ("installs_in_a_later_set", 20),
+    ("members_replaced_in_a_later_set", 50),
+    ("sets_added", 150),
+    ("sets_removed", 150),
+    ("sets_removed_under_load", 30),
+    ("indexes_checked", 5_000),
+];
+
 /// The same of lone members.
 const LONE_FLOORS: [(&str, u64); 4] = [
     ("rot_refused_by_name", 50),
@@ -94,6 +121,12 @@ impl Coverage {
     #[must_use]
     pub fn below_noisy_floor(&self, seeds: u64) -> Vec<String> {
         self.below(seeds, FLOORS.iter().chain(&NOISY_FLOORS))
+    }
+
+    /// The same for worlds with several replica sets.
+    #[must_use]
+    pub fn below_set_floor(&self, seeds: u64) -> Vec<String> {
+        self.below(seeds, FLOORS.iter().chain(&SET_FLOORS))
     }
 
     fn below<'a>(&self, seeds: u64, floors: impl Iterator<Item = &'a (&'a str, u64)>) -> Vec<String> {

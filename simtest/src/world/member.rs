@@ -22,6 +22,7 @@ use super::network::{Host, Listener, Network, Port};
 use super::noise::Noise;
 use super::plan::Times;
 use super::range_policy;
+use super::sets::Sets;
 
 /// Time that connections have to end in at a clean stop, as in the process.
 const DRAIN: Duration = Duration::from_secs(3);
@@ -83,6 +84,7 @@ pub(super) struct Start {
     pub(super) wire: Arc<Wire>,
     pub(super) noise: Option<Arc<Noise>>,
     pub(super) sets_range_policy: bool,
+    pub(super) sets: Option<Sets>,
 }
 
 /// Runs keepers as tasks, and takes its disk's time from the world.
@@ -105,11 +107,17 @@ impl Hardware for Tasks {
 
 /// The whole life of a process; its end is put on the wire.
 pub(super) async fn run(start: Start) {
-    let Start { settings, disk, network, host, seed, wire, noise, sets_range_policy } = start;
+    let Start { settings, disk, network, host, seed, wire, noise, sets_range_policy, sets } = start;
     let policy_dice = || sets_range_policy.then(|| Dice::new(seed).apart(2));
     let tasks = Tasks { wire: Arc::clone(&wire), dice: Mutex::new(Dice::new(seed).apart(1)) };
     let life = Life { settings: &settings, disk, seed, host: Arc::new(tasks), stop: wire.stop.flag() };
-    let ended = live(life, |member| serve(member, &network, host, &wire, noise, policy_dice())).await;
+    let ended = live(life, |member| {
+        if let Some(sets) = sets {
+            sets.spawn(member.store(), host, Dice::new(seed).apart(3), member.stopping());
+        }
+        serve(member, &network, host, &wire, noise, policy_dice())
+    })
+    .await;
     *wire.ended.lock() = Some(ended);
 }
 

@@ -5,7 +5,7 @@
 //! 1. [`plan`]: a run as one value. 2. [`system`] and `process`: time, and who lives in it. 3. `network`, `disk`,
 //!    `member`, and the `computer` that it runs on. 4. [`run`]: the loop that moves them all; `remains`: what is left by a
 //!    disk that lied; `installs`: what a new store must keep.
-//!    `trace`: what is written down of it; `coverage`: what happened. `noise`: overload.
+//!    `trace`: what is written down of it; `coverage`: what happened. `noise`: overload. `sets`: several replica sets.
 //!
 //! INVARIANTS
 //! * Nothing of a run depends on anything but its [`Plan`]: in a program that answers the system's clocks and random
@@ -29,6 +29,7 @@ pub mod plan;
 mod process;
 mod range_policy;
 mod remains;
+mod sets;
 pub mod system;
 mod trace;
 
@@ -67,6 +68,7 @@ pub use plan::Plan;
 use plan::{Fault, Timed, Times};
 use process::Process;
 use remains::{Found, Remains};
+use sets::{SET_SIZE, Schedule, Sets};
 pub use trace::Trace;
 
 /// Where the parts begin that raft groups get: within the keys of both workloads.
@@ -93,6 +95,9 @@ const SCRUB: Duration = Duration::from_secs(2);
 
 /// How often the leader compares what members have, milliseconds.
 const COMPARE_MS: u64 = 3_000;
+
+/// Keys in a part of a large deletion, and in a slice of a move: a few keys already need several.
+const PART_KEYS: usize = 2;
 
 /// How long a process is away that is started anew at once, milliseconds.
 const RESTART_MS: u64 = 100;
@@ -175,6 +180,9 @@ pub fn run(plan: &Plan, trace: &Trace) -> Report {
     if let Some(noise) = &world.noise {
         world.coverage.add(&noise.coverage(plan, &history));
     }
+    if let Some(schedule) = &world.schedule {
+        world.coverage.add(&schedule.sets.coverage(&history));
+    }
     for operation in &history.operations {
         trace.line("client", format_args!("{operation:?}"));
     }
@@ -218,6 +226,8 @@ struct World {
     noise: Option<Arc<Noise>>,
     /// The last stage of the noise that the world has acted on.
     stage: Stage,
+    /// What is to happen to the replica sets, if there are several.
+    schedule: Option<Schedule>,
     /// Whether members of this cluster come and go.
     changes_members: bool,
     /// How many have founded it.
@@ -261,6 +271,7 @@ enum End {
     Delays,
     Cut { from: Host, to: Host },
     Apart(Host),
+    SetApart(Host),
     Rot(usize),
     Full(usize),
 }
@@ -270,24 +281,23 @@ impl World {
         let dice = Dice::new(plan.seed);
         let network = Network::new(dice.apart(2), plan.network, trace.clone());
         let noise = (plan.noisy && !plan.recovers).then(Noise::new);
+        let access = Access { network: network.clone(), root: Token::default(), bursts: Default::default() };
+        let sets = (plan.sets > 1).then(|| Sets::new(access.bursts.clone(), trace.clone()));
         let member = |host: Host| {
             let settings = Settings { dialer: member::dialer(&network, host), ..settings_of(plan, host) };
             let dice = if host == 1 { dice.apart(3) } else { dice.apart(1_000 + host as u64) };
             let founds = host <= plan.founders();
             Computer::new(host, founds, settings, plan.disk, dice, network.clone(), trace.clone())
                 .with_noise(noise.clone())
-                .with_range_policy(plan.groups > 1 && plan.moves_ranges)
+                .with_range_policy(plan.has_mover()).with_sets(sets.clone())
         };
         let members = (1..=plan.members).map(member).collect();
         let history = Arc::new(Mutex::new(None));
         let replacing = Arc::new(AtomicBool::new(plan.founders() < plan.members));
-        let (access, recovered) = (
-            Access { network: network.clone(), root: Token::default(), bursts: Default::default() },
-            Arc::default(),
-        );
+        let recovered = Arc::default();
         let clients = if plan.recovers {
             let seen = (Arc::clone(&recovered), Arc::clone(&history));
-            Process::start(0, recover(plan.clone(), access.clone(), Arc::clone(&replacing), seen))
+            Process::start(0, recover(plan.clone(), access.clone(), sets.clone(), Arc::clone(&replacing), seen))
         } else {
             Process::start(
                 0,
@@ -295,12 +305,13 @@ impl World {
                     plan.clone(),
                     access.clone(),
                     noise.clone(),
+                    sets.clone(),
                     Arc::clone(&replacing),
                     Arc::clone(&history),
                 ),
             )
         };
-        let mover = (plan.groups > 1 && plan.moves_ranges)
+        let mover = plan.has_mover()
             .then(|| Mover::start(&access, plan.members, plan.groups, dice.apart(5), trace.clone()));
         let mut faults = plan.faults.clone();
         faults.sort_by_key(|timed| std::cmp::Reverse(timed.at_ms));
@@ -317,6 +328,7 @@ impl World {
             mover,
             noise,
             stage: Stage::NoPolicy,
+            schedule: sets.map(|sets| Schedule::new(plan, sets)),
             replacing,
             changes_members: plan.changes_members(),
             founders: plan.founders(),
@@ -343,7 +355,7 @@ impl World {
         }
         self.members.iter_mut().for_each(|member| member.stop(END_MS));
         self.until("the members end", |world| world.members.iter().all(Computer::is_off).then_some(()))?;
-        for member in &self.members {
+        for member in self.members.iter().filter(|member| !member.is_dismantled()) {
             let left = engine::check::check(&member.disk.contents(), &mut |_| {});
             let damages = left.map_err(|error| format!("what a member left: {error}"))?.damages;
             if !damages.is_empty() {
@@ -408,6 +420,7 @@ impl World {
         }
         self.operate();
         self.follow_noise();
+        self.follow_sets();
         self.now_ms += process::TICK_MS;
         Ok(())
     }
@@ -490,6 +503,16 @@ impl World {
                 self.set_apart(host, deaf, mute);
                 self.later(ms, End::Apart(host));
             }
+            Fault::SetApart { deaf, mute, ms } => {
+                self.coverage.count("sets_apart");
+                self.set_set_apart(host, deaf, mute);
+                self.later(ms, End::SetApart(host));
+            }
+            Fault::CrashInMove { role, outage, down_ms } => {
+                if let Some(schedule) = &mut self.schedule {
+                    schedule.crash_in_move(at, role, outage, down_ms);
+                }
+            }
             Fault::SlowNetwork { ms, delays } => {
                 self.network.set_delays(delays);
                 self.later(ms, End::Delays);
@@ -518,6 +541,9 @@ impl World {
         if !self.changes_members || self.operator.is_some() || self.members.iter().any(has_no_data) {
             return;
         }
+        if self.members[at].is_dismantled() || self.schedule.as_ref().is_some_and(Schedule::changes_members) {
+            return;
+        }
         // A member that has the others' consent to discard its store relies on this disk before it starts copying.
         let may_discard = |(other, member): (usize, &Computer)| other != at && member.has_rot();
         if is_lost && self.members.iter().enumerate().any(may_discard) {
@@ -539,15 +565,17 @@ impl World {
     }
 
     fn employ(&mut self, task: Replacement) {
+        let hosts = if self.schedule.is_some() { sets::hosts_of(sets::set_of(task.host)) } else { 1..=self.members.len() };
         self.operator =
-            Some(Operator::start(self.now_ms, &self.access, self.members.len(), task, self.trace.clone()));
+            Some(Operator::start(self.now_ms, &self.access, hosts, task, self.trace.clone()));
         self.replacing.store(true, Ordering::Relaxed);
     }
 
     /// Lets who replaces a member go on, and does what that needs.
     fn operate(&mut self) {
         let Some(operator) = &self.operator else {
-            if let Some(joiner) = self.members.iter().find(|member| member.is_to_come()) {
+            // Those of further sets come together.
+            if let Some(joiner) = self.members.iter().find(|member| member.is_to_come() && self.schedule.is_none()) {
                 let at_once = Duration::ZERO;
                 self.employ(Replacement {
                     host: joiner.host,
@@ -569,6 +597,7 @@ impl World {
                 }
                 Order::Done => {
                     self.coverage.count("members_replaced");
+                    self.coverage.count_if("members_replaced_in_a_later_set", self.members[at].is_in_a_later_set());
                     self.replaced_ms = self.now_ms;
                     self.operator = None;
                     let more = self.members.iter().any(Computer::is_to_come);
@@ -600,6 +629,7 @@ impl World {
             End::Delays => self.network.set_delays(self.usual.0),
             End::Cut { from, to } => self.network.set_cut(from, to, false),
             End::Apart(host) => self.set_apart(host, false, false),
+            End::SetApart(host) => self.set_set_apart(host, false, false),
             End::Full(at) => self.members[at].disk.set_room(None),
             End::Rot(at) => self.members[at].repair(self.now_ms, &mut self.coverage),
         }
@@ -621,6 +651,9 @@ fn settings_of(plan: &Plan, host: Host) -> Settings {
     }
     if plan.recovers {
         flags.push("--bcrypt-cost=4".to_owned());
+    }
+    if plan.sets > 1 && plan.joiners == 0 {
+        flags.push(format!("--replication-factor={SET_SIZE}"));
     }
     if plan.groups > 1 {
         flags.push(format!("--raft-groups={}", plan.groups));
@@ -649,8 +682,7 @@ fn settings_of(plan: &Plan, host: Host) -> Settings {
         // What others can heal has to be found.
         settings.scrub_interval = SCRUB;
     }
-    // Deletions of a few keys go in parts already.
-    settings.part_keys = 2;
+    settings.part_keys = PART_KEYS;
     settings
 }
 
@@ -659,6 +691,7 @@ async fn ask(
     plan: Plan,
     Access { network, bursts, .. }: Access,
     noise: Option<Arc<Noise>>,
+    sets: Option<Sets>,
     replacing: Arc<AtomicBool>,
     seen: Seen,
 ) {
@@ -693,14 +726,11 @@ async fn ask(
     let members = || channels.iter().cloned().map(Client::new).collect();
     let well = match history.final_revision {
         _ if replacing.load(Ordering::Relaxed) => Err("a member cannot be replaced".to_owned()),
-        // What a disk that lied leaves is compared with the history, so nothing may come after it.
-        Some(revision) if plan.quota_bytes.is_some() && plan.lies_from_ms.is_none() => {
-            match alike(members(), revision).await {
-                Ok(()) => comes_free(channels).await,
-                differ => differ,
-            }
+        Some(revision) => {
+            // What a disk that lied leaves is compared with the history, so nothing may come after it.
+            let frees = plan.quota_bytes.is_some() && plan.lies_from_ms.is_none();
+            check_end(members(), revision, sets, frees).await
         }
-        Some(revision) => alike(members(), revision).await,
         // What is wrong is told by the checkers.
         None => Ok(()),
     };
@@ -711,6 +741,7 @@ async fn ask(
 async fn recover(
     plan: Plan,
     access: Access,
+    sets: Option<Sets>,
     replacing: Arc<AtomicBool>,
     (recovered, ended): (Arc<Mutex<recovery::Seen>>, Seen),
 ) {
@@ -723,7 +754,7 @@ async fn recover(
     let well = match access.client(1).get("any", false).await {
         _ if replacing.load(Ordering::Relaxed) => Err("a member cannot be replaced".to_owned()),
         Ok((header, _)) => {
-            alike((1..=plan.members).map(|host| access.client(host)).collect(), header.revision).await
+            check_end((1..=plan.members).map(|host| access.client(host)).collect(), header.revision, sets, false).await
         }
         Err(status) => Err(format!("the last read failed: {status}")),
     };
@@ -735,6 +766,22 @@ async fn until_replaced(replacing: &AtomicBool) {
     let begun = system::now_ms();
     while replacing.load(Ordering::Relaxed) && system::now_ms() - begun < ALIKE_MS {
         tokio::time::sleep(Duration::from_millis(200)).await;
+    }
+}
+
+/// Checks the members once the clients have ended at `revision`. If it `frees` the quota, it deletes all keys.
+async fn check_end(members: Vec<Client>, revision: i64, sets: Option<Sets>, frees: bool) -> Result<(), String> {
+    let first = members[0].clone();
+    alike(members.clone(), revision).await?;
+    if let Some(sets) = &sets {
+        sets.check_paused(first.clone()).await?;
+    }
+    if frees {
+        comes_free(members).await?;
+    }
+    match sets {
+        Some(sets) => sets.check_finished(first).await,
+        None => Ok(()),
     }
 }
 
@@ -773,8 +820,8 @@ async fn alike(mut members: Vec<Client>, revision: i64) -> Result<(), String> {
 }
 
 /// Deletes everything and compacts; then there must be room for a put.
-async fn comes_free(channels: Vec<Channel>) -> Result<(), String> {
-    let mut member = Client::new(channels[0].clone());
+async fn comes_free(members: Vec<Client>) -> Result<(), String> {
+    let mut member = members[0].clone();
     let begun = system::now_ms();
     let Range { key, range_end, .. } = Range::everything();
     let put = Put { key: Bytes::from_static(b"room"), ..Put::default() };
@@ -791,8 +838,7 @@ async fn comes_free(channels: Vec<Channel>) -> Result<(), String> {
             Err(refusal) if refusal == refuse::compacted() => drop(ask.pop()),
             Err(refusal) if system::now_ms() - begun > FREE_MS => {
                 let mut told = Vec::new();
-                for channel in channels {
-                    let mut member = Client::new(channel);
+                for mut member in members {
                     told.push((member.ask(&Request::Status).await, member.ask(&Request::Alarms).await));
                 }
                 return Err(format!("the quota does not come free: {request:?}: {}; {told:?}", refusal.text));

@@ -71,6 +71,8 @@ struct Inner {
     listeners: BTreeMap<(Host, Port), Backlog>,
     /// Hosts without power.
     dark: BTreeSet<Host>,
+    /// Where clients arrive that connect to a host which is gone.
+    redirects: BTreeMap<Host, Host>,
 }
 
 #[derive(Debug, Default)]
@@ -165,6 +167,7 @@ impl Network {
             waiting: Vec::new(),
             listeners: BTreeMap::new(),
             dark: BTreeSet::new(),
+redirects: BTreeMap::new(),
         })))
     }
 
@@ -219,6 +222,11 @@ impl Network {
         }
     }
 
+    /// New connections of clients to `gone` reach `other` from now on.
+    pub(super) fn redirect_clients(&self, gone: Host, other: Host) {
+        self.0.lock().redirects.insert(gone, other);
+    }
+
     /// The host has power again.
     pub(super) fn light(&self, host: Host) {
         self.0.lock().dark.remove(&host);
@@ -258,6 +266,7 @@ impl Network {
     pub(super) async fn connect(&self, from: Host, to: Host, port: Port) -> io::Result<Stream> {
         let stream = {
             let mut inner = self.0.lock();
+            let to = inner.redirects.get(&to).copied().filter(|_| port == Port::Client).unwrap_or(to);
             let number = inner.next_stream;
             inner.next_stream += 1;
             inner.streams.insert(number, [End::new(from), End::new(to)]);

@@ -3,7 +3,7 @@
 //! It asks the cluster like any client, whichever member answers, again and again until it is done. What is to be done to
 //! machines is for the world ([`Order`]).
 
-use std::collections::BTreeSet;
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -51,16 +51,16 @@ pub(super) struct Operator {
 }
 
 impl Operator {
-    /// Begins a replacement in a cluster with the members on hosts 1 to `members`.
+    /// Begins a replacement in a replica set with the members on `hosts`.
     pub(super) fn start(
         now_ms: u64,
         access: &Access,
-        members: usize,
+        hosts: RangeInclusive<Host>,
         task: Replacement,
         trace: Trace,
     ) -> Operator {
         let orders = Arc::default();
-        let replacing = replace(access.clone(), members, task, Arc::clone(&orders), trace);
+        let replacing = replace(access.clone(), hosts, task, Arc::clone(&orders), trace);
         let process = Process::start(now_ms, replacing);
         Operator { host: task.host, process, orders }
     }
@@ -74,12 +74,13 @@ impl Operator {
 
 async fn replace(
     access: Access,
-    members: usize,
+    hosts: RangeInclusive<Host>,
     task: Replacement,
     orders: Arc<Mutex<Vec<Order>>>,
     trace: Trace,
 ) {
-    let others = (1..=members).filter(|host| *host != task.host);
+    let others = hosts.filter(|host| *host != task.host);
+    let other_urls = Vec::from_iter(others.clone().map(peer_url));
     let clients = others.map(|host| access.client(host)).collect();
     let mut cluster = Asking { clients, next: 0, trace };
     let url = peer_url(task.host);
@@ -107,12 +108,14 @@ async fn replace(
     orders.lock().push(Order::Begin(Box::new(origin)));
     loop {
         let found = cluster.list().await;
+        let is_other = |member: &&raft::request::Member| member.peer_urls.iter().any(|url| other_urls.contains(url));
+        let others = Vec::from_iter(found.members.iter().filter(is_other).map(|member| member.id));
         match found.members.iter().find(is_it) {
             Some(member) if member.is_learner => {
                 cluster.ask(&MemberRequest::Promote { id: member_id }).await;
             }
             // It tells its name when it has started; until it votes everywhere, none of the others may go.
-            Some(member) if !member.name.is_empty() && cluster.voters().await.contains(&member_id) => break,
+            Some(member) if !member.name.is_empty() && cluster.votes(member_id, &others).await => break,
             _ => tokio::time::sleep(PAUSE).await,
         }
     }
@@ -139,11 +142,13 @@ impl Asking {
         None
     }
 
-    /// Who decides in every raft group now; nobody if that is not known.
-    async fn voters(&mut self) -> BTreeSet<u64> {
+    /// Whether `member` is known to vote in every raft group in which any of the `others` of its set does.
+    async fn votes(&mut self, member: u64, others: &[u64]) -> bool {
         let client = &mut self.clients[self.next];
-        let asked = tokio::time::timeout(TIMEOUT, client.voters()).await;
-        asked.ok().and_then(Result::ok).unwrap_or_default()
+        let asked = tokio::time::timeout(TIMEOUT, client.voters_by_group()).await;
+        let mut groups = asked.ok().and_then(Result::ok).unwrap_or_default();
+        groups.retain(|voters| voters.is_empty() || others.iter().any(|other| voters.contains(other)));
+        !groups.is_empty() && groups.iter().all(|voters| voters.contains(&member))
     }
 
     /// Who is in the cluster now.

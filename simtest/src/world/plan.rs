@@ -28,6 +28,15 @@ pub struct Plan {
     /// Raft groups of the cluster.
     #[serde(default = "one_group")]
     pub groups: u32,
+    /// Replica sets, each of three members. With `joiners`, all but the first are added.
+    #[serde(default = "one_group", skip_serializing_if = "is_one")]
+    pub sets: u32,
+    /// When the first of those is added, milliseconds from the beginning.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub grows_at_ms: Option<u64>,
+    /// When the last set starts to drain, milliseconds from the beginning, if it does. It is removed afterwards.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub shrinks_at_ms: Option<u64>,
     /// Whether somebody moves ranges between them all the time.
     #[serde(default)]
     pub moves_ranges: bool,
@@ -77,6 +86,10 @@ fn one() -> usize {
 
 fn one_group() -> u32 {
     1
+}
+
+fn is_one(count: &u32) -> bool {
+    *count == 1
 }
 
 /// A fault, its time and its place.
@@ -206,6 +219,38 @@ pub enum Fault {
         /// How long the majority is down.
         down_ms: u64,
     },
+    /// As `Apart`, for the member's whole replica set and the other sets.
+    SetApart {
+        /// Whether nothing comes to it.
+        deaf: bool,
+        /// Whether nothing comes from it.
+        mute: bool,
+        /// For how long.
+        ms: u64,
+    },
+    /// A crash as soon as a range moves between sets. In a set it hits the member with the same place as this one.
+    CrashInMove {
+        /// Whom it hits.
+        role: MoveRole,
+        /// How.
+        outage: Outage,
+        /// How long the victim is down.
+        down_ms: u64,
+    },
+}
+
+/// Who takes part in a move between replica sets.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum MoveRole {
+    /// The leader of the home group.
+    HomeLeader,
+    /// A member of the set that releases the keys.
+    Source,
+    /// A member of the set that adopts them.
+    Target,
+    /// All members of that set.
+    WholeTarget,
 }
 
 /// How members go down in a blackout.
@@ -350,7 +395,7 @@ impl Plan {
 
     /// The member, counted from 0, that never abandons another one as leader; see [`Plan::with_groups`].
     pub(super) fn keeps_whole_log(&self) -> Option<usize> {
-        let has_one = self.groups > 1 && self.members > 2 && self.seed % 4 == 1;
+        let has_one = self.groups > 1 && self.sets == 1 && self.members > 2 && self.seed % 4 == 1;
         has_one.then(|| (self.seed / 2 % self.members as u64) as usize)
     }
 
@@ -389,6 +434,9 @@ impl Plan {
             members,
             joiners: 0,
             groups: 1,
+            sets: 1,
+            grows_at_ms: None,
+            shrinks_at_ms: None,
             moves_ranges: false,
             recovers: false,
             noisy: false,
@@ -426,7 +474,8 @@ impl Plan {
             + self.keepers as usize
             + usize::from(self.quota_bytes.is_some())
             + usize::from(self.moves_ranges)
-            + usize::from(self.noisy);
+            + usize::from(self.noisy)
+            + usize::from(self.shrinks_at_ms.is_some());
         1_000 * faults + operations + others + self.clients.len()
     }
 
@@ -452,7 +501,12 @@ impl Plan {
     #[must_use]
     pub fn changes_members(&self) -> bool {
         let replaces = |timed: &Timed| matches!(timed.fault, Fault::Replace { .. });
-        self.joiners > 0 || self.faults.iter().any(replaces)
+        self.joiners > 0 || self.shrinks_at_ms.is_some() || self.faults.iter().any(replaces)
+    }
+
+    /// Whether ranges are split, merged and moved between groups.
+    pub(super) fn has_mover(&self) -> bool {
+        self.moves_ranges && (self.groups > 1 || self.sets > 1)
     }
 
     /// When others filled the disk, from the beginning.
@@ -468,11 +522,11 @@ impl Plan {
     /// How many ways there are to leave something out.
     #[must_use]
     pub fn reductions(&self) -> usize {
-        self.faults.len() + self.clients.len() * CUTS.len() + 6
+        self.faults.len() + self.clients.len() * CUTS.len() + 7
     }
 
     /// The plan without a part of it: a fault, then some of a client's operations, then a watcher, a keeper, the quota, the
-    /// moves of ranges, the noise, the lies.
+    /// moves of ranges, the noise, the removal of a set, the lies.
     #[must_use]
     pub fn reduced(&self, way: usize) -> Option<Plan> {
         let mut plan = self.clone();
@@ -493,6 +547,7 @@ impl Plan {
             2 => plan.quota_bytes = None,
             3 => plan.moves_ranges = false,
             4 => plan.noisy = false,
+            5 => plan.shrinks_at_ms = None,
             _ => plan.lies_from_ms = None,
         }
         Some(plan)

@@ -121,6 +121,7 @@ impl Book {
                 }
                 life.end = life.end.max(operation.completed.time + span);
             }
+            (_, Outcome::Unknown(refusal)) if refusal.names_unavailable_set() => {}
             (Request::KeepAlive { .. }, Outcome::Unknown(_)) => {
                 life.end = life.end.max(operation.completed.time + span);
             }
