@@ -38,10 +38,12 @@ impl Arguments {
         }
         let arguments = Self::try_parse_from(words)?;
         match arguments.command {
-            Command::Run(RunArguments { members, sets, .. }) | Command::Seeds(SeedsArguments { members, sets, .. })
+            Command::Run(RunArguments { members, sets, .. })
+            | Command::Seeds(SeedsArguments { members, sets, .. })
                 if sets != 1 && members as u64 != 3 * u64::from(sets) =>
             {
-                let reason = "each replica set has three members: use --members 6 --sets 2, or --members 9 --sets 3";
+                let reason =
+                    "each replica set has three members: use --members 6 --sets 2, or --members 9 --sets 3";
                 Err(Self::command().error(ErrorKind::ArgumentConflict, reason))
             }
             _ => Ok(arguments),

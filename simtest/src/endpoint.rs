@@ -92,8 +92,7 @@ pub async fn judge(arguments: &EndpointArguments) -> Summary {
         }
     };
     let request_bytes_max = arguments.max_request_bytes;
-    let options =
-        workload::Options { clients, request_bytes_max, ..workload::Options::default() };
+    let options = workload::Options { clients, request_bytes_max, ..workload::Options::default() };
     let mut session = Session::new(channels, arguments.profile, arguments.seed, options);
     if let Err(unfit) = session.open().await {
         summary.failure = Some(unfit.to_string());
@@ -165,7 +164,10 @@ fn memory_mib(pid: u32) -> std::io::Result<u64> {
 
 fn channels(urls: &[&str], clients: u32) -> Result<Vec<Channel>, tonic::transport::Error> {
     let connect = |url: &&str| {
-        Ok(Endpoint::from_shared((*url).to_owned())?.tcp_nodelay(true).http2_adaptive_window(true).connect_lazy())
+        Ok(Endpoint::from_shared((*url).to_owned())?
+            .tcp_nodelay(true)
+            .http2_adaptive_window(true)
+            .connect_lazy())
     };
     let count = if urls.len() > 1 { urls.len() } else { clients.clamp(1, CONNECTIONS) as usize };
     urls.iter().cycle().take(count).map(connect).collect()

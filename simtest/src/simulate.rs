@@ -19,7 +19,8 @@ const CPU_SECONDS_MAX: u64 = 600;
 /// not be run.
 pub(crate) fn run(arguments: &RunArguments) -> ExitCode {
     let draw = if arguments.calm { Plan::calm } else { Plan::new };
-    let plan = draw(arguments.seed, arguments.members).with_groups(arguments.groups).with_sets(arguments.sets);
+    let plan =
+        draw(arguments.seed, arguments.members).with_groups(arguments.groups).with_sets(arguments.sets);
     let plan = if arguments.noisy { plan.with_noise() } else { plan };
     if let Some(path) = &arguments.plan
         && let Err(error) = store(&plan, path)

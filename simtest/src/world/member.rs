@@ -112,10 +112,10 @@ pub(super) async fn run(start: Start) {
     let tasks = Tasks { wire: Arc::clone(&wire), dice: Mutex::new(Dice::new(seed).apart(1)) };
     let life = Life { settings: &settings, disk, seed, host: Arc::new(tasks), stop: wire.stop.flag() };
     let ended = live(life, |member| {
-        if let Some(sets) = sets {
+        if let Some(sets) = &sets {
             sets.spawn(member.store(), host, Dice::new(seed).apart(3), member.stopping());
         }
-        serve(member, &network, host, &wire, noise, policy_dice())
+        serve(member, &network, host, &wire, noise, policy_dice(), sets.is_some())
     })
     .await;
     *wire.ended.lock() = Some(ended);
@@ -129,6 +129,7 @@ async fn serve(
     wire: &Arc<Wire>,
     noise: Option<Arc<Noise>>,
     policy_dice: Option<Dice>,
+    has_sets: bool,
 ) -> Result<impl Future<Output = ()> + use<>, ServeError> {
     // Others must reach this member before it can serve.
     tokio::spawn(accept(network.listen(host, Port::Peer), member.peer_port(), member.stopping()));
@@ -138,7 +139,7 @@ async fn serve(
         tokio::spawn(noise.report(member.store().clone(), host, wire.stop.flag()));
     }
     if let Some(dice) = policy_dice {
-        tokio::spawn(range_policy::set(member.store().clone(), dice, wire.stop.flag()));
+        tokio::spawn(range_policy::set(member.store().clone(), dice, has_sets, wire.stop.flag()));
     }
     member.joined().await;
     let accepting =

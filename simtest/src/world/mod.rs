@@ -289,7 +289,8 @@ impl World {
             let founds = host <= plan.founders();
             Computer::new(host, founds, settings, plan.disk, dice, network.clone(), trace.clone())
                 .with_noise(noise.clone())
-                .with_range_policy(plan.has_mover()).with_sets(sets.clone())
+                .with_range_policy(plan.has_mover())
+                .with_sets(sets.clone())
         };
         let members = (1..=plan.members).map(member).collect();
         let history = Arc::new(Mutex::new(None));
@@ -297,7 +298,10 @@ impl World {
         let recovered = Arc::default();
         let clients = if plan.recovers {
             let seen = (Arc::clone(&recovered), Arc::clone(&history));
-            Process::start(0, recover(plan.clone(), access.clone(), sets.clone(), Arc::clone(&replacing), seen))
+            Process::start(
+                0,
+                recover(plan.clone(), access.clone(), sets.clone(), Arc::clone(&replacing), seen),
+            )
         } else {
             Process::start(
                 0,
@@ -311,7 +315,8 @@ impl World {
                 ),
             )
         };
-        let mover = plan.has_mover()
+        let mover = plan
+            .has_mover()
             .then(|| Mover::start(&access, plan.members, plan.groups, dice.apart(5), trace.clone()));
         let mut faults = plan.faults.clone();
         faults.sort_by_key(|timed| std::cmp::Reverse(timed.at_ms));
@@ -565,9 +570,12 @@ impl World {
     }
 
     fn employ(&mut self, task: Replacement) {
-        let hosts = if self.schedule.is_some() { sets::hosts_of(sets::set_of(task.host)) } else { 1..=self.members.len() };
-        self.operator =
-            Some(Operator::start(self.now_ms, &self.access, hosts, task, self.trace.clone()));
+        let hosts = if self.schedule.is_some() {
+            sets::hosts_of(sets::set_of(task.host))
+        } else {
+            1..=self.members.len()
+        };
+        self.operator = Some(Operator::start(self.now_ms, &self.access, hosts, task, self.trace.clone()));
         self.replacing.store(true, Ordering::Relaxed);
     }
 
@@ -575,7 +583,9 @@ impl World {
     fn operate(&mut self) {
         let Some(operator) = &self.operator else {
             // Those of further sets come together.
-            if let Some(joiner) = self.members.iter().find(|member| member.is_to_come() && self.schedule.is_none()) {
+            if let Some(joiner) =
+                self.members.iter().find(|member| member.is_to_come() && self.schedule.is_none())
+            {
                 let at_once = Duration::ZERO;
                 self.employ(Replacement {
                     host: joiner.host,
@@ -597,7 +607,8 @@ impl World {
                 }
                 Order::Done => {
                     self.coverage.count("members_replaced");
-                    self.coverage.count_if("members_replaced_in_a_later_set", self.members[at].is_in_a_later_set());
+                    self.coverage
+                        .count_if("members_replaced_in_a_later_set", self.members[at].is_in_a_later_set());
                     self.replaced_ms = self.now_ms;
                     self.operator = None;
                     let more = self.members.iter().any(Computer::is_to_come);
@@ -754,7 +765,13 @@ async fn recover(
     let well = match access.client(1).get("any", false).await {
         _ if replacing.load(Ordering::Relaxed) => Err("a member cannot be replaced".to_owned()),
         Ok((header, _)) => {
-            check_end((1..=plan.members).map(|host| access.client(host)).collect(), header.revision, sets, false).await
+            check_end(
+                (1..=plan.members).map(|host| access.client(host)).collect(),
+                header.revision,
+                sets,
+                false,
+            )
+            .await
         }
         Err(status) => Err(format!("the last read failed: {status}")),
     };
@@ -770,7 +787,12 @@ async fn until_replaced(replacing: &AtomicBool) {
 }
 
 /// Checks the members once the clients have ended at `revision`. If it `frees` the quota, it deletes all keys.
-async fn check_end(members: Vec<Client>, revision: i64, sets: Option<Sets>, frees: bool) -> Result<(), String> {
+async fn check_end(
+    members: Vec<Client>,
+    revision: i64,
+    sets: Option<Sets>,
+    frees: bool,
+) -> Result<(), String> {
     let first = members[0].clone();
     alike(members.clone(), revision).await?;
     if let Some(sets) = &sets {

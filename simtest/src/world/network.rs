@@ -167,7 +167,7 @@ impl Network {
             waiting: Vec::new(),
             listeners: BTreeMap::new(),
             dark: BTreeSet::new(),
-redirects: BTreeMap::new(),
+            redirects: BTreeMap::new(),
         })))
     }
 

@@ -108,7 +108,8 @@ async fn replace(
     orders.lock().push(Order::Begin(Box::new(origin)));
     loop {
         let found = cluster.list().await;
-        let is_other = |member: &&raft::request::Member| member.peer_urls.iter().any(|url| other_urls.contains(url));
+        let is_other =
+            |member: &&raft::request::Member| member.peer_urls.iter().any(|url| other_urls.contains(url));
         let others = Vec::from_iter(found.members.iter().filter(is_other).map(|member| member.id));
         match found.members.iter().find(is_it) {
             Some(member) if member.is_learner => {

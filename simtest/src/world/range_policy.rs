@@ -15,9 +15,11 @@ pub(super) const COVERAGE: [&str; 4] = ["auto_splits", "auto_merges", "auto_move
 /// How often a leader checks that the cluster has a policy.
 const CHECK_EVERY: Duration = Duration::from_millis(200);
 
-/// Runs in a member's process until it stops: sets a policy if the member leads and the cluster has none.
-pub(super) async fn set(store: Store, mut dice: Dice, mut stop: Flag) {
-    let policy = draw(&mut dice);
+/// Runs in a member's process until it stops: sets a policy if the member leads and the cluster has none. With replica sets the home
+/// group owns no keys, so nothing is pinned to it.
+pub(super) async fn set(store: Store, mut dice: Dice, has_sets: bool, mut stop: Flag) {
+    let mut policy = draw(&mut dice);
+    policy.pins.retain(|_| !has_sets);
     while tokio::time::timeout(CHECK_EVERY, stop.raised()).await.is_err() {
         if store.status().leader == store.member_id() && *store.range_policy() == RangePolicy::default() {
             // After a failure the next check tries again.

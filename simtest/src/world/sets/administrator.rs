@@ -98,7 +98,9 @@ impl Administrator {
         if groups.is_empty() {
             return Ok(None);
         }
-        self.store.range_change(RangeChange::Move { key: range.start.clone(), to: self.dice.pick(&groups) }).await?;
+        self.store
+            .range_change(RangeChange::Move { key: range.start.clone(), to: self.dice.pick(&groups) })
+            .await?;
         Ok(Some(range))
     }
 
@@ -109,7 +111,8 @@ impl Administrator {
         }
         let Some(range) = self.move_range(status).await? else { return Ok(()) };
         self.until_moved(&range).await;
-        let is_away = !self.store.ranges()?.iter().any(|now| now.start == range.start && now.group == range.group);
+        let is_away =
+            !self.store.ranges()?.iter().any(|now| now.start == range.start && now.group == range.group);
         self.store.range_change(RangeChange::Move { key: range.start.clone(), to: range.group }).await?;
         self.until_moved(&range).await;
         self.sets.board().coverage.count_if("moves_back", is_away);

@@ -23,7 +23,10 @@ impl Sets {
             let (keys, sets) = revisions.entry(event.kv.mod_revision).or_default();
             *keys += 1;
             sets.insert(set(event));
-            coverage.count_if("leased_keys_moved", leased.remove(&event.kv.key).is_some_and(|before| before != set(event)));
+            coverage.count_if(
+                "leased_keys_moved",
+                leased.remove(&event.kv.key).is_some_and(|before| before != set(event)),
+            );
             if event.kv.lease != 0 {
                 leased.insert(&event.kv.key, set(event));
             }
@@ -36,17 +39,22 @@ impl Sets {
                     continue;
                 }
             };
-            let Some((keys, _)) = revisions.get(&answer.revision()).filter(|(_, sets)| sets.len() > 1) else { continue };
+            let Some((keys, _)) = revisions.get(&answer.revision()).filter(|(_, sets)| sets.len() > 1) else {
+                continue;
+            };
             match answer {
                 Answer::Txn(_) => coverage.count_if("transactions_over_sets", written(answer).is_some()),
                 Answer::Revoke { .. } => coverage.count("revocations_over_sets"),
-                Answer::Delete(_) => coverage.count_if("large_deletions_over_sets", written(answer).is_some() && *keys > PART_KEYS),
+                Answer::Delete(_) => coverage
+                    .count_if("large_deletions_over_sets", written(answer).is_some() && *keys > PART_KEYS),
                 _ => {}
             }
         }
         for stream in &history.streams {
             let mut last = BTreeMap::new();
-            let crosses = |event: &Event| last.insert(event.kv.key.clone(), set(event)).is_some_and(|before| before != set(event));
+            let crosses = |event: &Event| {
+                last.insert(event.kv.key.clone(), set(event)).is_some_and(|before| before != set(event))
+            };
             coverage.count_if("watch_streams_across_a_move", events(stream).any(crosses));
         }
         coverage

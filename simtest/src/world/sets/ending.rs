@@ -42,7 +42,8 @@ impl Index {
             engine.scan(space, &all, revision, Direction::Forward, usize::MAX, &mut found).ok()?;
             Some(found.into_iter())
         };
-        let attachment = |key: Bytes| (i64::from_be_bytes(*key.first_chunk().expect("a lease id")), key.slice(8..));
+        let attachment =
+            |key: Bytes| (i64::from_be_bytes(*key.first_chunk().expect("a lease id")), key.slice(8..));
         Some(Index {
             revision,
             owners,
@@ -55,19 +56,29 @@ impl Index {
     /// Compares it with all `pairs` of the cluster at its revision.
     fn check(&self, host: Host, pairs: &[KeyValue]) -> Result<(), String> {
         let own = || pairs.iter().filter(|pair| self.owners.of(&pair.key) == set_of(host));
-        let keys: BTreeMap<_, _> = own().map(|pair| (pair.key.clone(), (pair.mod_revision, pair.lease))).collect();
+        let keys: BTreeMap<_, _> =
+            own().map(|pair| (pair.key.clone(), (pair.mod_revision, pair.lease))).collect();
         let attachments: BTreeSet<_> =
             own().filter(|pair| pair.lease != 0).map(|pair| (pair.lease, pair.key.clone())).collect();
-        let wrong = if let Some(key) = self.keys.keys().chain(keys.keys()).find(|key| self.keys.get(*key) != keys.get(*key)) {
+        let wrong = if let Some(key) =
+            self.keys.keys().chain(keys.keys()).find(|key| self.keys.get(*key) != keys.get(*key))
+        {
             format!("has {:?} for {key:?}, and must have {:?}", self.keys.get(key), keys.get(key))
         } else if let Some(attachment) = self.attachments.symmetric_difference(&attachments).next() {
-            format!("{} the attachment {attachment:?}", if attachments.contains(attachment) { "lacks" } else { "keeps" })
+            format!(
+                "{} the attachment {attachment:?}",
+                if attachments.contains(attachment) { "lacks" } else { "keeps" }
+            )
         } else if self.count != keys.len() as u64 {
             format!("counts {} of {} keys", self.count, keys.len())
         } else {
             return Ok(());
         };
-        Err(format!("an index is not that of its set: at revision {}, member {} {wrong}", self.revision, host - 1))
+        Err(format!(
+            "an index is not that of its set: at revision {}, member {} {wrong}",
+            self.revision,
+            host - 1
+        ))
     }
 }
 
@@ -111,9 +122,13 @@ impl Sets {
             let indexes = std::mem::take(&mut self.board().indexes);
             let first = indexes.get(&1);
             // Leases still expire, and the last slice may be in flight.
-            let is_same = |index: &Index| first.is_some_and(|first| (first.revision, &first.owners) == (index.revision, &index.owners));
+            let is_same = |index: &Index| {
+                first.is_some_and(|first| (first.revision, &first.owners) == (index.revision, &index.owners))
+            };
             if let Some(first) = first.filter(|_| indexes.values().all(is_same))
-                && let Ok(Answer::Range(all)) = client.ask(&Request::Range(Range { revision: first.revision, ..Range::everything() })).await
+                && let Ok(Answer::Range(all)) = client
+                    .ask(&Request::Range(Range { revision: first.revision, ..Range::everything() }))
+                    .await
             {
                 self.board().coverage.count_many("indexes_checked", indexes.len() as u64);
                 return indexes.iter().try_for_each(|(host, index)| index.check(*host, &all.kvs));
@@ -144,9 +159,15 @@ mod tests {
         };
         assert_eq!(good.check(4, &pairs), Ok(()));
         for (index, want) in [
-            (Index { keys: [(key("a"), (2, 7)), (key("n"), (2, 7))].into(), ..good.clone() }, "must have None"),
+            (
+                Index { keys: [(key("a"), (2, 7)), (key("n"), (2, 7))].into(), ..good.clone() },
+                "must have None",
+            ),
             (Index { keys: BTreeMap::new(), ..good.clone() }, "has None"),
-            (Index { attachments: [(7, key("a")), (7, key("n"))].into(), ..good.clone() }, "keeps the attachment"),
+            (
+                Index { attachments: [(7, key("a")), (7, key("n"))].into(), ..good.clone() },
+                "keeps the attachment",
+            ),
             (Index { attachments: BTreeSet::new(), ..good.clone() }, "lacks the attachment"),
             (Index { count: 2, ..good.clone() }, "counts 2 of 1"),
         ] {

@@ -30,7 +30,13 @@ impl Schedule {
         Schedule { sets, grows_at_ms, shrinks_at_ms, dismantles: None, crashes: Vec::new() }
     }
 
-    pub(in crate::world) fn crash_in_move(&mut self, member: usize, role: MoveRole, outage: Outage, down_ms: u64) {
+    pub(in crate::world) fn crash_in_move(
+        &mut self,
+        member: usize,
+        role: MoveRole,
+        outage: Outage,
+        down_ms: u64,
+    ) {
         self.crashes.push((member % SET_SIZE, role, outage, down_ms));
     }
 
@@ -91,7 +97,10 @@ impl World {
         };
         schedule.crashes.remove(0);
         schedule.sets.board().moving = None;
-        self.trace.event("fault", format_args!("{role:?} of a move from set {from} to set {to}: hosts {victims:?}"));
+        self.trace.event(
+            "fault",
+            format_args!("{role:?} of a move from set {from} to set {to}: hosts {victims:?}"),
+        );
         self.coverage.count(what);
         for host in victims {
             self.members[host - 1].black_out(outage, self.now_ms, down_ms, &mut self.coverage);
@@ -100,7 +109,8 @@ impl World {
 
     /// The step that follows `resize`, which may be the same.
     fn resize(&mut self, resize: Option<Resize>, schedule: &mut Schedule) -> Option<Resize> {
-        let to_come = self.members.iter().find(|member| member.is_to_come()).map(|member| set_of(member.host));
+        let to_come =
+            self.members.iter().find(|member| member.is_to_come()).map(|member| set_of(member.host));
         let now_ms = self.now_ms;
         match resize {
             None if to_come.is_some() => {
@@ -125,7 +135,9 @@ impl World {
                 self.coverage.count_if("sets_removed_under_load", !schedule.sets.is_ending());
                 self.replaced_ms = now_ms + EXIT_MS;
                 // As a load balancer would.
-                hosts_of(set).zip(hosts_of(0)).for_each(|(gone, other)| self.network.redirect_clients(gone, other));
+                hosts_of(set)
+                    .zip(hosts_of(0))
+                    .for_each(|(gone, other)| self.network.redirect_clients(gone, other));
                 schedule.dismantles = Some((set, now_ms + EXIT_MS));
                 None
             }

@@ -38,7 +38,8 @@ pub(super) async fn run(sets: Sets, store: Store, host: Host) {
             last = look(&sets, &store, &status, last);
         }
         if sets.is_ending()
-            && let Some(index) = owners(&store, &status).and_then(|owners| Index::read(store.engine(), owners))
+            && let Some(index) =
+                owners(&store, &status).and_then(|owners| Index::read(store.engine(), owners))
         {
             sets.board().indexes.insert(host, index);
         }
@@ -72,11 +73,17 @@ fn look(sets: &Sets, store: &Store, status: &SetsStatus, last: Option<Sight>) ->
     board.has_finished_moves |= board.stage == Stage::Finishing && status.moves.is_empty();
     let mut now = Sight { revision, compacted, slices, moved_at: None };
     let Some(last) = last else { return Some(now) };
-    now.moved_at = if slices == last.slices { last.moved_at } else { Some(revision).filter(|_| revision == last.revision) };
+    now.moved_at = if slices == last.slices {
+        last.moved_at
+    } else {
+        Some(revision).filter(|_| revision == last.revision)
+    };
     if board.stage == Stage::Running {
         let (moved, is_moving) = (slices - last.slices, board.moving.is_some());
         board.coverage.count_many("slices_moved", moved);
-        board.coverage.count_if("slices_at_an_unchanged_revision", moved > 0 && last.moved_at == Some(revision));
+        board
+            .coverage
+            .count_if("slices_at_an_unchanged_revision", moved > 0 && last.moved_at == Some(revision));
         board.coverage.count_if("compactions_in_a_move", is_moving && compacted > last.compacted);
     }
     Some(now)

@@ -31,7 +31,8 @@ impl Plan {
             return plan;
         }
         for _ in 0..dice.between(2, 6) {
-            let (at_ms, member) = (dice.between(1_000, plan.calm_ms - 5_000), dice.draw() as usize % plan.members);
+            let (at_ms, member) =
+                (dice.between(1_000, plan.calm_ms - 5_000), dice.draw() as usize % plan.members);
             plan.faults.push(Timed { at_ms, member, fault: fault(&mut dice) });
         }
         plan.faults.sort_by_key(|timed| timed.at_ms);
