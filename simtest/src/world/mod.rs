@@ -284,7 +284,9 @@ impl World {
         let access = Access { network: network.clone(), root: Token::default(), bursts: Default::default() };
         let sets = (plan.sets > 1).then(|| Sets::new(access.bursts.clone(), trace.clone()));
         let member = |host: Host| {
-            let settings = Settings { dialer: member::dialer(&network, host), ..settings_of(plan, host) };
+            let mut settings = settings_of(plan, host);
+            settings.dialer =
+                member::dialer(&network, host).with_replication_factor(settings.dialer.replication_factor());
             let dice = if host == 1 { dice.apart(3) } else { dice.apart(1_000 + host as u64) };
             let founds = host <= plan.founders();
             Computer::new(host, founds, settings, plan.disk, dice, network.clone(), trace.clone())
