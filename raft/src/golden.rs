@@ -61,6 +61,8 @@ fn codecs() -> Vec<Codec> {
         Codec::postcard::<Reachability>("REACH.response"),
         Codec::postcard::<()>("APPLIED"),
         Codec::postcard::<crate::replica::Position>("APPLIED.response"),
+        Codec::postcard::<u64>("VOTERS"),
+        Codec::postcard::<Option<BTreeSet<u64>>>("VOTERS.response"),
         Codec::postcard::<()>("DISK"),
         Codec::postcard::<DiskReport>("DISK.response"),
         Codec::postcard::<FormatVersion>("PREPARE_VERSION"),

@@ -154,10 +154,12 @@ impl Identity {
 
     /// Durably records the set that this member has joined.
     pub(crate) fn record_set(&self, disk: &dyn Disk, set: SetId) -> Result<()> {
-        if set == FIRST_SET {
-            return Ok(());
+        let stored = Identity::load(disk)?.unwrap_or_else(|| self.clone());
+        if stored.set != set {
+            return Identity { set, ..stored }.store(disk);
         }
-        Identity { set, ..Identity::load(disk)?.unwrap_or_else(|| self.clone()) }.store(disk)
+        // If an earlier attempt failed after its rename, `join` has synced the directory since.
+        Ok(())
     }
 
     /// Durably raises the format version of this member's directory; never lowers it.

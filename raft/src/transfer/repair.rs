@@ -175,7 +175,11 @@ impl Repairer {
 
     async fn repair_entry(&self, group: GroupId, index: u64) -> Result<Repaired> {
         let log = self.engine.log();
-        for other in self.others() {
+        // Every set has the home log, and a peer that joined later lacks its start.
+        let mut sources = self.others();
+        let foreign = |member: &u64| !sources.contains(member) && *member != self.groups.home.member();
+        sources.extend(self.applied.replicas_of(group).into_iter().filter(foreign).collect::<Vec<_>>());
+        for other in sources {
             let want = Want::Entries { group, from: index, to: index + 1 };
             let Some(Piece::Entries(entries)) = fetch(&self.links, other, &want, TIMEOUT).await else {
                 continue;

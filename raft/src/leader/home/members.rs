@@ -104,7 +104,7 @@ impl HomeEvaluator {
         let lacking = sizes.filter(|(size, _)| *size < SET_SIZES[0] || size.is_multiple_of(2)).min();
         lacking.map(|(_, set)| set).ok_or_else(|| {
             Error::SetChange(
-                "no replica set lacks a member; first remove the member that is replaced, or name the set with `keelson sets`".into(),
+                "no replica set lacks a member; first remove the member that is replaced, or name the set with `keelson sets add-member`".into(),
             )
         })
     }

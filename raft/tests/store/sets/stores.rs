@@ -3,13 +3,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use engine::Engine;
+use engine::{Engine, Revision, Space, Value};
 use futures_util::future::try_join_all;
 use raft::{Store, StoreConfig};
 
 use super::{grow, six, start, unstarted, until};
 use crate::harness::cluster::Cluster;
-use crate::harness::{config, small};
+use crate::harness::{bytes, config, put, small};
 
 /// Writes more than the log is kept for to the keys with `prefix`, and compacts.
 async fn outrun(cluster: &Cluster, prefix: &str) {
@@ -17,9 +17,11 @@ async fn outrun(cluster: &Cluster, prefix: &str) {
     for _ in 0..2 {
         for number in 0..8 {
             let revision = cluster.server(1).put(&format!("{prefix}{}", number % 2), &value).await;
-            cluster.store(1).compact(revision).await.unwrap();
+            cluster.store(1).compact(revision).await.expect("compacted");
         }
-        try_join_all(cluster.servers.iter().flatten().map(|server| server.store.flush())).await.unwrap();
+        try_join_all(cluster.servers.iter().flatten().map(|server| server.store.flush()))
+            .await
+            .expect("flushed");
         tokio::time::sleep(Duration::from_millis(1500)).await;
     }
 }
@@ -89,14 +91,50 @@ async fn a_member_copies_a_peer_whose_history_starts_where_it_joined() {
 async fn members_are_compared_with_their_own_set() {
     let mut cluster = unstarted();
     cluster.compare_ms = 500;
-    let cluster = start(cluster).await;
+    let mut cluster = start(cluster).await;
     cluster.server(1).put("a", "1").await;
     cluster.server(1).put("z", "1").await;
     super::move_range(&cluster, "z", 1).await;
-    tokio::time::sleep(Duration::from_secs(3)).await;
+    tokio::time::sleep(Duration::from_secs(1)).await;
     for id in 1..=6 {
         assert_eq!((cluster.store(id).metrics().members_differ, cluster.store(id).alarms()), (0, Vec::new()));
     }
+
+    // Member 6 differs. It needs no consent from another set.
+    cluster.kill(3).await;
+    let engine = cluster.store(6).engine();
+    let main = engine.revision();
+    let ghost = engine::Write {
+        space: Space::Kv,
+        key: bytes("zz"),
+        revision: Revision { main, sub: 9 },
+        create: main,
+        version: 1,
+        lease: 0,
+        weight: 1,
+        value: Some(Value::Inline(bytes("boo"))),
+    };
+    engine.apply(&[ghost], main);
+    cluster.give_up(6).await;
+    cluster.join(6).await;
+    cluster.joined(6).await;
+    assert_eq!((cluster.store(6).own_set(), cluster.store(6).metrics().keys), (1, 0));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_member_with_a_full_disk_steps_aside_if_its_own_set_has_room() {
+    let mut cluster = six().await;
+    cluster.kill(3).await;
+    cluster.disks[5].set_room(0);
+    let value = "v".repeat(16 * 1024);
+    until("member 6 is suspended", async || {
+        // Leadership may move meanwhile.
+        let _ = cluster.store(1).put(put("z", &value)).await;
+        cluster.store(6).check_available().is_err()
+    })
+    .await;
+    cluster.server(1).put("z", "goes on").await;
+    assert_eq!(cluster.store(1).alarms(), []);
 }
 
 #[tokio::test(start_paused = true)]
