@@ -34,6 +34,8 @@ pub(crate) struct Cluster {
     pub(crate) kept_log_bytes: u64,
     /// Interval of comparisons, from the next opening on.
     pub(crate) compare_ms: u64,
+    /// Interval of periodic progress notifications, from the next opening on.
+    pub(crate) progress_interval_ms: u64,
     /// What keeps people from losing the cluster.
     pub(crate) rules: MemberRules,
     /// Members go on alone, from their next opening on.
@@ -90,6 +92,7 @@ impl Cluster {
             max_versions: BTreeMap::new(),
             kept_log_bytes: 1 << 30,
             compare_ms: 0,
+            progress_interval_ms: config().progress_interval_ms,
             rules: MemberRules::default(),
             forces_new_cluster: false,
             options: small(),
@@ -113,6 +116,7 @@ impl Cluster {
             forces_new_cluster: self.forces_new_cluster,
             kept_log_bytes: self.kept_log_bytes,
             compare_ms: self.compare_ms,
+            progress_interval_ms: self.progress_interval_ms,
             seed: self.starts,
             quota_bytes: self.quotas.get(&id).copied().unwrap_or(0),
             ..config()

@@ -6,6 +6,7 @@ mod growth;
 mod history;
 mod moves;
 mod stores;
+mod watches;
 
 use std::time::Duration;
 
