@@ -7,9 +7,8 @@ use raft::request::{RangeChange, TxnOp};
 use raft::{Event, WatchAnswer, WatchCreate, WatchStream};
 use tokio::time::{Instant, sleep, timeout};
 
-use super::{six, start, unstarted};
+use super::{grow, move_range, six, start, unstarted};
 use crate::harness::cluster::Cluster;
-use crate::harness::division::to;
 use crate::harness::{Server, bytes, delete, next, put, silent, txn};
 
 /// A watch of an interval, with previous values. An empty `end` is past all keys.
@@ -58,17 +57,6 @@ async fn receive(stream: &mut WatchStream, count: usize) -> Vec<String> {
             .extend(events_of(answer.unwrap_or_else(|_| panic!("only {events:?}")).expect("history")).await);
     }
     events
-}
-
-/// Moves the range of `key`, and waits until member 1 has applied that.
-async fn move_range(cluster: &Cluster, key: &str, group: u32) {
-    cluster.store(1).range_change(to(key, group)).await.expect("the move is queued");
-    let moved = async {
-        while !cluster.store(1).sets_without_figures().answer.moves.is_empty() {
-            sleep(Duration::from_millis(1)).await;
-        }
-    };
-    timeout(Duration::from_secs(30), moved).await.expect("the move ends");
 }
 
 /// Puts several keys in one transaction.
@@ -361,4 +349,44 @@ async fn thousands_of_watchers_on_one_stream_share_their_requests() {
         assert_eq!(events_of(answer).await, [format!("{}@{revision} ->v", key(number))]);
     }
     assert!(sent() - before < 1_000_000, "{} bytes", sent() - before);
+}
+
+#[tokio::test(start_paused = true)]
+async fn streams_from_before_the_division_go_on_and_outlast_it() {
+    let mut cluster = Cluster::start(3).await;
+    for id in 1..=3 {
+        cluster.server(id).until_version_3().await;
+    }
+    let mut live = watch(cluster.server(2), keys("z", "")).await;
+    let mut slow = watch(cluster.server(3), WatchCreate { fragment: true, ..keys("y", "") }).await;
+    let (names, server) = (["y1", "y2", "y3"], cluster.server(1));
+    for name in names {
+        server.put(name, &"v".repeat(900_000)).await;
+    }
+    put_all(server, &names, "w").await;
+    server.put("z", "1").await;
+    receive(&mut slow, 3).await;
+    let first = next(&mut slow).await;
+    assert!(first.fragment && first.events.len() == 2, "it stops within revision 5");
+    let mut past = watch(cluster.server(1), WatchCreate { start_revision: 2, ..keys("z", "") }).await;
+
+    let set = grow(&mut cluster).await;
+    move_range(&cluster, "z", 2).await;
+    cluster.server(1).put("z", "2").await;
+    let mut joined = watch(cluster.server(5), WatchCreate { start_revision: 2, ..keys("z", "") }).await;
+    assert_eq!(receive(&mut slow, 1).await, ["y3@5 vvvvvvvv>w"]);
+    for stream in [&mut live, &mut slow, &mut past, &mut joined] {
+        assert_eq!(receive(stream, 2).await, ["z@6 ->1", "z@7 1>2"]);
+    }
+
+    move_range(&cluster, "z", 1).await;
+    let revision = cluster.server(1).put("a", "v").await;
+    cluster.store(1).compact(revision).await.expect("compact");
+    cluster.store(1).remove_set(set).await.expect("it has no keys");
+    cluster.server(1).put("z", "3").await;
+    let create = WatchCreate { start_revision: revision, ..keys("z", "") };
+    let mut undivided = watch(cluster.server(2), create).await;
+    for stream in [&mut live, &mut slow, &mut past, &mut undivided] {
+        assert_eq!(receive(stream, 1).await, ["z@9 2>3"]);
+    }
 }
