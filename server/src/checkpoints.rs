@@ -3,7 +3,11 @@
 //! One keeper does it, behind everything else: it writes the memtable out, lets the engine give its files a second name in a folder of
 //! the data directory, and reads them from there as fast as the other side takes them. Files that never change are named by what is in
 //! them, so nobody asks for them twice. Meanwhile the member goes on; what it would have used again or removed stays until the call ends.
+//!
+//! A member of a cluster with several replica sets has only a part of the keys. It serves only a client that names its set in the metadata
+//! [`WANTED_SET`]. Any other is refused, and finds in the refusal's metadata [`SETS`] which sets a backup needs.
 
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -11,6 +15,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use engine::CheckpointFile;
 use engine::disk::{DirDisk, Disk as _};
 use raft::Store;
+use raft::sets::{FIRST_SET, SetId, SetStatus};
 use tokio::sync::mpsc;
 use tonic::{Status, Streaming};
 
@@ -21,16 +26,25 @@ use crate::taken::{PAUSE_MAX, is_taken};
 
 /// The folder in the data directory. One that a killed process left is removed at the next start.
 pub(crate) const FOLDER: &str = "checkpoint";
+/// Metadata of a request: the number of the replica set whose checkpoint is wanted.
+pub(crate) const WANTED_SET: &str = "keelson-replica-set";
+/// Metadata of a refusal: [`NeededSets`] as JSON.
+pub(crate) const SETS: &str = "keelson-replica-sets";
 /// Bytes of a part.
 const PART_BYTES: u64 = 256 * 1024;
 /// Parts that wait for the client.
 const WAITING_MAX: usize = 4;
+
+/// The ids of the members of each replica set that has keys or their history, and of the first.
+pub(crate) type NeededSets = BTreeMap<SetId, Vec<u64>>;
 
 type Answer = Result<pb::CheckpointResponse, Status>;
 
 /// A client that wants a checkpoint.
 struct Job {
     store: Store,
+    /// `None`: all keys.
+    wanted_set: Option<SetId>,
     requests: Streaming<pb::CheckpointRequest>,
     header: Option<ResponseHeader>,
     answers: mpsc::Sender<Answer>,
@@ -96,22 +110,48 @@ impl Checkpoints {
     /// Serves a client with the files of `store`; gives what it is answered.
     ///
     /// # Errors
-    /// [`Refusal::CheckpointUnderWay`] if another one is served.
+    /// [`Refusal::CheckpointUnderWay`] if another one is served; as [`check_set`].
     pub(crate) fn begin(
         &self,
         store: Store,
+        wanted_set: Option<SetId>,
         requests: Streaming<pb::CheckpointRequest>,
         header: Option<ResponseHeader>,
-    ) -> Result<mpsc::Receiver<Answer>, Refusal> {
+    ) -> Result<mpsc::Receiver<Answer>, Status> {
+        check_set(&store, wanted_set)?;
         if self.is_busy.swap(true, Ordering::AcqRel) {
-            return Err(Refusal::CheckpointUnderWay);
+            return Err(Refusal::CheckpointUnderWay.into());
         }
         let turn = Turn(Arc::clone(&self.is_busy));
         let (answers, answered) = mpsc::channel(WAITING_MAX);
-        let job = Job { store, requests, header, answers, _turn: turn };
+        let job = Job { store, wanted_set, requests, header, answers, _turn: turn };
         self.jobs.try_send(job).map_err(|_| Refusal::CheckpointUnderWay)?;
         Ok(answered)
     }
+}
+
+/// Checks that this member has the keys that are wanted: those of a set, or all.
+///
+/// # Errors
+/// `FailedPrecondition`, with [`SETS`].
+fn check_set(store: &Store, wanted: Option<SetId>) -> Result<(), Status> {
+    let status = store.sets_without_figures().answer;
+    let own = status.own_set;
+    let mut refusal = Status::failed_precondition(match wanted {
+        None if own == FIRST_SET && status.sets.len() == 1 => return Ok(()),
+        Some(wanted) if wanted == own => return Ok(()),
+        Some(wanted) => format!("keelson: this member is in replica set {own}, not {wanted}"),
+        None => format!(
+            "keelson: this member has only the keys of replica set {own}; use `keelson backup` of the cluster's release, which \
+             backs up all sets"
+        ),
+    });
+    let is_needed = |set: &SetStatus| set.id == FIRST_SET || set.ranges > 0 || set.history_until.is_some();
+    let sets: NeededSets =
+        status.sets.into_iter().filter(is_needed).map(|set| (set.id, set.members)).collect();
+    let json = serde_json::to_string(&sets).expect("plain data");
+    refusal.metadata_mut().insert(SETS, json.parse().expect("digits and punctuation"));
+    Err(refusal)
 }
 
 /// Makes the checkpoint in `folder` and sends what is asked for, until the client has all, or has given up.
@@ -122,6 +162,8 @@ async fn serve(job: &mut Job, folder: &Path) -> Result<(), Status> {
     job.store.flush().await.map_err(|error| status(&error))?;
     let failed = |error: &dyn std::fmt::Display| Status::internal(format!("keelson: checkpoint: {error}"));
     let files = job.store.engine().checkpoint(folder).map_err(|error| failed(&error))?;
+    // The cluster may have been divided meanwhile.
+    check_set(&job.store, job.wanted_set)?;
     // Only this job uses the directory. A child process that was forked meanwhile could still hold the writer's lock.
     let disk = DirDisk::open_unlocked(folder).map_err(|error| failed(&error))?;
     let told = files.iter().map(|CheckpointFile { name, bytes, content }| pb::CheckpointFile {

@@ -155,6 +155,39 @@ pub struct ListenSettings {
 }
 
 impl Settings {
+    /// The identity of a new member; a founder's has the replica sets of `--replication-factor`.
+    ///
+    /// # Errors
+    /// [`ServeError::Config`] if the members do not form sets.
+    pub(crate) fn new_identity(&self, origin: Origin, store_id: u64) -> Result<raft::Identity, ServeError> {
+        let factor = self.dialer.replication_factor().filter(|_| origin.founds);
+        let identity = raft::Identity::new(origin, store_id);
+        let Some(factor) = factor else { return Ok(identity) };
+        identity
+            .with_replication_factor(factor)
+            .map_err(|error| ServeError::Config(format!("--replication-factor: {error}")))
+    }
+
+    /// As [`Settings::new_identity`], for data that a member can take in only if it gets all keys.
+    ///
+    /// # Errors
+    /// [`ServeError::Config`] if the flags describe several replica sets.
+    pub(crate) fn undivided_identity(
+        &self,
+        origin: Origin,
+        store_id: u64,
+    ) -> Result<raft::Identity, ServeError> {
+        let identity = self.new_identity(origin, store_id)?;
+        if identity.replication_factor().is_none() {
+            return Ok(identity);
+        }
+        Err(ServeError::Config(
+            "only a snapshot file can be imported into several replica sets; save one with `etcdctl snapshot save` and use \
+             `keelson import`, or start with one set and add more with `keelson sets add`"
+                .to_owned(),
+        ))
+    }
+
     /// The settings that `config` asks for. Reads the files of TLS.
     ///
     /// # Errors

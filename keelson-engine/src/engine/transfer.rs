@@ -14,7 +14,8 @@
 //! owner discards the result.
 
 use super::Engine;
-use crate::mvcc::Write;
+use crate::error::Result;
+use crate::mvcc::{KeyMeta, KeyRange, Write};
 use crate::types::Revision;
 
 impl Engine {
@@ -34,5 +35,19 @@ impl Engine {
         });
         assert!(wrong.is_none(), "adopted at {at:?}: {wrong:?}");
         self.view().active.adopt(writes, at);
+    }
+
+    /// The first `limit` of the users' keys in `range` as of `revision`, before its transfers. Stores that have all reached that revision
+    /// then have each key once, however many of its transfers each has applied.
+    ///
+    /// # Errors
+    /// As [`Engine::get`].
+    pub fn keys_before_transfers(
+        &self,
+        range: &KeyRange,
+        revision: i64,
+        limit: usize,
+    ) -> Result<Vec<KeyMeta>> {
+        self.damages.noted(self.view_at(revision)?.keys_before_transfers(range, revision, limit))
     }
 }

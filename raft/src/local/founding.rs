@@ -87,6 +87,11 @@ impl Identity {
         if group == HOME { FIRST_SET } else { (group - 1) % self.founding_sets().count().max(1) as SetId }
     }
 
+    /// Each group other than home that the cluster is founded with, and its set.
+    pub(crate) fn initial_groups(&self) -> impl Iterator<Item = (GroupId, SetId)> {
+        (1..self.origin.division.groups).map(|group| (group, self.set_of_initial_group(group)))
+    }
+
     /// The first voters of a group that the cluster is founded with.
     pub(crate) fn initial_voters(&self, group: GroupId) -> impl Iterator<Item = u64> {
         let set = self.founding_sets().nth(self.set_of_initial_group(group) as usize);

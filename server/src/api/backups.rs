@@ -8,6 +8,7 @@ use tonic::{Code, Request, Response, Status, Streaming};
 
 use super::Context;
 use super::call::{Call, Endings};
+use crate::checkpoints::WANTED_SET;
 use crate::http::metrics::grpc::Method;
 use crate::pb::keelsonpb as pb;
 
@@ -25,12 +26,22 @@ impl pb::backups_server::Backups for BackupsApi {
     ) -> Result<Response<Self::CheckpointStream>, Status> {
         let call = self.0.begin(Method::BackupsCheckpoint, request.metadata())?;
         let header = self.0.header(self.0.store.revision());
-        match self.0.checkpoints.begin(self.0.store.clone(), request.into_inner(), header) {
+        let wanted_set = request.metadata().get(WANTED_SET).map(|set| set.to_str().ok()?.parse().ok());
+        if wanted_set == Some(None) {
+            return call
+                .answer(Err(Status::invalid_argument(format!("keelson: {WANTED_SET} must be a number"))));
+        }
+        match self.0.checkpoints.begin(
+            self.0.store.clone(),
+            wanted_set.flatten(),
+            request.into_inner(),
+            header,
+        ) {
             Ok(answers) => {
                 let sending = Sending { endings: self.0.endings(call.needs_leader), call, answers };
                 Ok(Response::new(stream::unfold(Some(sending), Sending::send).boxed()))
             }
-            Err(refusal) => call.answer(Err(refusal.into())),
+            Err(refusal) => call.answer(Err(refusal)),
         }
     }
 }

@@ -19,6 +19,7 @@ pub use connection::Connection;
 pub use keelson_proto::rpc;
 pub use options::{ClientOptions, PemPaths};
 use rpc::etcdserverpb::auth_client::AuthClient;
+use rpc::etcdserverpb::cluster_client::ClusterClient;
 use rpc::etcdserverpb::kv_client::KvClient;
 use rpc::etcdserverpb::lease_client::LeaseClient;
 use rpc::etcdserverpb::maintenance_client::MaintenanceClient;
@@ -29,7 +30,7 @@ use rpc::keelsonpb::policies_client::PoliciesClient;
 use rpc::keelsonpb::versions_client::VersionsClient;
 
 /// How long a member may take to say whether it has a leader.
-const STATUS_TIMEOUT: Duration = Duration::from_secs(5);
+pub(crate) const STATUS_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Why another store did not do what was asked.
 #[derive(Debug, Clone, thiserror::Error)]
@@ -187,6 +188,12 @@ impl Client {
     #[must_use]
     pub fn maintenance(&self) -> MaintenanceClient<Connection> {
         MaintenanceClient::new(self.connection.clone()).max_decoding_message_size(usize::MAX)
+    }
+
+    /// The members, as the one that it is connected to knows them.
+    pub(crate) async fn known_members(&self) -> Result<Vec<pb::Member>> {
+        let request = pb::MemberListRequest { linearizable: false };
+        Ok(ClusterClient::new(self.connection.clone()).member_list(request).await?.into_inner().members)
     }
 
     /// Users and roles.

@@ -46,6 +46,11 @@ impl ClientOptions {
         self.trusted_ca.is_some() || self.certificate.is_some() || self.trusts_anybody
     }
 
+    /// Whether a connection to `endpoint` would use TLS.
+    pub(crate) fn is_secure(&self, endpoint: &str) -> bool {
+        Endpoint::parse(endpoint, self.has_tls()).is_ok_and(|endpoint| endpoint.is_secure)
+    }
+
     /// What TLS is spoken with; `None` if no endpoint wants it.
     ///
     /// # Errors

@@ -21,6 +21,8 @@ revision between the last compaction and the backup. An interrupted backup needs
   keelson backup --endpoints http://10.0.0.1:2379 --to /backups/main --keep 48
   keelson backup --endpoints http://10.0.0.1:2379 --to s3://backups/main --keep 48
 
+Of a cluster with several replica sets, one member of each set is copied: from --endpoints, or else by its advertised client URL.
+
 For S3, set AWS_REGION and credentials as for the AWS CLI, and AWS_ENDPOINT_URL for an S3-compatible server.";
 
 /// Back up a running member incrementally, to a directory or to S3
@@ -62,15 +64,23 @@ pub(super) fn run(words: &[OsString]) -> Result<String, Failure> {
     let mut gone = 0;
     let rate = flags.rate;
     let saved = super::block_on(async {
-        let client = Client::connect(&flags.store.store()).await?;
+        let options = flags.store.store();
+        let client = Client::connect(&options).await?;
         if let Some(keep) = flags.keep {
             // Before, too: the disk may be full.
             gone = catalogue.thin(keep as usize).map_err(failed)?;
         }
-        backup::save(&client, &mut catalogue, rate, &mut told).await.map_err(failed)
+        backup::save_cluster(&client, &options, &mut catalogue, rate, &mut told).await.map_err(failed)
     })??;
     drop(progress);
-    let Saved { backup, copied_bytes } = saved;
+    let (Saved { backup, copied_bytes }, reached) = saved;
+    if backup.revision < reached {
+        eprintln!(
+            "keelson: warning: the backup ends with revision {}, but the cluster had reached {reached}: one replica set's member is \
+             behind. List another member of that set first in --endpoints",
+            backup.revision
+        );
+    }
     let mut text = format!("{}, {} copied\n", line(&backup), bytes(copied_bytes));
     if let Some(keep) = flags.keep {
         gone += catalogue.prune(keep as usize).map_err(failed)?;
@@ -131,7 +141,9 @@ fn list(catalogue: &Catalogue) -> String {
 
 fn line(backup: &Backup) -> String {
     let Backup { oldest, revision, .. } = backup;
-    format!("{}  revisions {oldest} to {revision}, {}", backup.time(), bytes(backup.bytes()))
+    let sets: Vec<String> = backup.sets().iter().map(ToString::to_string).collect();
+    let sets = if sets.is_empty() { String::new() } else { format!("replica sets {}, ", sets.join(" ")) };
+    format!("{}  revisions {oldest} to {revision}, {sets}{}", backup.time(), bytes(backup.bytes()))
 }
 
 fn check(catalogue: &Catalogue) -> Result<String, Failure> {

@@ -6,6 +6,7 @@ use std::path::Path;
 
 use engine::check::{Damage, Progress, Report};
 use raft::Identity;
+use raft::sets::SetId;
 use serde_json::json;
 
 /// Checks the directory; gives what to print, and whether all is whole.
@@ -20,15 +21,23 @@ pub(super) fn run(directory: &Path, json: bool) -> engine::Result<(String, bool)
     let mut teller = Teller { terminal: std::io::stderr().is_terminal(), told: None };
     let mut report = engine::check::check(&disk, &mut |progress| teller.tell(&progress))?;
     teller.end();
+    let mut set = None;
     match Identity::load(&*disk) {
-        Ok(Some(_)) => {}
+        Ok(Some(identity)) => {
+            // The report already names what keeps the state from being read.
+            let state = engine::check::inspect(&disk).ok().and_then(|inventory| inventory.state);
+            set = raft::partial_set(&identity, state.as_deref());
+        }
         Ok(None) => report
             .damages
             .push(identity("the file is missing; it holds the member and cluster IDs".to_owned())),
         Err(error) => report.damages.push(identity(error.to_string())),
     }
     let whole = report.damages.is_empty();
-    Ok((if json { as_json(&report) } else { for_people(&report) }, whole))
+    Ok((
+        if json { as_json(&report, set) } else { super::inspect::set_line(set) + &for_people(&report) },
+        whole,
+    ))
 }
 
 fn identity(reason: String) -> Damage {
@@ -89,13 +98,13 @@ fn for_people(report: &Report) -> String {
     text
 }
 
-fn as_json(report: &Report) -> String {
+fn as_json(report: &Report, set: Option<SetId>) -> String {
     let damages: Vec<_> = report
         .damages
         .iter()
         .map(|damage| json!({"file": damage.file, "offset": damage.offset, "reason": damage.reason}))
         .collect();
-    let value = json!({
+    let mut value = json!({
         "whole": damages.is_empty(),
         "damages": damages,
         "segments": report.segments,
@@ -109,6 +118,9 @@ fn as_json(report: &Report) -> String {
         "compacted": report.compacted,
         "bytes": report.bytes,
     });
+    if let Some(set) = set {
+        value["replica_set"] = set.into();
+    }
     format!("{value:#}\n")
 }
 
@@ -127,7 +139,7 @@ mod tests {
         });
         let text = for_people(&report);
         assert!(text.starts_with("corrupt: 00000001.seg at offset 77: frame\nlog: 2 segments"), "{text}");
-        let value: serde_json::Value = serde_json::from_str(&as_json(&report)).unwrap();
+        let value: serde_json::Value = serde_json::from_str(&as_json(&report, None)).unwrap();
         assert_eq!((&value["whole"], &value["damages"][0]["offset"]), (&json!(false), &json!(77)));
     }
 }

@@ -7,6 +7,7 @@ use bytes::Bytes;
 use engine::FileId;
 use engine::check::Inventory;
 use raft::Identity;
+use raft::sets::SetId;
 use serde_json::{Value, json};
 
 use super::bytes;
@@ -27,6 +28,17 @@ pub(super) fn run(directory: &Path, json: bool) -> engine::Result<(String, bool)
     Ok((text, whole))
 }
 
+/// Says that a directory has only a part of the keys, if so.
+pub(super) fn set_line(set: Option<SetId>) -> String {
+    set.map_or_else(String::new, |set| {
+        format!("replica set {set}: this directory has only that set's keys\n")
+    })
+}
+
+fn partial_set(inventory: &Inventory, identity: &Who) -> Option<SetId> {
+    raft::partial_set(identity.as_ref().ok()?.as_ref()?, inventory.state.as_deref())
+}
+
 type Who = Result<Option<Identity>, String>;
 
 fn for_people(inventory: &Inventory, identity: &Who) -> String {
@@ -44,6 +56,7 @@ fn for_people(inventory: &Inventory, identity: &Who) -> String {
         Ok(None) => writeln!(text, "no IDENTITY file: member and cluster IDs are unknown"),
         Err(reason) => writeln!(text, "corrupt: {reason}"),
     };
+    text += &set_line(partial_set(inventory, identity));
     for damage in &inventory.damages {
         let _ = writeln!(text, "corrupt: {damage}");
     }
@@ -136,7 +149,7 @@ fn as_json(inventory: &Inventory, identity: &Who) -> String {
         .iter()
         .map(|damage| json!({"file": damage.file, "offset": damage.offset, "reason": damage.reason}))
         .collect();
-    let value = json!({
+    let mut value = json!({
         "identity": who,
         "manifest": inventory.manifest,
         "next_table": inventory.next_table,
@@ -158,6 +171,9 @@ fn as_json(inventory: &Inventory, identity: &Who) -> String {
         "left_over": inventory.others,
         "damages": damages,
     });
+    if let Some(set) = partial_set(inventory, identity) {
+        value["replica_set"] = set.into();
+    }
     format!("{value:#}\n")
 }
 

@@ -25,7 +25,7 @@ Without --prefix, all other flags are server flags; start the member with the sa
 
 To restore a multi-member cluster, restore every member from the same backups with the same --at, each with its own --name,
 --initial-cluster and --initial-advertise-peer-urls. Restart clients that have seen later revisions, or use --bump-revision and
---mark-compacted to make them list again.
+--mark-compacted to make them list again. With --replication-factor, each member gets only the keys of its replica set, and no history.
 
 With --prefix, keys are restored into the running cluster at --endpoints.
 

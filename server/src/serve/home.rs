@@ -21,7 +21,7 @@ use super::member::{self, Member};
 use super::request::front::Surface;
 use super::shard::{self, Arrival, Door};
 use super::startup::auto_join::{Admission, AutoJoin, Candidate, promote_self};
-use super::startup::{conversion, first_start, sets};
+use super::startup::{conversion, first_start};
 use crate::data_dir::permissions::restrict_for_server;
 use crate::flag::{Flag, FlagPole};
 use crate::runtime::executor::Executor;
@@ -69,7 +69,7 @@ async fn serve(
         && auto_join.is_none()
         && let Ok(origin) = settings.bootstrap.clone()
     {
-        let origin = sets::new_identity(&settings, origin, 0)?.origin;
+        let origin = settings.new_identity(origin, 0)?.origin;
         let agreed =
             peers::agree(origin, settings.listen.peer_tls.as_ref()).await.map_err(ServeError::Config)?;
         if !agreed.founds {

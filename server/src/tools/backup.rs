@@ -2,11 +2,11 @@
 //!
 //! A backup is a checkpoint of a running member, copied file by file. Files that never change are kept once for all backups that have
 //! them, so that the next backup copies only what is new. Each backup has the whole history from the compaction on: what was there at any
-//! revision or time in between can be had again.
+//! revision or time in between can be had again. A cluster with several replica sets gives one checkpoint of each, and they are one backup.
 //!
 //! * `location`: a directory or a URL; `storage`: its files; `s3`: the same in a bucket.
 //! * `catalogue`: the folder and what is in it; `entry`: one backup there; `names`: which file names are valid there.
-//! * `save`: one more backup.
+//! * `save`: one more backup; `source`: a member's checkpoint; `sets`: one of each replica set.
 //! * `restore`: a data directory from one; `put_back`: some keys of a store that serves.
 
 mod catalogue;
@@ -17,6 +17,8 @@ mod put_back;
 mod restore;
 mod s3;
 mod save;
+mod sets;
+mod source;
 mod storage;
 
 use crate::client::ClientError;
@@ -26,7 +28,7 @@ pub use entry::Backup;
 pub use location::holds_backups;
 pub use put_back::{Back, ExpiredKeys, PutBack, put_back, put_back_with};
 pub use restore::{At, Restored, restore, restore_bumped};
-pub use save::{Progress, Saved, save};
+pub use save::{Progress, Saved, save, save_cluster};
 
 /// Why there is no backup, or nothing is made from one.
 #[derive(Debug, thiserror::Error)]

@@ -22,7 +22,7 @@ use std::sync::Arc;
 
 use engine::Revision;
 use engine::disk::DirDisk;
-use raft::{Identity, Import, Origin};
+use raft::{Identity, Import};
 
 use crate::bolt::ReadError;
 use crate::clock;
@@ -125,9 +125,11 @@ pub fn run_with(
     let create = || new_data_dir(&settings.data_dir).map(Arc::new);
     check_kind(source).map_err(rejected)?;
     if source.is_dir() {
+        let identity = settings.undivided_identity(origin, clock::seed())?;
         let opened = Source::directory(source, options.wal_dir.as_deref(), settings).map_err(rejected)?;
-        return write(&opened, create()?, origin, settings, options, progress);
+        return write(&opened, create()?, identity, settings, options, progress);
     }
+    let identity = settings.new_identity(origin, clock::seed())?;
     let file = source::open(source).map_err(rejected)?;
     // Without the checksum nothing else would reveal a database that etcd is writing to.
     let _lock = options.skips_hash_check.then(|| source::lock(source)).transpose().map_err(rejected)?;
@@ -141,7 +143,7 @@ pub fn run_with(
             (opened.inspect_err(|_| _ = clear(&settings.data_dir)).map_err(rejected)?, disk)
         }
     };
-    write(&opened, disk, origin, settings, options, progress)
+    write(&opened, disk, identity, settings, options, progress)
 }
 
 /// Rejects what is neither a snapshot file nor etcd's current data, with the command that takes it.
@@ -169,12 +171,11 @@ fn check_kind(source: &Path) -> Result<(), String> {
 fn write(
     source: &Source,
     disk: Arc<DirDisk>,
-    origin: Origin,
+    identity: Identity,
     settings: &Settings,
     options: ImportOptions,
     progress: &mut dyn FnMut(u64),
 ) -> Result<Imported, ImportError> {
-    let identity = Identity::new(origin, clock::seed());
     let filled = fill(source, Arc::clone(&disk), identity, settings, options.revision_bump, progress);
     let filled = filled.and_then(|imported| {
         finish_new(&disk).map_err(|error| error.to_string())?;
@@ -198,14 +199,19 @@ fn fill(
     bump: u64,
     told: &mut dyn FnMut(u64),
 ) -> Result<Imported, String> {
-    let Keys { import, changes, .. } = keys(&source.database, disk, identity, settings, told)?;
+    let Keys { import, changes, leases, .. } = keys(&source.database, disk, identity, settings, told)?;
     let text = |error: raft::Error| error.to_string();
+    let Some(tail) = &source.tail else {
+        return Ok(Imported {
+            changes,
+            entries: 0,
+            leases,
+            revision: import.finish_bumped(bump).map_err(text)?,
+        });
+    };
     let mut requests = import.into_tail().map_err(text)?;
-    let mut entries = 0;
-    if let Some(tail) = &source.tail {
-        let mut take = |asker: &raft::Asker, request| requests.apply(asker, request).map(drop);
-        entries = tail.each(&mut take).map_err(|error: TailError| error.to_string())?;
-    }
+    let mut take = |asker: &raft::Asker, request| requests.apply(asker, request).map(drop);
+    let entries = tail.each(&mut take).map_err(|error: TailError| error.to_string())?;
     let leases = requests.leases() as u64;
     Ok(Imported { changes, entries, leases, revision: requests.finish_bumped(bump).map_err(text)? })
 }
@@ -215,6 +221,8 @@ pub(crate) struct Keys {
     pub(crate) import: Import,
     /// Changes that were imported.
     pub(crate) changes: u64,
+    /// Leases that were imported.
+    leases: u64,
     /// The newest marker of `etcdutl snapshot restore --bump-revision`. Markers are not imported; the compaction revision has their effect.
     pub(crate) bump_marker: Option<Revision>,
 }
@@ -248,5 +256,5 @@ pub(crate) fn keys(
             told(changes);
         }
     }
-    Ok(Keys { import, changes, bump_marker: marker })
+    Ok(Keys { import, changes, leases: leases.len() as u64, bump_marker: marker })
 }

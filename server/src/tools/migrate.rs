@@ -19,7 +19,7 @@ use std::time::Duration;
 use engine::Revision;
 use engine::disk::Disk as _;
 use raft::request::KeyValue;
-use raft::{Asker, GrantedLease, Identity, Import, ImportTail, LoggedRequest, PastChange};
+use raft::{Asker, GrantedLease, Import, ImportTail, LoggedRequest, PastChange};
 
 use crate::api::Hasher;
 use crate::client::{Client, ClientError, ClientOptions};
@@ -132,8 +132,8 @@ pub async fn run(
 ) -> Result<Migrated> {
     let client = Client::connect(source).await?;
     let origin = settings.bootstrap.clone().map_err(ServeError::Config)?;
+    let identity = settings.undivided_identity(origin, clock::seed())?;
     let disk = Arc::new(new_data_dir(&settings.data_dir)?);
-    let identity = Identity::new(origin, clock::seed());
     let migrated = async {
         let database = copy::save(&client, &disk, told).await?;
         let accounts = database.accounts().map_err(|error| MigrateError::Store(error.to_string()))?;
@@ -377,7 +377,7 @@ mod tests {
             (2, 2393298451, "a put follows it"),
             (4, 3644149623, "it is the only live key"),
         ] {
-            let identity = Identity::new(Origin::alone(1, Member { id: 1, ..Member::default() }), 1);
+            let identity = raft::Identity::new(Origin::alone(1, Member { id: 1, ..Member::default() }), 1);
             let (disk, options) = (Arc::new(MemoryDisk::new()), engine::Options::default());
             let mut import = Import::begin(disk, options, identity, 102, &[], Default::default()).unwrap();
             changes[..count].iter().for_each(|change| import.add(change.clone()).unwrap());

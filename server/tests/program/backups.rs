@@ -78,7 +78,7 @@ async fn put(connection: &Connection, key: &'static str) {
 }
 
 #[track_caller]
-fn expect((succeeded, text): (bool, String), want: Result<&str, &str>) {
+pub(crate) fn expect((succeeded, text): (bool, String), want: Result<&str, &str>) {
     assert!(succeeded == want.is_ok() && text.contains(want.unwrap_or_else(|want| want)), "{want:?}: {text}");
 }
 

@@ -14,7 +14,7 @@ const READY: &str = "ready to serve client requests";
 const ORDER: [usize; 6] = [0, 2, 4, 1, 3, 5];
 
 /// Member `n` of those in `order`; `ports` are those for clients and for peers of each member.
-fn member(dir: &Path, ports: &[[u16; 2]; 6], n: usize, order: &[usize], flags: &str) -> Command {
+pub(crate) fn member(dir: &Path, ports: &[[u16; 2]; 6], n: usize, order: &[usize], flags: &str) -> Command {
     let url = |port: u16| format!("http://127.0.0.1:{port}");
     let cluster: Vec<_> = order.iter().map(|n| format!("m{n}={}", url(ports[*n][1]))).collect();
     let [client, peer] = ports[n].map(url);

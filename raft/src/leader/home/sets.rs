@@ -5,7 +5,7 @@ use std::sync::Arc;
 use super::HomeEvaluator;
 use crate::state::{Note, SetNote};
 use crate::types::request::MemberChange;
-use crate::types::sets::{FIRST_SET, SetCommand};
+use crate::types::sets::SetCommand;
 use crate::types::{FormatVersion, Response, Result};
 
 impl HomeEvaluator {
@@ -14,18 +14,8 @@ impl HomeEvaluator {
     pub(super) fn create_initial_sets(&mut self, notes: &mut Vec<Note>) -> Response {
         let config = Arc::clone(&self.io.config);
         notes.push(Note::ClusterVersion(FormatVersion::V3));
-        for (set, members) in config.identity.founding_sets().skip(1) {
-            notes.push(self.change_sets(SetNote::Add(set)));
-            notes.extend(
-                members.iter().map(|member| self.change_sets(SetNote::Member { member: member.id, set })),
-            );
-        }
-        for group in 1..config.identity.origin.division.groups {
-            let set = config.identity.set_of_initial_group(group);
-            if set != FIRST_SET {
-                notes.push(self.change_sets(SetNote::Group { group, set }));
-            }
-        }
+        let founding = SetNote::founding(config.identity.founding_sets(), config.identity.initial_groups());
+        notes.extend(founding.into_iter().map(|note| self.change_sets(note)));
         Response::Done
     }
 

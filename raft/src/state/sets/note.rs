@@ -5,7 +5,8 @@ use engine::KeyRange;
 use engine::log::GroupId;
 use serde::{Deserialize, Serialize};
 
-use crate::types::sets::{MovePace, SetId};
+use crate::types::request::Member;
+use crate::types::sets::{FIRST_SET, MovePace, SetId};
 use crate::types::{TxnId, interval};
 
 /// The order of the variants is their encoding. Append only.
@@ -56,6 +57,24 @@ pub(crate) enum SetNote {
         txn: TxnId,
         modified: Vec<(i64, u32)>,
     },
+}
+
+impl SetNote {
+    /// The notes that create a new cluster's sets, from the founders of each and the set of each group.
+    pub(crate) fn founding<'a>(
+        sets: impl Iterator<Item = (SetId, &'a [Member])>,
+        groups: impl Iterator<Item = (GroupId, SetId)>,
+    ) -> Vec<SetNote> {
+        let mut notes = Vec::new();
+        for (set, members) in sets.filter(|(set, _)| *set != FIRST_SET) {
+            notes.push(SetNote::Add(set));
+            notes.extend(members.iter().map(|member| SetNote::Member { member: member.id, set }));
+        }
+        notes.extend(
+            groups.filter(|(_, set)| *set != FIRST_SET).map(|(group, set)| SetNote::Group { group, set }),
+        );
+        notes
+    }
 }
 
 /// One step of a move.

@@ -10,8 +10,9 @@
 //! The identity is written last. Until then the directory is refused by name, whatever interrupted the import.
 //!
 //! What the other store had agreed on and not yet written to its keys comes behind them: see `tail`. Until its first start the
-//! store can be given other members: see `unstarted`.
+//! store can be given other members: see `unstarted`. A founder of several replica sets takes only its own keys: see `sets`.
 
+mod sets;
 mod tail;
 mod unstarted;
 
@@ -52,7 +53,8 @@ pub struct ImportedChange {
     pub deleted: bool,
 }
 
-/// See the module's text.
+/// Builds a member's store from the changes of another one. If the identity has a [replication factor](Identity::replication_factor), it
+/// is given all changes, keeps those of its own set, and ends compacted at the last revision.
 pub struct Import {
     disk: Arc<dyn Disk>,
     engine: Engine,
@@ -62,6 +64,8 @@ pub struct Import {
     checksum: Hasher,
     /// The last change taken in.
     last: Revision,
+    /// Changes taken in.
+    changes: u64,
     /// Whether a change above the compaction revision was taken in.
     has_history: bool,
     /// Changes below it that wait to be written.
@@ -100,6 +104,9 @@ impl Import {
         if compacted > 0 {
             home.compacted = compacted;
         }
+        if identity.replication_factor().is_some() {
+            sets::found(&mut home, &identity);
+        }
         for lease in leases {
             home.leases.start_with(lease.id, lease.ttl_seconds, lease.left_seconds);
         }
@@ -114,6 +121,7 @@ impl Import {
             stored,
             checksum: Hasher::new(),
             last: Revision { main: 0, sub: 0 },
+            changes: 0,
             has_history: false,
             loader: Loader::default(),
             batch: Encoder::new(LOAD_BYTES),
@@ -136,8 +144,13 @@ impl Import {
                 revision.main
             )));
         }
-        self.last = revision;
+        let previous = std::mem::replace(&mut self.last, revision);
+        self.changes += 1;
+        if self.is_divided() {
+            return self.add_to_set(change, previous.main);
+        }
         if revision.main <= self.stored.home.compacted {
+            self.add_to_checksum(&change);
             return self.add_below(change);
         }
         if !self.has_history {
@@ -253,16 +266,20 @@ impl Import {
         self.revision.max(self.stored.home.revision)
     }
 
-    /// A change at or below the compaction revision: of each key the newest stays.
-    fn add_below(&mut self, change: ImportedChange) -> Result<()> {
-        let ImportedChange { revision, pair, deleted } = change;
-        let before = self.replace(&pair.key, (!deleted).then_some(pair.lease))?;
+    /// For a change that the log will not have.
+    fn add_to_checksum(&mut self, ImportedChange { revision, pair, .. }: &ImportedChange) {
         for number in [revision.main, i64::from(revision.sub), pair.create_revision, pair.version, pair.lease]
         {
             self.checksum.update(&number.to_le_bytes());
         }
         self.checksum.update(&pair.key);
         self.checksum.update(&pair.value);
+    }
+
+    /// A change at or below the compaction revision: of each key the newest stays.
+    fn add_below(&mut self, change: ImportedChange) -> Result<()> {
+        let ImportedChange { revision, pair, deleted } = change;
+        let before = self.replace(&pair.key, (!deleted).then_some(pair.lease))?;
         let (key, old_lease, new_lease) = (pair.key.clone(), before.unwrap_or(0), pair.lease);
         let write = Write {
             space: Space::Kv,
@@ -298,6 +315,9 @@ impl Import {
     /// From here on revisions are dense.
     fn begin_history(&mut self) -> Result<()> {
         self.write_below()?;
+        if self.is_divided() && !self.has_history {
+            self.align_with_other_sets();
+        }
         self.has_history = true;
         let (home, log) = (&mut self.stored.home, self.engine.log());
         if home.index > 0 {
@@ -315,9 +335,9 @@ impl Import {
         self.end_batch()
     }
 
-    /// Appends and applies the entry that makes the identity's members raft's voters.
+    /// Appends and applies the entry that makes the identity's members, or those of its first set, raft's voters.
     fn write_founding(&mut self) -> Result<()> {
-        let voters: Vec<u64> = self.identity.origin.members.iter().map(|member| member.id).collect();
+        let voters = sets::home_voters(&self.identity);
         let index = self.stored.home.index + 1;
         let (body, membership) = founding(&voters, (TERM, index))?;
         // An interrupted `Unstarted::adopt` may have appended it already.
@@ -364,7 +384,10 @@ impl Import {
     /// Appends the entry after the last applied one, durably; gives its place.
     fn append(&mut self, body: Bytes) -> Result<BodyAt> {
         let (log, index) = (self.engine.log(), self.stored.home.index + 1);
-        self.checksum.update(&body);
+        // Values differ between sets. The checksum has them with their changes.
+        if self.has_history || !self.is_divided() {
+            self.checksum.update(&body);
+        }
         let written = append_entries(log, HOME, index, vec![(TERM, body)])?;
         if !self.has_history {
             self.stored.home.skip((TERM, index));

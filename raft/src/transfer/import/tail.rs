@@ -76,8 +76,13 @@ impl Import {
     /// Ends the keys. What comes now are requests.
     ///
     /// # Errors
-    /// [`Error::Storage`].
+    /// [`Error::Storage`]; [`Error::SetChange`] for a founder of several replica sets, which lacks the keys to evaluate them.
     pub fn into_tail(mut self) -> Result<ImportTail> {
+        if self.is_divided() {
+            return Err(Error::SetChange(
+                "logged requests cannot be imported into several replica sets".to_owned(),
+            ));
+        }
         self.end_changes()?;
         let home = &self.stored.home;
         Ok(ImportTail {

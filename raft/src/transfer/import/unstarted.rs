@@ -56,6 +56,7 @@ impl Unstarted {
     /// [`crate::Error::Storage`]; the store then has the old identity or the new one.
     pub fn adopt(mut self, origin: Origin) -> Result<Identity> {
         assert!(origin.founds, "imported data cannot join a cluster");
+        assert!(!self.0.is_divided(), "the keys of one replica set cannot found another cluster");
         self.write_membership()?;
         let identity = &mut self.0.identity;
         let mut checksum = Hasher::new();
@@ -89,7 +90,7 @@ impl Unstarted {
 
 /// Whether the identity names other founders than the applied membership does.
 fn is_pending(stored: &StoredState, identity: &Identity) -> bool {
-    let mut founders: Vec<u64> = identity.origin.members.iter().map(|member| member.id).collect();
+    let mut founders = super::sets::home_voters(identity);
     founders.sort_unstable();
     founders.dedup();
     identity.origin.founds && !stored.membership.voter_ids().eq(founders)

@@ -1,5 +1,6 @@
 //! Clusters with several replica sets.
 
+mod backup;
 mod differential;
 mod founding;
 mod growth;

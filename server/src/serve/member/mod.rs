@@ -198,7 +198,7 @@ fn new_identity(
 ) -> Result<Identity, ServeError> {
     check_unused(opened)?;
     let origin = settings.bootstrap.clone().map_err(ServeError::Config)?;
-    let identity = sets::new_identity(settings, origin, store_id)?;
+    let identity = settings.new_identity(origin, store_id)?;
     identity.store(disk)?;
     Ok(identity)
 }

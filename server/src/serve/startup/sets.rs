@@ -8,23 +8,6 @@ use raft::{Identity, Origin};
 use crate::serve_error::ServeError;
 use crate::settings::Settings;
 
-/// The identity of a member without data.
-///
-/// # Errors
-/// [`ServeError::Config`] if the members do not form sets.
-pub(in crate::serve) fn new_identity(
-    settings: &Settings,
-    origin: Origin,
-    store_id: u64,
-) -> Result<Identity, ServeError> {
-    let factor = settings.dialer.replication_factor().filter(|_| origin.founds);
-    let identity = Identity::new(origin, store_id);
-    let Some(factor) = factor else { return Ok(identity) };
-    identity
-        .with_replication_factor(factor)
-        .map_err(|error| ServeError::Config(format!("--replication-factor: {error}")))
-}
-
 /// Rejects the flags that contradict how a member has founded its cluster.
 ///
 /// # Errors
@@ -60,8 +43,8 @@ pub(in crate::serve) fn check_founded(settings: &Settings, identity: &Identity) 
 pub(super) fn check_adoption(settings: &Settings, origin: &Origin) -> Result<(), ServeError> {
     match settings.dialer.replication_factor() {
         Some(factor) if origin.members.len() > factor as usize => Err(ServeError::Config(format!(
-            "the data was restored or imported for one replica set, so --replication-factor={factor} cannot divide it; start {factor} \
-             members on it, and add further sets with `keelson sets add`"
+            "the data was restored or imported for one replica set, so --replication-factor={factor} cannot divide it; restore or \
+             import it again with all flags of this start"
         ))),
         _ => Ok(()),
     }

@@ -10,10 +10,10 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
-use engine::disk::{DirDisk, File, PermissionWarning, ShadowDisk};
+use engine::disk::{DirDisk, Disk, File, PermissionWarning, ShadowDisk};
 use raft::Archive;
 
-use super::entry::{Backup, FORMAT, Stored};
+use super::entry::{Backup, Stored, prefix};
 use super::names::{ENDING, PART, is_data_directory, is_entry, is_ours, is_own};
 use super::storage::{Storage, UNAVAILABLE, Upload};
 use super::{BackupError, Result};
@@ -61,13 +61,12 @@ impl Catalogue {
         let (mut backups, mut unreadable) = (Vec::new(), Vec::new());
         for (name, entry) in names.into_iter().zip(entries) {
             match entry {
-                Ok(Some(backup)) if backup.format == FORMAT => match backup.validate() {
+                Ok(Some(backup)) => match backup.validate() {
                     Ok(()) => {
                         backups.push(Backup { renamed: (name != backup.name()).then_some(name), ..backup })
                     }
                     Err(reason) => unreadable.push((name, reason)),
                 },
-                Ok(Some(_)) => unreadable.push((name, "unsupported backup format version".to_owned())),
                 Ok(None) => {}
                 Err(error) => unreadable.push((name, error)),
             }
@@ -127,17 +126,21 @@ impl Catalogue {
     /// What is in a backup, opened for reading; nothing in the folder is changed.
     ///
     /// # Errors
-    /// [`BackupError::Damaged`].
-    pub(super) fn archive(&self, files: &[Stored]) -> Result<Archive> {
-        self.archive_of(self.opened(files)?)
+    /// [`BackupError::Damaged`]. The inner error is the reason why its checkpoints are not one whole store.
+    pub(super) fn archive(&self, backup: &Backup) -> Result<std::result::Result<Archive, String>> {
+        match open_archive(backup, &self.opened(&backup.files)?) {
+            Err(raft::Error::SetChange(reason)) => Ok(Err(reason)),
+            opened => opened.map(Ok).map_err(|error| self.unopened(&error)),
+        }
     }
 
     /// As [`Catalogue::archive`], for reading all of it: remote files are first downloaded to `scratch`.
-    pub(super) fn fetch_archive(&self, files: &[Stored], scratch: &Path) -> Result<Archive> {
+    pub(super) fn fetch_archive(&self, backup: &Backup, scratch: &Path) -> Result<Archive> {
         let fetch = |file: &Stored| {
             Ok((file.name.clone(), self.with_length(file, self.storage.fetch(&file.stored, scratch))?))
         };
-        self.archive_of(files.iter().map(fetch).collect::<Result<_>>()?)
+        let fetched: Vec<_> = backup.files.iter().map(fetch).collect::<Result<_>>()?;
+        open_archive(backup, &fetched).map_err(|error| self.unopened(&error))
     }
 
     /// All these files, by what the member calls them: from now on they can be read, even if the backup is removed.
@@ -145,10 +148,8 @@ impl Catalogue {
         files.iter().map(|file| Ok((file.name.clone(), self.file(file)?))).collect()
     }
 
-    fn archive_of(&self, opened: Vec<(String, Arc<dyn File>)>) -> Result<Archive> {
-        let damaged = |reason: String| BackupError::Damaged { file: self.path.clone(), reason };
-        let disk = ShadowDisk::new(opened).map_err(|error| damaged(error.to_string()))?;
-        Archive::open(Arc::new(disk), engine::Options::default()).map_err(|error| damaged(error.to_string()))
+    fn unopened(&self, error: &raft::Error) -> BackupError {
+        BackupError::Damaged { file: self.path.clone(), reason: error.to_string() }
     }
 
     /// Reads every file of a backup; `told` hears how many bytes were read.
@@ -162,7 +163,7 @@ impl Catalogue {
                 return Err(self.damaged(stored, "checksum mismatch"));
             }
         }
-        self.archive_of(opened).map(drop)
+        open_archive(backup, &opened).map(drop).map_err(|error| self.unopened(&error))
     }
 
     /// Reads every file of every backup once, and returns the name of each corrupt one with the reason. `progress` gets the bytes that
@@ -347,6 +348,23 @@ impl Catalogue {
     fn unwritten(&self, name: &str, error: &io::Error) -> BackupError {
         BackupError::Folder(format!("{}/{name}: {error}", self.path))
     }
+}
+
+/// Opens the checkpoints of a backup from its files.
+fn open_archive(backup: &Backup, files: &[(String, Arc<dyn File>)]) -> raft::Result<Archive> {
+    let disk = |set| -> raft::Result<Arc<dyn Disk>> {
+        let prefix = prefix(set);
+        let own = files
+            .iter()
+            .filter_map(|(name, file)| Some((name.strip_prefix(&prefix)?.to_owned(), Arc::clone(file))));
+        Ok(Arc::new(ShadowDisk::new(own).map_err(|error| raft::Error::Storage(error.to_string()))?))
+    };
+    let options = engine::Options::default();
+    if backup.sets().is_empty() {
+        return Archive::open(disk(None)?, options);
+    }
+    let disks = backup.sets().iter().map(|set| Ok((*set, disk(Some(*set))?)));
+    Archive::open_sets(disks.collect::<raft::Result<_>>()?, &options)
 }
 
 /// A file on its way.

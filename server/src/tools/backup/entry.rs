@@ -3,11 +3,15 @@
 use std::collections::BTreeMap;
 
 use jiff::Timestamp;
+use raft::sets::{FIRST_SET, SetId};
 use serde::{Deserialize, Serialize};
 
 use super::names::{self, ENDING, Listed, TIME};
 
-pub(super) const FORMAT: u32 = 1;
+/// The format of a backup of one member that has all keys.
+const FORMAT: u32 = 1;
+/// The format of a backup with one checkpoint of each replica set. Releases without sets refuse it.
+const FORMAT_OF_SETS: u32 = 2;
 
 /// One backup.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -29,6 +33,9 @@ pub struct Backup {
     /// The members, each with the number of its store, which no other store has.
     #[serde(default)]
     pub(super) stores: BTreeMap<u64, u64>,
+    /// The replica sets that it has a checkpoint of, ascending; none if one checkpoint has all keys.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(super) sets: Vec<SetId>,
     pub(super) files: Vec<Stored>,
     /// The name of its entry, if that was renamed or copied and no longer follows from `made_ms`.
     #[serde(skip)]
@@ -38,7 +45,7 @@ pub struct Backup {
 /// A file of a backup.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Stored {
-    /// What the member calls it.
+    /// What the member calls it, after the [`prefix`] of its set.
     pub(super) name: String,
     /// Its name in the folder.
     pub(super) stored: String,
@@ -59,8 +66,33 @@ impl Backup {
         self.made().to_string()
     }
 
-    /// Validates the files that it lists.
+    /// The replica sets that it has a checkpoint of; none if the cluster was not divided.
+    #[must_use]
+    pub fn sets(&self) -> &[SetId] {
+        &self.sets
+    }
+
+    /// Makes it a backup of these sets, if there are any.
+    pub(super) fn with_sets(self, sets: Vec<SetId>) -> Backup {
+        Backup { format: if sets.is_empty() { FORMAT } else { FORMAT_OF_SETS }, sets, ..self }
+    }
+
+    /// Validates its format, and the files that it lists.
     pub(super) fn validate(&self) -> std::result::Result<(), String> {
+        match self.format {
+            FORMAT if self.sets.is_empty() => {}
+            FORMAT_OF_SETS
+                if self.sets.first() == Some(&FIRST_SET) && self.sets.is_sorted_by(|a, b| a < b) =>
+            {
+                let has_files =
+                    |set: &&SetId| self.files.iter().any(|file| file.name.starts_with(&prefix(Some(**set))));
+                if let Some(set) = self.sets.iter().find(|set| !has_files(set)) {
+                    return Err(format!("it lists no file of replica set {set}"));
+                }
+            }
+            FORMAT | FORMAT_OF_SETS => return Err("invalid list of replica sets".to_owned()),
+            _ => return Err("unsupported backup format version".to_owned()),
+        }
         let files = self.files.iter();
         names::validate(files.map(|file| Listed {
             name: &file.name,
@@ -96,6 +128,11 @@ impl Backup {
     }
 }
 
+/// What precedes the names of the files in a set's checkpoint; nothing for a checkpoint with all keys.
+pub(super) fn prefix(set: Option<SetId>) -> String {
+    set.map_or_else(String::new, |set| format!("set{set}-"))
+}
+
 /// A backup that has no files yet.
 pub(super) fn empty(number: u64, made_ms: u64, cluster_id: u64) -> Backup {
     Backup {
@@ -107,6 +144,7 @@ pub(super) fn empty(number: u64, made_ms: u64, cluster_id: u64) -> Backup {
         revision: 0,
         oldest: 0,
         stores: BTreeMap::new(),
+        sets: Vec::new(),
         files: Vec::new(),
         renamed: None,
     }

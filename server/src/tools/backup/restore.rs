@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use raft::{Archive, Identity};
+use raft::Archive;
 
 use super::catalogue::Catalogue;
 use super::entry::Backup;
@@ -62,6 +62,7 @@ pub fn restore_bumped(
     let (backup, archive, revision) = catalogue.find_moment(at, &scratch(&settings.data_dir))?;
     let from = backup.time();
     let origin = settings.bootstrap.clone().map_err(ServeError::Config)?;
+    let identity = settings.new_identity(origin, clock::seed())?;
     let disk = Arc::new(new_data_dir(&settings.data_dir)?);
     let mut options = settings.engine.clone();
     options.log.seed = clock::seed();
@@ -72,8 +73,7 @@ pub fn restore_bumped(
             told(changes);
         }
     };
-    let target =
-        (Arc::clone(&disk) as Arc<dyn engine::disk::Disk>, options, Identity::new(origin, clock::seed()));
+    let target = (Arc::clone(&disk) as Arc<dyn engine::disk::Disk>, options, identity);
     let restored = archive.restore_bumped(revision, bump, target, &mut count).and_then(|revision| {
         finish_new(&disk).map_err(|error| raft::Error::Storage(error.to_string()))?;
         Ok(revision)
@@ -103,13 +103,13 @@ impl Catalogue {
         match at {
             At::Newest => {
                 let newest = self.newest()?;
-                Ok((newest, self.fetch_archive(&newest.files, scratch)?, newest.revision))
+                Ok((newest, self.fetch_archive(newest, scratch)?, newest.revision))
             }
             At::Revision(revision) => {
                 let has = |backup: &&Backup| (backup.oldest..=backup.revision).contains(&revision);
                 let (abandoned, present) = backups.split_at(self.abandoned());
                 if let Some(backup) = present.iter().rfind(has) {
-                    return Ok((backup, self.fetch_archive(&backup.files, scratch)?, revision));
+                    return Ok((backup, self.fetch_archive(backup, scratch)?, revision));
                 }
                 if abandoned.iter().any(|backup| has(&backup)) {
                     return Err(BackupError::NotThere(format!(
@@ -124,7 +124,7 @@ impl Catalogue {
                 let later = backups.iter().find(|backup| backup.changed_ms > time_ms);
                 let backup = later.or(backups.last().filter(|newest| newest.made_ms >= time_ms));
                 let backup = backup.ok_or_else(|| self.no_moment("time"))?;
-                let archive = self.fetch_archive(&backup.files, scratch)?;
+                let archive = self.fetch_archive(backup, scratch)?;
                 let failed = |error: raft::Error| BackupError::NotThere(error.to_string());
                 let revision = archive.revision_at(time_ms).map_err(failed)?;
                 Ok((backup, archive, revision.ok_or_else(|| self.no_moment("time"))?))

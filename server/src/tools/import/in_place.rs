@@ -20,6 +20,7 @@ use serde::{Deserialize, Serialize};
 
 use super::source::{self, Source};
 use super::{ImportError, ImportOptions, Imported, write};
+use crate::clock;
 use crate::data_dir::{ETCD_SOURCE, IMPORTED_STORE, has_store, make_new as new_data_dir};
 use crate::serve_error::ServeError;
 use crate::settings::Settings;
@@ -65,14 +66,14 @@ pub(crate) fn run(
     let source = Source::directory(data_dir, wal_dir, settings).map_err(rejected)?;
     let stored = source.origin().map_err(rejected)?;
     let has_run = source.database.has_run(stored.member_id).map_err(|error| rejected(error.to_string()))?;
-    let origin = choose(stored, has_run)?;
+    let identity = settings.undivided_identity(choose(stored, has_run)?, clock::seed())?;
     let fingerprint = Fingerprint::of(data_dir).map_err(|error| failed(data_dir, &error))?;
     let disk = Arc::new(new_data_dir(&settings.data_dir)?);
     // Were the subdirectory's name lost in a power cut, the next start would import again and drop acknowledged writes.
     let parent = DirDisk::open_unlocked(data_dir).map_err(ServeError::Open)?;
     parent.sync_dir().map_err(|error| failed(data_dir, &error))?;
     sealed_json::store(&*disk, ETCD_SOURCE, &fingerprint).map_err(ServeError::Store)?;
-    let imported = write(&source, disk, origin, settings, ImportOptions::default(), progress);
+    let imported = write(&source, disk, identity, settings, ImportOptions::default(), progress);
     if imported.is_err() {
         // If it is not empty, it is marked as unfinished.
         _ = std::fs::remove_dir(&settings.data_dir);

@@ -3,6 +3,10 @@
 //! It is read as its last flush left it; what the log has behind that is not looked at, since nobody here knows what of it was agreed on.
 //! Every revision from the compaction revision on can be had again, as a new store: keys and history are those of that revision.
 //! Users and roles are those of the end. Leases are those that held keys, or were there at the end and had begun by then.
+//!
+//! A cluster with several replica sets is read from one store of each: see `sets`.
+
+mod sets;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
@@ -11,15 +15,17 @@ use std::sync::Arc;
 use bytes::Bytes;
 use engine::batch::{Decoder, Item, Malformed};
 use engine::disk::Disk;
-use engine::{Direction, Engine, KeyMeta, KeyRange, Opened, Options, PageStep, Space};
+use engine::{Direction, Engine, KeyMeta, KeyRange, Opened, Options, Space};
 
-use super::import::{Import, ImportedChange};
+use super::import::Import;
 use crate::consensus::StoredState;
 use crate::local::identity::Identity;
-use crate::read::{GrantedLease, PastChange, STEP_VERSIONS, past_changes};
+use crate::read::GrantedLease;
 use crate::state::{Cut, Note, attachments, holder};
 use crate::types::request::KeyValue;
 use crate::types::{Error, HOME, Result};
+
+pub use sets::partial_set;
 
 /// Bytes of the log read at once.
 const READ_BYTES: usize = 4 * 1024 * 1024;
@@ -28,7 +34,10 @@ const TTL_SECONDS: i64 = 3600;
 
 /// See the module's text.
 pub struct Archive {
+    /// The store of the first set, whose log is the one that is read.
     engine: Engine,
+    /// The stores of the other sets, at the same compaction revision.
+    others: Vec<Engine>,
     stored: StoredState,
 }
 
@@ -52,8 +61,17 @@ impl Archive {
     /// Opens what is in `disk`, to which a little is written: it should not be the only copy.
     ///
     /// # Errors
-    /// [`Error::Storage`] if it is no store, or damaged.
+    /// [`Error::Storage`] if it is no store, or damaged; [`Error::SetChange`] if it has the keys of only one of several replica sets.
     pub fn open(disk: Arc<dyn Disk>, options: Options) -> Result<Archive> {
+        let archive = Archive::open_part(disk, options)?;
+        if archive.stored.home.sets.is_divided() {
+            let reason = "the checkpoint has the keys of only one of several replica sets";
+            return Err(Error::SetChange(reason.to_owned()));
+        }
+        Ok(archive)
+    }
+
+    fn open_part(disk: Arc<dyn Disk>, options: Options) -> Result<Archive> {
         let Opened { engine, state, .. } = Engine::open(disk, options)?;
         let mut stored = StoredState::open(state.as_deref())?;
         let home = &mut stored.home;
@@ -63,7 +81,7 @@ impl Archive {
             home.compacted = engine.compacted().min(home.revision);
         }
         engine.apply(&[], home.revision.max(engine.compacted()));
-        Ok(Archive { engine, stored })
+        Ok(Archive { engine, others: Vec::new(), stored })
     }
 
     /// Where the engine has `revision`: the newest one may be below a compaction, with nothing in between.
@@ -114,7 +132,8 @@ impl Archive {
     }
 
     /// Makes a new store in the empty `disk` that is this one at `revision`. `told` hears of each change. The same archive and revision
-    /// give the same log, so several members that restore them are a cluster.
+    /// give the same log, so several members that restore them are a cluster. A founder of several replica sets gets only the keys of its
+    /// set, and no history: see [`Import`].
     ///
     /// # Errors
     /// [`Error::Compacted`], [`Error::FutureRevision`], and [`Error::Storage`], after which `disk` has something unfinished.
@@ -160,33 +179,18 @@ impl Archive {
     /// [`Error::Compacted`], [`Error::Storage`].
     pub fn keys(&self, range: &KeyRange, revision: i64, limit: usize) -> Result<Vec<KeyValue>> {
         let mut found = Vec::new();
-        self.engine.scan(Space::Kv, range, self.at(revision), Direction::Forward, limit, &mut found)?;
-        let pair = |meta: KeyMeta| {
-            let value = meta.value.as_ref().map_or(Ok(Bytes::new()), |value| self.engine.value(value))?;
+        for engine in self.engines() {
+            let own = engine.keys_before_transfers(range, self.at(revision), limit)?;
+            found.extend(own.into_iter().map(|meta| (engine, meta)));
+        }
+        found.sort_by(|(_, a), (_, b)| a.key.cmp(&b.key));
+        let pair = |(engine, meta): (&Engine, KeyMeta)| {
+            let value = meta.value.as_ref().map_or(Ok(Bytes::new()), |value| engine.value(value))?;
             let KeyMeta { key, create, modified, version, lease, .. } = meta;
             let (create_revision, mod_revision) = (create, modified.main);
             Ok(KeyValue { key, create_revision, mod_revision, version, value, lease })
         };
-        found.into_iter().map(pair).collect()
-    }
-
-    /// Gives `each` the changes up to `revision`, oldest first; of those that the compaction has hidden some may be missing.
-    fn history(&self, revision: i64, mut each: impl FnMut(ImportedChange) -> Result<()>) -> Result<()> {
-        let mut pages = self.engine.history_pages(self.at(revision))?;
-        let mut taken = Ok(());
-        loop {
-            match pages.step(STEP_VERSIONS)? {
-                PageStep::Sorting => {}
-                PageStep::End => return taken,
-                PageStep::Page(page) => past_changes(&self.engine, page, &mut |past| {
-                    let PastChange { revision, pair, deleted, .. } = past;
-                    if taken.is_ok() {
-                        taken = each(ImportedChange { revision, pair, deleted });
-                    }
-                })?,
-            }
-            taken.clone()?;
-        }
+        found.into_iter().take(limit).map(pair).collect()
     }
 
     /// The leases of `revision`, each with all its time.
@@ -218,6 +222,9 @@ impl Archive {
 
     /// Leases that held a key at `revision`.
     fn holders(&self, revision: i64) -> Result<BTreeSet<i64>> {
+        if self.stored.home.sets.is_divided() {
+            return self.holders_in_sets(revision);
+        }
         let (mut holders, mut found) = (BTreeSet::new(), Vec::new());
         let mut rest = KeyRange::all();
         loop {
@@ -287,6 +294,7 @@ mod tests {
 
     use super::*;
     use crate::local::Origin;
+    use crate::transfer::ImportedChange;
     use crate::types::request::Member;
 
     /// A disk, and who a store in it is.

@@ -1,0 +1,142 @@
+//! One store of each replica set, read as a single one.
+//!
+//! The stores were copied at slightly different moments. The archive has the state of the earliest, and so a revision that all have reached.
+//! All are read at the highest of their compaction revisions. If that is not above the archive's revision, each change is in exactly one
+//! store ([`engine::HistoryPages`]).
+//!
+//! INVARIANT: keys are read before the transfers at their revision. Two stores may be on either side of a move that happened there.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::Arc;
+
+use engine::disk::Disk;
+use engine::{Engine, HistoryPages, KeyRange, Options, PageStep};
+
+use super::Archive;
+use crate::consensus::StoredState;
+use crate::local::identity::Identity;
+use crate::read::{PastChange, STEP_VERSIONS, past_changes};
+use crate::transfer::import::ImportedChange;
+use crate::types::sets::{FIRST_SET, SetId};
+use crate::types::{Error, Result};
+
+/// Changes of one store whose values are in memory at once.
+const PAGE_CHANGES: usize = 64;
+
+/// The replica set of a member whose directory has only that set's keys; `None` if it has all keys. `state` is what its engine stored with
+/// the last flush. One that does not decode counts as that of a single set.
+#[must_use]
+pub fn partial_set(identity: &Identity, state: Option<&[u8]>) -> Option<SetId> {
+    let sets = StoredState::open(state).unwrap_or_default().home.sets;
+    let is_founding = identity.replication_factor().is_some() && sets.highest == FIRST_SET;
+    (identity.set() != FIRST_SET || sets.is_divided() || is_founding).then_some(identity.set())
+}
+
+impl Archive {
+    /// As [`Archive::open`], with one store of each replica set that has keys or their history. All must be of one cluster.
+    ///
+    /// # Errors
+    /// [`Error::SetChange`] if a set is missing, or if a compaction has left them no revision in common; [`Error::Storage`].
+    pub fn open_sets(disks: BTreeMap<SetId, Arc<dyn Disk>>, options: &Options) -> Result<Archive> {
+        let missing = |set| Error::SetChange(format!("there is no checkpoint of replica set {set}"));
+        let open = |(set, disk)| Ok((set, Archive::open_part(disk, options.clone())?));
+        let mut parts: BTreeMap<SetId, Archive> = disks.into_iter().map(open).collect::<Result<_>>()?;
+        let Archive { engine, mut stored, .. } =
+            parts.remove(&FIRST_SET).ok_or_else(|| missing(FIRST_SET))?;
+        let (history, mut others) = (stored.home.history.clone(), BTreeMap::new());
+        for (set, part) in parts {
+            if part.stored.home.index < stored.home.index {
+                stored = part.stored;
+            }
+            others.insert(set, part.engine);
+        }
+        let home = &mut stored.home;
+        let owners = home.ranges.owners().map(|group| home.sets.of_group(group));
+        let mut holders = owners.chain(home.sets.moved.iter().flat_map(|moved| [moved.from, moved.to]));
+        if let Some(set) = holders.find(|set| *set != FIRST_SET && !others.contains_key(set)) {
+            return Err(missing(set));
+        }
+        drop(holders);
+        let compacted = others.values().map(Engine::compacted).fold(engine.compacted(), i64::max);
+        if compacted > home.revision {
+            return Err(Error::SetChange(format!(
+                "the checkpoint of one replica set ends with revision {}, but another is compacted at {compacted}",
+                home.revision
+            )));
+        }
+        if compacted > 0 {
+            home.compacted = compacted;
+        }
+        home.history = history;
+        let archive = Archive { engine, others: others.into_values().collect(), stored };
+        archive.engines().for_each(|engine| engine.compact(compacted));
+        Ok(archive)
+    }
+
+    pub(super) fn engines(&self) -> impl Iterator<Item = &Engine> {
+        std::iter::once(&self.engine).chain(&self.others)
+    }
+
+    /// Gives `each` the changes up to `revision`, oldest first; of those that the compaction has hidden some may be missing.
+    pub(super) fn history(
+        &self,
+        revision: i64,
+        mut each: impl FnMut(ImportedChange) -> Result<()>,
+    ) -> Result<()> {
+        let open = |engine| Changes::open(engine, self.at(revision));
+        let mut stores: Vec<Changes<'_>> = self.engines().map(open).collect::<Result<_>>()?;
+        loop {
+            stores.retain(|store| !store.page.is_empty());
+            let Some(store) = stores.iter_mut().min_by_key(|store| store.page[0].revision) else {
+                return Ok(());
+            };
+            let PastChange { revision, pair, deleted, .. } = store.page.pop_front().expect("it is not empty");
+            each(ImportedChange { revision, pair, deleted })?;
+            store.fill()?;
+        }
+    }
+
+    /// Leases that held a key at `revision`. Walks all keys, since the index of leases cannot be read before a transfer.
+    pub(super) fn holders_in_sets(&self, revision: i64) -> Result<BTreeSet<i64>> {
+        let mut holders = BTreeSet::new();
+        for engine in self.engines() {
+            let mut rest = KeyRange::all();
+            loop {
+                let keys = engine.keys_before_transfers(&rest, revision, STEP_VERSIONS)?;
+                holders.extend(keys.iter().map(|meta| meta.lease).filter(|lease| *lease != 0));
+                let Some(last) = keys.last() else { break };
+                rest.start = [&last.key[..], b"\0"].concat().into();
+            }
+        }
+        Ok(holders)
+    }
+}
+
+/// The changes of one store.
+struct Changes<'a> {
+    engine: &'a Engine,
+    pages: HistoryPages,
+    /// Empty only at the end.
+    page: VecDeque<PastChange>,
+}
+
+impl<'a> Changes<'a> {
+    fn open(engine: &'a Engine, revision: i64) -> Result<Changes<'a>> {
+        let mut changes = Changes { engine, pages: engine.history_pages(revision)?, page: VecDeque::new() };
+        changes.fill()?;
+        Ok(changes)
+    }
+
+    fn fill(&mut self) -> Result<()> {
+        while self.page.is_empty() {
+            match self.pages.step(if self.pages.is_sorted() { PAGE_CHANGES } else { STEP_VERSIONS })? {
+                PageStep::Sorting => {}
+                PageStep::Page(page) => {
+                    past_changes(self.engine, page, &mut |past| self.page.push_back(past))?
+                }
+                PageStep::End => break,
+            }
+        }
+        Ok(())
+    }
+}

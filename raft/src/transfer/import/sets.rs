@@ -1,0 +1,69 @@
+//! An import by a founder of several replica sets.
+//!
+//! Every founder reads all changes, and indexes those of its own set. History would lie in the home log, which all members store. So none is
+//! kept: every change is loaded as if it were compacted, and the store ends compacted at the last revision.
+//!
+//! INVARIANT: all founders end with the same state, the same home log from the purge mark on, and the same checksum, whatever their set.
+
+use super::{Import, ImportedChange, TERM};
+use crate::local::identity::Identity;
+use crate::state::{HomeState, SetNote};
+use crate::types::sets::FIRST_SET;
+use crate::types::{Error, FormatVersion, HOME, Result};
+
+/// Gives a new state the founder's sets and the owners of all keys. The first leader creates the groups.
+pub(super) fn found(home: &mut HomeState, identity: &Identity) {
+    (home.cluster_version, home.own_set) = (FormatVersion::V3, identity.set());
+    for note in SetNote::founding(identity.founding_sets(), identity.initial_groups()) {
+        home.sets.apply(&note, home.revision);
+    }
+    for (keys, group) in identity.initial_intervals() {
+        home.ranges.assign(&keys, group);
+    }
+}
+
+/// The first voters of the home group.
+pub(super) fn home_voters(identity: &Identity) -> Vec<u64> {
+    match identity.replication_factor() {
+        Some(_) => identity.initial_voters(HOME).collect(),
+        None => identity.origin.members.iter().map(|member| member.id).collect(),
+    }
+}
+
+impl Import {
+    pub(super) fn is_divided(&self) -> bool {
+        self.identity.replication_factor().is_some()
+    }
+
+    /// Takes in a change of any set; `previous` is the revision of the one before.
+    pub(super) fn add_to_set(&mut self, change: ImportedChange, previous: i64) -> Result<()> {
+        if self.has_history {
+            return Err(Error::SetChange(
+                "an import into several replica sets takes no change after it has settled".to_owned(),
+            ));
+        }
+        let (home, pair) = (&mut self.stored.home, &change.pair);
+        let (next, revision) = (previous.max(home.compacted).max(1) + 1, change.revision.main);
+        if revision > next {
+            return Err(Error::Malformed(format!("revision {next} is missing before {revision}")));
+        }
+        let group = home.ranges.owner(&pair.key);
+        let set = home.sets.of_group(group);
+        // A revocation finds keys outside the first set only in open groups. The key may leave the lease later; an opening does no harm.
+        if set != FIRST_SET && home.leases.get(pair.lease).is_some() {
+            home.open_leases.open(pair.lease, group);
+        }
+        self.add_to_checksum(&change);
+        if set == self.identity.set() { self.add_below(change) } else { Ok(()) }
+    }
+
+    /// After the last change: brings revision and raft index to values that do not depend on the set.
+    pub(super) fn align_with_other_sets(&mut self) {
+        let home = &mut self.stored.home;
+        if self.changes > 0 {
+            home.compacted = home.compacted.max(self.last.main);
+        }
+        // No set has written more entries of values than there are changes.
+        home.skip((TERM, self.changes + 1));
+    }
+}

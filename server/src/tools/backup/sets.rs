@@ -1,0 +1,108 @@
+//! One checkpoint of each replica set.
+//!
+//! Backups of the same member share their files, so each set's member is chosen in a fixed order: the endpoints as listed, then the
+//! advertised client URLs by member id. One that knows a leader is preferred, since it catches up before its checkpoint.
+
+use futures_util::future::{join_all, try_join_all};
+use raft::sets::SetId;
+use tokio::time::timeout;
+use tonic::Status;
+
+use super::source::Source;
+use super::{BackupError, Result};
+use crate::checkpoints::{NeededSets, SETS};
+use crate::client::{Client, ClientError, ClientOptions, STATUS_TIMEOUT};
+use crate::pb::etcdserverpb::{ResponseHeader, StatusRequest};
+
+/// The sets that a backup needs, if `error` is the refusal of a member that has only one of them.
+pub(super) fn needed(error: &BackupError) -> Option<NeededSets> {
+    let BackupError::Store(ClientError::Refused(status)) = error else { return None };
+    let sets: NeededSets = serde_json::from_slice(status.metadata().get(SETS)?.as_bytes()).ok()?;
+    (!sets.is_empty()).then_some(sets)
+}
+
+/// Opens a checkpoint of each set of `client`'s cluster. Also returns the highest revision that their members had before.
+pub(super) async fn open(
+    client: &Client,
+    options: &ClientOptions,
+    sets: &NeededSets,
+) -> Result<(Vec<Source>, i64)> {
+    let cluster_id = Candidate::ask(client.clone()).await?.header.cluster_id;
+    let members = client.known_members().await?;
+    // What is reached by TLS must not lead to a login in plain text.
+    let is_safe = |url: &&String| options.is_secure(url) || !options.is_secure(client.endpoint());
+    let listed = Candidate::all(options, options.endpoints.iter()).await;
+    let choose = async |(set, ids): (&SetId, &Vec<u64>)| {
+        let is_in_set =
+            |it: &&Candidate| it.header.cluster_id == cluster_id && ids.contains(&it.header.member_id);
+        let mut found = listed.clone();
+        if !found.iter().flatten().filter(is_in_set).any(|it| it.knows_leader) {
+            let urls = members
+                .iter()
+                .filter(|member| ids.contains(&member.id))
+                .flat_map(|member| &member.client_ur_ls);
+            found.extend(Candidate::all(options, urls.filter(is_safe)).await);
+        }
+        // Without a leader nobody catches up, so the most advanced is best.
+        let rank =
+            |it: &&Candidate| if it.knows_leader { i64::MIN } else { it.header.revision.saturating_neg() };
+        let best = found.iter().flatten().filter(is_in_set).min_by_key(rank);
+        best.map(|best| (*set, best.clone())).ok_or_else(|| {
+            let reasons = found.iter().filter_map(|it| it.as_ref().err()).map(|reason| format!("\n  {reason}"));
+            ClientError::Unreachable(format!(
+                "no member of replica set {set} responds, and a backup needs one of each set; start one, or add its client URL to \
+                 --endpoints{}",
+                reasons.collect::<String>()
+            ))
+        })
+    };
+    let chosen = try_join_all(sets.iter().map(choose)).await?;
+    let reached = chosen.iter().map(|(_, member)| member.header.revision).max().unwrap_or(0);
+    let open = async |(set, member): &(SetId, Candidate)| {
+        Source::open(&member.client, Some(*set)).await.map_err(|error| match error {
+            BackupError::Store(ClientError::Refused(status)) => {
+                let text = format!("replica set {set} at {}: {}", member.client.endpoint(), status.message());
+                ClientError::from(Status::new(status.code(), text)).into()
+            }
+            error => error,
+        })
+    };
+    Ok((try_join_all(chosen.iter().map(open)).await?, reached))
+}
+
+/// A member that responds.
+#[derive(Clone)]
+struct Candidate {
+    client: Client,
+    header: ResponseHeader,
+    knows_leader: bool,
+}
+
+impl Candidate {
+    /// Connects to all endpoints at once. Each that fails gives the reason.
+    async fn all(
+        options: &ClientOptions,
+        endpoints: impl Iterator<Item = &String>,
+    ) -> Vec<std::result::Result<Candidate, String>> {
+        let connect = async |endpoint: &String| {
+            let options = ClientOptions { endpoints: vec![endpoint.clone()], ..options.clone() };
+            let asked = async { Candidate::ask(Client::connect(&options).await?).await };
+            asked.await.map_err(|error| match error {
+                ClientError::Unreachable(reason) => reason,
+                error => format!("{}: {error}", endpoint.escape_debug()),
+            })
+        };
+        join_all(endpoints.map(connect)).await
+    }
+
+    async fn ask(client: Client) -> std::result::Result<Candidate, ClientError> {
+        let silent = |_| {
+            ClientError::Unreachable(format!("{}: no status within {STATUS_TIMEOUT:?}", client.endpoint()))
+        };
+        let status = timeout(STATUS_TIMEOUT, client.maintenance().status(StatusRequest {}))
+            .await
+            .map_err(silent)??
+            .into_inner();
+        Ok(Candidate { client, header: status.header.unwrap_or_default(), knows_leader: status.leader != 0 })
+    }
+}
