@@ -79,7 +79,7 @@ monitoring:
   serviceMonitor: false
   # For Google's managed Prometheus.
   podMonitoring: false
-  # A PrometheusRule with the alerts for overload and quotas in files/alerts.yaml.
+  # A PrometheusRule with the alerts for overload, quotas and moves in files/alerts.yaml.
   alerts: false
 
 # Members talk to members only; clients are pods of this namespace, and those that `clients` selects.

@@ -45,7 +45,8 @@ impl Store {
         self.parts.range_manager.stats().await
     }
 
-    /// [`Store::range_stats`] as of this member's last periodic check, for metrics. Empty in a cluster with one group.
+    /// [`Store::range_stats`] as of this member's last periodic check, for metrics: only the ranges of its replica set.
+    /// Empty in a cluster with one group.
     #[must_use]
     pub fn last_range_stats(&self) -> Arc<[RangeStats]> {
         self.parts.range_manager.last_stats()

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use raft::Store;
 use raft::request::{Member, MemberChange};
 use tonic::{Request, Response, Status};
 
@@ -38,20 +39,7 @@ impl ClusterApi {
     }
 
     async fn add(&self, request: MemberAddRequest) -> Result<MemberAddResponse, Status> {
-        let urls = request.peer_ur_ls.iter().map(|url| url.parse::<Url>());
-        let mut urls = urls.collect::<Result<Vec<_>, _>>().map_err(|_| Refusal::MemberUrls)?;
-        if urls.is_empty() {
-            return Err(Refusal::MemberUrls.into());
-        }
-        urls.sort();
-        let peer_urls: Vec<String> = urls.iter().map(|url| url.as_str().to_owned()).collect();
-        let now = i64::try_from(self.0.store.wall_time_ms() / 1000).unwrap_or(i64::MAX);
-        let member = Member {
-            id: ids::added_member_id(&peer_urls, now),
-            peer_urls,
-            is_learner: request.is_learner,
-            ..Member::default()
-        };
+        let member = new_member(&self.0.store, &request.peer_ur_ls, request.is_learner)?;
         let members = self.change(MemberChange::Add(member.clone())).await?;
         Ok(MemberAddResponse { header: self.0.header(0), member: Some(translate::member(member)), members })
     }
@@ -103,4 +91,17 @@ impl Cluster for ClusterApi {
         let members = self.change(MemberChange::Promote(request.get_ref().id)).await;
         call.answer(members.map(|members| MemberPromoteResponse { header: self.0.header(0), members }))
     }
+}
+
+/// A member to add, with the ID that etcd would give it.
+pub(super) fn new_member(store: &Store, urls: &[String], is_learner: bool) -> Result<Member, Status> {
+    let urls = urls.iter().map(|url| url.parse::<Url>());
+    let mut urls = urls.collect::<Result<Vec<_>, _>>().map_err(|_| Refusal::MemberUrls)?;
+    if urls.is_empty() {
+        return Err(Refusal::MemberUrls.into());
+    }
+    urls.sort();
+    let peer_urls: Vec<String> = urls.iter().map(|url| url.as_str().to_owned()).collect();
+    let now = i64::try_from(store.wall_time_ms() / 1000).unwrap_or(i64::MAX);
+    Ok(Member { id: ids::added_member_id(&peer_urls, now), peer_urls, is_learner, ..Member::default() })
 }

@@ -32,8 +32,8 @@ impl GroupsApi {
         }
     }
 
-    fn groups(&self) -> Result<pb::GroupListResponse, Status> {
-        let groups = self.0.store.groups().map_err(|error| status(&error))?;
+    async fn groups(&self) -> Result<pb::GroupListResponse, Status> {
+        let groups = self.0.store.all_groups().await.map_err(|error| status(&error))?;
         let group = |status: GroupStatus| {
             let GroupStatus { group, leader, term, voters, ranges, keys, txns, waiting } = status;
             pb::GroupStatus { group, leader, term, ranges, keys, txns, waiting, voters }
@@ -52,7 +52,7 @@ impl pb::groups_server::Groups for GroupsApi {
         let call = self.0.begin(Method::GroupsRangeList, request.metadata())?;
         let listed = async {
             let revision = self.0.store.linearizable_barrier().await?;
-            Ok(At { revision, answer: self.0.store.ranges()? })
+            Ok(At { revision, answer: self.0.store.all_ranges().await? })
         };
         let listed: raft::Result<_> = listed.await;
         call.answer(listed.map(|listed| self.ranges(listed)).map_err(|error| status(&error)))
@@ -120,7 +120,7 @@ impl pb::groups_server::Groups for GroupsApi {
         request: Request<pb::GroupListRequest>,
     ) -> Result<Response<pb::GroupListResponse>, Status> {
         let call = self.0.begin(Method::GroupsGroupList, request.metadata())?;
-        call.answer(self.groups())
+        call.answer(self.groups().await)
     }
 
     async fn group_lead(
@@ -129,8 +129,11 @@ impl pb::groups_server::Groups for GroupsApi {
     ) -> Result<Response<pb::GroupListResponse>, Status> {
         let call = self.0.begin(Method::GroupsGroupLead, request.metadata())?;
         let pb::GroupLeadRequest { group, member } = request.into_inner();
-        let told = self.0.store.group_lead(group, member).await.map_err(|error| status(&error));
-        call.answer(told.and_then(|()| self.groups()))
+        let changed = async {
+            self.0.store.group_lead(group, member).await.map_err(|error| status(&error))?;
+            self.groups().await
+        };
+        call.answer(changed.await)
     }
 
     async fn group_add(
@@ -138,11 +141,12 @@ impl pb::groups_server::Groups for GroupsApi {
         request: Request<pb::GroupAddRequest>,
     ) -> Result<Response<pb::GroupAddResponse>, Status> {
         let call = self.0.begin(Method::GroupsGroupAdd, request.metadata())?;
-        let added = self.0.store.group_add().await.map_err(|error| status(&error));
-        call.answer(added.and_then(|group| {
-            let pb::GroupListResponse { header, groups } = self.groups()?;
+        let added = async {
+            let group = self.0.store.group_add().await.map_err(|error| status(&error))?;
+            let pb::GroupListResponse { header, groups } = self.groups().await?;
             Ok(pb::GroupAddResponse { header, group, groups })
-        }))
+        };
+        call.answer(added.await)
     }
 
     async fn group_retire(
@@ -150,11 +154,11 @@ impl pb::groups_server::Groups for GroupsApi {
         request: Request<pb::GroupRetireRequest>,
     ) -> Result<Response<pb::GroupRetireResponse>, Status> {
         let call = self.0.begin(Method::GroupsGroupRetire, request.metadata())?;
-        let retired =
-            self.0.store.group_retire(request.into_inner().group).await.map_err(|error| status(&error));
-        call.answer(retired.and_then(|()| {
-            let pb::GroupListResponse { header, groups } = self.groups()?;
+        let retired = async {
+            self.0.store.group_retire(request.get_ref().group).await.map_err(|error| status(&error))?;
+            let pb::GroupListResponse { header, groups } = self.groups().await?;
             Ok(pb::GroupRetireResponse { header, groups })
-        }))
+        };
+        call.answer(retired.await)
     }
 }

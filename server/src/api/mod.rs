@@ -9,7 +9,7 @@
 //!   puts messages of any length on the wire piece by piece; `framing`: how such messages look there; `hash`, `snapshot`,
 //!   `downgrade`: what `maintenance` needs for these; `readers`: where the whole history is read; `apart`: answers that are made there.
 //! * `recipes`: locks and elections, which are made of the others' calls.
-//! * `groups`, `backups`, `policies`: what etcd does not have: raft groups and their keys; a member's files; admission control.
+//! * `groups`, `sets`, `backups`, `policies`: what etcd does not have: raft groups and their keys; replica sets; a member's files; admission control.
 //!
 //! A stream of answers is a state that makes the next answer when it is asked for one: the connection asks
 //! when it can send, so a slow client holds back the reading, and nothing is queued for it. No task is
@@ -36,6 +36,7 @@ mod readers;
 mod recipes;
 mod reconciler;
 mod rows;
+mod sets;
 mod snapshot;
 mod translate;
 mod unary;
@@ -61,6 +62,7 @@ use crate::pb::etcdserverpb::maintenance_server::MaintenanceServer;
 use crate::pb::keelsonpb::backups_server::BackupsServer;
 use crate::pb::keelsonpb::groups_server::GroupsServer;
 use crate::pb::keelsonpb::policies_server::PoliciesServer;
+use crate::pb::keelsonpb::sets_server::SetsServer;
 use crate::pb::keelsonpb::versions_server::VersionsServer;
 use crate::pb::v3electionpb::election_server::ElectionServer;
 use crate::pb::v3lockpb::lock_server::LockServer;
@@ -78,6 +80,7 @@ pub(crate) use nested::NestedTxn;
 use policies::PoliciesApi;
 pub(crate) use readers::Readers;
 use recipes::{ElectionApi, LockApi};
+use sets::SetsApi;
 pub(crate) use snapshot::StoredLease;
 pub(crate) use translate::{delete_range, pair, put, txn};
 use versions::VersionsApi;
@@ -131,6 +134,7 @@ pub struct Services {
     pub(crate) lock: LockServer<LockApi>,
     pub(crate) election: ElectionServer<ElectionApi>,
     pub(crate) groups: GroupsServer<GroupsApi>,
+    pub(crate) sets: SetsServer<SetsApi>,
     pub(crate) policies: PoliciesServer<PoliciesApi>,
     pub(crate) versions: VersionsServer<VersionsApi>,
     pub(crate) backups: BackupsServer<BackupsApi>,
@@ -158,6 +162,7 @@ impl Services {
             lock: service!(LockServer, LockApi),
             election: service!(ElectionServer, ElectionApi),
             groups: service!(GroupsServer, GroupsApi),
+            sets: service!(SetsServer, SetsApi),
             policies: service!(PoliciesServer, PoliciesApi),
             versions: service!(VersionsServer, VersionsApi),
             backups: service!(BackupsServer, BackupsApi),

@@ -27,6 +27,7 @@ use rpc::etcdserverpb::watch_client::WatchClient;
 use rpc::keelsonpb::backups_client::BackupsClient;
 use rpc::keelsonpb::groups_client::GroupsClient;
 use rpc::keelsonpb::policies_client::PoliciesClient;
+use rpc::keelsonpb::sets_client::SetsClient;
 use rpc::keelsonpb::versions_client::VersionsClient;
 
 /// How long a member may take to say whether it has a leader.
@@ -206,6 +207,12 @@ impl Client {
     #[must_use]
     pub fn groups(&self) -> GroupsClient<Connection> {
         GroupsClient::new(self.connection.clone()).max_decoding_message_size(usize::MAX)
+    }
+
+    /// Replica sets and the moves between them. etcd has no such service.
+    #[must_use]
+    pub fn sets(&self) -> SetsClient<Connection> {
+        SetsClient::new(self.connection.clone()).max_decoding_message_size(usize::MAX)
     }
 
     /// The admission policy. etcd has no such service.

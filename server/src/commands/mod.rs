@@ -27,6 +27,7 @@ mod policy;
 mod progress;
 mod ranges;
 mod restore;
+mod sets;
 mod table;
 mod versions;
 mod waiting;
@@ -76,6 +77,7 @@ pub(crate) fn run(args: &[OsString]) -> Option<ExitCode> {
         "diff" => return Some(end(diff::run(&args[1..]))),
         "ranges" => return Some(end(ranges::run(&args[1..]))),
         "groups" => return Some(end(groups::run(&args[1..]))),
+        "sets" => return Some(end(sets::run(&args[1..]))),
         "policy" => return Some(end(policy::run(&args[1..]))),
         "versions" => return Some(end(versions::run(&args[1..]))),
         "check" => What::Check,

@@ -27,6 +27,7 @@ pub const COMMANDS: &[(&str, &str)] = &[
     ("diff", "List the keys that changed between two revisions"),
     ("ranges", "Show or change ranges of keys, and the policy that manages them"),
     ("groups", "Show raft groups and their leaders, or change them"),
+    ("sets", "Show, add, drain or remove replica sets, and follow moves between them"),
     ("policy", "Show or change request classes, rate limits and quotas by prefix"),
     ("versions", "Show the cluster version and the release of each member"),
     ("check", "Check an offline data directory or backups for corruption"),

@@ -220,6 +220,14 @@ fn calls() -> Vec<(&'static str, Vec<u8>, Allowed, &'static str)> {
         "Groups/GroupLead", groups::GroupLeadRequest { group: 1, member: 0 }, NOBODY, "who leads what";
         "Groups/GroupAdd", groups::GroupAddRequest {}, NOBODY, "how many groups there are";
         "Groups/GroupRetire", groups::GroupRetireRequest { group: 1 }, NOBODY, "how many groups there are";
+        "Sets/SetList", groups::SetListRequest::default(), NOBODY, "its moves name keys";
+        "Sets/SetAdd", groups::SetAddRequest::default(), NOBODY, "replica sets";
+        "Sets/SetDrain", groups::SetDrainRequest::default(), NOBODY, "replica sets";
+        "Sets/SetRemove", groups::SetRemoveRequest::default(), NOBODY, "replica sets";
+        "Sets/SetMemberAdd", groups::SetMemberAddRequest::default(), NOBODY, "replica sets";
+        "Sets/SetGroupAdd", groups::SetGroupAddRequest::default(), NOBODY, "replica sets";
+        "Sets/MovePace", groups::MovePaceRequest::default(), NOBODY, "replica sets";
+        "Sets/MoveCancel", groups::MoveCancelRequest::default(), NOBODY, "replica sets";
         "Backups/Checkpoint", groups::CheckpointRequest::default(), NOBODY, "all that there is";
         "Versions/VersionList", groups::VersionListRequest {}, ANYBODY, "like the list of members";
         "Policies/PolicyGet", groups::PolicyGetRequest {}, NOBODY, "it names users and prefixes";

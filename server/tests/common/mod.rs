@@ -5,6 +5,7 @@
 
 pub mod authority;
 pub mod bolt;
+pub mod members;
 pub mod program;
 pub mod scrape;
 pub mod wal;

@@ -23,5 +23,6 @@ mod reference;
 mod releases;
 mod restore;
 mod secrets;
+mod sets;
 mod tls;
 mod versions;

@@ -82,7 +82,9 @@ impl RangeManager {
                 return wanted;
             }
         };
-        *self.last_stats.lock() = report.stats.into();
+        let placement = self.io.applied.placement();
+        *self.last_stats.lock() =
+            report.stats.into_iter().filter(|stats| placement.is_own(stats.group)).collect();
         if self.leads() {
             let mut actions =
                 if self.why_inactive(&report.policy).is_none() { report.plan.actions } else { Vec::new() };

@@ -1,8 +1,9 @@
 //! `keelson ranges`: which raft group owns which keys, changes of that by hand, and the reconciler's plan and policy.
 //!
-//! `report` prints ranges and the plan, `policy` shows and sets the policy, and `file` parses it.
+//! `report` prints ranges and the plan, `moving` moves one, `policy` shows and sets the policy, and `file` parses it.
 
 mod file;
+mod moving;
 mod policy;
 mod report;
 
@@ -12,8 +13,7 @@ use clap::{Parser, Subcommand};
 use server::client::rpc::keelsonpb::groups_client::GroupsClient;
 use server::client::{Client, Connection};
 use server::pb::keelsonpb::{
-    RangeListRequest, RangeMergeRequest, RangeMoveRequest, RangePlanRequest, RangeSplitRequest,
-    RangeStatsRequest,
+    RangeListRequest, RangeMergeRequest, RangePlanRequest, RangeSplitRequest, RangeStatsRequest,
 };
 use tonic::{Code, Response, Status};
 
@@ -60,7 +60,7 @@ enum Action {
         #[arg(long, value_name = "KEY")]
         at: String,
     },
-    /// Move the range that contains a key to another group
+    /// Move the range that contains a key to another group. A move to another replica set goes on in the background
     Move {
         /// Any key in the range
         #[arg(value_name = "KEY")]
@@ -68,6 +68,9 @@ enum Action {
         /// Number of the target group; 0 is the home group
         #[arg(long, value_name = "GROUP")]
         to: u32,
+        /// Report the progress of a move to another replica set until it has ended
+        #[arg(long)]
+        wait: bool,
     },
     /// Show what the reconciler would do now, and why, without doing it
     Plan,
@@ -102,9 +105,9 @@ pub(super) fn run(words: &[OsString]) -> Result<String, Failure> {
         Action::Merge { at } => call(&flags, async |groups| {
             groups.range_merge(RangeMergeRequest { key: at.clone().into() }).await
         }),
-        Action::Move { range, to } => {
-            let request = RangeMoveRequest { key: range.clone().into(), group: *to };
-            call(&flags, async |groups| groups.range_move(request).await)
+        Action::Move { range, to, wait } => {
+            let ranges = block_on(moving::run(&flags.store.store(), range, *to, *wait))??;
+            return Ok(report::owners(&ranges, flags.json));
         }
     };
     Ok(report::owners(&changed?.ranges, flags.json))
@@ -112,9 +115,14 @@ pub(super) fn run(words: &[OsString]) -> Result<String, Failure> {
 
 fn list(flags: &Flags) -> Result<String, Failure> {
     call(flags, async |groups| match groups.range_stats(RangeStatsRequest {}).await {
-        Err(status) if status.code() == Code::Unimplemented => {
+        // The owners are known even while a replica set is unavailable.
+        Err(status) if matches!(status.code(), Code::Unimplemented | Code::Unavailable) => {
             let listed = groups.range_list(RangeListRequest {}).await?;
-            output::report(&format!("keelson: warning: no sizes or load: {OLD_MEMBER}"));
+            let reason = match status.code() {
+                Code::Unimplemented => OLD_MEMBER.to_owned(),
+                _ => format!("{}; keys that cannot be counted show as 0", status.message()),
+            };
+            output::report(&format!("keelson: warning: no sizes or load: {reason}"));
             Ok(listed.map(|listed| report::owners(&listed.ranges, flags.json)))
         }
         stats => Ok(stats?.map(|stats| report::stats(&stats, flags.json))),
@@ -128,15 +136,18 @@ fn call<T>(
 ) -> Result<T, Failure> {
     block_on(async {
         let client = Client::connect(&flags.store.store()).await?;
-        match request(&mut client.groups()).await {
-            Ok(response) => Ok(response.into_inner()),
-            Err(status)
-                if status.code() == Code::Unimplemented
-                    && !status.message().starts_with("unknown service") =>
-            {
-                Err(Failure::failed(&OLD_MEMBER))
-            }
-            Err(status) => Err(Failure::failed(&client.explain(status).message())),
-        }
+        received(&client, request(&mut client.groups()).await)
     })?
+}
+
+fn received<T>(client: &Client, response: Result<Response<T>, Status>) -> Result<T, Failure> {
+    match response {
+        Ok(response) => Ok(response.into_inner()),
+        Err(status)
+            if status.code() == Code::Unimplemented && !status.message().starts_with("unknown service") =>
+        {
+            Err(Failure::failed(&OLD_MEMBER))
+        }
+        Err(status) => Err(Failure::failed(&client.explain(status).message())),
+    }
 }

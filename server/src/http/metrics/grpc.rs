@@ -119,6 +119,14 @@ methods! {
     GroupsRangePlan = "keelsonpb.Groups", "RangePlan", "unary";
     GroupsRangePolicyGet = "keelsonpb.Groups", "RangePolicyGet", "unary";
     GroupsRangePolicySet = "keelsonpb.Groups", "RangePolicySet", "unary";
+    SetsSetList = "keelsonpb.Sets", "SetList", "unary";
+    SetsSetAdd = "keelsonpb.Sets", "SetAdd", "unary";
+    SetsSetDrain = "keelsonpb.Sets", "SetDrain", "unary";
+    SetsSetRemove = "keelsonpb.Sets", "SetRemove", "unary";
+    SetsSetMemberAdd = "keelsonpb.Sets", "SetMemberAdd", "unary";
+    SetsSetGroupAdd = "keelsonpb.Sets", "SetGroupAdd", "unary";
+    SetsMovePace = "keelsonpb.Sets", "MovePace", "unary";
+    SetsMoveCancel = "keelsonpb.Sets", "MoveCancel", "unary";
 }
 
 impl Method {

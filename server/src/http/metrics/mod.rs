@@ -6,6 +6,7 @@
 //! * [`store`]: what the store knows of itself, read when somebody asks; `peers`: what passes between members.
 //! * `admission`: requests by class, and quotas by prefix.
 //! * `groups`: the work of raft groups; `ranges`: the size and load of ranges, and the reconciler's actions.
+//! * `sets`: replica sets and the moves between them.
 //! * [`process`]: the process as the kernel sees it, read when somebody asks.
 //!
 //! Only quantities that exist here are shown. What is counted on the way of a request is an atomic that was
@@ -21,6 +22,7 @@ pub mod grpc;
 mod peers;
 pub mod process;
 mod ranges;
+mod sets;
 pub mod store;
 mod versions;
 
@@ -43,6 +45,7 @@ use grpc::GrpcMetrics;
 use peers::PeerCollector;
 use process::ProcessCollector;
 use ranges::RangeCollector;
+use sets::SetCollector;
 use store::{Facts, StoreCollector};
 use versions::VersionCollector;
 
@@ -227,6 +230,7 @@ impl Metrics {
         register(&self.registry, &AdmissionCollector::new(store.clone()));
         register(&self.registry, &GroupCollector::new(store.clone()));
         register(&self.registry, &RangeCollector::new(store.clone(), self.detail));
+        register(&self.registry, &SetCollector::new(store.clone()));
         register(&self.registry, &PeerCollector::new(store.clone()));
         register(&self.registry, &StoreCollector::new(store, facts));
     }

@@ -1,4 +1,4 @@
-//! The size and load of groups and ranges, and the reconciler's actions.
+//! The size and load of groups and ranges, and the reconciler's actions. A member exports those of its own replica set.
 //!
 //! Metrics are served without authentication, and a range's first key may be a user's key. So single ranges are exported only with
 //! `--metrics=extensive`, and only the [`TOP`] largest and the [`TOP`] busiest.

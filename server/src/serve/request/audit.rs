@@ -133,6 +133,34 @@ fn subject(method: Method, message: Bytes) -> Option<String> {
         Method::GroupsGroupRetire => {
             fields.number("group", read::<groups::GroupRetireRequest>(message).group.into());
         }
+        // `keelson sets moves --wait` polls it.
+        Method::SetsSetList => return None,
+        Method::SetsSetAdd => {
+            let members = read::<groups::SetAddRequest>(message).members;
+            let urls: Vec<String> = members.into_iter().flat_map(|member| member.peer_urls).collect();
+            fields.text("peer_urls", &urls.join(","));
+        }
+        Method::SetsSetDrain => {
+            let groups::SetDrainRequest { set, stop } = read(message);
+            fields.number("set", set.into()).switch("stop", stop);
+        }
+        Method::SetsSetRemove => {
+            fields.number("set", read::<groups::SetRemoveRequest>(message).set.into());
+        }
+        Method::SetsSetMemberAdd => {
+            let groups::SetMemberAddRequest { set, member, is_learner } = read(message);
+            let urls = member.unwrap_or_default().peer_urls.join(",");
+            fields.number("set", set.into()).text("peer_urls", &urls).switch("learner", is_learner);
+        }
+        Method::SetsSetGroupAdd => {
+            fields.number("set", read::<groups::SetGroupAddRequest>(message).set.into());
+        }
+        Method::SetsMovePace => {
+            let groups::MovePaceRequest { paused, bytes_per_second } = read(message);
+            let rate = bytes_per_second.map_or(0, |rate| i64::try_from(rate).unwrap_or(i64::MAX));
+            fields.switch("pause", paused == Some(true)).switch("resume", paused == Some(false));
+            fields.number("bytes_per_second", rate);
+        }
         Method::AuthUserAdd => {
             fields.text("user", &read::<pb::AuthUserAddRequest>(message).name);
         }

@@ -260,6 +260,7 @@ impl Front {
             "keelsonpb.Versions" => ("keelsonpb.Versions", parts.services.versions.clone().call(request)),
             "keelsonpb.Policies" => ("keelsonpb.Policies", parts.services.policies.clone().call(request)),
             "keelsonpb.Groups" => ("keelsonpb.Groups", parts.services.groups.clone().call(request)),
+            "keelsonpb.Sets" => ("keelsonpb.Sets", parts.services.sets.clone().call(request)),
             unknown => return refused(Refusal::UnknownService(unknown.to_owned())),
         };
         Answering::new(answer, Some(service))

@@ -29,7 +29,8 @@ const OWN: &str = "\
 
 `keelson_quota_*` has series only for the quotas of the [policy](../operate/overload.md). The size and load of groups and ranges are exported
 only with [several raft groups](../operate/groups.md#monitor), and those of ranges only with `--metrics=extensive`, because their labels
-contain keys. Log syncs are counted by `etcd_disk_wal_fsync_duration_seconds_count`.
+contain keys. With [replica sets](../operate/sets.md#monitor), a member exports the groups and ranges of its own set.
+Log syncs are counted by `etcd_disk_wal_fsync_duration_seconds_count`.
 ";
 
 const ETCD: &str = "\

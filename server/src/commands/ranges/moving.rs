@@ -1,0 +1,46 @@
+//! `keelson ranges move`. Within a replica set a move is done when the request returns; to another set it has only started.
+
+use server::client::{Client, ClientOptions};
+use server::pb::keelsonpb::{OwnedRange, RangeListRequest, RangeMove, RangeMoveRequest, SetListResponse};
+
+use super::received;
+use crate::commands::sets::follow;
+use crate::commands::{Failure, output};
+
+/// Moves the range of `key` to `group`; returns all ranges.
+pub(super) async fn run(
+    options: &ClientOptions,
+    key: &str,
+    group: u32,
+    waits: bool,
+) -> Result<Vec<OwnedRange>, Failure> {
+    let mut client = Client::connect(options).await?;
+    let request = RangeMoveRequest { key: key.to_owned().into(), group };
+    received(&client, client.groups().range_move(request).await)?;
+    let started = follow::find(&client, key.as_bytes(), group).await?;
+    match &started {
+        Some(started) if waits => {
+            let is_same = |moving: &RangeMove| (&moving.key, moving.to_group) == (&started.key, group);
+            follow::until(options, |status: &SetListResponse| Ok(!status.moves.iter().any(is_same))).await?;
+            client = Client::connect(options).await?;
+        }
+        Some(RangeMove { to_set, .. }) => {
+            output::report(&format!(
+                "the move to set {to_set} has started; follow it with: keelson sets moves --wait"
+            ));
+        }
+        None => {}
+    }
+    let ranges = received(&client, client.groups().range_list(RangeListRequest {}).await)?.ranges;
+    if let Some(started) = started.filter(|_| waits)
+        && ranges.iter().any(|range| range.group != group && overlaps(range, &started))
+    {
+        return Err(Failure::failed(&"the move was cancelled; `keelson ranges` shows how far it got"));
+    }
+    Ok(ranges)
+}
+
+fn overlaps(range: &OwnedRange, moving: &RangeMove) -> bool {
+    (range.range_end.is_empty() || moving.key < range.range_end)
+        && (moving.range_end.is_empty() || range.key < moving.range_end)
+}

@@ -1,0 +1,80 @@
+//! Waits for moves between sets, and reports their progress on stderr.
+//!
+//! A move is in the replicated state, so it outlives this command, its endpoint and any leader. The wait therefore reconnects.
+
+use std::time::Duration;
+
+use server::client::{Client, ClientError, ClientOptions};
+use server::pb::keelsonpb::{RangeMove, SetListRequest, SetListResponse};
+use tokio::time::{Instant, sleep, timeout};
+use tonic::Code;
+
+use super::report;
+use crate::commands::{Failure, output};
+
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
+/// Lines of progress are at least this far apart.
+const REPORT_INTERVAL: Duration = Duration::from_secs(2);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
+/// The wait fails if no endpoint responds for so long.
+const UNAVAILABLE_MAX: Duration = Duration::from_secs(60);
+
+/// The move between sets that gives `key` to `group`, if one is in progress or queued.
+pub(in crate::commands) async fn find(
+    client: &Client,
+    key: &[u8],
+    group: u32,
+) -> Result<Option<RangeMove>, Failure> {
+    let moves = match client.sets().set_list(SetListRequest::default()).await {
+        Ok(status) => status.into_inner().moves,
+        // An older member is in a cluster with one set.
+        Err(status) if status.code() == Code::Unimplemented => return Ok(None),
+        Err(status) => return Err(ClientError::from(status).into()),
+    };
+    let has_key =
+        |moving: &RangeMove| moving.key <= key && (moving.range_end.is_empty() || moving.range_end > key);
+    Ok(moves.into_iter().find(|moving| moving.to_group == group && has_key(moving)))
+}
+
+/// Returns the first status that `is_done`.
+pub(in crate::commands) async fn until(
+    options: &ClientOptions,
+    is_done: impl Fn(&SetListResponse) -> Result<bool, Failure>,
+) -> Result<SetListResponse, Failure> {
+    let (mut client, mut responded) = (None, Instant::now());
+    let (mut last_line, mut reported) = (String::new(), Instant::now());
+    loop {
+        let listed = timeout(REQUEST_TIMEOUT, list(options, &mut client)).await;
+        let line = match listed.unwrap_or_else(|_| Err(ClientError::Unreachable("timed out".to_owned()))) {
+            Ok(status) if is_done(&status)? => return Ok(status),
+            Ok(status) => {
+                responded = Instant::now();
+                report::progress(&status)
+            }
+            Err(error) if error.is_transient() && responded.elapsed() < UNAVAILABLE_MAX => {
+                format!("Retrying: {error}")
+            }
+            Err(error) => {
+                return Err(Failure::failed(&format!(
+                    "{error}; the moves go on, and `keelson sets moves` shows them"
+                )));
+            }
+        };
+        if line != last_line && reported.elapsed() >= REPORT_INTERVAL {
+            output::report(&line);
+            (last_line, reported) = (line, Instant::now());
+        }
+        sleep(POLL_INTERVAL).await;
+    }
+}
+
+/// Keeps the connection only after a success.
+async fn list(options: &ClientOptions, kept: &mut Option<Client>) -> Result<SetListResponse, ClientError> {
+    let client = match kept.take() {
+        Some(client) => client,
+        None => Client::connect(options).await?,
+    };
+    let status = client.sets().set_list(SetListRequest::default()).await?.into_inner();
+    *kept = Some(client);
+    Ok(status)
+}

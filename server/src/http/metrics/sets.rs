@@ -1,0 +1,82 @@
+//! Replica sets and the moves between them, from the replicated state: every member exports the same, but for its own set.
+
+use prometheus::core::{Collector, Desc};
+use prometheus::proto::{Metric, MetricFamily, MetricType};
+use raft::Store;
+use raft::sets::{SetStatus, SetsStatus};
+
+use super::family::{Family, counter, described, filled, gauge};
+
+const G: MetricType = MetricType::GAUGE;
+
+const BY_SET: [Family<SetStatus>; 4] = [
+    ("keelson_set_members", G, "Members of a replica set.", |set| series(set, set.members.len() as u64)),
+    (
+        "keelson_set_groups",
+        G,
+        "Raft groups of a replica set, without the home group. A new set has none until all its members have started.",
+        |set| series(set, set.groups.len() as u64),
+    ),
+    ("keelson_set_ranges", G, "Ranges that a replica set holds.", |set| series(set, set.ranges)),
+    ("keelson_set_draining", G, "Whether a replica set is draining.", |set| {
+        series(set, set.is_draining.into())
+    }),
+];
+
+const CLUSTER: [Family<SetsStatus>; 6] = [
+    ("keelson_set_id", G, "The replica set of this member.", |status| vec![gauge([], status.own_set.into())]),
+    ("keelson_set_moves", G, "Moves of ranges between replica sets, in progress or queued.", |status| {
+        vec![gauge([], status.moves.len() as u64)]
+    }),
+    ("keelson_set_moves_paused", G, "Whether moves between replica sets are paused.", |status| {
+        vec![gauge([], status.pace.paused.into())]
+    }),
+    (
+        "keelson_set_moves_wait_for_compaction",
+        G,
+        "Whether so many slices have moved since the last compaction that the next one waits for another.",
+        |status| vec![gauge([], status.waits_for_compaction.into())],
+    ),
+    (
+        "keelson_set_move_limit_bytes_per_second",
+        G,
+        "The rate limit of moves between replica sets, in bytes of keys and values.",
+        |status| vec![gauge([], status.pace.bytes_per_second)],
+    ),
+    (
+        "keelson_set_moved_slices_total",
+        MetricType::COUNTER,
+        "Slices of ranges that have moved between replica sets since the cluster was created.",
+        |status| vec![counter([], status.slices_moved)],
+    ),
+];
+
+/// Reads the store on every scrape.
+#[derive(Clone)]
+pub(super) struct SetCollector {
+    store: Store,
+    descriptions: Vec<Desc>,
+}
+
+impl SetCollector {
+    pub(super) fn new(store: Store) -> Self {
+        SetCollector { store, descriptions: [described(&BY_SET), described(&CLUSTER)].concat() }
+    }
+}
+
+impl Collector for SetCollector {
+    fn desc(&self) -> Vec<&Desc> {
+        self.descriptions.iter().collect()
+    }
+
+    fn collect(&self) -> Vec<MetricFamily> {
+        let status = self.store.sets_without_figures().answer;
+        let mut all = filled(&BY_SET, &status.sets);
+        all.extend(filled(&CLUSTER, &[status]));
+        all
+    }
+}
+
+fn series(set: &SetStatus, value: u64) -> Vec<Metric> {
+    vec![gauge([("set", set.id.to_string())], value)]
+}
