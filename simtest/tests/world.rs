@@ -4,7 +4,7 @@ use std::process::Command;
 
 use serde_json::Value;
 use simtest::world::Plan;
-use simtest::world::plan::{Fault, Timed};
+use simtest::world::plan::{Fault, MoveRole, Outage, Timed};
 
 /// What the program prints.
 fn simtest(arguments: &[&str]) -> Value {
@@ -12,6 +12,13 @@ fn simtest(arguments: &[&str]) -> Value {
     let (printed, errors) = (String::from_utf8_lossy(&ran.stdout), String::from_utf8_lossy(&ran.stderr));
     assert!(ran.status.success(), "{arguments:?}: {printed}{errors}");
     serde_json::from_str(&printed).expect("a report")
+}
+
+/// The report of a plan.
+fn replay(plan: &Plan) -> Value {
+    let file = tempfile::NamedTempFile::new().expect("a temporary file");
+    serde_json::to_writer(std::io::BufWriter::new(&file), plan).expect("the plan is written");
+    simtest(&["replay", file.path().to_str().expect("a name")])
 }
 
 /// Runs a noisy world that is cut down to two bursts, a power cut in the first one, and the storm. Returns its coverage.
@@ -26,9 +33,7 @@ fn short_noisy_world(members: usize, groups: u32, quota_bytes: Option<u64>) -> V
         duration_ms: 4_500,
         ..Plan::calm(1, members).with_noise()
     };
-    let file = tempfile::NamedTempFile::new().expect("a temporary file");
-    serde_json::to_writer(std::io::BufWriter::new(&file), &plan).expect("the plan is written");
-    let report = simtest(&["replay", file.path().to_str().expect("a name")]);
+    let report = replay(&plan);
     for guarantee in simtest::checkers::OF_NOISE {
         assert!(report["judged"][guarantee].as_u64() > Some(0), "{guarantee} checked nothing: {report}");
     }
@@ -90,6 +95,22 @@ fn several_groups_are_one_store() {
     assert_eq!(summary["seeds"], 1);
     assert!(summary["coverage"]["leader_changes"].as_u64() >= Some(1), "no leader was lost: {summary}");
     assert!(summary["coverage"]["ranges_moved"].as_u64() >= Some(10), "too few ranges moved: {summary}");
+}
+
+#[test]
+fn two_replica_sets_are_one_store() {
+    let fault = Fault::CrashInMove { role: MoveRole::Target, outage: Outage::Power, down_ms: 200 };
+    let plan = Plan {
+        faults: vec![Timed { at_ms: 1_000, member: 0, fault }],
+        calm_ms: 3_000,
+        duration_ms: 3_500,
+        shrinks_at_ms: None,
+        ..Plan::calm(1, 6).with_sets(2)
+    };
+    let report = replay(&plan);
+    for what in ["slices_moved", "target_crashes_in_a_move", "indexes_checked"] {
+        assert!(report["coverage"][what].as_u64() > Some(0), "no {what}: {report}");
+    }
 }
 
 #[test]

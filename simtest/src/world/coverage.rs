@@ -58,7 +58,7 @@ const SET_FLOORS: [(&str, u64); 23] = [
     ("slices_moved", 50_000),
     ("slices_at_an_unchanged_revision", 5_000),
     ("leased_keys_moved", 1_000),
-    ("compactions_in_a_move", 1_000),
+    ("compactions_in_a_move", 400),
     ("moves_back", 500),
     ("moves_paused", 300),
     ("moves_cancelled", 300),

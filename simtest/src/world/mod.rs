@@ -708,7 +708,7 @@ async fn ask(
     replacing: Arc<AtomicBool>,
     seen: Seen,
 ) {
-    let options = workload::Options {
+    let mut options = workload::Options {
         clients: u32::try_from(plan.clients.len()).expect("a few clients"),
         watchers: plan.watchers,
         keepers: plan.keepers,
@@ -717,6 +717,9 @@ async fn ask(
         pause_max: Duration::from_millis(plan.pause_max_ms),
         ..workload::Options::default()
     };
+    if sets.is_some() {
+        options.request_timeout = sets::REQUEST_TIMEOUT;
+    }
     let channels: Vec<Channel> = (1..=plan.members).map(|host| channel(&network, host)).collect();
     let operations = Operations::Given(plan.clients.clone());
     let setup = noise.as_ref().map(|noise| Setup {

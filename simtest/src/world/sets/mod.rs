@@ -14,6 +14,7 @@ mod plan;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::{Mutex, MutexGuard};
@@ -30,6 +31,9 @@ pub(super) use faults::Schedule;
 
 /// Members of each set.
 pub(super) const SET_SIZE: usize = 3;
+
+/// How long clients wait: long enough for a member to name a set that is unavailable.
+pub(super) const REQUEST_TIMEOUT: Duration = Duration::from_secs(6);
 
 /// The set of the member on `host`.
 pub(super) fn set_of(host: Host) -> SetId {
