@@ -4,7 +4,8 @@
 //! One thread: a current-thread runtime, so that the client costs little on a machine that the server shares.
 //!
 //! Reading order: [`cli`], [`client`] (gRPC on h2), [`load`] (throughput and latency), [`watch`] (fan-out),
-//! [`beside`] (puts beside background work), [`kube`] (a cluster), [`rounds`] (kill -9 and the checker), [`compare`] (etcd and Keelson in turn), [`commands`] (each subcommand put together).
+//! [`beside`] (puts beside background work), [`kube`] (a cluster), [`rounds`] (kill -9 and the checker), [`compare`] (etcd and Keelson in turn),
+//! [`scale_out`] (3, 6 and 9 members), [`commands`] (each subcommand put together).
 
 mod beside;
 mod cli;
@@ -15,6 +16,7 @@ mod compare;
 mod kube;
 mod load;
 mod rounds;
+mod scale_out;
 mod watch;
 
 use std::process::ExitCode;

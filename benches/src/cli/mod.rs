@@ -4,6 +4,7 @@ mod beside;
 mod compare;
 mod kube;
 mod loads;
+mod scale_out;
 mod servers;
 mod unread;
 mod watch;
@@ -17,6 +18,7 @@ pub(crate) use loads::{
     CountArgs, FillArgs, GetArgs, ListArgs, LoadArgs, LoginArgs, MixedArgs, PageArgs, PutArgs, StreamArgs,
     check_slots,
 };
+pub(crate) use scale_out::{ScaleOutArgs, ScaleOutCase};
 pub(crate) use servers::{KillRoundsArgs, StartTimeArgs, VerifyArgs};
 pub(crate) use unread::UnreadArgs;
 pub(crate) use watch::WatchArgs;
@@ -40,6 +42,8 @@ Examples:
     keelson-load kubemix --nodes 5000 --apiservers 2 --seconds 60 --storm restart --server-pid $(pidof etcd)
   Keelson beside etcd: the puts, and pages and counts of stores of two sizes; five rounds of each:
     keelson-load compare 'put*' count 'page*' --keys 100000,1000000
+  What does each member do and hold, in clusters of one, two and three replica sets?
+    keelson-load scale-out
   Does an acknowledged write survive kill -9? Fresh data directory, 20 rounds:
     keelson-load kill-rounds --rounds 20 --server-cmd 'keelson --data-dir /tmp/rounds'
   Is every promise kept on a running store that nobody else writes to?
@@ -91,6 +95,8 @@ pub(crate) enum Command {
     Kubemix(KubeArgs),
     /// Benchmark etcd and Keelson in alternating rounds; writes medians, spreads and ratios as a table and plots.
     Compare(CompareArgs),
+    /// Give 3, 6 and 9 members in replica sets the same load; writes the cost per member and the capacity as a table and a plot.
+    ScaleOut(ScaleOutArgs),
     /// Measure the time from server start to the first linearizable read, then kill the server.
     StartTime(StartTimeArgs),
     /// Repeatedly load a server, kill -9 it, restart it and verify its consistency and durability.

@@ -27,7 +27,7 @@ fn etcd_default() -> PathBuf {
     peers.unwrap_or_else(|| home.join(".cache/keelson-peers")).join("bin/etcd")
 }
 
-fn binary(given: Option<&PathBuf>, default: impl FnOnce() -> PathBuf) -> Result<PathBuf, Failure> {
+pub(super) fn binary(given: Option<&PathBuf>, default: impl FnOnce() -> PathBuf) -> Result<PathBuf, Failure> {
     let path = given.cloned().unwrap_or_else(default);
     fs::canonicalize(&path)
         .map_err(|error| Failure::Usage(format!("cannot find `{}`: {error}", path.display())))

@@ -1,11 +1,12 @@
 //! Each subcommand put together from options, work, driver and report.
 //!
-//! Reading order: this file (which subcommand is where), [`loads`], [`watch`], [`beside`], [`kube`], [`compare`], [`servers`].
+//! Reading order: this file (which subcommand is where), [`loads`], [`watch`], [`beside`], [`kube`], [`compare`], [`scale_out`], [`servers`].
 
 mod beside;
 mod compare;
 mod kube;
 mod loads;
+mod scale_out;
 mod servers;
 mod unread;
 mod watch;
@@ -41,6 +42,7 @@ pub(crate) async fn run(command: Command) -> Result<bool, Failure> {
         Command::Unread(args) => unread::unread(&args).await,
         Command::Kubemix(args) => kube::kubemix(&args).await,
         Command::Compare(args) => compare::compare(&args).await,
+        Command::ScaleOut(args) => scale_out::scale_out(&args).await,
         Command::StartTime(args) => servers::start_time(&args).await,
         Command::KillRounds(args) => servers::kill_rounds(args).await,
         Command::Verify(args) => servers::verify(args).await,

@@ -26,7 +26,7 @@ pub(super) struct Members {
 }
 
 /// Where a member on this machine serves its clients.
-pub(super) fn endpoint(port: u16) -> Endpoint {
+pub(crate) fn endpoint(port: u16) -> Endpoint {
     Endpoint { authority: format!("127.0.0.1:{port}"), is_secure: false }
 }
 
@@ -65,7 +65,7 @@ impl Options {
 }
 
 /// A word for the shell.
-fn quoted(word: &str) -> String {
+pub(crate) fn quoted(word: &str) -> String {
     format!("'{}'", word.replace('\'', r"'\''"))
 }
 

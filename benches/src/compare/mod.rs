@@ -14,11 +14,11 @@
 pub(crate) mod cases;
 pub(crate) mod figures;
 pub(crate) mod machine;
-mod members;
+pub(crate) mod members;
 pub(crate) mod plot;
 pub(crate) mod runner;
 pub(crate) mod samples;
 mod storm;
 pub(crate) mod table;
 mod trial;
-mod upkeep;
+pub(crate) mod upkeep;

@@ -10,11 +10,11 @@ const ROW: f64 = 20.0;
 const LABELS: f64 = 330.0;
 const WIDTH: f64 = 420.0;
 const MARGIN: f64 = 40.0;
-const BETTER: &str = "#2f7d5b";
+pub(crate) const BETTER: &str = "#2f7d5b";
 const WORSE: &str = "#b5483a";
-const ETCD: &str = "#5b6b8c";
+pub(crate) const ETCD: &str = "#5b6b8c";
 
-fn begin(width: f64, height: f64) -> String {
+pub(crate) fn begin(width: f64, height: f64) -> String {
     format!(
         "<svg xmlns=\"http://www.w3.org/2000/svg\" viewBox=\"0 0 {width:.0} {height:.0}\" width=\"{width:.0}\" height=\"{height:.0}\" \
          font-family=\"sans-serif\" font-size=\"12\">\n<rect width=\"100%\" height=\"100%\" fill=\"white\"/>\n"
@@ -25,7 +25,7 @@ fn escape(text: &str) -> String {
     text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;")
 }
 
-fn text(out: &mut String, x: f64, y: f64, anchor: &str, words: &str) {
+pub(crate) fn text(out: &mut String, x: f64, y: f64, anchor: &str, words: &str) {
     let _ = writeln!(
         out,
         "<text x=\"{x:.1}\" y=\"{y:.1}\" text-anchor=\"{anchor}\" fill=\"#222\">{}</text>",
@@ -33,7 +33,7 @@ fn text(out: &mut String, x: f64, y: f64, anchor: &str, words: &str) {
     );
 }
 
-fn line(out: &mut String, from: (f64, f64), to: (f64, f64), colour: &str) {
+pub(crate) fn line(out: &mut String, from: (f64, f64), to: (f64, f64), colour: &str) {
     let _ = writeln!(
         out,
         "<line x1=\"{:.1}\" y1=\"{:.1}\" x2=\"{:.1}\" y2=\"{:.1}\" stroke=\"{colour}\"/>",

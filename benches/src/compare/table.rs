@@ -16,7 +16,8 @@ pub(crate) fn short(number: f64) -> String {
     }
 }
 
-fn cell(spread: Option<Spread>) -> String {
+/// The median, with minimum and maximum.
+pub(crate) fn cell(spread: Option<Spread>) -> String {
     spread.map_or("–".to_owned(), |spread| {
         format!("{} ({}–{})", short(spread.median), short(spread.min), short(spread.max))
     })

@@ -22,12 +22,7 @@ pub(super) struct Upkeep {
 impl Upkeep {
     /// Of the server at a port; `None` if it has no such metrics.
     pub(super) fn of(port: u16) -> Option<Upkeep> {
-        let mut stream = TcpStream::connect(("127.0.0.1", port)).ok()?;
-        stream.set_read_timeout(Some(PATIENCE)).ok()?;
-        stream.write_all(b"GET /metrics HTTP/1.0\r\n\r\n").ok()?;
-        let mut text = String::new();
-        stream.read_to_string(&mut text).ok()?;
-        Upkeep::read(&text)
+        Upkeep::read(&scrape(port)?)
     }
 
     fn read(metrics: &str) -> Option<Upkeep> {
@@ -49,6 +44,16 @@ impl Upkeep {
             moved_mib: self.moved_mib - before.moved_mib,
         }
     }
+}
+
+/// The response to `GET /metrics` at a port of this machine.
+pub(crate) fn scrape(port: u16) -> Option<String> {
+    let mut stream = TcpStream::connect(("127.0.0.1", port)).ok()?;
+    stream.set_read_timeout(Some(PATIENCE)).ok()?;
+    stream.write_all(b"GET /metrics HTTP/1.0\r\n\r\n").ok()?;
+    let mut text = String::new();
+    stream.read_to_string(&mut text).ok()?;
+    Some(text)
 }
 
 #[cfg(test)]

@@ -186,6 +186,14 @@ fn schedstat_nanos(pid: &str) -> Option<u64> {
     (sum > 0).then_some(sum)
 }
 
+/// The time on a core of the thread of process `pid` that has `name`.
+pub(crate) fn thread_nanos(pid: u32, name: &str) -> Option<u64> {
+    let mut tasks = fs::read_dir(format!("/proc/{pid}/task")).ok()?.flatten().map(|task| task.path());
+    let task =
+        tasks.find(|task| fs::read_to_string(task.join("comm")).is_ok_and(|comm| comm.trim_end() == name))?;
+    fs::read_to_string(task.join("schedstat")).ok()?.split_whitespace().next()?.parse().ok()
+}
+
 /// `utime + stime` of a `stat` line. The name in parentheses may hold anything, so counting starts after the last `)`.
 fn stat_ticks(stat: &str) -> Option<u64> {
     let mut fields = stat.rsplit_once(')')?.1.split_whitespace().skip(11);

@@ -1,0 +1,178 @@
+//! A cluster on this machine whose sets each own an equal part of the keys, and what its members have used.
+
+#![allow(clippy::disallowed_methods, reason = "the data of real programs")]
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use super::results::{Resource, Shape};
+use crate::cli::ScaleOutArgs;
+use crate::client::{Connection, Endpoint, Failure};
+use crate::compare::members::{endpoint, quoted};
+use crate::compare::upkeep::scrape;
+use crate::load::payload::Keys;
+use crate::load::process::{self, Processes};
+use crate::rounds::server::Server;
+
+pub(super) const PREFIX: &str = "/load/";
+pub(super) const KEY_BYTES: usize = 32;
+pub(super) const VALUE_BYTES: usize = 1024;
+
+const READY_TIMEOUT: Duration = Duration::from_secs(60);
+const HOME_THREAD: &str = "keelson-shard-0";
+
+/// Dropping it kills the members and removes their data.
+pub(super) struct Cluster {
+    pub(super) keys: Keys,
+    /// With their client ports.
+    members: Vec<(u16, Server)>,
+    directory: PathBuf,
+}
+
+/// What one member has used since its start.
+#[derive(Clone, Default)]
+pub(super) struct Usage {
+    pub(super) resources: BTreeMap<Resource, f64>,
+    pub(super) home_entries: f64,
+}
+
+impl Cluster {
+    /// Starts it empty, with boundaries for `key_count` keys, and waits until every member serves.
+    pub(super) async fn start(
+        args: &ScaleOutArgs,
+        keelson: &Path,
+        shape: Shape,
+        key_count: u64,
+        quota_mib: u64,
+    ) -> Result<Cluster, Failure> {
+        let directory = args.directory.join(format!("run-{}", std::process::id()));
+        fs::create_dir_all(&args.directory)
+            .and_then(|()| fs::create_dir(&directory))
+            .map_err(|error| Failure::Usage(format!("cannot create `{}`: {error}", directory.display())))?;
+        let mut cluster =
+            Cluster { keys: Keys::new(PREFIX, KEY_BYTES, key_count)?, members: Vec::new(), directory };
+        let ports: Vec<u16> = (args.port..).step_by(2).take(shape.members).collect();
+        let url = |port: u16| format!("http://127.0.0.1:{port}");
+        let peers: Vec<_> = ports.iter().map(|port| format!("at-{port}={}", url(port + 1))).collect();
+        let mut common = vec![
+            format!("--initial-cluster={}", peers.join(",")),
+            format!("--quota-backend-bytes={}", quota_mib << 20),
+            "--log-level=warn".to_owned(),
+        ];
+        if shape.sets > 1 {
+            let first_key =
+                |set| cluster.keys.key(key_count * set / shape.sets as u64).escape_ascii().to_string();
+            let boundaries: Vec<_> = (1..shape.sets as u64).map(first_key).collect();
+            common.push(format!("--replication-factor={}", shape.members / shape.sets));
+            common.push(format!("--raft-boundaries={}", boundaries.join(",")));
+        }
+        // Otherwise the load would go to whoever listens there.
+        for port in ports.iter().flat_map(|port| [*port, port + 1]) {
+            std::net::TcpListener::bind(("127.0.0.1", port)).map_err(|error| {
+                Failure::Usage(format!("port {port}: {error}; choose others with --port"))
+            })?;
+        }
+        for port in ports {
+            let data = cluster.directory.join(format!("at-{port}"));
+            let own = [
+                keelson.display().to_string(),
+                format!("--name=at-{port}"),
+                format!("--data-dir={}", data.display()),
+                format!("--listen-client-urls={}", url(port)),
+                format!("--advertise-client-urls={}", url(port)),
+                format!("--listen-peer-urls={}", url(port + 1)),
+                format!("--initial-advertise-peer-urls={}", url(port + 1)),
+            ];
+            let words: Vec<_> =
+                own.iter().chain(&common).chain(&args.keelson_flag).map(|word| quoted(word)).collect();
+            cluster.members.push((port, Server::start(&words.join(" "), &data.with_extension("log"))?));
+        }
+        for (port, server) in &mut cluster.members {
+            server.ready(&endpoint(*port), READY_TIMEOUT).await?;
+        }
+        Ok(cluster)
+    }
+
+    pub(super) fn endpoint(&self, member: usize) -> Endpoint {
+        endpoint(self.members[member].0)
+    }
+
+    /// One connection to each member.
+    pub(super) async fn connect(&self) -> Result<Vec<Connection>, Failure> {
+        let mut connections = Vec::new();
+        for (port, _) in &self.members {
+            connections.push(Connection::open(&endpoint(*port)).await?);
+        }
+        Ok(connections)
+    }
+
+    pub(super) fn processes(&self) -> Processes {
+        Processes(self.members.iter().map(|(_, server)| server.pid()).collect())
+    }
+
+    /// Fills in each member's metrics. A scrape takes CPU time, so it belongs outside the calls of [`Cluster::add_cpu`].
+    pub(super) fn add_metrics(&self, usage: &mut [Usage]) -> Result<(), Failure> {
+        for ((port, _), usage) in self.members.iter().zip(usage) {
+            let text =
+                scrape(*port).ok_or_else(|| Failure::Transport(format!("no metrics at port {port}")))?;
+            for (resource, series) in [
+                (Resource::Log, "keelson_engine_logged_bytes_total"),
+                (Resource::Syncs, "etcd_disk_wal_fsync_duration_seconds_count"),
+                (Resource::PeerBytes, "etcd_network_peer_sent_bytes_total"),
+                (Resource::Stored, "etcd_mvcc_db_total_size_in_bytes"),
+            ] {
+                usage.resources.insert(resource, sum(&text, series)?);
+            }
+            usage.home_entries = sum(&text, "keelson_raft_entries_total{group=\"0\"}")?;
+        }
+        Ok(())
+    }
+
+    /// Fills in the CPU time up to now, in microseconds.
+    pub(super) fn add_cpu(&self, usage: &mut [Usage]) -> Result<(), Failure> {
+        for ((_, server), usage) in self.members.iter().zip(usage) {
+            let pid = server.pid();
+            let home = process::thread_nanos(pid, HOME_THREAD).ok_or_else(|| {
+                Failure::Transport(format!("no CPU time for thread {HOME_THREAD} of process {pid}"))
+            })?;
+            let all = process::sample(&pid.to_string())?.cpu_nanos;
+            usage
+                .resources
+                .extend([(Resource::Cpu, all as f64 / 1e3), (Resource::HomeThread, home as f64 / 1e3)]);
+        }
+        Ok(())
+    }
+}
+
+impl Drop for Cluster {
+    fn drop(&mut self) {
+        self.members.clear();
+        if let Err(error) = fs::remove_dir_all(&self.directory) {
+            eprintln!("keelson-load: cannot remove `{}`: {error}", self.directory.display());
+        }
+    }
+}
+
+/// One series, or all of one name.
+fn sum(metrics: &str, series: &str) -> Result<f64, Failure> {
+    let value = |line: &str| {
+        let rest = line.strip_prefix(series).filter(|rest| rest.starts_with([' ', '{']))?;
+        rest.rsplit(' ').next()?.parse::<f64>().ok()
+    };
+    let sum = metrics.lines().filter_map(value).reduce(|sum, value| sum + value);
+    sum.ok_or_else(|| Failure::Transport(format!("a member does not export {series}")))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn series_are_added_up_by_their_whole_name() {
+        let metrics = "# HELP sent 9\nsent{To=\"a\"} 1\nsent{To=\"b\"} 2e1\nsent_more 7\n";
+        assert_eq!((sum(metrics, "sent"), sum(metrics, "sent{To=\"a\"}")), (Ok(21.0), Ok(1.0)));
+        assert!(sum(metrics, "sen").is_err());
+    }
+}

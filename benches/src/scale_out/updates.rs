@@ -1,0 +1,86 @@
+//! kube-apiserver's updates of random keys, by clients at all members, and the puts that create the keys.
+
+use std::ops::Range;
+use std::rc::Rc;
+use std::time::Duration;
+
+use rand::rngs::StdRng;
+
+use super::cluster::{Cluster, PREFIX, VALUE_BYTES};
+use crate::client::wire::{self, Framer, frame, path};
+use crate::client::{Connection, Failure};
+use crate::load::driver::{self, Limit, Plan, Tally};
+use crate::load::known::KnownRevisions;
+use crate::load::payload::{Keys, Values, slot_random};
+use crate::load::work::Update;
+
+/// Calls in flight at most, for any cluster. They divide evenly among 3, 6 and 9 members.
+pub(super) const CALLS: usize = 1080;
+/// Keys that one transaction creates.
+pub(super) const TXN_KEYS: u64 = 100;
+
+/// The clients of one cluster.
+pub(super) struct Updates<'a> {
+    cluster: &'a Cluster,
+    connections: Vec<Connection>,
+    known: Rc<KnownRevisions>,
+    values: Values,
+    /// Loads so far; each draws other keys.
+    loads: u64,
+}
+
+impl<'a> Updates<'a> {
+    /// Connects, and creates all keys.
+    pub(super) async fn prepare(cluster: &'a Cluster) -> Result<Updates<'a>, Failure> {
+        let (keys, mut connections) = (&cluster.keys, cluster.connect().await?);
+        let (values, mut random) = (Values::new(VALUE_BYTES, 1), slot_random(0, 0));
+        for first in (0..keys.count).step_by(TXN_KEYS as usize) {
+            let indexes = first..(first + TXN_KEYS).min(keys.count);
+            put_all(&mut connections[0], keys, indexes, &values, &mut random).await?;
+        }
+        let range_end = wire::prefix_end(PREFIX.as_bytes());
+        let all = wire::RangeRequest { key: PREFIX.into(), range_end, ..Default::default() };
+        let known = Rc::new(KnownRevisions::read(&cluster.endpoint(0), keys, all).await?);
+        Ok(Updates { cluster, connections, known, values, loads: 0 })
+    }
+
+    /// Updates for some seconds: `rate` times a second, or as fast as responses come. What is not sent by then is dropped.
+    pub(super) async fn run(&mut self, rate: Option<f64>, seconds: f64) -> Result<Tally, Failure> {
+        self.loads += 1;
+        let plan = Plan {
+            endpoint: self.cluster.endpoint(0),
+            connections: self.connections.len(),
+            calls: CALLS / self.connections.len(),
+            limit: Limit::Deadline(Duration::from_secs_f64(seconds)),
+            rate,
+        };
+        let update = |slot| Update {
+            keys: self.cluster.keys.clone(),
+            values: self.values.clone(),
+            random: slot_random(self.loads, slot),
+            known: Rc::clone(&self.known),
+            slot: slot as u64,
+            slots: CALLS as u64,
+            framer: Framer::default(),
+        };
+        driver::drive(&plan, &self.connections, update).await
+    }
+
+    /// Updates that only read. A key has one writer, so there are none unless a request has failed.
+    pub(super) fn compares_failed(&self) -> i64 {
+        self.known.compares_failed()
+    }
+}
+
+/// Puts some keys in one transaction.
+pub(super) async fn put_all(
+    connection: &mut Connection,
+    keys: &Keys,
+    indexes: Range<u64>,
+    values: &Values,
+    random: &mut StdRng,
+) -> Result<(), Failure> {
+    let put = |index| wire::RequestOp::put(wire::PutRequest::new(keys.key(index), values.pick(random)));
+    let request = wire::TxnRequest { success: indexes.map(put).collect(), ..Default::default() };
+    connection.unary(path::TXN, frame(&request)).await.map(drop)
+}
