@@ -6,6 +6,7 @@
 //! * `peer`, `watches`: one server, asked step by step.
 //! * `etcd`: a real etcd beside the test.
 //! * `recording`: what etcd answered, kept in files.
+//! * `sets`: the recordings against six members, while ranges move between their replica sets.
 //!
 //! `cargo test` plays the recordings against a Keelson of its own: it needs no etcd. `scripts/compat/differential.sh` runs
 //! the rest, with as many seeds as wanted, and makes the recordings.
@@ -15,6 +16,7 @@ mod etcd;
 mod office;
 mod peer;
 mod recording;
+mod sets;
 mod step;
 mod story;
 mod watches;
