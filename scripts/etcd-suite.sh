@@ -1,12 +1,13 @@
 #!/usr/bin/env bash
 # Runs etcd's own black-box suite (tests/common of its repository) on a server.
 #
-#   scripts/etcd-suite.sh [--groups N] [SERVER [go test flags]]
+#   scripts/etcd-suite.sh [--groups N | --sets N] [SERVER [go test flags]]
 #
 # SERVER is target/release/keelson if none is given. The suite starts it with etcd's flags, talks to it with etcdctl and
 # etcd's Go client, and reads its log. Without flags those tests run that a cluster of one member without TLS can pass as yet.
 # With --groups every cluster has N raft groups, with boundaries among the suite's keys. Without flags, the KV, Txn, Watch and Lease
 # tests then run, on one member and on three. Initial boundaries are never merged away.
+# With --sets every cluster is filled up to N replica sets of three members, with the same boundaries and tests. It needs setpriv.
 # The first run builds etcd's tools and the suite from Go modules: it needs Go, the network once, and some minutes.
 # env: PEERS (default ~/.cache/keelson-peers) keeps them, ETCD_VERSION (default 3.7.3).
 # A verdict per test is left in $PEERS/etcd/common.json. It exits with 1 if a test failed, or none ran.
@@ -15,10 +16,15 @@ set -euo pipefail
 . "$(dirname "$0")/lib.sh"
 cd "$ROOT"
 : "${ETCD_VERSION:=3.7.3}"
-GROUP_COUNT=1
+GROUP_COUNT=1 SETS=1
 if [ "${1:-}" = --groups ]; then
   GROUP_COUNT=${2:-}
   shift 2 || usage
+elif [ "${1:-}" = --sets ]; then
+  [[ ${2:-} =~ ^[2-5]$ ]] || reject "--sets must be 2 to 5"
+  need "install util-linux" setpriv
+  SETS=$2 GROUP_COUNT=$(($2 + 1))
+  shift 2
 fi
 [[ ${1:-} != -* && $GROUP_COUNT =~ ^[1-9][0-9]?$ ]] || usage
 SERVER=$(realpath "${1:-target/release/keelson}")
@@ -40,7 +46,12 @@ flags=
 # The suite ends the alarm itself, and waits to be told that there was one.
 if "$SERVER" --help 2>&1 | grep -q -- --nospace-alarm-stays; then flags=--nospace-alarm-stays; fi
 [ "$GROUP_COUNT" = 1 ] || flags+=" --raft-groups=$GROUP_COUNT --raft-boundaries=$BOUNDARIES"
-printf '#!/bin/sh\nexec "%s" %s "$@"\n' "$SERVER" "$flags" >"$scratch/bin/etcd"
+member=$SERVER
+if [ "$SETS" != 1 ]; then
+  member=$ROOT/scripts/sets/suite-member.sh
+  export SETS SERVER DATA=$scratch
+fi
+printf '#!/bin/sh\nexec "%s" %s "$@"\n' "$member" "$flags" >"$scratch/bin/etcd"
 chmod +x "$scratch/bin/etcd"
 ln -s "$PEERS/bin/etcdctl" "$PEERS/bin/etcdutl" "$scratch/bin/"
 cp -r --no-preserve=mode "$(cat "$PEERS/etcd/tests.dir")" "$scratch/tests"
