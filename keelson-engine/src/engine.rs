@@ -24,6 +24,7 @@ mod maintenance;
 mod mend;
 mod open;
 mod scrub;
+mod survey;
 mod transfer;
 
 use std::sync::Arc;
@@ -52,6 +53,7 @@ use maintenance::{Frozen, Maintenance};
 pub use mend::{LostValue, LostValues, Place};
 use scrub::Scrub;
 pub use scrub::ScrubStep;
+pub use survey::{BlockId, BlockSummary, KeptVersion, MemtableCursor, Survey};
 
 /// Memtables that wait for their flush, at most: every read looks into each.
 const WAITING_MAX: usize = 8;

@@ -36,8 +36,8 @@ mod values;
 
 pub use db::{Db, DbOptions};
 pub use engine::{
-    CheckpointFile, Engine, Image, LostValue, LostValues, Opened, Options, Place, Remains, Saving, ScrubStep,
-    Stats, Work,
+    BlockId, BlockSummary, CheckpointFile, Engine, Image, KeptVersion, LostValue, LostValues, MemtableCursor,
+    Opened, Options, Place, Remains, Saving, ScrubStep, Stats, Survey, Work,
 };
 pub use error::{Error, Result};
 pub use file_names::is_store_file;

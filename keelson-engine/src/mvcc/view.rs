@@ -216,7 +216,12 @@ impl View {
         MergedVisible::new(question.direction, sources)
     }
 
-    fn versions(&self, space: Space, range: &KeyRange, window: (i64, i64)) -> Result<MergedVersions> {
+    pub(crate) fn versions(
+        &self,
+        space: Space,
+        range: &KeyRange,
+        window: (i64, i64),
+    ) -> Result<MergedVersions> {
         let mut sources: Vec<_> = self
             .memtables()
             .map(|memtable| Versions::of_memtable(Arc::clone(memtable), space, range.clone(), window))
