@@ -65,7 +65,7 @@ pub use transfer::{
 pub use transport::{PeerMessages, PeerTraffic};
 pub use types::{
     Budget, Build, Connection, Dialer, Dialing, Error, FormatVersion, Held, MemberVersion, Result, Spawner,
-    Task, auth, policy, ranges, request, sets,
+    Task, auth, policy, ranges, request, sets, space,
 };
 #[allow(deprecated, reason = "exported for users of the first release")]
 pub use watch::SharedEncoding;

@@ -112,6 +112,18 @@ impl Pacer {
         Pacer(Arc::new(Reader { turns, stats, flow, estimate_us: AtomicU64::new(STEP_US_MIN) }))
     }
 
+    /// One that never waits.
+    #[cfg(test)]
+    pub(crate) fn unlimited() -> Pacer {
+        let turns =
+            Turns { state: Mutex::new(State { is_closed: true, ..State::default() }), ..Turns::default() };
+        Pacer::new(
+            Arc::new(turns),
+            Arc::default(),
+            Flow { class: Class::Bulk, weight: 1, source: 0, connection: 0 },
+        )
+    }
+
     /// Waits until the next step may run. Cancel safe.
     pub(crate) async fn turn(&self) -> Turn {
         let Reader { turns, stats, flow, estimate_us } = &*self.0;

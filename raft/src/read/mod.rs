@@ -5,6 +5,7 @@
 //! * `chunks`: a range in chunks of rows, read without waiting; deprecated.
 //! * `history`: all changes that compaction has left, oldest first, for a hash or a copy of them.
 //! * `sets`: the same over several replica sets.
+//! * `space`: keys and bytes by prefix, from a sample of the index. `key_history`: the versions of one key, with their times.
 //! * `whole`: everything that a member has at one moment, for a copy that others can read.
 //!
 //! INVARIANT: of a range nothing is pinned between two steps. Each step looks at the compaction revision, and a read whose
@@ -13,16 +14,20 @@
 mod chunks;
 mod cursor;
 mod history;
+mod key_history;
 mod pieces;
 mod sets;
+mod space;
 mod whole;
 
 #[allow(deprecated, reason = "exported for users of the first release")]
 pub use chunks::{RangeChunk, RangeStream};
 pub use history::{HistoryRead, PastChange};
 pub(crate) use history::{STEP_VERSIONS, past_changes};
+pub(crate) use key_history::key_history;
 pub use pieces::{Piece, RangePieces, RangeRead, RowSize};
 #[cfg(test)]
 pub(crate) use sets::protocol as history_protocol;
 pub(crate) use sets::{Histories, HistorySessions};
+pub(crate) use space::usage;
 pub use whole::{GrantedLease, WholeRead};

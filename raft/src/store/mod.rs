@@ -8,7 +8,7 @@
 //!
 //! * `open`: builds all parts. `tasks`: starts their tasks. `lifecycle`: joining, stopping, failing.
 //! * `recovery`: whether the member may serve. `group_shards`: the shards of the other groups.
-//! * `kv`, `lease`, `maintenance`, `cluster`, `auth`: etcd's services. `groups`, `policy`, `ranges`, `versions`: Keelson's own.
+//! * `kv`, `lease`, `maintenance`, `cluster`, `auth`: etcd's services. `groups`, `policy`, `ranges`, `space`, `versions`: Keelson's own.
 //! * `status`: status and metrics. `background`: the steps that the owner runs on its own threads.
 
 mod auth;
@@ -26,6 +26,7 @@ mod ranges;
 mod recovery;
 mod set_members;
 mod sets;
+mod space;
 mod status;
 mod tasks;
 #[cfg(test)]
@@ -89,6 +90,7 @@ struct Parts {
     counters: Arc<Counters>,
     usage: Arc<Usage>,
     gate: Arc<Gate>,
+    measurements: tokio::sync::Semaphore,
     versions: Arc<Versions>,
     memberships: Arc<Memberships>,
     commit_file: CommitFile,

@@ -260,6 +260,7 @@ impl Store {
             availability,
             lifecycle,
             flushes,
+            measurements: tokio::sync::Semaphore::new(super::space::MEASUREMENTS_MAX),
             holds,
             corrupt,
             counters,

@@ -6,6 +6,7 @@
 //! * [`ranges`], `range_rules`: when ranges split, merge and move by themselves.
 //! * [`sets`]: replica sets.
 //! * `version`: format versions. `codec`, `interval`: the encoding of peer messages.
+//! * [`space`], `kubernetes`: what takes the space, and how Kubernetes names it.
 //! * `budget`, `dialer`, `spawner`: memory, connections and shards, all provided by the owner of the store. `counters`: metrics.
 
 pub mod auth;
@@ -18,6 +19,7 @@ mod error;
 #[cfg(test)]
 pub(crate) mod golden;
 pub(crate) mod interval;
+mod kubernetes;
 mod lock;
 pub mod policy;
 mod policy_check;
@@ -26,6 +28,7 @@ pub mod ranges;
 mod reply;
 pub mod request;
 pub mod sets;
+pub mod space;
 mod spawner;
 mod version;
 

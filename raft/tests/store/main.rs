@@ -11,6 +11,7 @@ mod deprecated;
 mod group_leases;
 mod groups;
 mod install;
+mod key_history;
 mod kv;
 mod lease;
 mod members;

@@ -1,0 +1,124 @@
+//! The versions of one key, with the time of each.
+//!
+//! The index has the versions, but no times. Those are in the headers of the home log's batches, which is walked from the last history
+//! point before a revision, counting revisions as applying did. The log is kept only from the compaction revision on, or from where the
+//! member got a snapshot, so an older version has no time.
+
+use engine::batch::{Decoder, Item, Malformed};
+use engine::{Engine, KeyRange};
+
+use super::space::step;
+use crate::admission::Pacer;
+use crate::replica::AppliedState;
+use crate::state::{Cut, HistoryPoint, Note};
+use crate::types::space::{KeyHistory, KeyVersion, ROWS_MAX};
+use crate::types::{Error, HOME, Result};
+
+/// Log that is read in one step, bytes.
+const STEP_BYTES: usize = 64 * 1024;
+
+/// The newest `limit` versions of `key` up to `revision` (0: the newest); none if it is in none of `intervals`. Reads about 256 KiB of log
+/// for each version at most, and less for versions close to each other.
+///
+/// # Errors
+/// [`Error::FutureRevision`], [`Error::Storage`].
+pub(crate) async fn key_history(
+    (engine, applied, pacer): (&Engine, &AppliedState, &Pacer),
+    (key, revision, limit): (&[u8], i64, usize),
+    intervals: &[KeyRange],
+) -> Result<KeyHistory> {
+    let (survey, limit) = (engine.survey(), limit.min(ROWS_MAX));
+    let mut history =
+        KeyHistory { revision: survey.revision(), compacted: survey.compacted(), ..KeyHistory::default() };
+    if revision > history.revision {
+        return Err(Error::FutureRevision);
+    }
+    if !intervals.iter().any(|interval| interval.contains(key)) {
+        return Ok(history);
+    }
+    let upto = if revision > 0 { revision } else { history.revision };
+    let found = step(pacer, || survey.versions(key, upto, limit + 1)).await?;
+    drop(survey);
+    history.has_more = found.len() > limit;
+    let mut clock = Clock { engine, applied, at: None, times: Vec::new() };
+    for meta in found.into_iter().take(limit).rev() {
+        history.versions.push(KeyVersion {
+            revision: meta.modified.main,
+            time_ms: clock.time_ms(pacer, meta.modified.main).await?,
+            value_bytes: meta.value.map(|value| value.len() as u64),
+            version: meta.version,
+            lease: meta.lease,
+        });
+    }
+    history.versions.reverse();
+    Ok(history)
+}
+
+/// Finds the times of ascending revisions.
+struct Clock<'a> {
+    engine: &'a Engine,
+    applied: &'a AppliedState,
+    /// Where the last step ended.
+    at: Option<HistoryPoint>,
+    /// Of its batches: the revision after each, and its time.
+    times: Vec<(i64, u64)>,
+}
+
+impl Clock<'_> {
+    async fn time_ms(&mut self, pacer: &Pacer, revision: i64) -> Result<Option<u64>> {
+        loop {
+            if let Some((_, time_ms)) = self.times.iter().find(|(last, _)| *last >= revision) {
+                return Ok(Some(*time_ms).filter(|time_ms| *time_ms > 0));
+            }
+            let point = match self.applied.history_points(revision) {
+                Ok((Some(point), _)) => point,
+                Ok((None, _)) | Err(Error::Compacted) => return Ok(None),
+                Err(error) => return Err(error),
+            };
+            let from = self.at.filter(|at| at.index > point.index).unwrap_or(point);
+            if !step(pacer, || self.read(from)).await? {
+                return Ok(None);
+            }
+        }
+    }
+
+    /// Reads some entries. Returns `false` if they are gone.
+    fn read(&mut self, mut at: HistoryPoint) -> Result<bool> {
+        // Not the published index, which may be behind the engine's revision.
+        let end = self.applied.index_and_wall_time_ms().0 + 1;
+        let entries = self.engine.log().entries(HOME, at.index, end, STEP_BYTES)?;
+        if entries.first().is_none_or(|entry| entry.index != at.index) {
+            return Ok(false);
+        }
+        self.times.clear();
+        for entry in entries {
+            at.index = entry.index + 1;
+            let Ok(decoder) = Decoder::new(entry.body) else { continue };
+            let header = decoder.header();
+            if at.order.admit(&header, entry.term) {
+                let malformed = |error| Error::Storage(format!("entry {}: {error}", entry.index));
+                at.revision += revisions_of(decoder).map_err(malformed)?;
+                self.times.push((at.revision, header.wall_time_ms));
+            }
+        }
+        self.at = Some(at);
+        Ok(true)
+    }
+}
+
+/// The revisions that a batch of the home log takes.
+fn revisions_of(mut batch: Decoder) -> std::result::Result<i64, Malformed> {
+    let (mut revisions, mut ops) = (0, Vec::new());
+    while let Some(item) = batch.next_item(&mut ops)? {
+        revisions += match item {
+            Item::Txn => 1,
+            Item::Note(bytes) => match Note::decode(&bytes)? {
+                Note::Part => break,
+                Note::PartsEnd { .. } => 1,
+                Note::Cuts(cuts) => cuts.iter().map(Cut::revisions).sum(),
+                _ => 0,
+            },
+        };
+    }
+    Ok(revisions)
+}

@@ -1,0 +1,190 @@
+//! What takes the space under a prefix, from a bounded part of the index. No value is read.
+//!
+//! The memtables are read completely. Of the tables, `sample` chooses the blocks to read, and says how many others each stands for; in a
+//! small store that is all of them, and the result is exact. `tally` adds up what is read by name, with its error, in bounded memory. The
+//! keys of a row that is one prefix are then counted exactly, by the index's running totals.
+//!
+//! WHAT IT DOES NOT KNOW: other members. It measures the intervals that it is given, and results can be merged.
+
+mod sample;
+mod tally;
+#[cfg(test)]
+mod tests;
+
+use std::cmp::Reverse;
+use std::collections::BTreeSet;
+
+use bytes::Bytes;
+use engine::{Engine, KeptVersion, KeyRange, Survey};
+
+use crate::admission::Pacer;
+use crate::types::Result;
+use crate::types::space::{KEY_BYTES_MAX, LargeKey, ROWS_MAX, Resource, Size, Usage, UsageQuery};
+use sample::{Draw, Population, Sample};
+use tally::{Amount, Tally};
+
+/// Bytes of a path segment in a row's name. Keys that agree in so many share a row.
+const SEGMENT_BYTES_MAX: usize = 256;
+
+/// Measures the keys of `query` that lie in `intervals`, which do not overlap, at the engine's newest revision.
+///
+/// # Errors
+/// [`crate::Error::Storage`].
+pub(crate) async fn usage(
+    engine: &Engine,
+    pacer: &Pacer,
+    query: &UsageQuery,
+    intervals: &[KeyRange],
+) -> Result<Usage> {
+    let survey = engine.survey();
+    let ranges: Vec<KeyRange> = within(&query.prefix, intervals).collect();
+    let (mut population, mut tallies) = (Population::default(), Tallies::new(query));
+    for (number, range) in ranges.iter().enumerate() {
+        for mut cursor in survey.memtables(range) {
+            while step(pacer, || survey.read_memtable(&mut cursor, |version| tallies.add(version))).await? {
+                tallies.end_draw(Draw::CERTAIN);
+            }
+            tallies.end_draw(Draw::CERTAIN);
+        }
+        let tables: Vec<_> = survey.tables(range).collect();
+        for blocks in tables {
+            let stratum = |key: &[u8]| stratum_len(query, key);
+            step(pacer, || blocks.for_each(|block| population.add(&block, (number, range), stratum))).await;
+        }
+    }
+    let sample = step(pacer, || population.sample(query.sample_versions)).await;
+    for (block, draw) in &sample.blocks {
+        let read = || {
+            survey.read_block(block.id, &ranges[block.range], |version| tallies.add(version))?;
+            tallies.end_draw(*draw);
+            Result::Ok(())
+        };
+        step(pacer, read).await?;
+    }
+    let mut usage = step(pacer, || tallies.finish(&survey, &sample)).await;
+
+    let total = std::iter::once((query.prefix.to_vec(), &mut usage.total));
+    let prefixes = usage.prefixes.rows.iter_mut().filter(|(name, _)| *name != query.prefix);
+    let prefixes = prefixes.map(|(name, size)| (name.to_vec(), size));
+    let resources =
+        usage.resources.rows.iter_mut().map(|(path, size)| (prefix_of_resource(query, path), size));
+    let countable: Vec<(Vec<u8>, &mut Size)> = total.chain(prefixes).chain(resources).collect();
+    for (prefix, size) in countable.into_iter().filter(|(_, size)| size.keys_error > 0) {
+        let count =
+            || within(&prefix, &ranges).map(|range| survey.count(&range)).sum::<engine::Result<u64>>();
+        (size.keys, size.keys_error) = (step(pacer, count).await?, 0);
+    }
+    Ok(usage)
+}
+
+/// Runs `work` in the reader's turn, and then lets other tasks run.
+pub(super) async fn step<T>(pacer: &Pacer, work: impl FnOnce() -> T) -> T {
+    let turn = pacer.turn().await;
+    let result = work();
+    drop(turn);
+    tokio::task::yield_now().await;
+    result
+}
+
+/// All tables of a [`Usage`], while they are filled.
+struct Tallies<'q> {
+    query: &'q UsageQuery,
+    limit: usize,
+    total: Tally,
+    prefixes: Tally,
+    resources: Tally,
+    api_groups: Tally,
+    namespaces: Tally,
+    /// Bytes, key and version, smallest first; at most `limit`.
+    largest: BTreeSet<(u64, Reverse<Bytes>, i64)>,
+}
+
+impl<'q> Tallies<'q> {
+    fn new(query: &'q UsageQuery) -> Self {
+        let [total, prefixes, resources, api_groups, namespaces] = Default::default();
+        let (limit, largest) = (query.limit.min(ROWS_MAX), BTreeSet::new());
+        Tallies { query, limit, total, prefixes, resources, api_groups, namespaces, largest }
+    }
+
+    fn add(&mut self, KeptVersion { key, value_bytes, version, is_live, .. }: KeptVersion<'_>) {
+        let bytes = (key.len() + value_bytes) as u64;
+        let amount: Amount = if is_live { [1.0, bytes as f64, 0.0] } else { [0.0, 0.0, bytes as f64] };
+        self.total.add(b"", amount);
+        self.prefixes.add(&key[..row_len(&self.query.prefix, key)], amount);
+        let below = key.strip_prefix(&self.query.kubernetes_prefix[..]);
+        if let Some((resource, namespace)) = below.and_then(Resource::of_key) {
+            self.resources.add(resource.path, amount);
+            self.api_groups.add(resource.api_group(), amount);
+            namespace.into_iter().for_each(|namespace| self.namespaces.add(namespace, amount));
+        }
+        let shown = &key[..key.len().min(KEY_BYTES_MAX)];
+        let beats =
+            |(least, Reverse(other), _): &(u64, Reverse<Bytes>, i64)| (bytes, &other[..]) > (*least, shown);
+        if is_live && (self.largest.len() < self.limit || self.largest.first().is_some_and(beats)) {
+            self.largest.insert((bytes, Reverse(Bytes::copy_from_slice(shown)), version));
+            if self.largest.len() > self.limit {
+                self.largest.pop_first();
+            }
+        }
+    }
+
+    fn end_draw(&mut self, draw: Draw) {
+        let Tallies { total, prefixes, resources, api_groups, namespaces, .. } = self;
+        [total, prefixes, resources, api_groups, namespaces]
+            .into_iter()
+            .for_each(|tally| tally.end_draw(draw));
+    }
+
+    fn finish(self, survey: &Survey<'_>, sample: &Sample) -> Usage {
+        let Tallies { query, limit, .. } = self;
+        let (anywhere, in_kubernetes) =
+            (sample.unseen(&query.prefix), sample.unseen(&query.kubernetes_prefix));
+        let total = self.total.finish(1, anywhere, |_| anywhere);
+        let of_resource = |path: &[u8]| sample.unseen(&prefix_of_resource(query, path));
+        let large = |(bytes, Reverse(key), version)| LargeKey { key, bytes, version };
+        Usage {
+            revision: survey.revision(),
+            compacted: survey.compacted(),
+            total: total.rows.first().map(|(_, size)| *size).or(total.unlisted).unwrap_or_default(),
+            prefixes: self.prefixes.finish(limit, anywhere, |prefix| sample.unseen(prefix)),
+            resources: self.resources.finish(limit, in_kubernetes, of_resource),
+            api_groups: self.api_groups.finish(limit, in_kubernetes, |_| in_kubernetes),
+            namespaces: self.namespaces.finish(limit, in_kubernetes, |_| in_kubernetes),
+            largest_keys: self.largest.into_iter().rev().map(large).collect(),
+            unread_value_bytes_max: sample.unread_value_bytes_max,
+        }
+    }
+}
+
+/// The length of the name of `key`'s row: up to the next slash, or `prefix` itself if there is none. A slash right after the prefix
+/// ends no segment, so that `/a` lists `/a/b/`.
+fn row_len(prefix: &[u8], key: &[u8]) -> usize {
+    let rest = &key[prefix.len()..key.len().min(prefix.len() + SEGMENT_BYTES_MAX)];
+    match rest.iter().skip(1).position(|byte| *byte == b'/') {
+        Some(at) => prefix.len() + at + 2,
+        None if rest.len() == SEGMENT_BYTES_MAX => prefix.len() + SEGMENT_BYTES_MAX,
+        None => prefix.len(),
+    }
+}
+
+/// The length of the longest prefix of `key` that has a row: each gets a sample of its own.
+fn stratum_len(query: &UsageQuery, key: &[u8]) -> usize {
+    let found = key.strip_prefix(&query.kubernetes_prefix[..]).and_then(Resource::of_key);
+    let of_resource =
+        found.map_or(0, |(resource, _)| query.kubernetes_prefix.len() + resource.path.len() + 1);
+    of_resource.max(row_len(&query.prefix, key))
+}
+
+fn prefix_of_resource(query: &UsageQuery, path: &[u8]) -> Vec<u8> {
+    [&query.kubernetes_prefix[..], path, b"/"].concat()
+}
+
+/// The parts of `intervals` that have `prefix`.
+fn within<'a>(prefix: &[u8], intervals: &'a [KeyRange]) -> impl Iterator<Item = KeyRange> + use<'a> {
+    let keys = KeyRange::prefix(prefix);
+    let part = move |interval: &KeyRange| KeyRange {
+        start: keys.start.clone().max(interval.start.clone()),
+        end: [&keys.end, &interval.end].into_iter().flatten().min().cloned(),
+    };
+    intervals.iter().map(part).filter(|part| !part.is_empty())
+}

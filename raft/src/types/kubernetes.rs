@@ -1,0 +1,133 @@
+//! How kube-apiserver lays out its keys, below its `--etcd-prefix`.
+//!
+//! ```text
+//! RESOURCE/[NAMESPACE/]NAME              built in; the key does not name the API group
+//! GROUP/RESOURCE/[NAMESPACE/]NAME        custom resources; a group has a dot
+//! services/{specs,endpoints}/NAMESPACE/NAME
+//! ```
+
+/// Bytes of a DNS name. A longer segment is no group, resource or namespace.
+const SEGMENT_BYTES_MAX: usize = 253;
+const CORE: &str = "core";
+
+/// A kind of Kubernetes object.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Resource<'a> {
+    /// Where its keys are, without slashes at the ends: `pods`, `minions`, `example.com/widgets`.
+    pub path: &'a [u8],
+}
+
+impl<'a> Resource<'a> {
+    /// The resource and namespace of a key, which is given without Kubernetes' prefix.
+    pub(crate) fn of_key(key: &'a [u8]) -> Option<(Resource<'a>, Option<&'a [u8]>)> {
+        let (first, mut rest) = segment(key)?;
+        if first.contains(&b'.') {
+            rest = segment(rest)?.1;
+        } else if first == b"services"
+            && let Some((b"specs" | b"endpoints", after)) = segment(rest)
+        {
+            rest = after;
+        }
+        let path = &key[..key.len() - rest.len() - 1];
+        Some((Resource { path }, segment(rest).map(|(namespace, _)| namespace)))
+    }
+
+    /// As kubectl names it: `pods`, `nodes`, `deployments.apps`.
+    #[must_use]
+    pub fn name(self) -> Vec<u8> {
+        let plural: &[u8] = match self.path {
+            b"minions" => b"nodes",
+            b"controllers" => b"replicationcontrollers",
+            b"ingress" => b"ingresses",
+            b"services/specs" => b"services",
+            b"services/endpoints" => b"endpoints",
+            path => segment(path).map_or(path, |(_, plural)| plural),
+        };
+        match self.api_group() {
+            group if group == CORE.as_bytes() => plural.to_vec(),
+            group => [plural, b".", group].concat(),
+        }
+    }
+
+    /// Its API group; `core` for a built-in resource that is not known to be in another.
+    #[must_use]
+    pub fn api_group(self) -> &'a [u8] {
+        if let Some((group, _)) = segment(self.path).filter(|(group, _)| group.contains(&b'.')) {
+            return group;
+        }
+        let group = match self.path {
+            b"controllerrevisions" | b"daemonsets" | b"deployments" | b"replicasets" | b"statefulsets" => {
+                "apps"
+            }
+            b"mutatingadmissionpolicies"
+            | b"mutatingadmissionpolicybindings"
+            | b"mutatingwebhookconfigurations"
+            | b"validatingadmissionpolicies"
+            | b"validatingadmissionpolicybindings"
+            | b"validatingwebhookconfigurations" => "admissionregistration.k8s.io",
+            b"horizontalpodautoscalers" => "autoscaling",
+            b"cronjobs" | b"jobs" => "batch",
+            b"certificatesigningrequests" | b"clustertrustbundles" | b"podcertificaterequests" => {
+                "certificates.k8s.io"
+            }
+            b"leasecandidates" | b"leases" => "coordination.k8s.io",
+            b"endpointslices" => "discovery.k8s.io",
+            b"flowschemas" | b"prioritylevelconfigurations" => "flowcontrol.apiserver.k8s.io",
+            b"ingress" | b"ingressclasses" | b"ipaddresses" | b"networkpolicies" | b"servicecidrs" => {
+                "networking.k8s.io"
+            }
+            b"runtimeclasses" => "node.k8s.io",
+            b"poddisruptionbudgets" => "policy",
+            b"clusterrolebindings" | b"clusterroles" | b"rolebindings" | b"roles" => {
+                "rbac.authorization.k8s.io"
+            }
+            b"deviceclasses" | b"resourceclaims" | b"resourceclaimtemplates" | b"resourceslices" => {
+                "resource.k8s.io"
+            }
+            b"priorityclasses" => "scheduling.k8s.io",
+            b"csidrivers"
+            | b"csinodes"
+            | b"csistoragecapacities"
+            | b"storageclasses"
+            | b"volumeattachments"
+            | b"volumeattributesclasses" => "storage.k8s.io",
+            _ => CORE,
+        };
+        group.as_bytes()
+    }
+}
+
+/// What is before the first slash, and what is after it.
+fn segment(path: &[u8]) -> Option<(&[u8], &[u8])> {
+    let slash =
+        path.iter().take(SEGMENT_BYTES_MAX + 1).position(|byte| *byte == b'/').filter(|at| *at > 0)?;
+    Some((&path[..slash], &path[slash + 1..]))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_key_names_resource_group_and_namespace() {
+        let long = format!("pods/{}/a", "n".repeat(254));
+        for (key, want) in [
+            ("pods/default/web", Some("pods core default")),
+            ("minions/node-1.example.com", Some("nodes core -")),
+            ("deployments/ops/web", Some("deployments.apps apps ops")),
+            ("services/specs/ops/web", Some("services core ops")),
+            ("services/endpoints/ops/web", Some("endpoints core ops")),
+            ("example.com/widgets/ops/w", Some("widgets.example.com example.com ops")),
+            ("example.com/gadgets/g", Some("gadgets.example.com example.com -")),
+            (&long, Some("pods core -")),
+            ("example.com/widgets", None),
+            ("health", None),
+            ("/pods/a", None),
+        ] {
+            let got = Resource::of_key(key.as_bytes()).map(|(resource, namespace)| {
+                [&resource.name()[..], resource.api_group(), namespace.unwrap_or(b"-")].join(&b' ')
+            });
+            assert_eq!(got.as_deref(), want.map(str::as_bytes), "{key}");
+        }
+    }
+}
