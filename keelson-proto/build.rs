@@ -11,7 +11,7 @@ use protox::prost_reflect::prost_types::FileDescriptorSet;
 use tonic_prost_build::Builder;
 
 /// The files with services, KV first. Their imports are compiled with them.
-const FILES: [&str; 9] = [
+const FILES: [&str; 11] = [
     "etcdserverpb/kv.proto",
     "etcdserverpb/watch.proto",
     "etcdserverpb/lease.proto",
@@ -21,6 +21,8 @@ const FILES: [&str; 9] = [
     "v3lockpb.proto",
     "v3electionpb.proto",
     "keelson.proto",
+    "keelson_backup_reports.proto",
+    "keelson_space.proto",
 ];
 
 /// Each package is a module of this crate.

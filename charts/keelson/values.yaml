@@ -79,8 +79,10 @@ monitoring:
   serviceMonitor: false
   # For Google's managed Prometheus.
   podMonitoring: false
-  # A PrometheusRule with the alerts for overload and quotas in files/alerts.yaml.
+  # A PrometheusRule with the alerts in files/alerts.yaml: overload, quotas, backups and certificates.
   alerts: false
+  # A ConfigMap with files/dashboard.json, labelled for Grafana's sidecar.
+  dashboard: false
 
 # Members talk to members only; clients are pods of this namespace, and those that `clients` selects.
 networkPolicy:

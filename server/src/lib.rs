@@ -8,7 +8,7 @@
 //! 4. [`client`]: a client of etcd's API; [`discovery`]: finds the initial members; `peers`: connections to other members.
 //! 5. `serve_error`: why a server does not start; `runtime`: threads and executors; [`traces`]: exports spans.
 //! 6. `bolt`: etcd's database format, which snapshots write and imports read; `checkpoints`: a running member's files for a backup;
-//!    `taken`: detects clients that stall during a copy.
+//!    `taken`: detects clients that stall during a copy; [`space`]: space usage as messages and JSON.
 //! 7. [`api`]: the gRPC services; [`http`]: health, version, metrics; `gateway`: the services as JSON.
 //! 8. `settings`: what a member is started with; `data_dir`: checks, creates and locks its data directory.
 //! 9. `tools`: the offline tools [`backup`], [`import`], [`migrate`], [`mirror`], [`diff`], and [`follow`] under them.
@@ -46,6 +46,7 @@ mod runtime;
 pub mod serve;
 mod serve_error;
 mod settings;
+pub mod space;
 mod taken;
 pub mod tls;
 mod tools;

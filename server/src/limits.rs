@@ -3,6 +3,7 @@
 //! INVARIANT: limits on stored state are checked where a request is admitted, never when an entry is applied or data is imported. Data that
 //! exceeds them still opens, and can be used and deleted.
 
+use raft::space::ROWS_MAX;
 use raft::{Store, WatchQuota};
 use tonic::{Code, Status};
 
@@ -16,6 +17,8 @@ const LEASES_MAX: usize = 1_000_000;
 const STREAM_WATCHES_MAX: usize = 500_000;
 /// Watches of all streams of one connection.
 const CONNECTION_WATCHES_MAX: usize = 1_000_000;
+/// Bytes of a prefix whose space is measured: every row of the response repeats it.
+const USAGE_PREFIX_BYTES_MAX: usize = 1024;
 
 /// A limit that a request exceeds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -26,12 +29,18 @@ pub(crate) enum Exceeded {
     Name { kind: &'static str, bytes: usize },
     #[error("keelson: too many leases: the limit is {LEASES_MAX}; revoke some, or share leases among keys")]
     Leases,
+    #[error("keelson: too many rows requested: {0}, the limit is {ROWS_MAX}")]
+    Rows(u32),
+    #[error("keelson: prefix is too long: {0} bytes, the limit is {USAGE_PREFIX_BYTES_MAX}")]
+    UsagePrefix(usize),
 }
 
 impl From<Exceeded> for Status {
     fn from(exceeded: Exceeded) -> Status {
         let code = match exceeded {
-            Exceeded::TxnDepth | Exceeded::Name { .. } => Code::InvalidArgument,
+            Exceeded::TxnDepth | Exceeded::Name { .. } | Exceeded::Rows(_) | Exceeded::UsagePrefix(_) => {
+                Code::InvalidArgument
+            }
             Exceeded::Leases => Code::ResourceExhausted,
         };
         Status::new(code, exceeded.to_string())
@@ -52,6 +61,22 @@ pub(crate) fn check_name(kind: &'static str, name: &str) -> Result<(), Exceeded>
 /// [`Exceeded::Leases`].
 pub(crate) fn check_lease_grant(store: &Store) -> Result<(), Exceeded> {
     if store.lease_count() >= LEASES_MAX { Err(Exceeded::Leases) } else { Ok(()) }
+}
+
+/// Checks the rows that a request of `keelsonpb.Space` wants.
+///
+/// # Errors
+/// [`Exceeded::Rows`].
+pub(crate) fn check_rows(rows: u32) -> Result<(), Exceeded> {
+    if rows as usize > ROWS_MAX { Err(Exceeded::Rows(rows)) } else { Ok(()) }
+}
+
+/// Checks a prefix whose space is to be measured.
+///
+/// # Errors
+/// [`Exceeded::UsagePrefix`].
+pub(crate) fn check_usage_prefix(prefix: &[u8]) -> Result<(), Exceeded> {
+    if prefix.len() > USAGE_PREFIX_BYTES_MAX { Err(Exceeded::UsagePrefix(prefix.len())) } else { Ok(()) }
 }
 
 /// The watch quota of a new connection.

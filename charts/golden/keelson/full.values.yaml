@@ -4,7 +4,7 @@ imagePullSecrets: [{name: registry}]
 tls: {clientSecretName: keelson-client, peerSecretName: keelson-peer}
 storage: {size: 50Gi, className: fast}
 args: [--quota-backend-bytes=8589934592, --auto-compaction-retention=1h]
-monitoring: {serviceMonitor: true, podMonitoring: true, alerts: true}
+monitoring: {serviceMonitor: true, podMonitoring: true, alerts: true, dashboard: true}
 networkPolicy:
   enabled: true
   clients: [{namespaceSelector: {matchLabels: {team: control}}}]

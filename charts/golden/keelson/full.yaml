@@ -57,6 +57,89 @@ spec:
       app.kubernetes.io/instance: keelson
 
 ---
+# Source: keelson/templates/monitoring.yaml
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  name: keelson-dashboard
+  namespace: ops
+  labels:
+    app.kubernetes.io/name: keelson
+    app.kubernetes.io/instance: keelson
+    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/managed-by: Helm
+    helm.sh/chart: keelson-0.1.0
+    grafana_dashboard: "1"
+data:
+  keelson.json: |
+    {
+      "uid": "keelson", "title": "Keelson", "tags": ["keelson"], "schemaVersion": 39, "refresh": "1m", "time": {"from": "now-6h", "to": "now"},
+      "templating": {"list": [
+        {"name": "datasource", "type": "datasource", "query": "prometheus"},
+        {"name": "job", "type": "query", "datasource": {"type": "prometheus", "uid": "${datasource}"}, "query": "label_values(keelson_build_info, job)", "refresh": 2},
+        {"name": "instance", "type": "query", "datasource": {"type": "prometheus", "uid": "${datasource}"}, "query": "label_values(keelson_build_info{job=\"$job\"}, instance)", "refresh": 2, "multi": true, "includeAll": true, "allValue": ".*", "current": {"text": "All", "value": "$__all"}}
+      ]},
+      "panels": [
+        {"id": 1, "type": "row", "title": "Space", "gridPos": {"x": 0, "y": 0, "w": 24, "h": 1}},
+        {"id": 2, "type": "timeseries", "title": "Live bytes by resource", "gridPos": {"x": 0, "y": 1, "w": 8, "h": 8}, "datasource": {"type": "prometheus", "uid": "${datasource}"}, "fieldConfig": {"defaults": {"unit": "bytes"}}, "targets": [
+          {"refId": "A", "expr": "topk(10, max by (resource) (keelson_resource_live_bytes{job=\"$job\",instance=~\"$instance\"}))", "legendFormat": "{{resource}}"}
+        ]},
+        {"id": 3, "type": "timeseries", "title": "History bytes by resource", "gridPos": {"x": 8, "y": 1, "w": 8, "h": 8}, "datasource": {"type": "prometheus", "uid": "${datasource}"}, "fieldConfig": {"defaults": {"unit": "bytes"}}, "targets": [
+          {"refId": "A", "expr": "topk(10, max by (resource) (keelson_resource_history_bytes{job=\"$job\",instance=~\"$instance\"}))", "legendFormat": "{{resource}}"}
+        ]},
+        {"id": 4, "type": "timeseries", "title": "Keys by resource", "gridPos": {"x": 16, "y": 1, "w": 8, "h": 8}, "datasource": {"type": "prometheus", "uid": "${datasource}"}, "fieldConfig": {"defaults": {"unit": "short"}}, "targets": [
+          {"refId": "A", "expr": "topk(10, max by (resource) (keelson_resource_keys{job=\"$job\",instance=~\"$instance\"}))", "legendFormat": "{{resource}}"}
+        ]},
+        {"id": 5, "type": "timeseries", "title": "Share of hard quotas used", "gridPos": {"x": 0, "y": 9, "w": 8, "h": 8}, "datasource": {"type": "prometheus", "uid": "${datasource}"}, "fieldConfig": {"defaults": {"unit": "percentunit"}}, "targets": [
+          {"refId": "A", "expr": "max by (prefix) (keelson_quota_used_bytes{job=\"$job\",instance=~\"$instance\"} / ignoring (kind) keelson_quota_limit_bytes{job=\"$job\",instance=~\"$instance\",kind=\"hard\"})", "legendFormat": "{{prefix}}"}
+        ]},
+        {"id": 6, "type": "timeseries", "title": "Time since the last backup", "gridPos": {"x": 8, "y": 9, "w": 8, "h": 8}, "datasource": {"type": "prometheus", "uid": "${datasource}"}, "fieldConfig": {"defaults": {"unit": "s"}}, "targets": [
+          {"refId": "A", "expr": "time() - (max by (kind) (max_over_time(keelson_last_backup_timestamp_seconds{job=\"$job\",instance=~\"$instance\"}[7d])) > 0)", "legendFormat": "{{kind}}"}
+        ]},
+        {"id": 7, "type": "timeseries", "title": "Time until certificates expire", "gridPos": {"x": 16, "y": 9, "w": 8, "h": 8}, "datasource": {"type": "prometheus", "uid": "${datasource}"}, "fieldConfig": {"defaults": {"unit": "s"}}, "targets": [
+          {"refId": "A", "expr": "min by (port, certificate) (keelson_certificate_expiry_timestamp_seconds{job=\"$job\",instance=~\"$instance\"}) - time()", "legendFormat": "{{port}} {{certificate}}"}
+        ]},
+        {"id": 8, "type": "row", "title": "Load", "gridPos": {"x": 0, "y": 17, "w": 24, "h": 1}},
+        {"id": 9, "type": "timeseries", "title": "Admitted requests by class", "gridPos": {"x": 0, "y": 18, "w": 8, "h": 8}, "datasource": {"type": "prometheus", "uid": "${datasource}"}, "fieldConfig": {"defaults": {"unit": "reqps"}}, "targets": [
+          {"refId": "A", "expr": "sum by (class) (rate(keelson_admission_served_total{job=\"$job\",instance=~\"$instance\"}[$__rate_interval]))", "legendFormat": "{{class}}"}
+        ]},
+        {"id": 10, "type": "timeseries", "title": "Shed requests", "gridPos": {"x": 8, "y": 18, "w": 8, "h": 8}, "datasource": {"type": "prometheus", "uid": "${datasource}"}, "fieldConfig": {"defaults": {"unit": "reqps"}}, "targets": [
+          {"refId": "A", "expr": "sum by (class, reason) (rate(keelson_admission_shed_total{job=\"$job\",instance=~\"$instance\"}[$__rate_interval]))", "legendFormat": "{{class}} {{reason}}"}
+        ]},
+        {"id": 11, "type": "timeseries", "title": "Queue wait, 99th percentile", "gridPos": {"x": 16, "y": 18, "w": 8, "h": 8}, "datasource": {"type": "prometheus", "uid": "${datasource}"}, "fieldConfig": {"defaults": {"unit": "s"}}, "targets": [
+          {"refId": "A", "expr": "histogram_quantile(0.99, sum by (class, le) (rate(keelson_admission_wait_seconds_bucket{job=\"$job\",instance=~\"$instance\"}[$__rate_interval])))", "legendFormat": "{{class}}"}
+        ]},
+        {"id": 12, "type": "row", "title": "Storage", "gridPos": {"x": 0, "y": 26, "w": 24, "h": 1}},
+        {"id": 13, "type": "timeseries", "title": "Bytes written", "gridPos": {"x": 0, "y": 27, "w": 8, "h": 8}, "datasource": {"type": "prometheus", "uid": "${datasource}"}, "fieldConfig": {"defaults": {"unit": "Bps"}}, "targets": [
+          {"refId": "A", "expr": "max(rate(keelson_engine_logged_bytes_total{job=\"$job\",instance=~\"$instance\"}[$__rate_interval]))", "legendFormat": "logged"},
+          {"refId": "B", "expr": "max(rate(keelson_engine_flushed_bytes_total{job=\"$job\",instance=~\"$instance\"}[$__rate_interval]))", "legendFormat": "flushed"},
+          {"refId": "C", "expr": "max(rate(keelson_engine_merged_bytes_total{job=\"$job\",instance=~\"$instance\"}[$__rate_interval]))", "legendFormat": "merged"},
+          {"refId": "D", "expr": "max(rate(keelson_engine_moved_bytes_total{job=\"$job\",instance=~\"$instance\"}[$__rate_interval]))", "legendFormat": "moved"}
+        ]},
+        {"id": 14, "type": "timeseries", "title": "Index and runs", "gridPos": {"x": 8, "y": 27, "w": 8, "h": 8}, "datasource": {"type": "prometheus", "uid": "${datasource}"}, "fieldConfig": {"defaults": {"unit": "bytes"}}, "targets": [
+          {"refId": "A", "expr": "max(keelson_engine_memtable_bytes{job=\"$job\",instance=~\"$instance\"})", "legendFormat": "memtable"},
+          {"refId": "B", "expr": "max(keelson_engine_table_bytes{job=\"$job\",instance=~\"$instance\"})", "legendFormat": "table"},
+          {"refId": "C", "expr": "max(keelson_engine_run_bytes{job=\"$job\",instance=~\"$instance\"})", "legendFormat": "run"}
+        ]},
+        {"id": 15, "type": "timeseries", "title": "Corruption and repairs in an hour", "gridPos": {"x": 16, "y": 27, "w": 8, "h": 8}, "datasource": {"type": "prometheus", "uid": "${datasource}"}, "fieldConfig": {"defaults": {"unit": "short"}}, "targets": [
+          {"refId": "A", "expr": "sum(increase(keelson_scrub_damages_total{job=\"$job\",instance=~\"$instance\"}[1h]))", "legendFormat": "corrupt"},
+          {"refId": "B", "expr": "sum(increase(keelson_mended_total{job=\"$job\",instance=~\"$instance\"}[1h]))", "legendFormat": "repaired"},
+          {"refId": "C", "expr": "sum(increase(keelson_members_differ_total{job=\"$job\",instance=~\"$instance\"}[1h]))", "legendFormat": "diverged"}
+        ]},
+        {"id": 16, "type": "row", "title": "Replication", "gridPos": {"x": 0, "y": 35, "w": 24, "h": 1}},
+        {"id": 17, "type": "timeseries", "title": "Raft entries by group", "gridPos": {"x": 0, "y": 36, "w": 8, "h": 8}, "datasource": {"type": "prometheus", "uid": "${datasource}"}, "fieldConfig": {"defaults": {"unit": "ops"}}, "targets": [
+          {"refId": "A", "expr": "max by (group) (rate(keelson_raft_entries_total{job=\"$job\",instance=~\"$instance\"}[$__rate_interval]))", "legendFormat": "group {{group}}"}
+        ]},
+        {"id": 18, "type": "timeseries", "title": "Log held for lagging members", "gridPos": {"x": 8, "y": 36, "w": 8, "h": 8}, "datasource": {"type": "prometheus", "uid": "${datasource}"}, "fieldConfig": {"defaults": {"unit": "bytes"}}, "targets": [
+          {"refId": "A", "expr": "keelson_raft_log_held_bytes{job=\"$job\",instance=~\"$instance\"}", "legendFormat": "{{instance}}"}
+        ]},
+        {"id": 19, "type": "timeseries", "title": "Peer messages", "gridPos": {"x": 16, "y": 36, "w": 8, "h": 8}, "datasource": {"type": "prometheus", "uid": "${datasource}"}, "fieldConfig": {"defaults": {"unit": "ops"}}, "targets": [
+          {"refId": "A", "expr": "sum by (kind) (rate(keelson_peer_sent_messages_total{job=\"$job\",instance=~\"$instance\"}[$__rate_interval]))", "legendFormat": "{{kind}}"}
+        ]}
+      ]
+    }
+
+---
 # Source: keelson/templates/backup.yaml
 apiVersion: v1
 kind: PersistentVolumeClaim
@@ -399,7 +482,33 @@ spec:
       for: 5m
       labels: {severity: warning}
       annotations: {summary: "The keys under {{ $labels.prefix }} use over 90 % of their hard quota."}
-
+  - name: keelson-maintenance
+    rules:
+    - alert: KeelsonNoRecentBackup
+      # The last clause waits until the cluster has been scraped for that long.
+      expr: >-
+        time() - max by (namespace, job) (max_over_time(keelson_last_backup_timestamp_seconds[26h])) > 26 * 3600
+        and count by (namespace, job) (keelson_last_backup_timestamp_seconds offset 26h)
+      for: 15m
+      labels: {severity: warning}
+      annotations: {summary: "No member has been backed up for 26 hours. Check the backup job."}
+    - alert: KeelsonCertificateExpiresSoon
+      expr: keelson_certificate_expiry_timestamp_seconds - time() < 14 * 86400
+      for: 15m
+      labels: {severity: warning}
+      annotations: {summary: "A {{ $labels.certificate }} certificate of the {{ $labels.port }} port expires within 14 days. Renew it."}
+    - alert: KeelsonCertificateExpiring
+      expr: keelson_certificate_expiry_timestamp_seconds - time() < 2 * 86400
+      for: 5m
+      labels: {severity: critical}
+      annotations: {summary: "A {{ $labels.certificate }} certificate of the {{ $labels.port }} port has expired or expires within 2 days. Renew it."}
+    - alert: KeelsonResourceFillsQuota
+      expr: >-
+        keelson_resource_live_bytes + keelson_resource_history_bytes
+        > ignoring (resource) group_left 0.5 * etcd_server_quota_backend_bytes
+      for: 15m
+      labels: {severity: warning}
+      annotations: {summary: "Resource {{ $labels.resource }} takes over half of the space quota. Run keelson du."}
 ---
 # Source: keelson/templates/monitoring.yaml
 apiVersion: monitoring.coreos.com/v1

@@ -27,3 +27,30 @@ groups:
     for: 5m
     labels: {severity: warning}
     annotations: {summary: "The keys under {{ $labels.prefix }} use over 90 % of their hard quota."}
+- name: keelson-maintenance
+  rules:
+  - alert: KeelsonNoRecentBackup
+    # The last clause waits until the cluster has been scraped for that long.
+    expr: >-
+      time() - max by (namespace, job) (max_over_time(keelson_last_backup_timestamp_seconds[26h])) > 26 * 3600
+      and count by (namespace, job) (keelson_last_backup_timestamp_seconds offset 26h)
+    for: 15m
+    labels: {severity: warning}
+    annotations: {summary: "No member has been backed up for 26 hours. Check the backup job."}
+  - alert: KeelsonCertificateExpiresSoon
+    expr: keelson_certificate_expiry_timestamp_seconds - time() < 14 * 86400
+    for: 15m
+    labels: {severity: warning}
+    annotations: {summary: "A {{ $labels.certificate }} certificate of the {{ $labels.port }} port expires within 14 days. Renew it."}
+  - alert: KeelsonCertificateExpiring
+    expr: keelson_certificate_expiry_timestamp_seconds - time() < 2 * 86400
+    for: 5m
+    labels: {severity: critical}
+    annotations: {summary: "A {{ $labels.certificate }} certificate of the {{ $labels.port }} port has expired or expires within 2 days. Renew it."}
+  - alert: KeelsonResourceFillsQuota
+    expr: >-
+      keelson_resource_live_bytes + keelson_resource_history_bytes
+      > ignoring (resource) group_left 0.5 * etcd_server_quota_backend_bytes
+    for: 15m
+    labels: {severity: warning}
+    annotations: {summary: "Resource {{ $labels.resource }} takes over half of the space quota. Run keelson du."}

@@ -36,3 +36,15 @@ metadata:
   labels: {{- include "labels" . | nindent 4 }}
 spec: {{- .Files.Get "files/alerts.yaml" | trim | nindent 2 }}
 {{- end }}
+{{- if .Values.monitoring.dashboard }}
+---
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  name: {{ include "name" . }}-dashboard
+  namespace: {{ .Release.Namespace }}
+  labels: {{- include "labels" . | nindent 4 }}
+    grafana_dashboard: "1"
+data:
+  keelson.json: | {{- .Files.Get "files/dashboard.json" | trim | nindent 4 }}
+{{- end }}

@@ -9,6 +9,7 @@
 //!   puts messages of any length on the wire piece by piece; `framing`: how such messages look there; `hash`, `snapshot`,
 //!   `downgrade`: what `maintenance` needs for these; `readers`: where the whole history is read; `apart`: answers that are made there.
 //! * `recipes`: locks and elections, which are made of the others' calls.
+//! * `space`: what takes the space; `backup_reports`: a client has stored a backup.
 //! * `groups`, `backups`, `policies`: what etcd does not have: raft groups and their keys; a member's files; admission control.
 //!
 //! A stream of answers is a state that makes the next answer when it is asked for one: the connection asks
@@ -17,6 +18,7 @@
 
 mod apart;
 mod auth;
+mod backup_reports;
 mod backups;
 mod call;
 mod cluster;
@@ -37,6 +39,7 @@ mod recipes;
 mod reconciler;
 mod rows;
 mod snapshot;
+mod space;
 mod translate;
 mod unary;
 mod versions;
@@ -58,15 +61,18 @@ use crate::pb::etcdserverpb::auth_server::AuthServer;
 use crate::pb::etcdserverpb::cluster_server::ClusterServer;
 use crate::pb::etcdserverpb::lease_server::LeaseServer;
 use crate::pb::etcdserverpb::maintenance_server::MaintenanceServer;
+use crate::pb::keelsonpb::backup_reports_server::BackupReportsServer;
 use crate::pb::keelsonpb::backups_server::BackupsServer;
 use crate::pb::keelsonpb::groups_server::GroupsServer;
 use crate::pb::keelsonpb::policies_server::PoliciesServer;
+use crate::pb::keelsonpb::space_server::SpaceServer;
 use crate::pb::keelsonpb::versions_server::VersionsServer;
 use crate::pb::v3electionpb::election_server::ElectionServer;
 use crate::pb::v3lockpb::lock_server::LockServer;
 
 use auth::AuthApi;
 pub(crate) use auth::permission_of;
+use backup_reports::BackupReportsApi;
 use backups::BackupsApi;
 use cluster::ClusterApi;
 use groups::GroupsApi;
@@ -79,6 +85,7 @@ use policies::PoliciesApi;
 pub(crate) use readers::Readers;
 use recipes::{ElectionApi, LockApi};
 pub(crate) use snapshot::StoredLease;
+use space::SpaceApi;
 pub(crate) use translate::{delete_range, pair, put, txn};
 use versions::VersionsApi;
 
@@ -130,6 +137,8 @@ pub struct Services {
     pub(crate) auth: AuthServer<AuthApi>,
     pub(crate) lock: LockServer<LockApi>,
     pub(crate) election: ElectionServer<ElectionApi>,
+    pub(crate) space: SpaceServer<SpaceApi>,
+    pub(crate) backup_reports: BackupReportsServer<BackupReportsApi>,
     pub(crate) groups: GroupsServer<GroupsApi>,
     pub(crate) policies: PoliciesServer<PoliciesApi>,
     pub(crate) versions: VersionsServer<VersionsApi>,
@@ -157,6 +166,8 @@ impl Services {
             auth: service!(AuthServer, AuthApi),
             lock: service!(LockServer, LockApi),
             election: service!(ElectionServer, ElectionApi),
+            space: service!(SpaceServer, SpaceApi),
+            backup_reports: service!(BackupReportsServer, BackupReportsApi),
             groups: service!(GroupsServer, GroupsApi),
             policies: service!(PoliciesServer, PoliciesApi),
             versions: service!(VersionsServer, VersionsApi),

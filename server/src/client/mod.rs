@@ -23,9 +23,11 @@ use rpc::etcdserverpb::kv_client::KvClient;
 use rpc::etcdserverpb::lease_client::LeaseClient;
 use rpc::etcdserverpb::maintenance_client::MaintenanceClient;
 use rpc::etcdserverpb::watch_client::WatchClient;
+use rpc::keelsonpb::backup_reports_client::BackupReportsClient;
 use rpc::keelsonpb::backups_client::BackupsClient;
 use rpc::keelsonpb::groups_client::GroupsClient;
 use rpc::keelsonpb::policies_client::PoliciesClient;
+use rpc::keelsonpb::space_client::SpaceClient;
 use rpc::keelsonpb::versions_client::VersionsClient;
 
 /// How long a member may take to say whether it has a leader.
@@ -211,6 +213,18 @@ impl Client {
     #[must_use]
     pub fn versions(&self) -> VersionsClient<Connection> {
         VersionsClient::new(self.connection.clone())
+    }
+
+    /// Space usage and key histories, as [`Client::kv`]. etcd has no such service.
+    #[must_use]
+    pub fn space(&self) -> SpaceClient<Connection> {
+        SpaceClient::new(self.connection.clone()).max_decoding_message_size(usize::MAX)
+    }
+
+    /// Reports of stored backups. etcd has no such service.
+    #[must_use]
+    pub fn backup_reports(&self) -> BackupReportsClient<Connection> {
+        BackupReportsClient::new(self.connection.clone())
     }
 
     /// The files of the member that it is connected to. etcd has no such service.

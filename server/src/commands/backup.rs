@@ -67,7 +67,9 @@ pub(super) fn run(words: &[OsString]) -> Result<String, Failure> {
             // Before, too: the disk may be full.
             gone = catalogue.thin(keep as usize).map_err(failed)?;
         }
-        backup::save(&client, &mut catalogue, rate, &mut told).await.map_err(failed)
+        let saved = backup::save(&client, &mut catalogue, rate, &mut told).await.map_err(failed)?;
+        report_stored(&client).await;
+        Ok::<_, Failure>(saved)
     })??;
     drop(progress);
     let Saved { backup, copied_bytes } = saved;
@@ -77,6 +79,22 @@ pub(super) fn run(words: &[OsString]) -> Result<String, Failure> {
         let _ = writeln!(text, "old backups removed: {gone}");
     }
     Ok(text)
+}
+
+/// Notifies the member, for its metric. The backup is good even if that fails.
+async fn report_stored(client: &Client) {
+    const TIMEOUT: std::time::Duration = std::time::Duration::from_secs(5);
+    let mut reports = client.backup_reports();
+    let report = reports.backup_stored(server::pb::keelsonpb::BackupStoredRequest {});
+    let reason = match tokio::time::timeout(TIMEOUT, report).await {
+        // Older releases have no such metric.
+        Ok(Err(status)) if status.code() != tonic::Code::Unimplemented => status.message().to_owned(),
+        Ok(_) => return,
+        Err(elapsed) => elapsed.to_string(),
+    };
+    eprintln!(
+        "keelson: warning: the backup is stored, but the member's metric of the last backup was not updated: {reason}"
+    );
 }
 
 /// Names what cannot be read, which does not keep anybody from the rest, and what other users can access.

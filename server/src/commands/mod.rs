@@ -13,10 +13,12 @@ mod bump;
 mod check;
 mod diff;
 mod document;
+mod du;
 mod failure;
 mod flags;
 mod format1;
 mod groups;
+mod history;
 mod import;
 mod inspect;
 mod migrate;
@@ -27,6 +29,7 @@ mod policy;
 mod progress;
 mod ranges;
 mod restore;
+mod space;
 mod table;
 mod versions;
 mod waiting;
@@ -74,6 +77,8 @@ pub(crate) fn run(args: &[OsString]) -> Option<ExitCode> {
         "backup" => return Some(end(backup::run(&args[1..]))),
         "restore" => return Some(end(restore::run(&args[1..]))),
         "diff" => return Some(end(diff::run(&args[1..]))),
+        "du" => return Some(end(du::run(&args[1..]))),
+        "history" => return Some(end(history::run(&args[1..]))),
         "ranges" => return Some(end(ranges::run(&args[1..]))),
         "groups" => return Some(end(groups::run(&args[1..]))),
         "policy" => return Some(end(policy::run(&args[1..]))),

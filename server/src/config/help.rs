@@ -25,6 +25,8 @@ pub const COMMANDS: &[(&str, &str)] = &[
     ("migrate", "Create a data directory from a running etcd"),
     ("mirror", "Replicate a running cluster to an etcd"),
     ("diff", "List the keys that changed between two revisions"),
+    ("du", "Show what takes the space, by prefix and by Kubernetes resource and namespace"),
+    ("history", "List the versions of a key, with revision, time and size"),
     ("ranges", "Show or change ranges of keys, and the policy that manages them"),
     ("groups", "Show raft groups and their leaders, or change them"),
     ("policy", "Show or change request classes, rate limits and quotas by prefix"),

@@ -33,6 +33,8 @@ pub(super) struct Material {
     clients: Option<Arc<Trust>>,
     /// `None` if the certificates of servers are not verified.
     servers: Option<Arc<Trust>>,
+    /// See [`super::Tls::expiries`].
+    pub(super) expiries: Vec<(&'static str, i64)>,
 }
 
 impl Material {
@@ -72,7 +74,16 @@ impl Material {
             settings.audience == Audience::Peers && matches!(settings.certificate, Certificate::Files(_));
         let servers =
             clients.clone().or_else(|| verifies_servers.then(|| Arc::new(Trust::of(pem::system_roots()))));
+        let pem_files = [
+            ("serving", Some(&files.own.certificate)),
+            ("dialing", files.shown_to_servers.as_ref().map(|pair| &pair.certificate)),
+            ("ca", files.trusted_ca.as_ref()),
+        ];
         Ok(Material {
+            expiries: pem_files
+                .into_iter()
+                .filter_map(|(name, file)| Some((name, pem::expiry(file?)?)))
+                .collect(),
             protocol: settings.protocol.clone(),
             provider,
             certificate,

@@ -120,6 +120,11 @@ impl Tls {
         &self.settings
     }
 
+    /// For each file of certificates in use (`serving`, `dialing`, `ca`), when the first in it expires, in seconds since 1970.
+    pub(crate) fn expiries(&self) -> Vec<(&'static str, i64)> {
+        self.material().expiries.clone()
+    }
+
     /// Shakes hands with a client that comes from `address`, if it has one. `None` if that fails, which is logged with
     /// `remote`.
     pub async fn accept<S>(

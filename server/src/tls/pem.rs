@@ -75,6 +75,12 @@ pub(super) fn system_roots() -> Roots {
     roots
 }
 
+/// When the first certificate of a PEM file expires, in seconds since 1970. `None` if none can be parsed.
+pub(super) fn expiry(bytes: &[u8]) -> Option<i64> {
+    let parsed = CertificateDer::pem_slice_iter(bytes).filter_map(|der| Parsed::new(&der.ok()?).ok());
+    parsed.map(|certificate| certificate.not_after).min()
+}
+
 /// The serial numbers in a revocation list.
 pub(super) fn serials(path: &Path, bytes: &[u8]) -> Result<BTreeSet<Vec<u8>>, FileError> {
     let pem = CertificateRevocationListDer::from_pem_slice(bytes).ok();

@@ -220,6 +220,9 @@ fn calls() -> Vec<(&'static str, Vec<u8>, Allowed, &'static str)> {
         "Groups/GroupLead", groups::GroupLeadRequest { group: 1, member: 0 }, NOBODY, "who leads what";
         "Groups/GroupAdd", groups::GroupAddRequest {}, NOBODY, "how many groups there are";
         "Groups/GroupRetire", groups::GroupRetireRequest { group: 1 }, NOBODY, "how many groups there are";
+        "Space/SpaceUsage", groups::SpaceUsageRequest { prefix: "own/".into(), ..Default::default() }, NOBODY, "it names keys";
+        "Space/KeyHistory", groups::KeyHistoryRequest { key: "own/a".into(), ..Default::default() }, NOBODY, "it reads the log";
+        "BackupReports/BackupStored", groups::BackupStoredRequest {}, NOBODY, "it silences an alert";
         "Backups/Checkpoint", groups::CheckpointRequest::default(), NOBODY, "all that there is";
         "Versions/VersionList", groups::VersionListRequest {}, ANYBODY, "like the list of members";
         "Policies/PolicyGet", groups::PolicyGetRequest {}, NOBODY, "it names users and prefixes";

@@ -22,5 +22,6 @@ mod reference;
 mod releases;
 mod restore;
 mod secrets;
+mod space;
 mod tls;
 mod versions;

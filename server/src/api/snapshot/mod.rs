@@ -50,6 +50,7 @@ pub(super) async fn begin(context: &Context, store: Store, call: Call) -> Result
     context.readers.begin(Some(slot), make(whole, answers));
     let sending = Sending {
         timer: context.metrics.snapshot_times.start_timer(),
+        last_backup: context.metrics.last_backup.snapshot.clone(),
         endings: context.endings(call.needs_leader),
         call,
         answers: answered,
@@ -62,6 +63,7 @@ struct Sending {
     call: Call,
     endings: Endings,
     timer: HistogramTimer,
+    last_backup: crate::http::metrics::backups::Timestamp,
     answers: mpsc::Receiver<Answer>,
 }
 
@@ -78,6 +80,7 @@ impl Sending {
             Ok(Some(answer)) => Some((Ok(answer), Some(sending))),
             Ok(None) => {
                 sending.timer.observe_duration();
+                sending.last_backup.set_to_now();
                 sending.call.end(Code::Ok);
                 None
             }

@@ -119,6 +119,9 @@ methods! {
     GroupsRangePlan = "keelsonpb.Groups", "RangePlan", "unary";
     GroupsRangePolicyGet = "keelsonpb.Groups", "RangePolicyGet", "unary";
     GroupsRangePolicySet = "keelsonpb.Groups", "RangePolicySet", "unary";
+    SpaceUsage = "keelsonpb.Space", "SpaceUsage", "unary";
+    SpaceKeyHistory = "keelsonpb.Space", "KeyHistory", "unary";
+    BackupReportsBackupStored = "keelsonpb.BackupReports", "BackupStored", "unary";
 }
 
 impl Method {

@@ -6,12 +6,15 @@
 //! * [`store`]: what the store knows of itself, read when somebody asks; `peers`: what passes between members.
 //! * `admission`: requests by class, and quotas by prefix.
 //! * `groups`: the work of raft groups; `ranges`: the size and load of ranges, and the reconciler's actions.
+//! * `space`: keys and bytes by Kubernetes resource; `backups`: the time of the last one; `certificates`: when they expire.
 //! * [`process`]: the process as the kernel sees it, read when somebody asks.
 //!
 //! Only quantities that exist here are shown. What is counted on the way of a request is an atomic that was
 //! found beforehand: no name is looked up, no lock taken.
 
 mod admission;
+pub(crate) mod backups;
+mod certificates;
 pub mod clients;
 pub mod disk;
 mod engine;
@@ -21,6 +24,7 @@ pub mod grpc;
 mod peers;
 pub mod process;
 mod ranges;
+mod space;
 pub mod store;
 mod versions;
 
@@ -34,7 +38,10 @@ use prometheus::{
 
 use crate::config::MetricsDetail;
 use crate::http::version;
+use crate::tls::Tls;
 use admission::AdmissionCollector;
+use backups::LastBackup;
+use certificates::CertificateCollector;
 use clients::ClientMetrics;
 use disk::DiskMetrics;
 use engine::EngineCollector;
@@ -43,6 +50,7 @@ use grpc::GrpcMetrics;
 use peers::PeerCollector;
 use process::ProcessCollector;
 use ranges::RangeCollector;
+use space::SpaceCollector;
 use store::{Facts, StoreCollector};
 use versions::VersionCollector;
 
@@ -75,6 +83,8 @@ pub struct Metrics {
     pub hash_times: Histogram,
     /// Seconds that copies of the store took until clients had them.
     pub snapshot_times: Histogram,
+    /// When this member was last backed up.
+    pub(crate) last_backup: LastBackup,
     /// Answers of `/metrics`.
     scrapes: IntCounter,
 }
@@ -172,6 +182,7 @@ impl Metrics {
                 &["type", "name"],
             ),
             clients: ClientMetrics::new(&registry),
+            last_backup: LastBackup::new(&registry),
             registry,
             detail,
         };
@@ -229,6 +240,18 @@ impl Metrics {
         register(&self.registry, &RangeCollector::new(store.clone(), self.detail));
         register(&self.registry, &PeerCollector::new(store.clone()));
         register(&self.registry, &StoreCollector::new(store, facts));
+    }
+
+    /// Shows when the certificates of the client port and the peer port expire.
+    pub(crate) fn add_certificates(&self, client: Option<Arc<Tls>>, peer: Option<Arc<Tls>>) {
+        register(&self.registry, &CertificateCollector::new(client, peer));
+    }
+
+    /// Shows the space by resource, while the collector that it returns is run.
+    pub(crate) fn add_space(&self) -> SpaceCollector {
+        let collector = SpaceCollector::new();
+        register(&self.registry, &collector);
+        collector
     }
 
     /// All of it as text.

@@ -251,6 +251,7 @@ impl Member {
         let facts =
             Facts { quota_bytes: settings.quota_bytes, feature_gates: settings.observation.feature_gates };
         metrics.add_store(store.clone(), facts);
+        metrics.add_certificates(settings.listen.tls.clone(), settings.listen.peer_tls.clone());
         let member = Member {
             logins: Arc::new(Logins::new(&settings.auth, passwords)),
             checkpoints,
@@ -283,6 +284,7 @@ impl Member {
             store: store.clone(),
         };
         tokio::spawn(report_health(store.clone(), member.health.clone(), member.stopping()));
+        tokio::spawn(report_space(member.clone()));
         tokio::spawn(leader::watch(store, settings.election_ms, leaderless));
         member
     }
@@ -425,6 +427,19 @@ async fn report_health(store: Store, health: HealthReporter, mut stopping: Flag)
             () = stopping.raised() => return,
             () = store.until_available(is_available) => health.set_service_status("", status).await,
         }
+    }
+}
+
+/// Measures the space by resource for the metrics, on the thread for long reads, until the member stops.
+async fn report_space(Member { store, readers, metrics, mut stopping, .. }: Member) {
+    let measure = |query| {
+        let store = store.clone();
+        readers.read(async move { store.space_usage(&query).await })
+    };
+    tokio::select! {
+        biased;
+        () = stopping.raised() => {}
+        () = metrics.add_space().run(measure) => {}
     }
 }
 

@@ -256,6 +256,10 @@ impl Front {
             "v3electionpb.Election" => {
                 ("v3electionpb.Election", parts.services.election.clone().call(request))
             }
+            "keelsonpb.Space" => ("keelsonpb.Space", parts.services.space.clone().call(request)),
+            "keelsonpb.BackupReports" => {
+                ("keelsonpb.BackupReports", parts.services.backup_reports.clone().call(request))
+            }
             "keelsonpb.Backups" => ("keelsonpb.Backups", parts.services.backups.clone().call(request)),
             "keelsonpb.Versions" => ("keelsonpb.Versions", parts.services.versions.clone().call(request)),
             "keelsonpb.Policies" => ("keelsonpb.Policies", parts.services.policies.clone().call(request)),

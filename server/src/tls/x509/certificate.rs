@@ -45,7 +45,7 @@ pub(in crate::tls) struct Parsed {
     pub(in crate::tls) subject: Name,
     /// Seconds since the epoch; both ends are valid.
     pub(super) not_before: i64,
-    pub(super) not_after: i64,
+    pub(in crate::tls) not_after: i64,
     /// The `SubjectPublicKeyInfo` that `key` was parsed from.
     pub(super) key_info: Vec<u8>,
     pub(in crate::tls) key: PublicKey,

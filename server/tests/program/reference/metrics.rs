@@ -21,7 +21,7 @@ const INTRODUCTION: &str = "\
 # Metrics
 
 Each member serves `/metrics` in the Prometheus text format on its client URLs and on `--listen-metrics-urls`. Counters reset when the
-process restarts. For alerts, see [Troubleshooting](../operate/troubleshooting.md).
+process restarts. For alerts and a dashboard, see [Monitoring](../operate/monitoring.md).
 ";
 
 const OWN: &str = "\
@@ -29,7 +29,7 @@ const OWN: &str = "\
 
 `keelson_quota_*` has series only for the quotas of the [policy](../operate/overload.md). The size and load of groups and ranges are exported
 only with [several raft groups](../operate/groups.md#monitor), and those of ranges only with `--metrics=extensive`, because their labels
-contain keys. Log syncs are counted by `etcd_disk_wal_fsync_duration_seconds_count`.
+contain keys. [Monitoring](../operate/monitoring.md) explains the metrics of resources, backups and certificates. Log syncs are counted by `etcd_disk_wal_fsync_duration_seconds_count`.
 ";
 
 const ETCD: &str = "\
@@ -68,16 +68,18 @@ async fn the_metrics_page_is_up_to_date() {
         let (dir, client, peer) = &members[index];
         let mut command = keelson(&member(dir.path(), *client, *peer));
         command.args([format!("--name=m{index}"), format!("--initial-cluster={cluster}")]);
-        Running::begin(command.args(["--metrics=extensive", "--raft-groups=2"]))
+        Running::begin(command.args(["--metrics=extensive", "--raft-groups=2", "--peer-auto-tls"]))
     });
     running[0].1.find("ready to serve client requests");
     let text = scrape_all(([127, 0, 0, 1], members[0].1).into()).await;
 
     let scrape = Scrape::new(&text);
     let alerts = include_str!("../../../../charts/keelson/files/alerts.yaml");
-    let words = alerts.split(|letter: char| !letter.is_ascii_alphanumeric() && letter != '_');
+    let dashboard = include_str!("../../../../charts/keelson/files/dashboard.json");
+    let queries = [alerts, dashboard].concat();
+    let words = queries.split(|letter: char| !letter.is_ascii_alphanumeric() && letter != '_');
     for name in words.filter(|word| word.starts_with("keelson_")) {
-        assert!(!scrape.select(name).is_empty(), "the chart's alerts use {name}, which is not exported");
+        assert!(!scrape.select(name).is_empty(), "the chart uses {name}, which is not exported");
     }
     let columns = header(&["Metric", "Type", "Labels", "Description"]);
     let (mut own, mut etcd) = (columns.clone(), columns);

@@ -1,0 +1,25 @@
+//! `keelsonpb.BackupReports`: a client reports that it has stored a backup, for the member's metric.
+
+use std::sync::Arc;
+
+use tonic::{Request, Response, Status};
+
+use super::Context;
+use crate::http::metrics::grpc::Method;
+use crate::pb::keelsonpb as pb;
+
+/// The service.
+#[derive(Debug, Clone)]
+pub(crate) struct BackupReportsApi(pub(super) Arc<Context>);
+
+#[tonic::async_trait]
+impl pb::backup_reports_server::BackupReports for BackupReportsApi {
+    async fn backup_stored(
+        &self,
+        request: Request<pb::BackupStoredRequest>,
+    ) -> Result<Response<pb::BackupStoredResponse>, Status> {
+        let call = self.0.begin(Method::BackupReportsBackupStored, request.metadata())?;
+        self.0.metrics.last_backup.incremental.set_to_now();
+        call.answer(Ok(pb::BackupStoredResponse { header: self.0.header(self.0.store.revision()) }))
+    }
+}

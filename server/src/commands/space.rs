@@ -1,0 +1,81 @@
+//! What `keelson du` and `keelson history` share: flags, keys as arguments, and errors.
+
+use std::ffi::OsStr;
+
+use bytes::Bytes;
+use raft::space::{ROWS_DEFAULT, ROWS_MAX};
+use tonic::{Code, Status};
+
+use super::Failure;
+
+/// How keys are given, and rows are listed.
+#[derive(Debug, clap::Args)]
+pub(super) struct ListFlags {
+    /// Rows per table, at most 1000
+    #[arg(long, value_name = "N", default_value_t = ROWS_DEFAULT as u32)]
+    #[arg(value_parser = clap::value_parser!(u32).range(1..=ROWS_MAX as i64))]
+    pub(super) limit: u32,
+    /// Decode \xNN and \\ in the argument, as they are printed in keys
+    #[arg(long)]
+    escaped: bool,
+    /// Print one JSON object
+    #[arg(long)]
+    pub(super) json: bool,
+}
+
+impl ListFlags {
+    /// The key or prefix that an argument stands for.
+    pub(super) fn key(&self, argument: &OsStr) -> Result<Bytes, Failure> {
+        let text = argument.as_encoded_bytes();
+        let key = if self.escaped { unescape(text) } else { Some(text.to_vec()) };
+        key.map(Bytes::from).ok_or_else(|| Failure {
+            text: r"keelson: with --escaped, a backslash must begin \xNN or \\".to_owned(),
+            code: 2,
+        })
+    }
+}
+
+/// Why a call of `keelsonpb.Space` failed.
+pub(super) fn failure(status: &Status) -> Failure {
+    match status.code() {
+        Code::Unimplemented => Failure::failed(
+            &"the endpoint does not support this command: it is an etcd, or runs Keelson 1068678 or older; use an upgraded member",
+        ),
+        Code::PermissionDenied => {
+            Failure::failed(&format!("{}; this command needs the root role", status.message()))
+        }
+        _ => Failure::failed(&status.message()),
+    }
+}
+
+fn unescape(mut text: &[u8]) -> Option<Vec<u8>> {
+    let digit = |digit: &u8| char::from(*digit).to_digit(16).map(|digit| digit as u8);
+    let mut key = Vec::with_capacity(text.len());
+    loop {
+        let (byte, rest) = match text {
+            [] => return Some(key),
+            [b'\\', b'\\', rest @ ..] => (b'\\', rest),
+            [b'\\', b'x', high, low, rest @ ..] => (digit(high)? * 16 + digit(low)?, rest),
+            [b'\\', ..] => return None,
+            [byte, rest @ ..] => (*byte, rest),
+        };
+        key.push(byte);
+        text = rest;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_printed_key_can_be_given_back() {
+        let key: Vec<u8> = (0..=255).chain(*br"\x41\\").collect();
+        let printed = server::space::printable(&key);
+        assert!(printed.bytes().all(|byte| (b' '..=b'~').contains(&byte)), "{printed}");
+        assert_eq!(unescape(printed.as_bytes()), Some(key));
+        for bad in [r"\", r"\n", r"\x4", r"\x+4", r"\xgg"] {
+            assert_eq!(unescape(bad.as_bytes()), None, "{bad}");
+        }
+    }
+}

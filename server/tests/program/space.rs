@@ -1,0 +1,207 @@
+//! `keelson du` and `keelson history`, and the metrics of space, backups and certificates.
+
+#![allow(clippy::disallowed_methods, reason = "tests the real binary in real time")]
+
+use std::net::SocketAddr;
+use std::time::{Duration, Instant};
+
+use jiff::Timestamp;
+use serde_json::{Value, json};
+use server::pb::etcdserverpb::{CompactionRequest, DeleteRangeRequest, PutRequest, SnapshotRequest};
+use server::pb::keelsonpb::SpaceUsageRequest;
+
+use crate::common::authority::Authority;
+use crate::common::clients::etcdserverpb::kv_client::KvClient;
+use crate::common::clients::etcdserverpb::maintenance_client::MaintenanceClient;
+use crate::common::clients::keelsonpb::space_client::SpaceClient;
+use crate::common::program::{Running, keelson, member, port};
+use crate::common::{Connection, page, served, served_with, settings, soon};
+
+/// What a command prints, or its error.
+fn run(address: SocketAddr, words: &[&str]) -> Result<String, String> {
+    let output = keelson(&[]).args(words).arg(format!("--endpoints={address}")).output().expect("it runs");
+    let text = |bytes| String::from_utf8(bytes).expect("text");
+    if output.status.success() { Ok(text(output.stdout)) } else { Err(text(output.stderr)) }
+}
+
+fn run_json(address: SocketAddr, words: &[&str]) -> Value {
+    serde_json::from_str(&run(address, &[words, &["--json"]].concat()).expect("it works")).expect("JSON")
+}
+
+async fn put(address: SocketAddr, key: &[u8], len: usize) {
+    let request =
+        PutRequest { key: key.to_vec().into(), value: vec![b'v'; len].into(), ..Default::default() };
+    soon(KvClient::new(Connection::new(address).await).put(request)).await.expect("a put");
+}
+
+/// Scrapes until `series` has a value that `is_wanted`. Returns that scrape.
+async fn until_metric(address: SocketAddr, series: &str, is_wanted: impl Fn(i64) -> bool) -> String {
+    let deadline = Instant::now() + Duration::from_secs(20);
+    loop {
+        let text = page(address, "GET", "/metrics").await.text;
+        let value = text.lines().find_map(|line| line.strip_prefix(series)?.trim().parse().ok());
+        if value.is_some_and(&is_wanted) {
+            return text;
+        }
+        assert!(Instant::now() < deadline, "{series} is {value:?}");
+        tokio::time::sleep(Duration::from_millis(50)).await;
+    }
+}
+
+#[test]
+fn du_lists_prefixes_resources_namespaces_and_keys() {
+    served(async |running| {
+        let address = running.client;
+        assert_eq!(run(address, &["du"]).as_deref(), Ok("Revision 1: 0 keys, 0 B live, 0 B of history\n"));
+        for (key, len) in [
+            (&b"/registry/pods/web/a"[..], 100),
+            (b"/registry/pods/web/a", 80),
+            (b"/registry/deployments/bloated/d", 2017),
+            (b"/registry/example.com/widgets/web/w", 5),
+            (b"/registry/\x1b[2J\xff/a", 0),
+            (b"flat", 6),
+        ] {
+            put(address, key, len).await;
+        }
+        let want = r"Revision 7: 5 keys, 2.2 KiB live, 120 B of history
+
+KEYS  LIVE     HISTORY  ERROR  PREFIX
+4     2.2 KiB  120 B    -      /registry/
+1     10 B     0 B      -      * (no further /)
+
+KEYS  LIVE     HISTORY  ERROR  RESOURCE
+1     2.0 KiB  0 B      -      deployments.apps
+1     100 B    120 B    -      pods
+1     40 B     0 B      -      widgets.example.com
+(smaller rows may be missing; see --limit)
+
+KEYS  LIVE     HISTORY  ERROR  API GROUP
+1     2.0 KiB  0 B      -      apps
+2     117 B    120 B    -      core
+1     40 B     0 B      -      example.com
+
+KEYS  LIVE     HISTORY  ERROR  NAMESPACE
+1     2.0 KiB  0 B      -      bloated
+2     140 B    120 B    -      web
+
+SIZE     VERSION  LARGEST KEYS
+2.0 KiB  1        /registry/deployments/bloated/d
+100 B    2        /registry/pods/web/a
+40 B     1        /registry/example.com/widgets/web/w
+";
+        assert_eq!(run(address, &["du", "--limit=3"]).as_deref(), Ok(want));
+        let binary = run_json(address, &["du", "--escaped", r"/registry/\x1b"]);
+        assert_eq!(binary["prefixes"]["rows"][0]["name"], r"/registry/\x1b[2J\xff/");
+        assert_eq!(run_json(address, &["du", "--kubernetes-prefix=/other"])["resources"]["rows"], json!([]));
+
+        for (words, want) in [
+            (&["du", "--limit=1001"][..], "1..=1000"),
+            (&["du", "--escaped", r"\q"], "a backslash must begin"),
+            (&["du", &"p".repeat(1025)], "the limit is 1024"),
+            (&["history", ""], "key is not provided"),
+            (&["history", "a", "--rev=99"], "future revision"),
+        ] {
+            assert!(run(address, words).is_err_and(|text| text.contains(want)), "{want}");
+        }
+        let request = SpaceUsageRequest { limit: 1001, ..Default::default() };
+        let rejected = soon(SpaceClient::new(Connection::new(address).await).space_usage(request)).await;
+        assert_eq!(rejected.expect_err("too many rows").code(), tonic::Code::InvalidArgument);
+
+        let text =
+            until_metric(address, r#"keelson_resource_history_bytes{resource="pods"}"#, |bytes| bytes == 120)
+                .await;
+        let live: Vec<_> = text
+            .lines()
+            .filter_map(|line| line.strip_prefix("keelson_resource_live_bytes{resource="))
+            .collect();
+        assert_eq!(
+            live,
+            [
+                r#""deployments.apps"} 2048"#,
+                r#""other"} 27"#,
+                r#""pods"} 100"#,
+                r#""widgets.example.com"} 40"#
+            ]
+        );
+    });
+}
+
+#[test]
+fn history_lists_versions_with_their_times() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let mut settings = settings(dir.path());
+    settings.wall_clock = || Timestamp::now().as_millisecond().cast_unsigned();
+    served_with(settings, dir, async |running| {
+        let (address, began) = (running.client, Timestamp::now().as_millisecond());
+        let mut kv = KvClient::new(Connection::new(address).await);
+        put(address, b"a", 1).await;
+        put(address, b"a", 2048).await;
+        soon(kv.delete_range(DeleteRangeRequest { key: "a".into(), ..Default::default() }))
+            .await
+            .expect("deleted");
+        let history = run_json(address, &["history", "a"]);
+        let versions = history["versions"].as_array().expect("a list");
+        let changes = versions
+            .iter()
+            .map(|version| json!([version["revision"], version["change"], version["value_bytes"]]));
+        assert_eq!(
+            Value::from_iter(changes),
+            json!([[4, "delete", 0], [3, "update", 2048], [2, "create", 1]])
+        );
+        for version in versions {
+            let time: Timestamp = version["time"].as_str().expect("a time").parse().expect("RFC 3339");
+            assert!((began..=Timestamp::now().as_millisecond()).contains(&time.as_millisecond()), "{time}");
+        }
+        let text = run(address, &["history", "a", "--rev=3", "--limit=1"]).expect("it works");
+        assert!(
+            text.ends_with(
+                "update  2        2.0 KiB  -\n(there are older versions; continue with --rev 2)\n"
+            ),
+            "{text}"
+        );
+
+        put(address, b"b", 1).await;
+        soon(kv.compact(CompactionRequest { revision: 5, ..Default::default() })).await.expect("compacted");
+        let want = "No versions of a\n(history is compacted at revision 5)\n";
+        assert_eq!(run(address, &["history", "a"]).as_deref(), Ok(want));
+    });
+}
+
+#[test]
+fn a_finished_backup_sets_its_metric() {
+    served(async |running| {
+        let (address, began) = (running.client, Timestamp::now().as_second());
+        let series = |kind| format!("keelson_last_backup_timestamp_seconds{{kind=\"{kind}\"}}");
+        until_metric(address, &series("incremental"), |time| time == 0).await;
+        let dir = tempfile::tempdir().expect("a directory");
+        run(address, &["backup", "--to", dir.path().join("backups").to_str().expect("text")])
+            .expect("a backup");
+        until_metric(address, &series("incremental"), |time| time >= began).await;
+
+        until_metric(address, &series("snapshot"), |time| time == 0).await;
+        let mut maintenance = MaintenanceClient::new(Connection::new(address).await);
+        let mut chunks =
+            soon(maintenance.snapshot(SnapshotRequest {})).await.expect("a snapshot").into_inner();
+        while soon(chunks.message()).await.expect("a chunk").is_some() {}
+        until_metric(address, &series("snapshot"), |time| time >= began).await;
+    });
+}
+
+#[tokio::test]
+async fn the_expiry_of_a_certificate_follows_its_file() {
+    let (dir, client, authority) = (tempfile::tempdir().expect("a directory"), port(), Authority::new("ca"));
+    let issue = |year| {
+        let pair = authority
+            .issue("member", "127.0.0.1", |params| params.not_after = rcgen::date_time_ymd(year, 1, 1));
+        (pair.write(dir.path(), "member"), rcgen::date_time_ymd(year, 1, 1).unix_timestamp())
+    };
+    let ((certificate, key), expiry) = issue(2100);
+    let mut command = keelson(&member(dir.path(), client, port()));
+    let _running =
+        Running::ready(command.arg("--peer-cert-file").arg(certificate).arg("--peer-key-file").arg(key));
+    let address = ([127, 0, 0, 1], client).into();
+    let series = r#"keelson_certificate_expiry_timestamp_seconds{certificate="serving",port="peer"}"#;
+    until_metric(address, series, |time| time == expiry).await;
+    let (_, renewed) = issue(2101);
+    until_metric(address, series, |time| time == renewed).await;
+}
