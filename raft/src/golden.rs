@@ -63,6 +63,8 @@ fn codecs() -> Vec<Codec> {
         Codec::postcard::<crate::replica::Position>("APPLIED.response"),
         Codec::postcard::<u64>("VOTERS"),
         Codec::postcard::<Option<BTreeSet<u64>>>("VOTERS.response"),
+        Codec::json::<crate::types::activity::Query>("ACTIVITY"),
+        Codec::json::<crate::accounting::Part>("ACTIVITY.response"),
         Codec::postcard::<()>("DISK"),
         Codec::postcard::<DiskReport>("DISK.response"),
         Codec::postcard::<FormatVersion>("PREPARE_VERSION"),

@@ -3,13 +3,14 @@
 use std::path::{Path, PathBuf};
 
 /// From the bottom.
-const FLOORS: [&str; 15] = [
+const FLOORS: [&str; 16] = [
     "types",
     "local",
     "transport",
     "state",
     "eval",
     "replica",
+    "accounting",
     "admission",
     "consensus",
     "remote",

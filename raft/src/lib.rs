@@ -10,6 +10,7 @@
 //! | `state` | the replicated state, a pure function of the log | I/O, clocks, raft |
 //! | `eval` | etcd's reads, writes and permissions, as functions of a view | tasks, leaders |
 //! | `replica` | the applied state, and the other values that tasks share | raft, connections |
+//! | `accounting` | samples of requests, by key and client | raft, watches |
 //! | `admission` | classes, fair queues, rate limits: whether a request runs now, waits or is shed | leaders |
 //! | `consensus` | openraft on the engine's log, its state machines, read index | how requests are evaluated |
 //! | `read`, `watch` | ranges in chunks; watch hubs, cursors, history | evaluators |
@@ -26,6 +27,7 @@
 //! starts them. Work that blocks on the disk comes as steps that the owner calls: writing the log ([`Committer`]), reading it
 //! ([`LogReads`]), and the engine's maintenance.
 
+mod accounting;
 mod admission;
 mod cluster;
 mod consensus;
@@ -49,6 +51,7 @@ mod transport;
 mod types;
 mod watch;
 
+pub use accounting::{Registration, Trace};
 pub use consensus::{Committer, LogRead, LogReads};
 pub use local::{
     Division, Identity, MemberRules, Origin, StoreConfig, has_same_flags, is_store_file, sealed_json,
@@ -65,7 +68,7 @@ pub use transfer::{
 pub use transport::{PeerMessages, PeerTraffic};
 pub use types::{
     Budget, Build, Connection, Dialer, Dialing, Error, FormatVersion, Held, MemberVersion, Result, Spawner,
-    Task, auth, policy, ranges, request, sets, space,
+    Task, activity, auth, policy, ranges, request, sets, space,
 };
 #[allow(deprecated, reason = "exported for users of the first release")]
 pub use watch::SharedEncoding;

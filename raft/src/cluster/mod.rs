@@ -1,5 +1,6 @@
 //! This member as a part of its cluster: routing, and the background tasks that keep the cluster in order.
 //!
+//! * `activity`: gathers what clients are doing from all members. `events`: recent elections, alarms and other changes.
 //! * `peers`: what the transport needs to know of other members. `router`: takes a request to the leader that evaluates it.
 //!   `peer_service`: serves the connections of other members.
 //! * `members`: keeps raft's membership in step with the members. `version`: raises the cluster version.
@@ -9,8 +10,10 @@
 //!
 //! It knows nothing of the API: the store checks requests before they get here.
 
+mod activity;
 mod compare;
 mod disk_guard;
+mod events;
 mod members;
 mod peer_service;
 mod peers;
@@ -21,10 +24,12 @@ mod router;
 mod space;
 mod version;
 
+pub(crate) use activity::Activity;
 pub(crate) use compare::Comparer;
 pub(crate) use disk_guard::DiskGuard;
 #[cfg(test)]
 pub(crate) use disk_guard::DiskReport;
+pub(crate) use events::EventLog;
 pub(crate) use members::{Reconciler, until_followed};
 pub(crate) use peer_service::PeerService;
 pub(crate) use peers::Peers;

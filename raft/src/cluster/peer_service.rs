@@ -8,6 +8,7 @@ use parking_lot::Mutex;
 use serde::de::DeserializeOwned;
 
 use super::RangeManager;
+use super::activity::Activity;
 use super::disk_guard::DiskGuard;
 use super::members::agreed_voters;
 use super::peers::Peers;
@@ -37,6 +38,7 @@ pub(crate) struct PeerService {
     pub(crate) version: Arc<VersionRaiser>,
     pub(crate) images: ImageSource,
     pub(crate) histories: HistorySessions,
+    pub(crate) activity: Arc<Activity>,
     pub(crate) counters: Arc<Counters>,
     /// The reason for the last rejection that was logged.
     pub(crate) last_rejection: Mutex<String>,
@@ -106,6 +108,7 @@ impl PeerService {
             kinds::PREPARE_VERSION => codec::encode(&self.version.prepare(decode_request(&request)?)),
             kinds::OPEN_HISTORY => codec::encode(&self.histories.open(from, decode_request(&request)?).await),
             kinds::READ_HISTORY => codec::encode(&self.histories.step(from, decode_request(&request)?).await),
+            kinds::ACTIVITY => self.activity.serve(&request).await.ok_or_else(malformed)?,
             kinds::IMAGE => codec::encode(&self.images.give(from, decode_request(&request)?).await),
             _ => return Err(io::Error::new(io::ErrorKind::InvalidData, "unknown request type")),
         })
@@ -130,5 +133,9 @@ impl PeerService {
 }
 
 fn decode_request<T: DeserializeOwned>(request: &[u8]) -> io::Result<T> {
-    codec::decode(request).ok_or_else(|| io::Error::new(io::ErrorKind::InvalidData, "malformed request"))
+    codec::decode(request).ok_or_else(malformed)
+}
+
+fn malformed() -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidData, "malformed request")
 }

@@ -8,9 +8,11 @@
 //!
 //! * `open`: builds all parts. `tasks`: starts their tasks. `lifecycle`: joining, stopping, failing.
 //! * `recovery`: whether the member may serve. `group_shards`: the shards of the other groups.
-//! * `kv`, `lease`, `maintenance`, `cluster`, `auth`: etcd's services. `groups`, `policy`, `ranges`, `space`, `versions`: Keelson's own.
+//! * `kv`, `lease`, `maintenance`, `cluster`, `auth`: etcd's services.
+//! * `activity`, `groups`, `policy`, `ranges`, `space`, `versions`: Keelson's own.
 //! * `status`: status and metrics. `background`: the steps that the owner runs on its own threads.
 
+mod activity;
 mod auth;
 mod background;
 mod cluster;
@@ -41,6 +43,7 @@ use engine::Engine;
 use futures_util::FutureExt as _;
 use futures_util::future;
 
+use crate::accounting::{Dice, Phase, Recorder, Trace};
 use crate::admission::{Gate, Pacer, Profile, Sender, Turns};
 use crate::cluster::{PeerService, RangeManager, Router, VersionRaiser};
 use crate::consensus::{Confirmer, Group, GroupSet, Memberships};
@@ -56,7 +59,7 @@ use crate::types::auth::Caller;
 use crate::types::policy::{Client, Method};
 use crate::types::request::At;
 use crate::types::{Command, Counters, Error, Response, Result};
-use crate::watch::{Hub, Sources, WatchStream};
+use crate::watch::{Hub, Owner, Sources, WatchStream};
 use group_shards::GroupShards;
 
 /// See the module's text. Cheap to clone.
@@ -66,6 +69,8 @@ pub struct Store {
     shard: Arc<Shard>,
     caller: Caller,
     client: Client,
+    /// Of the request that this handle runs, if it is sampled.
+    trace: Option<Arc<Trace>>,
 }
 
 /// What the handles of one shard share.
@@ -73,6 +78,7 @@ struct Shard {
     number: usize,
     hub: Arc<Hub>,
     turns: Arc<Turns>,
+    dice: Dice,
 }
 
 /// What the methods of [`Store`] use. It is private to this floor: the floors below get only the parts that they use.
@@ -91,6 +97,7 @@ struct Parts {
     usage: Arc<Usage>,
     gate: Arc<Gate>,
     measurements: tokio::sync::Semaphore,
+    recorder: Arc<Recorder>,
     versions: Arc<Versions>,
     memberships: Arc<Memberships>,
     commit_file: CommitFile,
@@ -138,8 +145,10 @@ impl Store {
     pub fn watch_stream(&self) -> WatchStream {
         let (gate, turns) = (Arc::clone(&self.parts.gate), Arc::clone(&self.shard.turns));
         let (caller, client) = (self.caller.clone(), self.client);
+        let owner = Owner { connection: client.connection, caller: caller.clone() };
         let new_pacer = move || gate.pacer(Method::Watch, Sender { caller: &caller, client }, &turns);
         WatchStream::new(Arc::clone(&self.shard.hub), self.parts.confirmer.clone(), Box::new(new_pacer))
+            .with_owner(owner)
     }
 
     fn sender(&self) -> Sender<'_> {
@@ -158,7 +167,10 @@ impl Store {
     /// Waits until this member's applied state is confirmed to be the newest.
     async fn confirm(&self) -> Result<()> {
         self.parts.availability.check_replicating()?;
-        self.parts.router.confirm().await
+        self.enter(Phase::Raft);
+        self.parts.router.confirm().await?;
+        self.enter(Phase::Execute);
+        Ok(())
     }
 
     /// Has a command evaluated and applied for this handle's caller.
@@ -172,7 +184,9 @@ impl Store {
         if self.caller == Caller::Impostor {
             return Err(Error::InvalidToken);
         }
+        self.enter(Phase::Queue);
         let permit = parts.gate.admit_command(&command, self.sender()).await?;
+        self.enter(Phase::Raft);
         let _slot = parts.router.reserve()?;
         let result = parts.router.submit(command.by(self.caller.clone()), self.shard.number).await;
         if let (Some(mut permit), Ok(response)) = (permit, &result) {
@@ -189,10 +203,11 @@ fn add_shard(
     sources: Arc<Sources>,
 ) -> (Arc<Shard>, impl Future<Output = ()> + Send + use<>) {
     let port = Arc::new(HubPort::default());
+    let seed = sources.config.seed;
     let hub = Hub::new(sources, Arc::clone(&port));
     let (number, deliveries) = shards.add(port);
     let turns = Arc::new(Turns::default());
     let task =
         future::join4(deliveries, relays.add(number), Arc::clone(&hub).run(), turns.rounds()).map(drop);
-    (Arc::new(Shard { number, hub, turns }), task)
+    (Arc::new(Shard { number, hub, turns, dice: Dice::new(seed ^ number as u64) }), task)
 }

@@ -10,10 +10,11 @@ use parking_lot::Mutex;
 
 use super::tasks::{Evaluators, spawn_until_stopped, start_cluster_tasks};
 use super::{GroupShards, Parts, Store, add_shard};
+use crate::accounting::Recorder;
 use crate::admission::{Gate, Sender, keep_counted};
 use crate::cluster::{
-    DiskGuard, PeerService, Peers, RangeInputs, RangeManager, Router, RouterInputs, SpaceMonitor,
-    VersionRaiser, end_retired_groups,
+    Activity, DiskGuard, EventLog, PeerService, Peers, RangeInputs, RangeManager, Router, RouterInputs,
+    SpaceMonitor, VersionRaiser, end_retired_groups,
 };
 use crate::consensus::{
     Committer, Confirmer, GroupSet, LogReads, Majority, Memberships, Outputs, Publisher, RaftService,
@@ -139,6 +140,7 @@ impl Store {
             engine: engine.clone(),
             applied: applied.clone(),
             tail,
+            hubs: Default::default(),
             counters: counters.clone(),
             config: config.clone(),
             merged: SourceState::new(&remote),
@@ -204,7 +206,16 @@ impl Store {
             router: router.clone(),
             space: space.clone(),
         });
+        let recorder = Arc::new(Recorder::new(config.seed, config.wall_clock));
+        let activity = Arc::new(Activity {
+            recorder: recorder.clone(),
+            events: EventLog::new(config.clone(), applied.clone(), groups.clone(), counters.clone()),
+            watches: watch_sources.clone(),
+            applied: applied.clone(),
+            links: links.clone(),
+        });
         let peer_service = PeerService {
+            activity,
             links: links.clone(),
             peers,
             raft: RaftService {
@@ -266,6 +277,7 @@ impl Store {
             counters,
             usage,
             gate,
+            recorder,
             versions,
             memberships,
             commit_file,
@@ -289,7 +301,7 @@ impl Store {
         }
         tokio::spawn(evaluators.start_created_groups(Arc::downgrade(&parts), started.created));
         start_cluster_tasks(&parts, space, disk_guard);
-        let store = Store { parts, shard, caller: Caller::Member, client: Client::default() };
+        let store = Store { parts, shard, caller: Caller::Member, client: Client::default(), trace: None };
         let (engine, usage, pacer) =
             (store.parts.engine.clone(), store.parts.usage.clone(), store.pacer(Method::List));
         spawn_until_stopped(&store.parts, async move { keep_counted(&engine, &usage, &pacer).await });

@@ -122,6 +122,8 @@ pub(super) fn start_cluster_tasks(parts: &Parts, space: Arc<SpaceMonitor>, disk:
     });
     let version = parts.version_raiser.clone();
     spawn_until_stopped(parts, async move { version.run().await });
+    let activity = parts.peer_service.activity.clone();
+    spawn_until_stopped(parts, async move { activity.run().await });
     let ranges = parts.range_manager.clone();
     spawn_until_stopped(parts, async move { ranges.run().await });
     let repairer = Repairer {

@@ -36,3 +36,5 @@ pub(crate) const VOTERS: u8 = 33;
 pub(crate) const SET_SUMMARY: u8 = 35;
 /// Read changes that your set held: a `WatchRequest`. The response is an `Option<WatchResponse>`. Since format version 3.
 pub(crate) const WATCH: u8 = 30;
+/// What are your clients doing? An `activity::Query`. The response is a `Part`. Both are JSON; only at cluster version 3.
+pub(crate) const ACTIVITY: u8 = 42;

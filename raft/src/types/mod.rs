@@ -7,8 +7,10 @@
 //! * [`sets`]: replica sets.
 //! * `version`: format versions. `codec`, `interval`: the encoding of peer messages.
 //! * [`space`], `kubernetes`: what takes the space, and how Kubernetes names it.
+//! * [`activity`]: who loads the cluster, and recent events.
 //! * `budget`, `dialer`, `spawner`: memory, connections and shards, all provided by the owner of the store. `counters`: metrics.
 
+pub mod activity;
 pub mod auth;
 mod budget;
 pub(crate) mod codec;

@@ -91,7 +91,9 @@ impl Hub {
             cache: PieceCache::default(),
             look_after: 0,
         };
-        Arc::new(Hub { sources, port, inner: Mutex::new(inner) })
+        let hub = Arc::new(Hub { sources, port, inner: Mutex::new(inner) });
+        hub.sources.hubs.add(&hub);
+        hub
     }
 
     pub(super) fn lock(&self) -> MutexGuard<'_, Inner> {

@@ -7,6 +7,7 @@
 //! * `interest`: the index of live watchers by what they watch.
 //! * `events`: the changes that an answer tells, encoded once for all that are told the same.
 //! * `queue`: one gRPC stream's watchers, and what waits for its reader.
+//! * `lag`: which watchers are furthest behind.
 //! * `quota`: how many watches a stream and a connection may have.
 //! * `stream`: its requests and answers: ids, answers in order, catching up, progress.
 //! * `merged`: takes the place of the hub's own reading once the cluster has several replica sets.
@@ -26,6 +27,7 @@ mod events;
 mod history;
 mod hub;
 mod interest;
+mod lag;
 mod large;
 mod merged;
 mod messages;
@@ -38,6 +40,7 @@ mod stream;
 pub use encoding::SharedEncoding;
 pub use events::{Event, Events, SharedEvents};
 pub(crate) use hub::Hub;
+pub(crate) use lag::{Lag, Owner};
 pub use large::EventPieces;
 pub(crate) use merged::SourceState;
 #[cfg(test)]

@@ -15,6 +15,7 @@ use bytes::Bytes;
 use engine::KeyRange;
 use tokio::sync::{Notify, OwnedSemaphorePermit};
 
+use super::lag::Owner;
 use super::large::Large;
 use super::merged::MergedStream;
 use super::messages::WatchAnswer;
@@ -130,6 +131,7 @@ impl Changes {
 
 /// A stream as its hub sees it.
 pub(super) struct StreamState {
+    pub(super) owner: Arc<Owner>,
     pub(super) watchers: BTreeMap<i64, Watcher>,
     /// Watchers that read the log.
     pub(super) lagging: BTreeSet<i64>,
@@ -148,6 +150,7 @@ pub(super) struct StreamState {
 impl StreamState {
     pub(super) fn new(changed: Arc<Notify>) -> Self {
         StreamState {
+            owner: Arc::default(),
             watchers: BTreeMap::new(),
             lagging: BTreeSet::new(),
             changed,
@@ -346,6 +349,17 @@ impl StreamState {
         let bytes = |queued: &Queued| if let Queued::Changes(changes) = queued { changes.bytes } else { 0 };
         self.queued_bytes = self.queue.iter().map(bytes).sum();
         end.is_none()
+    }
+
+    /// Watch id, first revision and bytes of the changes in the queue, in order.
+    pub(super) fn backlog(&self) -> impl Iterator<Item = (i64, i64, usize)> {
+        self.queue.iter().filter_map(|queued| match queued {
+            Queued::Answer(_) => None,
+            Queued::Changes(changes) => {
+                Some((changes.watch_id, changes.to_tell().next()?.revision, changes.bytes))
+            }
+            Queued::Large { watch_id, change, .. } => Some((*watch_id, change.revision(), 0)),
+        })
     }
 
     /// Whether a progress answer is due once its revision is reached.

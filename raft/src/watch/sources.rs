@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use engine::{Engine, Space};
 
+use super::lag::Hubs;
 use super::merged::SourceState;
 use crate::eval::{EngineView, View};
 use crate::local::StoreConfig;
@@ -24,6 +25,8 @@ pub(crate) struct Sources {
     pub(crate) config: Arc<StoreConfig>,
     /// The changes of other replica sets.
     pub(crate) merged: SourceState,
+    /// All hubs that read from these.
+    pub(crate) hubs: Hubs,
 }
 
 /// The pair as it was before a change.

@@ -18,6 +18,7 @@ use tokio::time::Instant;
 use self::progress::{confirmed, note_interval};
 use self::responses::GivingLarge;
 use super::hub::Hub;
+use super::lag::Owner;
 use super::large::EventPieces;
 use super::messages::{WatchAnswer, WatchCreate};
 use super::queue::{Manner, Queued, Watcher};
@@ -86,6 +87,12 @@ impl WatchStream {
             next_note,
             random,
         }
+    }
+
+    /// Names its client in reports of lag.
+    pub(crate) fn with_owner(self, owner: Owner) -> Self {
+        self.hub.lock().streams.get_mut(&self.id).expect("an open stream").owner = Arc::new(owner);
+        self
     }
 
     /// Limits the watches that are created from now on; one beyond the quota is created and cancelled in one response.

@@ -1,0 +1,87 @@
+//! The prefix that a key is shown under, and its Kubernetes resource.
+
+use crate::types::activity::Query;
+
+/// The default of kube-apiserver's `--etcd-prefix`.
+const REGISTRY: &[u8] = b"/registry/";
+
+/// The row of `key`, which starts with the query's prefix. It never includes the key's last segment.
+pub(super) fn row_of<'a>(key: &'a [u8], query: &Query) -> &'a [u8] {
+    let after = query.prefix.len();
+    match query.depth {
+        0 if after > 0 => directories(key, after, 1),
+        0 => resource_prefix(key).unwrap_or_else(|| directories(key, 0, 2)),
+        depth => directories(key, after, depth as usize),
+    }
+}
+
+/// The resource of a key of Kubernetes as kubectl names it, such as `pods` or `widgets.example.com`.
+pub(super) fn resource_of(key: &[u8]) -> Option<String> {
+    let path = std::str::from_utf8(&resource_prefix(key)?[REGISTRY.len()..]).ok()?.strip_suffix('/')?;
+    let name = match path {
+        "minions" => "nodes".to_owned(),
+        "services/specs" => "services".to_owned(),
+        "services/endpoints" => "endpoints".to_owned(),
+        _ => path
+            .split_once('/')
+            .map_or_else(|| path.to_owned(), |(group, plural)| format!("{plural}.{group}")),
+    };
+    let is_name =
+        |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || matches!(byte, b'.' | b'-');
+    (!name.is_empty() && name.bytes().all(is_name)).then_some(name)
+}
+
+/// `/registry/RESOURCE/` or `/registry/GROUP/RESOURCE/`.
+fn resource_prefix(key: &[u8]) -> Option<&[u8]> {
+    let rest = key.strip_prefix(REGISTRY)?;
+    let first = &rest[..rest.iter().position(|byte| *byte == b'/')?];
+    let is_nested = first.contains(&b'.') || first == b"services";
+    Some(directories(key, REGISTRY.len(), if is_nested { 2 } else { 1 }))
+}
+
+/// The first `after` bytes of `key`, and up to `count` segments that end with a slash. A slash right after those bytes ends none.
+fn directories(key: &[u8], after: usize, count: usize) -> &[u8] {
+    let slashes = (after + 1..key.len()).filter(|at| key[*at] == b'/');
+    let without = after + usize::from(key.get(after) == Some(&b'/'));
+    &key[..slashes.take(count).last().map_or(without, |at| at + 1)]
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn keys_are_grouped_by_directory() {
+        for (key, prefix, depth, want, why) in [
+            ("/registry/pods/ns/a", "", 0, "/registry/pods/", "a resource"),
+            ("/registry/example.com/widgets/ns/a", "", 0, "/registry/example.com/widgets/", "a custom one"),
+            ("/registry/pods/ns/a", "/registry/pods/", 0, "/registry/pods/ns/", "one level below a prefix"),
+            ("/registry/pods/ns/a", "/registry/pods", 0, "/registry/pods/ns/", "the same without the slash"),
+            ("/registry/pods/ns/a", "", 1, "/registry/", "a given depth"),
+            ("a/b/c/d", "", 0, "a/b/", "two segments elsewhere"),
+            ("/a/b", "", 9, "/a/", "never the last segment"),
+            ("/a", "", 0, "/", "only a leading slash"),
+            ("a", "", 0, "", "no slash"),
+            ("ab", "ab", 0, "ab", "the prefix itself"),
+        ] {
+            let query = Query { prefix: prefix.into(), depth, ..Query::default() };
+            assert_eq!(row_of(key.as_bytes(), &query), want.as_bytes(), "{why}");
+        }
+    }
+
+    #[test]
+    fn resources_have_kubectls_names() {
+        for (key, want) in [
+            (&b"/registry/pods/ns/a"[..], Some("pods")),
+            (b"/registry/minions/a", Some("nodes")),
+            (b"/registry/services/specs/ns/a", Some("services")),
+            (b"/registry/example.com/widgets/a", Some("widgets.example.com")),
+            (b"/registry/health", None),
+            (b"/registry//a", None),
+            (b"/registry/<b>\xff/a", None),
+            (b"/other/pods/a", None),
+        ] {
+            assert_eq!(resource_of(key).as_deref(), want, "{}", key.escape_ascii());
+        }
+    }
+}

@@ -1,0 +1,120 @@
+//! A sampled request while it runs: the time in each phase, the bytes of its response, and its outcome.
+//!
+//! It is recorded when its last holder drops it, so a request that the client abandons is recorded too.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tokio::time::Instant;
+
+use super::origins::Sender;
+use super::recorder::Recorder;
+use crate::types::activity::{Effect, KEY_BYTES_MAX, Subject, truncated};
+
+/// What a request is waiting for; see [`crate::activity::SlowRequest`].
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Phase {
+    Queue,
+    Raft,
+    Execute,
+    Send,
+}
+
+/// What is known of a sampled request.
+#[derive(Debug)]
+pub(super) struct Record {
+    pub(super) method: &'static str,
+    pub(super) effect: Effect,
+    pub(super) key: Box<[u8]>,
+    pub(super) sender: Sender,
+    /// Of the request if it writes, and otherwise of the response.
+    pub(super) bytes: u64,
+    pub(super) outcome: &'static str,
+    /// By [`Phase`].
+    pub(super) phases: [Duration; 4],
+    /// Since 1970.
+    pub(super) ended_ms: u64,
+}
+
+impl Record {
+    pub(super) fn duration(&self) -> Duration {
+        self.phases.iter().sum()
+    }
+}
+
+/// A sampled request that has not ended. [`crate::Store::trace`] starts it.
+#[derive(Debug)]
+pub struct Trace {
+    recorder: Arc<Recorder>,
+    /// The requests that it stands for.
+    weight: u32,
+    /// `None` only while it is dropped.
+    running: Mutex<Option<Running>>,
+}
+
+#[derive(Debug)]
+struct Running {
+    record: Record,
+    phase: Phase,
+    since: Instant,
+}
+
+impl Trace {
+    pub(super) fn new(recorder: Arc<Recorder>, weight: u32, subject: Subject<'_>, sender: Sender) -> Trace {
+        let Subject { method, effect, key, bytes } = subject;
+        let record = Record {
+            method,
+            effect,
+            // Copied: the key is a slice of its whole request.
+            key: truncated(key, KEY_BYTES_MAX),
+            sender,
+            bytes: if effect == Effect::Write { bytes as u64 } else { 0 },
+            outcome: "Canceled",
+            phases: [Duration::ZERO; 4],
+            ended_ms: 0,
+        };
+        let running = Running { record, phase: Phase::Execute, since: Instant::now() };
+        Trace { recorder, weight, running: Mutex::new(Some(running)) }
+    }
+
+    /// Counts a chunk of the response. From the first on, time counts as sending.
+    pub fn sent(&self, bytes: usize) {
+        self.update(|running| {
+            running.enter(Phase::Send);
+            if running.record.effect != Effect::Write {
+                running.record.bytes += bytes as u64;
+            }
+        });
+    }
+
+    /// Sets the name of its gRPC status code, `OK` for success. Without this it counts as `Canceled`.
+    pub fn set_outcome(&self, outcome: &'static str) {
+        self.update(|running| running.record.outcome = outcome);
+    }
+
+    pub(crate) fn enter(&self, phase: Phase) {
+        self.update(|running| running.enter(phase));
+    }
+
+    fn update(&self, change: impl FnOnce(&mut Running)) {
+        change(self.running.lock().as_mut().expect("it is not dropped yet"));
+    }
+}
+
+impl Running {
+    fn enter(&mut self, phase: Phase) {
+        let now = Instant::now();
+        self.record.phases[self.phase as usize] += now - self.since;
+        (self.phase, self.since) = (phase, now);
+    }
+}
+
+impl Drop for Trace {
+    fn drop(&mut self) {
+        if let Some(mut running) = self.running.get_mut().take() {
+            running.enter(Phase::Send);
+            self.recorder.record(running.record, self.weight);
+        }
+    }
+}

@@ -1,0 +1,119 @@
+//! The samples of the last ten ticks, and the slowest requests of the last sixty.
+//!
+//! A tick that gets too many samples is thinned by threshold sampling: a sample whose importance is below the threshold stays with a
+//! probability of importance / threshold, and its weight grows by the inverse. Importance rises with bytes, so one huge list outlasts a
+//! flood of small ones.
+//!
+//! INVARIANT: a tick holds at most [`SAMPLES_MAX`] samples and [`SLOWEST_MAX`] slow requests.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use rand::rngs::SmallRng;
+use rand::{Rng as _, SeedableRng as _};
+use tokio::time::Instant;
+
+use super::trace::Record;
+use crate::types::activity::Effect;
+
+/// Complete ticks that rates are averaged over, beside the current one.
+const RATE_TICKS: usize = 10;
+/// The same for the slowest requests.
+const SLOWEST_TICKS: usize = 60;
+pub(super) const SAMPLES_MAX: usize = 512;
+const SLOWEST_MAX: usize = 10;
+/// Bytes that make a request as important as one more request.
+const BYTES_PER_REQUEST: f64 = 16.0 * 1024.0;
+
+/// See the module's text.
+#[derive(Debug)]
+pub(super) struct Window {
+    /// The current one first. Never empty.
+    ticks: VecDeque<Tick>,
+    random: SmallRng,
+}
+
+#[derive(Debug)]
+struct Tick {
+    began: Instant,
+    samples: Vec<Sample>,
+    /// No sample is less important.
+    threshold: f64,
+    /// The slowest first.
+    slowest: Vec<Arc<Record>>,
+}
+
+#[derive(Debug, Clone)]
+pub(super) struct Sample {
+    pub(super) record: Arc<Record>,
+    /// The requests that it stands for.
+    pub(super) weight: f64,
+}
+
+/// A copy of what a window holds.
+pub(super) struct Contents {
+    /// The period of `samples`; at least 1.
+    pub(super) seconds: f64,
+    pub(super) samples: Vec<Sample>,
+    pub(super) slowest: Vec<Arc<Record>>,
+}
+
+impl Window {
+    pub(super) fn new(seed: u64) -> Window {
+        Window { ticks: [Tick::new()].into(), random: SmallRng::seed_from_u64(seed) }
+    }
+
+    pub(super) fn add(&mut self, record: Arc<Record>, weight: f64) {
+        let (tick, random) = (&mut self.ticks[0], &mut self.random);
+        let duration = record.duration();
+        if tick.slowest.get(SLOWEST_MAX - 1).is_none_or(|last| last.duration() < duration) {
+            let place = tick.slowest.partition_point(|slower| slower.duration() >= duration);
+            tick.slowest.insert(place, Arc::clone(&record));
+            tick.slowest.truncate(SLOWEST_MAX);
+        }
+        let mut sample = Sample { record, weight };
+        if sample.record.effect != Effect::Other && sample.survives(tick.threshold, random) {
+            tick.samples.push(sample);
+        }
+        while tick.samples.len() >= SAMPLES_MAX {
+            tick.threshold *= 2.0;
+            tick.samples.retain_mut(|sample| sample.survives(tick.threshold, random));
+        }
+    }
+
+    /// Begins the next tick.
+    pub(super) fn advance(&mut self) {
+        self.ticks.push_front(Tick::new());
+        self.ticks.truncate(SLOWEST_TICKS + 1);
+        if let Some(expired) = self.ticks.get_mut(RATE_TICKS + 1) {
+            expired.samples = Vec::new();
+        }
+    }
+
+    pub(super) fn contents(&self) -> Contents {
+        let oldest = &self.ticks[RATE_TICKS.min(self.ticks.len() - 1)];
+        Contents {
+            seconds: oldest.began.elapsed().as_secs_f64().max(1.0),
+            samples: self.ticks.iter().flat_map(|tick| &tick.samples).cloned().collect(),
+            slowest: self.ticks.iter().flat_map(|tick| &tick.slowest).cloned().collect(),
+        }
+    }
+}
+
+impl Tick {
+    fn new() -> Tick {
+        Tick { began: Instant::now(), samples: Vec::new(), threshold: 1.0, slowest: Vec::new() }
+    }
+}
+
+impl Sample {
+    /// Whether it stays at `threshold`; if so, its weight makes up for those that do not.
+    fn survives(&mut self, threshold: f64, random: &mut SmallRng) -> bool {
+        let probability = self.weight * (1.0 + self.record.bytes as f64 / BYTES_PER_REQUEST) / threshold;
+        if probability >= 1.0 {
+            return true;
+        }
+        self.weight /= probability;
+        random.random_bool(probability)
+    }
+}

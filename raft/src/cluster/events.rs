@@ -1,0 +1,239 @@
+//! The recent events of the cluster, as this member observes them.
+//!
+//! No other part reports an event. Once a tick, the state that operators care about is written down as a set of facts, and each fact
+//! that has appeared, changed or gone is an event. So a state that lasts less than a tick may be missed, and a member that catches up
+//! dates events by when it applies them.
+//!
+//! The newest [`EVENTS_MAX`] are kept, in memory only.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use bytes::Bytes;
+use engine::log::GroupId;
+use parking_lot::Mutex;
+
+use crate::consensus::GroupSet;
+use crate::local::StoreConfig;
+use crate::replica::AppliedState;
+use crate::types::Counters;
+use crate::types::activity::{ClusterEvent, KEY_BYTES_MAX, NAME_BYTES_MAX, ROWS_MAX, printable};
+use crate::types::policy::Policy;
+use crate::types::request::{Alarm, AlarmKind};
+
+const EVENTS_MAX: usize = ROWS_MAX as usize;
+/// Changes of ranges that one tick lists. More are counted, so that they do not displace all other events.
+const RANGE_EVENTS_MAX: usize = 10;
+
+/// See the module's text.
+pub(crate) struct EventLog {
+    config: Arc<StoreConfig>,
+    applied: Arc<AppliedState>,
+    groups: Arc<GroupSet>,
+    counters: Arc<Counters>,
+    /// At the last tick.
+    facts: Mutex<Facts>,
+    /// Oldest first.
+    events: Mutex<VecDeque<ClusterEvent>>,
+}
+
+#[derive(Default, Clone)]
+struct Facts {
+    /// Leader and term of each running group.
+    leaders: BTreeMap<GroupId, Option<(u64, u64)>>,
+    /// Name, and whether it is a learner.
+    members: BTreeMap<u64, (String, bool)>,
+    alarms: BTreeMap<Alarm, ()>,
+    /// The owner of each range, by its first key.
+    ranges: BTreeMap<Bytes, GroupId>,
+    cluster_version: u32,
+    policy: Arc<Policy>,
+    repairs: u64,
+}
+
+impl EventLog {
+    pub(crate) fn new(
+        config: Arc<StoreConfig>,
+        applied: Arc<AppliedState>,
+        groups: Arc<GroupSet>,
+        counters: Arc<Counters>,
+    ) -> EventLog {
+        let log =
+            EventLog { config, applied, groups, counters, facts: Mutex::default(), events: Mutex::default() };
+        // Every leader is news to a member that starts.
+        *log.facts.lock() = Facts { leaders: BTreeMap::new(), ..log.observe() };
+        log.add("start", format!("{} started", log.own_name()));
+        log
+    }
+
+    /// Adds the events since the last call.
+    pub(crate) fn tick(&self) {
+        // Locked first, so that observations are compared in the order in which they were made.
+        let mut facts = self.facts.lock();
+        let new = self.observe();
+        for (kind, text) in changes(&facts, &new, &self.own_name()) {
+            self.add(kind, text);
+        }
+        *facts = new;
+    }
+
+    pub(crate) fn add(&self, kind: &str, text: String) {
+        let (time_ms, members) = ((self.config.wall_clock)(), vec![self.own_name()]);
+        let mut events = self.events.lock();
+        if events.len() == EVENTS_MAX {
+            events.pop_front();
+        }
+        events.push_back(ClusterEvent { time_ms, kind: kind.to_owned(), text, members });
+    }
+
+    /// Oldest first.
+    pub(crate) fn recent(&self) -> Vec<ClusterEvent> {
+        self.events.lock().iter().cloned().collect()
+    }
+
+    pub(crate) fn own_name(&self) -> String {
+        member_name(self.config.member.id, &self.config.member.name)
+    }
+
+    fn observe(&self) -> Facts {
+        let leaders = self.groups.all().into_iter().map(|group| {
+            let status = group.status();
+            (group.id(), (status.leader != 0).then_some((status.leader, status.term)))
+        });
+        let members = self.applied.members().into_iter();
+        // Each in a statement of its own, so that its lock is released before the next is taken.
+        let ranges = self.applied.ranges().all().map(|(keys, group)| (keys.start, group)).collect();
+        let policy = Arc::clone(&self.applied.policy());
+        Facts {
+            leaders: leaders.collect(),
+            members: members.map(|member| (member.id, (member.name, member.is_learner))).collect(),
+            alarms: self.applied.alarms().into_iter().map(|alarm| (alarm, ())).collect(),
+            ranges,
+            cluster_version: self.applied.cluster_version().number(),
+            policy,
+            repairs: self.counters.mended.load(Ordering::Relaxed),
+        }
+    }
+}
+
+/// A member's name for a report: its id, if it has none yet.
+pub(super) fn member_name(id: u64, name: &str) -> String {
+    if name.is_empty() { format!("{id:x}") } else { printable(name.as_bytes(), NAME_BYTES_MAX) }
+}
+
+/// Kind and text of each event between `old` and `new`, as the member `observer` sees it.
+fn changes(old: &Facts, new: &Facts, observer: &str) -> Vec<(&'static str, String)> {
+    let name = |id: u64| {
+        let known = new.members.get(&id).or(old.members.get(&id));
+        member_name(id, known.map_or("", |(name, _)| name))
+    };
+    let mut events = Vec::new();
+    for (id, before, after) in differences(&old.members, &new.members) {
+        let what = match (before, after) {
+            (None, Some((_, true))) => "was added as a learner",
+            (None, _) => "was added",
+            (_, None) => "was removed",
+            (Some((_, true)), Some((_, false))) => "was promoted",
+            _ => continue,
+        };
+        events.push(("member", format!("member {} {what}", name(*id))));
+    }
+    for (group, before, after) in differences(&old.leaders, &new.leaders) {
+        if before.is_none() && !old.leaders.is_empty() {
+            events.push(("group", format!("group {group} was added")));
+        }
+        events.push(match after {
+            None => ("group", format!("group {group} was retired")),
+            Some(Some((leader, term))) => {
+                ("election", format!("{} leads group {group} in term {term}", name(*leader)))
+            }
+            Some(None) if before.is_some() => ("election", format!("group {group} has no leader")),
+            Some(None) => continue,
+        });
+    }
+    for (alarm, _, after) in differences(&old.alarms, &new.alarms) {
+        let kind = if alarm.kind == AlarmKind::NoSpace { "NOSPACE" } else { "CORRUPT" };
+        let what = if after.is_some() { "raised" } else { "cleared" };
+        events.push(("alarm", format!("{kind} alarm {what} for {}", name(alarm.member))));
+    }
+    let mut ranges = differences(&old.ranges, &new.ranges);
+    for (start, before, after) in ranges.by_ref().take(RANGE_EVENTS_MAX) {
+        let start = printable(start, KEY_BYTES_MAX);
+        let text = match (before, after) {
+            (None, Some(group)) => format!("range split at \"{start}\", in group {group}"),
+            (Some(from), Some(to)) => format!("range at \"{start}\" moved from group {from} to group {to}"),
+            (_, None) => format!("ranges merged at \"{start}\""),
+        };
+        events.push(("range", text));
+    }
+    if let more @ 1.. = ranges.count() {
+        events.push(("range", format!("{more} more ranges changed")));
+    }
+    if new.cluster_version != old.cluster_version {
+        events.push(("version", format!("cluster version is now {}", new.cluster_version)));
+    }
+    if !Arc::ptr_eq(&new.policy, &old.policy) && new.policy != old.policy {
+        events.push(("policy", "admission policy changed".to_owned()));
+    }
+    if let repairs @ 1.. = new.repairs - old.repairs {
+        events
+            .push(("repair", format!("{observer} repaired {repairs} corrupt values or entries from a peer")));
+    }
+    events
+}
+
+/// The keys whose values differ, each with its old and its new value.
+fn differences<'a, K: Ord, V: PartialEq>(
+    old: &'a BTreeMap<K, V>,
+    new: &'a BTreeMap<K, V>,
+) -> impl Iterator<Item = (&'a K, Option<&'a V>, Option<&'a V>)> {
+    let gone = old.keys().filter(|key| !new.contains_key(key));
+    new.keys().chain(gone).map(|key| (key, old.get(key), new.get(key))).filter(|(_, old, new)| old != new)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_change_is_one_event() {
+        let old = Facts {
+            leaders: [(0, Some((1, 2))), (1, Some((1, 2)))].into(),
+            members: [(1, ("a".to_owned(), false)), (2, ("b\x1b".to_owned(), true))].into(),
+            ranges: [(Bytes::new(), 0), ("m".into(), 0)].into(),
+            ..Facts::default()
+        };
+        type Change = fn(&mut Facts);
+        let table: [(Change, &[&str]); 13] = [
+            (|_| {}, &[]),
+            (|new| _ = new.leaders.insert(0, Some((2, 3))), &[r"b\x1b leads group 0 in term 3"]),
+            (|new| _ = new.leaders.insert(0, None), &["group 0 has no leader"]),
+            (|new| _ = new.leaders.insert(2, None), &["group 2 was added"]),
+            (|new| _ = new.leaders.remove(&1), &["group 1 was retired"]),
+            (|new| _ = new.members.insert(0xc, (String::new(), true)), &["member c was added as a learner"]),
+            (|new| _ = new.members.insert(2, ("b".to_owned(), false)), &["member b was promoted"]),
+            (|new| _ = new.members.remove(&1), &["member a was removed"]),
+            (
+                |new| _ = new.alarms.insert(Alarm { member: 1, kind: AlarmKind::NoSpace }, ()),
+                &["NOSPACE alarm raised for a"],
+            ),
+            (|new| _ = new.ranges.insert("x\n".into(), 0), &[r#"range split at "x\x0a", in group 0"#]),
+            (|new| _ = new.ranges.insert("m".into(), 1), &[r#"range at "m" moved from group 0 to group 1"#]),
+            (|new| _ = new.ranges.pop_last(), &[r#"ranges merged at "m""#]),
+            (|new| new.repairs = 2, &["a repaired 2 corrupt values or entries from a peer"]),
+        ];
+        for (change, want) in table {
+            let mut new = old.clone();
+            change(&mut new);
+            let texts: Vec<String> = changes(&old, &new, "a").into_iter().map(|(_, text)| text).collect();
+            assert_eq!(texts, want);
+        }
+        let mut new = old.clone();
+        new.ranges.extend((0..500).map(|n| (format!("x{n}").into(), 0)));
+        assert_eq!(
+            changes(&old, &new, "a")[RANGE_EVENTS_MAX..],
+            [("range", "490 more ranges changed".to_owned())]
+        );
+    }
+}

@@ -1,0 +1,67 @@
+//! Who loads the cluster: what the server reports of its connections and requests, and the report that is made of it.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use super::Store;
+use crate::accounting::{Phase, Registration, Trace};
+use crate::types::Result;
+use crate::types::activity::{Query, Report, ResourceWrites, Subject};
+
+impl Store {
+    /// The requests, watchers and events of all members. Needs no leader, and waits at most 2 s for other members; the report lists
+    /// those that it lacks. A limit or depth that [`Query::check`] rejects is taken as the nearest valid one.
+    ///
+    /// # Errors
+    /// [`crate::Error::PermissionDenied`] for all but root.
+    pub async fn activity(&self, query: &Query) -> Result<Report> {
+        self.check_root()?;
+        Ok(self.parts.peer_service.activity.gather(query).await)
+    }
+
+    /// The writes that this member has received, by Kubernetes resource.
+    #[must_use]
+    pub fn resource_writes(&self) -> Vec<ResourceWrites> {
+        self.parts.recorder.resource_writes()
+    }
+
+    /// Describes the connection with this [number](crate::policy::Client::connection), until the result is dropped.
+    #[must_use]
+    pub fn register_connection(
+        &self,
+        connection: u64,
+        address: Option<SocketAddr>,
+        common_name: &str,
+        user_agent: &[u8],
+    ) -> Registration {
+        self.parts.recorder.origins.register(connection, address, common_name, user_agent)
+    }
+
+    /// Accounts for the one request that this handle is about to run. If it is sampled, which one that `is_costly` always is, this calls
+    /// `subject` and returns its trace. The request ends when the trace and this handle are dropped.
+    #[inline]
+    pub fn trace<'a>(
+        &mut self,
+        is_costly: bool,
+        subject: impl FnOnce() -> Subject<'a>,
+    ) -> Option<Arc<Trace>> {
+        let recorder = &self.parts.recorder;
+        let weight = recorder.sample(&self.shard.dice, is_costly)?;
+        self.trace = Some(Arc::new(recorder.trace(weight, subject(), self.client.connection, &self.caller)));
+        self.trace.clone()
+    }
+
+    /// Adds the event that this member's data came from a peer. Its owner calls this, since that happens before the store opens.
+    pub fn record_snapshot_install(&self) {
+        let events = &self.parts.peer_service.activity.events;
+        events.add("install", format!("{} installed a snapshot from a peer", events.own_name()));
+    }
+
+    /// From now on, the time of a sampled request counts toward `phase`.
+    #[inline]
+    pub(super) fn enter(&self, phase: Phase) {
+        if let Some(trace) = &self.trace {
+            trace.enter(phase);
+        }
+    }
+}

@@ -1,0 +1,295 @@
+//! What clients are doing to the cluster: the query and the report of [`crate::Store::activity`], and what the server says of a request.
+//!
+//! The JSON form of a [`Report`] is what members send each other, and what `keelson top --json` prints.
+//!
+//! INVARIANT: every string of a report is printable ASCII. Other bytes are written as `\xNN`, and a backslash is doubled.
+
+use std::fmt::Write as _;
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+/// The highest [`Query::limit`].
+pub const ROWS_MAX: u32 = 100;
+/// The highest [`Query::depth`].
+pub const DEPTH_MAX: u32 = 16;
+/// Bytes of a key that are kept, and of [`Query::prefix`] at most.
+pub const KEY_BYTES_MAX: usize = 256;
+/// Bytes of a user name or a user agent that are kept.
+pub const NAME_BYTES_MAX: usize = 128;
+
+/// What to report.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct Query {
+    /// Rows of each table, from 1 to [`ROWS_MAX`].
+    pub limit: u32,
+    /// Only requests whose key has this prefix, and watchers of such keys.
+    pub prefix: Bytes,
+    /// Path segments after `prefix` by which keys are grouped. 0 is one after a prefix, and otherwise a Kubernetes resource or two.
+    pub depth: u32,
+    /// The order of prefixes, keys and clients.
+    pub sort: Sort,
+}
+
+impl Default for Query {
+    fn default() -> Self {
+        Query { limit: 10, prefix: Bytes::new(), depth: 0, sort: Sort::Requests }
+    }
+}
+
+impl Query {
+    /// Checks the limits of the fields.
+    ///
+    /// # Errors
+    /// A sentence that names the field and its limit.
+    pub fn check(&self) -> Result<(), String> {
+        if !(1..=ROWS_MAX).contains(&self.limit) {
+            return Err(format!("the limit must be from 1 to {ROWS_MAX} rows"));
+        }
+        if self.depth > DEPTH_MAX {
+            return Err(format!("the depth must be at most {DEPTH_MAX} path segments"));
+        }
+        if self.prefix.len() > KEY_BYTES_MAX {
+            return Err(format!("the prefix must be at most {KEY_BYTES_MAX} bytes long"));
+        }
+        Ok(())
+    }
+}
+
+/// What makes a row the first.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum Sort {
+    /// Reads and writes.
+    Requests,
+    /// Writes.
+    Writes,
+    /// Reads.
+    Reads,
+    /// Bytes read and written.
+    Bytes,
+}
+
+/// The activity of the members in `members`. Every table is sorted, with the highest row first.
+#[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct Report {
+    /// Including those whose part is missing.
+    pub members: Vec<MemberActivity>,
+    /// Of all requests that match the query, whether or not a row shows them.
+    pub total: Rates,
+    /// By prefix; see [`Query::depth`].
+    pub prefixes: Vec<KeyRates>,
+    /// By key. A request for a range counts under its first key.
+    pub keys: Vec<KeyRates>,
+    /// By user, IP address and user agent.
+    pub clients: Vec<ClientRates>,
+    /// Of the requests sampled in the last minute.
+    pub slowest: Vec<SlowRequest>,
+    /// All that match the query.
+    pub watcher_count: u64,
+    /// Those of them with events that are yet to be sent.
+    pub lagging_watcher_count: u64,
+    /// By lag.
+    pub watchers: Vec<WatcherLag>,
+    /// Newest first.
+    pub events: Vec<ClusterEvent>,
+}
+
+/// One member's share of a [`Report`].
+#[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct MemberActivity {
+    /// In hexadecimal.
+    pub id: String,
+    /// The id, if it has no name yet.
+    pub name: String,
+    /// Why the report lacks this member's requests, watchers and events.
+    pub missing: Option<String>,
+    /// The period that its rates are averaged over.
+    pub window_seconds: f64,
+    /// It now samples one in so many small requests.
+    pub sampled_one_in: u32,
+    /// Of the requests that it received.
+    pub rates: Rates,
+}
+
+/// Per second.
+#[derive(Debug, Clone, Copy, PartialEq, Default, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct Rates {
+    /// Puts, deletions and transactions that may write, whether or not they succeed.
+    pub writes: f64,
+    /// Ranges and read-only transactions.
+    pub reads: f64,
+    /// Of the requests that write.
+    pub write_bytes: f64,
+    /// Of the responses to reads.
+    pub read_bytes: f64,
+    /// Of `writes + reads`: two standard deviations of sampling, plus what members may have left out. 0 if they are exact.
+    pub error: f64,
+}
+
+/// A row for a key or a prefix.
+#[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+#[allow(missing_docs, reason = "the names say it")]
+pub struct KeyRates {
+    pub name: String,
+    pub rates: Rates,
+}
+
+/// A row for a client.
+#[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+#[allow(missing_docs, reason = "the names say it")]
+pub struct ClientRates {
+    pub client: ClientName,
+    pub rates: Rates,
+}
+
+/// Who sent a request. A field that is not known is empty.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Default, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct ClientName {
+    /// The authenticated user, or else the common name of the client certificate.
+    pub user: String,
+    /// With the port, except in [`Report::clients`].
+    pub address: String,
+    /// Of the connection's first request.
+    pub user_agent: String,
+}
+
+/// A request, and where its time went.
+#[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct SlowRequest {
+    /// The name of the member that received it.
+    pub member: String,
+    /// When it ended, since 1970.
+    pub time_ms: u64,
+    /// Such as `Put`.
+    pub method: String,
+    /// See [`Subject::key`].
+    pub key: String,
+    /// Its sender.
+    pub client: ClientName,
+    /// The name of its gRPC status code.
+    pub outcome: String,
+    /// Of the request if it writes, and otherwise of the response.
+    pub bytes: u64,
+    /// The sum of the next four.
+    pub total_ms: f64,
+    /// In the admission queue for writes.
+    pub queue_ms: f64,
+    /// A write: forwarding, evaluation, replication, sync and apply. A linearizable read: the read index.
+    pub raft_ms: f64,
+    /// Validation, and reading up to the first chunk of the response.
+    pub execute_ms: f64,
+    /// Reading the remaining chunks, and waiting for the client to take them.
+    pub send_ms: f64,
+}
+
+/// A watcher.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct WatcherLag {
+    /// The name of the member that serves it.
+    pub member: String,
+    /// Its first key.
+    pub key: String,
+    /// As in a watch request: empty for one key, `\x00` for all that follow.
+    pub range_end: String,
+    /// Its owner.
+    pub client: ClientName,
+    /// Revisions from the oldest that is yet to be sent to the newest; 0 if none is.
+    pub lag_revisions: u64,
+    /// Of the events in its queue.
+    pub queued_bytes: u64,
+    /// Whether it has to read the log to catch up.
+    pub reads_history: bool,
+}
+
+/// A change of the cluster.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct ClusterEvent {
+    /// When it was first observed, since 1970.
+    pub time_ms: u64,
+    /// `start`, `install`, `election`, `alarm`, `member`, `range`, `group`, `version`, `policy` or `repair`.
+    pub kind: String,
+    /// For people.
+    pub text: String,
+    /// The names of the members that observed it.
+    pub members: Vec<String>,
+}
+
+/// What a request does, as far as accounting is concerned.
+#[derive(Debug, Clone, Copy)]
+pub struct Subject<'a> {
+    /// Such as `Put`.
+    pub method: &'static str,
+    /// How it is counted.
+    pub effect: Effect,
+    /// The first key that it may write, or else the first that it reads.
+    pub key: &'a [u8],
+    /// Its encoded length.
+    pub bytes: usize,
+}
+
+/// How a request is counted.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Effect {
+    /// As a read.
+    Read,
+    /// As a write.
+    Write,
+    /// In no rate, since it has no key. It may still be among the slowest.
+    Other,
+}
+
+/// The successful writes to one Kubernetes resource that this member has received since it started; estimated from samples.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct ResourceWrites {
+    /// As kubectl names it, or `other`.
+    pub resource: String,
+    /// Requests.
+    pub writes: u64,
+    /// Their encoded length.
+    pub bytes: u64,
+}
+
+/// `bytes` as printable ASCII. What follows the first `bytes_max` is replaced by `...`.
+pub(crate) fn printable(bytes: &[u8], bytes_max: usize) -> String {
+    let mut text = String::with_capacity(bytes.len().min(bytes_max));
+    for byte in bytes.iter().take(bytes_max) {
+        match byte {
+            b'\\' => text.push_str("\\\\"),
+            b' '..=b'~' => text.push(char::from(*byte)),
+            _ => write!(text, "\\x{byte:02x}").expect("writing to a string"),
+        }
+    }
+    if bytes.len() > bytes_max {
+        text.push_str("...");
+    }
+    text
+}
+
+/// As much of `bytes` as [`printable`] needs: one byte beyond the limit shows that there were more.
+pub(crate) fn truncated(bytes: &[u8], bytes_max: usize) -> Box<[u8]> {
+    bytes[..bytes.len().min(bytes_max + 1)].into()
+}

@@ -1,0 +1,114 @@
+//! Finds the watchers of this member that are furthest behind.
+//!
+//! Nothing is counted while events flow: the streams are read when somebody asks. A hub is locked for one step of [`STEP_WATCHERS`]
+//! watchers at a time, so its shard hardly waits. Events that a connection has taken count as sent.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
+use std::sync::{Arc, Weak};
+
+use engine::KeyRange;
+use parking_lot::Mutex;
+
+use super::hub::Hub;
+use super::queue::StreamState;
+use crate::types::auth::Caller;
+
+const STEP_WATCHERS: usize = 1024;
+
+/// The hubs of all shards.
+#[derive(Default)]
+pub(crate) struct Hubs(Mutex<Vec<Weak<Hub>>>);
+
+/// Who opened a stream.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Owner {
+    pub(crate) connection: u64,
+    pub(crate) caller: Caller,
+}
+
+/// A watcher; see [`crate::activity::WatcherLag`].
+pub(crate) struct Lag {
+    pub(crate) owner: Arc<Owner>,
+    pub(crate) range: KeyRange,
+    pub(crate) revisions: u64,
+    pub(crate) queued_bytes: usize,
+    pub(crate) reads_history: bool,
+}
+
+/// What [`Hubs::survey`] finds.
+#[derive(Default)]
+pub(crate) struct Survey {
+    pub(crate) watchers: u64,
+    pub(crate) lagging: u64,
+    /// The one with the most lag first.
+    pub(crate) furthest_behind: Vec<Lag>,
+}
+
+impl Hubs {
+    pub(super) fn add(&self, hub: &Arc<Hub>) {
+        self.0.lock().push(Arc::downgrade(hub));
+    }
+
+    /// Counts the watchers of any key with `prefix`, and returns up to `limit` of them.
+    pub(crate) async fn survey(&self, prefix: &[u8], limit: usize) -> Survey {
+        let hubs: Vec<Arc<Hub>> = self.0.lock().iter().filter_map(Weak::upgrade).collect();
+        let mut survey = Survey::default();
+        for hub in hubs {
+            let mut next = Some((0, i64::MIN));
+            while let Some(from) = next {
+                next = survey.step(&hub, from, prefix);
+                survey.furthest_behind.sort_by_key(|lag| Reverse((lag.revisions, lag.queued_bytes)));
+                survey.furthest_behind.truncate(limit);
+                tokio::task::yield_now().await;
+            }
+        }
+        survey
+    }
+}
+
+impl Survey {
+    /// Adds the watchers from a stream and watch id on. Returns where to continue.
+    fn step(&mut self, hub: &Hub, from: (u64, i64), prefix: &[u8]) -> Option<(u64, i64)> {
+        let newest = hub.sources.engine.revision();
+        let inner = hub.lock();
+        let mut visited = 0;
+        for (stream, state) in inner.streams.range(from.0..) {
+            let first = if *stream == from.0 { from.1 } else { i64::MIN };
+            let last = state.watchers.range(first..).nth(STEP_WATCHERS).map_or(i64::MAX, |(id, _)| *id);
+            let queued = queued(state, first..=last);
+            for (id, watcher) in state.watchers.range(first..) {
+                if visited == STEP_WATCHERS {
+                    return Some((*stream, *id));
+                }
+                visited += 1;
+                if !overlaps(&watcher.range, prefix) {
+                    continue;
+                }
+                let reads_history = state.lagging.contains(id);
+                let (oldest_queued, queued_bytes) = queued.get(id).copied().unwrap_or((i64::MAX, 0));
+                let oldest = if reads_history { oldest_queued.min(watcher.next) } else { oldest_queued };
+                let revisions = u64::try_from((newest + 1).saturating_sub(oldest)).unwrap_or(0);
+                self.watchers += 1;
+                self.lagging += u64::from(revisions > 0);
+                let (owner, range) = (Arc::clone(&state.owner), watcher.range.clone());
+                self.furthest_behind.push(Lag { owner, range, revisions, queued_bytes, reads_history });
+            }
+        }
+        None
+    }
+}
+
+/// The oldest revision and the bytes in a stream's queue, for each of the watch `ids`.
+fn queued(state: &StreamState, ids: RangeInclusive<i64>) -> BTreeMap<i64, (i64, usize)> {
+    let mut queued = BTreeMap::new();
+    for (watch_id, revision, bytes) in state.backlog().filter(|(id, ..)| ids.contains(id)) {
+        queued.entry(watch_id).or_insert((revision, 0)).1 += bytes;
+    }
+    queued
+}
+
+fn overlaps(range: &KeyRange, prefix: &[u8]) -> bool {
+    range.start.starts_with(prefix) || range.contains(prefix)
+}
