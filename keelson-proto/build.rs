@@ -11,7 +11,7 @@ use protox::prost_reflect::prost_types::FileDescriptorSet;
 use tonic_prost_build::Builder;
 
 /// The files with services, KV first. Their imports are compiled with them.
-const FILES: [&str; 11] = [
+const FILES: [&str; 12] = [
     "etcdserverpb/kv.proto",
     "etcdserverpb/watch.proto",
     "etcdserverpb/lease.proto",
@@ -23,6 +23,7 @@ const FILES: [&str; 11] = [
     "keelson.proto",
     "keelson_backup_reports.proto",
     "keelson_space.proto",
+    "keelson_activity.proto",
 ];
 
 /// Each package is a module of this crate.

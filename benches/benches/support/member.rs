@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use engine::disk::MemoryDisk;
 use prost::Message as _;
+use raft::activity::{Effect, Subject};
 use server::config::{self, Invocation};
 use server::flag::FlagPole;
 use server::pb::etcdserverpb::PutRequest;
@@ -26,6 +27,9 @@ const END_HEADERS: u8 = 4;
 
 /// Rounds of puts before those that are counted: they fill buffers, pools and HPACK tables.
 const WARM_UP_ROUNDS: usize = 4;
+
+/// The load that the member takes itself to be under.
+const REQUESTS_PER_SECOND: usize = 20_000;
 
 /// Runs the storage's background work as tasks.
 struct Tasks;
@@ -93,6 +97,7 @@ async fn connect(stop: &FlagPole) -> BufReader<DuplexStream> {
         let (disk, host) = (Arc::new(MemoryDisk::new()), Arc::new(Tasks));
         let serve = |member: server::serve::Member| async move {
             member.joined().await;
+            simulate_load(member.store());
             tokio::spawn(member.client_port().serve(accepted));
             Ok(async {})
         };
@@ -106,6 +111,12 @@ async fn connect(stop: &FlagPole) -> BufReader<DuplexStream> {
     while read_frame(&mut client, &mut Vec::new()).await.0 != WINDOW_UPDATE {}
     client.write_all(&frame(SETTINGS, ACK, 0, &[])).await.expect("the connection is open");
     client
+}
+
+/// Makes accounting sample as it does under load. On an idle member it records every request.
+fn simulate_load(store: &raft::Store) {
+    let subject = || Subject { method: "Put", effect: Effect::Other, key: &[], bytes: 0 };
+    (0..REQUESTS_PER_SECOND).for_each(|_| drop(store.clone().trace(false, subject)));
 }
 
 /// Reads a frame into `payload`; returns its type and flags.

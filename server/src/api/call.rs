@@ -1,18 +1,21 @@
 //! What every call passes on its way in and out.
 
+use std::sync::Arc;
+
 use http::{Extensions, HeaderMap, HeaderValue};
-use raft::Store;
 use raft::auth::Caller;
 use raft::policy::Client;
+use raft::{Store, Trace};
 use tonic::codec::CompressionEncoding;
 use tonic::metadata::MetadataMap;
 use tonic::{Code, Response, Status};
 
 use super::Context;
+use super::accounted::Accounted;
 use crate::auth::Credentials;
 use crate::error::Refusal;
 use crate::flag::Flag;
-use crate::http::metrics::grpc::{Handling, Method};
+use crate::http::metrics::grpc::{CODES, Handling, Method};
 use crate::pb::etcdserverpb::ResponseHeader;
 
 /// How the messages of a request are compressed.
@@ -38,9 +41,23 @@ pub(super) struct Call {
     handling: Handling,
     /// The client wants the call ended if the member loses its leader.
     pub(super) needs_leader: bool,
+    /// If it is sampled.
+    trace: Option<Arc<Trace>>,
 }
 
 impl Call {
+    /// Accounts for `request`, which `store` is about to run.
+    pub(super) fn account(&mut self, store: &mut Store, request: &impl Accounted) {
+        self.trace = store.trace(request.is_costly(), || request.subject());
+    }
+
+    /// Accounts for a chunk of the response.
+    pub(super) fn sent(&self, chunk: &[u8]) {
+        if let Some(trace) = &self.trace {
+            trace.sent(chunk.len());
+        }
+    }
+
     /// Counts how a unary call ends, and makes its answer or its refusal.
     pub(super) fn answer<T>(self, result: Result<T, Status>) -> Result<Response<T>, Status> {
         self.respond(result.map(Response::new))
@@ -54,6 +71,9 @@ impl Call {
 
     /// Counts how the call ends.
     pub(super) fn end(self, code: Code) {
+        if let Some(trace) = &self.trace {
+            trace.set_outcome(CODES[code as usize]);
+        }
         self.handling.end(code);
     }
 }
@@ -66,7 +86,7 @@ impl Context {
     pub(super) fn begin(&self, method: Method, metadata: &MetadataMap) -> Result<Call, Status> {
         let handling = self.metrics.grpc.begin(method);
         match self.admit(method, metadata) {
-            Ok(needs_leader) => Ok(Call { handling, needs_leader }),
+            Ok(needs_leader) => Ok(Call { handling, needs_leader, trace: None }),
             Err(refusal) => {
                 handling.end(refusal.code());
                 Err(refusal.into())

@@ -8,6 +8,7 @@
 //! * one file for each service: `kv`, `watch`, `lease`, `cluster`, `maintenance`, `auth`; `range`: KV's two ranges, on `rows`, which
 //!   puts messages of any length on the wire piece by piece; `framing`: how such messages look there; `hash`, `snapshot`,
 //!   `downgrade`: what `maintenance` needs for these; `readers`: where the whole history is read; `apart`: answers that are made there.
+//! * `activity`: who loads the cluster; `accounted`: what it learns of each request of KV.
 //! * `recipes`: locks and elections, which are made of the others' calls.
 //! * `space`: what takes the space; `backup_reports`: a client has stored a backup.
 //! * `groups`, `backups`, `policies`: what etcd does not have: raft groups and their keys; a member's files; admission control.
@@ -16,6 +17,8 @@
 //! when it can send, so a slow client holds back the reading, and nothing is queued for it. No task is
 //! spawned for a call.
 
+mod accounted;
+mod activity;
 mod apart;
 mod auth;
 mod backup_reports;
@@ -61,6 +64,7 @@ use crate::pb::etcdserverpb::auth_server::AuthServer;
 use crate::pb::etcdserverpb::cluster_server::ClusterServer;
 use crate::pb::etcdserverpb::lease_server::LeaseServer;
 use crate::pb::etcdserverpb::maintenance_server::MaintenanceServer;
+use crate::pb::keelsonpb::activity_server::ActivityServer;
 use crate::pb::keelsonpb::backup_reports_server::BackupReportsServer;
 use crate::pb::keelsonpb::backups_server::BackupsServer;
 use crate::pb::keelsonpb::groups_server::GroupsServer;
@@ -70,6 +74,7 @@ use crate::pb::keelsonpb::versions_server::VersionsServer;
 use crate::pb::v3electionpb::election_server::ElectionServer;
 use crate::pb::v3lockpb::lock_server::LockServer;
 
+use activity::ActivityApi;
 use auth::AuthApi;
 pub(crate) use auth::permission_of;
 use backup_reports::BackupReportsApi;
@@ -139,6 +144,7 @@ pub struct Services {
     pub(crate) election: ElectionServer<ElectionApi>,
     pub(crate) space: SpaceServer<SpaceApi>,
     pub(crate) backup_reports: BackupReportsServer<BackupReportsApi>,
+    pub(crate) activity: ActivityServer<ActivityApi>,
     pub(crate) groups: GroupsServer<GroupsApi>,
     pub(crate) policies: PoliciesServer<PoliciesApi>,
     pub(crate) versions: VersionsServer<VersionsApi>,
@@ -168,6 +174,7 @@ impl Services {
             election: service!(ElectionServer, ElectionApi),
             space: service!(SpaceServer, SpaceApi),
             backup_reports: service!(BackupReportsServer, BackupReportsApi),
+            activity: service!(ActivityServer, ActivityApi),
             groups: service!(GroupsServer, GroupsApi),
             policies: service!(PoliciesServer, PoliciesApi),
             versions: service!(VersionsServer, VersionsApi),

@@ -37,8 +37,9 @@ pub(super) async fn answer<B: Received>(
     client: Client,
 ) -> Answered {
     Ok(match receive(&context, Method::KvRange, request, largest).await {
-        Ok(Asked { request, extensions, reply }) => {
-            let store = context.store_for(&extensions, client);
+        Ok(Asked { request, extensions, mut reply }) => {
+            let mut store = context.store_for(&extensions, client);
+            reply.call.account(&mut store, &request);
             let range = translate::range(request);
             if store.is_long(&range) {
                 let readers = context.readers.clone();
@@ -65,8 +66,9 @@ pub(super) async fn answer_stream<B: Received>(
     client: Client,
 ) -> Answered {
     Ok(match receive(&context, Method::KvRangeStream, request, largest).await {
-        Ok(Asked { request, extensions, reply }) => {
-            let store = context.store_for(&extensions, client);
+        Ok(Asked { request, extensions, mut reply }) => {
+            let mut store = context.store_for(&extensions, client);
+            reply.call.account(&mut store, &request);
             let read = store.range_stream(translate::range(request)).await;
             drop(store);
             respond(context, reply, read, FIRST_CHUNK_ROWS).await
@@ -116,10 +118,12 @@ async fn respond(
     };
     let body = match begun.await {
         Ok((message, None)) => {
+            call.sent(&message);
             call.end(Code::Ok);
             Body::new(Whole::Message(message))
         }
         Ok((first, Some(rows))) => {
+            call.sent(&first);
             let first = stream::once(async { Ok(Frame::data(first)) });
             let rest = stream::unfold(Some((rows, context, call)), next_frame);
             Body::new(StreamBody::new(first.chain(rest).boxed()))
@@ -138,7 +142,10 @@ type UnderWay = Option<(Rows, Arc<Context>, Call)>;
 async fn next_frame(under_way: UnderWay) -> Option<(Result<Frame<Bytes>, Status>, UnderWay)> {
     let (mut rows, context, call) = under_way?;
     let ended = match rows.next(&context).await {
-        Ok(Some(piece)) => return Some((Ok(Frame::data(piece)), Some((rows, context, call)))),
+        Ok(Some(piece)) => {
+            call.sent(&piece);
+            return Some((Ok(Frame::data(piece)), Some((rows, context, call))));
+        }
         Ok(None) => Status::ok(""),
         // The client may have a part of a message, and learns why there is no more of it.
         Err(failed) => failed,

@@ -22,6 +22,7 @@ use tonic::metadata::MetadataMap;
 use tonic::{Code, Status, Streaming};
 use tower::BoxError;
 
+use super::accounted::Accounted;
 use super::call::{self, Call};
 use super::codec::CountingCodec;
 use super::framing::{self, PREFIX_BYTES};
@@ -38,7 +39,7 @@ impl<B: HttpBody<Data = Bytes, Error = BoxError> + Unpin + Send + 'static> Recei
 pub(super) type Answered = Result<Response<Body>, Infallible>;
 
 /// A request that has one answer.
-pub(super) trait Unary: Message + Default + 'static {
+pub(super) trait Unary: Accounted + Message + Default + 'static {
     /// Whose request it is.
     const METHOD: Method;
 
@@ -58,8 +59,9 @@ pub(super) async fn answer<M: Unary, B: Received>(
     client: Client,
 ) -> Answered {
     Ok(match Asked::<M>::receive(&context, M::METHOD, request, largest, Until::End).await {
-        Ok(Asked { request, extensions, reply }) => {
-            let store = context.store_for(&extensions, client);
+        Ok(Asked { request, extensions, mut reply }) => {
+            let mut store = context.store_for(&extensions, client);
+            reply.call.account(&mut store, &request);
             reply.with(request.answer(&context, &store).await)
         }
         Err(status) => status.into_http(),
@@ -114,6 +116,7 @@ impl Reply {
     fn with(self, answer: Result<Bytes, Status>) -> Response<Body> {
         match answer {
             Ok(message) => {
+                self.call.sent(&message);
                 self.call.end(Code::Ok);
                 let message = framing::packed(message, self.compression);
                 framing::response(Body::new(Whole::Message(message)), self.compression)

@@ -23,6 +23,7 @@ use rpc::etcdserverpb::kv_client::KvClient;
 use rpc::etcdserverpb::lease_client::LeaseClient;
 use rpc::etcdserverpb::maintenance_client::MaintenanceClient;
 use rpc::etcdserverpb::watch_client::WatchClient;
+use rpc::keelsonpb::activity_client::ActivityClient;
 use rpc::keelsonpb::backup_reports_client::BackupReportsClient;
 use rpc::keelsonpb::backups_client::BackupsClient;
 use rpc::keelsonpb::groups_client::GroupsClient;
@@ -207,6 +208,12 @@ impl Client {
     #[must_use]
     pub fn policies(&self) -> PoliciesClient<Connection> {
         PoliciesClient::new(self.connection.clone()).max_decoding_message_size(usize::MAX)
+    }
+
+    /// Who loads the cluster. etcd has no such service.
+    #[must_use]
+    pub fn activity(&self) -> ActivityClient<Connection> {
+        ActivityClient::new(self.connection.clone())
     }
 
     /// The cluster version and the releases of members. etcd has no such service.

@@ -31,6 +31,7 @@ mod ranges;
 mod restore;
 mod space;
 mod table;
+mod top;
 mod versions;
 mod waiting;
 
@@ -82,6 +83,7 @@ pub(crate) fn run(args: &[OsString]) -> Option<ExitCode> {
         "ranges" => return Some(end(ranges::run(&args[1..]))),
         "groups" => return Some(end(groups::run(&args[1..]))),
         "policy" => return Some(end(policy::run(&args[1..]))),
+        "top" => return Some(end(top::run(&args[1..]))),
         "versions" => return Some(end(versions::run(&args[1..]))),
         "check" => What::Check,
         "inspect" => What::Inspect,

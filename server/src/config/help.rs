@@ -27,6 +27,7 @@ pub const COMMANDS: &[(&str, &str)] = &[
     ("diff", "List the keys that changed between two revisions"),
     ("du", "Show what takes the space, by prefix and by Kubernetes resource and namespace"),
     ("history", "List the versions of a key, with revision, time and size"),
+    ("top", "Show who loads the cluster, which watchers lag, and recent events"),
     ("ranges", "Show or change ranges of keys, and the policy that manages them"),
     ("groups", "Show raft groups and their leaders, or change them"),
     ("policy", "Show or change request classes, rate limits and quotas by prefix"),

@@ -114,7 +114,8 @@ async fn serve_with(
                 let (in_use, unused) = oneshot::channel();
                 let front = move |session| {
                     let in_use = Some(Arc::new(in_use));
-                    Front { parts, surface, remote, client, session, watches: watch_quota(), in_use }
+                    let (watches, registration) = (watch_quota(), Arc::default());
+                    Front { parts, surface, remote, client, session, registration, watches, in_use }
                 };
                 let connection = connections.clone().serve(socket, security, remote, front, stopping.clone());
                 let open = Arc::clone(&arrivals.open);

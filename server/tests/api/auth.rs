@@ -225,6 +225,7 @@ fn calls() -> Vec<(&'static str, Vec<u8>, Allowed, &'static str)> {
         "BackupReports/BackupStored", groups::BackupStoredRequest {}, NOBODY, "it silences an alert";
         "Backups/Checkpoint", groups::CheckpointRequest::default(), NOBODY, "all that there is";
         "Versions/VersionList", groups::VersionListRequest {}, ANYBODY, "like the list of members";
+        "Activity/Top", groups::TopRequest::default(), NOBODY, "it names keys and clients";
         "Policies/PolicyGet", groups::PolicyGetRequest {}, NOBODY, "it names users and prefixes";
         "Policies/PolicySet", groups::PolicySetRequest { policy: "{}".into(), dry_run: false }, NOBODY, "limits";
     }

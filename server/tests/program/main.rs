@@ -24,4 +24,5 @@ mod restore;
 mod secrets;
 mod space;
 mod tls;
+mod top;
 mod versions;

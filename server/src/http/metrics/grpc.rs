@@ -18,7 +18,7 @@ use crate::clock;
 use crate::config::MetricsDetail;
 
 /// Codes by number, as the label `grpc_code` spells them.
-const CODES: [&str; 17] = [
+pub(crate) const CODES: [&str; 17] = [
     "OK",
     "Canceled",
     "Unknown",
@@ -122,6 +122,7 @@ methods! {
     SpaceUsage = "keelsonpb.Space", "SpaceUsage", "unary";
     SpaceKeyHistory = "keelsonpb.Space", "KeyHistory", "unary";
     BackupReportsBackupStored = "keelsonpb.BackupReports", "BackupStored", "unary";
+    ActivityTop = "keelsonpb.Activity", "Top", "unary";
 }
 
 impl Method {

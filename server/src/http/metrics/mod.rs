@@ -4,7 +4,7 @@
 //! * [`clients`]: requests by the version of the client.
 //! * [`disk`]: how long syncs and flushes take, observed by the threads that do them.
 //! * [`store`]: what the store knows of itself, read when somebody asks; `peers`: what passes between members.
-//! * `admission`: requests by class, and quotas by prefix.
+//! * `admission`: requests by class, and quotas by prefix. `writes`: writes by Kubernetes resource.
 //! * `groups`: the work of raft groups; `ranges`: the size and load of ranges, and the reconciler's actions.
 //! * `space`: keys and bytes by Kubernetes resource; `backups`: the time of the last one; `certificates`: when they expire.
 //! * [`process`]: the process as the kernel sees it, read when somebody asks.
@@ -27,6 +27,7 @@ mod ranges;
 mod space;
 pub mod store;
 mod versions;
+mod writes;
 
 use std::sync::{Arc, OnceLock};
 
@@ -53,6 +54,7 @@ use ranges::RangeCollector;
 use space::SpaceCollector;
 use store::{Facts, StoreCollector};
 use versions::VersionCollector;
+use writes::WriteCollector;
 
 /// Everything that this member counts itself.
 #[derive(Debug)]
@@ -236,6 +238,7 @@ impl Metrics {
         register(&self.registry, &EngineCollector::new(Arc::clone(store.engine())));
         register(&self.registry, &VersionCollector::new(store.clone()));
         register(&self.registry, &AdmissionCollector::new(store.clone()));
+        register(&self.registry, &WriteCollector::new(store.clone()));
         register(&self.registry, &GroupCollector::new(store.clone()));
         register(&self.registry, &RangeCollector::new(store.clone(), self.detail));
         register(&self.registry, &PeerCollector::new(store.clone()));

@@ -75,10 +75,12 @@ pub(super) async fn open_store(
     let mut options = settings.engine.clone();
     options.log.seed = seed;
     let (mut opened, known, is_newcomer) = open_engine(settings, &disk, &options, seed).await?;
+    let mut has_installed = is_newcomer;
     if let (Err(reason), Some(identity)) = (&opened, &known) {
         let dialer = settings.dialer.clone();
         if raft::renew_damaged(&disk, &options, identity, dialer, settings.election_ms, reason).await? {
             opened = open_engine(settings, &disk, &options, seed).await?.0;
+            has_installed = true;
         }
     }
     let opened = opened.map_err(ServeError::Open)?;
@@ -116,7 +118,11 @@ pub(super) async fn open_store(
         answers: Budget::new(settings.answer_bytes),
         seed,
     };
-    Ok(Store::open_with_spawners(opened, config, spawners, wake, keep).await?)
+    let store = Store::open_with_spawners(opened, config, spawners, wake, keep).await?;
+    if has_installed {
+        store.record_snapshot_install();
+    }
+    Ok(store)
 }
 
 /// Opens the engine, once a member that is to get what the others have has got it. Gives who the member is, if it was started before,
@@ -350,6 +356,7 @@ impl Member {
                 remote: Remote::Unknown,
                 client: Client::default(),
                 session: None,
+                registration: Arc::default(),
                 watches: crate::limits::watch_quota(),
                 in_use: None,
             },
@@ -464,7 +471,12 @@ impl Port {
         S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
     {
         let client = self.front.parts.clients.next(self.front.remote);
-        let front = Front { client, watches: crate::limits::watch_quota(), ..self.front };
+        let front = Front {
+            client,
+            registration: Arc::default(),
+            watches: crate::limits::watch_quota(),
+            ..self.front
+        };
         self.connections.serve_stream(stream, front, self.stopping).await;
     }
 }

@@ -6,7 +6,7 @@
 
 use std::convert::Infallible;
 use std::pin::Pin;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll};
 
 use axum::Router;
@@ -17,7 +17,7 @@ use hyper::body::Incoming;
 use parking_lot::Mutex;
 use raft::auth::Caller;
 use raft::policy::Client;
-use raft::{Store, WatchQuota};
+use raft::{Registration, Store, WatchQuota};
 use tokio::sync::oneshot;
 use tonic::Status;
 use tonic::body::Body;
@@ -103,6 +103,8 @@ pub(crate) struct Front {
     pub(crate) client: Client,
     /// What TLS tells of the other end: with a client's certificate, who it is. `None` in the clear.
     pub(crate) session: Option<Session>,
+    /// Describes the connection to the store's accounting, from its first request on.
+    pub(crate) registration: Arc<OnceLock<Registration>>,
     /// Shared by all watch streams of the connection.
     pub(crate) watches: WatchQuota,
     /// Dropped with the last clone: the connection is then no longer in use, nor a WebSocket that it became.
@@ -118,6 +120,7 @@ impl hyper::service::Service<Request<Incoming>> for Front {
     type Future = Answering;
 
     fn call(&self, request: Request<Incoming>) -> Answering {
+        self.registration.get_or_init(|| self.register(request.headers()));
         let kind = request.headers().get(header::CONTENT_TYPE).map(HeaderValue::as_bytes);
         let is_grpc = kind.is_some_and(|kind| kind.starts_with(b"application/grpc"));
         if is_grpc && self.surface.has_grpc() {
@@ -129,6 +132,14 @@ impl hyper::service::Service<Request<Incoming>> for Front {
 }
 
 impl Front {
+    fn register(&self, headers: &HeaderMap) -> Registration {
+        let address = if let Remote::Tcp(address) = self.remote { Some(address) } else { None };
+        let names = self.session.as_ref().and_then(|session| session.client.as_deref());
+        let common_name = names.map_or("", |names| &names.common_name);
+        let user_agent = headers.get(header::USER_AGENT).map_or(&[][..], HeaderValue::as_bytes);
+        self.parts.store.register_connection(self.client.connection, address, common_name, user_agent)
+    }
+
     /// A gRPC call whose messages are counted, that ends at its deadline, and is told of if it takes too long.
     fn observed(&self, mut request: Request<Source>) -> Answering {
         let deadline = match Deadline::of(request.headers()) {
@@ -260,6 +271,7 @@ impl Front {
             "keelsonpb.BackupReports" => {
                 ("keelsonpb.BackupReports", parts.services.backup_reports.clone().call(request))
             }
+            "keelsonpb.Activity" => ("keelsonpb.Activity", parts.services.activity.clone().call(request)),
             "keelsonpb.Backups" => ("keelsonpb.Backups", parts.services.backups.clone().call(request)),
             "keelsonpb.Versions" => ("keelsonpb.Versions", parts.services.versions.clone().call(request)),
             "keelsonpb.Policies" => ("keelsonpb.Policies", parts.services.policies.clone().call(request)),

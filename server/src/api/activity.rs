@@ -1,0 +1,49 @@
+//! `keelsonpb.Activity`: who loads the cluster. etcd has nothing like it.
+
+use std::sync::Arc;
+
+use raft::activity::{Query, Sort};
+use tonic::{Request, Response, Status};
+
+use super::Context;
+use crate::error::status;
+use crate::http::metrics::grpc::Method;
+use crate::pb::keelsonpb as pb;
+
+/// The service.
+#[derive(Debug, Clone)]
+pub(crate) struct ActivityApi(pub(super) Arc<Context>);
+
+#[tonic::async_trait]
+impl pb::activity_server::Activity for ActivityApi {
+    async fn top(&self, request: Request<pb::TopRequest>) -> Result<Response<pb::TopResponse>, Status> {
+        let call = self.0.begin(Method::ActivityTop, request.metadata())?;
+        let store = self.0.asked_by(request.extensions());
+        let respond = async {
+            let query = query(request.into_inner()).map_err(Status::invalid_argument)?;
+            let report = store.activity(&query).await.map_err(|error| status(&error))?;
+            let report = serde_json::to_string(&report).expect("plain data");
+            Ok(pb::TopResponse { header: self.0.header(store.revision()), report })
+        };
+        call.answer(respond.await)
+    }
+}
+
+fn query(request: pb::TopRequest) -> Result<Query, String> {
+    let mut query = Query::default();
+    query.sort = match pb::top_request::Sort::try_from(request.sort) {
+        Ok(pb::top_request::Sort::Requests) => Sort::Requests,
+        Ok(pb::top_request::Sort::Writes) => Sort::Writes,
+        Ok(pb::top_request::Sort::Reads) => Sort::Reads,
+        Ok(pb::top_request::Sort::Bytes) => Sort::Bytes,
+        Err(_) => {
+            return Err(format!("unknown sort order {}; use REQUESTS, WRITES, READS or BYTES", request.sort));
+        }
+    };
+    if request.limit != 0 {
+        query.limit = request.limit;
+    }
+    (query.prefix, query.depth) = (request.prefix, request.depth);
+    query.check()?;
+    Ok(query)
+}

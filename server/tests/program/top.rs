@@ -1,0 +1,192 @@
+//! `keelson top`, against three members with a heavy writer and a stalled watcher, and against one.
+
+#![allow(clippy::disallowed_methods, reason = "tests the real binary in real time")]
+
+use std::process::Output;
+use std::time::{Duration, Instant};
+
+use futures_util::stream::{self, StreamExt as _};
+use serde_json::{Value, json};
+use server::pb::etcdserverpb as pb;
+use server::pb::keelsonpb::TopRequest;
+use tonic::transport::Channel;
+
+use crate::common::clients::etcdserverpb::auth_client::AuthClient;
+use crate::common::clients::etcdserverpb::kv_client::KvClient;
+use crate::common::clients::etcdserverpb::watch_client::WatchClient;
+use crate::common::clients::keelsonpb::activity_client::ActivityClient;
+use crate::common::program::{Running, keelson, member, port};
+use crate::common::{page, soon};
+
+fn top(port: u16, words: &[&str]) -> Output {
+    keelson(&["top".to_owned(), format!("--endpoints=127.0.0.1:{port}")])
+        .args(words)
+        .output()
+        .expect("it runs")
+}
+
+fn text(port: u16, words: &[&str]) -> String {
+    let output = top(port, words);
+    assert!(output.status.success(), "{output:?}");
+    String::from_utf8(output.stdout).expect("text")
+}
+
+fn report(port: u16, words: &[&str]) -> Value {
+    serde_json::from_str(&text(port, &[words, &["--json"]].concat())).expect("JSON")
+}
+
+/// The first report for which `is_wanted` holds.
+async fn until(port: u16, is_wanted: impl Fn(&Value) -> bool) -> Value {
+    let deadline = Instant::now() + Duration::from_secs(30);
+    loop {
+        let report = report(port, &["--limit=100"]);
+        if is_wanted(&report) {
+            return report;
+        }
+        assert!(Instant::now() < deadline, "{report:#}");
+        tokio::time::sleep(Duration::from_millis(100)).await;
+    }
+}
+
+fn rows<'a>(report: &'a Value, table: &str) -> &'a [Value] {
+    report[table].as_array().expect("a table")
+}
+
+/// Its windows are small, so that a stream which nobody reads stalls soon.
+async fn connect(port: u16, user_agent: &str) -> Channel {
+    let endpoint = Channel::from_shared(format!("http://127.0.0.1:{port}")).expect("a URL");
+    let endpoint = endpoint.user_agent(user_agent).expect("a header").initial_stream_window_size(16 * 1024);
+    soon(endpoint.connect()).await.expect("it listens")
+}
+
+async fn put(channel: &Channel, key: &'static [u8], value_bytes: usize) {
+    let request =
+        pb::PutRequest { key: key.into(), value: vec![7; value_bytes].into(), ..Default::default() };
+    soon(KvClient::new(channel.clone()).put(request)).await.expect("it is written");
+}
+
+async fn watch(
+    channel: Channel,
+    key: &'static str,
+    end: &'static str,
+) -> tonic::Streaming<pb::WatchResponse> {
+    let create = pb::WatchCreateRequest { key: key.into(), range_end: end.into(), ..Default::default() };
+    let request =
+        pb::WatchRequest { request_union: Some(pb::watch_request::RequestUnion::CreateRequest(create)) };
+    let requests = stream::iter([request]).chain(stream::pending());
+    let mut responses = soon(WatchClient::new(channel).watch(requests)).await.expect("a stream").into_inner();
+    assert!(soon(responses.message()).await.expect("no error").expect("a response").created);
+    responses
+}
+
+#[tokio::test]
+async fn offenders_on_other_members_come_first_and_a_silent_member_is_named() {
+    let members = [(); 3].map(|()| (tempfile::tempdir().expect("a directory"), port(), port()));
+    let cluster = [0, 1, 2].map(|n| format!("m{n}=http://127.0.0.1:{}", members[n].2)).join(",");
+    let running = [0, 1, 2].map(|n| {
+        let (dir, client, peer) = &members[n];
+        let flags = [format!("--name=m{n}"), format!("--initial-cluster={cluster}")];
+        Running::begin(keelson(&member(dir.path(), *client, *peer)).args(flags))
+    });
+    running.iter().for_each(|(_, lines)| drop(lines.find("ready to serve client requests")));
+    let ports = [0, 1, 2].map(|n| members[n].1);
+    until(ports[0], |report| rows(report, "members").iter().all(|member| member["missing"].is_null())).await;
+
+    let _idle = watch(connect(ports[0], "idle").await, "/quiet", "").await;
+    let _stalled = watch(connect(ports[2], "stalled").await, "/registry/pods/", "/registry/pods0").await;
+    let (heavy, light) = (
+        [connect(ports[1], "heavy").await, connect(ports[2], "heavy").await],
+        connect(ports[0], "light").await,
+    );
+    for n in 0..60 {
+        put(&heavy[n % 2], b"/registry/pods/bad/hot", 64 * 1024).await;
+    }
+    put(&light, b"/registry/pods/good/\x1b[2J\xff", 1).await;
+    let list =
+        pb::RangeRequest { key: "/registry/".into(), range_end: "/registry0".into(), ..Default::default() };
+    soon(KvClient::new(light).range(list)).await.expect("a list");
+
+    let all = report(ports[0], &[]);
+    let starts = |value: &Value, prefix| value.as_str().expect("a string").starts_with(prefix);
+    assert_eq!(all["prefixes"][0]["name"], "/registry/pods/", "{all:#}");
+    assert_eq!(all["keys"][0]["name"], "/registry/pods/bad/hot");
+    assert!(starts(&all["clients"][0]["client"]["user_agent"], "heavy"), "{all:#}");
+    assert_eq!(rows(&all, "clients").len(), 2, "a client's connections to all members are one row");
+    assert_eq!(all["total"]["error"], 0.0);
+    assert!(all["total"]["read_bytes"].as_f64() > Some(65_536.0 / 12.0), "{all:#}");
+    assert!(rows(&all, "slowest").iter().any(|slow| slow["raft_ms"].as_f64() > slow["execute_ms"].as_f64()));
+    let watcher = &all["watchers"][0];
+    assert!(
+        starts(&watcher["client"]["user_agent"], "stalled") && watcher["lag_revisions"].as_u64() > Some(10),
+        "{all:#}"
+    );
+    assert_eq!(json!([watcher["member"], watcher["range_end"]]), json!(["m2", "/registry/pods0"]));
+    assert_eq!(json!([all["watcher_count"], all["lagging_watcher_count"]]), json!([2, 1]));
+    assert_eq!(report(ports[0], &["--sort=reads"])["prefixes"][0]["name"], "/registry/");
+
+    let table = text(ports[0], &["/registry/pods/"]);
+    for part in
+        ["Watchers: 1, 1 lagging", "  /registry/pods/bad/\n", r"good/\x1b[2J\xff", "leads group 0 in term"]
+    {
+        assert!(table.contains(part), "no {part:?} in:\n{table}");
+    }
+    let metrics = page(([127, 0, 0, 1], ports[1]).into(), "GET", "/metrics").await.text;
+    assert!(metrics.contains("keelson_resource_writes_total{resource=\"pods\"} 30\n"), "{metrics}");
+
+    let stop =
+        std::process::Command::new("kill").args(["-s", "STOP", &running[2].0.id().to_string()]).status();
+    assert!(stop.expect("kill runs").success());
+    let partial = text(ports[0], &[]);
+    assert!(partial.contains("2 of 3 members") && partial.contains("member m2 is missing: "), "{partial}");
+    assert!(partial.contains("m1 started"), "{partial}");
+}
+
+#[tokio::test]
+async fn it_names_users_needs_root_and_rejects_bad_queries() {
+    let (dir, client) = (tempfile::tempdir().expect("a directory"), port());
+    let _running = Running::ready(keelson(&member(dir.path(), client, port())).arg("--bcrypt-cost=4"));
+    let channel = connect(client, "test").await;
+    for (request, want) in [
+        (TopRequest { limit: 101, ..Default::default() }, "from 1 to 100"),
+        (TopRequest { depth: 17, ..Default::default() }, "at most 16"),
+        (TopRequest { prefix: vec![0; 257].into(), ..Default::default() }, "at most 256"),
+        (TopRequest { sort: 9, ..Default::default() }, "unknown sort order 9"),
+    ] {
+        let status = soon(ActivityClient::new(channel.clone()).top(request)).await.expect_err(want);
+        assert!(status.code() == tonic::Code::InvalidArgument && status.message().contains(want), "{status}");
+    }
+    for word in ["--limit=0", "--depth=17", "--sort=size", "--interval=0", &"p".repeat(257)] {
+        assert_eq!(top(client, &[word]).status.code(), Some(2), "{word}");
+    }
+
+    let mut auth = AuthClient::new(channel.clone());
+    let (name, password) = ("root".to_owned(), "secret".to_owned());
+    let user =
+        pb::AuthUserAddRequest { name: name.clone(), password: password.clone(), ..Default::default() };
+    soon(auth.user_add(user)).await.expect("a user");
+    let grant = pb::AuthUserGrantRoleRequest { user: name.clone(), role: name.clone() };
+    soon(auth.user_grant_role(grant)).await.expect("a role");
+    soon(auth.auth_enable(pb::AuthEnableRequest {})).await.expect("it is enabled");
+    let token = soon(auth.authenticate(pb::AuthenticateRequest { name, password })).await.expect("a token");
+
+    // A transaction counts under the key that it may write, in whichever branch.
+    let write = pb::PutRequest { key: "/a/written".into(), ..Default::default() };
+    let read = pb::RangeRequest { key: "/a/read".into(), ..Default::default() };
+    let [success, failure] =
+        [pb::request_op::Request::RequestRange(read), pb::request_op::Request::RequestPut(write)]
+            .map(|request| vec![pb::RequestOp { request: Some(request) }]);
+    let mut txn = tonic::Request::new(pb::TxnRequest { compare: Vec::new(), success, failure });
+    txn.metadata_mut().insert("token", token.into_inner().token.parse().expect("a header"));
+    soon(KvClient::new(channel).txn(txn)).await.expect("it runs");
+
+    let denied = top(client, &[]);
+    assert!(
+        !denied.status.success() && String::from_utf8_lossy(&denied.stderr).contains("--user root"),
+        "{denied:?}"
+    );
+    let report = report(client, &["--user=root:secret"]);
+    assert_eq!(
+        json!([report["keys"][0]["name"], report["clients"][0]["client"]["user"], report["total"]["reads"]]),
+        json!(["/a/written", "root", 0.0])
+    );
+}
