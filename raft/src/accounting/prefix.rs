@@ -1,5 +1,6 @@
 //! The prefix that a key is shown under, and its Kubernetes resource.
 
+use crate::types::Resource;
 use crate::types::activity::Query;
 
 /// The default of kube-apiserver's `--etcd-prefix`.
@@ -17,26 +18,19 @@ pub(super) fn row_of<'a>(key: &'a [u8], query: &Query) -> &'a [u8] {
 
 /// The resource of a key of Kubernetes as kubectl names it, such as `pods` or `widgets.example.com`.
 pub(super) fn resource_of(key: &[u8]) -> Option<String> {
-    let path = std::str::from_utf8(&resource_prefix(key)?[REGISTRY.len()..]).ok()?.strip_suffix('/')?;
-    let name = match path {
-        "minions" => "nodes".to_owned(),
-        "services/specs" => "services".to_owned(),
-        "services/endpoints" => "endpoints".to_owned(),
-        _ => path
-            .split_once('/')
-            .map_or_else(|| path.to_owned(), |(group, plural)| format!("{plural}.{group}")),
-    };
+    let name = String::from_utf8(resource(key)?.name()).ok()?;
     let is_name =
         |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || matches!(byte, b'.' | b'-');
-    (!name.is_empty() && name.bytes().all(is_name)).then_some(name)
+    name.bytes().all(is_name).then_some(name)
 }
 
 /// `/registry/RESOURCE/` or `/registry/GROUP/RESOURCE/`.
 fn resource_prefix(key: &[u8]) -> Option<&[u8]> {
-    let rest = key.strip_prefix(REGISTRY)?;
-    let first = &rest[..rest.iter().position(|byte| *byte == b'/')?];
-    let is_nested = first.contains(&b'.') || first == b"services";
-    Some(directories(key, REGISTRY.len(), if is_nested { 2 } else { 1 }))
+    Some(&key[..=REGISTRY.len() + resource(key)?.path.len()])
+}
+
+fn resource(key: &[u8]) -> Option<Resource<'_>> {
+    Resource::of_key(key.strip_prefix(REGISTRY)?).map(|(resource, _)| resource)
 }
 
 /// The first `after` bytes of `key`, and up to `count` segments that end with a slash. A slash right after those bytes ends none.

@@ -23,8 +23,8 @@ use crate::types::policy::Policy;
 use crate::types::request::{Alarm, AlarmKind};
 
 const EVENTS_MAX: usize = ROWS_MAX as usize;
-/// Changes of ranges that one tick lists. More are counted, so that they do not displace all other events.
-const RANGE_EVENTS_MAX: usize = 10;
+/// Changes of ranges that one tick lists. More are one event, so that they do not displace all other events.
+const RANGE_EVENTS_MAX: usize = 5;
 
 /// See the module's text.
 pub(crate) struct EventLog {
@@ -157,8 +157,12 @@ fn changes(old: &Facts, new: &Facts, observer: &str) -> Vec<(&'static str, Strin
         let what = if after.is_some() { "raised" } else { "cleared" };
         events.push(("alarm", format!("{kind} alarm {what} for {}", name(alarm.member))));
     }
-    let mut ranges = differences(&old.ranges, &new.ranges);
-    for (start, before, after) in ranges.by_ref().take(RANGE_EVENTS_MAX) {
+    let mut ranges: Vec<_> = differences(&old.ranges, &new.ranges).collect();
+    if ranges.len() > RANGE_EVENTS_MAX {
+        events.push(("range", format!("{} ranges changed", ranges.len())));
+        ranges.clear();
+    }
+    for (start, before, after) in ranges {
         let start = printable(start, KEY_BYTES_MAX);
         let text = match (before, after) {
             (None, Some(group)) => format!("range split at \"{start}\", in group {group}"),
@@ -166,9 +170,6 @@ fn changes(old: &Facts, new: &Facts, observer: &str) -> Vec<(&'static str, Strin
             (_, None) => format!("ranges merged at \"{start}\""),
         };
         events.push(("range", text));
-    }
-    if let more @ 1.. = ranges.count() {
-        events.push(("range", format!("{more} more ranges changed")));
     }
     if new.cluster_version != old.cluster_version {
         events.push(("version", format!("cluster version is now {}", new.cluster_version)));
@@ -231,9 +232,6 @@ mod tests {
         }
         let mut new = old.clone();
         new.ranges.extend((0..500).map(|n| (format!("x{n}").into(), 0)));
-        assert_eq!(
-            changes(&old, &new, "a")[RANGE_EVENTS_MAX..],
-            [("range", "490 more ranges changed".to_owned())]
-        );
+        assert_eq!(changes(&old, &new, "a"), [("range", "500 ranges changed".to_owned())]);
     }
 }

@@ -181,13 +181,13 @@ impl Store {
         }
         parts.availability.check_replicating()?;
 
+        self.enter(Phase::Queue);
         if self.caller == Caller::Impostor {
             return Err(Error::InvalidToken);
         }
-        self.enter(Phase::Queue);
         let permit = parts.gate.admit_command(&command, self.sender()).await?;
-        self.enter(Phase::Raft);
         let _slot = parts.router.reserve()?;
+        self.enter(Phase::Raft);
         let result = parts.router.submit(command.by(self.caller.clone()), self.shard.number).await;
         if let (Some(mut permit), Ok(response)) = (permit, &result) {
             permit.charge(Profile::cost_of_response(&response.answer));

@@ -39,6 +39,7 @@ pub(crate) use command::{Command, Internal, Request, Response, Write};
 pub(crate) use counters::Counters;
 pub use dialer::{Connection, Dialer, Dialing};
 pub use error::{Error, Result};
+pub(crate) use kubernetes::Resource;
 pub(crate) use lock::{Lock, TxnId};
 pub(crate) use range_rules::path_of;
 pub(crate) use reply::{Reply, Settled};

@@ -69,13 +69,16 @@ async fn watch(
     channel: Channel,
     key: &'static str,
     end: &'static str,
+    count: usize,
 ) -> tonic::Streaming<pb::WatchResponse> {
     let create = pb::WatchCreateRequest { key: key.into(), range_end: end.into(), ..Default::default() };
     let request =
         pb::WatchRequest { request_union: Some(pb::watch_request::RequestUnion::CreateRequest(create)) };
-    let requests = stream::iter([request]).chain(stream::pending());
+    let requests = stream::iter(vec![request; count]).chain(stream::pending());
     let mut responses = soon(WatchClient::new(channel).watch(requests)).await.expect("a stream").into_inner();
-    assert!(soon(responses.message()).await.expect("no error").expect("a response").created);
+    for _ in 0..count {
+        assert!(soon(responses.message()).await.expect("no error").expect("a response").created);
+    }
     responses
 }
 
@@ -92,8 +95,9 @@ async fn offenders_on_other_members_come_first_and_a_silent_member_is_named() {
     let ports = [0, 1, 2].map(|n| members[n].1);
     until(ports[0], |report| rows(report, "members").iter().all(|member| member["missing"].is_null())).await;
 
-    let _idle = watch(connect(ports[0], "idle").await, "/quiet", "").await;
-    let _stalled = watch(connect(ports[2], "stalled").await, "/registry/pods/", "/registry/pods0").await;
+    // More than one step of the survey.
+    let _idle = watch(connect(ports[0], "idle").await, "/quiet", "", 2500).await;
+    let _stalled = watch(connect(ports[2], "stalled").await, "/registry/pods/", "/registry/pods0", 1).await;
     let (heavy, light) = (
         [connect(ports[1], "heavy").await, connect(ports[2], "heavy").await],
         connect(ports[0], "light").await,
@@ -121,7 +125,7 @@ async fn offenders_on_other_members_come_first_and_a_silent_member_is_named() {
         "{all:#}"
     );
     assert_eq!(json!([watcher["member"], watcher["range_end"]]), json!(["m2", "/registry/pods0"]));
-    assert_eq!(json!([all["watcher_count"], all["lagging_watcher_count"]]), json!([2, 1]));
+    assert_eq!(json!([all["watcher_count"], all["lagging_watcher_count"]]), json!([2501, 1]));
     assert_eq!(report(ports[0], &["--sort=reads"])["prefixes"][0]["name"], "/registry/");
 
     let table = text(ports[0], &["/registry/pods/"]);
