@@ -65,6 +65,8 @@ fn codecs() -> Vec<Codec> {
         Codec::postcard::<Option<BTreeSet<u64>>>("VOTERS.response"),
         Codec::json::<crate::types::activity::Query>("ACTIVITY"),
         Codec::json::<crate::accounting::Part>("ACTIVITY.response"),
+        Codec::postcard::<()>("MEMBER_STATE"),
+        Codec::postcard::<crate::MemberState>("MEMBER_STATE.response"),
         Codec::postcard::<()>("DISK"),
         Codec::postcard::<DiskReport>("DISK.response"),
         Codec::postcard::<FormatVersion>("PREPARE_VERSION"),

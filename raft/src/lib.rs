@@ -52,6 +52,7 @@ mod types;
 mod watch;
 
 pub use accounting::{Registration, Trace};
+pub use cluster::{MemberState, MemberStateError};
 pub use consensus::{Committer, LogRead, LogReads};
 pub use local::{
     Division, Identity, MemberRules, Origin, StoreConfig, has_same_flags, is_store_file, sealed_json,

@@ -6,7 +6,7 @@
 //! * `members`: keeps raft's membership in step with the members. `version`: raises the cluster version.
 //! * `space`: the NOSPACE alarm. `reclaim`: flushing and freeing space on request. `disk_guard`: full and stalled disks.
 //! * `compare`: checks that all members have the same data. `ranges`: splits, merges and moves ranges by the range policy.
-//! * `retirement`: stops a retired group.
+//! * `retirement`: stops a retired group. `member_state`: each member's progress and disk usage, for display.
 //!
 //! It knows nothing of the API: the store checks requests before they get here.
 
@@ -14,6 +14,7 @@ mod activity;
 mod compare;
 mod disk_guard;
 mod events;
+mod member_state;
 mod members;
 mod peer_service;
 mod peers;
@@ -30,6 +31,7 @@ pub(crate) use disk_guard::DiskGuard;
 #[cfg(test)]
 pub(crate) use disk_guard::DiskReport;
 pub(crate) use events::EventLog;
+pub use member_state::{MemberState, MemberStateError};
 pub(crate) use members::{Reconciler, until_followed};
 pub(crate) use peer_service::PeerService;
 pub(crate) use peers::Peers;

@@ -4,12 +4,14 @@ use std::io;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use engine::Engine;
 use parking_lot::Mutex;
 use serde::de::DeserializeOwned;
 
 use super::RangeManager;
 use super::activity::Activity;
 use super::disk_guard::DiskGuard;
+use super::member_state::MemberState;
 use super::members::agreed_voters;
 use super::peers::Peers;
 use super::router::Router;
@@ -28,6 +30,9 @@ use crate::watch::Sources;
 pub(crate) struct PeerService {
     pub(crate) links: Arc<Links>,
     pub(crate) peers: Arc<Peers>,
+    pub(crate) engine: Arc<Engine>,
+    /// Negative: none.
+    pub(crate) quota_bytes: i64,
     pub(crate) raft: RaftService,
     pub(crate) router: Arc<Router>,
     pub(crate) ranges: Arc<RangeManager>,
@@ -104,6 +109,7 @@ impl PeerService {
                 &self.raft.groups,
                 decode_request(&request)?,
             )),
+            kinds::MEMBER_STATE => codec::encode(&MemberState::local(&self.engine, self.quota_bytes)),
             kinds::DISK => codec::encode(&self.disk_guard.report_to_peer()),
             kinds::PREPARE_VERSION => codec::encode(&self.version.prepare(decode_request(&request)?)),
             kinds::OPEN_HISTORY => codec::encode(&self.histories.open(from, decode_request(&request)?).await),

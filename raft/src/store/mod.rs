@@ -10,7 +10,7 @@
 //! * `recovery`: whether the member may serve. `group_shards`: the shards of the other groups.
 //! * `kv`, `lease`, `maintenance`, `cluster`, `auth`: etcd's services.
 //! * `activity`, `groups`, `policy`, `ranges`, `space`, `versions`: Keelson's own.
-//! * `status`: status and metrics. `background`: the steps that the owner runs on its own threads.
+//! * `status`, `member_states`: status and metrics. `background`: the steps that the owner runs on its own threads.
 
 mod activity;
 mod auth;
@@ -22,6 +22,7 @@ mod kv;
 mod lease;
 mod lifecycle;
 mod maintenance;
+mod member_states;
 mod open;
 mod policy;
 mod ranges;

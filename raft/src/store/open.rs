@@ -218,6 +218,8 @@ impl Store {
             activity,
             links: links.clone(),
             peers,
+            engine: engine.clone(),
+            quota_bytes: config.quota_bytes,
             raft: RaftService {
                 groups: groups.clone(),
                 other_groups: other_groups.clone(),

@@ -38,3 +38,5 @@ pub(crate) const SET_SUMMARY: u8 = 35;
 pub(crate) const WATCH: u8 = 30;
 /// What are your clients doing? An `activity::Query`. The response is a `Part`. Both are JSON; only at cluster version 3.
 pub(crate) const ACTIVITY: u8 = 42;
+/// What is your revision, and how full is your disk? The response is a `MemberState`; only at cluster version 3.
+pub(crate) const MEMBER_STATE: u8 = 44;

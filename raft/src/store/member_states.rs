@@ -1,0 +1,22 @@
+//! The progress and disk usage of all members.
+
+use std::collections::BTreeMap;
+
+use futures_util::future::join_all;
+
+use super::Store;
+use crate::cluster::{MemberState, MemberStateError};
+
+impl Store {
+    /// Asks every member for its state, and returns the responses by member ID. Needs no leader, and takes at most a second.
+    pub async fn member_states(&self) -> BTreeMap<u64, Result<MemberState, MemberStateError>> {
+        let parts = &*self.parts;
+        let state = async |member: u64| {
+            if member == self.member_id() {
+                return (member, Ok(MemberState::local(&parts.engine, parts.config.quota_bytes)));
+            }
+            (member, MemberState::fetch(&parts.links, member).await)
+        };
+        join_all(parts.applied.member_ids().into_iter().map(state)).await.into_iter().collect()
+    }
+}
