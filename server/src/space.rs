@@ -112,6 +112,24 @@ pub fn printable(key: &[u8]) -> String {
     text
 }
 
+/// The inverse of [`printable`]; `None` if a backslash begins anything else.
+#[must_use]
+pub fn unescape(mut text: &[u8]) -> Option<Vec<u8>> {
+    let digit = |digit: &u8| char::from(*digit).to_digit(16).map(|digit| digit as u8);
+    let mut key = Vec::with_capacity(text.len());
+    loop {
+        let (byte, rest) = match text {
+            [] => return Some(key),
+            [b'\\', b'\\', rest @ ..] => (b'\\', rest),
+            [b'\\', b'x', high, low, rest @ ..] => (digit(high)? * 16 + digit(low)?, rest),
+            [b'\\', ..] => return None,
+            [byte, rest @ ..] => (*byte, rest),
+        };
+        key.push(byte);
+        text = rest;
+    }
+}
+
 fn limit(requested: u32) -> usize {
     if requested == 0 { ROWS_DEFAULT } else { requested as usize }
 }
@@ -124,4 +142,20 @@ fn table(table: &Table, name_of: fn(&[u8]) -> Vec<u8>) -> pb::SpaceUsageTable {
 fn row(name: Vec<u8>, size: &Size) -> pb::SpaceUsageRow {
     let Size { keys, live_bytes, history_bytes, keys_error, bytes_error, .. } = *size;
     pb::SpaceUsageRow { name: name.into(), keys, live_bytes, history_bytes, keys_error, bytes_error }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_printed_key_can_be_given_back() {
+        let key: Vec<u8> = (0..=255).chain(*br"\x41\\").collect();
+        let printed = printable(&key);
+        assert!(printed.bytes().all(|byte| (b' '..=b'~').contains(&byte)), "{printed}");
+        assert_eq!(unescape(printed.as_bytes()), Some(key));
+        for bad in [r"\", r"\n", r"\x4", r"\x+4", r"\xgg"] {
+            assert_eq!(unescape(bad.as_bytes()), None, "{bad}");
+        }
+    }
 }

@@ -4,6 +4,7 @@ use std::ffi::OsStr;
 
 use bytes::Bytes;
 use raft::space::{ROWS_DEFAULT, ROWS_MAX};
+use server::space::unescape;
 use tonic::{Code, Status};
 
 use super::Failure;
@@ -45,37 +46,5 @@ pub(super) fn failure(status: &Status) -> Failure {
             Failure::failed(&format!("{}; this command needs the root role", status.message()))
         }
         _ => Failure::failed(&status.message()),
-    }
-}
-
-fn unescape(mut text: &[u8]) -> Option<Vec<u8>> {
-    let digit = |digit: &u8| char::from(*digit).to_digit(16).map(|digit| digit as u8);
-    let mut key = Vec::with_capacity(text.len());
-    loop {
-        let (byte, rest) = match text {
-            [] => return Some(key),
-            [b'\\', b'\\', rest @ ..] => (b'\\', rest),
-            [b'\\', b'x', high, low, rest @ ..] => (digit(high)? * 16 + digit(low)?, rest),
-            [b'\\', ..] => return None,
-            [byte, rest @ ..] => (*byte, rest),
-        };
-        key.push(byte);
-        text = rest;
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_printed_key_can_be_given_back() {
-        let key: Vec<u8> = (0..=255).chain(*br"\x41\\").collect();
-        let printed = server::space::printable(&key);
-        assert!(printed.bytes().all(|byte| (b' '..=b'~').contains(&byte)), "{printed}");
-        assert_eq!(unescape(printed.as_bytes()), Some(key));
-        for bad in [r"\", r"\n", r"\x4", r"\x+4", r"\xgg"] {
-            assert_eq!(unescape(bad.as_bytes()), None, "{bad}");
-        }
     }
 }

@@ -27,6 +27,7 @@ pub(crate) struct Addresses {
     pub(crate) listen_client: Vec<ListenUrl>,
     pub(crate) listen_client_http: Vec<ListenUrl>,
     pub(crate) listen_metrics: Vec<ListenUrl>,
+    pub(crate) listen_status: Vec<ListenUrl>,
     pub(crate) listen_peer: Vec<ListenUrl>,
     /// Sorted.
     pub(crate) advertise_client: Vec<String>,
@@ -89,6 +90,7 @@ pub(crate) fn resolve(
         listen_client: bindable(given, "listen-client-urls", &listen_client)?,
         listen_client_http: bindable(given, "listen-client-http-urls", listen_client_http)?,
         listen_metrics: bindable(given, "listen-metrics-urls", listen_metrics)?,
+        listen_status: bindable(given, "listen-status-urls", &flags.own.listen_status_urls)?,
         listen_peer: bindable(given, "listen-peer-urls", &listen_peer)?,
         advertise_client: texts(&advertise_client),
         advertise_peer: texts(&advertise_peer),
@@ -98,6 +100,7 @@ pub(crate) fn resolve(
         ("listen-client-urls", &addresses.listen_client),
         ("listen-client-http-urls", &addresses.listen_client_http),
         ("listen-metrics-urls", &addresses.listen_metrics),
+        ("listen-status-urls", &addresses.listen_status),
         ("listen-peer-urls", &addresses.listen_peer),
     ])?;
     Ok(addresses)

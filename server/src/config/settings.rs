@@ -43,6 +43,8 @@ pub struct Config {
     pub listen_client_http_urls: Vec<ListenUrl>,
     /// For /metrics, /health, /livez and /readyz only. May be empty.
     pub listen_metrics_urls: Vec<ListenUrl>,
+    /// For the status page. May be empty.
+    pub(crate) listen_status_urls: Vec<ListenUrl>,
     /// For other members. Never empty.
     pub listen_peer_urls: Vec<ListenUrl>,
     /// What clients are told to connect to; sorted.

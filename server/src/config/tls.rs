@@ -38,14 +38,14 @@ pub(super) fn protocol(flags: &Flags, given: &[Given]) -> Result<Protocol, Confi
         .map_err(|reason| broken_rule(given, culprit, format!("--{culprit}: {reason}")))
 }
 
-/// TLS for clients; `None` if no listener of theirs speaks it. `metrics` are the listeners for metrics alone.
+/// TLS for clients; `None` if no listener of theirs speaks it. `metrics` and `status` are the listeners for metrics and for the status page.
 ///
 /// # Errors
 /// [`ConfigError::Invalid`] if a listener lacks a certificate, or two flags do not fit together.
 pub(super) fn for_clients(
     flags: &Flags,
     given: &[Given],
-    (clients, metrics): (&[&ListenUrl], &[ListenUrl]),
+    (clients, metrics, status): (&[&ListenUrl], &[ListenUrl], &[ListenUrl]),
     data_dir: &Path,
     notices: &mut Vec<Notice>,
 ) -> Result<Option<TlsSettings>, ConfigError> {
@@ -62,7 +62,8 @@ pub(super) fn for_clients(
     warn_of_clear(clients.iter().copied(), has_certificate, authentication, notices);
     let is_secure = |url: &&ListenUrl| url.encryption != Encryption::Off;
     let client = clients.iter().copied().find(is_secure);
-    if client.is_none() && !metrics.iter().any(|url| is_secure(&url)) {
+    check_status(flags, given, status, (has_certificate, client.is_some()), notices)?;
+    if client.is_none() && !metrics.iter().chain(status).any(|url| is_secure(&url)) {
         return Ok(None);
     }
     if !has_certificate {
@@ -96,10 +97,42 @@ pub(super) fn for_clients(
     };
     let own = Certificate::Own {
         dir: data_dir.join("fixtures").join("client"),
-        hosts: hosts(clients.iter().copied().chain(metrics)),
+        hosts: hosts(clients.iter().copied().chain(metrics).chain(status)),
         years: years(flags, given)?,
     };
     asked.settings(protocol(flags, given)?, own, given).map(Some)
+}
+
+/// The status page names keys, so it must not be a way around the client port's certificates.
+fn check_status(
+    flags: &Flags,
+    given: &[Given],
+    status: &[ListenUrl],
+    (has_certificate, clients_use_tls): (bool, bool),
+    notices: &mut Vec<Notice>,
+) -> Result<(), ConfigError> {
+    const FLAG: &str = "listen-status-urls";
+    for url in status {
+        if url.encryption != Encryption::Off && !has_certificate {
+            return Err(broken_rule(
+                given,
+                FLAG,
+                format!("--{FLAG}: https needs --cert-file and --key-file"),
+            ));
+        }
+        if url.encryption != Encryption::On && clients_use_tls {
+            if !flags.security.trusted_ca_file.is_empty() {
+                let rule = format!(
+                    "--{FLAG}: {url} would bypass the client certificates that --trusted-ca-file requires; use https"
+                );
+                return Err(broken_rule(given, FLAG, rule));
+            }
+            notices.push(Notice::Warning(format!(
+                "the status page at {url} sends keys and passwords unencrypted, although the client port uses TLS"
+            )));
+        }
+    }
+    Ok(())
 }
 
 /// TLS between members; `None` if this member has no peer certificate. `others` are the URLs of all.

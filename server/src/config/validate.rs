@@ -72,7 +72,8 @@ pub(super) fn validate(
         PathBuf::from(&flags.member.data_dir)
     };
     let clients: Vec<_> = addresses.listen_client.iter().chain(&addresses.listen_client_http).collect();
-    let listeners = (clients.as_slice(), addresses.listen_metrics.as_slice());
+    let listeners =
+        (clients.as_slice(), addresses.listen_metrics.as_slice(), addresses.listen_status.as_slice());
     let others = addresses.initial_cluster.iter().flat_map(|member| &member.peer_urls);
     let (client_tls, peer_tls) = match purpose {
         Purpose::Serve => (
@@ -101,6 +102,7 @@ pub(super) fn validate(
         listen_client_urls: addresses.listen_client,
         listen_client_http_urls: addresses.listen_client_http,
         listen_metrics_urls: addresses.listen_metrics,
+        listen_status_urls: addresses.listen_status,
         listen_peer_urls: addresses.listen_peer,
         client_tls,
         peer_tls,

@@ -58,7 +58,7 @@ impl Access {
 }
 
 /// The name of the host that a request is addressed to; empty if it says none.
-fn host(request: &Request) -> &str {
+pub(super) fn host(request: &Request) -> &str {
     // HTTP/2 has it in the URI.
     let host = match request.uri().authority() {
         Some(authority) => Some(authority.as_str()),

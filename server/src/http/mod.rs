@@ -6,6 +6,7 @@
 //! | --- | --- |
 //! | client | `/version` `/health` `/livez[/check]` `/readyz[/check]` `/metrics` `/debug/vars`, `/v3/*` for the JSON gateway, `/debug/pprof/*` if asked for |
 //! | metrics | `/health` `/livez[/check]` `/readyz[/check]` `/metrics` |
+//! | status | the status page; see `status` |
 //! | peer | `/version` `/members`; `/keelson/join` is in `serve/auto_join` |
 
 mod access;
@@ -13,6 +14,7 @@ mod health;
 pub(crate) mod members;
 pub mod metrics;
 mod profiles;
+pub(crate) mod status;
 mod vars;
 pub mod version;
 

@@ -22,6 +22,7 @@ use super::request::front::Surface;
 use super::shard::{self, Arrival, Door};
 use super::startup::auto_join::{Admission, AutoJoin, Candidate, promote_self};
 use super::startup::{conversion, first_start, sets};
+use crate::config::ListenUrl;
 use crate::data_dir::permissions::restrict_for_server;
 use crate::flag::{Flag, FlagPole};
 use crate::runtime::executor::Executor;
@@ -39,6 +40,7 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 /// Any of [`ServeError`].
 pub(super) fn run(
     settings: Settings,
+    status_urls: &[ListenUrl],
     auto_join: Option<&AutoJoin>,
     stop: FlagPole,
     ready: &Sender<Vec<SocketAddr>>,
@@ -47,7 +49,8 @@ pub(super) fn run(
     loop {
         let runtime = shard_threads::runtime()?;
         let threads = ShardThreads::start(runtime.handle(), settings.shards_max)?;
-        if runtime.block_on(serve(settings.clone(), &threads, auto_join, stop.clone(), ready))? != End::Behind
+        if runtime.block_on(serve(settings.clone(), status_urls, &threads, auto_join, stop.clone(), ready))?
+            != End::Behind
         {
             return Ok(());
         }
@@ -56,6 +59,7 @@ pub(super) fn run(
 
 async fn serve(
     mut settings: Settings,
+    status_urls: &[ListenUrl],
     threads: &ShardThreads,
     auto_join: Option<&AutoJoin>,
     stop: FlagPole,
@@ -79,7 +83,7 @@ async fn serve(
     // In this order a second server on the same directory and ports hears of the directory, and one that is refused for
     // its ports has made none.
     let taken = data_dir::take_existing(&settings.data_dir)?;
-    let listeners: Vec<_> = bind(&settings.listen)?.into_iter().map(Arc::new).collect();
+    let listeners: Vec<_> = bind(&settings.listen, status_urls)?.into_iter().map(Arc::new).collect();
     let disk = match taken {
         Some(disk) => disk,
         None => data_dir::make(&settings.data_dir)?,
@@ -90,9 +94,10 @@ async fn serve(
     let disk: Arc<dyn Disk> = Arc::new(restrict_for_server(disk));
     // Second names of files, which a killed process left.
     let _ = std::fs::remove_dir_all(settings.data_dir.join(checkpoints::FOLDER));
-    let has_member = answer_early(&listeners, Surface::Metrics, &settings.listen, |request| {
-        pages::without_store(request.uri().path())
-    });
+    let has_member =
+        answer_early(&listeners, &[Surface::Metrics, Surface::Status], &settings.listen, |request| {
+            pages::without_store(request.uri().path())
+        });
     if conversion::run(&settings, &disk, stop.flag()).await? == raft::format1::Outcome::Stopped {
         return Ok(End::Over);
     }
@@ -119,6 +124,9 @@ async fn serve(
         } else {
             first_start::warn_if_alone(&settings, &member.store().members());
         }
+        if !status_urls.is_empty() {
+            member = member.with_status_page(&settings);
+        }
         serve_all(member, &settings, threads, (listeners, has_member), ready)
     })
     .await
@@ -140,7 +148,7 @@ async fn decide_start(
         return Ok(());
     };
     let responder = Arc::clone(&candidate);
-    let _responding = answer_early(listeners, Surface::Peer, &settings.listen, move |request| {
+    let _responding = answer_early(listeners, &[Surface::Peer], &settings.listen, move |request| {
         responder.respond(request.method(), request.uri().path())
     });
     if has_data {
@@ -151,16 +159,16 @@ async fn decide_start(
     Ok(())
 }
 
-/// Serves the listeners of `surface` with `respond` until the flag is raised or dropped: there may be no store for long, while the member
+/// Serves the listeners of `surfaces` with `respond` until the flag is raised or dropped: there may be no store for long, while the member
 /// waits for its peers or copies their data.
 fn answer_early(
     listeners: &[Arc<Listener>],
-    surface: Surface,
+    surfaces: &[Surface],
     listen: &ListenSettings,
     respond: impl Fn(&Request<Incoming>) -> axum::response::Response + Clone + Send + Sync + 'static,
 ) -> FlagPole {
     let has_member = FlagPole::new();
-    for listener in listeners.iter().filter(|listener| listener.surface == surface) {
+    for listener in listeners.iter().filter(|listener| surfaces.contains(&listener.surface)) {
         let (connections, over) = (Connections::new(listen, Executor::default()), has_member.flag());
         let respond = respond.clone();
         let serve = move |Arrival { socket, security, .. }| {
@@ -272,13 +280,14 @@ fn look(settings: &Settings) -> Result<(), ServeError> {
     }
 }
 
-fn bind(listen: &ListenSettings) -> Result<Vec<Listener>, ServeError> {
+fn bind(listen: &ListenSettings, status: &[ListenUrl]) -> Result<Vec<Listener>, ServeError> {
     let client = if listen.client_http.is_empty() { Surface::Client } else { Surface::Grpc };
     let all = [
-        (&listen.client, client),
+        (listen.client.as_slice(), client),
         (&listen.client_http, Surface::Http),
         (&listen.metrics, Surface::Metrics),
         (&listen.peer, Surface::Peer),
+        (status, Surface::Status),
     ];
     let urls = all.into_iter().flat_map(|(urls, surface)| urls.iter().map(move |url| (url, surface)));
     let bind = |(url, surface)| {
@@ -292,6 +301,7 @@ fn announce(listener: &Listener) {
     let (traffic, address) = (listener.surface.traffic(), &listener.address);
     match listener.surface {
         Surface::Metrics => tracing::info!(address, "serving metrics"),
+        Surface::Status => tracing::info!(address, "serving the status page"),
         Surface::Peer => tracing::info!(address, "serving peer traffic"),
         Surface::Client | Surface::Grpc | Surface::Http => {
             if !matches!(listener.security, Security::Tls(_)) {

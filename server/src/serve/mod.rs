@@ -33,7 +33,7 @@ use std::net::SocketAddr;
 
 use crossbeam_channel::RecvTimeoutError;
 
-use crate::config::{ClusterState, Config, ids};
+use crate::config::{ClusterState, Config, ListenUrl, ids};
 use crate::data_dir;
 use crate::discovery::Discovery;
 use crate::flag::FlagPole;
@@ -59,21 +59,27 @@ pub struct Server {
 }
 
 impl Server {
-    /// Starts a server; it is ready when this returns. Discovery, `--import-etcd-data` and `--auto-join` are not part of the settings:
-    /// they need [`run`].
+    /// Starts a server; it is ready when this returns. Discovery, `--import-etcd-data`, `--auto-join` and the status page are not part
+    /// of the settings: they need [`run`].
     ///
     /// # Errors
     /// Any of [`ServeError`]; nothing runs on then.
     pub fn start(settings: Settings) -> Result<Server, ServeError> {
-        Server::start_with(settings, None)
+        Server::start_with(settings, Vec::new(), None)
     }
 
-    fn start_with(settings: Settings, auto_join: Option<AutoJoin>) -> Result<Server, ServeError> {
+    fn start_with(
+        settings: Settings,
+        status_urls: Vec<ListenUrl>,
+        auto_join: Option<AutoJoin>,
+    ) -> Result<Server, ServeError> {
         let stop = FlagPole::new();
         let (ready, started) = crossbeam_channel::unbounded();
         let home = {
             let stop = stop.clone();
-            thread::start("keelson-shard-0", move || home::run(settings, auto_join.as_ref(), stop, &ready))?
+            thread::start("keelson-shard-0", move || {
+                home::run(settings, &status_urls, auto_join.as_ref(), stop, &ready)
+            })?
         };
         let addresses = loop {
             match started.recv_timeout(notify::START_INTERVAL) {
@@ -136,7 +142,11 @@ pub fn run(config: &Config, release_memory: fn()) -> Result<(), ServeError> {
     }
     first_start::describe(config, &mut settings);
     let traces = settings.traces.clone();
-    let server = Server::start_with(Settings { release_memory, ..settings }, auto_join)?;
+    let server = Server::start_with(
+        Settings { release_memory, ..settings },
+        config.listen_status_urls.clone(),
+        auto_join,
+    )?;
     notify::ready();
     let ended = server.wait();
     if let Some(traces) = traces {

@@ -23,6 +23,7 @@ mod releases;
 mod restore;
 mod secrets;
 mod space;
+mod status_page;
 mod tls;
 mod top;
 mod versions;

@@ -1,6 +1,7 @@
 //! Keelson's own section: what etcd has no word for. Variables begin with `KEELSON_`.
 
 use crate::config::size::Size;
+use crate::config::url::UrlList;
 use crate::config::values::{GoDuration, Switch, Whole32, Words};
 
 #[derive(clap::Args, Debug)]
@@ -64,6 +65,9 @@ pub(crate) struct OwnFlags {
     /// set stores only its own keys, in at least one raft group. 0 means one set of all members.
     #[arg(long, default_value = "0")]
     pub(crate) replication_factor: Whole32,
+    /// URLs to listen on for the read-only status page. Empty disables it. https URLs use the TLS settings of the client port.
+    #[arg(long, default_value = "")]
+    pub(crate) listen_status_urls: UrlList,
     /// With --peer-cert-file and no --peer-trusted-ca-file, accept peer connections without a certificate, as etcd does. Anyone
     /// who can reach the peer port can then act as a member.
     #[arg(long, default_value = "false")]

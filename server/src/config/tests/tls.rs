@@ -180,3 +180,21 @@ fn a_restore_needs_no_certificates_for_https_urls() {
     assert_eq!(config.initial_advertise_peer_urls[0].to_string(), url);
     assert!(config.peer_tls.is_none());
 }
+
+#[test]
+fn the_status_page_is_no_way_around_client_certificates() {
+    let (http, https) =
+        ("--listen-status-urls=http://127.0.0.1:3", "--listen-status-urls=https://127.0.0.1:3");
+    assert!(config("").listen_status_urls.is_empty(), "off by default");
+    assert!(config(&format!("{FILES} {https}")).client_tls.is_some());
+    assert!(told(&config(&format!("{SECURE} {FILES} {http}")).notices, "passwords unencrypted"));
+    for (args, want) in [
+        (https.to_owned(), "https needs --cert-file"),
+        (format!("{SECURE} {FILES} --trusted-ca-file=/ca {http}"), "would bypass"),
+        (format!("{SECURE} {FILES} --trusted-ca-file=/ca {http},https://127.0.0.1:3"), "would bypass"),
+        (format!("{http} --listen-metrics-urls=http://127.0.0.1:3"), "cannot bind both"),
+    ] {
+        let error = try_config(&args, &[]).expect_err(&args).to_string();
+        assert!(error.contains(want), "{args}: {error}");
+    }
+}

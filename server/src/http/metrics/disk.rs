@@ -63,6 +63,11 @@ impl DiskMetrics {
         self.wal_fsync.observe(time.as_secs_f64());
     }
 
+    /// How long the log's frames took.
+    pub(crate) fn sync_durations(&self) -> &Histogram {
+        &self.wal_fsync
+    }
+
     /// A step that flushed a memtable took `time`.
     pub fn flushed(&self, time: Duration) {
         self.backend_commit.observe(time.as_secs_f64());

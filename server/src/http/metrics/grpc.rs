@@ -225,6 +225,11 @@ impl GrpcMetrics {
         Handling { counters, code: Code::Cancelled, began: Instant::now() }
     }
 
+    /// The finest histograms of how long calls of `method` took: those that failed, and those that succeeded.
+    pub(crate) fn durations(&self, method: Method) -> Option<&[Histogram; 2]> {
+        self.methods[method as usize].outcomes.last()
+    }
+
     /// Counts messages of `method` that come in, for methods without [`Method::has_one_request`].
     #[must_use]
     pub fn received(&self, method: Method) -> IntCounter {

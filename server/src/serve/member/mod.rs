@@ -43,6 +43,7 @@ use crate::checkpoints::Checkpoints;
 use crate::flag::{Flag, FlagPole};
 use crate::http::metrics::Metrics;
 use crate::http::metrics::store::Facts;
+use crate::http::status::StatusPage;
 use crate::http::{self, Access, Pages, View};
 use crate::runtime::executor::Executor;
 use crate::serve_error::ServeError;
@@ -232,6 +233,7 @@ pub struct Member {
     pages: Pages,
     /// Further routes of the peer port.
     peer_routes: axum::Router,
+    status_page: Option<Arc<StatusPage>>,
 }
 
 impl std::fmt::Debug for Member {
@@ -287,6 +289,7 @@ impl Member {
                 has_profiles: settings.listen.has_profiles,
             },
             peer_routes: axum::Router::new(),
+            status_page: None,
             store: store.clone(),
         };
         tokio::spawn(report_health(store.clone(), member.health.clone(), member.stopping()));
@@ -298,6 +301,13 @@ impl Member {
     /// The same member, with these routes on its peer port too.
     pub(super) fn with_peer_routes(self, peer_routes: axum::Router) -> Member {
         Member { peer_routes, ..self }
+    }
+
+    /// The same member, with a status page. Starts sampling for it.
+    pub(super) fn with_status_page(self, settings: &Settings) -> Member {
+        let hosts = (&settings.listen.access.hosts, settings.client_urls.as_slice());
+        let page = StatusPage::start(self.store.clone(), Arc::clone(&self.metrics), hosts, self.stopping());
+        Member { status_page: Some(page), ..self }
     }
 
     /// Its store.
@@ -395,6 +405,8 @@ impl Member {
             stopping: self.stopping.clone(),
             leaderless: self.leaderless.clone(),
         };
+        let status =
+            self.status_page.as_ref().map(|page| page.router(self.store.clone(), Arc::clone(&self.logins)));
         Arc::new(Parts {
             executor: self.executor.clone(),
             metrics_of_calls: Arc::clone(&self.metrics),
@@ -406,6 +418,7 @@ impl Member {
                 .send_compressed(CompressionEncoding::Gzip),
             client: http::client_router(view.clone(), Arc::clone(&self.access), self.pages),
             metrics: http::metrics_router(view.clone()),
+            status: status.unwrap_or_default(),
             peer: http::peer_router(view).merge(self.peer_routes.clone()),
             store: self.store.clone(),
             logins: Arc::clone(&self.logins),

@@ -55,6 +55,8 @@ pub(crate) enum Surface {
     Http,
     /// Metrics and health.
     Metrics,
+    /// The status page.
+    Status,
     /// Raft's messages of other members, and pages for them.
     Peer,
 }
@@ -67,6 +69,7 @@ impl Surface {
             Surface::Grpc => "grpc",
             Surface::Http => "http",
             Surface::Metrics => "metrics",
+            Surface::Status => "status",
             Surface::Peer => "peer",
         }
     }
@@ -86,6 +89,7 @@ pub(crate) struct Parts {
     pub(crate) health: HealthServer<HealthService>,
     pub(crate) client: Router,
     pub(crate) metrics: Router,
+    pub(crate) status: Router,
     pub(crate) peer: Router,
     pub(crate) store: Store,
     pub(crate) logins: Arc<Logins>,
@@ -297,6 +301,7 @@ impl Front {
                 &self.parts.client
             }
             Surface::Metrics => &self.parts.metrics,
+            Surface::Status => &self.parts.status,
             Surface::Peer => &self.parts.peer,
             Surface::Grpc => {
                 let mut response = Status::from(Refusal::NotGrpc).into_http();

@@ -1,0 +1,124 @@
+//! Who may see the status page's data. TLS has checked the client's certificate before a request gets here.
+//!
+//! The page is opened in browsers, so other sites must not get at it: there are no CORS headers and no cookies, and without TLS a request
+//! must be addressed to a name that the operator gave, which rules out DNS rebinding.
+
+use std::net::IpAddr;
+
+use axum::Json;
+use axum::extract::{Request, State};
+use axum::http::{HeaderName, HeaderValue, StatusCode, header};
+use axum::middleware::Next;
+use axum::response::{IntoResponse as _, Response};
+use serde::Deserialize;
+use serde_json::{Value, json};
+
+use super::{Context, Failure};
+use crate::auth::{Credentials, LoginError};
+use crate::config::{Allowed, Url};
+use crate::http::access::host;
+use crate::tls::Session;
+
+/// Sent with every response. Trusted Types make the browser reject any attempt to parse a string as markup.
+const HEADERS: [(HeaderName, &str); 4] = [
+    (
+        header::CONTENT_SECURITY_POLICY,
+        "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; base-uri 'none'; \
+         form-action 'none'; frame-ancestors 'none'; require-trusted-types-for 'script'",
+    ),
+    (header::X_CONTENT_TYPE_OPTIONS, "nosniff"),
+    (header::REFERRER_POLICY, "no-referrer"),
+    (header::CACHE_CONTROL, "no-store"),
+];
+
+/// The names under which the page responds without TLS, beside IP addresses.
+pub(super) struct Hosts(Vec<String>);
+
+impl Hosts {
+    /// A `whitelist` of `*`, which is the default, adds no name.
+    pub(super) fn new(whitelist: &Allowed, client_urls: &[String]) -> Hosts {
+        let mut names = vec!["localhost".to_owned()];
+        names.extend(client_urls.iter().filter_map(|url| Some(url.parse::<Url>().ok()?.host().to_owned())));
+        if let Allowed::Only(listed) = whitelist {
+            names.extend_from_slice(listed);
+        }
+        Hosts(names)
+    }
+
+    fn contains(&self, host: &str) -> bool {
+        host.trim_matches(['[', ']']).parse::<IpAddr>().is_ok()
+            || self.0.iter().any(|name| name.eq_ignore_ascii_case(host))
+    }
+}
+
+/// Checks the host name, and adds [`HEADERS`].
+pub(super) async fn confine(State(context): State<Context>, request: Request, next: Next) -> Response {
+    let is_secure = request.extensions().get::<Session>().is_some();
+    let mut response = if is_secure || context.page.hosts.contains(host(&request)) {
+        next.run(request).await
+    } else {
+        let cause =
+            "unknown host name; use https, an IP address or localhost, or add the name to --host-whitelist";
+        Failure(StatusCode::MISDIRECTED_REQUEST, cause.to_owned()).into_response()
+    };
+    for (name, value) in HEADERS {
+        response.headers_mut().insert(name, HeaderValue::from_static(value));
+    }
+    response
+}
+
+/// While authentication is on, passes only requests with a token or certificate of a user with the role root.
+pub(super) async fn require_root(
+    State(Context { store, logins, .. }): State<Context>,
+    request: Request,
+    next: Next,
+) -> Result<Response, Failure> {
+    // Until then the member may not know that authentication is on.
+    store.check_recovered()?;
+    if store.has_auth() {
+        let credentials = Credentials::of(request.headers(), request.extensions().get());
+        store.asked_by(logins.caller(&credentials, &store).await).check_root()?;
+    }
+    Ok(next.run(request).await)
+}
+
+#[derive(Deserialize)]
+pub(super) struct Login {
+    user: String,
+    password: String,
+}
+
+/// Exchanges a password for a token, like etcd's `Authenticate`.
+pub(super) async fn log_in(
+    State(Context { store, logins, .. }): State<Context>,
+    Json(Login { user, password }): Json<Login>,
+) -> Result<Json<Value>, Failure> {
+    store.check_recovered()?;
+    match logins.log_in(&store, user, password).await {
+        Ok(token) => Ok(Json(json!({ "token": token.answer }))),
+        Err(LoginError::Store(error)) => Err(error.into()),
+        Err(LoginError::Refused(refusal)) => Err(Failure::bad_request(refusal.to_string())),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_addresses_and_configured_names_are_hosts() {
+        let urls = ["http://m1.example:2379".to_owned()];
+        let listed = Allowed::Only(vec!["status.example".to_owned()]);
+        for (whitelist, host, want, why) in [
+            (&Allowed::All, "10.0.0.7", true, "an address cannot be rebound"),
+            (&Allowed::All, "[::1]", true, "IPv6 without a port"),
+            (&Allowed::All, "localhost", true, "a forwarded port"),
+            (&Allowed::All, "M1.example", true, "advertised"),
+            (&Allowed::All, "status.example", false, "the default adds no name"),
+            (&listed, "status.example", true, "listed"),
+            (&listed, "127.0.0.1.example", false, "only starts like an address"),
+        ] {
+            assert_eq!(Hosts::new(whitelist, &urls).contains(host), want, "{host}: {why}");
+        }
+    }
+}

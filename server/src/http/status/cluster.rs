@@ -1,0 +1,164 @@
+//! The cluster as this member sees it: members, alarms, classes, quotas, groups and ranges.
+//!
+//! IDs are hexadecimal strings, since a script's numbers have only 53 bits.
+
+use std::cmp::Reverse;
+
+use axum::Json;
+use axum::extract::State;
+use raft::Store;
+use raft::policy::QuotaUsage;
+use raft::request::AlarmKind;
+use serde_json::{Value, json};
+
+use super::{Context, Failure};
+use crate::space::printable;
+
+/// Quotas and ranges that are listed: the fullest and the largest.
+const ROWS_MAX: usize = 50;
+/// Bytes of a key or name that are shown.
+const TEXT_BYTES_MAX: usize = 256;
+
+pub(super) async fn members_and_admission(State(Context { store, .. }): State<Context>) -> Json<Value> {
+    let members = members(&store).await;
+    let status = store.status();
+    let alarms = status.alarms.iter().map(|alarm| {
+        let kind = match alarm.kind {
+            AlarmKind::NoSpace => "NOSPACE",
+            AlarmKind::Corrupt => "CORRUPT",
+        };
+        json!({ "kind": kind, "member": id(alarm.member) })
+    });
+    let classes = store.class_stats().into_iter().map(|stats| {
+        json!({
+            "name": stats.class.name(),
+            "served": stats.served,
+            "waiting": stats.waiting,
+            "shed": stats.shed,
+            "rate_limited": stats.rate_limited,
+        })
+    });
+    let mut quotas = store.quota_usage();
+    quotas.sort_by(|a, b| fullness(b).total_cmp(&fullness(a)));
+    Json(json!({
+        "cluster_id": id(store.cluster_id()),
+        "cluster_version": store.cluster_version().number(),
+        "member": id(store.member_id()),
+        "leader": store.leader().map(id),
+        "term": status.raft_term,
+        "revision": status.revision,
+        "compact_revision": status.compacted,
+        "alarms": Value::from_iter(alarms),
+        "members": members,
+        "classes": Value::from_iter(classes),
+        "quota_count": quotas.len(),
+        "quotas": Value::from_iter(quotas.iter().take(ROWS_MAX).map(quota)),
+    }))
+}
+
+pub(super) async fn groups_and_ranges(
+    State(Context { store, .. }): State<Context>,
+) -> Result<Json<Value>, Failure> {
+    let groups = store.all_groups().await?.into_iter().map(|group| {
+        json!({
+            "group": group.group,
+            "leader": (group.leader != 0).then(|| id(group.leader)),
+            "term": group.term,
+            "voters": group.voters.len(),
+            "ranges": group.ranges,
+            "keys": group.keys,
+        })
+    });
+    let mut ranges = store.range_stats().await?;
+    ranges.sort_by_key(|range| Reverse(range.bytes));
+    let rows = ranges.iter().take(ROWS_MAX).map(|range| {
+        json!({
+            "start": text(&range.start),
+            "end": range.end.as_deref().map(text),
+            "group": range.group,
+            "keys": range.keys,
+            "bytes": range.bytes,
+            "writes_per_second": range.writes_per_second,
+        })
+    });
+    Ok(Json(json!({
+        "groups": Value::from_iter(groups),
+        "range_count": ranges.len(),
+        "ranges": Value::from_iter(rows),
+    })))
+}
+
+/// Every member, by name. One that does not respond has `missing` instead of `state`.
+async fn members(store: &Store) -> Value {
+    let states = store.member_states().await;
+    let newest = states.values().flatten().map(|state| state.revision).max().unwrap_or_default();
+    let (versions, leader) = (store.member_versions(), store.leader());
+    let mut members = store.members();
+    members.sort_by(|a, b| a.name.cmp(&b.name));
+    let row = |member: &raft::request::Member| {
+        // It was added while the others were asked.
+        let state = states.get(&member.id)?;
+        let build = versions.iter().find(|version| version.id == member.id)?.build.as_ref();
+        let role = match leader {
+            _ if member.is_learner => "learner",
+            Some(leader) if leader == member.id => "leader",
+            _ => "follower",
+        };
+        Some(json!({
+            "id": id(member.id),
+            "name": text(member.name.as_bytes()),
+            "role": role,
+            "version": build.map(|build| text(build.release().as_bytes())),
+            "state": state.ok(),
+            "lag_revisions": state.ok().map(|state| newest - state.revision),
+            "missing": state.err().map(|error| error.to_string()),
+        }))
+    };
+    members.iter().filter_map(row).collect()
+}
+
+fn quota(usage: &QuotaUsage) -> Value {
+    let quota = &usage.quota;
+    json!({
+        "prefix": text(quota.prefix.as_bytes()),
+        "bytes": usage.bytes,
+        "keys": usage.keys,
+        "exact": usage.is_exact,
+        "soft_bytes": quota.soft_bytes,
+        "hard_bytes": quota.hard_bytes,
+        "soft_keys": quota.soft_keys,
+        "hard_keys": quota.hard_keys,
+    })
+}
+
+/// The largest share of any of its limits that is used; 0 without limits.
+fn fullness(QuotaUsage { quota, bytes, keys, .. }: &QuotaUsage) -> f64 {
+    [(bytes, quota.soft_bytes), (bytes, quota.hard_bytes), (keys, quota.soft_keys), (keys, quota.hard_keys)]
+        .into_iter()
+        .filter_map(|(used, limit)| Some(*used as f64 / limit?.max(1) as f64))
+        .fold(0.0, f64::max)
+}
+
+fn id(id: u64) -> String {
+    format!("{id:x}")
+}
+
+/// Printable ASCII, so that no control or direction character gets into the page.
+fn text(bytes: &[u8]) -> String {
+    match bytes.split_at_checked(TEXT_BYTES_MAX) {
+        Some((start, [_, ..])) => printable(start) + "...",
+        _ => printable(bytes),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn text_is_printable_and_bounded() {
+        assert_eq!(text("a\x1b[2J\u{202e}".as_bytes()), r"a\x1b[2J\xe2\x80\xae");
+        assert_eq!(text(&[b'k'; TEXT_BYTES_MAX]), "k".repeat(TEXT_BYTES_MAX));
+        assert_eq!(text(&[b'k'; TEXT_BYTES_MAX + 1]), "k".repeat(TEXT_BYTES_MAX) + "...");
+    }
+}

@@ -1,0 +1,190 @@
+//! The status page: static files, and the JSON that their script polls. Served at `--listen-status-urls` only.
+//!
+//! * `access`: host names, the root check, logging in, and the headers that confine the page.
+//! * `cluster`: members, classes, quotas, groups and ranges. `samples`: the last hour of this member. `space`: `du`, cached.
+//! * `assets/`: the page, and the chart library uPlot with its license.
+//!
+//! INVARIANTS
+//! * The files contain no data. Everything under `/api/` but the login needs root while authentication is on.
+//! * No value is read, and nothing is written but the session of a login.
+//! * Keys and names leave as printable text, and the script inserts them as text nodes only.
+//! * Each response has a bounded number of rows, and needs no leader.
+
+mod access;
+mod cluster;
+mod samples;
+mod space;
+
+use std::sync::Arc;
+
+use axum::extract::{DefaultBodyLimit, Query, State};
+use axum::http::{StatusCode, header};
+use axum::middleware::from_fn_with_state;
+use axum::response::{IntoResponse, Response};
+use axum::routing::{get, post};
+use axum::{Json, Router};
+use raft::Store;
+use raft::activity::{Report, Sort};
+use serde::Deserialize;
+use tonic::Code;
+
+use super::metrics::Metrics;
+use crate::auth::Logins;
+use crate::config::Allowed;
+use crate::flag::Flag;
+use access::Hosts;
+use samples::Samples;
+use space::SpaceCache;
+
+/// Rows of the tables of `du` and `top`.
+const ROWS: u32 = 10;
+/// Bytes of a login request.
+const LOGIN_BYTES_MAX: usize = 32 * 1024;
+
+const SCRIPT: &str = "text/javascript; charset=utf-8";
+const STYLE: &str = "text/css; charset=utf-8";
+/// Path, content type and content.
+const FILES: [(&str, &str, &str); 9] = [
+    ("/", "text/html; charset=utf-8", include_str!("assets/index.html")),
+    ("/icon.svg", "image/svg+xml", include_str!("assets/icon.svg")),
+    ("/page.css", STYLE, include_str!("assets/page.css")),
+    ("/page.js", SCRIPT, include_str!("assets/page.js")),
+    ("/charts.js", SCRIPT, include_str!("assets/charts.js")),
+    ("/elements.js", SCRIPT, include_str!("assets/elements.js")),
+    ("/uplot/uPlot.min.css", STYLE, include_str!("assets/uplot/uPlot.min.css")),
+    ("/uplot/uPlot.iife.min.js", SCRIPT, include_str!("assets/uplot/uPlot.iife.min.js")),
+    ("/uplot/LICENSE", "text/plain; charset=utf-8", include_str!("assets/uplot/LICENSE")),
+];
+
+/// What the shards share of the page.
+pub(crate) struct StatusPage {
+    hosts: Hosts,
+    samples: Samples,
+    space: SpaceCache,
+}
+
+/// What the handlers of one shard use.
+#[derive(Clone)]
+struct Context {
+    page: Arc<StatusPage>,
+    /// The member's own handle: `access` has checked the caller.
+    store: Store,
+    logins: Arc<Logins>,
+}
+
+impl StatusPage {
+    /// Starts sampling, until `stopping` is raised. Without TLS, the page responds under the names in `whitelist` and `client_urls`.
+    pub(crate) fn start(
+        store: Store,
+        metrics: Arc<Metrics>,
+        (whitelist, client_urls): (&Allowed, &[String]),
+        mut stopping: Flag,
+    ) -> Arc<StatusPage> {
+        let hosts = Hosts::new(whitelist, client_urls);
+        let page = Arc::new(StatusPage { hosts, samples: Samples::default(), space: SpaceCache::default() });
+        let sampled = Arc::clone(&page);
+        tokio::spawn(async move {
+            tokio::select! {
+                () = stopping.raised() => {}
+                () = sampled.samples.record(&store, &metrics) => {}
+            }
+        });
+        page
+    }
+
+    /// The paths of a status port, for the shard of `store`.
+    pub(crate) fn router(self: &Arc<Self>, store: Store, logins: Arc<Logins>) -> Router {
+        let context = Context { page: Arc::clone(self), store, logins };
+        let mut router = Router::new()
+            .route("/api/cluster", get(cluster::members_and_admission))
+            .route("/api/ranges", get(cluster::groups_and_ranges))
+            .route("/api/samples", get(samples::last_hour))
+            .route("/api/space", get(space::usage))
+            .route("/api/activity", get(activity))
+            .route_layer(from_fn_with_state(context.clone(), access::require_root))
+            .route("/api/login", post(access::log_in).layer(DefaultBodyLimit::max(LOGIN_BYTES_MAX)));
+        for (path, kind, content) in FILES {
+            router = router.route(path, get(async move || ([(header::CONTENT_TYPE, kind)], content)));
+        }
+        router
+            .fallback(super::not_found)
+            .layer(from_fn_with_state(context.clone(), access::confine))
+            .with_state(context)
+    }
+}
+
+#[derive(Deserialize)]
+struct ActivityQuery {
+    sort: Option<String>,
+}
+
+async fn activity(
+    State(context): State<Context>,
+    Query(ActivityQuery { sort }): Query<ActivityQuery>,
+) -> Result<Json<Report>, Failure> {
+    let mut query = raft::activity::Query::default();
+    query.limit = ROWS;
+    query.sort = match sort.as_deref() {
+        None | Some("requests") => Sort::Requests,
+        Some("writes") => Sort::Writes,
+        Some("reads") => Sort::Reads,
+        Some("bytes") => Sort::Bytes,
+        Some(_) => return Err(Failure::bad_request("sort must be requests, writes, reads or bytes")),
+    };
+    Ok(Json(context.store.activity(&query).await?))
+}
+
+/// A response other than 200: its status, and the cause as plain text.
+#[derive(Debug)]
+struct Failure(StatusCode, String);
+
+impl Failure {
+    fn bad_request(cause: impl Into<String>) -> Failure {
+        Failure(StatusCode::BAD_REQUEST, cause.into())
+    }
+}
+
+impl From<raft::Error> for Failure {
+    fn from(error: raft::Error) -> Failure {
+        use raft::Error::{AuthFailed, AuthRevisionOld, InvalidToken, NoPasswordUser, UserEmpty};
+        let (code, text) = crate::error::answer(&error);
+        let status = match error {
+            UserEmpty | InvalidToken | AuthRevisionOld | AuthFailed | NoPasswordUser => {
+                StatusCode::UNAUTHORIZED
+            }
+            raft::Error::PermissionDenied | raft::Error::UserNotFound => StatusCode::FORBIDDEN,
+            raft::Error::TooManyRequests => StatusCode::TOO_MANY_REQUESTS,
+            _ if matches!(code, Code::InvalidArgument | Code::FailedPrecondition) => StatusCode::BAD_REQUEST,
+            _ => StatusCode::SERVICE_UNAVAILABLE,
+        };
+        Failure(status, text.into_owned())
+    }
+}
+
+impl IntoResponse for Failure {
+    fn into_response(self) -> Response {
+        let mut response = super::error(self.0, &self.1);
+        if self.0 == StatusCode::UNAUTHORIZED {
+            response
+                .headers_mut()
+                .insert(header::WWW_AUTHENTICATE, header::HeaderValue::from_static("Bearer"));
+        }
+        response
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_page_builds_no_markup_from_text_and_names_no_other_site() {
+        for (path, _, content) in FILES.iter().filter(|(path, ..)| !path.starts_with("/uplot/")) {
+            for word in
+                ["innerHTML", "outerHTML", "insertAdjacentHTML", "document.write", "eval(", "https://"]
+            {
+                assert!(!content.contains(word), "{path} contains {word}");
+            }
+        }
+    }
+}

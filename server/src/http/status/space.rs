@@ -1,0 +1,54 @@
+//! The tables of `keelson du` for the page. They can cost half a second of CPU, so one is computed at a time, and viewers share it.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use axum::Json;
+use axum::extract::{Query, State};
+use serde::Deserialize;
+use serde_json::Value;
+use tokio::sync::Mutex;
+use tokio::time::Instant;
+
+use super::{Context, Failure, ROWS};
+use crate::limits::check_usage_prefix;
+use crate::pb::keelsonpb::SpaceUsageRequest;
+use crate::space::{unescape, usage_json};
+
+/// How long a result is reused.
+const FRESH: Duration = Duration::from_secs(15);
+/// Prefixes whose results are kept.
+const ENTRIES_MAX: usize = 16;
+
+/// The newest results by prefix, oldest first.
+#[derive(Default)]
+pub(super) struct SpaceCache(Mutex<VecDeque<(Vec<u8>, Instant, Value)>>);
+
+#[derive(Deserialize)]
+pub(super) struct SpaceQuery {
+    /// Escaped like the names of the rows.
+    #[serde(default)]
+    prefix: String,
+}
+
+pub(super) async fn usage(
+    State(Context { page, store, .. }): State<Context>,
+    Query(SpaceQuery { prefix }): Query<SpaceQuery>,
+) -> Result<Json<Value>, Failure> {
+    let prefix = unescape(prefix.as_bytes()).ok_or_else(|| {
+        Failure::bad_request(r"invalid escape in the prefix; write a byte as \xNN, and a backslash as \\")
+    })?;
+    check_usage_prefix(&prefix).map_err(|exceeded| Failure::bad_request(exceeded.to_string()))?;
+    let mut cache = page.space.0.lock().await;
+    cache.retain(|(_, computed, _)| computed.elapsed() < FRESH);
+    if let Some((.., usage)) = cache.iter().find(|(known, ..)| *known == prefix) {
+        return Ok(Json(usage.clone()));
+    }
+    let request = SpaceUsageRequest { prefix: prefix.clone().into(), limit: ROWS, ..Default::default() };
+    let usage = usage_json(&crate::space::usage(&store, &request).await?);
+    if cache.len() == ENTRIES_MAX {
+        cache.pop_front();
+    }
+    cache.push_back((prefix, Instant::now(), usage.clone()));
+    Ok(Json(usage))
+}

@@ -1,0 +1,194 @@
+//! The status page's port: who gets its data, and what the data says. `scripts/status-page/check.sh` tests the page in a browser.
+
+use std::path::Path;
+use std::time::Duration;
+
+use serde_json::{Value, json};
+use server::pb::etcdserverpb::{AuthEnableRequest, AuthUserAddRequest, AuthUserGrantRoleRequest, PutRequest};
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::TcpStream;
+
+use crate::common::authority::Authority;
+use crate::common::clients::etcdserverpb::auth_client::AuthClient;
+use crate::common::clients::etcdserverpb::kv_client::KvClient;
+use crate::common::program::{Running, keelson, member, port};
+use crate::common::{Connection, Page, page_with, soon};
+
+const DATA: [&str; 5] = ["/api/cluster", "/api/ranges", "/api/samples", "/api/space", "/api/activity"];
+const LOCAL: (&str, &str) = ("host", "localhost");
+
+/// Starts a member with a status page; returns it with its client port and its status port.
+fn start(dir: &Path, scheme: &str, more: &[String]) -> (Running, u16, u16) {
+    let (client, status) = (port(), port());
+    let mut args = member(dir, client, port());
+    args.push(format!("--listen-client-urls={scheme}://127.0.0.1:{client}"));
+    args.push(format!("--listen-status-urls={scheme}://127.0.0.1:{status}"));
+    args.push("--bcrypt-cost=4".to_owned());
+    args.extend_from_slice(more);
+    (Running::ready(&mut keelson(&args)).0, client, status)
+}
+
+async fn connect(port: u16) -> TcpStream {
+    TcpStream::connect(("127.0.0.1", port)).await.expect("it listens")
+}
+
+async fn get(port: u16, path: &str, header: (&str, &str)) -> Page {
+    let headers = if header.0 == "host" { vec![header] } else { vec![LOCAL, header] };
+    soon(page_with(connect(port).await, "GET", path, &headers)).await
+}
+
+async fn get_json(port: u16, path: &str) -> Value {
+    let page = get(port, path, LOCAL).await;
+    assert_eq!(page.status, 200, "{path}: {}", page.text);
+    serde_json::from_str(&page.text).expect("JSON")
+}
+
+/// The token, or the whole response.
+async fn log_in(port: u16, user: &str, password: &str) -> Result<String, String> {
+    let body = json!({ "user": user, "password": password }).to_string();
+    let head =
+        "POST /api/login HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\ncontent-type: application/json";
+    let (mut stream, mut response) = (connect(port).await, String::new());
+    let request = format!("{head}\r\ncontent-length: {}\r\n\r\n{body}", body.len());
+    stream.write_all(request.as_bytes()).await.expect("sent");
+    soon(stream.read_to_string(&mut response)).await.expect("a response");
+    let body = response.split_once("\r\n\r\n").and_then(|(_, body)| serde_json::from_str::<Value>(body).ok());
+    body.and_then(|body| body["token"].as_str().map(str::to_owned)).ok_or(response)
+}
+
+/// Adds root and alice, each with its name as its password.
+async fn enable_auth(connection: Connection) {
+    let mut auth = AuthClient::new(connection);
+    for name in ["root", "alice"] {
+        let add =
+            AuthUserAddRequest { name: name.to_owned(), password: name.to_owned(), ..Default::default() };
+        soon(auth.user_add(add)).await.expect("added");
+    }
+    let grant = AuthUserGrantRoleRequest { user: "root".to_owned(), role: "root".to_owned() };
+    soon(auth.user_grant_role(grant)).await.expect("granted");
+    soon(auth.auth_enable(AuthEnableRequest {})).await.expect("enabled");
+}
+
+#[tokio::test]
+async fn the_port_shows_keys_as_text_and_serves_nothing_else() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let (_running, client, status) = start(dir.path(), "http", &[]);
+    let put = PutRequest { key: b"/\xff\x1b/a"[..].into(), value: "top secret".into(), ..Default::default() };
+    soon(KvClient::new(Connection::over(connect(client).await).await).put(put)).await.expect("written");
+
+    let space = get_json(status, "/api/space?prefix=/%5Cxff").await;
+    assert_eq!(space["largest_keys"][0]["key"], r"/\xff\x1b/a");
+    for path in DATA {
+        assert!(!get_json(status, path).await.to_string().contains("top secret"), "{path} shows a value");
+    }
+    let index = get(status, "/", ("origin", "http://other.example")).await;
+    assert!(index.headers["content-security-policy"].as_bytes().starts_with(b"default-src 'none'"));
+    assert!(!index.headers.contains_key("access-control-allow-origin"));
+    let long = format!("/api/space?prefix={}", "k".repeat(1025));
+    for (port, path, host, want, why) in [
+        (status, "/", "localhost", 200, "the page"),
+        (status, "/api/cluster", "other.example", 421, "DNS rebinding"),
+        (status, "/api/space?prefix=%5Cq", "localhost", 400, "an invalid escape"),
+        (status, long.as_str(), "localhost", 400, "a prefix beyond the limit"),
+        (status, "/api/activity?sort=size", "localhost", 400, "an unknown order"),
+        (status, "/v3/kv/range", "localhost", 404, "no gateway"),
+        (client, "/api/cluster", "localhost", 404, "not on the client port"),
+    ] {
+        assert_eq!(get(port, path, ("host", host)).await.status, want, "{why}");
+    }
+    let put = PutRequest { key: "a".into(), ..Default::default() };
+    let mut grpc = KvClient::new(Connection::over(connect(status).await).await);
+    soon(grpc.put(put)).await.expect_err("no gRPC");
+}
+
+#[tokio::test]
+async fn with_authentication_only_root_gets_data() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let (_running, client, status) = start(dir.path(), "http", &[]);
+    // What was cached before must not be served either.
+    get_json(status, "/api/space").await;
+    enable_auth(Connection::over(connect(client).await).await).await;
+
+    let rejected = log_in(status, "root", "wrong").await.expect_err("a wrong password");
+    assert!(rejected.starts_with("HTTP/1.1 401"), "{rejected}");
+    let root = log_in(status, "root", "root").await.expect("a token");
+    let alice = log_in(status, "alice", "alice").await.expect("a token");
+    assert_eq!(get(status, "/", LOCAL).await.status, 200, "the login form");
+    for path in DATA {
+        assert_eq!(get(status, path, LOCAL).await.status, 401, "{path} without a token");
+        for (token, want) in [("wrong.1", 401), (alice.as_str(), 403), (root.as_str(), 200)] {
+            let page = get(status, path, ("authorization", &format!("Bearer {token}"))).await;
+            assert_eq!(page.status, want, "{path}: {}", page.text);
+        }
+    }
+}
+
+#[tokio::test]
+async fn client_certificates_apply_as_on_the_client_port() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let (authority, ca) = (Authority::new("ours"), dir.path().join("ca.crt"));
+    std::fs::write(&ca, &authority.pem).expect("written");
+    let (certificate, key) = authority.issue("", "127.0.0.1", |_| {}).write(dir.path(), "server");
+    let flags = [
+        format!("--cert-file={}", certificate.display()),
+        format!("--key-file={}", key.display()),
+        format!("--trusted-ca-file={}", ca.display()),
+        "--client-cert-auth".to_owned(),
+    ];
+    let (_running, client, status) = start(dir.path(), "https", &flags);
+    let user = |name| authority.client(Some(&authority.issue(name, "a.local", |_| {})));
+    enable_auth(Connection::over(user("root").connect(client, "h2").await.expect("accepted")).await).await;
+
+    for (name, want) in [("root", 200), ("alice", 403), ("", 401)] {
+        let stream = user(name).connect(status, "http/1.1").await.expect("accepted");
+        let page = soon(page_with(stream, "GET", "/api/cluster", &[("host", "any.example")])).await;
+        assert_eq!(page.status, want, "{name:?}: {}", page.text);
+    }
+    let anonymous = async {
+        let mut stream = authority.client(None).connect(status, "http/1.1").await?;
+        stream.write_all(b"GET / HTTP/1.1\r\nhost: localhost\r\n\r\n").await?;
+        stream.read_u8().await
+    };
+    soon(anonymous).await.expect_err("no certificate");
+}
+
+#[tokio::test]
+async fn members_report_their_state_and_a_missing_one_is_named() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let ports = [(); 2].map(|()| [port(), port(), port()]);
+    let cluster = format!("m0=http://127.0.0.1:{},m1=http://127.0.0.1:{}", ports[0][1], ports[1][1]);
+    let [(_first, lines), (second, _)] = [0, 1].map(|n| {
+        let [client, peer, status] = ports[n];
+        let mut args = member(&dir.path().join(n.to_string()), client, peer);
+        args.extend([
+            format!("--name=m{n}"),
+            format!("--initial-cluster={cluster}"),
+            format!("--quota-backend-bytes={}", (n + 1) << 30),
+            format!("--listen-status-urls=http://127.0.0.1:{status}"),
+        ]);
+        Running::begin(&mut keelson(&args))
+    });
+    lines.find("ready to serve client requests");
+    let other_member = async || get_json(ports[0][2], "/api/cluster").await["members"][1].take();
+    let other = soon(async {
+        loop {
+            let other = other_member().await;
+            if other["name"] == "m1" && other["missing"].is_null() {
+                return other;
+            }
+            tokio::time::sleep(Duration::from_millis(50)).await;
+        }
+    });
+    let other = other.await;
+    assert_eq!(other["state"]["quota_bytes"], 2u64 << 30, "its own quota");
+    assert_eq!(other["lag_revisions"], 0);
+    assert!(other["state"]["disk_bytes"].as_u64() > Some(0), "{other}");
+
+    drop(second);
+    let other = other_member().await;
+    assert_eq!((&other["missing"], &other["state"]), (&json!("did not respond within 1 s"), &Value::Null));
+    // Without a quorum.
+    for path in DATA {
+        get_json(ports[0][2], path).await;
+    }
+}
