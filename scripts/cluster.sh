@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Members of one cluster on this machine, until Ctrl-C.
 #
-#   scripts/cluster.sh [--members 3] [--dir DIR] [--port 23790] [--bin FILE] [--tls] [--apart] \
+#   scripts/cluster.sh [--members 3] [--dir DIR] [--port 23790] [--bin FILE] [--tls] [--apart] [--status] \
 #     [-- FLAG...]
 #
 # The binary is target/release/keelson if that exists, and otherwise keelson from PATH.
@@ -9,6 +9,8 @@
 # Member N serves clients at port + 10 * (N - 1), peers one above. DIR (default: a new one under TMPDIR, removed at the end)
 # holds each member's data and log, mN and mN.log, and its process id, mN.pid: `kill -9 $(cat DIR/m2.pid)` kills one,
 # `scripts/cluster.sh --dir DIR --start 2` starts it again. Flags after -- go to every member.
+#
+# With --status each member serves its status page two above its client port.
 #
 # With --tls members speak mutual TLS to each other and to clients, by certificates in DIR/tls (see tls/certificates.sh):
 # `etcdctl --endpoints ... --cacert DIR/tls/ca.crt --cert DIR/tls/root.crt --key DIR/tls/root.key`.
@@ -19,7 +21,7 @@ set -euo pipefail
 # shellcheck source=scripts/lib.sh
 . "$(dirname "$0")/lib.sh"
 cd "$ROOT"
-MEMBERS=3 DIR='' PORT=23790 BIN='' START='' APART='' SCHEME=http FLAGS=()
+MEMBERS=3 DIR='' PORT=23790 BIN='' START='' APART='' STATUS='' SCHEME=http FLAGS=()
 while [ $# -gt 0 ]; do
   case $1 in
   --members) MEMBERS=$2; shift 2 ;;
@@ -28,6 +30,7 @@ while [ $# -gt 0 ]; do
   --bin) BIN=$2; shift 2 ;;
   --start) START=$2; shift 2 ;;
   --tls) SCHEME=https; shift ;;
+  --status) STATUS=1; shift ;;
   --apart) APART=1; shift ;;
   --) shift; FLAGS=("$@"); break ;;
   *) usage ;;
@@ -43,24 +46,26 @@ need "cargo install --locked --path server" "$BIN"
 host() { if [ -n "$APART" ]; then echo "10.77.0.$1"; else echo 127.0.0.1; fi; }
 client() { echo "$SCHEME://$(host "$1"):$((PORT + 10 * ($1 - 1)))"; }
 peer() { echo "$SCHEME://$(host "$1"):$((PORT + 10 * ($1 - 1) + 1))"; }
+status_page() { echo "$SCHEME://$(host "$1"):$((PORT + 10 * ($1 - 1) + 2))"; }
 cluster='' endpoints=''
 for n in $(seq "$MEMBERS"); do
   cluster+="${cluster:+,}m$n=$(peer "$n")"
   endpoints+="${endpoints:+,}$(client "$n")"
 done
 start() {
-  local within=() tls=()
+  local within=() tls=() status=()
   if [ "$SCHEME" = https ]; then
     for kind in '' peer-; do
       tls+=("--${kind}cert-file=$DIR/tls/member.crt" "--${kind}key-file=$DIR/tls/member.key"
         "--${kind}trusted-ca-file=$DIR/tls/ca.crt" "--${kind}client-cert-auth")
     done
   fi
+  [ -z "$STATUS" ] || status=(--listen-status-urls "$(status_page "$1")")
   [ -z "$APART" ] || within=(nsenter "--net=/proc/$(cat "$DIR/m$1.net")/ns/net")
   "${within[@]}" "$BIN" --name "m$1" --data-dir "$DIR/m$1" --initial-cluster "$cluster" \
     --initial-cluster-token cluster.sh --listen-client-urls "$(client "$1")" --advertise-client-urls "$(client "$1")" \
     --listen-peer-urls "$(peer "$1")" --initial-advertise-peer-urls "$(peer "$1")" \
-    "${tls[@]}" "${FLAGS[@]}" >>"$DIR/m$1.log" 2>&1 &
+    "${tls[@]}" "${status[@]}" "${FLAGS[@]}" >>"$DIR/m$1.log" 2>&1 &
   echo $! >"$DIR/m$1.pid"
 }
 part() { # N: gives member N a network of its own, held by a process that sleeps
@@ -102,5 +107,6 @@ for n in $(seq "$MEMBERS"); do start "$n"; done
 echo "binary: $(type -P "$BIN")"
 echo "data and logs: $DIR"
 echo "endpoints: $endpoints"
+[ -z "$STATUS" ] || echo "status page: $(status_page 1)"
 wait
 while sleep 1; do :; done
