@@ -11,7 +11,7 @@ use protox::prost_reflect::prost_types::FileDescriptorSet;
 use tonic_prost_build::Builder;
 
 /// The files with services, KV first. Their imports are compiled with them.
-const FILES: [&str; 10] = [
+const FILES: [&str; 13] = [
     "etcdserverpb/kv.proto",
     "etcdserverpb/watch.proto",
     "etcdserverpb/lease.proto",
@@ -22,6 +22,9 @@ const FILES: [&str; 10] = [
     "v3electionpb.proto",
     "keelson.proto",
     "sets.proto",
+    "keelson_backup_reports.proto",
+    "keelson_space.proto",
+    "keelson_activity.proto",
 ];
 
 /// Each package is a module of this crate.

@@ -228,8 +228,12 @@ fn calls() -> Vec<(&'static str, Vec<u8>, Allowed, &'static str)> {
         "Sets/SetGroupAdd", groups::SetGroupAddRequest::default(), NOBODY, "replica sets";
         "Sets/MovePace", groups::MovePaceRequest::default(), NOBODY, "replica sets";
         "Sets/MoveCancel", groups::MoveCancelRequest::default(), NOBODY, "replica sets";
+        "Space/SpaceUsage", groups::SpaceUsageRequest { prefix: "own/".into(), ..Default::default() }, NOBODY, "it names keys";
+        "Space/KeyHistory", groups::KeyHistoryRequest { key: "own/a".into(), ..Default::default() }, NOBODY, "it reads the log";
+        "BackupReports/BackupStored", groups::BackupStoredRequest {}, NOBODY, "it silences an alert";
         "Backups/Checkpoint", groups::CheckpointRequest::default(), NOBODY, "all that there is";
         "Versions/VersionList", groups::VersionListRequest {}, ANYBODY, "like the list of members";
+        "Activity/Top", groups::TopRequest::default(), NOBODY, "it names keys and clients";
         "Policies/PolicyGet", groups::PolicyGetRequest {}, NOBODY, "it names users and prefixes";
         "Policies/PolicySet", groups::PolicySetRequest { policy: "{}".into(), dry_run: false }, NOBODY, "limits";
     }

@@ -24,5 +24,8 @@ mod releases;
 mod restore;
 mod secrets;
 mod sets;
+mod space;
+mod status_page;
 mod tls;
+mod top;
 mod versions;

@@ -18,7 +18,7 @@ use crate::clock;
 use crate::config::MetricsDetail;
 
 /// Codes by number, as the label `grpc_code` spells them.
-const CODES: [&str; 17] = [
+pub(crate) const CODES: [&str; 17] = [
     "OK",
     "Canceled",
     "Unknown",
@@ -127,6 +127,10 @@ methods! {
     SetsSetGroupAdd = "keelsonpb.Sets", "SetGroupAdd", "unary";
     SetsMovePace = "keelsonpb.Sets", "MovePace", "unary";
     SetsMoveCancel = "keelsonpb.Sets", "MoveCancel", "unary";
+    SpaceUsage = "keelsonpb.Space", "SpaceUsage", "unary";
+    SpaceKeyHistory = "keelsonpb.Space", "KeyHistory", "unary";
+    BackupReportsBackupStored = "keelsonpb.BackupReports", "BackupStored", "unary";
+    ActivityTop = "keelsonpb.Activity", "Top", "unary";
 }
 
 impl Method {
@@ -227,6 +231,11 @@ impl GrpcMetrics {
             under_way.inc();
         }
         Handling { counters, code: Code::Cancelled, began: Instant::now() }
+    }
+
+    /// The finest histograms of how long calls of `method` took: those that failed, and those that succeeded.
+    pub(crate) fn durations(&self, method: Method) -> Option<&[Histogram; 2]> {
+        self.methods[method as usize].outcomes.last()
     }
 
     /// Counts messages of `method` that come in, for methods without [`Method::has_one_request`].

@@ -4,15 +4,18 @@
 //! * [`clients`]: requests by the version of the client.
 //! * [`disk`]: how long syncs and flushes take, observed by the threads that do them.
 //! * [`store`]: what the store knows of itself, read when somebody asks; `peers`: what passes between members.
-//! * `admission`: requests by class, and quotas by prefix.
+//! * `admission`: requests by class, and quotas by prefix. `writes`: writes by Kubernetes resource.
 //! * `groups`: the work of raft groups; `ranges`: the size and load of ranges, and the reconciler's actions.
 //! * `sets`: replica sets and the moves between them.
+//! * `space`: keys and bytes by Kubernetes resource; `backups`: the time of the last one; `certificates`: when they expire.
 //! * [`process`]: the process as the kernel sees it, read when somebody asks.
 //!
 //! Only quantities that exist here are shown. What is counted on the way of a request is an atomic that was
 //! found beforehand: no name is looked up, no lock taken.
 
 mod admission;
+pub(crate) mod backups;
+mod certificates;
 pub mod clients;
 pub mod disk;
 mod engine;
@@ -23,8 +26,10 @@ mod peers;
 pub mod process;
 mod ranges;
 mod sets;
+mod space;
 pub mod store;
 mod versions;
+mod writes;
 
 use std::sync::{Arc, OnceLock};
 
@@ -36,7 +41,10 @@ use prometheus::{
 
 use crate::config::MetricsDetail;
 use crate::http::version;
+use crate::tls::Tls;
 use admission::AdmissionCollector;
+use backups::LastBackup;
+use certificates::CertificateCollector;
 use clients::ClientMetrics;
 use disk::DiskMetrics;
 use engine::EngineCollector;
@@ -46,8 +54,10 @@ use peers::PeerCollector;
 use process::ProcessCollector;
 use ranges::RangeCollector;
 use sets::SetCollector;
+use space::SpaceCollector;
 use store::{Facts, StoreCollector};
 use versions::VersionCollector;
+use writes::WriteCollector;
 
 /// Everything that this member counts itself.
 #[derive(Debug)]
@@ -78,6 +88,8 @@ pub struct Metrics {
     pub hash_times: Histogram,
     /// Seconds that copies of the store took until clients had them.
     pub snapshot_times: Histogram,
+    /// When this member was last backed up.
+    pub(crate) last_backup: LastBackup,
     /// Answers of `/metrics`.
     scrapes: IntCounter,
 }
@@ -175,6 +187,7 @@ impl Metrics {
                 &["type", "name"],
             ),
             clients: ClientMetrics::new(&registry),
+            last_backup: LastBackup::new(&registry),
             registry,
             detail,
         };
@@ -228,11 +241,24 @@ impl Metrics {
         register(&self.registry, &EngineCollector::new(Arc::clone(store.engine())));
         register(&self.registry, &VersionCollector::new(store.clone()));
         register(&self.registry, &AdmissionCollector::new(store.clone()));
+        register(&self.registry, &WriteCollector::new(store.clone()));
         register(&self.registry, &GroupCollector::new(store.clone()));
         register(&self.registry, &RangeCollector::new(store.clone(), self.detail));
         register(&self.registry, &SetCollector::new(store.clone()));
         register(&self.registry, &PeerCollector::new(store.clone()));
         register(&self.registry, &StoreCollector::new(store, facts));
+    }
+
+    /// Shows when the certificates of the client port and the peer port expire.
+    pub(crate) fn add_certificates(&self, client: Option<Arc<Tls>>, peer: Option<Arc<Tls>>) {
+        register(&self.registry, &CertificateCollector::new(client, peer));
+    }
+
+    /// Shows the space by resource, while the collector that it returns is run.
+    pub(crate) fn add_space(&self) -> SpaceCollector {
+        let collector = SpaceCollector::new();
+        register(&self.registry, &collector);
+        collector
     }
 
     /// All of it as text.
