@@ -100,40 +100,49 @@ data:
           {"refId": "A", "expr": "min by (port, certificate) (keelson_certificate_expiry_timestamp_seconds{job=\"$job\",instance=~\"$instance\"}) - time()", "legendFormat": "{{port}} {{certificate}}"}
         ]},
         {"id": 8, "type": "row", "title": "Load", "gridPos": {"x": 0, "y": 17, "w": 24, "h": 1}},
-        {"id": 9, "type": "timeseries", "title": "Admitted requests by class", "gridPos": {"x": 0, "y": 18, "w": 8, "h": 8}, "datasource": {"type": "prometheus", "uid": "${datasource}"}, "fieldConfig": {"defaults": {"unit": "reqps"}}, "targets": [
+        {"id": 9, "type": "timeseries", "title": "Writes by resource", "gridPos": {"x": 0, "y": 18, "w": 8, "h": 8}, "datasource": {"type": "prometheus", "uid": "${datasource}"}, "fieldConfig": {"defaults": {"unit": "ops"}}, "targets": [
+          {"refId": "A", "expr": "topk(10, sum by (resource) (rate(keelson_resource_writes_total{job=\"$job\",instance=~\"$instance\"}[$__rate_interval])))", "legendFormat": "{{resource}}"}
+        ]},
+        {"id": 10, "type": "timeseries", "title": "Written bytes by resource", "gridPos": {"x": 8, "y": 18, "w": 8, "h": 8}, "datasource": {"type": "prometheus", "uid": "${datasource}"}, "fieldConfig": {"defaults": {"unit": "Bps"}}, "targets": [
+          {"refId": "A", "expr": "topk(10, sum by (resource) (rate(keelson_resource_written_bytes_total{job=\"$job\",instance=~\"$instance\"}[$__rate_interval])))", "legendFormat": "{{resource}}"}
+        ]},
+        {"id": 11, "type": "timeseries", "title": "Waiting requests by class", "gridPos": {"x": 16, "y": 18, "w": 8, "h": 8}, "datasource": {"type": "prometheus", "uid": "${datasource}"}, "fieldConfig": {"defaults": {"unit": "short"}}, "targets": [
+          {"refId": "A", "expr": "sum by (class) (keelson_admission_waiting{job=\"$job\",instance=~\"$instance\"})", "legendFormat": "{{class}}"}
+        ]},
+        {"id": 12, "type": "timeseries", "title": "Admitted requests by class", "gridPos": {"x": 0, "y": 26, "w": 8, "h": 8}, "datasource": {"type": "prometheus", "uid": "${datasource}"}, "fieldConfig": {"defaults": {"unit": "reqps"}}, "targets": [
           {"refId": "A", "expr": "sum by (class) (rate(keelson_admission_served_total{job=\"$job\",instance=~\"$instance\"}[$__rate_interval]))", "legendFormat": "{{class}}"}
         ]},
-        {"id": 10, "type": "timeseries", "title": "Shed requests", "gridPos": {"x": 8, "y": 18, "w": 8, "h": 8}, "datasource": {"type": "prometheus", "uid": "${datasource}"}, "fieldConfig": {"defaults": {"unit": "reqps"}}, "targets": [
+        {"id": 13, "type": "timeseries", "title": "Shed requests", "gridPos": {"x": 8, "y": 26, "w": 8, "h": 8}, "datasource": {"type": "prometheus", "uid": "${datasource}"}, "fieldConfig": {"defaults": {"unit": "reqps"}}, "targets": [
           {"refId": "A", "expr": "sum by (class, reason) (rate(keelson_admission_shed_total{job=\"$job\",instance=~\"$instance\"}[$__rate_interval]))", "legendFormat": "{{class}} {{reason}}"}
         ]},
-        {"id": 11, "type": "timeseries", "title": "Queue wait, 99th percentile", "gridPos": {"x": 16, "y": 18, "w": 8, "h": 8}, "datasource": {"type": "prometheus", "uid": "${datasource}"}, "fieldConfig": {"defaults": {"unit": "s"}}, "targets": [
+        {"id": 14, "type": "timeseries", "title": "Queue wait, 99th percentile", "gridPos": {"x": 16, "y": 26, "w": 8, "h": 8}, "datasource": {"type": "prometheus", "uid": "${datasource}"}, "fieldConfig": {"defaults": {"unit": "s"}}, "targets": [
           {"refId": "A", "expr": "histogram_quantile(0.99, sum by (class, le) (rate(keelson_admission_wait_seconds_bucket{job=\"$job\",instance=~\"$instance\"}[$__rate_interval])))", "legendFormat": "{{class}}"}
         ]},
-        {"id": 12, "type": "row", "title": "Storage", "gridPos": {"x": 0, "y": 26, "w": 24, "h": 1}},
-        {"id": 13, "type": "timeseries", "title": "Bytes written", "gridPos": {"x": 0, "y": 27, "w": 8, "h": 8}, "datasource": {"type": "prometheus", "uid": "${datasource}"}, "fieldConfig": {"defaults": {"unit": "Bps"}}, "targets": [
+        {"id": 15, "type": "row", "title": "Storage", "gridPos": {"x": 0, "y": 34, "w": 24, "h": 1}},
+        {"id": 16, "type": "timeseries", "title": "Bytes written", "gridPos": {"x": 0, "y": 35, "w": 8, "h": 8}, "datasource": {"type": "prometheus", "uid": "${datasource}"}, "fieldConfig": {"defaults": {"unit": "Bps"}}, "targets": [
           {"refId": "A", "expr": "max(rate(keelson_engine_logged_bytes_total{job=\"$job\",instance=~\"$instance\"}[$__rate_interval]))", "legendFormat": "logged"},
           {"refId": "B", "expr": "max(rate(keelson_engine_flushed_bytes_total{job=\"$job\",instance=~\"$instance\"}[$__rate_interval]))", "legendFormat": "flushed"},
           {"refId": "C", "expr": "max(rate(keelson_engine_merged_bytes_total{job=\"$job\",instance=~\"$instance\"}[$__rate_interval]))", "legendFormat": "merged"},
           {"refId": "D", "expr": "max(rate(keelson_engine_moved_bytes_total{job=\"$job\",instance=~\"$instance\"}[$__rate_interval]))", "legendFormat": "moved"}
         ]},
-        {"id": 14, "type": "timeseries", "title": "Index and runs", "gridPos": {"x": 8, "y": 27, "w": 8, "h": 8}, "datasource": {"type": "prometheus", "uid": "${datasource}"}, "fieldConfig": {"defaults": {"unit": "bytes"}}, "targets": [
+        {"id": 17, "type": "timeseries", "title": "Index and runs", "gridPos": {"x": 8, "y": 35, "w": 8, "h": 8}, "datasource": {"type": "prometheus", "uid": "${datasource}"}, "fieldConfig": {"defaults": {"unit": "bytes"}}, "targets": [
           {"refId": "A", "expr": "max(keelson_engine_memtable_bytes{job=\"$job\",instance=~\"$instance\"})", "legendFormat": "memtable"},
           {"refId": "B", "expr": "max(keelson_engine_table_bytes{job=\"$job\",instance=~\"$instance\"})", "legendFormat": "table"},
           {"refId": "C", "expr": "max(keelson_engine_run_bytes{job=\"$job\",instance=~\"$instance\"})", "legendFormat": "run"}
         ]},
-        {"id": 15, "type": "timeseries", "title": "Corruption and repairs in an hour", "gridPos": {"x": 16, "y": 27, "w": 8, "h": 8}, "datasource": {"type": "prometheus", "uid": "${datasource}"}, "fieldConfig": {"defaults": {"unit": "short"}}, "targets": [
+        {"id": 18, "type": "timeseries", "title": "Corruption and repairs in an hour", "gridPos": {"x": 16, "y": 35, "w": 8, "h": 8}, "datasource": {"type": "prometheus", "uid": "${datasource}"}, "fieldConfig": {"defaults": {"unit": "short"}}, "targets": [
           {"refId": "A", "expr": "sum(increase(keelson_scrub_damages_total{job=\"$job\",instance=~\"$instance\"}[1h]))", "legendFormat": "corrupt"},
           {"refId": "B", "expr": "sum(increase(keelson_mended_total{job=\"$job\",instance=~\"$instance\"}[1h]))", "legendFormat": "repaired"},
           {"refId": "C", "expr": "sum(increase(keelson_members_differ_total{job=\"$job\",instance=~\"$instance\"}[1h]))", "legendFormat": "diverged"}
         ]},
-        {"id": 16, "type": "row", "title": "Replication", "gridPos": {"x": 0, "y": 35, "w": 24, "h": 1}},
-        {"id": 17, "type": "timeseries", "title": "Raft entries by group", "gridPos": {"x": 0, "y": 36, "w": 8, "h": 8}, "datasource": {"type": "prometheus", "uid": "${datasource}"}, "fieldConfig": {"defaults": {"unit": "ops"}}, "targets": [
+        {"id": 19, "type": "row", "title": "Replication", "gridPos": {"x": 0, "y": 43, "w": 24, "h": 1}},
+        {"id": 20, "type": "timeseries", "title": "Raft entries by group", "gridPos": {"x": 0, "y": 44, "w": 8, "h": 8}, "datasource": {"type": "prometheus", "uid": "${datasource}"}, "fieldConfig": {"defaults": {"unit": "ops"}}, "targets": [
           {"refId": "A", "expr": "max by (group) (rate(keelson_raft_entries_total{job=\"$job\",instance=~\"$instance\"}[$__rate_interval]))", "legendFormat": "group {{group}}"}
         ]},
-        {"id": 18, "type": "timeseries", "title": "Log held for lagging members", "gridPos": {"x": 8, "y": 36, "w": 8, "h": 8}, "datasource": {"type": "prometheus", "uid": "${datasource}"}, "fieldConfig": {"defaults": {"unit": "bytes"}}, "targets": [
+        {"id": 21, "type": "timeseries", "title": "Log held for lagging members", "gridPos": {"x": 8, "y": 44, "w": 8, "h": 8}, "datasource": {"type": "prometheus", "uid": "${datasource}"}, "fieldConfig": {"defaults": {"unit": "bytes"}}, "targets": [
           {"refId": "A", "expr": "keelson_raft_log_held_bytes{job=\"$job\",instance=~\"$instance\"}", "legendFormat": "{{instance}}"}
         ]},
-        {"id": 19, "type": "timeseries", "title": "Peer messages", "gridPos": {"x": 16, "y": 36, "w": 8, "h": 8}, "datasource": {"type": "prometheus", "uid": "${datasource}"}, "fieldConfig": {"defaults": {"unit": "ops"}}, "targets": [
+        {"id": 22, "type": "timeseries", "title": "Peer messages", "gridPos": {"x": 16, "y": 44, "w": 8, "h": 8}, "datasource": {"type": "prometheus", "uid": "${datasource}"}, "fieldConfig": {"defaults": {"unit": "ops"}}, "targets": [
           {"refId": "A", "expr": "sum by (kind) (rate(keelson_peer_sent_messages_total{job=\"$job\",instance=~\"$instance\"}[$__rate_interval]))", "legendFormat": "{{kind}}"}
         ]}
       ]

@@ -19,6 +19,7 @@ use super::version::VersionRaiser;
 use crate::consensus::RaftService;
 use crate::leader::ReachabilityProbe;
 use crate::read::HistorySessions;
+use crate::read::SpaceReader;
 use crate::remote::Remote;
 use crate::replica::Report;
 use crate::transfer::ImageSource;
@@ -36,6 +37,7 @@ pub(crate) struct PeerService {
     pub(crate) raft: RaftService,
     pub(crate) router: Arc<Router>,
     pub(crate) ranges: Arc<RangeManager>,
+    pub(crate) space: SpaceReader,
     pub(crate) remote: Arc<Remote>,
     pub(crate) watch_sources: Arc<Sources>,
     pub(crate) probe: ReachabilityProbe,
@@ -114,6 +116,8 @@ impl PeerService {
             kinds::PREPARE_VERSION => codec::encode(&self.version.prepare(decode_request(&request)?)),
             kinds::OPEN_HISTORY => codec::encode(&self.histories.open(from, decode_request(&request)?).await),
             kinds::READ_HISTORY => codec::encode(&self.histories.step(from, decode_request(&request)?).await),
+            kinds::USAGE => codec::encode(&self.space.serve_usage(decode_request(&request)?).await),
+            kinds::KEY_HISTORY => codec::encode(&self.space.serve_history(decode_request(&request)?).await),
             kinds::ACTIVITY => self.activity.serve(&request).await.ok_or_else(malformed)?,
             kinds::IMAGE => codec::encode(&self.images.give(from, decode_request(&request)?).await),
             _ => return Err(io::Error::new(io::ErrorKind::InvalidData, "unknown request type")),

@@ -29,5 +29,5 @@ pub use pieces::{Piece, RangePieces, RangeRead, RowSize};
 #[cfg(test)]
 pub(crate) use sets::protocol as history_protocol;
 pub(crate) use sets::{Histories, HistorySessions};
-pub(crate) use space::usage;
+pub(crate) use space::SpaceReader;
 pub use whole::{GrantedLease, WholeRead};

@@ -36,7 +36,7 @@ pub(crate) struct Remote {
     links: Arc<Links>,
     member: u64,
     pub(crate) election: Duration,
-    /// How long a set may fail to respond before the error names it. Shorter than a request may take.
+    /// How long a set may fail to respond before the error names it. Shorter than a request may take, and by default than etcdctl waits.
     pub(crate) patience: Duration,
     /// The member of each set that responded last.
     holders: Mutex<BTreeMap<SetId, u64>>,
@@ -57,7 +57,7 @@ impl Remote {
             links,
             member: config.member.id,
             election: Duration::from_millis(config.election_ms),
-            patience: Duration::from_millis(config.request_ms() * 3 / 4),
+            patience: Duration::from_millis(config.request_ms() * 3 / 5),
             holders: Mutex::default(),
             leaders: Mutex::default(),
         }

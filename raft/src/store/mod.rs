@@ -97,7 +97,6 @@ struct Parts {
     counters: Arc<Counters>,
     usage: Arc<Usage>,
     gate: Arc<Gate>,
-    measurements: tokio::sync::Semaphore,
     recorder: Arc<Recorder>,
     versions: Arc<Versions>,
     memberships: Arc<Memberships>,

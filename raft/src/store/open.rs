@@ -22,7 +22,7 @@ use crate::consensus::{
 };
 use crate::leader::{Inbox, ReachabilityProbe};
 use crate::local::{CommitFile, Met, StoreConfig, Versions};
-use crate::read::{Histories, HistorySessions};
+use crate::read::{Histories, HistorySessions, SpaceReader};
 use crate::remote::Remote;
 use crate::replica::{
     Availability, CorruptFiles, Flushes, GroupProgress, HOME_SHARD, Holds, Leadership, Lifecycle,
@@ -214,6 +214,16 @@ impl Store {
             applied: applied.clone(),
             links: links.clone(),
         });
+        let new_pacer = {
+            let (gate, turns) = (gate.clone(), shard.turns.clone());
+            move || {
+                gate.pacer(
+                    Method::Snapshot,
+                    Sender { caller: &Caller::Member, client: Client::default() },
+                    &turns,
+                )
+            }
+        };
         let peer_service = PeerService {
             activity,
             links: links.clone(),
@@ -250,16 +260,8 @@ impl Store {
                 holds: holds.clone(),
                 corrupt: corrupt.clone(),
             },
-            histories: HistorySessions::new(remote.clone(), {
-                let (gate, turns) = (gate.clone(), shard.turns.clone());
-                move || {
-                    gate.pacer(
-                        Method::Snapshot,
-                        Sender { caller: &Caller::Member, client: Client::default() },
-                        &turns,
-                    )
-                }
-            }),
+            histories: HistorySessions::new(remote.clone(), new_pacer.clone()),
+            space: SpaceReader::new(remote.clone(), new_pacer),
             counters: counters.clone(),
             last_rejection: Mutex::default(),
         };
@@ -273,7 +275,6 @@ impl Store {
             availability,
             lifecycle,
             flushes,
-            measurements: tokio::sync::Semaphore::new(super::space::MEASUREMENTS_MAX),
             holds,
             corrupt,
             counters,

@@ -1,15 +1,11 @@
-//! What takes the space: usage by prefix, and the versions of a key. Both read this member's index, like a serializable read.
+//! What takes the space: usage by prefix, and the versions of a key. Both read the index of one member of each replica set, like a serializable read.
 
-use engine::KeyRange;
+use bytes::Bytes;
 
 use super::Store;
-use crate::read;
 use crate::types::policy::Method;
 use crate::types::space::{KeyHistory, Usage, UsageQuery};
 use crate::types::{Error, Result};
-
-/// Measurements that run at once; others wait. Each holds some MiB, and the tables of its moment.
-pub(super) const MEASUREMENTS_MAX: usize = 4;
 
 impl Store {
     /// The keys, live bytes and history bytes under a prefix. Reads the memtables and a sample of the tables in steps, and no value.
@@ -19,8 +15,17 @@ impl Store {
     pub async fn space_usage(&self, query: &UsageQuery) -> Result<Usage> {
         self.check_complete()?;
         self.check_root()?;
-        let _permit = self.parts.measurements.acquire().await.map_err(|_| Error::Stopped)?;
-        read::usage(&self.parts.engine, &self.pacer(Method::Snapshot), query, &[KeyRange::all()]).await
+        self.parts.peer_service.space.usage(query, &self.pacer(Method::Snapshot)).await
+    }
+
+    /// As [`Store::space_usage`], of this member's replica set alone.
+    ///
+    /// # Errors
+    /// As [`Store::space_usage`].
+    pub async fn own_space_usage(&self, query: &UsageQuery) -> Result<Usage> {
+        self.check_complete()?;
+        self.check_root()?;
+        self.parts.peer_service.space.own_usage(query, &self.pacer(Method::Snapshot)).await
     }
 
     /// The newest `limit` versions of `key` that compaction has left, up to `revision` (0: the newest).
@@ -33,7 +38,7 @@ impl Store {
         if key.is_empty() {
             return Err(Error::EmptyKey);
         }
-        let sources = (&*self.parts.engine, &*self.parts.applied, &self.pacer(Method::Snapshot));
-        read::key_history(sources, (key, revision, limit), &[KeyRange::all()]).await
+        let query = (Bytes::copy_from_slice(key), revision, limit);
+        self.parts.peer_service.space.history(query, &self.pacer(Method::Snapshot)).await
     }
 }

@@ -40,3 +40,7 @@ pub(crate) const WATCH: u8 = 30;
 pub(crate) const ACTIVITY: u8 = 42;
 /// What is your revision, and how full is your disk? The response is a `MemberState`; only at cluster version 3.
 pub(crate) const MEMBER_STATE: u8 = 44;
+/// Measure the keys of your set: a `UsageQuery`. The response is an `Option<Usage>`. Since format version 3.
+pub(crate) const USAGE: u8 = 40;
+/// List your set's versions of a key: `(key, revision, limit)`. The response is an `Option<KeyHistory>`. Since format version 3.
+pub(crate) const KEY_HISTORY: u8 = 41;

@@ -70,7 +70,8 @@ pub(super) fn run(words: &[OsString]) -> Result<String, Failure> {
             // Before, too: the disk may be full.
             gone = catalogue.thin(keep as usize).map_err(failed)?;
         }
-        let saved = backup::save_cluster(&client, &options, &mut catalogue, rate, &mut told).await.map_err(failed)?;
+        let saved =
+            backup::save_cluster(&client, &options, &mut catalogue, rate, &mut told).await.map_err(failed)?;
         report_stored(&client).await;
         Ok::<_, Failure>(saved)
     })??;

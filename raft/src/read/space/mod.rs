@@ -7,9 +7,12 @@
 //! WHAT IT DOES NOT KNOW: other members. It measures the intervals that it is given, and results can be merged.
 
 mod sample;
+mod sets;
 mod tally;
 #[cfg(test)]
 mod tests;
+
+pub(crate) use sets::SpaceReader;
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;

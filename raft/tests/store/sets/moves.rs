@@ -56,6 +56,12 @@ async fn a_move_keeps_its_rate_can_be_paused_and_leaves_one_range() {
     assert_eq!((status.moved_keys, status.moved_bytes, status.from_set, status.to_set), (20, 20_000, 0, 1));
     assert_eq!((stored(cluster.store(1)).await, stored(store).await), (20, 20));
     assert_eq!(cluster.store(2).range(everything()).await, before, "half way");
+    let usage = store.space_usage(&raft::space::UsageQuery::default()).await.expect("measured").total;
+    assert_eq!((usage.keys, usage.live_bytes), (40, 40_000), "du adds the sets");
+    for key in ["a000", "a039"] {
+        let history = cluster.store(2).key_history(key.as_bytes(), 0, 10).await.expect("listed");
+        assert_eq!(history.versions.len(), 1, "a move is no version of {key}");
+    }
 
     store.pace_moves(Some(false), None).await.expect("resumed");
     until(store, |sets| sets.moves.is_empty()).await;

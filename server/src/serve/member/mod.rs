@@ -454,7 +454,7 @@ async fn report_health(store: Store, health: HealthReporter, mut stopping: Flag)
 async fn report_space(Member { store, readers, metrics, mut stopping, .. }: Member) {
     let measure = |query| {
         let store = store.clone();
-        readers.read(async move { store.space_usage(&query).await })
+        readers.read(async move { store.own_space_usage(&query).await })
     };
     tokio::select! {
         biased;
