@@ -4,11 +4,14 @@ use std::io;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use engine::Engine;
 use parking_lot::Mutex;
 use serde::de::DeserializeOwned;
 
 use super::RangeManager;
+use super::activity::Activity;
 use super::disk_guard::DiskGuard;
+use super::member_state::MemberState;
 use super::members::agreed_voters;
 use super::peers::Peers;
 use super::router::Router;
@@ -16,6 +19,7 @@ use super::version::VersionRaiser;
 use crate::consensus::RaftService;
 use crate::leader::ReachabilityProbe;
 use crate::read::HistorySessions;
+use crate::read::SpaceReader;
 use crate::remote::Remote;
 use crate::replica::Report;
 use crate::transfer::ImageSource;
@@ -27,9 +31,13 @@ use crate::watch::Sources;
 pub(crate) struct PeerService {
     pub(crate) links: Arc<Links>,
     pub(crate) peers: Arc<Peers>,
+    pub(crate) engine: Arc<Engine>,
+    /// Negative: none.
+    pub(crate) quota_bytes: i64,
     pub(crate) raft: RaftService,
     pub(crate) router: Arc<Router>,
     pub(crate) ranges: Arc<RangeManager>,
+    pub(crate) space: SpaceReader,
     pub(crate) remote: Arc<Remote>,
     pub(crate) watch_sources: Arc<Sources>,
     pub(crate) probe: ReachabilityProbe,
@@ -37,6 +45,7 @@ pub(crate) struct PeerService {
     pub(crate) version: Arc<VersionRaiser>,
     pub(crate) images: ImageSource,
     pub(crate) histories: HistorySessions,
+    pub(crate) activity: Arc<Activity>,
     pub(crate) counters: Arc<Counters>,
     /// The reason for the last rejection that was logged.
     pub(crate) last_rejection: Mutex<String>,
@@ -102,10 +111,14 @@ impl PeerService {
                 &self.raft.groups,
                 decode_request(&request)?,
             )),
+            kinds::MEMBER_STATE => codec::encode(&MemberState::local(&self.engine, self.quota_bytes)),
             kinds::DISK => codec::encode(&self.disk_guard.report_to_peer()),
             kinds::PREPARE_VERSION => codec::encode(&self.version.prepare(decode_request(&request)?)),
             kinds::OPEN_HISTORY => codec::encode(&self.histories.open(from, decode_request(&request)?).await),
             kinds::READ_HISTORY => codec::encode(&self.histories.step(from, decode_request(&request)?).await),
+            kinds::USAGE => codec::encode(&self.space.serve_usage(decode_request(&request)?).await),
+            kinds::KEY_HISTORY => codec::encode(&self.space.serve_history(decode_request(&request)?).await),
+            kinds::ACTIVITY => self.activity.serve(&request).await.ok_or_else(malformed)?,
             kinds::IMAGE => codec::encode(&self.images.give(from, decode_request(&request)?).await),
             _ => return Err(io::Error::new(io::ErrorKind::InvalidData, "unknown request type")),
         })
@@ -130,5 +143,9 @@ impl PeerService {
 }
 
 fn decode_request<T: DeserializeOwned>(request: &[u8]) -> io::Result<T> {
-    codec::decode(request).ok_or_else(|| io::Error::new(io::ErrorKind::InvalidData, "malformed request"))
+    codec::decode(request).ok_or_else(malformed)
+}
+
+fn malformed() -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidData, "malformed request")
 }

@@ -10,10 +10,11 @@ use parking_lot::Mutex;
 
 use super::tasks::{Evaluators, spawn_until_stopped, start_cluster_tasks};
 use super::{GroupShards, Parts, Store, add_shard};
+use crate::accounting::Recorder;
 use crate::admission::{Gate, Sender, keep_counted};
 use crate::cluster::{
-    DiskGuard, PeerService, Peers, RangeInputs, RangeManager, Router, RouterInputs, SpaceMonitor,
-    VersionRaiser, end_retired_groups,
+    Activity, DiskGuard, EventLog, PeerService, Peers, RangeInputs, RangeManager, Router, RouterInputs,
+    SpaceMonitor, VersionRaiser, end_retired_groups,
 };
 use crate::consensus::{
     Committer, Confirmer, GroupSet, LogReads, Majority, Memberships, Outputs, Publisher, RaftService,
@@ -21,7 +22,7 @@ use crate::consensus::{
 };
 use crate::leader::{Inbox, ReachabilityProbe};
 use crate::local::{CommitFile, Met, StoreConfig, Versions};
-use crate::read::{Histories, HistorySessions};
+use crate::read::{Histories, HistorySessions, SpaceReader};
 use crate::remote::Remote;
 use crate::replica::{
     Availability, CorruptFiles, Flushes, GroupProgress, HOME_SHARD, Holds, Leadership, Lifecycle,
@@ -139,6 +140,7 @@ impl Store {
             engine: engine.clone(),
             applied: applied.clone(),
             tail,
+            hubs: Default::default(),
             counters: counters.clone(),
             config: config.clone(),
             merged: SourceState::new(&remote),
@@ -204,9 +206,30 @@ impl Store {
             router: router.clone(),
             space: space.clone(),
         });
+        let recorder = Arc::new(Recorder::new(config.seed, config.wall_clock));
+        let activity = Arc::new(Activity {
+            recorder: recorder.clone(),
+            events: EventLog::new(config.clone(), applied.clone(), groups.clone(), counters.clone()),
+            watches: watch_sources.clone(),
+            applied: applied.clone(),
+            links: links.clone(),
+        });
+        let new_pacer = {
+            let (gate, turns) = (gate.clone(), shard.turns.clone());
+            move || {
+                gate.pacer(
+                    Method::Snapshot,
+                    Sender { caller: &Caller::Member, client: Client::default() },
+                    &turns,
+                )
+            }
+        };
         let peer_service = PeerService {
+            activity,
             links: links.clone(),
             peers,
+            engine: engine.clone(),
+            quota_bytes: config.quota_bytes,
             raft: RaftService {
                 groups: groups.clone(),
                 other_groups: other_groups.clone(),
@@ -237,16 +260,8 @@ impl Store {
                 holds: holds.clone(),
                 corrupt: corrupt.clone(),
             },
-            histories: HistorySessions::new(remote.clone(), {
-                let (gate, turns) = (gate.clone(), shard.turns.clone());
-                move || {
-                    gate.pacer(
-                        Method::Snapshot,
-                        Sender { caller: &Caller::Member, client: Client::default() },
-                        &turns,
-                    )
-                }
-            }),
+            histories: HistorySessions::new(remote.clone(), new_pacer.clone()),
+            space: SpaceReader::new(remote.clone(), new_pacer),
             counters: counters.clone(),
             last_rejection: Mutex::default(),
         };
@@ -265,6 +280,7 @@ impl Store {
             counters,
             usage,
             gate,
+            recorder,
             versions,
             memberships,
             commit_file,
@@ -288,7 +304,7 @@ impl Store {
         }
         tokio::spawn(evaluators.start_created_groups(Arc::downgrade(&parts), started.created));
         start_cluster_tasks(&parts, space, disk_guard);
-        let store = Store { parts, shard, caller: Caller::Member, client: Client::default() };
+        let store = Store { parts, shard, caller: Caller::Member, client: Client::default(), trace: None };
         let (engine, usage, pacer) =
             (store.parts.engine.clone(), store.parts.usage.clone(), store.pacer(Method::List));
         spawn_until_stopped(&store.parts, async move { keep_counted(&engine, &usage, &pacer).await });

@@ -6,8 +6,11 @@
 //! * [`ranges`], `range_rules`: when ranges split, merge and move by themselves.
 //! * [`sets`]: replica sets.
 //! * `version`: format versions. `codec`, `interval`: the encoding of peer messages.
+//! * [`space`], `kubernetes`: what takes the space, and how Kubernetes names it.
+//! * [`activity`]: who loads the cluster, and recent events.
 //! * `budget`, `dialer`, `spawner`: memory, connections and shards, all provided by the owner of the store. `counters`: metrics.
 
+pub mod activity;
 pub mod auth;
 mod budget;
 pub(crate) mod codec;
@@ -18,6 +21,7 @@ mod error;
 #[cfg(test)]
 pub(crate) mod golden;
 pub(crate) mod interval;
+mod kubernetes;
 mod lock;
 pub mod policy;
 mod policy_check;
@@ -26,6 +30,7 @@ pub mod ranges;
 mod reply;
 pub mod request;
 pub mod sets;
+pub mod space;
 mod spawner;
 mod version;
 
@@ -34,6 +39,7 @@ pub(crate) use command::{Command, Internal, Request, Response, Write};
 pub(crate) use counters::Counters;
 pub use dialer::{Connection, Dialer, Dialing};
 pub use error::{Error, Result};
+pub(crate) use kubernetes::Resource;
 pub(crate) use lock::{Lock, TxnId};
 pub(crate) use range_rules::path_of;
 pub(crate) use reply::{Reply, Settled};

@@ -8,15 +8,20 @@
 //! * one file for each service: `kv`, `watch`, `lease`, `cluster`, `maintenance`, `auth`; `range`: KV's two ranges, on `rows`, which
 //!   puts messages of any length on the wire piece by piece; `framing`: how such messages look there; `hash`, `snapshot`,
 //!   `downgrade`: what `maintenance` needs for these; `readers`: where the whole history is read; `apart`: answers that are made there.
+//! * `activity`: who loads the cluster; `accounted`: what it learns of each request of KV.
 //! * `recipes`: locks and elections, which are made of the others' calls.
+//! * `space`: what takes the space; `backup_reports`: a client has stored a backup.
 //! * `groups`, `sets`, `backups`, `policies`: what etcd does not have: raft groups and their keys; replica sets; a member's files; admission control.
 //!
 //! A stream of answers is a state that makes the next answer when it is asked for one: the connection asks
 //! when it can send, so a slow client holds back the reading, and nothing is queued for it. No task is
 //! spawned for a call.
 
+mod accounted;
+mod activity;
 mod apart;
 mod auth;
+mod backup_reports;
 mod backups;
 mod call;
 mod cluster;
@@ -38,6 +43,7 @@ mod reconciler;
 mod rows;
 mod sets;
 mod snapshot;
+mod space;
 mod translate;
 mod unary;
 mod versions;
@@ -59,16 +65,21 @@ use crate::pb::etcdserverpb::auth_server::AuthServer;
 use crate::pb::etcdserverpb::cluster_server::ClusterServer;
 use crate::pb::etcdserverpb::lease_server::LeaseServer;
 use crate::pb::etcdserverpb::maintenance_server::MaintenanceServer;
+use crate::pb::keelsonpb::activity_server::ActivityServer;
+use crate::pb::keelsonpb::backup_reports_server::BackupReportsServer;
 use crate::pb::keelsonpb::backups_server::BackupsServer;
 use crate::pb::keelsonpb::groups_server::GroupsServer;
 use crate::pb::keelsonpb::policies_server::PoliciesServer;
 use crate::pb::keelsonpb::sets_server::SetsServer;
+use crate::pb::keelsonpb::space_server::SpaceServer;
 use crate::pb::keelsonpb::versions_server::VersionsServer;
 use crate::pb::v3electionpb::election_server::ElectionServer;
 use crate::pb::v3lockpb::lock_server::LockServer;
 
+use activity::ActivityApi;
 use auth::AuthApi;
 pub(crate) use auth::permission_of;
+use backup_reports::BackupReportsApi;
 use backups::BackupsApi;
 use cluster::ClusterApi;
 use groups::GroupsApi;
@@ -82,6 +93,7 @@ pub(crate) use readers::Readers;
 use recipes::{ElectionApi, LockApi};
 use sets::SetsApi;
 pub(crate) use snapshot::StoredLease;
+use space::SpaceApi;
 pub(crate) use translate::{delete_range, pair, put, txn};
 use versions::VersionsApi;
 
@@ -133,6 +145,9 @@ pub struct Services {
     pub(crate) auth: AuthServer<AuthApi>,
     pub(crate) lock: LockServer<LockApi>,
     pub(crate) election: ElectionServer<ElectionApi>,
+    pub(crate) space: SpaceServer<SpaceApi>,
+    pub(crate) backup_reports: BackupReportsServer<BackupReportsApi>,
+    pub(crate) activity: ActivityServer<ActivityApi>,
     pub(crate) groups: GroupsServer<GroupsApi>,
     pub(crate) sets: SetsServer<SetsApi>,
     pub(crate) policies: PoliciesServer<PoliciesApi>,
@@ -161,6 +176,9 @@ impl Services {
             auth: service!(AuthServer, AuthApi),
             lock: service!(LockServer, LockApi),
             election: service!(ElectionServer, ElectionApi),
+            space: service!(SpaceServer, SpaceApi),
+            backup_reports: service!(BackupReportsServer, BackupReportsApi),
+            activity: service!(ActivityServer, ActivityApi),
             groups: service!(GroupsServer, GroupsApi),
             sets: service!(SetsServer, SetsApi),
             policies: service!(PoliciesServer, PoliciesApi),

@@ -43,6 +43,7 @@ use crate::checkpoints::Checkpoints;
 use crate::flag::{Flag, FlagPole};
 use crate::http::metrics::Metrics;
 use crate::http::metrics::store::Facts;
+use crate::http::status::StatusPage;
 use crate::http::{self, Access, Pages, View};
 use crate::runtime::executor::Executor;
 use crate::serve_error::ServeError;
@@ -75,10 +76,12 @@ pub(super) async fn open_store(
     let mut options = settings.engine.clone();
     options.log.seed = seed;
     let (mut opened, known, is_newcomer) = open_engine(settings, &disk, &options, seed).await?;
+    let mut has_installed = is_newcomer;
     if let (Err(reason), Some(identity)) = (&opened, &known) {
         let dialer = settings.dialer.clone();
         if raft::renew_damaged(&disk, &options, identity, dialer, settings.election_ms, reason).await? {
             opened = open_engine(settings, &disk, &options, seed).await?.0;
+            has_installed = true;
         }
     }
     let opened = opened.map_err(ServeError::Open)?;
@@ -116,7 +119,11 @@ pub(super) async fn open_store(
         answers: Budget::new(settings.answer_bytes),
         seed,
     };
-    Ok(Store::open_with_spawners(opened, config, spawners, wake, keep).await?)
+    let store = Store::open_with_spawners(opened, config, spawners, wake, keep).await?;
+    if has_installed {
+        store.record_snapshot_install();
+    }
+    Ok(store)
 }
 
 /// Opens the engine, once a member that is to get what the others have has got it. Gives who the member is, if it was started before,
@@ -226,6 +233,7 @@ pub struct Member {
     pages: Pages,
     /// Further routes of the peer port.
     peer_routes: axum::Router,
+    status_page: Option<Arc<StatusPage>>,
 }
 
 impl std::fmt::Debug for Member {
@@ -251,6 +259,7 @@ impl Member {
         let facts =
             Facts { quota_bytes: settings.quota_bytes, feature_gates: settings.observation.feature_gates };
         metrics.add_store(store.clone(), facts);
+        metrics.add_certificates(settings.listen.tls.clone(), settings.listen.peer_tls.clone());
         let member = Member {
             logins: Arc::new(Logins::new(&settings.auth, passwords)),
             checkpoints,
@@ -280,9 +289,11 @@ impl Member {
                 has_profiles: settings.listen.has_profiles,
             },
             peer_routes: axum::Router::new(),
+            status_page: None,
             store: store.clone(),
         };
         tokio::spawn(report_health(store.clone(), member.health.clone(), member.stopping()));
+        tokio::spawn(report_space(member.clone()));
         tokio::spawn(leader::watch(store, settings.election_ms, leaderless));
         member
     }
@@ -290,6 +301,13 @@ impl Member {
     /// The same member, with these routes on its peer port too.
     pub(super) fn with_peer_routes(self, peer_routes: axum::Router) -> Member {
         Member { peer_routes, ..self }
+    }
+
+    /// The same member, with a status page. Starts sampling for it.
+    pub(super) fn with_status_page(self, settings: &Settings) -> Member {
+        let hosts = (&settings.listen.access.hosts, settings.client_urls.as_slice());
+        let page = StatusPage::start(self.store.clone(), Arc::clone(&self.metrics), hosts, self.stopping());
+        Member { status_page: Some(page), ..self }
     }
 
     /// Its store.
@@ -348,6 +366,7 @@ impl Member {
                 remote: Remote::Unknown,
                 client: Client::default(),
                 session: None,
+                registration: Arc::default(),
                 watches: crate::limits::watch_quota(),
                 in_use: None,
             },
@@ -386,6 +405,8 @@ impl Member {
             stopping: self.stopping.clone(),
             leaderless: self.leaderless.clone(),
         };
+        let status =
+            self.status_page.as_ref().map(|page| page.router(self.store.clone(), Arc::clone(&self.logins)));
         Arc::new(Parts {
             executor: self.executor.clone(),
             metrics_of_calls: Arc::clone(&self.metrics),
@@ -397,6 +418,7 @@ impl Member {
                 .send_compressed(CompressionEncoding::Gzip),
             client: http::client_router(view.clone(), Arc::clone(&self.access), self.pages),
             metrics: http::metrics_router(view.clone()),
+            status: status.unwrap_or_default(),
             peer: http::peer_router(view).merge(self.peer_routes.clone()),
             store: self.store.clone(),
             logins: Arc::clone(&self.logins),
@@ -428,6 +450,19 @@ async fn report_health(store: Store, health: HealthReporter, mut stopping: Flag)
     }
 }
 
+/// Measures the space by resource for the metrics, on the thread for long reads, until the member stops.
+async fn report_space(Member { store, readers, metrics, mut stopping, .. }: Member) {
+    let measure = |query| {
+        let store = store.clone();
+        readers.read(async move { store.own_space_usage(&query).await })
+    };
+    tokio::select! {
+        biased;
+        () = stopping.raised() => {}
+        () = metrics.add_space().run(measure) => {}
+    }
+}
+
 /// Serves connections that somebody else accepted. Cheap to clone.
 #[derive(Clone)]
 pub struct Port {
@@ -449,7 +484,12 @@ impl Port {
         S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
     {
         let client = self.front.parts.clients.next(self.front.remote);
-        let front = Front { client, watches: crate::limits::watch_quota(), ..self.front };
+        let front = Front {
+            client,
+            registration: Arc::default(),
+            watches: crate::limits::watch_quota(),
+            ..self.front
+        };
         self.connections.serve_stream(stream, front, self.stopping).await;
     }
 }
