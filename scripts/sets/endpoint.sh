@@ -1,9 +1,9 @@
 #!/usr/bin/env bash
 # The simulator's workload and checkers against nine real members in three replica sets, while ranges move between the sets.
 #
-#   scripts/sets/endpoint.sh [--seconds 60] [--seed 1] [-- FLAG...]
+#   scripts/sets/endpoint.sh [--operations 20000] [--seed 1] [-- FLAG...]
 #
-# Each profile of `simtest endpoint` runs for --seconds on a new cluster, with clients at all members. The boundaries lie among the
+# Each profile of `simtest endpoint` runs so many operations on a new cluster, with clients at all members. The boundaries lie among the
 # workload's keys, and a random range moves to a random set up to five times a second.
 # Exits 1 if a checker finds anything, a member ends, or nothing has moved. Flags after -- go to the members.
 # env: SERVER (default target/release/keelson), SIMTEST (target/release/simtest), PORT=25490, KEEP=1 keeps logs and data.
@@ -12,10 +12,10 @@ set -euo pipefail
 . "$(dirname "$0")/common.sh"
 cd "$ROOT"
 : "${PORT:=25490}" "${SERVER:=target/release/keelson}" "${SIMTEST:=target/release/simtest}"
-DURATION=60 SEED=1 EXTRA=() CLUSTER_OPTIONS=(--members 9)
+OPERATIONS=20000 SEED=1 EXTRA=() CLUSTER_OPTIONS=(--members 9)
 while [ $# -gt 0 ]; do
   case $1 in
-  --seconds) need_number "$1" "${2:-}"; DURATION=$2; shift 2 ;;
+  --operations) need_number "$1" "${2:-}"; OPERATIONS=$2; shift 2 ;;
   --seed) need_number "$1" "${2:-}"; SEED=$2; shift 2 ;;
   --) EXTRA=("${@:2}"); break ;;
   *) usage ;;
@@ -44,7 +44,7 @@ run() {
   move_for_ever &
   HELPERS=($!)
   say "profile $1"
-  "$SIMTEST" endpoint "$(for n in {1..9}; do client_url "$n"; done | paste -sd,)" --profile "$1" --seed "$SEED" --seconds "$DURATION" --operations 1000000000 ||
+  "$SIMTEST" endpoint "$(for n in {1..9}; do client_url "$n"; done | paste -sd,)" --profile "$1" --seed "$SEED" --operations "$OPERATIONS" ||
     finding "simtest failed with profile $1 and seed $SEED"
   touch "$DIR/over"
   for n in {1..9}; do kill -0 "$(pid_of "$n")" 2>/dev/null || abort "member $n has ended: $(tail -1 "$DIR/m$n.log" | cut -c1-300)"; done

@@ -20,21 +20,23 @@ const STEPS_PER_MOVE: usize = 10;
 
 #[tokio::test]
 async fn replica_sets_respond_as_etcd_did() {
-    replay_all(2).await;
+    replay_all(2, 300).await;
 }
 
 #[tokio::test]
 #[ignore = "takes minutes: cargo test --test differential in_all_recordings -- --ignored"]
 async fn replica_sets_respond_as_etcd_did_in_all_recordings() {
-    replay_all(usize::MAX).await;
+    replay_all(usize::MAX, usize::MAX).await;
 }
 
-async fn replay_all(count: usize) {
+/// Replays the first `steps_max` steps of `count` recordings.
+async fn replay_all(count: usize, steps_max: usize) {
     let mut recordings = recording::all();
     // The others administer members, of which they expect one.
     recordings.retain(|(_, steps)| !steps.iter().any(|(step, _)| matches!(step, Step::Call(_))));
     assert!(recordings.len() >= 2, "recordings are part of the tests");
-    for (number, (name, steps)) in recordings.into_iter().take(count).enumerate() {
+    for (number, (name, mut steps)) in recordings.into_iter().take(count).enumerate() {
+        steps.truncate(steps_max);
         let flags = format!("--replication-factor=3 --raft-boundaries={}", BOUNDARIES.join(","));
         let members = Members::found(6, 6, &flags);
         // The gateways are of both sets in turn.
