@@ -54,5 +54,11 @@ fn scalars(value: &Value) -> Vec<String> {
 fn json_scalars(json: &str) -> Vec<String> {
     let words = json.split(['{', '}', '[', ']', ',']);
     let values = words.map(|word| word.split_once("\":").map_or(word, |(_, value)| value));
-    values.filter(|value| !value.is_empty()).map(str::to_owned).collect()
+    // A Boolean is the byte 0 or 1.
+    let spelled = values.map(|value| match value {
+        "false" => "0",
+        "true" => "1",
+        other => other,
+    });
+    spelled.filter(|value| !value.is_empty()).map(str::to_owned).collect()
 }
