@@ -115,7 +115,7 @@ fn two_replica_sets_are_one_store() {
 
 #[test]
 fn a_minority_that_restarts_alone_takes_nothing_back() {
-    let summary = simtest(&["seeds", "4..5", "--members", "3"]);
+    let summary = simtest(&["seeds", "12..13", "--members", "3"]);
     for (what, least) in [("blackouts", 2), ("rejected_unconfirmed", 1)] {
         assert!(summary["coverage"][what].as_u64() >= Some(least), "too few {what}: {summary}");
     }

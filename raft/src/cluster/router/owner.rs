@@ -120,7 +120,20 @@ impl Router {
         });
         let At { revision, answer: outcome } = match own {
             Some(outcome) => outcome?,
-            None => self.io.remote.evaluate(|view| evaluate(view, write, &context())).await?,
+            None => {
+                // A compaction between two rounds may pass the view's revision, whose rows are still valid.
+                let compacted = applied.compacted();
+                self.io
+                    .remote
+                    .evaluate(|view| {
+                        evaluate(
+                            view,
+                            write,
+                            &Context { compacted: compacted.min(view.revision()), ..context() },
+                        )
+                    })
+                    .await?
+            }
         };
         Ok(outcome.ops.is_empty().then_some(At { revision, answer: Response::Op(outcome.answer) }))
     }

@@ -61,7 +61,8 @@ impl HomeEvaluator {
         let command = running.command.clone();
         match (&command, supply) {
             (Command::Write(write), supply @ (Supply::Nothing | Supply::View(_)))
-                if self.sets.is_divided() =>
+                // A view stays in use if the last other set is removed meanwhile.
+                if self.sets.is_divided() || matches!(supply, Supply::View(_)) =>
             {
                 let new = || Supply::View(Box::new(Fetched::new(self.io.engine.revision())));
                 self.fetches.current = if matches!(supply, Supply::Nothing) { new() } else { supply };
