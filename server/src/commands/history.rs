@@ -53,7 +53,12 @@ pub(super) fn run(words: &[OsString]) -> Result<String, Failure> {
         return Ok(format!("{report}\n"));
     }
     let mut text = match versions.is_empty() {
-        true => format!("No versions of {}\n", printable(&key)),
+        true => {
+            let up_to = flags.rev.map(|rev| format!(" up to revision {rev}")).unwrap_or_default();
+            let hint =
+                if key.contains(&b'\\') { "; to give a key as it is printed, add --escaped" } else { "" };
+            format!("No versions of {}{up_to}{hint}\n", printable(&key))
+        }
         false => table(["REVISION", "TIME", "CHANGE", "VERSION", "SIZE", "LEASE"], versions.iter().map(row)),
     };
     // Writing to a String cannot fail.
