@@ -68,7 +68,7 @@ impl Cluster {
             common.push(format!("--replication-factor={}", shape.members / shape.sets));
             common.push(format!("--raft-boundaries={}", boundaries.join(",")));
         }
-        // Otherwise the load would go to whoever listens there.
+        // Otherwise the load would go to the process that listens there.
         for port in ports.iter().flat_map(|port| [*port, port + 1]) {
             std::net::TcpListener::bind(("127.0.0.1", port)).map_err(|error| {
                 Failure::Usage(format!("port {port}: {error}; choose others with --port"))

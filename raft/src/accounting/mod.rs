@@ -5,7 +5,7 @@
 //! * `window`: the samples of the last seconds, and the slowest requests. `resources`: totals by Kubernetes resource.
 //! * `prefix`: the prefix that a key is shown under. `tables`: sums samples into rows, and the rows of members into one report.
 //!
-//! Nothing is summed before somebody asks, so a query can choose its own prefix and depth, and a million distinct keys or clients
+//! Samples are summed only on request, so a query can choose its own prefix and depth, and a million distinct keys or clients
 //! cost no more than one. A request counts only on the member that received it, whichever members apply it.
 //!
 //! It knows neither raft nor watches; `cluster::activity` adds watchers, events and the other members.
