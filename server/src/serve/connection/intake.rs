@@ -13,7 +13,7 @@
 
 use std::pin::pin;
 use std::sync::Arc;
-use std::task::{Context, Poll, Waker};
+use std::task::{Context, Poll, Wake, Waker};
 
 use parking_lot::Mutex;
 use tokio::task::yield_now;
@@ -35,6 +35,8 @@ struct State {
     frames: usize,
     /// Bytes read in this turn.
     bytes: usize,
+    /// The budget is spent, and the runtime has not polled the other sockets yet.
+    is_yielding: bool,
     /// Requests that were accepted and have not started.
     queued: usize,
     /// A stream was reset since `queued` last fell to 0.
@@ -44,10 +46,12 @@ struct State {
 }
 
 impl Intake {
-    /// Renews the budget.
+    /// Renews the budget, unless the task was woken early, as by a response.
     pub(super) fn begin_turn(&self) {
         let mut state = self.0.lock();
-        (state.frames, state.bytes) = (0, 0);
+        if !state.is_yielding {
+            (state.frames, state.bytes) = (0, 0);
+        }
     }
 
     /// Ready if the connection may read now.
@@ -58,7 +62,10 @@ impl Intake {
             Poll::Pending
         } else if state.frames >= TURN_FRAMES_MAX || state.bytes >= TURN_BYTES_MAX {
             // Schedules the next turn after the runtime has polled the other sockets.
-            pin!(yield_now()).poll(context)
+            state.is_yielding = true;
+            drop(state);
+            let resume = Waker::from(Arc::new(Resume(self.clone(), context.waker().clone())));
+            pin!(yield_now()).poll(&mut Context::from_waker(&resume))
         } else {
             Poll::Ready(())
         }
@@ -76,6 +83,16 @@ impl Intake {
     pub(super) fn queue(&self) -> Queued {
         self.0.lock().queued += 1;
         Queued(self.clone())
+    }
+}
+
+/// Ends a yield, and wakes the connection's task.
+struct Resume(Intake, Waker);
+
+impl Wake for Resume {
+    fn wake(self: Arc<Self>) {
+        self.0.0.lock().is_yielding = false;
+        self.1.wake_by_ref();
     }
 }
 
