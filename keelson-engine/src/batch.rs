@@ -10,8 +10,10 @@
 //! | n_ops varint, >= 1 | op ... |                                                    item: a transaction
 //! | 0 u8 | len varint | bytes |                                                      item: a note
 //! op: | flags u8 | key_len varint | key | old_lease zigzag |                                   both kinds
-//!     | create zigzag | version varint | lease zigzag | value_len varint | value_crc u32 | value |   put only
-//! flags: bit 0 tombstone, bit 1 creates the key (weight +1; create is this revision and stored as 0)
+//!     | create zigzag | version varint | lease zigzag | value_len varint |                           put only
+//!     | original_len varint | dictionary varint |                                              if compressed
+//!     | value_crc u32 | value |                                                                put only
+//! flags: bit 0 tombstone, bit 1 creates the key (weight +1; create is this revision and stored as 0), bit 2 compressed
 //! ```
 //! Each transaction is one revision and has at least one op; `sub` of an op is its position in it. A note is
 //! a change of replicated state that is not a key (a lease, a compaction); its bytes belong to the layer above.
@@ -20,11 +22,17 @@
 
 use bytes::{BufMut, Bytes, BytesMut};
 
+use crate::types::{Compression, FileId, Pointer, Value};
+
 /// Bytes of the header of a batch.
 pub const HEADER_LEN: usize = 49;
 
 /// First byte of every batch.
 pub const KIND_BATCH: u8 = 2;
+
+const TOMBSTONE: u8 = 1;
+const CREATES: u8 = 1 << 1;
+const COMPRESSED: u8 = 1 << 2;
 
 /// The bytes do not decode as a batch; the caller knows which file and offset they came from.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -58,6 +66,32 @@ pub struct Op {
     pub old_lease: i64,
     /// What becomes of the key.
     pub change: Change,
+}
+
+/// An [`Op`] as the log has it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct StoredOp {
+    /// Its value and checksum are those of the stored bytes.
+    pub op: Op,
+    /// How its value is compressed; see [`crate::Engine::decompress`].
+    pub compression: Option<Compression>,
+}
+
+impl StoredOp {
+    /// Its value for the index, if its batch begins at `body_offset` of the segment `segment`; `None` for a deletion. An inline value is a
+    /// slice of the batch.
+    #[must_use]
+    pub fn index_value(&self, segment: u32, body_offset: u32) -> Option<Value> {
+        let Change::Put { value, value_crc, value_at, .. } = &self.op.change else { return None };
+        if value.len() <= Value::INLINE_MAX && self.compression.is_none() {
+            return Some(Value::Inline(value.clone()));
+        }
+        let (file, offset) = (FileId::segment(segment), body_offset + value_at);
+        let len = u32::try_from(value.len()).expect("a value lies in one batch");
+        Some(Value::Pointer(
+            Pointer { file, offset, len, crc: *value_crc }.with_compression(self.compression),
+        ))
+    }
 }
 
 /// What an [`Op`] does to its key.
@@ -108,6 +142,8 @@ pub enum Item {
 pub struct Encoder {
     buffer: BytesMut,
     items: u32,
+    /// Bytes that compression has saved.
+    saved: usize,
 }
 
 impl Encoder {
@@ -116,13 +152,19 @@ impl Encoder {
     pub fn new(capacity: usize) -> Self {
         let mut buffer = BytesMut::with_capacity(capacity.max(HEADER_LEN));
         buffer.put_bytes(0, HEADER_LEN);
-        Encoder { buffer, items: 0 }
+        Encoder { buffer, items: 0, saved: 0 }
     }
 
     /// Bytes written so far, with the header.
     #[must_use]
     pub fn len(&self) -> usize {
         self.buffer.len()
+    }
+
+    /// As [`Encoder::len`], if no value were compressed. Limits on a batch apply to this, since readers decompress it.
+    #[must_use]
+    pub fn original_len(&self) -> usize {
+        self.buffer.len() + self.saved
     }
 
     /// Whether no item was written yet.
@@ -144,32 +186,61 @@ impl Encoder {
     /// # Panics
     /// If `ops` is empty: what changes nothing is not logged.
     pub fn txn(&mut self, ops: &[Op]) {
+        self.compressed_txn(ops, |_, _| None);
+    }
+
+    /// As [`Encoder::txn`]. `compress` is given each key and value, like [`crate::compression::Compressor::compress`].
+    ///
+    /// # Panics
+    /// If `ops` is empty.
+    pub fn compressed_txn(
+        &mut self,
+        ops: &[Op],
+        mut compress: impl FnMut(&[u8], &[u8]) -> Option<(Vec<u8>, Compression)>,
+    ) {
         assert!(!ops.is_empty(), "a logged transaction changes something");
         self.items += 1;
         put_varint(&mut self.buffer, ops.len() as u64);
         for op in ops {
-            self.op(op);
+            let compressed = match &op.change {
+                Change::Delete => None,
+                Change::Put { value, .. } => compress(&op.key, value),
+            };
+            self.op(op, compressed.as_ref());
         }
     }
 
-    fn op(&mut self, op: &Op) {
+    #[inline(always)] // `txn` then has no branches for compression.
+    fn op(&mut self, op: &Op, compressed: Option<&(Vec<u8>, Compression)>) {
         let buffer = &mut self.buffer;
-        let (tombstone, creates) = match &op.change {
-            Change::Delete => (1, 0),
-            Change::Put { create, .. } => (0, u8::from(create.is_none()) << 1),
+        let flags = match &op.change {
+            Change::Delete => TOMBSTONE,
+            Change::Put { create: None, .. } => CREATES,
+            Change::Put { .. } => 0,
         };
-        buffer.put_u8(tombstone | creates);
+        buffer.put_u8(if compressed.is_some() { flags | COMPRESSED } else { flags });
         put_varint(buffer, op.key.len() as u64);
         buffer.put_slice(&op.key);
         put_varint(buffer, zigzag(op.old_lease));
-        if let Change::Put { create, version, lease, value, value_crc, .. } = &op.change {
-            put_varint(buffer, zigzag(create.unwrap_or(0)));
-            put_varint(buffer, version.cast_unsigned());
-            put_varint(buffer, zigzag(*lease));
-            put_varint(buffer, value.len() as u64);
-            buffer.put_u32_le(*value_crc);
-            buffer.put_slice(value);
-        }
+        let Change::Put { create, version, lease, value, value_crc, .. } = &op.change else { return };
+        put_varint(buffer, zigzag(create.unwrap_or(0)));
+        put_varint(buffer, version.cast_unsigned());
+        put_varint(buffer, zigzag(*lease));
+        let (stored, crc) = match compressed {
+            None => {
+                put_varint(buffer, value.len() as u64);
+                (&value[..], *value_crc)
+            }
+            Some((frame, compression)) => {
+                put_varint(buffer, frame.len() as u64);
+                put_varint(buffer, compression.original_len().into());
+                put_varint(buffer, compression.dictionary().into());
+                self.saved += value.len().saturating_sub(frame.len());
+                (&frame[..], crc32fast::hash(frame))
+            }
+        };
+        buffer.put_u32_le(crc);
+        buffer.put_slice(stored);
     }
 
     /// Ends the batch.
@@ -184,7 +255,9 @@ impl Encoder {
         head.put_u64_le(header.lease_time_ms);
         head.put_u64_le(header.wall_time_ms);
         head.put_u32_le(self.items);
-        self.buffer.freeze()
+        // The log keeps the batch in memory, and counts only its length.
+        let is_oversized = self.saved > 0 && self.buffer.capacity() > self.buffer.len() / 4 * 5;
+        if is_oversized { Bytes::copy_from_slice(&self.buffer) } else { self.buffer.freeze() }
     }
 }
 
@@ -244,8 +317,28 @@ impl Decoder {
     /// Reads the next item; `None` at the end. The ops of a transaction replace what `ops` held.
     ///
     /// # Errors
-    /// [`Malformed`] if the bytes end early, are left over, or a field is out of range.
+    /// [`Malformed`] if the bytes end early, are left over, or a field is out of range. Also at a compressed value, which only
+    /// [`Decoder::next_stored`] returns.
     pub fn next_item(&mut self, ops: &mut Vec<Op>) -> Result<Option<Item>, Malformed> {
+        self.next_with(ops, |StoredOp { op, compression }| match compression {
+            None => Ok(op),
+            Some(_) => Err(Malformed("unexpected compressed value")),
+        })
+    }
+
+    /// As [`Decoder::next_item`], for a batch that may have compressed values. They stay compressed.
+    ///
+    /// # Errors
+    /// [`Malformed`] if the bytes end early, are left over, or a field is out of range.
+    pub fn next_stored(&mut self, ops: &mut Vec<StoredOp>) -> Result<Option<Item>, Malformed> {
+        self.next_with(ops, Ok)
+    }
+
+    fn next_with<T>(
+        &mut self,
+        ops: &mut Vec<T>,
+        convert: impl Fn(StoredOp) -> Result<T, Malformed>,
+    ) -> Result<Option<Item>, Malformed> {
         ops.clear();
         if self.items_left == 0 {
             return if self.at == self.bytes.len() {
@@ -261,31 +354,46 @@ impl Decoder {
             return Ok(Some(Item::Note(self.take(len)?)));
         }
         for _ in 0..n_ops {
-            ops.push(self.op()?);
+            ops.push(convert(self.op()?)?);
         }
         Ok(Some(Item::Txn))
     }
 
-    fn op(&mut self) -> Result<Op, Malformed> {
-        let flags = self.take(1)?[0];
-        if flags > 2 {
+    #[inline]
+    fn op(&mut self) -> Result<StoredOp, Malformed> {
+        let [flags] = self.array()?;
+        if flags != TOMBSTONE && flags & !(CREATES | COMPRESSED) != 0 {
             return Err(Malformed("unknown op flags"));
         }
         let key_len = self.length()?;
         let key = self.take(key_len)?;
         let old_lease = unzigzag(self.varint()?);
-        if flags == 1 {
-            return Ok(Op { key, old_lease, change: Change::Delete });
+        if flags == TOMBSTONE {
+            return Ok(StoredOp { op: Op { key, old_lease, change: Change::Delete }, compression: None });
         }
         let create = unzigzag(self.varint()?);
         let version = self.varint()?.cast_signed();
         let lease = unzigzag(self.varint()?);
         let value_len = self.length()?;
-        let value_crc = u32::from_le_bytes(self.take(4)?[..].try_into().expect("4 bytes"));
+        let compression = if flags & COMPRESSED == 0 { None } else { Some(self.compression()?) };
+        let value_crc = u32::from_le_bytes(self.array()?);
         let value_at = u32::try_from(self.at).map_err(|_| Malformed("batch is 4 GiB or larger"))?;
         let value = self.take(value_len)?;
-        let create = if flags == 2 { None } else { Some(create) };
-        Ok(Op { key, old_lease, change: Change::Put { create, version, lease, value, value_crc, value_at } })
+        let create = (flags & CREATES == 0).then_some(create);
+        let change = Change::Put { create, version, lease, value, value_crc, value_at };
+        Ok(StoredOp { op: Op { key, old_lease, change }, compression })
+    }
+
+    fn compression(&mut self) -> Result<Compression, Malformed> {
+        let (original_len, dictionary) = (self.varint()?, u32::try_from(self.varint()?).ok());
+        let compression = dictionary.and_then(|dictionary| Compression::new(original_len, dictionary));
+        compression.ok_or(Malformed("compression field out of range"))
+    }
+
+    fn array<const N: usize>(&mut self) -> Result<[u8; N], Malformed> {
+        let array = *self.bytes[self.at..].first_chunk().ok_or(Malformed("truncated field"))?;
+        self.at += N;
+        Ok(array)
     }
 
     fn take(&mut self, len: usize) -> Result<Bytes, Malformed> {
@@ -403,7 +511,7 @@ mod tests {
             }
             if let Ok(mut decoder) = Decoder::new(Bytes::from(bytes)) {
                 let mut ops = Vec::new();
-                while let Ok(Some(_)) = decoder.next_item(&mut ops) {}
+                while let Ok(Some(_)) = decoder.next_stored(&mut ops) {}
             }
         }
     }

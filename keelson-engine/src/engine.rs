@@ -19,6 +19,7 @@
 //!   that it shows is durable.
 
 mod checkpoint;
+mod dictionaries;
 mod image;
 mod maintenance;
 mod mend;
@@ -391,7 +392,8 @@ impl Engine {
             self.log.appended_bytes() + self.options.log_bytes_max_since_flush.saturating_sub(behind);
         self.flush_due_at.store(due_at, Ordering::Release);
         self.compacted_at_freeze.store(self.compacted(), Ordering::Release);
-        *frozen = Some(Frozen { memtables, applied, state, ticket });
+        *frozen =
+            Some(Frozen { memtables, applied, state, ticket, retired: self.values.dictionaries.retired() });
         true
     }
 
@@ -494,7 +496,7 @@ impl Engine {
         self.values.pin()
     }
 
-    /// The bytes of a value; at most one read. The caller has held a [`Pin`] since before it read the value's pointer.
+    /// A value as it was written; at most one read. The caller has held a [`Pin`] since before it read the value's pointer.
     ///
     /// # Errors
     /// [`Error::Corrupt`] and [`Error::Io`] from the file that it lies in.
@@ -502,7 +504,7 @@ impl Engine {
         self.damages.noted(self.values.one(value))
     }
 
-    /// The bytes of many values, in their order; neighbours are read together.
+    /// Many values as they were written, in their order; neighbours are read together.
     ///
     /// # Errors
     /// As [`Engine::value`].
@@ -625,7 +627,8 @@ impl Engine {
         let db_size_bytes = self.db_size_bytes();
         let memtable_bytes: u64 = view.memtables().map(|memtable| memtable.bytes()).sum();
         let pointed_to = self.pointed_to.load(Ordering::Relaxed)
-            + view.memtables().map(|memtable| memtable.log_bytes()).sum::<u64>();
+            + view.memtables().map(|memtable| memtable.log_bytes()).sum::<u64>()
+            + self.dictionaries().iter().map(|kept| kept.encoded().len() as u64).sum::<u64>();
         Stats {
             db_size_bytes,
             db_size_in_use_bytes: db_size_bytes.min(table_bytes + memtable_bytes + pointed_to),

@@ -4,7 +4,7 @@
 //! READING ORDER
 //! 1. [`disk`]: the one seam to storage; real files, and a memory disk that gives crash images.
 //! 2. [`log`]: segments of checksummed frames, group commit, recovery.
-//! 3. [`batch`]: what an entry of the log says: transactions of effects.
+//! 3. [`batch`]: what an entry of the log says: transactions of effects. [`compression`]: values as zstd frames, and their dictionaries.
 //! 4. [`table`]: memtable, blocks, tables, merging: the sorted index. `run`: values that left the log. `values`: reading
 //!    them, wherever they are. `space`: which files are to be emptied.
 //! 5. [`mvcc`]: reads at a revision, counts, history, etcd's compaction rule.
@@ -18,6 +18,7 @@
 
 pub mod batch;
 pub mod check;
+pub mod compression;
 mod damages;
 pub mod db;
 pub mod disk;
@@ -34,6 +35,7 @@ pub mod table;
 mod types;
 mod values;
 
+pub use compression::CompressionOptions;
 pub use db::{Db, DbOptions};
 pub use engine::{
     BlockId, BlockSummary, CheckpointFile, Engine, Image, KeptVersion, LostValue, LostValues, MemtableCursor,

@@ -12,6 +12,7 @@
 //! | magic "SEAL" | seq u64 | crc u32 |                                                  sealed once synced
 //! body: | flags u8 | next_uid | compacted | n_removed | uid ... | n_added | uid, len, crc u32, level u8 ...
 //!       | n_removed_runs | uid ... | n_added_runs | uid, len, crc u32 ... | flag 1: log len, bytes | flag 2: applied, state len, bytes |
+//!       | flag 4: n_dictionaries | id, run, len, crc u32, retired u8 ... |
 //! CURRENT: "keelson MANIFEST-NNNNNNNN XXXXXXXX\n", XXXXXXXX the crc of what stands before the second blank, hex
 //! ```
 //!
@@ -30,11 +31,14 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
+use crate::compression::{Dictionary, DictionaryId};
 use crate::disk::{Disk, File};
 use crate::error::{Error, Result};
-use crate::run::RunRecord;
+use crate::run::{RunRecord, Runs};
 use crate::table::Applied;
+use crate::table::footer::HEADER_LEN;
 use crate::table::writer::TableRecord;
+use crate::types::{FileId, Pointer};
 pub(crate) use codec::is_file_name;
 use codec::{current_text, edit_record, file_name, header, parse_current, read, seal};
 
@@ -62,6 +66,41 @@ pub(crate) struct State {
     pub(crate) applied: Applied,
     /// The caller's state at `applied`; `None` before the first flush.
     pub(crate) state: Option<Bytes>,
+    pub(crate) dictionaries: Vec<DictionaryRecord>,
+}
+
+/// Where a dictionary is stored.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct DictionaryRecord {
+    pub(crate) id: DictionaryId,
+    /// Uid of the run whose only value it is.
+    pub(crate) run: u32,
+    pub(crate) len: u32,
+    pub(crate) crc: u32,
+    /// Whether no write after [`State::applied`] uses it.
+    pub(crate) is_retired: bool,
+}
+
+impl DictionaryRecord {
+    /// Reads and checks the dictionary.
+    ///
+    /// # Errors
+    /// [`Error::Corrupt`] and [`Error::Io`], with the name of its run.
+    pub(crate) fn load(&self, runs: &Runs) -> Result<Dictionary> {
+        let offset = HEADER_LEN as u32;
+        let corrupt = |reason| corrupt(&crate::run::file_name(self.run), offset.into(), reason);
+        let bytes = match runs.value(&Pointer {
+            file: FileId::run(self.run),
+            offset,
+            len: self.len,
+            crc: self.crc,
+        }) {
+            Err(Error::Corrupt { .. }) => return Err(corrupt("dictionary checksum mismatch")),
+            read => read?,
+        };
+        let dictionary = Dictionary::decode(&bytes).map_err(|malformed| corrupt(malformed.0))?;
+        if dictionary.id() == self.id { Ok(dictionary) } else { Err(corrupt("file has another dictionary")) }
+    }
 }
 
 /// One change of the state.
@@ -83,6 +122,8 @@ pub(crate) struct Edit {
     pub(crate) log: Option<Bytes>,
     /// Replaces [`State::applied`] and [`State::state`].
     pub(crate) boundary: Option<(Applied, Bytes)>,
+    /// Replaces [`State::dictionaries`].
+    pub(crate) dictionaries: Option<Vec<DictionaryRecord>>,
 }
 
 impl State {
@@ -102,6 +143,9 @@ impl State {
             self.applied = applied.clone();
             self.state = Some(state.clone());
         }
+        if let Some(dictionaries) = &edit.dictionaries {
+            self.dictionaries.clone_from(dictionaries);
+        }
     }
 
     /// The edit that makes this state of nothing.
@@ -115,6 +159,7 @@ impl State {
             compacted: self.compacted,
             log: self.log.clone(),
             boundary: self.state.as_ref().map(|state| (self.applied.clone(), state.clone())),
+            dictionaries: Some(self.dictionaries.clone()).filter(|all| !all.is_empty()),
         }
     }
 }

@@ -1,5 +1,9 @@
 //! The nouns shared by log, tables and reads.
 
+use std::cmp::Ordering;
+use std::hash::{Hash, Hasher};
+use std::num::NonZeroU32;
+
 use bytes::Bytes;
 
 /// A position in the history: transaction `main`, and the place `sub` of the change within it.
@@ -34,8 +38,12 @@ pub enum Space {
 
 /// A file that values lie in: a segment of the log, where each value begins its life, or a run, to which it was
 /// moved when its segment had little else left. Local to this node; no number is ever used twice.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct FileId(u32);
+#[derive(Debug, Clone, Copy)]
+pub struct FileId {
+    number: u32,
+    /// Belongs to the [`Pointer`] that holds this id, whose public fields are fixed by a release. Comparisons ignore it.
+    compression: Option<Compression>,
+}
 
 impl FileId {
     /// Tells runs from segments.
@@ -48,7 +56,7 @@ impl FileId {
     #[must_use]
     pub fn segment(uid: u32) -> Self {
         assert!(uid < FileId::RUN, "segment {uid}");
-        FileId(uid)
+        FileId::numbered(uid)
     }
 
     /// The run `uid`.
@@ -58,46 +66,132 @@ impl FileId {
     #[must_use]
     pub fn run(uid: u32) -> Self {
         assert!(uid < FileId::RUN, "run {uid}");
-        FileId(uid | FileId::RUN)
+        FileId::numbered(uid | FileId::RUN)
     }
 
     /// The segment's uid, if it is one.
     #[must_use]
     pub fn as_segment(self) -> Option<u32> {
-        (self.0 & FileId::RUN == 0).then_some(self.0)
+        (self.number & FileId::RUN == 0).then_some(self.number)
     }
 
     /// The run's uid, if it is one.
     #[must_use]
     pub fn as_run(self) -> Option<u32> {
-        (self.0 & FileId::RUN != 0).then_some(self.0 & !FileId::RUN)
+        (self.number & FileId::RUN != 0).then_some(self.number & !FileId::RUN)
     }
 
     /// The number that stands for it on disk: small for small uids.
     pub(crate) fn encode(self) -> u32 {
-        self.0.rotate_left(1)
+        self.number.rotate_left(1)
     }
 
     /// The file that `number` stands for.
     pub(crate) fn decode(number: u32) -> Self {
-        FileId(number.rotate_right(1))
+        FileId::numbered(number.rotate_right(1))
+    }
+
+    fn numbered(number: u32) -> Self {
+        FileId { number, compression: None }
+    }
+}
+
+impl PartialEq for FileId {
+    fn eq(&self, other: &Self) -> bool {
+        self.number == other.number
+    }
+}
+
+impl Eq for FileId {}
+
+impl PartialOrd for FileId {
+    fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
+        Some(self.cmp(other))
+    }
+}
+
+impl Ord for FileId {
+    fn cmp(&self, other: &Self) -> Ordering {
+        self.number.cmp(&other.number)
+    }
+}
+
+impl Hash for FileId {
+    fn hash<H: Hasher>(&self, state: &mut H) {
+        self.number.hash(state);
+    }
+}
+
+/// How a value is compressed: what a reader needs beside its stored bytes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Compression {
+    original_len: NonZeroU32,
+    dictionary: u32,
+}
+
+impl Compression {
+    /// Longest value that is compressed, bytes. No longer one fits in an entry of the log.
+    pub const ORIGINAL_LEN_MAX: u64 = 1 << 30;
+
+    /// `None` if the length is 0 or above [`Compression::ORIGINAL_LEN_MAX`].
+    #[must_use]
+    pub fn new(original_len: u64, dictionary: u32) -> Option<Self> {
+        let len = u32::try_from(original_len).ok().filter(|_| original_len <= Self::ORIGINAL_LEN_MAX)?;
+        Some(Compression { original_len: NonZeroU32::new(len)?, dictionary })
+    }
+
+    /// Length of the value as it was written, bytes.
+    #[must_use]
+    pub fn original_len(self) -> u32 {
+        self.original_len.get()
+    }
+
+    /// The id of its dictionary; 0 if it has none.
+    #[must_use]
+    pub fn dictionary(self) -> u32 {
+        self.dictionary
     }
 }
 
 /// Where a value lies, and what it must hash to.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, Eq)]
 pub struct Pointer {
     /// The file that it lies in.
     pub file: FileId,
     /// Offset of the value's first byte in the file.
     pub offset: u32,
-    /// Length of the value, bytes.
+    /// Length of the value as it is stored, bytes.
     pub len: u32,
-    /// CRC-32 of the value.
+    /// CRC-32 of the stored bytes.
     pub crc: u32,
 }
 
+impl PartialEq for Pointer {
+    fn eq(&self, other: &Self) -> bool {
+        let fields = |it: &Pointer| (it.file, it.offset, it.len, it.crc, it.compression());
+        fields(self) == fields(other)
+    }
+}
+
 impl Pointer {
+    /// `None` if the value is stored as it is.
+    #[must_use]
+    pub fn compression(&self) -> Option<Compression> {
+        self.file.compression
+    }
+
+    /// The same place, with stored bytes that are compressed so.
+    #[must_use]
+    pub fn with_compression(self, compression: Option<Compression>) -> Self {
+        Pointer { file: FileId { compression, ..self.file }, ..self }
+    }
+
+    /// The same stored bytes in another place.
+    #[must_use]
+    pub fn moved_to(self, file: FileId, offset: u32) -> Self {
+        Pointer { file, offset, ..self }.with_compression(self.compression())
+    }
+
     /// Whether `value` is what was there.
     pub(crate) fn leads_to(&self, value: &[u8]) -> bool {
         value.len() == self.len as usize && crc32fast::hash(value) == self.crc
@@ -107,7 +201,7 @@ impl Pointer {
 /// A value as the index holds it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Value {
-    /// At most [`Value::INLINE_MAX`] bytes, stored in the index itself.
+    /// At most [`Value::INLINE_MAX`] bytes, not compressed, stored in the index itself.
     Inline(Bytes),
     /// Stored in the log, or moved out of it.
     Pointer(Pointer),
@@ -117,12 +211,23 @@ impl Value {
     /// Longest value that the index stores itself, bytes.
     pub const INLINE_MAX: usize = 64;
 
-    /// Length of the value, bytes.
+    /// Length of the value as it was written, bytes.
     #[must_use]
     pub fn len(&self) -> usize {
         match self {
             Value::Inline(bytes) => bytes.len(),
-            Value::Pointer(pointer) => pointer.len as usize,
+            Value::Pointer(pointer) => {
+                pointer.compression().map_or(pointer.len, Compression::original_len) as usize
+            }
+        }
+    }
+
+    /// `None` if it is stored as it is, as an inline value always is.
+    #[must_use]
+    pub fn compression(&self) -> Option<Compression> {
+        match self {
+            Value::Inline(_) => None,
+            Value::Pointer(pointer) => pointer.compression(),
         }
     }
 

@@ -6,17 +6,19 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
+use crate::compression::{DictionaryHold, Registry};
 use crate::disk::near::together;
 use crate::error::Result;
 use crate::log::{Log, SegmentPin};
 use crate::run::{RunHold, Runs};
 use crate::types::{Pointer, Value};
 
-/// Keeps the files that values lie in, also those to come, readable and away from reuse while held.
+/// Keeps the files that values lie in, also those to come, and their dictionaries readable and away from reuse while held.
 #[derive(Debug)]
 pub struct Pin {
     segments: SegmentPin,
     runs: RunHold,
+    dictionaries: DictionaryHold,
 }
 
 /// When a [`Pin`] was taken, counted in files given up.
@@ -27,13 +29,18 @@ pub struct Pin {
 pub struct PinTime {
     segments: u64,
     runs: u64,
+    dictionaries: u64,
 }
 
 impl Pin {
     /// When it was taken.
     #[must_use]
     pub fn time(&self) -> PinTime {
-        PinTime { segments: self.segments.epoch(), runs: self.runs.epoch() }
+        PinTime {
+            segments: self.segments.epoch(),
+            runs: self.runs.epoch(),
+            dictionaries: self.dictionaries.epoch(),
+        }
     }
 }
 
@@ -42,16 +49,26 @@ impl Pin {
 pub(crate) struct Values {
     pub(crate) log: Arc<Log>,
     pub(crate) runs: Arc<Runs>,
+    pub(crate) dictionaries: Arc<Registry>,
 }
 
 impl Values {
     /// See [`Pin`].
     pub(crate) fn pin(&self) -> Pin {
-        Pin { segments: self.log.pin(), runs: self.runs.hold() }
+        Pin { segments: self.log.pin(), runs: self.runs.hold(), dictionaries: self.dictionaries.hold() }
     }
 
-    /// The bytes of a value; at most one read.
+    /// A value as it was written; at most one read.
     pub(crate) fn one(&self, value: &Value) -> Result<Bytes> {
+        let stored = self.stored(value)?;
+        match value.compression() {
+            None => Ok(stored),
+            Some(compression) => self.dictionaries.decompress(&stored, compression, &mut None),
+        }
+    }
+
+    /// The stored bytes of a value; at most one read.
+    pub(crate) fn stored(&self, value: &Value) -> Result<Bytes> {
         match value {
             Value::Inline(bytes) => Ok(bytes.clone()),
             Value::Pointer(pointer) => match pointer.file.as_run() {
@@ -61,7 +78,7 @@ impl Values {
         }
     }
 
-    /// The bytes of many values, in their order; neighbours are read together.
+    /// Many values as they were written, in their order; neighbours are read together.
     pub(crate) fn all<'v>(&self, values: impl Iterator<Item = &'v Value> + Clone) -> Result<Vec<Bytes>> {
         let pointer = |value: &Value| match value {
             Value::Inline(_) => None,
@@ -70,6 +87,12 @@ impl Values {
         let pointers: Vec<Pointer> = values.clone().filter_map(pointer).collect();
         let mut read = Vec::with_capacity(pointers.len());
         self.many(&pointers, &mut read)?;
+        let mut dictionary = None;
+        for (pointer, bytes) in pointers.iter().zip(&mut read) {
+            if let Some(compression) = pointer.compression() {
+                *bytes = self.dictionaries.decompress(bytes, compression, &mut dictionary)?;
+            }
+        }
         let mut read = read.into_iter();
         let bytes = |value: &Value| match value {
             Value::Inline(bytes) => bytes.clone(),
@@ -78,7 +101,7 @@ impl Values {
         Ok(values.map(bytes).collect())
     }
 
-    /// Appends the bytes of many values to `out`, in the order of `pointers`; neighbours are read together.
+    /// Appends the stored bytes of many values to `out`, in the order of `pointers`; neighbours are read together.
     pub(crate) fn many(&self, pointers: &[Pointer], out: &mut Vec<Bytes>) -> Result<()> {
         if pointers.iter().all(|pointer| pointer.file.as_run().is_none()) {
             return self.log.values(pointers, out);

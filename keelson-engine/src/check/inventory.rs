@@ -9,8 +9,8 @@ use super::whole::is_ours;
 use crate::disk::Disk;
 use crate::error::{Error, Result};
 use crate::log::{LogCheckpoint, LogContent};
-use crate::manifest::{self, Manifest};
-use crate::run::Run;
+use crate::manifest::{self, DictionaryRecord, Manifest};
+use crate::run::{Run, RunRecord, Runs};
 use crate::table::Applied;
 use crate::table::reader::{Table, new_cache};
 use crate::table::writer::file_name;
@@ -58,6 +58,20 @@ pub struct RunContent {
     pub bytes: u64,
 }
 
+/// A compression dictionary.
+#[derive(Debug, Clone)]
+#[non_exhaustive]
+pub struct DictionaryContent {
+    /// Its id.
+    pub id: u32,
+    /// The number of the run that holds it.
+    pub run: u32,
+    /// The key prefix that it is for; `None` if it cannot be read.
+    pub prefix: Option<Bytes>,
+    /// Whether only existing values use it.
+    pub is_retired: bool,
+}
+
 /// What is in a store.
 #[derive(Debug, Clone, Default)]
 pub struct Inventory {
@@ -90,8 +104,7 @@ pub struct Inventory {
 /// damaged, as it leads to everything else; [`Error::Io`].
 pub fn inspect(disk: &Arc<dyn Disk>) -> Result<Inventory> {
     let names = disk.list().map_err(|source| Error::io("data directory", &source))?;
-    let manifest = Manifest::open(Arc::clone(disk), &names)?
-        .ok_or_else(|| Error::Refused("no store in this directory: CURRENT is missing".to_owned()))?;
+    let manifest = open_manifest(disk, &names)?;
     let state = manifest.state();
     let mut inventory = Inventory {
         manifest: manifest.name(),
@@ -141,6 +154,32 @@ pub fn inspect(disk: &Arc<dyn Disk>) -> Result<Inventory> {
     };
     inventory.others = names.iter().filter(orphan).cloned().collect();
     Ok(inventory)
+}
+
+/// The dictionaries of a store, oldest first; changes nothing.
+///
+/// # Errors
+/// As [`inspect`].
+pub fn dictionaries(disk: &Arc<dyn Disk>) -> Result<Vec<DictionaryContent>> {
+    let names = disk.list().map_err(|source| Error::io("data directory", &source))?;
+    let manifest = open_manifest(disk, &names)?;
+    let (state, runs) = (manifest.state(), Runs::default());
+    let is_dictionary = |run: &&RunRecord| state.dictionaries.iter().any(|record| record.run == run.uid);
+    runs.add(state.runs.iter().filter(is_dictionary).filter_map(|run| Run::open(&**disk, *run).ok()));
+    let content = |record: &DictionaryRecord| DictionaryContent {
+        id: record.id,
+        run: record.run,
+        prefix: record.load(&runs).ok().map(|dictionary| dictionary.prefix().clone()),
+        is_retired: record.is_retired,
+    };
+    let mut all: Vec<_> = state.dictionaries.iter().map(content).collect();
+    all.sort_by_key(|dictionary| dictionary.id);
+    Ok(all)
+}
+
+fn open_manifest(disk: &Arc<dyn Disk>, names: &[String]) -> Result<Manifest> {
+    Manifest::open(Arc::clone(disk), names)?
+        .ok_or_else(|| Error::Refused("no store in this directory: CURRENT is missing".to_owned()))
 }
 
 fn table_content(table: &Table) -> TableContent {

@@ -16,7 +16,7 @@ pub(crate) mod sums;
 mod tests;
 mod whole;
 
-pub use inventory::{Inventory, RunContent, TableContent, inspect};
+pub use inventory::{DictionaryContent, Inventory, RunContent, TableContent, dictionaries, inspect};
 pub use whole::{Report, check};
 
 use crate::error::Error;

@@ -87,6 +87,9 @@ pub fn check(disk: &Arc<dyn Disk>, progress: &mut dyn FnMut(Progress<'_>)) -> Re
     if let Some(state) = &state {
         check_boundary(state, &log, &mut report);
         let runs = check_runs(&**disk, state, &mut report, progress)?;
+        // A run that cannot be opened is reported already.
+        let readable = state.dictionaries.iter().filter(|record| runs.get(record.run).is_ok());
+        report.damages.extend(readable.filter_map(|record| record.load(&runs).err()).map(Damage::from));
         check_tables(&**disk, state, &(files, runs), &mut report, progress)?;
     }
     Ok(report)
@@ -186,6 +189,12 @@ fn check_tables(
             Err(error) => report.damages.push(error.into()),
             Ok(table) => {
                 let table = Arc::new(table);
+                let is_missing =
+                    |id: &&u32| **id != 0 && state.dictionaries.iter().all(|kept| kept.id != **id);
+                for id in table.footer().dictionaries.iter().filter(is_missing) {
+                    let reason = format!("referenced dictionary {id} is missing");
+                    report.damages.push(Damage { file: name.clone(), offset: 0, reason });
+                }
                 check_blocks(&table, report, &mut |position| {
                     progress(Progress { stage: "tables", file: &name, done: done + position, total });
                 });

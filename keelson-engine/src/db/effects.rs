@@ -10,11 +10,12 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 
-use crate::batch::{Change, Decoder, Encoder, HEADER_LEN, Header, Item, Malformed, Op};
+use crate::batch::{Change, Decoder, Encoder, HEADER_LEN, Header, Item, Malformed, Op, StoredOp};
+use crate::compression::Compressor;
 use crate::error::{Error, Result};
-use crate::log::{Entry, GroupId, Kind, Log, Record};
+use crate::log::{BODY_BYTES_MAX, Entry, GroupId, Kind, Log, Record};
 use crate::table::Write;
-use crate::types::{FileId, Pointer, Revision, Space, Value};
+use crate::types::{Revision, Space};
 
 /// The group whose entries are the transactions.
 pub(super) const GROUP: GroupId = 0;
@@ -42,18 +43,25 @@ impl Latest {
 }
 
 /// The body of the entry that stands for `writes`; `latest` tells of each key in turn. `None` if they change nothing.
-pub(super) fn encode(writes: &Writes, latest: &[Latest]) -> Option<Bytes> {
+///
+/// # Errors
+/// [`Error::TooLarge`], whether or not it would fit compressed.
+pub(super) fn encode(writes: &Writes, latest: &[Latest], compressor: &Compressor) -> Result<Option<Bytes>> {
     let ops: Vec<Op> =
         writes.iter().zip(latest).filter_map(|((key, value), latest)| op(key, value, latest)).collect();
     if ops.is_empty() {
-        return None;
+        return Ok(None);
     }
     const OVERHEAD: usize = 32;
     let len =
         |(key, value): (&Bytes, &Option<Bytes>)| OVERHEAD + key.len() + value.as_ref().map_or(0, Bytes::len);
     let mut encoder = Encoder::new(HEADER_LEN + writes.iter().map(len).sum::<usize>());
-    encoder.txn(&ops);
-    Some(encoder.finish(&Header::default()))
+    encoder.compressed_txn(&ops, |key, value| compressor.compress(key, value));
+    let (bytes, bytes_max) = (encoder.original_len() as u64, BODY_BYTES_MAX as u64);
+    if bytes > bytes_max {
+        return Err(Error::TooLarge { bytes, bytes_max });
+    }
+    Ok(Some(encoder.finish(&Header::default())))
 }
 
 fn op(key: &Bytes, value: &Option<Bytes>, latest: &Latest) -> Option<Op> {
@@ -103,11 +111,11 @@ pub(super) fn revision(entry: &Entry) -> i64 {
 ///
 /// # Errors
 /// [`Error::Corrupt`] if it is none.
-pub(super) fn ops(entry: &Entry) -> Result<Vec<Op>> {
+pub(super) fn ops(entry: &Entry) -> Result<Vec<StoredOp>> {
     let decode = || {
         let mut decoder = Decoder::new(entry.body.clone())?;
         let mut ops = Vec::new();
-        match decoder.next_item(&mut ops)? {
+        match decoder.next_stored(&mut ops)? {
             Some(Item::Txn) if decoder.items_left() == 0 => Ok(ops),
             _ => Err(Malformed("expected exactly one transaction")),
         }
@@ -125,23 +133,12 @@ pub(super) fn ops(entry: &Entry) -> Result<Vec<Op>> {
 /// As [`ops`].
 pub(super) fn add_writes(entry: &Entry, writes: &mut Vec<Write>) -> Result<()> {
     let main = revision(entry);
-    for (sub, op) in (0..).zip(ops(entry)?) {
+    for (sub, stored) in (0..).zip(ops(entry)?) {
+        let (value, op) = (stored.index_value(entry.segment, entry.body_offset), stored.op);
         let weight = op.change.weight();
-        let (create, version, value) = match op.change {
-            Change::Delete => (0, 0, None),
-            Change::Put { create, version, value, value_crc, value_at, .. } => {
-                let value = if value.len() <= Value::INLINE_MAX {
-                    Value::Inline(value)
-                } else {
-                    Value::Pointer(Pointer {
-                        file: FileId::segment(entry.segment),
-                        offset: entry.body_offset + value_at,
-                        len: u32::try_from(value.len()).expect("a value lies in one entry"),
-                        crc: value_crc,
-                    })
-                };
-                (create.unwrap_or(main), version, Some(value))
-            }
+        let (create, version) = match op.change {
+            Change::Delete => (0, 0),
+            Change::Put { create, version, .. } => (create.unwrap_or(main), version),
         };
         let revision = Revision { main, sub };
         writes.push(Write {

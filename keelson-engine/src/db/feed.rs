@@ -9,7 +9,7 @@ use bytes::Bytes;
 
 use super::Db;
 use super::effects::{self, GROUP};
-use crate::batch;
+use crate::batch::{self, StoredOp};
 use crate::error::{Error, Result};
 use crate::log::Entry;
 
@@ -80,17 +80,20 @@ impl Feed {
             }
             self.read_ahead()?;
         }
-        let entry = self.ahead.pop_front().expect("a revision that can be read is in the log");
-        assert!(
-            effects::revision(&entry) == next,
-            "revision {next} is told as {}",
-            effects::revision(&entry)
-        );
-        let change = |op: batch::Op| match op.change {
-            batch::Change::Delete => Change { key: op.key, value: None, version: 0 },
-            batch::Change::Put { value, version, .. } => Change { key: op.key, value: Some(value), version },
+        let entry = self.ahead.front().expect("a revision that can be read is in the log");
+        assert!(effects::revision(entry) == next, "revision {next} is told as {}", effects::revision(entry));
+        let engine = &self.db.sequencer().engine;
+        let change = |StoredOp { op, compression }| match op.change {
+            batch::Change::Delete => Ok(Change { key: op.key, value: None, version: 0 }),
+            batch::Change::Put { mut value, version, .. } => {
+                if let Some(compression) = compression {
+                    value = engine.decompress(next, &value, compression)?;
+                }
+                Ok(Change { key: op.key, value: Some(value), version })
+            }
         };
-        let keys = effects::ops(&entry)?.into_iter().map(change).collect();
+        let keys = effects::ops(entry)?.into_iter().map(change).collect::<Result<_>>()?;
+        self.ahead.pop_front();
         self.revision = next;
         Ok(Some(Changes { revision: next, keys }))
     }

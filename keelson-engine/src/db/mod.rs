@@ -95,6 +95,26 @@
 //! # }
 //! ```
 //!
+//! # Compression
+//!
+//! [`Db::open_compressed`] compresses new values with zstd. Upkeep trains a dictionary for each busy key prefix, such as `jobs/ready/`, so
+//! similar values shrink even if they are short. Reads return the original bytes, also after a [`Db::open`] without compression.
+//!
+//! ```
+//! # use keelson_engine::{CompressionOptions, Db, DbOptions};
+//! # fn main() -> Result<(), Box<dyn std::error::Error>> {
+//! # let directory = tempfile::tempdir()?;
+//! # let path = directory.path().join("pages");
+//! let compression = CompressionOptions::enabled().excluding("passwords/");
+//! let db = Db::open_compressed(&path, DbOptions::default(), compression)?;
+//! let page = "All work and no play. ".repeat(10_000);
+//! db.put("pages/1", &page)?;
+//! assert_eq!(db.get("pages/1")?.as_deref(), Some(page.as_bytes()));
+//! assert!(db.stats().db_size_in_use_bytes < 10_000);
+//! # Ok(())
+//! # }
+//! ```
+//!
 //! # Durability
 //!
 //! What [`Db::put`] and [`Db::delete`] return for is on the disk, synced, and every later start finds it, after a power cut
@@ -122,13 +142,15 @@
 //!
 //! READING ORDER
 //! 1. `effects`: what a transaction is in the log and in the index.
-//! 2. `recent`, `order`, `turn`, `sequencer`: how transactions get their revisions, become durable and can be read.
+//! 2. `recent`, `order`, `turn`, `sequencer`: how transactions get their revisions, become durable and can be read. `compression`: when
+//!    dictionaries change.
 //! 3. `snapshot`, `iter`: reading. `transaction`, `reads`: changing much at once, on the ground of what was read.
 //! 4. `feed`: being told of changes.
 //! 5. `threads`: who does the work that nobody waits for.
 //!
 //! WHAT IT DOES NOT KNOW: raft, whose store has groups and leases that this one does not; neither opens the other's.
 
+mod compression;
 mod effects;
 mod feed;
 mod iter;
@@ -153,6 +175,7 @@ use bytes::Bytes;
 use self::effects::Writes;
 use self::sequencer::Sequencer;
 use self::threads::Threads;
+use crate::compression::CompressionOptions;
 use crate::disk::{DirDisk, Disk};
 use crate::engine::{Options, Stats, Work};
 use crate::error::{Error, Result};
@@ -212,8 +235,20 @@ impl Db {
     /// [`Error::Refused`] if another process has it, or if it holds anything else; [`Error::Corrupt`] if durable bytes are
     /// damaged or gone: nothing was changed then. [`Error::Full`] and [`Error::Io`] from the disk.
     pub fn open(path: impl AsRef<Path>, options: DbOptions) -> Result<Self> {
+        Db::open_compressed(path, options, CompressionOptions::default())
+    }
+
+    /// As [`Db::open`], and new values are [compressed](self#compression).
+    ///
+    /// # Errors
+    /// As [`Db::open`].
+    pub fn open_compressed(
+        path: impl AsRef<Path>,
+        options: DbOptions,
+        compression: CompressionOptions,
+    ) -> Result<Self> {
         let disk = Arc::new(DirDisk::open_or_create(path.as_ref())?);
-        let db = Db::open_on(Arc::clone(&disk) as Arc<dyn Disk>, options)?;
+        let db = Db::open_compressed_on(Arc::clone(&disk) as Arc<dyn Disk>, options, compression)?;
         for warning in disk.restrict_permissions(&crate::is_store_file) {
             ::log::warn!("{warning}");
         }
@@ -227,12 +262,24 @@ impl Db {
     ///
     /// # Errors
     /// As [`Db::open`].
-    pub fn open_on(disk: Arc<dyn Disk>, mut options: DbOptions) -> Result<Self> {
+    pub fn open_on(disk: Arc<dyn Disk>, options: DbOptions) -> Result<Self> {
+        Db::open_compressed_on(disk, options, CompressionOptions::default())
+    }
+
+    /// As [`Db::open_compressed`], on any disk.
+    ///
+    /// # Errors
+    /// As [`Db::open`].
+    pub fn open_compressed_on(
+        disk: Arc<dyn Disk>,
+        mut options: DbOptions,
+        compression: CompressionOptions,
+    ) -> Result<Self> {
         if options.threads && options.engine.log.seed == 0 {
             options.engine.log.seed = RandomState::new().hash_one(());
         }
         let has_threads = options.threads;
-        let sequencer = Arc::new(Sequencer::open(disk, options)?);
+        let sequencer = Arc::new(Sequencer::open(disk, options, compression)?);
         let threads = has_threads.then(|| Threads::start(&sequencer)).transpose()?;
         Ok(Db { shared: Arc::new(Shared { threads, sequencer }) })
     }

@@ -14,19 +14,22 @@
 
 use std::path::Path;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
 
 use super::DbOptions;
+use super::compression::Dictionaries;
 use super::effects::{self, GROUP, Latest, TERM, Writes};
 use super::order::{Order, Step};
 use super::reads::Reads;
 use super::turn::{Turn, Turns};
+use crate::compression::CompressionOptions;
 use crate::disk::Disk;
 use crate::engine::{Engine, Opened, Work};
 use crate::error::{Error, Result};
-use crate::log::{BODY_BYTES_MAX, Entry, Ticket};
+use crate::log::{Entry, Ticket};
 use crate::table::Applied;
 use crate::types::Space;
 
@@ -49,6 +52,7 @@ pub(super) struct Sequencer {
     pub(super) engine: Engine,
     pub(super) turns: Turns,
     order: Mutex<Order>,
+    dictionaries: Dictionaries,
     memtable_bytes_max: u64,
     /// See [`DbOptions::keep_revisions`].
     keep_revisions: Option<u64>,
@@ -77,7 +81,11 @@ impl Sequencer {
     ///
     /// # Errors
     /// As [`Engine::open`]; [`Error::Refused`] too if something else wrote the store.
-    pub(super) fn open(disk: Arc<dyn Disk>, options: DbOptions) -> Result<Self> {
+    pub(super) fn open(
+        disk: Arc<dyn Disk>,
+        options: DbOptions,
+        compression: CompressionOptions,
+    ) -> Result<Self> {
         let memtable_bytes_max = options.engine.memtable_bytes_max;
         let Opened { engine, state, applied } = Engine::open(disk, options.engine)?;
         match state {
@@ -94,6 +102,7 @@ impl Sequencer {
         compact(&engine, effects::compacted(engine.log())?);
         let order = Order::new(engine.revision(), engine.compacted(), options.recent_changes_max);
         Ok(Sequencer {
+            dictionaries: Dictionaries::open(&engine, compression),
             engine,
             turns: Turns::default(),
             order: Mutex::new(order),
@@ -126,7 +135,9 @@ impl Sequencer {
     fn try_submit(&self, writes: &Writes, basis: Option<&Basis>) -> Result<Option<Submitted>> {
         let at = self.engine.revision();
         let mut latest = self.look_up(writes)?;
-        let mut body = effects::encode(writes, &latest);
+        let Dictionaries { compressor, changes, .. } = &self.dictionaries;
+        let changes_before = changes.load(Ordering::Acquire);
+        let mut body = effects::encode(writes, &latest, compressor)?;
         let checked = basis.map_or(Ok(at), |basis| self.check_index(basis, at))?;
         let mut order = self.order.lock();
         if order.recent.since() > checked {
@@ -139,14 +150,10 @@ impl Sequencer {
         {
             return Err(Error::Conflict);
         }
-        if is_outdated {
-            body = effects::encode(writes, &latest);
+        if is_outdated || changes.load(Ordering::Acquire) != changes_before {
+            body = effects::encode(writes, &latest, compressor)?;
         }
         if let Some(body) = body {
-            let (bytes, bytes_max) = (body.len() as u64, BODY_BYTES_MAX as u64);
-            if bytes > bytes_max {
-                return Err(Error::TooLarge { bytes, bytes_max });
-            }
             order.append(self.engine.log(), body, writes, &latest)?;
             order.recent.forget(self.engine.revision());
         }
@@ -250,6 +257,21 @@ impl Sequencer {
         }
     }
 
+    /// Trains, replaces and retires dictionaries, unless another thread is doing so.
+    fn change_dictionaries_if_due(&self) -> Result<()> {
+        let dictionaries = &self.dictionaries;
+        let Some(mut upkeep) = dictionaries.upkeep.try_lock() else { return Ok(()) };
+        let Some(current) = dictionaries.next(&self.engine, &mut upkeep)? else { return Ok(()) };
+        {
+            let _order = self.order.lock();
+            dictionaries.compressor.set_dictionaries(current);
+            dictionaries.changes.fetch_add(1, Ordering::AcqRel);
+        }
+        self.sync()?;
+        dictionaries.retire_others(&self.engine);
+        Ok(())
+    }
+
     /// Waits until everything that was submitted is durable and can be read; gives the revision after it.
     ///
     /// # Errors
@@ -304,6 +326,7 @@ impl Sequencer {
     /// As [`Engine::maintain_step`].
     pub(super) fn upkeep_step(&self, budget_bytes: u64) -> Result<Work> {
         self.compact_if_due()?;
+        self.change_dictionaries_if_due()?;
         // Whoever has the turn now looks itself whether a flush is due.
         if let Some(turn) = self.turns.take() {
             self.freeze_if_due(&turn);

@@ -2,6 +2,7 @@
 
 mod checkpoints;
 mod commits;
+mod compression;
 mod damage;
 mod histories;
 mod history;

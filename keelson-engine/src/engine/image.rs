@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 
 use super::Engine;
+use crate::compression::Dictionary;
 use crate::error::{Error, Result};
 use crate::log::GroupId;
 use crate::mvcc::view::View;
@@ -22,6 +23,7 @@ type Floors = BTreeMap<GroupId, u64>;
 pub struct Image {
     revision: i64,
     view: Arc<View>,
+    dictionaries: Vec<Arc<Dictionary>>,
     _values: Pin,
     _history: Arc<Floors>,
 }
@@ -31,6 +33,12 @@ impl Image {
     #[must_use]
     pub fn revision(&self) -> i64 {
         self.revision
+    }
+
+    /// The dictionaries that the store kept at its moment.
+    #[must_use]
+    pub fn dictionaries(&self) -> &[Arc<Dictionary>] {
+        &self.dictionaries
     }
 }
 
@@ -73,13 +81,17 @@ impl Engine {
     pub fn image(&self) -> Option<Image> {
         // Before the view: its pointers lead to files that are there by then.
         let (values, history) = (self.pin(), self.history.lock().keep());
+        // Likewise: one that is dropped by then has no version in the view.
+        let dictionaries = self.dictionaries();
         loop {
             let revision = self.compacted();
             if revision > self.revision() {
                 return None;
             }
             match self.view_at(revision) {
-                Ok(view) => return Some(Image { revision, view, _values: values, _history: history }),
+                Ok(view) => {
+                    return Some(Image { revision, view, dictionaries, _values: values, _history: history });
+                }
                 Err(error) => {
                     assert!(matches!(error, Error::Compacted { .. }), "a view reads nothing: {error}")
                 }

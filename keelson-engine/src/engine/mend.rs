@@ -7,6 +7,7 @@ use bytes::Bytes;
 
 use super::Engine;
 use crate::Direction;
+use crate::compression::Registry;
 use crate::error::{Error, Result};
 use crate::mvcc::KeyRange;
 use crate::table::versions::{MergedVersions, Versions};
@@ -23,7 +24,7 @@ pub enum Place {
     Values(FileId),
     /// The log is written there.
     Filling,
-    /// It is part of the index.
+    /// It is part of the index, or a dictionary that does not match the index.
     Table,
     /// It is not used, or not any more.
     Nowhere,
@@ -40,7 +41,7 @@ pub struct LostValue {
 }
 
 impl LostValue {
-    /// Length of the value, bytes.
+    /// Length of the value as it is stored, bytes.
     #[must_use]
     pub fn len(&self) -> usize {
         self.pointer.len as usize
@@ -66,7 +67,8 @@ impl Engine {
     /// What the file of that name is.
     #[must_use]
     pub fn place_of(&self, name: &str) -> Place {
-        if self.view().tables.iter().any(|table| file_name(table.record().uid) == name) {
+        let is_table = self.view().tables.iter().any(|table| file_name(table.record().uid) == name);
+        if is_table || name.starts_with(Registry::NAME_PREFIX) {
             return Place::Table;
         }
         if let Some(run) = self.values.runs.live().iter().find(|run| run.name() == name) {
@@ -109,7 +111,7 @@ impl Engine {
             seen += 1;
             if let Some(value @ Value::Pointer(pointer)) = &version.value
                 && pointer.file == file
-                && let Err(Error::Corrupt { .. } | Error::Io { .. }) = self.values.one(value)
+                && let Err(Error::Corrupt { .. } | Error::Io { .. }) = self.values.stored(value)
             {
                 let key = Bytes::copy_from_slice(key);
                 found.values.push(LostValue { key, revision: version.revision(), pointer: *pointer });
@@ -140,7 +142,7 @@ impl Engine {
         Ok(found.and_then(|version| version.value))
     }
 
-    /// Writes a value again where it was; `false` if `value` is not what was there. Durable on return.
+    /// Writes the stored bytes of a value again where it was; `false` if `value` is not what was there. Durable on return.
     ///
     /// # Errors
     /// [`Error::Corrupt`] if its file is gone; [`Error::Io`] and [`Error::Full`] from writing.

@@ -8,6 +8,7 @@ use parking_lot::{Mutex, RwLock};
 
 use super::maintenance::Maintenance;
 use super::{Counters, Engine, Opened, Options, Remains};
+use crate::compression::Registry;
 use crate::damages::Damages;
 use crate::disk::Disk;
 use crate::error::{Error, Result};
@@ -51,7 +52,23 @@ pub(super) fn open(disk: Arc<dyn Disk>, mut options: Options) -> Result<Opened> 
     })?;
     let pointed_to = tables.pointed_to();
     let runs = Runs::default();
-    runs.add(state.runs.iter().map(|record| Run::open(&*disk, *record)).collect::<Result<Vec<_>>>()?);
+    for record in &state.runs {
+        let is_dictionary = state.dictionaries.iter().any(|dictionary| dictionary.run == record.uid);
+        runs.add([Run::open(&*disk, *record).map_err(|error| match error {
+            Error::Corrupt { file, offset, .. } if is_dictionary => {
+                Error::Corrupt { file, offset, reason: "dictionary file is missing or corrupt" }
+            }
+            error => error,
+        })?]);
+    }
+    let dictionaries = Registry::default();
+    for record in &state.dictionaries {
+        dictionaries.add(Arc::new(record.load(&runs)?));
+        dictionaries.set_saved(record.id, true);
+        if record.is_retired {
+            dictionaries.retire(record.id);
+        }
+    }
     let log = open_log(&disk, &options, &manifest)?;
     remove_unborn(&*disk, state.next_uid)?;
     let settled = match manifest.settle() {
@@ -70,7 +87,7 @@ pub(super) fn open(disk: Arc<dyn Disk>, mut options: Options) -> Result<Opened> 
     let engine = Engine {
         disk,
         options,
-        values: Values { log: Arc::clone(&log), runs: Arc::new(runs) },
+        values: Values { log: Arc::clone(&log), runs: Arc::new(runs), dictionaries: Arc::new(dictionaries) },
         log,
         cache,
         view: RwLock::new(Arc::new(view)),

@@ -2,7 +2,7 @@
 
 use bytes::{BufMut, Bytes};
 
-use super::{Edit, corrupt};
+use super::{DictionaryRecord, Edit, corrupt};
 use crate::batch::{put_varint, zigzag};
 use crate::error::Error;
 use crate::run::RunRecord;
@@ -20,6 +20,7 @@ const EDIT_HEADER_LEN: usize = 24;
 const SEAL_LEN: usize = 16;
 const HAS_LOG: u8 = 1;
 const HAS_BOUNDARY: u8 = 2;
+const HAS_DICTIONARIES: u8 = 4;
 const NAME_PREFIX: &str = "MANIFEST-";
 
 /// What a manifest's file holds.
@@ -212,7 +213,8 @@ fn encode(edit: &Edit) -> Vec<u8> {
     let mut bytes = Vec::new();
     let log = if edit.log.is_some() { HAS_LOG } else { 0 };
     let boundary = if edit.boundary.is_some() { HAS_BOUNDARY } else { 0 };
-    bytes.put_u8(log | boundary);
+    let dictionaries = if edit.dictionaries.is_some() { HAS_DICTIONARIES } else { 0 };
+    bytes.put_u8(log | boundary | dictionaries);
     put_varint(&mut bytes, edit.next_uid);
     put_varint(&mut bytes, zigzag(edit.compacted));
     put_varint(&mut bytes, edit.removed.len() as u64);
@@ -245,13 +247,23 @@ fn encode(edit: &Edit) -> Vec<u8> {
         put_varint(&mut bytes, state.len() as u64);
         bytes.put_slice(state);
     }
+    if let Some(dictionaries) = &edit.dictionaries {
+        put_varint(&mut bytes, dictionaries.len() as u64);
+        for record in dictionaries {
+            [record.id, record.run, record.len]
+                .into_iter()
+                .for_each(|number| put_varint(&mut bytes, number.into()));
+            bytes.put_u32_le(record.crc);
+            bytes.put_u8(record.is_retired.into());
+        }
+    }
     bytes
 }
 
 fn decode(body: &Bytes) -> Result<Edit, Reason> {
     let mut fields = Fields::new(body, 0);
     let flags = fields.u8()?;
-    if flags > HAS_LOG | HAS_BOUNDARY {
+    if flags > HAS_LOG | HAS_BOUNDARY | HAS_DICTIONARIES {
         return Err("unknown edit flags");
     }
     let mut edit = Edit { next_uid: fields.varint()?, compacted: fields.zigzag()?, ..Edit::default() };
@@ -277,6 +289,19 @@ fn decode(body: &Bytes) -> Result<Edit, Reason> {
     }
     if flags & HAS_BOUNDARY != 0 {
         edit.boundary = Some((Applied::decode(&mut fields)?, fields.shared_string(body)?));
+    }
+    if flags & HAS_DICTIONARIES != 0 {
+        let records = edit.dictionaries.insert(Vec::new());
+        for _ in 0..fields.length()? {
+            let (id, run, len) = (fields.varint32()?, fields.varint32()?, fields.varint32()?);
+            records.push(DictionaryRecord {
+                id,
+                run,
+                len,
+                crc: fields.u32()?,
+                is_retired: fields.u8()? != 0,
+            });
+        }
     }
     fields.end()?;
     Ok(edit)

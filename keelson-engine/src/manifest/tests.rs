@@ -18,6 +18,9 @@ fn edit(uid: u64) -> Edit {
         compacted: uid.cast_signed() / 2,
         log: Some(Bytes::from(vec![uid as u8; 40])),
         boundary: uid.is_multiple_of(2).then(|| (applied, Bytes::from(vec![1; 700]))),
+        dictionaries: uid.is_multiple_of(3).then(|| {
+            vec![DictionaryRecord { id: uid as u32, run: 5, len: 300, crc: 7, is_retired: uid > 3 }]
+        }),
     }
 }
 

@@ -251,6 +251,7 @@ impl Merge {
 const TOMBSTONE: u8 = 0;
 const INLINE: u8 = 1;
 const POINTER: u8 = 2;
+const COMPRESSED: u8 = 3;
 /// Set beside the kind of the value.
 const NEWEST: u8 = 4;
 
@@ -258,6 +259,7 @@ fn put_record(key: &[u8], version: &Version, newest: bool, out: &mut Vec<u8>) {
     let kind = match version.value {
         None => TOMBSTONE,
         Some(Value::Inline(_)) => INLINE,
+        Some(Value::Pointer(pointer)) if pointer.compression().is_some() => COMPRESSED,
         Some(Value::Pointer(_)) => POINTER,
     };
     out.push(if newest { kind | NEWEST } else { kind });
@@ -278,6 +280,10 @@ fn put_record(key: &[u8], version: &Version, newest: bool, out: &mut Vec<u8>) {
             for number in [pointer.file.encode(), pointer.offset, pointer.len, pointer.crc] {
                 out.extend_from_slice(&number.to_le_bytes());
             }
+            if let Some(compression) = pointer.compression() {
+                put_varint(out, compression.original_len().into());
+                put_varint(out, compression.dictionary().into());
+            }
         }
     }
 }
@@ -292,12 +298,12 @@ fn record(fields: &mut Fields<'_>, whole: &Bytes) -> std::result::Result<PastVer
     let value = match kind & !NEWEST {
         TOMBSTONE => None,
         INLINE => Some(Value::Inline(fields.shared_string(whole)?)),
-        POINTER => Some(Value::Pointer(Pointer {
-            file: FileId::decode(fields.u32()?),
-            offset: fields.u32()?,
-            len: fields.u32()?,
-            crc: fields.u32()?,
-        })),
+        kind @ (POINTER | COMPRESSED) => {
+            let file = FileId::decode(fields.u32()?);
+            let pointer = Pointer { file, offset: fields.u32()?, len: fields.u32()?, crc: fields.u32()? };
+            let compression = (kind == COMPRESSED).then(|| fields.compression()).transpose()?;
+            Some(Value::Pointer(pointer.with_compression(compression)))
+        }
         _ => return Err("unknown value type"),
     };
     let meta = KeyMeta { key, create, modified, version, lease, value };

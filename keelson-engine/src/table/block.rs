@@ -12,7 +12,8 @@
 //!        | main - origin's main zigzag, origin's sub varint, if flagged |
 //!        | main - create zigzag | version varint | lease zigzag, if flagged | weight zigzag, if flagged |
 //!        | inline value: len varint, bytes; or pointer: file, offset, len varint, crc u32 |
-//! flags: bit 0 tombstone, 1 inline value, 2 sub, 3 lease, 4-5 weight: 0, +1, -1, or 3: stated, 6 origin
+//!        | original length, dictionary varint, if flagged |
+//! flags: bit 0 tombstone, 1 inline value, 2 sub, 3 lease, 4-5 weight: 0, +1, -1, or 3: stated, 6 origin, 7 compressed
 //! ```
 //! `main` is the difference to the entry before, or itself in the first entry of an interval.
 //! The decoder takes any bytes without panicking.
@@ -37,7 +38,7 @@ const SUB: u8 = 1 << 2;
 const LEASE: u8 = 1 << 3;
 const WEIGHT_SHIFT: u8 = 4;
 const ORIGIN: u8 = 1 << 6;
-const FLAGS_MAX: u8 = (1 << 7) - 1;
+const COMPRESSED: u8 = 1 << 7;
 
 /// The order of entries: key ascending, then revision descending.
 pub(crate) fn order(a: (&[u8], Revision), b: (&[u8], Revision)) -> Ordering {
@@ -110,6 +111,7 @@ fn put_version(bytes: &mut Vec<u8>, version: &Version, last_main: i64) {
     let kind = match &version.value {
         None => TOMBSTONE,
         Some(Value::Inline(_)) => INLINE,
+        Some(Value::Pointer(pointer)) if pointer.compression().is_some() => COMPRESSED,
         Some(Value::Pointer(_)) => 0,
     };
     let sub = if version.sub == 0 { 0 } else { SUB };
@@ -143,6 +145,10 @@ fn put_version(bytes: &mut Vec<u8>, version: &Version, last_main: i64) {
             put_varint(bytes, u64::from(pointer.offset));
             put_varint(bytes, u64::from(pointer.len));
             bytes.put_u32_le(pointer.crc);
+            if let Some(compression) = pointer.compression() {
+                put_varint(bytes, compression.original_len().into());
+                put_varint(bytes, compression.dictionary().into());
+            }
         }
     }
 }
@@ -285,7 +291,7 @@ impl Block {
 
     fn version(&self, fields: &mut Fields<'_>, last_main: i64) -> Result<Version, Reason> {
         let flags = fields.u8()?;
-        if flags > FLAGS_MAX || flags & (TOMBSTONE | INLINE) == TOMBSTONE | INLINE {
+        if !matches!(flags & (TOMBSTONE | INLINE | COMPRESSED), 0 | TOMBSTONE | INLINE | COMPRESSED) {
             return Err("unknown entry flags");
         }
         let main = fields.zigzag()?.wrapping_add(last_main);
@@ -311,7 +317,9 @@ impl Block {
         } else {
             let file = FileId::decode(fields.varint32()?);
             let (offset, len) = (fields.varint32()?, fields.varint32()?);
-            Some(Value::Pointer(Pointer { file, offset, len, crc: fields.u32()? }))
+            let pointer = Pointer { file, offset, len, crc: fields.u32()? };
+            let compression = if flags & COMPRESSED != 0 { Some(fields.compression()?) } else { None };
+            Some(Value::Pointer(pointer.with_compression(compression)))
         };
         Ok(Version { main, sub, origin, create, version, lease, weight, value })
     }
@@ -342,9 +350,12 @@ pub(crate) mod tests {
         let value = prop_oneof![
             Just(None),
             proptest::collection::vec(any::<u8>(), 0..64).prop_map(|v| Some(Value::Inline(v.into()))),
-            any::<(u32, u32, u32, u32)>().prop_map(|(file, offset, len, crc)| Some(Value::Pointer(
-                Pointer { file: FileId::decode(file), offset, len, crc }
-            ))),
+            any::<(u32, u32, u32, u32, u32)>().prop_map(|(file, offset, len, crc, original)| Some(
+                Value::Pointer(
+                    Pointer { file: FileId::decode(file), offset, len, crc }
+                        .with_compression(crate::types::Compression::new(original.into(), crc % 3))
+                )
+            )),
         ];
         let sub = prop_oneof![Just(0u32), any::<u32>()];
         (any::<(i64, i64, i64, i64)>(), sub, any::<Option<(i64, u32)>>(), -3i32..4, value).prop_map(

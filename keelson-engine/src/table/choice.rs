@@ -232,9 +232,12 @@ impl Garbage {
             let (of_table, weight) = table.base(compacted);
             base += of_table;
             visible += weight;
-            let sums = table.footer().sums;
+            let (footer, sums) = (table.footer(), table.footer().sums);
             garbage.versions += sums.versions;
-            garbage.value_bytes += sums.value_bytes;
+            // The sums count original lengths.
+            let has_compressed = !footer.dictionaries.is_empty();
+            garbage.value_bytes +=
+                if has_compressed { footer.files.values().sum() } else { sums.value_bytes };
             garbage.above += if table.record().level < BOTTOM { sums.versions } else { 0 };
         }
         garbage.superfluous = base.saturating_sub(visible.max(0).cast_unsigned());

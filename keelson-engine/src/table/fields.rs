@@ -6,6 +6,7 @@
 use bytes::Bytes;
 
 use crate::batch::unzigzag;
+use crate::types::Compression;
 
 /// Why bytes do not decode.
 pub(crate) type Reason = &'static str;
@@ -69,7 +70,22 @@ impl<'a> Fields<'a> {
     }
 
     /// A LEB128 number.
+    #[inline]
     pub(crate) fn varint(&mut self) -> Result<u64, Reason> {
+        match self.bytes.get(self.at) {
+            Some(&byte) if byte < 0x80 => {
+                self.at += 1;
+                Ok(byte.into())
+            }
+            Some(&low) if let Some(&high @ ..0x80) = self.bytes.get(self.at + 1) => {
+                self.at += 2;
+                Ok(u64::from(low & 0x7f) | u64::from(high) << 7)
+            }
+            _ => self.long_varint(),
+        }
+    }
+
+    fn long_varint(&mut self) -> Result<u64, Reason> {
         let mut value = 0u64;
         for shift in (0..64).step_by(7) {
             let byte = self.u8()?;
@@ -86,13 +102,20 @@ impl<'a> Fields<'a> {
     }
 
     /// A LEB128 number of at most 32 bits.
+    #[inline]
     pub(crate) fn varint32(&mut self) -> Result<u32, Reason> {
         u32::try_from(self.varint()?).map_err(|_| "number out of range")
     }
 
     /// A LEB128 number of the zig-zag form.
+    #[inline]
     pub(crate) fn zigzag(&mut self) -> Result<i64, Reason> {
         Ok(unzigzag(self.varint()?))
+    }
+
+    /// The original length and the dictionary of a compressed value.
+    pub(crate) fn compression(&mut self) -> Result<Compression, Reason> {
+        Compression::new(self.varint()?, self.varint32()?).ok_or("original length out of range")
     }
 
     /// A length or a count that fits the bytes that are left, so that nobody allocates for a lie.

@@ -5,12 +5,13 @@
 //! | uid | filter: offset, len, crc u32 | index: offset, len, crc u32 | compacted | base_versions | base_weight | keys
 //! | versions | weight | value_bytes | min_rev | max_rev | newest_weight | first: space u8, len, key | last: space u8, len, key
 //! | n_files | file, bytes ... | applied revision | n_groups | group, index ... | n_slices | first, offset, len, crc u32 ... |
+//! | n_dictionaries | id ... |   only if a value is compressed
 //! ```
 //! and of the fixed trailer behind it: `| offset u64 | len u32 | crc u32 | magic u32 |`, the last bytes of the
 //! file. The manifest holds the table's length and the CRC of its trailer, the trailer that of the footer,
 //! the footer those of filter, index and timeline, the index those of the blocks: so every byte is covered.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::{BufMut, Bytes};
 
@@ -24,10 +25,10 @@ use crate::types::{FileId, Space};
 pub(crate) const HEADER_LEN: usize = 20;
 /// Length of the trailer.
 pub(crate) const TRAILER_LEN: usize = 20;
-/// The format of a table without transfers.
+/// The format of a table without transfers and compressed values.
 pub(crate) const FORMAT: u16 = 3;
-/// The format of a table with a transfer, which a reader of [`FORMAT`] would take for a change.
-pub(crate) const FORMAT_WITH_TRANSFERS: u16 = 4;
+/// The format of a table with either. A reader of [`FORMAT`] would take a transfer for a change.
+pub(crate) const FORMAT_EXTENDED: u16 = 4;
 /// Magic number of a table's header.
 pub(crate) const MAGIC: u32 = u32::from_le_bytes(*b"KTAB");
 const TRAILER_MAGIC: u32 = u32::from_le_bytes(*b"KEND");
@@ -74,6 +75,8 @@ pub(crate) struct Footer {
     pub(crate) applied: Applied,
     /// Oldest first; empty if no weight is above `compacted`.
     pub(crate) timeline: Vec<Slice>,
+    /// The dictionaries of its compressed values, with 0 if some have none.
+    pub(crate) dictionaries: BTreeSet<u32>,
 }
 
 /// The fixed header's bytes: of a table, or of another file that is written once.
@@ -204,6 +207,10 @@ impl Footer {
             put_varint(&mut bytes, zigzag(slice.first));
             slice.section.encode(&mut bytes);
         }
+        if !self.dictionaries.is_empty() {
+            put_varint(&mut bytes, self.dictionaries.len() as u64);
+            self.dictionaries.iter().for_each(|id| put_varint(&mut bytes, u64::from(*id)));
+        }
         bytes
     }
 
@@ -233,6 +240,12 @@ impl Footer {
         for _ in 0..fields.length()? {
             timeline.push(Slice { first: fields.zigzag()?, section: Section::decode(fields)? });
         }
+        let mut dictionaries = BTreeSet::new();
+        if fields.left() > 0 {
+            for _ in 0..fields.length()?.max(1) {
+                dictionaries.insert(fields.varint32()?);
+            }
+        }
         fields.end()?;
         Ok(Footer {
             uid,
@@ -249,6 +262,7 @@ impl Footer {
             files,
             applied,
             timeline,
+            dictionaries,
         })
     }
 }
@@ -260,6 +274,7 @@ mod tests {
 
     fn footer() -> Footer {
         Footer {
+            dictionaries: BTreeSet::new(),
             uid: 7,
             filter: Section { offset: 100, len: 32, crc: 1 },
             index: Section { offset: 132, len: 99, crc: 2 },

@@ -67,7 +67,7 @@ pub(crate) struct Output<'a> {
 }
 
 impl Output<'_> {
-    pub(super) fn take_uid(&mut self) -> u64 {
+    pub(crate) fn take_uid(&mut self) -> u64 {
         *self.next_uid += 1;
         *self.next_uid - 1
     }

@@ -105,7 +105,7 @@ impl Mover {
             .collect();
         for ((at, pointer), bytes) in moving.iter().zip(self.read(&moving)) {
             let Some(bytes) = bytes else { continue };
-            let pointer = self.write(&bytes, pointer.crc, output)?;
+            let pointer = self.write(&bytes, *pointer, output)?;
             waiting[*at].2.value = Some(Value::Pointer(pointer));
             self.moved.values += 1;
             self.moved.bytes += bytes.len() as u64;
@@ -122,13 +122,13 @@ impl Mover {
         }
         // One is bad: the others are read one by one.
         let one = |pointer: &Pointer| {
-            let read = self.values.one(&Value::Pointer(*pointer));
+            let read = self.values.stored(&Value::Pointer(*pointer));
             read.map_err(|error| self.moved.damaged.entry(pointer.file).or_insert(error)).ok()
         };
         pointers.iter().map(one).collect()
     }
 
-    fn write(&mut self, bytes: &Bytes, crc: u32, output: &mut Output<'_>) -> Result<Pointer> {
+    fn write(&mut self, bytes: &Bytes, from: Pointer, output: &mut Output<'_>) -> Result<Pointer> {
         if let Some(full) = self.run.take_if(|run| !run.has_room(bytes.len(), self.run_bytes_max)) {
             self.end(full)?;
         }
@@ -138,8 +138,7 @@ impl Mover {
         }
         let run = self.run.as_mut().expect("made if there was none");
         let offset = run.add(bytes)?;
-        let len = u32::try_from(bytes.len()).expect("it had a pointer");
-        Ok(Pointer { file: FileId::run(run.uid()), offset, len, crc })
+        Ok(from.moved_to(FileId::run(run.uid()), offset))
     }
 
     fn end(&mut self, mut run: RunWriter) -> Result<()> {

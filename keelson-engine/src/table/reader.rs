@@ -12,8 +12,7 @@ use super::Version;
 use super::block::{Block, Interval};
 use super::filter::{Filter, hash};
 use super::footer::{
-    FORMAT, FORMAT_WITH_TRANSFERS, Footer, HEADER_LEN, MAGIC, Section, TRAILER_LEN, decode_header,
-    decode_trailer,
+    FORMAT, FORMAT_EXTENDED, Footer, HEADER_LEN, MAGIC, Section, TRAILER_LEN, decode_header, decode_trailer,
 };
 use super::index::BlockIndex;
 use super::verify::Verification;
@@ -103,9 +102,9 @@ impl Table {
         }
         let header = read(&*file, &name, 0, HEADER_LEN)?;
         let header = decode_header(MAGIC, &header).map_err(|reason| corrupt(0, reason))?;
-        if !matches!(header.format, FORMAT | FORMAT_WITH_TRANSFERS) {
+        if !matches!(header.format, FORMAT | FORMAT_EXTENDED) {
             return Err(Error::Refused(format!(
-                "{name} has table format {}, but this binary supports formats {FORMAT} and {FORMAT_WITH_TRANSFERS}",
+                "{name} has table format {}, but this binary supports formats {FORMAT} and {FORMAT_EXTENDED}",
                 header.format
             )));
         }
@@ -269,6 +268,7 @@ impl Table {
 }
 
 /// A version that does not hold its block's memory.
+#[inline]
 pub(crate) fn detached(version: &Version) -> Version {
     let mut version = version.clone();
     if let Some(crate::types::Value::Inline(bytes)) = &mut version.value {

@@ -4,7 +4,7 @@
 //! The file is not part of the store until the manifest names it: a writer that is dropped leaves at worst
 //! an orphan, which the next start removes; [`Writer::abort`] removes it at once.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::IoSlice;
 use std::sync::Arc;
 
@@ -12,13 +12,13 @@ use bytes::{BufMut, Bytes};
 
 use super::filter::{self, hash};
 use super::footer::{
-    FORMAT, FORMAT_WITH_TRANSFERS, Footer, HEADER_LEN, MAGIC, Section, Slice, encode_header, encode_trailer,
+    FORMAT, FORMAT_EXTENDED, Footer, HEADER_LEN, MAGIC, Section, Slice, encode_header, encode_trailer,
 };
 use super::index::{BlockEntry, Revisions, Sums};
 use super::{Applied, Version, block, timeline};
 use crate::disk::{Disk, File};
 use crate::error::{Error, Result};
-use crate::types::{FileId, Revision, Space};
+use crate::types::{FileId, Revision, Space, Value};
 
 /// Bytes of a block: small enough to be read for one key, large enough to share a read and a checksum.
 pub(crate) const BLOCK_BYTES: usize = 16 << 10;
@@ -82,6 +82,7 @@ pub(crate) struct Writer {
     first: Option<(Space, Bytes)>,
     last: Option<(Space, Vec<u8>, Revision)>,
     files: BTreeMap<FileId, u64>,
+    dictionaries: BTreeSet<u32>,
     has_transfers: bool,
 }
 
@@ -115,6 +116,7 @@ impl Writer {
             first: None,
             last: None,
             files: BTreeMap::new(),
+            dictionaries: BTreeSet::new(),
             has_transfers: false,
         })
     }
@@ -181,6 +183,9 @@ impl Writer {
         if let Some((file, len)) = version.stored_bytes() {
             *self.files.entry(file).or_default() += len;
         }
+        if let Some(compression) = version.value.as_ref().and_then(Value::compression) {
+            self.dictionaries.insert(compression.dictionary());
+        }
         if self.block.size() >= self.plan.block_bytes {
             self.end_block()?;
         }
@@ -222,14 +227,15 @@ impl Writer {
             files: std::mem::take(&mut self.files),
             applied,
             timeline,
+            dictionaries: self.dictionaries.clone(),
         };
         let footer = self.section(&footer.encode())?;
         let trailer = encode_trailer(footer);
         self.buffer.extend_from_slice(&trailer);
         self.write()?;
-        if self.has_transfers {
+        if self.has_transfers || !self.dictionaries.is_empty() {
             // The header was written before that was known.
-            let header = encode_header(MAGIC, FORMAT_WITH_TRANSFERS, self.uid);
+            let header = encode_header(MAGIC, FORMAT_EXTENDED, self.uid);
             self.file
                 .write_at(0, &[IoSlice::new(&header)])
                 .map_err(|source| Error::io(&self.name, &source))?;

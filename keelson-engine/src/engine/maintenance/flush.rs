@@ -1,12 +1,15 @@
 //! What is frozen becomes a table of level 0.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 
 use super::super::{Engine, Work};
+use super::dictionaries::with_retired;
 use super::{Maintenance, commit};
+use crate::compression::DictionaryId;
 use crate::error::Result;
 use crate::log::Ticket;
 use crate::manifest::Edit;
@@ -28,6 +31,8 @@ pub(in super::super) struct Frozen {
     pub(in super::super) state: Bytes,
     /// The log is to be durable up to here before a table may rely on it.
     pub(in super::super) ticket: Ticket,
+    /// Dictionaries that no write after `applied` uses.
+    pub(in super::super) retired: BTreeSet<DictionaryId>,
 }
 
 pub(super) fn step(
@@ -64,10 +69,14 @@ pub(super) fn step(
         compacted: engine.compacted(),
         log: Some(engine.log.checkpoint().encode().into()),
         boundary: Some((frozen.applied.clone(), frozen.state.clone())),
+        dictionaries: with_retired(&maintenance.manifest.state().dictionaries, &frozen.retired),
         ..Edit::default()
     };
     commit(engine, maintenance, &edit, &frozen.memtables)?;
     *engine.frozen.lock() = None;
+    if edit.dictionaries.is_some() {
+        maintenance.reclaimed = None;
+    }
     let bytes = edit.added.iter().map(|table| table.len).sum();
     engine.counters.flushed_bytes.fetch_add(bytes, Ordering::Relaxed);
     engine.counters.flushes.fetch_add(1, Ordering::Relaxed);

@@ -1,10 +1,10 @@
 //! Background work: flush, merge, move, reclaim, prepare; one bounded step at a time.
 //!
-//! READING ORDER: `flush`, `merge` (which also moves values out of files to be emptied), `reclaim`.
+//! READING ORDER: `dictionaries`, `flush`, `merge` (which also moves values out of files to be emptied), `reclaim`.
 //!
 //! A step does the first of these that is due:
 //! 1. hand back segments and runs that nothing needs: an edit without them, then the files;
-//! 2. flush the frozen memtables: write their table, then one edit with table, boundary and log checkpoint;
+//! 2. save new dictionaries, and flush the frozen memtables: write their table, then one edit with table, boundary and log checkpoint;
 //! 3. merge tables, chosen by [`crate::table::choice`], and swap them by one edit;
 //! 4. empty files of values, chosen by [`crate::space`]: tables that point there are written anew, with the values in
 //!    runs, and swapped by one edit with both;
@@ -18,6 +18,7 @@
 //! segments but the next ones. A table that cannot be read is left alone from then on, and so is a file of values that
 //! cannot: the rest goes on.
 
+mod dictionaries;
 mod flush;
 mod merge;
 mod reclaim;
@@ -168,6 +169,10 @@ fn work(engine: &Engine, maintenance: &mut Maintenance, budget: u64) -> Result<W
 
 fn tables_step(engine: &Engine, maintenance: &mut Maintenance, budget: u64) -> Result<Option<Work>> {
     let frozen = engine.frozen.lock().clone().filter(|frozen| engine.log.durable() >= frozen.ticket);
+    // After that: all dictionaries that the frozen memtables use are saved before their flush.
+    if let Some(work) = dictionaries::save(engine, maintenance)? {
+        return Ok(Some(work));
+    }
     let Some(frozen) = frozen else { return merge::step(engine, maintenance, budget) };
     // A flush that would make too many tables that overlap waits for their merge, if there can be one.
     let is_crowded = engine.view().tables.level(0).len() >= NEWEST_CROWDED;

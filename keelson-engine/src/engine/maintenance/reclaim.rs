@@ -3,16 +3,17 @@
 //! WHEN A SEGMENT IS NOT NEEDED: it is sealed; no value of a table or a memtable lies in it; and nothing needs it as log:
 //! of each group in it every entry is at or below the flushed boundary (a start does not read it) and the purge mark
 //! (nobody lags behind it), and below the history floor (no watch begins there), now and at the moment of each
-//! [`super::super::Image`]. A group that has ended counts as flushed and purged. A run is needed for its values alone.
+//! [`super::super::Image`]. A group that has ended counts as flushed and purged. A run is needed for its values alone, or for its dictionary.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering;
 
 use super::super::Engine;
 use super::Maintenance;
+use super::dictionaries::is_needed;
 use crate::error::Result;
 use crate::log::{GroupId, SegmentInfo};
-use crate::manifest::Edit;
+use crate::manifest::{DictionaryRecord, Edit};
 use crate::space::{Occupied, live_bytes};
 use crate::table::levels::Levels;
 use crate::types::FileId;
@@ -112,9 +113,11 @@ pub(super) fn occupied(engine: &Engine, maintenance: &Maintenance, levels: &Leve
     let runs = engine.values.runs.live();
     let runs = runs.iter().rev().enumerate();
     let runs = runs.map(|(age, run)| (FileId::run(run.record().uid), run.record().len, age));
+    let dictionaries = &maintenance.manifest.state().dictionaries;
+    let is_dictionary = |file: FileId| dictionaries.iter().any(|record| file.as_run() == Some(record.run));
     segments
         .chain(runs)
-        .filter(|(file, _, _)| !maintenance.damaged_files.contains(file))
+        .filter(|(file, _, _)| !maintenance.damaged_files.contains(file) && !is_dictionary(*file))
         .map(|(file, bytes, age)| Occupied {
             file,
             bytes,
@@ -136,6 +139,9 @@ pub(super) fn step(engine: &Engine, maintenance: &mut Maintenance) -> Result<boo
     for memtable in view.memtables() {
         memtable.add_files(&mut referenced);
     }
+    let (kept, dropped): (Vec<DictionaryRecord>, Vec<_>) =
+        maintenance.manifest.state().dictionaries.iter().partition(|record| is_needed(record, &view.tables));
+    referenced.extend(kept.iter().map(|record| FileId::run(record.run)));
     let is_free =
         |segment: &SegmentInfo| !referenced.contains(&FileId::segment(segment.uid)) && !marks.need(segment);
     let segments: Vec<u32> =
@@ -152,9 +158,11 @@ pub(super) fn step(engine: &Engine, maintenance: &mut Maintenance) -> Result<boo
         next_uid: maintenance.next_uid,
         log: Some(checkpoint.encode().into()),
         removed_runs: runs,
+        dictionaries: (!dropped.is_empty()).then_some(kept),
         ..Edit::default()
     };
     maintenance.manifest.commit(&edit)?;
+    engine.values.dictionaries.drop_all(&dropped.iter().map(|record| record.id).collect::<Vec<_>>());
     engine.log.release(&segments)?;
     maintenance.retired_runs.extend(engine.values.runs.give_up(&edit.removed_runs));
     engine.counters.segments_released.fetch_add(segments.len() as u64, Ordering::Relaxed);

@@ -1,0 +1,95 @@
+//! zstd's calls, on one context per thread and direction.
+//!
+//! A frame names its content size and its dictionary's own checksum, and zstd verifies both.
+
+use std::cell::RefCell;
+
+use bytes::Bytes;
+use zstd::zstd_safe::{CCtx, DCtx};
+
+use super::dictionary::Dictionary;
+
+/// zstd's compression level.
+pub(super) const LEVEL: i32 = 1;
+/// Shorter values gain less than a frame and a pointer cost, bytes.
+pub(super) const VALUE_BYTES_MIN: usize = 128;
+/// Bytes of a value that [`looks_random`] inspects.
+const PROBES: usize = 64;
+/// Among 64 random bytes 57 are distinct on average, with a standard deviation of 2.3. Text and base64 have about 40 at most.
+const RANDOM_DISTINCT_MIN: u32 = 49;
+
+thread_local! {
+    static COMPRESSION: RefCell<CCtx<'static>> = RefCell::new(CCtx::create());
+    static DECOMPRESSION: RefCell<DCtx<'static>> = RefCell::new(DCtx::create());
+}
+
+/// Whether `value` is probably encrypted or compressed already. It has at least [`VALUE_BYTES_MIN`] bytes.
+pub(super) fn looks_random(value: &[u8]) -> bool {
+    let step = value.len() / PROBES;
+    let mut seen = [0u8; 256];
+    for probe in 0..PROBES {
+        // The second term keeps the probes from meeting the same field of each record.
+        seen[usize::from(value[probe * step + (probe & 1)])] = 1;
+    }
+    u32::from(seen.iter().fold(0, |sum: u8, one| sum.wrapping_add(*one))) >= RANDOM_DISTINCT_MIN
+}
+
+/// `None` unless it saves an eighth of the bytes.
+pub(super) fn compress(value: &[u8], dictionary: Option<&Dictionary>) -> Option<Vec<u8>> {
+    let mut frame = Vec::with_capacity(zstd::zstd_safe::compress_bound(value.len()));
+    let written = COMPRESSION.with_borrow_mut(|context| match dictionary {
+        Some(dictionary) => context.compress_using_cdict(&mut frame, value, dictionary.for_compression()),
+        None => context.compress(&mut frame, value, LEVEL),
+    });
+    // With room for the worst case, zstd fails only for lack of memory. The value is then stored as it is.
+    written.is_ok_and(|len| len <= value.len() - value.len() / 8).then_some(frame)
+}
+
+/// `None` unless `frame` yields exactly `len` bytes. It never allocates more for the result.
+pub(super) fn decompress(frame: &[u8], len: usize, dictionary: Option<&Dictionary>) -> Option<Bytes> {
+    let mut value = Vec::with_capacity(len);
+    let written = DECOMPRESSION.with_borrow_mut(|context| match dictionary {
+        Some(dictionary) => context.decompress_using_ddict(&mut value, frame, dictionary.for_decompression()),
+        None => context.decompress(&mut value, frame),
+    });
+    (written == Ok(len)).then(|| value.into())
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+    use crate::compression::examples::{object, random};
+
+    #[test]
+    fn random_bytes_are_told_from_objects_and_base64() {
+        let random_hits = (0..2000).filter(|seed| looks_random(&random(*seed, 128 + *seed as usize))).count();
+        assert!(random_hits >= 1990, "{random_hits} of 2000");
+        let base64 = |seed| random(seed, 1000).iter().map(|byte| b'0' + byte % 64).collect::<Vec<u8>>();
+        let base64_hits = (0..2000).filter(|seed| looks_random(&base64(*seed))).count();
+        assert!(base64_hits <= 10, "{base64_hits} of 2000");
+        assert!((0..2000).all(|seed| !looks_random(&object(seed))));
+    }
+
+    #[test]
+    fn decompression_is_bounded_by_the_recorded_length() {
+        let value = vec![b'a'; 1 << 20];
+        let frame = compress(&value, None).unwrap();
+        assert_eq!(decompress(&frame, value.len(), None).unwrap(), value);
+        for len in [0, 100, value.len() - 1, value.len() + 1] {
+            assert_eq!(decompress(&frame, len, None), None, "{len} bytes were recorded");
+        }
+    }
+
+    proptest! {
+        #[test]
+        fn a_corrupt_frame_never_yields_another_length(at in any::<prop::sample::Index>(), bit in 0u8..8) {
+            let value = object(1);
+            let mut frame = compress(&value, None).unwrap();
+            let at = at.index(frame.len());
+            frame[at] ^= 1u8 << bit;
+            prop_assert!(decompress(&frame, value.len(), None).is_none_or(|found| found.len() == value.len()));
+        }
+    }
+}

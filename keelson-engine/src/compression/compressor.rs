@@ -1,0 +1,265 @@
+//! The write side: compresses each value with the current dictionary of its prefix, and collects samples for the next one.
+//!
+//! The same values in the same order, with [`Compressor::train`] called at the same points, give the same bytes.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use bytes::Bytes;
+use parking_lot::Mutex;
+
+use super::codec::{VALUE_BYTES_MIN, compress, looks_random};
+use super::dictionary::Dictionary;
+use super::options::CompressionOptions;
+use super::prefix::prefix_of;
+use super::training::{Samples, Trained};
+use crate::types::Compression;
+
+/// Dictionaries in a store from which on no further one is added.
+pub const DICTIONARIES_MAX: usize = 256;
+/// The same for one prefix: a value that is never written again keeps its dictionary, and one prefix must not take all the room.
+const PER_PREFIX_MAX: usize = 8;
+/// Prefixes that are sampled at a time, and bytes of all samples. Beyond either, the prefix written longest ago starts over.
+const SAMPLED_MAX: (usize, usize) = (256, 16 << 20);
+/// Each period is this many times as long as the one before.
+const PERIOD_GROWTH: u64 = 8;
+/// The longest period, in multiples of the first.
+const PERIOD_FACTOR_MAX: u64 = 1024;
+
+/// See the module's text.
+pub struct Compressor {
+    options: CompressionOptions,
+    state: Mutex<State>,
+    /// Whether some period may be complete.
+    is_training_due: AtomicBool,
+}
+
+#[derive(Default)]
+struct State {
+    /// By prefix.
+    current: BTreeMap<Bytes, Arc<Dictionary>>,
+    /// By prefix, with the value of `offered` at its last write.
+    samples: BTreeMap<Bytes, (Samples, u64)>,
+    sample_bytes: usize,
+    /// Values offered as samples so far.
+    offered: u64,
+    stats: CompressorStats,
+}
+
+/// What a [`Compressor`] has done since it was created.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+#[non_exhaustive]
+pub struct CompressorStats {
+    /// Bytes of the values that it has compressed.
+    pub original_bytes: u64,
+    /// Bytes that they take now.
+    pub stored_bytes: u64,
+}
+
+impl std::fmt::Debug for Compressor {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Compressor").field("options", &self.options).finish_non_exhaustive()
+    }
+}
+
+impl Compressor {
+    /// A compressor without dictionaries.
+    #[must_use]
+    pub fn new(options: CompressionOptions) -> Self {
+        Compressor { options, state: Mutex::default(), is_training_due: AtomicBool::new(false) }
+    }
+
+    /// The bytes to store for a key's value; `None` if it is to be stored as it is.
+    #[must_use]
+    pub fn compress(&self, key: &[u8], value: &[u8]) -> Option<(Vec<u8>, Compression)> {
+        if !self.options.is_enabled
+            || !(VALUE_BYTES_MIN as u64..=Compression::ORIGINAL_LEN_MAX).contains(&(value.len() as u64))
+            || looks_random(value)
+            || self.options.excludes(key)
+        {
+            return None;
+        }
+        let dictionary = self.sample(prefix_of(key), value);
+        let frame = compress(value, dictionary.as_deref())?;
+        let stats = &mut self.state.lock().stats;
+        stats.original_bytes += value.len() as u64;
+        stats.stored_bytes += frame.len() as u64;
+        Some((frame, Compression::new(value.len() as u64, dictionary.map_or(0, |used| used.id()))?))
+    }
+
+    /// Replaces the dictionaries for new values. Calls of [`Compressor::compress`] that begin afterwards use no other.
+    pub fn set_dictionaries(&self, current: impl IntoIterator<Item = Arc<Dictionary>>) {
+        let by_prefix = current.into_iter().map(|dictionary| (dictionary.prefix().clone(), dictionary));
+        let current = by_prefix.collect();
+        self.state.lock().current = current;
+    }
+
+    /// The dictionaries for new values, by prefix.
+    #[must_use]
+    pub fn dictionaries(&self) -> Vec<Arc<Dictionary>> {
+        self.state.lock().current.values().cloned().collect()
+    }
+
+    /// Trains a dictionary for a prefix whose period has ended, if there is one; that takes up to some tens of milliseconds. `None` also if
+    /// the result is no improvement.
+    #[must_use]
+    pub fn train(&self) -> Option<Trained> {
+        if !self.is_training_due.load(Ordering::Relaxed) {
+            return None;
+        }
+        let (prefix, samples, current) = {
+            let state = &mut *self.state.lock();
+            let due = state.samples.iter_mut().find(|(_, (samples, _))| samples.is_complete());
+            self.is_training_due.store(due.is_some(), Ordering::Relaxed);
+            let (prefix, (samples, _)) = due?;
+            let longest = self.options.training_bytes.saturating_mul(PERIOD_FACTOR_MAX);
+            let next = Samples::new(samples.period_bytes.saturating_mul(PERIOD_GROWTH).min(longest));
+            state.sample_bytes -= samples.len();
+            (prefix.clone(), std::mem::replace(samples, next), state.current.get(prefix).cloned())
+        };
+        let exclusions = self.options.exclusions_of(&prefix);
+        samples.train(prefix, exclusions, current.as_deref())
+    }
+
+    /// Whether `trained` may become current in a store that keeps the dictionaries `kept`: it follows these options, it supersedes the
+    /// current one of its prefix, and there is room.
+    #[must_use]
+    pub fn accepts(&self, trained: &Trained, kept: &[Arc<Dictionary>]) -> bool {
+        let current = self.state.lock().current.get(&trained.prefix).map(|current| current.id());
+        let of_prefix = kept.iter().filter(|kept| *kept.prefix() == trained.prefix).count();
+        self.follows_options(&trained.prefix, trained.exclusions)
+            && current == trained.supersedes
+            && kept.len() < DICTIONARIES_MAX
+            && of_prefix < PER_PREFIX_MAX
+    }
+
+    /// Whether these options let a dictionary stay current. They do not if it may contain values that they exclude.
+    #[must_use]
+    pub fn allows(&self, dictionary: &Dictionary) -> bool {
+        self.follows_options(dictionary.prefix(), dictionary.exclusions())
+    }
+
+    /// What it has done.
+    #[must_use]
+    pub fn stats(&self) -> CompressorStats {
+        self.state.lock().stats
+    }
+
+    fn follows_options(&self, prefix: &[u8], exclusions: u32) -> bool {
+        self.options.is_enabled && self.options.exclusions_of(prefix) == exclusions
+    }
+
+    /// Offers a value as a sample, and returns the current dictionary of its prefix.
+    fn sample(&self, prefix: &[u8], value: &[u8]) -> Option<Arc<Dictionary>> {
+        let state = &mut *self.state.lock();
+        let current = state.current.get(prefix).cloned();
+        if !state.samples.contains_key(prefix) {
+            // With a dictionary from before this process, or from another member, there is no hurry.
+            let factor = if current.is_some() { PERIOD_GROWTH } else { 1 };
+            let samples = Samples::new(self.options.training_bytes.saturating_mul(factor));
+            state.samples.insert(Bytes::copy_from_slice(prefix), (samples, 0));
+        }
+        let (samples, written_at) = state.samples.get_mut(prefix).expect("it was inserted");
+        state.offered += 1;
+        *written_at = state.offered;
+        state.sample_bytes -= samples.len();
+        samples.offer(value);
+        state.sample_bytes += samples.len();
+        if samples.is_complete() {
+            self.is_training_due.store(true, Ordering::Relaxed);
+        }
+        while state.samples.len() > SAMPLED_MAX.0 || state.sample_bytes > SAMPLED_MAX.1 {
+            let oldest = state.samples.iter().min_by_key(|(_, (_, written_at))| *written_at);
+            let prefix = oldest.expect("there are too many").0.clone();
+            state.sample_bytes -= state.samples.remove(&prefix).map_or(0, |(samples, _)| samples.len());
+        }
+        current
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::compression::examples::{object, object_of_kind, random};
+
+    fn small() -> CompressionOptions {
+        CompressionOptions { training_bytes: 32 << 10, ..CompressionOptions::enabled() }
+    }
+
+    /// Writes objects until a dictionary is trained, or about 1 MiB.
+    fn trained(compressor: &Compressor, key: &str, kind: u64) -> Option<Trained> {
+        (0..1500).find_map(|number| {
+            let _ = compressor.compress(key.as_bytes(), &object_of_kind(kind, number));
+            compressor.train()
+        })
+    }
+
+    #[test]
+    fn a_dictionary_is_trained_for_its_prefix_and_replaced_only_by_a_better_one() {
+        let compressor = Compressor::new(small());
+        let first = trained(&compressor, "/registry/pods/a/b", 0).unwrap();
+        assert_eq!((&first.prefix[..], first.supersedes), (&b"/registry/pods/"[..], None));
+        assert!(compressor.accepts(&first, &[]));
+        compressor.set_dictionaries([Arc::new(first.with_id(7).unwrap())]);
+        assert!(!compressor.accepts(&first, &[]), "it does not supersede the current one");
+
+        let value = object(9999);
+        let (frame, used) = compressor.compress(b"/registry/pods/c/d", &value).unwrap();
+        assert_eq!((used.original_len() as usize, used.dictionary()), (value.len(), 7));
+        assert!(frame.len() * 4 < value.len(), "{} of {}", frame.len(), value.len());
+        assert_eq!(compressor.compress(b"/registry/events/c/d", &value).unwrap().1.dictionary(), 0);
+
+        assert_eq!(trained(&compressor, "/registry/pods/a/b", 1).unwrap().supersedes, Some(7));
+    }
+
+    #[test]
+    fn excluded_and_random_values_are_neither_compressed_nor_sampled() {
+        let compressor = Compressor::new(small().excluding("/registry/configmaps/vault/"));
+        for key in ["/registry/secrets/a/b", "/registry/configmaps/vault/b"] {
+            assert_eq!(trained(&compressor, key, 0), None, "{key}");
+        }
+        assert!(compressor.compress(b"/a/b/c", &random(1, 4096)).is_none());
+        assert!(compressor.compress(b"/a/b/c", &[0; VALUE_BYTES_MIN - 1]).is_none());
+        assert_eq!(compressor.stats(), CompressorStats::default());
+        assert_eq!(compressor.state.lock().sample_bytes, 0);
+    }
+
+    #[test]
+    fn a_new_exclusion_disallows_the_dictionaries_that_it_concerns() {
+        let dictionary =
+            trained(&Compressor::new(small()), "/registry/pods/a/b", 0).unwrap().with_id(1).unwrap();
+        for (options, want) in [
+            (small(), true),
+            (small().excluding("/registry/events/"), true),
+            (small().excluding("/registry/pods/a/"), false),
+            (small().excluding("/reg"), false),
+            (CompressionOptions::default(), false),
+        ] {
+            assert_eq!(Compressor::new(options.clone()).allows(&dictionary), want, "{options:?}");
+        }
+    }
+
+    #[test]
+    fn dictionaries_and_samples_are_limited() {
+        let compressor = Compressor::new(CompressionOptions::enabled());
+        let next = trained(&compressor, "/a/b/c", 0).unwrap();
+        let copies = |dictionary, count| std::iter::repeat_n(Arc::new(dictionary), count).collect::<Vec<_>>();
+        let own = copies(next.with_id(1).unwrap(), PER_PREFIX_MAX);
+        let other = Trained { prefix: "/x/".into(), ..next.clone() }.with_id(2).unwrap();
+        let others = copies(other, DICTIONARIES_MAX);
+        assert!(compressor.accepts(&next, &own[1..]) && !compressor.accepts(&next, &own));
+        assert!(compressor.accepts(&next, &others[1..]) && !compressor.accepts(&next, &others));
+
+        let value = vec![b'a'; 16 << 10];
+        for number in 0..5000 {
+            let _ = compressor.compress(format!("/users/{}/x", number / 10).as_bytes(), &value);
+        }
+        let state = compressor.state.lock();
+        assert_eq!(
+            state.sample_bytes,
+            state.samples.values().map(|(samples, _)| samples.len()).sum::<usize>()
+        );
+        assert!(state.samples.len() <= SAMPLED_MAX.0 && state.sample_bytes <= SAMPLED_MAX.1);
+    }
+}

@@ -1,0 +1,110 @@
+//! A zstd dictionary for the values under one key prefix.
+//!
+//! LAYOUT, in a run and in the log (little-endian)
+//! ```text
+//! | id u32 | exclusions u32 | prefix_len varint | prefix | zstd dictionary |
+//! ```
+
+use std::sync::OnceLock;
+
+use bytes::{BufMut, Bytes};
+use zstd::zstd_safe::{CDict, DDict};
+
+use super::codec::LEVEL;
+use super::prefix::PREFIX_BYTES_MAX;
+use crate::batch::{Malformed, put_varint};
+use crate::table::fields::{Fields, Reason};
+
+/// Bytes of a zstd dictionary at most.
+pub(super) const CONTENT_BYTES_MAX: usize = 32 << 10;
+
+/// Names a dictionary within a store or a cluster. The first is 1; 0 stands for none.
+pub type DictionaryId = u32;
+
+/// See the module's text.
+pub struct Dictionary {
+    id: DictionaryId,
+    /// See `CompressionOptions::exclusions_of`: the exclusions under which it was trained.
+    exclusions: u32,
+    prefix: Bytes,
+    content: Bytes,
+    encoded: Bytes,
+    for_decompression: DDict<'static>,
+    /// Only a member that evaluates writes needs it.
+    for_compression: OnceLock<CDict<'static>>,
+}
+
+impl Dictionary {
+    /// Reads a dictionary. It keeps a copy, so `bytes` may be part of a large buffer.
+    ///
+    /// # Errors
+    /// [`Malformed`] if the bytes are not a dictionary.
+    pub fn decode(bytes: &[u8]) -> Result<Dictionary, Malformed> {
+        Dictionary::parse(Bytes::copy_from_slice(bytes)).map_err(Malformed)
+    }
+
+    /// The bytes of a dictionary with these fields.
+    pub(super) fn encode(id: DictionaryId, exclusions: u32, prefix: &[u8], content: &[u8]) -> Vec<u8> {
+        let mut bytes = Vec::with_capacity(16 + prefix.len() + content.len());
+        bytes.put_u32_le(id);
+        bytes.put_u32_le(exclusions);
+        put_varint(&mut bytes, prefix.len() as u64);
+        bytes.put_slice(prefix);
+        bytes.put_slice(content);
+        bytes
+    }
+
+    /// Its id.
+    #[must_use]
+    pub fn id(&self) -> DictionaryId {
+        self.id
+    }
+
+    /// The key prefix that it was trained for.
+    #[must_use]
+    pub fn prefix(&self) -> &Bytes {
+        &self.prefix
+    }
+
+    /// The input of [`Dictionary::decode`]. It contains fragments of values.
+    #[must_use]
+    pub fn encoded(&self) -> &Bytes {
+        &self.encoded
+    }
+
+    pub(super) fn exclusions(&self) -> u32 {
+        self.exclusions
+    }
+
+    pub(super) fn for_compression(&self) -> &CDict<'static> {
+        self.for_compression.get_or_init(|| CDict::create(&self.content, LEVEL))
+    }
+
+    pub(super) fn for_decompression(&self) -> &DDict<'static> {
+        &self.for_decompression
+    }
+
+    fn parse(encoded: Bytes) -> Result<Dictionary, Reason> {
+        let mut fields = Fields::new(&encoded, 0);
+        let (id, exclusions, prefix) = (fields.u32()?, fields.u32()?, fields.shared_string(&encoded)?);
+        let content = encoded.slice(encoded.len() - fields.left()..);
+        if id == 0 || prefix.len() > PREFIX_BYTES_MAX || !(1..=CONTENT_BYTES_MAX).contains(&content.len()) {
+            return Err("dictionary field out of range");
+        }
+        // zstd checks the entropy tables of the two directions separately.
+        let for_decompression = DDict::try_create(&content)
+            .filter(|_| CDict::try_create(&content, LEVEL).is_some())
+            .ok_or("invalid zstd dictionary")?;
+        let for_compression = OnceLock::new();
+        Ok(Dictionary { id, exclusions, prefix, content, encoded, for_decompression, for_compression })
+    }
+}
+
+impl std::fmt::Debug for Dictionary {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Dictionary")
+            .field("id", &self.id)
+            .field("prefix", &self.prefix)
+            .finish_non_exhaustive()
+    }
+}

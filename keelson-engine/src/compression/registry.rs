@@ -1,0 +1,136 @@
+//! The dictionaries that a store keeps, in memory, and decompression with them.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Weak};
+
+use bytes::Bytes;
+use parking_lot::RwLock;
+
+use super::codec::decompress;
+use super::dictionary::{Dictionary, DictionaryId};
+use crate::error::{Error, Result};
+use crate::keep::{Hold, Keeper};
+use crate::types::Compression;
+
+/// Keeps the dictionaries that are dropped from now on.
+pub(crate) type DictionaryHold = Hold<Arc<Dictionary>>;
+
+/// See the module's text.
+#[derive(Debug, Default)]
+pub(crate) struct Registry {
+    content: RwLock<Content>,
+    keeper: Keeper<Arc<Dictionary>>,
+}
+
+#[derive(Debug, Default)]
+struct Content {
+    live: BTreeMap<DictionaryId, Arc<Dictionary>>,
+    /// Of the live ones.
+    retired: BTreeSet<DictionaryId>,
+    /// Of the live ones: those that lack an intact file.
+    unsaved: BTreeSet<DictionaryId>,
+    /// Perhaps still held by a reader.
+    dropped: BTreeMap<DictionaryId, Weak<Dictionary>>,
+    /// The highest id that was ever added.
+    highest: DictionaryId,
+}
+
+impl Registry {
+    /// Adds a dictionary, unless it is there.
+    ///
+    /// # Panics
+    /// If another one has its id.
+    pub(crate) fn add(&self, dictionary: Arc<Dictionary>) {
+        let (mut content, id) = (self.content.write(), dictionary.id());
+        if let Some(known) = content.live.get(&id) {
+            assert!(known.encoded() == dictionary.encoded(), "two dictionaries have id {id}");
+            return;
+        }
+        content.live.insert(id, dictionary);
+        content.unsaved.insert(id);
+        content.highest = content.highest.max(id);
+    }
+
+    /// Returns whether that is new.
+    pub(crate) fn retire(&self, id: DictionaryId) -> bool {
+        let mut content = self.content.write();
+        content.live.contains_key(&id) && content.retired.insert(id)
+    }
+
+    pub(crate) fn retired(&self) -> BTreeSet<DictionaryId> {
+        self.content.read().retired.clone()
+    }
+
+    pub(crate) fn set_saved(&self, id: DictionaryId, is_saved: bool) {
+        let mut content = self.content.write();
+        if is_saved {
+            content.unsaved.remove(&id);
+        } else if content.live.contains_key(&id) {
+            content.unsaved.insert(id);
+        }
+    }
+
+    /// A dictionary that is to be written to a file.
+    pub(crate) fn next_unsaved(&self) -> Option<Arc<Dictionary>> {
+        let content = self.content.read();
+        content.unsaved.first().map(|id| Arc::clone(&content.live[id]))
+    }
+
+    /// Drops dictionaries that the manifest no longer names. Readers with a hold keep them.
+    pub(crate) fn drop_all(&self, ids: &[DictionaryId]) {
+        let dropped: Vec<Arc<Dictionary>> = {
+            let content = &mut *self.content.write();
+            let dropped: Vec<_> = ids.iter().filter_map(|id| content.live.remove(id)).collect();
+            content.retired.retain(|id| !ids.contains(id));
+            content.unsaved.retain(|id| !ids.contains(id));
+            content.dropped.retain(|_, held| held.strong_count() > 0);
+            content.dropped.extend(dropped.iter().map(|one| (one.id(), Arc::downgrade(one))));
+            dropped
+        };
+        if !dropped.is_empty() {
+            self.keeper.give_up(dropped);
+        }
+    }
+
+    pub(crate) fn hold(&self) -> DictionaryHold {
+        self.keeper.hold()
+    }
+
+    /// All live dictionaries, oldest first.
+    pub(crate) fn live(&self) -> Vec<Arc<Dictionary>> {
+        self.content.read().live.values().cloned().collect()
+    }
+
+    pub(crate) fn highest(&self) -> DictionaryId {
+        self.content.read().highest
+    }
+
+    /// A dictionary that is live, or held by a reader.
+    pub(crate) fn get(&self, id: DictionaryId) -> Option<Arc<Dictionary>> {
+        let content = self.content.read();
+        content.live.get(&id).cloned().or_else(|| content.dropped.get(&id)?.upgrade())
+    }
+
+    /// The original of `stored`, whose checksum was verified. `last` caches the dictionary between calls.
+    ///
+    /// # Errors
+    /// [`Error::Corrupt`] if the dictionary is missing, or the bytes do not decompress to the recorded length.
+    pub(crate) fn decompress(
+        &self,
+        stored: &[u8],
+        compression: Compression,
+        last: &mut Option<Arc<Dictionary>>,
+    ) -> Result<Bytes> {
+        let id = compression.dictionary();
+        let corrupt =
+            |reason| Error::Corrupt { file: format!("{}{id}", Registry::NAME_PREFIX), offset: 0, reason };
+        if id != 0 && last.as_ref().is_none_or(|last| last.id() != id) {
+            *last = Some(self.get(id).ok_or_else(|| corrupt("referenced dictionary is missing"))?);
+        }
+        decompress(stored, compression.original_len() as usize, last.as_deref().filter(|_| id != 0))
+            .ok_or_else(|| corrupt("value does not decompress to its recorded length"))
+    }
+
+    /// Errors name a dictionary by this and its id, in the place of a file.
+    pub(crate) const NAME_PREFIX: &str = "dictionary ";
+}

@@ -1,0 +1,88 @@
+//! The dictionaries of an embedded store. Its log holds only transactions, so a dictionary becomes current once the engine has saved it.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
+
+use parking_lot::Mutex;
+
+use crate::compression::{CompressionOptions, Compressor, Dictionary};
+use crate::engine::Engine;
+use crate::error::Result;
+use crate::mvcc::KeyRange;
+use crate::types::Space;
+
+/// See the module's text.
+#[derive(Debug)]
+pub(super) struct Dictionaries {
+    pub(super) compressor: Compressor,
+    /// How often the current dictionaries have changed. It rises under the lock of the order.
+    pub(super) changes: AtomicU64,
+    /// Held over a change of dictionaries.
+    pub(super) upkeep: Mutex<Upkeep>,
+}
+
+/// What upkeep remembers between its steps.
+#[derive(Debug, Default)]
+pub(super) struct Upkeep {
+    /// Added to the engine, and not current yet.
+    saving: Option<Arc<Dictionary>>,
+    /// The compaction revision at which prefixes were last checked for keys.
+    checked_at: i64,
+}
+
+impl Dictionaries {
+    /// Continues with the newest dictionary of each prefix, and retires the others. The engine has applied its whole log.
+    pub(super) fn open(engine: &Engine, options: CompressionOptions) -> Self {
+        let (compressor, retired) = (Compressor::new(options), engine.registry().retired());
+        let usable = engine.dictionaries().into_iter().filter(|one| !retired.contains(&one.id()));
+        let dictionaries = Dictionaries { compressor, changes: AtomicU64::new(0), upkeep: Mutex::default() };
+        dictionaries.compressor.set_dictionaries(usable.filter(|one| dictionaries.compressor.allows(one)));
+        dictionaries.retire_others(engine);
+        dictionaries
+    }
+
+    /// Trains a dictionary if that is due. Returns the dictionaries that are to be current, if they differ from those that are.
+    ///
+    /// # Errors
+    /// Those of [`Engine::count`].
+    pub(super) fn next(&self, engine: &Engine, upkeep: &mut Upkeep) -> Result<Option<Vec<Arc<Dictionary>>>> {
+        let current = self.compressor.dictionaries();
+        if upkeep.saving.is_some() {
+            let saved = upkeep.saving.take_if(|_| engine.registry().next_unsaved().is_none());
+            let by_prefix = |saved| {
+                let all = current.into_iter().chain([saved]).map(|one| (one.prefix().clone(), one));
+                all.collect::<BTreeMap<_, _>>().into_values().collect()
+            };
+            return Ok(saved.map(by_prefix));
+        }
+        let trained =
+            self.compressor.train().filter(|new| self.compressor.accepts(new, &engine.dictionaries()));
+        if let Some(trained) = trained {
+            let dictionary =
+                trained.with_id(engine.registry().highest() + 1).expect("training has checked it");
+            engine.add_dictionary(Arc::clone(upkeep.saving.insert(Arc::new(dictionary))));
+            return Ok(None);
+        }
+        if std::mem::replace(&mut upkeep.checked_at, engine.compacted()) == upkeep.checked_at {
+            return Ok(None);
+        }
+        let (view, mut used) = (engine.view(), Vec::new());
+        for dictionary in &current {
+            if engine.count_in(&view, Space::Kv, &KeyRange::prefix(dictionary.prefix()), i64::MAX)? > 0 {
+                used.push(Arc::clone(dictionary));
+            }
+        }
+        Ok((used.len() < current.len()).then_some(used))
+    }
+
+    /// Retires all dictionaries but the current ones. No transaction that uses another one is in flight.
+    pub(super) fn retire_others(&self, engine: &Engine) {
+        let current = self.compressor.dictionaries();
+        for kept in engine.dictionaries() {
+            if current.iter().all(|current| current.id() != kept.id()) {
+                engine.retire_dictionary(kept.id());
+            }
+        }
+    }
+}

@@ -1,0 +1,70 @@
+//! The engine's part in compression: it keeps dictionaries, and decompresses. See [`crate::compression`].
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use bytes::Bytes;
+
+use super::Engine;
+use crate::compression::{Dictionary, DictionaryId};
+use crate::error::{Error, Result};
+use crate::types::{Compression, Value};
+
+impl Engine {
+    /// Adds a dictionary, before the first write that uses it. It is durable with the next flush at the latest; until then the caller
+    /// adds it again after a restart.
+    ///
+    /// # Panics
+    /// If the store has another dictionary with its id.
+    pub fn add_dictionary(&self, dictionary: Arc<Dictionary>) {
+        self.values.dictionaries.add(dictionary);
+    }
+
+    /// Declares that no write applied from now on uses a dictionary. It is dropped once no version does. This is durable with the next
+    /// flush, which it requests.
+    pub fn retire_dictionary(&self, id: DictionaryId) {
+        let _applying = self.applying.lock();
+        if self.values.dictionaries.retire(id) {
+            self.flush_asked.store(true, Ordering::Release);
+        }
+    }
+
+    /// The dictionaries that the store keeps, oldest first.
+    #[must_use]
+    pub fn dictionaries(&self) -> Vec<Arc<Dictionary>> {
+        self.values.dictionaries.live()
+    }
+
+    /// If the file `name` holds a dictionary, has maintenance write it to a new file from memory, and returns `true`.
+    pub fn rewrite_dictionary_in(&self, name: &str) -> bool {
+        let maintenance = self.maintenance.lock();
+        let records = &maintenance.manifest.state().dictionaries;
+        let found = records.iter().find(|record| crate::run::file_name(record.run) == name);
+        found.inspect(|record| self.values.dictionaries.set_saved(record.id, false)).is_some()
+    }
+
+    /// As [`Engine::value`], but a compressed value stays compressed: these are the bytes that its checksum covers.
+    ///
+    /// # Errors
+    /// As [`Engine::value`].
+    pub fn stored_value(&self, value: &Value) -> Result<Bytes> {
+        self.damages.noted(self.values.stored(value))
+    }
+
+    /// The original of a compressed value from the log, which was written at `revision`. It needs no [`crate::Pin`].
+    ///
+    /// # Errors
+    /// [`Error::Compacted`] if a compaction has taken the value's dictionary away; [`Error::Corrupt`].
+    pub fn decompress(&self, revision: i64, stored: &[u8], compression: Compression) -> Result<Bytes> {
+        let value = self.values.dictionaries.decompress(stored, compression, &mut None);
+        match self.compacted() {
+            oldest if value.is_err() && revision <= oldest => Err(Error::Compacted { oldest }),
+            _ => self.damages.noted(value),
+        }
+    }
+
+    /// The registry, for the embedded library.
+    pub(crate) fn registry(&self) -> &crate::compression::Registry {
+        &self.values.dictionaries
+    }
+}

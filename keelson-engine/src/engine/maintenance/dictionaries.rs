@@ -1,0 +1,55 @@
+//! Dictionaries on the disk: each is the only value of a run, which the manifest names. So checkpoints, the scrub and the removal of
+//! orphans treat it like any other file.
+
+use std::collections::BTreeSet;
+
+use super::super::{Engine, Work};
+use super::{Maintenance, commit};
+use crate::compression::DictionaryId;
+use crate::error::Result;
+use crate::manifest::{DictionaryRecord, Edit};
+use crate::run::RunWriter;
+use crate::table::levels::Levels;
+
+/// Writes one dictionary that lacks an intact file; `None` if there is none.
+pub(super) fn save(engine: &Engine, maintenance: &mut Maintenance) -> Result<Option<Work>> {
+    let Some(dictionary) = engine.values.dictionaries.next_unsaved() else { return Ok(None) };
+    let (id, bytes) = (dictionary.id(), dictionary.encoded());
+    let run = u32::try_from(maintenance.output(engine).take_uid()).expect("fewer than 4 Gi tables and runs");
+    let mut writer = RunWriter::create(&*engine.disk, run)?;
+    let written = match writer.add(bytes).and_then(|_| writer.finish()) {
+        Ok(written) => written,
+        Err(error) => {
+            writer.abort(&*engine.disk);
+            return Err(error);
+        }
+    };
+
+    let mut records = maintenance.manifest.state().dictionaries.clone();
+    let replaced = records.extract_if(.., |record| record.id == id).next();
+    let len = u32::try_from(bytes.len()).expect("a dictionary has some KiB");
+    let is_retired = replaced.is_some_and(|record| record.is_retired);
+    records.push(DictionaryRecord { id, run, len, crc: crc32fast::hash(bytes), is_retired });
+    let next_uid = maintenance.next_uid;
+    let edit = Edit { added_runs: vec![written], next_uid, dictionaries: Some(records), ..Edit::default() };
+    commit(engine, maintenance, &edit, &[])?;
+    engine.values.dictionaries.set_saved(id, true);
+    // A run that it replaces is unused now.
+    maintenance.reclaimed = None;
+    Ok(Some(Work::More))
+}
+
+/// The records with the marks of a flush, which has frozen `retired`; `None` if they stay as they are.
+pub(super) fn with_retired(
+    records: &[DictionaryRecord],
+    retired: &BTreeSet<DictionaryId>,
+) -> Option<Vec<DictionaryRecord>> {
+    let mark =
+        |record: &DictionaryRecord| DictionaryRecord { is_retired: retired.contains(&record.id), ..*record };
+    Some(records.iter().map(mark).collect::<Vec<_>>()).filter(|marked| marked != records)
+}
+
+/// Whether a dictionary is still needed. One that was retired before the last flush is used by no memtable and no entry that a restart applies.
+pub(super) fn is_needed(record: &DictionaryRecord, tables: &Levels) -> bool {
+    !record.is_retired || tables.iter().any(|table| table.footer().dictionaries.contains(&record.id))
+}
