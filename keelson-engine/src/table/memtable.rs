@@ -93,6 +93,7 @@ impl Memtable {
     }
 
     /// A version as readers see it, with its key.
+    #[inline(always)] // Spares a scan one copy of each version.
     fn found(&self, key: &Bytes, version: &Version) -> Found {
         let mut version = version.clone();
         version.main += self.origin.load(Ordering::Acquire);

@@ -306,7 +306,8 @@ impl MergedVisible {
     /// As [`Table::block`].
     pub(crate) fn new(direction: Direction, sources: Vec<Visible>) -> Result<Self> {
         let with_next = |mut source: Visible| source.next().map(|next| (source, next));
-        let sources = sources.into_iter().map(with_next).collect::<Result<_>>()?;
+        let mut sources: Vec<_> = sources.into_iter().map(with_next).collect::<Result<_>>()?;
+        sources.retain(|(_, next)| !matches!(next, Next::End));
         Ok(MergedVisible { direction, sources })
     }
 
@@ -314,8 +315,12 @@ impl MergedVisible {
     ///
     /// # Errors
     /// As [`Table::block`].
+    #[inline(always)] // Spares a scan one copy of each version.
     pub(crate) fn next(&mut self) -> Result<Option<Found>> {
         let (due, shared) = loop {
+            if let [(_, Next::Found(_))] = self.sources[..] {
+                break (0, false);
+            }
             let (due, shared) = self.due();
             let key = due.map(|(_, key)| key);
             let unknown = self.sources.iter().position(|(_, next)| match (next, key) {
