@@ -34,7 +34,8 @@ pub struct Settings {
     pub listen: ListenSettings,
     /// What a member without data is and becomes part of, or why it cannot start.
     pub bootstrap: Result<Origin, String>,
-    /// How it reaches other members, and what it announces to them: its build, and the replication factor of a new cluster.
+    /// How it reaches other members, and what it announces to them: its build, and the replication factor of a new cluster. It also has
+    /// the compression of values.
     pub dialer: Dialer,
     /// Which changes of members are refused.
     pub member_rules: MemberRules,
@@ -232,7 +233,8 @@ impl Settings {
                 .announcing(
                     Build::new(KEELSON_VERSION, KEELSON_COMMIT).with_max_version(config.max_cluster_version),
                 )
-                .with_replication_factor(config.replication_factor),
+                .with_replication_factor(config.replication_factor)
+                .with_compression(config.compression.clone()),
             member_rules: MemberRules {
                 strict: config.strict_reconfig_check,
                 learners_max: config.max_learners,

@@ -2,8 +2,9 @@
 //! and magic number from their tables. It uses no code of the engine or of raft.
 //!
 //! READING ORDER: `pages` parses the tables, and `decode` applies one to bytes. `manifest`, `log` and `table` follow the pages' prose
-//! from one structure to the next. `history` compares the result with the `fixture`; `golden` covers the notes that no fixture has.
+//! from one structure to the next. `history` compares the result with the `fixture`; `golden` covers the notes that no fixture has, and `compressed` the engine's store with a dictionary.
 
+mod compressed;
 mod decode;
 mod fixture;
 mod golden;
@@ -51,6 +52,11 @@ fn the_pages_decode_a_table_with_transfers() {
             r#"2 \x00\x00\x00\x00\x00\x00\x00\x07a at 9 weight -1 origin None put None"#,
         ]
     );
+}
+
+#[test]
+fn the_pages_decode_compressed_values() {
+    compressed::check(&Pages::parse(TEXT));
 }
 
 #[test]
@@ -102,6 +108,7 @@ fn any_wrong_width_is_detected() {
         let check = || {
             let pages = Pages::parse(text);
             golden::check(&pages, &golden);
+            compressed::check(&pages);
             History::recover(&pages, &fixture).check(&fixture);
         };
         catch_unwind(AssertUnwindSafe(check)).is_ok()

@@ -12,6 +12,7 @@
 
 mod activity;
 mod compare;
+mod dictionaries;
 mod disk_guard;
 mod events;
 mod member_state;
@@ -27,6 +28,7 @@ mod version;
 
 pub(crate) use activity::Activity;
 pub(crate) use compare::Comparer;
+pub(crate) use dictionaries::DictionaryKeeper;
 pub(crate) use disk_guard::DiskGuard;
 #[cfg(test)]
 pub(crate) use disk_guard::DiskReport;

@@ -96,6 +96,7 @@ impl Demand {
             | Command::Range(_)
             | Command::Lead { .. }
             | Command::GroupAdd
+            | Command::Dictionary(_)
             | Command::SetRangePolicy(_)
             | Command::RangeStep(_)
             | Command::GroupRetire(_)

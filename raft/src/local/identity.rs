@@ -162,6 +162,11 @@ impl Identity {
         Ok(())
     }
 
+    /// Raises the format version of a directory that is being made.
+    pub(crate) fn require_format(&mut self, format: FormatVersion) {
+        self.format = self.format.max(format);
+    }
+
     /// Durably raises the format version of this member's directory; never lowers it.
     pub(crate) fn raise_format(&self, disk: &dyn Disk, format: FormatVersion) -> Result<()> {
         let stored = Identity::load(disk)?.unwrap_or_else(|| self.clone());

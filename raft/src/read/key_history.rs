@@ -109,7 +109,7 @@ impl Clock<'_> {
 /// The revisions that a batch of the home log takes.
 fn revisions_of(mut batch: Decoder) -> std::result::Result<i64, Malformed> {
     let (mut revisions, mut ops) = (0, Vec::new());
-    while let Some(item) = batch.next_item(&mut ops)? {
+    while let Some(item) = batch.next_stored(&mut ops)? {
         revisions += match item {
             Item::Txn => 1,
             Item::Note(bytes) => match Note::decode(&bytes)? {

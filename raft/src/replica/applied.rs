@@ -136,6 +136,15 @@ impl AppliedState {
         self.policy.read()
     }
 
+    pub(crate) fn highest_dictionary(&self) -> u32 {
+        self.state.lock().dictionaries.highest
+    }
+
+    /// Whether the retirement of a dictionary waits for a batch of this group.
+    pub(crate) fn awaits_batch_of(&self, group: GroupId) -> bool {
+        self.state.lock().dictionaries.awaits(group)
+    }
+
     // --- history ---
 
     /// The compaction revision; −1 before the first compaction.

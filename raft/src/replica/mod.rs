@@ -7,6 +7,7 @@
 //! | `applied`, `auth` | the replicated state, as applied | the state machine |
 //! | `tail` | recent changes, for watches | the state machine |
 //! | `usage` | live bytes and keys under each quota | the state machine, the count |
+//! | `compression` | the compressor, with the current dictionaries | the state machine, the evaluators |
 //! | `load` | a sample of the keys written | the state machine |
 //! | `groups`, `registry` | the progress of groups other than home | their state machines |
 //! | `proposals` | batches in flight, with their responses | the home evaluator |
@@ -22,6 +23,7 @@
 mod applied;
 mod auth;
 mod availability;
+mod compression;
 mod corruption;
 mod event_holders;
 mod flushes;
@@ -42,6 +44,7 @@ mod usage;
 
 pub(crate) use applied::{AppliedState, LockView, StateWriter};
 pub(crate) use availability::{Availability, Participation};
+pub(crate) use compression::ValueCompression;
 pub(crate) use corruption::{CorruptFiles, WHOLE_STORE};
 pub(crate) use event_holders::EventHolders;
 pub(crate) use flushes::Flushes;

@@ -8,7 +8,7 @@
 
 use bytes::Bytes;
 use engine::Revision;
-use engine::batch::{Change, Decoder, Header, Item, Malformed, Op};
+use engine::batch::{Change, Decoder, Header, Item, Malformed, StoredOp};
 
 use super::change::LargeChange;
 use super::effects::{BodyAt, Effects, PartsEffect};
@@ -57,7 +57,7 @@ impl HomeState {
         self.lease_time_ms = self.lease_time_ms.max(header.lease_time_ms);
         self.wall_time_ms = self.wall_time_ms.max(header.wall_time_ms);
         let (mut ops, mut slice) = (Vec::new(), None);
-        while let Some(item) = decoder.next_item(&mut ops)? {
+        while let Some(item) = decoder.next_stored(&mut ops)? {
             if effects.parts.is_some() || effects.numbering.is_some() {
                 return Err(Malformed("unexpected item after the final item of a batch"));
             }
@@ -67,7 +67,7 @@ impl HomeState {
                     for (sub, op) in ops.iter().enumerate() {
                         let sub = u32::try_from(sub)
                             .map_err(|_| Malformed("too many operations in a transaction"))?;
-                        if self.indexes(&op.key, self.revision - 1) {
+                        if self.indexes(&op.op.key, self.revision - 1) {
                             effects.write(Revision { main: self.revision, sub }, op, at, want_events);
                         }
                     }
@@ -75,7 +75,7 @@ impl HomeState {
                 Item::Note(bytes) => match Note::decode(&bytes)? {
                     note if self.follows_keys_alone && !note.is_about_keys() => {}
                     Note::Part => {
-                        if decoder.next_item(&mut ops)? != Some(Item::Txn) {
+                        if decoder.next_stored(&mut ops)? != Some(Item::Txn) {
                             return Err(Malformed("transaction part has no changes"));
                         }
                         self.part(&ops, &before, at, effects)?;
@@ -98,6 +98,7 @@ impl HomeState {
                     }
                     Note::Cuts(cuts) => effects.numbering = Some(self.cut(cuts)?),
                     Note::Set(note) => slice = self.set_note(note, effects)?.or(slice),
+                    Note::Dictionary(note) => self.change_dictionaries(&note, effects)?,
                     Note::Lock(_) | Note::LeaseLock { .. } => {
                         return Err(Malformed("lock in the home group's log"));
                     }
@@ -159,7 +160,7 @@ impl HomeState {
     /// Takes in a part; `before` is the point before its batch.
     fn part(
         &mut self,
-        ops: &[Op],
+        ops: &[StoredOp],
         before: &HistoryStart,
         at: BodyAt,
         effects: &mut Effects,
@@ -167,11 +168,11 @@ impl HomeState {
         let mut parts = self.parts.take().unwrap_or_else(|| Parts { before: before.clone(), ops: 0 });
         let mut own = Effects::default();
         for op in ops {
-            if op.change != Change::Delete {
+            if op.op.change != Change::Delete {
                 return Err(Malformed("transaction part contains a put"));
             }
             // The key is locked until the end, so it does not move.
-            if self.indexes(&op.key, self.revision) {
+            if self.indexes(&op.op.key, self.revision) {
                 own.write(Revision { main: 0, sub: parts.ops }, op, at, false);
             }
             parts.ops = parts.ops.checked_add(1).ok_or(Malformed("too many operations in a transaction"))?;

@@ -44,8 +44,9 @@ impl HomeState {
         want_events: bool,
         effects: &mut Effects,
     ) -> Result<i64, Malformed> {
+        effects.dictionaries |= self.dictionaries.pass(group, batch.header().s0_seen);
         let mut ops = Vec::new();
-        while let Some(item) = batch.next_item(&mut ops)? {
+        while let Some(item) = batch.next_stored(&mut ops)? {
             match item {
                 Item::Txn => {
                     revision += 1;
@@ -61,7 +62,7 @@ impl HomeState {
                     Note::Lock(lock) => self.locks.stand(group, lock, &self.order),
                     Note::LeaseLock { txn, id } => self.locks.stand_on_lease(group, txn, id, &self.order),
                     Note::Set(SetNote::Rows { txn, modified }) => {
-                        batch.next_item(&mut ops)?;
+                        batch.next_stored(&mut ops)?;
                         effects.rows(txn, &modified, &ops, at)?;
                     }
                     _ => return Err(Malformed("note is valid only in the home group")),

@@ -23,6 +23,7 @@ impl HomeState {
             | Note::Lock(_)
             | Note::LeaseLock { .. }
             | Note::Set(_)
+            | Note::Dictionary(_)
             | Note::Split(_)
             | Note::Merge(_) => unreachable!("they can be malformed"),
             Note::Compact(revision) => {

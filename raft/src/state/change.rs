@@ -3,8 +3,9 @@
 use std::ops::Range;
 
 use bytes::Bytes;
-use engine::KeyRange;
-use engine::batch::Op;
+use engine::batch::{Op, StoredOp};
+use engine::compression::Compression;
+use engine::{Engine, KeyRange};
 
 use engine::batch;
 use serde::{Deserialize, Serialize};
@@ -56,6 +57,30 @@ impl KeyChange {
             }),
         };
         KeyChange { revision, sub, key: op.key.clone(), put, previous: None }
+    }
+
+    /// As [`KeyChange::of`], for an op from the log.
+    ///
+    /// # Errors
+    /// Those of [`Engine::decompress`].
+    pub(crate) fn of_stored(
+        revision: i64,
+        sub: u32,
+        stored: &StoredOp,
+        engine: &Engine,
+    ) -> engine::Result<KeyChange> {
+        let mut change = KeyChange::of(revision, sub, &stored.op);
+        if let Some(compression) = stored.compression {
+            change.decompress(compression, engine)?;
+        }
+        Ok(change)
+    }
+
+    pub(super) fn decompress(&mut self, compression: Compression, engine: &Engine) -> engine::Result<()> {
+        if let Some(put) = &mut self.put {
+            put.value = engine.decompress(self.revision, &put.value, compression)?;
+        }
+        Ok(())
     }
 
     /// Whether the key did not exist before this revision.

@@ -1,10 +1,12 @@
 //! The output of applying a batch: writes for the engine, events for watches, and which parts of the state changed.
 
+use std::sync::Arc;
+
 use crate::types::TxnId;
-use bytes::Bytes;
-use engine::batch::{Change, Op};
+use engine::batch::{Change, StoredOp};
+use engine::compression::{Compression, Dictionary};
 use engine::log::GroupId;
-use engine::{Engine, FileId, Pointer, Revision, Space, Value, Write};
+use engine::{Engine, Revision, Space, Write};
 
 use super::attachments::attachment;
 use super::change::{KeyChange, LargeChange, created};
@@ -65,8 +67,16 @@ impl Transfer {
 pub(crate) struct Effects {
     /// Changes for the engine, in order.
     pub(crate) writes: Vec<Write>,
-    /// Changes for watches, in order; filled only if wanted.
-    pub(crate) events: Vec<KeyChange>,
+    /// Changes for watches, in order; filled only if wanted. See [`Effects::take_events`].
+    events: Vec<KeyChange>,
+    /// The positions of those whose value is still compressed.
+    compressed_events: Vec<(usize, Compression)>,
+    /// Bytes that these values will take.
+    pub(crate) decompressed_bytes: usize,
+    /// Comes before the writes.
+    pub(super) added_dictionaries: Vec<Arc<Dictionary>>,
+    /// Dictionaries were added, superseded or retired.
+    pub(crate) dictionaries: bool,
     /// The compaction revision, if it changed.
     pub(crate) compacted: Option<i64>,
     /// Whether the members changed, or the version that they must support.
@@ -97,7 +107,8 @@ pub(crate) struct Effects {
 
 impl Effects {
     /// Adds a change of a key; `at` is where its batch lies.
-    pub(crate) fn write(&mut self, revision: Revision, op: &Op, at: BodyAt, want_events: bool) {
+    pub(crate) fn write(&mut self, revision: Revision, stored: &StoredOp, at: BodyAt, want_events: bool) {
+        let op = &stored.op;
         let mut write = Write {
             space: Space::Kv,
             key: op.key.clone(),
@@ -106,22 +117,12 @@ impl Effects {
             version: 0,
             lease: 0,
             weight: op.change.weight(),
-            value: None,
+            value: stored.index_value(at.segment, at.offset),
         };
-        if let Change::Put { create, version, lease, value, value_crc, value_at } = &op.change {
+        if let Change::Put { create, version, lease, .. } = &op.change {
             write.create = created(*create, revision.main);
             write.version = *version;
             write.lease = *lease;
-            write.value = Some(if value.len() <= Value::INLINE_MAX {
-                Value::Inline(Bytes::copy_from_slice(value))
-            } else {
-                Value::Pointer(Pointer {
-                    file: FileId::segment(at.segment),
-                    offset: at.offset + value_at,
-                    len: u32::try_from(value.len()).expect("a value lies in one batch"),
-                    crc: *value_crc,
-                })
-            });
         }
         if op.old_lease != write.lease {
             if op.old_lease != 0 {
@@ -132,8 +133,28 @@ impl Effects {
             }
         }
         if want_events {
+            if let Some(compression) = stored.compression {
+                self.compressed_events.push((self.events.len(), compression));
+                self.decompressed_bytes += compression.original_len() as usize;
+            }
             self.events.push(KeyChange::of(revision.main, revision.sub, op));
         }
         self.writes.push(write);
+    }
+
+    pub(crate) fn add_dictionaries_to(&mut self, engine: &Engine) {
+        self.added_dictionaries.drain(..).for_each(|added| engine.add_dictionary(added));
+    }
+
+    /// The changes for watches, with their values as they were written. The engine has the dictionaries.
+    ///
+    /// # Errors
+    /// Those of [`Engine::decompress`].
+    pub(crate) fn take_events(&mut self, engine: &Engine) -> engine::Result<Vec<KeyChange>> {
+        let mut events = std::mem::take(&mut self.events);
+        for (at, compression) in self.compressed_events.drain(..) {
+            events[at].decompress(compression, engine)?;
+        }
+        Ok(events)
     }
 }

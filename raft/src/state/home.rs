@@ -13,6 +13,7 @@ use engine::log::GroupId;
 use serde::{Deserialize, Serialize};
 
 use super::auth::Auth;
+use super::dictionaries::Dictionaries;
 use super::groups::{Locks, OpenLeases, Place, Ranges};
 use super::history::{HistoryPoint, HistoryStart};
 use super::lease::Leases;
@@ -114,6 +115,9 @@ pub(crate) struct HomeState {
     /// The replica sets, and the moves between them.
     #[serde(default, skip_serializing_if = "is_default")]
     pub(crate) sets: Sets,
+    /// Which compression dictionaries are in use.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub(crate) dictionaries: Dictionaries,
     /// The set of the member that has this state. Locks are known only within a set, and only its keys are indexed.
     #[serde(skip)]
     pub(crate) own_set: SetId,
@@ -155,6 +159,7 @@ impl Default for HomeState {
             locks: Locks::default(),
             open_leases: OpenLeases::default(),
             sets: Sets::default(),
+            dictionaries: Dictionaries::default(),
             own_set: FIRST_SET,
             history: VecDeque::new(),
             history_bytes: 0,
@@ -184,6 +189,7 @@ impl HomeState {
     /// Makes the state of any member that of one whose set has never had a group. It has no keys, so its history starts here.
     pub(crate) fn start_empty(&mut self) {
         self.locks.forget_standing();
+        self.dictionaries.forget_superseded();
         self.history = [self.start_at(self.index + 1)].into();
         self.history_bytes = 0;
     }

@@ -8,6 +8,7 @@ use engine::batch::Malformed;
 use engine::log::GroupId;
 use serde::de::DeserializeOwned;
 
+use super::dictionaries::DictionaryNote;
 use super::groups::{Cut, Placed};
 use super::sets::SetNote;
 use crate::types::auth::AuthChange;
@@ -93,6 +94,8 @@ pub(crate) enum Note {
     Placed(Placed),
     /// Replica sets change, or keys move between them. Since format version 3.
     Set(SetNote),
+    /// The current compression dictionaries change. Since format version 3.
+    Dictionary(DictionaryNote),
 }
 
 impl Note {
@@ -188,6 +191,7 @@ impl Note {
             }
             Note::Placed(placed) => packed(&mut out, 32, encode(placed)),
             Note::Set(note) => packed(&mut out, 33, encode(note)),
+            Note::Dictionary(note) => packed(&mut out, 34, encode(note)),
         }
         out
     }
@@ -273,6 +277,7 @@ impl Note {
             ),
             32 => Note::Placed(fields.packed()?),
             33 => Note::Set(fields.packed()?),
+            34 => Note::Dictionary(fields.packed()?),
             _ => return Err(Malformed("unknown note type")),
         };
         if fields.0.is_empty() { Ok(note) } else { Err(Malformed("trailing bytes after note")) }

@@ -46,6 +46,7 @@ impl HomeState {
         assert!(self.ranges.all().all(|(_, owner)| owner != group), "retired group {group} owns a range");
         self.retired.insert(group, RetiredGroup { last_cut: state.numbered.index, at: self.index });
         self.open_leases.close_for(group);
+        effects.dictionaries |= self.dictionaries.pass(group, u64::MAX);
         effects.ranges |= self.ranges.automatic.leaders.remove(&group);
         self.highest_retired = self.highest_retired.max(group);
         // With a history point right after this entry, any later compaction drops the group.

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use engine::check::Damage;
+use engine::compression::CompressorStats;
 use engine::{Engine, Work};
 
 use super::{Parts, Store};
@@ -25,6 +26,7 @@ impl Store {
             self.heal(&damage.into());
         }
         self.save_commit_position();
+        self.parts.compression.train();
         let was_full = engine.is_short_of_space();
         self.parts.holds.let_go(was_full);
         let work = engine.maintain_step(budget_bytes);
@@ -51,6 +53,12 @@ impl Store {
     #[must_use]
     pub fn upkeep_share(&self) -> f64 {
         if self.parts.router.waiting() == 0 { 1.0 } else { self.parts.engine.upkeep_share() }
+    }
+
+    /// The values that this member has compressed since it started.
+    #[must_use]
+    pub fn compression_stats(&self) -> CompressorStats {
+        self.parts.compression.compressor.stats()
     }
 
     /// Reports corruption. It is repaired in the background, if other members have the data.

@@ -96,6 +96,7 @@ struct Parts {
     corrupt: Arc<CorruptFiles>,
     counters: Arc<Counters>,
     usage: Arc<Usage>,
+    compression: Arc<crate::replica::ValueCompression>,
     gate: Arc<Gate>,
     recorder: Arc<Recorder>,
     versions: Arc<Versions>,

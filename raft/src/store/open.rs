@@ -26,7 +26,7 @@ use crate::read::{Histories, HistorySessions, SpaceReader};
 use crate::remote::Remote;
 use crate::replica::{
     Availability, CorruptFiles, Flushes, GroupProgress, HOME_SHARD, Holds, Leadership, Lifecycle,
-    LoadSampler, OtherGroups, Proposals, Registry, Shards, StateWriter, Tail, Usage,
+    LoadSampler, OtherGroups, Proposals, Registry, Shards, StateWriter, Tail, Usage, ValueCompression,
 };
 use crate::state::HomeState;
 use crate::transfer::ImageSource;
@@ -81,6 +81,9 @@ impl Store {
         // The replica.
         let flushed = |group| opened.applied.groups.get(&group).copied().unwrap_or(0);
         let (other_groups, memberships) = restore_groups(&config, &stored, flushed);
+        let compression = Arc::new(ValueCompression::new(config.dialer.compression()));
+        compression.set_cluster_version(stored.home.cluster_version);
+        compression.set_dictionaries(&stored.home.dictionaries, &engine)?;
         let tail = Arc::new(Tail::new(stored.home.revision));
         let state = StateWriter::new(stored.home, config.member.id, config.identity.origin.members.clone());
         let applied = Arc::clone(state.reader());
@@ -124,6 +127,7 @@ impl Store {
                 tail: tail.clone(),
                 usage: usage.clone(),
                 load: load.clone(),
+                compression: compression.clone(),
                 shards: shards.clone(),
                 availability: availability.clone(),
                 counters: counters.clone(),
@@ -279,6 +283,7 @@ impl Store {
             corrupt,
             counters,
             usage,
+            compression,
             gate,
             recorder,
             versions,

@@ -8,7 +8,7 @@ use futures_util::future;
 use tokio::sync::mpsc;
 
 use super::Parts;
-use crate::cluster::{Comparer, DiskGuard, GroupRetirer, Reconciler, SpaceMonitor};
+use crate::cluster::{Comparer, DictionaryKeeper, DiskGuard, GroupRetirer, Reconciler, SpaceMonitor};
 use crate::consensus::{Group, Retention};
 use crate::leader::{
     Admission, GroupInputs, HomeInputs, Inbox, Queue, Queued, ToGroups, ToHome, run_group_evaluator,
@@ -38,6 +38,7 @@ impl Evaluators {
             flushed: parts.flushes.flushed.subscribe(),
             admission: admission(parts),
             usage: parts.usage.clone(),
+            compression: parts.compression.clone(),
             retention: retention(parts),
             remote: parts.remote.clone(),
             to_groups: ToGroups {
@@ -68,6 +69,7 @@ impl Evaluators {
             shards: parts.shards.clone(),
             admission: admission(parts),
             usage: parts.usage.clone(),
+            compression: parts.compression.clone(),
             retention: retention(parts),
             probe: parts.peer_service.probe.clone(),
             to_home: ToHome {
@@ -126,6 +128,15 @@ pub(super) fn start_cluster_tasks(parts: &Parts, space: Arc<SpaceMonitor>, disk:
     spawn_until_stopped(parts, async move { activity.run().await });
     let ranges = parts.range_manager.clone();
     spawn_until_stopped(parts, async move { ranges.run().await });
+    let dictionaries = DictionaryKeeper {
+        interval: Duration::from_millis(parts.config.election_ms),
+        compression: parts.compression.clone(),
+        groups: parts.groups.clone(),
+        remote: parts.remote.clone(),
+        router: parts.router.clone(),
+    };
+    spawn_until_stopped(parts, async move { dictionaries.run().await });
+
     let repairer = Repairer {
         engine: parts.engine.clone(),
         applied: parts.applied.clone(),

@@ -5,6 +5,7 @@
 //! engine's steps itself, so every method may block on the disk.
 
 use bytes::{Bytes, BytesMut};
+use engine::compression::Compression;
 use engine::log::{Entry, GroupId, Kind, Log, Record};
 use engine::{Applied, Engine, FileId, Pointer, Value, Work, Write};
 
@@ -27,20 +28,26 @@ pub(super) struct Loader {
 }
 
 impl Loader {
-    /// Buffers a version, whose value is `value`; `None` for a tombstone or a write that has its value already.
+    /// Buffers a version, whose stored bytes are `value`; `None` for a tombstone or a write that has its value already.
     ///
     /// # Errors
     /// [`Error::Malformed`] for a value of 4 GiB or more.
-    pub(super) fn add(&mut self, mut write: Write, value: Option<Bytes>) -> Result<()> {
+    pub(super) fn add(
+        &mut self,
+        mut write: Write,
+        value: Option<(Bytes, Option<Compression>)>,
+    ) -> Result<()> {
         match value {
             None => {}
-            Some(value) if value.len() <= Value::INLINE_MAX => write.value = Some(Value::Inline(value)),
-            Some(value) => {
+            Some((value, None)) if value.len() <= Value::INLINE_MAX => {
+                write.value = Some(Value::Inline(value))
+            }
+            Some((value, compression)) => {
                 let len = u32::try_from(value.len())
                     .map_err(|_| Error::Malformed("value is 4 GiB or larger".to_owned()))?;
                 let offset = u32::try_from(self.values.len()).expect("about 1 MiB is buffered");
                 let pointer = Pointer { file: FileId::segment(0), offset, len, crc: crc32fast::hash(&value) };
-                write.value = Some(Value::Pointer(pointer));
+                write.value = Some(Value::Pointer(pointer.with_compression(compression)));
                 self.values.extend_from_slice(&value);
             }
         }
@@ -66,8 +73,7 @@ impl Loader {
             let at = store(body)?;
             for write in &mut writes {
                 if let Some(Value::Pointer(pointer)) = &mut write.value {
-                    (pointer.file, pointer.offset) =
-                        (FileId::segment(at.segment), at.offset + pointer.offset);
+                    *pointer = pointer.moved_to(FileId::segment(at.segment), at.offset + pointer.offset);
                 }
             }
         }

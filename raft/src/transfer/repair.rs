@@ -1,7 +1,7 @@
 //! Repairs corruption on this member's disk from other members of its replica set, which have the same data, though in other files.
 //!
 //! IN PLACE. Log entries are requested by their index, values by key and revision. The engine accepts only bytes that match its own
-//! checksums, so any member may provide them.
+//! checksums, so any member may provide them. A dictionary is rewritten from memory.
 //!
 //! A NEW STORE. A corrupt table, or a corrupt header in the log, has no such checksum to check against: the member discards its store and
 //! installs a copy, like one that was down for too long (see `install`). That needs the consent of every other member: each has all that
@@ -39,6 +39,8 @@ const BYTES_MAX: usize = 1024 * 1024;
 enum Repaired {
     /// It is intact, or not needed any more.
     Intact,
+    /// It holds a dictionary, which maintenance writes again.
+    FromMemory,
     /// Something is missing that may be had later.
     NotYet,
     /// It cannot be written again in place.
@@ -75,6 +77,10 @@ impl Repairer {
                         corrupt.remove(&file);
                         tracing::info!(file, "repaired corrupt data from a peer");
                     }
+                    Ok(Repaired::FromMemory) => {
+                        corrupt.remove(&file);
+                        tracing::info!(file, "rewriting a corrupt dictionary from memory");
+                    }
                     Ok(Repaired::Never) if self.renew().await => return,
                     Ok(_) => {}
                     Err(error) => tracing::warn!(file, %error, "failed to repair corrupt data; retrying"),
@@ -89,7 +95,11 @@ impl Repairer {
 
     async fn repair_file(&self, name: &str) -> Result<Repaired> {
         let engine = &self.engine;
-        if self.others().is_empty() {
+        if engine.rewrite_dictionary_in(name) {
+            return Ok(Repaired::FromMemory);
+        }
+        let is_gone = name.ends_with(".run") && engine.place_of(name) == Place::Nowhere;
+        if self.others().is_empty() && !is_gone {
             return Ok(Repaired::NotYet);
         }
         if name == WHOLE_STORE {

@@ -192,7 +192,7 @@ impl Us {
         };
         if hello.cluster_id != self.cluster_id {
             let other_data = has_same_flags(hello.cluster_id, self.cluster_id).then_some(
-                "the members were bootstrapped from different data: restore all from the same backup, or import all from the same source",
+                "the members were bootstrapped from different data: restore all from the same backup, or import all from the same source, with the same release and --value-compression flags",
             );
             let why = other_data.or_else(|| set_disagreement(hello.cluster_id, self.cluster_id));
             let why = why.map_or_else(String::new, |why| format!("; {why}"));

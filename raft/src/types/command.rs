@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use super::auth::{AuthChange, Caller};
 use super::codec;
+use super::dictionary::DictionaryChange;
 use super::lock::Lock;
 use super::lock::TxnId;
 use super::ranges::Step;
@@ -87,6 +88,8 @@ pub(crate) enum Command {
     Set(SetCommand),
     /// For groups other than home: logs the rows of the slice that a transaction moves here. Since format version 3.
     Receive(TxnId, Vec<SentRow>),
+    /// Changes the compression dictionaries. Since format version 3.
+    Dictionary(DictionaryChange),
 }
 
 /// A request that a member makes of its own home evaluator. It has no encoding, so no peer can send one.

@@ -5,9 +5,10 @@ use std::io;
 use std::pin::Pin;
 use std::sync::Arc;
 
+use engine::CompressionOptions;
 use tokio::io::{AsyncRead, AsyncWrite};
 
-use super::version::Build;
+use super::version::{Build, FormatVersion};
 
 /// A connection to another member, ready for its first byte.
 pub trait Connection: AsyncRead + AsyncWrite + Send + Unpin + 'static {}
@@ -23,12 +24,18 @@ pub struct Dialer {
     dial: Arc<dyn Fn(Vec<String>) -> Dialing + Send + Sync>,
     build: Arc<Build>,
     replication_factor: Option<u32>,
+    compression: Arc<CompressionOptions>,
 }
 
 impl Dialer {
     /// A dialer that connects by `dial`.
     pub fn new(dial: impl Fn(Vec<String>) -> Dialing + Send + Sync + 'static) -> Self {
-        Dialer { dial: Arc::new(dial), build: Arc::default(), replication_factor: None }
+        Dialer {
+            dial: Arc::new(dial),
+            build: Arc::default(),
+            replication_factor: None,
+            compression: Arc::default(),
+        }
     }
 
     /// Sets the build that the member announces in every hello, and with it the highest cluster version that it allows.
@@ -48,6 +55,20 @@ impl Dialer {
     #[must_use]
     pub fn replication_factor(&self) -> Option<u32> {
         self.replication_factor
+    }
+
+    /// Sets how the member compresses the values that it replicates, once the cluster version allows. By default it does not.
+    #[must_use]
+    pub fn with_compression(self, compression: CompressionOptions) -> Self {
+        Dialer { compression: Arc::new(compression), ..self }
+    }
+
+    /// The compression of values; off if the member is held at a cluster version without it.
+    #[must_use]
+    pub fn compression(&self) -> CompressionOptions {
+        let mut options = CompressionOptions::clone(&self.compression);
+        options.is_enabled &= self.build.max_version() >= FormatVersion::V3;
+        options
     }
 
     pub(crate) fn build(&self) -> &Build {

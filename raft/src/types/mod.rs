@@ -17,6 +17,7 @@ pub(crate) mod codec;
 mod command;
 mod counters;
 mod dialer;
+pub(crate) mod dictionary;
 mod error;
 #[cfg(test)]
 pub(crate) mod golden;

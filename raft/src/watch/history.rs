@@ -158,7 +158,7 @@ pub(super) fn read(
         return Err(Error::Storage(format!("no history from revision {from}")));
     };
     let start = at;
-    let mut batches = Vec::new();
+    let (mut batches, mut found_bytes) = (Vec::new(), 0);
     while batches.is_empty() && at.index <= applied {
         let entries = sources.engine.log().entries(HOME, at.index, applied + 1, bytes)?;
         if entries.first().is_none_or(|entry| entry.index != at.index) {
@@ -178,7 +178,7 @@ pub(super) fn read(
             let mut batch = Batch { after: at.revision.max(from - 1), last: at.revision, ..Batch::default() };
             let mut ops = Vec::new();
             let malformed = |error: Malformed| Error::Storage(format!("entry {}: {error}", entry.index));
-            while let Some(item) = decoder.next_item(&mut ops).map_err(malformed)? {
+            while let Some(item) = decoder.next_stored(&mut ops).map_err(malformed)? {
                 let mut end_of_parts = None;
                 if let Item::Note(bytes) = item {
                     match Note::decode(&bytes).map_err(malformed)? {
@@ -201,8 +201,16 @@ pub(super) fn read(
                 }
                 match end_of_parts {
                     None => {
-                        let own = (0..).zip(&ops).filter(|(_, op)| holders.is_own(&op.key, at.revision));
-                        batch.changes.extend(own.map(|(sub, op)| KeyChange::of(at.revision, sub, op)));
+                        for (sub, stored) in (0..).zip(&ops) {
+                            if holders.is_own(&stored.op.key, at.revision) {
+                                batch.changes.push(KeyChange::of_stored(
+                                    at.revision,
+                                    sub,
+                                    stored,
+                                    &sources.engine,
+                                )?);
+                            }
+                        }
                     }
                     Some((first, keys)) => {
                         let fence = (header.fence_term, header.fence_gen);
@@ -211,8 +219,18 @@ pub(super) fn read(
                     }
                 }
             }
+            found_bytes += batch
+                .changes
+                .iter()
+                .filter_map(|change| change.put.as_ref())
+                .map(|put| put.value.len())
+                .sum::<usize>();
             if !batch.changes.is_empty() || batch.large.is_some() {
                 batches.push(Arc::new(batch));
+            }
+            // Decompressed values can be far longer than their entries.
+            if found_bytes > bytes {
+                break;
             }
         }
         let after = batches.last().map_or(from - 1, |batch| batch.last);
@@ -243,17 +261,19 @@ fn add_cut(sources: &Sources, holders: &EventHolders, cut: &Cut, from: i64, batc
             };
             let passed = place.pass((entry.term, entry.index), &entry.body).map_err(malformed)?;
             let Some(mut decoder) = passed else { continue };
-            while let Some(item) = decoder.next_item(&mut ops).map_err(malformed)? {
+            while let Some(item) = decoder.next_stored(&mut ops).map_err(malformed)? {
                 if let Item::Note(note) = item {
                     if let Note::Set(SetNote::Rows { .. }) = Note::decode(&note).map_err(malformed)? {
                         // The rows of a move take no revision.
-                        decoder.next_item(&mut ops).map_err(malformed)?;
+                        decoder.next_stored(&mut ops).map_err(malformed)?;
                     }
                     continue;
                 }
                 batch.last += 1;
                 if batch.last >= from {
-                    batch.changes.extend((0..).zip(&ops).map(|(sub, op)| KeyChange::of(batch.last, sub, op)));
+                    for (sub, stored) in (0..).zip(&ops) {
+                        batch.changes.push(KeyChange::of_stored(batch.last, sub, stored, &sources.engine)?);
+                    }
                 }
             }
         }

@@ -175,6 +175,9 @@ pub(super) fn read_parts(sources: &Sources, change: &LargeChange, mut next: u64)
         }
         let mut ops = Vec::new();
         let malformed = |error: Malformed| Error::Storage(format!("entry {}: {error}", entry.index));
+        if !decoder.is_at_note() {
+            continue;
+        }
         let Some(Item::Note(note)) = decoder.next_item(&mut ops).map_err(malformed)? else { continue };
         if Note::decode(&note).map_err(malformed)? != Note::Part {
             continue;

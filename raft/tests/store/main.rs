@@ -6,6 +6,7 @@ mod harness;
 
 mod absent;
 mod cluster;
+mod compression;
 mod cuts;
 mod deprecated;
 mod group_leases;

@@ -5,7 +5,7 @@ use std::path::Path;
 
 use bytes::Bytes;
 use engine::FileId;
-use engine::check::Inventory;
+use engine::check::{DictionaryContent, Inventory};
 use raft::Identity;
 use raft::sets::SetId;
 use serde_json::{Value, json};
@@ -24,7 +24,8 @@ pub(super) fn run(directory: &Path, json: bool) -> engine::Result<(String, bool)
     let inventory = engine::check::inspect(&disk)?;
     let identity = Identity::load(&*disk).map_err(|error| error.to_string());
     let whole = inventory.damages.is_empty() && identity.is_ok();
-    let text = if json { as_json(&inventory, &identity) } else { for_people(&inventory, &identity) };
+    let format = if json { as_json } else { for_people };
+    let text = format(&inventory, &engine::check::dictionaries(&disk)?, &identity);
     Ok((text, whole))
 }
 
@@ -41,7 +42,7 @@ fn partial_set(inventory: &Inventory, identity: &Who) -> Option<SetId> {
 
 type Who = Result<Option<Identity>, String>;
 
-fn for_people(inventory: &Inventory, identity: &Who) -> String {
+fn for_people(inventory: &Inventory, dictionaries: &[DictionaryContent], identity: &Who) -> String {
     let mut text = String::new();
     // Writing to a String cannot fail; as below.
     let _ = match identity {
@@ -102,11 +103,17 @@ fn for_people(inventory: &Inventory, identity: &Who) -> String {
         );
     }
     if !inventory.runs.is_empty() {
-        let _ = writeln!(text, "\nruns (values moved out of segments), oldest first");
+        let _ = writeln!(text, "\nruns (values moved out of segments, and dictionaries), oldest first");
     }
     for run in &inventory.runs {
-        let live = bytes(pointed_to(inventory, FileId::run(run.uid)));
-        let _ = writeln!(text, "  {} {:>10}  {live} referenced", run.file, bytes(run.bytes));
+        let content = match dictionaries.iter().find(|dictionary| dictionary.run == run.uid) {
+            None => format!("{} referenced", bytes(pointed_to(inventory, FileId::run(run.uid)))),
+            Some(DictionaryContent { id, prefix, is_retired, .. }) => {
+                let prefix = prefix.as_ref().map_or("an unknown prefix (corrupt)".to_owned(), key);
+                format!("dictionary {id} for {prefix}{}", if *is_retired { ", retired" } else { "" })
+            }
+        };
+        let _ = writeln!(text, "  {} {:>10}  {content}", run.file, bytes(run.bytes));
     }
     for (file, len) in &inventory.log.free {
         let _ = writeln!(text, "  {file} {:>10}  free", bytes(*len));
@@ -132,7 +139,7 @@ fn key(key: &Bytes) -> String {
     format!("\"{}{dots}\"", shown.escape_ascii())
 }
 
-fn as_json(inventory: &Inventory, identity: &Who) -> String {
+fn as_json(inventory: &Inventory, dictionaries: &[DictionaryContent], identity: &Who) -> String {
     let who = match identity {
         Ok(Some(who)) => {
             json!({"cluster_id": who.origin.cluster_id, "member_id": who.origin.member_id, "format_version": who.format_version().number()})
@@ -164,6 +171,12 @@ fn as_json(inventory: &Inventory, identity: &Who) -> String {
             "uid": run.uid,
             "bytes": run.bytes,
             "live": pointed_to(inventory, FileId::run(run.uid)),
+        })).collect::<Vec<_>>(),
+        "dictionaries": dictionaries.iter().map(|dictionary| json!({
+            "id": dictionary.id,
+            "run": dictionary.run,
+            "prefix": dictionary.prefix.as_ref().map(|prefix| prefix.escape_ascii().to_string()),
+            "retired": dictionary.is_retired,
         })).collect::<Vec<_>>(),
         "free": inventory.log.free.iter().map(|(file, len)| json!({"file": file, "bytes": len})).collect::<Vec<_>>(),
         "groups": groups(inventory),
@@ -243,14 +256,14 @@ mod tests {
             raft::Origin::alone(1, raft::request::Member { id: 0xab, ..Default::default() }),
             5,
         )));
-        let text = for_people(&inventory, &who);
+        let text = for_people(&inventory, &[], &who);
         assert!(
             text.starts_with(
                 "member ab of cluster 1, format version 2\nMANIFEST-00000003: tables hold revision 41"
             ),
             "{text}"
         );
-        let value: Value = serde_json::from_str(&as_json(&inventory, &who)).unwrap();
+        let value: Value = serde_json::from_str(&as_json(&inventory, &[], &who)).unwrap();
         assert_eq!((&value["revision"], &value["identity"]["member_id"]), (&json!(41), &json!(0xab)));
     }
 }

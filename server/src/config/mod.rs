@@ -18,6 +18,7 @@ mod allowed;
 mod argv;
 mod auth_token;
 mod bootstrap;
+mod compression;
 mod discovery;
 mod environment;
 mod error;

@@ -154,6 +154,8 @@ pub struct Config {
     pub raft_boundaries: Vec<String>,
     /// Members of each replica set of a new cluster. With it, `initial_cluster` is in the order listed.
     pub replication_factor: Option<u32>,
+    /// Which values are compressed.
+    pub compression: engine::CompressionOptions,
     /// Bytes of a log segment.
     pub log_segment_bytes: u32,
     /// How often everything stored is read again; zero for never.

@@ -160,6 +160,11 @@ pub(super) fn validate(
         raft_groups: raft_groups(flags.own.raft_groups.0, given)?,
         raft_boundaries: raft_boundaries(flags.own.raft_boundaries.0),
         replication_factor,
+        compression: super::compression::options(
+            flags.own.value_compression.0,
+            &flags.own.value_compression_exclude.0,
+            given,
+        )?,
         log_segment_bytes: segment_bytes(flags.own.log_segment_bytes.0, given)?,
         scrub_interval: flags.own.scrub_interval.at_least_zero(),
         compare_interval: unless_zero(flags.features.corrupt_check_time)

@@ -243,7 +243,9 @@ pub(crate) fn keys(
     let mut stored = database.changes().map_err(damaged)?;
     let mut options = settings.engine.clone();
     options.log.seed = clock::seed();
-    let mut import = Import::begin(disk, options, identity, compacted, &leases, accounts).map_err(text)?;
+    let mut import = Import::begin(disk, options, identity, compacted, &leases, accounts)
+        .map_err(text)?
+        .compressing(settings.dialer.compression());
     let (mut changes, mut marker) = (0u64, None);
     while let Some((key, value)) = stored.next_item().map_err(damaged)? {
         if let Some(revision) = bump_marker(&key, &value, compacted) {

@@ -263,7 +263,10 @@ async fn only_root_may_use_it_and_no_policy_locks_root_out() {
 async fn a_full_store_accepts_heartbeats_unless_the_alarm_is_etcds() {
     for stays in [false, true] {
         let flag = format!("--nospace-alarm-stays={stays}");
-        let member = Member::start(&["--quota-backend-bytes=4MiB", "--log-segment-bytes=1MiB", &flag], 3);
+        let member = Member::start(
+            &["--quota-backend-bytes=4MiB", "--log-segment-bytes=1MiB", "--value-compression=false", &flag],
+            3,
+        );
         let mut keys = 0..;
         let fill = async || member.put(&format!("/fill/{}", keys.next()?), 256 * 1024).await.err();
         assert_eq!(eventually(fill).await.message(), NO_SPACE);

@@ -12,11 +12,14 @@
 //! 4. `plain`, `checker`: what must hold. `world`: the cluster. `run`, `mix`: what happens next.
 //! 5. `planted`: rules that a run can leave out, to show that a promise needs them. `probe`, `tally`: the record of a run.
 //!
-//! [`sets`] is a model of replica sets, on top of these rules. Two separate models are exhaustive: `founding`, of `--auto-join`, and `versions`, of raising the cluster version.
+//! [`sets`] is a model of replica sets, on top of these rules. Three separate models are exhaustive: `founding`, of `--auto-join`;
+//! `versions`, of raising the cluster version; and `dictionaries`, of retiring a compression dictionary.
 
 mod across;
 mod checker;
 mod client;
+#[cfg(test)]
+mod dictionaries;
 mod entry;
 #[cfg(test)]
 mod founding;

@@ -1,4 +1,5 @@
 //! The live bytes of a range, and where in it they lie. It reads the index, never a value, and a bounded part of it.
+//! A compressed value counts as it is stored, since placement compares these sizes with quotas.
 //!
 //! The index's running totals give the number of live keys between any two keys. Its totals of bytes include dead versions, so lengths
 //! are taken from the entries instead. A range with few keys is added up exactly. A larger one is divided into CELLS, the heaviest
@@ -126,7 +127,11 @@ impl IndexReader<'_> {
         let mut found = Vec::with_capacity(limit);
         self.engine.scan(Space::Kv, keys, self.engine.revision(), direction, limit, &mut found)?;
         let points = found.into_iter().map(|meta| {
-            let bytes = meta.key.len() + meta.value.as_ref().map_or(0, Value::len);
+            let stored_len = |value: &Value| match value {
+                Value::Inline(bytes) => bytes.len(),
+                Value::Pointer(pointer) => pointer.len as usize,
+            };
+            let bytes = meta.key.len() + meta.value.as_ref().map_or(0, stored_len);
             Point { key: meta.key, weight: bytes as u64 }
         });
         Ok(points.collect())

@@ -98,9 +98,9 @@ impl Home {
 fn cuts_in(body: &Bytes) -> Option<Vec<Cut>> {
     let (mut batch, mut ops) = (Decoder::new(body.clone()).ok()?, Vec::new());
     while batch.items_left() > 1 {
-        batch.next_item(&mut ops).ok()?;
+        batch.next_stored(&mut ops).ok()?;
     }
-    let Ok(Some(Item::Note(bytes))) = batch.next_item(&mut ops) else { return None };
+    let Ok(Some(Item::Note(bytes))) = batch.next_stored(&mut ops) else { return None };
     match Note::decode(&bytes) {
         Ok(Note::Cuts(cuts)) => Some(cuts),
         _ => None,

@@ -151,7 +151,7 @@ impl Home {
             }
             gathered.entries += 1;
             responders.extend(responder);
-            if gathered.bytes >= GATHERED_BYTES_MAX
+            if gathered.bytes + gathered.effects.decompressed_bytes >= GATHERED_BYTES_MAX
                 || gathered.effects.parts.is_some()
                 || gathered.effects.sets
             {

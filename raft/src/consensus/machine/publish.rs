@@ -1,6 +1,6 @@
 //! Makes applied entries visible.
 //!
-//! ORDER: permissions, the engine's index, ranges, the applied index, the progress of the other groups, watches, responses. Other threads
+//! ORDER: permissions, the engine's index, dictionaries, ranges, the applied index, the progress of the other groups, watches, responses. Other threads
 //! see each step as it happens. So no key is shown under outdated permissions, a group owns a range only with all earlier writes to it,
 //! and a response is never seen before its write. `leader::group::visible` relies on this order.
 
@@ -11,7 +11,7 @@ use engine::log::GroupId;
 use engine::{Engine, Space};
 
 use super::other_log::OtherLog;
-use crate::replica::{Availability, LoadSampler, Shards, StateWriter, Tail, Usage};
+use crate::replica::{Availability, LoadSampler, Shards, StateWriter, Tail, Usage, ValueCompression};
 use crate::state::{Effects, LargeChange, PartsEffect, Place};
 use crate::types::{Counters, Reply, Settled};
 
@@ -34,6 +34,7 @@ pub(crate) struct Publisher {
     pub(crate) tail: Arc<Tail>,
     pub(crate) usage: Arc<Usage>,
     pub(crate) load: Arc<LoadSampler>,
+    pub(crate) compression: Arc<ValueCompression>,
     pub(crate) shards: Arc<Shards>,
     pub(crate) availability: Arc<Availability>,
     pub(crate) counters: Arc<Counters>,
@@ -70,12 +71,20 @@ impl Publisher {
         if !others.is_empty() {
             self.load.add_writes(&effects.writes);
         }
+        effects.add_dictionaries_to(&self.engine);
+        // If a value does not decompress, the engine reports that, and watches meet the error in the log.
+        let events = want_events.then(|| effects.take_events(&self.engine).ok()).flatten();
         let (before_large, large) = self.write_to_engine(&mut effects, revision);
+        if effects.dictionaries {
+            let dictionaries = state.lock().dictionaries.clone();
+            self.compression.set_dictionaries(&dictionaries, &self.engine).expect("they were added");
+        }
         if effects.ranges || effects.members {
             state.publish_ranges();
         }
         if effects.members {
             state.publish_members();
+            self.compression.set_cluster_version(state.reader().cluster_version());
         }
         Counters::add(&self.counters.proposals_applied, entries);
         self.availability.note_applied((term, applied));
@@ -95,7 +104,7 @@ impl Publisher {
                 });
             }
         }
-        let mut has_changes = self.tail.push(before_large, want_events.then_some(effects.events));
+        let mut has_changes = self.tail.push(before_large, events);
         has_changes |= large.is_some_and(|change| self.tail.push_large(change));
         self.shards.deliver(replies, has_changes);
     }

@@ -99,7 +99,10 @@ impl Evaluator for GroupEvaluator {
                     if has_room {
                         self.report_log_floor();
                         self.report_drain();
-                        self.yield_leadership_if_due().await
+                        match self.confirm_dictionaries().await {
+                            Ok(()) => self.yield_leadership_if_due().await,
+                            failed => failed,
+                        }
                     } else {
                         Ok(())
                     }

@@ -36,7 +36,7 @@ use super::terms::run_terms;
 use crate::consensus::{Group, Proposed, Retention};
 use crate::local::StoreConfig;
 use crate::replica::OtherGroups;
-use crate::replica::{AppliedState, GroupProgress, Lifecycle, Shards, Usage};
+use crate::replica::{AppliedState, GroupProgress, Lifecycle, Shards, Usage, ValueCompression};
 use crate::state::{Latches, Order};
 use crate::types::{Lock, Reply, Settled, TxnId};
 use visible::Visible;
@@ -51,6 +51,7 @@ pub(crate) struct GroupInputs {
     pub(crate) shards: Arc<Shards>,
     pub(crate) admission: Admission,
     pub(crate) usage: Arc<Usage>,
+    pub(crate) compression: Arc<ValueCompression>,
     pub(crate) retention: Retention,
     pub(crate) probe: ReachabilityProbe,
     pub(crate) to_home: ToHome,

@@ -31,7 +31,7 @@ impl GroupEvaluator {
         if !rows.is_empty() {
             let modified = rows.iter().map(|row| row.modified).collect();
             encoder.note(&Note::Set(SetNote::Rows { txn, modified }).encode());
-            encoder.txn(&rows.into_iter().map(put).collect::<Vec<_>>());
+            self.io.compression.encode(&mut encoder, &rows.into_iter().map(put).collect::<Vec<_>>());
         }
         Ok(Some(encoder))
     }

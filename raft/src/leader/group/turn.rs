@@ -93,7 +93,7 @@ impl GroupEvaluator {
                 }
                 Err(error) => self.responses.push((reply, Settled::failed(error))),
             }
-            if batch.encoder.len() >= BATCH_BYTES {
+            if batch.encoder.original_len() >= BATCH_BYTES {
                 self.propose(std::mem::take(&mut batch)).await?;
             }
         }
@@ -104,6 +104,17 @@ impl GroupEvaluator {
         self.propose(new_locks).await
     }
 
+    /// Proposes an empty batch if the retirement of a dictionary waits for this group, and the group is idle.
+    pub(super) async fn confirm_dictionaries(&mut self) -> Result<()> {
+        if !self.backlog.is_empty() || !self.io.applied.awaits_batch_of(self.group.id()) {
+            return Ok(());
+        }
+        self.refresh().await;
+        let mut batch = GroupBatch::default();
+        batch.encoder.note(&Note::Mark.encode());
+        self.propose(batch).await
+    }
+
     /// Responds to a request that is no write.
     fn acknowledge(&mut self, reply: Option<Reply>, result: Result<()>) {
         let result = result.map(|()| At { revision: self.io.engine.revision(), answer: Response::Done });
@@ -112,12 +123,12 @@ impl GroupEvaluator {
 
     pub(super) fn header(&self, seq: u64) -> Header {
         let Order { term, generation, .. } = self.order;
-        let s0_seen = self.io.applied.position().1;
+        let s0_seen = self.visible.index;
         Header { fence_term: term, fence_gen: generation, seq, s0_seen, lease_time_ms: 0, wall_time_ms: 0 }
     }
 
     fn add(&mut self, batch: &mut GroupBatch, ops: Vec<Op>, reply: Reply, response: Response) {
-        batch.encoder.txn(&ops);
+        self.io.compression.encode(&mut batch.encoder, &ops);
         for Op { key, .. } in ops {
             self.changing.take_key(&key);
             batch.keys.push(key);
@@ -147,10 +158,11 @@ impl GroupEvaluator {
             return Ok(());
         }
         self.order.seq += 1;
+        let bytes = batch.encoder.original_len();
         let body = batch.encoder.finish(&self.header(self.order.seq));
         self.io.progress.pending.lock().push_back(Unnumbered { order: self.order, replies: batch.replies });
-        self.backlog_bytes += body.len();
-        self.backlog.push_back(Backlogged { seq: self.order.seq, keys: batch.keys, bytes: body.len() });
+        self.backlog_bytes += bytes;
+        self.backlog.push_back(Backlogged { seq: self.order.seq, keys: batch.keys, bytes });
         self.in_flight.push_back(self.group.propose(self.order.term, body).await?);
         Ok(())
     }

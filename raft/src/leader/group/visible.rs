@@ -1,7 +1,7 @@
 //! What a group's evaluator may conclude from the applied state, which the state machine changes on another thread.
 //!
 //! The state machine changes the STATE entry by entry. Later it publishes a run of entries, in this order: permissions, the engine's index,
-//! ranges, the applied index, the group's `numbered`. The evaluator never stops it, so each read may see a later moment than the one before,
+//! dictionaries, ranges, the applied index, the group's `numbered`. The evaluator never stops it, so each read may see a later moment than the one before,
 //! and the state may be ahead of the index. The state holds only committed entries.
 //!
 //! CLAIM: when a write is evaluated, the index has every earlier change of its keys, and no other change of them can come before its own.
@@ -35,6 +35,8 @@ pub(super) struct Visible {
     pub(super) alarms: BTreeSet<Alarm>,
     /// The compaction revision; −1 before the first compaction.
     pub(super) compacted: i64,
+    /// The applied index. The compressor uses no dictionary that was superseded by then.
+    pub(super) index: u64,
 }
 
 impl GroupEvaluator {
@@ -57,6 +59,10 @@ impl GroupEvaluator {
             }
         }
         let summary = applied.summary();
-        self.visible = Visible { alarms: summary.alarms.into_iter().collect(), compacted: summary.compacted };
+        self.visible = Visible {
+            alarms: summary.alarms.into_iter().collect(),
+            compacted: summary.compacted,
+            index: applied.index(),
+        };
     }
 }

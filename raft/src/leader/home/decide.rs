@@ -51,7 +51,7 @@ impl HomeEvaluator {
             assert!(lacked.is_none(), "a transaction was decided without {lacked:?}");
             self.fetches.current = Supply::Nothing;
             if self.large.is_some()
-                || batch.encoder.len() >= BATCH_BYTES
+                || batch.encoder.original_len() >= BATCH_BYTES
                 || batch.keys >= self.io.config.part_keys
             {
                 break;

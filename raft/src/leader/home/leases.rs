@@ -132,7 +132,7 @@ impl HomeEvaluator {
                 return Ok(());
             }
             self.revoke_lease(id, &mut batch)?;
-            if batch.encoder.len() >= BATCH_BYTES || batch.keys >= self.io.config.part_keys {
+            if batch.encoder.original_len() >= BATCH_BYTES || batch.keys >= self.io.config.part_keys {
                 // However many leases expire together, other requests get a turn in between.
                 break;
             }

@@ -6,7 +6,7 @@
 //!
 //! * `leadership`: the start and end of a term, and the event loop in between.
 //! * `turn`: dispatches each request. `admit`: permissions and admission. `batch`: building and proposing batches.
-//! * `writes`, `leases`, `admin`, `members`, `groups`, `range_steps`, `retire`: the requests, by subject.
+//! * `writes`, `leases`, `admin`, `members`, `groups`, `range_steps`, `retire`, `dictionaries`: the requests, by subject.
 //! * `large`: deletions that take several batches. `across`, `decide`: transactions over several groups. `cuts`: revisions for other groups.
 //! * `revocation`, `expiry`: leases with keys in other groups.
 //! * `sets`, `set_changes`: replica sets. `fetches`: rows from other sets. `moves`: ranges on their way to another set.
@@ -22,6 +22,7 @@ mod admit;
 mod batch;
 mod cuts;
 mod decide;
+mod dictionaries;
 mod expiry;
 mod fetches;
 mod groups;
@@ -57,7 +58,9 @@ use crate::consensus::{Group, Retention, Standing};
 use crate::eval::Overlay;
 use crate::local::StoreConfig;
 use crate::remote::Remote;
-use crate::replica::{AppliedState, Leadership, Lifecycle, OtherGroups, Proposals, Shards, Usage};
+use crate::replica::{
+    AppliedState, Leadership, Lifecycle, OtherGroups, Proposals, Shards, Usage, ValueCompression,
+};
 use crate::state::Sets;
 use crate::state::{Auth, Leases, OpenLeases, Order, Place, Ranges};
 use crate::types::Counters;
@@ -85,6 +88,7 @@ pub(crate) struct HomeInputs {
     pub(crate) flushed: watch::Receiver<u64>,
     pub(crate) admission: Admission,
     pub(crate) usage: Arc<Usage>,
+    pub(crate) compression: Arc<ValueCompression>,
     pub(crate) retention: Retention,
     pub(crate) to_groups: ToGroups,
     pub(crate) remote: Arc<Remote>,

@@ -24,7 +24,7 @@ impl HomeEvaluator {
                 Request::Command(command) => self.dispatch(command, reply, fill, &mut batch).await?,
                 Request::Internal(request) => self.dispatch_internal(request, reply, &mut batch).await?,
             }
-            if batch.encoder.len() >= BATCH_BYTES {
+            if batch.encoder.original_len() >= BATCH_BYTES {
                 let full = std::mem::replace(&mut batch, self.new_batch(capacity));
                 self.propose(full).await?;
                 // Much more may follow, and raft's heartbeats come from this thread.
@@ -50,6 +50,7 @@ impl HomeEvaluator {
         let (caller, command) = command.split_caller();
         let (is_across, command) = match command {
             Command::Across(write) => (true, Command::Write(write)),
+            Command::Dictionary(change) => return self.change_dictionaries(&change, reply, batch).await,
             command => (false, command),
         };
         if !is_across && !self.owns(&command) {
@@ -155,7 +156,7 @@ impl HomeEvaluator {
             Command::By(..) | Command::Lock(_) | Command::LockWithLease(..) | Command::Receive(..) => {
                 Ok(Response::Done)
             }
-            Command::Across(_) => unreachable!("`dispatch` made it a write"),
+            Command::Across(_) | Command::Dictionary(_) => unreachable!("`dispatch` has taken it"),
         };
         response.map(|response| (response, false))
     }

@@ -52,7 +52,7 @@ impl HomeEvaluator {
             )?;
         }
         self.revision += 1;
-        batch.encoder.txn(&ops);
+        self.io.compression.encode(&mut batch.encoder, &ops);
         for (op, row) in ops.into_iter().zip(rows) {
             batch.attaches |= row.as_ref().map_or(0, |row| row.lease) != op.old_lease;
             self.overlay.put(&op.key, self.revision, row);

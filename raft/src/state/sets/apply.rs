@@ -1,7 +1,7 @@
 //! The effect of the notes about sets. The home evaluator applies them to its own copies with the same functions.
 
 use bytes::Bytes;
-use engine::batch::{Change, Malformed, Op};
+use engine::batch::{Change, Malformed, Op, StoredOp};
 use engine::log::GroupId;
 use engine::{KeyRange, Revision};
 
@@ -184,7 +184,12 @@ impl HomeState {
             let mut released = Effects::default();
             for (key, lease) in &slice.live {
                 let op = Op { key: Bytes::clone(key), old_lease: *lease, change: Change::Delete };
-                released.write(at, &op, BodyAt { segment: 0, offset: 0 }, false);
+                released.write(
+                    at,
+                    &StoredOp { op, compression: None },
+                    BodyAt { segment: 0, offset: 0 },
+                    false,
+                );
             }
             effects.transfer = Some(Transfer { at, adopts: None, writes: released.writes });
         }
@@ -198,10 +203,10 @@ impl Effects {
         &mut self,
         txn: TxnId,
         modified: &[(i64, u32)],
-        ops: &[Op],
+        ops: &[StoredOp],
         at: BodyAt,
     ) -> Result<(), Malformed> {
-        if ops.len() != modified.len() || ops.iter().any(|op| op.change == Change::Delete) {
+        if ops.len() != modified.len() || ops.iter().any(|stored| stored.op.change == Change::Delete) {
             return Err(Malformed("rows of a slice do not match their revisions"));
         }
         let Some(transfer) = self.transfer.as_mut().filter(|transfer| transfer.adopts == Some(txn)) else {

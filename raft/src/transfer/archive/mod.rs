@@ -15,7 +15,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use engine::batch::{Decoder, Item, Malformed};
 use engine::disk::Disk;
-use engine::{Direction, Engine, KeyMeta, KeyRange, Opened, Options, Space};
+use engine::{CompressionOptions, Direction, Engine, KeyMeta, KeyRange, Opened, Options, Space};
 
 use super::import::Import;
 use crate::consensus::StoredState;
@@ -39,6 +39,8 @@ pub struct Archive {
     /// The stores of the other sets, at the same compaction revision.
     others: Vec<Engine>,
     stored: StoredState,
+    /// For a restore.
+    compression: CompressionOptions,
 }
 
 impl std::fmt::Debug for Archive {
@@ -81,7 +83,13 @@ impl Archive {
             home.compacted = engine.compacted().min(home.revision);
         }
         engine.apply(&[], home.revision.max(engine.compacted()));
-        Ok(Archive { engine, others: Vec::new(), stored })
+        Ok(Archive { engine, others: Vec::new(), stored, compression: CompressionOptions::default() })
+    }
+
+    /// Makes a restore compress values, as [`Import::compressing`] does.
+    #[must_use]
+    pub fn compressing(self, compression: CompressionOptions) -> Archive {
+        Archive { compression, ..self }
     }
 
     /// Where the engine has `revision`: the newest one may be below a compaction, with nothing in between.
@@ -165,7 +173,8 @@ impl Archive {
         }
         let compacted = self.stored.home.compacted.max(0);
         let (leases, accounts) = (self.leases(revision)?, self.stored.home.auth.accounts());
-        let mut import = Import::begin(disk, options, identity, compacted, &leases, accounts)?;
+        let mut import = Import::begin(disk, options, identity, compacted, &leases, accounts)?
+            .compressing(self.compression.clone());
         self.history(revision, |change| {
             told();
             import.add(change)
@@ -270,7 +279,7 @@ impl Archive {
 /// Counts the revisions of a batch that counts; gives the leases that it begins, with their seconds.
 fn count(mut batch: Decoder, revision: &mut i64) -> std::result::Result<Vec<(i64, i64)>, Malformed> {
     let (mut ops, mut granted) = (Vec::new(), Vec::new());
-    while let Some(item) = batch.next_item(&mut ops)? {
+    while let Some(item) = batch.next_stored(&mut ops)? {
         let Item::Note(bytes) = item else {
             *revision += 1;
             continue;

@@ -68,7 +68,12 @@ impl Archive {
             home.compacted = compacted;
         }
         home.history = history;
-        let archive = Archive { engine, others: others.into_values().collect(), stored };
+        let archive = Archive {
+            engine,
+            others: others.into_values().collect(),
+            stored,
+            compression: Default::default(),
+        };
         archive.engines().for_each(|engine| engine.compact(compacted));
         Ok(archive)
     }

@@ -11,7 +11,9 @@
 //!
 //! What the other store had agreed on and not yet written to its keys comes behind them: see `tail`. Until its first start the
 //! store can be given other members: see `unstarted`. A founder of several replica sets takes only its own keys: see `sets`.
+//! Values may be compressed on the way: see `compression`.
 
+mod compression;
 mod sets;
 mod tail;
 mod unstarted;
@@ -22,6 +24,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use crc32fast::Hasher;
 use engine::batch::{Change, Encoder, Header, Op};
+use engine::compression::{CompressionOptions, Compressor};
 use engine::disk::Disk;
 use engine::{Applied, Engine, Options, Revision, Space, Write};
 
@@ -70,6 +73,7 @@ pub struct Import {
     has_history: bool,
     /// Changes below it that wait to be written.
     loader: Loader,
+    compressor: Compressor,
     /// The batch that is being made, the number of the next, and the transaction that is being gathered.
     batch: Encoder,
     seq: u64,
@@ -124,6 +128,7 @@ impl Import {
             changes: 0,
             has_history: false,
             loader: Loader::default(),
+            compressor: Compressor::new(CompressionOptions::default()),
             batch: Encoder::new(LOAD_BYTES),
             seq: 0,
             revision: 0,
@@ -146,6 +151,7 @@ impl Import {
         }
         let previous = std::mem::replace(&mut self.last, revision);
         self.changes += 1;
+        self.train();
         if self.is_divided() {
             return self.add_to_set(change, previous.main);
         }
@@ -208,6 +214,7 @@ impl Import {
     /// [`Error::Storage`].
     pub fn finish(mut self) -> Result<i64> {
         self.end_changes()?;
+        self.end_compression();
         self.flush()?;
         self.engine.log().note_end()?;
         // Leases, users and roles are there.
@@ -281,6 +288,10 @@ impl Import {
         let ImportedChange { revision, pair, deleted } = change;
         let before = self.replace(&pair.key, (!deleted).then_some(pair.lease))?;
         let (key, old_lease, new_lease) = (pair.key.clone(), before.unwrap_or(0), pair.lease);
+        let stored = match self.compress(&key, &pair.value) {
+            Some((frame, compression)) => (frame.into(), Some(compression)),
+            None => (pair.value, None),
+        };
         let write = Write {
             space: Space::Kv,
             key: pair.key,
@@ -291,7 +302,7 @@ impl Import {
             weight: i8::from(!deleted) - i8::from(before.is_some()),
             value: None,
         };
-        self.loader.add(write, (!deleted).then_some(pair.value))?;
+        self.loader.add(write, (!deleted).then_some(stored))?;
         if old_lease != new_lease {
             for (lease, weight) in [(old_lease, -1), (new_lease, 1)] {
                 if lease != 0 {
@@ -353,9 +364,9 @@ impl Import {
         if self.ops.is_empty() {
             return Ok(());
         }
-        self.batch.txn(&self.ops);
-        self.ops.clear();
-        if self.batch.len() >= LOAD_BYTES { self.end_batch() } else { Ok(()) }
+        let ops = std::mem::take(&mut self.ops);
+        self.encode(&ops);
+        if self.batch.original_len() >= LOAD_BYTES { self.end_batch() } else { Ok(()) }
     }
 
     /// Writes and applies the batch.

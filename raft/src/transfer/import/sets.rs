@@ -54,7 +54,12 @@ impl Import {
             home.open_leases.open(pair.lease, group);
         }
         self.add_to_checksum(&change);
-        if set == self.identity.set() { self.add_below(change) } else { Ok(()) }
+        if set == self.identity.set() {
+            return self.add_below(change);
+        }
+        // For the dictionaries and the checksum.
+        self.compress(&change.pair.key, &change.pair.value);
+        Ok(())
     }
 
     /// After the last change: brings revision and raft index to values that do not depend on the set.

@@ -114,7 +114,7 @@ impl ImportTail {
             LoggedRequest::Auth(change) => self.change_auth(asker, &change),
         };
         match done {
-            Ok(()) if self.import.batch.len() >= LOAD_BYTES => self.settle().map(|()| true),
+            Ok(()) if self.import.batch.original_len() >= LOAD_BYTES => self.settle().map(|()| true),
             Ok(()) => Ok(true),
             // Of space only the disk speaks here.
             Err(error @ (Error::Storage(_) | Error::Malformed(_) | Error::NoSpace)) => Err(error),
@@ -194,7 +194,7 @@ impl ImportTail {
             return Ok(());
         }
         self.revision += 1;
-        self.import.batch.txn(&outcome.ops);
+        self.import.encode(&outcome.ops);
         for (op, row) in outcome.ops.into_iter().zip(outcome.rows) {
             self.attaches |= row.as_ref().map_or(0, |row| row.lease) != op.old_lease;
             self.overlay.put(&op.key, self.revision, row);

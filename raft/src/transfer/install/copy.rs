@@ -69,8 +69,10 @@ pub(super) async fn copy(
     (identity, plan, versions): (&Identity, &Plan, &Versions),
     reaches: &Mutex<Indexes>,
 ) -> std::result::Result<i64, Failure> {
-    let Piece::State(state) = source.ask(Want::State).await? else {
-        return Err(malformed("response has no state"));
+    let (state, dictionaries) = match source.ask(Want::State).await? {
+        Piece::State(state) => (state, Vec::new()),
+        Piece::StateWithDictionaries(state, dictionaries) => (state, dictionaries),
+        _ => return Err(malformed("response has no state")),
     };
     let mut stored = StoredState::open(Some(&state)).map_err(Failure::There)?;
     let set = stored.home.sets.of_member(identity.origin.member_id);
@@ -100,19 +102,20 @@ pub(super) async fn copy(
     *reaches.lock() = ends(home);
     let compacted = home.compacted.max(0);
     let mut target = Target::new(Engine::open(disk, options)?.engine, compacted);
+    target.add_dictionaries(&dictionaries)?;
     if compacted > 0 {
         for deleted in [false, true].into_iter().filter(|_| !is_state_alone) {
             let mut after = None;
             loop {
-                let Piece::Keys(rows) =
-                    source.ask(Want::Keys { revision: compacted, after, deleted }).await?
-                else {
-                    return Err(malformed("response has no keys"));
+                let rows = match source.ask(Want::Keys { revision: compacted, after, deleted }).await? {
+                    Piece::Keys(rows) => rows.into_iter().map(|row| (row, None)).collect(),
+                    Piece::CompressedKeys(rows) => rows,
+                    _ => return Err(malformed("response has no keys")),
                 };
-                let Some(last) = rows.last() else { break };
+                let Some((last, _)) = rows.last() else { break };
                 after = Some(last.key.clone());
-                for row in rows {
-                    target.add(row).await?;
+                for (row, compression) in rows {
+                    target.add(row, compression).await?;
                 }
             }
         }

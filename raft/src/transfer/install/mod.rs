@@ -3,7 +3,7 @@
 //! THE IMAGE of a member at a moment p, the raft index up to which it has applied the log:
 //! * the keys as of the compaction revision, with those that were deleted right at it;
 //! * the log from where the history begins up to p, entry for entry, and what cuts in it name of other groups' logs;
-//! * the home state at p.
+//! * the home state at p, and the compression dictionaries. Values stay compressed.
 //!
 //! The member puts that together ([`join`]) before its store opens. From p on it is a follower like others. Its history goes as
 //! far back as everybody's, so a watch may resume there.
@@ -95,6 +95,11 @@ pub(crate) enum Piece {
     Values(Vec<Option<Bytes>>),
     /// See [`Want::HasEnded`].
     HasEnded(bool),
+    /// In the place of [`Piece::State`], if the store has dictionaries: the state, and each of them encoded. Since format version 3.
+    StateWithDictionaries(Bytes, Vec<Bytes>),
+    /// In the place of [`Piece::Keys`], if a value is compressed: each row with its original length and its dictionary then. Since format
+    /// version 3.
+    CompressedKeys(Vec<(Row, Option<(u32, u32)>)>),
 }
 
 /// A key as it was at the compaction revision.

@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use engine::{Direction, Engine, Image, KeyMeta, KeyRange, Revision};
+use engine::{Direction, Engine, Image, KeyMeta, KeyRange, Revision, Value};
 
 use super::plan::has_reached;
 use super::{Piece, Row, Want, ends};
@@ -43,8 +43,14 @@ impl ImageSource {
         match want {
             Want::State => {
                 let (state, image) = self.state().await?;
+                let dictionaries: Vec<Bytes> =
+                    image.dictionaries().iter().map(|one| one.encoded().clone()).collect();
                 self.holds.show(member, ends(&state.home), image);
-                Ok(Piece::State(state.encode()))
+                Ok(if dictionaries.is_empty() {
+                    Piece::State(state.encode())
+                } else {
+                    Piece::StateWithDictionaries(state.encode(), dictionaries)
+                })
             }
             Want::Keys { revision, after, deleted } => {
                 let mut range = KeyRange::all();
@@ -57,7 +63,7 @@ impl ImageSource {
                 match image.revision() {
                     now if now > revision => Err(Error::Compacted),
                     now if now < revision => Err(Error::FutureRevision),
-                    _ => keys(&self.engine, &image, &range, deleted).await.map(Piece::Keys),
+                    _ => keys(&self.engine, &image, &range, deleted).await,
                 }
             }
             Want::Entries { group, from, to } => {
@@ -90,11 +96,15 @@ impl ImageSource {
         let read = |home: &HomeState| (self.memberships.stored_with(home.clone()), self.engine.image());
         let (state, image) = self.applied.read_consistent(read).await?;
         // A member whose state is behind its tables has no image yet.
+        // If it is only behind their compaction revision, its history may need dictionaries that are dropped.
+        let home = &state.home;
+        let image =
+            image.filter(|image| home.dictionaries.highest == 0 || image.revision() <= home.compacted.max(0));
         Ok((state, image.ok_or(Error::NoLeader)?))
     }
 }
 
-/// Values by key and revision, as far as they are there.
+/// The stored bytes of values by key and revision, as far as they are there.
 async fn values(engine: &Engine, wanted: &[(Bytes, (i64, u32))]) -> Result<Vec<Option<Bytes>>> {
     let _pin = engine.pin();
     let mut values = Vec::with_capacity(wanted.len());
@@ -105,7 +115,7 @@ async fn values(engine: &Engine, wanted: &[(Bytes, (i64, u32))]) -> Result<Vec<O
         }
         let found = engine.value_at(key, Revision { main: *main, sub: *sub })?;
         // One that is damaged here too may be whole elsewhere.
-        values.push(found.and_then(|value| engine.value(&value).ok()));
+        values.push(found.and_then(|value| engine.stored_value(&value).ok()));
         if at % STEP_VALUES == STEP_VALUES - 1 {
             tokio::task::yield_now().await;
         }
@@ -114,13 +124,18 @@ async fn values(engine: &Engine, wanted: &[(Bytes, (i64, u32))]) -> Result<Vec<O
 }
 
 /// The first keys of a range, with their values.
-async fn keys(engine: &Engine, image: &Image, range: &KeyRange, deleted: bool) -> Result<Vec<Row>> {
+async fn keys(engine: &Engine, image: &Image, range: &KeyRange, deleted: bool) -> Result<Piece> {
     let found = engine.keys_of(image, range, deleted, KEYS_MAX)?;
     let (mut rows, mut bytes) = (Vec::with_capacity(found.len()), 0);
     for KeyMeta { key, modified, create, version, lease, value } in found {
-        let value = value.map(|value| engine.value(&value)).transpose()?;
+        let compression =
+            value.as_ref().and_then(Value::compression).map(|it| (it.original_len(), it.dictionary()));
+        let value = value.map(|value| engine.stored_value(&value)).transpose()?;
         bytes += key.len() + value.as_ref().map_or(0, bytes::Bytes::len);
-        rows.push(Row { key, revision: (modified.main, modified.sub), create, version, lease, value });
+        rows.push((
+            Row { key, revision: (modified.main, modified.sub), create, version, lease, value },
+            compression,
+        ));
         if bytes >= BYTES_MAX {
             break;
         }
@@ -128,5 +143,9 @@ async fn keys(engine: &Engine, image: &Image, range: &KeyRange, deleted: bool) -
             tokio::task::yield_now().await;
         }
     }
-    Ok(rows)
+    Ok(if rows.iter().any(|(_, compression)| compression.is_some()) {
+        Piece::CompressedKeys(rows)
+    } else {
+        Piece::Keys(rows.into_iter().map(|(row, _)| row).collect())
+    })
 }

@@ -1,8 +1,10 @@
 //! The store that a member builds from a peer's image: keys first, then the log, then the state.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use bytes::Bytes;
+use engine::compression::{Compression, Dictionary};
 use engine::log::{Entry, GroupId, Kind, Record};
 use engine::{Applied, Engine, Revision, Space, Write};
 
@@ -35,8 +37,24 @@ impl Target {
         Target { engine, compacted, loader: Loader::default(), value_entries: 0, first: Reach::new() }
     }
 
-    /// Adds a key as of the compaction revision.
-    pub(super) async fn add(&mut self, row: Row) -> Result<()> {
+    /// Adds the encoded dictionaries of the image, before any key.
+    pub(super) fn add_dictionaries(&self, encoded: &[Bytes]) -> Result<()> {
+        for bytes in encoded {
+            let dictionary = Dictionary::decode(bytes).map_err(|error| malformed(error.0))?;
+            if self.engine.dictionaries().iter().any(|added| added.id() == dictionary.id()) {
+                return Err(malformed("dictionary id is used twice"));
+            }
+            self.engine.add_dictionary(Arc::new(dictionary));
+        }
+        Ok(())
+    }
+
+    /// Adds a key as of the compaction revision; `compression` is the original length and the dictionary of its value.
+    pub(super) async fn add(&mut self, row: Row, compression: Option<(u32, u32)>) -> Result<()> {
+        let checked = |(len, dictionary): (u32, u32)| {
+            Compression::new(len.into(), dictionary).ok_or_else(|| malformed("original length out of range"))
+        };
+        let compression = compression.map(checked).transpose()?;
         let Row { key, revision: (main, sub), create, version, lease, value } = row;
         if main > self.compacted {
             return Err(malformed("key is newer than the requested revision"));
@@ -46,7 +64,7 @@ impl Target {
             self.loader.add(attachment(lease, &key, revision, 1), None).map_err(Failure::There)?;
         }
         let write = Write { space: Space::Kv, key, revision, create, version, lease, weight, value: None };
-        self.loader.add(write, value).map_err(Failure::There)?;
+        self.loader.add(write, value.map(|value| (value, compression))).map_err(Failure::There)?;
         if self.loader.is_full() { self.write_keys().await } else { Ok(()) }
     }
 
@@ -120,6 +138,10 @@ impl Target {
             tracing::info!(entries, "kept the log entries that follow the snapshot");
         }
         self.engine.apply(&[], home.revision);
+        home.dictionaries
+            .current_in(&self.engine)
+            .map_err(|_| malformed("a current dictionary is missing"))?;
+        home.dictionaries.retire_in(&self.engine);
         self.flush(image.iter().map(|(group, last)| (*group, last.1)).collect(), stored.encode()).await?;
         Ok(log.note_end()?)
     }

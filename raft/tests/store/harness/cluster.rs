@@ -46,6 +46,8 @@ pub(crate) struct Cluster {
     pub(crate) spawners: Vec<Spawner>,
     /// The founders' replication factor.
     pub(crate) replication_factor: Option<u32>,
+    /// For the members that are opened from now on.
+    pub(crate) compression: engine::CompressionOptions,
     /// The number that each member's store has.
     stores: Vec<u64>,
     starts: u64,
@@ -98,6 +100,7 @@ impl Cluster {
             options: small(),
             spawners: Vec::new(),
             replication_factor: None,
+            compression: Default::default(),
             stores: (1..=members).collect(),
             starts: 0,
         }
@@ -138,7 +141,10 @@ impl Cluster {
 
     fn dialer(&self, id: u64) -> Dialer {
         let max = self.max_versions.get(&id).copied().unwrap_or(FormatVersion::NEWEST);
-        self.network.dialer(id).announcing(Build::default().with_max_version(max))
+        self.network
+            .dialer(id)
+            .announcing(Build::default().with_max_version(max))
+            .with_compression(self.compression.clone())
     }
 
     /// Has a member added, who does not come yet; gives its id.

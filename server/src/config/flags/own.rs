@@ -65,6 +65,14 @@ pub(crate) struct OwnFlags {
     /// set stores only its own keys, in at least one raft group. 0 means one set of all members.
     #[arg(long, default_value = "0")]
     pub(crate) replication_factor: Whole32,
+    /// Compress new values with zstd before they are replicated and stored, once the cluster version is 3. Clients see no difference.
+    /// Set it alike on all members.
+    #[arg(long, default_value = "true")]
+    pub(crate) value_compression: Switch,
+    /// Comma-separated key prefixes whose values are neither compressed nor used to train dictionaries. Kubernetes Secrets always are
+    /// excluded. Set it alike on all members.
+    #[arg(long, default_value = "")]
+    pub(crate) value_compression_exclude: Words,
     /// URLs to listen on for the read-only status page. Empty disables it. https URLs use the TLS settings of the client port.
     #[arg(long, default_value = "")]
     pub(crate) listen_status_urls: UrlList,

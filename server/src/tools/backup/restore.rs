@@ -74,6 +74,7 @@ pub fn restore_bumped(
         }
     };
     let target = (Arc::clone(&disk) as Arc<dyn engine::disk::Disk>, options, identity);
+    let archive = archive.compressing(settings.dialer.compression());
     let restored = archive.restore_bumped(revision, bump, target, &mut count).and_then(|revision| {
         finish_new(&disk).map_err(|error| raft::Error::Storage(error.to_string()))?;
         Ok(revision)

@@ -1,0 +1,74 @@
+//! The compressor that this member's evaluators share, with the current dictionaries of the applied state.
+
+use std::collections::VecDeque;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use engine::Engine;
+use engine::batch::{Encoder, Op};
+use engine::compression::{CompressionOptions, Compressor, Trained};
+use parking_lot::Mutex;
+use tokio::sync::Notify;
+
+use crate::state::Dictionaries;
+use crate::types::{Error, FormatVersion, Result};
+
+/// Trained dictionaries that wait to be proposed, at most. Training pauses meanwhile.
+const TRAINED_MAX: usize = 16;
+
+/// See the module's text.
+#[derive(Debug)]
+pub(crate) struct ValueCompression {
+    pub(crate) compressor: Compressor,
+    /// Whether the cluster version allows compressed values.
+    is_allowed: AtomicBool,
+    trained: Mutex<VecDeque<Trained>>,
+    /// Signalled when a dictionary is trained.
+    pub(crate) has_trained: Notify,
+}
+
+impl ValueCompression {
+    pub(crate) fn new(options: CompressionOptions) -> Self {
+        ValueCompression {
+            compressor: Compressor::new(options),
+            is_allowed: AtomicBool::new(false),
+            trained: Mutex::default(),
+            has_trained: Notify::new(),
+        }
+    }
+
+    /// Appends a transaction to a batch.
+    pub(crate) fn encode(&self, batch: &mut Encoder, ops: &[Op]) {
+        let is_allowed = self.is_allowed.load(Ordering::Acquire);
+        batch.compressed_txn(ops, |key, value| is_allowed.then(|| self.compressor.compress(key, value))?);
+    }
+
+    pub(crate) fn set_cluster_version(&self, version: FormatVersion) {
+        self.is_allowed.store(version >= FormatVersion::V3, Ordering::Release);
+    }
+
+    /// Follows the applied state. The engine has its writes and dictionaries.
+    ///
+    /// # Errors
+    /// [`Error::Storage`] if the engine lacks a current dictionary.
+    pub(crate) fn set_dictionaries(&self, dictionaries: &Dictionaries, engine: &Engine) -> Result<()> {
+        let current = dictionaries.current_in(engine);
+        let current =
+            current.map_err(|id| Error::Storage(format!("dictionary {id} is missing from the store")))?;
+        self.compressor.set_dictionaries(current);
+        dictionaries.retire_in(engine);
+        Ok(())
+    }
+
+    /// Trains a dictionary if that is due, which blocks for up to some tens of milliseconds.
+    pub(crate) fn train(&self) {
+        let has_room = self.trained.lock().len() < TRAINED_MAX;
+        if has_room && let Some(trained) = self.compressor.train() {
+            self.trained.lock().push_back(trained);
+            self.has_trained.notify_one();
+        }
+    }
+
+    pub(crate) fn take_trained(&self) -> Option<Trained> {
+        self.trained.lock().pop_front()
+    }
+}

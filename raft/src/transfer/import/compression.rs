@@ -1,0 +1,59 @@
+//! An import compresses values like a running cluster, so that a restored store fits where the original did.
+//!
+//! Dictionaries are trained between two changes, from all changes so far. So every founder gets the same ones, whatever its set. They go
+//! into the state directly: no member applies the imported log from its start.
+
+use engine::batch::Op;
+use engine::compression::{Compression, CompressionOptions, Compressor};
+
+use super::Import;
+use crate::state::{DictionaryNote, Effects};
+use crate::types::FormatVersion;
+
+impl Import {
+    /// Compresses the values that are added from now on. All founders must give the same options. Once a value is compressed, the store
+    /// has format version 3.
+    #[must_use]
+    pub fn compressing(self, options: CompressionOptions) -> Import {
+        Import { compressor: Compressor::new(options), ..self }
+    }
+
+    /// The bytes to store for a value that is in no batch; `None` if it is stored as it is.
+    pub(super) fn compress(&mut self, key: &[u8], value: &[u8]) -> Option<(Vec<u8>, Compression)> {
+        let compressed = self.compressor.compress(key, value)?;
+        // Another release of zstd may give other bytes, which members would take for divergence.
+        self.checksum.update(&compressed.0);
+        Some(compressed)
+    }
+
+    /// Appends a transaction to the batch.
+    pub(super) fn encode(&mut self, ops: &[Op]) {
+        self.batch.compressed_txn(ops, |key, value| self.compressor.compress(key, value));
+    }
+
+    /// Makes a new dictionary current, if one is due.
+    pub(super) fn train(&mut self) {
+        let Some(trained) = self.compressor.train() else { return };
+        if !self.compressor.accepts(&trained, &self.engine.dictionaries()) {
+            return;
+        }
+        let (home, mut effects) = (&mut self.stored.home, Effects::default());
+        let added = trained.with_id(home.dictionaries.highest + 1).expect("training has checked it");
+        self.checksum.update(added.encoded());
+        let note = DictionaryNote { supersedes: trained.supersedes, adds: Some(added.encoded().clone()) };
+        home.change_dictionaries(&note, &mut effects).expect("the compressor has the state's dictionaries");
+        effects.add_dictionaries_to(&self.engine);
+        self.compressor
+            .set_dictionaries(home.dictionaries.current_in(&self.engine).expect("they were added"));
+    }
+
+    /// After the last change.
+    pub(super) fn end_compression(&mut self) {
+        let home = &mut self.stored.home;
+        home.dictionaries.retire_in(&self.engine);
+        if self.compressor.stats().stored_bytes > 0 || home.dictionaries.highest > 0 {
+            home.cluster_version = home.cluster_version.max(FormatVersion::V3);
+            self.identity.require_format(FormatVersion::V3);
+        }
+    }
+}

@@ -1,0 +1,23 @@
+//! Requests to change the compression dictionaries. Since format version 3.
+
+use bytes::Bytes;
+use engine::compression::{DictionaryId, Trained};
+use serde::{Deserialize, Serialize};
+
+/// See the module's text.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) enum DictionaryChange {
+    /// Makes a trained dictionary current.
+    Add(#[serde(with = "TrainedFields")] Trained),
+    /// Supersedes a dictionary without a successor.
+    Remove(DictionaryId),
+}
+
+#[derive(Serialize, Deserialize)]
+#[serde(remote = "Trained")]
+struct TrainedFields {
+    prefix: Bytes,
+    supersedes: Option<DictionaryId>,
+    exclusions: u32,
+    content: Bytes,
+}

@@ -1,0 +1,287 @@
+//! Compressed values in a cluster: clients see the originals, and every member has the dictionaries that its values need.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use engine::check::Damage;
+use engine::disk::{Disk, MemoryDisk};
+use engine::{CompressionOptions, Space};
+use raft::request::Range;
+use raft::{Archive, Division, FormatVersion, Identity, Store};
+
+use crate::harness::cluster::Cluster;
+use crate::harness::division::{spread, three, watch_all};
+use crate::harness::{Server, bytes, config, delete, next, put, small};
+use crate::sets::{grow, move_range, start, unstarted, until};
+
+fn options() -> CompressionOptions {
+    let mut options = CompressionOptions::enabled();
+    options.training_bytes = 8 << 10;
+    options
+}
+
+/// 700 letters, of which all values share 600.
+fn value(number: usize) -> String {
+    let letter =
+        |seed: usize| char::from(b'a' + (crc32fast::hash(format!("{}", seed * seed).as_bytes()) % 16) as u8);
+    (0..600).chain((0..100).map(|at| 1000 + number * 100 + at)).map(letter).collect()
+}
+
+async fn compressing(mut cluster: Cluster) -> Cluster {
+    cluster.compression = options();
+    cluster.compare_ms = 5_000;
+    let cluster = start(cluster).await;
+    for id in 1..cluster.next_id() {
+        cluster.server(id).until_version_3().await;
+    }
+    cluster
+}
+
+fn dictionaries(store: &Store) -> Vec<u32> {
+    store.engine().dictionaries().iter().map(|kept| kept.id()).collect()
+}
+
+/// The dictionary of a key's value; `None` if it is not compressed.
+fn dictionary_of(store: &Store, key: &str) -> Option<u32> {
+    let engine = store.engine();
+    let meta = engine
+        .get(Space::Kv, key.as_bytes(), engine.revision())
+        .expect("it is readable")
+        .expect("it was put");
+    meta.value?.compression().map(|compression| compression.dictionary())
+}
+
+/// Puts the keys `PREFIX/000` to `PREFIX/099`, with pauses in which a dictionary can be trained.
+async fn write(server: &Server, prefix: &str) {
+    for number in 0..100 {
+        server.put(&format!("{prefix}/{number:03}"), &value(number)).await;
+        tokio::time::sleep(Duration::from_millis(20)).await;
+    }
+}
+
+async fn assert_readable(store: &Store, prefix: &str) {
+    let range = Range {
+        key: bytes(&format!("{prefix}/")),
+        range_end: bytes(&format!("{prefix}0")),
+        ..Range::default()
+    };
+    let found = store.range(range).await.expect("it is readable").answer.kvs;
+    assert!(
+        found.iter().map(|pair| pair.value.to_vec()).eq((0..100).map(|number| value(number).into_bytes()))
+    );
+}
+
+async fn assert_watched(stream: &mut raft::WatchStream, numbers: std::ops::Range<usize>) {
+    let mut values = Vec::new();
+    while values.len() < numbers.len() {
+        values.extend(next(stream).await.events.iter().map(|event| event.kv.value.to_vec()));
+    }
+    assert!(values.into_iter().eq(numbers.map(|number| value(number).into_bytes())));
+}
+
+fn dictionary_file(disk: &MemoryDisk, store: &Store) -> String {
+    let encoded = store.engine().dictionaries()[0].encoded().clone();
+    let has = |name: &String| {
+        disk.file_bytes(name).expect("it is listed").windows(encoded.len()).any(|part| *part == encoded)
+    };
+    disk.list()
+        .expect("names")
+        .into_iter()
+        .filter(|name| name.ends_with(".run"))
+        .find(has)
+        .expect("it is saved")
+}
+
+#[tokio::test(start_paused = true)]
+async fn reads_watches_restarts_and_new_members_get_the_original_values() {
+    for division in [Division::default(), three()] {
+        let mut cluster = compressing(Cluster::divided(3, &division)).await;
+        let mut live = watch_all(cluster.server(3), 0);
+        write(cluster.server(1), "b").await;
+        assert_watched(&mut live, 0..100).await;
+        drop(live);
+        let compacted = cluster.store(1).revision() - 30;
+        cluster.store(1).compact(compacted).await.unwrap();
+        // Members must have been connected for a while.
+        tokio::time::sleep(Duration::from_secs(6)).await;
+        let id = cluster.add(false).await.unwrap();
+        cluster.join(id).await;
+        cluster.joined(id).await;
+        cluster.kill(2).await;
+        cluster.disks[1] = cluster.disks[1].crash(1);
+        cluster.open(2).await;
+        cluster.joined(2).await;
+
+        for id in 1..=4 {
+            let store = cluster.store(id);
+            assert_readable(store, "b").await;
+            assert_eq!(
+                (dictionary_of(store, "b/000"), dictionary_of(store, "b/050")),
+                (Some(0), Some(1)),
+                "member {id}"
+            );
+            assert_watched(&mut watch_all(cluster.server(id), compacted), 69..100).await;
+        }
+        tokio::time::sleep(Duration::from_secs(20)).await;
+        assert_eq!(cluster.store(cluster.leader().await).damages(), (0, 0), "all members have the same");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn nothing_is_compressed_until_the_cluster_version_allows() {
+    let mut cluster = Cluster::new(3);
+    cluster.compression = options();
+    cluster.max_versions.insert(3, FormatVersion::V2);
+    let mut cluster = start(cluster).await;
+    write(cluster.server(1), "a").await;
+    assert_eq!((dictionary_of(cluster.store(1), "a/099"), dictionaries(cluster.store(1))), (None, vec![]));
+
+    cluster.kill(3).await;
+    cluster.max_versions.clear();
+    cluster.open(3).await;
+    cluster.server(1).until_version_3().await;
+    write(cluster.server(1), "b").await;
+    assert_eq!(dictionary_of(cluster.store(1), "b/099"), Some(1));
+    assert_readable(cluster.store(3), "a").await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_dictionary_outlives_its_removal_until_a_lagging_group_leader_has_seen_it() {
+    let cluster = compressing(Cluster::divided(3, &three())).await;
+    spread(&cluster).await;
+    write(cluster.server(2), "b").await;
+    // No table refers to the dictionary, and one short value keeps it current.
+    cluster.store(1).delete_range(delete("b/", "b0")).await.unwrap();
+    cluster.store(1).compact(cluster.server(1).put("b/short", "").await).await.unwrap();
+    cluster.store(1).defragment().await.unwrap();
+    let revision = cluster.server(1).delete("b/short").await;
+    tokio::time::sleep(Duration::from_millis(200)).await;
+
+    // Member 2 leads group 1, and hears nothing of the home group while that removes the dictionary.
+    cluster.network.hold(1, 2, true);
+    cluster.store(1).compact(revision).await.unwrap();
+    tokio::time::sleep(Duration::from_millis(1_400)).await;
+    let lagging = cluster.store(2).clone();
+    let late = tokio::spawn(async move { lagging.put(put("b/late", &value(7))).await });
+    until("the late put is applied", async || cluster.store(1).revision() > revision).await;
+    assert_eq!(dictionary_of(cluster.store(1), "b/late"), Some(1));
+    assert_eq!(cluster.server(1).get("b/late", 0).await.unwrap().value, value(7));
+    cluster.network.hold(1, 2, false);
+    late.abort();
+
+    // Group 2 has never written anything.
+    let revision = cluster.server(1).put("b/late", &value(8)).await;
+    assert_eq!(dictionary_of(cluster.store(1), "b/late"), Some(0));
+    cluster.store(1).compact(revision).await.unwrap();
+    for id in 1..=3 {
+        let store = cluster.store(id);
+        until("it is dropped", async || store.defragment().await.is_ok() && dictionaries(store).is_empty())
+            .await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_new_exclusion_ends_the_use_of_a_dictionary() {
+    let mut cluster = compressing(Cluster::new(1)).await;
+    write(cluster.server(1), "b").await;
+    cluster.kill(1).await;
+    cluster.compression = options().excluding("b/0");
+    cluster.open(1).await;
+    cluster.joined(1).await;
+    assert_readable(cluster.store(1), "b").await;
+
+    write(cluster.server(1), "b").await;
+    let store = cluster.store(1);
+    assert_eq!(dictionary_of(store, "b/099"), None);
+    store.compact(store.revision()).await.unwrap();
+    until("it is dropped", async || store.defragment().await.is_ok() && dictionaries(store).is_empty()).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn corrupt_values_and_dictionaries_are_repaired() {
+    let mut cluster = compressing(Cluster::new(3)).await;
+    write(cluster.server(1), "b").await;
+    cluster.server(1).put("b/odd", &value(5000)).await;
+    for _ in 0..8 {
+        write(cluster.server(1), "b").await;
+    }
+    let (store, disk) = (cluster.store(2).clone(), cluster.disks[1].clone());
+    let engine = store.engine();
+    let meta = engine.get(Space::Kv, b"b/odd", engine.revision()).unwrap().unwrap();
+    let frame = engine.stored_value(&meta.value.unwrap()).unwrap();
+    for name in disk.list().unwrap() {
+        if let Some(at) = disk.file_bytes(&name).unwrap().windows(frame.len()).position(|part| *part == frame)
+        {
+            disk.flip_bit(&name, at as u64 + 20, 1);
+        }
+    }
+    let range = || Range { key: bytes("b/odd"), serializable: true, ..Range::default() };
+    assert!(store.range(range()).await.unwrap_err().to_string().contains("corrupt data in"));
+    until("the value is repaired", async || store.range(range()).await.is_ok()).await;
+    assert_eq!(store.range(range()).await.unwrap().answer.kvs[0].value, value(5000));
+    cluster.server(1).delete("b/odd").await;
+
+    let file = dictionary_file(&disk, &store);
+    disk.flip_bit(&file, 100, 1);
+    store.heal(&Damage { file: file.clone(), offset: 100, reason: "checksum mismatch".to_owned() });
+    until("the dictionary is rewritten", async || disk.file_bytes(&file).is_none()).await;
+
+    let file = dictionary_file(&disk, &store);
+    drop(store);
+    cluster.kill(2).await;
+    disk.remove(&file).unwrap();
+    let reason = engine::Engine::open(Arc::new(disk), small()).unwrap_err();
+    assert!(reason.to_string().contains(&file), "{reason}");
+    assert_eq!(cluster.renew(2, &reason).await, Ok(true));
+    cluster.join(2).await;
+    cluster.joined(2).await;
+    assert_readable(cluster.store(2), "b").await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn values_move_to_a_new_set_and_stay_compressed() {
+    let mut cluster = compressing(unstarted()).await;
+    write(cluster.server(1), "x").await;
+    let mut history = watch_all(cluster.server(2), 1);
+    assert_watched(&mut history, 0..100).await;
+    drop(history);
+    let set = grow(&mut cluster).await;
+    let group = crate::sets::set(&cluster, set).await.groups[0];
+    move_range(&cluster, "x", group).await;
+    for id in [1, 4, 7] {
+        assert_readable(cluster.store(id), "x").await;
+    }
+    assert_eq!(dictionary_of(cluster.store(7), "x/000"), Some(1));
+    let bytes = crate::sets::set(&cluster, set).await.live_bytes;
+    assert!((5_000..20_000).contains(&bytes), "placement counts {bytes} of 70,000 bytes");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_restore_compresses_alike_on_every_founder() {
+    let mut cluster = compressing(Cluster::new(1)).await;
+    for _ in 0..2 {
+        write(cluster.server(1), "b").await;
+    }
+    let revision = cluster.store(1).revision();
+    cluster.store(1).compact(revision - 50).await.unwrap();
+    cluster.store(1).flush().await.unwrap();
+    cluster.kill(1).await;
+
+    let restore = |options: CompressionOptions| {
+        let archive =
+            Archive::open(Arc::new(cluster.disks[0].crash(1)), small()).unwrap().compressing(options);
+        let disk = MemoryDisk::new();
+        archive.restore(revision, (Arc::new(disk.clone()), small(), config().identity), &mut || ()).unwrap();
+        (Identity::load(&disk).unwrap().unwrap(), disk)
+    };
+    let ((first, disk), (second, _), (plain, _)) =
+        (restore(options()), restore(options()), restore(CompressionOptions::default()));
+    assert_eq!(first.origin.cluster_id, second.origin.cluster_id);
+    assert_ne!(first.origin.cluster_id, plain.origin.cluster_id, "their stores would differ");
+    assert_eq!((first.format_version(), plain.format_version()), (FormatVersion::V3, FormatVersion::V2));
+
+    let server = Server::open(&disk).await;
+    assert_readable(&server.store, "b").await;
+    assert_eq!(["b/040", "b/099"].map(|key| dictionary_of(&server.store, key)), [Some(1); 2]);
+    assert_watched(&mut watch_all(&server, revision - 9), 90..100).await;
+}

@@ -1,0 +1,52 @@
+//! Compression of values.
+
+use prometheus::core::{Collector, Desc};
+use prometheus::proto::{MetricFamily, MetricType};
+use raft::Store;
+
+use super::family::{Table, descriptions, families};
+
+const ORIGINAL: &str = "keelson_compression_original_bytes_total";
+const STORED: &str = "keelson_compression_stored_bytes_total";
+const TABLE: &Table = &[
+    (
+        ORIGINAL,
+        MetricType::COUNTER,
+        "Bytes of the values that this member has compressed as a leader, before compression.",
+    ),
+    (STORED, MetricType::COUNTER, "Bytes of the same values after compression."),
+    (
+        "keelson_compression_dictionaries",
+        MetricType::GAUGE,
+        "Compression dictionaries that this member stores. At 256, no more are added.",
+    ),
+];
+
+/// Reads the store on every scrape.
+#[derive(Clone)]
+pub(super) struct CompressionCollector {
+    store: Store,
+    descriptions: Vec<Desc>,
+}
+
+impl CompressionCollector {
+    pub(super) fn new(store: Store) -> Self {
+        CompressionCollector { store, descriptions: descriptions(TABLE) }
+    }
+}
+
+impl Collector for CompressionCollector {
+    fn desc(&self) -> Vec<&Desc> {
+        self.descriptions.iter().collect()
+    }
+
+    fn collect(&self) -> Vec<MetricFamily> {
+        let stats = self.store.compression_stats();
+        let value = |name| match name {
+            ORIGINAL => stats.original_bytes,
+            STORED => stats.stored_bytes,
+            _ => self.store.engine().dictionaries().len() as u64,
+        };
+        families(TABLE, |name| Some(value(name) as f64))
+    }
+}
