@@ -84,6 +84,9 @@ pub struct RunArguments {
     /// Add a noisy client and heartbeats, under a small admission policy.
     #[arg(long)]
     pub noisy: bool,
+    /// Let members compress values, with small training periods.
+    #[arg(long, conflicts_with = "noisy")]
+    pub compression: bool,
     /// Disable fault injection.
     #[arg(long)]
     pub calm: bool,
@@ -116,6 +119,9 @@ pub struct SeedsArguments {
     /// Add a noisy client and heartbeats, under a small admission policy.
     #[arg(long)]
     pub noisy: bool,
+    /// Let members compress values, with small training periods.
+    #[arg(long, conflicts_with = "noisy")]
+    pub compression: bool,
     /// Number of parallel processes; defaults to the number of cores.
     #[arg(long)]
     pub jobs: Option<usize>,

@@ -51,6 +51,7 @@ pub(crate) fn run(arguments: &SeedsArguments) -> ExitCode {
                         vec!["run", "--seed", &seed_text, "--members", members, "--groups", groups];
                     let sets = arguments.sets.to_string();
                     words.extend(arguments.noisy.then_some("--noisy"));
+                    words.extend(arguments.compression.then_some("--compression"));
                     if arguments.sets > 1 {
                         words.extend(["--sets", &sets]);
                     }
@@ -75,6 +76,9 @@ pub(crate) fn run(arguments: &SeedsArguments) -> ExitCode {
     } else {
         summary.coverage.below_floor(summary.seeds, arguments.members, arguments.groups)
     };
+    if arguments.compression {
+        summary.below_floor.extend(summary.coverage.below_compression_floor(summary.seeds));
+    }
     let is_judged = |guarantee: &&&str| arguments.members == 1 || !OF_ONE_MEMBER.contains(*guarantee);
     let recovers = |seed| !arguments.noisy && Plan::is_recovery(seed, arguments.members);
     let of_histories = if arguments.seeds.clone().all(recovers) { &[][..] } else { &GUARANTEES };

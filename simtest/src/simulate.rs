@@ -22,6 +22,7 @@ pub(crate) fn run(arguments: &RunArguments) -> ExitCode {
     let plan =
         draw(arguments.seed, arguments.members).with_groups(arguments.groups).with_sets(arguments.sets);
     let plan = if arguments.noisy { plan.with_noise() } else { plan };
+    let plan = Plan { compresses: arguments.compression, ..plan };
     if let Some(path) = &arguments.plan
         && let Err(error) = store(&plan, path)
     {

@@ -137,6 +137,14 @@ fn heartbeats_pass_a_noisy_client_on_three_members() {
 }
 
 #[test]
+fn a_member_restarts_with_its_dictionaries_in_a_world_with_compression() {
+    let report = simtest(&["run", "--seed", "1", "--compression"]);
+    for what in ["compressed_bytes", "dictionaries_added", "starts_with_dictionaries"] {
+        assert!(report["coverage"][what].as_u64() > Some(0), "no {what}: {}", report["coverage"]);
+    }
+}
+
+#[test]
 fn heartbeats_pass_a_noisy_client_on_three_groups() {
     let coverage = short_noisy_world(3, 3, None);
     assert!(

@@ -37,10 +37,15 @@ pub(crate) fn permille(random: &mut StdRng, times: u32) -> bool {
 }
 
 /// A value like no other: `number` and then filling, `len` bytes or a little more.
+///
+/// The filling is words of 16 letters. Two of three are shared with values of nearby numbers, so a dictionary helps, and goes out of date.
 pub(crate) fn value(number: u64, len: usize) -> Bytes {
     let mut value = format!("{number:x}.").into_bytes();
     while value.len() < len {
-        value.push(b'a' + (value.len() % 26) as u8);
+        let at = value.len() as u64 / 16;
+        let seed = if at % 3 == 2 { !(number << 16 | at) } else { ((number / 4096) << 16) | (at % 24) };
+        let letters = StdRng::seed_from_u64(seed).random::<[u8; 16]>().map(|byte| b'a' + byte % 16);
+        value.extend_from_slice(&letters[..letters.len().min(len - value.len())]);
     }
     Bytes::from(value)
 }

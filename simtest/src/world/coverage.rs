@@ -98,6 +98,14 @@ const NOISY_FLOORS: [(&str, u64); 6] = [
     ("flood_puts_over_the_heartbeat_bound", 10_000),
 ];
 
+/// The same of worlds with compression, beside those of their shape. Each member counts.
+const COMPRESSION_FLOORS: [(&str, u64); 4] = [
+    ("compressed_bytes", 10_000_000),
+    ("dictionaries_added", 1_000),
+    ("dictionaries_dropped", 200),
+    ("starts_with_dictionaries", 1_000),
+];
+
 /// Fewer seeds than these say nothing about floors.
 const SEEDS_MIN: u64 = 100;
 
@@ -127,6 +135,12 @@ impl Coverage {
     #[must_use]
     pub fn below_set_floor(&self, seeds: u64) -> Vec<String> {
         self.below(seeds, FLOORS.iter().chain(&SET_FLOORS))
+    }
+
+    /// What else happened too rarely in worlds with compression.
+    #[must_use]
+    pub fn below_compression_floor(&self, seeds: u64) -> Vec<String> {
+        self.below(seeds, COMPRESSION_FLOORS.iter())
     }
 
     fn below<'a>(&self, seeds: u64, floors: impl Iterator<Item = &'a (&'a str, u64)>) -> Vec<String> {

@@ -22,6 +22,8 @@ pub(super) struct Leaders {
     across: Vec<(u64, u64)>,
     /// And of its range reconciler's actions.
     range_actions: Vec<[u64; COVERAGE.len()]>,
+    /// And of its compression.
+    compression: Vec<super::compression::Progress>,
 }
 
 impl Leaders {
@@ -33,6 +35,11 @@ impl Leaders {
             let now = member.told().mended;
             coverage.count_if("rot_healed", now > *mended);
             *mended = now;
+        }
+        self.compression.resize(members.len(), Default::default());
+        for (member, known) in members.iter().zip(&mut self.compression) {
+            let now = member.told().compression;
+            now.count_since(std::mem::replace(known, now), coverage);
         }
         self.across.resize(members.len(), (0, 0));
         for (member, known) in members.iter().zip(&mut self.across) {

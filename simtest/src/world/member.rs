@@ -17,6 +17,7 @@ use server::serve::{
 };
 use tokio::task::JoinSet;
 
+use super::compression::Progress;
 use super::dice::Dice;
 use super::network::{Host, Listener, Network, Port};
 use super::noise::Noise;
@@ -43,6 +44,7 @@ pub(super) struct Told {
     pub(super) differ: u64,
     /// Transactions over several groups that it decided, and those that it lost with its leadership.
     pub(super) across: (u64, u64),
+    pub(super) compression: Progress,
     /// Actions of its range reconciler, by kind.
     pub(super) range_actions: [u64; range_policy::COVERAGE.len()],
 }
@@ -160,8 +162,15 @@ async fn tell(store: Store, wire: Arc<Wire>) {
         let cuts = store.engine().log().metrics().cuts;
         let (mended, differ) = store.damages();
         let (leads_in, across) = (leads.then_some(status.raft_term), store.across_groups());
-        *wire.told.lock() =
-            Told { leads_in, cuts, mended, differ, across, range_actions: range_policy::actions(&store) };
+        *wire.told.lock() = Told {
+            leads_in,
+            cuts,
+            mended,
+            differ,
+            across,
+            compression: Progress::of(&store),
+            range_actions: range_policy::actions(&store),
+        };
     }
 }
 

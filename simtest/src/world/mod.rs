@@ -13,6 +13,7 @@
 //! * One thread runs it all, and one process runs one world: what libraries keep for a thread or a process would else
 //!   carry over.
 
+mod compression;
 mod computer;
 mod coverage;
 mod dice;
@@ -285,8 +286,9 @@ impl World {
         let sets = (plan.sets > 1).then(|| Sets::new(access.bursts.clone(), trace.clone()));
         let member = |host: Host| {
             let mut settings = settings_of(plan, host);
-            settings.dialer =
-                member::dialer(&network, host).with_replication_factor(settings.dialer.replication_factor());
+            settings.dialer = member::dialer(&network, host)
+                .with_replication_factor(settings.dialer.replication_factor())
+                .with_compression(compression::options(plan, host));
             let dice = if host == 1 { dice.apart(3) } else { dice.apart(1_000 + host as u64) };
             let founds = host <= plan.founders();
             Computer::new(host, founds, settings, plan.disk, dice, network.clone(), trace.clone())

@@ -46,6 +46,9 @@ pub struct Plan {
     /// Whether a small admission policy is set, and further clients flood the members and send heartbeats. Not with `recovers`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub noisy: bool,
+    /// Whether members compress values.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub compresses: bool,
     /// What clients ask.
     pub profile: Profile,
     /// The operations of each client.
@@ -440,6 +443,7 @@ impl Plan {
             moves_ranges: false,
             recovers: false,
             noisy: false,
+            compresses: false,
             profile,
             clients: clients.collect(),
             watchers: 3,
