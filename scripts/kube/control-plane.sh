@@ -8,7 +8,8 @@
 #   control-plane.sh down            stop what `up` started (by pid)
 # env: PEERS (default ~/.cache/keelson-peers) has the programs in bin/, RUN ($PEERS/kube/run) gets keys, logs and pids.
 #      APIPORT=26443 is the first of four ports. ETCD=start starts etcd too, at ETCDPORT=32379. NODES=10, REPLICAS=5, KUBECTL,
-#      KWOK_VERSION=0.8.0; APISERVER_EXTRA and KWOK_EXTRA are further flags. With APISERVER_ONLY=1, `up` starts nothing else.
+#      KWOK_VERSION=0.8.0; APISERVER_EXTRA and KWOK_EXTRA are further flags. With APISERVER_ONLY=1, `up` starts nothing else;
+#      KWOK=off leaves out kwok alone.
 # --advertise-address must not be loopback with the lease reconciler: 192.0.2.1 (TEST-NET-1) is only published, never dialled.
 set -euo pipefail
 # shellcheck source=scripts/lib.sh
@@ -66,7 +67,7 @@ components() { # controller-manager, scheduler, kwok: whichever is built and not
   k create clusterrolebinding kcm-admin --clusterrole=cluster-admin --user=system:kube-controller-manager >/dev/null 2>&1 || true
   [ -x "$BIN/kube-scheduler" ] && ! running kube-scheduler && bg kube-scheduler "$BIN/kube-scheduler" --kubeconfig=pki/sched.kubeconfig --authentication-kubeconfig=pki/sched.kubeconfig --authorization-kubeconfig=pki/sched.kubeconfig \
     --bind-address=127.0.0.1 --secure-port=$((APIPORT+2)) --leader-elect=true
-  if [ -x "$BIN/kwok" ] && ! running kwok; then
+  if [ "${KWOK:-}" != off ] && [ -x "$BIN/kwok" ] && ! running kwok; then
     # The stages are in kwok's source, which scripts/peers/kwok.sh left in Go's module cache.
     local M
     M=$(go env GOMODCACHE)/sigs.k8s.io/kwok@v${KWOK_VERSION:-0.8.0}
