@@ -3,9 +3,9 @@
 //! It shares no code with the store, on purpose: what it says of Keelson it says of etcd by the same means.
 //! One thread: a current-thread runtime, so that the client costs little on a machine that the server shares.
 //!
-//! Reading order: [`cli`], [`client`] (gRPC on h2), [`load`] (throughput and latency), [`watch`] (fan-out),
-//! [`beside`] (puts beside background work), [`kube`] (a cluster), [`rounds`] (kill -9 and the checker), [`compare`] (etcd and Keelson in turn),
-//! [`scale_out`] (3, 6 and 9 members), [`commands`] (each subcommand put together).
+//! Reading order: [`cli`], [`client`] (gRPC on h2), [`values`] (Kubernetes objects), [`load`] (throughput and latency),
+//! [`watch`] (fan-out), [`beside`] (puts beside background work), [`kube`] (a cluster), [`rounds`] (kill -9 and the checker),
+//! [`compare`] (etcd and Keelson in turn), [`scale_out`] (3, 6 and 9 members), [`commands`] (each subcommand put together).
 
 mod beside;
 mod cli;
@@ -17,6 +17,7 @@ mod kube;
 mod load;
 mod rounds;
 mod scale_out;
+mod values;
 mod watch;
 
 use std::process::ExitCode;

@@ -63,7 +63,7 @@ split() {
   set_range_policy "{$COMMON, \"split_writes_per_second\": 1000000}"
   # A node stands for 200 kB, mostly of pods.
   run_load kubemix kubemix --endpoint "$(client_url 1)" --nodes $((5 * MEGABYTES)) --pods-by-node 50 --seconds 30 \
-    --churn "$(jq -n "$MEGABYTES / 200")"
+    --values random --churn "$(jq -n "$MEGABYTES / 200")"
   start_writer /registry/pods/namespace-000/writer- 20
   wait_for "all ranges within 8 MiB" "$TIMEOUT" yes all_within $THRESHOLD
   stop_writer

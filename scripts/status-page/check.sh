@@ -26,7 +26,7 @@ await "$CLUSTER_PID" has_version_3
 "$SERVER" policy set - --endpoints "$(client_url 1)" >/dev/null \
   <<<'{"quotas": [{"prefix": "/registry/secrets/", "soft_bytes": 16777216, "hard_bytes": 67108864}]}'
 
-"$LOAD" kubemix --endpoint "$(client_url 1)" --nodes "$NODES" --reads 5 --seconds $((LOAD_SECONDS + 600)) >"$DIR/kubemix.log" 2>&1 &
+"$LOAD" kubemix --endpoint "$(client_url 1)" --nodes "$NODES" --reads 5 --values random --seconds $((LOAD_SECONDS + 600)) >"$DIR/kubemix.log" 2>&1 &
 HELPERS+=($!)
 # It starts by deleting /registry/, and watches once it has written its objects.
 has_watchers() { [ "$(metric_sum etcd_debugging_mvcc_watcher_total '' 1)" -gt 0 ]; }

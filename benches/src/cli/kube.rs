@@ -6,6 +6,7 @@ use super::positive;
 use crate::client::Endpoint;
 use crate::kube::run::Storm;
 use crate::load::process::Processes;
+use crate::values::Content;
 
 /// Options of `kubemix`.
 #[derive(Debug, Args)]
@@ -49,6 +50,9 @@ pub(crate) struct KubeArgs {
     /// Duration of the run in seconds.
     #[arg(long, default_value_t = 30.0, value_parser = positive)]
     pub(crate) seconds: f64,
+    /// What the values are.
+    #[arg(long, value_enum, default_value_t = Content::Realistic)]
+    pub(crate) values: Content,
     /// Random seed for names, sizes, values and arrival times.
     #[arg(long, default_value_t = 1)]
     pub(crate) seed: u64,

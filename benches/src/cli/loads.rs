@@ -9,7 +9,9 @@ use crate::client::{Endpoint, Failure};
 use crate::load::driver::{Limit, Plan};
 use crate::load::mixture::Weights;
 use crate::load::pages::Choice;
+use crate::load::payload::{Values, slot_random};
 use crate::load::process::Processes;
+use crate::values::Content;
 
 /// Seconds of a load when neither --total nor --seconds is given.
 const SECONDS_DEFAULT: f64 = 5.0;
@@ -48,7 +50,10 @@ pub(crate) struct LoadArgs {
     /// Key size in bytes.
     #[arg(long, default_value_t = 60)]
     pub(crate) key_size: usize,
-    /// Value size in bytes. Values are random and incompressible.
+    /// What the values are. Realistic ones are pods of about 6 KB, one for each key.
+    #[arg(long, value_enum, default_value_t = Content::Random)]
+    pub(crate) values: Content,
+    /// Size of a random value in bytes.
     #[arg(long, default_value_t = 1024)]
     pub(crate) value_size: usize,
     /// Number of distinct keys.
@@ -66,6 +71,25 @@ pub(crate) struct LoadArgs {
 }
 
 impl LoadArgs {
+    /// The values that the options make.
+    pub(crate) fn values(&self) -> Values {
+        match self.values {
+            Content::Realistic => Values::pods(self.seed),
+            Content::Random => Values::new(self.value_size, self.seed),
+        }
+    }
+
+    /// Bytes of a key and a value; of realistic values, the mean of a sample.
+    pub(crate) fn row_bytes(&self) -> usize {
+        const SAMPLE: u64 = 1000;
+        if self.values == Content::Random {
+            return self.key_size + self.value_size;
+        }
+        let (values, mut random) = (self.values(), slot_random(self.seed, 0));
+        let bytes: usize = (0..SAMPLE).map(|at| values.of_key(at % self.keys, &mut random).len()).sum();
+        self.key_size + bytes / SAMPLE as usize
+    }
+
     /// The plan that the options make; `total` is the number of operations where nothing is said.
     pub(crate) fn plan(&self, total: Option<u64>) -> Plan {
         let limit = match (self.total, self.seconds, total) {

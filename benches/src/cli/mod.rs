@@ -2,6 +2,7 @@
 
 mod beside;
 mod compare;
+mod compression;
 mod kube;
 mod loads;
 mod scale_out;
@@ -13,6 +14,7 @@ use clap::{Parser, Subcommand};
 
 pub(crate) use beside::BesideArgs;
 pub(crate) use compare::CompareArgs;
+pub(crate) use compression::{CompressionArgs, RatiosArgs};
 pub(crate) use kube::KubeArgs;
 pub(crate) use loads::{
     CountArgs, FillArgs, GetArgs, ListArgs, LoadArgs, LoginArgs, MixedArgs, PageArgs, PutArgs, StreamArgs,
@@ -42,6 +44,8 @@ Examples:
     keelson-load kubemix --nodes 5000 --apiservers 2 --seconds 60 --storm restart --server-pid $(pidof etcd)
   Keelson beside etcd: the puts, and pages and counts of stores of two sizes; five rounds of each:
     keelson-load compare 'put*' count 'page*' --keys 100000,1000000
+  What does value compression save, and what does it cost?
+    keelson-load compression --members 3
   What does each member do and hold, in clusters of one, two and three replica sets?
     keelson-load scale-out
   Does an acknowledged write survive kill -9? Fresh data directory, 20 rounds:
@@ -95,6 +99,10 @@ pub(crate) enum Command {
     Kubemix(KubeArgs),
     /// Benchmark etcd and Keelson in alternating rounds; writes medians, spreads and ratios as a table and plots.
     Compare(CompareArgs),
+    /// Measure bytes written, sent and stored, CPU and latency: of etcd, and of Keelson with value compression on and off.
+    Compression(CompressionArgs),
+    /// Print how well the realistic values compress by resource, and those of a real control plane.
+    Ratios(RatiosArgs),
     /// Give 3, 6 and 9 members in replica sets the same load; writes the cost per member and the capacity as a table and a plot.
     ScaleOut(ScaleOutArgs),
     /// Measure the time from server start to the first linearizable read, then kill the server.
@@ -166,6 +174,7 @@ mod tests {
             ("beside", "beside what"),
             ("beside --background lease --pieces 0", "no lease"),
             ("kubemix --nodes 0", "no cluster"),
+            ("compression --members 0", "no cluster"),
             ("compare --rounds 0", "nothing to compare"),
             ("watch --watchers 0", "nobody watches"),
             ("watch --value-size 15", "no room for the stamp"),

@@ -9,7 +9,7 @@ use crate::beside::run::{self, Options};
 use crate::cli::BesideArgs;
 use crate::client::Failure;
 use crate::load::driver::{Limit, Plan};
-use crate::load::payload::{Keys, Values};
+use crate::load::payload::Keys;
 
 /// Puts a second when --rate is not given.
 const RATE_DEFAULT: f64 = 2000.0;
@@ -45,7 +45,7 @@ pub(super) async fn beside(args: &BesideArgs) -> Result<bool, Failure> {
             seed: load.seed,
         },
         keys: Keys::new(&load.prefix, load.key_size, load.keys)?,
-        values: Values::new(load.value_size, load.seed),
+        values: load.values(),
         seed: load.seed,
         server_pid: load.server_pid.clone(),
     })

@@ -21,7 +21,7 @@ const BY_SIZE: &[(&str, &str)] = &[
 ];
 
 /// Where etcd is if nobody says.
-fn etcd_default() -> PathBuf {
+pub(super) fn etcd_default() -> PathBuf {
     let peers = std::env::var_os("PEERS").map(PathBuf::from);
     let home = std::env::var_os("HOME").map(PathBuf::from).unwrap_or_default();
     peers.unwrap_or_else(|| home.join(".cache/keelson-peers")).join("bin/etcd")

@@ -37,6 +37,7 @@ pub(super) async fn kubemix(args: &KubeArgs) -> Result<bool, Failure> {
         storm: args.storm,
         stretch: args.every.map(Duration::from_secs_f64),
         seed: args.seed,
+        content: args.values,
         server_pid: args.server_pid.clone(),
     })
     .await?;

@@ -15,7 +15,7 @@ use crate::load::driver;
 use crate::load::known::KnownRevisions;
 use crate::load::mixture::{self, Mixture};
 use crate::load::pages::{Pages, Read};
-use crate::load::payload::{Keys, Values, slot_random};
+use crate::load::payload::{Keys, slot_random};
 use crate::load::work::{Count, Fill, Get, List, Login, Put, Update};
 use crate::rounds::server::head_revision;
 
@@ -24,7 +24,7 @@ fn keys(args: &LoadArgs) -> Result<Keys, Failure> {
 }
 
 pub(super) async fn put(PutArgs { load: args, lease }: &PutArgs) -> Result<bool, Failure> {
-    let (keys, values) = (keys(args)?, Values::new(args.value_size, args.seed));
+    let (keys, values) = (keys(args)?, args.values());
     let make = |slot| Put {
         keys: keys.clone(),
         values: values.clone(),
@@ -37,7 +37,7 @@ pub(super) async fn put(PutArgs { load: args, lease }: &PutArgs) -> Result<bool,
 
 pub(super) async fn txn_update(args: &LoadArgs) -> Result<bool, Failure> {
     check_slots(args)?;
-    let (keys, values) = (keys(args)?, Values::new(args.value_size, args.seed));
+    let (keys, values) = (keys(args)?, args.values());
     let known = Rc::new(KnownRevisions::read(&args.endpoint, &keys, all_keys(args)).await?);
     let plan = args.plan(None);
     let slots = plan.slots() as u64;
@@ -149,7 +149,7 @@ const MIXED_PAGE_ROWS: i64 = 500;
 pub(super) async fn mixed(args: &MixedArgs) -> Result<bool, Failure> {
     let load = &args.load;
     check_slots(load)?;
-    let (keys, values) = (keys(load)?, Values::new(load.value_size, load.seed));
+    let (keys, values) = (keys(load)?, load.values());
     let known = Rc::new(KnownRevisions::read(&load.endpoint, &keys, all_keys(load)).await?);
     let plan = load.plan(None);
     let slots = plan.slots() as u64;
@@ -209,7 +209,7 @@ fn all_keys(args: &LoadArgs) -> wire::RangeRequest {
 
 pub(super) async fn fill(args: &FillArgs) -> Result<bool, Failure> {
     let load = &args.load;
-    let (keys, values) = (keys(load)?, Values::new(load.value_size, load.seed));
+    let (keys, values) = (keys(load)?, load.values());
     let next = Rc::new(Cell::new(0));
     let make = |slot| Fill {
         keys: keys.clone(),

@@ -1,9 +1,11 @@
 //! Each subcommand put together from options, work, driver and report.
 //!
-//! Reading order: this file (which subcommand is where), [`loads`], [`watch`], [`beside`], [`kube`], [`compare`], [`scale_out`], [`servers`].
+//! Reading order: this file (which subcommand is where), [`loads`], [`watch`], [`beside`], [`kube`], [`compare`], [`compression`],
+//! [`scale_out`], [`servers`].
 
 mod beside;
 mod compare;
+mod compression;
 mod kube;
 mod loads;
 mod scale_out;
@@ -42,6 +44,8 @@ pub(crate) async fn run(command: Command) -> Result<bool, Failure> {
         Command::Unread(args) => unread::unread(&args).await,
         Command::Kubemix(args) => kube::kubemix(&args).await,
         Command::Compare(args) => compare::compare(&args).await,
+        Command::Compression(args) => compression::compression(&args).await,
+        Command::Ratios(args) => compression::ratios(&args),
         Command::ScaleOut(args) => scale_out::scale_out(&args).await,
         Command::StartTime(args) => servers::start_time(&args).await,
         Command::KillRounds(args) => servers::kill_rounds(args).await,
@@ -66,7 +70,8 @@ async fn measure<W: Work + 'static>(
     }
     let meter = Meter::start(args.server_pid.as_ref())?;
     let tally = driver::drive(plan, &connections, make).await?;
-    let report = Report::new(name, plan, args.key_size + args.value_size, &tally, &meter.stop()?, extra());
+    let used = meter.stop()?;
+    let report = Report::new(name, plan, args.row_bytes(), &tally, &used, extra());
     print(&report, args.json, Report::text)?;
     Ok(report.errors == 0)
 }

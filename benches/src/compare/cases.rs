@@ -438,7 +438,7 @@ fn all(seconds: f64, sizes: &[u64]) -> Vec<Group> {
                 case(
                     "long-cluster",
                     "a minute of a Kubernetes cluster of 50,000 nodes and 2,000,000 pods, one API server",
-                    "kubemix --nodes 50000 --pods-by-node 40 --churn 20 --seconds 60",
+                    "kubemix --nodes 50000 --pods-by-node 40 --churn 20 --seconds 60 --values random",
                     figures::CLUSTER,
                 ),
                 case(

@@ -67,7 +67,7 @@ impl Options {
 }
 
 /// What a program says of itself: the line with its own name, else the first.
-fn version(program: &Program) -> Result<String, Failure> {
+pub(super) fn version(program: &Program) -> Result<String, Failure> {
     let output = Command::new(&program.binary)
         .arg("--version")
         .output()
@@ -194,7 +194,7 @@ pub(crate) async fn run(
     Ok(comparison)
 }
 
-fn remove(directory: &Path) -> Result<(), Failure> {
+pub(super) fn remove(directory: &Path) -> Result<(), Failure> {
     match fs::remove_dir_all(directory) {
         Err(error) if error.kind() != std::io::ErrorKind::NotFound => Err(error.into()),
         _ => Ok(()),

@@ -244,7 +244,7 @@ async fn kills(
 }
 
 /// Compacts all history away, and waits until its space is back.
-async fn compact(port: u16) -> Result<(), Failure> {
+pub(super) async fn compact(port: u16) -> Result<(), Failure> {
     let endpoint = endpoint(port);
     let mut connection = Connection::open(&endpoint).await?;
     let request = CompactionRequest { revision: head_revision(&endpoint).await?, physical: true };
@@ -253,7 +253,7 @@ async fn compact(port: u16) -> Result<(), Failure> {
 }
 
 /// Bytes that a directory takes on the disk.
-fn disk_bytes(directory: &Path) -> u64 {
+pub(super) fn disk_bytes(directory: &Path) -> u64 {
     const BLOCK_BYTES: u64 = 512;
     let Ok(entries) = fs::read_dir(directory) else { return 0 };
     entries

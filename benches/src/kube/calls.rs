@@ -7,14 +7,13 @@ use bytes::Bytes;
 use prost::Message;
 use rand::rngs::StdRng;
 
-use super::objects::{Names, Object, Objects, RESOURCES, Resource};
+use super::objects::{Contents, Names, Object, Objects, RESOURCES, Resource};
 use super::tally::{Tally, add};
 use crate::client::fields::{Fields, range_answer};
 use crate::client::stream::answers;
 use crate::client::wire::{self, RangeRequest, RequestOp, frame, path, prefix_end};
 use crate::client::{Connection, Failure};
 use crate::clock;
-use crate::load::payload::Values;
 use crate::watch::crowd::Seen;
 use crate::watch::stamp::stamped;
 
@@ -35,8 +34,8 @@ pub(crate) struct Callers {
     pub(crate) objects: Vec<Objects>,
     /// Makes names.
     pub(crate) names: Names,
-    /// Values, cut to size.
-    pub(crate) values: Values,
+    /// Makes values.
+    pub(crate) contents: Rc<Contents>,
     /// All chance but that of the arrivals.
     pub(crate) random: RefCell<StdRng>,
     /// The watchers' clock, which stamps values.
@@ -116,7 +115,7 @@ impl Callers {
 
     /// Creates or updates an object; `expected` is the revision sent.
     pub(crate) async fn put(&self, kind: &'static str, object: &Object, expected: i64, lease: i64) -> bool {
-        let value = self.values.pick_sized(&mut self.random.borrow_mut(), object.value_bytes);
+        let value = self.contents.next(object, &mut self.random.borrow_mut());
         let value = stamped(&value, self.seen.nanos());
         let bytes = object.key.len() + value.len();
         let put = wire::PutRequest { key: object.key.clone(), value, lease };

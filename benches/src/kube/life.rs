@@ -9,7 +9,7 @@ use rand::Rng;
 
 use super::calls::Callers;
 use super::objects::{Object, RESOURCES, Resource};
-use super::rates::Action;
+use super::rates::{Action, CUSTOM_ONE_IN};
 
 /// Seconds that the address of an API server lives.
 const MASTER_TTL_SECONDS: i64 = 15;
@@ -85,12 +85,14 @@ impl Callers {
         }
     }
 
-    /// One of a hundred writes sends a revision that is out of date.
+    /// One of four writes is to a custom resource, and one of a hundred sends a revision that is out of date.
     async fn controller(&self) {
         const STALE_PERCENT: u32 = 1;
         let (object, stale) = {
             let mut random = self.random.borrow_mut();
-            (self.of(Resource::Others).any(&mut random), random.random_range(0..100) < STALE_PERCENT)
+            let is_custom = random.random_range(0..CUSTOM_ONE_IN) == 0;
+            let resource = if is_custom { Resource::Custom } else { Resource::Others };
+            (self.of(resource).any(&mut random), random.random_range(0..100) < STALE_PERCENT)
         };
         if let Some(object) = object {
             let expected = object.revision.get() - i64::from(stale);

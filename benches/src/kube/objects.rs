@@ -7,7 +7,9 @@ use bytes::Bytes;
 use rand::Rng;
 use rand::rngs::StdRng;
 
-use super::sizes::Size;
+use super::sizes::{Size, VALUE_BYTES_MAX};
+use crate::load::payload::Values;
+use crate::values::{Content, Generator, Kind};
 
 /// Namespaces of a cluster.
 const NAMESPACES: usize = 500;
@@ -29,10 +31,12 @@ pub(crate) enum Resource {
     Pods,
     /// Events; all on leases.
     Events,
-    /// Replica sets, which stand for all that controllers write.
+    /// Replica sets, which stand for all built-in resources that controllers write.
     Others,
     /// Addresses of the API servers.
     Masters,
+    /// A custom resource, which controllers write too.
+    Custom,
 }
 
 impl Resource {
@@ -50,30 +54,45 @@ impl Resource {
             Resource::Events => "/registry/events/",
             Resource::Others => "/registry/replicasets/",
             Resource::Masters => "/registry/masterleases/",
+            Resource::Custom => "/registry/example.com/applications/",
         }
     }
 
-    /// How large its values are.
+    /// What its realistic values are; `None` if they are always random.
+    fn kind(self) -> Option<Kind> {
+        match self {
+            Resource::Leases => Some(Kind::Lease),
+            Resource::Nodes => Some(Kind::Node),
+            Resource::Pods => Some(Kind::Pod),
+            Resource::Events => Some(Kind::Event),
+            Resource::Others => Some(Kind::ReplicaSet),
+            Resource::Custom => Some(Kind::Application),
+            Resource::Masters => None,
+        }
+    }
+
+    /// How large its random values are.
     pub(crate) fn size(self) -> Size {
         match self {
             Resource::Leases => Size::Fixed(500),
             Resource::Nodes => Size::Lognormal { p50: 8_000.0, p99: 16_000.0 },
             Resource::Pods => Size::Lognormal { p50: 3_000.0, p99: 10_000.0 },
             Resource::Events => Size::Even(600, 900),
-            Resource::Others => Size::Lognormal { p50: 1_500.0, p99: 20_000.0 },
+            Resource::Others | Resource::Custom => Size::Lognormal { p50: 1_500.0, p99: 20_000.0 },
             Resource::Masters => Size::Fixed(62),
         }
     }
 }
 
 /// The resources that are written, in the order of their places.
-const WRITTEN: [Resource; 6] = [
+const WRITTEN: [Resource; 7] = [
     Resource::Leases,
     Resource::Nodes,
     Resource::Pods,
     Resource::Events,
     Resource::Others,
     Resource::Masters,
+    Resource::Custom,
 ];
 
 /// The prefixes of all resources.
@@ -91,8 +110,43 @@ pub(crate) struct Object {
     pub(crate) key: Bytes,
     /// Its mod revision as last seen; 0 if it does not exist.
     pub(crate) revision: Cell<i64>,
-    /// Bytes of its value; an update keeps them.
+    /// Bytes of its random value; an update keeps them.
     pub(crate) value_bytes: usize,
+    /// What its realistic values are generated from; `None` if they are always random.
+    pub(crate) id: Option<u64>,
+    /// The version of its next realistic value.
+    pub(crate) version: Cell<u32>,
+}
+
+/// Makes the values of objects.
+pub(crate) struct Contents {
+    random: Values,
+    /// `None` if all values are random.
+    realistic: Option<Generator>,
+}
+
+impl Contents {
+    /// Those of a seed.
+    pub(crate) fn new(content: Content, seed: u64) -> Self {
+        match content {
+            Content::Realistic => {
+                Contents { random: Values::new(0, seed), realistic: Some(Generator::new(seed)) }
+            }
+            Content::Random => {
+                Contents { random: Values::unlearnable(VALUE_BYTES_MAX, seed), realistic: None }
+            }
+        }
+    }
+
+    /// The next value of an object.
+    pub(crate) fn next(&self, object: &Object, random: &mut StdRng) -> Bytes {
+        match (&self.realistic, object.resource.kind(), object.id) {
+            (Some(generator), Some(kind), Some(id)) => {
+                generator.value(kind, id, object.version.replace(object.version.get() + 1))
+            }
+            _ => self.random.pick_sized(random, object.value_bytes),
+        }
+    }
 }
 
 /// Makes names and draws objects.
@@ -132,12 +186,13 @@ impl Names {
                 let more = letters(16);
                 format!("{prefix}namespace-{:03}/workload-{long}-{short}.{more}", self.namespace(random))
             }
-            Resource::Pods | Resource::Others => {
+            Resource::Pods | Resource::Others | Resource::Custom => {
                 format!("{prefix}namespace-{:03}/workload-{long}-{short}", self.namespace(random))
             }
         };
         let value_bytes = resource.size().draw(random);
-        Rc::new(Object { resource, key: key.into(), revision: Cell::new(0), value_bytes })
+        let (id, version) = (Some(random.random()), Cell::new(0));
+        Rc::new(Object { resource, key: key.into(), revision: Cell::new(0), value_bytes, id, version })
     }
 }
 

@@ -35,6 +35,8 @@ pub(crate) struct Cluster {
 
 /// Objects that controllers write, by node.
 pub(crate) const OTHERS_BY_NODE: usize = 2;
+/// One in so many of those objects, and of the writes to them, is of a custom resource.
+pub(crate) const CUSTOM_ONE_IN: usize = 4;
 /// Events of one pod's start.
 pub(crate) const EVENTS_BY_POD: usize = 5;
 /// Events on one lease at most.

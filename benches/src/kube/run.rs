@@ -10,23 +10,26 @@ use rand::rngs::StdRng;
 
 use super::calls::{Callers, REGISTRY};
 use super::life::Places;
-use super::objects::{Names, Object, Objects, RESOURCES, Resource, prefixes};
-use super::rates::{Action, Arrivals, Cluster, EVENTS_BY_POD, OTHERS_BY_NODE};
+use super::objects::{Contents, Names, Object, Objects, RESOURCES, Resource, prefixes};
+use super::rates::{Action, Arrivals, CUSTOM_ONE_IN, Cluster, EVENTS_BY_POD, OTHERS_BY_NODE};
 use super::report::Report;
-use super::sizes::VALUE_BYTES_MAX;
 use super::stretch::Stretches;
 use super::tally::Tally;
 use crate::client::wire::{self, PutRequest, RequestOp, TxnRequest, frame, path, prefix_end};
 use crate::client::{Connection, Endpoint, Failure};
 use crate::clock;
-use crate::load::payload::{Values, slot_random};
+use crate::load::payload::slot_random;
 use crate::load::process::{Meter, Processes};
+use crate::values::{Content, POD_READY};
 use crate::watch::crowd::{Crowd, Shape};
+use crate::watch::stamp::stamped;
 
 /// Objects of one transaction while filling; etcd allows 128.
 const FILL_OBJECTS: usize = 64;
-/// Bytes of one transaction while filling, unless one object has more.
+/// Bytes of one transaction while filling, by the sizes of random values, unless one object has more.
 const FILL_BYTES: usize = 512 << 10;
+/// Bytes of each resource, by the sizes of random values, that come before a fill's pause.
+const FIRST_BYTES: usize = 512 << 10;
 /// Filling transactions in flight.
 const FILL_CALLS: usize = 8;
 /// No more than this at once: a server that does not keep up gets errors counted, not memory filled.
@@ -64,6 +67,8 @@ pub(crate) struct Options {
     pub(crate) stretch: Option<Duration>,
     /// Seed of names, sizes, values and arrivals.
     pub(crate) seed: u64,
+    /// What the values are.
+    pub(crate) content: Content,
     /// The server's process.
     pub(crate) server_pid: Option<Processes>,
 }
@@ -72,18 +77,24 @@ pub(crate) struct Options {
 fn population(cluster: &Cluster, names: &Names, random: &mut StdRng) -> Vec<Objects> {
     let events = f64::from(cluster.event_ttl_seconds) * cluster.churn * EVENTS_BY_POD as f64;
     let events = events.min(EVENTS_MAX) as usize;
+    let custom = cluster.nodes * OTHERS_BY_NODE / CUSTOM_ONE_IN;
     [
         (Resource::Leases, cluster.nodes + cluster.leaders),
         (Resource::Nodes, cluster.nodes),
         (Resource::Pods, cluster.nodes * cluster.pods_by_node),
         (Resource::Events, events),
-        (Resource::Others, cluster.nodes * OTHERS_BY_NODE),
+        (Resource::Others, cluster.nodes * OTHERS_BY_NODE - custom),
         (Resource::Masters, cluster.apiservers),
+        (Resource::Custom, custom),
     ]
     .into_iter()
     .map(|(resource, count)| {
         let objects = Objects::default();
-        (0..count).for_each(|_| objects.add(names.object(resource, random)));
+        for _ in 0..count {
+            let object = names.object(resource, random);
+            object.version.set(if resource == Resource::Pods { POD_READY } else { 0 });
+            objects.add(object);
+        }
         objects
     })
     .collect()
@@ -106,25 +117,26 @@ fn batches(objects: &Objects) -> Vec<Vec<Rc<Object>>> {
     batches
 }
 
-/// Empties the registry and writes the population.
-async fn fill(options: &Options, objects: &[Objects], values: &Values) -> Result<(), Failure> {
-    let mut connection = Connection::open(&options.endpoint).await?;
-    let delete =
-        wire::DeleteRangeRequest { key: REGISTRY.into(), range_end: prefix_end(REGISTRY.as_bytes()) };
-    connection.unary(path::DELETE_RANGE, frame(&delete)).await?;
-    let grant = frame(&wire::LeaseGrantRequest { ttl_seconds: options.cluster.event_ttl_seconds.into() });
-    let event_lease = wire::LeaseGrantResponse::decode(connection.unary(path::LEASE_GRANT, grant).await?)?.id;
-    let todo: Vec<_> = objects.iter().flat_map(batches).collect();
-    let todo = Rc::new(RefCell::new(todo));
+/// Writes batches of objects, each as a transaction; returns the bytes of their keys and values.
+async fn write(
+    connection: &Connection,
+    batches: Vec<Vec<Rc<Object>>>,
+    contents: &Rc<Contents>,
+    event_lease: i64,
+    seed: u64,
+) -> Result<u64, Failure> {
+    let todo = Rc::new(RefCell::new(batches));
     let mut tasks = Vec::new();
     for slot in 0..FILL_CALLS {
-        let (mut connection, values, todo) = (connection.clone(), values.clone(), Rc::clone(&todo));
-        let mut random = slot_random(options.seed, slot);
+        let (mut connection, contents, todo) = (connection.clone(), Rc::clone(contents), Rc::clone(&todo));
+        let (mut random, mut bytes) = (slot_random(seed, slot), 0);
         tasks.push(tokio::task::spawn_local(async move {
             loop {
-                let Some(batch) = todo.borrow_mut().pop() else { return Ok::<_, Failure>(()) };
+                let Some(batch) = todo.borrow_mut().pop() else { return Ok::<_, Failure>(bytes) };
                 let put = |object: &Rc<Object>| {
-                    let value = values.pick_sized(&mut random, object.value_bytes);
+                    // Stamped like the later values, so that a dictionary trained on these fits those.
+                    let value = stamped(&contents.next(object, &mut random), 0);
+                    bytes += (object.key.len() + value.len()) as u64;
                     let lease = if object.resource == Resource::Events { event_lease } else { 0 };
                     RequestOp::put(PutRequest { key: object.key.clone(), value, lease })
                 };
@@ -136,10 +148,60 @@ async fn fill(options: &Options, objects: &[Objects], values: &Values) -> Result
             }
         }));
     }
+    let mut bytes = 0;
     for task in tasks {
-        task.await.map_err(|error| Failure::Transport(format!("a filling task ended: {error}")))??;
+        bytes +=
+            task.await.map_err(|error| Failure::Transport(format!("a filling task ended: {error}")))??;
     }
-    Ok(())
+    Ok(bytes)
+}
+
+/// A store that holds the population of a cluster.
+pub(crate) struct Filled {
+    objects: Vec<Objects>,
+    names: Names,
+    contents: Rc<Contents>,
+    random: StdRng,
+    fill_nanos: u64,
+    /// Bytes of the keys and values in it.
+    pub(crate) user_bytes: u64,
+}
+
+impl Filled {
+    /// Empties the registry and writes the population, with `pause` after the first [`FIRST_BYTES`] of every resource.
+    ///
+    /// # Errors
+    /// [`Failure`] of the first request that fails.
+    pub(crate) async fn new(options: &Options, pause: Option<Duration>) -> Result<Self, Failure> {
+        let (names, mut random) = (Names::new(), slot_random(options.seed, 0));
+        let objects = population(&options.cluster, &names, &mut random);
+        let contents = Rc::new(Contents::new(options.content, options.seed));
+        let begun = clock::now();
+        let mut connection = Connection::open(&options.endpoint).await?;
+        let delete =
+            wire::DeleteRangeRequest { key: REGISTRY.into(), range_end: prefix_end(REGISTRY.as_bytes()) };
+        connection.unary(path::DELETE_RANGE, frame(&delete)).await?;
+        let grant = frame(&wire::LeaseGrantRequest { ttl_seconds: options.cluster.event_ttl_seconds.into() });
+        let lease = wire::LeaseGrantResponse::decode(connection.unary(path::LEASE_GRANT, grant).await?)?.id;
+
+        let (mut first, mut rest) = (Vec::new(), Vec::new());
+        for objects in &objects {
+            let mut bytes = 0;
+            for batch in batches(objects) {
+                let part = if pause.is_some() && bytes < FIRST_BYTES { &mut first } else { &mut rest };
+                bytes += batch.iter().map(|object| object.value_bytes).sum::<usize>();
+                part.push(batch);
+            }
+        }
+        let mut user_bytes = 0;
+        if let Some(pause) = pause {
+            user_bytes += write(&connection, first, &contents, lease, !options.seed).await?;
+            tokio::time::sleep(pause).await;
+        }
+        user_bytes += write(&connection, rest, &contents, lease, options.seed).await?;
+        let fill_nanos = clock::nanos_between(begun, clock::now());
+        Ok(Filled { objects, names, contents, random, fill_nanos, user_bytes })
+    }
 }
 
 fn shape(endpoint: &Endpoint, apiservers: usize) -> Shape {
@@ -188,6 +250,8 @@ async fn arrive(
             key: Bytes::from_static(b"compact_rev_key"),
             revision: Cell::new(0),
             value_bytes: 20,
+            id: None,
+            version: Cell::new(0),
         },
         event_ttl_seconds: cluster.event_ttl_seconds,
     });
@@ -247,15 +311,15 @@ async fn arrive(
 /// # Errors
 /// [`Failure`] if it cannot begin. What fails later is in the report.
 pub(crate) async fn run(options: &Options) -> Result<Report, Failure> {
-    let cluster = &options.cluster;
-    let mut random = slot_random(options.seed, 0);
-    let names = Names::new();
-    let objects = population(cluster, &names, &mut random);
-    let values = Values::new(VALUE_BYTES_MAX, options.seed);
-    let begun = clock::now();
-    fill(options, &objects, &values).await?;
-    let fill_nanos = clock::nanos_between(begun, clock::now());
+    run_filled(options, Filled::new(options, None).await?).await
+}
 
+/// Runs the cluster on a store that is filled.
+///
+/// # Errors
+/// As [`run`].
+pub(crate) async fn run_filled(options: &Options, filled: Filled) -> Result<Report, Failure> {
+    let (cluster, Filled { objects, names, contents, random, fill_nanos, .. }) = (&options.cluster, filled);
     let mut crowd = Crowd::gather(&shape(&options.endpoint, cluster.apiservers)).await?;
     // Two calls of three are transactions.
     let connections = crowd.connections.iter().map(|connection| connection.for_method(path::TXN));
@@ -265,7 +329,7 @@ pub(crate) async fn run(options: &Options) -> Result<Report, Failure> {
         prefixes: prefixes(),
         objects,
         names,
-        values,
+        contents,
         random: RefCell::new(random),
         seen: Rc::clone(&crowd.seen),
         tally: Tally::new(),
@@ -309,6 +373,7 @@ pub(crate) async fn run(options: &Options) -> Result<Report, Failure> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::kube::sizes::VALUE_BYTES_MAX;
 
     #[test]
     fn fills_are_cut_by_objects_and_by_bytes() {
@@ -318,6 +383,8 @@ mod tests {
                 key: Bytes::from_static(b"/registry/pods/a"),
                 revision: Cell::new(0),
                 value_bytes,
+                id: None,
+                version: Cell::new(0),
             })
         };
         for (sizes, want, why) in [

@@ -1,13 +1,19 @@
-//! Keys and values of a load: keys are numbers at the end of a prefix, values are slices of one random buffer.
+//! Keys and values of a load: keys are numbers at the end of a prefix, values are slices of one random buffer, or pods.
+
+use std::cell::Cell;
+use std::rc::Rc;
 
 use bytes::Bytes;
 use rand::rngs::StdRng;
 use rand::{Rng, RngCore, SeedableRng};
 
 use crate::client::Failure;
+use crate::values::{Generator, Kind, POD_VERSIONS};
 
 /// Bytes of the buffer that values are cut from; small enough to stay in a core's cache.
 const POOL_BYTES: usize = 1 << 20;
+/// The same where a store may train a dictionary on the values: one of 32 KiB covers 0.2 % of it.
+const UNLEARNABLE_POOL_BYTES: usize = 16 << 20;
 
 /// The keys of a load: `prefix` followed by the index, zero-padded to `size` bytes.
 #[derive(Debug, Clone)]
@@ -67,22 +73,54 @@ impl Keys {
     }
 }
 
-/// Random, incompressible values that cost nothing to take.
+/// Random, incompressible values that cost nothing to take; or, for [`Values::of_key`], realistic ones.
 #[derive(Debug, Clone)]
 pub(crate) struct Values {
     pool: Bytes,
     size: usize,
+    pods: Option<Rc<Generator>>,
+    /// Bytes that [`Values::of_key`] has returned, here and in all clones.
+    taken_bytes: Rc<Cell<u64>>,
 }
 
 impl Values {
     /// Values of `size` bytes.
     pub(crate) fn new(size: usize, seed: u64) -> Self {
-        let mut pool = vec![0; POOL_BYTES + size];
-        StdRng::seed_from_u64(seed).fill_bytes(&mut pool);
-        Values { pool: pool.into(), size }
+        Values::from_pool(POOL_BYTES, size, seed)
     }
 
-    /// A value; there are a million different ones.
+    /// The same, from a buffer so large that a dictionary does not help.
+    pub(crate) fn unlearnable(size: usize, seed: u64) -> Self {
+        Values::from_pool(UNLEARNABLE_POOL_BYTES, size, seed)
+    }
+
+    /// Each key is a pod, and each of its values a random moment of the pod's life.
+    pub(crate) fn pods(seed: u64) -> Self {
+        Values { pods: Some(Rc::new(Generator::new(seed))), ..Values::from_pool(0, 0, seed) }
+    }
+
+    fn from_pool(pool_bytes: usize, size: usize, seed: u64) -> Self {
+        let mut pool = vec![0; pool_bytes + size];
+        StdRng::seed_from_u64(seed).fill_bytes(&mut pool);
+        Values { pool: pool.into(), size, pods: None, taken_bytes: Rc::default() }
+    }
+
+    /// A value for the key of `index`.
+    pub(crate) fn of_key(&self, index: u64, random: &mut StdRng) -> Bytes {
+        let value = match &self.pods {
+            Some(pods) => pods.value(Kind::Pod, index, random.random_range(0..POD_VERSIONS)),
+            None => self.pick(random),
+        };
+        self.taken_bytes.set(self.taken_bytes.get() + value.len() as u64);
+        value
+    }
+
+    /// Bytes that [`Values::of_key`] has returned so far.
+    pub(crate) fn taken_bytes(&self) -> u64 {
+        self.taken_bytes.get()
+    }
+
+    /// A random value; there are at least a million different ones.
     pub(crate) fn pick(&self, random: &mut StdRng) -> Bytes {
         self.pick_sized(random, self.size)
     }

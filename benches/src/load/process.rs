@@ -75,6 +75,18 @@ impl Processes {
             })
         })
     }
+
+    /// CPU time of all of them, with that of threads that have ended, in steps of 10 ms.
+    ///
+    /// # Errors
+    /// [`Failure::Usage`] if one is not there.
+    pub(crate) fn total_cpu_nanos(&self) -> Result<u64, Failure> {
+        let nanos = |pid: &u32| {
+            let ticks = fs::read_to_string(format!("/proc/{pid}/stat")).ok().as_deref().and_then(stat_ticks);
+            ticks.map(|ticks| ticks * TICK_NANOS).ok_or_else(|| Failure::Usage(format!("no process {pid}")))
+        };
+        self.0.iter().map(nanos).sum()
+    }
 }
 
 /// Samples the process `pid`, or this one for `self`.

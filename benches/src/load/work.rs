@@ -30,7 +30,7 @@ pub(crate) trait Work {
     }
 }
 
-/// A put of a random value to a random key.
+/// A put to a random key.
 pub(crate) struct Put {
     pub(crate) keys: Keys,
     pub(crate) values: Values,
@@ -42,8 +42,8 @@ pub(crate) struct Put {
 
 impl Work for Put {
     async fn call(&mut self, connection: &mut Connection) -> Result<u64, Failure> {
-        let key = self.keys.key(self.random.random_range(0..self.keys.count));
-        let value = self.values.pick(&mut self.random);
+        let index = self.random.random_range(0..self.keys.count);
+        let (key, value) = (self.keys.key(index), self.values.of_key(index, &mut self.random));
         let request = wire::PutRequest { key, value, lease: self.lease };
         let answer = connection.unary(path::PUT, self.framer.frame(&request)).await?;
         Ok(answer.len() as u64)
@@ -90,7 +90,7 @@ impl Work for Update {
         let index = self.slot + self.slots * self.random.random_range(0..own);
         let at = usize::try_from(index).expect("the index of a vector");
         let expected = self.known.of(at);
-        let value = self.values.pick(&mut self.random);
+        let value = self.values.of_key(index, &mut self.random);
         let request = wire::update_request(self.keys.key(index), value, expected);
         let answer = connection.unary(path::TXN, self.framer.frame(&request)).await?;
         let bytes = answer.len() as u64;
@@ -206,7 +206,7 @@ impl Work for Fill {
         self.next.set(to);
         let mut put = |place| {
             let index = if self.is_scattered { self.keys.scattered(place) } else { place };
-            let value = self.values.pick(&mut self.random);
+            let value = self.values.of_key(index, &mut self.random);
             wire::RequestOp::put(wire::PutRequest { key: self.keys.key(index), value, lease: self.lease })
         };
         let success = (from..to).map(&mut put).collect();
