@@ -3,8 +3,9 @@
 //! One task keeps the connection: it dials, says hello, and dials again when the connection ends, with growing pauses.
 //! Requests made meanwhile are refused, except while the first words are exchanged.
 //!
-//! A connection without requests notices nothing of a member that lost its power, and would lose the first one made later. So it
-//! ends when the connection for control does, on which there is always something.
+//! A connection without requests notices nothing of a member that lost its power, and would lose the first one made later. So the
+//! control connection sends a PROBE while it is idle, and the others end when it does. One that is older than the control connection may
+//! lead to an earlier process of the member, so it sends one probe too.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -19,13 +20,13 @@ use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
 use tokio::io::{AsyncWrite, AsyncWriteExt as _};
 use tokio::sync::{Notify, mpsc, oneshot, watch};
-use tokio::time::{Instant, MissedTickBehavior};
+use tokio::time::{Instant, Interval, MissedTickBehavior};
 
-use super::Lane;
 use super::frame::{Frame, Incoming, Outgoing, invalid};
 use super::hello::Us;
 use super::port::{ALIVE, HELLO};
 use super::traffic::Counts;
+use super::{Lane, kinds};
 use crate::types::{Connection, Dialer};
 
 /// Bytes of requests that may wait to be written.
@@ -87,6 +88,30 @@ async fn until_ended(mut connected: Connected) {
     }
     // Nobody keeps it any more: that says nothing of the member.
     std::future::pending().await
+}
+
+/// When a connection sends a probe; see the module's text.
+enum Probes {
+    /// At each tick, unless there was a request since the previous one.
+    Idle(Interval),
+    /// Once the control connection is made.
+    Once(Connected),
+    Never,
+}
+
+impl Probes {
+    /// Safe to drop and call again.
+    async fn next(&mut self) {
+        match self {
+            Probes::Idle(ticks) => _ = ticks.tick().await,
+            Probes::Once(control) => {
+                // If the control link has ended instead, a probe does no harm.
+                let _ = control.wait_for(Option::is_some).await;
+                *self = Probes::Never;
+            }
+            Probes::Never => std::future::pending().await,
+        }
+    }
 }
 
 /// What keeps a link.
@@ -251,6 +276,19 @@ impl Keeper {
         tokio::time::timeout(self.silence, connecting).await.unwrap_or(Err(io::ErrorKind::TimedOut.into()))
     }
 
+    /// The probes of a connection that was just made.
+    fn probes(&self) -> Probes {
+        match &self.control {
+            Some(control) if control.borrow().is_some() => Probes::Never,
+            Some(control) => Probes::Once(control.clone()),
+            None => {
+                let mut ticks = tokio::time::interval_at(Instant::now() + self.silence, self.silence);
+                ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+                Probes::Idle(ticks)
+            }
+        }
+    }
+
     /// Sends requests and hands out answers until the connection ends, or nobody can ask any more.
     async fn converse(
         &self,
@@ -270,11 +308,29 @@ impl Keeper {
         };
         let writing = async {
             let (mut next_id, mut calls, mut outgoing) = (1, Vec::new(), Outgoing::default());
+            let (mut probes, mut is_idle) = (self.probes(), true);
             loop {
-                waiting.take(&mut calls).await;
-                if calls.is_empty() {
-                    return Ok(());
-                }
+                // A call is sent only if its receiver still exists.
+                let _probe = tokio::select! {
+                    biased;
+                    () = waiting.take(&mut calls) => {
+                        if calls.is_empty() {
+                            return Ok(());
+                        }
+                        is_idle = false;
+                        None
+                    }
+                    () = probes.next() => {
+                        let was_used = !std::mem::replace(&mut is_idle, true) && self.lane == Lane::Control;
+                        if was_used || !asked.lock().is_empty() {
+                            continue;
+                        }
+                        // Every release serves this kind, and at no cost.
+                        let (call, response) = Call::new(kinds::REACH, Vec::new());
+                        calls.push(call);
+                        Some(response)
+                    }
+                };
                 {
                     let now = Instant::now();
                     let mut asked = asked.lock();

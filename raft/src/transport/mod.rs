@@ -17,7 +17,7 @@
 //! [`port::UNDER_WAY_BYTES_MAX`], are under way or answers are not taken.
 //!
 //! LIVENESS. While requests wait, the other side is heard at least every quarter of the silence allowed; after that
-//! the connection is given up and dialled anew.
+//! the connection is given up and dialled anew. An idle control connection sends a request of its own after each such silence.
 //!
 //! WHAT IT DOES NOT KNOW: raft, keys, sockets. A message is a lane, a kind and bytes; a connection is whatever reads
 //! and writes.

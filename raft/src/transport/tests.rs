@@ -177,6 +177,31 @@ async fn an_idle_connection_to_a_member_that_lost_its_power_is_not_used() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn an_idle_control_connection_notices_a_member_that_lost_its_power() {
+    let (mut control, mut arrivals) = link();
+    let mut dead = arrivals.recv().await.expect("it dials");
+    welcome(&mut dead).await;
+    tokio::time::sleep(SILENCE / 10).await;
+    assert!(control.connected_since().is_some());
+    tokio::time::timeout(SILENCE * 3, control.until_lost()).await.expect("before any request");
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_idle_connection_that_is_older_than_the_control_connection_is_checked() {
+    let (control, mut controls) = link();
+    let (mut requests, mut arrivals) = link_on(Lane::Requests, Some(&control));
+    // The member loses its power before the control connection is made, and restarts.
+    let mut dead = arrivals.recv().await.expect("it dials");
+    welcome(&mut dead).await;
+    tokio::time::sleep(SILENCE / 10).await;
+    assert!(requests.connected_since().is_some());
+    let far = controls.recv().await.expect("it dials");
+    let echo = |_, _, body| async move { vec![body] };
+    tokio::spawn(async move { serve(Box::new(far), &us(2), SILENCE, echo, stays).await });
+    tokio::time::timeout(SILENCE * 3, requests.until_lost()).await.expect("before any request");
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_flood_is_not_taken_in() {
     let (link, mut arrivals) = link();
     let taken = Arc::new(AtomicUsize::new(0));
