@@ -12,7 +12,7 @@ use engine::batch::{Change, Decoder, Header, Item, Malformed, StoredOp};
 
 use super::change::LargeChange;
 use super::effects::{BodyAt, Effects, PartsEffect};
-use super::history::{HistoryPoint, HistoryStart};
+use super::history::{FirstTransfer, HistoryPoint, HistoryStart};
 use super::home::{HomeState, Parts};
 use super::note::Note;
 
@@ -118,21 +118,15 @@ impl HomeState {
                 },
             }
         }
+        self.transfers.take_if(|first| first.revision < self.revision);
         if let Some(slice) = slice {
             self.slice(&slice, effects)?;
+            if slice.has_transfers() && self.transfers.is_none() {
+                let before = self.parts.as_ref().map_or(before, |parts| parts.before.clone());
+                self.transfers = Some(FirstTransfer { revision: self.revision, before });
+            }
         }
-        // Entries that change no key are needed by no watch: the log may end behind them, as if they were compacted.
-        let is_quiet = self.parts.is_none()
-            && self.history.len() == 1
-            && self.history.front().is_some_and(|start| start.point.revision == self.revision);
-        // A state transfer replays the moves at the compaction revision.
-        if (effects.compacted == Some(self.revision) || is_quiet) && !self.sets.has_moved_at(self.revision) {
-            // Nothing before the next entry is needed any more, but for parts.
-            let next = self.start_at(index + 1);
-            self.history.clear();
-            self.history.push_back(self.parts.as_ref().map_or(next, |parts| parts.before.clone()));
-            self.history_bytes = 0;
-        }
+        self.shorten_history(effects.compacted == Some(self.revision));
         if !self.retired.is_empty() {
             self.drop_retired(effects);
         }
@@ -154,6 +148,29 @@ impl HomeState {
         HistoryStart {
             point: HistoryPoint { revision: self.revision, index, order: self.order },
             groups: self.groups.iter().map(|(group, state)| (*group, state.numbered.index)).collect(),
+        }
+    }
+
+    /// Ends a batch: drops the history that no watch and no state transfer needs. `is_compacted`: the batch has compacted at the newest
+    /// revision. Under a NOSPACE alarm there may never be a later one.
+    fn shorten_history(&mut self, is_compacted: bool) {
+        if let Some(FirstTransfer { before, .. }) = &self.transfers {
+            if is_compacted {
+                self.history.retain(|start| start.point.index > before.point.index);
+                self.history.push_front(before.clone());
+            }
+            return;
+        }
+        // Entries that change no key are needed by no watch: the log may end behind them, as if they were compacted.
+        let is_quiet = self.parts.is_none()
+            && self.history.len() == 1
+            && self.history.front().is_some_and(|start| start.point.revision == self.revision);
+        if is_compacted || is_quiet {
+            // Nothing before the next entry is needed any more, but for parts.
+            let next = self.start_at(self.index + 1);
+            self.history.clear();
+            self.history.push_back(self.parts.as_ref().map_or(next, |parts| parts.before.clone()));
+            self.history_bytes = 0;
         }
     }
 

@@ -26,3 +26,11 @@ pub(crate) struct HistoryStart {
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) groups: BTreeMap<GroupId, u64>,
 }
+
+/// The first move of live keys at a revision. A compaction at that revision keeps the log from here on: a state transfer replays it.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct FirstTransfer {
+    pub(crate) revision: i64,
+    /// The point before its batch, or before the parts that were unfinished then.
+    pub(crate) before: HistoryStart,
+}

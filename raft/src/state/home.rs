@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 use super::auth::Auth;
 use super::dictionaries::Dictionaries;
 use super::groups::{Locks, OpenLeases, Place, Ranges};
-use super::history::{HistoryPoint, HistoryStart};
+use super::history::{FirstTransfer, HistoryPoint, HistoryStart};
 use super::lease::Leases;
 use super::order::Order;
 use super::retire::RetiredGroup;
@@ -125,6 +125,9 @@ pub(crate) struct HomeState {
     pub(crate) history: VecDeque<HistoryStart>,
     /// Bytes of entries since the last point of `history`.
     pub(super) history_bytes: u64,
+    /// Set while keys have moved between sets at the newest revision.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) transfers: Option<FirstTransfer>,
     /// A transaction under way in parts.
     pub(crate) parts: Option<Parts>,
     /// Whether it began in the middle of the log: what entries say of anything but keys is passed over then.
@@ -163,6 +166,7 @@ impl Default for HomeState {
             own_set: FIRST_SET,
             history: VecDeque::new(),
             history_bytes: 0,
+            transfers: None,
             parts: None,
             follows_keys_alone: false,
         }
@@ -192,6 +196,7 @@ impl HomeState {
         self.dictionaries.forget_superseded();
         self.history = [self.start_at(self.index + 1)].into();
         self.history_bytes = 0;
+        self.transfers = None;
     }
 
     /// First raft index that the watch history still needs, of each group that this member has.

@@ -127,11 +127,6 @@ impl Sets {
         self.moved.drain(..passed);
         passed > 0
     }
-
-    /// Whether a slice has moved at `revision`, which is the newest.
-    pub(in crate::state) fn has_moved_at(&self, revision: i64) -> bool {
-        self.moved.back().is_some_and(|moved| moved.revision == revision)
-    }
 }
 
 impl HomeState {
@@ -173,7 +168,7 @@ impl HomeState {
             self.sets.apply_slice(slice, &mut self.ranges, &mut self.open_leases, self.revision)?;
         }
         (effects.sets, effects.ranges) = (true, true);
-        if slice.from == slice.to || slice.live.is_empty() {
+        if !slice.has_transfers() {
             return Ok(());
         }
         let sub = Revision::FIRST_TRANSFER_SUB.checked_add(slice.epoch).ok_or(Malformed("too many moves"))?;

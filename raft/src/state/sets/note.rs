@@ -94,3 +94,10 @@ pub(crate) struct Slice {
     /// Bytes of their keys and values.
     pub(crate) bytes: u64,
 }
+
+impl Slice {
+    /// Whether it changes the index of any member.
+    pub(in crate::state) fn has_transfers(&self) -> bool {
+        self.from != self.to && !self.live.is_empty()
+    }
+}

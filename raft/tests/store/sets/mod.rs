@@ -6,6 +6,7 @@ mod founding;
 mod growth;
 mod history;
 mod moves;
+mod space;
 mod stores;
 mod watches;
 
