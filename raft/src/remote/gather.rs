@@ -21,13 +21,17 @@ use crate::types::sets::{SentRow, SetId};
 use crate::types::{Error, Result, codec};
 
 impl Remote {
-    /// Runs `read` on the newest revision until it has had all that it reads.
-    pub(crate) async fn evaluate<T>(&self, mut read: impl FnMut(&Fetched) -> Result<T>) -> Result<At<T>> {
+    /// Runs `read` on the newest revision until it has had all that it reads. It is also given the compaction revision of that moment.
+    pub(crate) async fn evaluate<T>(
+        &self,
+        mut read: impl FnMut(&Fetched, i64) -> Result<T>,
+    ) -> Result<At<T>> {
         'newest: loop {
-            let revision = self.engine.revision();
+            // The state may be a moment ahead of the index.
+            let (compacted, revision) = (self.applied.compacted(), self.engine.revision());
             let mut view = Fetched::new(revision);
             loop {
-                let result = read(&view);
+                let result = read(&view, compacted.min(revision));
                 let Some(needs) = view.take_needs() else {
                     return result.map(|answer| At { revision, answer });
                 };
@@ -38,10 +42,10 @@ impl Remote {
         }
     }
 
-    /// Adds `needs` to a view of keys that are locked, and so are the same at every revision from now on.
+    /// Adds `needs` to a view of keys that are locked, and so are the same at every revision from now on. After a compaction some may be
+    /// left out: the next run lacks them again, or rejects their revision.
     pub(crate) async fn fetch_locked(&self, view: &mut Fetched, needs: &Needs) -> Result<()> {
-        while !self.fetch(view, needs, self.engine.revision()).await? {}
-        Ok(())
+        self.fetch(view, needs, self.engine.revision()).await.map(drop)
     }
 
     /// Runs `read` with the newest revision, and again with a later one if that is compacted meanwhile.
@@ -145,7 +149,9 @@ impl Remote {
         tokio::time::timeout(self.patience, applied).await.map_err(|_| Error::Timeout)
     }
 
-    /// Returns `false` if `now` has been compacted. This member is then past it.
+    /// Returns `false` if a revision that is needed has been compacted. This member has then applied that compaction.
+    ///
+    /// That is no error yet: the run that found `needs` lacked rows, and may have taken a branch that the request does not take.
     async fn fetch(&self, view: &mut Fetched, needs: &Needs, now: i64) -> Result<bool> {
         let mut at = None;
         let fetched = async {
@@ -168,7 +174,12 @@ impl Remote {
             Ok(())
         };
         match fetched.await {
-            Err(Error::Compacted) if at.is_none() => self.catch_up(now + 1, 0).await.map(|()| false),
+            Err(Error::Compacted) => {
+                let least = at.unwrap_or(now) + 1;
+                let applied = self.applied.until_compacted(least);
+                tokio::time::timeout(self.patience, applied).await.map_err(|_| Error::Timeout)?;
+                self.catch_up(least, 0).await.map(|()| false)
+            }
             fetched => fetched.map(|()| true),
         }
     }
@@ -208,13 +219,16 @@ impl Remote {
         Ok(rows)
     }
 
-    /// `None` if keys have moved since `epoch`. This member then knows of it.
+    /// `None` if keys have moved since `epoch`, or the set has been removed. This member then knows of it.
     async fn query(&self, set: SetId, revision: i64, epoch: u32, subject: Subject) -> Result<Option<Found>> {
         let query = Query { revision, epoch, subject };
         let found = if set == self.applied.own_set() {
             self.read(&query)?
         } else {
-            self.call(set, kinds::QUERY, codec::encode(&query)).await?.1
+            match self.call(set, kinds::QUERY, codec::encode(&query)).await {
+                Err(_) if self.applied.placement().sets.has_removed(set) => return Ok(None),
+                response => response?.1,
+            }
         };
         match found {
             Found::Compacted => Err(Error::Compacted),

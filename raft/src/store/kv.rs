@@ -40,9 +40,12 @@ impl Store {
         }
         drop(turn);
         // Boxed, so that the future of a read on the fast path stays small.
-        let compacted = engine.compacted();
-        Box::pin(self.parts.remote.evaluate(|view| check().and_then(|()| range(view, &request, compacted))))
-            .await
+        Box::pin(
+            self.parts
+                .remote
+                .evaluate(|view, compacted| check().and_then(|()| range(view, &request, compacted))),
+        )
+        .await
     }
 
     /// Opens a range that may be too large for one response.
@@ -225,7 +228,7 @@ impl Store {
         Box::pin(
             self.parts
                 .remote
-                .evaluate(|view| check().and_then(|()| evaluate_read_only(view, &txn, compacted))),
+                .evaluate(|view, compacted| check().and_then(|()| evaluate_read_only(view, &txn, compacted))),
         )
         .await
     }

@@ -112,27 +112,16 @@ impl Router {
             Permit { auth: &applied.auth().read(), caller, engine }.write(write)?;
         }
         let lease_exists = |id| applied.lease(id).is_some();
-        let context =
-            || Context { compacted: applied.compacted(), lease_exists: &lease_exists, holds_up: true };
+        let context = |compacted| Context { compacted, lease_exists: &lease_exists, holds_up: true };
         let own = applied.read_undivided(|| {
             let view = EngineView::latest(engine);
-            evaluate(&view, write, &context()).map(|answer| At { revision: view.revision(), answer })
+            evaluate(&view, write, &context(applied.compacted()))
+                .map(|answer| At { revision: view.revision(), answer })
         });
         let At { revision, answer: outcome } = match own {
             Some(outcome) => outcome?,
             None => {
-                // A compaction between two rounds may pass the view's revision, whose rows are still valid.
-                let compacted = applied.compacted();
-                self.io
-                    .remote
-                    .evaluate(|view| {
-                        evaluate(
-                            view,
-                            write,
-                            &Context { compacted: compacted.min(view.revision()), ..context() },
-                        )
-                    })
-                    .await?
+                self.io.remote.evaluate(|view, compacted| evaluate(view, write, &context(compacted))).await?
             }
         };
         Ok(outcome.ops.is_empty().then_some(At { revision, answer: Response::Op(outcome.answer) }))

@@ -106,6 +106,10 @@ impl Sets {
         self.others.get(&set).is_some_and(|set| set.is_draining)
     }
 
+    pub(crate) fn has_removed(&self, set: SetId) -> bool {
+        set != FIRST_SET && set <= self.highest && !self.others.contains_key(&set)
+    }
+
     /// All sets, the first one first.
     pub(crate) fn ids(&self) -> impl Iterator<Item = SetId> {
         std::iter::once(FIRST_SET).chain(self.others.keys().copied())

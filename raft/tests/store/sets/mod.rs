@@ -2,6 +2,7 @@
 
 mod backup;
 mod differential;
+mod fetches;
 mod founding;
 mod growth;
 mod history;
