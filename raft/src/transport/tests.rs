@@ -159,12 +159,13 @@ async fn a_peer_that_falls_silent_is_dialled_anew() {
 #[tokio::test(start_paused = true)]
 async fn an_idle_connection_to_a_member_that_lost_its_power_is_not_used() {
     let (control, mut controls) = link();
-    let (requests, mut arrivals) = link_on(Lane::Requests, Some(&control));
     let serving = |far: DuplexStream| {
         let echo = |_, _, body| async move { vec![body] };
         tokio::spawn(async move { serve(Box::new(far), &us(2), SILENCE, echo, stays).await })
     };
     let controlling = serving(controls.recv().await.expect("it dials"));
+    assert_eq!(control.call(1, vec![]).await, Ok(Bytes::new()));
+    let (requests, mut arrivals) = link_on(Lane::Requests, Some(&control));
     // Nobody closes this one.
     let mut dead = arrivals.recv().await.expect("it dials");
     welcome(&mut dead).await;
