@@ -6,6 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use engine::Engine;
 use parking_lot::Mutex;
+use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::RangeManager;
@@ -79,7 +80,9 @@ impl PeerService {
         let router = &self.router;
         Ok(match kind {
             ..kinds::FIRST_KIND => self.raft.handle(kind, request).await?,
-            kinds::ASK => codec::encode(&router.serve_command(None, decode_request(&request)?, shard).await),
+            kinds::ASK => {
+                self.respond_at(from, router.serve_command(None, decode_request(&request)?, shard).await)
+            }
             kinds::ASK_GROUP => {
                 let (group, command) = decode_request(&request)?;
                 codec::encode(&router.serve_command(Some(group), command, shard).await)
@@ -99,10 +102,14 @@ impl PeerService {
             kinds::WATCH => codec::encode(&self.watch_sources.serve(from, decode_request(&request)?).await),
             kinds::TIME_TO_LIVE => {
                 let (id, with_keys) = decode_request(&request)?;
-                codec::encode(&router.serve_time_to_live(id, with_keys).await)
+                self.respond_at(from, router.serve_time_to_live(id, with_keys).await)
             }
             kinds::CONFIRM => {
-                codec::encode(&router.serve_confirmation(from, decode_request(&request)?).await)
+                let confirmed = router.serve_confirmation(from, decode_request(&request)?).await;
+                if let Ok((_, index)) = confirmed {
+                    self.raft.awaited.raise(from, index);
+                }
+                codec::encode(&confirmed)
             }
             kinds::REACH => codec::encode(&self.probe.local()),
             kinds::APPLIED => codec::encode(&self.raft.applied.position_in_all_groups()),
@@ -122,6 +129,12 @@ impl PeerService {
             kinds::IMAGE => codec::encode(&self.images.give(from, decode_request(&request)?).await),
             _ => return Err(io::Error::new(io::ErrorKind::InvalidData, "unknown request type")),
         })
+    }
+
+    /// Encodes a response that `member` may use once it has applied the home log up to the index in it.
+    fn respond_at(&self, member: u64, response: (impl Serialize, u64)) -> Bytes {
+        self.raft.awaited.raise(member, response.1);
+        codec::encode(&response)
     }
 
     fn report_end(&self, error: &io::Error) {

@@ -19,6 +19,14 @@ pub(crate) fn codecs() -> Vec<Codec> {
     vec![
         Codec::new::<Append>("APPEND", encode_append, decode_append),
         message::<StreamAppendResult<TypeConfig>>("APPEND.response"),
+        Codec::new::<<StreamAppendResult<TypeConfig> as Format>::Own>(
+            "APPEND.response.idle",
+            |own| wire::encode_append_response(&valid(own), true).into(),
+            |bytes| {
+                let (result, is_idle) = wire::decode_append_response(bytes).ok()?;
+                is_idle.then(|| result.to_own())
+            },
+        ),
         message::<StreamAppendError<TypeConfig>>("AppendError"),
         message::<VoteRequest<TypeConfig>>("VOTE"),
         message::<VoteResponse<TypeConfig>>("VOTE.response"),

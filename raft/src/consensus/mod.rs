@@ -6,7 +6,8 @@
 //!   ([`LogReads`]).
 //! * `machine`: openraft's state machines. `snapshots`: the positions that stand for raft snapshots. `memberships`: raft's
 //!   membership of each group, as applied.
-//! * `wire`, `network`: the encoding and the sending of openraft's messages. `reversions`: followers that lost entries.
+//! * `wire`, `network`: the encoding and the sending of openraft's messages. `notices`: when commit notices are sent.
+//!   `reversions`: followers that lost entries.
 //! * `group`: one running group. `group_set`: all groups of a member. `confirm`: read index, one round for all waiting reads.
 //! * `replay`: what a member applies before raft starts. `startup`: the order in which groups are opened. `births`: groups that are
 //!   created later.
@@ -27,6 +28,7 @@ mod machine;
 mod majority;
 mod memberships;
 mod network;
+mod notices;
 mod replay;
 mod reversions;
 mod runtime;
@@ -45,5 +47,6 @@ pub use log_store::{Committer, LogRead, LogReads};
 pub(crate) use machine::{Outputs, Publisher};
 pub(crate) use majority::Majority;
 pub(crate) use memberships::Memberships;
+pub(crate) use notices::Awaited;
 pub(crate) use startup::start_groups;
 pub(crate) use types::{StoredState, founding};

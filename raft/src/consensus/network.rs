@@ -4,12 +4,13 @@
 //! next only when there is room, so what a slow follower holds in this member's memory is bounded. Answers are handed
 //! back in the order of the requests. A connection that ends takes all of a session's answers with it.
 //!
-//! COMMIT NOTICES are requests without entries. In a group other than home no follower waits for one: entries are applied by a cut, and
-//! the home leader gets a report. So the notice is held back, and the next append or heartbeat carries the commit index. openraft matches
-//! responses by log id, not by count.
+//! COMMIT NOTICES are requests without entries. One is held until it is due (see `notices`), and dropped if another request comes first.
+//! At cluster version 3 it gets no response, and a group other than home sends none: its entries are applied by a cut, and the home
+//! leader gets a report. openraft matches responses by log id, not by count.
 
 use std::collections::VecDeque;
 use std::future::Future;
+use std::io;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -20,12 +21,13 @@ use openraft::base::{BoxFuture, BoxStream};
 use openraft::error::{NetworkError, RPCError, ReplicationClosed, StreamingError, Unreachable};
 use openraft::network::{RPCOption, RaftNetworkFactory, RaftNetworkV2};
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendResult, TransferLeaderRequest,
-    TransferLeaderResponse, VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendResult,
+    TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use openraft::type_config::alias::{SnapshotOf, VoteOf};
 
 use super::formats::Format;
+use super::notices::{Awaited, NoticeTimer};
 use super::reversions::{Reversions, Sent};
 use super::types::TypeConfig;
 use super::wire;
@@ -42,6 +44,21 @@ pub(super) struct Network {
     pub(super) group: GroupId,
     pub(super) reversions: Arc<Reversions>,
     pub(super) applied: Arc<AppliedState>,
+    pub(super) awaited: Arc<Awaited>,
+}
+
+impl Network {
+    fn peer(&self, target: u64, appends: Link) -> Peer {
+        Peer {
+            group: self.group,
+            target,
+            reversions: Arc::clone(&self.reversions),
+            applied: Arc::clone(&self.applied),
+            awaited: Arc::clone(&self.awaited),
+            appends,
+            control: self.links.to(target, Lane::Control),
+        }
+    }
 }
 
 /// What openraft sends to a peer with.
@@ -50,6 +67,7 @@ pub(super) struct Peer {
     target: u64,
     reversions: Arc<Reversions>,
     applied: Arc<AppliedState>,
+    awaited: Arc<Awaited>,
     /// For entries, and for heartbeats if it was made for them.
     appends: Link,
     control: Link,
@@ -59,16 +77,11 @@ impl RaftNetworkFactory<TypeConfig> for Network {
     type Network = Peer;
 
     async fn new_client(&mut self, target: u64, _: &EmptyNode) -> Peer {
-        let (appends, control) =
-            (self.links.for_group(target, Lane::Data, self.group), self.links.to(target, Lane::Control));
-        let (reversions, applied) = (Arc::clone(&self.reversions), Arc::clone(&self.applied));
-        Peer { group: self.group, target, reversions, applied, appends, control }
+        self.peer(target, self.links.for_group(target, Lane::Data, self.group))
     }
 
     async fn new_heartbeat_client(&mut self, target: u64, _: &EmptyNode) -> Peer {
-        let control = self.links.to(target, Lane::Control);
-        let (reversions, applied) = (Arc::clone(&self.reversions), Arc::clone(&self.applied));
-        Peer { group: self.group, target, reversions, applied, appends: control.clone(), control }
+        self.peer(target, self.links.to(target, Lane::Control))
     }
 }
 
@@ -97,8 +110,12 @@ struct Session<S> {
     link: Link,
     /// `None` at its end.
     input: Option<S>,
-    /// A request without entries. It is sent only if it is the last one, as a heartbeat or a probe is.
+    /// The last request, if it has no entries and awaits no response. If the input ends with it, it is a heartbeat or a probe, and
+    /// needs one.
     held: Option<AppendEntriesRequest<TypeConfig>>,
+    /// Whether `held` is yet to be sent as a notice.
+    is_notice_pending: bool,
+    notices: NoticeTimer,
     sent: VecDeque<(usize, Sent, Answer)>,
     sent_bytes: usize,
 }
@@ -108,7 +125,7 @@ impl<S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Unpin> Session<S> {
     async fn next(&mut self) -> Option<Result<StreamAppendResult<TypeConfig>, RPCError<TypeConfig>>> {
         loop {
             let has_room = self.sent.len() < IN_FLIGHT.0 && self.sent_bytes < IN_FLIGHT.1;
-            tokio::select! {
+            let sent = tokio::select! {
                 biased;
                 answer = front(&mut self.sent), if !self.sent.is_empty() => {
                     let (bytes, sent, _) = self.sent.pop_front().expect("it was waited for");
@@ -116,48 +133,75 @@ impl<S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Unpin> Session<S> {
                     return Some(answer.map_err(unanswered).and_then(|answer| self.response(sent, &answer)));
                 }
                 request = input(&mut self.input), if has_room && self.input.is_some() => {
-                    let held = self.held.take();
-                    if request.is_none() {
-                        self.input = None;
-                    }
-                    let Some(request) = request.or(held) else { continue };
-                    if request.entries.is_empty() && self.input.is_some() && self.has_reports() {
-                        self.held = Some(request);
-                        continue;
-                    }
-                    if request.entries.is_empty() {
-                        // It tells only what is committed; those who wait for that here are answered first.
-                        tokio::task::yield_now().await;
-                    }
-                    let sent = self.reversions.sending(self.target, &request);
-                    let pieces = match wire::encode_append(self.group, request) {
-                        Ok(pieces) => pieces,
-                        Err(error) => return Some(Err(NetworkError::new(&error).into())),
-                    };
-                    let bytes = pieces.iter().map(Bytes::len).sum();
-                    self.sent.push_back((bytes, sent, self.link.send(wire::APPEND, pieces)));
-                    self.sent_bytes += bytes;
+                    self.take_request(request)
                 }
+                () = self.notices.until_due(), if has_room && self.is_notice_pending => self.send_notice(),
                 else => return None,
+            };
+            if let Err(error) = sent {
+                return Some(Err(NetworkError::new(&error).into()));
             }
         }
     }
 
-    fn has_reports(&self) -> bool {
-        self.group != HOME && self.applied.cluster_version() >= FormatVersion::V3
+    /// Sends or holds the next request; `None` is the end of the input.
+    fn take_request(&mut self, request: Option<AppendEntriesRequest<TypeConfig>>) -> io::Result<()> {
+        let held = self.held.take();
+        self.is_notice_pending = false;
+        match request {
+            None => {
+                self.input = None;
+                held.map_or(Ok(()), |request| self.send(request))
+            }
+            Some(request) if request.entries.is_empty() => {
+                self.is_notice_pending = self.group == HOME || !self.is_version_3();
+                self.held = Some(request);
+                Ok(())
+            }
+            Some(request) => self.send(request),
+        }
+    }
+
+    fn send(&mut self, request: AppendEntriesRequest<TypeConfig>) -> io::Result<()> {
+        self.notices.sending(&request);
+        let sent = self.reversions.sending(self.target, &request);
+        let pieces = wire::encode_append(self.group, request)?;
+        let bytes = pieces.iter().map(Bytes::len).sum();
+        self.sent.push_back((bytes, sent, self.link.send(wire::APPEND, pieces)));
+        self.sent_bytes += bytes;
+        Ok(())
+    }
+
+    fn send_notice(&mut self) -> io::Result<()> {
+        self.is_notice_pending = false;
+        let notice = self.held.take().expect("a notice is pending");
+        if !self.is_version_3() {
+            return self.send(notice);
+        }
+        self.notices.sending(&notice);
+        // If it is lost or rejected, the next heartbeat makes up for it.
+        self.link.send_one_way(wire::APPEND, wire::encode_append(self.group, notice.clone())?);
+        self.held = Some(notice);
+        Ok(())
+    }
+
+    fn is_version_3(&self) -> bool {
+        self.applied.cluster_version() >= FormatVersion::V3
     }
 
     /// What openraft is to see of a response. It retries a member that is unreachable after a pause, and others at once.
     fn response(
-        &self,
+        &mut self,
         sent: Sent,
         bytes: &[u8],
     ) -> Result<StreamAppendResult<TypeConfig>, RPCError<TypeConfig>> {
-        let unreachable = |reason| Err(Unreachable::new(&std::io::Error::other(reason)).into());
+        let unreachable = |reason| Err(Unreachable::new(&io::Error::other(reason)).into());
         if bytes.is_empty() {
             return unreachable("the member does not replicate this group now");
         }
-        let response = wire::decode(bytes).map_err(|error| NetworkError::new(&error))?;
+        let (response, is_idle) =
+            wire::decode_append_response(bytes).map_err(|error| NetworkError::new(&error))?;
+        self.notices.is_follower_idle = is_idle;
         if !self.reversions.admits(self.target, sent, &response) {
             return unreachable("the member has lost entries");
         }
@@ -210,6 +254,8 @@ impl RaftNetworkV2<TypeConfig> for Peer {
             link: self.appends.clone(),
             input: Some(input),
             held: None,
+            is_notice_pending: false,
+            notices: NoticeTimer::new(&self.awaited, self.target),
             sent: VecDeque::new(),
             sent_bytes: 0,
         };
@@ -256,7 +302,7 @@ impl RaftNetworkV2<TypeConfig> for Peer {
     ) -> Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {
         let has: Option<VoteOf<TypeConfig>> = self.ask(wire::GONE, &snapshot.meta.last_log_id).await?;
         // It fetches what it lacks by itself, from any member. Until then it is asked again, with pauses.
-        let busy = || std::io::Error::other("member is installing a snapshot");
+        let busy = || io::Error::other("member is installing a snapshot");
         has.map(SnapshotResponse::new).ok_or_else(|| StreamingError::Unreachable(Unreachable::new(&busy())))
     }
 }

@@ -5,13 +5,14 @@
 //! ```text
 //! | group u32 | head len u32 | head | body | body | ...
 //! ```
+//! Since format version 3, a follower that is idle (see `notices`) ends its response with one more byte, 1.
 
 use std::io;
 
 use bytes::{Buf, Bytes};
 use engine::log::GroupId;
 use openraft::impls::Entry;
-use openraft::raft::AppendEntriesRequest;
+use openraft::raft::{AppendEntriesRequest, StreamAppendResult};
 use openraft::type_config::alias::LogIdOf;
 
 use super::formats::Format;
@@ -104,6 +105,21 @@ pub(super) fn decode_append(mut message: Bytes) -> io::Result<AppendEntriesReque
     Ok(AppendEntriesRequest { vote, prev_log_id: previous, leader_commit: committed, entries })
 }
 
+pub(super) fn encode_append_response(result: &StreamAppendResult<TypeConfig>, is_idle: bool) -> Bytes {
+    if is_idle { codec::encode(&(result.to_own(), true)) } else { encode(result) }
+}
+
+/// The result, and whether the follower is idle.
+///
+/// # Errors
+/// [`io::ErrorKind::InvalidData`].
+pub(super) fn decode_append_response(message: &[u8]) -> io::Result<(StreamAppendResult<TypeConfig>, bool)> {
+    match codec::decode(message) {
+        Some((result, is_idle)) => Ok((Format::from_own(result)?, is_idle)),
+        None => Ok((decode(message)?, false)),
+    }
+}
+
 pub(super) fn encode(message: &impl Format) -> Bytes {
     codec::encode(&message.to_own())
 }
@@ -124,7 +140,7 @@ fn invalid(what: &str) -> io::Error {
 
 #[cfg(test)]
 mod tests {
-    use openraft::raft::{StreamAppendResult, VoteRequest};
+    use openraft::raft::VoteRequest;
     use openraft::{EntryPayload, Membership, Vote};
     use proptest::prelude::*;
 
@@ -208,6 +224,10 @@ mod tests {
         for answer in [Ok(None), Ok(Some(log_id(7, 44))), higher] {
             let read: StreamAppendResult<TypeConfig> = decode(&encode(&answer)).expect("an answer");
             assert_eq!(read, answer);
+            for is_idle in [false, true] {
+                let bytes = encode_append_response(&answer, is_idle);
+                assert_eq!(decode_append_response(&bytes).expect("a response"), (answer.clone(), is_idle));
+            }
         }
     }
 

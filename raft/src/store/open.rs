@@ -17,8 +17,8 @@ use crate::cluster::{
     SpaceMonitor, VersionRaiser, end_retired_groups,
 };
 use crate::consensus::{
-    Committer, Confirmer, GroupSet, LogReads, Majority, Memberships, Outputs, Publisher, RaftService,
-    Starter, StoredState, start_groups, with_seed,
+    Awaited, Committer, Confirmer, GroupSet, LogReads, Majority, Memberships, Outputs, Publisher,
+    RaftService, Starter, StoredState, start_groups, with_seed,
 };
 use crate::leader::{Inbox, ReachabilityProbe};
 use crate::local::{CommitFile, Met, StoreConfig, Versions};
@@ -107,7 +107,9 @@ impl Store {
             met,
         ));
         let links = Arc::new(peers.links(&config, lifecycle.clone(), spawners.clone()));
+        let awaited = Arc::new(Awaited::default());
         let starter = Starter {
+            awaited: awaited.clone(),
             config: config.clone(),
             links: links.clone(),
             applied: applied.clone(),
@@ -143,7 +145,7 @@ impl Store {
         let watch_sources = Arc::new(Sources {
             engine: engine.clone(),
             applied: applied.clone(),
-            tail,
+            tail: tail.clone(),
             hubs: Default::default(),
             counters: counters.clone(),
             config: config.clone(),
@@ -235,6 +237,8 @@ impl Store {
             engine: engine.clone(),
             quota_bytes: config.quota_bytes,
             raft: RaftService {
+                awaited,
+                tail: tail.clone(),
                 groups: groups.clone(),
                 other_groups: other_groups.clone(),
                 log: Arc::clone(engine.log()),

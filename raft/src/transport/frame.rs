@@ -5,6 +5,7 @@
 //! | len u32 | crc u32 | id u64 | kind u8 | body |
 //! ```
 //! `len` is that of the body, `crc` the CRC-32 of id, kind and body. An answer has the id of its request.
+//! A request with the id [`ONE_WAY`] gets none.
 
 use std::collections::VecDeque;
 use std::io::{self, IoSlice};
@@ -12,6 +13,8 @@ use std::io::{self, IoSlice};
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use tokio::io::{AsyncRead, AsyncReadExt as _};
 
+/// The id of a request that gets no response. Since format version 3.
+pub(super) const ONE_WAY: u64 = 0;
 const HEADER_BYTES: usize = 17;
 /// Longest body. A longer one is a peer that talks nonsense.
 pub(super) const BODY_BYTES_MAX: usize = 1 << 30;

@@ -22,7 +22,7 @@ use tokio::io::{AsyncWrite, AsyncWriteExt as _};
 use tokio::sync::{Notify, mpsc, oneshot, watch};
 use tokio::time::{Instant, Interval, MissedTickBehavior};
 
-use super::frame::{Frame, Incoming, Outgoing, invalid};
+use super::frame::{Frame, Incoming, ONE_WAY, Outgoing, invalid};
 use super::hello::Us;
 use super::port::{ALIVE, HELLO};
 use super::traffic::Counts;
@@ -55,14 +55,25 @@ pub(super) struct Call {
     kind: u8,
     body: Vec<Bytes>,
     bytes: usize,
-    answer: oneshot::Sender<Result<Bytes, CallError>>,
+    /// `None` if it gets no response.
+    answer: Option<oneshot::Sender<Result<Bytes, CallError>>>,
 }
 
 impl Call {
     pub(super) fn new(kind: u8, body: Vec<Bytes>) -> (Call, Answer) {
         let (answer, answered) = oneshot::channel();
-        let bytes = body.iter().map(Bytes::len).sum();
-        (Call { kind, body, bytes, answer }, answered)
+        (Call { answer: Some(answer), ..Call::one_way(kind, body) }, answered)
+    }
+
+    fn one_way(kind: u8, body: Vec<Bytes>) -> Call {
+        Call { kind, bytes: body.iter().map(Bytes::len).sum(), body, answer: None }
+    }
+
+    fn refuse(self) {
+        if let Some(answer) = self.answer {
+            // The caller may be gone.
+            let _ = answer.send(Err(CallError::Unsent));
+        }
     }
 }
 
@@ -151,13 +162,17 @@ impl Link {
         answer
     }
 
+    /// As [`Link::send`], but the request gets no response, and may be lost unnoticed. Only at cluster version 3.
+    pub(crate) fn send_one_way(&self, kind: u8, body: Vec<Bytes>) {
+        self.enqueue(Call::one_way(kind, body));
+    }
+
     pub(super) fn enqueue(&self, call: Call) {
         if self.queued.fetch_add(call.bytes, Ordering::Relaxed) > QUEUED_BYTES_MAX {
             self.queued.fetch_sub(call.bytes, Ordering::Relaxed);
-            // The caller may be gone.
-            let _ = call.answer.send(Err(CallError::Unsent));
+            call.refuse();
         } else if let Err(closed) = self.calls.send(call) {
-            let _ = closed.0.answer.send(Err(CallError::Unsent));
+            closed.0.refuse();
         }
     }
 
@@ -206,10 +221,7 @@ impl Waiting {
                 return;
             }
             counts.failures.fetch_add(calls.len() as u64, Ordering::Relaxed);
-            for call in calls.drain(..) {
-                // Whoever asked may be gone.
-                let _ = call.answer.send(Err(CallError::Unsent));
-            }
+            calls.drain(..).for_each(Call::refuse);
         }
     }
 }
@@ -334,17 +346,22 @@ impl Keeper {
                 {
                     let now = Instant::now();
                     let mut asked = asked.lock();
-                    if asked.is_empty() {
-                        began_to_wait.notify_one();
-                    }
-                    let first_id = next_id;
+                    let was_idle = asked.is_empty();
                     // What nobody waits for any more need not be done.
-                    for call in calls.drain(..).filter(|call| !call.answer.is_closed()) {
+                    calls.retain(|call| !call.answer.as_ref().is_some_and(oneshot::Sender::is_closed));
+                    counts.requests(self.lane).fetch_add(calls.len() as u64, Ordering::Relaxed);
+                    for call in calls.drain(..) {
+                        let Some(answer) = call.answer else {
+                            outgoing.push(ONE_WAY, call.kind, &call.body);
+                            continue;
+                        };
                         outgoing.push(next_id, call.kind, &call.body);
-                        asked.insert(next_id, (now, call.answer));
+                        asked.insert(next_id, (now, answer));
                         next_id += 1;
                     }
-                    counts.requests(self.lane).fetch_add(next_id - first_id, Ordering::Relaxed);
+                    if was_idle && !asked.is_empty() {
+                        began_to_wait.notify_one();
+                    }
                 }
                 counts.sent.fetch_add(write(&mut writer, &mut outgoing).await?, Ordering::Relaxed);
             }

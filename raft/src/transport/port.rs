@@ -12,7 +12,7 @@ use tokio::io::AsyncReadExt as _;
 use tokio::sync::mpsc;
 use tokio::time::MissedTickBehavior;
 
-use super::frame::{Frame, Incoming, Outgoing, invalid};
+use super::frame::{Frame, Incoming, ONE_WAY, Outgoing, invalid};
 use super::hello::{Refused, Us, group_of};
 use super::link::write;
 use crate::types::Connection;
@@ -90,7 +90,7 @@ impl Admitted {
                     biased;
                     Some((id, len, body)) = under_way.next() => {
                         under_way_bytes -= len;
-                        if answers.send((id, 0, body)).await.is_err() {
+                        if id != ONE_WAY && answers.send((id, 0, body)).await.is_err() {
                             return Ok(());
                         }
                     }

@@ -16,6 +16,7 @@ mod key_history;
 mod kv;
 mod lease;
 mod members;
+mod messages;
 mod ordering;
 mod partitions;
 mod parts;

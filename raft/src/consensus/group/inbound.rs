@@ -6,7 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use engine::log::{GroupId, Log};
 use openraft::async_runtime::WatchReceiver as _;
-use openraft::raft::{AppendEntriesRequest, StreamAppendError};
+use openraft::raft::{AppendEntriesRequest, StreamAppendError, StreamAppendResult};
 use openraft::type_config::alias::{LogIdOf, VoteOf};
 use parking_lot::Mutex;
 use tokio::time::Instant;
@@ -14,10 +14,11 @@ use tokio::time::Instant;
 use super::Group;
 use crate::consensus::group_set::GroupSet;
 use crate::consensus::majority::Majority;
+use crate::consensus::notices::Awaited;
 use crate::consensus::types::{TypeConfig, position};
 use crate::consensus::wire;
 use crate::local::identity::Division;
-use crate::replica::{AppliedState, Availability, CorruptFiles, Lifecycle, OtherGroups, Participation};
+use crate::replica::{AppliedState, Availability, CorruptFiles, Lifecycle, OtherGroups, Participation, Tail};
 use crate::types::{Error, FormatVersion};
 
 /// See the module's text.
@@ -29,6 +30,8 @@ pub(crate) struct RaftService {
     pub(crate) corrupt: Arc<CorruptFiles>,
     pub(crate) lifecycle: Arc<Lifecycle>,
     pub(crate) applied: Arc<AppliedState>,
+    pub(crate) awaited: Arc<Awaited>,
+    pub(crate) tail: Arc<Tail>,
     pub(crate) majority: Arc<Majority>,
     /// With several groups: the first one in which this member was found to be too far behind.
     pub(crate) lacked: Mutex<Option<GroupId>>,
@@ -52,7 +55,10 @@ impl RaftService {
         let response = match kind {
             _ if participation == Participation::Suspended => None,
             wire::TRANSFER_LEADER if participation == Participation::Leaving => None,
-            wire::APPEND => append(&group, wire::decode_append(message)?).await,
+            wire::APPEND => {
+                let result = append(&group, wire::decode_append(message)?).await;
+                result.map(|result| wire::encode_append_response(&result, self.is_idle()))
+            }
             wire::VOTE => {
                 raft.vote(wire::decode(&message)?).await.ok().map(|response| wire::encode(&response))
             }
@@ -67,6 +73,14 @@ impl RaftService {
             _ => return Err(io::Error::new(io::ErrorKind::InvalidData, "unknown message type")),
         };
         Ok(response.unwrap_or_default())
+    }
+
+    /// Whether commit notices to this member may wait. With several groups they may not: evaluators and readers wait for cuts.
+    fn is_idle(&self) -> bool {
+        !self.tail.is_wanted()
+            && self.other_groups.is_empty()
+            && !self.applied.is_divided()
+            && self.applied.cluster_version() >= FormatVersion::V3
     }
 
     /// This member's vote if its log has reached an entry that the leader has purged. Otherwise the member needs a new store.
@@ -119,14 +133,17 @@ impl RaftService {
     }
 }
 
-async fn append(group: &Group, request: AppendEntriesRequest<TypeConfig>) -> Option<Bytes> {
+async fn append(
+    group: &Group,
+    request: AppendEntriesRequest<TypeConfig>,
+) -> Option<StreamAppendResult<TypeConfig>> {
     let previous = request.prev_log_id;
     let last = request.entries.last().map(|entry| entry.log_id).or(previous);
     let response = group.raft.append_entries(request).await.ok()?.into_stream_result(previous, last);
     if !matches!(response, Err(StreamAppendError::HigherVote(_))) {
         *group.heard.lock() = Some(Instant::now());
     }
-    Some(wire::encode(&response))
+    Some(response)
 }
 
 /// Whether the log of a group has neither the committed entry at `(term, index)` nor, since it was let go of, anything that follows

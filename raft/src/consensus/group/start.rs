@@ -17,6 +17,7 @@ use super::tasks::{drive_clock, readmit, supervise};
 use super::{Group, Raft, fatal};
 use crate::consensus::births::Prepared;
 use crate::consensus::network::Network;
+use crate::consensus::notices::Awaited;
 use crate::consensus::reversions::Reversions;
 use crate::consensus::runtime::{ShardRuntime, on_shard};
 use crate::local::StoreConfig;
@@ -30,6 +31,7 @@ pub(crate) struct Starter {
     pub(crate) config: Arc<StoreConfig>,
     pub(crate) links: Arc<Links>,
     pub(crate) applied: Arc<AppliedState>,
+    pub(crate) awaited: Arc<Awaited>,
     pub(crate) other_groups: Arc<OtherGroups>,
     pub(crate) flushes: Arc<Flushes>,
     pub(crate) lifecycle: Arc<Lifecycle>,
@@ -57,7 +59,9 @@ impl Starter {
             group: id,
             reversions: Arc::clone(&reversions),
             applied: Arc::clone(&self.applied),
+            awaited: Arc::clone(&self.awaited),
         };
+        let heartbeat = Duration::from_millis(self.config.heartbeat_ms);
         let raft = Raft::new(member, Arc::new(raft_config(&self.config)?), network, store, machine);
         let raft = on_shard(self.spawners.of(id), raft).await.map_err(fatal)?;
         let group = Group {
@@ -77,7 +81,6 @@ impl Starter {
             None => (self.flushes.flushed.subscribe(), self.applied.subscribe_log_floor()),
             Some(progress) => (progress.flushed.subscribe(), progress.log_floor.subscribe()),
         };
-        let heartbeat = Duration::from_millis(self.config.heartbeat_ms);
         let purging = purge(group.clone(), Arc::clone(&self.applied), snapshots, flushed, floor);
         self.spawners.spawn(id, unless_retired(progress.clone(), purging));
         self.spawners.spawn(id, unless_retired(progress.clone(), drive_clock(group.clone(), heartbeat)));

@@ -1,0 +1,125 @@
+//! How many peer messages a write and a linearizable read cost three members, and that nothing waits for those that are saved.
+//!
+//! Time is virtual and the network takes none, so any time that passes during a request is that of a timer.
+
+use std::time::Duration;
+
+use raft::{FormatVersion, WatchCreate};
+use tokio::time::{Instant, sleep};
+
+use crate::harness::cluster::Cluster;
+use crate::harness::{bytes, events, next};
+
+const GAP: Duration = Duration::from_millis(2);
+
+/// A cluster at rest at `version`, its leader and its followers.
+async fn start(version: FormatVersion) -> (Cluster, u64, [u64; 2]) {
+    let mut cluster = Cluster::new(3);
+    cluster.max_versions = (1..=3).map(|id| (id, version)).collect();
+    for id in 1..=3 {
+        cluster.open(id).await;
+    }
+    for id in 1..=3 {
+        cluster.joined(id).await;
+    }
+    sleep(Duration::from_secs(2)).await;
+    assert!((1..=3).all(|id| cluster.store(id).allows(version)));
+    let leader = cluster.leader().await;
+    (cluster, leader, [leader % 3 + 1, (leader + 1) % 3 + 1])
+}
+
+/// The messages of all members for each of 50 requests, rounded down: heartbeats add a few percent.
+async fn messages_each(cluster: &Cluster, request: impl AsyncFn()) -> u64 {
+    let count = || -> u64 {
+        let sent = (1..=3).map(|id| cluster.store(id).peer_messages());
+        sent.map(|sent| sent.control + sent.data + sent.requests + sent.responses).sum()
+    };
+    let before = count();
+    for _ in 0..50 {
+        request().await;
+        sleep(GAP).await;
+    }
+    (count() - before) / 50
+}
+
+/// Writes often enough for notices to wait; returns the last revision, whose notice is waiting.
+async fn write_often(cluster: &Cluster, leader: u64) -> i64 {
+    let mut revision = 0;
+    for _ in 0..3 {
+        revision = cluster.server(leader).put("a", "v").await;
+        sleep(GAP).await;
+    }
+    revision
+}
+
+fn watch_a() -> WatchCreate {
+    WatchCreate { key: bytes("a"), ..WatchCreate::default() }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_write_costs_a_notice_only_for_followers_with_watchers() {
+    for (version, watching, want, why) in [
+        (FormatVersion::V3, 0, 4, "two appends and their responses"),
+        (FormatVersion::V3, 1, 5, "and one notice"),
+        (FormatVersion::V3, 2, 6, "and two"),
+        (FormatVersion::V2, 0, 8, "an older release needs every notice, and responds to it"),
+    ] {
+        let (cluster, leader, followers) = start(version).await;
+        let mut streams: Vec<_> =
+            followers[..watching].iter().map(|id| cluster.store(*id).watch_stream()).collect();
+        for stream in &mut streams {
+            stream.create(watch_a());
+            assert!(next(stream).await.created);
+        }
+        let write = async || _ = cluster.server(leader).put("b", "v").await;
+        assert_eq!(messages_each(&cluster, write).await, want, "{why}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_idle_follower_learns_of_a_commit_soon_and_of_a_lone_one_at_once() {
+    let (cluster, leader, [follower, _]) = start(FormatVersion::V3).await;
+    let mut waited = 0;
+    // At every phase of the heartbeats, which carry the commit index too.
+    for _ in 0..10 {
+        let revision = write_often(&cluster, leader).await;
+        waited += u32::from(cluster.store(follower).revision() < revision);
+        sleep(Duration::from_millis(10)).await;
+        assert_eq!(cluster.store(follower).revision(), revision, "the delay is bounded");
+        let revision = cluster.server(leader).put("a", "v").await;
+        sleep(Duration::from_millis(1)).await;
+        assert_eq!(cluster.store(follower).revision(), revision, "a lone write");
+        sleep(Duration::from_millis(20)).await;
+    }
+    assert!(waited >= 8, "only {waited} of 10 notices waited");
+}
+
+#[tokio::test(start_paused = true)]
+async fn no_request_at_a_follower_waits_for_a_delayed_notice() {
+    let (cluster, leader, [follower, _]) = start(FormatVersion::V3).await;
+    let server = cluster.server(follower);
+    server.grant(1, 1000).await;
+    for what in ["read", "write", "delete without a match", "time to live"] {
+        let revision = write_often(&cluster, leader).await;
+        let began = Instant::now();
+        match what {
+            "read" => assert_eq!(server.get("a", 0).await.expect("it exists").mod_revision, revision),
+            "write" => assert_eq!(server.put("a", "w").await, revision + 1),
+            "delete without a match" => assert_eq!(server.delete("none").await, revision),
+            _ => drop(server.store.lease_time_to_live(1, false).await.expect("the lease exists")),
+        }
+        assert_eq!(began.elapsed(), Duration::ZERO, "{what}");
+    }
+
+    let revision = write_often(&cluster, leader).await;
+    let mut stream = server.store.watch_stream();
+    stream.create(WatchCreate { start_revision: revision + 1, ..watch_a() });
+    assert!(next(&mut stream).await.created);
+    for _ in 0..5 {
+        let began = Instant::now();
+        let revision = cluster.server(leader).put("a", "x").await;
+        assert_eq!(events(&next(&mut stream).await), [format!("put a=x@{revision}")]);
+        assert_eq!(began.elapsed(), Duration::ZERO, "the event of revision {revision}");
+        sleep(GAP).await;
+    }
+}
