@@ -21,7 +21,7 @@ use openraft::base::{BoxFuture, BoxStream};
 use openraft::error::{NetworkError, RPCError, ReplicationClosed, StreamingError, Unreachable};
 use openraft::network::{RPCOption, RaftNetworkFactory, RaftNetworkV2};
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendResult,
+    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendError, StreamAppendResult,
     TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use openraft::type_config::alias::{SnapshotOf, VoteOf};
@@ -39,6 +39,7 @@ use crate::types::{FormatVersion, HOME};
 const IN_FLIGHT: (usize, usize) = (16, 8 * 1024 * 1024);
 
 /// Makes connections to peers, for one group.
+#[derive(Clone)]
 pub(super) struct Network {
     pub(super) links: Arc<Links>,
     pub(super) group: GroupId,
@@ -48,6 +49,19 @@ pub(super) struct Network {
 }
 
 impl Network {
+    /// Sends a heartbeat, and returns whether `target` responded that it follows the heartbeat's vote.
+    pub(super) async fn is_accepted(&self, target: u64, heartbeat: AppendEntriesRequest<TypeConfig>) -> bool {
+        let sent = self.reversions.sending(target, &heartbeat);
+        let body = wire::encode_append(self.group, heartbeat).expect("it has no entries to encode");
+        let Ok(response) = self.links.to(target, Lane::Control).call(wire::APPEND, body).await else {
+            return false;
+        };
+        wire::decode_append_response(&response).is_ok_and(|(result, _)| {
+            self.reversions.admits(target, sent, &result)
+                && !matches!(result, Err(StreamAppendError::HigherVote(_)))
+        })
+    }
+
     fn peer(&self, target: u64, appends: Link) -> Peer {
         Peer {
             group: self.group,

@@ -4,11 +4,12 @@
 
 use std::time::Duration;
 
+use raft::request::Range;
 use raft::{FormatVersion, WatchCreate};
 use tokio::time::{Instant, sleep};
 
 use crate::harness::cluster::Cluster;
-use crate::harness::{bytes, events, next};
+use crate::harness::{bytes, events, next, put};
 
 const GAP: Duration = Duration::from_millis(2);
 
@@ -121,5 +122,53 @@ async fn no_request_at_a_follower_waits_for_a_delayed_notice() {
         assert_eq!(events(&next(&mut stream).await), [format!("put a=x@{revision}")]);
         assert_eq!(began.elapsed(), Duration::ZERO, "the event of revision {revision}");
         sleep(GAP).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_read_at_the_leader_asks_one_follower_and_avoids_a_silent_one() {
+    for version in [FormatVersion::V2, FormatVersion::V3] {
+        let (cluster, leader, followers) = start(version).await;
+        let read = async || _ = cluster.server(leader).get("a", 0).await;
+        assert_eq!(messages_each(&cluster, read).await, 2, "{version:?}");
+        for silent in followers.into_iter().cycle().take(3) {
+            cluster.network.hold(silent, leader, true);
+            for allowed in [GAP, Duration::ZERO] {
+                let began = Instant::now();
+                read().await;
+                assert!(began.elapsed() <= allowed, "{:?} with {silent} silent", began.elapsed());
+            }
+            cluster.network.hold(silent, leader, false);
+        }
+    }
+}
+
+/// The first acknowledgement commits an entry, which queues a notice for the other follower. That follower's acknowledgement is older
+/// than the read, and must not pass for a response to the notice.
+#[tokio::test(start_paused = true)]
+async fn acknowledgements_that_were_sent_before_a_read_do_not_confirm_it() {
+    for version in [FormatVersion::V2, FormatVersion::V3] {
+        let (cluster, leader, followers) = start(version).await;
+        let (network, store) = (&cluster.network, cluster.store(leader).clone());
+        followers.into_iter().for_each(|id| network.hold(id, leader, true));
+        let writer = store.clone();
+        tokio::spawn(async move { writer.put(put("a", "v")).await });
+        sleep(GAP).await;
+        // From here on the followers could elect another leader, unnoticed.
+        followers.into_iter().for_each(|id| network.hold(leader, id, true));
+        let read =
+            tokio::spawn(async move { store.range(Range { key: bytes("a"), ..Range::default() }).await });
+        for id in followers {
+            sleep(GAP).await;
+            network.hold(id, leader, false);
+        }
+        sleep(Duration::from_millis(100)).await;
+        assert_eq!(cluster.store(leader).revision(), 2, "the acknowledgements have arrived");
+        assert!(
+            !read.is_finished(),
+            "{version:?}: no follower has heard from the leader since the read began"
+        );
+        followers.into_iter().for_each(|id| network.hold(leader, id, false));
+        read.await.expect("no panic").expect("it is confirmed now");
     }
 }

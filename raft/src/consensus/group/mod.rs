@@ -2,7 +2,7 @@
 //!
 //! * `start`: starts raft, and `tasks` beside it. `elections`: logs and counts changes of leader.
 //! * `leadership`: which member leads. `membership`: voters, learners and their progress.
-//! * `proposal`: appending a batch. `read_index`: confirming leadership.
+//! * `proposal`: appending a batch. `read_index`: confirming leadership, by a round of heartbeats to a `quorum`.
 //! * `inbound`: other members' messages. `retention`: how much of the log is kept.
 
 mod elections;
@@ -10,6 +10,7 @@ mod inbound;
 mod leadership;
 mod membership;
 mod proposal;
+mod quorum;
 mod read_index;
 mod retention;
 mod start;
@@ -55,6 +56,7 @@ pub(crate) struct Group {
     elected: Arc<Mutex<(u64, Instant)>>,
     /// The election timeout. A member that is silent for longer counts as down.
     election: Duration,
+    quorum: Arc<quorum::Quorum>,
 }
 
 impl Group {

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use openraft::ReadPolicy;
 use openraft::error::RaftError;
+use openraft::raft::linearizable_read::LinearizerOption;
 
 use super::Group;
 use crate::consensus::types::position;
@@ -17,17 +17,26 @@ impl Group {
     pub(crate) async fn confirm(&self) -> Result<u64> {
         let term = self.leads_in().ok_or(Error::NoLeader)?;
         let mut group = self.clone();
-        let confirmed = tokio::select! {
+        tokio::select! {
             biased;
-            confirmed = self.raft.ensure_linearizable(ReadPolicy::ReadIndex) => confirmed,
-            // openraft waits for an entry of this term, which may never be committed.
+            confirmed = self.confirm_term(term) => confirmed?,
+            // It waits for an entry of this term, which may never be committed.
             _ = group.until_not_leader(term) => return Err(Error::NoLeader),
-        };
-        match confirmed {
-            Ok(_) => self.leads_in().ok_or(Error::NoLeader),
-            Err(RaftError::Fatal(_)) => Err(Error::Stopped),
-            Err(RaftError::APIError(_)) => Err(Error::NoLeader),
         }
+        self.leads_in().filter(|now| *now == term).ok_or(Error::NoLeader)
+    }
+
+    async fn confirm_term(&self, term: u64) -> Result<()> {
+        // openraft gives the read index at once while its lease lasts, and none during a leadership transfer. The lease proves nothing
+        // here, since it rests on clocks: the round below does.
+        let read = match self.raft.get_read_linearizer(LinearizerOption::new(None, true)).await {
+            Ok(read) if position(read.read_log_id().log_id()).0 == term => read,
+            Ok(_) | Err(RaftError::APIError(_)) => return Err(Error::NoLeader),
+            Err(RaftError::Fatal(_)) => return Err(Error::Stopped),
+        };
+        let round = tokio::time::timeout(self.election / 2, self.until_quorum_confirms(term));
+        round.await.map_err(|_| Error::NoLeader)?;
+        read.await_ready(&self.raft).await.map(drop).map_err(|_| Error::Stopped)
     }
 
     /// This member's term right now: it has voted in no higher one.

@@ -12,6 +12,7 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::elections::report_elections;
+use super::quorum::Quorum;
 use super::retention::purge;
 use super::tasks::{drive_clock, readmit, supervise};
 use super::{Group, Raft, fatal};
@@ -62,6 +63,7 @@ impl Starter {
             awaited: Arc::clone(&self.awaited),
         };
         let heartbeat = Duration::from_millis(self.config.heartbeat_ms);
+        let quorum = Arc::new(Quorum::new(network.clone(), heartbeat));
         let raft = Raft::new(member, Arc::new(raft_config(&self.config)?), network, store, machine);
         let raft = on_shard(self.spawners.of(id), raft).await.map_err(fatal)?;
         let group = Group {
@@ -73,6 +75,7 @@ impl Starter {
             heard: Arc::default(),
             elected: Arc::new(Mutex::new((0, Instant::now()))),
             election: Duration::from_millis(self.config.election_ms),
+            quorum,
         };
         initialize(&group, self.founders(id)).await?;
         elect_if_alone(&group).await?;

@@ -1,0 +1,83 @@
+//! One round of heartbeats that proves that a quorum still follows this leader.
+//!
+//! It first asks only the voters that completed the last round, and the others after [`SPARE_AFTER`]. With three members a round is then
+//! two messages instead of four, and wakes one follower.
+//!
+//! INVARIANT: only the response to a request that was sent during the round counts. openraft's read index does not keep this: it dates a
+//! response by the last request with the same log id, which may be a commit notice that was queued after the follower responded.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::StreamExt as _;
+use futures_util::stream::FuturesUnordered;
+use openraft::Vote;
+use openraft::async_runtime::WatchReceiver as _;
+use openraft::raft::AppendEntriesRequest;
+use parking_lot::Mutex;
+
+use super::Group;
+use crate::consensus::network::Network;
+use crate::consensus::types::TypeConfig;
+
+/// What a slow or failed follower adds to one round. The next round starts with those that were faster.
+const SPARE_AFTER: Duration = Duration::from_millis(1);
+
+/// What the rounds of one group share.
+pub(super) struct Quorum {
+    network: Network,
+    /// Pause before a voter is asked again.
+    heartbeat: Duration,
+    /// The members that completed the last round.
+    fastest: Mutex<BTreeSet<u64>>,
+}
+
+impl Quorum {
+    pub(super) fn new(network: Network, heartbeat: Duration) -> Self {
+        Quorum { network, heartbeat, fastest: Mutex::default() }
+    }
+}
+
+impl Group {
+    /// Waits, perhaps for ever, until a quorum has confirmed `term`, in which this member was elected.
+    pub(super) async fn until_quorum_confirms(&self, term: u64) {
+        let membership = Arc::clone(&self.server.borrow_watched().membership_config);
+        let is_quorum = |members: &BTreeSet<u64>| {
+            let configurations = membership.membership().get_joint_config();
+            configurations.iter().all(|voters| 2 * voters.intersection(members).count() > voters.len())
+        };
+        let first = Some(self.quorum.fastest.lock().clone()).filter(is_quorum);
+        let ask = |voter| {
+            let is_spare = first.as_ref().is_some_and(|first| !first.contains(&voter));
+            async move {
+                if is_spare {
+                    tokio::time::sleep(SPARE_AFTER).await;
+                }
+                while !self.quorum.network.is_accepted(voter, self.heartbeat_for(voter, term)).await {
+                    tokio::time::sleep(self.quorum.heartbeat).await;
+                }
+                voter
+            }
+        };
+        let mut responses: FuturesUnordered<_> =
+            membership.voter_ids().filter(|voter| *voter != self.member).map(ask).collect();
+        let mut confirmed = BTreeSet::from([self.member]);
+        while !is_quorum(&confirmed) {
+            confirmed.insert(responses.next().await.expect("all voters are a quorum"));
+        }
+        *self.quorum.fastest.lock() = confirmed;
+    }
+
+    /// It follows the last entry that the voter acknowledged, so one that has lost its log and its vote does not count (see `reversions`).
+    /// It has no commit index, since the one at hand may already be that of a later term.
+    fn heartbeat_for(&self, voter: u64, term: u64) -> AppendEntriesRequest<TypeConfig> {
+        let data = self.data.borrow_watched();
+        AppendEntriesRequest {
+            vote: Vote::new_committed(term, self.member),
+            prev_log_id: data.replication.as_ref().and_then(|matching| *matching.get(&voter)?),
+            entries: Vec::new(),
+            leader_commit: None,
+        }
+    }
+}
