@@ -29,6 +29,11 @@ groups:
     annotations: {summary: "The keys under {{ $labels.prefix }} use over 90 % of their hard quota."}
 - name: keelson-sets
   rules:
+  - alert: KeelsonSetWithoutLeader
+    expr: keelson_set_has_leaders == 0
+    for: 1m
+    labels: {severity: critical}
+    annotations: {summary: "A raft group of this member's replica set has no leader, so its keys cannot be written. `keelson sets` lists the set's members."}
   - alert: KeelsonMoveStuck
     expr: keelson_set_moves > 0 and keelson_set_moves_paused == 0 and increase(keelson_set_moved_slices_total[5m]) == 0
     for: 10m

@@ -18,6 +18,7 @@ impl Store {
         for set in &mut status.answer.sets {
             let Some(summary) = summaries.get(&set.id) else { continue };
             set.responded = true;
+            set.lacks_leader = summary.groups.values().any(|group| group.leader == 0);
             set.keys = summary.ranges.iter().map(|range| range.count).sum();
             set.live_bytes = summary.ranges.iter().map(|range| range.bytes).sum();
             set.writes_per_second = summary.ranges.iter().map(|range| range.writes_per_second).sum();
@@ -60,6 +61,7 @@ impl Store {
         });
         let answer = SetsStatus {
             own_set: placement.own_set,
+            own_set_has_leaders: self.check_own_set().is_ok(),
             sets: sets.ids().map(set).collect(),
             moves: moves.collect(),
             pace: sets.pace,
@@ -67,6 +69,20 @@ impl Store {
             slices_moved: sets.epoch.into(),
         };
         At { revision, answer }
+    }
+
+    /// For health checks. A read of this member's own keys succeeds even if their groups can take no write.
+    ///
+    /// # Errors
+    /// [`Error::SetUnavailable`] if the cluster has several sets, and a group of this member's set has no leader.
+    pub fn check_own_set(&self) -> Result<()> {
+        let lacks_leader =
+            || self.parts.groups.others.all().iter().any(|(_, group)| group.status().leader == 0);
+        if self.parts.applied.is_divided() && lacks_leader() {
+            Err(Error::SetUnavailable(self.own_set()))
+        } else {
+            Ok(())
+        }
     }
 
     /// Pauses or resumes the moves between sets, or changes their rate. A slice that has started is finished.

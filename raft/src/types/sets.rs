@@ -41,6 +41,8 @@ impl Default for MovePace {
 pub struct SetsStatus {
     /// The set of the member that responds.
     pub own_set: SetId,
+    /// See [`crate::Store::check_own_set`].
+    pub own_set_has_leaders: bool,
     /// By id.
     pub sets: Vec<SetStatus>,
     /// The first one is in progress.
@@ -71,9 +73,11 @@ pub struct SetStatus {
     pub history_until: Option<i64>,
     /// Whether one of its members has given the following figures. They are 0 otherwise.
     pub responded: bool,
+    /// Whether that member knows no leader of one of the set's groups.
+    pub lacks_leader: bool,
     /// Live keys.
     pub keys: u64,
-    /// Bytes of live keys and values, estimated.
+    /// Bytes of live keys and values as they are stored, estimated.
     pub live_bytes: u64,
     /// Averaged over the load window.
     pub writes_per_second: u64,

@@ -145,8 +145,8 @@ impl SetsApi {
 }
 
 fn replica_set(set: SetStatus, members: &[Member]) -> pb::ReplicaSet {
-    let SetStatus { keys, live_bytes, writes_per_second, db_bytes, quota_bytes, .. } = set;
-    let figures = pb::SetFigures { keys, live_bytes, writes_per_second, db_bytes, quota_bytes };
+    let SetStatus { keys, live_bytes, writes_per_second, db_bytes, quota_bytes, lacks_leader, .. } = set;
+    let figures = pb::SetFigures { keys, live_bytes, writes_per_second, db_bytes, quota_bytes, lacks_leader };
     let members = members.iter().filter(|member| set.members.contains(&member.id));
     pb::ReplicaSet {
         id: set.id,

@@ -80,6 +80,9 @@ fn available(view: &View, serializable: bool) -> Result<(), String> {
 /// Reads the first key of this member's replica set; gives the text of what went wrong.
 async fn read(view: &View, serializable: bool) -> Result<(), String> {
     available(view, serializable)?;
+    if !serializable {
+        view.store.check_own_set().map_err(|error| crate::error::answer(&error).1.into_owned())?;
+    }
     let (key, range_end) = view.store.own_interval();
     let range = Range { key, range_end, limit: 1, keys_only: true, serializable, ..Range::default() };
     match tokio::time::timeout(view.request_timeout, view.store.range(range)).await {

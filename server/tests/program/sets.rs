@@ -87,7 +87,7 @@ async fn three_members_grow_to_six_and_shrink_again() {
         new,
         &[
             ("ranges split --at m", Ok("m              the end  1      10")),
-            ("ranges move m --to 2", Ok("has started; follow it with: keelson sets moves --wait")),
+            ("ranges move m --to 2", Ok("is queued; follow it with: keelson sets moves --wait")),
             ("sets moves", Ok("m     the end  0           1           2      0")),
         ],
     );

@@ -16,10 +16,11 @@ impl Router {
         command: Command,
         shard: usize,
     ) -> (Result<At<Response>>, u64) {
-        let result = match group.map(|group| self.io.group_queues.get(group)) {
+        let queue_of = |group| self.io.group_queues.get(group).filter(|_| !self.is_cut_off_in(group));
+        let result = match group.map(queue_of) {
             None => self.evaluate_here(&self.io.home_queue, command.into(), shard).await,
             Some(Some(queue)) => self.evaluate_here(&queue, command.into(), shard).await,
-            // The sender may know of a group that has not started here yet.
+            // The sender may also know of a group that has not started here yet.
             Some(None) => Err(Error::NoLeader),
         };
         (result, self.io.applied.index())

@@ -89,6 +89,9 @@ impl Router {
             self.io.groups.others.get(id).zip(self.io.group_queues.get(id)).ok_or(Error::NoLeader)?;
         match group.leader() {
             Some(leader) if leader == group.member() => {
+                if self.is_cut_off_in(id) {
+                    return Err(Error::NoLeader);
+                }
                 self.evaluate_here(&queue, command.clone().into(), shard).await
             }
             Some(leader) => {

@@ -1,8 +1,12 @@
 //! The checks that a gateway makes before it routes a command, in a cluster with several replica sets.
 
+use std::sync::Arc;
+
+use engine::log::GroupId;
 use futures_util::future::try_join_all;
 
 use super::{RETRY_PAUSE, Router};
+use crate::consensus::Group;
 use crate::eval::Touched;
 use crate::types::auth::{Access, Caller};
 use crate::types::{Command, Error, Result};
@@ -42,6 +46,13 @@ impl Router {
         let (_, keys) = self.io.remote.attached(lease).await?;
         let auth = self.io.applied.auth().read().clone();
         keys.iter().try_for_each(|key| auth.check_keys(caller, access, key, b""))
+    }
+
+    /// Whether this member leads a group of a divided cluster, and its quorum has been silent for an election timeout. A write that it
+    /// took would time out with an unknown outcome; one that it rejects ends in [`Error::SetUnavailable`].
+    pub(super) fn is_cut_off_in(&self, group: GroupId) -> bool {
+        let is_cut_off = |group: Arc<Group>| group.leads_in().is_some() && group.status().leader == 0;
+        self.io.applied.is_divided() && self.io.groups.others.get(group).is_some_and(is_cut_off)
     }
 
     fn is_exempt(&self, caller: &Caller) -> bool {

@@ -124,6 +124,29 @@ async fn a_set_without_members_stops_only_what_touches_it() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_set_without_a_quorum_is_named_and_fails_its_health_check() {
+    for leader_survives in [true, false] {
+        let mut cluster = six().await;
+        cluster.server(1).put("x", "0").await;
+        let groups = cluster.store(4).groups().unwrap();
+        let leader = groups.iter().find(|group| group.group == 2).unwrap().leader;
+        let survivor = (4..=6).find(|id| (*id == leader) == leader_survives).unwrap();
+        for id in (4..=6).filter(|id| *id != survivor) {
+            cluster.kill(id).await;
+        }
+        tokio::time::sleep(std::time::Duration::from_secs(3)).await;
+
+        let unavailable = Err(Error::SetUnavailable(1));
+        for id in [2, survivor] {
+            assert_eq!(cluster.store(id).put(put("x", "1")).await.map(drop), unavailable, "at member {id}");
+        }
+        assert_eq!([2, survivor].map(|id| cluster.store(id).check_own_set()), [Ok(()), unavailable]);
+        let sets = cluster.store(survivor).sets().await.unwrap().answer.sets;
+        assert_eq!([sets[0].lacks_leader, sets[1].lacks_leader], [false, true]);
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_draining_set_is_emptied_and_takes_no_range() {
     let cluster = six().await;
     fill(&cluster, "x", 10, 0).await;

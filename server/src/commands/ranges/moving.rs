@@ -26,7 +26,7 @@ pub(super) async fn run(
         }
         Some(RangeMove { to_set, .. }) => {
             output::report(&format!(
-                "the move to set {to_set} has started; follow it with: keelson sets moves --wait"
+                "the move to set {to_set} is queued; follow it with: keelson sets moves --wait"
             ));
         }
         None => {}

@@ -96,6 +96,7 @@ fn state(set: &ReplicaSet, has_figures: bool) -> &'static str {
         // Set 0 starts with the home group alone.
         ReplicaSet { id: 1.., .. } if set.groups.is_empty() => "joining",
         ReplicaSet { figures: None, .. } if has_figures => "unavailable",
+        ReplicaSet { figures: Some(SetFigures { lacks_leader: true, .. }), .. } => "leaderless",
         ReplicaSet { draining: true, .. } => "draining",
         _ => "active",
     }

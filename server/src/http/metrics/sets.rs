@@ -23,8 +23,14 @@ const BY_SET: [Family<SetStatus>; 4] = [
     }),
 ];
 
-const CLUSTER: [Family<SetsStatus>; 6] = [
+const CLUSTER: [Family<SetsStatus>; 7] = [
     ("keelson_set_id", G, "The replica set of this member.", |status| vec![gauge([], status.own_set.into())]),
+    (
+        "keelson_set_has_leaders",
+        G,
+        "Whether every raft group of this member's replica set has a leader. Always 1 with one set.",
+        |status| vec![gauge([], status.own_set_has_leaders.into())],
+    ),
     ("keelson_set_moves", G, "Moves of ranges between replica sets, in progress or queued.", |status| {
         vec![gauge([], status.moves.len() as u64)]
     }),
