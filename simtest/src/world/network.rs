@@ -227,9 +227,25 @@ impl Network {
         self.0.lock().redirects.insert(gone, other);
     }
 
-    /// The host has power again.
+    /// The host has power again. A peer that has filled its window meanwhile can send nothing new, but TCP retransmits, and gets the reset.
     pub(super) fn light(&self, host: Host) {
-        self.0.lock().dark.remove(&host);
+        let mut inner = self.0.lock();
+        if !inner.dark.remove(&host) {
+            return;
+        }
+        let is_stalled = |ends: &[End; 2], peer: usize| {
+            ends[1 - peer].host == host
+                && ends[peer].state == State::Open
+                && ends[peer].unread >= WINDOW_BYTES
+        };
+        let stalled: Vec<(u64, usize)> = inner
+            .streams
+            .iter()
+            .filter_map(|(stream, ends)| Some((*stream, (0..2).find(|peer| is_stalled(ends, *peer))?)))
+            .collect();
+        for (stream, peer) in stalled {
+            inner.send(stream, peer, What::Reset);
+        }
     }
 
     /// Resets every stream of the host, which itself lives on.

@@ -42,7 +42,8 @@ impl Schedule {
 
     /// Whether members are being added or removed, so that none is to be replaced.
     pub(in crate::world) fn changes_members(&self) -> bool {
-        !matches!(self.sets.board().resize, None | Some(Resize::Drain(_) | Resize::Drained(_)))
+        self.dismantles.is_some()
+            || !matches!(self.sets.board().resize, None | Some(Resize::Drain(_) | Resize::Drained(_)))
     }
 }
 
