@@ -89,7 +89,11 @@ pub fn check(disk: &Arc<dyn Disk>, progress: &mut dyn FnMut(Progress<'_>)) -> Re
         let runs = check_runs(&**disk, state, &mut report, progress)?;
         // A run that cannot be opened is reported already.
         let readable = state.dictionaries.iter().filter(|record| runs.get(record.run).is_ok());
-        report.damages.extend(readable.filter_map(|record| record.load(&runs).err()).map(Damage::from));
+        for damage in readable.filter_map(|record| record.load(&runs).err()).map(Damage::from) {
+            // The scan of its run has found the same block.
+            report.damages.retain(|found| (&found.file, found.offset) != (&damage.file, damage.offset));
+            report.damages.push(damage);
+        }
         check_tables(&**disk, state, &(files, runs), &mut report, progress)?;
     }
     Ok(report)

@@ -163,7 +163,8 @@ fn a_corrupt_or_missing_dictionary_is_named_and_a_running_store_rewrites_it() {
     corrupt.flip_bit(&file, 500, 1);
     missing.remove(&file).unwrap();
     for (copy, want) in [(corrupt, "dictionary checksum mismatch"), (missing, "missing")] {
-        assert!(damages(&copy).iter().any(|damage| damage.contains(&file) && damage.contains(want)));
+        let found = damages(&copy);
+        assert!(matches!(&found[..], [only] if only.contains(&file) && only.contains(want)), "{found:?}");
         let error = Db::open_on(Arc::new(copy), small()).unwrap_err();
         assert!(matches!(&error, Error::Corrupt { file: named, .. } if *named == file), "{error}");
     }
