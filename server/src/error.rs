@@ -72,7 +72,7 @@ pub fn answer(error: &Error) -> (Code, Cow<'static, str>) {
             Code::FailedPrecondition,
             "etcdserver: can only promote a learner member which is in sync with leader",
         ),
-        Error::GroupNotFound => (Code::NotFound, "keelson: no such raft group"),
+        Error::GroupNotFound => (Code::NotFound, "keelson: no such raft group; `keelson groups` lists them"),
         Error::RangeExists => (Code::FailedPrecondition, "keelson: a range already starts at this key"),
         Error::RangeNotFound => {
             (Code::FailedPrecondition, "keelson: no range starts at this key, or it is the first range")
