@@ -33,7 +33,10 @@ KV='TestKVPut|TestKVGet|TestKVGetStream|TestKVDelete|TestTxn.*|TestWatch'
 OTHERS='TestLease.*|TestStatus|TestMemberList|TestAlarm.*|TestVerifyHashKVAfterCompactAndDefrag'
 # With three groups, foo, key1 and key2 are outside the home group, and the prefixes c and foo span two or three groups.
 BOUNDARIES=ab,b,c/,d,foo,foo1,foo2,foo3,fop,key1,key2,key3,s
-[ $# -gt 0 ] || [ "$GROUP_COUNT" = 1 ] || set -- -test.run "^($KV|TestLease.*)\$/^(NoTLS|Three)\$"
+# Two tests require that the leader is one of the suite's own members. With sets, that holds only for its clusters of three.
+skipped=()
+[ "$SETS" = 1 ] || skipped=(-test.skip '^TestLeaseGrant(KeepAliveOnce|TimeToLiveExpired)$/^NoTLS$')
+[ $# -gt 0 ] || [ "$GROUP_COUNT" = 1 ] || set -- -test.run "^($KV|TestLease.*)\$/^(NoTLS|Three)\$" "${skipped[@]}"
 [ $# -gt 0 ] || set -- -test.run "^($KV|$OTHERS)\$/^NoTLS\$"
 
 if [ ! -x "$PEERS/etcd/common.test" ] || [ ! -x "$PEERS/bin/etcdctl" ]; then scripts/peers/etcd.sh "$ETCD_VERSION"; fi
@@ -46,12 +49,10 @@ flags=
 # The suite ends the alarm itself, and waits to be told that there was one.
 if "$SERVER" --help 2>&1 | grep -q -- --nospace-alarm-stays; then flags=--nospace-alarm-stays; fi
 [ "$GROUP_COUNT" = 1 ] || flags+=" --raft-groups=$GROUP_COUNT --raft-boundaries=$BOUNDARIES"
-member=$SERVER
-if [ "$SETS" != 1 ]; then
-  member=$ROOT/scripts/sets/suite-member.sh
-  export SETS SERVER DATA=$scratch
-fi
-printf '#!/bin/sh\nexec "%s" %s "$@"\n' "$member" "$flags" >"$scratch/bin/etcd"
+member=("$SERVER")
+# The suite does not pass its environment on to members.
+[ "$SETS" = 1 ] || member=(env "PATH=$PATH" "SETS=$SETS" "SERVER=$SERVER" "DATA=$scratch" "$ROOT/scripts/sets/suite-member.sh")
+printf '#!/bin/bash\nexec %s %s "$@"\n' "${member[*]@Q}" "$flags" >"$scratch/bin/etcd"
 chmod +x "$scratch/bin/etcd"
 ln -s "$PEERS/bin/etcdctl" "$PEERS/bin/etcdutl" "$scratch/bin/"
 cp -r --no-preserve=mode "$(cat "$PEERS/etcd/tests.dir")" "$scratch/tests"
