@@ -79,6 +79,11 @@ impl Run {
         self.record
     }
 
+    /// Bytes of its values, without header, footer and trailer.
+    pub(crate) fn value_bytes(&self) -> u64 {
+        self.footer.offset.saturating_sub(HEADER_LEN as u64)
+    }
+
     pub(crate) fn name(&self) -> &str {
         &self.name
     }

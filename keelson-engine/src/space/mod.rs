@@ -24,7 +24,7 @@ const SEGMENT_LIVE_MAX: (u64, u64) = (3, 4);
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Occupied {
     pub(crate) file: FileId,
-    /// Bytes that it takes.
+    /// Bytes that it takes. Of a run only the values count: a new run has a header and a footer too, so a tiny one would be emptied for ever.
     pub(crate) bytes: u64,
     /// Bytes of values in it that are pointed to.
     pub(crate) live: u64,

@@ -94,6 +94,23 @@ fn every_read_returns_the_original_also_without_the_option() {
 }
 
 #[test]
+fn a_value_that_is_smaller_than_the_header_and_footer_of_its_run_is_moved_once() {
+    let db = open_compressed(MemoryDisk::new());
+    let value = vec![b'a'; 4096];
+    db.put("tiny", value.clone()).unwrap();
+    for number in 0..100 {
+        db.put("filler", random(number, 2000)).unwrap();
+        settle(&db);
+    }
+    db.delete("filler").unwrap();
+    let _saving = db.sequencer().engine.save_space();
+    db.compact(db.put("marker", "").unwrap()).unwrap();
+    let settles = (0..1000).any(|_| matches!(db.upkeep_step(1 << 20).unwrap(), crate::Work::Idle));
+    assert!(settles && (1..32).contains(&db.stats().moved_bytes), "{:?}", db.stats());
+    assert_eq!(db.get("tiny").unwrap().unwrap(), value);
+}
+
+#[test]
 fn a_dictionary_is_dropped_once_no_version_uses_it_and_a_snapshot_keeps_it() {
     let disk = MemoryDisk::new();
     let db = open_compressed(disk.clone());

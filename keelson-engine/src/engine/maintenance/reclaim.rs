@@ -112,7 +112,7 @@ pub(super) fn occupied(engine: &Engine, maintenance: &Maintenance, levels: &Leve
     let segments = segments.map(|(age, segment)| (FileId::segment(segment.uid), segment.bytes, age));
     let runs = engine.values.runs.live();
     let runs = runs.iter().rev().enumerate();
-    let runs = runs.map(|(age, run)| (FileId::run(run.record().uid), run.record().len, age));
+    let runs = runs.map(|(age, run)| (FileId::run(run.record().uid), run.value_bytes(), age));
     let dictionaries = &maintenance.manifest.state().dictionaries;
     let is_dictionary = |file: FileId| dictionaries.iter().any(|record| file.as_run() == Some(record.run));
     segments
