@@ -56,6 +56,15 @@ pub(crate) fn scrape(port: u16) -> Option<String> {
     Some(text)
 }
 
+/// The sum over all series of a metric, or one series if `name` has labels; `None` if there is none.
+pub(crate) fn metric_sum(metrics: &str, name: &str) -> Option<f64> {
+    let value = |line: &str| {
+        let rest = line.strip_prefix(name).filter(|rest| rest.starts_with([' ', '{']))?;
+        rest.rsplit(' ').next()?.parse::<f64>().ok()
+    };
+    metrics.lines().filter_map(value).reduce(|sum, value| sum + value)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

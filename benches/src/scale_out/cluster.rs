@@ -11,7 +11,7 @@ use super::results::{Resource, Shape};
 use crate::cli::ScaleOutArgs;
 use crate::client::{Connection, Endpoint, Failure};
 use crate::compare::members::{endpoint, quoted};
-use crate::compare::upkeep::scrape;
+use crate::compare::upkeep::{metric_sum, scrape};
 use crate::load::payload::Keys;
 use crate::load::process::{self, Processes};
 use crate::rounds::server::Server;
@@ -157,12 +157,8 @@ impl Drop for Cluster {
 
 /// One series, or all of one name.
 fn sum(metrics: &str, series: &str) -> Result<f64, Failure> {
-    let value = |line: &str| {
-        let rest = line.strip_prefix(series).filter(|rest| rest.starts_with([' ', '{']))?;
-        rest.rsplit(' ').next()?.parse::<f64>().ok()
-    };
-    let sum = metrics.lines().filter_map(value).reduce(|sum, value| sum + value);
-    sum.ok_or_else(|| Failure::Transport(format!("a member does not export {series}")))
+    metric_sum(metrics, series)
+        .ok_or_else(|| Failure::Transport(format!("a member does not export {series}")))
 }
 
 #[cfg(test)]

@@ -15,7 +15,7 @@ use crate::client::wire::{StatusRequest, StatusResponse, frame, path};
 use crate::client::{Connection, Failure};
 use crate::compare::members::{Members, endpoint};
 use crate::compare::samples::Side;
-use crate::compare::upkeep::scrape;
+use crate::compare::upkeep::{metric_sum, scrape};
 use crate::compare::{runner, trial};
 use crate::load::driver::{self, Limit, Plan, Tally};
 use crate::load::process::device_written_bytes;
@@ -172,15 +172,6 @@ async fn wait_for_version(members: &Members) -> Result<(), Failure> {
             "the cluster version did not reach {COMPRESSION_VERSION} in {VERSION_TIMEOUT:?}; compression needs it"
         ))
     })
-}
-
-/// The sum over all series of a metric; `None` if it has none.
-fn metric_sum(metrics: &str, name: &str) -> Option<f64> {
-    let value = |line: &str| {
-        let rest = line.strip_prefix(name).filter(|rest| rest.starts_with([' ', '{']))?;
-        rest.rsplit(' ').next()?.parse::<f64>().ok()
-    };
-    metrics.lines().filter_map(value).reduce(|sum, value| sum + value)
 }
 
 fn segment_bytes(directory: &Path) -> u64 {
