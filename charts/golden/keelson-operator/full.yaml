@@ -81,7 +81,6 @@ metadata:
     helm.sh/chart: keelson-operator-0.1.0
   annotations:
     iam.gke.io/gcp-service-account: drain@shop.iam.gserviceaccount.com
-
 ---
 # Source: keelson-operator/templates/config.yaml
 apiVersion: v1
@@ -153,7 +152,6 @@ rules:
 - apiGroups: [ops.keelson.dev]
   resources: [nodepolicies/status, nodemigrations/status, nodedrains/status]
   verbs: [update]
-
 ---
 # Source: keelson-operator/templates/role.yaml
 apiVersion: rbac.authorization.k8s.io/v1
@@ -169,7 +167,6 @@ metadata:
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: keelson-operator}
 subjects:
 - {kind: ServiceAccount, name: keelson-operator, namespace: ops}
-
 ---
 # Source: keelson-operator/templates/role.yaml
 # Which replica works.
@@ -192,7 +189,6 @@ rules:
   resources: [leases]
   resourceNames: [keelson-operator]
   verbs: [get, update]
-
 ---
 # Source: keelson-operator/templates/role.yaml
 apiVersion: rbac.authorization.k8s.io/v1
@@ -230,7 +226,6 @@ spec:
     app.kubernetes.io/instance: keelson-operator
   ports:
   - {name: http, port: 8080, targetPort: http}
-
 ---
 # Source: keelson-operator/templates/deployment.yaml
 apiVersion: apps/v1
@@ -328,7 +323,6 @@ spec:
       tolerations:
       - key: dedicated
         operator: Exists
-
 ---
 # Source: keelson-operator/templates/preemptible.yaml
 apiVersion: ops.keelson.dev/v1alpha1
@@ -350,7 +344,6 @@ spec:
   deadline:
     after: 1h
   provider: gke
-
 ---
 # Source: keelson-operator/templates/preemptible.yaml
 apiVersion: ops.keelson.dev/v1alpha1
@@ -372,7 +365,6 @@ spec:
   deadline:
     after: 1h
   provider: gke
-
 ---
 # Source: keelson-operator/templates/preemptible.yaml
 apiVersion: ops.keelson.dev/v1alpha1
@@ -397,7 +389,6 @@ spec:
     max: 24h
     startAfter: 12h
   provider: gke
-
 ---
 # Source: keelson-operator/templates/preemptible.yaml
 apiVersion: ops.keelson.dev/v1alpha1
@@ -419,7 +410,6 @@ spec:
   deadline:
     after: 1h
   provider: gke
-
 ---
 # Source: keelson-operator/templates/preemptible.yaml
 apiVersion: ops.keelson.dev/v1alpha1
@@ -462,7 +452,6 @@ spec:
       app.kubernetes.io/instance: keelson-operator
   endpoints:
   - {port: http, interval: 30s}
-
 ---
 # Source: keelson-operator/templates/monitoring.yaml
 apiVersion: monitoring.coreos.com/v1

@@ -31,7 +31,6 @@ metadata:
     app.kubernetes.io/version: "0.1.0"
     app.kubernetes.io/managed-by: Helm
     helm.sh/chart: keelson-operator-0.1.0
-
 ---
 # Source: keelson-operator/templates/config.yaml
 apiVersion: v1
@@ -92,7 +91,6 @@ rules:
 - apiGroups: [ops.keelson.dev]
   resources: [nodepolicies/status, nodemigrations/status, nodedrains/status]
   verbs: [update]
-
 ---
 # Source: keelson-operator/templates/role.yaml
 apiVersion: rbac.authorization.k8s.io/v1
@@ -108,7 +106,6 @@ metadata:
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: keelson-operator}
 subjects:
 - {kind: ServiceAccount, name: keelson-operator, namespace: ops}
-
 ---
 # Source: keelson-operator/templates/role.yaml
 # Which replica works.
@@ -131,7 +128,6 @@ rules:
   resources: [leases]
   resourceNames: [keelson-operator]
   verbs: [get, update]
-
 ---
 # Source: keelson-operator/templates/role.yaml
 apiVersion: rbac.authorization.k8s.io/v1

@@ -491,6 +491,23 @@ spec:
       for: 5m
       labels: {severity: warning}
       annotations: {summary: "The keys under {{ $labels.prefix }} use over 90 % of their hard quota."}
+  - name: keelson-sets
+    rules:
+    - alert: KeelsonSetWithoutLeader
+      expr: keelson_set_has_leaders == 0
+      for: 1m
+      labels: {severity: critical}
+      annotations: {summary: "A raft group of this member's replica set has no leader, so its keys cannot be written. `keelson sets` lists the set's members."}
+    - alert: KeelsonMoveStuck
+      expr: keelson_set_moves > 0 and keelson_set_moves_paused == 0 and increase(keelson_set_moved_slices_total[5m]) == 0
+      for: 10m
+      labels: {severity: warning}
+      annotations: {summary: "A move between replica sets makes no progress. Check `keelson sets moves`, and that both sets have a quorum."}
+    - alert: KeelsonDrainStuck
+      expr: keelson_set_draining == 1 and keelson_set_ranges > 0 and ignoring (set) keelson_set_moves == 0
+      for: 15m
+      labels: {severity: warning}
+      annotations: {summary: "Replica set {{ $labels.set }} is draining, but no range moves. `keelson ranges plan` gives the reason."}
   - name: keelson-maintenance
     rules:
     - alert: KeelsonNoRecentBackup
