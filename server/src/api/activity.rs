@@ -14,9 +14,12 @@ use crate::pb::keelsonpb as pb;
 #[derive(Debug, Clone)]
 pub(crate) struct ActivityApi(pub(super) Arc<Context>);
 
-#[tonic::async_trait]
-impl pb::activity_server::Activity for ActivityApi {
-    async fn top(&self, request: Request<pb::TopRequest>) -> Result<Response<pb::TopResponse>, Status> {
+/// The gRPC methods.
+impl ActivityApi {
+    pub(super) async fn top(
+        &self,
+        request: Request<pb::TopRequest>,
+    ) -> Result<Response<pb::TopResponse>, Status> {
         let call = self.0.begin(Method::ActivityTop, request.metadata())?;
         let store = self.0.asked_by(request.extensions());
         let respond = async {

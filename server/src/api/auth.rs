@@ -16,7 +16,6 @@ use crate::error::{Refusal, status};
 use crate::http::metrics::grpc::Method;
 use crate::limits::check_name;
 use crate::pb::authpb::{self, permission::Type};
-use crate::pb::etcdserverpb::auth_server::Auth;
 use crate::pb::etcdserverpb::{
     AuthDisableRequest, AuthDisableResponse, AuthEnableRequest, AuthEnableResponse, AuthRoleAddRequest,
     AuthRoleAddResponse, AuthRoleDeleteRequest, AuthRoleDeleteResponse, AuthRoleGetRequest,
@@ -55,7 +54,10 @@ impl AuthApi {
         self.0.logins.passwords().hash(password).await.map_err(Status::from)
     }
 
-    async fn authenticate(&self, request: AuthenticateRequest) -> Result<AuthenticateResponse, Status> {
+    async fn execute_authenticate(
+        &self,
+        request: AuthenticateRequest,
+    ) -> Result<AuthenticateResponse, Status> {
         let AuthenticateRequest { name, password } = request;
         let token = self.0.logins.log_in(&self.0.store, name, password).await;
         let At { revision, answer: token } = token?;
@@ -135,9 +137,9 @@ impl AuthApi {
     }
 }
 
-#[tonic::async_trait]
-impl Auth for AuthApi {
-    async fn auth_enable(
+/// The gRPC methods.
+impl AuthApi {
+    pub(super) async fn auth_enable(
         &self,
         request: Request<AuthEnableRequest>,
     ) -> Result<Response<AuthEnableResponse>, Status> {
@@ -146,7 +148,7 @@ impl Auth for AuthApi {
         Ok(answer)
     }
 
-    async fn auth_disable(
+    pub(super) async fn auth_disable(
         &self,
         request: Request<AuthDisableRequest>,
     ) -> Result<Response<AuthDisableResponse>, Status> {
@@ -155,7 +157,7 @@ impl Auth for AuthApi {
         Ok(answer)
     }
 
-    async fn auth_status(
+    pub(super) async fn auth_status(
         &self,
         request: Request<AuthStatusRequest>,
     ) -> Result<Response<AuthStatusResponse>, Status> {
@@ -169,15 +171,15 @@ impl Auth for AuthApi {
         }))
     }
 
-    async fn authenticate(
+    pub(super) async fn authenticate(
         &self,
         request: Request<AuthenticateRequest>,
     ) -> Result<Response<AuthenticateResponse>, Status> {
         let call = self.0.begin(Method::AuthAuthenticate, request.metadata())?;
-        call.answer(self.authenticate(request.into_inner()).await)
+        call.answer(self.execute_authenticate(request.into_inner()).await)
     }
 
-    async fn user_add(
+    pub(super) async fn user_add(
         &self,
         request: Request<AuthUserAddRequest>,
     ) -> Result<Response<AuthUserAddResponse>, Status> {
@@ -192,7 +194,7 @@ impl Auth for AuthApi {
         call.answer(added.await.map(|revision| AuthUserAddResponse { header: self.0.header(revision) }))
     }
 
-    async fn user_get(
+    pub(super) async fn user_get(
         &self,
         request: Request<AuthUserGetRequest>,
     ) -> Result<Response<AuthUserGetResponse>, Status> {
@@ -205,7 +207,7 @@ impl Auth for AuthApi {
         }))
     }
 
-    async fn user_list(
+    pub(super) async fn user_list(
         &self,
         request: Request<AuthUserListRequest>,
     ) -> Result<Response<AuthUserListResponse>, Status> {
@@ -218,14 +220,14 @@ impl Auth for AuthApi {
         }))
     }
 
-    async fn user_delete(
+    pub(super) async fn user_delete(
         &self,
         request: Request<AuthUserDeleteRequest>,
     ) -> Result<Response<AuthUserDeleteResponse>, Status> {
         self.delete_user(request).await
     }
 
-    async fn user_change_password(
+    pub(super) async fn user_change_password(
         &self,
         request: Request<AuthUserChangePasswordRequest>,
     ) -> Result<Response<AuthUserChangePasswordResponse>, Status> {
@@ -240,21 +242,21 @@ impl Auth for AuthApi {
         call.answer(changed.await.map(header))
     }
 
-    async fn user_grant_role(
+    pub(super) async fn user_grant_role(
         &self,
         request: Request<AuthUserGrantRoleRequest>,
     ) -> Result<Response<AuthUserGrantRoleResponse>, Status> {
         self.grant_role(request).await
     }
 
-    async fn user_revoke_role(
+    pub(super) async fn user_revoke_role(
         &self,
         request: Request<AuthUserRevokeRoleRequest>,
     ) -> Result<Response<AuthUserRevokeRoleResponse>, Status> {
         self.revoke_role(request).await
     }
 
-    async fn role_add(
+    pub(super) async fn role_add(
         &self,
         request: Request<AuthRoleAddRequest>,
     ) -> Result<Response<AuthRoleAddResponse>, Status> {
@@ -268,7 +270,7 @@ impl Auth for AuthApi {
         call.answer(added.await.map(|revision| AuthRoleAddResponse { header: self.0.header(revision) }))
     }
 
-    async fn role_get(
+    pub(super) async fn role_get(
         &self,
         request: Request<AuthRoleGetRequest>,
     ) -> Result<Response<AuthRoleGetResponse>, Status> {
@@ -282,7 +284,7 @@ impl Auth for AuthApi {
         }))
     }
 
-    async fn role_list(
+    pub(super) async fn role_list(
         &self,
         request: Request<AuthRoleListRequest>,
     ) -> Result<Response<AuthRoleListResponse>, Status> {
@@ -295,14 +297,14 @@ impl Auth for AuthApi {
         }))
     }
 
-    async fn role_delete(
+    pub(super) async fn role_delete(
         &self,
         request: Request<AuthRoleDeleteRequest>,
     ) -> Result<Response<AuthRoleDeleteResponse>, Status> {
         self.delete_role(request).await
     }
 
-    async fn role_grant_permission(
+    pub(super) async fn role_grant_permission(
         &self,
         request: Request<AuthRoleGrantPermissionRequest>,
     ) -> Result<Response<AuthRoleGrantPermissionResponse>, Status> {
@@ -318,7 +320,7 @@ impl Auth for AuthApi {
         call.answer(changed.await.map(header))
     }
 
-    async fn role_revoke_permission(
+    pub(super) async fn role_revoke_permission(
         &self,
         request: Request<AuthRoleRevokePermissionRequest>,
     ) -> Result<Response<AuthRoleRevokePermissionResponse>, Status> {

@@ -12,9 +12,9 @@ use crate::pb::keelsonpb as pb;
 #[derive(Debug, Clone)]
 pub(crate) struct BackupReportsApi(pub(super) Arc<Context>);
 
-#[tonic::async_trait]
-impl pb::backup_reports_server::BackupReports for BackupReportsApi {
-    async fn backup_stored(
+/// The gRPC methods.
+impl BackupReportsApi {
+    pub(super) async fn backup_stored(
         &self,
         request: Request<pb::BackupStoredRequest>,
     ) -> Result<Response<pb::BackupStoredResponse>, Status> {

@@ -16,14 +16,12 @@ use crate::pb::keelsonpb as pb;
 #[derive(Debug, Clone)]
 pub(crate) struct BackupsApi(pub(super) Arc<Context>);
 
-#[tonic::async_trait]
-impl pb::backups_server::Backups for BackupsApi {
-    type CheckpointStream = BoxStream<'static, Result<pb::CheckpointResponse, Status>>;
-
-    async fn checkpoint(
+/// The gRPC methods.
+impl BackupsApi {
+    pub(super) async fn checkpoint(
         &self,
         request: Request<Streaming<pb::CheckpointRequest>>,
-    ) -> Result<Response<Self::CheckpointStream>, Status> {
+    ) -> Result<Response<BoxStream<'static, Result<pb::CheckpointResponse, Status>>>, Status> {
         let call = self.0.begin(Method::BackupsCheckpoint, request.metadata())?;
         let header = self.0.header(self.0.store.revision());
         let wanted_set = request.metadata().get(WANTED_SET).map(|set| set.to_str().ok()?.parse().ok());

@@ -10,7 +10,6 @@ use super::{Context, translate};
 use crate::config::{Url, ids};
 use crate::error::{Refusal, status};
 use crate::http::metrics::grpc::Method;
-use crate::pb::etcdserverpb::cluster_server::Cluster;
 use crate::pb::etcdserverpb::{
     Member as Shown, MemberAddRequest, MemberAddResponse, MemberListRequest, MemberListResponse,
     MemberPromoteRequest, MemberPromoteResponse, MemberRemoveRequest, MemberRemoveResponse,
@@ -45,9 +44,9 @@ impl ClusterApi {
     }
 }
 
-#[tonic::async_trait]
-impl Cluster for ClusterApi {
-    async fn member_list(
+/// The gRPC methods.
+impl ClusterApi {
+    pub(super) async fn member_list(
         &self,
         request: Request<MemberListRequest>,
     ) -> Result<Response<MemberListResponse>, Status> {
@@ -55,7 +54,7 @@ impl Cluster for ClusterApi {
         call.answer(self.list(request.into_inner()).await)
     }
 
-    async fn member_add(
+    pub(super) async fn member_add(
         &self,
         request: Request<MemberAddRequest>,
     ) -> Result<Response<MemberAddResponse>, Status> {
@@ -63,7 +62,7 @@ impl Cluster for ClusterApi {
         call.answer(self.add(request.into_inner()).await)
     }
 
-    async fn member_remove(
+    pub(super) async fn member_remove(
         &self,
         request: Request<MemberRemoveRequest>,
     ) -> Result<Response<MemberRemoveResponse>, Status> {
@@ -72,7 +71,7 @@ impl Cluster for ClusterApi {
         call.answer(members.map(|members| MemberRemoveResponse { header: self.0.header(0), members }))
     }
 
-    async fn member_update(
+    pub(super) async fn member_update(
         &self,
         request: Request<MemberUpdateRequest>,
     ) -> Result<Response<MemberUpdateResponse>, Status> {
@@ -83,7 +82,7 @@ impl Cluster for ClusterApi {
         call.answer(members.map(|members| MemberUpdateResponse { header: self.0.header(0), members }))
     }
 
-    async fn member_promote(
+    pub(super) async fn member_promote(
         &self,
         request: Request<MemberPromoteRequest>,
     ) -> Result<Response<MemberPromoteResponse>, Status> {

@@ -5,10 +5,10 @@
 use std::marker::PhantomData;
 
 use bytes::Buf;
-use prometheus::IntCounter;
 use prost::Message;
 use tonic::Status;
-use tonic::codec::{BufferSettings, Codec, DecodeBuf, Decoder, EncodeBuf, Encoder};
+use tonic::codec::{BufferSettings, Codec, CompressionEncoding, DecodeBuf, Decoder, EncodeBuf, Encoder};
+use tonic::server::Grpc;
 
 use crate::error::Refusal;
 use crate::http::metrics::wire_bytes;
@@ -20,7 +20,15 @@ const FIRST_BYTES: usize = 256;
 /// Whoever streams many messages at once hands them on when they are so long together, bytes.
 const TOGETHER_BYTES: usize = 32 * 1024;
 
-fn buffers() -> BufferSettings {
+/// tonic's server for one call, with gzip, for requests of at most `largest` bytes.
+pub(super) fn grpc<C: Codec>(codec: C, largest: usize) -> Grpc<C> {
+    Grpc::new(codec)
+        .max_decoding_message_size(largest)
+        .accept_compressed(CompressionEncoding::Gzip)
+        .send_compressed(CompressionEncoding::Gzip)
+}
+
+pub(super) fn buffers() -> BufferSettings {
     BufferSettings::new(FIRST_BYTES, TOGETHER_BYTES)
 }
 
@@ -47,7 +55,7 @@ where
     type Decoder = CountingDecoder<U>;
 
     fn encoder(&mut self) -> Self::Encoder {
-        CountingEncoder { sent: &wire_bytes().sent, message: PhantomData }
+        CountingEncoder { message: PhantomData }
     }
 
     fn decoder(&mut self) -> Self::Decoder {
@@ -55,10 +63,17 @@ where
     }
 }
 
+/// Writes a message, and counts its bytes.
+pub(super) fn encode(message: &impl Message, buffer: &mut EncodeBuf<'_>) {
+    let len = message.encoded_len();
+    buffer.reserve(len);
+    message.encode_raw(buffer);
+    wire_bytes().sent.inc_by(len as u64);
+}
+
 /// Writes messages.
 #[derive(Debug)]
 pub struct CountingEncoder<T> {
-    sent: &'static IntCounter,
     message: PhantomData<fn(T)>,
 }
 
@@ -67,10 +82,7 @@ impl<T: Message> Encoder for CountingEncoder<T> {
     type Error = Status;
 
     fn encode(&mut self, message: T, buffer: &mut EncodeBuf<'_>) -> Result<(), Status> {
-        let len = message.encoded_len();
-        buffer.reserve(len);
-        message.encode_raw(buffer);
-        self.sent.inc_by(len as u64);
+        encode(&message, buffer);
         Ok(())
     }
 

@@ -43,9 +43,9 @@ impl GroupsApi {
     }
 }
 
-#[tonic::async_trait]
-impl pb::groups_server::Groups for GroupsApi {
-    async fn range_list(
+/// The gRPC methods.
+impl GroupsApi {
+    pub(super) async fn range_list(
         &self,
         request: Request<pb::RangeListRequest>,
     ) -> Result<Response<pb::RangeListResponse>, Status> {
@@ -58,7 +58,7 @@ impl pb::groups_server::Groups for GroupsApi {
         call.answer(listed.map(|listed| self.ranges(listed)).map_err(|error| status(&error)))
     }
 
-    async fn range_stats(
+    pub(super) async fn range_stats(
         &self,
         request: Request<pb::RangeStatsRequest>,
     ) -> Result<Response<pb::RangeStatsResponse>, Status> {
@@ -66,7 +66,7 @@ impl pb::groups_server::Groups for GroupsApi {
         call.answer(reconciler::stats(&self.0).await.map_err(|error| status(&error)))
     }
 
-    async fn range_plan(
+    pub(super) async fn range_plan(
         &self,
         request: Request<pb::RangePlanRequest>,
     ) -> Result<Response<pb::RangePlanResponse>, Status> {
@@ -74,7 +74,7 @@ impl pb::groups_server::Groups for GroupsApi {
         call.answer(reconciler::plan(&self.0).await.map_err(|error| status(&error)))
     }
 
-    async fn range_policy_get(
+    pub(super) async fn range_policy_get(
         &self,
         request: Request<pb::RangePolicyGetRequest>,
     ) -> Result<Response<pb::RangePolicyGetResponse>, Status> {
@@ -82,7 +82,7 @@ impl pb::groups_server::Groups for GroupsApi {
         call.answer(reconciler::policy(&self.0).await.map_err(|error| status(&error)))
     }
 
-    async fn range_policy_set(
+    pub(super) async fn range_policy_set(
         &self,
         request: Request<pb::RangePolicySetRequest>,
     ) -> Result<Response<pb::RangePolicySetResponse>, Status> {
@@ -90,7 +90,7 @@ impl pb::groups_server::Groups for GroupsApi {
         call.answer(reconciler::set_policy(&self.0, request.get_ref()).await.map_err(|error| status(&error)))
     }
 
-    async fn range_split(
+    pub(super) async fn range_split(
         &self,
         request: Request<pb::RangeSplitRequest>,
     ) -> Result<Response<pb::RangeListResponse>, Status> {
@@ -98,7 +98,7 @@ impl pb::groups_server::Groups for GroupsApi {
         call.answer(self.change(RangeChange::Split(request.into_inner().key)).await)
     }
 
-    async fn range_merge(
+    pub(super) async fn range_merge(
         &self,
         request: Request<pb::RangeMergeRequest>,
     ) -> Result<Response<pb::RangeListResponse>, Status> {
@@ -106,7 +106,7 @@ impl pb::groups_server::Groups for GroupsApi {
         call.answer(self.change(RangeChange::Merge(request.into_inner().key)).await)
     }
 
-    async fn range_move(
+    pub(super) async fn range_move(
         &self,
         request: Request<pb::RangeMoveRequest>,
     ) -> Result<Response<pb::RangeListResponse>, Status> {
@@ -115,7 +115,7 @@ impl pb::groups_server::Groups for GroupsApi {
         call.answer(self.change(RangeChange::Move { key, to: group }).await)
     }
 
-    async fn group_list(
+    pub(super) async fn group_list(
         &self,
         request: Request<pb::GroupListRequest>,
     ) -> Result<Response<pb::GroupListResponse>, Status> {
@@ -123,7 +123,7 @@ impl pb::groups_server::Groups for GroupsApi {
         call.answer(self.groups().await)
     }
 
-    async fn group_lead(
+    pub(super) async fn group_lead(
         &self,
         request: Request<pb::GroupLeadRequest>,
     ) -> Result<Response<pb::GroupListResponse>, Status> {
@@ -136,7 +136,7 @@ impl pb::groups_server::Groups for GroupsApi {
         call.answer(changed.await)
     }
 
-    async fn group_add(
+    pub(super) async fn group_add(
         &self,
         request: Request<pb::GroupAddRequest>,
     ) -> Result<Response<pb::GroupAddResponse>, Status> {
@@ -149,7 +149,7 @@ impl pb::groups_server::Groups for GroupsApi {
         call.answer(added.await)
     }
 
-    async fn group_retire(
+    pub(super) async fn group_retire(
         &self,
         request: Request<pb::GroupRetireRequest>,
     ) -> Result<Response<pb::GroupRetireResponse>, Status> {

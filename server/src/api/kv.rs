@@ -1,18 +1,15 @@
-//! `etcdserverpb.KV`: which request is answered by what, and the writes; the ranges are in `range`.
+//! `etcdserverpb.KV`: the writes; the ranges are in `range`.
 
-use std::pin::Pin;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use http::Request;
 use prost::{Message as _, encoding};
 use raft::Store;
-use raft::policy::Client;
 use raft::request::{Txn, TxnOp};
 use tonic::Status;
 
-use super::unary::{Answered, Received, Unary, encoded};
-use super::{Context, NestedTxn, range, translate, unary};
+use super::unary::{Unary, encoded};
+use super::{Context, NestedTxn, translate};
 use crate::error::{Refusal, status};
 use crate::http::metrics::grpc::Method;
 use crate::limits::Exceeded;
@@ -22,25 +19,6 @@ use crate::pb::etcdserverpb::{
 
 /// What etcd's log has of a request beside itself and its length, bytes: a number of ten bytes, three tags, a length.
 const LOG_BYTES: usize = 15;
-
-/// Answers what the path of `request` names; `None` if there is nothing of that name.
-pub(super) fn answer<B: Received>(
-    context: Arc<Context>,
-    request: Request<B>,
-    largest: usize,
-    client: Client,
-) -> Option<Pin<Box<dyn Future<Output = Answered> + Send>>> {
-    let (_, method) = request.uri().path().rsplit_once('/')?;
-    Some(match method {
-        "Range" => Box::pin(range::answer(context, request, largest, client)),
-        "RangeStream" => Box::pin(range::answer_stream(context, request, largest, client)),
-        "Put" => Box::pin(unary::answer::<PutRequest, B>(context, request, largest, client)),
-        "DeleteRange" => Box::pin(unary::answer::<DeleteRangeRequest, B>(context, request, largest, client)),
-        "Txn" => Box::pin(unary::answer::<NestedTxn, B>(context, request, largest, client)),
-        "Compact" => Box::pin(unary::answer::<CompactionRequest, B>(context, request, largest, client)),
-        _ => return None,
-    })
-}
 
 impl Context {
     /// Refuses a request of `len` bytes that etcd would not log, if nothing else is wrong with it.

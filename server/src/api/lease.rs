@@ -15,7 +15,6 @@ use crate::auth::Credentials;
 use crate::error::{status, worded_by_tonic};
 use crate::http::metrics::grpc::Method;
 use crate::limits::check_lease_grant;
-use crate::pb::etcdserverpb::lease_server::Lease;
 use crate::pb::etcdserverpb::{
     LeaseGrantRequest, LeaseGrantResponse, LeaseKeepAliveRequest, LeaseKeepAliveResponse, LeaseLeasesRequest,
     LeaseLeasesResponse, LeaseRevokeRequest, LeaseRevokeResponse, LeaseStatus, LeaseTimeToLiveRequest,
@@ -74,9 +73,9 @@ impl LeaseApi {
     }
 }
 
-#[tonic::async_trait]
-impl Lease for LeaseApi {
-    async fn lease_grant(
+/// The gRPC methods.
+impl LeaseApi {
+    pub(super) async fn lease_grant(
         &self,
         request: Request<LeaseGrantRequest>,
     ) -> Result<Response<LeaseGrantResponse>, Status> {
@@ -85,7 +84,7 @@ impl Lease for LeaseApi {
         call.answer(self.grant(&store, request.into_inner()).await)
     }
 
-    async fn lease_revoke(
+    pub(super) async fn lease_revoke(
         &self,
         request: Request<LeaseRevokeRequest>,
     ) -> Result<Response<LeaseRevokeResponse>, Status> {
@@ -94,12 +93,10 @@ impl Lease for LeaseApi {
         call.answer(self.revoke(&store, request.into_inner()).await)
     }
 
-    type LeaseKeepAliveStream = BoxStream<'static, Result<LeaseKeepAliveResponse, Status>>;
-
-    async fn lease_keep_alive(
+    pub(super) async fn lease_keep_alive(
         &self,
         request: Request<Streaming<LeaseKeepAliveRequest>>,
-    ) -> Result<Response<Self::LeaseKeepAliveStream>, Status> {
+    ) -> Result<Response<BoxStream<'static, Result<LeaseKeepAliveResponse, Status>>>, Status> {
         let call = self.0.begin(Method::LeaseKeepAlive, request.metadata())?;
         let session = Session {
             endings: self.0.endings(call.needs_leader),
@@ -113,7 +110,7 @@ impl Lease for LeaseApi {
         Ok(Response::new(stream::unfold(Some(session), Session::answer).boxed()))
     }
 
-    async fn lease_time_to_live(
+    pub(super) async fn lease_time_to_live(
         &self,
         request: Request<LeaseTimeToLiveRequest>,
     ) -> Result<Response<LeaseTimeToLiveResponse>, Status> {
@@ -122,7 +119,7 @@ impl Lease for LeaseApi {
         call.answer(self.time_to_live(&store, request.into_inner()).await)
     }
 
-    async fn lease_leases(
+    pub(super) async fn lease_leases(
         &self,
         request: Request<LeaseLeasesRequest>,
     ) -> Result<Response<LeaseLeasesResponse>, Status> {

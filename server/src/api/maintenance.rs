@@ -14,7 +14,6 @@ use crate::http::metrics::grpc::Method;
 use crate::http::metrics::store::size_in_use;
 use crate::http::version;
 use crate::pb::etcdserverpb::alarm_request::AlarmAction;
-use crate::pb::etcdserverpb::maintenance_server::Maintenance;
 use crate::pb::etcdserverpb::{
     AlarmMember, AlarmRequest, AlarmResponse, AlarmType, DefragmentRequest, DefragmentResponse,
     DowngradeInfo, DowngradeRequest, DowngradeResponse, HashKvRequest, HashKvResponse, HashRequest,
@@ -32,7 +31,7 @@ const HELD_BYTES_TOLD: u64 = 256 * 1024 * 1024;
 pub(crate) struct MaintenanceApi(pub(super) Arc<Context>);
 
 impl MaintenanceApi {
-    async fn alarm(&self, request: AlarmRequest) -> Result<AlarmResponse, Status> {
+    async fn execute_alarm(&self, request: AlarmRequest) -> Result<AlarmResponse, Status> {
         let kind = match AlarmType::try_from(request.alarm) {
             Ok(AlarmType::Nospace) => Some(AlarmKind::NoSpace),
             Ok(AlarmType::Corrupt) => Some(AlarmKind::Corrupt),
@@ -61,7 +60,7 @@ impl MaintenanceApi {
         })
     }
 
-    fn status(&self) -> StatusResponse {
+    fn execute_status(&self) -> StatusResponse {
         let status = self.0.store.status();
         let mut errors = errors(&status);
         errors.extend(self.0.store.check_available().err().map(|error| answer(&error).1.into_owned()));
@@ -83,7 +82,7 @@ impl MaintenanceApi {
         }
     }
 
-    async fn hash_kv(&self, store: &Store, request: HashKvRequest) -> Result<HashKvResponse, Status> {
+    async fn execute_hash_kv(&self, store: &Store, request: HashKvRequest) -> Result<HashKvResponse, Status> {
         let failed = |error: raft::Error| status(&error);
         let compacted = self.0.store.status().compacted;
         if let Some(known) = self.0.hashes.before_compaction(request.revision, compacted) {
@@ -108,7 +107,7 @@ impl MaintenanceApi {
     }
 
     /// etcd's answer has no header.
-    async fn move_leader(&self, request: MoveLeaderRequest) -> Result<MoveLeaderResponse, Status> {
+    async fn execute_move_leader(&self, request: MoveLeaderRequest) -> Result<MoveLeaderResponse, Status> {
         let (store, target) = (&self.0.store, request.target_id);
         if store.status().leader != store.member_id() {
             return Err(Refusal::NotLeader.into());
@@ -122,24 +121,30 @@ impl MaintenanceApi {
     }
 }
 
-#[tonic::async_trait]
-impl Maintenance for MaintenanceApi {
-    async fn alarm(&self, request: Request<AlarmRequest>) -> Result<Response<AlarmResponse>, Status> {
+/// The gRPC methods.
+impl MaintenanceApi {
+    pub(super) async fn alarm(
+        &self,
+        request: Request<AlarmRequest>,
+    ) -> Result<Response<AlarmResponse>, Status> {
         let call = self.0.begin(Method::MaintenanceAlarm, request.metadata())?;
         if request.get_ref().action != AlarmAction::Get as i32
             && let Err(error) = self.0.asked_by(request.extensions()).check_root()
         {
             return call.answer(Err(status(&error)));
         }
-        call.answer(self.alarm(request.into_inner()).await)
+        call.answer(self.execute_alarm(request.into_inner()).await)
     }
 
-    async fn status(&self, request: Request<StatusRequest>) -> Result<Response<StatusResponse>, Status> {
+    pub(super) async fn status(
+        &self,
+        request: Request<StatusRequest>,
+    ) -> Result<Response<StatusResponse>, Status> {
         let call = self.0.begin(Method::MaintenanceStatus, request.metadata())?;
-        call.answer(Ok(self.status()))
+        call.answer(Ok(self.execute_status()))
     }
 
-    async fn defragment(
+    pub(super) async fn defragment(
         &self,
         request: Request<DefragmentRequest>,
     ) -> Result<Response<DefragmentResponse>, Status> {
@@ -149,7 +154,7 @@ impl Maintenance for MaintenanceApi {
         call.answer(done.map(|()| DefragmentResponse { header: None }))
     }
 
-    async fn hash(&self, request: Request<HashRequest>) -> Result<Response<HashResponse>, Status> {
+    pub(super) async fn hash(&self, request: Request<HashRequest>) -> Result<Response<HashResponse>, Status> {
         let call = self.0.begin(Method::MaintenanceHash, request.metadata())?;
         let timer = self.0.metrics.hash_times.start_timer();
         let store = self.0.asked_by(request.extensions());
@@ -158,18 +163,19 @@ impl Maintenance for MaintenanceApi {
         call.answer(hashed.map(|(hash, revision)| HashResponse { header: self.0.header(revision), hash }))
     }
 
-    async fn hash_kv(&self, request: Request<HashKvRequest>) -> Result<Response<HashKvResponse>, Status> {
+    pub(super) async fn hash_kv(
+        &self,
+        request: Request<HashKvRequest>,
+    ) -> Result<Response<HashKvResponse>, Status> {
         let call = self.0.begin(Method::MaintenanceHashKv, request.metadata())?;
         let store = self.0.asked_by(request.extensions());
-        call.answer(self.hash_kv(&store, request.into_inner()).await)
+        call.answer(self.execute_hash_kv(&store, request.into_inner()).await)
     }
 
-    type SnapshotStream = Blobs;
-
-    async fn snapshot(
+    pub(super) async fn snapshot(
         &self,
         request: Request<SnapshotRequest>,
-    ) -> Result<Response<Self::SnapshotStream>, Status> {
+    ) -> Result<Response<Blobs>, Status> {
         let call = self.0.begin(Method::MaintenanceSnapshot, request.metadata())?;
         match snapshot::begin(&self.0, self.0.asked_by(request.extensions()), call).await {
             Ok(blobs) => Ok(Response::new(blobs)),
@@ -177,15 +183,15 @@ impl Maintenance for MaintenanceApi {
         }
     }
 
-    async fn move_leader(
+    pub(super) async fn move_leader(
         &self,
         request: Request<MoveLeaderRequest>,
     ) -> Result<Response<MoveLeaderResponse>, Status> {
         let call = self.0.begin(Method::MaintenanceMoveLeader, request.metadata())?;
-        call.answer(self.move_leader(request.into_inner()).await)
+        call.answer(self.execute_move_leader(request.into_inner()).await)
     }
 
-    async fn downgrade(
+    pub(super) async fn downgrade(
         &self,
         request: Request<DowngradeRequest>,
     ) -> Result<Response<DowngradeResponse>, Status> {

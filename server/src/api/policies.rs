@@ -58,9 +58,9 @@ impl PoliciesApi {
     }
 }
 
-#[tonic::async_trait]
-impl pb::policies_server::Policies for PoliciesApi {
-    async fn policy_get(
+/// The gRPC methods.
+impl PoliciesApi {
+    pub(super) async fn policy_get(
         &self,
         request: Request<pb::PolicyGetRequest>,
     ) -> Result<Response<pb::PolicyGetResponse>, Status> {
@@ -69,7 +69,7 @@ impl pb::policies_server::Policies for PoliciesApi {
         call.answer(self.get(&store).await.map_err(|error| status(&error)))
     }
 
-    async fn policy_set(
+    pub(super) async fn policy_set(
         &self,
         request: Request<pb::PolicySetRequest>,
     ) -> Result<Response<pb::PolicySetResponse>, Status> {

@@ -16,9 +16,9 @@ use crate::pb::keelsonpb as pb;
 #[derive(Debug, Clone)]
 pub(crate) struct SetsApi(pub(super) Arc<Context>);
 
-#[tonic::async_trait]
-impl pb::sets_server::Sets for SetsApi {
-    async fn set_list(
+/// The gRPC methods.
+impl SetsApi {
+    pub(super) async fn set_list(
         &self,
         request: Request<pb::SetListRequest>,
     ) -> Result<Response<pb::SetListResponse>, Status> {
@@ -26,7 +26,7 @@ impl pb::sets_server::Sets for SetsApi {
         call.answer(self.list(request.get_ref().with_figures).await.map_err(|error| status(&error)))
     }
 
-    async fn set_add(
+    pub(super) async fn set_add(
         &self,
         request: Request<pb::SetAddRequest>,
     ) -> Result<Response<pb::SetAddResponse>, Status> {
@@ -34,7 +34,7 @@ impl pb::sets_server::Sets for SetsApi {
         call.answer(self.add(request.into_inner()).await)
     }
 
-    async fn set_drain(
+    pub(super) async fn set_drain(
         &self,
         request: Request<pb::SetDrainRequest>,
     ) -> Result<Response<pb::SetListResponse>, Status> {
@@ -43,7 +43,7 @@ impl pb::sets_server::Sets for SetsApi {
         call.answer(self.after(self.0.store.drain_set(set, !stop).await))
     }
 
-    async fn set_remove(
+    pub(super) async fn set_remove(
         &self,
         request: Request<pb::SetRemoveRequest>,
     ) -> Result<Response<pb::SetListResponse>, Status> {
@@ -51,7 +51,7 @@ impl pb::sets_server::Sets for SetsApi {
         call.answer(self.after(self.0.store.remove_set(request.get_ref().set).await))
     }
 
-    async fn set_member_add(
+    pub(super) async fn set_member_add(
         &self,
         request: Request<pb::SetMemberAddRequest>,
     ) -> Result<Response<pb::SetAddResponse>, Status> {
@@ -59,7 +59,7 @@ impl pb::sets_server::Sets for SetsApi {
         call.answer(self.add_member(request.into_inner()).await)
     }
 
-    async fn set_group_add(
+    pub(super) async fn set_group_add(
         &self,
         request: Request<pb::SetGroupAddRequest>,
     ) -> Result<Response<pb::SetGroupAddResponse>, Status> {
@@ -71,7 +71,7 @@ impl pb::sets_server::Sets for SetsApi {
         )
     }
 
-    async fn move_pace(
+    pub(super) async fn move_pace(
         &self,
         request: Request<pb::MovePaceRequest>,
     ) -> Result<Response<pb::SetListResponse>, Status> {
@@ -80,7 +80,7 @@ impl pb::sets_server::Sets for SetsApi {
         call.answer(self.after(self.0.store.pace_moves(paused, bytes_per_second).await))
     }
 
-    async fn move_cancel(
+    pub(super) async fn move_cancel(
         &self,
         request: Request<pb::MoveCancelRequest>,
     ) -> Result<Response<pb::SetListResponse>, Status> {

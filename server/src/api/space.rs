@@ -15,9 +15,9 @@ use crate::space;
 #[derive(Debug, Clone)]
 pub(crate) struct SpaceApi(pub(super) Arc<Context>);
 
-#[tonic::async_trait]
-impl pb::space_server::Space for SpaceApi {
-    async fn space_usage(
+/// The gRPC methods.
+impl SpaceApi {
+    pub(super) async fn space_usage(
         &self,
         request: Request<pb::SpaceUsageRequest>,
     ) -> Result<Response<pb::SpaceUsageResponse>, Status> {
@@ -35,7 +35,7 @@ impl pb::space_server::Space for SpaceApi {
         call.answer(response.await)
     }
 
-    async fn key_history(
+    pub(super) async fn key_history(
         &self,
         request: Request<pb::KeyHistoryRequest>,
     ) -> Result<Response<pb::KeyHistoryResponse>, Status> {

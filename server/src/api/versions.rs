@@ -13,9 +13,9 @@ use crate::pb::keelsonpb as pb;
 #[derive(Debug, Clone)]
 pub(crate) struct VersionsApi(pub(super) Arc<Context>);
 
-#[tonic::async_trait]
-impl pb::versions_server::Versions for VersionsApi {
-    async fn version_list(
+/// The gRPC methods.
+impl VersionsApi {
+    pub(super) async fn version_list(
         &self,
         request: Request<pb::VersionListRequest>,
     ) -> Result<Response<pb::VersionListResponse>, Status> {

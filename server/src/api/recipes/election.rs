@@ -14,7 +14,6 @@ use super::{failed, session};
 use crate::api::{Context, translate};
 use crate::error::Refusal;
 use crate::http::metrics::grpc::Method;
-use crate::pb::v3electionpb::election_server::Election;
 use crate::pb::v3electionpb::{
     CampaignRequest, CampaignResponse, LeaderKey, LeaderRequest, LeaderResponse, ProclaimRequest,
     ProclaimResponse, ResignRequest, ResignResponse,
@@ -25,7 +24,11 @@ use crate::pb::v3electionpb::{
 pub(crate) struct ElectionApi(pub(in crate::api) Arc<Context>);
 
 impl ElectionApi {
-    async fn campaign(&self, store: &Store, request: CampaignRequest) -> Result<CampaignResponse, Status> {
+    async fn execute_campaign(
+        &self,
+        store: &Store,
+        request: CampaignRequest,
+    ) -> Result<CampaignResponse, Status> {
         let CampaignRequest { name, lease, value } = request;
         let lease = session(store, lease).await?;
         let entered = Entrant::enter(store, &name, lease, value.clone()).await;
@@ -45,7 +48,11 @@ impl ElectionApi {
         Ok(CampaignResponse { header: self.0.header(entrant.revision), leader })
     }
 
-    async fn proclaim(&self, store: &Store, request: ProclaimRequest) -> Result<ProclaimResponse, Status> {
+    async fn execute_proclaim(
+        &self,
+        store: &Store,
+        request: ProclaimRequest,
+    ) -> Result<ProclaimResponse, Status> {
         let ProclaimRequest { leader, value } = request;
         let LeaderKey { key, rev: created, lease, .. } = leader.ok_or(Refusal::MissingLeader)?;
         let lease = session(store, lease).await?;
@@ -53,7 +60,7 @@ impl ElectionApi {
         Ok(ProclaimResponse { header: self.0.header(revision) })
     }
 
-    async fn leader(&self, store: &Store, request: LeaderRequest) -> Result<LeaderResponse, Status> {
+    async fn execute_leader(&self, store: &Store, request: LeaderRequest) -> Result<LeaderResponse, Status> {
         let first = Queue::of(&request.name).first();
         let At { revision, answer } = store.range(first).await.map_err(|error| failed(&error))?;
         let leader = answer.kvs.into_iter().next().ok_or(Refusal::NoneElected)?;
@@ -61,7 +68,7 @@ impl ElectionApi {
     }
 
     /// Whoever does not lead any more has resigned as well.
-    async fn resign(&self, store: &Store, request: ResignRequest) -> Result<ResignResponse, Status> {
+    async fn execute_resign(&self, store: &Store, request: ResignRequest) -> Result<ResignResponse, Status> {
         let LeaderKey { key, rev: created, .. } = request.leader.ok_or(Refusal::MissingLeader)?;
         let At { revision, .. } =
             Place { key, created }.leave(store).await.map_err(|error| failed(&error))?;
@@ -77,9 +84,9 @@ async fn proclaim(store: &Store, place: &Place, lease: i64, value: Bytes) -> Res
     if is_owned { Ok(revision) } else { Err(Refusal::NotElected.into()) }
 }
 
-#[tonic::async_trait]
-impl Election for ElectionApi {
-    async fn campaign(
+/// The gRPC methods.
+impl ElectionApi {
+    pub(in crate::api) async fn campaign(
         &self,
         request: Request<CampaignRequest>,
     ) -> Result<Response<CampaignResponse>, Status> {
@@ -87,42 +94,46 @@ impl Election for ElectionApi {
         let store = self.0.asked_by(request.extensions());
         let mut endings = self.0.endings(call.needs_leader);
         let elected = tokio::select! {
-            elected = self.campaign(&store, request.into_inner()) => elected,
+            elected = self.execute_campaign(&store, request.into_inner()) => elected,
             ending = endings.reached() => Err(ending.into()),
         };
         call.answer(elected)
     }
 
-    async fn proclaim(
+    pub(in crate::api) async fn proclaim(
         &self,
         request: Request<ProclaimRequest>,
     ) -> Result<Response<ProclaimResponse>, Status> {
         let call = self.0.begin(Method::ElectionProclaim, request.metadata())?;
         let store = self.0.asked_by(request.extensions());
-        call.answer(self.proclaim(&store, request.into_inner()).await)
+        call.answer(self.execute_proclaim(&store, request.into_inner()).await)
     }
 
-    async fn leader(&self, request: Request<LeaderRequest>) -> Result<Response<LeaderResponse>, Status> {
-        let call = self.0.begin(Method::ElectionLeader, request.metadata())?;
-        let store = self.0.asked_by(request.extensions());
-        call.answer(self.leader(&store, request.into_inner()).await)
-    }
-
-    type ObserveStream = BoxStream<'static, Result<LeaderResponse, Status>>;
-
-    async fn observe(
+    pub(in crate::api) async fn leader(
         &self,
         request: Request<LeaderRequest>,
-    ) -> Result<Response<Self::ObserveStream>, Status> {
+    ) -> Result<Response<LeaderResponse>, Status> {
+        let call = self.0.begin(Method::ElectionLeader, request.metadata())?;
+        let store = self.0.asked_by(request.extensions());
+        call.answer(self.execute_leader(&store, request.into_inner()).await)
+    }
+
+    pub(in crate::api) async fn observe(
+        &self,
+        request: Request<LeaderRequest>,
+    ) -> Result<Response<BoxStream<'static, Result<LeaderResponse, Status>>>, Status> {
         let call = self.0.begin(Method::ElectionObserve, request.metadata())?;
         let store = self.0.asked_by(request.extensions());
         let queue = Queue::of(&request.get_ref().name);
         Ok(Response::new(observe::leaders(Arc::clone(&self.0), call, store, queue)))
     }
 
-    async fn resign(&self, request: Request<ResignRequest>) -> Result<Response<ResignResponse>, Status> {
+    pub(in crate::api) async fn resign(
+        &self,
+        request: Request<ResignRequest>,
+    ) -> Result<Response<ResignResponse>, Status> {
         let call = self.0.begin(Method::ElectionResign, request.metadata())?;
         let store = self.0.asked_by(request.extensions());
-        call.answer(self.resign(&store, request.into_inner()).await)
+        call.answer(self.execute_resign(&store, request.into_inner()).await)
     }
 }

@@ -12,7 +12,6 @@ use super::{failed, session};
 use crate::api::Context;
 use crate::error::Refusal;
 use crate::http::metrics::grpc::Method;
-use crate::pb::v3lockpb::lock_server::Lock;
 use crate::pb::v3lockpb::{LockRequest, LockResponse, UnlockRequest, UnlockResponse};
 
 /// The service.
@@ -20,7 +19,7 @@ use crate::pb::v3lockpb::{LockRequest, LockResponse, UnlockRequest, UnlockRespon
 pub(crate) struct LockApi(pub(in crate::api) Arc<Context>);
 
 impl LockApi {
-    async fn lock(&self, store: &Store, request: LockRequest) -> Result<LockResponse, Status> {
+    async fn execute_lock(&self, store: &Store, request: LockRequest) -> Result<LockResponse, Status> {
         let lease = session(store, request.lease).await?;
         let entered = Entrant::enter(store, &request.name, lease, Bytes::new()).await;
         let entrant = entered.map_err(|error| failed(&error))?;
@@ -29,29 +28,35 @@ impl LockApi {
         Ok(LockResponse { header: self.0.header(revision), key: entrant.place.key })
     }
 
-    async fn unlock(&self, store: &Store, request: UnlockRequest) -> Result<UnlockResponse, Status> {
+    async fn execute_unlock(&self, store: &Store, request: UnlockRequest) -> Result<UnlockResponse, Status> {
         let delete = DeleteRange { key: request.key, ..DeleteRange::default() };
         let At { revision, .. } = store.delete_range(delete).await.map_err(|error| failed(&error))?;
         Ok(UnlockResponse { header: self.0.header(revision) })
     }
 }
 
-#[tonic::async_trait]
-impl Lock for LockApi {
-    async fn lock(&self, request: Request<LockRequest>) -> Result<Response<LockResponse>, Status> {
+/// The gRPC methods.
+impl LockApi {
+    pub(in crate::api) async fn lock(
+        &self,
+        request: Request<LockRequest>,
+    ) -> Result<Response<LockResponse>, Status> {
         let call = self.0.begin(Method::Lock, request.metadata())?;
         let store = self.0.asked_by(request.extensions());
         let mut endings = self.0.endings(call.needs_leader);
         let locked = tokio::select! {
-            locked = self.lock(&store, request.into_inner()) => locked,
+            locked = self.execute_lock(&store, request.into_inner()) => locked,
             ending = endings.reached() => Err(ending.into()),
         };
         call.answer(locked)
     }
 
-    async fn unlock(&self, request: Request<UnlockRequest>) -> Result<Response<UnlockResponse>, Status> {
+    pub(in crate::api) async fn unlock(
+        &self,
+        request: Request<UnlockRequest>,
+    ) -> Result<Response<UnlockResponse>, Status> {
         let call = self.0.begin(Method::Unlock, request.metadata())?;
         let store = self.0.asked_by(request.extensions());
-        call.answer(self.unlock(&store, request.into_inner()).await)
+        call.answer(self.execute_unlock(&store, request.into_inner()).await)
     }
 }

@@ -146,6 +146,16 @@ impl Method {
         PATHS[self as usize].0
     }
 
+    /// The full name of its service.
+    pub(crate) fn service(self) -> &'static str {
+        METHODS[self as usize].0
+    }
+
+    /// The service of this full name, if it has a method.
+    pub(crate) fn service_named(name: &str) -> Option<&'static str> {
+        METHODS.iter().map(|(service, ..)| *service).find(|service| *service == name)
+    }
+
     /// Whether it is a plain request and answer.
     #[must_use]
     pub fn is_unary(self) -> bool {

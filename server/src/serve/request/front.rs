@@ -1,7 +1,7 @@
 //! One request: which service or page it is for.
 //!
-//! gRPC requests are told by their content type, since both kinds may come over HTTP/2, and go to their service
-//! by the first part of the path, without a router in between. What tonic answers by itself is put in etcd's
+//! gRPC requests are told by their content type, since both kinds may come over HTTP/2, and go to their handler
+//! by their path, without a router in between. What tonic answers by itself is put in etcd's
 //! words on the way out; such answers have their status in the headers, so others cost one look.
 
 use std::convert::Infallible;
@@ -186,7 +186,8 @@ impl Front {
             Some(method) if self.parts.store.has_auth() || !method.has_one_request() || audit.is_some() => {
                 self.identified(method, request, audit)
             }
-            _ => self.grpc(request),
+            Some(method) => self.grpc(method, request),
+            None => self.unlisted(request),
         };
         Answering { call, sent, traced, deadline, ..answering }
     }
@@ -199,7 +200,7 @@ impl Front {
         }
         let has_auth = self.parts.store.has_auth();
         if !has_auth && audit.is_none() {
-            return self.grpc(request);
+            return self.grpc(method, request);
         }
         let front = self.clone();
         let answer = async move {
@@ -215,7 +216,7 @@ impl Front {
             let response = match front.admit(method, &caller) {
                 Ok(()) => {
                     request.extensions_mut().insert(caller);
-                    front.grpc(request).await?
+                    front.grpc(method, request).await?
                 }
                 Err(error) => {
                     let refused = status(&error);
@@ -241,49 +242,24 @@ impl Front {
         }
     }
 
-    fn grpc(&self, mut request: Request<Noted>) -> Answering {
-        let parts = &self.parts;
-        // KV, the hot path, gets the client as an argument.
-        if !request.uri().path().starts_with("/etcdserverpb.KV/") {
-            request.extensions_mut().insert(self.client);
-        }
+    fn grpc(&self, method: Method, request: Request<Noted>) -> Answering {
+        let response = self.parts.services.call(method, request, self.client, &self.watches);
+        Answering::new(response, Some(method.service()))
+    }
+
+    /// A call that is no [`Method`]: a health check, or an error.
+    fn unlisted(&self, request: Request<Noted>) -> Answering {
+        const HEALTH: &str = "grpc.health.v1.Health";
         let path = request.uri().path();
-        let (service, method) =
+        let (service, _) =
             path.strip_prefix('/').and_then(|path| path.rsplit_once('/')).unwrap_or((path, ""));
-        let (service, answer): (&'static str, Boxed) = match service {
-            "etcdserverpb.KV" => match parts.services.kv(request, self.client) {
-                Some(answer) => ("etcdserverpb.KV", answer),
-                None => return refused(Refusal::UnknownMethod("etcdserverpb.KV")),
-            },
-            "etcdserverpb.Watch" if method == "Watch" => {
-                let answer = parts.services.watch(request, self.watches.clone());
-                ("etcdserverpb.Watch", Box::pin(async move { Ok(answer.await) }))
-            }
-            "etcdserverpb.Watch" => return refused(Refusal::UnknownMethod("etcdserverpb.Watch")),
-            "etcdserverpb.Lease" => ("etcdserverpb.Lease", parts.services.lease.clone().call(request)),
-            "etcdserverpb.Cluster" => ("etcdserverpb.Cluster", parts.services.cluster.clone().call(request)),
-            "etcdserverpb.Maintenance" => {
-                ("etcdserverpb.Maintenance", parts.services.maintenance.clone().call(request))
-            }
-            "grpc.health.v1.Health" => ("grpc.health.v1.Health", parts.health.clone().call(request)),
-            "etcdserverpb.Auth" => ("etcdserverpb.Auth", parts.services.auth.clone().call(request)),
-            "v3lockpb.Lock" => ("v3lockpb.Lock", parts.services.lock.clone().call(request)),
-            "v3electionpb.Election" => {
-                ("v3electionpb.Election", parts.services.election.clone().call(request))
-            }
-            "keelsonpb.Space" => ("keelsonpb.Space", parts.services.space.clone().call(request)),
-            "keelsonpb.BackupReports" => {
-                ("keelsonpb.BackupReports", parts.services.backup_reports.clone().call(request))
-            }
-            "keelsonpb.Activity" => ("keelsonpb.Activity", parts.services.activity.clone().call(request)),
-            "keelsonpb.Backups" => ("keelsonpb.Backups", parts.services.backups.clone().call(request)),
-            "keelsonpb.Versions" => ("keelsonpb.Versions", parts.services.versions.clone().call(request)),
-            "keelsonpb.Policies" => ("keelsonpb.Policies", parts.services.policies.clone().call(request)),
-            "keelsonpb.Groups" => ("keelsonpb.Groups", parts.services.groups.clone().call(request)),
-            "keelsonpb.Sets" => ("keelsonpb.Sets", parts.services.sets.clone().call(request)),
-            unknown => return refused(Refusal::UnknownService(unknown.to_owned())),
-        };
-        Answering::new(answer, Some(service))
+        if service == HEALTH {
+            return Answering::new(self.parts.health.clone().call(request), Some(HEALTH));
+        }
+        refused(match Method::service_named(service) {
+            Some(service) => Refusal::UnknownMethod(service),
+            None => Refusal::UnknownService(service.to_owned()),
+        })
     }
 
     fn page(&self, mut request: Request<Incoming>) -> Answering {
