@@ -6,12 +6,13 @@
 # charts/golden/CHART/CASE.values.yaml has the values of a case, CASE.yaml what comes of them; --update writes the latter anew, to be read
 # as code. --server also lets a real API server check all of it, without storing anything.
 # env: PEERS (default ~/.cache/keelson-peers) has helm, built by scripts/peers/helm.sh; with --server also Kubernetes. APIPORT=24030.
+#      HELM names another helm.
 set -euo pipefail
 # shellcheck source=scripts/lib.sh
 . "$(dirname "$0")/../lib.sh"
 cd "$ROOT"
 export APIPORT=${APIPORT:-24030}
-HELM=$PEERS/bin/helm
+: "${HELM:=$PEERS/bin/helm}"
 UPDATE='' SERVER=''
 while [ $# -gt 0 ]; do
   case $1 in
