@@ -1,8 +1,6 @@
 //! The calls to an API server, against one that answers in the process: what is asked for, word by word, and what becomes of
 //! its answers. Time is paused, so a drain of minutes takes none.
 
-mod cli;
-
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 

@@ -5,7 +5,7 @@ use operator::provider::Providers;
 use reqsign::hash::{hex_hmac_sha256, hex_sha256, hmac_sha256};
 use serde_json::{Value, json};
 
-use crate::{ask, check, providers_with_nodes, request, stub, texts};
+use super::{ask, check, providers_with_nodes, request, stub, texts};
 
 const ID: &str = "aws:///eu-west-1a/i-7";
 const KEYS: [(&str, &str); 2] = [("AWS_ACCESS_KEY_ID", "AKID"), ("AWS_SECRET_ACCESS_KEY", "secret")];

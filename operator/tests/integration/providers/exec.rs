@@ -5,7 +5,7 @@ use operator::provider::Providers;
 use serde_json::json;
 use tokio::time::{sleep, timeout};
 
-use crate::{ask, check, providers, request};
+use super::{ask, check, providers, request};
 
 /// A child that runs until the test's directory is removed.
 const CHILD: &str = r#"(while [ -d "$0" ]; do sleep 0.1; done) &"#;

@@ -6,7 +6,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio_rustls::rustls::pki_types::PrivatePkcs8KeyDer;
 use tokio_rustls::{TlsAcceptor, rustls};
 
-use crate::{ask, check, providers, request, stub};
+use super::{ask, check, providers, request, stub};
 
 #[tokio::test]
 async fn a_webhook_gets_a_signed_request() {
