@@ -280,13 +280,19 @@ impl Node {
     }
 }
 
+/// Truncates, or extends with zeros. In the unoptimized builds that tests use, `Vec::resize` writes byte by byte.
+fn resize(content: &mut Vec<u8>, len: usize) {
+    content.truncate(len);
+    content.append(&mut vec![0; len - content.len()]);
+}
+
 impl Change {
     /// Applies the sectors that `keep` lets through.
     fn apply(&self, content: &mut Vec<u8>, mut keep: impl FnMut(u64) -> bool) {
         match self {
             Change::Length(len) => {
                 if keep(0) {
-                    content.resize(*len as usize, 0);
+                    resize(content, *len as usize);
                 }
             }
             Change::Write { offset, bytes } => {
@@ -296,7 +302,7 @@ impl Change {
                     let next = ((at / SECTOR + 1) * SECTOR).min(end);
                     if keep(at / SECTOR) {
                         if (content.len() as u64) < next {
-                            content.resize(next as usize, 0);
+                            resize(content, next as usize);
                         }
                         let from = (at - offset) as usize;
                         let to = (next - offset) as usize;
