@@ -42,7 +42,8 @@ gzip -9nc CHANGELOG.md >"$doc/NEWS.gz"
 printf 'keelson (%s) unstable; urgency=medium\n\n  * See NEWS.gz.\n\n -- %s  %s\n' \
   "$version" "$MAINTAINER" "$(date -R -d "@$SOURCE_DATE_EPOCH")" | gzip -9n >"$doc/changelog.gz"
 
-depends=adduser
+# The CAs are for backups to S3.
+depends='adduser, ca-certificates'
 if [[ $(readelf -d "$binary") = *NEEDED* ]]; then
   # dpkg-shlibdeps only runs in a source package.
   : >"$work/debian/control"

@@ -23,7 +23,7 @@ revision between the last compaction and the backup. An interrupted backup needs
 
 Of a cluster with several replica sets, one member of each set is copied: from --endpoints, or else by its advertised client URL.
 
-For S3, set AWS_REGION and credentials as for the AWS CLI, and AWS_ENDPOINT_URL for an S3-compatible server.";
+For S3, set AWS_REGION, credentials in AWS_* variables or ~/.aws, and AWS_ENDPOINT_URL for an S3-compatible server.";
 
 /// Back up a running member incrementally, to a directory or to S3
 #[derive(Debug, Parser)]

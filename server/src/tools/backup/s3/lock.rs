@@ -20,9 +20,9 @@ use crate::clock;
 
 const PREFIX: &str = "LOCK-";
 const CONTENT: &str = "keelson backup is writing here\n";
-const REFRESH: Duration = Duration::from_secs(20);
+pub(super) const REFRESH: Duration = Duration::from_secs(20);
 /// The holder changes nothing once its last refresh began this long ago.
-const EXPIRED: Duration = Duration::from_secs(120);
+pub(super) const EXPIRED: Duration = Duration::from_secs(120);
 const STALE: Duration = Duration::from_secs(240);
 
 /// Held until it is dropped.

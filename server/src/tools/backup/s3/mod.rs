@@ -1,14 +1,19 @@
 //! Backups in S3-compatible storage, through `object_store`: one object for each file, all directly below one prefix.
 //!
-//! * `settings`: endpoint, region and credentials. `client`: requests from synchronous code.
+//! * `variables`, `credentials`, `settings`: the configuration. `transport`: timeouts. `client`: requests from synchronous code.
 //! * `lock`: one writer at a time. `object`: reading and writing one object.
 //!
 //! It needs put, multipart upload, get, list and delete, and a list that shows every finished put. It uses no conditional request.
 
 mod client;
+mod credentials;
 mod lock;
 mod object;
 mod settings;
+#[cfg(test)]
+mod tests;
+mod transport;
+mod variables;
 
 use std::io;
 use std::path::Path;
@@ -17,6 +22,8 @@ use std::sync::Arc;
 use engine::disk::File;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use object_store::ObjectStoreExt as _;
+use object_store::aws::AmazonS3Builder;
+use object_store::client::ReqwestConnector;
 use object_store::path::Path as Key;
 use raft::sealed_json;
 
@@ -24,6 +31,8 @@ use super::entry::Backup;
 use super::storage::{Entry, Storage, Upload};
 use client::Client;
 use lock::Lock;
+use settings::NO_CHECKSUMS;
+use variables::Variables;
 
 /// Catalogue entries that are read at once.
 const PARALLEL_ENTRIES: usize = 32;
@@ -41,7 +50,33 @@ impl Bucket {
     pub(super) fn open(bucket: &str, prefix: Key, is_writable: bool) -> io::Result<Bucket> {
         let variables = std::env::vars_os()
             .filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)));
-        let store = settings::build(bucket, &variables.collect())?;
+        Bucket::negotiate(variables.collect(), |variables| {
+            let settings = settings::configure(bucket, variables, ReqwestConnector::default())?;
+            Bucket::connect(settings, prefix.clone(), is_writable)
+        })
+    }
+
+    /// Connects, and again without checksums if the server rejects that of the first upload, the lock.
+    fn negotiate(
+        mut variables: Variables,
+        connect: impl Fn(&Variables) -> io::Result<Bucket>,
+    ) -> io::Result<Bucket> {
+        connect(&variables).or_else(|error| {
+            // The library exposes the status only as text.
+            let text = error.to_string();
+            if !text.contains("400 Bad Request") && !text.contains("501 Not Implemented") {
+                return Err(error);
+            }
+            let (name, value) = NO_CHECKSUMS;
+            variables.insert(name.to_owned(), value.to_owned());
+            let bucket = connect(&variables).map_err(|_| error)?;
+            eprintln!("warning: the S3 server rejects upload checksums, so none are sent; set {name}={value} to skip this attempt");
+            Ok(bucket)
+        })
+    }
+
+    fn connect(settings: AmazonS3Builder, prefix: Key, is_writable: bool) -> io::Result<Bucket> {
+        let store = settings.build().map_err(io::Error::other)?;
         let credentials = Arc::clone(store.credentials());
         let client = Client::new(Arc::new(store), prefix)?;
         client.run(async move { credentials.get_credential().await }).map_err(|error| {

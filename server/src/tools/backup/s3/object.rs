@@ -18,7 +18,7 @@ use super::client::Client;
 use crate::tools::backup::storage::{UNAVAILABLE, Upload};
 
 /// Bytes of one request of an upload or download. S3 allows 10,000 parts, so a file may have 78 GiB.
-const PART_BYTES: usize = 8 << 20;
+pub(super) const PART_BYTES: usize = 8 << 20;
 /// Parts of an upload in flight.
 const PARALLEL_PARTS: usize = 4;
 /// A smaller read fetches this many bytes, for the next reads.

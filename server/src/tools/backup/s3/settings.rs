@@ -1,41 +1,106 @@
-//! Endpoint, region and credentials, from the `AWS_*` variables and the files in `~/.aws`.
-//!
-//! `object_store` finds credentials in variables, by web identity, and from container or instance metadata. It does not read profiles, so
-//! the plain settings of one are filled in here.
+//! Configures the S3 client: endpoint, trusted CAs, timeouts and checksums.
 
-use std::collections::BTreeMap;
 use std::io;
-use std::path::PathBuf;
 use std::time::Duration;
 
-use ini::Ini;
-use object_store::aws::{AmazonS3, AmazonS3Builder};
+use object_store::aws::{AmazonS3Builder, Checksum};
+use object_store::client::HttpConnector;
 use object_store::{Certificate, ClientOptions, RetryConfig};
 
-/// For one request, which has 8 MiB at most.
+use super::credentials;
+use super::transport::Transport;
+use super::variables::{Variables, is_true, url, with_profile};
+
+/// The variable that turns checksums off, and the value that does.
+pub(super) const NO_CHECKSUMS: (&str, &str) = ("AWS_REQUEST_CHECKSUM_CALCULATION", "when_required");
+
+/// For one attempt of the largest request, unless `AWS_TIMEOUT` is set. Smaller requests get a share: see `transport`.
 const TIMEOUT: Duration = Duration::from_secs(300);
+const TIMEOUT_MAX: Duration = Duration::from_secs(365 * 24 * 3600);
 const RETRIES: usize = 6;
-const CREDENTIALS: [&str; 3] = ["AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY", "AWS_SESSION_TOKEN"];
+/// In order of precedence.
+const ENDPOINTS: [&str; 3] = ["AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL", "AWS_ENDPOINT"];
+/// The regions outside `amazonaws.com` by prefix, with their domains.
+const PARTITIONS: [(&str, &str); 6] = [
+    ("cn-", "amazonaws.com.cn"),
+    ("eusc-", "amazonaws.eu"),
+    ("us-iso-", "c2s.ic.gov"),
+    ("us-isob-", "sc2s.sgov.gov"),
+    ("us-isof-", "csp.hci.ic.gov"),
+    ("eu-isoe-", "cloud.adc-e.uk"),
+];
 
-type Variables = BTreeMap<String, String>;
+/// The configuration of a client for `bucket`. All its requests, those for credentials too, go through `connector`.
+pub(super) fn configure(
+    bucket: &str,
+    variables: &Variables,
+    connector: impl HttpConnector,
+) -> io::Result<AmazonS3Builder> {
+    let mut variables = with_profile(variables)?;
+    set_partition(bucket, &mut variables);
+    let timeout = timeout(&variables)?;
+    let options = client_options(&variables)?.with_timeout(timeout);
+    let container_token = credentials::select(&mut variables)?;
+    let mut builder = AmazonS3Builder::new()
+        .with_client_options(options)
+        .with_http_connector(Transport { inner: connector, timeout, container_token })
+        // The window includes the attempts themselves.
+        .with_retry(RetryConfig {
+            max_retries: RETRIES,
+            retry_timeout: 3 * timeout,
+            ..RetryConfig::default()
+        })
+        // Not every compatible server has it.
+        .with_disable_bulk_delete(true);
+    // A bucket with Object Lock rejects uploads without a checksum. The signature needs this hash anyway.
+    if !variables.get(NO_CHECKSUMS.0).is_some_and(|value| value.eq_ignore_ascii_case(NO_CHECKSUMS.1)) {
+        builder = builder.with_checksum_algorithm(Checksum::SHA256);
+    }
+    for (name, value) in variables.iter().filter(|(name, _)| name.starts_with("AWS_")) {
+        if let Ok(key) = name.to_ascii_lowercase().parse() {
+            builder = builder.with_config(key, value);
+        }
+    }
+    Ok(builder.with_bucket_name(bucket))
+}
 
-/// The client for `bucket`. It sends no request yet.
-pub(super) fn build(bucket: &str, variables: &Variables) -> io::Result<AmazonS3> {
-    let variables = with_profile(variables)?;
+/// Sets the default endpoints of a region whose domain the library does not know.
+fn set_partition(bucket: &str, variables: &mut Variables) {
+    let Some(region) = variables.get("AWS_REGION").or(variables.get("AWS_DEFAULT_REGION")) else { return };
+    let Some((_, domain)) = PARTITIONS.iter().find(|(prefix, _)| region.starts_with(prefix)) else { return };
+    let domain = format!("{region}.{domain}");
+    variables.entry("AWS_ENDPOINT_URL_STS".to_owned()).or_insert(format!("https://sts.{domain}"));
+    if !ENDPOINTS.iter().any(|name| variables.contains_key(*name)) {
+        let endpoint = if is_true(variables, "AWS_VIRTUAL_HOSTED_STYLE_REQUEST") {
+            format!("https://{bucket}.s3.{domain}")
+        } else {
+            format!("https://s3.{domain}")
+        };
+        variables.insert("AWS_ENDPOINT_URL".to_owned(), endpoint);
+    }
+}
+
+fn timeout(variables: &Variables) -> io::Result<Duration> {
+    let Some(text) = variables.get("AWS_TIMEOUT") else { return Ok(TIMEOUT) };
+    let timeout =
+        humantime::parse_duration(text).ok().filter(|timeout| !timeout.is_zero() && *timeout <= TIMEOUT_MAX);
+    timeout.ok_or_else(|| {
+        io::Error::other("AWS_TIMEOUT must be a positive duration such as 10m, of at most a year")
+    })
+}
+
+fn client_options(variables: &Variables) -> io::Result<ClientOptions> {
     #[expect(deprecated, reason = "it lacks post-quantum key exchange, for which rustls would need aws-lc")]
     let provider = tokio_rustls::rustls::crypto::ring::default_provider();
     // Fails only if there is one already.
     _ = provider.install_default();
 
-    let endpoint = variables.get("AWS_ENDPOINT_URL_S3").or(variables.get("AWS_ENDPOINT_URL"));
-    let endpoint = endpoint.or(variables.get("AWS_ENDPOINT"));
-    let is_valid =
-        |url: &String| reqwest::Url::parse(url).is_ok_and(|url| matches!(url.scheme(), "http" | "https"));
-    if !endpoint.is_none_or(is_valid) {
-        return Err(io::Error::other("AWS_ENDPOINT_URL must be a URL that begins with https:// or http://"));
-    }
-    let is_plain = endpoint.is_some_and(|url| url.starts_with("http://"));
-    let mut options = ClientOptions::new().with_timeout(TIMEOUT).with_allow_http(is_plain);
+    let endpoint = ENDPOINTS.iter().find_map(|name| url(variables, name).transpose()).transpose()?;
+    let is_plain = endpoint.is_some_and(|url| url.scheme() == "http");
+    // The HTTP client fails on an empty system store, even if it needs no CA.
+    let has_system_cas = !rustls_native_certs::load_native_certs().certs.is_empty();
+    let mut options =
+        ClientOptions::new().with_allow_http(is_plain).with_no_system_certificates(!has_system_cas);
     if let Some(path) = variables.get("AWS_CA_BUNDLE") {
         let failed =
             |error: &dyn std::fmt::Display| io::Error::other(format!("AWS_CA_BUNDLE {path:?}: {error}"));
@@ -45,121 +110,10 @@ pub(super) fn build(bucket: &str, variables: &Variables) -> io::Result<AmazonS3>
             return Err(failed(&"no PEM certificate found"));
         }
         options = certificates.into_iter().fold(options, ClientOptions::with_root_certificate);
+    } else if !has_system_cas && !is_plain && !is_true(variables, "AWS_ALLOW_INVALID_CERTIFICATES") {
+        return Err(io::Error::other(
+            "no trusted CA found; install the package ca-certificates, or set AWS_CA_BUNDLE",
+        ));
     }
-    let mut builder = AmazonS3Builder::new()
-        .with_client_options(options)
-        .with_retry(RetryConfig { max_retries: RETRIES, ..RetryConfig::default() })
-        // Not every compatible server has it.
-        .with_disable_bulk_delete(true);
-    for (name, value) in variables.iter().filter(|(name, _)| name.starts_with("AWS_")) {
-        if let Ok(key) = name.to_ascii_lowercase().parse() {
-            builder = builder.with_config(key, value);
-        }
-    }
-    builder.with_bucket_name(bucket).build().map_err(io::Error::other)
-}
-
-/// The variables that are not empty, completed from the profile.
-fn with_profile(variables: &Variables) -> io::Result<Variables> {
-    // A Kubernetes Secret made from a file ends with a newline, which no header may have.
-    let trimmed = variables.iter().map(|(name, value)| (name.clone(), value.trim().to_owned()));
-    let mut variables: Variables = trimmed.filter(|(_, value)| !value.is_empty()).collect();
-    let name = variables.get("AWS_PROFILE").cloned();
-    let profile = read_profile(&variables, name.as_deref().unwrap_or("default"))?;
-    let has = |variables: &Variables, names: &[&str]| names.iter().any(|name| variables.contains_key(*name));
-
-    if !has(&variables, &["AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY", "AWS_WEB_IDENTITY_TOKEN_FILE"]) {
-        let needs_tool = has(&profile, &["role_arn", "sso_session", "sso_start_url", "credential_process"]);
-        if needs_tool || name.is_some() && !profile.contains_key("aws_access_key_id") {
-            return Err(io::Error::other(format!(
-                "the AWS profile {:?} is missing or has no plain access key; run `eval \"$(aws configure export-credentials \
-                 --format env)\"` first",
-                name.as_deref().unwrap_or("default")
-            )));
-        }
-        for variable in CREDENTIALS {
-            variables.extend(
-                profile.get(&variable.to_lowercase()).map(|value| (variable.to_owned(), value.clone())),
-            );
-        }
-    }
-    for (key, names) in [
-        ("region", &["AWS_REGION", "AWS_DEFAULT_REGION"][..]),
-        ("endpoint_url", &["AWS_ENDPOINT_URL", "AWS_ENDPOINT"]),
-        ("ca_bundle", &["AWS_CA_BUNDLE"]),
-    ] {
-        if !has(&variables, names) {
-            variables.extend(profile.get(key).map(|value| (names[0].to_owned(), value.clone())));
-        }
-    }
-    for name in CREDENTIALS.iter().chain(&["AWS_REGION", "AWS_DEFAULT_REGION"]) {
-        if variables.get(*name).is_some_and(|value| !value.bytes().all(|byte| byte.is_ascii_graphic())) {
-            return Err(io::Error::other(format!(
-                "{name} has a space, or a character that is not printable ASCII"
-            )));
-        }
-    }
-    Ok(variables)
-}
-
-/// A profile's settings from both files; the credentials file wins.
-fn read_profile(variables: &Variables, name: &str) -> io::Result<Variables> {
-    let mut profile = Variables::new();
-    for (variable, file) in [("AWS_CONFIG_FILE", "config"), ("AWS_SHARED_CREDENTIALS_FILE", "credentials")] {
-        let in_home = variables.get("HOME").map(|home| PathBuf::from(home).join(".aws").join(file));
-        let Some(path) = variables.get(variable).map(PathBuf::from).or(in_home).filter(|path| path.exists())
-        else {
-            continue;
-        };
-        let ini = Ini::load_from_file_noescape(&path)
-            .map_err(|error| io::Error::other(format!("{}: {error}", path.display())))?;
-        for section in [name.to_owned(), format!("profile {name}")] {
-            let pairs = ini.section(Some(section)).into_iter().flat_map(ini::Properties::iter);
-            profile.extend(pairs.map(|(key, value)| (key.to_lowercase(), value.to_owned())));
-        }
-    }
-    Ok(profile)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn variables_win_over_the_profile() {
-        let home = tempfile::tempdir().unwrap();
-        let aws = home.path().join(".aws");
-        std::fs::create_dir(&aws).unwrap();
-        let config =
-            "[default]\nregion = eu-west-1\n[profile lab]\nregion=lab\n[profile sso]\nsso_session = x\n";
-        std::fs::write(aws.join("config"), config).unwrap();
-        let keys = "[default]\r\naws_access_key_id = A\r\naws_secret_access_key = a/+=\r\naws_session_token = T\r\n\
-                    [lab]\r\naws_access_key_id = B\r\naws_secret_access_key = b\r\n";
-        std::fs::write(aws.join("credentials"), keys).unwrap();
-        for (given, want) in [
-            (&[][..], Ok("A a/+= T eu-west-1")),
-            (&[("AWS_PROFILE", "lab"), ("AWS_REGION", "")], Ok("B b - lab")),
-            (
-                &[("AWS_ACCESS_KEY_ID", "C\n"), ("AWS_SECRET_ACCESS_KEY", "c"), ("AWS_REGION", "r")],
-                Ok("C c - r"),
-            ),
-            (&[("AWS_WEB_IDENTITY_TOKEN_FILE", "token")], Ok("- - - eu-west-1")),
-            (&[("AWS_PROFILE", "sso")], Err("export-credentials")),
-            (&[("AWS_PROFILE", "typo")], Err("\"typo\" is missing")),
-            (&[("AWS_ACCESS_KEY_ID", "C\nD")], Err("AWS_ACCESS_KEY_ID has")),
-        ] {
-            let mut variables: Variables =
-                given.iter().map(|(name, value)| ((*name).into(), (*value).into())).collect();
-            variables.insert("HOME".to_owned(), home.path().display().to_string());
-            match (with_profile(&variables), want) {
-                (Ok(got), Ok(want)) => {
-                    let names = CREDENTIALS.iter().chain(&["AWS_REGION"]);
-                    let got: Vec<_> = names.map(|name| got.get(*name).map_or("-", String::as_str)).collect();
-                    assert_eq!(got.join(" "), want, "{given:?}");
-                }
-                (Err(error), Err(want)) => assert!(error.to_string().contains(want), "{given:?}: {error}"),
-                (got, _) => panic!("{given:?}: {got:?}"),
-            }
-        }
-    }
+    Ok(options)
 }

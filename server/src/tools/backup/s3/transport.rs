@@ -1,0 +1,74 @@
+//! The layer between `object_store` and its HTTP client: it gives each attempt a timeout that fits the request.
+//!
+//! The library has one timeout, which must suffice for a part of an upload on a slow link. A small request that stalled for so long would
+//! outlast the lock.
+
+use std::time::Duration;
+
+use http::header::AUTHORIZATION;
+use http::{HeaderValue, Method};
+use object_store::ClientOptions;
+use object_store::client::{
+    HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpResponse, HttpService,
+};
+
+use super::object::PART_BYTES;
+
+/// Wraps a connector, and each client that it makes.
+#[derive(Debug)]
+pub(super) struct Transport<T> {
+    pub(super) inner: T,
+    /// For one attempt to transfer a whole part.
+    pub(super) timeout: Duration,
+    /// Replaces an empty `Authorization` header: see `credentials`.
+    pub(super) container_token: Option<HeaderValue>,
+}
+
+impl<C: HttpConnector> HttpConnector for Transport<C> {
+    fn connect(&self, options: &ClientOptions) -> object_store::Result<HttpClient> {
+        let (inner, container_token) = (self.inner.connect(options)?, self.container_token.clone());
+        Ok(HttpClient::new(Transport { inner, timeout: self.timeout, container_token }))
+    }
+}
+
+#[tonic::async_trait]
+impl HttpService for Transport<HttpClient> {
+    async fn call(&self, mut request: HttpRequest) -> Result<HttpResponse, HttpError> {
+        let headers = request.headers_mut();
+        if headers.get(AUTHORIZATION).is_some_and(HeaderValue::is_empty) {
+            headers.remove(AUTHORIZATION);
+            headers.extend(self.container_token.clone().map(|token| (AUTHORIZATION, token)));
+        }
+        let timeout = self.timeout_of(&request);
+        tokio::time::timeout(timeout, self.attempt(request)).await.unwrap_or_else(|_| {
+            // Every request of a backup is idempotent, but the library would not retry a delete after `Timeout`.
+            Err(HttpError::new(
+                HttpErrorKind::Request,
+                std::io::Error::other(format!("no response within {timeout:.0?}")),
+            ))
+        })
+    }
+}
+
+impl Transport<HttpClient> {
+    async fn attempt(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
+        let is_download = request.method() == Method::GET && request.uri().query().is_none();
+        let response = self.inner.execute(request).await?;
+        // The library resumes a download whose body stalls, but no other response.
+        if is_download {
+            return Ok(response);
+        }
+        let (head, body) = response.into_parts();
+        Ok(HttpResponse::from_parts(head, body.bytes().await?.into()))
+    }
+
+    fn timeout_of(&self, request: &HttpRequest) -> Duration {
+        let len = request.body().content_length();
+        match *request.method() {
+            // Completes a multipart upload: some servers copy the parts.
+            Method::POST if len > 0 => self.timeout,
+            Method::GET | Method::POST => self.timeout / 5,
+            _ => self.timeout.mul_f64((0.05 + len as f64 / PART_BYTES as f64).min(1.0)),
+        }
+    }
+}

@@ -1,0 +1,139 @@
+//! The `AWS_*` variables, completed from the files in `~/.aws`, which `object_store` does not read.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::path::PathBuf;
+
+use ini::Ini;
+use reqwest::Url;
+
+const CREDENTIALS: [&str; 3] = ["AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY", "AWS_SESSION_TOKEN"];
+
+pub(super) type Variables = BTreeMap<String, String>;
+
+/// Whether a switch is on, in any spelling that `object_store` accepts.
+pub(super) fn is_true(variables: &Variables, name: &str) -> bool {
+    variables
+        .get(name)
+        .is_some_and(|value| ["true", "1", "on", "yes", "y"].contains(&&*value.to_ascii_lowercase()))
+}
+
+/// The HTTP URL in a variable, if that is set.
+pub(super) fn url(variables: &Variables, name: &str) -> io::Result<Option<Url>> {
+    match variables.get(name).map(|text| Url::parse(text)) {
+        None => Ok(None),
+        Some(Ok(url)) if matches!(url.scheme(), "http" | "https") => Ok(Some(url)),
+        Some(_) => {
+            Err(io::Error::other(format!("{name} must be a URL that begins with https:// or http://")))
+        }
+    }
+}
+
+/// The variables that are not empty, completed from the profile.
+pub(super) fn with_profile(variables: &Variables) -> io::Result<Variables> {
+    // A Kubernetes Secret made from a file ends with a newline, which no header may have.
+    let trimmed = variables.iter().map(|(name, value)| (name.clone(), value.trim().to_owned()));
+    let mut variables: Variables = trimmed.filter(|(_, value)| !value.is_empty()).collect();
+    let name = variables.get("AWS_PROFILE").cloned();
+    let profile = read_profile(&variables, name.as_deref().unwrap_or("default"))?;
+    let has = |variables: &Variables, names: &[&str]| names.iter().any(|name| variables.contains_key(*name));
+
+    if !has(&variables, &["AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY", "AWS_WEB_IDENTITY_TOKEN_FILE"]) {
+        let needs_tool = has(&profile, &["role_arn", "sso_session", "sso_start_url", "credential_process"]);
+        if needs_tool || name.is_some() && !profile.contains_key("aws_access_key_id") {
+            return Err(io::Error::other(format!(
+                "the AWS profile {:?} is missing or has no plain access key; run `eval \"$(aws configure export-credentials \
+                 --format env)\"` first",
+                name.as_deref().unwrap_or("default")
+            )));
+        }
+        for variable in CREDENTIALS {
+            variables.extend(
+                profile.get(&variable.to_lowercase()).map(|value| (variable.to_owned(), value.clone())),
+            );
+        }
+    }
+    for (key, names) in [
+        ("region", &["AWS_REGION", "AWS_DEFAULT_REGION"][..]),
+        ("endpoint_url", &["AWS_ENDPOINT_URL", "AWS_ENDPOINT"]),
+        ("ca_bundle", &["AWS_CA_BUNDLE"]),
+        ("role_arn", &["AWS_ROLE_ARN"]),
+        ("ec2_metadata_service_endpoint", &["AWS_EC2_METADATA_SERVICE_ENDPOINT"]),
+        ("ec2_metadata_service_endpoint_mode", &["AWS_EC2_METADATA_SERVICE_ENDPOINT_MODE"]),
+        ("request_checksum_calculation", &["AWS_REQUEST_CHECKSUM_CALCULATION"]),
+    ] {
+        if !has(&variables, names) {
+            variables.extend(profile.get(key).map(|value| (names[0].to_owned(), value.clone())));
+        }
+    }
+    for name in CREDENTIALS.iter().chain(&["AWS_REGION", "AWS_DEFAULT_REGION"]) {
+        if variables.get(*name).is_some_and(|value| !value.bytes().all(|byte| byte.is_ascii_graphic())) {
+            return Err(io::Error::other(format!(
+                "{name} has a space, or a character that is not printable ASCII"
+            )));
+        }
+    }
+    Ok(variables)
+}
+
+/// A profile's settings from both files; the credentials file wins.
+fn read_profile(variables: &Variables, name: &str) -> io::Result<Variables> {
+    let mut profile = Variables::new();
+    for (variable, file) in [("AWS_CONFIG_FILE", "config"), ("AWS_SHARED_CREDENTIALS_FILE", "credentials")] {
+        let in_home = variables.get("HOME").map(|home| PathBuf::from(home).join(".aws").join(file));
+        let Some(path) = variables.get(variable).map(PathBuf::from).or(in_home).filter(|path| path.exists())
+        else {
+            continue;
+        };
+        let ini = Ini::load_from_file_noescape(&path)
+            .map_err(|error| io::Error::other(format!("{}: {error}", path.display())))?;
+        for section in [name.to_owned(), format!("profile {name}")] {
+            let pairs = ini.section(Some(section)).into_iter().flat_map(ini::Properties::iter);
+            profile.extend(pairs.map(|(key, value)| (key.to_lowercase(), value.to_owned())));
+        }
+    }
+    Ok(profile)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn variables_win_over_the_profile() {
+        let home = tempfile::tempdir().unwrap();
+        let aws = home.path().join(".aws");
+        std::fs::create_dir(&aws).unwrap();
+        let config =
+            "[default]\nregion = eu-west-1\n[profile lab]\nregion=lab\n[profile sso]\nsso_session = x\n";
+        std::fs::write(aws.join("config"), config).unwrap();
+        let keys = "[default]\r\naws_access_key_id = A\r\naws_secret_access_key = a/+=\r\naws_session_token = T\r\n\
+                    [lab]\r\naws_access_key_id = B\r\naws_secret_access_key = b\r\n";
+        std::fs::write(aws.join("credentials"), keys).unwrap();
+        for (given, want) in [
+            (&[][..], Ok("A a/+= T eu-west-1")),
+            (&[("AWS_PROFILE", "lab"), ("AWS_REGION", "")], Ok("B b - lab")),
+            (
+                &[("AWS_ACCESS_KEY_ID", "C\n"), ("AWS_SECRET_ACCESS_KEY", "c"), ("AWS_REGION", "r")],
+                Ok("C c - r"),
+            ),
+            (&[("AWS_WEB_IDENTITY_TOKEN_FILE", "token")], Ok("- - - eu-west-1")),
+            (&[("AWS_PROFILE", "sso")], Err("export-credentials")),
+            (&[("AWS_PROFILE", "typo")], Err("\"typo\" is missing")),
+            (&[("AWS_ACCESS_KEY_ID", "C\nD")], Err("AWS_ACCESS_KEY_ID has")),
+        ] {
+            let mut variables: Variables =
+                given.iter().map(|(name, value)| ((*name).into(), (*value).into())).collect();
+            variables.insert("HOME".to_owned(), home.path().display().to_string());
+            match (with_profile(&variables), want) {
+                (Ok(got), Ok(want)) => {
+                    let names = CREDENTIALS.iter().chain(&["AWS_REGION"]);
+                    let got: Vec<_> = names.map(|name| got.get(*name).map_or("-", String::as_str)).collect();
+                    assert_eq!(got.join(" "), want, "{given:?}");
+                }
+                (Err(error), Err(want)) => assert!(error.to_string().contains(want), "{given:?}: {error}"),
+                (got, _) => panic!("{given:?}: {got:?}"),
+            }
+        }
+    }
+}
