@@ -4,7 +4,7 @@
 #   scripts/cluster.sh [--members 3] [--dir DIR] [--port 23790] [--bin FILE] [--tls] [--apart] [--status] \
 #     [-- FLAG...]
 #
-# The binary is target/release/keelson if that exists, and otherwise keelson from PATH.
+# The binary is the newer of target/release/keelson and target/debug/keelson, or else keelson from PATH.
 #
 # Member N serves clients at port + 10 * (N - 1), peers one above. DIR (default: a new one under TMPDIR, removed at the end)
 # holds each member's data and log, mN and mN.log, and its process id, mN.pid: `kill -9 $(cat DIR/m2.pid)` kills one,
@@ -37,10 +37,12 @@ while [ $# -gt 0 ]; do
   esac
 done
 if [ -z "$BIN" ]; then
-  BIN=${CARGO_TARGET_DIR:-target}/release/keelson
+  target=${CARGO_TARGET_DIR:-target}
+  BIN=$target/release/keelson
+  [ ! "$target/debug/keelson" -nt "$BIN" ] || BIN=$target/debug/keelson
   [ -x "$BIN" ] || BIN=keelson
 fi
-need "cargo install --locked --path server" "$BIN"
+need "cargo build --bin keelson" "$BIN"
 # A cluster that was started with --tls goes on so.
 [ -z "$DIR" ] || [ ! -d "$DIR/tls" ] || SCHEME=https
 host() { if [ -n "$APART" ]; then echo "10.77.0.$1"; else echo 127.0.0.1; fi; }
