@@ -310,6 +310,13 @@ pub fn worded_by_tonic(status: &Status) -> Option<Refusal> {
     }
 }
 
+/// [`worded_by_tonic`], only for a message that is too large.
+#[deprecated(note = "use `worded_by_tonic`")]
+#[must_use]
+pub fn too_large(status: &Status) -> Option<Refusal> {
+    worded_by_tonic(status).filter(|refusal| matches!(refusal, Refusal::MessageTooLarge { .. }))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
