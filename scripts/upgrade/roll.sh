@@ -1,14 +1,15 @@
 #!/usr/bin/env bash
-# Rolls three members from release 1068678 to this build and back under write load, and checks that no acknowledged write is lost.
-# Then rolls forward, raises the cluster version, and checks that the old binary can neither start on a directory nor join.
+# Rolls three members from a release to this build and back under write load, and checks that no acknowledged write is lost.
+# Then rolls forward and removes the hold. If that raises the cluster version, the old binary must neither start on a directory nor join;
+# otherwise a rollback must still work.
 #
-#   [OLD=path] [NEW=path] [PORT=15000] [RAFT_GROUPS="1 3"] scripts/upgrade/roll.sh
+#   [RELEASE=26b16b3 | OLD=path] [NEW=path] [PORT=15000] [RAFT_GROUPS="1 3"] scripts/upgrade/roll.sh
 #
 # Without OLD the release is built from git, and without NEW this checkout is. Uses 40 ports from PORT on, on 127.0.0.1.
 # Needs curl and jq. After a failure the data directories and logs are kept.
 set -euo pipefail
 export LC_ALL=C
-RELEASE=1068678
+RELEASE=${RELEASE:-26b16b3}
 PORT=${PORT:-15000} RAFT_GROUPS=${RAFT_GROUPS:-1 3}
 # Acknowledged writes between two steps, and the seconds that anything may take.
 WRITES=${WRITES:-30} PATIENCE=${PATIENCE:-120}
@@ -54,7 +55,7 @@ await() { # WHAT COMMAND...
   done
 }
 
-start() { # MEMBER BINARY HOLD: the hold is a variable, which the old binary ignores; it would reject the flag
+start() { # MEMBER BINARY HOLD: the hold is a variable, which release 1068678 ignores; it would reject the flag
   local cluster flags=(--raft-groups "$GROUP_COUNT" --raft-boundaries "h,p")
   cluster="m1=$(peer 1),m2=$(peer 2),m3=$(peer 3)"
   if [ "$1" = 4 ]; then cluster+=",m4=$(peer 4)" flags=(--initial-cluster-state existing); fi
@@ -131,59 +132,75 @@ remove_learner() {
 has_learned() { get 4 /metrics | grep -E '^etcd_debugging_mvcc_keys_total [1-9]'; }
 has_ended() { ! kill -0 "$1" 2>/dev/null; }
 identity_and_sizes() { cat "$1/IDENTITY"; find "$1" -type f ! -name LOCK -printf '%P %s %T@\n' | sort; }
-
-for GROUP_COUNT in $RAFT_GROUPS; do
-  echo "raft groups: $GROUP_COUNT"
-  DIR=$WORK/groups-$GROUP_COUNT
-  mkdir "$DIR"
-  : >"$DIR/acknowledged"
-  for member in 1 2 3; do start "$member" "$OLD" 2; done
-  for member in 1 2 3; do ready "$member"; done
-  for writer in 1 2; do write "$writer" & WRITERS+=($!); done
-  progress
-
-  roll "$NEW" 2
-  all_at 2
-  verify "upgraded, held at version 2"
-  add_learner
-  start 4 "$OLD" 2
-  await "an old learner to copy the store from new members" has_learned
-  "$NEW" versions --endpoints "$(client 1)" | sed 's/^/    /'
-  remove_learner
-  roll "$OLD" 2
-  verify "rolled back to $RELEASE"
-  if grep -E 'unknown (kind|message type|request type)|malformed' "$DIR"/m?.log; then fail "a member received a message that it cannot decode"; fi
-
-  roll "$NEW" 2
-  roll "$NEW" 0
-  newest=$("$NEW" versions --json --endpoints "$(client 1)" | jq '.members[0].newest_cluster_version')
-  all_at "$newest"
-  verify "raised to version $newest"
-
+old_version() { # the newest cluster version of the old binary; release 1068678 reports none
+  get 1 /metrics | awk 'BEGIN { version = 2 } $1 == "keelson_max_cluster_version" { version = $2 } END { print version }'
+}
+old_is_rejected() {
+  local before
   stop 3 TERM
   before=$(identity_and_sizes "$DIR/m3")
   start 3 "$OLD" 0
   await "the old binary to exit" has_ended "${MEMBERS[3]}"
   if wait "${MEMBERS[3]}"; then fail "the old binary exited without an error"; fi
-  tail -n 1 "$DIR/m3.log" | grep 'IDENTITY: written by another version' | sed 's/^/    /' ||
+  tail -n 1 "$DIR/m3.log" | grep -E 'IDENTITY: written by another version|but this binary supports versions' | sed 's/^/    /' ||
     fail "the old binary did not reject the directory by name"
   [ "$before" = "$(identity_and_sizes "$DIR/m3")" ] || fail "the old binary changed the directory"
   start 3 "$NEW" 0
   ready 3
   add_learner
   start 4 "$OLD" 0
-  await "an old learner to be rejected" grep 'supports cluster versions up to 2' "$DIR/m4.log"
+  await "an old learner to be rejected" grep "supports cluster versions up to $OLD_VERSION" "$DIR/m4.log"
   grep -m 1 -o 'member [0-9a-f]* supports[^"]*' "$DIR/m4.log" | sed 's/^/    /'
-  stop 4 KILL
+  # Release 1068678 keeps retrying; later ones exit.
+  if [ "$OLD_VERSION" = 2 ]; then stop 4 KILL; else await "the old learner to exit" has_ended "${MEMBERS[4]}"; fi
   start 4 "$NEW" 0
   await "the learner to join once it is upgraded" has_learned
   remove_learner
+}
+
+for GROUP_COUNT in $RAFT_GROUPS; do
+  echo "raft groups: $GROUP_COUNT"
+  DIR=$WORK/groups-$GROUP_COUNT
+  mkdir "$DIR"
+  : >"$DIR/acknowledged"
+  for member in 1 2 3; do start "$member" "$OLD" 0; done
+  for member in 1 2 3; do ready "$member"; done
+  OLD_VERSION=$(old_version)
+  if [ "$OLD_VERSION" -gt 2 ]; then all_at "$OLD_VERSION"; fi
+  for writer in 1 2; do write "$writer" & WRITERS+=($!); done
+  progress
+
+  roll "$NEW" "$OLD_VERSION"
+  all_at "$OLD_VERSION"
+  verify "upgraded, held at version $OLD_VERSION"
+  add_learner
+  start 4 "$OLD" "$OLD_VERSION"
+  await "an old learner to copy the store from new members" has_learned
+  "$NEW" versions --endpoints "$(client 1)" | sed 's/^/    /'
+  remove_learner
+  roll "$OLD" "$OLD_VERSION"
+  verify "rolled back"
+  if grep -E 'unknown (kind|message type|request type)|malformed' "$DIR"/m?.log; then fail "a member received a message that it cannot decode"; fi
+
+  roll "$NEW" "$OLD_VERSION"
+  roll "$NEW" 0
+  newest=$("$NEW" versions --json --endpoints "$(client 1)" | jq '.members[0].newest_cluster_version')
+  all_at "$newest"
+  verify "at version $newest without a hold"
+
+  if [ "$newest" -gt "$OLD_VERSION" ]; then
+    old_is_rejected
+    outcome="rollback rejected"
+  else
+    roll "$OLD" 0
+    outcome="rolled back without a hold"
+  fi
   progress
 
   touch "$DIR/stop"
   for writer in "${WRITERS[@]}"; do wait "$writer" || fail "a writer failed"; done
   WRITERS=()
-  verify "rollback rejected"
+  verify "$outcome"
   for member in 1 2 3; do stop "$member" TERM; done
 done
 echo "passed"
