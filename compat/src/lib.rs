@@ -1,9 +1,10 @@
-//! A user of every public item of `engine`, `client`, `raft` and `workqueue` in each release. The test is that it compiles.
+//! A user of every public item of every crate in each release. The test is that it compiles.
 //!
 //! An error here means that a change breaks code written against that release; the comment at the end of the line names the item.
-//! `scripts/upgrade/api.py` generates the included files.
+//! `scripts/upgrade/api.py` generates the included files. Their functions are private and unused, so no code is generated for them.
 //!
-//! `file_format` checks the file format pages of the manual against what a release wrote.
+//! `file_format` checks the file format pages of the manual against what a release wrote, and `charts` the values of the Helm
+//! charts. [`surface`] serves the tests of the crates that have a binary.
 
 #![allow(
     unused,
@@ -21,7 +22,24 @@ mod release_c6e6d92 {
 #[cfg(test)]
 mod release_1068678 {
     include!("../releases/1068678/api.rs");
+
+    // The constants that api-changed.txt mentions.
+    use models::{Bug, Event};
+    const _: Bug = Bug::LockAskedOnce;
+    const _: [Event; 4] = [Event::AcrossCommit, Event::AuthChange, Event::Birth, Event::RefusedProposal];
 }
+
+#[cfg(test)]
+mod release_26b16b3 {
+    include!("../releases/26b16b3/api.rs");
+}
+
+#[warn(unused, clippy::all)]
+pub mod surface;
+
+#[cfg(test)]
+#[warn(unused, clippy::all)]
+mod charts;
 
 #[cfg(test)]
 #[warn(unused, clippy::all)]

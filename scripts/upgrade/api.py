@@ -2,30 +2,40 @@
 """Writes Rust code that compiles only while the libraries keep the public API of a release.
 
     pip install tree-sitter tree-sitter-rust
-    scripts/upgrade/api.py RELEASE > compat/releases/RELEASE/api.rs
-    scripts/upgrade/api.py RELEASE server simtest     other crates, to compare two outputs by eye
+    scripts/upgrade/api.py RELEASE GENERATED > compat/releases/RELEASE/api.rs
+
+GENERATED has the code that a build of the release generated from its .proto files: target/debug/build/keelson-proto-*/out,
+or server-*/out before that crate existed.
 
 One line for each path, field, variant, exhaustive list of either, constant, signature and trait implementation,
-ending in its name. Names in compat/releases/RELEASE/api-changed.txt are left out.
+ending in its name. Names in compat/releases/RELEASE/api-changed.txt are left out, and so are the lines of earlier releases.
 """
 
 import re
 import subprocess
 import sys
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from pathlib import Path
 
 import tree_sitter_rust
 from tree_sitter import Language, Node, Parser
 
 ROOT = Path(__file__).resolve().parents[2]
-LIBRARIES = ("engine", "client", "raft", "workqueue")
+RELEASES = ROOT / "compat" / "releases"
+# The directories that a crate has had, the newest first.
+CRATES = {
+    "engine": ("keelson-engine", "engine"), "client": ("keelson-client", "client"), "raft": ("raft",), "workqueue": ("workqueue",),
+    "keelson_proto": ("keelson-proto",), "server": ("server",), "simtest": ("simtest",), "models": ("simtest/models",),
+    "operator": ("operator",),
+}
 PARSER = Parser(Language(tree_sitter_rust.language()))
 ITEMS = ("struct_item", "enum_item", "trait_item", "function_item", "const_item", "static_item", "type_item")
+# The bound that a derive provides, by the last segment of its name. `Oneof` and `CustomResource` implement no trait for their type.
 DERIVES = {
-    "Debug": "std::fmt::Debug", "Hash": "std::hash::Hash", "thiserror::Error": "std::error::Error",
-    "Serialize": "serde::Serialize", "serde::Serialize": "serde::Serialize",
-    "Deserialize": "serde::de::DeserializeOwned", "serde::Deserialize": "serde::de::DeserializeOwned",
+    "Debug": "std::fmt::Debug", "Hash": "std::hash::Hash", "Error": "std::error::Error",
+    "Serialize": "serde::Serialize", "Deserialize": "serde::de::DeserializeOwned", "JsonSchema": "schemars::JsonSchema",
+    "Parser": "clap::Parser", "Args": "clap::Args", "Subcommand": "clap::Subcommand", "ValueEnum": "clap::ValueEnum",
+    "Message": "prost::Message + Default", "Enumeration": "TryFrom<i32> + Into<i32>", "Oneof": "Sized", "CustomResource": "Sized",
 }
 
 RustPath = tuple[str, ...]
@@ -67,38 +77,88 @@ def imports(node: Node, prefix: RustPath = ()) -> Iterator[tuple[str, RustPath]]
         for child in (field(node, "list") or node).named_children:
             yield from imports(child, prefix)
     elif node.type == "use_as_clause":
-        yield text(field(node, "alias")), prefix + tuple(text(field(node, "path")).split("::"))
+        yield text(field(node, "alias")), next(imports(field(node, "path"), prefix))[1]
     else:
         path = prefix if node.type == "self" else prefix + tuple(text(node).split("::"))
         yield path[-1], path
 
 
+def git(*words: str) -> bytes | None:
+    ran = subprocess.run(["git", "-C", ROOT, *words], capture_output=True, check=False)
+    return ran.stdout if ran.returncode == 0 else None
+
+
+def custom_resource(spec: Node) -> str:
+    """The items that `derive(CustomResource)` adds."""
+    name, options = text(field(spec, "name")), dict(re.findall(r'\b(kind|status) = "(\w+)"', attributes(spec)))
+    return f"""
+        #[derive(Debug, Clone, Serialize, Deserialize, {", ".join(re.findall(r'derive = "([^"]+)"', attributes(spec)))})]
+        pub struct {options["kind"]} {{ pub metadata: kube::core::ObjectMeta, pub spec: {name}, pub status: Option<{options["status"]}> }}
+        impl {options["kind"]} {{ pub fn new(name: &str, spec: {name}) -> Self {{}} }}
+        impl kube::CustomResourceExt for {options["kind"]} {{}}"""
+
+
+def enum_table(definition: Node, rows: Node) -> str:
+    """Expands a macro that defines an enum from rows that start with a variant. Its other repetitions only fill bodies."""
+    def source(node: Node | None) -> str:
+        return re.sub(r"//.*", "", node.text.decode())[1:-1] if node and node.text else ""
+
+    variants = re.findall(r"(?:^|[,;])\s*([A-Z]\w*)", source(rows))
+    body = source(field(children(definition, "macro_rule")[0], "right"))
+    body = re.sub(r"(pub enum \w+) \{[^}]*\}", rf"\1 {{ {', '.join(variants)} }}", body)
+    return re.sub(r"\$\(.*\),?[+*]", "", body)
+
+
 class Api:
     """Paths are tuples. A path is canonical if it names the module that defines the item."""
 
-    def __init__(self, release: str, crates: Iterable[str]) -> None:
+    def __init__(self, release: str, generated: Path) -> None:
         self.release = release
+        self.generated = generated
+        self.macros: dict[str, Node] = {}
+        self.globs: dict[RustPath, str] = {}
         self.items: dict[RustPath, Node] = {}
         self.uses: dict[RustPath, RustPath] = {}
         self.exports: dict[RustPath, list[str]] = {}
         self.impls: list[tuple[RustPath, Node]] = []
         self.public: dict[RustPath, str] = {}
-        for crate in dict.fromkeys((*LIBRARIES, *crates)):
-            for directory in (f"keelson-{crate}", crate):
+        for crate, directories in CRATES.items():
+            for directory in directories:
                 if root := self.parse(f"{directory}/src/lib.rs"):
                     self.load((crate,), f"{directory}/src", root)
                     break
         self.paths = [found for module in self.exports if len(module) == 1 for found in self.exported(module, module)]
-        for path, item in sorted(self.paths, key=lambda found: -len(found[0])):
-            self.public[item] = "::".join(path)
+        # The shortest path in the item's own crate wins.
+        for path, item in sorted(self.paths, key=lambda found: (found[0][0] == found[1][0], -len(found[0]))):
+            if item[0] in CRATES:
+                self.public[item] = "::".join(path)
 
     def parse(self, path: str) -> Node | None:
-        shown = subprocess.run(["git", "-C", ROOT, "show", f"{self.release}:{path}"], capture_output=True, check=False)
-        return PARSER.parse(shown.stdout).root_node if shown.returncode == 0 else None
+        shown = git("show", f"{self.release}:{path}")
+        return None if shown is None else PARSER.parse(shown).root_node
+
+    def expand(self, module: RustPath, node: Node) -> str:
+        """The source of the public items that a macro generates at `node`."""
+        if node.type == "struct_item" and "CustomResource" in attributes(node):
+            return custom_resource(node)
+        call = node.named_children[0] if node.type == "expression_statement" else node
+        if call.type != "macro_invocation":
+            return ""
+        name, arguments = text(field(call, "macro")).split("::")[-1], children(call, "token_tree")[0]
+        # What other crates generate is private.
+        if name == "include" and module[0] in ("keelson_proto", "server"):
+            return (self.generated / re.findall(r'"/([^"]+)"', text(arguments))[0]).read_text()
+        if name == "servers":
+            return (self.generated / "servers" / f"{text(arguments)[1:-1]}.rs").read_text().replace("crate::", "keelson_proto::")
+        definition = self.macros.get(name)
+        return enum_table(definition, arguments) if definition and "pub enum" in text(definition) else ""
 
     def load(self, module: RustPath, directory: str, body: Node) -> None:
-        self.exports[module] = []
-        for node in filter(is_shipped, body.named_children):
+        self.exports.setdefault(module, [])
+        # Files before directories, whose modules may use the macros of those files.
+        for node in sorted(filter(is_shipped, body.named_children), key=lambda it: self.is_directory(directory, it)):
+            if expanded := self.expand(module, node):
+                self.load(module, directory, PARSER.parse(expanded.encode()).root_node)
             name = text(field(node, "name"))
             names = [name]
             if node.type == "mod_item":
@@ -106,16 +166,34 @@ class Api:
                 self.load((*module, name), f"{directory}/{name}", inner)
             elif node.type == "use_declaration":
                 found = dict(imports(field(node, "argument")))
+                if glob := found.pop("*", None):
+                    found |= self.glob(module, glob[:-1], is_public(node))
                 self.uses.update({(*module, name): path for name, path in found.items()})
                 names = list(found)
+            elif node.type == "macro_definition":
+                self.macros[name] = node
+                if "macro_export" in attributes(node):
+                    self.items[(module[0], name)] = node
+                    self.exports[module[:1]].append(name)
             elif node.type == "impl_item":
                 self.impls.append((module, node))
             elif node.type in ITEMS:
                 self.items[(*module, name)] = node
             if is_public(node):
-                if "*" in names:
-                    sys.exit(f"{'::'.join(module)}: glob exports are not supported")
                 self.exports[module] += names
+
+    def is_directory(self, parent: str, node: Node) -> bool:
+        return node.type == "mod_item" and git("cat-file", "-e", f"{self.release}:{parent}/{text(field(node, 'name'))}") is not None
+
+    def glob(self, module: RustPath, source: RustPath, is_exported: bool) -> dict[str, RustPath]:
+        """The names of `use source::*`. Those of a dependency are unknown, so the module's checks repeat the import."""
+        if source in self.exports:
+            return {name: (*source, name) for name in self.exports[source]}
+        if is_exported:
+            sys.exit(f"{'::'.join(module)}: a glob export must name a module of an earlier crate in CRATES")
+        if source[0] not in ("crate", "super", "self"):
+            self.globs[module] = f"use {'::'.join(source)}::*; "
+        return {}
 
     def resolve(self, module: RustPath, path: Sequence[str]) -> RustPath:
         """The canonical form of a path as written in a module; a path into another crate or the prelude stays."""
@@ -145,7 +223,15 @@ class Api:
         if opaque and node.type in ("abstract_type", "bounded_type") and text(node).startswith("impl"):
             return "_"
         is_binding = node.parent.type == "type_binding" and node == field(node.parent, "name")
-        is_length = node.type == "identifier" and node.parent.type == "array_type"
+        is_length = node.type == "identifier" and node.parent.type in ("array_type", "field_expression")
+        if node.type == "generic_type":
+            item = self.resolve(module, text(field(node, "type")).split("::"))
+            if item in self.items and item not in self.public and self.items[item].type == "type_item":
+                # A private alias, such as `Result<T>`.
+                names = re.findall(r"\w+", text(field(self.items[item], "type_parameters")))
+                given = (self.render(module, it, this, opaque) for it in node.named_children[-1].named_children)
+                arguments = dict(zip(names, given, strict=True))
+                return re.sub(r"\w+", lambda name: arguments.get(name[0], name[0]), self.render(module, field(node, "type")))
         if is_length or node.type in ("type_identifier", "scoped_type_identifier") and not is_binding:
             if text(node) == "Self":
                 return this or "Self"
@@ -169,6 +255,9 @@ class Api:
         ]
         generics.sort(key=lambda parameter: not parameter.startswith("'"))
         bounds = [self.render(module, it, this) for node in nodes for clause in children(node, "where_clause") for it in clause.named_children]
+        # With two bounds on `T`, `T::Error` is ambiguous. It belongs to the first, which is that of the `impl` block.
+        if len(traits := [it.removeprefix("T: ") for it in bounds if it.startswith("T: ")]) > 1:
+            bounds = [re.sub(r"^T::", f"<T as {traits[0]}>::", it) for it in bounds]
         return f"fn _f{'<' + ', '.join(generics) + '>' if generics else ''}({parameters}){' where ' + ', '.join(bounds) if bounds else ''}"
 
     def function(self, module: RustPath, node: Node, callee: str, owner: Node | None = None, this: str = "") -> str:
@@ -231,19 +320,27 @@ class Api:
             # Derived traits hold if the parameters have them.
             arguments = ", ".join("'_" if name.startswith("'") else "u8" for name in names)
             concrete = f"{path}<{arguments}>" if names else path
-            bounds = " + ".join(DERIVES.get(name, name) for name in derived)
+            bounds = " + ".join(DERIVES.get(name.split("::")[-1], name) for name in derived)
             yield f"{path} derives", f"fn _f() {{ fn is<T: {bounds}>() {{}} is::<{concrete}>(); }}"
 
     def trait(self, item: RustPath, node: Node) -> Iterator[Check]:
         module, path = item[:-1], self.public[item]
         methods = children(field(node, "body"), "function_signature_item", "function_item")
         required = [
+            f"{'async ' if text(it).startswith('async') else ''}"
             f"fn {text(field(it, 'name'))}{self.render(module, field(it, 'type_parameters'))}{self.render(module, field(it, 'parameters'))}"
             f" -> {self.render(module, field(it, 'return_type')) or '()'} {{ unreachable!() }}"
             for it in methods if it.type == "function_signature_item"
         ]
         generics = self.render(module, field(node, "type_parameters"))
         this = path + re.sub(r":[^,>]*", "", generics)
+        if "async_trait" in attributes(node):
+            # A gRPC service: all methods are required, and its associated types are streams.
+            for it in children(field(node, "body"), "associated_type"):
+                stream = self.render(module, field(it, "bounds")).removeprefix(": ")
+                required.append(f"type {text(field(it, 'name'))} = std::pin::Pin<Box<dyn {stream}>>;")
+            yield f"{path} can be implemented", f"struct Own; #[tonic::async_trait] impl {this} for Own {{ {' '.join(required)} }}"
+            return
         if required:
             yield f"{path} can be implemented", f"#[derive(Debug)] struct Own; impl{generics} {this} for Own {{ {' '.join(required)} }}"
         for it in methods:
@@ -291,25 +388,35 @@ class Api:
                 this = path + text(field(node, "type_parameters"))
                 yield path, f"{self.head(module, [node], f'it: {this}')} {{ let _: {self.render(module, field(node, 'type'))} = it; }}"
         for module, node in self.impls:
-            yield from self.impl(module, node)
+            yield from ((name, self.globs.get(module, "") + code) for name, code in self.impl(module, node))
+
+
+def earlier_lines(release: str) -> set[str]:
+    others = (it for it in RELEASES.iterdir() if it.name != release)
+    earlier = (it for it in others if git("merge-base", "--is-ancestor", it.name, release) is not None)
+    return {line for it in earlier for line in (it / "api.rs").read_text().splitlines()}
 
 
 def main() -> None:
-    if len(sys.argv) < 2:
+    if len(sys.argv) != 3:
         sys.exit(__doc__)
-    release, crates = sys.argv[1], sys.argv[2:] or LIBRARIES
-    listed = ROOT / "compat" / "releases" / release / "api-changed.txt"
-    lines = listed.read_text().splitlines() if listed.exists() and not sys.argv[2:] else []
+    release, generated = sys.argv[1], Path(sys.argv[2])
+    if not (generated / "descriptors.bin").exists():
+        sys.exit(f"{generated} has no descriptors.bin; name the output of the build script, from a build of the server")
+    listed = RELEASES / release / "api-changed.txt"
+    lines = listed.read_text().splitlines() if listed.exists() else []
     changed = {line.partition("#")[0].strip() for line in lines} - {""}
-    checks = [it for it in Api(release, crates).checks() if it[0].removeprefix("use ").split("::")[0] in crates]
+    checks = list(Api(release, generated).checks())
     if not checks:
-        sys.exit(f"{release} has none of {', '.join(crates)}")
+        sys.exit(f"{release} has none of {', '.join(CRATES)}")
     if unknown := changed - {name for name, _ in checks}:
         sys.exit(f"{listed} names what {release} does not have: {', '.join(sorted(unknown))}")
-    print(f"// Generated by scripts/upgrade/api.py {release}. Do not edit.")
+    print(f"// Generated by scripts/upgrade/api.py {release}, without the lines of earlier releases. Do not edit.")
+    earlier = earlier_lines(release)
     for name, code in sorted(checks):
-        if name not in changed:
-            print(f"const _: () = {{ {code} }}; // {name}")
+        line = f"const _: () = {{ {code} }}; // {name}"
+        if name not in changed and line not in earlier:
+            print(line)
 
 
 if __name__ == "__main__":

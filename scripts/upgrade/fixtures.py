@@ -3,14 +3,16 @@
 
     scripts/upgrade/fixtures.py RELEASE BINARY [FIRST_PORT]
 
-RELEASE is a commit and BINARY its `keelson`. Needs etcdctl on the PATH and three free ports on loopback.
+RELEASE is a commit and BINARY its `keelson`, with its `keelson-operator`, `keelson-load` and `simtest` in the same directory.
+Needs etcdctl on the PATH and six free ports on loopback.
 Writes compat/releases/RELEASE/: each NAME.tar.gz has data or backup directories and record.txt, what the release served
-from them; surface.txt lists its subcommands, flags, routes and metrics.
+from them; surface.txt lists its subcommands, flags, routes, metrics and chart values.
 """
 
 import base64
 import http.client
 import json
+import random
 import re
 import socket
 import subprocess
@@ -19,13 +21,16 @@ import tarfile
 import tempfile
 import time
 import zlib
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any, Self
 
 ROOT = Path(__file__).resolve().parents[2]
 # The first release has one member, no users and no backups.
 FIRST_RELEASE = "c6e6d92"
+# The second has no compression, policies or replica sets.
+SECOND_RELEASE = "1068678"
+OTHER_BINARIES = ("keelson-operator", "keelson-load", "simtest")
 DEADLINE_SECONDS = 120
 
 
@@ -106,6 +111,11 @@ class Cluster:
     def get(self, *words: str) -> dict[str, Any]:
         return json.loads(self.run(*words))
 
+    def keelson(self, *words: str, stdin: str = "") -> str:
+        endpoints = ",".join(f"127.0.0.1:{port}" for port in self.ports.values())
+        command = [self.binary, *words, f"--endpoints={endpoints}", *self.login]
+        return subprocess.run(command, cwd=self.directory, input=stdin, stdout=subprocess.PIPE, text=True, check=True).stdout
+
     def txn(self, *operations: str) -> None:
         self.run("txn", stdin=("\n" + "\n".join(operations) + "\n\n\n").encode())
 
@@ -148,6 +158,20 @@ def churn(cluster: Cluster, tag: str, rounds: int) -> None:
     """Fills segments with values that the next round overwrites, and the memtable with their versions."""
     for n in range(rounds):
         cluster.txn(*(f"put /h/churn/{key} {f'{tag}{n}-{key}.' * 150}" for key in range(100)))
+
+
+def write_objects(cluster: Cluster, tag: str) -> None:
+    """Values that only a dictionary compresses well: they repeat each other, but not themselves."""
+    shared = random.Random(0).randbytes(1000).hex()
+    cluster.txn(*(f"put /{part}/objects/{n} {tag}-{n}-{shared}" for part in "hq" for n in range(8)))
+
+
+def train_dictionaries(cluster: Cluster) -> None:
+    def has_both() -> object:
+        write_objects(cluster, "sample")
+        return re.search(r"^keelson_compression_dictionaries [2-9]", cluster.page("/metrics")[1], re.MULTILINE)
+
+    wait_for(has_both, "the dictionaries")
 
 
 def compact(cluster: Cluster) -> int:
@@ -219,20 +243,31 @@ def record(cluster: Cluster, compacted: int) -> None:
     (cluster.directory / "record.txt").write_text("\n".join(lines) + "\n")
 
 
+def record_state(cluster: Cluster) -> None:
+    """Writes state.json: what subcommands print with --json about the state that etcd's API does not show."""
+    def rows(command: str, *fields: str) -> list[dict[str, Any]]:
+        return [{name: it[name] for name in fields} for it in map(json.loads, cluster.keelson(command, "--json").splitlines())]
+
+    state = {command: [json.loads(cluster.keelson(*command.split(), "--json"))] for command in ("policy", "ranges policy")}
+    state["ranges"] = rows("ranges", "key", "range_end", "group", "keys")
+    state["sets"] = rows("sets", "set", "members", "groups", "ranges", "history_until")
+    (cluster.directory / "state.json").write_text(json.dumps(state, indent=1) + "\n")
+
+
 def source(release: str, path: str) -> str:
     shown = subprocess.run(["git", "-C", ROOT, "show", f"{release}:{path}"], capture_output=True, text=True, check=False)
     return shown.stdout
 
 
 def commands(binary: str, words: list[str]) -> set[str]:
-    """The flags and subcommands that the help of `keelson WORDS` lists, and theirs."""
+    """The flags and subcommands that the help of `BINARY WORDS` lists, and theirs."""
     shown = subprocess.run([binary, *words, "--help"], capture_output=True, text=True, check=True)
-    help_text, name = shown.stdout + shown.stderr, " ".join(["keelson", *words])
+    help_text, name = shown.stdout + shown.stderr, " ".join([Path(binary).name, *words])
     lines = {f"command {name}"}
-    flags = re.findall(r"^ {2,6}(?:-\w, )?(--[\w-]+)|\[(--[\w-]+)\]", help_text, re.MULTILINE)
-    lines |= {f"flag {name} {listed or optional}" for listed, optional in flags}
+    flags = re.findall(r"^ {2,6}(?:(-\w), )?(--[\w-]+)|\[(--[\w-]+)\]", help_text, re.MULTILINE)
+    lines |= {f"flag {name} {flag}" for spellings in flags for flag in spellings if flag}
     listed = re.search(r"^Commands:\n((?:  .*\n)+)", help_text, re.MULTILINE)
-    for command in re.findall(r"^  (\w+)", listed[1], re.MULTILINE) if listed and words else []:
+    for command in re.findall(r"^  (\w[\w-]*)", listed[1], re.MULTILINE) if listed and name != "keelson" else []:
         if command != "help":
             lines |= commands(binary, [*words, command])
     return lines
@@ -259,6 +294,30 @@ def metrics(cluster: Cluster, kind: str) -> set[str]:
     lines = {f"{kind} {name} {type_}" for name, type_ in re.findall(r"^# TYPE (\S+) (\S+)", pages, re.MULTILINE)}
     methods = re.findall(r'^grpc_server_started_total\{grpc_method="(\w+)",grpc_service="([\w.]+)"', pages, re.MULTILINE)
     return lines | {f"rpc /{service}/{method}" for method, service in methods}
+
+
+def schema_values(root: dict[str, Any], schema: dict[str, Any], path: str) -> Iterator[tuple[str, str]]:
+    """Each value below `path` with each type or constant that it accepts, as compat/src/charts.rs finds them."""
+    if "$ref" in schema:
+        schema = root["definitions"][schema["$ref"].split("/")[-1]]
+    types = schema.get("type", [])
+    yield from ((path, it) for it in ([types] if isinstance(types, str) else types))
+    yield from ((path, json.dumps(it)) for it in schema.get("enum", []))
+    for choice in schema.get("anyOf", []):
+        yield from schema_values(root, choice, path)
+    for name, inner in (*schema.get("properties", {}).items(), ("*", schema.get("additionalProperties")), ("*", schema.get("items"))):
+        if isinstance(inner, dict):
+            yield from schema_values(root, inner, f"{path}.{name}")
+
+
+def chart_values(release: str, chart: str) -> set[str]:
+    """What the chart's schema accepts, and which of those values its templates name."""
+    schema = json.loads(source(release, f"charts/{chart}/values.schema.json"))
+    values = set(schema_values(schema, schema, chart))
+    files = source(release, f"charts/{chart}/templates").splitlines()[2:]
+    named = {name for file in files for name in re.findall(r"\.(\w+)", source(release, f"charts/{chart}/templates/{file}"))}
+    lines = {f"chart-value {path} {accepted}" for path, accepted in values}
+    return lines | {f"chart-template {path}" for path, _ in values if "." in path and path.split(".")[-1] in named}
 
 
 def first_release(release: str, binary: str, port: int, out: Path) -> set[str]:
@@ -298,7 +357,7 @@ def first_release(release: str, binary: str, port: int, out: Path) -> set[str]:
     return lines
 
 
-def later_release(release: str, binary: str, port: int, out: Path) -> set[str]:
+def second_release(release: str, binary: str, port: int, out: Path) -> set[str]:
     def fill(cluster: Cluster, *flags: str) -> int:
         cluster.start("--memtable-bytes=65536", "--bcrypt-cost=4", "--enable-pprof", *flags)
         churn(cluster, "first", 10)
@@ -332,6 +391,71 @@ def later_release(release: str, binary: str, port: int, out: Path) -> set[str]:
     return lines
 
 
+def later_release(release: str, binary: str, port: int, out: Path) -> set[str]:
+    def fill(cluster: Cluster, *flags: str) -> int:
+        cluster.start("--memtable-bytes=65536", "--bcrypt-cost=4", *flags)
+        train_dictionaries(cluster)
+        cluster.keelson("policy", "set", "-", stdin="quotas: [{prefix: /h/, soft_keys: 500, hard_keys: 1000, hard_bytes: 64MiB}]")
+        # The ranges stay as recorded.
+        cluster.keelson("ranges", "pause")
+        change_keys(cluster, "compacted")
+        write_objects(cluster, "compacted")
+        compacted = compact(cluster)
+        write_objects(cluster, "kept")
+        add_users(cluster)
+        return compacted
+
+    def save(cluster: Cluster, name: str, compacted: int) -> None:
+        cluster.keelson("backup", "--to=backup")
+        change_keys(cluster, "latest")
+        cluster.keelson("backup", "--to=backup")
+        record(cluster, compacted)
+        cluster.archive(out / f"{name}-backup.tar.gz", "backup")
+        write_objects(cluster, "unflushed")
+        cluster.run("del", "/a/counter")
+        record(cluster, compacted)
+        record_state(cluster)
+        cluster.kill()
+        cluster.archive(out / f"{name}.tar.gz", "state.json", *cluster.ports)
+
+    def further_metrics(cluster: Cluster, kind: str) -> set[str]:
+        return {line for line in metrics(cluster, kind) if line.replace(kind, "metric", 1) not in lines}
+
+    def lacks() -> set[str]:
+        documented = re.findall(r"^\| `(\w+)` \| (?:counter|gauge|histogram|summary) ", source(release, "docs/reference/metrics.md"), re.MULTILINE)
+        return set(documented) - {line.split()[1] for line in lines}
+
+    def has_all_metrics(cluster: Cluster) -> bool:
+        cluster.revision()
+        lacking = lacks()
+        lines.update(line for line in metrics(cluster, "optional-metric") if line.split()[1] in lacking)
+        return not lacks()
+
+    lines = {line for name in OTHER_BINARIES for line in commands(str(Path(binary).with_name(name)), [])}
+    lines |= chart_values(release, "keelson") | chart_values(release, "keelson-operator")
+    lines |= {f"operator-route {path}" for path in re.findall(r'"(/\w+)" (?:\||=>)', source(release, "operator/src/run.rs"))}
+    with Cluster(binary, port, 1) as cluster:
+        compacted = fill(cluster, "--enable-pprof", f"--listen-status-urls=http://127.0.0.1:{port + 1}")
+        lines |= surface(release, cluster)
+        # Not the page's asset files, which only the page itself requests.
+        paths = ["/", *re.findall(r'\.route\("([^"]+)"', source(release, "server/src/http/status/mod.rs"))]
+        lines |= {f"status-route {path}" for path in paths if cluster.page(path, port + 1)[0] not in (None, 404)}
+        save(cluster, "one-member", compacted)
+    with Cluster(binary, port, 6) as cluster:
+        compacted = fill(cluster, "--replication-factor=3", "--raft-boundaries=/g,/p")
+        # From set 0, which keeps their history: leased keys and compressed values.
+        cluster.keelson("ranges", "move", "/p", "--to=2", "--wait")
+        lines |= further_metrics(cluster, "sets-metric")
+        save(cluster, "two-sets", compacted)
+    with Cluster(binary, port, 3) as cluster:
+        compacted = fill(cluster, "--raft-groups=3", "--raft-boundaries=/g,/p")
+        lines |= further_metrics(cluster, "cluster-metric")
+        save(cluster, "three-groups", compacted)
+        cluster.start("--metrics=extensive", "--peer-auto-tls")
+        wait_for(lambda: has_all_metrics(cluster), "every metric of the release's manual")
+    return lines
+
+
 def main() -> None:
     if len(sys.argv) not in (3, 4):
         sys.exit(__doc__)
@@ -340,7 +464,7 @@ def main() -> None:
         sys.exit(f"{release} is not a commit of this repository")
     out = ROOT / "compat" / "releases" / release
     out.mkdir(parents=True, exist_ok=True)
-    lines = (first_release if release == FIRST_RELEASE else later_release)(release, binary, port, out)
+    lines = {FIRST_RELEASE: first_release, SECOND_RELEASE: second_release}.get(release, later_release)(release, binary, port, out)
     (out / "surface.txt").write_text("\n".join(sorted(lines)) + "\n")
 
 

@@ -198,6 +198,13 @@ mod tests {
     use super::*;
 
     #[test]
+    fn subcommands_and_flags_of_the_releases_exist() {
+        compat::surface::assert_commands_exist("simtest", |words| {
+            Arguments::try_parse_from(words).expect_err("help").to_string()
+        });
+    }
+
+    #[test]
     fn the_endpoint_can_be_given_as_a_flag() {
         let parse = |line: &str| {
             let parsed = Arguments::from_command_line(line.split(' '));

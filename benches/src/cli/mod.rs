@@ -135,6 +135,13 @@ mod tests {
     }
 
     #[test]
+    fn subcommands_and_flags_of_the_releases_exist() {
+        compat::surface::assert_commands_exist("keelson-load", |words| {
+            CommandLine::try_parse_from(words).expect_err("help").to_string()
+        });
+    }
+
+    #[test]
     fn the_definition_is_consistent() {
         CommandLine::command().debug_assert();
     }

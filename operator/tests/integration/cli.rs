@@ -30,6 +30,15 @@ fn file(text: &str) -> (NamedTempFile, String) {
     (file, path)
 }
 
+#[test]
+fn subcommands_and_flags_of_the_releases_exist() {
+    compat::surface::assert_commands_exist("keelson-operator", |words| {
+        let mut command = std::process::Command::new(env!("CARGO_BIN_EXE_keelson-operator"));
+        String::from_utf8(command.args(&words[1..]).env_clear().output().expect("it runs").stdout)
+            .expect("UTF-8")
+    });
+}
+
 #[tokio::test]
 async fn migrate_builds_the_same_migration_from_flags_as_from_a_manifest() {
     let (_file, path) = file(

@@ -386,6 +386,15 @@ fn replica(cluster: &Cluster, name: &str) -> Replica {
 }
 
 #[tokio::test(start_paused = true)]
+async fn routes_of_26b16b3_exist() {
+    let replica = replica(&Cluster::new(7), "one");
+    assert_eq!(replica.answer("/no-such-route").0, 404);
+    for path in compat::surface::listed("26b16b3", "operator-route") {
+        assert_ne!(replica.answer(&path).0, 404, "{path}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn of_two_replicas_one_works_and_the_other_goes_on_when_it_dies() {
     let cluster = Cluster::new(7);
     nodes(&cluster, 5);

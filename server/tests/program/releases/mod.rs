@@ -4,19 +4,16 @@
 #![allow(clippy::disallowed_methods, reason = "the real binary, seen from outside")]
 #![allow(clippy::unwrap_used, reason = "helpers of tests")]
 
+mod format3;
 mod record;
 mod surface;
 
 use std::net::SocketAddr;
-use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use crate::common::program::{Running, keelson, port};
+use compat::surface::release_file;
 use record::Client;
-
-fn release_file(release: &str, name: &str) -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("../compat/releases").join(release).join(name)
-}
 
 /// An unpacked archive. Members are m1, m2, ...; their peer URLs are Unix sockets in the directory.
 struct Fixture {
@@ -51,14 +48,28 @@ impl Fixture {
 
     /// Starts members without `--initial-cluster`: their directories say who they are.
     fn start<const N: usize>(&self) -> [Member; N] {
+        self.start_with("")
+    }
+
+    fn start_with<const N: usize>(&self, more_flags: &str) -> [Member; N] {
         let begun: [_; N] = std::array::from_fn(|n| {
             let address = SocketAddr::from(([127, 0, 0, 1], port()));
-            (address, Running::begin(&mut self.command(&flags(n + 1, address))))
+            (address, Running::begin(&mut self.command(&format!("{} {more_flags}", flags(n + 1, address)))))
         });
         begun.map(|(address, (process, lines))| {
             lines.find("ready to serve client requests");
             Member { process, address }
         })
+    }
+
+    /// Checks the backup, and restores it as the single member m1.
+    fn restore(&self) {
+        let restore = "restore --from=backup --name=m1 --data-dir=m1 --initial-advertise-peer-urls=unix://m1:2380 \
+                       --initial-cluster=m1=unix://m1:2380";
+        for words in ["backup --to=backup --check", restore] {
+            let (succeeded, output) = self.run(words);
+            assert!(succeeded, "{words}: {output}");
+        }
     }
 
     /// Compares the lines of the record that start with none of `skipped` with what `member` serves.
@@ -182,12 +193,7 @@ async fn three_members_with_three_groups_of_1068678_open_with_all_their_data() {
 #[tokio::test]
 async fn a_backup_of_1068678_is_restored_with_all_its_data() {
     let fixture = Fixture::unpack("1068678", "backup");
-    let restore = "restore --from=backup --name=m1 --data-dir=m1 --initial-advertise-peer-urls=unix://m1:2380 \
-                   --initial-cluster=m1=unix://m1:2380";
-    for words in ["backup --to=backup --check", restore] {
-        let (succeeded, output) = fixture.run(words);
-        assert!(succeeded, "{words}: {output}");
-    }
+    fixture.restore();
     // A restore founds a new cluster.
     fixture.serves_and_continues(&["identity "]).await;
 }

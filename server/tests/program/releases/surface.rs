@@ -4,23 +4,13 @@ use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use compat::surface::{RELEASES, assert_commands_exist, listed};
 use tonic::{Code, Request};
 
-use super::{Fixture, release_file};
+use super::Fixture;
+use crate::common::program::{keelson, port};
 use crate::common::scrape::Scrape;
 use crate::common::{Connection, RawCodec, page, page_with, soon};
-
-const RELEASES: [&str; 2] = ["c6e6d92", "1068678"];
-
-/// The rest of the release's lines of one kind.
-fn listed(release: &str, kind: &str) -> Vec<String> {
-    let (text, start) =
-        (std::fs::read_to_string(release_file(release, "surface.txt")).unwrap(), format!("{kind} "));
-    let lines: Vec<String> =
-        text.lines().filter_map(|line| line.strip_prefix(&start)).map(str::to_owned).collect();
-    assert!(!lines.is_empty(), "{release} lists no {kind}");
-    lines
-}
 
 /// Waits until each listed metric is served, with its type, by one of the members.
 pub(super) async fn wait_for_metrics(release: &str, kind: &str, members: &[SocketAddr]) {
@@ -41,27 +31,28 @@ pub(super) async fn wait_for_metrics(release: &str, kind: &str, members: &[Socke
 
 #[test]
 fn subcommands_and_flags_of_the_releases_exist() {
-    for release in RELEASES {
-        let flags = listed(release, "flag");
-        for command in listed(release, "command") {
-            let words: Vec<String> =
-                command.split(' ').skip(1).chain(["--help"]).map(str::to_owned).collect();
-            let output = crate::common::program::keelson(&words).output().unwrap();
-            let help = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
-            assert!(output.status.success() && help.contains(&command), "{command} of {release}: {help}");
-            let words: Vec<&str> = help.split([' ', '\n', '[', ']']).collect();
-            for (_, flag) in
-                flags.iter().filter_map(|line| line.rsplit_once(' ')).filter(|(of, _)| *of == command)
-            {
-                assert!(words.contains(&flag), "{command} {flag} of {release} is gone");
-            }
-        }
+    assert_commands_exist("keelson", |words| {
+        let output = keelson(&[]).args(&words[1..]).output().unwrap();
+        let help = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
+        assert!(output.status.success(), "{words:?}: {help}");
+        help
+    });
+}
+
+#[tokio::test]
+async fn status_routes_of_26b16b3_exist() {
+    let (fixture, status) =
+        (Fixture::unpack("26b16b3", "one-member"), SocketAddr::from(([127, 0, 0, 1], port())));
+    let [_member] = fixture.start_with(&format!("--listen-status-urls=http://{status}"));
+    assert_eq!(page(status, "HEAD", "/api/no-such-route").await.status, 404);
+    for path in listed("26b16b3", "status-route") {
+        assert_ne!(page(status, "HEAD", &path).await.status, 404, "{path}");
     }
 }
 
 #[tokio::test]
 async fn routes_methods_and_metrics_of_the_releases_exist() {
-    for release in RELEASES {
+    for &release in RELEASES {
         let fixture = Fixture::unpack(release, "one-member");
         let [member] = fixture.start();
         fixture.compare(&member, &[]).await.write().await;

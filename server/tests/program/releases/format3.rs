@@ -1,0 +1,123 @@
+//! The fixtures of release 26b16b3, the first with format version 3: dictionaries, policies and replica sets.
+//!
+//! Beside the record, each data fixture has `state.json`: what the release's subcommands printed about that state.
+
+use serde_json::{Deserializer, Map, Value};
+
+use super::record::Client;
+use super::surface::wait_for_metrics;
+use super::{Fixture, Member};
+
+const RELEASE: &str = "26b16b3";
+
+#[tokio::test]
+async fn a_member_opens_with_all_its_data() {
+    let fixture = unpack("one-member", &[0]);
+    let [member] = fixture.start();
+    compare_state(&fixture, &member).await;
+    drop(member);
+    fixture.serves_and_continues(&[]).await;
+}
+
+#[tokio::test]
+async fn three_groups_open_with_all_their_data() {
+    let fixture = unpack("three-groups", &[0, 1, 2]);
+    serves_and_continues::<3>(&fixture, "cluster-metric").await;
+    let members: [_; 3] = fixture.start_with("--metrics=extensive --peer-auto-tls");
+    Client::connect(members[0].address, true).await;
+    wait_for_metrics(RELEASE, "optional-metric", &members.each_ref().map(|member| member.address)).await;
+}
+
+#[tokio::test]
+async fn two_sets_open_with_all_their_data_after_a_move() {
+    // The last range was founded in group 1, of set 0.
+    let fixture = unpack("two-sets", &[1, 2, 2]);
+    let sets = &state(&fixture)["sets"];
+    assert_eq!(sets[1]["groups"][0], 2, "{sets}");
+    let before_move = format!("range {} ", sets[0]["history_until"].as_i64().unwrap() - 1);
+    assert!(
+        fixture.record.iter().any(|line| line.starts_with(&before_move)),
+        "no history in the source: {sets}"
+    );
+    serves_and_continues::<6>(&fixture, "sets-metric").await;
+}
+
+#[tokio::test]
+async fn backups_are_restored_with_all_their_data() {
+    for name in ["one-member-backup", "three-groups-backup", "two-sets-backup"] {
+        let fixture = Fixture::unpack(RELEASE, name);
+        fixture.restore();
+        let [member] = fixture.start();
+        // A restore founds a new cluster.
+        fixture.compare(&member, &["identity ", "member "]).await.write().await;
+    }
+}
+
+/// Unpacks data directories, and checks that they hold what they are meant to test. `groups` has the owner of each range.
+fn unpack(name: &str, groups: &[u64]) -> Fixture {
+    let fixture = Fixture::unpack(RELEASE, name);
+    for kind in ["auth ", "permission ", "lease ", "event delete "] {
+        assert!(fixture.record.iter().any(|line| line.starts_with(kind)), "{name} has no {kind}");
+    }
+    let inventory = &json(&fixture, "inspect m1")[0];
+    for part in ["dictionaries", "tables"] {
+        assert!(!inventory[part].as_array().unwrap().is_empty(), "{name} has no {part}");
+    }
+    let state = state(&fixture);
+    assert_eq!(state["policy"][0]["quotas"][0]["hard_keys"], 1000);
+    assert_eq!(state["ranges policy"][0]["paused"], true);
+    let owners = state["ranges"].as_array().unwrap().iter().map(|range| range["group"].as_u64().unwrap());
+    assert_eq!(owners.collect::<Vec<_>>(), groups);
+    fixture
+}
+
+/// Every member serves the record; then the cluster accepts writes and exports the metrics of one kind.
+async fn serves_and_continues<const N: usize>(fixture: &Fixture, metrics: &str) {
+    let mut members = Vec::from(fixture.start::<N>());
+    // A member is ready once its own set is, but it reads from all sets.
+    for member in &members {
+        Client::connect(member.address, false).await;
+    }
+    for member in &members[1..] {
+        fixture.compare(member, &["identity "]).await;
+    }
+    compare_state(fixture, &members[0]).await;
+    fixture.compare(&members[0], &[]).await.write().await;
+    // Some metrics appear with the first failure.
+    members.pop();
+    wait_for_metrics(RELEASE, metrics, &members.iter().map(|member| member.address).collect::<Vec<_>>())
+        .await;
+}
+
+async fn compare_state(fixture: &Fixture, member: &Member) {
+    Client::connect(member.address, false).await;
+    for (command, want) in state(fixture) {
+        let got =
+            json(fixture, &format!("{command} --endpoints={} --user=root:root-password", member.address));
+        assert!(includes(&got, &want), "keelson {command} prints {got}, but the release printed {want}");
+    }
+}
+
+fn state(fixture: &Fixture) -> Map<String, Value> {
+    serde_json::from_slice(&std::fs::read(fixture.dir.path().join("state.json")).unwrap()).unwrap()
+}
+
+/// An array of the objects that a subcommand prints.
+fn json(fixture: &Fixture, words: &str) -> Value {
+    let output = fixture.command(&format!("{words} --json")).output().unwrap();
+    assert!(output.status.success(), "{words}: {}", String::from_utf8_lossy(&output.stderr));
+    Deserializer::from_slice(&output.stdout).into_iter::<Value>().map(Result::unwrap).collect()
+}
+
+/// Equality, except that the objects of `got` may have further fields.
+fn includes(got: &Value, want: &Value) -> bool {
+    match (got, want) {
+        (Value::Object(got), Value::Object(want)) => {
+            want.iter().all(|(name, want)| got.get(name).is_some_and(|got| includes(got, want)))
+        }
+        (Value::Array(got), Value::Array(want)) => {
+            got.len() == want.len() && got.iter().zip(want).all(|(got, want)| includes(got, want))
+        }
+        _ => got == want,
+    }
+}
