@@ -50,6 +50,18 @@ pub(super) fn restrict(
     path: &Path,
     is_own: &dyn Fn(&str) -> bool,
 ) -> Vec<PermissionWarning> {
+    restrict_with(directory, path, is_own, Metadata::uid)
+}
+
+/// Finds the user who owns a file. Tests replace it, since only root can give a file away.
+type OwnerOf = fn(&Metadata) -> u32;
+
+fn restrict_with(
+    directory: &File,
+    path: &Path,
+    is_own: &dyn Fn(&str) -> bool,
+    owner_of: OwnerOf,
+) -> Vec<PermissionWarning> {
     let warning = |path: PathBuf, error: io::Error| PermissionWarning { path, reason: error.to_string() };
     let entries = match std::fs::read_dir(path).and_then(Iterator::collect::<io::Result<Vec<_>>>) {
         Ok(entries) => entries,
@@ -60,11 +72,11 @@ pub(super) fn restrict(
         .filter(|entry| entry.file_name() != LOST_AND_FOUND)
         .partition(|entry| entry.file_name().to_str().is_some_and(|name| name == LOCK || is_own(name)));
     let mut warnings = Vec::new();
-    if let Err(error) = restrict_directory(directory, others.first()) {
+    if let Err(error) = restrict_directory(directory, others.first(), owner_of) {
         warnings.push(warning(path.to_owned(), error));
     }
     let mut failures =
-        own.iter().filter_map(|entry| Some(warning(entry.path(), restrict_file(entry).err()?)));
+        own.iter().filter_map(|entry| Some(warning(entry.path(), restrict_file(entry, owner_of).err()?)));
     if let Some(mut first) = failures.next() {
         let more = failures.count();
         if more > 0 {
@@ -75,7 +87,7 @@ pub(super) fn restrict(
     warnings
 }
 
-fn restrict_directory(directory: &File, other_entry: Option<&DirEntry>) -> io::Result<()> {
+fn restrict_directory(directory: &File, other_entry: Option<&DirEntry>, owner_of: OwnerOf) -> io::Result<()> {
     let metadata = directory.metadata()?;
     if is_private(&metadata) {
         return Ok(());
@@ -89,10 +101,10 @@ fn restrict_directory(directory: &File, other_entry: Option<&DirEntry>) -> io::R
             entry.file_name()
         )));
     }
-    remove_access(directory)
+    remove_access(directory, owner_of)
 }
 
-fn restrict_file(entry: &DirEntry) -> io::Result<()> {
+fn restrict_file(entry: &DirEntry, owner_of: OwnerOf) -> io::Result<()> {
     let restrict = || {
         let metadata = entry.metadata()?;
         if !metadata.is_file() || is_private(&metadata) {
@@ -100,7 +112,7 @@ fn restrict_file(entry: &DirEntry) -> io::Result<()> {
         }
         // The flags matter if the name has been replaced by a link or a pipe since it was listed.
         let flags = libc::O_NOFOLLOW | libc::O_NONBLOCK;
-        remove_access(&OpenOptions::new().read(true).custom_flags(flags).open(entry.path())?)
+        remove_access(&OpenOptions::new().read(true).custom_flags(flags).open(entry.path())?, owner_of)
     };
     match restrict() {
         // Background work has removed it.
@@ -109,10 +121,11 @@ fn restrict_file(entry: &DirEntry) -> io::Result<()> {
     }
 }
 
-fn remove_access(file: &File) -> io::Result<()> {
+fn remove_access(file: &File, owner_of: OwnerOf) -> io::Result<()> {
     let metadata = file.metadata()?;
-    if metadata.uid() != rustix::process::geteuid().as_raw() {
-        return Err(io::Error::other(format!("it is owned by user {}", metadata.uid())));
+    let owner = owner_of(&metadata);
+    if owner != rustix::process::geteuid().as_raw() {
+        return Err(io::Error::other(format!("it is owned by user {owner}")));
     }
     file.set_permissions(Permissions::from_mode(metadata.mode() & 0o7777 & !GROUP_AND_OTHER))?;
     // Some file systems, such as FAT and SMB mounts, accept the call and ignore it.
@@ -214,20 +227,20 @@ mod tests {
 
     #[test]
     fn what_another_user_owns_gives_a_warning() {
-        if !rustix::process::geteuid().is_root() {
-            eprintln!("skipped: only root can give a file to another user");
-            return;
-        }
         let root = tempfile::tempdir().unwrap();
-        for name in ["a.own", "b.own"] {
-            std::fs::write(root.path().join(name), "").unwrap();
+        for (name, content) in [("a.own", "theirs"), ("b.own", "theirs"), ("c.own", "")] {
+            std::fs::write(root.path().join(name), content).unwrap();
+            chmod(&root.path().join(name), 0o644);
         }
-        for name in ["", "a.own", "b.own"] {
-            std::os::unix::fs::chown(root.path().join(name), Some(1234), None).unwrap();
-        }
-        let warnings = restricted(root.path(), 0o775, &["a.own", "b.own", "c.own"]);
+        chmod(root.path(), 0o775);
+        // Another user owns all but the empty file.
+        let owner_of: OwnerOf =
+            |metadata| metadata.uid() + u32::from(metadata.is_dir() || metadata.len() > 0);
+        let reason = format!("owned by user {}", owner_of(&root.path().metadata().unwrap()));
+        let warnings = restrict_with(&File::open(root.path()).unwrap(), root.path(), &|_| true, owner_of);
+        let warnings: Vec<_> = warnings.iter().map(ToString::to_string).collect();
         assert_eq!(warnings.len(), 2, "{warnings:?}");
-        assert!(warnings.iter().all(|text| text.contains("owned by user 1234")), "{warnings:?}");
+        assert!(warnings.iter().all(|text| text.contains(&reason)), "{warnings:?}");
         assert!(warnings[1].contains("1 more files"), "{warnings:?}");
         assert_eq!(["", "a.own", "c.own"].map(|name| mode(&root.path().join(name))), [0o775, 0o644, 0o600]);
     }

@@ -10,6 +10,16 @@ use super::names::Names;
 /// # Errors
 /// Why `names` are not of somebody at `address`, in the words of etcd.
 pub(super) async fn check(names: &Names, address: IpAddr) -> Result<(), String> {
+    check_with(names, address, name_of, addresses_of).await
+}
+
+/// [`check`], with the reverse and the forward lookup given.
+async fn check_with<N: Future<Output = Option<String>>, A: Future<Output = Vec<IpAddr>>>(
+    names: &Names,
+    address: IpAddr,
+    name_of: impl Fn(IpAddr) -> N,
+    addresses_of: impl Fn(String) -> A,
+) -> Result<(), String> {
     let Names { dns_names, ip_addresses, .. } = names;
     // An IPv4 address may come in the dress of the other kind.
     let address = address.to_canonical();
@@ -24,9 +34,7 @@ pub(super) async fn check(names: &Names, address: IpAddr) -> Result<(), String> 
         return Ok(());
     }
     for name in dns_names.iter().filter(|name| !name.starts_with("*.")) {
-        if let Ok(mut found) = tokio::net::lookup_host((name.as_str(), 0)).await
-            && found.any(|found| found.ip().to_canonical() == address)
-        {
+        if addresses_of(name.clone()).await.iter().any(|found| found.to_canonical() == address) {
             return Ok(());
         }
     }
@@ -39,6 +47,12 @@ fn covers(pattern: &str, name: &str) -> bool {
         Some(rest) if rest.starts_with('.') => name.ends_with(rest),
         _ => name == pattern,
     }
+}
+
+/// The addresses that the system has for a name.
+async fn addresses_of(name: String) -> Vec<IpAddr> {
+    let found = tokio::net::lookup_host((name, 0)).await;
+    found.into_iter().flatten().map(|found| found.ip()).collect()
 }
 
 /// The name that the system has for an address.
@@ -58,11 +72,22 @@ mod tests {
     async fn a_member_comes_from_where_its_certificate_is_for() {
         let home = IpAddr::from([127, 0, 0, 1]);
         let other = IpAddr::from([10, 9, 8, 7]);
+        let name_of = |address| async move { (address == home).then(|| "a.pods.test".to_owned()) };
+        let addresses_of = |name: String| async move {
+            match name.as_str() {
+                "alias.test" => vec![other, home],
+                "other.test" => vec![other],
+                _ => Vec::new(),
+            }
+        };
         for (dns_names, ip_addresses, want, why) in [
             (&[][..], &[][..], None, "for no host"),
             (&[], &[other, home], None, "for its address"),
             (&[], &[other], Some("x509: certificate is valid for 10.9.8.7, not 127.0.0.1"), "for another"),
-            (&["localhost"], &[other], None, "for a name of its address"),
+            (&["a.pods.test"], &[other], None, "for the name of its address"),
+            (&["*.pods.test"], &[], None, "for a pattern of that name"),
+            (&["no.invalid", "alias.test"], &[], None, "for a name that resolves to its address"),
+            (&["other.test"], &[], Some("does not match"), "for a name that resolves to another"),
             (
                 &["no.invalid"],
                 &[],
@@ -72,7 +97,8 @@ mod tests {
         ] {
             let dns_names = dns_names.iter().map(|name| (*name).to_owned()).collect();
             let names = Names { dns_names, ip_addresses: ip_addresses.to_vec(), ..Names::default() };
-            let refused = check(&names, "::ffff:127.0.0.1".parse().expect("an address")).await.err();
+            let address = "::ffff:127.0.0.1".parse().expect("an address");
+            let refused = check_with(&names, address, name_of, addresses_of).await.err();
             assert_eq!(refused.is_some(), want.is_some(), "{why}: {refused:?}");
             assert!(refused.unwrap_or_default().contains(want.unwrap_or_default()), "{why}");
         }

@@ -81,7 +81,7 @@ impl Listener {
         let bound = match &url.place {
             Place::Tcp { .. } => {
                 let address = url.socket_address().expect("a TCP URL has an address");
-                tcp(address, reuse_port).map(Bound::Tcp)
+                tcp(address, |address| bound(address, reuse_port)).map(Bound::Tcp)
             }
             Place::Unix { path } => unix(path).map(|listener| Bound::Unix(listener, path.clone())),
         };
@@ -123,17 +123,17 @@ impl Drop for Listener {
     }
 }
 
-fn tcp(address: SocketAddr, reuse_port: bool) -> io::Result<TcpListener> {
+fn tcp<T>(address: SocketAddr, bind: impl Fn(SocketAddr) -> io::Result<T>) -> io::Result<T> {
     let every = SocketAddr::from((Ipv6Addr::UNSPECIFIED, address.port()));
     match address {
-        SocketAddr::V4(v4) if v4.ip().is_unspecified() => match bound(every, reuse_port) {
+        SocketAddr::V4(v4) if v4.ip().is_unspecified() => match bind(every) {
             Err(error) if error.kind() != io::ErrorKind::AddrInUse => {
                 // There is no IPv6 here.
-                bound(address, reuse_port)
+                bind(address)
             }
             bound => bound,
         },
-        _ => bound(address, reuse_port),
+        _ => bind(address),
     }
 }
 
@@ -182,16 +182,32 @@ mod tests {
         drop(client);
     }
 
-    #[tokio::test]
-    async fn all_interfaces_are_those_of_both_kinds() {
-        if std::net::TcpListener::bind("[::1]:0").is_err() {
-            return;
+    #[test]
+    fn all_interfaces_fall_back_to_ipv4_only_without_ipv6() {
+        use io::ErrorKind::{AddrInUse, Unsupported};
+        for (address, ipv6_error, want, why) in [
+            ("0.0.0.0:7", None, Ok("[::]:7"), "both kinds"),
+            ("0.0.0.0:7", Some(Unsupported), Ok("0.0.0.0:7"), "no IPv6"),
+            ("0.0.0.0:7", Some(AddrInUse), Err(AddrInUse), "another process has the port"),
+            ("[::]:7", Some(Unsupported), Err(Unsupported), "IPv6 was requested"),
+            ("127.0.0.1:7", None, Ok("127.0.0.1:7"), "one interface"),
+        ] {
+            let bound = tcp(address.parse().expect("an address"), |address| match ipv6_error {
+                Some(kind) if address.is_ipv6() => Err(kind.into()),
+                _ => Ok(address.to_string()),
+            });
+            assert_eq!(bound.as_deref().map_err(io::Error::kind), want, "{why}");
         }
-        for host in ["0.0.0.0", "::"] {
+    }
+
+    #[tokio::test]
+    async fn all_interfaces_are_those_of_each_kind_that_the_machine_has() {
+        let kinds = if std::net::TcpListener::bind("[::1]:0").is_ok() { 2 } else { 1 };
+        for host in ["0.0.0.0", "::"].into_iter().take(kinds) {
             let listener = Listener::bind(&ListenUrl::tcp(host, 0), Surface::Client, false, None);
             let listener = listener.expect("some port is free");
             let port = listener.socket_address().expect("TCP").port();
-            for from in ["127.0.0.1", "::1"] {
+            for from in ["127.0.0.1", "::1"].into_iter().take(kinds) {
                 let client = tokio::net::TcpStream::connect((from, port)).await;
                 let client = client.unwrap_or_else(|error| panic!("{from} at {host}: {error}"));
                 let remote = listener.accept().await.expect("a client waits").remote();
