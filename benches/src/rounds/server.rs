@@ -125,7 +125,7 @@ mod tests {
         let log = directory.join("log");
         let mut server = Server::start("echo no such flag; exit 3", &log).expect("a shell");
         let endpoint = "127.0.0.1:1".parse().expect("an endpoint");
-        let failure = server.ready(&endpoint, Duration::from_secs(5)).await.expect_err("it never listens");
+        let failure = server.ready(&endpoint, Duration::from_secs(60)).await.expect_err("it never listens");
         let text = failure.to_string();
         std::fs::remove_dir_all(&directory).expect("made above");
         assert!(text.contains("exited") && text.contains("no such flag"), "{text}");

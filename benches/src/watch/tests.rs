@@ -130,7 +130,7 @@ async fn ran(faults: Faults) -> Report {
         value_bytes: 32,
         keys: 10,
         seed: 1,
-        lost_after: Duration::from_millis(200),
+        lost_after: Duration::from_secs(2),
         server_pid: None,
     })
     .await

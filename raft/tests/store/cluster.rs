@@ -7,7 +7,7 @@ use raft::request::{Alarm, AlarmKind, LeaseGrant, Put, Range};
 use raft::{Error, WatchCreate};
 
 use crate::harness::cluster::Cluster;
-use crate::harness::{bytes, events, next, put};
+use crate::harness::{bytes, events, next, put, wait_while};
 
 #[tokio::test(start_paused = true)]
 async fn what_is_written_at_one_member_is_read_at_all() {
@@ -293,9 +293,7 @@ async fn a_member_wiped_before_its_first_word_does_not_return_either() {
     cluster.joined(1).await;
     cluster.joined(2).await;
     let revision = cluster.server(1).put("a", "1").await;
-    while cluster.store(3).revision() < revision {
-        tokio::time::sleep(Duration::from_millis(10)).await;
-    }
+    wait_while(Duration::from_millis(10), || cluster.store(3).revision() < revision).await;
     cluster.kill(3).await;
     cluster.wipe(3);
     cluster.open(3).await;

@@ -22,7 +22,7 @@ async fn open(disk: &MemoryDisk) -> Server {
     Server::open_with(disk, small(), divided()).await
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn writes_of_all_groups_take_one_dense_row_of_revisions() {
     let disk = MemoryDisk::new();
     let server = open(&disk).await;
@@ -47,7 +47,7 @@ async fn writes_of_all_groups_take_one_dense_row_of_revisions() {
     assert_eq!(told(&mut watch_all(&server, 2), want.len()).await, want, "the past is read from all logs");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_transaction_over_several_groups_is_one_revision() {
     let server = open(&MemoryDisk::new()).await;
     for key in ["a", "b", "c"] {
@@ -72,7 +72,7 @@ async fn a_transaction_over_several_groups_is_one_revision() {
     assert_eq!(server.put("c", "4").await, 8);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn an_answer_of_another_group_has_the_revision_that_it_got() {
     let server = open(&MemoryDisk::new()).await;
     server.put("b", "1").await;
@@ -88,7 +88,7 @@ async fn an_answer_of_another_group_has_the_revision_that_it_got() {
     assert_eq!(read(&answer.answer.answers[3]), (3, 2));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_lease_holds_keys_of_all_groups() {
     let server = open(&MemoryDisk::new()).await;
     let lease = server.grant(7, 60).await;
@@ -111,7 +111,7 @@ async fn a_lease_holds_keys_of_all_groups() {
 }
 
 /// Parts have four keys.
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_large_deletion_over_several_groups_takes_one_revision() {
     let disk = MemoryDisk::new();
     let server = open(&disk).await;
@@ -151,7 +151,7 @@ async fn a_large_deletion_over_several_groups_takes_one_revision() {
     assert!(server.get("b8", 0).await.is_none() && server.get("c8", 0).await.is_some());
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn members_of_a_cluster_agree_on_the_order_of_all_groups() {
     let cluster = started().await;
     let writes = (1..=3).map(|id| {
@@ -197,7 +197,7 @@ async fn a_leader_that_is_gone_delays_only_writes_of_its_own_keys() {
     assert!(began.elapsed() > Duration::from_millis(500), "{:?}", began.elapsed());
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn ranges_split_move_and_merge_under_their_clients() {
     let disk = MemoryDisk::new();
     let server = open(&disk).await;
@@ -250,7 +250,7 @@ async fn ranges_split_move_and_merge_under_their_clients() {
     assert_eq!(told(&mut watch_all(&server, 2), want.len()).await, want);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn keys_move_under_load_and_no_write_is_lost() {
     let cluster = started().await;
     const WRITES: i64 = 100;
@@ -282,7 +282,7 @@ async fn keys_move_under_load_and_no_write_is_lost() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_permission_that_was_taken_back_lets_nobody_write_in_any_group() {
     let server = open(&MemoryDisk::new()).await;
     let (name, role) = (|name: &str| name.to_owned(), "r".to_owned());
@@ -311,7 +311,7 @@ async fn a_permission_that_was_taken_back_lets_nobody_write_in_any_group() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_group_begins_while_the_cluster_runs() {
     let mut cluster = Cluster::start(3).await;
     let mut watching = watch_all(cluster.server(2), 2);
@@ -364,7 +364,7 @@ async fn a_group_begins_while_the_cluster_runs() {
     );
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_single_member_begins_a_group_and_finds_it_again() {
     let disk = MemoryDisk::new();
     let server = Server::open_with(&disk, small(), config()).await;
@@ -402,7 +402,7 @@ async fn requests_do_not_stand_before_the_entries_that_they_wait_for() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_transaction_of_another_group_filters_by_the_revision_that_it_gets() {
     let server = open(&MemoryDisk::new()).await;
     for key in ["a", "b"] {

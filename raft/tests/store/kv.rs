@@ -251,7 +251,7 @@ async fn a_restarted_leader_takes_a_new_term_at_once() {
     assert_eq!(server.get("a", 0).await.expect("kept").value, "1");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_transaction_that_writes_does_not_read_for_long() {
     let server = Server::open(&MemoryDisk::new()).await;
     let value = "v".repeat(1_000_000);

@@ -7,7 +7,7 @@ use raft::{Division, Error, MemberRules, WatchCreate};
 use tokio::time::Instant;
 
 use crate::harness::cluster::Cluster;
-use crate::harness::{bytes, delete, events, next, put};
+use crate::harness::{bytes, delete, events, next, put, wait_while};
 
 /// Changes need not wait until the one before has been healthy for a while.
 const AT_ONCE: MemberRules = MemberRules { strict: false, learners_max: 1 };
@@ -81,17 +81,16 @@ async fn a_newcomer_serves_once_it_votes_in_every_group() {
     let home = cluster.leader().await;
     let other = 3 - home;
     cluster.store(home).group_lead(1, other).await.expect("told");
-    while cluster.store(home).groups().expect("they are known")[1].leader != other {
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    }
+    wait_while(Duration::from_millis(20), || {
+        cluster.store(home).groups().expect("they are known")[1].leader != other
+    })
+    .await;
     assert_eq!(cluster.add(false).await, Ok(3));
     cluster.copy_to(3).await;
     cluster.network.hold(other, 3, true);
     cluster.open(3).await;
     let voters = |group: usize| cluster.store(home).groups().expect("they are known")[group].voters.clone();
-    while voters(0).len() < 3 {
-        tokio::time::sleep(Duration::from_millis(1)).await;
-    }
+    wait_while(Duration::from_millis(1), || voters(0).len() < 3).await;
     // Soon somebody leads the group who hears the newcomer.
     let serves = tokio::time::timeout(Duration::from_millis(50), cluster.store(3).joined()).await;
     assert_eq!((serves.is_err(), voters(1)), (true, vec![1, 2]));

@@ -13,7 +13,7 @@ use tokio::time::Instant;
 
 use crate::harness::cluster::Cluster;
 use crate::harness::division::{owners, spread, started, three, to, told, watch_all};
-use crate::harness::{Server, bytes, compare, events, next, put, silent, txn};
+use crate::harness::{Server, bytes, compare, events, next, put, silent, txn, wait_while};
 
 /// Reads one key until that succeeds: a member that was cut off needs a moment.
 async fn get_at_last(server: &Server, key: &str) -> String {
@@ -40,7 +40,7 @@ async fn progress(stream: &mut WatchStream) -> (Vec<String>, i64) {
 
 /// Resumed after its ranges had become one, a watch lost the right half (cockroach#43967); after a split it began at its first
 /// revision again (cockroach#35963), or one off (cockroach#91116).
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_watch_is_resumed_right_behind_what_it_was_told() {
     let cluster = started().await;
     let mut whole = watch_all(cluster.server(2), 2);
@@ -102,9 +102,10 @@ async fn progress_goes_on_through_every_change_and_never_back() {
             }
             "no leader of `c`" => {
                 cluster.store(1).group_lead(2, 2).await.expect("told");
-                while cluster.store(1).groups().expect("they are known")[2].leader != 2 {
-                    tokio::time::sleep(Duration::from_millis(20)).await;
-                }
+                wait_while(Duration::from_millis(20), || {
+                    cluster.store(1).groups().expect("they are known")[2].leader != 2
+                })
+                .await;
                 cluster.network.cut(2, true);
             }
             "no home leader" => {
@@ -217,9 +218,10 @@ async fn a_lock_that_its_group_never_agreed_on_holds_nobody() {
 /// Has a member lead a group, and waits until it does.
 async fn lead(cluster: &Cluster, group: usize, member: u64) {
     cluster.store(2).group_lead(u32::try_from(group).expect("small"), member).await.expect("told");
-    while cluster.store(2).groups().expect("they are known")[group].leader != member {
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    }
+    wait_while(Duration::from_millis(20), || {
+        cluster.store(2).groups().expect("they are known")[group].leader != member
+    })
+    .await;
 }
 
 /// A new leader of a group judged by a state that was older than what its predecessor had known (model: `nofloor`).
@@ -381,7 +383,7 @@ async fn spread_to_first(cluster: &Cluster) {
 }
 
 /// A member that had everything took seconds to apply it: each cut was read from the disk by itself.
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn whoever_is_behind_reads_the_disk_once_for_many_cuts() {
     let cluster = started().await;
     spread(&cluster).await;
@@ -391,16 +393,14 @@ async fn whoever_is_behind_reads_the_disk_once_for_many_cuts() {
         last = cluster.server(1).put(&format!("b{n}"), &"x".repeat(500)).await;
     }
     cluster.network.hold(1, 3, false);
-    while cluster.store(3).revision() < last {
-        tokio::time::sleep(Duration::from_millis(10)).await;
-    }
+    wait_while(Duration::from_millis(10), || cluster.store(3).revision() < last).await;
     let reads = cluster.server(3).reads.load(Ordering::Relaxed);
     assert!((1..100).contains(&reads), "{reads} reads of the disk for 300 cuts");
 }
 
 /// A member that had just caught up told its watches nothing any more: it had not gathered the changes, since nobody watched when
 /// it began, and they had been compacted since.
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn watches_go_on_behind_what_was_compacted_before_they_were_told() {
     let cluster = started().await;
     spread(&cluster).await;

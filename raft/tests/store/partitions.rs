@@ -7,7 +7,7 @@ use raft::{Error, WatchCreate};
 use tokio::time::Instant;
 
 use crate::harness::cluster::Cluster;
-use crate::harness::{bytes, events, next, put, silent};
+use crate::harness::{bytes, events, next, put, silent, wait_while};
 
 /// The two members that do not lead.
 fn others(leader: u64) -> [u64; 2] {
@@ -169,9 +169,7 @@ async fn a_watch_at_a_member_that_is_behind_tells_nothing_below_its_start() {
     stream.progress();
     silent(&mut stream).await;
     cluster.network.hold(leader, behind, false);
-    while cluster.store(behind).revision() < start_revision - 1 {
-        tokio::time::sleep(Duration::from_millis(10)).await;
-    }
+    wait_while(Duration::from_millis(10), || cluster.store(behind).revision() < start_revision - 1).await;
     stream.progress();
     silent(&mut stream).await;
     cluster.server(leader).put("k", "5").await;
@@ -280,9 +278,8 @@ async fn whoever_asked_a_leader_and_takes_its_place_does_not_wait_for_it() {
             tokio::spawn(async move { store.range(Range { key: bytes("a"), ..Range::default() }).await })
         };
         let reads = others.map(read);
-        while !others.contains(&cluster.store(others[0]).status().leader) {
-            tokio::time::sleep(Duration::from_millis(10)).await;
-        }
+        wait_while(Duration::from_millis(10), || !others.contains(&cluster.store(others[0]).status().leader))
+            .await;
         for other in others {
             cluster.network.hold(leader, other, false);
         }

@@ -13,7 +13,7 @@ use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
 
 use crate::harness::cluster::Cluster;
-use crate::harness::{Server, bytes, compare, delete, events, next, put, silent, txn};
+use crate::harness::{Server, bytes, compare, delete, events, next, put, silent, txn, wait_while};
 
 async fn fill(server: &Server, prefix: &str, keys: usize) {
     for n in 0..keys {
@@ -29,9 +29,7 @@ async fn count(store: &Store, key: &str, end: &str, revision: i64) -> i64 {
 
 /// Lets a deletion come so far that `parts` of its entries are applied.
 async fn until_parts(store: &Store, before: u64, parts: u64) {
-    while store.status().raft_applied_index < before + parts {
-        tokio::time::sleep(Duration::from_millis(1)).await;
-    }
+    wait_while(Duration::from_millis(1), || store.status().raft_applied_index < before + parts).await;
 }
 
 #[tokio::test(start_paused = true)]

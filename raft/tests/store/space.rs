@@ -8,7 +8,7 @@ use raft::request::{Alarm, AlarmKind, TxnOp};
 use raft::{Error, StoreConfig, WatchCreate};
 
 use crate::harness::division::three;
-use crate::harness::{Server, bytes, config, events, next, put, small, txn};
+use crate::harness::{Server, bytes, config, events, next, put, small, txn, wait_while};
 
 /// Overwrites ten keys until there is no space; gives the number of the last put that was taken.
 async fn fill(server: &Server, from: u32) -> u32 {
@@ -176,9 +176,7 @@ async fn puts_are_refused_while_a_flush_is_overdue_and_taken_again_behind_it() {
     assert!(matches!(refusal, Error::TooManyRequests), "{refusal:?}");
     assert_eq!(server.delete("a").await, taken + 3, "the refused put took no revision, a deletion goes on");
     server.upkeep.send_replace(true);
-    while server.store.engine().stats().flushes == 0 {
-        tokio::time::sleep(Duration::from_millis(10)).await;
-    }
+    wait_while(Duration::from_millis(10), || server.store.engine().stats().flushes == 0).await;
     server.put("a", "2").await;
     server.kill().await;
 }

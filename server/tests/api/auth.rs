@@ -487,7 +487,7 @@ fn a_lease_ends_whatever_becomes_of_who_granted_it() {
             introduce(&connection).await;
             let root = log_in(&connection, "root").await;
             let mut leases = LeaseClient::new(connection.clone());
-            soon(leases.lease_grant(by(&root, pb::LeaseGrantRequest { ttl: 1, id: 7 })))
+            soon(leases.lease_grant(by(&root, pb::LeaseGrantRequest { ttl: 5, id: 7 })))
                 .await
                 .expect("granted");
             let mut kv = KvClient::new(connection.clone());

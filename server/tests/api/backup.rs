@@ -46,7 +46,9 @@ async fn client(running: &Running) -> Client {
 async fn backup(running: &Running, folder: &Path) -> Saved {
     let mut catalogue = Catalogue::open(folder).expect("a folder");
     let client = client(running).await;
+    let deadline = tokio::time::Instant::now() + Duration::from_secs(60);
     loop {
+        assert!(tokio::time::Instant::now() < deadline, "the previous backup does not end");
         match soon(save(&client, &mut catalogue, None, &mut |_| ())).await {
             Ok(saved) => return saved,
             // The member hears a little later that the one before has ended.
@@ -182,15 +184,7 @@ fn a_backup_that_was_cut_off_is_none_and_the_next_one_goes_on() {
         let reader = Catalogue::open_read_only(folder.path()).expect("who reads keeps nobody out");
         assert!(reader.backups().is_empty());
         drop(catalogue);
-        // The member hears of it soon.
-        let saved = loop {
-            let mut catalogue = Catalogue::open(folder.path()).expect("a folder");
-            match soon(save(&client, &mut catalogue, None, &mut |_| ())).await {
-                Ok(saved) => break saved,
-                Err(error) => assert!(error.to_string().contains("another backup"), "{error}"),
-            }
-            tokio::time::sleep(Duration::from_millis(10)).await;
-        };
+        let saved = backup(running, folder.path()).await;
         assert_eq!(saved.backup.revision, 601);
     });
 }

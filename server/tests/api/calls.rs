@@ -179,13 +179,9 @@ fn a_watch_outlives_bursts_of_others_on_its_connection() {
             let told = watching.next().await;
             assert_eq!(told.events[0].kv.as_ref().expect("a pair").key, format!("k{n}"));
         }
-        for _ in 0..100 {
-            if metric(running, "etcd_debugging_mvcc_watcher_total").await == 1.0 {
-                return;
-            }
-            tokio::time::sleep(Duration::from_millis(50)).await;
-        }
-        panic!("watchers are left of those that were given up");
+        // No watcher is left of those that were given up.
+        crate::common::until(async || metric(running, "etcd_debugging_mvcc_watcher_total").await == 1.0)
+            .await;
     });
 }
 

@@ -1,7 +1,6 @@
 //! Three servers on ports of their own, as `--initial-cluster` starts them.
 
 use std::collections::BTreeSet;
-use std::net::TcpListener;
 use std::path::Path;
 use std::time::Duration;
 
@@ -27,14 +26,13 @@ use crate::common::clients::etcdserverpb::cluster_client::ClusterClient;
 use crate::common::clients::etcdserverpb::kv_client::KvClient;
 use crate::common::clients::etcdserverpb::maintenance_client::MaintenanceClient;
 use crate::common::clients::etcdserverpb::watch_client::WatchClient;
+use crate::common::program::port;
 use crate::common::scrape::{QUERIES, QUERIES_OF_SEVERAL, Scrape, selectors, traffic};
-use crate::common::{Connection, page, soon};
+use crate::common::{Connection, page, soon, until};
 
-/// Ports that were free a moment ago: for the clients and the peers of each member.
+/// Ports for the clients and the peers of each member.
 fn ports() -> [[u16; 2]; 3] {
-    let free = || TcpListener::bind("127.0.0.1:0").expect("some port is free");
-    let held = [[free(), free()], [free(), free()], [free(), free()]];
-    held.each_ref().map(|pair| pair.each_ref().map(|held| held.local_addr().expect("an address").port()))
+    [(); 3].map(|()| [port(), port()])
 }
 
 fn settings(ports: &[[u16; 2]; 3], n: usize, dir: &Path, state: &str) -> Settings {
@@ -516,10 +514,8 @@ fn members_found_a_cluster_only_with_the_same_data() {
     std::thread::scope(|scope| {
         let first = scope.spawn(|| Server::start(member(0)));
         let peer = ([127, 0, 0, 1], ports[0][1]).into();
-        while std::net::TcpStream::connect(peer).is_err() {
-            std::thread::sleep(Duration::from_millis(10));
-        }
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
+        runtime.block_on(until(async || tokio::net::TcpStream::connect(peer).await.is_ok()));
         runtime.block_on(soon(page(peer, "GET", "/members")));
         let error = Server::start(member(1)).expect_err("it has no data").to_string();
         assert!(error.contains("`keelson restore`"), "{error}");
@@ -544,14 +540,12 @@ fn a_command_asks_a_member_that_has_a_leader() {
     }
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
     runtime.block_on(async {
-        while status(ports[0][0]).await.leader != 0 {
-            tokio::time::sleep(Duration::from_millis(50)).await;
-        }
+        until(async || status(ports[0][0]).await.leader == 0).await;
         let at = |ports: &[[u16; 2]; 3]| format!("127.0.0.1:{}", ports[0][0]);
         for (endpoints, want, why) in [
             (vec![at(&ports), at(&free)], at(&free), "the first one is cut off"),
             (vec![at(&ports)], at(&ports), "nobody else was named"),
-            (vec!["127.0.0.1:1".to_owned(), at(&ports)], at(&ports), "nobody else answers"),
+            (vec![format!("127.0.0.1:{}", port()), at(&ports)], at(&ports), "nobody else answers"),
         ] {
             let options = ClientOptions { endpoints, ..ClientOptions::default() };
             assert_eq!(soon(Client::connect(&options)).await.expect("connected").endpoint(), want, "{why}");
@@ -575,9 +569,7 @@ fn what_the_last_member_has_is_saved_without_the_others() {
         gone.wait().expect("it ends well");
     }
     runtime.block_on(async {
-        while status(ports[0][0]).await.leader != 0 {
-            tokio::time::sleep(Duration::from_millis(50)).await;
-        }
+        until(async || status(ports[0][0]).await.leader == 0).await;
         let endpoints = vec![format!("127.0.0.1:{}", ports[0][0])];
         let client = Client::connect(&ClientOptions { endpoints, ..ClientOptions::default() }).await;
         let mut catalogue = Catalogue::open(folder.path()).expect("a folder");

@@ -505,6 +505,7 @@ fn keys_go_with_their_lease() {
         let connection = Connection::new(running.client).await;
         let mut kv = Kv::new(connection.clone());
         let mut leases = LeaseClient::new(connection);
+        let start = Instant::now();
         let granted = leases
             .lease_grant(pb::LeaseGrantRequest { ttl: 100, id: 7 })
             .await
@@ -520,7 +521,8 @@ fn keys_go_with_their_lease() {
 
         let asked = pb::LeaseTimeToLiveRequest { id: 7, keys: true };
         let left = leases.lease_time_to_live(asked).await.expect("known").into_inner();
-        assert!((98..=100).contains(&left.ttl), "{} s are left", left.ttl);
+        let passed = start.elapsed().as_secs().cast_signed();
+        assert!((98 - passed..=100).contains(&left.ttl), "{} s are left", left.ttl);
         assert_eq!((left.id, left.granted_ttl, left.keys), (7, 100, vec![Bytes::from("a")]));
         let unknown = leases.lease_time_to_live(pb::LeaseTimeToLiveRequest { id: 8, keys: false }).await;
         let unknown = unknown.expect("not an error").into_inner();

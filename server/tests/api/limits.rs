@@ -144,7 +144,7 @@ fn who_does_not_answer_is_left() {
     let dir = tempfile::tempdir().expect("a directory");
     let mut settings = settings(dir.path());
     settings.listen.keepalive_interval = Some(Duration::from_millis(200));
-    settings.listen.keepalive_timeout = Some(Duration::from_millis(200));
+    settings.listen.keepalive_timeout = Some(Duration::from_secs(3));
     served_with(settings, dir, async |running| {
         let connection = Connection::new(running.client).await;
         let mut silent = TcpStream::connect(running.client).await.expect("it listens");

@@ -23,7 +23,8 @@ use crate::common::{Connection, Running, served, served_with, settings, soon};
 
 fn source(running: &Running) -> ClientOptions {
     // The first is nobody's.
-    let endpoints = vec!["http://127.0.0.1:1".to_owned(), running.client.to_string()];
+    let endpoints =
+        vec![format!("http://127.0.0.1:{}", crate::common::program::port()), running.client.to_string()];
     ClientOptions { endpoints, ..ClientOptions::default() }
 }
 

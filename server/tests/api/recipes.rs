@@ -208,10 +208,11 @@ async fn order(address: SocketAddr) {
 /// Those who die, whose lease ends, and who give up.
 async fn departures(address: SocketAddr) {
     let asked = Asked::new(address).await;
-    asked.lease(1, 2).await;
     for lease in 2..=5 {
         asked.lease(lease, 60).await;
     }
+    // It must last until the others have queued up.
+    asked.lease(1, 5).await;
     asked.lock("l", 1).await.expect("free");
     let second = asked.wait_for("l", 2, 2).await;
     let third = asked.wait_for("l", 3, 3).await;

@@ -6,6 +6,7 @@
 pub mod authority;
 pub mod bolt;
 pub mod members;
+mod ports;
 pub mod program;
 pub mod scrape;
 pub mod wal;
@@ -45,7 +46,8 @@ pub fn settings(data_dir: &Path) -> Settings {
         name: "default".to_owned(),
         data_dir: data_dir.to_owned(),
         listen: ListenSettings {
-            client: any(),
+            // Reserved, so that a restart gets it again.
+            client: vec![ListenUrl::tcp("127.0.0.1", ports::port())],
             client_http: Vec::new(),
             metrics: any(),
             peer: any(),
@@ -269,6 +271,16 @@ pub async fn page_with(
 /// Waits for `answer`, but not for ever.
 pub async fn soon<T>(answer: impl Future<Output = T>) -> T {
     tokio::time::timeout(Duration::from_secs(20), answer).await.expect("an answer within 20 s")
+}
+
+/// Polls until `holds` does, within the deadline of [`soon`].
+pub async fn until(mut holds: impl AsyncFnMut() -> bool) {
+    soon(async {
+        while !holds().await {
+            tokio::time::sleep(Duration::from_millis(20)).await;
+        }
+    })
+    .await;
 }
 
 /// Memory of this process in use, bytes: without what its allocator keeps for later, which differs from run to run by 80 MiB.

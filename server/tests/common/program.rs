@@ -2,30 +2,18 @@
 
 #![allow(clippy::disallowed_methods, reason = "the real program, seen from outside")]
 
+use std::cell::RefCell;
+use std::collections::VecDeque;
 use std::io::{BufRead as _, BufReader};
-use std::net::TcpListener;
 use std::path::Path;
 use std::process::{Child, ChildStderr, Command, Stdio};
-use std::sync::atomic::{AtomicU16, Ordering};
 use std::sync::mpsc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
-/// A free port that no other test of this process is given. They lie below those that the system gives to outgoing
-/// connections, and begin elsewhere in each process.
-pub fn port() -> u16 {
-    const FIRST: u16 = 12_000;
-    const COUNT: u16 = 16_000;
-    static NEXT: AtomicU16 = AtomicU16::new(0);
-    let start = u16::try_from(std::process::id() % u32::from(COUNT)).expect("below the count");
-    loop {
-        let step = NEXT.fetch_add(1, Ordering::Relaxed);
-        assert!(step < COUNT, "no port is free");
-        let port = FIRST + (start + step) % COUNT;
-        if TcpListener::bind(("127.0.0.1", port)).is_ok() {
-            return port;
-        }
-    }
-}
+pub use super::ports::port;
+
+/// How long a member may take to start, to log a line or to end.
+const DEADLINE: Duration = Duration::from_secs(60);
 
 /// The program with `args`, and nothing else of the tests' environment.
 pub fn keelson(args: &[String]) -> Command {
@@ -53,24 +41,16 @@ pub struct Running(Child);
 impl Running {
     /// Starts it and waits for the line that tools wait for; gives all lines from the first on, as they come.
     pub fn ready(command: &mut Command) -> (Running, Lines) {
-        let (running, mut lines) = Running::spawn(command);
-        let mut text = String::new();
-        while !text.contains("ready to serve client requests") {
-            assert!(lines.read_line(&mut text).expect("text") > 0, "it ended before it was ready:\n{text}");
-        }
-        (running, Lines::follow(text, lines))
+        let (running, lines) = Running::begin(command);
+        lines.unread.replace(lines.through("ready to serve client requests"));
+        (running, lines)
     }
 
     /// Starts it; gives all its lines as they come.
     pub fn begin(command: &mut Command) -> (Running, Lines) {
-        let (running, lines) = Running::spawn(command);
-        (running, Lines::follow(String::new(), lines))
-    }
-
-    fn spawn(command: &mut Command) -> (Running, BufReader<ChildStderr>) {
         let mut running = Running(command.spawn().expect("it runs"));
         let stderr = running.0.stderr.take().expect("piped");
-        (running, BufReader::new(stderr))
+        (running, Lines::follow(stderr))
     }
 
     /// The number that the system has for it.
@@ -82,43 +62,64 @@ impl Running {
     pub fn end(mut self, signal: &str) {
         let sent = Command::new("kill").args(["-s", signal, &self.0.id().to_string()]).status();
         assert!(sent.expect("kill runs").success());
+        let deadline = Instant::now() + DEADLINE;
+        while self.0.try_wait().expect("its state").is_none() {
+            assert!(Instant::now() < deadline, "{signal} does not end it");
+            std::thread::sleep(Duration::from_millis(10));
+        }
         assert_eq!(self.0.wait().expect("it ends").code(), Some(0), "{signal} ends it well");
     }
 }
 
 /// Lines of its log.
-pub struct Lines(mpsc::Receiver<String>);
+pub struct Lines {
+    /// Taken from `coming`, but not yet given to the test.
+    unread: RefCell<VecDeque<String>>,
+    coming: mpsc::Receiver<String>,
+}
 
 impl Lines {
-    /// Those in `text`, and then what comes. They are read on, so that the program can go on writing.
-    fn follow(text: String, lines: BufReader<ChildStderr>) -> Lines {
-        let (told, all) = mpsc::channel();
+    /// They are read on, so that the program can go on writing.
+    fn follow(stderr: ChildStderr) -> Lines {
+        let (told, coming) = mpsc::channel();
         let read = move || {
-            for line in text.lines() {
-                let _ = told.send(line.to_owned());
-            }
-            for line in lines.lines().map_while(Result::ok) {
+            for line in BufReader::new(stderr).lines().map_while(Result::ok) {
                 let _ = told.send(line);
             }
         };
         std::thread::Builder::new().spawn(read).expect("a thread");
-        Lines(all)
+        Lines { unread: RefCell::default(), coming }
     }
 
     /// Waits for the next line that has `part` in it; skips those before.
     pub fn find(&self, part: &str) -> String {
-        loop {
-            let line = self.0.recv_timeout(Duration::from_secs(20));
-            let line = line.unwrap_or_else(|error| panic!("no line with {part}: {error}"));
-            if line.contains(part) {
-                return line;
-            }
-        }
+        self.through(part).pop_back().expect("the line that was found")
     }
 
     /// All that there are once the program has ended.
     pub fn rest(self) -> Vec<String> {
-        self.0.iter().collect()
+        let deadline = Instant::now() + DEADLINE;
+        let lines = std::iter::from_fn(|| self.next(deadline).ok()).collect();
+        assert!(Instant::now() < deadline, "it does not end: {lines:#?}");
+        lines
+    }
+
+    /// The lines up to and including the next that has `part` in it.
+    fn through(&self, part: &str) -> VecDeque<String> {
+        let (deadline, mut lines) = (Instant::now() + DEADLINE, VecDeque::<String>::new());
+        while !lines.back().is_some_and(|line| line.contains(part)) {
+            let line = self
+                .next(deadline)
+                .unwrap_or_else(|error| panic!("no line with {part}: {error}: {lines:#?}"));
+            lines.push_back(line);
+        }
+        lines
+    }
+
+    fn next(&self, deadline: Instant) -> Result<String, mpsc::RecvTimeoutError> {
+        let unread = self.unread.borrow_mut().pop_front();
+        unread
+            .map_or_else(|| self.coming.recv_timeout(deadline.saturating_duration_since(Instant::now())), Ok)
     }
 }
 

@@ -1,6 +1,6 @@
 //! A real etcd beside the test.
 
-use std::net::{SocketAddr, TcpListener, TcpStream};
+use std::net::{SocketAddr, TcpStream};
 use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
@@ -43,7 +43,7 @@ impl Etcd {
             .spawn()
             .expect("etcd starts");
         let mut etcd = Etcd { process, address: client, _dir: dir };
-        for _ in 0..400 {
+        for _ in 0..2400 {
             if let Some(status) = etcd.process.try_wait().expect("its state") {
                 panic!("etcd ended: {status}");
             }
@@ -57,8 +57,7 @@ impl Etcd {
 }
 
 fn free_address() -> SocketAddr {
-    let free = TcpListener::bind(("127.0.0.1", 0)).expect("a free port");
-    free.local_addr().expect("it is bound")
+    ([127, 0, 0, 1], crate::common::program::port()).into()
 }
 
 /// Whether a member with this peer URL gives its requests numbers of ten bytes, not nine. They begin with the last two

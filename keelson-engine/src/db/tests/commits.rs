@@ -171,7 +171,9 @@ fn threads_keep_a_store_on_real_files_small_and_end_with_its_last_handle() {
         db.put("last", "one").unwrap();
         assert!(waited.join().unwrap().unwrap());
     });
+    let mut polls = 0..3000;
     while db.stats().flushes == 0 {
+        assert!(polls.next().is_some(), "no flush within a minute");
         std::thread::sleep(Duration::from_millis(20));
     }
     let snapshot = db.snapshot();

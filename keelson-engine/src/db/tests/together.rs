@@ -96,6 +96,15 @@ fn follow(db: &Db, done: &AtomicBool) -> i64 {
     feed.revision()
 }
 
+/// Ends the threads that poll the flag, also if the test panics.
+struct SetOnDrop<'a>(&'a AtomicBool);
+
+impl Drop for SetOnDrop<'_> {
+    fn drop(&mut self) {
+        self.0.store(true, Ordering::Release);
+    }
+}
+
 #[test]
 fn everything_goes_on_at_once_and_every_moment_adds_up() {
     let disk = MemoryDisk::new();
@@ -103,6 +112,7 @@ fn everything_goes_on_at_once_and_every_moment_adds_up() {
     let db = &Db::open_on(Arc::new(disk.clone()), options).unwrap();
     let done = &AtomicBool::new(false);
     std::thread::scope(|scope| {
+        let finish = SetOnDrop(done);
         let writers: Vec<_> = (1..=3).map(|seed| scope.spawn(move || write(db, seed))).collect();
         let reader = scope.spawn(|| {
             let mut reads = 0;
@@ -123,7 +133,7 @@ fn everything_goes_on_at_once_and_every_moment_adds_up() {
             read(&copy, 7);
         }
         writers.into_iter().for_each(|writer| writer.join().unwrap());
-        done.store(true, Ordering::Release);
+        drop(finish);
         assert_eq!(follower.join().unwrap(), db.revision());
         assert!(reader.join().unwrap() > 10);
     });

@@ -53,21 +53,22 @@ fn reads_are_those_of_one_revision_whatever_goes_on_beside() {
     }
     let counts = &counts;
     std::thread::scope(|scope| {
-        scope.spawn(move || {
+        let applier = scope.spawn(move || {
             for batch in writes.chunks(3) {
                 let revision = batch.last().unwrap().revision.main;
                 engine.apply(batch, revision);
                 if revision % 300 == 0 {
                     let applied = Applied { revision, groups: BTreeMap::new() };
+                    let mut polls = 0..600_000;
                     while !engine.freeze(applied.clone(), Bytes::new()) {
-                        std::thread::yield_now();
+                        assert!(polls.next().is_some(), "no flush within a minute");
+                        std::thread::sleep(std::time::Duration::from_micros(100));
                     }
                 }
                 if revision % 900 == 0 {
                     engine.compact(revision - 400);
                 }
             }
-            done.store(true, Ordering::Release);
         });
         scope.spawn(move || {
             while !done.load(Ordering::Acquire) {
@@ -100,6 +101,10 @@ fn reads_are_those_of_one_revision_whatever_goes_on_beside() {
                 }
             });
         }
+        // The others end even if it has panicked.
+        let applied = applier.join();
+        done.store(true, Ordering::Release);
+        applied.unwrap();
     });
     assert!(engine.stats().flushes >= REVISIONS as u64 / 300 - 1, "{:?}", engine.stats());
 }

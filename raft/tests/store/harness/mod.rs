@@ -206,6 +206,15 @@ pub(crate) fn txn(compare: Vec<Compare>, success: Vec<TxnOp>, failure: Vec<TxnOp
     Txn { compare, success, failure }
 }
 
+/// Checks `holds` every `pause` until it is false; panics after a minute.
+pub(crate) async fn wait_while(pause: Duration, holds: impl Fn() -> bool) {
+    let deadline = tokio::time::Instant::now() + Duration::from_secs(60);
+    while holds() {
+        assert!(tokio::time::Instant::now() < deadline, "the condition still holds after a minute");
+        tokio::time::sleep(pause).await;
+    }
+}
+
 /// The next answer of a stream; there must be one within a second.
 pub(crate) async fn next(stream: &mut WatchStream) -> WatchAnswer {
     tokio::time::timeout(Duration::from_secs(1), stream.next())
