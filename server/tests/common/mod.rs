@@ -9,6 +9,7 @@ pub mod members;
 mod ports;
 pub mod program;
 pub mod scrape;
+pub mod surroundings;
 pub mod wal;
 
 use std::net::SocketAddr;

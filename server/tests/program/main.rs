@@ -26,6 +26,7 @@ mod secrets;
 mod sets;
 mod space;
 mod status_page;
+mod surroundings;
 mod tls;
 mod top;
 mod versions;

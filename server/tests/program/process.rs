@@ -7,6 +7,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use crate::common::program::{Running, keelson, member, port};
+use crate::common::surroundings::with_open_files;
 
 /// What the service manager is told next.
 fn told(manager: &UnixDatagram) -> String {
@@ -159,12 +160,9 @@ fn what_it_refuses_it_says_and_leaves_alone() {
 fn connections_beyond_the_files_that_there_are_wait() {
     let dir = tempfile::tempdir().expect("a directory");
     let client = port();
-    let mut limited = std::process::Command::new("sh");
-    limited.args(["-c", "ulimit -n 160 && exec \"$0\" \"$@\"", env!("CARGO_BIN_EXE_keelson")]);
     let metrics = port();
-    limited.args(member(dir.path(), client, port()));
+    let mut limited = with_open_files(&keelson(&member(dir.path(), client, port())), 160);
     limited.arg(format!("--listen-metrics-urls=http://127.0.0.1:{metrics}"));
-    limited.env_clear().stderr(std::process::Stdio::piped());
     let (running, lines) = Running::ready(&mut limited);
     let request = b"POST /no HTTP/1.1\r\nhost: a\r\ncontent-length: 0\r\n\r\n";
     let ask = |mut stream: &TcpStream| {
@@ -181,7 +179,7 @@ fn connections_beyond_the_files_that_there_are_wait() {
         let mut rest = [0; 4096];
         first.set_read_timeout(Some(Duration::from_millis(1))).expect("a time");
         while first.read(&mut rest).is_ok_and(|len| len > 0) {}
-        first.set_read_timeout(None).expect("a time");
+        first.set_read_timeout(Some(Duration::from_secs(20))).expect("a time");
     }
     let late = connect();
     late.set_read_timeout(Some(Duration::from_millis(300))).expect("a time");
@@ -220,9 +218,7 @@ fn all_files_that_there_may_be_are_used() {
 fn web_sockets_need_room_too() {
     let dir = tempfile::tempdir().expect("a directory");
     let client = port();
-    let mut limited = std::process::Command::new("sh");
-    limited.args(["-c", "ulimit -n 160 && exec \"$0\" \"$@\"", env!("CARGO_BIN_EXE_keelson")]);
-    limited.args(member(dir.path(), client, port())).env_clear().stderr(std::process::Stdio::piped());
+    let mut limited = with_open_files(&keelson(&member(dir.path(), client, port())), 160);
     let (running, _lines) = Running::ready(&mut limited);
     let request = "GET /v3/watch HTTP/1.1\r\nhost: a\r\nconnection: upgrade\r\nupgrade: websocket\r\n\
                    sec-websocket-version: 13\r\nsec-websocket-key: dGhlIHNhbXBsZSBub25jZQ==\r\n\r\n";
