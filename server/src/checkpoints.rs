@@ -1,6 +1,6 @@
 //! Checkpoints of a running member, sent file by file: what backups are made of.
 //!
-//! One keeper does it, behind everything else: it writes the memtable out, lets the engine give its files a second name in a folder of
+//! One keeper does it, behind everything else: it catches up, flushes, lets the engine give its files a second name in a folder of
 //! the data directory, and reads them from there as fast as the other side takes them. Files that never change are named by what is in
 //! them, so nobody asks for them twice. Meanwhile the member goes on; what it would have used again or removed stays until the call ends.
 //!

@@ -7,10 +7,12 @@
 //! * `space`: the NOSPACE alarm. `reclaim`: flushing and freeing space on request. `disk_guard`: full and stalled disks.
 //! * `compare`: checks that all members have the same data. `ranges`: splits, merges and moves ranges by the range policy.
 //! * `retirement`: stops a retired group. `member_state`: each member's progress and disk usage, for display.
+//! * `catch_up`: brings this member up to date before a snapshot or a backup.
 //!
 //! It knows nothing of the API: the store checks requests before they get here.
 
 mod activity;
+mod catch_up;
 mod compare;
 mod dictionaries;
 mod disk_guard;
@@ -27,6 +29,7 @@ mod space;
 mod version;
 
 pub(crate) use activity::Activity;
+pub(crate) use catch_up::CatchUp;
 pub(crate) use compare::Comparer;
 pub(crate) use dictionaries::DictionaryKeeper;
 pub(crate) use disk_guard::DiskGuard;

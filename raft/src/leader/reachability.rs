@@ -21,7 +21,7 @@ pub(crate) struct Reachability {
     /// Members of its own set and of the first one that it is not connected to.
     missed: usize,
     /// Raft index up to which it has applied the home log.
-    applied: u64,
+    pub(crate) applied: u64,
 }
 
 /// Measures this member's [`Reachability`], and requests that of others.
@@ -56,7 +56,7 @@ impl ReachabilityProbe {
     }
 
     /// `None` if the member does not respond within `timeout`.
-    pub(super) async fn remote(&self, member: u64, timeout: Duration) -> Option<Reachability> {
+    pub(crate) async fn remote(&self, member: u64, timeout: Duration) -> Option<Reachability> {
         let link = self.links.to(member, Lane::Control);
         let response = tokio::time::timeout(timeout, link.call(kinds::REACH, Vec::new())).await;
         codec::decode(&response.ok()?.ok()?)

@@ -1,7 +1,7 @@
 //! etcd's Maintenance service: alarms, defragmentation, and the reads behind hashes and snapshots.
 
 use super::{Parts, Store};
-use crate::cluster::Reclaimer;
+use crate::cluster::{CatchUp, Reclaimer};
 use crate::read::{HistoryRead, WholeRead};
 use crate::types::policy::Method;
 use crate::types::request::Alarm;
@@ -41,13 +41,12 @@ impl Store {
     }
 
     /// Writes all that this member has applied to its tables, and ends the log's segment. A checkpoint of the engine then has all of it,
-    /// and shares most files with the next one. Without a leader the segment stays open.
+    /// and shares most files with the next one. Without a leader the segment stays open. It first catches up, as [`Store::whole_read`] does.
     ///
     /// # Errors
     /// [`crate::Error::Storage`] if the store has ended; else as [`Store::whole_read`].
     pub async fn flush(&self) -> Result<()> {
-        self.check_complete()?;
-        self.check_root()?;
+        self.before_copy().await?;
         self.reclaimer().flush().await.map(drop)
     }
 
@@ -79,15 +78,26 @@ impl Store {
         )
     }
 
-    /// Opens the state that this member has now, and the history of all replica sets up to there, for a snapshot.
+    /// Opens this member's state, and the history of all replica sets up to there, for a snapshot. With a quorum, it includes every write that
+    /// was acknowledged before this call. Without one it is what this member has after a bounded wait, and a warning is logged.
     ///
     /// # Errors
     /// [`crate::Error::Storage`]; [`crate::Error::Unconfirmed`] if it could lack data that this member has served; [`crate::Error::NoLeader`] if the
-    /// member has never heard from a leader; with several sets, as [`Store::open_history`].
+    /// member has never heard from a leader; [`crate::Error::Timeout`] or [`crate::Error::DiskFull`] if it cannot catch up with a quorum;
+    /// with several sets, as [`Store::open_history`].
     pub async fn whole_read(&self) -> Result<WholeRead> {
+        self.before_copy().await?;
+        WholeRead::new(&self.parts.histories, &self.parts.leadership, &self.pacer(Method::Snapshot)).await
+    }
+
+    /// Checks that the caller may copy this member's data, and brings that up to date.
+    async fn before_copy(&self) -> Result<()> {
         self.check_complete()?;
         self.check_root()?;
-        WholeRead::new(&self.parts.histories, &self.parts.leadership, &self.pacer(Method::Snapshot)).await
+        let Parts { applied, availability, groups, links, peer_service, router, .. } = &*self.parts;
+        CatchUp { applied, availability, groups, links, probe: &peer_service.probe, router }.run().await?;
+        // What was applied meanwhile may have revoked the permission.
+        self.check_root()
     }
 
     async fn change_alarm(&self, command: Command) -> Result<Vec<Alarm>> {

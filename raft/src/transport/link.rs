@@ -84,7 +84,11 @@ pub(crate) struct Link {
     /// Bytes of requests that wait to be written.
     queued: Arc<AtomicUsize>,
     connected: Connected,
+    refused: Refusal,
 }
+
+/// When the last attempt to connect ended, if it was refused.
+type Refusal = Arc<Mutex<Option<Instant>>>;
 
 /// Since when there is a connection; `None`: there is none.
 pub(super) type Connected = watch::Receiver<Option<Instant>>;
@@ -151,8 +155,14 @@ impl Link {
         let (calls, waiting) = mpsc::unbounded_channel();
         let queued = Arc::new(AtomicUsize::new(0));
         let (connected, is_connected) = watch::channel(None);
-        let link = Link { calls, queued: Arc::clone(&queued), connected: is_connected };
-        (link, keeper.run(Waiting { calls: waiting, queued }, connected))
+        let refused = Refusal::default();
+        let link = Link {
+            calls,
+            queued: Arc::clone(&queued),
+            connected: is_connected,
+            refused: Arc::clone(&refused),
+        };
+        (link, keeper.run(Waiting { calls: waiting, queued }, connected, refused))
     }
 
     /// Sends a request, whose body is the pieces one after the other. Requests go out in the order of these calls.
@@ -189,6 +199,11 @@ impl Link {
     /// Since when there is a connection, if there is one.
     pub(crate) fn connected_since(&self) -> Option<Instant> {
         *self.connected.borrow()
+    }
+
+    /// Whether the last attempt to connect was refused, at `start` or later: the member is down, not merely slow.
+    pub(crate) fn is_refused_since(&self, start: Instant) -> bool {
+        self.refused.lock().is_some_and(|at| at >= start)
     }
 
     /// Sends a request and waits for its answer.
@@ -230,13 +245,17 @@ impl Waiting {
 type Asked = Mutex<BTreeMap<u64, (Instant, oneshot::Sender<Result<Bytes, CallError>>)>>;
 
 impl Keeper {
-    async fn run(self, mut waiting: Waiting, connected: watch::Sender<Option<Instant>>) {
+    async fn run(self, mut waiting: Waiting, connected: watch::Sender<Option<Instant>>, refused: Refusal) {
         let mut random = SmallRng::seed_from_u64(self.seed);
         let mut pause = PAUSES.0;
         let mut told = false;
         let counts = self.us.traffic.with(self.to);
         loop {
-            match self.connect().await {
+            let attempt = self.connect().await;
+            let is_refused =
+                attempt.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::ConnectionRefused);
+            *refused.lock() = is_refused.then(Instant::now);
+            match attempt {
                 Ok(connection) => {
                     tracing::info!(peer = %format_args!("{:x}", self.to), "connected to peer");
                     (pause, told) = (PAUSES.0, false);

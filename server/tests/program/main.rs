@@ -6,6 +6,7 @@
 mod common;
 
 mod auto_join;
+mod backup_of_follower;
 mod backup_of_sets;
 mod backups;
 mod commands;

@@ -1,0 +1,95 @@
+//! Brings this member up to date before a snapshot or a backup.
+//!
+//! It waits as a linearizable read does. Unlike a read, a copy must not fail for lack of a quorum: the last member's data is then all that
+//! is left. So if the wait fails, the voters are asked directly:
+//!
+//! * A majority of each of this member's groups responds, and one of them is ahead: the request fails, since that one has a better copy.
+//! * Otherwise the member serves what it has, and logs a warning. It cannot tell lost peers from a partition.
+//!
+//! A missing leader or a silent peer does not end the wait early: the cause may be an election or a slow link. Refused connections do.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use futures_util::future::join_all;
+use tokio::time::Instant;
+
+use super::router::Router;
+use crate::consensus::GroupSet;
+use crate::leader::ReachabilityProbe;
+use crate::replica::{AppliedState, Availability};
+use crate::transport::{Lane, Links};
+use crate::types::{Error, Result};
+
+/// See the module's text.
+pub(crate) struct CatchUp<'a> {
+    pub(crate) applied: &'a AppliedState,
+    pub(crate) availability: &'a Availability,
+    pub(crate) groups: &'a GroupSet,
+    pub(crate) links: &'a Links,
+    pub(crate) probe: &'a ReachabilityProbe,
+    pub(crate) router: &'a Router,
+}
+
+impl CatchUp<'_> {
+    /// Waits until every write that was acknowledged before is applied here, unless there is no quorum. Takes at most the request timeout
+    /// and two election timeouts.
+    ///
+    /// # Errors
+    /// [`Error::Timeout`] or [`Error::DiskFull`] if this member stays behind a quorum; [`Error::Stopped`].
+    pub(crate) async fn run(&self) -> Result<()> {
+        let confirm = async {
+            self.availability.check_replicating()?;
+            self.router.confirm().await
+        };
+        tokio::select! {
+            biased;
+            confirmed = confirm => match confirmed {
+                Ok(()) | Err(Error::Stopped) => return confirmed,
+                Err(error) if self.is_behind_quorum().await => {
+                    tracing::warn!(%error, "rejected a snapshot or backup: this member cannot catch up; use another member");
+                    return Err(error);
+                }
+                Err(_) => {}
+            },
+            () = self.until_quorum_is_down() => {}
+        }
+        tracing::warn!(
+            applied_index = self.applied.index(),
+            "serving a snapshot or backup without a quorum; it may lack writes that other members acknowledged"
+        );
+        Ok(())
+    }
+
+    /// Waits until there is no leader, and too many of the home group's voters refuse connections to elect one.
+    async fn until_quorum_is_down(&self) {
+        let (home, start) = (&self.groups.home, Instant::now());
+        let may_be_up =
+            |voter| voter == home.member() || !self.links.to(voter, Lane::Control).is_refused_since(start);
+        loop {
+            tokio::time::sleep(self.links.silence).await;
+            if home.status().leader == 0 && !is_majority(&home.configuration().voters, may_be_up) {
+                return;
+            }
+        }
+    }
+
+    /// Whether a majority of each of this member's groups responds, and one of them has applied more than this member.
+    async fn is_behind_quorum(&self) -> bool {
+        let me = self.groups.home.member();
+        let mut groups: Vec<_> = self.groups.all().iter().map(|group| group.configuration().voters).collect();
+        // A group whose log has not arrived yet.
+        groups.retain(|voters| !voters.is_empty());
+        let others: BTreeSet<u64> = groups.iter().flatten().copied().filter(|voter| *voter != me).collect();
+        // Time to connect, and to respond.
+        let timeout = 2 * self.links.silence;
+        let request = |voter| async move { Some((voter, self.probe.remote(voter, timeout).await?.applied)) };
+        let applied: BTreeMap<u64, u64> =
+            join_all(others.into_iter().map(request)).await.into_iter().flatten().collect();
+        groups.iter().all(|voters| is_majority(voters, |voter| voter == me || applied.contains_key(&voter)))
+            && applied.values().any(|index| *index > self.applied.index())
+    }
+}
+
+fn is_majority(voters: &BTreeSet<u64>, counts: impl Fn(u64) -> bool) -> bool {
+    2 * voters.iter().filter(|voter| counts(**voter)).count() > voters.len()
+}
