@@ -12,6 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use engine::{Engine, Saving};
+use tokio::time::Instant;
 
 use super::router::Router;
 use crate::consensus::GroupSet;
@@ -22,8 +23,9 @@ use crate::types::request::{Alarm, AlarmKind};
 
 /// Interval of the checks.
 const CHECK_EVERY: Duration = Duration::from_secs(1);
-/// Consecutive checks that must find the cause of an alarm gone, so that monitoring sees the alarm and it does not flap.
-const CHECKS_BEFORE_CLEARING: u32 = 6;
+/// How long every check must find the cause of an alarm gone, so that monitoring sees the alarm and it does not flap. It is not a number
+/// of checks, since a stalled process or a slow commit delays those.
+const CLEAR_AFTER: Duration = Duration::from_secs(5);
 
 /// See the module's text.
 pub(crate) struct SpaceMonitor {
@@ -40,7 +42,8 @@ impl SpaceMonitor {
     pub(crate) async fn run(&self) {
         // Held while the alarm is on.
         let mut saving: Option<Saving> = None;
-        let (mut ended_at, mut checks_with_room) = (0, 0);
+        let mut ended_at = 0;
+        let mut room_since: Option<Instant> = None;
         let mut inactive = BTreeMap::new();
         loop {
             tokio::time::sleep(CHECK_EVERY).await;
@@ -49,7 +52,7 @@ impl SpaceMonitor {
             }
             let (is_on, compacted) = (self.is_alarm_on(), self.applied.compacted());
             self.clear_for_inactive(&mut inactive).await;
-            checks_with_room = if is_on && self.has_room() { checks_with_room + 1 } else { 0 };
+            room_since = (is_on && self.has_room()).then(|| room_since.unwrap_or_else(Instant::now));
             if !is_on {
                 saving = None;
                 // The leader of the only group admits every write itself.
@@ -70,9 +73,9 @@ impl SpaceMonitor {
                     let _ = self.router.submit(Command::Mark, HOME_SHARD).await;
                 }
             }
-            if checks_with_room > 0 {
-                if checks_with_room >= CHECKS_BEFORE_CLEARING && self.clear_alarm().await {
-                    checks_with_room = 0;
+            if let Some(since) = room_since {
+                if since.elapsed() >= CLEAR_AFTER && self.clear_alarm().await {
+                    room_since = None;
                     tracing::info!("space is available again; cleared NOSPACE alarm");
                 }
                 continue;
@@ -118,8 +121,8 @@ impl SpaceMonitor {
     }
 
     /// On a leader that has room, clears the alarms of members that are down: nothing is written there, and a member that returns without
-    /// space reports it again. `inactive` counts the consecutive checks at which each was down.
-    async fn clear_for_inactive(&self, inactive: &mut BTreeMap<u64, u32>) {
+    /// space reports it again. `inactive` has the time since which every check found each of them down.
+    async fn clear_for_inactive(&self, inactive: &mut BTreeMap<u64, Instant>) {
         let home = &self.groups.home;
         if home.leads_in().is_none() || !self.config.clears_alarms || !self.has_room() {
             inactive.clear();
@@ -128,9 +131,9 @@ impl SpaceMonitor {
         let is_down = |member: &u64| {
             *member != home.member() && home.progress(*member).is_some_and(|progress| !progress.is_active)
         };
-        let counted = |member: u64| (member, inactive.get(&member).map_or(1, |checks| checks + 1));
-        *inactive = self.applied.out_of_space().into_iter().filter(is_down).map(counted).collect();
-        for (&member, _) in inactive.iter().filter(|(_, checks)| **checks >= CHECKS_BEFORE_CLEARING) {
+        let down_since = |member: u64| (member, inactive.get(&member).copied().unwrap_or_else(Instant::now));
+        *inactive = self.applied.out_of_space().into_iter().filter(is_down).map(down_since).collect();
+        for (&member, _) in inactive.iter().filter(|(_, since)| since.elapsed() >= CLEAR_AFTER) {
             if self.clear_alarm_of(member).await {
                 tracing::info!(member = %format_args!("{member:x}"), "member without free space is unavailable; cleared its NOSPACE alarm");
             }
