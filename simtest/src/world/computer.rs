@@ -14,6 +14,7 @@ use super::network::{Host, Network};
 use super::noise::Noise;
 use super::plan::{Outage, Times};
 use super::process::Process;
+use super::repairable;
 use super::sets::{self, Sets};
 use super::trace::Trace;
 
@@ -232,6 +233,12 @@ impl Computer {
         coverage.count_if("rot_refused_by_name", self.rots.iter().any(|rot| reason.contains(&rot.file)));
     }
 
+    /// Cuts its power `after` so many operations. Most frames fit into a sector, so outside tables one cut in three then waits for a longer one.
+    pub(super) fn order_power_cut(&mut self, after: u64, in_table: bool, down_ms: u64) {
+        let in_frame = !in_table && self.dice.apart(after).one_in(3);
+        self.disk.order(Ordered { after, in_table, in_frame, cut: Cut::Power, down_ms });
+    }
+
     /// Asks the process to end cleanly, to be away for `down_ms`.
     pub(super) fn stop(&mut self, down_ms: u64) {
         if let Some(running) = &mut self.running {
@@ -348,6 +355,21 @@ impl Computer {
     /// Lets bits of a file change by themselves.
     pub(super) fn rot(&mut self, bits: u64, coverage: &mut Coverage) {
         let rots = self.disk.rot(bits, &mut self.dice);
+        self.note_rot(rots, coverage);
+    }
+
+    /// The same in a value that a peer can repair, if its process runs and has one.
+    pub(super) fn rot_value(&mut self, bits: u64, coverage: &mut Coverage) {
+        let Some(engine) = self.running.as_ref().and_then(|running| running.wire.engine.lock().upgrade())
+        else {
+            return;
+        };
+        let values = repairable::values(&engine, &*self.disk.contents());
+        let rots = self.disk.rot_in(values, bits, &mut self.dice);
+        self.note_rot(rots, coverage);
+    }
+
+    fn note_rot(&mut self, rots: Vec<Rot>, coverage: &mut Coverage) {
         if let Some(rot) = rots.first() {
             self.trace.event("fault", format_args!("{} bits have rotted, first {rot:?}", rots.len()));
             coverage.count("rots");

@@ -54,7 +54,7 @@ const GROUP_FLOORS: [(&str, u64); 12] = [
 ];
 
 /// The same of clusters with several replica sets, beside [`FLOORS`].
-const SET_FLOORS: [(&str, u64); 23] = [
+const SET_FLOORS: [(&str, u64); 24] = [
     ("slices_moved", 50_000),
     ("slices_at_an_unchanged_revision", 5_000),
     ("leased_keys_moved", 1_000),
@@ -78,6 +78,7 @@ const SET_FLOORS: [(&str, u64); 23] = [
     ("sets_removed", 150),
     ("sets_removed_under_load", 30),
     ("indexes_checked", 5_000),
+    ("rot_healed", 20),
 ];
 
 /// The same of lone members.

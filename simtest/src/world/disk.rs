@@ -36,6 +36,8 @@ pub(super) struct Ordered {
     pub(super) after: u64,
     /// Whether only operations count that come while a table is made.
     pub(super) in_table: bool,
+    /// Whether it then waits until a frame is unsynced that can be torn.
+    pub(super) in_frame: bool,
     pub(super) cut: Cut,
     /// How long the machine or the process is away afterwards, milliseconds.
     pub(super) down_ms: u64,
@@ -105,10 +107,30 @@ struct Unsynced {
     bytes: Vec<u8>,
 }
 
+impl Unsynced {
+    fn can_tear(&self) -> bool {
+        self.offset % SECTOR_BYTES + self.bytes.len() as u64 > SECTOR_BYTES && self.bytes != self.before
+    }
+
+    /// Whether `image` has a part of it, but not all.
+    fn is_torn_in(&self, image: &MemoryDisk) -> bool {
+        let mut found = vec![0; self.bytes.len()];
+        let read = image.open(&self.file).and_then(|file| file.read_at(self.offset, &mut found));
+        read.is_ok() && found != self.bytes && found != self.before
+    }
+}
+
+/// What a [`MemoryDisk`] writes atomically.
+const SECTOR_BYTES: u64 = 512;
+/// Outcomes of a power cut that are searched for a torn frame.
+const TEAR_TRIES: usize = 16;
 /// Writes to a file that are remembered.
 const WRITES_REMEMBERED: usize = 3;
 /// Reads that are remembered.
 const READS_REMEMBERED: usize = 64;
+
+/// A file, and the start and the end of a range of its bytes.
+pub(super) type Extent = (String, u64, u64);
 
 /// A byte in which bits were flipped.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -182,21 +204,22 @@ impl Machine {
     }
 
     /// The machine loses its power. The process must be unmounted.
+    ///
+    /// Only a write that spans sectors can be torn, and most outcomes keep or lose it whole. So two power cuts in three choose an outcome
+    /// with a torn frame, if they find one.
     pub(super) fn crash(&mut self, seed: u64) -> Damage {
         let unsynced_bytes = self.memory.unsynced_bytes();
         let free = self.memory.free_bytes().unwrap_or(0);
-        self.memory = self.memory.crash(seed);
+        let unsynced = std::mem::take(&mut self.control.lock().unsynced);
+        let is_torn = |image: &MemoryDisk| unsynced.iter().any(|write| write.is_torn_in(image));
+        let mut dice = Dice::new(seed);
+        let tries = if !unsynced.iter().any(Unsynced::can_tear) || dice.one_in(3) { 0 } else { TEAR_TRIES };
+        let torn = (0..tries).map(|_| self.memory.crash(dice.draw())).find(is_torn);
+        self.memory = torn.unwrap_or_else(|| self.memory.crash(seed));
         if self.control.lock().is_full {
             self.memory.set_room(free);
         }
-        let unsynced = std::mem::take(&mut self.control.lock().unsynced);
-        let torn_frame = unsynced.iter().any(|write| {
-            let (from, to) = (write.offset as usize, write.offset as usize + write.bytes.len());
-            let found = self.memory.file_bytes(&write.file);
-            let found = found.as_ref().and_then(|bytes| bytes.get(from..to));
-            found.is_some_and(|found| found != write.bytes && found != write.before)
-        });
-        Damage { unsynced_bytes, torn_frame }
+        Damage { unsynced_bytes, torn_frame: is_torn(&self.memory) }
     }
 
     /// The next write but `writes` fails.
@@ -249,9 +272,8 @@ impl Machine {
     /// Half the time they are where was read lately: that is likely to be read again, and rot that nobody reads shows
     /// nothing.
     pub(super) fn rot(&self, bits: u64, dice: &mut Dice) -> Vec<Rot> {
-        let mut control = self.control.lock();
-        // File, and the first and the last place in it that may rot.
-        let mut places: Vec<(String, u64, u64)> = Vec::new();
+        let control = self.control.lock();
+        let mut places: Vec<Extent> = Vec::new();
         for name in self.memory.list().unwrap_or_default() {
             let len = self.memory.file_bytes(&name).map_or(0, |bytes| bytes.len() as u64);
             let is_newest = control.newest_segment.as_ref() == Some(&name);
@@ -274,6 +296,12 @@ impl Machine {
         if !read.is_empty() && dice.one_in(2) {
             places = read.into_iter().map(|(file, offset, len)| (file, offset, offset + len)).collect();
         }
+        drop(control);
+        self.rot_in(places, bits, dice)
+    }
+
+    /// Flips bits in one of `places`; none if there is no place.
+    pub(super) fn rot_in(&self, mut places: Vec<Extent>, bits: u64, dice: &mut Dice) -> Vec<Rot> {
         if places.is_empty() {
             return Vec::new();
         }
@@ -281,10 +309,10 @@ impl Machine {
         let (file, start, end) = places.swap_remove(place);
         let Some(before) = self.memory.file_bytes(&file) else { return Vec::new() };
         let flip = |_| {
-            let bytes = self.memory.file_bytes(&file)?;
             // Zeros are mostly space that is not used yet.
             let draws = (0..TRIES).map(|_| dice.between(start, end - 1));
-            let offset = draws.reduce(|found, next| if bytes[found as usize] == 0 { next } else { found })?;
+            let offset =
+                draws.reduce(|found, next| if before[found as usize] == 0 { next } else { found })?;
             let bit = dice.between(0, 7) as u8;
             self.memory.flip_bit(&file, offset, bit);
             Some(offset)
@@ -298,7 +326,7 @@ impl Machine {
             after: around(&after, offset).to_vec(),
         };
         let rots: Vec<Rot> = flipped.into_iter().map(rot).collect();
-        control.rotten.extend(rots.iter().map(|rot| (rot.file.clone(), rot.offset)));
+        self.control.lock().rotten.extend(rots.iter().map(|rot| (rot.file.clone(), rot.offset)));
         rots
     }
 
@@ -387,6 +415,9 @@ impl Seat {
         }
         if next.after > 0 {
             next.after -= 1;
+            return Ok(());
+        }
+        if next.in_frame && !control.unsynced.iter().any(Unsynced::can_tear) {
             return Ok(());
         }
         control.ended = control.cuts.pop_front();
@@ -489,7 +520,7 @@ impl Handle {
         if !self.name.ends_with(".seg") {
             return;
         }
-        let bytes = parts.iter().flat_map(|part| part.iter().copied()).collect::<Vec<u8>>();
+        let bytes = parts.iter().map(|part| &**part).collect::<Vec<&[u8]>>().concat();
         let mut before = vec![0; bytes.len()];
         // A file that grows has nothing there.
         let _ = self.file.read_at(offset, &mut before);
@@ -571,5 +602,36 @@ impl File for Handle {
     fn set_len(&self, len: u64) -> io::Result<()> {
         self.seat.changing(&format!("length {len}"), &self.name)?;
         self.file.set_len(len)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::world::Delays;
+
+    /// Whether the power cut of `seed` tears an unsynced frame of `len` bytes.
+    fn tears(len: usize, seed: u64) -> bool {
+        let (trace, delays) = (Trace::new(None), Delays { min_ms: 1, max_ms: 1, lost_one_in: 0 });
+        let mut machine = Machine::new(Network::new(Dice::new(seed), delays, trace.clone()), 1, trace);
+        machine.memory.put_file("1.seg", vec![0; 4096]);
+        machine.mount().open("1.seg").unwrap().write_at(0, &[IoSlice::new(&vec![1; len])]).unwrap();
+        machine.unmount();
+        let damage = machine.crash(seed);
+        let found = &machine.memory.file_bytes("1.seg").unwrap()[..len];
+        assert_eq!(damage.torn_frame, found.contains(&0) && found.contains(&1), "seed {seed}");
+        damage.torn_frame
+    }
+
+    #[test]
+    fn most_power_cuts_tear_a_frame_that_spans_sectors() {
+        for (len, percent, why) in [
+            (512, 0..1, "a sector is atomic"),
+            (1024, 45..85, "two sectors"),
+            (4096, 60..85, "some are still kept or lost whole"),
+        ] {
+            let torn = (0..300).filter(|seed| tears(len, *seed)).count() / 3;
+            assert!(percent.contains(&torn), "{why}: {torn} % are torn");
+        }
     }
 }

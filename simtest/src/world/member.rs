@@ -4,9 +4,10 @@
 //! disk takes before each step, and connections come from the world's network, those of other members too.
 
 use std::io;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use engine::Engine;
 use engine::disk::Disk;
 use parking_lot::Mutex;
 use raft::{Connection, Dialer, Store};
@@ -58,6 +59,8 @@ pub(super) struct Wire {
     pub(super) stop: FlagPole,
     /// Whether it has come to take connections.
     pub(super) served: Mutex<bool>,
+    /// Its engine, while that is open.
+    pub(super) engine: Mutex<Weak<Engine>>,
     /// How it is.
     pub(super) told: Mutex<Told>,
     /// How it ended by itself, or as it was told to.
@@ -70,6 +73,7 @@ impl Wire {
             disk_times: Mutex::new(disk_times),
             stop: FlagPole::new(),
             served: Mutex::default(),
+            engine: Mutex::default(),
             told: Mutex::default(),
             ended: Mutex::default(),
         })
@@ -133,6 +137,7 @@ async fn serve(
     policy_dice: Option<Dice>,
     has_sets: bool,
 ) -> Result<impl Future<Output = ()> + use<>, ServeError> {
+    *wire.engine.lock() = Arc::downgrade(member.store().engine());
     // Others must reach this member before it can serve.
     tokio::spawn(accept(network.listen(host, Port::Peer), member.peer_port(), member.stopping()));
     tokio::spawn(tell(member.store().clone(), Arc::clone(wire)));

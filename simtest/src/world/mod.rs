@@ -4,7 +4,7 @@
 //! READING ORDER
 //! 1. [`plan`]: a run as one value. 2. [`system`] and `process`: time, and who lives in it. 3. `network`, `disk`,
 //!    `member`, and the `computer` that it runs on. 4. [`run`]: the loop that moves them all; `remains`: what is left by a
-//!    disk that lied; `installs`: what a new store must keep.
+//!    disk that lied; `installs`: what a new store must keep; `repairable`: where lasting rot is aimed.
 //!    `trace`: what is written down of it; `coverage`: what happened. `noise`: overload. `sets`: several replica sets.
 //!
 //! INVARIANTS
@@ -30,6 +30,7 @@ pub mod plan;
 mod process;
 mod range_policy;
 mod remains;
+mod repairable;
 mod sets;
 pub mod system;
 mod trace;
@@ -93,6 +94,9 @@ const NOTICED_MS: u64 = 4_000;
 
 /// How often members read all that they have.
 const SCRUB: Duration = Duration::from_secs(2);
+
+/// Rot that lasts so long leaves time for a scrub to find it and for a peer to repair it, milliseconds.
+const LASTING_ROT_MS: u64 = 3 * SCRUB.as_millis() as u64;
 
 /// How often the leader compares what members have, milliseconds.
 const COMPARE_MS: u64 = 3_000;
@@ -471,10 +475,16 @@ impl World {
         self.trace.event("fault", format_args!("member {at}: {:?}", timed.fault));
         match timed.fault {
             Fault::PowerCut { after, in_table, down_ms } => {
-                member.disk.order(Ordered { after, in_table, cut: Cut::Power, down_ms });
+                member.order_power_cut(after, in_table, down_ms);
             }
             Fault::Kill { after, down_ms } => {
-                member.disk.order(Ordered { after, in_table: false, cut: Cut::Kill, down_ms });
+                member.disk.order(Ordered {
+                    after,
+                    in_table: false,
+                    in_frame: false,
+                    cut: Cut::Kill,
+                    down_ms,
+                });
             }
             Fault::Stop { down_ms } => member.stop(down_ms),
             Fault::Pause { ms } => {
@@ -489,7 +499,11 @@ impl World {
                 self.later(ms, End::DiskTimes(at));
             }
             Fault::Rot { bits, ms, restart } => {
-                member.rot(bits, &mut self.coverage);
+                if ms >= LASTING_ROT_MS {
+                    member.rot_value(bits, &mut self.coverage);
+                } else {
+                    member.rot(bits, &mut self.coverage);
+                }
                 if restart {
                     member.stop(RESTART_MS);
                 }

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use super::LASTING_ROT_MS;
 use super::dice::Dice;
 use super::network::Delays;
 use crate::workload::Profile;
@@ -113,7 +114,7 @@ pub struct Timed {
 pub enum Fault {
     /// The machine loses its power at an operation that changes something on its disk.
     PowerCut {
-        /// Such operations before that one.
+        /// Such operations before that one, at least: some cuts then wait for a frame that they can tear.
         after: u64,
         /// Whether only those count that come while a table is made: the end is then inside a flush or a merge.
         in_table: bool,
@@ -170,7 +171,7 @@ pub enum Fault {
     Rot {
         /// How many.
         bits: u64,
-        /// Until the repair.
+        /// Until the repair. Rot of 6 s or more hits a value that a peer can repair meanwhile.
         ms: u64,
         /// Whether the process is started anew at once, so that it looks at what it has.
         restart: bool,
@@ -350,6 +351,14 @@ impl Plan {
                     down_ms: dice.between(7_000, 10_000),
                 },
             }));
+        }
+        if members > 1 && !seed.is_multiple_of(2) {
+            // Late, so that segments are sealed; a blackout would leave no peer to repair it from.
+            faults.push(Timed {
+                at_ms: dice.between(CALM_MS / 2, CALM_MS - LASTING_ROT_MS),
+                member: dice.between(0, members as u64 - 1) as usize,
+                fault: Fault::Rot { bits: dice.pick(&[1, 8]), ms: LASTING_ROT_MS, restart: false },
+            });
         }
         faults.sort_by_key(|timed| timed.at_ms);
         // What a lone member loses so nobody can give back to it.
