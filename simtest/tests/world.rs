@@ -1,10 +1,12 @@
 //! Simulated worlds, each in a process of its own, as they are run by hand.
 
+use std::collections::BTreeSet;
 use std::process::Command;
 
 use serde_json::Value;
-use simtest::world::Plan;
+use simtest::checkers::{GUARANTEES, OF_ONE_MEMBER, Options};
 use simtest::world::plan::{Fault, MoveRole, Outage, Timed};
+use simtest::world::{Coverage, Plan};
 
 /// What the program prints.
 fn simtest(arguments: &[&str]) -> Value {
@@ -19,6 +21,29 @@ fn replay(plan: &Plan) -> Value {
     let file = tempfile::NamedTempFile::new().expect("a temporary file");
     serde_json::to_writer(std::io::BufWriter::new(&file), plan).expect("the plan is written");
     simtest(&["replay", file.path().to_str().expect("a name")])
+}
+
+/// The same world, whose clients end 2 s after the cluster must have recovered.
+fn shortened(plan: Plan) -> Plan {
+    let duration_ms = plan.calm_ms + Options::default().recovery.as_millis() as u64 + 2_000;
+    let lies_from_ms = plan.lies_from_ms.map(|from_ms| from_ms + duration_ms - plan.duration_ms);
+    Plan { duration_ms, lies_from_ms, ..plan }
+}
+
+/// Runs `plans`. Together they must reach `floors` and exercise every checker: faults that hit nothing would prove nothing.
+fn check_worlds(plans: impl IntoIterator<Item = Plan>, floors: &[(&str, u64)]) {
+    let (mut coverage, mut idle) = (Coverage::default(), BTreeSet::from(GUARANTEES));
+    for plan in plans {
+        let report = replay(&plan);
+        println!("seed {}: {}", plan.seed, report["coverage"]);
+        coverage.add(&serde_json::from_value(report["coverage"].clone()).expect("counts"));
+        idle.retain(|guarantee| plan.members == 1 || !OF_ONE_MEMBER.contains(guarantee));
+        idle.retain(|guarantee| report["judged"][guarantee].as_u64().unwrap_or(0) == 0);
+    }
+    assert!(idle.is_empty(), "{idle:?} checked nothing");
+    for (what, least) in floors {
+        assert!(coverage.0.get(*what) >= Some(least), "too few {what}: {coverage:?}");
+    }
 }
 
 /// Runs a noisy world that is cut down to two bursts, a power cut in the first one, and the storm. Returns its coverage.
@@ -46,14 +71,18 @@ fn short_noisy_world(members: usize, groups: u32, quota_bytes: Option<u64>) -> V
 }
 
 #[test]
-fn a_seed_is_one_world() {
+fn a_seed_is_one_world_and_a_member_restarts_with_its_dictionaries() {
+    let run = || replay(&shortened(Plan { compresses: true, ..Plan::new(1, 1) }));
     let (first, again) = std::thread::scope(|scope| {
-        let other = scope.spawn(|| simtest(&["run", "--seed", "1"]));
-        (simtest(&["run", "--seed", "1"]), other.join().expect("no panic"))
+        let other = scope.spawn(run);
+        (run(), other.join().expect("no panic"))
     });
     assert_eq!(first, again, "the same from two processes");
     assert!(first["revisions"].as_u64() > Some(500), "clients did something: {first}");
     assert!(first["watch_events"].as_u64() > Some(500), "and watched: {first}");
+    for what in ["compressed_bytes", "dictionaries_added", "starts_with_dictionaries"] {
+        assert!(first["coverage"][what].as_u64() > Some(0), "no {what}: {}", first["coverage"]);
+    }
 }
 
 #[test]
@@ -71,30 +100,33 @@ fn what_failed_once_does_not_fail_again() {
 
 #[test]
 fn worlds_with_faults_hold_every_guarantee() {
-    let summary = simtest(&["seeds", "2..6"]);
-    assert_eq!(summary["seeds"], 4);
-    // Seeds whose faults hit nothing would prove nothing.
-    for (what, least) in [("power_cuts_with_unsynced_data", 4), ("kills", 1), ("stops", 1)] {
-        assert!(summary["coverage"][what].as_u64() >= Some(least), "too few {what}: {summary}");
-    }
+    check_worlds(
+        (2..6).map(|seed| shortened(Plan::new(seed, 1))),
+        &[("power_cuts_with_unsynced_data", 4), ("torn_frames", 1), ("kills", 1), ("stops", 1)],
+    );
 }
 
 #[test]
 fn three_members_are_one_store() {
-    let summary = simtest(&["seeds", "1..4", "--members", "3"]);
-    assert_eq!(summary["seeds"], 3);
-    for (what, least) in [("members_apart", 5), ("leader_changes", 3), ("power_cuts_with_unsynced_data", 3)] {
-        assert!(summary["coverage"][what].as_u64() >= Some(least), "too few {what}: {summary}");
-    }
+    check_worlds(
+        (1..4).map(|seed| shortened(Plan::new(seed, 3))),
+        &[
+            ("members_apart", 5),
+            ("leader_changes", 3),
+            ("power_cuts_with_unsynced_data", 3),
+            ("torn_frames", 1),
+            ("rot_healed", 1),
+        ],
+    );
 }
 
 #[test]
 fn several_groups_are_one_store() {
     // This one has failed once.
-    let summary = simtest(&["seeds", "5031..5032", "--members", "3", "--groups", "3"]);
-    assert_eq!(summary["seeds"], 1);
-    assert!(summary["coverage"]["leader_changes"].as_u64() >= Some(1), "no leader was lost: {summary}");
-    assert!(summary["coverage"]["ranges_moved"].as_u64() >= Some(10), "too few ranges moved: {summary}");
+    check_worlds(
+        [shortened(Plan::new(5031, 3).with_groups(3))],
+        &[("leader_changes", 1), ("ranges_moved", 10)],
+    );
 }
 
 #[test]
@@ -116,6 +148,7 @@ fn two_replica_sets_are_one_store() {
 #[test]
 fn a_minority_that_restarts_alone_takes_nothing_back() {
     let summary = simtest(&["seeds", "12..13", "--members", "3"]);
+    assert_eq!(summary["seeds"], 1);
     for (what, least) in [("blackouts", 2), ("rejected_unconfirmed", 1)] {
         assert!(summary["coverage"][what].as_u64() >= Some(least), "too few {what}: {summary}");
     }
@@ -134,14 +167,6 @@ fn heartbeats_pass_a_noisy_client_on_three_members() {
         coverage["rejected_by_prefix_quota"].as_u64() > Some(0),
         "the quota was never reached: {coverage}"
     );
-}
-
-#[test]
-fn a_member_restarts_with_its_dictionaries_in_a_world_with_compression() {
-    let report = simtest(&["run", "--seed", "1", "--compression"]);
-    for what in ["compressed_bytes", "dictionaries_added", "starts_with_dictionaries"] {
-        assert!(report["coverage"][what].as_u64() > Some(0), "no {what}: {}", report["coverage"]);
-    }
 }
 
 #[test]

@@ -4,6 +4,7 @@ use bytes::Bytes;
 use rand::Rng as _;
 use rand::SeedableRng as _;
 use rand::rngs::StdRng;
+use xxhash_rust::xxh3::xxh3_128;
 
 /// The choices of one task of a run; `task` tells tasks of one seed apart.
 pub(crate) fn generator(seed: u64, task: u64) -> StdRng {
@@ -40,11 +41,13 @@ pub(crate) fn permille(random: &mut StdRng, times: u32) -> bool {
 ///
 /// The filling is words of 16 letters. Two of three are shared with values of nearby numbers, so a dictionary helps, and goes out of date.
 pub(crate) fn value(number: u64, len: usize) -> Bytes {
+    const LOW_NIBBLES: u128 = u128::from_le_bytes([0x0f; 16]);
+    const ALL_A: u128 = u128::from_le_bytes([b'a'; 16]);
     let mut value = format!("{number:x}.").into_bytes();
     while value.len() < len {
         let at = value.len() as u64 / 16;
         let seed = if at % 3 == 2 { !(number << 16 | at) } else { ((number / 4096) << 16) | (at % 24) };
-        let letters = StdRng::seed_from_u64(seed).random::<[u8; 16]>().map(|byte| b'a' + byte % 16);
+        let letters = ((xxh3_128(&seed.to_le_bytes()) & LOW_NIBBLES) + ALL_A).to_le_bytes();
         value.extend_from_slice(&letters[..letters.len().min(len - value.len())]);
     }
     Bytes::from(value)
