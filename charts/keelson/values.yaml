@@ -77,6 +77,8 @@ backup:
 monitoring:
   # For the Prometheus operator.
   serviceMonitor: false
+  # The ServiceMonitor's job label. Without it: NAME-peers. etcd's own alerts need one that contains "etcd".
+  jobName: ""
   # For Google's managed Prometheus.
   podMonitoring: false
   # A PrometheusRule with the alerts in files/alerts.yaml: overload, quotas, moves, backups and certificates.

@@ -50,8 +50,9 @@ check_python() {
 }
 
 check_charts() {
-  use_tools helm
+  use_tools helm promtool
   HELM=helm step scripts/kube/charts.sh
+  step scripts/kube/alerts.sh
 }
 
 # After the tests are built, `cargo run` must have nothing left to compile.

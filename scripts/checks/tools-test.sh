@@ -13,7 +13,7 @@ trap 'rm -rf "$work"' EXIT
 for tool; do
   for behaviour in 'exit 127' 'echo 0.0.1'; do
     case=$(mktemp -d -p "$work")
-    for name in micromamba python3 cargo go; do printf '#!/bin/sh\nexit 1\n' >"$case/$name"; done
+    for name in micromamba python3 cargo go apt-get; do printf '#!/bin/sh\nexit 1\n' >"$case/$name"; done
     printf '#!/bin/sh\n%s\n' "$behaviour" >"$case/$tool"
     chmod +x "$case"/*
     if output=$(PATH=$case:$real:$PATH KEELSON_TOOLS=$case/tools "$ROOT/.ci/run" 2>&1) ||

@@ -463,6 +463,66 @@ metadata:
     helm.sh/chart: keelson-0.1.0
 spec:
   groups:
+  # A cluster is the targets of one job in one namespace. keelson_set_id tells its members from etcd's, whatever the job's name.
+  - name: keelson-availability
+    rules:
+    # The size of each replica set that the job scrapes. It comes from the membership, because a Pending pod is not a target.
+    # While no target reports, the last value is kept.
+    - record: keelson:members
+      expr: >-
+        (max by (namespace, job, set) (keelson_set_members)
+        and (count_values by (namespace, job) ("set", keelson_set_id) or last_over_time(keelson:members[1d])))
+        or (last_over_time(keelson:members[1d]) and on (namespace, job) up unless on (namespace, job) etcd_server_has_leader)
+    - record: keelson:learners
+      expr: count_values by (namespace, job) ("set", keelson_set_id and etcd_server_is_learner == 1) or 0 * keelson:members
+    - record: keelson:voters_with_leader
+      expr: >-
+        count_values by (namespace, job)
+        ("set", keelson_set_id and etcd_server_is_learner == 0 and etcd_server_has_leader == 1 and keelson_set_has_leaders == 1)
+    - alert: KeelsonQuorumLost
+      # The second clause is for a job that has lost all its targets.
+      expr: >-
+        (keelson:members unless keelson:voters_with_leader)
+        or (last_over_time(keelson:members[1h]) unless on (namespace, job) up)
+      for: 1m
+      labels: {severity: critical}
+      annotations: {summary: "No member of replica set {{ $labels.set }} reports a leader. Writes fail until a majority is back."}
+    - alert: KeelsonQuorumAtRisk
+      expr: keelson:voters_with_leader <= floor((keelson:members - keelson:learners > 1) / 2) + 1
+      for: 10m
+      labels: {severity: critical}
+      annotations: {summary: "One more failure loses the quorum of replica set {{ $labels.set }}. Do not restart a healthy member."}
+    - alert: KeelsonMemberDown
+      expr: keelson:members - (count_values by (namespace, job) ("set", keelson_set_id) or 0 * keelson:members) > 0
+      for: 5m
+      labels: {severity: warning}
+      annotations: {summary: "Replica set {{ $labels.set }} has members that are down or not scraped: {{ $value }}."}
+    - alert: KeelsonNoLeader
+      expr: etcd_server_has_leader == 0 and keelson_set_id
+      for: 1m
+      labels: {severity: critical}
+      annotations: {summary: "The member has no leader. Check its connections to the other members."}
+    - alert: KeelsonFrequentElections
+      # A rolling restart of five members can change the leader five times.
+      expr: max by (namespace, job) (increase(etcd_server_leader_changes_seen_total[15m]) and keelson_set_id) >= 6
+      for: 5m
+      labels: {severity: warning}
+      annotations: {summary: "The leader changes often. Check the disks, the network and CPU throttling."}
+    - alert: KeelsonSlowSyncs
+      expr: histogram_quantile(0.99, rate(etcd_disk_wal_fsync_duration_seconds_bucket[5m])) > 0.5 and keelson_set_id
+      for: 10m
+      labels: {severity: warning}
+      annotations: {summary: "Over 1 % of the log's syncs take longer than 0.5 s. Check the disk."}
+    - alert: KeelsonRequestsFailing
+      # Watch and keep-alive streams also end with an error when their client disconnects.
+      expr: >-
+        sum without (grpc_type, grpc_code) (rate(grpc_server_handled_total{grpc_type!="bidi_stream",
+        grpc_code=~"Unknown|ResourceExhausted|Internal|Unavailable|DataLoss|DeadlineExceeded"}[5m]))
+        / sum without (grpc_type, grpc_code) (rate(grpc_server_handled_total[5m])) > 0.05
+        and ignoring (grpc_service, grpc_method) keelson_set_id
+      for: 10m
+      labels: {severity: warning}
+      annotations: {summary: "Over 5 % of {{ $labels.grpc_method }} requests fail. Check the member's log and alarms."}
   - name: keelson-overload
     rules:
     - alert: KeelsonSystemRequestsShed
@@ -531,7 +591,7 @@ spec:
     - alert: KeelsonResourceFillsQuota
       expr: >-
         keelson_resource_live_bytes + keelson_resource_history_bytes
-        > ignoring (resource) group_left 0.5 * etcd_server_quota_backend_bytes
+        > ignoring (resource) group_left 0.5 * (etcd_server_quota_backend_bytes > 0)
       for: 15m
       labels: {severity: warning}
       annotations: {summary: "Resource {{ $labels.resource }} takes over half of the space quota. Run keelson du."}
@@ -554,4 +614,5 @@ spec:
       app.kubernetes.io/name: keelson
       app.kubernetes.io/instance: keelson
   endpoints:
-  - {port: metrics, interval: 30s}
+  - port: metrics
+    interval: 30s

@@ -10,7 +10,12 @@ spec:
   selector:
     matchLabels: {{- include "selector" . | nindent 6 }}
   endpoints:
-  - {port: metrics, interval: 30s}
+  - port: metrics
+    interval: 30s
+    {{- with .Values.monitoring.jobName }}
+    relabelings:
+    - {action: replace, targetLabel: job, replacement: {{ . | quote }}}
+    {{- end }}
 {{- end }}
 {{- if .Values.monitoring.podMonitoring }}
 ---
