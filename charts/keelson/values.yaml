@@ -6,6 +6,10 @@ replicas: 3
 autoJoin: true
 # After a majority of volumes is lost: the pod whose data the cluster continues with. See docs/operate/helm.md.
 recoverFrom: ""
+# `helm upgrade` is rejected if restarting a pod would lose the quorum. OnDelete is for repairs: it restarts no pod, and is never rejected.
+updateStrategy: RollingUpdate
+# The API server makes that check too, so it covers `helm rollback`, Argo CD and kubectl. This creates two cluster-scoped objects.
+admissionPolicy: false
 
 image:
   repository: keelson
@@ -81,7 +85,7 @@ monitoring:
   jobName: ""
   # For Google's managed Prometheus.
   podMonitoring: false
-  # A PrometheusRule with the alerts in files/alerts.yaml: overload, quotas, moves, backups and certificates.
+  # A PrometheusRule with the alerts in files/alerts.yaml: availability, overload, quotas, moves, backups and certificates.
   alerts: false
   # A ConfigMap with files/dashboard.json, labelled for Grafana's sidecar.
   dashboard: false
@@ -91,7 +95,9 @@ networkPolicy:
   enabled: false
   clients: []
 
-# Whether two members may share a node when there is no other: ScheduleAnyway. One node less may then be a majority less.
+# OnePerNode: a member stays Pending unless it has a node to itself.
+# DoNotSchedule: the same, unless that could leave an existing member unschedulable. `helm template` cannot tell: set OnePerNode there.
+# ScheduleAnyway: members may share a node, whose failure can then lose the quorum. For test clusters.
 spread: DoNotSchedule
 # Replaces the constraints that `spread` configures.
 topologySpreadConstraints: []

@@ -48,6 +48,7 @@ refuse() { # WORDS CHART FLAG...
 }
 refuse "tls.clientSecretName" keelson
 refuse "replicas" keelson --set allowInsecure=true,replicas=2
+refuse "updateStrategy" keelson --set allowInsecure=true,updateStrategy=Recreate
 refuse "recoverFrom" keelson --set allowInsecure=true,recoverFrom=x-keelson-3
 refuse "app.kubernetes.io/name" keelson --set allowInsecure=true --set-json 'podLabels={"app.kubernetes.io/name": "x"}'
 refuse "backup.s3.url" keelson --set allowInsecure=true,backup.enabled=true,backup.s3.secretName=x

@@ -1,6 +1,7 @@
 # Five members in recovery, backups to S3, and every value that customizes the pods.
 replicas: 5
 recoverFrom: keelson-4
+updateStrategy: OnDelete
 image: {digest: "sha256:0123456789abcdef0123456789abcdef0123456789abcdef0123456789abcdef"}
 tls: {clientSecretName: keelson-client, peerSecretName: keelson-peer}
 env: [{name: KEELSON_BLOCK_CACHE_BYTES, value: 256MiB}]

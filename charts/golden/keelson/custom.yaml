@@ -89,6 +89,7 @@ spec:
   serviceName: keelson-peers
   # No member is ready before the others have started.
   podManagementPolicy: Parallel
+  updateStrategy: {type: OnDelete, rollingUpdate: null}
   selector:
     matchLabels:
       app.kubernetes.io/name: keelson

@@ -1,10 +1,12 @@
 replicas: 3
+spread: OnePerNode
+admissionPolicy: true
 image: {repository: registry.example.com/keelson, tag: "0.1.0"}
 imagePullSecrets: [{name: registry}]
 tls: {clientSecretName: keelson-client, peerSecretName: keelson-peer}
 storage: {size: 50Gi, className: fast}
 args: [--quota-backend-bytes=8589934592, --auto-compaction-retention=1h]
-monitoring: {serviceMonitor: true, podMonitoring: true, alerts: true, dashboard: true}
+monitoring: {serviceMonitor: true, jobName: keelson-etcd, podMonitoring: true, alerts: true, dashboard: true}
 networkPolicy:
   enabled: true
   clients: [{namespaceSelector: {matchLabels: {team: control}}}]

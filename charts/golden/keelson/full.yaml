@@ -231,6 +231,7 @@ spec:
   serviceName: keelson-peers
   # No member is ready before the others have started.
   podManagementPolicy: Parallel
+  updateStrategy: {type: RollingUpdate, rollingUpdate: {partition: 0}}
   selector:
     matchLabels:
       app.kubernetes.io/name: keelson
@@ -268,6 +269,7 @@ spec:
       topologySpreadConstraints:
       - maxSkew: 1
         topologyKey: kubernetes.io/hostname
+        minDomains: 3
         whenUnsatisfiable: DoNotSchedule
         labelSelector:
           matchLabels:
@@ -616,3 +618,56 @@ spec:
   endpoints:
   - port: metrics
     interval: 30s
+    relabelings:
+    - {action: replace, targetLabel: job, replacement: "keelson-etcd"}
+---
+# Source: keelson/templates/quorum.yaml
+# The API server rejects a change of the StatefulSet that would lose the quorum, from any client.
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicy
+metadata:
+  name: keelson.ops
+  labels:
+    app.kubernetes.io/name: keelson
+    app.kubernetes.io/instance: keelson
+    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/managed-by: Helm
+    helm.sh/chart: keelson-0.1.0
+spec:
+  matchConstraints:
+    namespaceSelector:
+      matchLabels: {kubernetes.io/metadata.name: "ops"}
+    resourceRules:
+    - {apiGroups: [apps], apiVersions: [v1], resources: [statefulsets], resourceNames: [keelson], operations: [UPDATE], scope: Namespaced}
+  variables:
+  - name: members
+    expression: "object.spec.replicas < oldObject.spec.replicas ? object.spec.replicas : oldObject.spec.replicas"
+  - name: restarts
+    expression: >-
+      object.spec.updateStrategy.type == 'RollingUpdate'
+      && (object.spec.template != oldObject.spec.template || oldObject.spec.updateStrategy.type == 'OnDelete')
+  - name: noneToSpare
+    expression: variables.members > 1 && oldObject.status.?readyReplicas.orValue(0) == variables.members / 2 + 1
+  # A rollout is stuck at its first pod, as with a bad image.
+  - name: highestIsDown
+    expression: >-
+      oldObject.spec.updateStrategy.type == 'RollingUpdate' && oldObject.status.?updatedReplicas.orValue(0) == 1
+      && oldObject.status.?currentReplicas.orValue(0) == variables.members - 1
+  validations:
+  - expression: "!variables.restarts || !variables.noneToSpare || variables.highestIsDown"
+    message: "restarting a ready pod would lose the quorum. Wait until the members are ready. For a repair, set updateStrategy=OnDelete, which restarts no pod, and delete the broken pod. See \"Upgrade while a member is down\" in docs/operate/helm.md."
+---
+# Source: keelson/templates/quorum.yaml
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicyBinding
+metadata:
+  name: keelson.ops
+  labels:
+    app.kubernetes.io/name: keelson
+    app.kubernetes.io/instance: keelson
+    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/managed-by: Helm
+    helm.sh/chart: keelson-0.1.0
+spec:
+  policyName: keelson.ops
+  validationActions: [Deny]

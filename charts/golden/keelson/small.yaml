@@ -83,6 +83,7 @@ spec:
   serviceName: keelson-peers
   # No member is ready before the others have started.
   podManagementPolicy: Parallel
+  updateStrategy: {type: RollingUpdate, rollingUpdate: {partition: 0}}
   selector:
     matchLabels:
       app.kubernetes.io/name: keelson

@@ -23,6 +23,12 @@ spec:
   serviceName: {{ $name }}-peers
   # No member is ready before the others have started.
   podManagementPolicy: Parallel
+  {{- /* Both name rollingUpdate: left to its default, it would outlive a change to OnDelete, which forbids it. */}}
+  {{- if eq (toString .Values.updateStrategy) "OnDelete" }}
+  updateStrategy: {type: OnDelete, rollingUpdate: null}
+  {{- else }}
+  updateStrategy: {type: RollingUpdate, rollingUpdate: {partition: 0}}
+  {{- end }}
   selector:
     matchLabels: {{- include "selector" . | nindent 6 }}
   template:
@@ -47,7 +53,13 @@ spec:
       {{- else }}
       - maxSkew: 1
         topologyKey: kubernetes.io/hostname
-        whenUnsatisfiable: {{ .Values.spread }}
+        {{- $spread := include "spread" . }}
+        {{- if eq $spread "OnePerNode" }}
+        minDomains: {{ .Values.replicas }}
+        whenUnsatisfiable: DoNotSchedule
+        {{- else }}
+        whenUnsatisfiable: {{ $spread }}
+        {{- end }}
         labelSelector:
           matchLabels: {{- include "selector" . | nindent 12 }}
       - maxSkew: 1

@@ -1,0 +1,35 @@
+{{- /*
+The rule that spreads members over nodes: OnePerNode, DoNotSchedule or ScheduleAnyway.
+
+A volume may tie its member to a node, so DoNotSchedule becomes OnePerNode only if that is known to leave every existing member
+schedulable. Without a cluster it is not known: `helm template` sets .Release.IsInstall for upgrades too.
+*/}}
+{{- define "spread" }}
+{{- $rule := .Values.spread }}
+{{- /* A list is empty only without a cluster. Otherwise it has at least a kind. */}}
+{{- if and (eq $rule "DoNotSchedule") (lookup "apps/v1" "StatefulSet" .Release.Namespace "") }}
+  {{- with lookup "apps/v1" "StatefulSet" .Release.Namespace (include "name" .) }}
+    {{- $current := dict }}
+    {{- range .spec.template.spec.topologySpreadConstraints }}
+      {{- if eq .topologyKey "kubernetes.io/hostname" }}{{ $current = . }}{{ end }}
+    {{- end }}
+    {{- $nodes := list }}
+    {{- range until (int $.Values.replicas) }}
+      {{- with lookup "v1" "Pod" $.Release.Namespace (printf "%s-%d" (include "name" $) .) | dig "spec" "nodeName" "" }}
+        {{- $nodes = append $nodes . }}
+      {{- end }}
+    {{- end }}
+    {{- if lt (len (uniq $nodes)) (len $nodes) }}
+      {{- /* Even DoNotSchedule keeps a member off a shared node once another node is empty. */}}
+      {{- $rule = "ScheduleAnyway" }}
+    {{- else if or $current.minDomains (eq (len $nodes) (int $.Values.replicas)) }}
+      {{- $rule = "OnePerNode" }}
+    {{- else }}
+      {{- $rule = $current.whenUnsatisfiable | default "ScheduleAnyway" }}
+    {{- end }}
+  {{- else }}
+    {{- $rule = "OnePerNode" }}
+  {{- end }}
+{{- end }}
+{{- $rule }}
+{{- end }}
