@@ -389,3 +389,24 @@ tests:
   - {series: 'etcd_server_quota_backend_bytes', values: -1x20}
   alert_rule_test:
   - {alertname: KeelsonResourceFillsQuota, eval_time: 20m, exp_alerts: []}
+
+- name: corruption, divergence, rejected peers and a lagging member
+  interval: 1m
+  input_series:
+  - {series: 'keelson_mended_total', values: 1x20 2x5}
+  - {series: 'keelson_members_differ_total', values: 1x20 2x5}
+  - {series: 'keelson_peer_refusals_total', values: 1x20 2x5}
+  - {series: 'keelson_raft_log_held_bytes', values: 400000000x10 600000000x15}
+  alert_rule_test:
+  - {alertname: KeelsonDamage, eval_time: 20m, exp_alerts: []}
+  - {alertname: KeelsonDamage, eval_time: 25m, exp_alerts: [{exp_labels: {severity: warning},
+      exp_annotations: {summary: "A disk returned corrupt data. Replace it soon."}}]}
+  - {alertname: KeelsonMembersDiffer, eval_time: 20m, exp_alerts: []}
+  - {alertname: KeelsonMembersDiffer, eval_time: 25m, exp_alerts: [{exp_labels: {severity: critical},
+      exp_annotations: {summary: "A member diverged from the majority and installed a snapshot. Keep its log and report a bug."}}]}
+  - {alertname: KeelsonPeersRefused, eval_time: 20m, exp_alerts: []}
+  - {alertname: KeelsonPeersRefused, eval_time: 25m, exp_alerts: [{exp_labels: {severity: warning},
+      exp_annotations: {summary: "A member rejected connections or messages on its peer port. Its log gives the reason."}}]}
+  - {alertname: KeelsonMemberFarBehind, eval_time: 20m, exp_alerts: []}
+  - {alertname: KeelsonMemberFarBehind, eval_time: 25m, exp_alerts: [{exp_labels: {severity: warning},
+      exp_annotations: {summary: "A member is down or lagging, and its peers retain log for it. Check `etcdctl endpoint status --cluster`."}}]}

@@ -131,3 +131,22 @@ groups:
     for: 15m
     labels: {severity: warning}
     annotations: {summary: "Resource {{ $labels.resource }} takes over half of the space quota. Run keelson du."}
+- name: keelson-replicas
+  rules:
+  - alert: KeelsonDamage
+    expr: increase(keelson_scrub_damages_total[1h]) > 0 or increase(keelson_mended_total[1h]) > 0
+    labels: {severity: warning}
+    annotations: {summary: "A disk returned corrupt data. Replace it soon."}
+  - alert: KeelsonMembersDiffer
+    expr: increase(keelson_members_differ_total[1h]) > 0
+    labels: {severity: critical}
+    annotations: {summary: "A member diverged from the majority and installed a snapshot. Keep its log and report a bug."}
+  - alert: KeelsonPeersRefused
+    expr: increase(keelson_peer_refusals_total[10m]) > 0
+    labels: {severity: warning}
+    annotations: {summary: "A member rejected connections or messages on its peer port. Its log gives the reason."}
+  - alert: KeelsonMemberFarBehind
+    expr: max without (instance, pod) (keelson_raft_log_held_bytes) > 5e8
+    for: 10m
+    labels: {severity: warning}
+    annotations: {summary: "A member is down or lagging, and its peers retain log for it. Check `etcdctl endpoint status --cluster`."}
