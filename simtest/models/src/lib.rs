@@ -12,8 +12,8 @@
 //! 4. `plain`, `checker`: what must hold. `world`: the cluster. `run`, `mix`: what happens next.
 //! 5. `planted`: rules that a run can leave out, to show that a promise needs them. `probe`, `tally`: the record of a run.
 //!
-//! [`sets`] is a model of replica sets, on top of these rules. Three separate models are exhaustive: `founding`, of `--auto-join`;
-//! `versions`, of raising the cluster version; and `dictionaries`, of retiring a compression dictionary.
+//! [`sets`] is a model of replica sets, on top of these rules. Four separate models are exhaustive: `founding`, of `--auto-join`;
+//! `versions`, of raising the cluster version; `dictionaries`, of retiring a compression dictionary; and `read_index`, of linearizable reads.
 
 mod across;
 mod checker;
@@ -32,6 +32,8 @@ mod plain;
 mod planted;
 mod probe;
 mod raft;
+#[cfg(test)]
+mod read_index;
 mod request;
 mod retention;
 mod retire;
