@@ -106,7 +106,7 @@ impl Rounds {
         if leader == self.group.member() {
             return self.group.confirm().await;
         }
-        let term = codec::encode(&self.group.term().await?);
+        let term = codec::encode(&self.group.confirmed_term().await?);
         let answer = self.links.to(leader, Lane::Control).call(kinds::CONFIRM, vec![term]).await;
         let answer = answer.map_err(|_| Error::NoLeader)?;
         let confirmed: Result<(u64, u64)> = codec::decode(&answer).ok_or(Error::NoLeader)?;

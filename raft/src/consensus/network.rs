@@ -48,18 +48,29 @@ pub(super) struct Network {
     pub(super) awaited: Arc<Awaited>,
 }
 
+/// A member's response that it follows the vote of a heartbeat.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Acceptance {
+    Trusted,
+    /// The member may have forgotten a higher vote (see `reversions`).
+    Quarantined,
+}
+
 impl Network {
-    /// Sends a heartbeat, and returns whether `target` responded that it follows the heartbeat's vote.
-    pub(super) async fn is_accepted(&self, target: u64, heartbeat: AppendEntriesRequest<TypeConfig>) -> bool {
+    /// Sends a heartbeat. `None` if `target` does not respond, or has a higher vote.
+    pub(super) async fn send_heartbeat(
+        &self,
+        target: u64,
+        heartbeat: AppendEntriesRequest<TypeConfig>,
+    ) -> Option<Acceptance> {
         let sent = self.reversions.sending(target, &heartbeat);
         let body = wire::encode_append(self.group, heartbeat).expect("it has no entries to encode");
-        let Ok(response) = self.links.to(target, Lane::Control).call(wire::APPEND, body).await else {
-            return false;
-        };
-        wire::decode_append_response(&response).is_ok_and(|(result, _)| {
-            self.reversions.admits(target, sent, &result)
-                && !matches!(result, Err(StreamAppendError::HigherVote(_)))
-        })
+        let response = self.links.to(target, Lane::Control).call(wire::APPEND, body).await.ok()?;
+        match wire::decode_append_response(&response).ok()?.0 {
+            Err(StreamAppendError::HigherVote(_)) => None,
+            result if self.reversions.admits(target, sent, &result) => Some(Acceptance::Trusted),
+            _ => Some(Acceptance::Quarantined),
+        }
     }
 
     fn peer(&self, target: u64, appends: Link) -> Peer {

@@ -1,15 +1,17 @@
 //! Followers that have lost entries which they had acknowledged: their directory was replaced by an older copy.
 //!
-//! Such a follower may have forgotten its vote for a newer leader too, so the leader first treats it as unreachable. Once the other
-//! voters have confirmed the leader's term without it, no newer leader exists. Its conflict then reaches openraft, which replicates the
-//! missing entries again.
+//! Such a follower may have forgotten its vote for a newer leader too, so the leader first quarantines it: to openraft it is unreachable,
+//! and it confirms no read. It is readmitted after a round of heartbeats that shows that no newer leader exists (see `group::quorum`). Its
+//! conflict then reaches openraft, which replicates the missing entries again.
+//!
+//! A copy that has every acknowledged entry cannot be told from a restart, even if it lacks a vote. `simtest/models/src/read_index/` is
+//! the model of these rules.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use openraft::raft::{AppendEntriesRequest, StreamAppendError, StreamAppendResult};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
-use tokio::time::Instant;
 
 use super::types::{TypeConfig, position};
 
@@ -27,7 +29,7 @@ struct Follower {
     epoch: (u64, u64),
     /// Highest raft index that it acknowledged in `epoch`.
     acknowledged: u64,
-    quarantined_since: Option<Instant>,
+    is_quarantined: bool,
 }
 
 /// What was known of a follower when a request was sent to it.
@@ -60,7 +62,7 @@ impl Reversions {
         };
         match response {
             Err(StreamAppendError::HigherVote(_)) => return true,
-            _ if follower.quarantined_since.is_some() => return false,
+            _ if follower.is_quarantined => return false,
             Ok(last) => {
                 follower.acknowledged = follower.acknowledged.max(last.map_or(0, |id| position(&id).1));
             }
@@ -71,7 +73,7 @@ impl Reversions {
                     "a member lost log entries that it had acknowledged, probably because its data directory was replaced by an \
                      older copy; it catches up once the other members confirm this leader"
                 );
-                follower.quarantined_since = Some(Instant::now());
+                follower.is_quarantined = true;
                 self.found.notify_one();
                 return false;
             }
@@ -80,29 +82,21 @@ impl Reversions {
         true
     }
 
-    /// Readmits the followers without which `leader`, which leads in `term`, was confirmed. `confirmed_at` gives the time at which the
-    /// newest request that a voter acknowledged was sent. Returns whether any follower still waits.
-    pub(super) fn readmit(
-        &self,
-        (leader, term): (u64, u64),
-        voters: &BTreeSet<u64>,
-        confirmed_at: impl Fn(u64) -> Option<Instant>,
-    ) -> bool {
-        let mut followers = self.followers.lock();
-        let is_quarantined =
-            |follower: &Follower| follower.epoch.0 == term && follower.quarantined_since.is_some();
-        let waiting: BTreeSet<u64> =
-            followers.iter().filter(|(_, follower)| is_quarantined(follower)).map(|(id, _)| *id).collect();
-        // With no other voter left to ask, as in a cluster of two, the rest cannot have elected anybody without this leader.
-        let needed = (voters.len() / 2 + 1).min(voters.difference(&waiting).count());
-        for (member, follower) in followers.iter_mut().filter(|(id, _)| waiting.contains(id)) {
-            let confirms =
-                |voter: &&u64| **voter == leader || confirmed_at(**voter) > follower.quarantined_since;
-            if voters.difference(&waiting).filter(confirms).count() >= needed {
+    /// The followers that are quarantined in `term`.
+    pub(super) fn quarantined(&self, term: u64) -> BTreeSet<u64> {
+        let followers = self.followers.lock();
+        let quarantined =
+            followers.iter().filter(|(_, follower)| follower.epoch.0 == term && follower.is_quarantined);
+        quarantined.map(|(member, _)| *member).collect()
+    }
+
+    /// Readmits `members`, which were quarantined before the start of a round that has confirmed `term`.
+    pub(super) fn readmit(&self, term: u64, members: &BTreeSet<u64>) {
+        for (member, follower) in self.followers.lock().iter_mut() {
+            if members.contains(member) && follower.epoch.0 == term {
                 tracing::info!(member = %format_args!("{member:x}"), "replicating the lost log entries again");
                 *follower = Follower { epoch: (term, follower.epoch.1 + 1), ..Follower::default() };
             }
         }
-        followers.values().any(is_quarantined)
     }
 }

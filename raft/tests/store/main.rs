@@ -29,6 +29,7 @@ mod recovery;
 mod repair;
 mod reports;
 mod retire;
+mod reversions;
 mod sets;
 mod space;
 mod threads;

@@ -2,6 +2,7 @@
 
 use std::io;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use engine::log::{GroupId, Log};
@@ -137,11 +138,14 @@ async fn append(
     group: &Group,
     request: AppendEntriesRequest<TypeConfig>,
 ) -> Option<StreamAppendResult<TypeConfig>> {
-    let previous = request.prev_log_id;
+    let (term, previous) = (request.vote.leader_id.term, request.prev_log_id);
     let last = request.entries.last().map(|entry| entry.log_id).or(previous);
     let response = group.raft.append_entries(request).await.ok()?.into_stream_result(previous, last);
     if !matches!(response, Err(StreamAppendError::HigherVote(_))) {
         *group.heard.lock() = Some(Instant::now());
+    }
+    if response.is_ok() {
+        group.matched_term.fetch_max(term, Ordering::SeqCst);
     }
     Some(response)
 }

@@ -25,6 +25,7 @@ pub(in crate::consensus) use start::raft_config;
 pub(crate) use start::{Starter, with_seed};
 
 use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -37,6 +38,7 @@ use tokio::time::Instant;
 
 use super::log_store::LogView;
 use super::machine::Machine;
+use super::reversions::Reversions;
 use super::types::TypeConfig;
 use crate::types::{Error, Result};
 
@@ -52,11 +54,14 @@ pub(crate) struct Group {
     member: u64,
     /// When the last message from a leader arrived.
     heard: Arc<Mutex<Option<Instant>>>,
+    /// The highest term in which an append request has matched this member's log since it started; 0 if none has.
+    matched_term: Arc<AtomicU64>,
     /// The term in which this member was last seen to lead, and since when.
     elected: Arc<Mutex<(u64, Instant)>>,
     /// The election timeout. A member that is silent for longer counts as down.
     election: Duration,
     quorum: Arc<quorum::Quorum>,
+    reversions: Arc<Reversions>,
 }
 
 impl Group {

@@ -1,10 +1,11 @@
-//! One round of heartbeats that proves that a quorum still follows this leader.
+//! One round of heartbeats that proves that a quorum still follows this leader, for a read or for the end of a quarantine.
 //!
-//! It first asks only the voters that completed the last round, and the others after [`SPARE_AFTER`]. With three members a round is then
+//! A read first asks only the voters that completed the last round, and the others after [`SPARE_AFTER`]. With three members a round is then
 //! two messages instead of four, and wakes one follower.
 //!
-//! INVARIANT: only the response to a request that was sent during the round counts. openraft's read index does not keep this: it dates a
-//! response by the last request with the same log id, which may be a commit notice that was queued after the follower responded.
+//! INVARIANT: only the response to a request that was sent during the round counts. openraft's read index and heartbeat times do not keep
+//! this: it dates a response by the last request with the same log id, which may be a commit notice that was queued after the follower
+//! responded.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -18,8 +19,8 @@ use openraft::raft::AppendEntriesRequest;
 use parking_lot::Mutex;
 
 use super::Group;
-use crate::consensus::network::Network;
-use crate::consensus::types::TypeConfig;
+use crate::consensus::network::{Acceptance, Network};
+use crate::consensus::types::{StoredMembership, TypeConfig};
 
 /// What a slow or failed follower adds to one round. The next round starts with those that were faster.
 const SPARE_AFTER: Duration = Duration::from_millis(1);
@@ -43,18 +44,14 @@ impl Group {
     /// Waits, perhaps for ever, until a quorum has confirmed `term`, in which this member was elected.
     pub(super) async fn until_quorum_confirms(&self, term: u64) {
         let membership = Arc::clone(&self.server.borrow_watched().membership_config);
-        let is_quorum = |members: &BTreeSet<u64>| {
-            let configurations = membership.membership().get_joint_config();
-            configurations.iter().all(|voters| 2 * voters.intersection(members).count() > voters.len())
-        };
-        let first = Some(self.quorum.fastest.lock().clone()).filter(is_quorum);
+        let first = Some(self.quorum.fastest.lock().clone()).filter(|first| is_quorum(&membership, first));
         let ask = |voter| {
             let is_spare = first.as_ref().is_some_and(|first| !first.contains(&voter));
             async move {
                 if is_spare {
                     tokio::time::sleep(SPARE_AFTER).await;
                 }
-                while !self.quorum.network.is_accepted(voter, self.heartbeat_for(voter, term)).await {
+                while self.until_accepted(voter, term).await != Acceptance::Trusted {
                     tokio::time::sleep(self.quorum.heartbeat).await;
                 }
                 voter
@@ -63,10 +60,36 @@ impl Group {
         let mut responses: FuturesUnordered<_> =
             membership.voter_ids().filter(|voter| *voter != self.member).map(ask).collect();
         let mut confirmed = BTreeSet::from([self.member]);
-        while !is_quorum(&confirmed) {
+        while !is_quorum(&membership, &confirmed) {
             confirmed.insert(responses.next().await.expect("all voters are a quorum"));
         }
         *self.quorum.fastest.lock() = confirmed;
+    }
+
+    /// Waits, perhaps for ever, until no leader of a higher term can rest on a vote that a quarantined follower has forgotten: a quorum of
+    /// the others has confirmed `term`, or all voters have, so that none of them is that leader. A cluster of two has only the second way.
+    pub(super) async fn until_safe_to_readmit(&self, term: u64) {
+        let membership = Arc::clone(&self.server.borrow_watched().membership_config);
+        let ask = |voter| async move { (voter, self.until_accepted(voter, term).await) };
+        let mut responses: FuturesUnordered<_> =
+            membership.voter_ids().filter(|voter| *voter != self.member).map(ask).collect();
+        let mut trusted = BTreeSet::from([self.member]);
+        while !is_quorum(&membership, &trusted)
+            && let Some((voter, acceptance)) = responses.next().await
+        {
+            if acceptance == Acceptance::Trusted {
+                trusted.insert(voter);
+            }
+        }
+    }
+
+    async fn until_accepted(&self, voter: u64, term: u64) -> Acceptance {
+        loop {
+            match self.quorum.network.send_heartbeat(voter, self.heartbeat_for(voter, term)).await {
+                Some(acceptance) => return acceptance,
+                None => tokio::time::sleep(self.quorum.heartbeat).await,
+            }
+        }
     }
 
     /// It follows the last entry that the voter acknowledged, so one that has lost its log and its vote does not count (see `reversions`).
@@ -80,4 +103,9 @@ impl Group {
             leader_commit: None,
         }
     }
+}
+
+fn is_quorum(membership: &StoredMembership, members: &BTreeSet<u64>) -> bool {
+    let configurations = membership.membership().get_joint_config();
+    configurations.iter().all(|voters| 2 * voters.intersection(members).count() > voters.len())
 }

@@ -1,6 +1,7 @@
 //! Confirms that this member still leads, for linearizable reads. `confirm` shares one confirmation among many reads.
 
 use std::collections::BTreeSet;
+use std::sync::atomic::Ordering;
 
 use openraft::error::RaftError;
 use openraft::raft::linearizable_read::LinearizerOption;
@@ -39,18 +40,25 @@ impl Group {
         read.await_ready(&self.raft).await.map(drop).map_err(|_| Error::Stopped)
     }
 
-    /// This member's term right now: it has voted in no higher one.
+    /// The term that this member's request for a read index confirms: it has voted in no higher one.
+    ///
+    /// It is 0, in which no member leads, until a request of that term's leader has matched the log. Before that, this member may run on
+    /// an older copy of its directory without the leader having noticed (see `reversions`).
     ///
     /// # Errors
     /// [`Error::Stopped`].
-    pub(crate) async fn term(&self) -> Result<u64> {
+    pub(crate) async fn confirmed_term(&self) -> Result<u64> {
         let term = self.raft.with_raft_state(|state| state.vote_ref().leader_id.term).await;
-        term.map_err(|_| Error::Stopped)
+        let term = term.map_err(|_| Error::Stopped)?;
+        Ok(if self.matched_term.load(Ordering::SeqCst) == term { term } else { 0 })
     }
 
     /// The commit index, if this member leads in `term` and forms a majority with `other`. If `other` was in that term a moment ago, no
-    /// leader of a higher term existed then.
+    /// leader of a higher term existed then. A quarantined member does not count, since it may have forgotten a higher term.
     pub(crate) async fn leads_with(&self, other: u64, term: u64) -> Option<u64> {
+        if self.reversions.quarantined(term).contains(&other) {
+            return None;
+        }
         let two = [self.member, other];
         let decide = self.raft.with_raft_state(move |state| {
             let configurations = state.membership_state.effective().get_joint_config();

@@ -73,9 +73,11 @@ impl Starter {
             log,
             member,
             heard: Arc::default(),
+            matched_term: Arc::default(),
             elected: Arc::new(Mutex::new((0, Instant::now()))),
             election: Duration::from_millis(self.config.election_ms),
             quorum,
+            reversions,
         };
         initialize(&group, self.founders(id)).await?;
         elect_if_alone(&group).await?;
@@ -91,7 +93,7 @@ impl Starter {
             id,
             unless_retired(progress.clone(), supervise(group.clone(), Arc::clone(&self.lifecycle))),
         );
-        let readmitting = readmit(group.clone(), Arc::clone(&self.lifecycle), reversions, heartbeat);
+        let readmitting = readmit(group.clone(), Arc::clone(&self.lifecycle));
         self.spawners.spawn(id, unless_retired(progress, readmitting));
         self.spawners.spawn(id, report_elections(group.clone(), Arc::clone(&self.counters)));
         Ok(group)

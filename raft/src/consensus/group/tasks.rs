@@ -3,12 +3,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use openraft::Instant as _;
 use openraft::async_runtime::WatchReceiver as _;
-use tokio::time::{Instant, MissedTickBehavior};
+use tokio::time::MissedTickBehavior;
 
 use super::Group;
-use crate::consensus::reversions::Reversions;
 use crate::replica::Lifecycle;
 use crate::types::Error;
 
@@ -54,23 +52,20 @@ pub(super) async fn supervise(mut group: Group, lifecycle: Arc<Lifecycle>) {
 }
 
 /// Lets followers that lost entries catch up as soon as that is safe.
-pub(super) async fn readmit(
-    group: Group,
-    lifecycle: Arc<Lifecycle>,
-    reversions: Arc<Reversions>,
-    heartbeat: Duration,
-) {
-    let confirmed_at = |voter| {
-        let sent = (*group.data.borrow_watched().heartbeat.as_ref()?.get(&voter)?)?;
-        Instant::now().checked_sub(sent.into_inner().elapsed())
-    };
+pub(super) async fn readmit(group: Group, lifecycle: Arc<Lifecycle>) {
     let readmitting = async {
         loop {
-            reversions.found.notified().await;
-            while let Some(term) = group.leads_in()
-                && reversions.readmit((group.member, term), &group.configuration().voters, confirmed_at)
-            {
-                tokio::time::sleep(heartbeat).await;
+            group.reversions.found.notified().await;
+            while let Some(term) = group.leads_in() {
+                // The round proves nothing about a follower that is quarantined after its start.
+                let waiting = group.reversions.quarantined(term);
+                if waiting.is_empty() {
+                    break;
+                }
+                // It starts over now and then, since the term or the voters may change.
+                if tokio::time::timeout(group.election, group.until_safe_to_readmit(term)).await.is_ok() {
+                    group.reversions.readmit(term, &waiting);
+                }
             }
         }
     };
