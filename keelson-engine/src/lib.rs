@@ -28,6 +28,7 @@ mod file_names;
 mod keep;
 pub mod log;
 mod manifest;
+mod mixture;
 pub mod mvcc;
 mod run;
 mod space;

@@ -317,6 +317,16 @@ impl Manifest {
     }
 }
 
+/// The last log checkpoint in a file, whether or not `CURRENT` names it. `None` if it has none, or is not named like a manifest.
+///
+/// # Errors
+/// As [`Manifest::open`].
+pub(crate) fn log_checkpoint_in(disk: &dyn Disk, name: &str) -> Result<Option<Bytes>> {
+    let Some(number) = codec::number_of(name) else { return Ok(None) };
+    let (_, bytes) = read_file(disk, name)?;
+    Ok(read(name, number, &bytes)?.edits.into_iter().rev().find_map(|edit| edit.log))
+}
+
 fn corrupt(file: &str, offset: u64, reason: &'static str) -> Error {
     Error::Corrupt { file: file.to_owned(), offset, reason }
 }

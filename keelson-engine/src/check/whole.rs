@@ -84,6 +84,11 @@ pub fn check(disk: &Arc<dyn Disk>, progress: &mut dyn FnMut(Progress<'_>)) -> Re
         decoded
     });
     let (log, files) = check_log(&**disk, checkpoint.as_ref(), &mut report, progress)?;
+    // A corrupt log has no known end to compare with.
+    if let Some(manifest) = manifest.as_ref().filter(|_| report.damages.is_empty()) {
+        let checked = crate::mixture::check(&**disk, &names, manifest, checkpoint.as_ref());
+        report.damages.extend(checked.err().map(Damage::from));
+    }
     if let Some(state) = &state {
         check_boundary(state, &log, &mut report);
         let runs = check_runs(&**disk, state, &mut report, progress)?;

@@ -69,7 +69,9 @@ pub(super) fn open(disk: Arc<dyn Disk>, mut options: Options) -> Result<Opened> 
             dictionaries.retire(record.id);
         }
     }
-    let log = open_log(&disk, &options, &manifest)?;
+    let checkpoint = log_checkpoint(&manifest)?;
+    crate::mixture::check(&*disk, &names, &manifest, checkpoint.as_ref())?;
+    let log = Log::open(Arc::clone(&disk), options.log.clone(), checkpoint.as_ref())?;
     remove_unborn(&*disk, state.next_uid)?;
     let settled = match manifest.settle() {
         Err(Error::Full(_)) if log.release_reserve() => manifest.settle(),
@@ -114,16 +116,13 @@ pub(super) fn open(disk: Arc<dyn Disk>, mut options: Options) -> Result<Opened> 
     Ok(Opened { engine, state: state.state, applied: state.applied })
 }
 
-fn open_log(disk: &Arc<dyn Disk>, options: &Options, manifest: &Manifest) -> Result<Log> {
-    let checkpoint = match &manifest.state().log {
-        None => None,
-        Some(bytes) => Some(LogCheckpoint::decode(bytes).ok_or_else(|| Error::Corrupt {
-            file: manifest.name(),
-            offset: 0,
-            reason: "failed to decode log checkpoint",
-        })?),
-    };
-    Log::open(Arc::clone(disk), options.log.clone(), checkpoint.as_ref())
+fn log_checkpoint(manifest: &Manifest) -> Result<Option<LogCheckpoint>> {
+    let Some(bytes) = &manifest.state().log else { return Ok(None) };
+    LogCheckpoint::decode(bytes).map(Some).ok_or_else(|| Error::Corrupt {
+        file: manifest.name(),
+        offset: 0,
+        reason: "failed to decode log checkpoint",
+    })
 }
 
 /// Bytes of the segments with entries behind `flushed`, which each start reads until a flush takes them in.
@@ -154,7 +153,7 @@ pub(super) fn salvage(disk: &Arc<dyn Disk>, options: &Options) -> Result<Remains
         offset: 0,
         reason: "file is missing",
     })?;
-    let log = open_log(disk, options, &manifest)?;
+    let log = Log::open(Arc::clone(disk), options.log.clone(), log_checkpoint(&manifest)?.as_ref())?;
     Ok(Remains { state: manifest.state().state.clone(), log })
 }
 

@@ -3,6 +3,7 @@
 mod concurrent;
 mod images;
 mod levels;
+mod mixtures;
 pub(crate) mod model;
 mod order;
 mod reclaim;

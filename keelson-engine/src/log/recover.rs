@@ -54,6 +54,26 @@ impl Judged {
     }
 }
 
+/// How far the log on a disk reaches.
+pub(crate) struct LogExtent(State);
+
+impl LogExtent {
+    /// Reads what [`Log::open`] reads, with the same errors, and changes nothing.
+    pub(crate) fn read(disk: &dyn Disk, checkpoint: Option<&LogCheckpoint>) -> Result<Self> {
+        Ok(LogExtent(judge(disk, &LogOptions::default(), checkpoint)?.replay.state))
+    }
+
+    /// Whether the log knows the group, and its last entry is below `index`.
+    pub(crate) fn ends_before_entry(&self, group: GroupId, index: u64) -> bool {
+        self.0.index.bounds(group).is_some_and(|bounds| bounds.last.1 < index)
+    }
+
+    /// Whether the log lacks a frame that was durable at `checkpoint`.
+    pub(crate) fn ends_before_checkpoint(&self, checkpoint: &LogCheckpoint) -> bool {
+        self.0.durable.seq < checkpoint.durable_seq
+    }
+}
+
 /// Reads everything and judges it; changes nothing.
 pub(super) fn judge(
     disk: &dyn Disk,

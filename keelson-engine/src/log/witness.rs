@@ -12,6 +12,9 @@
 //!   a power cut may take it.
 //! * *End*, synced: at a clean stop and at each opening.
 //!
+//! WHEN IT IS READ: at each opening, and the last record again before each of the above. An older record in its place
+//! means that a copy of the directory has overwritten the open store.
+//!
 //! LAYOUT (little-endian): two places, at 0 and 4096, for one record each
 //! ```text
 //! | "KEOL" | format u32 | generation u64 | durable_seq u64 | uid u32 | slot u32 | len u64 | count u32 |
@@ -30,6 +33,7 @@ use super::pool::{PoolFile, file_name};
 use crate::disk::{Disk, File};
 use crate::error::{Error, Result};
 use bytes::{Buf, BufMut};
+use parking_lot::MutexGuard;
 use std::io::IoSlice;
 use std::sync::Arc;
 
@@ -235,6 +239,8 @@ pub(super) struct Witness {
     synced: Facts,
     /// Where the next one goes.
     next: usize,
+    /// Where `written` is; `None` after a failed write or sync, when the file's content is unknown.
+    written_at: Option<usize>,
 }
 
 impl Witness {
@@ -244,7 +250,7 @@ impl Witness {
     /// [`Error::Io`].
     pub(super) fn resume(found: Found, facts: Facts) -> Result<Self> {
         let Found { file, facts: before, next } = found;
-        let mut witness = Witness { file, synced: before.clone(), written: before, next };
+        let mut witness = Witness { file, synced: before.clone(), written: before, next, written_at: None };
         witness.write(facts, true)?;
         Ok(witness)
     }
@@ -259,14 +265,27 @@ impl Witness {
             facts.durable_seq
         );
         facts.generation = self.written.generation + 1;
-        self.file.write_at(PLACES[self.next], &[IoSlice::new(&facts.encode())]).map_err(failed)?;
+        let place = self.next;
+        self.written_at = None;
+        self.file.write_at(PLACES[place], &[IoSlice::new(&facts.encode())]).map_err(failed)?;
         self.written = facts;
         if sync {
             self.file.sync().map_err(failed)?;
             self.synced = self.written.clone();
             self.next = 1 - self.next;
         }
+        self.written_at = Some(place);
         Ok(())
+    }
+
+    /// The file now named `LOG-END`, if it has an intact older record in place of the one written last. A record that cannot be read
+    /// proves nothing: the copy may be under way, and the next step looks again.
+    fn older_copy(&self, disk: &dyn Disk) -> Option<Arc<dyn File>> {
+        // By name, because a copy may replace the file instead of writing into it.
+        let file = disk.open(LOG_END).ok()?;
+        let mut record = [0; RECORD_BYTES];
+        file.read_at(PLACES[self.written_at?], &mut record).ok()?;
+        (Facts::decode(&record)?.ok()?.generation < self.written.generation).then_some(file)
     }
 
     /// Whether a record that may be read again names the file.
@@ -276,6 +295,21 @@ impl Witness {
 }
 
 impl Log {
+    /// Locks the witness; one small read.
+    ///
+    /// # Errors
+    /// [`Error::Io`] if an older copy has overwritten the file. The log is then poisoned, and its true end is recorded again, so that
+    /// a start rejects segments that end before it.
+    fn checked_witness(&self) -> Result<MutexGuard<'_, Witness>> {
+        let mut witness = self.witness.lock();
+        let Some(file) = witness.older_copy(&*self.disk) else { return Ok(witness) };
+        let reason = "file was overwritten with an older copy while the store was open".to_owned();
+        witness.file = file;
+        // First, because the process exits once the log is poisoned.
+        let recorded = witness.write(self.facts(), true);
+        recorded.and(Err(self.poison_with(Error::Io { file: LOG_END.to_owned(), reason })))
+    }
+
     /// What is true now.
     fn facts(&self) -> Facts {
         // Before the newest segment is asked for: what is begun after this is still planned here.
@@ -292,7 +326,7 @@ impl Log {
     /// [`Error::Io`]; what poisoned the log, if it is.
     pub fn note_end(&self) -> Result<()> {
         self.check_poison()?;
-        let mut witness = self.witness.lock();
+        let mut witness = self.checked_witness()?;
         let facts = self.facts();
         witness.write(facts, true)
     }
@@ -306,7 +340,7 @@ impl Log {
         if self.poisoned().is_some() {
             return Ok(());
         }
-        let mut witness = self.witness.lock();
+        let mut witness = self.checked_witness()?;
         let ready = self.pool.ready_to_plan();
         if ready.is_empty() {
             let facts = self.facts();
@@ -331,7 +365,7 @@ impl Log {
         if let Some(file) = self.pool.take_planned() {
             return Ok(file);
         }
-        let mut witness = self.witness.lock();
+        let mut witness = self.checked_witness()?;
         // It may have been planned while this waited.
         if let Some(file) = self.pool.take_planned() {
             return Ok(file);
@@ -353,7 +387,7 @@ impl Log {
 
     /// A file that is to be removed, and that no record names that may be read again.
     pub(super) fn take_condemned(&self) -> Result<Option<PoolFile>> {
-        let mut witness = self.witness.lock();
+        let mut witness = self.checked_witness()?;
         if let Some(file) = self.pool.take_condemned(|slot| !witness.names(slot)) {
             return Ok(Some(file));
         }

@@ -89,6 +89,21 @@ impl Table {
         Table::of(file, record, cache)
     }
 
+    /// Opens a table that the manifest does not list, relying on the table's own checksums.
+    ///
+    /// # Errors
+    /// As [`Table::open`].
+    pub(crate) fn open_unlisted(disk: &dyn Disk, uid: u64) -> Result<Self> {
+        let name = file_name(uid);
+        let file = disk.open(&name).map_err(|source| Error::io(&name, &source))?;
+        let len = file.len().map_err(|source| Error::io(&name, &source))?;
+        let Some(trailer_at) = len.checked_sub(TRAILER_LEN as u64) else {
+            return Err(Error::Corrupt { file: name, offset: len, reason: "file is truncated" });
+        };
+        let crc = crc32fast::hash(&read(&*file, &name, trailer_at, TRAILER_LEN)?);
+        Table::of(file, TableRecord { uid, len, crc, level: 0 }, new_cache(0))
+    }
+
     /// As [`Table::open`], from the file that it is in.
     ///
     /// # Errors

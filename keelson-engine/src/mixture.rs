@@ -1,0 +1,68 @@
+//! Detects a directory into which an older copy of the store was copied.
+//!
+//! The copy replaces the manifest and the log, and leaves the tables and manifests that were written after it. The old manifest does
+//! not list those, so they look like the leftovers of a crash, which a start removes. But a table or manifest is written only after
+//! the log that it covers is durable: after a crash none is ahead of the log.
+//!
+//! An unlisted file that the log covers holds nothing that a replay does not recover. One that is torn proves nothing. Newer segments
+//! are rejected by the log's own recovery, and a copy over an open store is detected by `log::witness`.
+
+use crate::disk::Disk;
+use crate::error::{Error, Result};
+use crate::log::{LogCheckpoint, LogExtent};
+use crate::manifest::{self, Manifest, State};
+use crate::table::Applied;
+use crate::table::reader::Table;
+use crate::table::writer::file_name;
+
+/// Compares the files among `names` that `manifest` does not list with the log. Changes nothing. Reads the log only if there is
+/// another manifest, or a table of a later flush.
+///
+/// # Errors
+/// [`Error::Corrupt`] names a file that is ahead of the log, or corruption in the log; [`Error::Io`].
+pub(crate) fn check(
+    disk: &dyn Disk,
+    names: &[String],
+    manifest: &Manifest,
+    checkpoint: Option<&LogCheckpoint>,
+) -> Result<()> {
+    let state = manifest.state();
+    let (mut tables, mut manifests) = (Vec::new(), Vec::new());
+    for name in names {
+        tables.extend(later_flush(disk, name, state)?.map(|applied| (name, applied)));
+        if *name != manifest.name() {
+            let bytes = if_intact(manifest::log_checkpoint_in(disk, name))?.flatten();
+            manifests.extend(bytes.and_then(|bytes| LogCheckpoint::decode(&bytes)).map(|it| (name, it)));
+        }
+    }
+    if tables.is_empty() && manifests.is_empty() {
+        return Ok(());
+    }
+    let log = LogExtent::read(disk, checkpoint)?;
+    // The log need not keep what the listed tables cover.
+    let is_lost = |(group, index)| {
+        state.applied.groups.get(group) < Some(index) && log.ends_before_entry(*group, *index)
+    };
+    let table = tables.iter().find(|(_, applied)| applied.groups.iter().any(is_lost)).map(|it| it.0);
+    let manifest = manifests.iter().find(|(_, other)| log.ends_before_checkpoint(other)).map(|it| it.0);
+    let Some(name) = table.or(manifest) else { return Ok(()) };
+    let reason = "file is newer than the log: the directory is a mixture of old and new files";
+    Err(Error::Corrupt { file: name.clone(), offset: 0, reason })
+}
+
+/// What the file covers, if it is an intact table of a flush that `state` does not know.
+fn later_flush(disk: &dyn Disk, name: &str, state: &State) -> Result<Option<Applied>> {
+    let is_unlisted = |uid: &u64| file_name(*uid) == name && state.tables.iter().all(|it| it.uid != *uid);
+    let uid = name.strip_suffix(".tab").and_then(|number| number.parse().ok());
+    let Some(uid) = uid.filter(is_unlisted) else { return Ok(None) };
+    let applied = if_intact(Table::open_unlisted(disk, uid))?.map(|table| table.footer().applied.clone());
+    Ok(applied.filter(|applied| applied.revision > state.applied.revision))
+}
+
+/// `None` for a file that this binary cannot decode.
+fn if_intact<T>(read: Result<T>) -> Result<Option<T>> {
+    match read {
+        Err(Error::Corrupt { .. } | Error::Refused(_)) => Ok(None),
+        read => read.map(Some),
+    }
+}
