@@ -18,7 +18,7 @@ pub enum ServeError {
         reason: String,
     },
     /// What is in the data directory cannot be used.
-    #[error("{0}")]
+    #[error("{0}{remedy}", remedy = remedy(.0))]
     Open(engine::Error),
     /// A file of TLS is not what it should be.
     #[error("TLS: {0}")]
@@ -45,4 +45,14 @@ pub enum ServeError {
     /// The disk failed while the server ran; nothing more can be promised.
     #[error("storage failed: {0}")]
     Storage(#[from] engine::Error),
+}
+
+/// What to do about a store that does not open. The engine's other errors say so themselves.
+fn remedy(error: &engine::Error) -> &'static str {
+    match error {
+        engine::Error::Corrupt { .. } => {
+            "; keep this directory, and replace the member or, if no other member has the data, restore a backup into a new directory"
+        }
+        _ => "",
+    }
 }
