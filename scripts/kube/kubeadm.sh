@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # Checks deploy/kubeadm and the runbooks of docs/operate/kubernetes.md with the real kubeadm, etcd and kube-apiserver: init, the switch of three
-# nodes from etcd, join, upgrade, a manifest written without the patches, and the switch back.
+# nodes from etcd, join, upgrades that succeed and fail under writes, kubeadm's copies of the data directory, a manifest written without
+# the patches, and the switch back.
 #
 #   scripts/kube/kubeadm.sh
 #
@@ -12,7 +13,7 @@ set -euo pipefail
 cd "$(dirname "$0")/../.."
 # shellcheck source=scripts/kube/containers.sh
 source scripts/kube/containers.sh
-require kubeadm kubectl kube-apiserver etcd etcdctl etcdutl jq curl
+require kubeadm kubectl kube-apiserver etcd etcdctl etcdutl jq curl openssl
 VERSION=$(kubeadm version -o short)
 NET=10.99.0
 PATCHES=/etc/kubernetes/patches
@@ -167,23 +168,133 @@ switch_to() {
   for n in 1 2 3; do mirror "$n" etcd; done
 }
 
-# upgrade: `kubeadm upgrade` on node 1, whose patch names a new image.
-upgrade() {
-  local upgrading component
-  for component in kube-apiserver kube-controller-manager kube-scheduler; do mirror 1 "$component"; done
-  sed -i 's/\(image: .*\):.*/\1:0.99.0/' "$DIR/node1$PATCHES/etcd0+strategic.yaml"
-  # kubeadm copies the data directory with cp.
-  add_binary "$DIR/node1" "$(command -v cp)" "$(command -v cp)"
-  install -D /dev/null "$DIR/node1/dev/null"
-  adm 1 upgrade node phase control-plane --patches "$PATCHES" &
-  upgrading=$!
-  wait_until grep -q :0.99.0 "$DIR/node1/etc/kubernetes/manifests/etcd.yaml"
-  stop TERM etcd-1
-  run 1 etcd
-  ready 1
+# write: puts keys through node 2 and lists those that were acknowledged. Each compaction causes a flush, so tables come and go.
+write() {
+  local i revision
+  for ((i = 0; ; i++)); do
+    if revision=$(ctl 2 put "/written/$i" "$i" -w json | jq -e .header.revision); then
+      echo "/written/$i" >>"$DIR/acknowledged"
+      ctl 2 compact --physical "$revision" || true
+    fi
+    sleep 0.5
+  done
+}
+has_written() { [ "$(wc -l <"$DIR/acknowledged")" -ge "$1" ]; }
+await_writes() { wait_until has_written $(($(wc -l <"$DIR/acknowledged") + 3)); }
+
+# check_writes: as `check`; also, writes continue and every node has all that were acknowledged.
+check_writes() {
+  local n lost
+  check /keelson
+  await_writes
+  sort "$DIR/acknowledged" >"$DIR/expected"
+  for n in 1 2 3; do
+    lost=$(ctl "$n" get --prefix --keys-only /written/ | sort | comm -13 - "$DIR/expected")
+    [ -z "$lost" ] || fail "node $n has lost $lost"
+  done
+}
+
+set_tag() { sed -i "s/\(image: .*\):.*/\1:$2/" "$DIR/node$1$PATCHES/etcd0+strategic.yaml"; } # N TAG
+has_tag() { grep -q "image: .*:$2" "$DIR/node$1/etc/kubernetes/manifests/etcd.yaml"; }       # N TAG
+
+# restart N: what the kubelet does when etcd.yaml changes.
+restart() {
+  stop TERM "etcd-$1"
+  run "$1" etcd
+  ready "$1"
   wait_until k get --raw /readyz
-  mirror 1 etcd
-  wait "$upgrading"
+  mirror "$1" etcd
+}
+
+# regenerate N TAG: the runbook's upgrade of Keelson.
+regenerate() {
+  set_tag "$1" "$2"
+  adm "$1" init phase etcd local --config /node.yaml
+  has_tag "$1" "$2" || fail "node $1 does not have the tag $2"
+}
+
+# start_upgrade ARG...: `kubeadm upgrade` on node 1, in the background.
+start_upgrade() {
+  rm -rf "$DIR/node1/etc/kubernetes/tmp"
+  : >"$DIR/upgrade.log"
+  kubeadm --rootfs "$DIR/node1" upgrade node phase control-plane "$@" >>"$DIR/upgrade.log" 2>&1 &
+  UPGRADING=$!
+}
+upgrade_succeeds() { wait "$UPGRADING" || fail "kubeadm upgrade: $(tail -20 "$DIR/upgrade.log")"; }
+upgrade_fails() { # TEXT
+  if wait "$UPGRADING" || ! logged upgrade "$1"; then fail "kubeadm upgrade did not fail with '$1': $(tail -20 "$DIR/upgrade.log")"; fi
+}
+has_copy() { compgen -G "$DIR/node1/etc/kubernetes/tmp/kubeadm-backup-etcd-*/*" >/dev/null; }
+
+# start_short_upgrade ETCD_UPGRADE TIMEOUT: as start_upgrade, but kubeadm waits only TIMEOUT for a pod.
+start_short_upgrade() {
+  cat >"$DIR/node1/upgrade.yaml" <<END
+apiVersion: kubeadm.k8s.io/v1beta4
+kind: UpgradeConfiguration
+node: {etcdUpgrade: $1, patches: {directory: $PATCHES}}
+timeouts: {etcdAPICall: 1s, upgradeManifests: $2}
+END
+  start_upgrade --config /upgrade.yaml --v 2
+}
+
+# copy_aborts: whether kubeadm gives up on a slow copy. File leases stand in for a large store: they block cp, after it has listed
+# the directory, until a merge has removed the newest table. If cp has copied that table already, kubeadm succeeds.
+copy_aborts() {
+  local store=$DIR/node1/var/lib/etcd/keelson-store
+  : >"$DIR/leases.log"
+  python3 - "$store" >>"$DIR/leases.log" <<'END' &
+import fcntl, glob, os, signal, sys, time
+os.chdir(sys.argv[1])
+signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGIO])
+for name in ("CURRENT", "ETCD-SOURCE", "IDENTITY"):
+    fcntl.fcntl(os.open(name, os.O_RDONLY), fcntl.F_SETLEASE, fcntl.F_WRLCK)
+print("held", flush=True)
+signal.sigwait([signal.SIGIO])
+table = max(glob.glob("*.tab"))
+while os.path.exists(table):
+    time.sleep(0.1)
+END
+  PIDS[leases]=$!
+  wait_until logged leases held
+  start_upgrade --patches "$PATCHES"
+  wait "$UPGRADING" || true
+  stop KILL leases
+  grep 'failed to back up etcd data.*No such file' "$DIR/upgrade.log"
+}
+
+# passes_copy: starts kubeadm's own etcd upgrade; whether it gets as far as the new manifest.
+passes_copy() {
+  start_short_upgrade true 3m
+  wait_until grep -E "Waiting for the kubelet|failed to back up" "$DIR/upgrade.log"
+  logged upgrade "Waiting for the kubelet"
+}
+
+# serves_certificate: whether node 1 presents the certificate that is now in its file.
+serves_certificate() {
+  [ "$(openssl s_client -connect "$NET.1:2379" </dev/null | openssl x509)" = "$(cat "$PKI/etcd/server.crt")" ]
+}
+
+# overwrite_node3: copies the data directory, and later copies it back over the running member, as kubeadm 1.37.3 can.
+overwrite_node3() {
+  local data=$DIR/node3/var/lib/etcd before
+  rm -rf "$DIR/copy"
+  wait_until cp -rT "$data" "$DIR/copy"
+  await_writes
+  cp -rT "$DIR/copy" "$data"
+  wait_until logged etcd-3 "overwritten with an older copy"
+  stop TERM etcd-3
+  before=$(find "$data" -type f -exec cksum {} + | sort)
+  run 3 etcd
+  wait_until logged etcd-3 "keep this directory, and replace the member"
+  stop KILL etcd-3
+  [ "$(find "$data" -type f -exec cksum {} + | sort)" = "$before" ] || fail "the rejected start changed the directory"
+}
+
+replace_node3() {
+  wait_until ctl 1 member remove "$(ctl 1 member list | awk -F', ' '$3 == "node3" {print $1}')"
+  k -n kube-system delete pod etcd-node3 --force >/dev/null 2>&1
+  rm -r "$DIR/node3"
+  join 3 keelson
 }
 
 say "init with the patches"
@@ -214,17 +325,84 @@ say "switch to Keelson"
 switch_to keelson
 check /keelson
 
-say "node 3 is replaced: join with the patches"
-wait_until ctl 1 member remove "$(ctl 1 member list | awk -F', ' '$3 == "node3" {print $1}')"
-stop TERM etcd-3
-k -n kube-system delete pod etcd-node3 --force >/dev/null 2>&1
-rm -r "$DIR/node3"
-join 3 keelson
+say "kubeadm's own etcd upgrade, on an idle store"
+for component in kube-apiserver kube-controller-manager kube-scheduler; do mirror 1 "$component"; done
+# kubeadm copies the data directory with cp.
+add_binary "$DIR/node1" "$(command -v cp)" "$(command -v cp)"
+install -D /dev/null "$DIR/node1/dev/null"
+set_tag 1 0.97.0
+start_upgrade --patches "$PATCHES"
+wait_until has_tag 1 0.97.0
+restart 1
+upgrade_succeeds
+has_copy || fail "kubeadm has not copied the data directory"
 check /keelson
 
-say "upgrade with the patches"
-upgrade
-check /keelson
+: >"$DIR/acknowledged"
+write >"$DIR/writer.log" 2>&1 &
+PIDS[writer]=$!
+
+say "under writes from here on: upgrade Keelson"
+for n in 1 2 3; do
+  regenerate "$n" 0.98.0
+  restart "$n"
+done
+check_writes
+
+say "the new image never starts, and the tag is set back"
+regenerate 3 0.99.0
+stop TERM etcd-3
+await_writes
+regenerate 3 0.98.0
+restart 3
+check_writes
+
+say "upgrade Kubernetes: the scheduler does not come up, and kubeadm rolls back"
+echo 'metadata: {annotations: {upgraded: "true"}}' >"$DIR/node1$PATCHES/kube-scheduler.yaml"
+start_short_upgrade false 5s
+upgrade_fails "recover everything into the earlier state"
+! has_copy || fail "kubeadm has copied the data directory"
+check_writes
+
+say "upgrade Kubernetes, and renew the member's certificates"
+start_upgrade --patches "$PATCHES" --etcd-upgrade=false
+wait_until grep -q upgraded "$DIR/node1/etc/kubernetes/manifests/kube-scheduler.yaml"
+mirror 1 kube-scheduler
+upgrade_succeeds
+! has_copy || fail "kubeadm has copied the data directory"
+certificate=$(cat "$PKI/etcd/server.crt")
+for name in server peer healthcheck-client; do adm 1 certs renew "etcd-$name"; done
+[ "$(cat "$PKI/etcd/server.crt")" != "$certificate" ] || fail "the certificate was not renewed"
+wait_until serves_certificate
+check_writes
+
+say "without --etcd-upgrade=false: a file vanishes during kubeadm's copy"
+wait_until copy_aborts
+check_writes
+
+say "without --etcd-upgrade=false: node 3 fails the health check, and kubeadm copies node 1's data back"
+set_tag 1 0.99.0
+wait_until passes_copy
+stop TERM etcd-3
+restart 1
+# kubeadm tries ten times, 15 s apart.
+wait_until logged upgrade "available 5/10"
+wait_until logged upgrade "Rolling back etcd manifest"
+run 3 etcd
+wait_until has_tag 1 0.98.0
+ready 3
+restart 1
+upgrade_fails "rolled the state back"
+rm -r "$DIR"/node1/var/lib/etcd/kubeadm-backup-etcd-*
+check_writes
+
+for layout in with without; do
+  say "an older copy overwrites node 3, $layout keelson-store; it is rejected, and the node joins again"
+  overwrite_node3
+  replace_node3
+  check_writes
+done
+stop TERM writer
 
 say "without the patches, etcd refuses to start; with them, the node returns"
 stop TERM etcd-2
