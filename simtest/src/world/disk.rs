@@ -84,6 +84,8 @@ struct Control {
     unsynced: Vec<Unsynced>,
     /// Whether a table is there that no manifest names yet.
     making_table: bool,
+    /// Whether the process has written [`LOG_END`].
+    is_log_open: bool,
     /// Operations that failed since the process began.
     failures: u64,
     /// Whether others have filled it.
@@ -124,6 +126,8 @@ impl Unsynced {
 const SECTOR_BYTES: u64 = 512;
 /// Outcomes of a power cut that are searched for a torn frame.
 const TEAR_TRIES: usize = 16;
+/// An open log rereads this file at every maintenance step, and ignores errors. Those reads would absorb the faults aimed at reads.
+const LOG_END: &str = "LOG-END";
 /// Writes to a file that are remembered.
 const WRITES_REMEMBERED: usize = 3;
 /// Reads that are remembered.
@@ -169,6 +173,7 @@ impl Machine {
         control.fail_sync_after = None;
         control.fail_read_after = None;
         control.failures = 0;
+        control.is_log_open = false;
         let seat = Seat {
             control: Arc::clone(&self.control),
             process: control.process,
@@ -532,6 +537,9 @@ impl Handle {
 impl File for Handle {
     fn read_at(&self, offset: u64, buf: &mut [u8]) -> io::Result<()> {
         self.seat.reading()?;
+        if self.name == LOG_END && self.seat.control.lock().is_log_open {
+            return self.file.read_at(offset, buf);
+        }
         if self.seat.fails(|control| &mut control.fail_read_after) {
             return Err(io::Error::other("injected failure of a read"));
         }
@@ -552,6 +560,7 @@ impl File for Handle {
     }
 
     fn write_at(&self, offset: u64, parts: &[IoSlice<'_>]) -> io::Result<()> {
+        self.seat.control.lock().is_log_open |= self.name == LOG_END;
         let mut crc = crc32fast::Hasher::new();
         parts.iter().for_each(|part| crc.update(part));
         let (len, crc) = (parts.iter().map(|part| part.len() as u64).sum::<u64>(), crc.finalize());
