@@ -233,9 +233,9 @@ impl Computer {
         coverage.count_if("rot_refused_by_name", self.rots.iter().any(|rot| reason.contains(&rot.file)));
     }
 
-    /// Cuts its power `after` so many operations. Most frames fit into a sector, so outside tables one cut in three then waits for a longer one.
+    /// Cuts its power `after` so many operations. Most frames fit into a sector, so outside tables one cut in two then waits for a longer one.
     pub(super) fn order_power_cut(&mut self, after: u64, in_table: bool, down_ms: u64) {
-        let in_frame = !in_table && self.dice.apart(after).one_in(3);
+        let in_frame = !in_table && self.dice.apart(after).one_in(2);
         self.disk.order(Ordered { after, in_table, in_frame, cut: Cut::Power, down_ms });
     }
 

@@ -86,6 +86,8 @@ struct Control {
     making_table: bool,
     /// Whether the process has written [`LOG_END`].
     is_log_open: bool,
+    /// Whether the pending power cut has waited for a frame to tear.
+    ended_in_frame: bool,
     /// Operations that failed since the process began.
     failures: u64,
     /// Whether others have filled it.
@@ -210,15 +212,20 @@ impl Machine {
 
     /// The machine loses its power. The process must be unmounted.
     ///
-    /// Only a write that spans sectors can be torn, and most outcomes keep or lose it whole. So two power cuts in three choose an outcome
-    /// with a torn frame, if they find one.
+    /// Only a write that spans sectors can be torn, and most outcomes keep or lose it whole. So a power cut that waited for such a write,
+    /// and two in three of the others, choose an outcome with a torn frame, if they find one.
     pub(super) fn crash(&mut self, seed: u64) -> Damage {
         let unsynced_bytes = self.memory.unsynced_bytes();
         let free = self.memory.free_bytes().unwrap_or(0);
         let unsynced = std::mem::take(&mut self.control.lock().unsynced);
         let is_torn = |image: &MemoryDisk| unsynced.iter().any(|write| write.is_torn_in(image));
         let mut dice = Dice::new(seed);
-        let tries = if !unsynced.iter().any(Unsynced::can_tear) || dice.one_in(3) { 0 } else { TEAR_TRIES };
+        let is_aimed = std::mem::take(&mut self.control.lock().ended_in_frame);
+        let tries = if !unsynced.iter().any(Unsynced::can_tear) || (!is_aimed && dice.one_in(3)) {
+            0
+        } else {
+            TEAR_TRIES
+        };
         let torn = (0..tries).map(|_| self.memory.crash(dice.draw())).find(is_torn);
         self.memory = torn.unwrap_or_else(|| self.memory.crash(seed));
         if self.control.lock().is_full {
@@ -426,6 +433,7 @@ impl Seat {
             return Ok(());
         }
         control.ended = control.cuts.pop_front();
+        control.ended_in_frame = control.ended.is_some_and(|end| end.in_frame);
         let cut = control.ended.map(|end| end.cut);
         drop(control);
         // It says nothing more to anybody.
