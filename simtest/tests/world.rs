@@ -115,9 +115,23 @@ fn three_members_are_one_store() {
             ("leader_changes", 3),
             ("power_cuts_with_unsynced_data", 3),
             ("torn_frames", 1),
-            ("rot_healed", 1),
         ],
     );
+}
+
+#[test]
+fn lasting_rot_is_repaired_from_a_peer() {
+    let fault = Fault::Rot { bits: 8, ms: 6_000, restart: false };
+    let mut plan = Plan {
+        faults: vec![Timed { at_ms: 6_000, member: 1, fault }],
+        calm_ms: 12_000,
+        duration_ms: 12_000,
+        ..Plan::calm(2, 3)
+    };
+    // Only values in sealed segments are repaired one by one.
+    plan.sizes.segment_bytes = 64 << 10;
+    let report = replay(&plan);
+    assert!(report["coverage"]["rot_healed"].as_u64() > Some(0), "{report}");
 }
 
 #[test]
