@@ -36,7 +36,7 @@ contain keys. With [replica sets](../operate/sets.md#monitor), a member exports 
 const ETCD: &str = "\
 ## etcd-compatible metrics
 
-These have etcd's names, types, labels and help texts, so etcd's dashboards and alerts work unchanged.
+These have etcd's names, types, labels and help texts, so etcd's dashboards and alerts work if the job's name contains `etcd`.
 [Compatibility](compatibility.md) lists the etcd metrics that Keelson does not export.
 
 | Metric | Exported |

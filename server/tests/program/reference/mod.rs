@@ -1,6 +1,6 @@
 //! The pages of docs/reference that are generated from the binary: from its `--help` and from its `/metrics`.
 //!
-//! After changing a flag, subcommand or metric, run `UPDATE_GOLDENFILES=1 cargo test -p server --test program reference::`.
+//! After changing a flag, subcommand or metric, run `UPDATE_GOLDENFILES=1 cargo test --test program reference::`.
 
 mod flags;
 mod metrics;
@@ -10,7 +10,7 @@ use std::path::Path;
 
 use crate::common::program::keelson;
 
-const UPDATE: &str = "UPDATE_GOLDENFILES=1 cargo test -p server --test program reference::";
+const UPDATE: &str = "UPDATE_GOLDENFILES=1 cargo test --test program reference::";
 
 /// Compares docs/reference/`name` with `body`, or rewrites it if `UPDATE_GOLDENFILES` is set.
 fn check_page(name: &str, body: &str) {
