@@ -113,7 +113,12 @@ struct Unsynced {
 
 impl Unsynced {
     fn can_tear(&self) -> bool {
-        self.offset % SECTOR_BYTES + self.bytes.len() as u64 > SECTOR_BYTES && self.bytes != self.before
+        // Only changed bytes count: the log pads some short frames with zeros to the end of a page.
+        let pairs = || self.bytes.iter().zip(&self.before);
+        let sector = |at: usize| (self.offset + at as u64) / SECTOR_BYTES;
+        let first = pairs().position(|(new, old)| new != old);
+        let last = pairs().rposition(|(new, old)| new != old);
+        first.map(sector) != last.map(sector)
     }
 
     /// Whether `image` has a part of it, but not all.
