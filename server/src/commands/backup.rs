@@ -64,14 +64,29 @@ pub(super) fn run(words: &[OsString]) -> Result<String, Failure> {
     let mut gone = 0;
     let rate = flags.rate;
     let saved = super::block_on(async {
-        let options = flags.store.store();
-        let client = Client::connect(&options).await?;
+        let mut options = flags.store.store();
+        let mut client = Client::connect(&options).await?;
         if let Some(keep) = flags.keep {
             // Before, too: the disk may be full.
             gone = catalogue.thin(keep as usize).map_err(failed)?;
         }
-        let saved =
-            backup::save_cluster(&client, &options, &mut catalogue, rate, &mut told).await.map_err(failed)?;
+        let saved = loop {
+            match backup::save_cluster(&client, &options, &mut catalogue, rate, &mut told).await {
+                // A member that lags rejects the request, and another may not.
+                Err(BackupError::Store(error)) if error.is_transient() => {
+                    let reason = format!("backup from {} failed: {error}", client.endpoint());
+                    options.endpoints.retain(|endpoint| endpoint != client.endpoint());
+                    if options.endpoints.is_empty() {
+                        return Err(Failure::failed(&format!(
+                            "{reason}; retry, or add other members to --endpoints"
+                        )));
+                    }
+                    eprintln!("keelson: warning: {reason}; trying another endpoint");
+                    client = Client::connect(&options).await?;
+                }
+                result => break result.map_err(failed)?,
+            }
+        };
         report_stored(&client).await;
         Ok::<_, Failure>(saved)
     })??;

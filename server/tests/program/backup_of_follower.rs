@@ -40,6 +40,8 @@ async fn a_follower_with_a_slow_disk_gives_all_acknowledged_writes_or_nothing() 
     put("second key").await;
     expect(backup(), Err("request timed out"));
     lines.find("rejected a snapshot or backup");
+    let both = format!("--endpoints=127.0.0.1:{},127.0.0.1:{}", ports[2][0], ports[0][0]);
+    expect(run(&["backup", &to, &both], &[]), Ok("revisions 1 to 3"));
     syncs.set_delay(Duration::ZERO);
     assert!(snapshot_has("second key").await);
 
