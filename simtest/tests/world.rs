@@ -102,7 +102,7 @@ fn what_failed_once_does_not_fail_again() {
 fn worlds_with_faults_hold_every_guarantee() {
     check_worlds(
         (2..6).map(|seed| shortened(Plan::new(seed, 1))),
-        &[("power_cuts_with_unsynced_data", 4), ("torn_frames", 1), ("kills", 1), ("stops", 1)],
+        &[("power_cuts_with_unsynced_data", 4), ("kills", 1), ("stops", 1)],
     );
 }
 
@@ -117,6 +117,24 @@ fn three_members_are_one_store() {
             ("torn_frames", 1),
         ],
     );
+}
+
+#[test]
+fn repeated_power_cuts_tear_frames() {
+    let cut = |n| Timed {
+        at_ms: 1_000 * n,
+        member: 0,
+        fault: Fault::PowerCut { after: n, in_table: false, down_ms: 50 },
+    };
+    let plan = Plan {
+        faults: (1..=16).map(cut).collect(),
+        calm_ms: 18_000,
+        duration_ms: 18_000,
+        ..Plan::calm(2, 1)
+    };
+    let report = replay(&plan);
+    // About half of the cuts wait for a frame.
+    assert!(report["coverage"]["torn_frames"].as_u64() >= Some(4), "{report}");
 }
 
 #[test]
