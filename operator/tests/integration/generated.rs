@@ -1,5 +1,5 @@
 //! Files that are made of the types: the definitions in the Helm chart, and the list of all fields in docs/. After a change of the types
-//! `UPDATE_GOLDENFILES=1 cargo test --test integration generated` writes them anew.
+//! `UPDATE_GOLDENFILES=1 cargo test --test integration generated` regenerates them.
 
 use std::fmt::Write as _;
 use std::path::Path;

@@ -20,7 +20,7 @@ use crate::replica::{AppliedState, Availability};
 use crate::transport::{Lane, Links};
 use crate::types::{Error, Result};
 
-/// See the module's text.
+/// The parts of a member that it needs to catch up before a copy.
 pub(crate) struct CatchUp<'a> {
     pub(crate) applied: &'a AppliedState,
     pub(crate) availability: &'a Availability,

@@ -545,7 +545,7 @@ fn a_command_asks_a_member_that_has_a_leader() {
         for (endpoints, want, why) in [
             (vec![at(&ports), at(&free)], at(&free), "the first one is cut off"),
             (vec![at(&ports)], at(&ports), "nobody else was named"),
-            (vec![format!("127.0.0.1:{}", port()), at(&ports)], at(&ports), "nobody else answers"),
+            (vec![format!("127.0.0.1:{}", port()), at(&ports)], at(&ports), "the other is down"),
         ] {
             let options = ClientOptions { endpoints, ..ClientOptions::default() };
             assert_eq!(soon(Client::connect(&options)).await.expect("connected").endpoint(), want, "{why}");
