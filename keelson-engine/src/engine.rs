@@ -50,7 +50,8 @@ use crate::values::{Pin, Values};
 pub use checkpoint::CheckpointFile;
 use image::History;
 pub use image::Image;
-use maintenance::{Frozen, Maintenance};
+pub use maintenance::{Erasure, Holder};
+use maintenance::{ErasureProgress, Frozen, Maintenance};
 pub use mend::{LostValue, LostValues, Place};
 use scrub::Scrub;
 pub use scrub::ScrubStep;
@@ -203,6 +204,11 @@ pub struct Engine {
     is_short: AtomicBool,
     /// Counts those who want every byte back.
     savers: Arc<()>,
+    /// Set while an [`Erasure`] lives.
+    erasure: Mutex<Option<ErasureProgress>>,
+    /// Bytes that an erasure has copied out of files that are not released yet. The database size counts them once, or erasure could exceed
+    /// the quota. Only the maintaining thread changes it.
+    copied_bytes: AtomicU64,
     /// Bytes of values that tables point to.
     pointed_to: AtomicU64,
     /// See [`Stats::log_held_bytes`].
@@ -661,7 +667,8 @@ impl Engine {
     pub fn db_size_bytes(&self) -> u64 {
         // What is held may have been given back since it was counted.
         let log = self.log.live_bytes().saturating_sub(self.log_held_bytes());
-        log + self.view().table_bytes() + self.values.runs.bytes()
+        let files = log + self.view().table_bytes() + self.values.runs.bytes();
+        files.saturating_sub(self.copied_bytes.load(Ordering::Relaxed))
     }
 
     /// Remembers what a result says of damage, and passes it on.

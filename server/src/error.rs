@@ -25,7 +25,12 @@ pub fn answer(error: &Error) -> (Code, Cow<'static, str>) {
         Error::ValueProvided => (Code::InvalidArgument, "etcdserver: value is provided"),
         Error::LeaseProvided => (Code::InvalidArgument, "etcdserver: lease is provided"),
         Error::TooManyOps => (Code::InvalidArgument, "etcdserver: too many operations in txn request"),
-        Error::TxnTooLarge => (Code::InvalidArgument, "etcdserver: request is too large"),
+        Error::TxnTooLarge => (
+            Code::InvalidArgument,
+            "etcdserver: request is too large: a transaction that writes may read or delete 100,000 keys by range, and read 64 MiB of \
+             values; split it, or delete the range in a request of its own",
+        ),
+        Error::ResponseTooLarge => return (Code::ResourceExhausted, Cow::Owned(format!("keelson: {error}"))),
         Error::DuplicateKey => (Code::InvalidArgument, "etcdserver: duplicate key given in txn request"),
         Error::UserEmpty => (Code::InvalidArgument, "etcdserver: user name is empty"),
         Error::RoleEmpty => (Code::InvalidArgument, "etcdserver: role name is empty"),

@@ -73,6 +73,18 @@ impl Compressor {
     /// The bytes to store for a key's value; `None` if it is to be stored as it is.
     #[must_use]
     pub fn compress(&self, key: &[u8], value: &[u8]) -> Option<(Vec<u8>, Compression)> {
+        self.compress_for(key, value, |_| true)
+    }
+
+    /// As [`Compressor::compress`], but the value uses and trains a dictionary only if its writer `may_read` all keys under the given
+    /// prefix. Its stored size would otherwise reveal how closely it matches their values.
+    #[must_use]
+    pub fn compress_for(
+        &self,
+        key: &[u8],
+        value: &[u8],
+        may_read: impl FnOnce(&[u8]) -> bool,
+    ) -> Option<(Vec<u8>, Compression)> {
         if !self.options.is_enabled
             || !(VALUE_BYTES_MIN as u64..=Compression::ORIGINAL_LEN_MAX).contains(&(value.len() as u64))
             || looks_random(value)
@@ -80,7 +92,8 @@ impl Compressor {
         {
             return None;
         }
-        let dictionary = self.sample(prefix_of(key), value);
+        let prefix = prefix_of(key);
+        let dictionary = if may_read(prefix) { self.sample(prefix, value) } else { None };
         let frame = compress(value, dictionary.as_deref())?;
         let stats = &mut self.state.lock().stats;
         stats.original_bytes += value.len() as u64;
@@ -120,6 +133,13 @@ impl Compressor {
         };
         let exclusions = self.options.exclusions_of(&prefix);
         samples.train(prefix, exclusions, current.as_deref())
+    }
+
+    /// Discards all samples, so that no later dictionary has fragments of the values written so far.
+    pub fn discard_samples(&self) {
+        let state = &mut *self.state.lock();
+        state.samples.clear();
+        state.sample_bytes = 0;
     }
 
     /// Whether `trained` may become current in a store that keeps the dictionaries `kept`: it follows these options, it supersedes the

@@ -109,6 +109,8 @@ pub(super) fn open(disk: Arc<dyn Disk>, mut options: Options) -> Result<Opened> 
         mended: Mutex::default(),
         flush_asked: AtomicBool::new(false),
         is_short: AtomicBool::new(false),
+        erasure: Mutex::default(),
+        copied_bytes: AtomicU64::new(0),
         savers: Arc::default(),
         sums_wrong: AtomicBool::new(false),
         counters: Counters::default(),

@@ -8,7 +8,7 @@
 //! 3. `index`, `tail`, `state`: what is where, and what is still in memory.
 //! 4. `commit`, `prepare`: writing; `read`, `window`: reading; `survey`, `scan`, `recover`: opening.
 //! 5. `witness`: how far the log is known to reach, told by a file of its own. `reserve`: space for a full disk. `verify`:
-//!    reading all of it. `link`: a second log with the same segments.
+//!    reading all of it. `link`: a second log with the same segments. `erase`: deleting files instead of reusing them.
 //!
 //! HOW A RECORD TRAVELS. [`Log::append`] lays it out at its final place, in memory; it can be read at once.
 //! [`Log::commit_step`] writes and syncs the oldest frame while the next one fills; no lock that appending or
@@ -32,6 +32,7 @@
 
 mod checkpoint;
 mod commit;
+mod erase;
 mod footer;
 mod format;
 mod frame;

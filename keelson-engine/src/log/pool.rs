@@ -32,6 +32,8 @@ pub(super) struct PoolFile {
     pub(super) synced_len: u64,
     /// Whether its name survives a power cut.
     pub(super) name_durable: bool,
+    /// Whether it is known to have never been a segment.
+    pub(super) is_blank: bool,
 }
 
 impl PoolFile {
@@ -50,6 +52,8 @@ struct State {
     begun: Option<KnownFile>,
     /// Files of the wrong size or too many, to be removed.
     condemned: Vec<PoolFile>,
+    /// Whether files that may have old records are condemned.
+    is_erasing: bool,
     next_slot: u32,
     live_segments: usize,
 }
@@ -87,6 +91,7 @@ impl Pool {
         let mut state = self.state.lock();
         let room = self.files_min.max(state.live_segments / 10);
         match len {
+            _ if state.is_erasing && !place.is_blank => state.condemned.push(place),
             Ok(len) if len <= self.segment_bytes && state.free.len() < room && !is_shared => {
                 place.len = len;
                 state.free.push(place);
@@ -101,6 +106,20 @@ impl Pool {
         let mut state = self.state.lock();
         let free = std::mem::take(&mut state.free);
         state.condemned.extend(free);
+    }
+
+    /// Condemns all files that may have old records, now and until [`Pool::resume_reuse`].
+    pub(super) fn stop_reuse(&self) {
+        let state = &mut *self.state.lock();
+        state.is_erasing = true;
+        state.condemned.extend(state.free.extract_if(.., |file| !file.is_blank));
+        let (blank, used) = state.planned.drain(..).partition(|file| file.is_blank);
+        state.planned = blank;
+        state.condemned.extend(used);
+    }
+
+    pub(super) fn resume_reuse(&self) {
+        self.state.lock().is_erasing = false;
     }
 
     /// How many segments are live: sets how many free files are kept.
@@ -149,7 +168,12 @@ impl Pool {
 
     /// A durable record names the file: it may become a segment.
     pub(super) fn plan(&self, file: PoolFile) {
-        self.state.lock().planned.push_back(file);
+        let mut state = self.state.lock();
+        if state.is_erasing && !file.is_blank {
+            state.condemned.push(file)
+        } else {
+            state.planned.push_back(file)
+        }
     }
 
     /// The next file that was planned; it counts as begun from now on.
@@ -195,7 +219,7 @@ impl Pool {
         };
         let name = file_name(slot);
         let file = disk.create(&name).map_err(|error| Error::io(&name, &error))?;
-        Ok(PoolFile { slot, name, file, len: 0, synced_len: 0, name_durable: false })
+        Ok(PoolFile { slot, name, file, len: 0, synced_len: 0, name_durable: false, is_blank: true })
     }
 }
 

@@ -84,6 +84,7 @@ impl Segment {
 
     /// Gives the segment its file, once.
     pub(super) fn bind(&self, place: PoolFile) {
+        let place = PoolFile { is_blank: false, ..place };
         assert!(self.place.set(place).is_ok(), "segment {} has a file already", self.uid);
     }
 

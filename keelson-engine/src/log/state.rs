@@ -353,6 +353,11 @@ impl State {
         live.or_else(|| self.retired.get(&uid)?.upgrade()).ok_or_else(|| missing(uid, u64::from(offset)))
     }
 
+    /// Whether a reader still holds a released segment.
+    pub(super) fn has_retired(&self) -> bool {
+        self.retired.values().any(|segment| segment.strong_count() > 0)
+    }
+
     /// The oldest footer that may be written now.
     pub(super) fn take_footer(&mut self) -> Option<PendingFooter> {
         let due = self.pending_footers.front()?.segment.uid() < self.durable.uid;

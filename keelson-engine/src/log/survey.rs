@@ -164,7 +164,7 @@ fn candidates(disk: &dyn Disk) -> Result<Vec<Candidate>> {
         };
         let frame = page.get(HEADER_PAGE as usize..).and_then(FrameHeader::decode);
         let first_frame = frame.filter(|frame| u64::from(frame.offset) == HEADER_PAGE && frame.flags == 0);
-        let place = PoolFile { slot, name, file, len, synced_len: 0, name_durable: false };
+        let place = PoolFile { slot, name, file, len, synced_len: 0, name_durable: false, is_blank: false };
         files.push(Candidate { place, page, header, first_frame });
     }
     files.sort_by_key(|file| file.place.slot);

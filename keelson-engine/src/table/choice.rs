@@ -83,6 +83,34 @@ pub(crate) fn choose(
         .or_else(|| garbage_job(levels, compacted, table_bytes, is_usable))
 }
 
+/// The next merge towards an index without any version that `compacted` hides, whatever it costs. Tables with only later versions take part
+/// only where they are in the way.
+pub(crate) fn exhaustive(
+    levels: &Levels,
+    compacted: i64,
+    table_bytes: u64,
+    is_usable: &dyn Fn(&Job) -> bool,
+) -> Option<Job> {
+    let job = |level: u8, at: usize| {
+        let row = levels.level(level);
+        match level {
+            _ if row[at].footer().revisions.min > compacted => None,
+            0 => Some(newest_down(levels, table_bytes)),
+            BOTTOM => (row[at].footer().compacted < compacted).then(|| Job::anew(&row[at])),
+            _ => Some(one_down(levels, level, &row[at..row.len().min(at + NEIGHBOURS)])),
+        }
+    };
+    (0..=BOTTOM)
+        .find_map(|level| (0..levels.level(level).len()).filter_map(|at| job(level, at)).find(is_usable))
+}
+
+/// Adjacent `tables` of a row, with those that they overlap in the next row.
+fn one_down(levels: &Levels, level: u8, tables: &[Arc<Table>]) -> Job {
+    let mut rows = vec![tables.to_vec(), meeting(tables, levels.level(level + 1))];
+    rows.retain(|row| !row.is_empty());
+    Job { rows, level: level + 1 }
+}
+
 /// The highest row in use; the lowest if there is none.
 fn highest(levels: &Levels) -> u8 {
     (1..BOTTOM).find(|level| !levels.level(*level).is_empty()).unwrap_or(BOTTOM)
@@ -140,12 +168,8 @@ fn outgrown(levels: &Levels, table_bytes: u64, is_usable: &dyn Fn(&Job) -> bool)
 
 /// The neighbours in the row that have least to rewrite below them for each of their own bytes.
 fn cheapest_down(levels: &Levels, level: u8, is_usable: &dyn Fn(&Job) -> bool) -> Option<Job> {
-    let (row, below) = (levels.level(level), levels.level(level + 1));
-    let job = |tables: &[Arc<Table>]| {
-        let mut rows = vec![tables.to_vec(), meeting(tables, below)];
-        rows.retain(|row| !row.is_empty());
-        Job { rows, level: level + 1 }
-    };
+    let row = levels.level(level);
+    let job = |tables: &[Arc<Table>]| one_down(levels, level, tables);
     let cost = |job: &Job| {
         let all: u64 = job.tables().map(|table| table.record().len).sum();
         all.saturating_mul(1000) / bytes(&job.rows[0]).max(1)

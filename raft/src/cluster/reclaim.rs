@@ -1,17 +1,23 @@
-//! Flushes this member's memtable, and frees its unused space, on request.
+//! Flushes this member's memtable, and defragments it, on request.
+//!
+//! A defragmentation frees unused space and erases compacted values. It succeeds also if some must stay, as etcd's clients expect, and
+//! logs each reason.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
-use engine::Engine;
+use engine::batch::Decoder;
+use engine::{Engine, Holder};
+use tokio::time::Instant;
 
 use super::router::Router;
 use crate::consensus::Group;
-use crate::replica::{AppliedState, Flushes, Leadership};
-use crate::types::{Command, Result};
+use crate::replica::{AppliedState, Flushes, Leadership, ValueCompression};
+use crate::types::{Command, HOME, Result};
 
 /// How long to wait for a flush before it is requested again.
 const FLUSH_WAIT: Duration = Duration::from_millis(200);
-/// How long to wait until all members are known to have the log.
+/// How long to wait until all members are known to have the log, and open reads have ended.
 const FLOOR_WAIT: Duration = Duration::from_secs(2);
 /// Idle steps of the engine's maintenance after which all space is freed that can be.
 const IDLE_STEPS: u64 = 4;
@@ -22,6 +28,7 @@ pub(crate) struct Reclaimer<'a> {
     pub(crate) applied: &'a AppliedState,
     pub(crate) leadership: &'a Leadership,
     pub(crate) flushes: &'a Flushes,
+    pub(crate) compression: &'a ValueCompression,
     pub(crate) home: &'a Group,
     pub(crate) router: &'a Router,
     /// The shard of the calling task.
@@ -29,22 +36,104 @@ pub(crate) struct Reclaimer<'a> {
 }
 
 impl Reclaimer<'_> {
-    /// Frees all unused space, and returns when that is done.
+    /// Frees all unused space and erases compacted values, and returns when that is done. `erased` is the compaction revision up to which
+    /// that has succeeded before.
     ///
     /// # Errors
     /// As [`Reclaimer::flush`].
-    pub(crate) async fn free_space(&self) -> Result<()> {
+    pub(crate) async fn defragment(&self, erased: &mut i64) -> Result<()> {
+        // A follower may not have applied the compaction yet.
+        self.mark().await;
+        let compacted = self.engine.compacted();
+        if compacted == 0 {
+            return self.free_space(|| Some(BTreeSet::new())).await.map(drop);
+        }
+        self.compression.discard_samples();
+        let mut holders = match self.engine.erase() {
+            Ok(erasure) => self.free_space(|| erasure.holders()).await?,
+            Err(engine::Error::Full(_)) => self.free_space(|| Some([Holder::DiskSpace].into())).await?,
+            Err(error) => return Err(error.into()),
+        };
+        if holders.is_empty() || *erased == compacted {
+            holders.clear();
+            *erased = compacted;
+        }
+        self.report(compacted, &holders);
+        Ok(())
+    }
+
+    /// Flushes, and waits until maintenance is idle and `holders` has a result.
+    async fn free_space(&self, holders: impl Fn() -> Option<BTreeSet<Holder>>) -> Result<BTreeSet<Holder>> {
         let _saving = self.engine.save_space();
         let mut idle_steps = self.flushes.idle_steps.subscribe();
         let flushed = self.flush().await?;
+        let deadline = Instant::now() + FLOOR_WAIT;
         if !self.leadership.leads_alone() {
             // The log is purged once all members are known to have it; one that is down is not waited for.
             let mut floor = self.applied.subscribe_log_floor();
-            let _ = tokio::time::timeout(FLOOR_WAIT, floor.wait_for(|floor| *floor >= flushed)).await;
+            let _ = tokio::time::timeout_at(deadline, floor.wait_for(|floor| *floor >= flushed)).await;
         }
-        let start = *idle_steps.borrow_and_update();
-        let _ = idle_steps.wait_for(|steps| *steps >= start + IDLE_STEPS).await;
-        Ok(())
+        let is_final = |holders: &BTreeSet<Holder>| {
+            Instant::now() >= deadline || holders.is_disjoint(&[Holder::Replica, Holder::Reader].into())
+        };
+        loop {
+            let start = *idle_steps.borrow_and_update();
+            let _ = idle_steps.wait_for(|steps| *steps >= start + IDLE_STEPS).await;
+            if let Some(holders) = holders().filter(is_final) {
+                return Ok(holders);
+            }
+        }
+    }
+
+    fn report(&self, compacted: i64, holders: &BTreeSet<Holder>) {
+        const REMAINS: &str = "compacted values may remain after defragmentation";
+        for holder in holders {
+            let reason = match holder {
+                Holder::NewestSegment => {
+                    "there is no leader, so the newest log segment stays; restore the quorum"
+                }
+                Holder::History => {
+                    "the watch history shares log segments with them; compact at the newest revision"
+                }
+                Holder::Replica => "an absent or lagging member needs the log; start or remove that member",
+                Holder::Reader => "a snapshot, scrub or other long read uses their files; wait for its end",
+                Holder::Corruption => "a corrupt file cannot be rewritten; see `keelson check`",
+                Holder::DiskSpace => "the disk has no room to rewrite files; free space on it",
+                _ => "a file is in use",
+            };
+            let is_in_log = matches!(holder, Holder::History | Holder::Replica);
+            let written_since = is_in_log.then(|| self.log_start()).flatten();
+            tracing::warn!(compacted, reason, written_since, "{REMAINS}");
+        }
+        let dictionaries = self.engine.dictionaries();
+        let prefixes =
+            BTreeSet::from_iter(dictionaries.iter().map(|kept| String::from_utf8_lossy(kept.prefix())));
+        if !prefixes.is_empty() {
+            let reason = "compression dictionaries in use hold fragments of the values under their prefixes";
+            tracing::warn!(compacted, reason, ?prefixes, "{REMAINS}");
+        } else if holders.is_empty() {
+            tracing::info!(compacted, "defragmentation erased all compacted values");
+        }
+    }
+
+    /// When the first batch in the oldest segment was proposed.
+    fn log_start(&self) -> Option<String> {
+        let log = self.engine.log();
+        let (_, first, last) = *log.sealed().first()?.groups.iter().find(|(group, ..)| *group == HOME)?;
+        let entries = log.entries(HOME, first, last + 1, 64 << 10).ok()?;
+        let ms = entries.into_iter().find_map(|entry| Decoder::new(entry.body).ok())?.header().wall_time_ms;
+        // An import writes no time, and the format ends with the year 9999.
+        let time = (1..1 << 47).contains(&ms).then(|| std::time::UNIX_EPOCH + Duration::from_millis(ms))?;
+        Some(humantime::format_rfc3339_seconds(time).to_string())
+    }
+
+    /// Appends an entry and waits until it is applied here, if there is a leader.
+    async fn mark(&self) {
+        if self.home.status().leader != 0
+            && let Err(error) = self.router.submit(Command::Mark, self.shard).await
+        {
+            tracing::debug!(%error, "failed to append a log entry before a flush");
+        }
     }
 
     /// Writes all applied entries to the tables, which needs no other member, and returns the raft index of the last. If there is a
@@ -56,11 +145,7 @@ impl Reclaimer<'_> {
         let mut flushed = self.flushes.flushed.subscribe();
         self.engine.end_early();
         // The next segment starts with an entry.
-        if self.home.status().leader != 0
-            && let Err(error) = self.router.submit(Command::Mark, self.shard).await
-        {
-            tracing::debug!(%error, "failed to roll over the log segment");
-        }
+        self.mark().await;
         let applied = self.applied.index();
         while *flushed.borrow_and_update() < applied {
             // This has no effect until a flush in progress has ended.

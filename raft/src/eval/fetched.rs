@@ -9,6 +9,7 @@ use bytes::Bytes;
 use engine::KeyRange;
 use parking_lot::Mutex;
 
+use super::allowance::Allowance;
 use super::view::{Row, RowValue, View};
 use crate::types::Result;
 use crate::types::sets::SentRow;
@@ -46,12 +47,22 @@ pub(crate) struct Fetched {
     /// The key of each [`RowValue::Elsewhere`].
     slots: Vec<(When, Bytes)>,
     needs: Mutex<Needs>,
+    /// For the values of ranges. A sort or a compare keeps here also those that are in no response.
+    allowance: Mutex<Allowance>,
 }
 
 impl Fetched {
-    pub(crate) fn new(revision: i64) -> Fetched {
+    pub(crate) fn new(revision: i64, value_bytes_max: usize) -> Fetched {
         let (keys, counts, rows, slots, needs) = Default::default();
-        Fetched { revision, keys, counts, rows, slots, needs }
+        Fetched {
+            revision,
+            keys,
+            counts,
+            rows,
+            slots,
+            needs,
+            allowance: Mutex::new(Allowance::new(value_bytes_max)),
+        }
     }
 
     /// What the reads since the last call have lacked; `None` if their results are valid.
@@ -130,6 +141,11 @@ impl View for Fetched {
             RowValue::Memory(bytes) => Ok(bytes.clone()),
             RowValue::Elsewhere { slot, .. } => {
                 let (when, key) = &self.slots[*slot];
+                let is_charged = self.keys.get(when).is_some_and(|keys| keys.contains_key(key))
+                    || self.needs.lock().keys.get(when).is_some_and(|keys| keys.contains(key));
+                if !is_charged {
+                    self.allowance.lock().charge([value.len()])?;
+                }
                 self.key(*when, key).map_or(Ok(Bytes::new()), |row| self.load(&row.value))
             }
             RowValue::Stored(_) => unreachable!("no fetched row points into the engine"),

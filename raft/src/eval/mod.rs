@@ -2,7 +2,7 @@
 //!
 //! * `view`: what a read sees: the engine, and on top of it what is in flight.
 //! * `fetched`: a view of rows from other replica sets.
-//! * `range`: etcd's Range on a view.
+//! * `range`: etcd's Range on a view. `allowance`: the limit on a response's size.
 //! * `check`: what is wrong with a request whatever the state.
 //! * `permit`: whether who asks may do it.
 //! * `write`: Put, DeleteRange and Txn on a view: the ops to log and the answer.
@@ -10,6 +10,7 @@
 //!
 //! All are plain functions: no task, no clock, no lock. The evaluators in `leader` call them for writes, the store for reads.
 
+mod allowance;
 mod attached;
 mod check;
 mod fetched;
@@ -20,6 +21,7 @@ mod touched;
 mod view;
 mod write;
 
+pub(crate) use allowance::Allowance;
 pub(crate) use attached::attached_keys;
 pub(crate) use check::{check_delete_range, check_put, check_range, check_range_stream, check_txn};
 pub(crate) use fetched::{Fetched, Need, Needs};

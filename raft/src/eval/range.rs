@@ -8,9 +8,13 @@
 use bytes::Bytes;
 use engine::KeyRange;
 
+use super::allowance::Allowance;
 use super::view::{Row, View};
 use crate::types::request::{KeyValue, Range, RangeAnswer, SortOrder, SortTarget};
 use crate::types::{Error, Result};
+
+/// Bytes of rows that a sort by value reads at a time.
+const SORT_STEP_BYTES: usize = 4 << 20;
 
 /// The interval that `key` and `range_end` mean in etcd's API.
 pub(crate) fn key_range(key: &Bytes, range_end: &Bytes) -> KeyRange {
@@ -39,15 +43,20 @@ pub(crate) fn read_revision(asked: i64, current: i64, compacted: i64) -> Result<
 /// Answers `request` on `view`; a newest revision asked for is the view's.
 ///
 /// # Errors
-/// [`Error::FutureRevision`], [`Error::Compacted`], [`Error::Storage`].
-pub(crate) fn range(view: &impl View, request: &Range, compacted: i64) -> Result<RangeAnswer> {
+/// [`Error::FutureRevision`], [`Error::Compacted`], [`Error::Storage`]; that of [`Allowance::charge`].
+pub(crate) fn range(
+    view: &impl View,
+    request: &Range,
+    compacted: i64,
+    allowance: &mut Allowance,
+) -> Result<RangeAnswer> {
     let revision = read_revision(request.revision, view.revision(), compacted)?;
     let keys = key_range(&request.key, &request.range_end);
     if request.range_end.is_empty() && !request.count_only {
         // One key: the count is what the read finds.
         let rows: Vec<Row> = view.get(&request.key, revision)?.into_iter().collect();
         let count = rows.len() as i64;
-        return Ok(RangeAnswer { kvs: shape(view, request, rows)?.0, more: false, count });
+        return Ok(RangeAnswer { kvs: shape(view, request, rows, allowance)?.0, more: false, count });
     }
     let count = view.count(&keys, revision)?;
     if request.count_only {
@@ -55,7 +64,7 @@ pub(crate) fn range(view: &impl View, request: &Range, compacted: i64) -> Result
     }
     let mut rows = Vec::new();
     view.rows(&keys, revision, rows_to_read(request), &mut rows)?;
-    let (kvs, more) = shape(view, request, rows)?;
+    let (kvs, more) = shape(view, request, rows, allowance)?;
     Ok(RangeAnswer { kvs, more, count })
 }
 
@@ -105,11 +114,17 @@ pub(crate) fn rows_to_read(request: &Range) -> usize {
 }
 
 /// Filters, sorts, cuts, and loads the values of what is left; whether rows were cut off.
-fn shape(view: &impl View, request: &Range, mut rows: Vec<Row>) -> Result<(Vec<KeyValue>, bool)> {
+fn shape(
+    view: &impl View,
+    request: &Range,
+    mut rows: Vec<Row>,
+    allowance: &mut Allowance,
+) -> Result<(Vec<KeyValue>, bool)> {
     let filter = RowFilter::of(request);
     if !filter.is_open() {
         rows.retain(|row| filter.passes(row));
     }
+    let more = rows.len() > request.rows_max();
     let descending = request.sort_order == SortOrder::Descend;
     match request.sort_target {
         SortTarget::Key if descending => rows.reverse(),
@@ -118,23 +133,44 @@ fn shape(view: &impl View, request: &Range, mut rows: Vec<Row>) -> Result<(Vec<K
         SortTarget::Version => sort(&mut rows, descending, |row| row.version),
         SortTarget::Create => sort(&mut rows, descending, |row| row.create),
         SortTarget::Mod => sort(&mut rows, descending, |row| row.modified),
-        SortTarget::Value => {
-            let mut pairs = Vec::new();
-            view.pairs(rows, false, &mut pairs)?;
-            pairs.sort_by(|a, b| if descending { b.value.cmp(&a.value) } else { a.value.cmp(&b.value) });
-            let more = pairs.len() > request.rows_max();
-            pairs.truncate(request.rows_max());
-            if request.keys_only {
-                pairs.iter_mut().for_each(|pair| pair.value = Bytes::new());
-            }
-            return Ok((pairs, more));
-        }
+        SortTarget::Value => return Ok((first_by_value(view, request, rows, allowance)?, more)),
     }
-    let more = rows.len() > request.rows_max();
     rows.truncate(request.rows_max());
-    let mut pairs = Vec::new();
-    view.pairs(rows, request.keys_only, &mut pairs)?;
-    Ok((pairs, more))
+    Ok((allowance.load(view, rows, request.keys_only)?, more))
+}
+
+/// The rows within the limit, in the order of their values. Memory holds only those and one step's rows.
+fn first_by_value(
+    view: &impl View,
+    request: &Range,
+    rows: Vec<Row>,
+    allowance: &mut Allowance,
+) -> Result<Vec<KeyValue>> {
+    let size = |pair: &KeyValue| pair.key.len() + pair.value.len();
+    let descending = request.sort_order == SortOrder::Descend;
+    let mut rows = rows.into_iter();
+    let mut pairs = allowance.clone().load(view, rows.by_ref().take(request.rows_max()).collect(), false)?;
+    loop {
+        pairs.sort_by(|a, b| if descending { b.value.cmp(&a.value) } else { a.value.cmp(&b.value) });
+        pairs.truncate(request.rows_max());
+        allowance.clone().charge(pairs.iter().map(size))?;
+        let (mut step, mut bytes) = (Vec::new(), 0);
+        while bytes < SORT_STEP_BYTES
+            && let Some(row) = rows.next()
+        {
+            bytes += row.size();
+            step.push(row);
+        }
+        if step.is_empty() {
+            break;
+        }
+        view.pairs(step, false, &mut pairs)?;
+    }
+    if request.keys_only {
+        pairs.iter_mut().for_each(|pair| pair.value = Bytes::new());
+    }
+    allowance.charge(pairs.iter().map(size))?;
+    Ok(pairs)
 }
 
 fn sort(rows: &mut [Row], descending: bool, by: impl Fn(&Row) -> i64) {

@@ -41,6 +41,11 @@ impl Row {
         }
     }
 
+    /// Bytes of its key and its original value.
+    pub(crate) fn size(&self) -> usize {
+        self.key.len() + self.value.len()
+    }
+
     fn with(self, value: Bytes) -> KeyValue {
         KeyValue {
             key: self.key,

@@ -12,6 +12,7 @@ use bytes::Bytes;
 use engine::KeyRange;
 use engine::batch::{Change, Op};
 
+use super::allowance::Allowance;
 use super::overlay::{Layered, Overlay};
 use super::range::{key_range, range};
 use super::view::{Row, RowValue, View};
@@ -44,6 +45,8 @@ pub(crate) struct Context<'a> {
     pub(crate) lease_exists: &'a dyn Fn(i64) -> bool,
     /// Whether others wait meanwhile, so that a transaction may not look at very much.
     pub(crate) holds_up: bool,
+    /// Original bytes of the rows in a response at most.
+    pub(crate) response_bytes_max: usize,
 }
 
 /// Evaluates `write` on `view`; what it writes gets the revision after the view's.
@@ -51,7 +54,7 @@ pub(crate) struct Context<'a> {
 /// # Errors
 /// Those of [`Error`] that depend on state.
 pub(crate) fn evaluate(view: &impl View, write: &Write, context: &Context<'_>) -> Result<Outcome> {
-    let mut run = Run { view, context, own: Overlay::default(), ops: Vec::new(), rows: Vec::new() };
+    let mut run = Run::new(view, context);
     let answer = match write {
         Write::Put(put) => TxnOpAnswer::Put(run.put(put)?),
         Write::DeleteRange(delete) => TxnOpAnswer::DeleteRange(run.delete_range(delete)?),
@@ -65,7 +68,7 @@ fn evaluate_txn(view: &impl View, txn: &Txn, context: &Context<'_>) -> Result<Ou
     let left = Left { rows: Cell::new(rows), bytes: Cell::new(bytes) };
     // Nothing else looks at a key twice.
     let view = &OfTxn { view, last: RefCell::default(), left };
-    let mut run = Run { view, context, own: Overlay::default(), ops: Vec::new(), rows: Vec::new() };
+    let mut run = Run::new(view, context);
     let path = choose(view, txn)?;
     check_path(view, txn, &path, context)?;
     let answer = TxnOpAnswer::Txn(run.txn(txn, &path)?);
@@ -76,8 +79,13 @@ fn evaluate_txn(view: &impl View, txn: &Txn, context: &Context<'_>) -> Result<Ou
 ///
 /// # Errors
 /// Those of [`Error`] that depend on state.
-pub(crate) fn evaluate_read_only(view: &impl View, txn: &Txn, compacted: i64) -> Result<TxnAnswer> {
-    let context = Context { compacted, lease_exists: &|_| false, holds_up: false };
+pub(crate) fn evaluate_read_only(
+    view: &impl View,
+    txn: &Txn,
+    compacted: i64,
+    response_bytes_max: usize,
+) -> Result<TxnAnswer> {
+    let context = Context { compacted, lease_exists: &|_| false, holds_up: false, response_bytes_max };
     let outcome = evaluate_txn(view, txn, &context)?;
     assert!(outcome.ops.is_empty(), "a read-only transaction wrote");
     let TxnOpAnswer::Txn(answer) = outcome.answer else { unreachable!("a transaction answers as one") };
@@ -298,9 +306,15 @@ struct Run<'a, V> {
     own: Overlay,
     ops: Vec<Op>,
     rows: Vec<Option<Row>>,
+    allowance: Allowance,
 }
 
-impl<V: View> Run<'_, V> {
+impl<'a, V: View> Run<'a, V> {
+    fn new(view: &'a V, context: &'a Context<'a>) -> Self {
+        let allowance = Allowance::new(context.response_bytes_max);
+        Run { view, context, own: Overlay::default(), ops: Vec::new(), rows: Vec::new(), allowance }
+    }
+
     /// The revision of its writes.
     fn own_revision(&self) -> i64 {
         self.view.revision() + 1
@@ -369,6 +383,9 @@ impl<V: View> Run<'_, V> {
             Layered::new(self.view, &self.own, now).rows(&keys, now, usize::MAX, &mut rows)?;
         }
         let mut answer = DeleteRangeAnswer { deleted: rows.len() as i64, prev_kvs: Vec::new() };
+        if delete.prev_kv {
+            self.allowance.charge(rows.iter().map(Row::size))?;
+        }
         for row in rows {
             if delete.prev_kv {
                 answer.prev_kvs.push(self.view.pair(&row)?);
@@ -385,7 +402,7 @@ impl<V: View> Run<'_, V> {
             let one = match op {
                 TxnOp::Range(request) => {
                     let layered = Layered::new(self.view, &self.own, self.revision());
-                    TxnOpAnswer::Range(range(&layered, request, self.context.compacted)?)
+                    TxnOpAnswer::Range(range(&layered, request, self.context.compacted, &mut self.allowance)?)
                 }
                 TxnOp::Put(put) => TxnOpAnswer::Put(self.put(put)?),
                 TxnOp::DeleteRange(delete) => TxnOpAnswer::DeleteRange(self.delete_range(delete)?),

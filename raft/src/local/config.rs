@@ -72,6 +72,13 @@ impl StoreConfig {
         self.election_ms.saturating_mul(2).saturating_add(5000)
     }
 
+    /// Original bytes of the rows in a response that is built in memory: what etcd could store under the same quota and send in one gRPC
+    /// message, but at least what a transaction that writes may read.
+    pub(crate) fn response_bytes_max(&self) -> usize {
+        let quota = usize::try_from(self.quota_bytes).ok().filter(|quota| *quota > 0);
+        quota.unwrap_or(usize::MAX).clamp(64 << 20, 2 << 30)
+    }
+
     /// The shortest time to live that a lease gets, seconds: one and a half election timeouts, as in etcd.
     #[must_use]
     pub fn min_lease_ttl_seconds(&self) -> i64 {

@@ -29,7 +29,7 @@ impl Remote {
         'newest: loop {
             // The state may be a moment ahead of the index.
             let (compacted, revision) = (self.applied.compacted(), self.engine.revision());
-            let mut view = Fetched::new(revision);
+            let mut view = Fetched::new(revision, self.response_bytes_max);
             loop {
                 let result = read(&view, compacted.min(revision));
                 let Some(needs) = view.take_needs() else {

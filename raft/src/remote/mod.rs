@@ -38,6 +38,8 @@ pub(crate) struct Remote {
     pub(crate) election: Duration,
     /// How long a set may fail to respond before the error names it. Shorter than a request may take, and by default than etcdctl waits.
     pub(crate) patience: Duration,
+    /// See [`StoreConfig::response_bytes_max`].
+    pub(crate) response_bytes_max: usize,
     /// The member of each set that responded last.
     holders: Mutex<BTreeMap<SetId, u64>>,
     /// The member that is taken to lead each group.
@@ -58,6 +60,7 @@ impl Remote {
             member: config.member.id,
             election: Duration::from_millis(config.election_ms),
             patience: Duration::from_millis(config.request_ms() * 3 / 5),
+            response_bytes_max: config.response_bytes_max(),
             holders: Mutex::default(),
             leaders: Mutex::default(),
         }

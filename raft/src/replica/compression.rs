@@ -9,7 +9,9 @@ use engine::compression::{CompressionOptions, Compressor, Trained};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
+use super::auth::Published;
 use crate::state::Dictionaries;
+use crate::types::auth::Caller;
 use crate::types::{Error, FormatVersion, Result};
 
 /// Trained dictionaries that wait to be proposed, at most. Training pauses meanwhile.
@@ -36,10 +38,20 @@ impl ValueCompression {
         }
     }
 
-    /// Appends a transaction to a batch.
-    pub(crate) fn encode(&self, batch: &mut Encoder, ops: &[Op]) {
+    /// Appends a transaction to a batch. The rows of a move have no `caller`.
+    pub(crate) fn encode(&self, batch: &mut Encoder, ops: &[Op], auth: &Published, caller: Option<&Caller>) {
         let is_allowed = self.is_allowed.load(Ordering::Acquire);
-        batch.compressed_txn(ops, |key, value| is_allowed.then(|| self.compressor.compress(key, value))?);
+        batch.compressed_txn(ops, |key, value| {
+            let may_read =
+                |prefix: &[u8]| !auth.is_enabled() || auth.read().writer_may_read(caller, key, prefix);
+            is_allowed.then(|| self.compressor.compress_for(key, value, may_read))?
+        });
+    }
+
+    /// Keeps the values written so far out of dictionaries that are not proposed yet.
+    pub(crate) fn discard_samples(&self) {
+        self.compressor.discard_samples();
+        self.trained.lock().clear();
     }
 
     pub(crate) fn set_cluster_version(&self, version: FormatVersion) {

@@ -1,6 +1,8 @@
 //! The progress of the engine's background maintenance.
 
-use tokio::sync::watch;
+use std::sync::Arc;
+
+use tokio::sync::{Mutex, watch};
 
 /// See the module's text.
 #[derive(Debug)]
@@ -9,10 +11,16 @@ pub(crate) struct Flushes {
     pub(crate) flushed: watch::Sender<u64>,
     /// How many steps of maintenance found nothing to do.
     pub(crate) idle_steps: watch::Sender<u64>,
+    /// The compaction revision up to which values are known to be erased. Locked during a defragmentation.
+    pub(crate) erased: Arc<Mutex<i64>>,
 }
 
 impl Flushes {
     pub(crate) fn new(flushed: u64) -> Self {
-        Flushes { flushed: watch::Sender::new(flushed), idle_steps: watch::Sender::new(0) }
+        Flushes {
+            flushed: watch::Sender::new(flushed),
+            idle_steps: watch::Sender::new(0),
+            erased: Arc::default(),
+        }
     }
 }

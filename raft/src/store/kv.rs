@@ -7,7 +7,7 @@ use engine::{Engine, Space};
 use super::Store;
 use crate::admission::{Pacer, Profile, Turn};
 use crate::eval::{
-    EngineView, View, check_delete_range, check_put, check_range, check_range_stream, check_txn,
+    Allowance, EngineView, View, check_delete_range, check_put, check_range, check_range_stream, check_txn,
     comes_in_pieces, evaluate_read_only, key_range, range, read_revision, rows_to_read,
 };
 use crate::read::{RangePieces, RangeRead};
@@ -24,7 +24,7 @@ impl Store {
     /// Reads keys. Reads the disk for values that are not recent.
     ///
     /// # Errors
-    /// [`Error::EmptyKey`], [`Error::FutureRevision`], [`Error::Compacted`], and if leadership cannot be
+    /// [`Error::EmptyKey`], [`Error::FutureRevision`], [`Error::Compacted`], [`Error::ResponseTooLarge`], and if leadership cannot be
     /// confirmed [`Error::NoLeader`].
     pub async fn range(&self, request: Range) -> Result<At<RangeAnswer>> {
         check_range(&request)?;
@@ -33,19 +33,20 @@ impl Store {
         let turn = turn(pacer).await;
         Counters::add(&self.parts.counters.ranges, 1);
         let (engine, check) = (&self.parts.engine, || self.check_read(&request.key, &request.range_end));
-        let own =
-            || read_newest(engine, |view| check().and_then(|()| range(view, &request, engine.compacted())));
+        let allowance = || Allowance::new(self.parts.remote.response_bytes_max);
+        let own = || {
+            read_newest(engine, |view| {
+                check().and_then(|()| range(view, &request, engine.compacted(), &mut allowance()))
+            })
+        };
         if let Some(result) = self.parts.applied.read_undivided(own) {
-            return result;
+            return result.map_err(oversized);
         }
         drop(turn);
+        let read =
+            |view: &_, compacted| check().and_then(|()| range(view, &request, compacted, &mut allowance()));
         // Boxed, so that the future of a read on the fast path stays small.
-        Box::pin(
-            self.parts
-                .remote
-                .evaluate(|view, compacted| check().and_then(|()| range(view, &request, compacted))),
-        )
-        .await
+        Box::pin(self.parts.remote.evaluate(read)).await.map_err(oversized)
     }
 
     /// Opens a range that may be too large for one response.
@@ -192,11 +193,11 @@ impl Store {
     /// Deletes keys.
     ///
     /// # Errors
-    /// [`Error::EmptyKey`]; [`Error::LeaderChanged`] if the outcome is unknown.
+    /// [`Error::EmptyKey`], [`Error::ResponseTooLarge`]; [`Error::LeaderChanged`] if the outcome is unknown.
     pub async fn delete_range(&self, delete: DeleteRange) -> Result<At<DeleteRangeAnswer>> {
         check_delete_range(&delete)?;
         let wanted = |answer| if let TxnOpAnswer::DeleteRange(answer) = answer { Some(answer) } else { None };
-        self.write(Write::DeleteRange(delete), wanted).await
+        self.write(Write::DeleteRange(delete), wanted).await.map_err(oversized)
     }
 
     /// Runs a transaction.
@@ -215,22 +216,19 @@ impl Store {
         let turn = turn(pacer).await;
         // Not the engine's, which is 0 also if there was no compaction. The engine itself reports a later one.
         let compacted = self.parts.applied.compacted();
-        let check = || self.check_txn_read(&txn);
+        let (check, bytes_max) = (|| self.check_txn_read(&txn), self.parts.remote.response_bytes_max);
         let own = || {
             read_newest(&self.parts.engine, |view| {
-                check().and_then(|()| evaluate_read_only(view, &txn, compacted))
+                check().and_then(|()| evaluate_read_only(view, &txn, compacted, bytes_max))
             })
         };
         if let Some(result) = self.parts.applied.read_undivided(own) {
-            return result;
+            return result.map_err(oversized);
         }
         drop(turn);
-        Box::pin(
-            self.parts
-                .remote
-                .evaluate(|view, compacted| check().and_then(|()| evaluate_read_only(view, &txn, compacted))),
-        )
-        .await
+        let read =
+            |view: &_, compacted| check().and_then(|()| evaluate_read_only(view, &txn, compacted, bytes_max));
+        Box::pin(self.parts.remote.evaluate(read)).await.map_err(oversized)
     }
 
     /// Ends the history before `revision`; reads below it fail from the moment this returns.
@@ -268,6 +266,11 @@ impl Store {
         let answer = wanted(answer).expect("an operation answers in its own kind");
         Ok(At { revision, answer })
     }
+}
+
+/// For a request that is no writing transaction: only its response can be too large.
+fn oversized(error: Error) -> Error {
+    if error == Error::TxnTooLarge { Error::ResponseTooLarge } else { error }
 }
 
 /// Waits for the turn of a read that runs in one step, unless it is a point read.

@@ -30,14 +30,19 @@ impl Store {
         self.change_alarm(Command::AlarmClear(alarm)).await
     }
 
-    /// Frees all unused space of this member, and returns when that is done. Costs a flush, and rewrites the live data in files that are
-    /// mostly dead. Without a leader little is freed.
+    /// Frees all unused space of this member and erases its compacted values, and returns when that is done. Rewrites the index and the
+    /// live data of every file with dead data. Values that must stay are reported in the log. Once started, it outlives this call.
     ///
     /// # Errors
     /// [`crate::Error::Storage`] if the store has ended.
     pub async fn defragment(&self) -> Result<()> {
         self.check_root()?;
-        self.reclaimer().free_space().await
+        let (store, mut erased) = (self.clone(), self.parts.flushes.erased.clone().lock_owned().await);
+        // etcdctl gives up after 5 s.
+        let task = tokio::spawn(async move {
+            store.parts.lifecycle.run(store.reclaimer().defragment(&mut erased)).await
+        });
+        task.await.ok().flatten().unwrap_or(Err(crate::types::Error::Stopped))
     }
 
     /// Writes all that this member has applied to its tables, and ends the log's segment. A checkpoint of the engine then has all of it,
@@ -109,12 +114,13 @@ impl Store {
     }
 
     fn reclaimer(&self) -> Reclaimer<'_> {
-        let Parts { engine, applied, leadership, flushes, router, .. } = &*self.parts;
+        let Parts { engine, applied, leadership, flushes, compression, router, .. } = &*self.parts;
         Reclaimer {
             engine,
             applied,
             leadership,
             flushes,
+            compression,
             home: self.home(),
             router,
             shard: self.shard.number,

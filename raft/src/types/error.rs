@@ -255,6 +255,14 @@ pub enum Error {
     /// A change of sets or moves does not fit the state; see the text.
     #[error("{0}")]
     SetChange(String),
+
+    // Never sent to another member. Nothing was done.
+    /// The keys and original values that a request needs in memory exceed the quota.
+    #[error(
+        "response is too large: its uncompressed keys and values exceed --quota-backend-bytes or 2 GiB; use a limit, a smaller range, or \
+         a Range in key order, and delete without prev_kv"
+    )]
+    ResponseTooLarge,
 }
 
 impl From<engine::Error> for Error {

@@ -26,6 +26,8 @@ pub(super) enum Large {
     Logged(LargeChange),
     /// A revision that its sources give in pages, and which changes the watcher filters out.
     Paged { revision: i64, no_put: bool, no_delete: bool },
+    /// A revision whose changes are in memory, but not their previous values.
+    Previous { revision: i64 },
 }
 
 /// The events of one large revision for one watcher, in order; read as they are asked for.
@@ -54,6 +56,14 @@ impl EventPieces {
         EventPieces { sources, change, range, prev_kv, next: None, pages: None, read: VecDeque::new() }
     }
 
+    /// The events of `changes`, which all have this `revision`, with their previous values.
+    pub(super) fn with_previous(sources: Arc<Sources>, revision: i64, changes: VecDeque<KeyChange>) -> Self {
+        EventPieces {
+            read: changes,
+            ..Self::new(sources, Large::Previous { revision }, KeyRange::all(), true)
+        }
+    }
+
     /// The next events, of about `bytes_max` bytes of keys and values; `None` after the last. Between steps other tasks have
     /// their turn.
     ///
@@ -62,7 +72,10 @@ impl EventPieces {
     pub async fn next(&mut self, bytes_max: usize) -> Result<Option<Vec<Event>>> {
         let events = self.look(bytes_max).await?;
         let count = events.as_ref().map_or(0, Vec::len);
-        Counters::add(&self.sources.counters.events, count as u64);
+        // Changes in memory were counted when they were queued.
+        if !matches!(self.change, Large::Previous { .. }) {
+            Counters::add(&self.sources.counters.events, count as u64);
+        }
         Ok(events)
     }
 
@@ -110,6 +123,7 @@ impl EventPieces {
     /// Returns `false` if all was read before.
     async fn read_on(&mut self) -> Result<bool> {
         match self.change {
+            Large::Previous { .. } => return Ok(false),
             Large::Logged(ref change) => {
                 let index = self.next.unwrap_or(change.entries.start);
                 if index == change.entries.end {
@@ -146,7 +160,9 @@ impl EventPieces {
 impl Large {
     pub(super) fn revision(&self) -> i64 {
         match self {
-            Large::Logged(LargeChange { revision, .. }) | Large::Paged { revision, .. } => *revision,
+            Large::Logged(LargeChange { revision, .. })
+            | Large::Paged { revision, .. }
+            | Large::Previous { revision } => *revision,
         }
     }
 }

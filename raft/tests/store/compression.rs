@@ -6,6 +6,7 @@ use std::time::Duration;
 use engine::check::Damage;
 use engine::disk::{Disk, MemoryDisk};
 use engine::{CompressionOptions, Space};
+use raft::auth::{Access, AuthChange, Permission};
 use raft::request::Range;
 use raft::{Archive, Division, FormatVersion, Identity, Store};
 
@@ -14,20 +15,20 @@ use crate::harness::division::{spread, three, watch_all};
 use crate::harness::{Server, bytes, config, delete, next, put, small};
 use crate::sets::{grow, move_range, start, unstarted, until};
 
-fn options() -> CompressionOptions {
+pub(crate) fn options() -> CompressionOptions {
     let mut options = CompressionOptions::enabled();
     options.training_bytes = 8 << 10;
     options
 }
 
 /// 700 letters, of which all values share 600.
-fn value(number: usize) -> String {
+pub(crate) fn value(number: usize) -> String {
     let letter =
         |seed: usize| char::from(b'a' + (crc32fast::hash(format!("{}", seed * seed).as_bytes()) % 16) as u8);
     (0..600).chain((0..100).map(|at| 1000 + number * 100 + at)).map(letter).collect()
 }
 
-async fn compressing(mut cluster: Cluster) -> Cluster {
+pub(crate) async fn compressing(mut cluster: Cluster) -> Cluster {
     cluster.compression = options();
     cluster.compare_ms = 5_000;
     let cluster = start(cluster).await;
@@ -52,7 +53,7 @@ fn dictionary_of(store: &Store, key: &str) -> Option<u32> {
 }
 
 /// Puts the keys `PREFIX/000` to `PREFIX/099`, with pauses in which a dictionary can be trained.
-async fn write(server: &Server, prefix: &str) {
+pub(crate) async fn write(server: &Server, prefix: &str) {
     for number in 0..100 {
         server.put(&format!("{prefix}/{number:03}"), &value(number)).await;
         tokio::time::sleep(Duration::from_millis(20)).await;
@@ -284,4 +285,57 @@ async fn a_restore_compresses_alike_on_every_founder() {
     assert_readable(&server.store, "b").await;
     assert_eq!(["b/040", "b/099"].map(|key| dictionary_of(&server.store, key)), [Some(1); 2]);
     assert_watched(&mut watch_all(&server, revision - 9), 90..100).await;
+}
+
+/// User `tenant` has the keys `PREFIX/t...`, and `owner` all of `PREFIX/`.
+async fn enable_auth(store: &Store, prefix: &str) {
+    for (name, key, end) in [("root", "/", "0"), ("owner", "/", "0"), ("tenant", "/t", "/u")] {
+        let (key, range_end) = (bytes(&format!("{prefix}{key}")), bytes(&format!("{prefix}{end}")));
+        let permission = Permission { access: Access::ReadWrite, key, range_end };
+        for change in [
+            AuthChange::AddUser { name: name.into(), password: None },
+            AuthChange::AddRole { name: name.into() },
+            AuthChange::GrantPermission { role: name.into(), permission },
+            AuthChange::GrantRole { user: name.into(), role: name.into() },
+        ] {
+            store.auth_change(change).await.expect("it applies");
+        }
+    }
+    store.auth_change(AuthChange::Enable).await.expect("there is a root");
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_a_user_that_may_read_a_whole_prefix_uses_or_trains_its_dictionary() {
+    for division in [Division::default(), three()] {
+        let cluster = compressing(Cluster::divided(1, &division)).await;
+        let store = cluster.store(1);
+        enable_auth(store, "b").await;
+        let user = |name: &str| store.asked_by(store.certified(name.to_owned()));
+        for number in 0..40 {
+            user("tenant").put(put("b/t", &value(number))).await.unwrap();
+            tokio::time::sleep(Duration::from_millis(20)).await;
+        }
+        assert_eq!(dictionaries(store), [0; 0], "the tenant's values train none");
+        write(cluster.server(1), "b").await;
+        for (name, want) in [("root", 1), ("owner", 1), ("tenant", 0)] {
+            user(name).put(put("b/t", &value(7))).await.unwrap();
+            assert_eq!(dictionary_of(store, "b/t"), Some(want), "{name}");
+        }
+
+        // A restore does not know the writers.
+        store.flush().await.unwrap();
+        let archive =
+            Archive::open(Arc::new(cluster.disks[0].crash(0)), small()).unwrap().compressing(options());
+        let disk = MemoryDisk::new();
+        archive
+            .restore(archive.revision(), (Arc::new(disk.clone()), small(), config().identity), &mut || ())
+            .unwrap();
+        let restored = Server::open_with(
+            &disk,
+            small(),
+            raft::StoreConfig { identity: Identity::load(&disk).unwrap().unwrap(), ..config() },
+        )
+        .await;
+        assert_eq!(["b/099", "b/t"].map(|key| dictionary_of(&restored.store, key)), [Some(1), Some(0)]);
+    }
 }

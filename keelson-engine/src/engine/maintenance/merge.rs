@@ -7,7 +7,7 @@ use std::sync::atomic::Ordering;
 use super::super::{Engine, Work};
 use super::flush::rows;
 use super::reclaim::{Marks, occupied};
-use super::{Maintenance, commit};
+use super::{Maintenance, commit, erase};
 use crate::error::{Error, Result};
 use crate::manifest::Edit;
 use crate::space::{Bounds, victims};
@@ -74,7 +74,10 @@ fn end(
         compacted,
         ..Edit::default()
     };
-    commit(engine, maintenance, &edit, &[])?;
+    let copied = if engine.erasure.lock().is_some() { moved.bytes } else { 0 };
+    let before = engine.copied_bytes.fetch_add(copied, Ordering::Relaxed);
+    commit(engine, maintenance, &edit, &[])
+        .inspect_err(|_| engine.copied_bytes.store(before, Ordering::Relaxed))?;
     let counters = &engine.counters;
     counters.merges.fetch_add(1, Ordering::Relaxed);
     counters.merged_bytes.fetch_add(edit.added.iter().map(|table| table.len).sum(), Ordering::Relaxed);
@@ -116,7 +119,7 @@ fn descend(engine: &Engine, maintenance: &mut Maintenance, job: &Job) -> Result<
 /// What is to be merged next, for the index's sake or to empty files of values.
 fn next_job(engine: &Engine, maintenance: &mut Maintenance) -> Result<Option<Job>> {
     let marks = Marks::now(engine, maintenance);
-    if maintenance.contented.as_ref() == Some(&marks) {
+    if maintenance.contented.as_ref() == Some(&marks) && engine.erasure.lock().is_none() {
         return Ok(None);
     }
     let levels = engine.view().tables.clone();
@@ -128,6 +131,10 @@ fn next_job(engine: &Engine, maintenance: &mut Maintenance) -> Result<Option<Job
     if let Some(job) = emptying_job(&levels, &maintenance.victims, &is_usable) {
         return Ok(Some(job));
     }
+    engine.copied_bytes.store(0, Ordering::Relaxed);
+    if let Some(job) = erase::next_job(engine, maintenance, &is_usable) {
+        return Ok(Some(job));
+    }
     let free = engine.disk.free_bytes().map_err(|source| Error::io("data directory", &source))?;
     let segment_bytes = u64::from(engine.options.log.segment_bytes);
     let has_runs = |table: &&Arc<Table>| table.footer().files.keys().any(|file| file.as_run().is_some());
@@ -137,7 +144,11 @@ fn next_job(engine: &Engine, maintenance: &mut Maintenance) -> Result<Option<Job
         run_bytes: segment_bytes,
         tables: levels.iter().filter(has_runs).count() as u64,
     };
-    let chosen = victims(&occupied(engine, maintenance, &levels), bounds);
+    let files = occupied(engine, maintenance, &levels);
+    let mut chosen = victims(&files, bounds);
+    if chosen.is_empty() {
+        chosen = erase::victims(engine, &files, bounds.moved_max)?;
+    }
     let job = emptying_job(&levels, &chosen, &is_usable);
     maintenance.victims = Arc::new(chosen);
     if job.is_none() {

@@ -1,6 +1,6 @@
 //! Background work: flush, merge, move, reclaim, prepare; one bounded step at a time.
 //!
-//! READING ORDER: `dictionaries`, `flush`, `merge` (which also moves values out of files to be emptied), `reclaim`.
+//! READING ORDER: `dictionaries`, `flush`, `merge` (which also moves values out of files to be emptied), `reclaim`, `erase`.
 //!
 //! A step does the first of these that is due:
 //! 1. hand back segments and runs that nothing needs: an edit without them, then the files;
@@ -19,6 +19,7 @@
 //! cannot: the rest goes on.
 
 mod dictionaries;
+mod erase;
 mod flush;
 mod merge;
 mod reclaim;
@@ -39,6 +40,8 @@ use crate::table::merging::{Merge, Output};
 use crate::table::reader::Table;
 use crate::table::writer::TableRecord;
 use crate::types::FileId;
+pub(super) use erase::Progress as ErasureProgress;
+pub use erase::{Erasure, Holder};
 pub(super) use flush::Frozen;
 use merge::TableMerge;
 use reclaim::Marks;
@@ -164,7 +167,9 @@ fn work(engine: &Engine, maintenance: &mut Maintenance, budget: u64) -> Result<W
         return Ok(Work::More);
     }
     // Nothing else waits for a file that cannot be removed.
-    removed.map(|()| Work::Idle)
+    removed?;
+    erase::report(engine, maintenance)?;
+    Ok(Work::Idle)
 }
 
 fn tables_step(engine: &Engine, maintenance: &mut Maintenance, budget: u64) -> Result<Option<Work>> {

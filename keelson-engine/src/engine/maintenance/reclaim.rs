@@ -70,7 +70,7 @@ impl Marks {
     }
 
     /// Whether this node needs it: to start, or for watches.
-    fn need_here(&self, segment: &SegmentInfo) -> bool {
+    pub(super) fn need_here(&self, segment: &SegmentInfo) -> bool {
         segment.groups.iter().any(|(group, _, last)| {
             let marks = self.groups.get(group).copied().unwrap_or_default();
             *last > marks.flushed || *last >= marks.history
@@ -78,7 +78,7 @@ impl Marks {
     }
 
     /// Whether it has entries that another node may lack.
-    fn may_be_lacked(&self, segment: &SegmentInfo) -> bool {
+    pub(super) fn may_be_lacked(&self, segment: &SegmentInfo) -> bool {
         segment.groups.iter().any(|(group, _, last)| {
             let marks = self.groups.get(group).copied().unwrap_or_default();
             *last > marks.purged || *last >= marks.images
@@ -163,8 +163,13 @@ pub(super) fn step(engine: &Engine, maintenance: &mut Maintenance) -> Result<boo
     };
     maintenance.manifest.commit(&edit)?;
     engine.values.dictionaries.drop_all(&dropped.iter().map(|record| record.id).collect::<Vec<_>>());
+    let value_file_bytes =
+        || engine.log.sealed().iter().map(|segment| segment.bytes).sum::<u64>() + engine.values.runs.bytes();
+    let before = value_file_bytes();
     engine.log.release(&segments)?;
     maintenance.retired_runs.extend(engine.values.runs.give_up(&edit.removed_runs));
+    let (copied, freed) = (&engine.copied_bytes, before.saturating_sub(value_file_bytes()));
+    copied.store(copied.load(Ordering::Relaxed).saturating_sub(freed), Ordering::Relaxed);
     engine.counters.segments_released.fetch_add(segments.len() as u64, Ordering::Relaxed);
     Ok(true)
 }

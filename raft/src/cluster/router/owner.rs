@@ -115,7 +115,12 @@ impl Router {
             Permit { auth: &applied.auth().read(), caller, engine }.write(write)?;
         }
         let lease_exists = |id| applied.lease(id).is_some();
-        let context = |compacted| Context { compacted, lease_exists: &lease_exists, holds_up: true };
+        let context = |compacted| Context {
+            compacted,
+            lease_exists: &lease_exists,
+            holds_up: true,
+            response_bytes_max: self.io.remote.response_bytes_max,
+        };
         let own = applied.read_undivided(|| {
             let view = EngineView::latest(engine);
             evaluate(&view, write, &context(applied.compacted()))

@@ -143,8 +143,13 @@ impl GroupEvaluator {
     }
 
     /// Sends the group's log floor to the home leader, which replicates it.
-    fn report_log_floor(&self) {
-        let useful = *self.io.progress.flushed.borrow();
+    fn report_log_floor(&mut self) {
+        // The home floor also rises when another member flushes on request. That member can then purge this log too.
+        let home_floor = self.io.applied.log_floor(crate::types::HOME);
+        if self.floor_wanted.0 < home_floor {
+            self.floor_wanted = (home_floor, self.io.progress.numbered.borrow().0.index);
+        }
+        let useful = self.floor_wanted.1.max(*self.io.progress.flushed.borrow());
         if let Some(index) = self.io.retention.next_floor(&self.group, useful) {
             self.io.to_home.send(Command::GroupLogFloor { group: self.group.id(), index });
         }

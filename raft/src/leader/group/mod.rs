@@ -82,6 +82,8 @@ struct GroupEvaluator {
     outdone_checks: u32,
     /// When this member last reported that it is out of space.
     reported_shortage: Option<Instant>,
+    /// The home group's log floor, and the index up to which this log had revisions when that was first seen.
+    floor_wanted: (u64, u64),
 }
 
 /// A batch without revisions.
@@ -122,6 +124,7 @@ pub(crate) async fn run_group_evaluator(
         blocked: Vec::new(),
         outdone_checks: 0,
         reported_shortage: None,
+        floor_wanted: (0, 0),
     };
     tokio::select! {
         biased;

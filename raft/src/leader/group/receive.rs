@@ -31,7 +31,8 @@ impl GroupEvaluator {
         if !rows.is_empty() {
             let modified = rows.iter().map(|row| row.modified).collect();
             encoder.note(&Note::Set(SetNote::Rows { txn, modified }).encode());
-            self.io.compression.encode(&mut encoder, &rows.into_iter().map(put).collect::<Vec<_>>());
+            let ops: Vec<Op> = rows.into_iter().map(put).collect();
+            self.io.compression.encode(&mut encoder, &ops, self.io.applied.auth(), None);
         }
         Ok(Some(encoder))
     }

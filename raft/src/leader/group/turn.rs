@@ -15,6 +15,7 @@ use crate::leader::terms::BATCH_BYTES;
 use crate::replica::Unnumbered;
 use crate::state::{Latches, Note, Order};
 use crate::types::Error;
+use crate::types::auth::Caller;
 use crate::types::request::At;
 use crate::types::{Command, Lock, Reply, Request, Response, Result, Settled};
 
@@ -86,7 +87,7 @@ impl GroupEvaluator {
             }
             let Some(reply) = reply else { continue };
             match self.evaluate(&caller, &write, &touched, fill) {
-                Ok(Verdict::Propose(ops, response)) => self.add(&mut batch, ops, reply, response),
+                Ok(Verdict::Propose(ops, response)) => self.add(&mut batch, &caller, ops, reply, response),
                 Ok(Verdict::Redirect(answer)) => {
                     let result = Ok(At { revision: self.io.engine.revision(), answer });
                     self.responses.push((reply, Settled { result, confirm: None }));
@@ -127,8 +128,15 @@ impl GroupEvaluator {
         Header { fence_term: term, fence_gen: generation, seq, s0_seen, lease_time_ms: 0, wall_time_ms: 0 }
     }
 
-    fn add(&mut self, batch: &mut GroupBatch, ops: Vec<Op>, reply: Reply, response: Response) {
-        self.io.compression.encode(&mut batch.encoder, &ops);
+    fn add(
+        &mut self,
+        batch: &mut GroupBatch,
+        caller: &Caller,
+        ops: Vec<Op>,
+        reply: Reply,
+        response: Response,
+    ) {
+        self.io.compression.encode(&mut batch.encoder, &ops, self.io.applied.auth(), Some(caller));
         for Op { key, .. } in ops {
             self.changing.take_key(&key);
             batch.keys.push(key);

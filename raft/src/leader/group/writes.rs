@@ -58,7 +58,12 @@ impl GroupEvaluator {
             return at_home;
         }
         // A lease that is open and not locked exists.
-        let context = Context { compacted: self.visible.compacted, lease_exists: &|_| true, holds_up: true };
+        let context = Context {
+            compacted: self.visible.compacted,
+            lease_exists: &|_| true,
+            holds_up: true,
+            response_bytes_max: self.io.config.response_bytes_max(),
+        };
         // The read reports the error.
         let Ok(Outcome { ops, answer, .. }) = evaluate(&view, write, &context) else { return as_read };
         let has_lease =

@@ -88,7 +88,8 @@ impl HomeEvaluator {
         {
             // Batches in flight may change the same keys.
             self.propose_and_drain(batch).await?;
-            self.large = Some(LargeDeletion::new(keys, reply, Some(number)).with(&self.fetches.current));
+            let large = LargeDeletion::new(keys, reply, Some(number), self.io.config.response_bytes_max());
+            self.large = Some(large.with(&self.fetches.current));
             return Ok(());
         }
         self.end_across(number, batch);
@@ -103,7 +104,7 @@ impl HomeEvaluator {
                 // Permissions may have changed while it waited.
                 self.authorize(&caller, &command)
                     .and_then(|()| self.admit(&caller, &command, self.io.admission.fill(), &mut notes))
-                    .and_then(|()| self.evaluate(command, batch, &mut notes))
+                    .and_then(|()| self.evaluate(&caller, command, batch, &mut notes))
             };
             for (group, leases) in opens.into_iter().filter(|_| matches!(evaluated, Ok((_, true)))) {
                 self.open_leases_for(group, &leases, &mut notes);

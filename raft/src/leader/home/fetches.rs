@@ -64,7 +64,7 @@ impl HomeEvaluator {
                 // A view stays in use if the last other set is removed meanwhile.
                 if self.sets.is_divided() || matches!(supply, Supply::View(_)) =>
             {
-                let new = || Supply::View(Box::new(Fetched::new(self.io.engine.revision())));
+                let new = || Supply::View(Box::new(Fetched::new(self.io.engine.revision(), remote.response_bytes_max)));
                 self.fetches.current = if matches!(supply, Supply::Nothing) { new() } else { supply };
                 let is_large = self.large_deletion_of(&command).is_some();
                 let needs = |fetches: &Fetches| fetches.view().and_then(Fetched::take_needs);

@@ -18,7 +18,7 @@ use engine::{Direction, KeyRange, Space};
 
 use super::HomeEvaluator;
 use super::fetches::{Arrival, Rows, Supply};
-use crate::eval::{EngineView, Layered, Touched, View, after, key_range, lone_deletion};
+use crate::eval::{Allowance, EngineView, Layered, Row, Touched, View, after, key_range, lone_deletion};
 use crate::leader::terms::{BATCH_BYTES, Evaluator};
 use crate::remote::Page;
 use crate::state::{Note, attachments};
@@ -61,6 +61,8 @@ pub(super) struct LargeDeletion {
     /// Where the keys, or their attachments, are that no part has yet.
     rest: KeyRange,
     answer: DeleteRangeAnswer,
+    /// For the previous values in the response.
+    allowance: Allowance,
     reply: Option<Reply>,
     /// The first key in its parts and the last.
     bounds: (Bytes, Bytes),
@@ -83,13 +85,19 @@ struct FetchedKeys {
 }
 
 impl LargeDeletion {
-    pub(super) fn new(keys: Keys, reply: Option<Reply>, across: Option<u64>) -> Self {
+    pub(super) fn new(
+        keys: Keys,
+        reply: Option<Reply>,
+        across: Option<u64>,
+        response_bytes_max: usize,
+    ) -> Self {
         let rest = match &keys {
             Keys::Range { keys, .. } => keys.clone(),
             Keys::OfLease(id) => attachments(*id),
         };
         let (answer, bounds) = Default::default();
-        LargeDeletion { keys, rest, answer, reply, bounds, seq: 0, across, fetched: None }
+        let allowance = Allowance::new(response_bytes_max);
+        LargeDeletion { keys, rest, answer, allowance, reply, bounds, seq: 0, across, fetched: None }
     }
 
     /// Takes its keys from where its transaction got them.
@@ -156,6 +164,7 @@ impl LargeDeletion {
             let old_lease = if let Keys::OfLease(id) = self.keys { id } else { row.lease };
             ops.push(Op { key: row.key.clone(), old_lease, change: Change::Delete });
             if matches!(self.keys, Keys::Range { prev_kv: true, .. }) {
+                self.allowance.charge([row.key.len() + row.value.len()])?;
                 self.answer.prev_kvs.push(row.into());
             }
         }
@@ -179,7 +188,9 @@ impl LargeDeletion {
                 Keys::Range { prev_kv, .. } => {
                     let (key, lease) = (meta.key.clone(), meta.lease);
                     if prev_kv {
-                        self.answer.prev_kvs.push(view.pair(&meta.into())?);
+                        let row = Row::from(meta);
+                        self.allowance.charge([row.size()])?;
+                        self.answer.prev_kvs.push(view.pair(&row)?);
                     }
                     (key, lease)
                 }
@@ -301,7 +312,7 @@ impl HomeEvaluator {
         self.retry_blocked().await
     }
 
-    /// The keys cannot be read. A new fence makes nothing of the parts that there are.
+    /// The keys cannot be read, or the response is too large. A new fence makes nothing of the parts that there are.
     async fn give_up(&mut self, large: LargeDeletion, error: Error) -> Result<()> {
         self.drain().await?;
         if let Some(number) = large.across {

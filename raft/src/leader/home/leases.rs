@@ -128,7 +128,7 @@ impl HomeEvaluator {
             Counters::add(&self.io.counters.leases_expired, 1);
             if let Some(keys) = self.large_deletion_of(&Command::LeaseRevoke(id)) {
                 self.propose_and_drain(&mut batch).await?;
-                self.large = Some(LargeDeletion::new(keys, None, None));
+                self.large = Some(LargeDeletion::new(keys, None, None, 0));
                 return Ok(());
             }
             self.revoke_lease(id, &mut batch)?;

@@ -7,6 +7,7 @@ use crate::leader::admission::Fill;
 use crate::leader::inbox::{Queued, is_abandoned};
 use crate::leader::terms::BATCH_BYTES;
 use crate::state::Note;
+use crate::types::auth::Caller;
 use crate::types::{Command, Error, Internal, Reply, Request, Response, Result};
 
 impl HomeEvaluator {
@@ -81,7 +82,7 @@ impl HomeEvaluator {
             } else {
                 // Batches in flight may change the same keys.
                 self.propose_and_drain(batch).await?;
-                self.large = Some(LargeDeletion::new(keys, reply, None));
+                self.large = Some(LargeDeletion::new(keys, reply, None, self.io.config.response_bytes_max()));
             }
             return Ok(());
         }
@@ -105,9 +106,9 @@ impl HomeEvaluator {
                     self.blocked.push((Command::Write(write).by(caller).into(), reply));
                     return Ok(());
                 }
-                outcome => outcome.and_then(|outcome| self.add_write(outcome, batch)),
+                outcome => outcome.and_then(|outcome| self.add_write(&caller, outcome, batch)),
             },
-            (Ok(()), command) => self.evaluate(command, batch, &mut notes),
+            (Ok(()), command) => self.evaluate(&caller, command, batch, &mut notes),
         };
         self.record(batch, evaluated, &notes, reply);
         Ok(())
@@ -116,6 +117,7 @@ impl HomeEvaluator {
     /// Evaluates a command that is admitted and need not wait.
     pub(super) fn evaluate(
         &mut self,
+        caller: &Caller,
         command: Command,
         batch: &mut Building,
         notes: &mut Vec<Note>,
@@ -123,7 +125,7 @@ impl HomeEvaluator {
         let done = |()| Response::Done;
         let response = match command {
             Command::Write(write) => {
-                return self.outcome(&write).and_then(|outcome| self.add_write(outcome, batch));
+                return self.outcome(&write).and_then(|outcome| self.add_write(caller, outcome, batch));
             }
             Command::LeaseRevoke(id) => return self.revoke_lease(id, batch).map(|()| (Response::Done, true)),
             Command::LeaseGrant(grant) => self.grant_lease(grant, batch, notes),

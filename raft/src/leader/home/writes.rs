@@ -6,6 +6,7 @@ use super::HomeEvaluator;
 use super::batch::Building;
 use crate::eval::Overlay;
 use crate::eval::{Context, EngineView, Layered, Outcome, evaluate};
+use crate::types::auth::Caller;
 use crate::types::sets::FIRST_SET;
 use crate::types::{Response, Result, Write};
 
@@ -13,7 +14,12 @@ impl HomeEvaluator {
     /// Evaluates a write on the newest state, without any effect.
     pub(super) fn outcome(&self, write: &Write) -> Result<Outcome> {
         let lease_exists = |id| self.leases.get(id).is_some();
-        let context = Context { compacted: self.compacted, lease_exists: &lease_exists, holds_up: true };
+        let context = Context {
+            compacted: self.compacted,
+            lease_exists: &lease_exists,
+            holds_up: true,
+            response_bytes_max: self.io.config.response_bytes_max(),
+        };
         if let Some(fetched) = self.fetches.view() {
             // No batch in flight changes a key that is locked.
             return evaluate(&Layered::new(fetched, &Overlay::default(), self.revision), write, &context);
@@ -32,7 +38,12 @@ impl HomeEvaluator {
     ///
     /// # Errors
     /// [`crate::Error::NoSpace`] if it exceeds a hard quota.
-    pub(super) fn add_write(&mut self, outcome: Outcome, batch: &mut Building) -> Result<(Response, bool)> {
+    pub(super) fn add_write(
+        &mut self,
+        caller: &Caller,
+        outcome: Outcome,
+        batch: &mut Building,
+    ) -> Result<(Response, bool)> {
         let Outcome { ops, rows, answer } = outcome;
         if ops.is_empty() {
             return Ok((Response::Op(answer), false));
@@ -52,7 +63,7 @@ impl HomeEvaluator {
             )?;
         }
         self.revision += 1;
-        self.io.compression.encode(&mut batch.encoder, &ops);
+        self.io.compression.encode(&mut batch.encoder, &ops, self.io.applied.auth(), Some(caller));
         for (op, row) in ops.into_iter().zip(rows) {
             batch.attaches |= row.as_ref().map_or(0, |row| row.lease) != op.old_lease;
             self.overlay.put(&op.key, self.revision, row);

@@ -32,11 +32,29 @@ impl Auth {
             return Err(if is_old { Error::AuthRevisionOld } else { Error::PermissionDenied });
         };
         self.check_age(user, revision)?;
-        let permissions = || user.roles.iter().filter_map(|role| self.roles.get(role)).flatten();
-        if user.is_root() || user.reach.covers(permissions, access, key, range_end) {
-            return Ok(());
+        if self.grants(user, access, key, range_end) { Ok(()) } else { Err(Error::PermissionDenied) }
+    }
+
+    /// Whether the writer of `key` may read all keys under `prefix`. Without a `caller`, every user that may write `key` counts.
+    pub(crate) fn writer_may_read(&self, caller: Option<&Caller>, key: &[u8], prefix: &[u8]) -> bool {
+        if !self.is_enabled() {
+            return true;
         }
-        Err(Error::PermissionDenied)
+        // No key is empty, and etcd spells "no end" as a zero byte.
+        let start = if prefix.is_empty() { &[0] } else { prefix };
+        let end = engine::KeyRange::prefix(prefix).end;
+        let end = end.as_deref().unwrap_or(&[0]);
+        match caller {
+            Some(caller) => self.check_keys(caller, Access::Read, start, end).is_ok(),
+            None => self.users.values().all(|user| {
+                !self.grants(user, Access::Write, key, b"") || self.grants(user, Access::Read, start, end)
+            }),
+        }
+    }
+
+    fn grants(&self, user: &User, access: Access, key: &[u8], range_end: &[u8]) -> bool {
+        let permissions = || user.roles.iter().filter_map(|role| self.roles.get(role)).flatten();
+        user.is_root() || user.reach.covers(permissions, access, key, range_end)
     }
 
     /// Whether `caller` may do everything.

@@ -7,7 +7,7 @@ use engine::batch::Op;
 use engine::compression::{Compression, CompressionOptions, Compressor};
 
 use super::Import;
-use crate::state::{DictionaryNote, Effects};
+use crate::state::{Auth, DictionaryNote, Effects};
 use crate::types::FormatVersion;
 
 impl Import {
@@ -20,7 +20,7 @@ impl Import {
 
     /// The bytes to store for a value that is in no batch; `None` if it is stored as it is.
     pub(super) fn compress(&mut self, key: &[u8], value: &[u8]) -> Option<(Vec<u8>, Compression)> {
-        let compressed = self.compressor.compress(key, value)?;
+        let compressed = compress(&self.compressor, &self.stored.home.auth, key, value)?;
         // Another release of zstd may give other bytes, which members would take for divergence.
         self.checksum.update(&compressed.0);
         Some(compressed)
@@ -28,7 +28,8 @@ impl Import {
 
     /// Appends a transaction to the batch.
     pub(super) fn encode(&mut self, ops: &[Op]) {
-        self.batch.compressed_txn(ops, |key, value| self.compressor.compress(key, value));
+        self.batch
+            .compressed_txn(ops, |key, value| compress(&self.compressor, &self.stored.home.auth, key, value));
     }
 
     /// Makes a new dictionary current, if one is due.
@@ -56,4 +57,13 @@ impl Import {
             self.identity.require_format(FormatVersion::V3);
         }
     }
+}
+
+fn compress(
+    compressor: &Compressor,
+    auth: &Auth,
+    key: &[u8],
+    value: &[u8],
+) -> Option<(Vec<u8>, Compression)> {
+    compressor.compress_for(key, value, |prefix| auth.writer_may_read(None, key, prefix))
 }

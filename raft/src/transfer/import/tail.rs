@@ -187,7 +187,12 @@ impl ImportTail {
         let below = EngineView::latest(&self.import.engine);
         let view = Layered::new(&below, &self.overlay, self.revision);
         let lease_exists = |id| self.leases.contains(&id);
-        let context = Context { compacted: self.compacted, lease_exists: &lease_exists, holds_up: false };
+        let context = Context {
+            compacted: self.compacted,
+            lease_exists: &lease_exists,
+            holds_up: false,
+            response_bytes_max: usize::MAX,
+        };
         let outcome = evaluate(&view, write, &context)?;
         drop(below);
         if outcome.ops.is_empty() {

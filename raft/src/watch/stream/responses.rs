@@ -1,5 +1,6 @@
 //! Turns queued changes into responses: their size, fragments, and previous values.
 
+use std::collections::VecDeque;
 use std::sync::Arc;
 
 use super::WatchStream;
@@ -14,6 +15,8 @@ use crate::watch::sources::before;
 
 /// Keys and values of an answer, bytes, after which it ends with the revision that it is at.
 pub(super) const ANSWER_BYTES: usize = 32 * 1024;
+/// Bytes of a response after which its further previous values are read as it is sent.
+const PREVIOUS_BYTES_MAX: usize = 4 << 20;
 /// What fragments may exceed the request limit by, bytes, as etcd's.
 const FRAGMENT_OVERHEAD: usize = 512 * 1024;
 /// Upper bound of the encoded size of a fragment without its events, bytes: the header, the watch id and the flag.
@@ -101,10 +104,17 @@ impl WatchStream {
         let mut filling = Filling::new(manner.fragment.then_some(self.fragment_bytes()));
         let is_shared = !manner.prev_kv && changes.batch.encodings.are_wanted();
         let (mut own, mut bytes) = (Vec::new(), 0);
-        let mut end = None;
+        let (mut end, mut deferred) = (None, VecDeque::new());
         for change in changes.to_tell() {
             let mut size = change.event_size();
-            if !is_shared {
+            if manner.prev_kv
+                && !manner.fragment
+                && filling.bytes > PREVIOUS_BYTES_MAX
+                && filling.last == Some(change.revision)
+                && change.revision > manner.compacted
+            {
+                deferred.push_back(change.clone());
+            } else if !is_shared {
                 // A change that is told with the next answer is read again for it.
                 let previous = match self.previous(change, manner) {
                     Err(Error::Compacted) => {
@@ -118,7 +128,7 @@ impl WatchStream {
             }
             end = filling.add(change.revision, size);
             if end.is_some() {
-                own.truncate(filling.count);
+                own.truncate(filling.count - deferred.len());
                 break;
             }
             bytes += change.size();
@@ -139,7 +149,9 @@ impl WatchStream {
         if end.is_some() {
             self.hub.lock().streams.get_mut(&self.id).expect("an open stream").put_back(changes);
         }
-        Ok(Some(WatchAnswer { watch_id, revision, fragment, events, ..WatchAnswer::default() }))
+        let rest = (deferred.front().map(|change| change.revision))
+            .map(|revision| EventPieces::with_previous(Arc::clone(&self.hub.sources), revision, deferred));
+        Ok(Some(WatchAnswer { watch_id, revision, fragment, events, rest, ..WatchAnswer::default() }))
     }
 
     /// One step towards the next answer with a large change. All of it is one answer, of which what does not fit into a piece is

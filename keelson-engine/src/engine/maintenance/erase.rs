@@ -1,0 +1,165 @@
+//! Erasure: maintenance that leaves no compacted value in any file, however little space that frees.
+//!
+//! 1. The newest segment ends. Segment files that were ever used are deleted instead of reused.
+//! 2. Once the compaction revision is flushed, every table with a version up to it is merged into the lowest level. That drops inline
+//!    values, and all pointers to compacted ones.
+//! 3. The live values move out of every older segment, and out of every run with a dead byte.
+//!
+//! It ends under any load, because each step has a fixed bound: a revision, a segment and a run. Files are deleted, never overwritten:
+//! a checkpoint may have a link to them. A segment that is still needed as log stays, and its [`Holder`] is reported.
+
+use std::collections::BTreeSet;
+
+use super::super::Engine;
+use super::Maintenance;
+use super::reclaim::Marks;
+use crate::error::{Error, Result};
+use crate::space::Occupied;
+use crate::table::choice::{Job, exhaustive};
+use crate::types::FileId;
+
+/// Maintenance erases compacted values until this is dropped.
+#[derive(Debug)]
+pub struct Erasure<'a>(&'a Engine);
+
+/// A reason why compacted values may remain in a file.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[non_exhaustive]
+pub enum Holder {
+    /// No record has been appended since the erasure began, so the newest segment stays.
+    NewestSegment,
+    /// A segment also has entries from the history floor on, or entries that are not flushed.
+    History,
+    /// A segment has entries that are not purged, or that an [`crate::Image`] needs.
+    Replica,
+    /// An open read uses a file.
+    Reader,
+    /// A file cannot be read, so it cannot be rewritten.
+    Corruption,
+    /// The disk has no room to rewrite files.
+    DiskSpace,
+}
+
+/// The bounds of an erasure, and its result so far.
+#[derive(Debug, Clone)]
+pub(in super::super) struct Progress {
+    compacted: i64,
+    /// Later segments have only later revisions, in files that were never used.
+    last_segment: u32,
+    /// Runs from this uid on were written after step 2. `None` until then.
+    first_clean_run: Option<u64>,
+    /// As of the last idle step.
+    pub(in super::super) holders: Option<BTreeSet<Holder>>,
+}
+
+impl Engine {
+    /// Starts to erase the values that are compacted now. The owner then appends a record, flushes, purges the log, and runs
+    /// maintenance until it is idle. This rewrites the index and up to all live values.
+    ///
+    /// # Errors
+    /// [`Error::Full`] if the disk has no room for it, [`Error::Io`] if that is unknown.
+    ///
+    /// # Panics
+    /// If another erasure is running.
+    pub fn erase(&self) -> Result<Erasure<'_>> {
+        if spare_bytes(self)?.is_none() {
+            return Err(Error::Full("data directory".to_owned()));
+        }
+        let mut progress = self.erasure.lock();
+        assert!(progress.is_none(), "two erasures at once");
+        let (compacted, last_segment) = (self.compacted(), self.log.stop_reuse());
+        *progress = Some(Progress { compacted, last_segment, first_clean_run: None, holders: None });
+        Ok(Erasure(self))
+    }
+}
+
+impl Erasure<'_> {
+    /// Why compacted values remained when maintenance was last idle; `None` if there was more to do.
+    #[must_use]
+    pub fn holders(&self) -> Option<BTreeSet<Holder>> {
+        self.0.erasure.lock().as_ref()?.holders.clone()
+    }
+}
+
+impl Drop for Erasure<'_> {
+    fn drop(&mut self) {
+        *self.0.erasure.lock() = None;
+        self.0.log.resume_reuse();
+    }
+}
+
+/// The next merge of step 2, if an erasure is running.
+pub(super) fn next_job(
+    engine: &Engine,
+    maintenance: &Maintenance,
+    is_usable: &dyn Fn(&Job) -> bool,
+) -> Option<Job> {
+    let mut progress = engine.erasure.lock();
+    let progress = progress.as_mut().filter(|progress| progress.first_clean_run.is_none())?;
+    if maintenance.manifest.state().applied.revision < progress.compacted || engine.is_short_of_space() {
+        return None;
+    }
+    let job = exhaustive(&engine.view().tables, progress.compacted, engine.options.table_bytes, is_usable);
+    if job.is_none() {
+        progress.first_clean_run = Some(maintenance.next_uid);
+    }
+    job
+}
+
+/// The next files to empty in step 3: at least one, and beyond that `moved_max` live bytes at most.
+pub(super) fn victims(engine: &Engine, files: &[Occupied], moved_max: u64) -> Result<BTreeSet<FileId>> {
+    let progress = engine.erasure.lock().clone().filter(|progress| progress.first_clean_run.is_some());
+    let Some(progress) = progress else { return Ok(BTreeSet::new()) };
+    let Some(spare) = spare_bytes(engine)? else { return Ok(BTreeSet::new()) };
+    let mut moved = 0;
+    let fits = |file: &&Occupied| {
+        moved += file.live;
+        moved == file.live || moved <= moved_max.min(spare)
+    };
+    Ok(files.iter().filter(|file| progress.must_empty(file)).take_while(fits).map(|file| file.file).collect())
+}
+
+/// At an idle step: makes the deletions durable, and records what is left.
+pub(super) fn report(engine: &Engine, maintenance: &Maintenance) -> Result<()> {
+    let Some(progress) = engine.erasure.lock().clone() else { return Ok(()) };
+    engine.disk.sync_dir().map_err(|source| Error::io("data directory", &source))?;
+    let (marks, mut segments) = (Marks::now(engine, maintenance), engine.log.sealed());
+    segments.retain(|segment| segment.uid <= progress.last_segment);
+    let is_corrupt = !maintenance.damaged_tables.is_empty() || !maintenance.damaged_files.is_empty();
+    let is_read = !maintenance.retired.is_empty() || !maintenance.retired_runs.is_empty();
+    let files = super::reclaim::occupied(engine, maintenance, &engine.view().tables);
+    let is_unfinished =
+        progress.first_clean_run.is_none() || files.iter().any(|file| progress.must_empty(file));
+    let lacks_space = is_unfinished && spare_bytes(engine)?.is_none();
+    let found = [
+        (Holder::NewestSegment, !engine.log.has_segment_after(progress.last_segment)),
+        (Holder::History, segments.iter().any(|segment| marks.need_here(segment))),
+        (Holder::Replica, segments.iter().any(|segment| marks.may_be_lacked(segment))),
+        (Holder::Reader, is_read || engine.log.has_released_files()),
+        (Holder::Corruption, is_corrupt),
+        (Holder::DiskSpace, lacks_space),
+    ];
+    let holders = found.into_iter().filter_map(|(holder, holds)| holds.then_some(holder)).collect();
+    // The flush is still to come, or the log was purged during this step.
+    let has_more_work = is_unfinished && !lacks_space && !is_corrupt;
+    if let Some(progress) = &mut *engine.erasure.lock() {
+        progress.holders = (!has_more_work).then_some(holders);
+    }
+    Ok(())
+}
+
+impl Progress {
+    fn must_empty(&self, file: &Occupied) -> bool {
+        match file.file.as_run() {
+            Some(uid) => file.live < file.bytes && Some(u64::from(uid)) < self.first_clean_run,
+            None => file.file.as_segment() <= Some(self.last_segment),
+        }
+    }
+}
+
+/// Free bytes beyond those for the next two segments and one run; `None` if there are fewer. So erasure never causes a NOSPACE alarm.
+fn spare_bytes(engine: &Engine) -> Result<Option<u64>> {
+    let free = engine.disk.free_bytes().map_err(|source| Error::io("data directory", &source))?;
+    let needed = 2 * engine.options.log.low_bytes() + 3 * u64::from(engine.options.log.segment_bytes);
+    Ok(free.checked_sub(needed).filter(|_| !engine.is_short_of_space()))
+}

@@ -1,0 +1,27 @@
+//! The log's part of an erasure. A reused file has old records behind its new ones, so none is reused meanwhile.
+
+use super::Log;
+
+impl Log {
+    /// Ends the newest segment, and returns its uid. Until [`Log::resume_reuse`], later segments get blank files, and used files are deleted.
+    pub(crate) fn stop_reuse(&self) -> u32 {
+        self.pool.stop_reuse();
+        let mut state = self.state.lock();
+        state.end_segment();
+        state.segments.keys().next_back().copied().unwrap_or(0)
+    }
+
+    pub(crate) fn resume_reuse(&self) {
+        self.pool.resume_reuse();
+    }
+
+    /// Whether a later segment than `uid` is durable, so that `uid` can be released.
+    pub(crate) fn has_segment_after(&self, uid: u32) -> bool {
+        self.state.lock().durable.uid > uid
+    }
+
+    /// Whether the file of a released segment waits for a reader, or for its deletion.
+    pub(crate) fn has_released_files(&self) -> bool {
+        self.state.lock().has_retired() || self.pool.has_condemned()
+    }
+}

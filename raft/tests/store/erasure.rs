@@ -1,0 +1,110 @@
+//! After a defragmentation no file has a compacted value, or the log gives the reason.
+
+use std::time::Duration;
+
+use engine::disk::Disk as _;
+use raft::Division;
+
+use crate::compression::{compressing, options, value, write};
+use crate::harness::cluster::Cluster;
+use crate::harness::division::{spread, three};
+use crate::harness::logs::warnings_of;
+use crate::sets::start;
+
+const PASSWORD: &str = "password=hunter2";
+
+/// Whether a file of the member contains `text`.
+fn holds(cluster: &Cluster, id: u64, text: &str) -> bool {
+    let disk = &cluster.disks[id as usize - 1];
+    let content = |name: String| disk.file_bytes(&name).expect("it is listed");
+    disk.list().expect("names").into_iter().any(|name| String::from_utf8_lossy(&content(name)).contains(text))
+}
+
+/// Returns its warnings about remaining values.
+async fn defragment(cluster: &Cluster, id: u64) -> String {
+    let warnings = warnings_of(async { cluster.store(id).defragment().await.expect("it succeeds") }).await;
+    warnings.into_iter().filter(|line| line.contains("compacted values may remain")).collect()
+}
+
+/// Deletes passwords from the index, a run and the log, among many live values. Returns the revision after that.
+async fn delete_passwords(cluster: &Cluster) -> i64 {
+    let server = cluster.server(1);
+    server.put("b-inline", PASSWORD).await;
+    for key in ["c-in-run", "b-in-log"] {
+        server.store.compact(server.store.revision()).await.expect("there is a new revision");
+        server.store.defragment().await.expect("it succeeds");
+        server.put(key, &PASSWORD.repeat(9)).await;
+        server.put(&format!("{key}-live"), &"x".repeat(50_000)).await;
+    }
+    server.delete("b-inline").await;
+    server.delete("c-in-run").await;
+    server.put("b-in-log", "changed").await
+}
+
+#[tokio::test(start_paused = true)]
+async fn one_defragmentation_erases_deleted_and_overwritten_values() {
+    for (members, division) in [(1, Division::default()), (3, Division::default()), (3, three())] {
+        let cluster = start(Cluster::divided(members, &division)).await;
+        if division == three() {
+            spread(&cluster).await;
+        }
+        cluster.store(1).compact(delete_passwords(&cluster).await).await.unwrap();
+        for id in (1..=members).rev() {
+            assert!(holds(&cluster, id, PASSWORD));
+            assert_eq!(defragment(&cluster, id).await, "", "member {id}, {division:?}");
+            assert!(!holds(&cluster, id, PASSWORD), "member {id}, {division:?}");
+            assert_eq!(cluster.server(id).get("c-in-run-live", 0).await.unwrap().value.len(), 50_000);
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_watch_history_and_an_absent_member_are_reported() {
+    let mut cluster = Cluster::start(3).await;
+    cluster.kill(3).await;
+    let revision = delete_passwords(&cluster).await;
+    let newest = cluster.server(1).put("later", "").await;
+    cluster.store(1).compact(revision).await.unwrap();
+    let report = defragment(&cluster, 1).await;
+    for part in ["watch history", "absent or lagging member", "written_since=\"1970-01-01T00:16:40Z\""] {
+        assert!(report.contains(part), "{part}: {report}");
+    }
+    assert!(holds(&cluster, 1, PASSWORD));
+
+    cluster.open(3).await;
+    cluster.joined(3).await;
+    cluster.store(1).compact(newest).await.unwrap();
+    // The client gives up, and the work goes on.
+    assert!(tokio::time::timeout(Duration::from_millis(1), cluster.store(1).defragment()).await.is_err());
+    crate::harness::wait_while(Duration::from_secs(1), || holds(&cluster, 1, PASSWORD)).await;
+}
+
+/// The steps of "Sensitive values" in docs/operate/compression.md.
+#[tokio::test(start_paused = true)]
+async fn the_manuals_recipe_removes_fragments_from_dictionaries() {
+    let mut cluster = compressing(Cluster::divided(3, &three())).await;
+    let fragment = &value(0)[200..232];
+    let overwrite_and_compact = async |cluster: &Cluster| {
+        cluster.store(1).delete_range(crate::harness::delete("b/0", "b/1")).await.unwrap();
+        cluster.store(1).compact(cluster.server(1).put("b/live", &"live ".repeat(99)).await).await.unwrap();
+    };
+    write(cluster.server(1), "b").await;
+    overwrite_and_compact(&cluster).await;
+    let report = defragment(&cluster, 1).await;
+    assert!(report.contains("dictionaries") && report.contains("\"b/\""), "{report}");
+    assert!(holds(&cluster, 1, fragment));
+
+    cluster.compression = options().excluding("b/0");
+    for id in 1..=3 {
+        cluster.kill(id).await;
+        cluster.open(id).await;
+        cluster.joined(id).await;
+    }
+    // The leader checks its dictionaries every second.
+    tokio::time::sleep(Duration::from_secs(5)).await;
+    overwrite_and_compact(&cluster).await;
+    for id in 1..=3 {
+        assert_eq!(defragment(&cluster, id).await, "", "member {id}");
+        assert!(!holds(&cluster, id, fragment), "member {id}");
+    }
+}
