@@ -18,6 +18,7 @@ use engine::Engine;
 use engine::log::{GroupId, SegmentInfo};
 use openraft::async_runtime::WatchReceiver as _;
 use tokio::sync::watch;
+use tokio::time::Instant;
 
 use super::Group;
 use crate::consensus::majority::Majority;
@@ -28,6 +29,8 @@ use crate::types::FormatVersion;
 
 /// How long a raft snapshot, which is only a position, may take.
 const SNAPSHOT_WAIT: Duration = Duration::from_secs(5);
+/// Pause before it is requested again.
+const SNAPSHOT_RETRY: Duration = Duration::from_millis(20);
 
 /// Computes log floors on a leader.
 #[derive(Clone)]
@@ -123,23 +126,18 @@ pub(super) async fn purge(
         }
         // openraft counts from 0.
         let Some(upto) = upto.checked_sub(1) else { continue };
-        if snapshots.newest().is_none() {
-            // openraft would end if it asked for one. Outside the home group, raft may learn of a commit later than a cut does.
-            continue;
-        }
-        let trigger = group.raft.trigger();
-        if trigger.snapshot().await.is_err() {
-            return;
-        }
-        // openraft keeps what no snapshot covers, and builds the snapshot in the background.
-        let mut metrics = group.raft.metrics();
-        while metrics.borrow_watched().snapshot.is_none_or(|covered| covered.index() < upto) {
-            match tokio::time::timeout(SNAPSHOT_WAIT, metrics.changed()).await {
-                Ok(Ok(())) => {}
-                Ok(Err(_)) => return,
-                // What an earlier snapshot covers is purged now, the rest after the next flush.
-                Err(_) => break,
+        // openraft keeps what no snapshot covers. Outside the home group it may learn of a commit later than a cut does, and its snapshot
+        // then ends at an earlier flush. After the deadline, the rest is purged with the next flush.
+        let (trigger, metrics) = (group.raft.trigger(), group.raft.metrics());
+        let deadline = Instant::now() + SNAPSHOT_WAIT;
+        while metrics.borrow_watched().snapshot.is_none_or(|covered| covered.index() < upto)
+            && Instant::now() < deadline
+        {
+            // openraft would end if it asked for a snapshot and got none.
+            if snapshots.newest().is_some() && trigger.snapshot().await.is_err() {
+                return;
             }
+            tokio::time::sleep(SNAPSHOT_RETRY).await;
         }
         if trigger.purge_log(upto).await.is_err() {
             return;
