@@ -169,7 +169,7 @@ pub(crate) async fn prepare(endpoint: &Endpoint, amount: &Amount) -> Result<Back
         Kind::Lease => {
             let mut pieces = Vec::new();
             for number in 0..amount.pieces {
-                let request = frame(&wire::LeaseGrantRequest { ttl_seconds: TTL_SECONDS });
+                let request = frame(&wire::LeaseGrantRequest { id: 0, ttl_seconds: TTL_SECONDS });
                 let answer = connection.unary(path::LEASE_GRANT, request).await?;
                 let lease = wire::LeaseGrantResponse::decode(answer)?.id;
                 write(endpoint, amount, &format!("{PREFIX}lease{number}/"), amount.amount, lease).await?;

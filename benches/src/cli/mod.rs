@@ -4,6 +4,7 @@ mod beside;
 mod compare;
 mod compression;
 mod kube;
+mod leases;
 mod loads;
 mod scale_out;
 mod servers;
@@ -16,6 +17,7 @@ pub(crate) use beside::BesideArgs;
 pub(crate) use compare::CompareArgs;
 pub(crate) use compression::{CompressionArgs, RatiosArgs};
 pub(crate) use kube::KubeArgs;
+pub(crate) use leases::LeasesArgs;
 pub(crate) use loads::{
     CountArgs, FillArgs, GetArgs, ListArgs, LoadArgs, LoginArgs, MixedArgs, PageArgs, PutArgs, StreamArgs,
     check_slots,
@@ -95,6 +97,8 @@ pub(crate) enum Command {
     Watch(WatchArgs),
     /// Open streams without reading them; reports the server's memory use and whether it is released.
     Unread(UnreadArgs),
+    /// Grant or renew many leases.
+    Leases(LeasesArgs),
     /// Simulate the workload of a Kubernetes cluster of a given size.
     Kubemix(KubeArgs),
     /// Benchmark etcd and Keelson in alternating rounds; writes medians, spreads and ratios as a table and plots.

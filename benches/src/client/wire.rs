@@ -16,6 +16,7 @@ pub(crate) mod path {
     pub(crate) const TXN: &str = "/etcdserverpb.KV/Txn";
     pub(crate) const COMPACT: &str = "/etcdserverpb.KV/Compact";
     pub(crate) const LEASE_GRANT: &str = "/etcdserverpb.Lease/LeaseGrant";
+    pub(crate) const LEASE_KEEP_ALIVE: &str = "/etcdserverpb.Lease/LeaseKeepAlive";
     pub(crate) const LEASE_REVOKE: &str = "/etcdserverpb.Lease/LeaseRevoke";
     pub(crate) const ALARM: &str = "/etcdserverpb.Maintenance/Alarm";
     pub(crate) const DEFRAGMENT: &str = "/etcdserverpb.Maintenance/Defragment";
@@ -245,6 +246,9 @@ pub(crate) struct CompactionRequest {
 pub(crate) struct LeaseGrantRequest {
     #[prost(int64, tag = "1")]
     pub(crate) ttl_seconds: i64,
+    /// 0 lets the server choose.
+    #[prost(int64, tag = "2")]
+    pub(crate) id: i64,
 }
 
 #[derive(Clone, PartialEq, Message)]

@@ -7,6 +7,7 @@ mod beside;
 mod compare;
 mod compression;
 mod kube;
+mod leases;
 mod loads;
 mod scale_out;
 mod servers;
@@ -41,6 +42,7 @@ pub(crate) async fn run(command: Command) -> Result<bool, Failure> {
         Command::Mixed(args) => loads::mixed(&args).await,
         Command::Beside(args) => beside::beside(&args).await,
         Command::Watch(args) => watch::watch(&args).await,
+        Command::Leases(args) => leases::leases(&args).await,
         Command::Unread(args) => unread::unread(&args).await,
         Command::Kubemix(args) => kube::kubemix(&args).await,
         Command::Compare(args) => compare::compare(&args).await,

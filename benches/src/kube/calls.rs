@@ -148,7 +148,7 @@ impl Callers {
     /// Grants a lease; `None` if that failed.
     pub(crate) async fn grant(&self, resource: Resource, ttl_seconds: i64) -> Option<i64> {
         const KIND: &str = "lease grant";
-        let request = frame(&wire::LeaseGrantRequest { ttl_seconds });
+        let request = frame(&wire::LeaseGrantRequest { id: 0, ttl_seconds });
         let answer = self.call(KIND, true, resource.place(), path::LEASE_GRANT, request).await?;
         match wire::LeaseGrantResponse::decode(answer) {
             Ok(answer) => Some(answer.id),

@@ -181,7 +181,8 @@ impl Filled {
         let delete =
             wire::DeleteRangeRequest { key: REGISTRY.into(), range_end: prefix_end(REGISTRY.as_bytes()) };
         connection.unary(path::DELETE_RANGE, frame(&delete)).await?;
-        let grant = frame(&wire::LeaseGrantRequest { ttl_seconds: options.cluster.event_ttl_seconds.into() });
+        let grant =
+            frame(&wire::LeaseGrantRequest { id: 0, ttl_seconds: options.cluster.event_ttl_seconds.into() });
         let lease = wire::LeaseGrantResponse::decode(connection.unary(path::LEASE_GRANT, grant).await?)?.id;
 
         let (mut first, mut rest) = (Vec::new(), Vec::new());
