@@ -28,8 +28,8 @@ mod scrub;
 mod survey;
 mod transfer;
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
+use std::sync::{Arc, LazyLock};
 
 use bytes::Bytes;
 use parking_lot::{Mutex, RwLock};
@@ -206,9 +206,10 @@ pub struct Engine {
     savers: Arc<()>,
     /// Set while an [`Erasure`] lives.
     erasure: Mutex<Option<ErasureProgress>>,
-    /// Bytes that an erasure has copied out of files that are not released yet. The database size counts them once, or erasure could exceed
-    /// the quota. Only the maintaining thread changes it.
-    copied_bytes: AtomicU64,
+    /// Bytes of all runs, less the dead bytes of all files that are kept only for their values. Moving a value does not change it.
+    run_bytes_less_dead: AtomicI64,
+    /// The compaction revision when maintenance was last idle.
+    reclaimed_upto: AtomicI64,
     /// Bytes of values that tables point to.
     pointed_to: AtomicU64,
     /// See [`Stats::log_held_bytes`].
@@ -375,6 +376,12 @@ impl Engine {
     /// # Panics
     /// If `applied` has another revision than [`Engine::revision`].
     pub fn freeze(&self, applied: Applied, state: Bytes) -> bool {
+        self.freeze_with(applied, Box::new(|| state))
+    }
+
+    /// As [`Engine::freeze`], but the maintaining thread encodes the state.
+    pub fn freeze_with(&self, applied: Applied, encode: Box<dyn FnOnce() -> Bytes + Send>) -> bool {
+        let state = Arc::new(LazyLock::new(encode));
         let _applying = self.applying.lock();
         let revision = self.revision();
         assert!(applied.revision == revision, "boundary at {} frozen at {revision}", applied.revision);
@@ -665,10 +672,24 @@ impl Engine {
     /// [`Stats::db_size_bytes`] alone, for whoever asks often.
     #[must_use]
     pub fn db_size_bytes(&self) -> u64 {
+        self.log_and_table_bytes() + self.values.runs.bytes()
+    }
+
+    /// [`Engine::db_size_bytes`] without the dead bytes that maintenance can free by moving values.
+    #[must_use]
+    pub fn retained_bytes(&self) -> u64 {
+        self.log_and_table_bytes().saturating_add_signed(self.run_bytes_less_dead.load(Ordering::Relaxed))
+    }
+
+    /// Whether maintenance is still at work since the last compaction, so that [`Engine::retained_bytes`] may be about to fall.
+    #[must_use]
+    pub fn is_reclaiming(&self) -> bool {
+        self.reclaimed_upto.load(Ordering::Relaxed) < self.compacted()
+    }
+
+    fn log_and_table_bytes(&self) -> u64 {
         // What is held may have been given back since it was counted.
-        let log = self.log.live_bytes().saturating_sub(self.log_held_bytes());
-        let files = log + self.view().table_bytes() + self.values.runs.bytes();
-        files.saturating_sub(self.copied_bytes.load(Ordering::Relaxed))
+        self.log.live_bytes().saturating_sub(self.log_held_bytes()) + self.view().table_bytes()
     }
 
     /// Remembers what a result says of damage, and passes it on.

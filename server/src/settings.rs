@@ -199,6 +199,9 @@ impl Settings {
                 .map_err(|_| ServeError::Config("--quota-backend-bytes is too large".to_owned()))?,
             None => -1,
         };
+        // Dead space counts against the quota until its segment is full and flushed.
+        let share_of_quota =
+            |parts: u64| 1 << (config.quota_bytes().unwrap_or(u64::MAX) / parts).max(64 << 10).ilog2();
         let open = |tls: &Option<TlsSettings>| tls.clone().map(Tls::open).transpose();
         let tls = open(&config.client_tls)?;
         let peer_tls = open(&config.peer_tls)?.map(Arc::new);
@@ -274,10 +277,15 @@ impl Settings {
             traces,
             engine: Options {
                 log: LogOptions {
-                    segment_bytes: config.log_segment_bytes,
+                    segment_bytes: config
+                        .log_segment_bytes
+                        .min(u32::try_from(share_of_quota(16)).unwrap_or(u32::MAX)),
                     tail_bytes: config.log_tail_bytes,
                     ..LogOptions::default()
                 },
+                log_bytes_max_since_flush: Options::default()
+                    .log_bytes_max_since_flush
+                    .min(share_of_quota(4)),
                 memtable_bytes_max: config.memtable_bytes,
                 block_cache_bytes: config.block_cache_bytes,
                 ..Options::default()

@@ -17,7 +17,7 @@ use tokio::time::Instant;
 use super::router::Router;
 use crate::consensus::GroupSet;
 use crate::local::StoreConfig;
-use crate::replica::{AppliedState, Availability, HOME_SHARD};
+use crate::replica::{AppliedState, Availability, HOME_SHARD, size_for_quota};
 use crate::types::Command;
 use crate::types::request::{Alarm, AlarmKind};
 
@@ -150,13 +150,13 @@ impl SpaceMonitor {
     }
 
     fn is_over_quota(&self) -> bool {
-        self.quota() > 0 && self.engine.db_size_bytes() >= self.quota()
+        self.quota() > 0 && size_for_quota(&self.engine) >= self.quota()
     }
 
     /// Whether a tenth of the quota is free.
     fn has_quota_left(&self) -> bool {
         let quota = self.quota();
-        quota == 0 || self.engine.db_size_bytes() < quota - quota / 10
+        quota == 0 || self.engine.retained_bytes() < quota - quota / 10
     }
 
     fn has_room(&self) -> bool {

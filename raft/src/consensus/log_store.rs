@@ -143,22 +143,19 @@ impl LogReads {
     }
 }
 
-/// Up to a MiB of entries that somebody waits for.
-#[derive(Debug)]
-pub struct LogRead {
-    log: Arc<Log>,
-    group: GroupId,
-    from: u64,
-    to: u64,
-    answer: oneshot::Sender<engine::Result<Vec<Entry>>>,
+/// Work that a task waits for: reading up to a MiB of entries, or encoding the state for a raft snapshot.
+pub struct LogRead(Box<dyn FnOnce() + Send + Sync>);
+
+impl std::fmt::Debug for LogRead {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("LogRead").finish_non_exhaustive()
+    }
 }
 
 impl LogRead {
     /// Reads the disk and hands over what was found.
     pub fn run(self) {
-        let LogRead { log, group, from, to, answer } = self;
-        // Whoever asked may be gone.
-        let _ = answer.send(log.entries(group, from, to, READ_BYTES_MAX));
+        self.0();
     }
 }
 
@@ -250,13 +247,20 @@ impl LogView {
         if let Some(recent) = self.log.recent_entries(self.group, from, to, READ_BYTES_MAX) {
             return Ok(recent);
         }
+        let (log, group) = (Arc::clone(&self.log), self.group);
+        self.on_read_thread(move || log.entries(group, from, to, READ_BYTES_MAX)).await?.map_err(into_io)
+    }
+
+    pub(super) async fn on_read_thread<T: Send + 'static>(
+        &self,
+        work: impl FnOnce() -> T + Send + Sync + 'static,
+    ) -> io::Result<T> {
         let closed = || io::Error::other("log reader has stopped");
-        let (answer, read) = oneshot::channel();
-        let log = Arc::clone(&self.log);
-        let reads = self.reads.upgrade().ok_or_else(closed)?;
-        reads.send(LogRead { log, group: self.group, from, to, answer }).map_err(|_| closed())?;
-        drop(reads);
-        read.await.map_err(|_| closed())?.map_err(into_io)
+        let (sender, result) = oneshot::channel();
+        // The task may have ended.
+        let read = LogRead(Box::new(move || drop(sender.send(work()))));
+        self.reads.upgrade().ok_or_else(closed)?.send(read).map_err(|_| closed())?;
+        result.await.map_err(|_| closed())
     }
 }
 

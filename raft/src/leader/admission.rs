@@ -12,7 +12,7 @@ use std::time::Duration;
 use engine::Engine;
 
 use crate::local::StoreConfig;
-use crate::replica::{AppliedState, Availability, Participation};
+use crate::replica::{AppliedState, Availability, Participation, size_for_quota};
 use crate::types::policy::Policy;
 use crate::types::request::{Alarm, AlarmKind, Put, Txn, TxnOp};
 use crate::types::{Command, Error, FormatVersion, Result, Write};
@@ -141,7 +141,7 @@ impl Admission {
     }
 
     pub(super) fn fill(&self) -> Fill {
-        Fill { db_size: self.engine.db_size_bytes(), is_flush_overdue: self.engine.is_flush_overdue() }
+        Fill { db_size: size_for_quota(&self.engine), is_flush_overdue: self.engine.is_flush_overdue() }
     }
 
     /// Rejects a request for the first reason that applies. `decides_alone`: this leader is its group's only voter.

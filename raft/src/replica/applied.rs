@@ -205,7 +205,8 @@ impl AppliedState {
 
     /// All leases, by deadline.
     pub(crate) fn lease_ids(&self) -> Vec<i64> {
-        self.state.lock().leases.ids_by_deadline()
+        let leases = self.state.lock().leases.clone();
+        leases.ids_by_deadline()
     }
 
     pub(crate) fn lease_count(&self) -> usize {

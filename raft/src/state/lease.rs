@@ -8,9 +8,9 @@
 //!
 //! INVARIANT: `by_deadline` holds exactly the pairs (deadline, id) of `leases`.
 
-use std::collections::{BTreeMap, BTreeSet};
-
 use serde::{Deserialize, Serialize};
+
+use super::cow_map::{CowMap, first};
 
 /// etcd's largest time to live, seconds.
 pub(crate) const TTL_SECONDS_MAX: i64 = 9_000_000_000;
@@ -29,10 +29,10 @@ pub(crate) struct Lease {
 
 /// All leases, by id and by deadline.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(from = "BTreeMap<i64, Lease>", into = "BTreeMap<i64, Lease>")]
+#[serde(from = "CowMap<i64, Lease>", into = "CowMap<i64, Lease>")]
 pub(crate) struct Leases {
-    leases: BTreeMap<i64, Lease>,
-    by_deadline: BTreeSet<(u64, i64)>,
+    leases: CowMap<i64, Lease>,
+    by_deadline: CowMap<(u64, i64), ()>,
 }
 
 impl Leases {
@@ -69,7 +69,7 @@ impl Leases {
     /// Begins a lease with less time left than it was granted, at 0 of lease time.
     pub(crate) fn start_with(&mut self, id: i64, ttl_seconds: i64, left_seconds: i64) {
         self.start(id, left_seconds, 0);
-        if let Some(lease) = self.leases.get_mut(&id) {
+        if let Some(lease) = self.leases.get_mut_cow(&id) {
             lease.ttl_seconds = ttl_seconds;
         }
     }
@@ -83,41 +83,48 @@ impl Leases {
 
     /// Ends a lease; whether it was there.
     pub(crate) fn end(&mut self, id: i64) -> bool {
-        let Some(lease) = self.leases.remove(&id) else { return false };
-        assert!(self.by_deadline.remove(&(lease.deadline_ms, id)), "lease {id} without its deadline");
+        let Some(lease) = self.leases.remove_cow(&id) else { return false };
+        assert!(
+            self.by_deadline.remove_cow(&(lease.deadline_ms, id)).is_some(),
+            "lease {id} without its deadline"
+        );
         true
     }
 
     /// The lease that ends first, with its deadline.
     pub(crate) fn next_deadline(&self) -> Option<(u64, i64)> {
-        self.by_deadline.first().copied()
+        first(&self.by_deadline).copied()
     }
 
     /// All of them, by id.
     pub(crate) fn iter(&self) -> impl Iterator<Item = (i64, &Lease)> {
-        self.leases.iter().map(|(id, lease)| (*id, lease))
+        self.leases.into_iter().map(|(id, lease)| (*id, lease))
     }
 
     /// Ids, soonest deadline first.
     pub(crate) fn ids_by_deadline(&self) -> Vec<i64> {
-        self.by_deadline.iter().map(|(_, id)| *id).collect()
+        self.by_deadline.into_iter().map(|((_, id), ())| *id).collect()
     }
 
     fn set(&mut self, id: i64, lease: Lease) {
-        self.end(id);
-        self.leases.insert(id, lease);
-        self.by_deadline.insert((lease.deadline_ms, id));
+        if let Some(before) = self.leases.insert_cow(id, lease) {
+            self.by_deadline.remove_cow(&(before.deadline_ms, id));
+        }
+        self.by_deadline.insert_cow((lease.deadline_ms, id), ());
     }
 }
 
-impl From<BTreeMap<i64, Lease>> for Leases {
-    fn from(leases: BTreeMap<i64, Lease>) -> Self {
-        let by_deadline = leases.iter().map(|(id, lease)| (lease.deadline_ms, *id)).collect();
-        Leases { leases, by_deadline }
+impl From<CowMap<i64, Lease>> for Leases {
+    fn from(leases: CowMap<i64, Lease>) -> Self {
+        let mut deadlines: Vec<_> =
+            leases.into_iter().map(|(id, lease)| ((lease.deadline_ms, *id), ())).collect();
+        // Sorted input is inserted chunk by chunk.
+        deadlines.sort_unstable();
+        Leases { leases, by_deadline: deadlines.into_iter().collect() }
     }
 }
 
-impl From<Leases> for BTreeMap<i64, Lease> {
+impl From<Leases> for CowMap<i64, Lease> {
     fn from(leases: Leases) -> Self {
         leases.leases
     }
@@ -142,6 +149,24 @@ mod tests {
         assert_eq!(leases.ids_by_deadline(), [2]);
         let text = serde_json::to_string(&leases).unwrap();
         assert_eq!(serde_json::from_str::<Leases>(&text).unwrap(), leases, "deadlines survive a flush");
+    }
+
+    #[test]
+    fn a_copy_shares_its_memory_and_misses_later_changes() {
+        let mut leases = Leases::default();
+        (0..500).for_each(|id| leases.start(id * 7919 % 500, 10, 0));
+        let copy = leases.clone();
+        assert_eq!((copy.leases.strong_count(), copy.by_deadline.strong_count()), (2, 2));
+        (1..500).for_each(|id| assert!(leases.end(id)));
+        leases.renew(0, 5);
+        assert_eq!(
+            (copy.ids_by_deadline(), copy.next_deadline()),
+            (Vec::from_iter(0..500), Some((10_000, 0)))
+        );
+        assert_eq!(
+            serde_json::to_string(&leases).unwrap(),
+            r#"{"0":{"ttl_seconds":10,"deadline_ms":10005}}"#
+        );
     }
 
     #[test]

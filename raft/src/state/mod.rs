@@ -11,6 +11,7 @@ mod apply_note;
 mod attachments;
 mod auth;
 mod change;
+mod cow_map;
 mod dictionaries;
 mod effects;
 mod groups;

@@ -3,9 +3,11 @@
 use std::time::Duration;
 
 use engine::disk::MemoryDisk;
+use futures_util::future::join_all;
 use raft::request::{LeaseGrant, Put};
 use raft::{Error, WatchCreate};
 
+use crate::harness::cluster::Cluster;
 use crate::harness::{Server, events, next, put};
 
 async fn attach(server: &Server, key: &str, lease: i64) {
@@ -142,4 +144,23 @@ async fn a_crash_loses_a_second_of_lease_time_at_most() {
     let (first, second) = (left(1).await, left(2).await);
     assert_eq!(first, -1, "16 seconds are more than nine");
     assert!((44..=48).contains(&second), "{second} of 60 s left after 16, of which 4 may be lost");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_burst_of_revocations_shares_log_entries() {
+    let cluster = Cluster::start(1).await;
+    let (server, store) = (cluster.server(1), cluster.store(1));
+    join_all((1..=40).map(async |lease| {
+        server.grant(lease, 600).await;
+        store.put(Put { lease, ..put(&format!("a{lease}"), "") }).await.unwrap();
+    }))
+    .await;
+    let (index, revision) = (store.applied_index(), store.revision());
+    // A key changes its lease in the same turn.
+    let moved = store.put(Put { lease: 40, ..put("a20", "") });
+    let (moved, revoked) =
+        tokio::join!(biased; moved, join_all((1..=39).map(|lease| store.lease_revoke(lease))));
+    assert!(moved.is_ok() && revoked.iter().all(Result::is_ok));
+    assert_eq!((store.revision() - revision, server.get("a20", 0).await.unwrap().lease), (39, 40));
+    assert!(store.applied_index() - index <= 3, "{} entries", store.applied_index() - index);
 }

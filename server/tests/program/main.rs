@@ -25,6 +25,7 @@ mod releases;
 mod restore;
 mod secrets;
 mod sets;
+mod small_quota;
 mod space;
 mod status_page;
 mod surroundings;

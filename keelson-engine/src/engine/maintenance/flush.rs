@@ -1,8 +1,8 @@
 //! What is frozen becomes a table of level 0.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::sync::{Arc, LazyLock};
 
 use bytes::Bytes;
 
@@ -28,7 +28,7 @@ pub(in super::super) struct Frozen {
     /// What they and the tables hold together, exactly.
     pub(in super::super) applied: Applied,
     /// The caller's state at `applied`.
-    pub(in super::super) state: Bytes,
+    pub(in super::super) state: Arc<LazyLock<Bytes, Box<dyn FnOnce() -> Bytes + Send>>>,
     /// The log is to be durable up to here before a table may rely on it.
     pub(in super::super) ticket: Ticket,
     /// Dictionaries that no write after `applied` uses.
@@ -68,7 +68,7 @@ pub(super) fn step(
         next_uid: maintenance.next_uid,
         compacted: engine.compacted(),
         log: Some(engine.log.checkpoint().encode().into()),
-        boundary: Some((frozen.applied.clone(), frozen.state.clone())),
+        boundary: Some((frozen.applied.clone(), Bytes::clone(&frozen.state))),
         dictionaries: with_retired(&maintenance.manifest.state().dictionaries, &frozen.retired),
         ..Edit::default()
     };

@@ -74,10 +74,7 @@ fn end(
         compacted,
         ..Edit::default()
     };
-    let copied = if engine.erasure.lock().is_some() { moved.bytes } else { 0 };
-    let before = engine.copied_bytes.fetch_add(copied, Ordering::Relaxed);
-    commit(engine, maintenance, &edit, &[])
-        .inspect_err(|_| engine.copied_bytes.store(before, Ordering::Relaxed))?;
+    commit(engine, maintenance, &edit, &[])?;
     let counters = &engine.counters;
     counters.merges.fetch_add(1, Ordering::Relaxed);
     counters.merged_bytes.fetch_add(edit.added.iter().map(|table| table.len).sum(), Ordering::Relaxed);
@@ -131,7 +128,6 @@ fn next_job(engine: &Engine, maintenance: &mut Maintenance) -> Result<Option<Job
     if let Some(job) = emptying_job(&levels, &maintenance.victims, &is_usable) {
         return Ok(Some(job));
     }
-    engine.copied_bytes.store(0, Ordering::Relaxed);
     if let Some(job) = erase::next_job(engine, maintenance, &is_usable) {
         return Ok(Some(job));
     }

@@ -145,6 +145,7 @@ fn work(engine: &Engine, maintenance: &mut Maintenance, budget: u64) -> Result<W
     if !maintenance.manifest.is_settled() {
         maintenance.manifest.settle()?;
     }
+    let compacted = engine.compacted();
     let removed = remove_files(engine, maintenance);
     engine.log.note_step()?;
     for file in std::mem::take(&mut *engine.mended.lock()) {
@@ -165,6 +166,9 @@ fn work(engine: &Engine, maintenance: &mut Maintenance, budget: u64) -> Result<W
     }
     if engine.log.prepare_step(budget)? {
         return Ok(Work::More);
+    }
+    if engine.frozen.lock().is_none() {
+        engine.reclaimed_upto.store(compacted, Ordering::Relaxed);
     }
     // Nothing else waits for a file that cannot be removed.
     removed?;
@@ -219,6 +223,7 @@ fn commit(
     let is_gone = |table: &&Arc<Table>| !records.iter().any(|record| record.uid == table.record().uid);
     maintenance.retired.extend(before.iter().filter(is_gone).cloned());
     engine.pointed_to.store(levels.pointed_to(), Ordering::Relaxed);
+    reclaim::note_dead(engine, maintenance, &levels);
     reclaim::note_held(engine, &Marks::now(engine, maintenance), &levels);
     let mut view = engine.view.write();
     let is_flushed = |memtable: &&Arc<Memtable>| flushed.iter().any(|one| Arc::ptr_eq(one, memtable));

@@ -98,6 +98,15 @@ pub(super) fn note_held(engine: &Engine, marks: &Marks, levels: &Levels) {
     engine.held_bytes.store(bytes, Ordering::Relaxed);
 }
 
+/// Updates [`Engine::retained_bytes`]. Called before [`note_held`]: the bytes of a purged segment pass from held to dead, and must not
+/// count in between.
+pub(super) fn note_dead(engine: &Engine, maintenance: &Maintenance, levels: &Levels) {
+    let files = occupied(engine, maintenance, levels);
+    let dead: u64 = files.iter().map(|file| file.bytes.saturating_sub(file.live)).sum();
+    let rest = engine.values.runs.bytes().cast_signed() - dead.cast_signed();
+    engine.run_bytes_less_dead.store(rest, Ordering::Relaxed);
+}
+
 /// Bytes of each file that tables point to.
 fn pointed_to(levels: &Levels) -> BTreeMap<FileId, u64> {
     live_bytes(levels.iter().map(|table| &table.footer().files))
@@ -134,6 +143,7 @@ pub(super) fn step(engine: &Engine, maintenance: &mut Maintenance) -> Result<boo
         return Ok(false);
     }
     let view = engine.view();
+    note_dead(engine, maintenance, &view.tables);
     note_held(engine, &marks, &view.tables);
     let mut referenced: BTreeSet<FileId> = pointed_to(&view.tables).into_keys().collect();
     for memtable in view.memtables() {
@@ -163,13 +173,9 @@ pub(super) fn step(engine: &Engine, maintenance: &mut Maintenance) -> Result<boo
     };
     maintenance.manifest.commit(&edit)?;
     engine.values.dictionaries.drop_all(&dropped.iter().map(|record| record.id).collect::<Vec<_>>());
-    let value_file_bytes =
-        || engine.log.sealed().iter().map(|segment| segment.bytes).sum::<u64>() + engine.values.runs.bytes();
-    let before = value_file_bytes();
     engine.log.release(&segments)?;
     maintenance.retired_runs.extend(engine.values.runs.give_up(&edit.removed_runs));
-    let (copied, freed) = (&engine.copied_bytes, before.saturating_sub(value_file_bytes()));
-    copied.store(copied.load(Ordering::Relaxed).saturating_sub(freed), Ordering::Relaxed);
+    note_dead(engine, maintenance, &view.tables);
     engine.counters.segments_released.fetch_add(segments.len() as u64, Ordering::Relaxed);
     Ok(true)
 }

@@ -63,9 +63,9 @@ fn no_compacted_value_stays_once_readers_have_ended() {
     assert!(dead_values(&world).len() > 20 && world.engine.stats().runs > 0);
     let pin = world.engine.pin();
     start(&mut world);
-    let size = world.engine.db_size_bytes();
+    let size = world.engine.retained_bytes();
     while !matches!(world.step(10_000), Work::Idle) {
-        assert!(world.engine.db_size_bytes() < size + 4096, "copies do not count towards the quota");
+        assert!(world.engine.retained_bytes() < size + 4096, "copies do not count towards the quota");
     }
     assert_eq!(holders(&world.engine), Some(vec![Holder::Reader]));
     drop(pin);

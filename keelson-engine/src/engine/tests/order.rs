@@ -48,3 +48,16 @@ fn what_a_merge_has_dropped_is_never_read_after_a_power_cut() {
     world.restart(Some(1));
     world.check(&KeyRange::all(), world.model.revision, 10);
 }
+
+#[test]
+fn the_state_is_encoded_by_the_flush_and_not_by_the_freeze() {
+    let mut world = World::new();
+    let (sender, encoded) = std::sync::mpsc::channel();
+    let encode = move || sender.send(()).map(|()| bytes::Bytes::new()).unwrap();
+    assert!(
+        world.engine.freeze_with(crate::Applied { revision: 0, groups: [(4, 0)].into() }, Box::new(encode))
+    );
+    assert_eq!(encoded.try_iter().count(), 0);
+    world.settle();
+    assert_eq!(encoded.try_iter().count(), 1);
+}

@@ -92,6 +92,14 @@ impl Group {
         Ok(read.into_iter().map(|entry| (entry.term, entry.body)).collect())
     }
 
+    /// Encodes a state on a thread that serves no requests.
+    pub(crate) async fn encode(&self, state: super::StoredState) -> Result<Bytes> {
+        self.log
+            .on_read_thread(move || state.encode())
+            .await
+            .map_err(|error| Error::Storage(error.to_string()))
+    }
+
     /// Starts a flush of the applied state, unless one is in progress.
     ///
     /// # Errors

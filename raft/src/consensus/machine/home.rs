@@ -185,8 +185,9 @@ impl Home {
         let others = places.iter().map(|(group, place)| (*group, place.index));
         let groups = std::iter::once((HOME, home.index)).chain(others).collect();
         let applied = Applied { revision: home.revision, groups };
-        let stored = self.out.memberships.stored_with(home);
-        if self.out.publisher.engine.freeze(applied, stored.encode()) {
+        let stored = Arc::new(self.out.memberships.stored_with(home));
+        let frozen = Arc::clone(&stored);
+        if self.out.publisher.engine.freeze_with(applied, Box::new(move || frozen.encode())) {
             self.snapshots.begin(at, &stored.membership);
             for (group, place) in places {
                 let Some(log) = self.others.get(&group) else { continue };

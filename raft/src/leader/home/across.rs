@@ -121,6 +121,8 @@ pub(super) struct Across {
     pub(super) running: BTreeMap<u64, Transaction>,
     /// In order of arrival.
     waiting: Vec<Transaction>,
+    /// Whether some of `waiting` are new. They start together after the turn, since that visits all transactions.
+    pub(super) has_arrivals: bool,
     /// Those of all transactions.
     earlier_phases: BTreeSet<u64>,
     /// Leases that are being revoked.
@@ -240,11 +242,12 @@ impl HomeEvaluator {
             supply: Supply::Nothing,
             deadline,
         });
-        self.start_waiting_across();
+        self.across.has_arrivals = true;
     }
 
     /// Starts every waiting transaction that conflicts with no earlier one.
     pub(super) fn start_waiting_across(&mut self) {
+        self.across.has_arrivals = false;
         let mut claims = Claims::default();
         self.across.running.values().for_each(|running| claims.add(running));
         for mut next in std::mem::take(&mut self.across.waiting) {

@@ -8,6 +8,8 @@
 //! third. In a cluster a second batch always pays, since it travels while the first is synced. With several groups the leader gathers
 //! too: the requests then share an entry with the next cut.
 
+use std::collections::BTreeSet;
+
 use engine::batch::{Encoder, Header};
 use tokio::time::Instant;
 
@@ -31,8 +33,8 @@ pub(super) struct Building {
     pub(super) lease_time_ms: u64,
     /// How many keys it changes.
     pub(super) keys: usize,
-    /// Whether it attaches keys to leases or detaches them.
-    pub(super) attaches: bool,
+    /// The leases that it attaches keys to, or detaches keys from.
+    pub(super) attaches: BTreeSet<i64>,
     /// The number of transactions in the cut at its end, if it has one.
     pub(super) cut: Option<usize>,
     replies: Vec<(Reply, Settled)>,
@@ -46,7 +48,7 @@ pub(super) struct InFlight {
     pub(super) is_busy: bool,
     pub(super) proposed: Proposed,
     revision: i64,
-    attaches: bool,
+    attaches: BTreeSet<i64>,
 }
 
 /// A response, and whether the request changed keys.
@@ -78,7 +80,7 @@ impl HomeEvaluator {
             encoder: Encoder::new(bytes),
             lease_time_ms: self.lease_time_ms(),
             keys: 0,
-            attaches: false,
+            attaches: BTreeSet::new(),
             cut: None,
             replies: Vec::new(),
         }
@@ -143,9 +145,11 @@ impl HomeEvaluator {
         Ok(())
     }
 
-    /// A lease's keys are read from the applied state alone, so changes of attachments must be applied first.
-    pub(super) async fn settle_attachments(&mut self, batch: &mut Building) -> Result<()> {
-        if batch.attaches || self.in_flight.iter().any(|batch| batch.attaches) {
+    /// A lease's keys are read from the applied state alone, so changes of its attachments must be applied first.
+    pub(super) async fn settle_attachments(&mut self, lease: i64, batch: &mut Building) -> Result<()> {
+        if batch.attaches.contains(&lease)
+            || self.in_flight.iter().any(|batch| batch.attaches.contains(&lease))
+        {
             self.propose_and_drain(batch).await?;
         }
         Ok(())

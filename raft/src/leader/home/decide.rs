@@ -39,8 +39,9 @@ impl HomeEvaluator {
         // Revocations come first: they read attachments from the applied state, and change none of another lease.
         let revokes = |number: &u64| self.across.running[number].revokes().is_some();
         due.sort_by_key(|(number, _)| !revokes(number));
-        if due.first().is_some_and(|(number, _)| revokes(number)) {
-            self.settle_attachments(&mut batch).await?;
+        for (number, _) in &due {
+            let Some(lease) = self.across.running[number].revokes() else { break };
+            self.settle_attachments(lease, &mut batch).await?;
         }
         for (number, is_locked) in due {
             if is_locked && !self.supply(number) {

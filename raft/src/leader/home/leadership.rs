@@ -62,6 +62,9 @@ impl Evaluator for HomeEvaluator {
         // Often enough that lease time never stands still while a quorum follows.
         let mut checks = check_timer(&self.io.config);
         loop {
+            if self.across.has_arrivals {
+                self.start_waiting_across();
+            }
             let has_room = self.in_flight.len() < IN_FLIGHT_MAX;
             let lease_work = self.next_lease_work();
             let standing = self.standing;

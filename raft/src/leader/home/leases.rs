@@ -59,7 +59,7 @@ impl HomeEvaluator {
         Response::Lease { id, ttl_seconds }
     }
 
-    /// Ends a lease and deletes its keys in one revision. No change of attachments may be in flight.
+    /// Ends a lease and deletes its keys in one revision. No change of its attachments may be in flight.
     pub(super) fn revoke_lease(&mut self, id: i64, batch: &mut Building) -> Result<()> {
         if self.leases.get(id).is_none() {
             return Err(Error::LeaseNotFound);
@@ -70,7 +70,7 @@ impl HomeEvaluator {
         if !ops.is_empty() {
             self.revision += 1;
             batch.encoder.txn(&ops);
-            batch.attaches = true;
+            batch.attaches.insert(id);
             for op in ops {
                 self.overlay.put(&op.key, self.revision, None);
                 batch.keys += 1;
@@ -119,9 +119,9 @@ impl HomeEvaluator {
             self.group.confirm().await.map_err(|_| Error::LeaderChanged)?;
         }
         let mut batch = self.new_batch(0);
-        self.settle_attachments(&mut batch).await?;
         for _ in 0..EXPIRED_MAX {
             let Some(id) = expired(&self.leases) else { break };
+            self.settle_attachments(id, &mut batch).await?;
             if self.expire_across(id)? {
                 continue;
             }

@@ -254,7 +254,7 @@ impl HomeEvaluator {
             .expect("it is current");
         let pause = Duration::from_secs_f64(slice.bytes as f64 / self.sets.pace.bytes_per_second as f64);
         self.mover.not_before = Some(Instant::now() + pause);
-        batch.attaches |= slice.live.iter().any(|(_, lease)| *lease != 0);
+        batch.attaches.extend(slice.live.iter().map(|(_, lease)| *lease));
         batch.encoder.note(&Note::Set(SetNote::Slice(Box::new(slice))).encode());
     }
 

@@ -28,7 +28,7 @@ impl HomeEvaluator {
         }
     }
 
-    /// The keys of a lease, in order; `None` if its revocation concerns no other group. No change of attachments by this evaluator may be
+    /// The keys of a lease, in order; `None` if its revocation concerns no other group. No change of its attachments by this evaluator may be
     /// in flight.
     pub(super) fn keys_of_revocation(&self, lease: i64) -> Result<Option<Vec<KeyRange>>> {
         if self.groups.is_empty() {

@@ -10,6 +10,9 @@ use crate::state::Note;
 use crate::types::auth::Caller;
 use crate::types::{Command, Error, Internal, Reply, Request, Response, Result};
 
+/// Changes after which a batch is full. A revocation is a few bytes, and can delete thousands of keys.
+const BATCH_KEYS_MAX: usize = 8192;
+
 impl HomeEvaluator {
     /// Takes all of `requests`, and proposes their effects.
     ///
@@ -25,7 +28,7 @@ impl HomeEvaluator {
                 Request::Command(command) => self.dispatch(command, reply, fill, &mut batch).await?,
                 Request::Internal(request) => self.dispatch_internal(request, reply, &mut batch).await?,
             }
-            if batch.encoder.original_len() >= BATCH_BYTES {
+            if batch.encoder.original_len() >= BATCH_BYTES || batch.keys >= BATCH_KEYS_MAX {
                 let full = std::mem::replace(&mut batch, self.new_batch(capacity));
                 self.propose(full).await?;
                 // Much more may follow, and raft's heartbeats come from this thread.
@@ -62,8 +65,8 @@ impl HomeEvaluator {
             self.blocked.push((command.by(caller).into(), reply));
             return Ok(());
         }
-        if matches!(command, Command::LeaseRevoke(_)) {
-            self.settle_attachments(batch).await?;
+        if let Command::LeaseRevoke(id) = command {
+            self.settle_attachments(id, batch).await?;
         }
         match self.authorize(&caller, &command).and_then(|()| self.keys_to_lock(&command)) {
             Ok(keys) if is_across || keys.is_some() => {

@@ -65,7 +65,10 @@ impl HomeEvaluator {
         self.revision += 1;
         self.io.compression.encode(&mut batch.encoder, &ops, self.io.applied.auth(), Some(caller));
         for (op, row) in ops.into_iter().zip(rows) {
-            batch.attaches |= row.as_ref().map_or(0, |row| row.lease) != op.old_lease;
+            let lease = row.as_ref().map_or(0, |row| row.lease);
+            if lease != op.old_lease {
+                batch.attaches.extend([lease, op.old_lease]);
+            }
             self.overlay.put(&op.key, self.revision, row);
             batch.keys += 1;
         }

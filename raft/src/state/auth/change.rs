@@ -3,15 +3,16 @@
 //! The evaluator tries a change on its own copy of the state, and logs it if something came of it; every member then does
 //! the same.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use super::permissions::Reach;
 use super::shared::Shared;
-use super::{Auth, ROOT, Session, User};
+use super::{Auth, ROOT, Session, Sessions, User};
+use crate::state::cow_map::CowMap;
 use crate::types::auth::{AuthChange, Permission};
 use crate::types::{Error, Result};
 
-type Users = BTreeMap<String, Shared<User>>;
+type Users = CowMap<String, Shared<User>>;
 
 impl Auth {
     /// Makes a change. `false`: all was so before, and there is nothing to log.
@@ -29,29 +30,29 @@ impl Auth {
                 if name.is_empty() {
                     return Err(Error::UserEmpty);
                 }
-                if self.users.contains_key(name) {
+                if self.users.get(name).is_some() {
                     return Err(Error::UserExists);
                 }
                 let (roles, since) = (BTreeSet::new(), self.revision + 1);
                 let user = User { password: password.clone(), roles, since, reach: Reach::default() };
-                self.users.edit().insert(name.clone(), Shared::new(user));
+                self.users.insert_cow(name.clone(), Shared::new(user));
             }
             AuthChange::DeleteUser { name } => {
                 if self.enabled && name == ROOT {
                     return Err(Error::InvalidAuthManagement);
                 }
                 self.user(name)?;
-                self.users.edit().remove(name);
-                self.end_sessions(name);
+                self.users.remove_cow(name);
+                self.sessions.end_all_of(name);
             }
             AuthChange::ChangePassword { name, password } => {
                 let has_one = self.user(name)?.password.is_some();
                 let since = self.revision + 1;
-                let user = edit(self.users.edit(), name);
+                let user = edit(&mut self.users, name);
                 // Who proves by a certificate who it is goes on doing so.
                 user.password = has_one.then(|| password.clone());
                 user.since = since;
-                self.end_sessions(name);
+                self.sessions.end_all_of(name);
             }
             AuthChange::GrantRole { user, role } => {
                 let has = self.user(user)?.roles.contains(role);
@@ -61,7 +62,7 @@ impl Auth {
                 if has {
                     return Ok(false);
                 }
-                edit(self.users.edit(), user).roles.insert(role.clone());
+                edit(&mut self.users, user).roles.insert(role.clone());
             }
             AuthChange::RevokeRole { user, role } => {
                 if self.enabled && user == ROOT && role == ROOT {
@@ -70,25 +71,25 @@ impl Auth {
                 if !self.user(user)?.roles.contains(role) {
                     return Err(Error::RoleNotGranted);
                 }
-                edit(self.users.edit(), user).roles.remove(role);
+                edit(&mut self.users, user).roles.remove(role);
             }
             AuthChange::AddRole { name } => {
                 if name.is_empty() {
                     return Err(Error::RoleEmpty);
                 }
-                if self.roles.contains_key(name) {
+                if self.roles.get(name).is_some() {
                     return Err(Error::RoleExists);
                 }
-                self.roles.edit().insert(name.clone(), Vec::new());
+                self.roles.insert_cow(name.clone(), Vec::new());
             }
             AuthChange::DeleteRole { name } => {
                 if self.enabled && name == ROOT {
                     return Err(Error::InvalidAuthManagement);
                 }
                 self.role(name)?;
-                self.roles.edit().remove(name);
+                self.roles.remove_cow(name);
                 for user in self.users_with(name) {
-                    edit(self.users.edit(), &user).roles.remove(name);
+                    edit(&mut self.users, &user).roles.remove(name);
                 }
             }
             AuthChange::GrantPermission { role, permission } => {
@@ -96,7 +97,7 @@ impl Auth {
                     return Err(Error::InvalidAuthManagement);
                 }
                 let found = self.role(role)?.binary_search_by(|held| held.place().cmp(&permission.place()));
-                let held = self.roles.edit().get_mut(role).expect("it is there");
+                let held = self.roles.get_mut_cow(role).expect("it is there");
                 match found {
                     Ok(at) => held[at] = permission.clone(),
                     Err(at) => held.insert(at, permission.clone()),
@@ -107,7 +108,7 @@ impl Auth {
                 let place = (&key[..], &range_end[..]);
                 let found = self.role(role)?.binary_search_by(|held| held.place().cmp(&place));
                 let at = found.map_err(|_| Error::PermissionNotGranted)?;
-                self.roles.edit().get_mut(role).expect("it is there").remove(at);
+                self.roles.get_mut_cow(role).expect("it is there").remove(at);
                 self.forget_reach(role);
             }
         }
@@ -132,7 +133,7 @@ impl Auth {
             self.enabled = false;
             self.revision += 1;
             self.off_at = self.revision;
-            self.sessions = Shared::default();
+            self.sessions = Sessions::default();
             return true;
         }
         false
@@ -149,25 +150,19 @@ impl Auth {
                     return Err(Error::AuthRevisionOld);
                 }
                 let session = Session { user: user.clone(), until_ms: *until_ms };
-                let sessions = self.sessions.edit();
-                sessions.retain(|_, session| session.until_ms > *now_ms);
-                sessions.insert(id.clone(), session);
+                self.sessions.end_expired(*now_ms);
+                self.sessions.set(id, session);
                 Ok(true)
             }
             AuthChange::ExtendSession { id, until_ms } => {
-                let is_later = self.sessions.get(id).is_some_and(|session| session.until_ms < *until_ms);
-                if is_later && let Some(session) = self.sessions.edit().get_mut(id) {
-                    session.until_ms = *until_ms;
-                }
-                Ok(is_later)
+                let Some(session) = self.sessions.get(id).filter(|session| session.until_ms < *until_ms)
+                else {
+                    return Ok(false);
+                };
+                self.sessions.set(id, Session { user: session.user.clone(), until_ms: *until_ms });
+                Ok(true)
             }
             _ => unreachable!("it is about no session"),
-        }
-    }
-
-    fn end_sessions(&mut self, of: &str) {
-        if self.sessions.values().any(|session| session.user == of) {
-            self.sessions.edit().retain(|_, session| session.user != of);
         }
     }
 
@@ -181,7 +176,7 @@ impl Auth {
 
     fn users_with(&self, role: &str) -> Vec<String> {
         self.users
-            .iter()
+            .into_iter()
             .filter(|(_, user)| user.roles.contains(role))
             .map(|(name, _)| name.clone())
             .collect()
@@ -190,14 +185,14 @@ impl Auth {
     /// What `role` permits has changed.
     fn forget_reach(&mut self, role: &str) {
         for user in self.users_with(role) {
-            edit(self.users.edit(), &user);
+            edit(&mut self.users, &user);
         }
     }
 }
 
 /// A user who is there, for a change; what it reaches is worked out anew after it.
 fn edit<'a>(users: &'a mut Users, name: &str) -> &'a mut User {
-    let user = users.get_mut(name).expect("it is there").edit();
+    let user = users.get_mut_cow(name).expect("it is there").edit();
     user.reach = Reach::default();
     user
 }

@@ -23,17 +23,20 @@
 mod change;
 mod permissions;
 mod rules;
+mod sessions;
 mod shared;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use permissions::Reach;
+use sessions::{Session, Sessions};
 use shared::Shared;
 
-use crate::types::auth::{Accounts, Permission, RoleRecord, SessionId, UserRecord};
+use super::cow_map::CowMap;
+use crate::types::auth::{Accounts, Permission, RoleRecord, UserRecord};
 
 /// The user and the role that may do everything.
 const ROOT: &str = "root";
@@ -45,10 +48,10 @@ pub(crate) struct Auth {
     revision: u64,
     /// Credentials of an older revision are void: authentication was off since.
     off_at: u64,
-    users: Shared<BTreeMap<String, Shared<User>>>,
+    users: CowMap<String, Shared<User>>,
     /// Permissions by key and end.
-    roles: Shared<BTreeMap<String, Vec<Permission>>>,
-    sessions: Shared<BTreeMap<SessionId, Session>>,
+    roles: CowMap<String, Vec<Permission>>,
+    sessions: Sessions,
 }
 
 /// A user.
@@ -64,23 +67,15 @@ struct User {
     reach: Reach,
 }
 
-/// Somebody who has logged in.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-struct Session {
-    user: String,
-    /// When it ends unless it is extended: by the calendar, milliseconds since 1970.
-    until_ms: u64,
-}
-
 impl Default for Auth {
     fn default() -> Self {
         Auth {
             enabled: false,
             revision: 1,
             off_at: 0,
-            users: Shared::default(),
-            roles: Shared::default(),
-            sessions: Shared::default(),
+            users: CowMap::new(),
+            roles: CowMap::new(),
+            sessions: Sessions::default(),
         }
     }
 }
@@ -94,24 +89,24 @@ impl Auth {
         for RoleRecord { name, mut permissions } in roles {
             permissions.sort_by(|a, b| a.place().cmp(&b.place()));
             permissions.dedup_by(|later, first| later.place() == first.place());
-            auth.roles.edit().insert(name, permissions);
+            auth.roles.insert_cow(name, permissions);
         }
         for UserRecord { name, password, roles } in users {
-            let roles = roles.into_iter().filter(|role| role == ROOT || auth.roles.contains_key(role));
+            let roles = roles.into_iter().filter(|role| role == ROOT || auth.roles.get(role).is_some());
             let user = User { password, roles: roles.collect(), since: revision, reach: Reach::default() };
-            auth.users.edit().insert(name, Shared::new(user));
+            auth.users.insert_cow(name, Shared::new(user));
         }
         auth
     }
 
     /// Everything but who is logged in.
     pub(crate) fn accounts(&self) -> Accounts {
-        let users = self.users.iter().map(|(name, user)| UserRecord {
+        let users = self.users.into_iter().map(|(name, user)| UserRecord {
             name: name.clone(),
             password: user.password.clone(),
             roles: user.roles.iter().cloned().collect(),
         });
-        let roles = self.roles.iter();
+        let roles = self.roles.into_iter();
         let roles = roles
             .map(|(name, permissions)| RoleRecord { name: name.clone(), permissions: permissions.clone() });
         Accounts {

@@ -46,7 +46,7 @@ impl Auth {
         let end = end.as_deref().unwrap_or(&[0]);
         match caller {
             Some(caller) => self.check_keys(caller, Access::Read, start, end).is_ok(),
-            None => self.users.values().all(|user| {
+            None => self.users.into_iter().all(|(_, user)| {
                 !self.grants(user, Access::Write, key, b"") || self.grants(user, Access::Read, start, end)
             }),
         }
@@ -159,7 +159,7 @@ impl Auth {
     /// Those of [`Auth::check_root`].
     pub(crate) fn user_names(&self, caller: &Caller) -> Result<Vec<String>> {
         self.check_root(caller)?;
-        Ok(self.users.keys().cloned().collect())
+        Ok(self.users.into_iter().map(|(name, _)| name.clone()).collect())
     }
 
     /// Names of all roles, for root.
@@ -168,7 +168,7 @@ impl Auth {
     /// Those of [`Auth::check_root`].
     pub(crate) fn role_names(&self, caller: &Caller) -> Result<Vec<String>> {
         self.check_root(caller)?;
-        Ok(self.roles.keys().cloned().collect())
+        Ok(self.roles.into_iter().map(|(name, _)| name.clone()).collect())
     }
 
     pub(crate) fn status(&self) -> AuthStatus {

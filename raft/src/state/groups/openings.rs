@@ -2,19 +2,21 @@
 //!
 //! INVARIANT: an open lease is revoked only while every group that it is open for holds a lock on it.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use engine::log::GroupId;
 use serde::{Deserialize, Serialize};
 
+use crate::state::cow_map::CowMap;
+
 /// The groups other than home that each lease is open for. No set is empty.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(transparent)]
-pub(crate) struct OpenLeases(BTreeMap<i64, BTreeSet<GroupId>>);
+pub(crate) struct OpenLeases(CowMap<i64, BTreeSet<GroupId>>);
 
 impl OpenLeases {
     pub(crate) fn is_empty(&self) -> bool {
-        self.0.is_empty()
+        self.0.len() == 0
     }
 
     pub(crate) fn is_open(&self, lease: i64, group: GroupId) -> bool {
@@ -27,26 +29,24 @@ impl OpenLeases {
 
     /// Returns whether the lease was closed for the group.
     pub(crate) fn open(&mut self, lease: i64, group: GroupId) -> bool {
-        self.0.entry(lease).or_default().insert(group)
+        self.0.get_or_default_cow(lease).insert(group)
     }
 
     /// Opens for `to` all leases that are open for `from`.
     pub(crate) fn inherit(&mut self, from: GroupId, to: GroupId) {
-        for groups in self.0.values_mut().filter(|groups| groups.contains(&from)) {
+        for (_, groups) in self.0.iter_mut_cow().filter(|(_, groups)| groups.contains(&from)) {
             groups.insert(to);
         }
     }
 
     /// The group is retired.
     pub(crate) fn close_for(&mut self, group: GroupId) {
-        self.0.retain(|_, groups| {
-            groups.remove(&group);
-            !groups.is_empty()
-        });
+        let rest = self.0.into_iter().map(|(lease, groups)| (*lease, groups - &[group].into()));
+        self.0 = rest.filter(|(_, groups)| !groups.is_empty()).collect();
     }
 
     /// The lease has ended.
     pub(crate) fn close(&mut self, lease: i64) {
-        self.0.remove(&lease);
+        self.0.remove_cow(&lease);
     }
 }

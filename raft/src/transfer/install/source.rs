@@ -46,10 +46,11 @@ impl ImageSource {
                 let dictionaries: Vec<Bytes> =
                     image.dictionaries().iter().map(|one| one.encoded().clone()).collect();
                 self.holds.show(member, ends(&state.home), image);
+                let state = self.groups.home.encode(state).await?;
                 Ok(if dictionaries.is_empty() {
-                    Piece::State(state.encode())
+                    Piece::State(state)
                 } else {
-                    Piece::StateWithDictionaries(state.encode(), dictionaries)
+                    Piece::StateWithDictionaries(state, dictionaries)
                 })
             }
             Want::Keys { revision, after, deleted } => {

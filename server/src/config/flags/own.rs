@@ -19,7 +19,8 @@ pub(crate) struct OwnFlags {
     /// Memory budget for responses that clients have not read yet. Above it, responses are sent in small chunks.
     #[arg(long, default_value = "268435456")]
     pub(crate) answer_memory_bytes: Size,
-    /// Size of a log segment, the unit in which disk space is reused. From 1 MiB to 1 GiB.
+    /// Size of a log segment, the unit in which disk space is reused. From 1 MiB to 1 GiB. It is lowered to a sixteenth of
+    /// --quota-backend-bytes or less.
     #[arg(long, default_value = "67108864")]
     pub(crate) log_segment_bytes: Size<u32>,
     /// Maximum amount of log retained for unavailable or lagging members. A member that falls further behind receives a snapshot

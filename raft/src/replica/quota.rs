@@ -1,0 +1,9 @@
+//! The size that counts against `--quota-backend-bytes`. Space that a member reclaims by itself raises no alarm.
+
+use engine::Engine;
+
+/// The database size without dead space. Until maintenance has found out what a compaction frees, that is taken to be a fifth.
+pub(crate) fn size_for_quota(engine: &Engine) -> u64 {
+    let retained = engine.retained_bytes();
+    if engine.is_reclaiming() { retained - retained / 5 } else { retained }
+}
