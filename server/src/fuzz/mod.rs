@@ -2,7 +2,7 @@
 //!
 //! Each body has `seeds`, valid inputs, and `check`, which returns whether an input was accepted and panics if a property does not
 //! hold. The targets include the bodies and their parsers by path, so a body names no other part of this crate.
-//! Those for HTTP/2 and gRPC are in `serve::connection::fuzz` and `serve::request::fuzz`.
+//! Those for HTTP/2, gRPC and X.509 are in `serve::connection::fuzz`, `serve::request::fuzz` and `tls::x509::fuzz`.
 
 pub(crate) mod bolt;
 mod catalogue;

@@ -18,6 +18,8 @@ mod certificate;
 mod chain;
 mod constraints;
 mod der;
+#[cfg(test)]
+mod fuzz;
 mod normalized;
 mod policies;
 mod rejection;
