@@ -12,6 +12,7 @@
 //!
 //! INVARIANT: no password and no token is logged, stored or shown. The store has hashes of both.
 
+pub(crate) mod audit;
 mod credentials;
 pub mod jwt;
 mod needs;

@@ -5,6 +5,7 @@
 #[path = "../common/mod.rs"]
 mod common;
 
+mod audit;
 mod auto_join;
 mod backup_of_follower;
 mod backup_of_sets;

@@ -10,10 +10,12 @@ use axum::extract::{Request, State};
 use axum::http::{HeaderName, HeaderValue, StatusCode, header};
 use axum::middleware::Next;
 use axum::response::{IntoResponse as _, Response};
+use raft::auth::Caller;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::{Context, Failure};
+use crate::auth::audit::{self, RemoteAddress};
 use crate::auth::{Credentials, LoginError};
 use crate::config::{Allowed, Url};
 use crate::http::access::host;
@@ -67,7 +69,7 @@ pub(super) async fn confine(State(context): State<Context>, request: Request, ne
     response
 }
 
-/// While authentication is on, passes only requests with a token or certificate of a user with the role root.
+/// While authentication is on, passes only requests with a token or certificate of a user with the role root. Logs the others.
 pub(super) async fn require_root(
     State(Context { store, logins, .. }): State<Context>,
     request: Request,
@@ -77,7 +79,12 @@ pub(super) async fn require_root(
     store.check_recovered()?;
     if store.has_auth() {
         let credentials = Credentials::of(request.headers(), request.extensions().get());
-        store.asked_by(logins.caller(&credentials, &store).await).check_root()?;
+        let caller = logins.caller(&credentials, &store).await;
+        store.asked_by(caller.clone()).check_root().inspect_err(|error| {
+            let user = if let Caller::User { name, .. } = &caller { name } else { "" };
+            let remote = request.extensions().get().map_or("", |RemoteAddress(address)| address);
+            audit::log(user, remote, request.uri().path(), "", crate::error::answer(error).0);
+        })?;
     }
     Ok(next.run(request).await)
 }

@@ -15,7 +15,7 @@ use tonic::{Code, Status};
 use super::describe::Fields;
 use super::slow::Remote;
 use super::tap::Kept;
-use crate::auth::Need;
+use crate::auth::{Need, audit};
 use crate::http::metrics::grpc::Method;
 use crate::pb::authpb::permission::Type;
 use crate::pb::etcdserverpb as pb;
@@ -34,7 +34,10 @@ pub(super) struct Audit {
 impl Audit {
     /// Begins if `method` administers, or may do so.
     pub(super) fn begin(method: Method, remote: Remote, request: Option<&Arc<Mutex<Kept>>>) -> Option<Audit> {
-        if Need::of(method) != Need::Root && method != Method::MaintenanceAlarm {
+        // Whether these need root depends on the request.
+        let may_need_root =
+            matches!(method, Method::MaintenanceAlarm | Method::AuthUserGet | Method::AuthRoleGet);
+        if Need::of(method) != Need::Root && !may_need_root {
             return None;
         }
         let request = request.cloned();
@@ -55,19 +58,17 @@ impl Audit {
 impl Drop for Audit {
     fn drop(&mut self) {
         let message = self.request.as_ref().and_then(|request| request.lock().message());
-        let Some(request) = subject(self.method, message.unwrap_or_default()) else { return };
-        tracing::info!(
-            "user-name" = self.user,
-            "remote-addr" = %self.remote,
-            method = self.method.path(),
-            request,
-            code = ?self.code,
-            "administrative request"
-        );
+        // A very long message is not kept, and may have changed an alarm.
+        let may_have_changed = self.method == Method::MaintenanceAlarm && message.is_none();
+        let request = subject(self.method, message.unwrap_or_default());
+        if request.is_some() || may_have_changed || self.code != Code::Ok {
+            let (remote, request) = (self.remote.to_string(), request.unwrap_or_default());
+            audit::log(&self.user, &remote, self.method.path(), &request, self.code);
+        }
     }
 }
 
-/// What a request is about; `None` if it changes nothing that matters.
+/// What a request is about; `None` for a read that clients poll, which is logged only if it fails.
 fn subject(method: Method, message: Bytes) -> Option<String> {
     /// A message that cannot be read is about nothing.
     fn read<T: Message + Default>(message: Bytes) -> T {
@@ -164,6 +165,12 @@ fn subject(method: Method, message: Bytes) -> Option<String> {
         }
         Method::AuthUserAdd => {
             fields.text("user", &read::<pb::AuthUserAddRequest>(message).name);
+        }
+        Method::AuthUserGet => {
+            fields.text("user", &read::<pb::AuthUserGetRequest>(message).name);
+        }
+        Method::AuthRoleGet => {
+            fields.text("role", &read::<pb::AuthRoleGetRequest>(message).role);
         }
         Method::AuthUserDelete => {
             fields.text("user", &read::<pb::AuthUserDeleteRequest>(message).name);

@@ -34,6 +34,7 @@ use super::traced::Traced;
 use super::unread::Unread;
 use crate::api::Services;
 use crate::api::deadline::{Deadline, Limited};
+use crate::auth::audit::RemoteAddress;
 use crate::auth::{Credentials, Logins, Need};
 use crate::error::{Refusal, status, worded_by_tonic};
 use crate::gateway;
@@ -278,7 +279,10 @@ impl Front {
                 &self.parts.client
             }
             Surface::Metrics => &self.parts.metrics,
-            Surface::Status => &self.parts.status,
+            Surface::Status => {
+                request.extensions_mut().insert(RemoteAddress(self.remote.to_string()));
+                &self.parts.status
+            }
             Surface::Peer => &self.parts.peer,
             Surface::Grpc => {
                 let mut response = Status::from(Refusal::NotGrpc).into_http();

@@ -1,0 +1,28 @@
+//! The line that the audit log has for one request, over gRPC or to the status page.
+
+use tonic::Code;
+
+/// The address of a request's client, as an extension of the request.
+#[derive(Debug, Clone)]
+pub(crate) struct RemoteAddress(pub(crate) String);
+
+/// Logs a request that ended with `code`. A denial is a warning, so that `--log-level=warn` keeps it.
+pub(crate) fn log(user: &str, remote: &str, method: &str, request: &str, code: Code) {
+    macro_rules! line {
+        ($level:ident) => {
+            tracing::$level!(
+                "user-name" = user,
+                "remote-addr" = remote,
+                method,
+                request,
+                ?code,
+                "administrative request"
+            )
+        };
+    }
+    match code {
+        // The last one is etcd's code for a request without credentials.
+        Code::PermissionDenied | Code::Unauthenticated | Code::InvalidArgument => line!(warn),
+        _ => line!(info),
+    }
+}
