@@ -8,7 +8,7 @@ use super::values::ValueError;
 /// A set of names, or all of them.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Allowed {
-    /// Everything, as `*` or an empty list says.
+    /// Everything, as `*` says.
     All,
     /// Only these, sorted.
     Only(Vec<String>),
@@ -29,11 +29,7 @@ impl Allowed {
             text.split(',').map(str::trim).filter(|name| !name.is_empty()).map(str::to_owned).collect();
         names.sort();
         names.dedup();
-        if names.is_empty() || names.iter().any(|name| name == "*") {
-            Allowed::All
-        } else {
-            Allowed::Only(names)
-        }
+        if names.iter().any(|name| name == "*") { Allowed::All } else { Allowed::Only(names) }
     }
 }
 
@@ -46,7 +42,7 @@ impl FromStr for Origins {
 
     fn from_str(text: &str) -> Result<Self, ValueError> {
         if text.is_empty() || text == "*" {
-            return Ok(Origins(Allowed::All));
+            return Ok(Origins(Allowed::from_names(text)));
         }
         let urls: UrlList = text.parse()?;
         Ok(Origins(Allowed::Only(urls.0.iter().map(|url| url.as_str().to_owned()).collect())))
@@ -61,7 +57,7 @@ mod tests {
     fn origins_are_urls_or_everything() {
         for (text, want, why) in [
             ("*", Some(true), "everything"),
-            ("", Some(true), "empty is everything"),
+            ("", Some(false), "empty is nothing"),
             ("http://a:1,http://b:2", Some(true), "listed"),
             ("http://b:2", Some(false), "not listed"),
             ("a", None, "not a URL"),
@@ -76,7 +72,7 @@ mod tests {
     fn host_names_are_words_or_everything() {
         for (text, want, why) in [
             ("*", true, "everything"),
-            ("", true, "empty is everything"),
+            ("", false, "empty is nothing"),
             ("b,a", true, "listed"),
             ("b,*", true, "the star anywhere is everything"),
             ("b", false, "not listed"),

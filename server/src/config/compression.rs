@@ -1,40 +1,86 @@
 //! `--value-compression` and its exclusions.
+//!
+//! Excluding too much costs space, and excluding too little leaks secrets. So all values of a repeated flag count, and a word that
+//! looks like a pattern, or like a list in another notation, is excluded both as written and as what it stands for.
 
 use engine::CompressionOptions;
 
 use super::error::ConfigError;
 use super::given::{Given, broken_rule};
+use super::guards::{self, EXCLUSIONS};
+use super::notice::Notice;
 
 /// Excluded prefixes at most. Each compressible value is checked against all of them.
 const EXCLUDED_MAX: usize = 256;
 
-/// Blanks around a prefix do not count: `a, b` must not leave `b` compressed.
+/// # Errors
+/// [`ConfigError::Invalid`] for too many prefixes, or a pattern that no prefix covers.
 pub(super) fn options(
     is_enabled: bool,
-    excluded: &[String],
     given: &[Given],
+    notices: &mut Vec<Notice>,
 ) -> Result<CompressionOptions, ConfigError> {
-    let prefixes: Vec<&str> =
-        excluded.iter().map(|prefix| prefix.trim()).filter(|prefix| !prefix.is_empty()).collect();
+    let broken = |rule: String| Err(broken_rule(given, EXCLUSIONS, format!("--{EXCLUSIONS} {rule}")));
+    let words = given.iter().filter(|one| one.flag == EXCLUSIONS).flat_map(|one| one.value.split(','));
+    let mut prefixes = std::collections::BTreeSet::new();
+    for word in words.map(str::trim).filter(|word| !word.is_empty()) {
+        let mut meant = meant_prefixes(word);
+        if meant.contains(&"") {
+            return broken(format!(
+                "takes key prefixes, and {word:?} begins with a wildcard; list the prefixes, or set --value-compression=false"
+            ));
+        }
+        if meant != [word] {
+            if !meant.iter().any(|prefix| word.starts_with(prefix)) {
+                meant.push(word);
+            }
+            notices.push(Notice::Warning(format!(
+                "--{EXCLUSIONS} takes plain prefixes separated by commas; for {word:?}, it excludes {meant:?}"
+            )));
+        }
+        prefixes.extend(meant);
+    }
     if prefixes.len() > EXCLUDED_MAX {
-        let rule = format!(
-            "--value-compression-exclude takes at most {EXCLUDED_MAX} prefixes; use shorter ones that cover several"
-        );
-        return Err(broken_rule(given, "value-compression-exclude", rule));
+        return broken(format!("takes at most {EXCLUDED_MAX} prefixes; use shorter ones that cover several"));
+    }
+    if prefixes.is_empty() {
+        guards::warn_if_blank(given, EXCLUSIONS, "only Kubernetes Secrets are excluded", notices);
     }
     let options = if is_enabled { CompressionOptions::enabled() } else { CompressionOptions::default() };
     Ok(prefixes.into_iter().fold(options, |options, prefix| options.excluding(prefix.to_owned())))
 }
 
+/// The parts of `word` between quotes, brackets and separators, each up to its first wildcard.
+fn meant_prefixes(word: &str) -> Vec<&str> {
+    let is_separator =
+        |letter: char| letter.is_whitespace() || "\"'`“”‘’\\;|^$[]{}()\u{feff}\u{200b}".contains(letter);
+    let parts = word.split(is_separator).flat_map(|part| {
+        // Colons are common in keys, and separate only paths.
+        let is_paths = part.split(':').all(|path| path.starts_with('/'));
+        part.split(move |letter| is_paths && letter == ':')
+    });
+    let parts = parts.filter(|part| !part.is_empty());
+    parts
+        .map(|part| part.split_once(['*', '?']).map_or(part, |(before, _)| before.trim_end_matches('.')))
+        .collect()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::config::given::Origin;
 
     #[test]
-    fn blanks_and_empty_words_exclude_nothing_else() {
-        let words = ["", " /b/", "/a/ "].map(str::to_owned);
-        assert_eq!(options(true, &words, &[]).unwrap().excluded_prefixes, ["/b/", "/a/"]);
+    fn plain_prefixes_exclude_nothing_else() {
+        let options = |value: String| {
+            options(
+                true,
+                &[Given { flag: EXCLUSIONS.into(), value, origin: Origin::CommandLine }],
+                &mut Vec::new(),
+            )
+        };
+        assert_eq!(options(", /b/,/a/ ,/c:d.".into()).unwrap().excluded_prefixes, ["/a/", "/b/", "/c:d."]);
         let many: Vec<String> = (0..=EXCLUDED_MAX).map(|number| format!("/{number}/")).collect();
-        assert!(options(true, &many, &[]).unwrap_err().to_string().contains("at most 256 prefixes"));
+        assert!(options(many.join(",")).unwrap_err().to_string().contains("at most 256 prefixes"));
     }
 }

@@ -43,6 +43,11 @@ pub(crate) fn discovery(flags: &ClusteringFlags, given: &[Given]) -> Result<Opti
         let (domain, service) = (flags.discovery_srv.clone(), flags.discovery_srv_name.clone());
         return Ok(Some(Discovery::Records(Records { domain, service })));
     }
+    if has_endpoints && flags.discovery_cert.is_empty() != flags.discovery_key.is_empty() {
+        return Err(ConfigError::invalid(
+            "--discovery-cert and --discovery-key must both be set, or neither",
+        ));
+    }
     Ok(has_endpoints.then(|| {
         Discovery::Registry(Registry {
             token: flags.discovery_token.clone(),
@@ -65,8 +70,10 @@ fn store(flags: &ClusteringFlags) -> ClientOptions {
         || trusts_anybody;
     // As in etcd, an endpoint's own scheme wins.
     let scheme = if is_secure { "https" } else { "http" };
-    let endpoints = endpoints(flags).map(|endpoint| {
-        if endpoint.contains("://") { endpoint.clone() } else { format!("{scheme}://{endpoint}") }
+    let endpoints = endpoints(flags).map(|endpoint| match endpoint.strip_prefix("unix://") {
+        Some(path) if is_secure => format!("unixs://{path}"),
+        _ if endpoint.contains("://") => endpoint.clone(),
+        _ => format!("{scheme}://{endpoint}"),
     });
     let user = (!flags.discovery_user.is_empty()).then(|| match flags.discovery_user.split_once(':') {
         Some((name, password)) if flags.discovery_password.is_empty() => {

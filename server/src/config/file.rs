@@ -1,23 +1,41 @@
 //! The configuration file: YAML, or JSON, which is YAML.
 //!
 //! LAYOUT: one mapping. Keys are the flags' names in any case; a value has the flag's type, a duration without a
-//! unit is nanoseconds, lists of URLs are one text with commas. Four keys hold mappings of their own:
-//! `client-transport-security`, `peer-transport-security`, `socket-options` and `discovery-config`, which has more inside.
+//! unit is nanoseconds, lists of URLs are one text with commas. The keys in `NESTED` hold mappings of their own.
 //! A key that no flag has is ignored, as by etcd, but not without a warning. So is all but the last value of a repeated key.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::LazyLock;
 
 use clap::CommandFactory;
 
 use super::error::ConfigError;
 use super::flags::Flags;
 use super::given::{Given, Origin};
+use super::guards;
 use super::notice::Notice;
 use super::values::{Kind, Signed, kind_of};
 use super::yaml::{self, Node};
 
 /// Keys of the mappings inside the file, by the keys that lead there, with the flag that each one is.
-const NESTED: [(&str, &[(&str, &str)]); 7] = [
+const NESTED: [(&str, &[(&str, &str)]); 9] = [
+    // etcd also takes the names of its Go fields. It has no other way to name a revocation list in a file.
+    (
+        "clienttlsinfo",
+        &[
+            ("crlfile", "client-crl-file"),
+            ("allowedcn", "client-cert-allowed-cn"),
+            ("allowedhostname", "client-cert-allowed-hostname"),
+        ],
+    ),
+    (
+        "peertlsinfo",
+        &[
+            ("crlfile", "peer-crl-file"),
+            ("allowedcn", "peer-cert-allowed-cn"),
+            ("allowedhostname", "peer-cert-allowed-hostname"),
+        ],
+    ),
     (
         "client-transport-security",
         &[
@@ -72,6 +90,12 @@ const NESTED: [(&str, &[(&str, &str)]); 7] = [
     ("discovery-config.client.auth", &[("username", "discovery-user"), ("password", "discovery-password")]),
 ];
 
+/// What each flag takes, by its name.
+static KINDS: LazyLock<BTreeMap<String, Kind>> = LazyLock::new(|| {
+    let kind = |argument: &clap::Arg| Some((argument.get_long()?.to_owned(), kind_of(argument)));
+    Flags::command().get_arguments().filter_map(kind).collect()
+});
+
 /// The settings that `text`, the content of a configuration file, makes, and notices of keys it ignores.
 ///
 /// # Errors
@@ -87,6 +111,14 @@ pub(crate) fn settings(text: &str, notices: &mut Vec<Notice>) -> Result<Vec<Give
         ));
     }
     let mut settings = Vec::new();
+    if let Node::Mapping(written) = &document {
+        // No value of a deny-list is dropped, even if its key is repeated.
+        for (key, value) in written.iter().filter(|(_, value)| *value != Node::Null) {
+            if let Some(flag) = guards::DENY_LISTS.iter().find(|flag| key.eq_ignore_ascii_case(flag)) {
+                add(&mut settings, flag, key.clone(), value)?;
+            }
+        }
+    }
     for (key, value) in &entries {
         let name = key.trim().to_ascii_lowercase();
         if *value == Node::Null {
@@ -104,19 +136,28 @@ pub(crate) fn settings(text: &str, notices: &mut Vec<Notice>) -> Result<Vec<Give
                     "{key} in the configuration file is obsolete; it is ignored"
                 )));
             }
-            flag if is_flag(flag) => add(&mut settings, flag, key.clone(), value)?,
+            "hostwhitelist" if matches!(value, Node::Mapping(_)) => {
+                return Err(ConfigError::invalid_with_hint(
+                    format!("configuration file: {key} is not supported"),
+                    "use host-whitelist, with names separated by commas",
+                ));
+            }
+            flag if KINDS.contains_key(flag) => add(&mut settings, flag, key.clone(), value)?,
             _ => notices.push(unknown(key)),
         }
     }
+    // A guard may be set both at the top and in a section, where alone etcd reads it. So the section wins, unless its value is empty.
+    let rank = |one: &Given| match &one.origin {
+        Origin::File(_) if one.value.is_empty() => 0,
+        Origin::File(key) | Origin::FileItem(key) if key.contains('.') => 2,
+        _ => 1,
+    };
+    settings.sort_by_key(|one| guards::is_guard(&one.flag).then(|| rank(one)));
     Ok(settings)
 }
 
 fn unknown(key: &str) -> Notice {
     Notice::Warning(format!("unknown key {} in the configuration file; it is ignored", key.escape_debug()))
-}
-
-fn is_flag(name: &str) -> bool {
-    Flags::command().get_arguments().any(|argument| argument.get_long() == Some(name))
 }
 
 fn nested_flags(path: &str) -> Option<&'static [(&'static str, &'static str)]> {
@@ -142,6 +183,8 @@ fn add_nested(
             continue;
         }
         match flags.iter().find(|(known, _)| *known == name) {
+            // These fields are strings in Go, and unset if empty.
+            Some(_) if path.0.ends_with("tlsinfo") && *value == Node::Text(String::new()) => {}
             Some((_, flag)) => add(settings, flag, written, value)?,
             None => notices.push(unknown(&written)),
         }
@@ -162,7 +205,24 @@ fn entries(what: &str, value: &Node, notices: &mut Vec<Notice>) -> Result<Vec<(S
     for key in entries.iter().map(|(key, _)| key.clone()).collect::<BTreeSet<_>>() {
         repeated.extend(spellings.insert(key.to_ascii_lowercase(), key));
     }
+    // But it merges sections.
+    let mut sections: Vec<_> = entries.iter().collect();
+    sections.sort_by_key(|(key, _)| key);
+    let mut merged = BTreeMap::<_, Vec<_>>::new();
+    for (key, value) in sections {
+        if let Node::Mapping(inner) = value {
+            merged.entry(key.to_ascii_lowercase()).or_default().extend_from_slice(inner);
+        }
+    }
     entries.retain(|(key, _)| spellings[&key.to_ascii_lowercase()] == *key);
+    for (key, value) in &mut entries {
+        if let (Some(inner), Node::Mapping(_) | Node::Null) =
+            (merged.remove(&key.to_ascii_lowercase()), &value)
+        {
+            *value = Node::Mapping(inner);
+        }
+    }
+    repeated.retain(|key| key != guards::EXCLUSIONS);
     for key in repeated {
         notices.push(Notice::Warning(format!(
             "key {key} is repeated in {what}; only one value is used, as in etcd"
@@ -173,12 +233,7 @@ fn entries(what: &str, value: &Node, notices: &mut Vec<Notice>) -> Result<Vec<(S
 
 /// Adds the setting in the command line's notation.
 fn add(settings: &mut Vec<Given>, flag: &str, key: String, value: &Node) -> Result<(), ConfigError> {
-    let command = Flags::command();
-    let kind = command
-        .get_arguments()
-        .find(|argument| argument.get_long() == Some(flag))
-        .map_or(Kind::Text, kind_of);
-    let text = match (kind, value) {
+    let text = match (KINDS[flag], value) {
         (Kind::Switch, Node::Bool(on)) => on.to_string(),
         // YAML 1.1, which etcd reads, has these as booleans; YAML 1.2 as text.
         (Kind::Switch, Node::Text(word)) => match word.to_ascii_lowercase().as_str() {
@@ -201,7 +256,19 @@ fn add(settings: &mut Vec<Given>, flag: &str, key: String, value: &Node) -> Resu
                 ));
             }
         },
-        (Kind::List, Node::List(items)) => words(&key, items)?,
+        // Unlike a list with an empty name, this is unset in etcd.
+        (Kind::List, Node::List(items)) if items.is_empty() && guards::is_guard(flag) => return Ok(()),
+        // A common name can have a comma.
+        (Kind::List, Node::List(items)) if flag.ends_with("-allowed-cn") => {
+            let item = |name: &str| Given {
+                flag: flag.to_owned(),
+                value: name.to_owned(),
+                origin: Origin::FileItem(key.clone()),
+            };
+            settings.extend(words(&key, items)?.into_iter().map(item));
+            return Ok(());
+        }
+        (Kind::List, Node::List(items)) => words(&key, items)?.join(","),
         (Kind::List | Kind::Text, Node::Text(text)) => text.clone(),
         (Kind::List, _) => return Err(wrong_type(&key, "a list of strings", value)),
         (Kind::Text, Node::Integer(number)) if flag == "auto-compaction-retention" => number.to_string(),
@@ -210,7 +277,8 @@ fn add(settings: &mut Vec<Given>, flag: &str, key: String, value: &Node) -> Resu
     // In a file, though not on the command line, etcd takes these for "the default".
     let is_unset = matches!(
         (flag, text.as_str()),
-        ("initial-cluster-state" | "log-outputs", "") | ("self-signed-cert-validity", "0")
+        ("initial-cluster-state" | "log-outputs" | "cors" | "host-whitelist", "")
+            | ("self-signed-cert-validity", "0")
     );
     if !is_unset {
         settings.push(Given { flag: flag.to_owned(), value: text, origin: Origin::File(key) });
@@ -234,12 +302,12 @@ fn whole(value: &Node) -> Option<String> {
     }
 }
 
-fn words(key: &str, items: &[Node]) -> Result<String, ConfigError> {
+fn words<'a>(key: &str, items: &'a [Node]) -> Result<Vec<&'a str>, ConfigError> {
     let texts = items.iter().map(|item| match item {
         Node::Text(text) => Ok(text.as_str()),
         other => Err(wrong_type(key, "a list of strings", other)),
     });
-    Ok(texts.collect::<Result<Vec<_>, _>>()?.join(","))
+    texts.collect()
 }
 
 fn wrong_type(what: &str, wanted: &str, got: &Node) -> ConfigError {

@@ -18,6 +18,8 @@ pub(crate) enum Origin {
     Environment(String),
     /// The key of this name in the configuration file.
     File(String),
+    /// One item of the list under this key. A comma in it separates nothing.
+    FileItem(String),
 }
 
 /// A flag that somebody set.
@@ -37,7 +39,7 @@ impl Given {
         match &self.origin {
             Origin::CommandLine => format!("--{}", self.flag),
             Origin::Environment(variable) => variable.clone(),
-            Origin::File(key) => format!("{key} in the configuration file"),
+            Origin::File(key) | Origin::FileItem(key) => format!("{key} in the configuration file"),
         }
     }
 }

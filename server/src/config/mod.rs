@@ -1,7 +1,8 @@
 //! Configuration: etcd's flags, `ETCD_*` variables and configuration file, turned into one typed [`Config`].
 //!
 //! READING ORDER: `values`, `size` and `url` (texts to values), `flags` (all names), `given` (values with where they were
-//! written), `argv`, `environment` and `file` with `yaml` (the three sources), `support` (what has no effect), `addresses`, `discovery`, `sets`, `tls` and
+//! written), `argv`, `environment` and `file` with `yaml` (the three sources), `support` (what has no effect), `guards` (what protects
+//! something), `addresses`, `discovery`, `sets`, `tls` and
 //! `validate` (rules between values), `settings` (the result), `notice` (what is told of it), `bootstrap` and `ids` (a
 //! first start), `help`.
 //!
@@ -26,6 +27,7 @@ mod file;
 mod flags;
 mod gates;
 mod given;
+mod guards;
 mod help;
 mod host;
 pub mod ids;
@@ -136,6 +138,9 @@ fn load_on(
     let given = match &file {
         Some(path) => {
             notices.push(Notice::LoadedFile(path.clone()));
+            // A variable that cannot be read is ignored like the others.
+            let ignored = environment::settings(&variables, &line.given, &mut Vec::new()).unwrap_or_default();
+            guards::warn_of_ignored(&[ignored, line.given].concat(), &mut notices);
             let text = yaml::read(path).map_err(|source| ConfigError::File { path: path.clone(), source })?;
             file::settings(&text, &mut notices)?
         }

@@ -11,6 +11,7 @@ use tokio_rustls::rustls::pki_types::ServerName;
 use super::error::ConfigError;
 use super::flags::Flags;
 use super::given::{Given, broken_rule, setting_of};
+use super::guards;
 use super::notice::Notice;
 use super::url::{Encryption, ListenUrl, Url};
 use super::values::{Whole, Words};
@@ -60,6 +61,9 @@ pub(super) fn for_clients(
         security.auto_tls.0 || !security.cert_file.is_empty() || !security.key_file.is_empty();
     let authentication = ("client-cert-auth", security.client_cert_auth.0);
     warn_of_clear(clients.iter().copied(), has_certificate, authentication, notices);
+    let restrictions =
+        ["trusted-ca-file", "client-crl-file", "client-cert-allowed-hostname", "client-cert-allowed-cn"];
+    warn_of_unenforced(clients.iter().copied(), restrictions, given, notices);
     let is_secure = |url: &&ListenUrl| url.encryption != Encryption::Off;
     let client = clients.iter().copied().find(is_secure);
     check_status(flags, given, status, (has_certificate, client.is_some()), notices)?;
@@ -91,8 +95,8 @@ pub(super) fn for_clients(
         trusted_ca: ("trusted-ca-file", &security.trusted_ca_file),
         has_authentication: authentication,
         revoked: ("client-crl-file", &security.client_crl_file),
-        hosts: ("client-cert-allowed-hostname", &security.client_cert_allowed_hostname),
-        common_names: ("client-cert-allowed-cn", &flags.own.client_cert_allowed_cn),
+        hosts: "client-cert-allowed-hostname",
+        common_names: "client-cert-allowed-cn",
         checks_origin: false,
     };
     let own = Certificate::Own {
@@ -100,7 +104,7 @@ pub(super) fn for_clients(
         hosts: hosts(clients.iter().copied().chain(metrics).chain(status)),
         years: years(flags, given)?,
     };
-    asked.settings(protocol(flags, given)?, own, given).map(Some)
+    asked.settings(protocol(flags, given)?, own, given, notices).map(Some)
 }
 
 /// The status page names keys, so it must not be a way around the client port's certificates.
@@ -154,6 +158,9 @@ pub(super) fn for_peers<'a>(
     let has_files = !security.peer_cert_file.is_empty() || !security.peer_key_file.is_empty();
     let authentication = ("peer-client-cert-auth", security.peer_client_cert_auth.0);
     warn_of_clear(listeners, has_files || security.peer_auto_tls.0, authentication, notices);
+    let restrictions =
+        ["peer-trusted-ca-file", "peer-crl-file", "peer-cert-allowed-hostname", "peer-cert-allowed-cn"];
+    warn_of_unenforced(listeners, restrictions, given, notices);
     let listener = listeners.iter().find(|url| url.encryption != Encryption::Off).map(ToString::to_string);
     let other = others.into_iter().find(|url| url.scheme().is_secure()).map(ToString::to_string);
     let secure = listener.or(other);
@@ -191,8 +198,8 @@ fn peer_settings(
         trusted_ca: ("peer-trusted-ca-file", &security.peer_trusted_ca_file),
         has_authentication: ("peer-client-cert-auth", security.peer_client_cert_auth.0),
         revoked: ("peer-crl-file", &security.peer_crl_file),
-        hosts: ("peer-cert-allowed-hostname", &security.peer_cert_allowed_hostname),
-        common_names: ("peer-cert-allowed-cn", &security.peer_cert_allowed_cn),
+        hosts: "peer-cert-allowed-hostname",
+        common_names: "peer-cert-allowed-cn",
         checks_origin: !security.peer_skip_client_san_verification.0,
     };
     let own = Certificate::Own {
@@ -200,7 +207,7 @@ fn peer_settings(
         hosts: hosts(listeners.iter()),
         years: years(flags, given)?,
     };
-    let mut settings = asked.settings(protocol(flags, given)?, own, given)?;
+    let mut settings = asked.settings(protocol(flags, given)?, own, given, notices)?;
     let warning = match (&settings.certificate, &settings.trusted_ca, flags.own.peer_insecure_accept_any.0) {
         (Certificate::Own { .. }, Some(_), _) => {
             return Err(ConfigError::Unsupported {
@@ -244,6 +251,24 @@ fn warn_of_clear<'a>(
     }
 }
 
+/// Warns of `restrictions` on certificates that a listener without TLS bypasses.
+fn warn_of_unenforced<'a>(
+    listeners: impl IntoIterator<Item = &'a ListenUrl>,
+    restrictions: [&str; 4],
+    given: &[Given],
+    notices: &mut Vec<Notice>,
+) {
+    let Some(url) = listeners.into_iter().find(|url| url.encryption != Encryption::On) else { return };
+    for flag in restrictions {
+        if guards::names(given, flag).is_some_and(|names| !names.is_empty()) {
+            let setting = setting_of(given, flag);
+            notices.push(Notice::Warning(format!(
+                "{setting} does not protect {url}, which is served without TLS"
+            )));
+        }
+    }
+}
+
 /// What flags ask for of the TLS of one port, each with the flag's name.
 struct Asked<'a> {
     audience: Audience,
@@ -254,8 +279,8 @@ struct Asked<'a> {
     trusted_ca: (&'static str, &'a str),
     has_authentication: (&'static str, bool),
     revoked: (&'static str, &'a str),
-    hosts: (&'static str, &'a Words),
-    common_names: (&'static str, &'a Words),
+    hosts: &'static str,
+    common_names: &'static str,
     checks_origin: bool,
 }
 
@@ -266,7 +291,13 @@ impl Asked<'_> {
         protocol: Protocol,
         own: Certificate,
         given: &[Given],
+        notices: &mut Vec<Notice>,
     ) -> Result<TlsSettings, ConfigError> {
+        if guards::is_blank(given, "cipher-suites") {
+            let rule =
+                r#"--cipher-suites: unexpected TLS cipher suite ""; name the suites, or remove the flag"#;
+            return Err(broken_rule(given, "cipher-suites", rule.to_owned()));
+        }
         let file = |(_, path): (&str, &str)| (!path.is_empty()).then(|| PathBuf::from(path));
         let certificate = match (file(self.certificate), file(self.key)) {
             (Some(certificate), Some(key)) => Certificate::Files(PemFiles { certificate, key }),
@@ -295,15 +326,27 @@ impl Asked<'_> {
                 ));
             }
         };
-        let (hosts, common_names) = (words(self.hosts.1), words(self.common_names.1));
+        let lists = [self.hosts, self.common_names];
+        let [hosts, common_names] = lists.map(|flag| guards::names(given, flag).unwrap_or_default());
         let allowed = match (hosts.as_slice(), common_names.as_slice()) {
-            ([], []) => AllowedNames::All,
+            ([], []) => match lists.into_iter().find(|flag| guards::is_blank(given, flag)) {
+                // Without a CA, no certificate is requested.
+                Some(flag) if self.trusted_ca.1.is_empty() => {
+                    guards::warn_if_blank(given, flag, "it is ignored without a CA file", notices);
+                    AllowedNames::All
+                }
+                Some(flag) => {
+                    guards::warn_if_blank(given, flag, "no certificate is allowed", notices);
+                    AllowedNames::CommonNames(Vec::new())
+                }
+                None => AllowedNames::All,
+            },
             ([], names) => AllowedNames::CommonNames(names.iter().map(ToString::to_string).collect()),
             (hosts, []) => AllowedNames::Hosts(self.hosts(hosts, given)?),
             (hosts, names) => {
                 return Err(broken_rule(
                     given,
-                    self.hosts.0,
+                    self.hosts,
                     format!(
                         "AllowedCNs and AllowedHostnames are mutually exclusive (cns={names:?}, hostnames={hosts:?})"
                     ),
@@ -333,8 +376,8 @@ impl Asked<'_> {
         let demands = [
             (self.has_authentication.0, self.has_authentication.1),
             (self.revoked.0, settings.revoked.is_some()),
-            (self.hosts.0, matches!(settings.allowed, AllowedNames::Hosts(_))),
-            (self.common_names.0, matches!(settings.allowed, AllowedNames::CommonNames(_))),
+            (self.hosts, matches!(settings.allowed, AllowedNames::Hosts(_))),
+            (self.common_names, matches!(settings.allowed, AllowedNames::CommonNames(_))),
         ];
         match demands.iter().find(|(_, is_set)| *is_set) {
             Some((flag, _)) => Err(ConfigError::Unsupported {
@@ -349,7 +392,7 @@ impl Asked<'_> {
         let parse = |name: &&str| {
             let bare = name.trim_start_matches('[').trim_end_matches(']');
             ServerName::try_from(bare.to_owned()).map_err(|_| {
-                let flag = self.hosts.0;
+                let flag = self.hosts;
                 broken_rule(
                     given,
                     flag,

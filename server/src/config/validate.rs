@@ -18,6 +18,7 @@ use super::error::ConfigError;
 use super::flags::{ClusteringFlags, Flags, LoggingFlags, MemberFlags, MonitoringFlags};
 use super::gates::FeatureGates;
 use super::given::{Given, broken_rule, setting_of};
+use super::guards;
 use super::notice::Notice;
 use super::settings::{AutoCompaction, Config, MetricsDetail};
 use super::support;
@@ -46,6 +47,14 @@ pub(super) fn validate(
     let discovery = discovery::discovery(&flags.clustering, given)?;
     tls::protocol(&flags, given)?;
     support::warn(given, &mut notices);
+    guards::check(given, &mut notices)?;
+    for (flag, effect) in [
+        ("host-whitelist", "all HTTP requests without TLS are rejected, as by etcd"),
+        ("cors", "no origin is allowed"),
+        ("auth-token", "simple tokens are used, whereas etcd would reject all password logins"),
+    ] {
+        guards::warn_if_blank(given, flag, effect, &mut notices);
+    }
     check_timers(&flags.member, given)?;
     check_gates(flags.features.feature_gates, &mut notices)?;
     if flags.features.compact_hash_check_time.nanoseconds <= 0 {
@@ -160,11 +169,7 @@ pub(super) fn validate(
         raft_groups: raft_groups(flags.own.raft_groups.0, given)?,
         raft_boundaries: raft_boundaries(flags.own.raft_boundaries.0),
         replication_factor,
-        compression: super::compression::options(
-            flags.own.value_compression.0,
-            &flags.own.value_compression_exclude.0,
-            given,
-        )?,
+        compression: super::compression::options(flags.own.value_compression.0, given, &mut notices)?,
         log_segment_bytes: segment_bytes(flags.own.log_segment_bytes.0, given)?,
         scrub_interval: flags.own.scrub_interval.at_least_zero(),
         compare_interval: unless_zero(flags.features.corrupt_check_time)

@@ -6,7 +6,7 @@ use super::own;
 use super::settings::{Certificate, PemFiles, TlsSettings};
 
 /// What all files said at one look. Not shown by `Debug`: there is a key in it.
-#[derive(PartialEq, Eq)]
+#[derive(Clone, PartialEq, Eq)]
 pub(super) struct Files {
     /// What the member shows.
     pub(super) own: Pair,
@@ -14,12 +14,12 @@ pub(super) struct Files {
     pub(super) shown_to_servers: Option<Pair>,
     /// Certificates of authorities in PEM.
     pub(super) trusted_ca: Option<Vec<u8>>,
-    /// A revocation list, in PEM or DER.
+    /// Revocation lists, in PEM or DER.
     pub(super) revoked: Option<Vec<u8>>,
 }
 
 /// A certificate with its key.
-#[derive(PartialEq, Eq)]
+#[derive(Clone, PartialEq, Eq)]
 pub(super) struct Pair {
     /// Certificates in PEM, the one that is shown first.
     pub(super) certificate: Vec<u8>,
@@ -65,6 +65,43 @@ impl Files {
             trusted_ca: settings.trusted_ca.as_deref().map(read).transpose()?,
             revoked: settings.revoked.as_deref().map(read).transpose()?,
         })
+    }
+
+    /// These files, with `part` in place of what they have for it.
+    pub(super) fn with(&self, part: &Part) -> Files {
+        let mut files = self.clone();
+        match part.clone() {
+            Part::Own(pair) => files.own = pair,
+            Part::ShownToServers(pair) => files.shown_to_servers = Some(pair),
+            Part::TrustedCa(bytes) => files.trusted_ca = Some(bytes),
+            Part::Revoked(bytes) => files.revoked = Some(bytes),
+        }
+        files
+    }
+}
+
+/// A field of [`Files`], the unit of reloading.
+#[derive(Clone, PartialEq, Eq)]
+pub(super) enum Part {
+    Own(Pair),
+    ShownToServers(Pair),
+    TrustedCa(Vec<u8>),
+    Revoked(Vec<u8>),
+}
+
+impl Part {
+    /// Reads each part that `settings` names a file for.
+    pub(super) fn read_all(settings: &TlsSettings) -> Vec<Result<Part, FileError>> {
+        let parts = [
+            match &settings.certificate {
+                Certificate::Files(files) => Some(Pair::read(files).map(Part::Own)),
+                Certificate::Own { .. } => None,
+            },
+            settings.shown_to_servers.as_ref().map(|files| Pair::read(files).map(Part::ShownToServers)),
+            settings.trusted_ca.as_ref().map(|path| read(path).map(Part::TrustedCa)),
+            settings.revoked.as_ref().map(|path| read(path).map(Part::Revoked)),
+        ];
+        parts.into_iter().flatten().collect()
     }
 }
 

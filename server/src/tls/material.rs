@@ -13,6 +13,7 @@ use tokio_rustls::rustls::{ClientConfig, ServerConfig};
 use super::files::{FileError, Files};
 use super::pem::{self, certified};
 use super::protocol::Protocol;
+use super::revocation::Revoked;
 use super::settings::{AllowedNames, Audience, Certificate, PemFiles, TlsSettings};
 use super::verify::{Anybody, Check, Trust};
 use super::x509::Roots;
@@ -65,7 +66,7 @@ impl Material {
         if let Some(trust) = &mut clients {
             trust.allowed = settings.allowed.clone();
             if let (Some(path), Some(bytes)) = (&settings.revoked, &files.revoked) {
-                trust.revoked = pem::serials(path, bytes)?;
+                trust.revoked = Revoked::parse(path, bytes)?;
             }
         }
         let clients = clients.map(Arc::new);

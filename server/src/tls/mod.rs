@@ -2,7 +2,7 @@
 //! with those that this one connects to.
 //!
 //! READING ORDER: `settings`: what an operator chose; `protocol`: versions and cipher suites; `files`: the bytes it is made
-//! from; `own`: a certificate made at the start; `x509`: certificate verification; `key`: private keys; `pem`: the files, parsed;
+//! from; `own`: a certificate made at the start; `x509`: certificate verification; `key`: private keys; `pem` and `revocation`: the files, parsed;
 //! `names`: who a certificate is about; `verify`: whether the other side's is good; `origin`: whether it comes from where its
 //! certificate is for; `material`: all of it ready for handshakes; `words`: why one failed, as etcd says it; `client`: TLS for the
 //! subcommands. Here: [`Tls`], one for each kind of port.
@@ -10,7 +10,7 @@
 //! WHAT IT DOES NOT KNOW: sockets, HTTP, and what a name may do.
 //!
 //! INVARIANTS
-//! * What files said when they were last good together is in use: a broken or half replaced pair changes nothing.
+//! * Each key pair, CA file and revocation file is in use as it last was valid. A broken one does not delay the others.
 //! * Nobody is let in by what a replaced file said: there is no resumption of sessions, each handshake checks everything.
 //! * No key leaves this module, into a log least of all.
 
@@ -23,6 +23,7 @@ mod origin;
 mod own;
 mod pem;
 mod protocol;
+mod revocation;
 mod settings;
 #[cfg(test)]
 mod tests;
@@ -45,7 +46,7 @@ use tokio_rustls::{LazyConfigAcceptor, TlsConnector};
 
 pub(crate) use client::{ServerTrust, client_config};
 pub use files::FileError;
-use files::Files;
+use files::{Files, Part};
 use material::Material;
 pub use names::Names;
 pub use protocol::Protocol;
@@ -64,14 +65,17 @@ const LOOK_PAUSE: Duration = Duration::from_secs(1);
 /// what is connected stays connected.
 pub struct Tls {
     settings: TlsSettings,
-    in_use: Mutex<Arc<Material>>,
     looked: Mutex<Looked>,
 }
 
 /// The last look at the files.
 struct Looked {
     at: Instant,
-    found: Result<Files, FileError>,
+    /// Valid or not; empty before the first reload.
+    found: Vec<Result<Part, FileError>>,
+    /// What `in_use` is made from.
+    valid: Files,
+    in_use: Arc<Material>,
 }
 
 /// What is known of the other end of a connection with TLS.
@@ -96,8 +100,12 @@ impl Tls {
         let files = Files::read(&settings)?;
         let material = Material::new(&settings, &files)?;
         Ok(Tls {
-            in_use: Mutex::new(Arc::new(material)),
-            looked: Mutex::new(Looked { at: clock::now(), found: Ok(files) }),
+            looked: Mutex::new(Looked {
+                at: clock::now(),
+                found: Vec::new(),
+                valid: files,
+                in_use: Arc::new(material),
+            }),
             settings,
         })
     }
@@ -108,8 +116,8 @@ impl Tls {
     /// # Errors
     /// [`FileError`] if it cannot be written.
     pub fn keep(&self) -> Result<(), FileError> {
-        match (&self.settings.certificate, &self.looked.lock().found) {
-            (Certificate::Own { dir, .. }, Ok(files)) => own::keep(dir, &files.own),
+        match &self.settings.certificate {
+            Certificate::Own { dir, .. } => own::keep(dir, &self.looked.lock().valid.own),
             _ => Ok(()),
         }
     }
@@ -218,38 +226,37 @@ impl Tls {
 
     /// What handshakes are made with now.
     fn material(&self) -> Arc<Material> {
-        // Whoever comes while another looks takes what there is.
-        if let Some(mut looked) = self.looked.try_lock() {
-            let now = clock::now();
-            if now.duration_since(looked.at) >= LOOK_PAUSE {
-                looked.at = now;
-                self.look(&mut looked.found);
-            }
+        // Waits for a reload in progress: after an idle time, what is in use can be arbitrarily old.
+        let mut looked = self.looked.lock();
+        let now = clock::now();
+        if now.duration_since(looked.at) >= LOOK_PAUSE {
+            self.look(&mut looked);
+            looked.at = clock::now();
         }
-        Arc::clone(&self.in_use.lock())
+        Arc::clone(&looked.in_use)
     }
 
     /// Takes over what the files say if that is new and good. Costs reading them, some microseconds; they are a few KiB.
-    fn look(&self, found: &mut Result<Files, FileError>) {
-        if matches!(self.settings.certificate, Certificate::Own { .. }) {
-            return;
-        }
-        let files = Files::read(&self.settings);
-        if files == *found {
-            return;
-        }
-        let material =
-            files.as_ref().map_err(Clone::clone).and_then(|files| Material::new(&self.settings, files));
-        *found = files;
+    fn look(&self, looked: &mut Looked) {
         let port = self.settings.audience.name();
-        match material {
-            Ok(material) => {
-                *self.in_use.lock() = Arc::new(material);
-                tracing::info!(port, "reloaded TLS files; new connections use them");
+        let parts = Part::read_all(&self.settings);
+        let mut reloaded = None;
+        for part in parts.iter().filter(|part| !looked.found.contains(part)) {
+            let files = part.as_ref().map(|part| looked.valid.with(part)).map_err(Clone::clone);
+            if files.as_ref() == Ok(&looked.valid) {
+                continue;
             }
-            Err(error) => {
-                tracing::warn!(port, %error, "failed to reload TLS files; keeping the previous ones");
+            match files.and_then(|files| Ok((Material::new(&self.settings, &files)?, files))) {
+                Ok((material, files)) => (reloaded, looked.valid) = (Some(material), files),
+                Err(error) => {
+                    tracing::warn!(port, %error, "failed to reload TLS files; keeping the previous ones")
+                }
             }
+        }
+        looked.found = parts;
+        if let Some(material) = reloaded {
+            looked.in_use = Arc::new(material);
+            tracing::info!(port, "reloaded TLS files; new connections use them");
         }
     }
 }

@@ -1,14 +1,11 @@
-//! Parses the contents of PEM files: key pairs, CA bundles and revocation lists.
+//! Parses the contents of PEM files: key pairs and CA bundles.
 
-use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::Arc;
 
 use tokio_rustls::rustls::pki_types::pem::PemObject as _;
-use tokio_rustls::rustls::pki_types::{CertificateDer, CertificateRevocationListDer, PrivateKeyDer};
+use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use tokio_rustls::rustls::sign::{CertifiedKey, SingleCertAndKey};
-use x509_parser::prelude::FromDer as _;
-use x509_parser::revocation_list::CertificateRevocationList;
 
 use super::files::{FileError, Pair};
 use super::key;
@@ -79,15 +76,6 @@ pub(super) fn system_roots() -> Roots {
 pub(super) fn expiry(bytes: &[u8]) -> Option<i64> {
     let parsed = CertificateDer::pem_slice_iter(bytes).filter_map(|der| Parsed::new(&der.ok()?).ok());
     parsed.map(|certificate| certificate.not_after).min()
-}
-
-/// The serial numbers in a revocation list.
-pub(super) fn serials(path: &Path, bytes: &[u8]) -> Result<BTreeSet<Vec<u8>>, FileError> {
-    let pem = CertificateRevocationListDer::from_pem_slice(bytes).ok();
-    let der = pem.as_ref().map_or(bytes, |list| list.as_ref());
-    let (_, list) = CertificateRevocationList::from_der(der)
-        .map_err(|error| FileError::new(path, format!("invalid certificate revocation list: {error}")))?;
-    Ok(list.iter_revoked_certificates().map(|revoked| revoked.raw_serial().to_vec()).collect())
 }
 
 /// The certificates in a PEM file, at least one.

@@ -3,7 +3,6 @@
 //! A revocation list counts by serial numbers alone, as in etcd: whoever issued the list and the certificate, and whether the
 //! list is out of date. That refuses too much rather than too little.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
@@ -15,6 +14,7 @@ use tokio_rustls::rustls::{
 };
 
 use super::names::Names;
+use super::revocation::Revoked;
 use super::settings::AllowedNames;
 use super::x509::{Parsed, Rejection, Roots, SCHEMES, Usage};
 
@@ -23,15 +23,14 @@ use super::x509::{Parsed, Rejection, Roots, SCHEMES, Usage};
 pub(super) struct Trust {
     roots: Roots,
     hints: Vec<DistinguishedName>,
-    /// Serial numbers as they stand in certificates.
-    pub(super) revoked: BTreeSet<Vec<u8>>,
+    pub(super) revoked: Revoked,
     pub(super) allowed: AllowedNames,
 }
 
 impl Trust {
     /// Accepts every certificate that `roots` verify.
     pub(super) fn of(roots: Roots) -> Trust {
-        Trust { hints: roots.hints(), roots, revoked: BTreeSet::new(), allowed: AllowedNames::All }
+        Trust { hints: roots.hints(), roots, revoked: Revoked::default(), allowed: AllowedNames::All }
     }
 
     /// Checks a presented chain; that of a server if there is a `host`.

@@ -14,6 +14,7 @@ mod commands;
 mod discovery;
 mod files;
 mod founding;
+mod guards;
 mod logs;
 mod observed;
 mod peer_tls;

@@ -70,7 +70,8 @@ pub(super) fn file(path: &Path) -> Result<Vec<u8>, JwtError> {
 fn private_key(path: &Path, method: Algorithm) -> Result<(Vec<u8>, Vec<u8>), JwtError> {
     let text = file(path)?;
     let private = if method.family() == AlgorithmFamily::Hmac {
-        if text.is_empty() {
+        // `echo $SECRET` writes a newline even if the variable is unset.
+        if text.trim_ascii().is_empty() {
             return Err(JwtError::MissingKey);
         }
         text

@@ -71,7 +71,7 @@ pub(crate) struct OwnFlags {
     #[arg(long, default_value = "true")]
     pub(crate) value_compression: Switch,
     /// Comma-separated key prefixes whose values are neither compressed nor used to train dictionaries. Kubernetes Secrets always are
-    /// excluded. Set it alike on all members.
+    /// excluded. May be repeated. Set it alike on all members.
     #[arg(long, default_value = "")]
     pub(crate) value_compression_exclude: Words,
     /// URLs to listen on for the read-only status page. Empty disables it. https URLs use the TLS settings of the client port.
@@ -81,7 +81,7 @@ pub(crate) struct OwnFlags {
     /// who can reach the peer port can then act as a member.
     #[arg(long, default_value = "false")]
     pub(crate) peer_insecure_accept_any: Switch,
-    /// Comma-separated common names (CN) allowed in client certificates. Empty allows all.
+    /// Comma-separated common names (CN) allowed in client certificates. An empty flag allows none.
     #[arg(long, default_value = "")]
     pub(crate) client_cert_allowed_cn: Words,
 }

@@ -21,10 +21,10 @@ pub(crate) struct SecurityFlags {
     /// Private key file for --client-cert-file.
     #[arg(long, default_value = "")]
     pub(crate) client_key_file: String,
-    /// Certificate revocation list (CRL) for client certificates, in DER or PEM.
+    /// File of certificate revocation lists (CRL) for client certificates, in DER or PEM.
     #[arg(long, default_value = "")]
     pub(crate) client_crl_file: String,
-    /// Comma-separated host names or IP addresses. A client certificate must be valid for one of them.
+    /// Comma-separated host names or IP addresses. A client certificate must be valid for one of them. An empty flag allows none.
     #[arg(long, default_value = "")]
     pub(crate) client_cert_allowed_hostname: Words,
     /// CA bundle used to verify client certificates. If set, every client must present a certificate.
@@ -52,16 +52,16 @@ pub(crate) struct SecurityFlags {
     /// --peer-cert-file rejects all peers over TLS.
     #[arg(long, default_value = "")]
     pub(crate) peer_trusted_ca_file: String,
-    /// Comma-separated common names (CN) allowed in peer certificates.
+    /// Comma-separated common names (CN) allowed in peer certificates. An empty flag allows none.
     #[arg(long, default_value = "")]
     pub(crate) peer_cert_allowed_cn: Words,
-    /// Comma-separated host names or IP addresses. A peer certificate must be valid for one of them.
+    /// Comma-separated host names or IP addresses. A peer certificate must be valid for one of them. An empty flag allows none.
     #[arg(long, default_value = "")]
     pub(crate) peer_cert_allowed_hostname: Words,
     /// Generate a self-signed certificate for peer connections. Traffic is encrypted, but peers are not authenticated.
     #[arg(long, default_value = "false")]
     pub(crate) peer_auto_tls: Switch,
-    /// Certificate revocation list (CRL) for peer certificates, in DER or PEM.
+    /// File of certificate revocation lists (CRL) for peer certificates, in DER or PEM.
     #[arg(long, default_value = "")]
     pub(crate) peer_crl_file: String,
     /// Skip checking a peer's source address against the subject alternative names (SAN) of its certificate.
@@ -70,7 +70,7 @@ pub(crate) struct SecurityFlags {
     /// Validity of generated self-signed certificates, in years.
     #[arg(long, default_value = "1")]
     pub(crate) self_signed_cert_validity: Whole,
-    /// Comma-separated cipher suites allowed with TLS 1.2, by their Go names. Empty allows all supported suites. Weak suites are
+    /// Comma-separated cipher suites allowed with TLS 1.2, by their Go names. The default is all supported suites. Weak suites are
     /// skipped.
     #[arg(long, default_value = "")]
     pub(crate) cipher_suites: Words,
@@ -80,10 +80,10 @@ pub(crate) struct SecurityFlags {
     /// Maximum TLS version: TLS1.2 or TLS1.3.
     #[arg(long, default_value = "")]
     pub(crate) tls_max_version: String,
-    /// Comma-separated origins allowed for cross-origin (CORS) requests. Empty or '*' allows all.
+    /// Comma-separated origins allowed for cross-origin (CORS) requests. '*' allows all, and an empty flag none.
     #[arg(long, default_value = "*")]
     pub(crate) cors: Origins,
-    /// Comma-separated host names allowed in the Host header of HTTP requests. Empty or '*' allows all.
+    /// Comma-separated host names allowed in the Host header of HTTP requests. '*' allows all, and an empty flag none.
     #[arg(long, default_value = "*")]
     pub(crate) host_whitelist: String,
 }

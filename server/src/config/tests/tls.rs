@@ -64,7 +64,7 @@ fn names_may_be_chosen() {
     };
     assert_eq!(hosts.iter().map(|host| host.to_str().into_owned()).collect::<Vec<_>>(), ["10.0.0.1", "b"]);
     let names = AllowedNames::CommonNames(vec!["a b".to_owned()]);
-    assert_eq!(allowed("--client-cert-allowed-cn=").clone(), AllowedNames::All);
+    assert_eq!(allowed("--client-cert-allowed-cn="), AllowedNames::CommonNames(Vec::new()));
     let file = "cert-file: /c\nkey-file: /k\nlisten-client-urls: https://127.0.0.1:1\n";
     let nested =
         "client-transport-security: {cert-file: /c, key-file: /k, trusted-ca-file: /ca, allowed-cn: ['a b']}";

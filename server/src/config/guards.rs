@@ -1,0 +1,108 @@
+//! Rules for all settings that protect something: none is dropped without a warning, and a blank allow-list allows nothing.
+//!
+//! Does not know what any of them protects. An empty variable, and what etcd takes for unset in a file, never get here.
+
+use super::error::ConfigError;
+use super::given::{Given, Origin, broken_rule, setting_of};
+use super::notice::Notice;
+
+/// Each value of these forbids something more, so a later one must not replace an earlier one.
+pub(super) const DENY_LISTS: [&str; 3] = ["client-crl-file", "peer-crl-file", EXCLUSIONS];
+pub(super) const EXCLUSIONS: &str = "value-compression-exclude";
+
+/// The others, of which the last value counts.
+const OTHERS: [&str; 17] = [
+    "auth-token",
+    "cipher-suites",
+    "client-cert-allowed-cn",
+    "client-cert-allowed-hostname",
+    "client-cert-auth",
+    "cors",
+    "discovery-cacert",
+    "discovery-insecure-skip-tls-verify",
+    "discovery-insecure-transport",
+    "host-whitelist",
+    "peer-cert-allowed-cn",
+    "peer-cert-allowed-hostname",
+    "peer-client-cert-auth",
+    "peer-skip-client-san-verification",
+    "peer-trusted-ca-file",
+    "tls-min-version",
+    "trusted-ca-file",
+];
+
+pub(super) fn is_guard(flag: &str) -> bool {
+    DENY_LISTS.contains(&flag) || OTHERS.contains(&flag)
+}
+
+/// Warns of guards that another value replaces, or that became the value of the flag before them.
+///
+/// # Errors
+/// [`ConfigError::Invalid`] for two revocation files of one port.
+pub(super) fn check(given: &[Given], notices: &mut Vec<Notice>) -> Result<(), ConfigError> {
+    for flag in DENY_LISTS.into_iter().chain(OTHERS).filter(|flag| *flag != EXCLUSIONS) {
+        let mut values = given.iter().filter(|one| one.flag == flag);
+        let Some(last) = values.next_back() else { continue };
+        if !values.any(|one| !one.value.is_empty() && one.value != last.value && !is_same_list(one, last)) {
+            continue;
+        }
+        if DENY_LISTS.contains(&flag) && !last.value.is_empty() {
+            let rule = format!("--{flag} is set to several files; concatenate the revocation lists into one");
+            return Err(broken_rule(given, flag, rule));
+        }
+        notices.push(Notice::Warning(format!(
+            "{} replaces another value of --{flag}; set it only once",
+            last.setting()
+        )));
+    }
+    for one in given {
+        let named = one.value.strip_prefix("--").and_then(|word| word.split('=').next());
+        if let Some(flag) = named.filter(|flag| is_guard(flag)) {
+            notices.push(Notice::Warning(format!(
+                "--{flag} has no effect: it is taken as the value of {}",
+                one.setting()
+            )));
+        }
+    }
+    Ok(())
+}
+
+/// Warns of the guards among `ignored`, which a configuration file overrides.
+pub(super) fn warn_of_ignored(ignored: &[Given], notices: &mut Vec<Notice>) {
+    for one in ignored.iter().filter(|one| is_guard(&one.flag)) {
+        let text = format!("{} has no effect with --config-file; set it in the file", one.setting());
+        notices.push(Notice::Warning(text));
+    }
+}
+
+/// The names in the list `flag`, sorted and without blank ones; `None` if it is not set.
+pub(super) fn names<'a>(given: &'a [Given], flag: &str) -> Option<Vec<&'a str>> {
+    let last = given.iter().rfind(|one| one.flag == flag)?;
+    let mut names: Vec<&str> = match last.origin {
+        Origin::FileItem(_) => {
+            given.iter().filter(|one| is_same_list(one, last)).map(|one| one.value.trim()).collect()
+        }
+        _ => last.value.split(',').map(str::trim).collect(),
+    };
+    names.retain(|name| !name.is_empty());
+    names.sort_unstable();
+    names.dedup();
+    Some(names)
+}
+
+/// Whether the list `flag` is set, but names nothing.
+pub(super) fn is_blank(given: &[Given], flag: &str) -> bool {
+    names(given, flag).is_some_and(|names| names.is_empty())
+}
+
+/// Warns that `flag` is blank, if it is, with the `effect` of that.
+pub(super) fn warn_if_blank(given: &[Given], flag: &str, effect: &str, notices: &mut Vec<Notice>) {
+    if is_blank(given, flag) {
+        let setting = setting_of(given, flag);
+        notices.push(Notice::Warning(format!("{setting} is empty: {effect}; give it a value or remove it")));
+    }
+}
+
+fn is_same_list(one: &Given, other: &Given) -> bool {
+    matches!(one.origin, Origin::FileItem(_)) && one.origin == other.origin
+}
