@@ -159,7 +159,7 @@ mod tests {
     }
 
     fn opinion(spec: &str) -> Opinion {
-        let spec: NodeMigrationSpec = serde_norway::from_str(spec).expect(spec);
+        let spec: NodeMigrationSpec = serde_saphyr::from_str(spec).expect(spec);
         judge(&spec, Some("2026-12-31T00:00:00Z".parse().expect("a time")), &node())
     }
 

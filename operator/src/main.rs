@@ -164,7 +164,7 @@ async fn serve(replica: &Replica, listen: SocketAddr, observe_only: bool) -> Res
 }
 
 fn documents(objects: &[impl Serialize]) -> String {
-    let objects = objects.iter().map(|object| serde_norway::to_string(object).expect("plain data"));
+    let objects = objects.iter().map(|object| yaml::to_string(object).expect("plain data"));
     objects.collect::<Vec<_>>().join("---\n")
 }
 

@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use kube::Client;
 use serde::Deserialize;
-use serde_norway::with::singleton_map_recursive;
 use tokio::net::TcpListener;
 
 use crate::api::Share;
@@ -60,16 +59,15 @@ impl Settings {
     pub fn read(path: &Path) -> Result<Self, Error> {
         let text = std::fs::read(path).and_then(|bytes| crate::source::document::read_text(bytes.as_slice()));
         let text = text.map_err(|source| Error::File { path: path.to_owned(), source })?;
-        Self::parse(&text).map_err(|error| Error::Manifest {
+        Self::parse(&text).map_err(|reason| Error::Manifest {
             path: path.to_owned(),
             object: "settings".to_owned(),
-            reason: error.to_string(),
+            reason,
         })
     }
 
-    /// Kinds of providers are keys, as in every manifest, not YAML's tags.
-    fn parse(text: &str) -> serde_norway::Result<Self> {
-        singleton_map_recursive::deserialize(serde_norway::Deserializer::from_str(text))
+    fn parse(text: &str) -> Result<Self, String> {
+        yaml::only_document(text).map(Option::unwrap_or_default)
     }
 
     fn limits(&self) -> Limits {
@@ -202,6 +200,6 @@ mod tests {
         assert!(settings.providers.len() > 1, "{settings:?}");
         assert!(Settings::parse("").is_ok_and(|settings| settings == Settings::default()), "nothing is said");
         let unknown = Settings::parse("providers: {a: {shout: {}}}").expect_err("there is no such kind");
-        assert!(unknown.to_string().contains("shout"), "{unknown}");
+        assert!(unknown.contains("shout"), "{unknown}");
     }
 }

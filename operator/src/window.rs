@@ -42,7 +42,7 @@ mod tests {
 
     /// `open`, or when the window opens.
     fn look(windows: &str, now: &str) -> String {
-        let windows: Vec<Window> = serde_norway::from_str(windows).expect(windows);
+        let windows: Vec<Window> = serde_saphyr::from_str(windows).expect(windows);
         match at(&windows, now.parse().expect(now)) {
             Ok(Opening::Open(None)) => "open".to_owned(),
             Ok(Opening::Open(Some(share))) => format!("open for {share}"),

@@ -40,7 +40,7 @@ spec:
                   description: One reason for a drain.
                   properties:
                     by:
-                      description: 'Who asks: the policy, the migration, a person, a program.'
+                      description: "Who asks: the policy, the migration, a person, a program."
                       maxLength: 253
                       nullable: true
                       type: string
@@ -100,14 +100,14 @@ spec:
                 type: object
               keepMachine:
                 default: false
-                description: 'The empty machine is not turned off, whatever provider its policy names: it waits for hands.'
+                description: "The empty machine is not turned off, whatever provider its policy names: it waits for hands."
                 type: boolean
               node:
                 description: The node's name.
                 maxLength: 253
                 type: string
               uid:
-                description: 'Its UID, so that no other machine is meant that gets the name later. Without it: the one that is there.'
+                description: "Its UID, so that no other machine is meant that gets the name later. Without it: the one that is there."
                 maxLength: 128
                 nullable: true
                 type: string
@@ -127,7 +127,7 @@ spec:
                 format: date-time
                 type: string
               conditions:
-                description: '`Drained` once its pods are gone, `Blocked` while pods hold it, `Waiting` with what it waits for, `Complete` at the end.'
+                description: "`Drained` once its pods are gone, `Blocked` while pods hold it, `Waiting` with what it waits for, `Complete` at the end."
                 items:
                   description: A condition, as everywhere in Kubernetes.
                   properties:
@@ -136,14 +136,14 @@ spec:
                       format: date-time
                       type: string
                     message:
-                      default: ''
+                      default: ""
                       description: In a sentence.
                       type: string
                     reason:
                       description: In one word.
                       type: string
                     status:
-                      description: '`True` or `False`.'
+                      description: "`True` or `False`."
                       type: string
                     type:
                       description: Which.
@@ -156,7 +156,7 @@ spec:
                   type: object
                 type: array
               held:
-                description: 'Pods that do not go now, or that were left on the node, and why: the first few.'
+                description: "Pods that do not go now, or that were left on the node, and why: the first few."
                 items:
                   description: A pod that does not go now.
                   properties:
@@ -167,7 +167,7 @@ spec:
                       description: In a sentence.
                       type: string
                     why:
-                      description: 'In a word: `waiting`, `stuck`, `never`, `misconfigured`, `opt-out`, `unmanaged`, `emptyDir`, `stays`.'
+                      description: "In a word: `waiting`, `stuck`, `never`, `misconfigured`, `opt-out`, `unmanaged`, `emptyDir`, `stays`."
                       type: string
                   required:
                   - pod
@@ -233,7 +233,7 @@ spec:
                 nullable: true
                 type: string
               provider:
-                description: 'Who turns the machine off, once that has begun: it is finished even if the policy is gone.'
+                description: "Who turns the machine off, once that has begun: it is finished even if the policy is gone."
                 nullable: true
                 type: string
               replacedBy:

@@ -64,7 +64,7 @@ spec:
                       pattern: ^(kernel|osImage|osRelease|kubeletVersion|runtimeVersion|arch|instanceType|zone|age|(label|annotation|condition):.+)$
                       type: string
                     values:
-                      description: 'Versions compare number by number: `6.8.0-48` is below `6.8.0-101`.'
+                      description: "Versions compare number by number: `6.8.0-48` is below `6.8.0-101`."
                       items:
                         maxLength: 253
                         type: string
@@ -76,13 +76,13 @@ spec:
                   type: object
                   x-kubernetes-validations:
                   - message: In and NotIn take values, Exists and DoesNotExist none, the others one
-                    rule: 'self.operator in [''Exists'', ''DoesNotExist''] ? !has(self.values) || size(self.values) == 0 : has(self.values) && (self.operator in [''In'', ''NotIn''] ? size(self.values) > 0 : size(self.values) == 1)'
-                  - message: 'this trait has no order: use Eq, Ne, In or NotIn'
-                    rule: '!(self.trait in [''osImage'', ''arch'', ''instanceType'', ''zone''] || self.trait.startsWith(''condition:'')) || self.operator in [''Eq'', ''Ne'', ''In'', ''NotIn'']'
+                    rule: "self.operator in ['Exists', 'DoesNotExist'] ? !has(self.values) || size(self.values) == 0 : has(self.values) && (self.operator in ['In', 'NotIn'] ? size(self.values) > 0 : size(self.values) == 1)"
+                  - message: "this trait has no order: use Eq, Ne, In or NotIn"
+                    rule: "!(self.trait in ['osImage', 'arch', 'instanceType', 'zone'] || self.trait.startsWith('condition:')) || self.operator in ['Eq', 'Ne', 'In', 'NotIn']"
                   - message: an age is compared with Lt, Le, Gt or Ge
                     rule: self.trait != 'age' || self.operator in ['Lt', 'Le', 'Gt', 'Ge']
                   - message: only labels and annotations can be missing
-                    rule: '!(self.operator in [''Exists'', ''DoesNotExist'']) || self.trait.startsWith(''label:'') || self.trait.startsWith(''annotation:'')'
+                    rule: "!(self.operator in ['Exists', 'DoesNotExist']) || self.trait.startsWith('label:') || self.trait.startsWith('annotation:')"
                 maxItems: 50
                 minItems: 1
                 type: array
@@ -176,14 +176,14 @@ spec:
                       format: date-time
                       type: string
                     message:
-                      default: ''
+                      default: ""
                       description: In a sentence.
                       type: string
                     reason:
                       description: In one word.
                       type: string
                     status:
-                      description: '`True` or `False`.'
+                      description: "`True` or `False`."
                       type: string
                     type:
                       description: Which.

@@ -61,7 +61,7 @@ spec:
                     type: integer
                   maxUnavailable:
                     default: 1
-                    description: 'In the pool: a number, or a share of it like `10%`, which is rounded down but at least 1.'
+                    description: "In the pool: a number, or a share of it like `10%`, which is rounded down but at least 1."
                     minimum: 0.0
                     nullable: false
                     pattern: ^[0-9]+%$
@@ -135,7 +135,7 @@ spec:
                   lastNamespaces:
                     default:
                     - kube-system
-                    description: 'Their pods go once all others are gone: the cluster''s own services, which others need to end well.'
+                    description: "Their pods go once all others are gone: the cluster's own services, which others need to end well."
                     items:
                       type: string
                     type: array
@@ -182,7 +182,7 @@ spec:
                 minimum: 0.0
                 type: integer
               lifetime:
-                description: 'For machines that their provider takes away at a certain age: preemptible ones.'
+                description: "For machines that their provider takes away at a certain age: preemptible ones."
                 nullable: true
                 properties:
                   max:
@@ -191,7 +191,7 @@ spec:
                     type: string
                   startAfter:
                     default: 0s
-                    description: 'Age from which on it may be drained: its time is drawn between this and the last moment.'
+                    description: "Age from which on it may be drained: its time is drawn between this and the last moment."
                     pattern: ^([0-9]+[dhms])+$
                     type: string
                 required:
@@ -263,7 +263,7 @@ spec:
                 pattern: ^([0-9]+[dhms])+$
                 type: string
               windows:
-                description: 'When drains may begin. Without any: always.'
+                description: "When drains may begin. Without any: always."
                 items:
                   description: A time that comes again and again, in which drains may begin.
                   properties:
@@ -278,7 +278,7 @@ spec:
                       pattern: ^[0-9]+%$
                       x-kubernetes-int-or-string: true
                     schedule:
-                      description: 'When it opens, as five fields of cron: `0 22 * * 1-5` is ten in the evening on weekdays.'
+                      description: "When it opens, as five fields of cron: `0 22 * * 1-5` is ten in the evening on weekdays."
                       type: string
                     timeZone:
                       default: UTC
@@ -311,14 +311,14 @@ spec:
                       format: date-time
                       type: string
                     message:
-                      default: ''
+                      default: ""
                       description: In a sentence.
                       type: string
                     reason:
                       description: In one word.
                       type: string
                     status:
-                      description: '`True` or `False`.'
+                      description: "`True` or `False`."
                       type: string
                     type:
                       description: Which.

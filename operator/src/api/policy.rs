@@ -296,7 +296,7 @@ mod tests {
             ),
         ] {
             let policy =
-                NodePolicy::new("p", serde_norway::from_str(&format!("{{nodes: {nodes}}}")).expect(nodes));
+                NodePolicy::new("p", serde_saphyr::from_str(&format!("{{nodes: {nodes}}}")).expect(nodes));
             let selects = |labels| !NodePolicy::selecting(std::slice::from_ref(&policy), labels).is_empty();
             assert_eq!((selects(&worker), selects(&control_plane)), (of_worker, of_control_plane), "{nodes}");
         }

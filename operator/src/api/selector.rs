@@ -122,9 +122,9 @@ mod tests {
             ("{matchExpressions: [{key: pool, operator: DoesNotExist}]}", false),
             ("{matchLabels: {pool: spot}, matchExpressions: [{key: zone, operator: Exists}]}", false),
         ] {
-            let ours: Selector = serde_norway::from_str(selector).expect(selector);
+            let ours: Selector = serde_saphyr::from_str(selector).expect(selector);
             assert_eq!(ours.matches(&labels), want, "{selector}");
-            let theirs: LabelSelector = serde_norway::from_str(selector).expect(selector);
+            let theirs: LabelSelector = serde_saphyr::from_str(selector).expect(selector);
             assert_eq!(Selector::from(theirs), ours, "{selector}");
         }
     }

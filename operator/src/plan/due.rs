@@ -221,7 +221,7 @@ mod tests {
     }
 
     fn policy(spec: &str) -> NodePolicy {
-        NodePolicy::new("p", serde_norway::from_str(spec).expect(spec))
+        NodePolicy::new("p", serde_saphyr::from_str(spec).expect(spec))
     }
 
     /// Hours after the epoch.

@@ -197,7 +197,7 @@ mod tests {
 
     fn read(spec: &str, status: &str) -> Result<NodeMigration, String> {
         let text = format!("{{metadata: {{name: m, labels: {{{STATUS}: {status}}}}}, spec: {spec}}}");
-        serde_norway::from_str::<Given>(&text).map_err(|error| error.to_string())?.try_into()
+        serde_saphyr::from_str::<Given>(&text).map_err(|error| error.to_string())?.try_into()
     }
 
     #[test]
@@ -220,7 +220,7 @@ mod tests {
         ] {
             let migration =
                 read(&format!("{{pool: default, condition: {condition}}}"), "pending").expect(condition);
-            let want: Desired = serde_norway::from_str(want).expect(want);
+            let want: Desired = serde_saphyr::from_str(want).expect(want);
             assert_eq!(migration.spec.desired, [want], "{condition}");
             assert_eq!(migration.spec.nodes.match_labels[POOL], "default");
         }
@@ -239,7 +239,7 @@ mod tests {
         let spec = "{pool: p, label_selectors: [a=1, b!=2, 'c in (3, 4)', d notin (5), e, '!f'], \
                     condition: {trait: kernel, operator: ge, target: '6'}}";
         let migration = read(spec, "pending").expect("it is complete");
-        let labels = |text: &str| serde_norway::from_str::<Labels>(text).expect(text);
+        let labels = |text: &str| serde_saphyr::from_str::<Labels>(text).expect(text);
         for (given, want) in [
             ("{clusterman.com/pool: p, a: '1', b: '1', c: '4', e: ''}", true),
             ("{clusterman.com/pool: q, a: '1', b: '1', c: '4', e: ''}", false),

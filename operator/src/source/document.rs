@@ -3,7 +3,6 @@
 
 use std::io::{self, Read};
 
-use serde::Deserialize as _;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 use serde_path_to_error::{Path, Segment};
@@ -40,10 +39,10 @@ pub(super) fn parse(text: &str) -> Result<Vec<Value>, (usize, String)> {
     if let Ok(values) = serde_json::Deserializer::from_str(text).into_iter().collect() {
         return Ok(values);
     }
-    let documents = serde_norway::Deserializer::from_str(text).zip(1..).map(|(document, number)| {
-        let mut value = Value::deserialize(document).map_err(|error| match pasted_text_hint(text) {
+    let documents = yaml::documents(text).zip(1..).map(|(document, number)| {
+        let mut value = document.map_err(|error| match pasted_text_hint(text) {
             Some(hint) => (number, format!("{error} ({hint})")),
-            None => (number, error.to_string()),
+            None => (number, error),
         })?;
         apply_merges(&mut value);
         Ok(value)

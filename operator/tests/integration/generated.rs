@@ -25,7 +25,7 @@ fn compare(path: &str, made: &str) {
 fn the_chart_has_the_definitions() {
     for definition in definitions() {
         let name = &definition.spec.names.plural;
-        let text = serde_norway::to_string(&definition).expect("plain data");
+        let text = yaml::to_string(&definition).expect("plain data");
         compare(&format!("charts/keelson-operator/crds/{name}.yaml"), &text);
     }
 }

@@ -193,7 +193,7 @@ fn other(kind: &str, name: &str, mut spec: Value) -> Value {
 
 fn yaml<T: for<'a> Deserialize<'a>>(text: &str) -> T {
     let text = if text.is_empty() { "{}" } else { text };
-    serde_norway::from_str(text).unwrap_or_else(|error| panic!("{text}: {error}"))
+    serde_saphyr::from_str(text).unwrap_or_else(|error| panic!("{text}: {error}"))
 }
 
 /// Runs one line; gives what it prints.

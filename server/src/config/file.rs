@@ -136,12 +136,6 @@ pub(crate) fn settings(text: &str, notices: &mut Vec<Notice>) -> Result<Vec<Give
                     "{key} in the configuration file is obsolete; it is ignored"
                 )));
             }
-            "hostwhitelist" if matches!(value, Node::Mapping(_)) => {
-                return Err(ConfigError::invalid_with_hint(
-                    format!("configuration file: {key} is not supported"),
-                    "use host-whitelist, with names separated by commas",
-                ));
-            }
             flag if KINDS.contains_key(flag) => add(&mut settings, flag, key.clone(), value)?,
             _ => notices.push(unknown(key)),
         }
@@ -318,6 +312,7 @@ fn wrong_type(what: &str, wanted: &str, got: &Node) -> ConfigError {
         Node::Text(_) => "text",
         Node::List(_) => "a list",
         Node::Mapping(_) => "a mapping",
+        _ => "another type",
     };
     ConfigError::invalid(format!("configuration file: {what} must be {wanted}, not {got}"))
 }

@@ -4,31 +4,16 @@
 //! merges mappings; the last value of a key wins. Tags are ignored. Does not know what any key means (`file`).
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt;
 use std::io::{self, Read as _};
 use std::path::Path;
 
-use serde::de::{self, Deserialize, Deserializer, VariantAccess as _, Visitor};
+pub(super) use ::yaml::Node;
 
 use super::error::ConfigError;
 use super::notice::Notice;
 
 /// Largest configuration file, MiB; etcd's sample has 5 KB.
 const FILE_MIB_MAX: u64 = 1;
-
-/// A YAML value.
-#[derive(Debug, Clone, PartialEq)]
-pub(super) enum Node {
-    Null,
-    Bool(bool),
-    Integer(i128),
-    Float(f64),
-    /// Includes what only YAML 1.1 takes for a number or a boolean: `1_000`, `010`, `yes`.
-    Text(String),
-    List(Vec<Node>),
-    /// In the order of the file, with repeated keys and `<<` as written; see [`resolve`].
-    Mapping(Vec<(String, Node)>),
-}
 
 /// Reads the file as text.
 ///
@@ -63,7 +48,7 @@ pub fn read_text(source: impl io::Read, mib_max: u64) -> io::Result<String> {
 /// # Errors
 /// [`ConfigError::Invalid`] with the line of the syntax error.
 pub(super) fn parse(text: &str, notices: &mut Vec<Notice>) -> Result<Node, ConfigError> {
-    let mut documents = serde_norway::Deserializer::from_str(text).map(Node::deserialize);
+    let mut documents = ::yaml::documents(text);
     let first = documents.next().transpose().map_err(|error| ConfigError::Invalid {
         message: format!("the configuration file is neither YAML nor JSON: {error}"),
         hint: pasted_text_hint(text),
@@ -78,8 +63,22 @@ pub(super) fn parse(text: &str, notices: &mut Vec<Notice>) -> Result<Node, Confi
 /// The entries of a mapping with merges applied and each key once. `repeated` gets the keys that were written twice.
 pub(super) fn resolve(entries: &[(String, Node)], repeated: &mut Vec<String>) -> Vec<(String, Node)> {
     let mut resolved = BTreeMap::new();
+    merge(entries, None, &mut resolved, repeated);
+    let mut resolved: Vec<_> = resolved.into_iter().collect();
+    resolved.sort_by_key(|(_, (position, _))| *position);
+    resolved.into_iter().map(|(key, (_, value))| (key.clone(), value.clone())).collect()
+}
+
+/// Adds `entries` to `resolved`, each with its position. Merged ones have that of the outermost `<<`, `merged_at`.
+fn merge<'a>(
+    entries: &'a [(String, Node)],
+    merged_at: Option<usize>,
+    resolved: &mut BTreeMap<&'a String, (usize, &'a Node)>,
+    repeated: &mut Vec<String>,
+) {
     let mut written = BTreeSet::new();
     for (position, (key, value)) in entries.iter().enumerate() {
+        let position = merged_at.unwrap_or(position);
         let sources = match value {
             Node::Mapping(_) if key == "<<" => std::slice::from_ref(value),
             Node::List(sources) if key == "<<" => sources,
@@ -87,21 +86,17 @@ pub(super) fn resolve(entries: &[(String, Node)], repeated: &mut Vec<String>) ->
                 if !written.insert(key) {
                     repeated.push(key.clone());
                 }
-                resolved.insert(key.clone(), (position, value.clone()));
+                resolved.insert(key, (position, value));
                 continue;
             }
         };
         // Of several merged mappings the first wins.
         for source in sources.iter().rev() {
             if let Node::Mapping(merged) = source {
-                let merged = resolve(merged, repeated).into_iter();
-                resolved.extend(merged.map(|(key, value)| (key, (position, value))));
+                merge(merged, Some(position), resolved, repeated);
             }
         }
     }
-    let mut resolved: Vec<_> = resolved.into_iter().collect();
-    resolved.sort_by_key(|(_, (position, _))| *position);
-    resolved.into_iter().map(|(key, (_, value))| (key, value)).collect()
 }
 
 /// Names the first thing in `text` that copying from a web page leaves behind, and that a parser's message does not reveal.
@@ -120,69 +115,4 @@ pub fn pasted_text_hint(text: &str) -> Option<String> {
         };
         Some(format!("line {number} {remedy}"))
     })
-}
-
-impl<'de> Deserialize<'de> for Node {
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Node, D::Error> {
-        deserializer.deserialize_any(NodeVisitor)
-    }
-}
-
-struct NodeVisitor;
-
-impl<'de> Visitor<'de> for NodeVisitor {
-    type Value = Node;
-
-    fn expecting(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        out.write_str("a YAML value")
-    }
-
-    fn visit_none<E>(self) -> Result<Node, E> {
-        Ok(Node::Null)
-    }
-
-    fn visit_unit<E>(self) -> Result<Node, E> {
-        Ok(Node::Null)
-    }
-
-    fn visit_bool<E>(self, value: bool) -> Result<Node, E> {
-        Ok(Node::Bool(value))
-    }
-
-    fn visit_i64<E>(self, value: i64) -> Result<Node, E> {
-        Ok(Node::Integer(value.into()))
-    }
-
-    fn visit_u64<E>(self, value: u64) -> Result<Node, E> {
-        Ok(Node::Integer(value.into()))
-    }
-
-    fn visit_i128<E>(self, value: i128) -> Result<Node, E> {
-        Ok(Node::Integer(value))
-    }
-
-    fn visit_u128<E>(self, value: u128) -> Result<Node, E> {
-        Ok(i128::try_from(value).map_or(Node::Float(value as f64), Node::Integer))
-    }
-
-    fn visit_f64<E>(self, value: f64) -> Result<Node, E> {
-        Ok(Node::Float(value))
-    }
-
-    fn visit_str<E>(self, value: &str) -> Result<Node, E> {
-        Ok(Node::Text(value.to_owned()))
-    }
-
-    fn visit_seq<A: de::SeqAccess<'de>>(self, mut items: A) -> Result<Node, A::Error> {
-        std::iter::from_fn(|| items.next_element().transpose()).collect::<Result<_, _>>().map(Node::List)
-    }
-
-    fn visit_map<A: de::MapAccess<'de>>(self, mut entries: A) -> Result<Node, A::Error> {
-        std::iter::from_fn(|| entries.next_entry().transpose()).collect::<Result<_, _>>().map(Node::Mapping)
-    }
-
-    fn visit_enum<A: de::EnumAccess<'de>>(self, tagged: A) -> Result<Node, A::Error> {
-        let (_tag, value) = tagged.variant::<String>()?;
-        value.newtype_variant()
-    }
 }

@@ -211,7 +211,7 @@ async fn bad_input_is_rejected_with_its_cause() {
         ("set /nonexistent/policy.yaml", "", "cannot read /nonexistent/policy.yaml"),
         ("set -", "quotas:\n- prefix: a\n  hard_bytes: lots\n", "quotas[0].hard_bytes"),
         ("set -", "quotas:\n\t- prefix: a\n", "line 2 is indented with a tab"),
-        ("set -", "\"\\e[2J\": 1", "unknown field `\\u001b[2J`"),
+        ("set -", "\"\\e[2J\": 1", "unknown field `\\u{1b}[2J`"),
         ("set -", "quotas:\n- prefix:\n  hard_keys: 1\n", "quotas[0].prefix: no value"),
         ("set -", "reserve_percent:\n", "reserve_percent: no value"),
         ("set -", "rules: [{class: bulk}, {class: system}]", "rule 2: it can never match"),

@@ -87,15 +87,7 @@ fn document<T: DeserializeOwned>(text: &str) -> Result<Option<T>, String> {
     if let Ok(document) = serde_json::from_str(text) {
         return Ok(document);
     }
-    let mut found = None;
-    for document in serde_norway::Deserializer::from_str(text) {
-        if let Some(next) = Option::<T>::deserialize(document).map_err(|error| error.to_string())?
-            && found.replace(next).is_some()
-        {
-            return Err("it has several YAML documents; merge them into one".to_owned());
-        }
-    }
-    Ok(found)
+    yaml::only_document(text)
 }
 
 /// Any value without a null in it. A blank `prefix:` would otherwise mean all keys, and a blank `hard_bytes:` no limit.

@@ -5,7 +5,7 @@
 use std::collections::BTreeSet;
 
 use serde::Serialize;
-use serde_norway::Value;
+use yaml::Node;
 
 /// A top-level field of a policy, with its values printed.
 enum Field {
@@ -63,11 +63,10 @@ fn lines(policy: &impl Serialize) -> Vec<String> {
 
 /// The fields of the policy, by name.
 fn fields(policy: &impl Serialize) -> Vec<(String, Field)> {
-    let Value::Mapping(fields) = tree(policy) else { unreachable!("a policy is a struct") };
-    let field = |(name, value): (&Value, &Value)| {
-        let name = name.as_str().expect("a field name");
+    let Node::Mapping(fields) = tree(policy) else { unreachable!("a policy is a struct") };
+    let field = |(name, value): &(String, Node)| {
         let field = match value {
-            Value::Sequence(entries) => Field::List(entries.iter().map(|entry| flow(name, entry)).collect()),
+            Node::List(entries) => Field::List(entries.iter().map(|entry| flow(name, entry)).collect()),
             value => Field::One(flow(name, value)),
         };
         (name.to_owned(), field)
@@ -110,35 +109,27 @@ fn period(seconds: u64) -> String {
     unit.map_or(format!("{seconds}s"), |(each, unit)| format!("{}{unit}", seconds / each))
 }
 
-fn tree(part: &impl Serialize) -> Value {
-    serde_norway::to_value(part).expect("plain data")
+/// Unlike `serde_json::Value`, it keeps the order of the fields.
+fn tree(part: &impl Serialize) -> Node {
+    serde_json::from_str(&super::to_json(part)).expect("JSON")
 }
 
 /// The value of the field `name` in YAML's flow style.
-fn flow(name: &str, value: &Value) -> String {
+fn flow(name: &str, value: &Node) -> String {
     match value {
-        Value::String(word) if matches!(name, "class" | "methods") => word.clone(),
-        Value::String(text) => quoted(text),
-        Value::Bool(is_on) => is_on.to_string(),
-        Value::Number(number) => match number.as_u64() {
+        Node::Text(word) if matches!(name, "class" | "methods") => word.clone(),
+        Node::Text(text) => quoted(text),
+        Node::Bool(is_on) => is_on.to_string(),
+        Node::Integer(number) => match u64::try_from(*number).ok() {
             Some(bytes) if name.ends_with("_bytes") => size(bytes),
             Some(seconds) if name.ends_with("_seconds") => period(seconds),
             _ => number.to_string(),
         },
-        // A variant of an enum, written as in JSON.
-        Value::Tagged(variant) => {
-            let tag = variant.tag.to_string();
-            let name = tag.trim_start_matches('!');
-            format!("{{{name}: {}}}", flow(name, &variant.value))
-        }
-        Value::Sequence(items) => {
+        Node::List(items) => {
             format!("[{}]", items.iter().map(|item| flow(name, item)).collect::<Vec<_>>().join(", "))
         }
-        Value::Mapping(fields) => {
-            let field = |(name, value): (&Value, &Value)| {
-                let name = name.as_str().expect("a field name");
-                format!("{name}: {}", flow(name, value))
-            };
+        Node::Mapping(fields) => {
+            let field = |(name, value): &(String, Node)| format!("{name}: {}", flow(name, value));
             format!("{{{}}}", fields.iter().map(field).collect::<Vec<_>>().join(", "))
         }
         other => unreachable!("a policy has no {other:?}"),

@@ -28,15 +28,10 @@ struct PolicyFile {
     load_window_seconds: Option<Seconds>,
     spread_leaders: Option<bool>,
     ranges_max: Option<u32>,
-    boundaries: Option<Vec<Boundary>>,
+    boundaries: Option<Vec<BoundaryRule>>,
     split_anywhere: Option<bool>,
     pins: Option<Vec<Pin>>,
 }
-
-/// A mapping with one key, as in JSON. YAML would otherwise want a tag.
-#[derive(Serialize, Deserialize)]
-#[serde(transparent)]
-struct Boundary(#[serde(deserialize_with = "serde_norway::with::singleton_map::deserialize")] BoundaryRule);
 
 #[cfg(test)]
 mod tests {
