@@ -27,7 +27,7 @@ pub(crate) struct Sender<'a> {
 /// See the module's text.
 pub(crate) struct Gate {
     applied: Arc<AppliedState>,
-    /// How long a write may wait.
+    /// How long a write may wait while no other succeeds.
     timeout: Duration,
     buckets: Buckets,
     window: Window,

@@ -84,6 +84,19 @@ impl<'a> Profile<'a> {
         if let Response::Op(answer) = response { keys(answer) * OPERATION_COST } else { 0 }
     }
 
+    /// Whether the request changed something, and so waited for a commit of its own.
+    pub(crate) fn is_committed(response: &Response) -> bool {
+        fn changes(answer: &TxnOpAnswer) -> bool {
+            match answer {
+                TxnOpAnswer::Put(_) => true,
+                TxnOpAnswer::DeleteRange(deleted) => deleted.deleted > 0,
+                TxnOpAnswer::Range(_) => false,
+                TxnOpAnswer::Txn(txn) => txn.answers.iter().any(changes),
+            }
+        }
+        if let Response::Op(answer) = response { changes(answer) } else { true }
+    }
+
     pub(super) fn keys(&self) -> &[Keys<'a>] {
         match &self.keys {
             KeyList::One(keys) => slice::from_ref(keys),

@@ -3,6 +3,8 @@
 //! A write is admitted while the window is not full, whatever its own size: so the window is exceeded by one write at most, and a large
 //! write does not starve. The first class also has a small window of its own, so that a heartbeat need not wait for a commit of others.
 //!
+//! A queued write waits for as long as the member commits others: its client's deadline ends the wait, by dropping the permit.
+//!
 //! INVARIANT: while writes wait, at least one is in flight, whose end admits the next.
 
 use std::time::Duration;
@@ -38,6 +40,8 @@ struct State {
     in_flight: u64,
     /// In the first class's own window.
     first_class_in_flight: u64,
+    /// When a write of the common window last succeeded while others waited.
+    advanced_at: Option<Instant>,
     /// Sending admits a write; dropping the sender sheds it.
     queue: FairQueue<oneshot::Sender<()>>,
 }
@@ -50,6 +54,8 @@ pub(crate) struct Permit<'a> {
     admitted_at: Instant,
     /// Once the write has succeeded, what it cost beyond its estimate.
     extra_cost: Option<u64>,
+    /// Whether it has succeeded, and needed a commit for that.
+    is_committed: bool,
     place: Place,
 }
 
@@ -63,7 +69,7 @@ impl Window {
     /// Admits a write at once, or queues it: see [`Permit::is_queued`].
     pub(super) fn enter(&self, flow: Flow, cost: u64, sizes: Sizes) -> Permit<'_> {
         let mut state = self.0.lock();
-        state.size.set_ceiling(sizes.window);
+        state.size.configure(sizes.window, sizes.queue);
         let place = if flow.class == Class::System
             && state.first_class_in_flight < sizes.window / FIRST_CLASS_DIVISOR
         {
@@ -82,7 +88,15 @@ impl Window {
             }
             Place::Queued(admitted)
         };
-        Permit { window: self, flow, cost, admitted_at: Instant::now(), extra_cost: None, place }
+        Permit {
+            window: self,
+            flow,
+            cost,
+            admitted_at: Instant::now(),
+            extra_cost: None,
+            is_committed: false,
+            place,
+        }
     }
 }
 
@@ -91,11 +105,20 @@ impl Permit<'_> {
         matches!(self.place, Place::Queued(_))
     }
 
-    /// Waits until the write is admitted. Returns `false` if it was shed, or has waited for `timeout`.
+    /// Waits until the write is admitted. Returns `false` if it was shed, or if no write has succeeded for `timeout` of its wait.
     pub(super) async fn wait(&mut self, timeout: Duration, counters: &ClassCounters) -> bool {
         let Place::Queued(admitted) = &mut self.place else { return true };
         let _wait = counters.start_wait();
-        let is_admitted = matches!(tokio::time::timeout(timeout, admitted).await, Ok(Ok(())));
+        let mut since = Instant::now();
+        let is_admitted = loop {
+            if let Ok(admitted) = tokio::time::timeout_at(since + timeout, &mut *admitted).await {
+                break admitted.is_ok();
+            }
+            match self.window.0.lock().advanced_at {
+                Some(at) if at > since => since = at,
+                _ => break false,
+            }
+        };
         if is_admitted {
             (self.place, self.admitted_at) = (Place::Common, Instant::now());
         }
@@ -103,8 +126,8 @@ impl Permit<'_> {
     }
 
     /// Marks the write as successful, and charges its client for work that the estimate did not cover.
-    pub(crate) fn charge(&mut self, cost: u64) {
-        self.extra_cost = Some(cost);
+    pub(crate) fn charge(&mut self, cost: u64, is_committed: bool) {
+        (self.extra_cost, self.is_committed) = (Some(cost), is_committed);
     }
 }
 
@@ -117,8 +140,8 @@ impl Drop for Permit<'_> {
                 return;
             }
         }
-        // A rejection is quicker than any commit, so it says nothing about the window.
-        let latency = self.extra_cost.map(|_| self.admitted_at.elapsed());
+        // A rejection, or a write that changes nothing, is quicker than any commit, so it says nothing about the window.
+        let latency = self.is_committed.then(|| self.admitted_at.elapsed());
         let mut state = self.window.0.lock();
         match self.place {
             Place::FirstClass => state.first_class_in_flight -= self.cost,
@@ -130,6 +153,9 @@ impl Drop for Permit<'_> {
         }
         if !is_congested {
             return;
+        }
+        if self.extra_cost.is_some() && matches!(self.place, Place::Common) {
+            state.advanced_at = Some(Instant::now());
         }
         if let Some(extra_cost @ 1..) = self.extra_cost {
             state.queue.charge(&self.flow, extra_cost);

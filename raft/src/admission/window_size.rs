@@ -2,6 +2,9 @@
 //!
 //! A heartbeat is committed behind the writes in flight, so its latency is theirs. While writes queue, the window therefore shrinks until
 //! they take [`TARGET`], or twice the base latency if that is more: a slow network needs a large window, and shrinking it would gain nothing.
+//!
+//! SLOW COMMITS. A member writes one window per commit, so on a slow disk or network a burst would wait for the window rather than for the
+//! hardware. There the window doubles with each commit, also beyond its configured size, for as long as that adds little latency.
 
 use std::time::Duration;
 
@@ -11,43 +14,61 @@ const TARGET: Duration = Duration::from_millis(10);
 const FLOOR_DIVISOR: u64 = 8;
 /// It also stays above this many bytes, the least that a policy may configure.
 const FLOOR_BYTES: u64 = 64 << 10;
+/// The base latency from which commits count as slow.
+const SLOW: Duration = Duration::from_millis(40);
+/// The most latency that a larger window may add to slow commits.
+const SLOW_SLACK_MAX: Duration = Duration::from_millis(250);
+/// With slow commits, the window may grow until a full queue takes this many of them.
+const COMMITS_PER_QUEUE: u64 = 32;
+/// It never exceeds this multiple of its configured size.
+const GROWTH_MAX: u64 = 16;
 
 /// See the module's text.
 #[derive(Debug, Default)]
 pub(super) struct WindowSize {
     /// The policy's size, bytes.
-    ceiling: u64,
-    /// Bytes below it.
-    reduction: u64,
+    configured: u64,
+    /// The largest size with slow commits, bytes. Invariant: configured <= slow_max.
+    slow_max: u64,
+    bytes: u64,
     /// The latency of a write that waits behind no other.
     base: Option<Duration>,
 }
 
 impl WindowSize {
     pub(super) fn bytes(&self) -> u64 {
-        self.ceiling - self.reduction
+        self.bytes
     }
 
-    pub(super) fn set_ceiling(&mut self, ceiling: u64) {
-        if ceiling != self.ceiling {
-            (self.ceiling, self.reduction) = (ceiling, 0);
+    pub(super) fn configure(&mut self, window_bytes: u64, queue_bytes: u64) {
+        let slow_max = (queue_bytes / COMMITS_PER_QUEUE).clamp(window_bytes, window_bytes * GROWTH_MAX);
+        if (window_bytes, slow_max) != (self.configured, self.slow_max) {
+            (self.configured, self.slow_max, self.bytes) = (window_bytes, slow_max, window_bytes);
         }
     }
 
-    /// Takes note of a successful write. `is_congested`: other writes are waiting for the window.
+    /// Takes note of a committed write. `is_congested`: other writes are waiting for the window.
     pub(super) fn observe(&mut self, cost: u64, latency: Duration, is_congested: bool) {
         let base = self.base.insert(self.base.map_or(latency, |base| base.min(latency)));
-        let reduction_max = self.ceiling.saturating_sub((self.ceiling / FLOOR_DIVISOR).max(FLOOR_BYTES));
-        if !is_congested {
-            self.reduction = self.reduction.saturating_sub(cost);
-        } else if latency <= TARGET.max(*base * 2) {
-            self.reduction = self.reduction.saturating_sub(cost / 8);
-        } else if self.reduction < reduction_max {
-            self.reduction = (self.reduction + cost / 4).min(reduction_max);
+        let floor = (self.configured / FLOOR_DIVISOR).max(FLOOR_BYTES).min(self.configured);
+        let (target, growth, ceiling) = if *base >= SLOW {
+            // A write that arrives during a sync waits for two, whatever the window.
+            (*base * 2 + SLOW_SLACK_MAX.min(*base), cost, self.slow_max)
         } else {
-            // The smallest window does not help, so the disk or the network has become slower.
-            *base += latency.saturating_sub(*base) / 16;
+            (TARGET.max(*base * 2), cost / 8, self.configured)
+        };
+        if !is_congested {
+            self.bytes = self.configured.clamp(self.bytes.saturating_sub(cost), self.bytes + cost);
+        } else if latency <= target {
+            self.bytes += growth;
+        } else if self.bytes > floor {
+            self.bytes = self.bytes.saturating_sub(cost / 4);
+        } else {
+            // The smallest window does not help, so the disk or the network has become slower. A write that fills the window is the only
+            // sample of its commit, and counts for more.
+            *base += latency.saturating_sub(*base) / if cost >= floor { 2 } else { 16 };
         }
+        self.bytes = self.bytes.clamp(floor, ceiling);
     }
 }
 
@@ -68,9 +89,27 @@ mod tests {
     }
 
     #[test]
+    fn only_slow_commits_with_spare_bandwidth_grow_the_window() {
+        for (queue_mib, delay_ms, bytes_per_ms, want_mib, why) in [
+            (1024, 200, 200_000, 32, "slow syncs"),
+            (1024, 200, 8_000, 4, "a larger window would only add latency"),
+            (1024, 1, 1_000_000, 2, "fast commits"),
+            (64, 200, 200_000, 2, "a short queue"),
+        ] {
+            let mut size = WindowSize::default();
+            size.configure(CEILING, queue_mib << 20);
+            size.observe(500, Duration::from_millis(delay_ms), false);
+            flood(&mut size, delay_ms, bytes_per_ms);
+            assert_eq!(size.bytes() >> 20, want_mib, "{why}");
+            size.observe(size.bytes(), Duration::from_millis(delay_ms), false);
+            assert_eq!(size.bytes(), CEILING, "{why}: the burst is over");
+        }
+    }
+
+    #[test]
     fn a_slow_disk_shrinks_the_window_and_a_slow_network_does_not() {
         let mut size = WindowSize::default();
-        size.set_ceiling(CEILING);
+        size.configure(CEILING, 64 << 20);
         size.observe(500, Duration::from_millis(1), false);
         assert_eq!(size.bytes(), CEILING);
         assert!((9..=11).contains(&flood(&mut size, 1, 50_000)), "{size:?}");

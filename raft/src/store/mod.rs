@@ -191,7 +191,8 @@ impl Store {
         self.enter(Phase::Raft);
         let result = parts.router.submit(command.by(self.caller.clone()), self.shard.number).await;
         if let (Some(mut permit), Ok(response)) = (permit, &result) {
-            permit.charge(Profile::cost_of_response(&response.answer));
+            permit
+                .charge(Profile::cost_of_response(&response.answer), Profile::is_committed(&response.answer));
         }
         result
     }

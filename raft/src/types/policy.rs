@@ -67,7 +67,8 @@ pub struct Policy {
     pub rate_limits: Vec<RateLimit>,
     /// Every quota whose prefix a key has applies to it.
     pub quotas: Vec<Quota>,
-    /// Bytes of writes that a member has in flight at most; further writes wait in the fair queue.
+    /// Bytes of writes that a member has in flight; further writes wait in the fair queue. While commits are slow, the window may grow
+    /// up to 16 times, but not beyond 1/32 of `queue_bytes`.
     pub write_window_bytes: u64,
     /// Bytes of writes that may wait in each class of a member; further writes are shed.
     pub queue_bytes: u64,
@@ -247,7 +248,8 @@ impl Default for Policy {
             rate_limits: Vec::new(),
             quotas: Vec::new(),
             write_window_bytes: 2 << 20,
-            queue_bytes: 64 << 20,
+            // Three API servers have up to 600 writes of 1.5 MiB in flight.
+            queue_bytes: 1 << 30,
             reserve_percent: 10,
         }
     }

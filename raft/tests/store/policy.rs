@@ -11,7 +11,7 @@ use serde_json::json;
 use tokio::task::JoinHandle;
 
 use crate::harness::cluster::Cluster;
-use crate::harness::{Server, bytes, policy, put};
+use crate::harness::{Server, bytes, config, policy, put};
 
 const HEARTBEAT: &str = "/registry/leases/kube-node-lease/n1";
 
@@ -146,4 +146,36 @@ async fn denied_requests_leave_the_rate_limit_of_a_prefix_to_its_users() {
     }
     assert_eq!(put_as("root").await, Ok(()));
     assert_eq!(put_as("root").await, Err(Error::TooManyRequests));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_burst_of_large_writes_waits_for_a_slow_disk() {
+    const SYNC: Duration = Duration::from_millis(400);
+    for (stored, count, bytes, syncs, why) in [
+        (json!({}), 150, 900_000, 1..35, "the window grows"),
+        (
+            json!({"write_window_bytes": 65_536, "queue_bytes": 2 << 20}),
+            30,
+            65_536,
+            30..64,
+            "a stored policy keeps its window",
+        ),
+    ] {
+        let server = Server::open_with(&MemoryDisk::new(), engine::Options::default(), config()).await;
+        server.set_policy(stored).await;
+        server.put("the disk was fast", "").await;
+        server.syncs.send_replace(false);
+        let burst: Vec<_> = (0..count).map(|n| send(&server.store, 1, &format!("k{n}"), bytes)).collect();
+        let mut taken = 0;
+        while !burst.iter().all(JoinHandle::is_finished) {
+            // Thirty of these outlast the request timeout.
+            tokio::time::sleep(SYNC).await;
+            server.sync_once();
+            taken += 1;
+        }
+        for sent in burst {
+            sent.await.expect("no panic").expect(why);
+        }
+        assert!(syncs.contains(&taken), "{why}: {taken} syncs");
+    }
 }

@@ -8,7 +8,7 @@ use raft::request::{Alarm, AlarmKind, TxnOp};
 use raft::{Error, StoreConfig, WatchCreate};
 
 use crate::harness::division::three;
-use crate::harness::{Server, bytes, config, events, next, put, small, txn, wait_while};
+use crate::harness::{Server, bytes, config, events, next, put, small, txn};
 
 /// Overwrites ten keys until there is no space; gives the number of the last put that was taken.
 async fn fill(server: &Server, from: u32) -> u32 {
@@ -159,7 +159,7 @@ async fn a_start_that_has_much_to_read_leaves_little_to_the_next() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn puts_are_refused_while_a_flush_is_overdue_and_taken_again_behind_it() {
+async fn puts_wait_for_an_overdue_flush_until_the_request_timeout() {
     let options = engine::Options { memtable_bytes_max: 1 << 20, ..engine::Options::default() };
     let server = Server::open_with(&MemoryDisk::new(), options, config()).await;
     server.put("a", "1").await;
@@ -175,9 +175,12 @@ async fn puts_are_refused_while_a_flush_is_overdue_and_taken_again_behind_it() {
     };
     assert!(matches!(refusal, Error::TooManyRequests), "{refusal:?}");
     assert_eq!(server.delete("a").await, taken + 3, "the refused put took no revision, a deletion goes on");
-    server.upkeep.send_replace(true);
-    wait_while(Duration::from_millis(10), || server.store.engine().stats().flushes == 0).await;
-    server.put("a", "2").await;
+    let resume = async {
+        tokio::time::sleep(Duration::from_secs(2)).await;
+        assert_eq!(server.store.revision(), taken + 3, "the put waits");
+        server.upkeep.send_replace(true);
+    };
+    tokio::join!(server.put("a", "2"), resume);
     server.kill().await;
 }
 

@@ -10,8 +10,8 @@ use futures_util::FutureExt as _;
 use futures_util::stream::{FuturesUnordered, StreamExt as _};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 
-/// Jobs that wait or run at once, apart from those of [`Readers::finish`].
-const JOBS_MAX: usize = 1024;
+/// Jobs that wait or run at once, apart from those of [`Readers::finish`]. Three API servers have up to 1,800 requests in flight.
+const JOBS_MAX: usize = 2048;
 
 type Reading = Pin<Box<dyn Future<Output = ()> + Send>>;
 

@@ -1,18 +1,22 @@
 //! Hashing passwords and comparing them: some 50 ms of a core each, so it is done in one thread, behind everything else.
 //!
-//! At most [`WAITING_MAX`] wait for it; who comes then is told to come again.
+//! At most [`WAITING_MAX`] wait for it, each until its client gives up; further requests are rejected.
+
+use std::sync::Arc;
 
 use bytes::Bytes;
 use raft::Error;
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 
 use super::LoginError;
 use crate::error::Refusal;
 
 /// Bytes of a password that bcrypt takes.
 const PASSWORD_BYTES_MAX: usize = 72;
-/// Passwords that may wait.
-const WAITING_MAX: usize = 64;
+/// Passwords that may wait: minutes of work at the default cost.
+const WAITING_MAX: usize = 4096;
+/// A password counts once more for each so many bytes, which bounds the queue's memory.
+const SLOT_BYTES: usize = 16 * 1024;
 
 enum Job {
     Hash { password: String, hashed: oneshot::Sender<Result<Bytes, Refusal>> },
@@ -21,7 +25,10 @@ enum Job {
 
 /// See the module's text. Cheap to clone.
 #[derive(Clone)]
-pub(crate) struct Passwords(mpsc::Sender<Job>);
+pub(crate) struct Passwords {
+    jobs: mpsc::UnboundedSender<(Job, OwnedSemaphorePermit)>,
+    slots: Arc<Semaphore>,
+}
 
 impl std::fmt::Debug for Passwords {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
@@ -32,9 +39,9 @@ impl std::fmt::Debug for Passwords {
 impl Passwords {
     /// The handle, and what does the work until all handles are gone. Each more of `cost` takes twice as long.
     pub(crate) fn new(cost: u32) -> (Passwords, impl Future<Output = ()> + Send + 'static) {
-        let (jobs, mut waiting) = mpsc::channel(WAITING_MAX);
+        let (jobs, mut waiting) = mpsc::unbounded_channel();
         let keeper = async move {
-            while let Some(job) = waiting.recv().await {
+            while let Some((job, _slots)) = waiting.recv().await {
                 // Whoever asked may be gone.
                 match job {
                     Job::Hash { hashed, .. } if hashed.is_closed() => {}
@@ -48,7 +55,7 @@ impl Passwords {
                 }
             }
         };
-        (Passwords(jobs), keeper)
+        (Passwords { jobs, slots: Arc::new(Semaphore::new(WAITING_MAX)) }, keeper)
     }
 
     /// The hash of a password.
@@ -72,10 +79,11 @@ impl Passwords {
     }
 
     fn ask(&self, job: Job) -> Result<(), Error> {
-        self.0.try_send(job).map_err(|refused| match refused {
-            mpsc::error::TrySendError::Full(_) => Error::TooManyRequests,
-            mpsc::error::TrySendError::Closed(_) => Error::Stopped,
-        })
+        let (Job::Hash { password, .. } | Job::Verify { password, .. }) = &job;
+        let count = u32::try_from(1 + password.len() / SLOT_BYTES).unwrap_or(u32::MAX);
+        let slots =
+            Arc::clone(&self.slots).try_acquire_many_owned(count).map_err(|_| Error::TooManyRequests)?;
+        self.jobs.send((job, slots)).map_err(|_| Error::Stopped)
     }
 }
 
@@ -115,18 +123,20 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_queue_is_bounded() {
-        let (passwords, keeper) = Passwords::new(4);
-        let mut waiting: Vec<_> =
-            (0..WAITING_MAX + 1).map(|_| Box::pin(passwords.verify("a".to_owned(), Bytes::new()))).collect();
-        let last = waiting.pop().expect("there are some");
-        for one in &mut waiting {
-            assert!(futures_util::poll!(one).is_pending());
-        }
-        assert_eq!(last.await, Err(Error::TooManyRequests));
-        tokio::spawn(keeper);
-        for one in waiting {
-            assert_eq!(one.await, Ok(false));
+    async fn a_burst_waits_within_a_bound_on_count_and_bytes() {
+        for (len, fit) in [(1, 4096), (1 << 20, 63)] {
+            let (passwords, keeper) = Passwords::new(4);
+            let verify = || Box::pin(passwords.verify("a".repeat(len), Bytes::new()));
+            let mut waiting: Vec<_> = std::iter::repeat_with(verify).take(fit).collect();
+            for one in &mut waiting {
+                assert!(futures_util::poll!(one).is_pending());
+            }
+            assert_eq!(verify().await, Err(Error::TooManyRequests));
+            tokio::spawn(keeper);
+            for one in waiting {
+                assert_eq!(one.await, Ok(false));
+            }
+            assert_eq!(verify().await, Ok(false), "the slots are free again");
         }
     }
 }

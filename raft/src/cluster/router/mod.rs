@@ -4,7 +4,8 @@
 //! applied the write, so a client can read its own write here at once.
 //!
 //! REJECTED OR UNKNOWN. [`Error::NoLeader`] means that the request had no effect: it is retried, at the next leader, until it times out.
-//! [`Error::LeaderChanged`] means that the outcome is unknown: it is never retried.
+//! [`Error::LeaderChanged`] means that the outcome is unknown: it is never retried. An evaluator's [`Error::TooManyRequests`] is
+//! back-pressure, without effect: the request waits here, holding its place in the write window, and is retried.
 //!
 //! * `owner`: writes in a cluster with several groups. `lease_time`: the time that a lease has left.
 //! * `sets`: checks in a cluster with several replica sets.
@@ -22,6 +23,7 @@ use std::time::Duration;
 use engine::Engine;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use tokio::time::Instant;
 
 use crate::consensus::{Confirmer, Group, GroupSet};
 use crate::leader::Queue;
@@ -33,6 +35,8 @@ use crate::types::{Command, Error, Internal, Reply, Request, Response, Result, c
 
 /// Pause before a rejected request is retried, unless the leader changes first.
 const RETRY_PAUSE: Duration = Duration::from_millis(20);
+/// Under back-pressure the pause doubles up to this, since each retry may send the request to the leader again.
+const BACKOFF_MAX: Duration = Duration::from_millis(160);
 /// Client requests that may wait for an evaluator or for their batch.
 const WAITING_MAX: usize = 65_536;
 
@@ -97,21 +101,34 @@ impl Router {
     /// Has a command evaluated and applied, for a task on `shard`.
     ///
     /// # Errors
-    /// The reason for its rejection; [`Error::Timeout`].
+    /// The reason for its rejection; [`Error::Timeout`]; [`Error::TooManyRequests`] if back-pressure lasts for the request timeout.
     pub(crate) async fn submit(&self, command: Command, shard: usize) -> Result<At<Response>> {
+        let (mut pause, mut rejected_at) = (RETRY_PAUSE, None);
+        loop {
+            match self.route(&command, shard).await {
+                Err(Error::TooManyRequests)
+                    if rejected_at.get_or_insert_with(Instant::now).elapsed() + pause < self.io.timeout => {}
+                result => return result,
+            }
+            tokio::time::sleep(pause).await;
+            pause = BACKOFF_MAX.min(2 * pause);
+        }
+    }
+
+    /// Takes a command to its evaluator, through changes of leader.
+    async fn route(&self, command: &Command, shard: usize) -> Result<At<Response>> {
         let is_divided = self.io.applied.is_divided();
         if is_divided {
-            self.with_timeout(Box::pin(self.check_across_sets(&command))).await?;
+            self.with_timeout(Box::pin(self.check_across_sets(command))).await?;
         }
         if (is_divided || !self.io.group_queues.is_empty())
             && let Some(write) = command.as_write()
         {
-            let write = write.clone();
             // Boxed, as below, so that the future of a request on the fast path stays small.
-            return self.with_timeout(Box::pin(self.submit_to_owner(command, &write, shard))).await;
+            return self.with_timeout(Box::pin(self.submit_to_owner(command, write, shard))).await;
         }
         if self.io.leadership.leads_alone() {
-            let result = self.evaluate_here(&self.io.home_queue, command.into(), shard).await;
+            let result = self.evaluate_here(&self.io.home_queue, command.clone().into(), shard).await;
             return if result == Err(Error::NoLeader) && self.io.lifecycle.is_stopping() {
                 Err(Error::Stopped)
             } else {
@@ -120,7 +137,7 @@ impl Router {
         }
         self.with_timeout(Box::pin(async {
             loop {
-                match self.try_home(&command, shard).await {
+                match self.try_home(command, shard).await {
                     Err(Error::NoLeader) if self.io.lifecycle.is_stopping() => return Err(Error::Stopped),
                     Err(Error::NoLeader) => self.home().leader_changed_within(RETRY_PAUSE).await,
                     result => return result,

@@ -18,7 +18,7 @@ impl Router {
     /// `write` is the one in `command`.
     pub(super) async fn submit_to_owner(
         &self,
-        command: Command,
+        command: &Command,
         write: &Write,
         shard: usize,
     ) -> Result<At<Response>> {
@@ -27,13 +27,13 @@ impl Router {
         loop {
             let owner = self.owner_of(&touched);
             let result = match owner {
-                Some(HOME) => self.try_home(&command, shard).await,
+                Some(HOME) => self.try_home(command, shard).await,
                 Some(group)
                     if !is_across
                         && !touched.needs_home
                         && self.io.applied.are_open(&touched.leases, group) =>
                 {
-                    self.try_group(group, &command, shard).await
+                    self.try_group(group, command, shard).await
                 }
                 _ => self.try_home(&command.clone().across(), shard).await,
             };

@@ -5,11 +5,12 @@
 
 use std::collections::VecDeque;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use engine::{KeyRange, Revision};
 use futures_util::future::{join_all, try_join_all};
-use tokio::time::{Instant, timeout_at};
+use tokio::time::{Instant, sleep, timeout_at};
 
 use super::Histories;
 use super::protocol::{LOOKUP_KEYS_MAX, Opening, Position, SentChange, Span, Step, Stepped};
@@ -20,6 +21,9 @@ use crate::state::Sets;
 use crate::types::request::KeyValue;
 use crate::types::sets::SetId;
 use crate::types::{Error, Result};
+
+/// Pause before a holder that had no free session is tried again.
+const FULL_PAUSE: Duration = Duration::from_millis(100);
 
 /// See the module's text.
 pub(in crate::read) struct Merged {
@@ -51,7 +55,7 @@ impl Merged {
     /// Opens the history up to `revision`; 0 is the newest.
     ///
     /// # Errors
-    /// [`Error::FutureRevision`], [`Error::Compacted`]; [`Error::TooManyRequests`] if a holder has too many sessions; [`Error::Timeout`] if
+    /// [`Error::FutureRevision`], [`Error::Compacted`]; [`Error::TooManyRequests`] if a holder frees no session in time; [`Error::Timeout`] if
     /// the sets do not come to one compaction revision; as [`Source::open`].
     pub(in crate::read) async fn open(
         histories: &Arc<Histories>,
@@ -78,7 +82,7 @@ impl Merged {
                 streams: Vec::new(),
                 position: None,
             };
-            let mut later_compaction = None;
+            let (mut later_compaction, mut is_full) = (None, false);
             // All are awaited even if one fails, so that every session is closed.
             let opened = join_all(sets.ids().map(|set| Source::open(histories, pacer, set, span))).await;
             for (set, opened) in sets.ids().zip(opened) {
@@ -86,11 +90,17 @@ impl Merged {
                 match opening {
                     Opening::Open { has_keys } => merged.has_keys |= has_keys,
                     Opening::Compacted(at) => later_compaction = later_compaction.max(Some(at)),
-                    Opening::Full => return Err(Error::TooManyRequests),
+                    Opening::Full => is_full = true,
                 }
                 merged
                     .streams
                     .extend(source.map(|source| Stream::new(set, source, gained(&sets, set, span.revision))));
+            }
+            if is_full {
+                // Readers that kept their other sessions meanwhile could block each other.
+                drop(merged);
+                timeout_at(deadline, sleep(FULL_PAUSE)).await.map_err(|_| Error::TooManyRequests)?;
+                continue;
             }
             let Some(later_compaction) = later_compaction else { return Ok(merged) };
             drop(merged);

@@ -71,6 +71,7 @@ pub(crate) struct Server {
     pub(crate) syncs: watch::Sender<bool>,
     /// Whether flushes and merges go on.
     pub(crate) upkeep: watch::Sender<bool>,
+    committer: Arc<std::sync::OnceLock<Arc<Committer>>>,
     tasks: Vec<tokio::task::JoinHandle<()>>,
 }
 
@@ -102,9 +103,12 @@ impl Server {
         let wake = Arc::clone(&work);
         let (sender, mut committers) = tokio::sync::mpsc::unbounded_channel::<Arc<Committer>>();
         let mut tasks = Vec::new();
+        let committer = Arc::new(std::sync::OnceLock::new());
+        let shared = Arc::clone(&committer);
         let (syncs, mut may_sync) = watch::channel(true);
         tasks.push(tokio::spawn(async move {
             let committer = committers.recv().await.expect("a committer");
+            let committer = shared.get_or_init(|| committer);
             while may_sync.wait_for(|may_sync| *may_sync).await.is_ok() {
                 while committer.step().expect("the disk works") {}
                 work.notified().await;
@@ -138,7 +142,12 @@ impl Server {
                 tokio::time::sleep(Duration::from_millis(5)).await;
             }
         }));
-        Server { store, disk_reads, reads, syncs, upkeep, tasks }
+        Server { store, disk_reads, reads, syncs, upkeep, committer, tasks }
+    }
+
+    /// Writes and syncs the log once, while `syncs` is off.
+    pub(crate) fn sync_once(&self) {
+        self.committer.get().expect("the store is open").step().expect("the disk works");
     }
 
     /// Ends the process at once: nothing more is written.

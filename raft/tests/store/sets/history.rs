@@ -242,7 +242,12 @@ async fn sessions_are_bounded_and_end_when_closed_or_idle() {
         assert_eq!(gateway.open_history(0).await.map(drop), Err(Error::TooManyRequests));
         open
     };
-    drop(open_all().await);
+    let open = open_all().await;
+    let close = async {
+        sleep(Duration::from_secs(1)).await;
+        drop(open);
+    };
+    drop(tokio::join!(gateway.open_history(0), close).0.expect("it waits for a session"));
     sleep(Duration::from_millis(100)).await;
     let open = open_all().await;
     // The holder hears neither that they are in use nor that they are closed.
