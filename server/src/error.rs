@@ -132,6 +132,11 @@ pub fn status(error: &Error) -> Status {
     Status::new(code, text)
 }
 
+/// The response of a member that sheds its clients because it lags.
+pub(crate) fn left_behind() -> Status {
+    Status::unavailable("keelson: member cannot keep up with the cluster; use another endpoint")
+}
+
 /// What the server refuses before, or beside, the store.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Refusal {

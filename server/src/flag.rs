@@ -43,6 +43,15 @@ impl Flag {
         // Whoever could raise it is gone, and the server with them.
         let _ = self.0.wait_for(|up| *up).await;
     }
+
+    /// Waits until the flag is down, or nobody is left who could lower it.
+    pub(crate) async fn lowered(&mut self) {
+        let _ = self.0.wait_for(|up| !*up).await;
+    }
+
+    pub(crate) fn is_raised(&self) -> bool {
+        *self.0.borrow()
+    }
 }
 
 #[cfg(test)]

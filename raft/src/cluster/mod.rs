@@ -7,7 +7,7 @@
 //! * `space`: the NOSPACE alarm. `reclaim`: flushing and freeing space on request. `disk_guard`: full and stalled disks.
 //! * `compare`: checks that all members have the same data. `ranges`: splits, merges and moves ranges by the range policy.
 //! * `retirement`: stops a retired group. `member_state`: each member's progress and disk usage, for display.
-//! * `catch_up`: brings this member up to date before a snapshot or a backup.
+//! * `catch_up`: brings this member up to date before a snapshot or a backup. `lag`: detects that the cluster goes on without it.
 //!
 //! It knows nothing of the API: the store checks requests before they get here.
 
@@ -17,6 +17,7 @@ mod compare;
 mod dictionaries;
 mod disk_guard;
 mod events;
+mod lag;
 mod member_state;
 mod members;
 mod peer_service;
@@ -36,6 +37,7 @@ pub(crate) use disk_guard::DiskGuard;
 #[cfg(test)]
 pub(crate) use disk_guard::DiskReport;
 pub(crate) use events::EventLog;
+pub(crate) use lag::LagMonitor;
 pub use member_state::{MemberState, MemberStateError};
 pub(crate) use members::{Reconciler, until_followed};
 pub(crate) use peer_service::PeerService;

@@ -33,6 +33,10 @@ pub(crate) struct ReachabilityProbe {
 }
 
 impl Reachability {
+    pub(crate) fn is_withdrawn(&self) -> bool {
+        self.missed == usize::MAX
+    }
+
     pub(super) fn reaches_all(&self) -> bool {
         self.missed == 0
     }

@@ -43,6 +43,8 @@ pub(crate) struct Availability {
     /// Term and raft index of the last entry of the unconfirmed tail.
     tail: OnceLock<(u64, u64)>,
     is_unconfirmed: AtomicBool,
+    /// See `cluster::lag`.
+    pub(crate) is_left_behind: AtomicBool,
     /// A [`Participation`].
     participation: AtomicU8,
     /// Since when a committed entry has been waiting for this member's sync.

@@ -1,6 +1,10 @@
 //! Whether the member may serve, and what it saves for its next start.
 
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
 use super::Store;
+use crate::cluster::LagMonitor;
 use crate::types::{Error, Result};
 
 impl Store {
@@ -24,6 +28,34 @@ impl Store {
     /// Waits until [`Store::check_available`] succeeds, or until it fails. Safe to drop and call again.
     pub async fn until_available(&self, is_available: bool) {
         self.parts.availability.until(|_| self.check_available().is_ok() == is_available).await;
+    }
+
+    /// Waits until this member cannot follow the log while a majority goes on without it. Its clients should then use other members.
+    /// Meanwhile it sends each other voter one small request per election timeout.
+    pub async fn until_left_behind(&self) {
+        self.lag_monitor().until_left_behind().await;
+        self.parts.availability.is_left_behind.store(true, Ordering::Relaxed);
+    }
+
+    /// Waits until a member that was left behind has caught up, or no majority is left without it.
+    pub async fn until_back(&self) {
+        self.lag_monitor().until_back().await;
+        self.parts.availability.is_left_behind.store(false, Ordering::Relaxed);
+    }
+
+    /// Whether [`Store::until_left_behind`] has returned, and [`Store::until_back`] has not since. Costs one atomic load.
+    #[must_use]
+    pub fn is_left_behind(&self) -> bool {
+        self.parts.availability.is_left_behind.load(Ordering::Relaxed)
+    }
+
+    fn lag_monitor(&self) -> LagMonitor<'_> {
+        let parts = &*self.parts;
+        LagMonitor::new(
+            &parts.groups,
+            &parts.peer_service.probe,
+            Duration::from_millis(parts.config.election_ms),
+        )
     }
 
     /// Whether this member's keys may be read without asking another: it has all that it ever served, and the store of a cluster at all.

@@ -301,3 +301,39 @@ async fn a_full_member_that_the_majority_needs_raises_the_alarm_and_commits_dele
     eventually("the alarm ends", || cluster.store(leader).alarms().is_empty()).await;
     write(&cluster, leader, 1).await;
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_member_is_left_behind_only_while_a_majority_serves_without_it() {
+    const SOON: Duration = Duration::from_secs(5);
+    for (groups, is_full) in [(1, true), (1, false), (3, true), (3, false)] {
+        let why = format!("{groups} groups, full: {is_full}");
+        let mut cluster = cluster_of(groups).await;
+        let (leader, faulty, other) = roles(&cluster).await;
+        let store = cluster.store(faulty).clone();
+        write(&cluster, leader, 1).await;
+        timeout(SOON, store.until_left_behind()).await.expect_err(&why);
+        if is_full {
+            disk(&mut cluster, faulty).set_room(0);
+        } else {
+            cluster.server(faulty).syncs.send_replace(false);
+        }
+        cluster.server(leader).grant(7, 600).await;
+        timeout(SOON, store.until_left_behind()).await.expect(&why);
+        timeout(SOON, store.until_back()).await.expect_err(&why);
+        timeout(SOON, cluster.store(other).until_left_behind()).await.expect_err(&why);
+        for lost in [other, leader] {
+            cluster.kill(lost).await;
+            timeout(SOON, store.until_back()).await.expect(&why);
+            timeout(SOON, store.until_left_behind()).await.expect_err(&why);
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_sole_member_with_a_full_disk_is_not_left_behind() {
+    let mut cluster = Cluster::start(1).await;
+    write(&cluster, 1, 1).await;
+    disk(&mut cluster, 1).set_room(0);
+    timeout(DEADLINE, cluster.store(1).until_left_behind()).await.expect_err("no other member serves");
+    cluster.server(1).delete("a0").await;
+}

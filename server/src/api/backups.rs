@@ -36,7 +36,8 @@ impl BackupsApi {
             header,
         ) {
             Ok(answers) => {
-                let sending = Sending { endings: self.0.endings(call.needs_leader), call, answers };
+                let sending =
+                    Sending { endings: self.0.endings(call.needs_leader).for_copy(), call, answers };
                 Ok(Response::new(stream::unfold(Some(sending), Sending::send).boxed()))
             }
             Err(refusal) => call.answer(Err(refusal)),

@@ -146,7 +146,11 @@ impl Context {
 
     /// What ends a stream from within.
     pub(super) fn endings(&self, needs_leader: bool) -> Endings {
-        Endings { stopping: self.stopping.clone(), leaderless: needs_leader.then(|| self.leaderless.clone()) }
+        Endings {
+            stopping: self.stopping.clone(),
+            shedding: Some(self.shedding.clone()),
+            leaderless: needs_leader.then(|| self.leaderless.clone()),
+        }
     }
 }
 
@@ -163,22 +167,31 @@ fn header(store: &Store, revision: i64) -> ResponseHeader {
 #[derive(Debug)]
 pub(super) struct Endings {
     stopping: Flag,
+    /// `None` for a copy.
+    shedding: Option<Flag>,
     /// `None` if the client does not mind.
     leaderless: Option<Flag>,
 }
 
 impl Endings {
+    /// For a snapshot or backup, which shedding does not end: it checks by itself that it is current, and cannot resume elsewhere.
+    pub(super) fn for_copy(self) -> Endings {
+        Endings { shedding: None, ..self }
+    }
+
     /// Waits until the stream must end; gives the reason. Safe to drop and call again.
     pub(super) async fn reached(&mut self) -> Refusal {
-        let leaderless = async {
-            match &mut self.leaderless {
-                Some(leaderless) => leaderless.raised().await,
+        async fn raised(flag: Option<&mut Flag>) {
+            match flag {
+                Some(flag) => flag.raised().await,
                 None => std::future::pending().await,
             }
-        };
+        }
         tokio::select! {
             () = self.stopping.raised() => Refusal::Stopped,
-            () = leaderless => Refusal::NoLeader,
+            // After this error, etcd's clients resume the stream at another member.
+            () = raised(self.shedding.as_mut()) => Refusal::Stopped,
+            () = raised(self.leaderless.as_mut()) => Refusal::NoLeader,
         }
     }
 }

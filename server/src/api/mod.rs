@@ -95,6 +95,8 @@ pub struct Context {
     pub stopping: Flag,
     /// Set while there has been no leader for so long that streams that ask for one must end.
     pub leaderless: Flag,
+    /// Set while the member sheds its clients.
+    pub(crate) shedding: Flag,
 }
 
 /// What the configuration says of requests.

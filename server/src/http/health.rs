@@ -74,7 +74,11 @@ impl Check {
 /// Why the member rejects such reads without trying, if it does.
 fn available(view: &View, serializable: bool) -> Result<(), String> {
     let checked = if serializable { view.store.check_recovered() } else { view.store.check_available() };
-    checked.map_err(|error| crate::error::answer(&error).1.into_owned())
+    checked.map_err(|error| crate::error::answer(&error).1.into_owned())?;
+    if !serializable && view.store.is_left_behind() {
+        return Err(crate::error::left_behind().message().to_owned());
+    }
+    Ok(())
 }
 
 /// Reads the first key of this member's replica set; gives the text of what went wrong.

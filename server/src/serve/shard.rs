@@ -111,13 +111,14 @@ async fn serve_with(
                 let (executor, parts) = (&parts.executor, Arc::clone(&parts));
                 let remote = socket.remote();
                 let client = parts.clients.next(remote);
+                let connections = connections.shed_by(parts.shedding_at(surface));
                 let (in_use, unused) = oneshot::channel();
                 let front = move |session| {
                     let in_use = Some(Arc::new(in_use));
                     let (watches, registration) = (watch_quota(), Arc::default());
                     Front { parts, surface, remote, client, session, registration, watches, in_use }
                 };
-                let connection = connections.clone().serve(socket, security, remote, front, stopping.clone());
+                let connection = connections.serve(socket, security, remote, front, stopping.clone());
                 let open = Arc::clone(&arrivals.open);
                 let (mut running, ended) = oneshot::channel::<()>();
                 executor.spawn(Box::pin(async move {

@@ -27,6 +27,7 @@ mod releases;
 mod restore;
 mod secrets;
 mod sets;
+mod shedding;
 mod small_quota;
 mod space;
 mod status_page;

@@ -16,6 +16,7 @@ mod pings;
 mod placement_tests;
 mod probe;
 pub(super) mod room;
+mod shed;
 pub(super) mod socket;
 mod streams;
 
@@ -70,6 +71,8 @@ pub(super) struct Connections {
     keepalive_timeout: Duration,
     ping_min_time: Duration,
     spare: Spare,
+    /// Raised while the connections are shed; see [`shed`].
+    shedding: Option<Flag>,
 }
 
 impl Connections {
@@ -81,7 +84,13 @@ impl Connections {
             keepalive_timeout: listen.keepalive_timeout.unwrap_or(FOR_EVER),
             ping_min_time: listen.keepalive_min_time,
             spare: Spare::default(),
+            shedding: None,
         }
+    }
+
+    /// The same, for connections that are shed while `shedding` is raised.
+    pub(super) fn shed_by(&self, shedding: Option<Flag>) -> Self {
+        Connections { shedding, ..self.clone() }
     }
 
     /// hyper's settings for one connection, with a new task for its streams.
@@ -150,11 +159,14 @@ impl Connections {
         F: Service<Request<Incoming>, Response = Response<Body>, Error = Infallible> + Send + 'static,
         F::Future: Send + 'static,
     {
+        let Some((stream, shed)) = shed::Shed::admit(stream, self.shedding.clone()).await else { return };
         let (builder, intake) = (self.builder(), Intake::default());
         let written = Gathered::new(stream, self.spare);
         let stream = TokioIo::new(Guarded::new(written.clone(), self.ping_min_time, intake.clone()));
         let queue = intake.clone();
-        let service = service_fn(move |request| {
+        let closing = shed.clone().until_closing(&mut stopping);
+        let service = service_fn(move |request: Request<Incoming>| {
+            shed.observe(request.uri().path());
             let (queued, response) = (queue.queue(), front.call(request));
             async move {
                 queued.start().await;
@@ -162,7 +174,7 @@ impl Connections {
             }
         });
         let mut connection = pin!(builder.serve_connection_with_upgrades(stream, service));
-        let mut stop = pin!(stopping.raised().fuse());
+        let mut stop = pin!(closing.fuse());
         let turns = pin!(poll_fn(|context| {
             if stop.as_mut().poll(context).is_ready() {
                 connection.as_mut().graceful_shutdown();
@@ -226,6 +238,7 @@ mod tests {
             keepalive_timeout: FOR_EVER,
             ping_min_time: Duration::ZERO,
             spare: Spare::default(),
+            shedding: None,
         };
         let stopping = FlagPole::default();
         tokio::spawn(connections.serve_stream(server, front, stopping.flag()));

@@ -26,9 +26,9 @@ use super::intake::Intake;
 use super::probe::{self, Probe};
 
 /// What an HTTP/2 client begins with.
-const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
+pub(super) const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 /// Bytes of a frame's header: length, type, flags, stream.
-const HEADER_BYTES: usize = 9;
+pub(super) const HEADER_BYTES: usize = 9;
 /// Least time between pings while no stream is open.
 const IDLE_MIN_TIME: Duration = Duration::from_secs(2 * 60 * 60);
 /// Least time if none is set, which in gRPC does not mean none.
@@ -39,15 +39,15 @@ const TOO_MANY_PINGS: &[u8] = b"too_many_pings";
 const ENHANCE_YOUR_CALM: u32 = 0xb;
 
 const DATA: u8 = 0;
-const HEADERS: u8 = 1;
+pub(super) const HEADERS: u8 = 1;
 const RST_STREAM: u8 = 3;
 const PING: u8 = 6;
 const GOAWAY: u8 = 7;
-const CONTINUATION: u8 = 9;
+pub(super) const CONTINUATION: u8 = 9;
 /// Of DATA and HEADERS.
-const END_STREAM: u8 = 1;
+pub(super) const END_STREAM: u8 = 1;
 /// Of HEADERS and CONTINUATION.
-const END_HEADERS: u8 = 4;
+pub(super) const END_HEADERS: u8 = 4;
 /// Of PING.
 const ACK: u8 = 1;
 

@@ -226,6 +226,7 @@ pub struct Member {
     traces: Option<Arc<Traces>>,
     stopping: Flag,
     leaderless: Flag,
+    shedding: Flag,
     health: HealthReporter,
     executor: Executor,
     connections: Connections,
@@ -255,7 +256,7 @@ impl Member {
     ) -> Member {
         let compacted = metrics.grpc.compaction_last.clone();
         tokio::spawn(compactor::run(store.clone(), settings.auto_compaction, compacted));
-        let leaderless = FlagPole::new();
+        let (leaderless, shedding) = (FlagPole::new(), FlagPole::new());
         let facts =
             Facts { quota_bytes: settings.quota_bytes, feature_gates: settings.observation.feature_gates };
         metrics.add_store(store.clone(), facts);
@@ -280,6 +281,7 @@ impl Member {
             metrics,
             stopping,
             leaderless: leaderless.flag(),
+            shedding: shedding.flag(),
             health: HealthReporter::new(),
             executor: Executor::default(),
             connections: Connections::new(&settings.listen, Executor::default()),
@@ -293,6 +295,7 @@ impl Member {
             store: store.clone(),
         };
         tokio::spawn(report_health(store.clone(), member.health.clone(), member.stopping()));
+        tokio::spawn(shed_clients(store.clone(), shedding, member.stopping()));
         tokio::spawn(report_space(member.clone()));
         tokio::spawn(leader::watch(store, settings.election_ms, leaderless));
         member
@@ -404,6 +407,7 @@ impl Member {
             limits: self.limits,
             stopping: self.stopping.clone(),
             leaderless: self.leaderless.clone(),
+            shedding: self.shedding.clone(),
         };
         let status =
             self.status_page.as_ref().map(|page| page.router(self.store.clone(), Arc::clone(&self.logins)));
@@ -423,6 +427,7 @@ impl Member {
             store: self.store.clone(),
             logins: Arc::clone(&self.logins),
             clients: Arc::clone(&self.clients),
+            shedding: self.shedding.clone(),
         })
     }
 
@@ -447,6 +452,27 @@ async fn report_health(store: Store, health: HealthReporter, mut stopping: Flag)
             () = stopping.raised() => return,
             () = store.until_available(is_available) => health.set_service_status("", status).await,
         }
+    }
+}
+
+/// Raises `shedding` while the cluster goes on without this member, until the member stops.
+async fn shed_clients(store: Store, shedding: FlagPole, mut stopping: Flag) {
+    let follow = async {
+        loop {
+            store.until_left_behind().await;
+            shedding.set(true);
+            tracing::warn!(
+                "member cannot follow the log; shedding its clients while a majority serves without it"
+            );
+            store.until_back().await;
+            shedding.set(false);
+            tracing::info!("accepting clients again");
+        }
+    };
+    tokio::select! {
+        biased;
+        () = stopping.raised() => {}
+        () = follow => {}
     }
 }
 
@@ -490,6 +516,7 @@ impl Port {
             watches: crate::limits::watch_quota(),
             ..self.front
         };
-        self.connections.serve_stream(stream, front, self.stopping).await;
+        let connections = self.connections.shed_by(front.parts.shedding_at(front.surface));
+        connections.serve_stream(stream, front, self.stopping).await;
     }
 }

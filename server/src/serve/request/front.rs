@@ -36,7 +36,8 @@ use crate::api::Services;
 use crate::api::deadline::{Deadline, Limited};
 use crate::auth::audit::RemoteAddress;
 use crate::auth::{Credentials, Logins, Need};
-use crate::error::{Refusal, status, worded_by_tonic};
+use crate::error::{Refusal, left_behind, status, worded_by_tonic};
+use crate::flag::Flag;
 use crate::gateway;
 use crate::http::metrics::Metrics;
 use crate::http::metrics::grpc::Method;
@@ -95,6 +96,22 @@ pub(crate) struct Parts {
     pub(crate) store: Store,
     pub(crate) logins: Arc<Logins>,
     pub(crate) clients: Arc<Clients>,
+    /// Raised while the member sheds its clients.
+    pub(crate) shedding: Flag,
+}
+
+impl Parts {
+    /// The flag that sheds a listener's connections, if they are ever shed.
+    pub(crate) fn shedding_at(&self, surface: Surface) -> Option<Flag> {
+        surface.has_grpc().then(|| self.shedding.clone())
+    }
+}
+
+/// Whether a member that sheds its clients rejects the call at `path`. Administration stays, so that it can be inspected.
+pub(crate) fn is_shed(path: &str) -> bool {
+    ["/etcdserverpb.KV/", "/etcdserverpb.Watch/", "/etcdserverpb.Lease/", "/v3lockpb.", "/v3electionpb."]
+        .iter()
+        .any(|service| path.starts_with(service))
 }
 
 /// What a connection's requests meet. Cheap to clone.
@@ -153,8 +170,9 @@ impl Front {
         };
         let method = Method::at(request.uri().path());
         // Before anything is decided from replicated state, authentication included.
-        if let (Some(method), Err(error)) = (method, self.parts.store.check_recovered()) {
-            let rejected = status(&error);
+        if let Some(method) = method
+            && let Some(rejected) = self.unavailable(method)
+        {
             self.parts.metrics_of_calls.grpc.begin(method).end(rejected.code());
             return Answering::new(Box::pin(std::future::ready(Ok(rejected.into_http()))), None);
         }
@@ -191,6 +209,15 @@ impl Front {
             None => self.unlisted(request),
         };
         Answering { call, sent, traced, deadline, ..answering }
+    }
+
+    /// Why the member cannot serve a method now, if it cannot.
+    fn unavailable(&self, method: Method) -> Option<Status> {
+        let store = &self.parts.store;
+        if store.is_left_behind() && is_shed(method.path()) {
+            return Some(store.check_available().map_or_else(|error| status(&error), |()| left_behind()));
+        }
+        store.check_recovered().err().map(|error| status(&error))
     }
 
     /// A call for which it matters who calls: now, at a later request of its stream, or to whoever reads the log.

@@ -1,0 +1,98 @@
+//! Detects that the cluster goes on without this member, whose clients are then better served by another.
+//!
+//! It measures the effect, so it covers every cause: a stalled or slow disk, an unconfirmed log, entries that do not arrive, a long catch-up.
+//! The member asks the other voters how far they have applied the home log. The MARK is the highest index that a majority of each of its
+//! groups has applied, not counting itself. A member is LEFT BEHIND if it takes too long to reach a mark, or has withdrawn (see `disk_guard`).
+//!
+//! Without such a majority there is no mark. So a sole, required or last member is never left behind; nor is one that is cut off from its
+//! peers, since it cannot tell that from being the last.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use tokio::time::{sleep, timeout};
+
+use crate::consensus::GroupSet;
+use crate::leader::ReachabilityProbe;
+
+/// A short election timeout counts as this: a brief lag is not worth moving the clients.
+const INTERVAL_MIN: Duration = Duration::from_secs(1);
+
+/// See the module's text.
+pub(crate) struct LagMonitor<'a> {
+    groups: &'a GroupSet,
+    probe: &'a ReachabilityProbe,
+    /// Time between two checks, and for a peer's response.
+    interval: Duration,
+}
+
+impl<'a> LagMonitor<'a> {
+    pub(crate) fn new(groups: &'a GroupSet, probe: &'a ReachabilityProbe, election: Duration) -> Self {
+        LagMonitor { groups, probe, interval: election.max(INTERVAL_MIN) }
+    }
+
+    /// Waits until the member withdraws, or lags by two intervals.
+    pub(crate) async fn until_left_behind(&self) {
+        let lags = async {
+            loop {
+                sleep(self.interval).await;
+                if let Some(mark) = self.mark().await
+                    && !self.reaches(mark, 2 * self.interval).await
+                    // The majority may have been lost meanwhile.
+                    && self.mark().await.is_some()
+                    && self.probe.applied.index() < mark
+                {
+                    return;
+                }
+            }
+        };
+        tokio::select! {
+            biased;
+            () = self.probe.availability.until(|now| now.participation().is_withdrawn()) => {}
+            () = lags => {}
+        }
+    }
+
+    /// Waits until the member replicates, and either lags by less than half an interval or is needed for a majority.
+    pub(crate) async fn until_back(&self) {
+        let availability = &self.probe.availability;
+        loop {
+            availability.until(|now| !now.participation().is_withdrawn()).await;
+            let is_back = match self.mark().await {
+                Some(mark) => self.reaches(mark, self.interval / 2).await,
+                None => true,
+            };
+            if is_back && !availability.participation().is_withdrawn() {
+                return;
+            }
+        }
+    }
+
+    async fn reaches(&self, mark: u64, time: Duration) -> bool {
+        timeout(time, self.probe.applied.until_index(mark)).await.is_ok()
+    }
+
+    async fn mark(&self) -> Option<u64> {
+        let mut groups: Vec<_> = self.groups.all().iter().map(|group| group.configuration().voters).collect();
+        // A group whose log has not arrived yet.
+        groups.retain(|voters| !voters.is_empty());
+        let mut others: BTreeSet<u64> = groups.iter().flatten().copied().collect();
+        others.remove(&self.groups.home.member());
+        let request = |voter| async move {
+            let report = self.probe.remote(voter, self.interval).await?;
+            (!report.is_withdrawn()).then_some((voter, report.applied))
+        };
+        let applied: BTreeMap<u64, u64> =
+            join_all(others.into_iter().map(request)).await.into_iter().flatten().collect();
+        // `None` is less than any index.
+        groups.iter().map(|voters| applied_by_majority(voters, &applied)).min()?
+    }
+}
+
+/// The highest index that a majority of `voters` has applied; `None` if too few are in `applied`.
+fn applied_by_majority(voters: &BTreeSet<u64>, applied: &BTreeMap<u64, u64>) -> Option<u64> {
+    let mut indexes: Vec<u64> = voters.iter().filter_map(|voter| applied.get(voter).copied()).collect();
+    indexes.sort_unstable();
+    indexes.into_iter().nth_back(voters.len() / 2)
+}

@@ -1,0 +1,158 @@
+//! Sends the clients of a member that cannot follow the log to other members.
+//!
+//! A gRPC client uses every endpoint that completes the HTTP/2 handshake, whatever its responses or its health service say. So while the
+//! member sheds, open connections get GOAWAY, and new ones must fail before the server's SETTINGS.
+//!
+//! Probes and metrics share the port, and may use HTTP/2 too. But an HTTP client sends its request at once, whereas a gRPC client waits for
+//! SETTINGS. So the member sends nothing until a request has arrived, and closes a connection on which none does. If that request is one
+//! that the member rejects, GOAWAY follows.
+//!
+//! Does not know: why the member sheds. `request::front` rejects calls, and the services end their streams.
+
+use std::io::{self, IoSlice};
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use bytes::{Buf as _, Bytes};
+use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, ReadBuf};
+use tokio::sync::Notify;
+
+use super::pings::{HEADER_BYTES, HEADERS, PREFACE};
+use crate::flag::Flag;
+use crate::serve::request::front::is_shed;
+
+/// Time for the first request of a new connection.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
+/// Bytes that may precede it.
+const GREETING_BYTES_MAX: u64 = 4096;
+
+/// Decides when one connection is shed. Cheap to clone.
+#[derive(Clone)]
+pub(super) struct Shed {
+    /// `None` at a listener without gRPC.
+    shedding: Option<Flag>,
+    /// For a connection that was admitted during shedding: signalled by a call that the member rejects.
+    rejected: Option<Arc<Notify>>,
+}
+
+/// A stream whose first bytes were read already.
+pub(super) struct Replayed<S> {
+    first: Bytes,
+    stream: S,
+}
+
+impl Shed {
+    /// Admits a new connection; `None` if it is to be closed. Waits only while `shedding` is raised.
+    pub(super) async fn admit<S: AsyncRead + Unpin>(
+        mut stream: S,
+        mut shedding: Option<Flag>,
+    ) -> Option<(Replayed<S>, Shed)> {
+        let (mut first, mut rejected) = (Vec::new(), None);
+        if let Some(shedding) = shedding.as_mut().filter(|shedding| shedding.is_raised()) {
+            let request = async {
+                let mut greeting = (&mut stream).take(GREETING_BYTES_MAX);
+                while !has_request(&first) {
+                    greeting.read_buf(&mut first).await.ok().filter(|len| *len > 0)?;
+                }
+                Some(())
+            };
+            tokio::select! {
+                biased;
+                () = shedding.lowered() => {}
+                arrived = tokio::time::timeout(REQUEST_TIMEOUT, request) => {
+                    arrived.ok()??;
+                    rejected = Some(Arc::default());
+                }
+            }
+        }
+        Some((Replayed { first: first.into(), stream }, Shed { shedding, rejected }))
+    }
+
+    /// Takes note of a request on the connection.
+    pub(super) fn observe(&self, path: &str) {
+        if let Some(rejected) = self.rejected.as_ref().filter(|_| is_shed(path)) {
+            rejected.notify_one();
+        }
+    }
+
+    /// Waits until the connection must take no further requests: it is shed, or `stopping` is raised.
+    pub(super) async fn until_closing(self, stopping: &mut Flag) {
+        let Some(mut shedding) = self.shedding else { return stopping.raised().await };
+        let shed = async {
+            if let Some(rejected) = self.rejected {
+                tokio::select! {
+                    biased;
+                    () = shedding.lowered() => {}
+                    () = rejected.notified() => {}
+                }
+            }
+            shedding.raised().await;
+        };
+        tokio::select! {
+            biased;
+            () = stopping.raised() => {}
+            () = shed => {}
+        }
+    }
+}
+
+/// Whether the first bytes of a connection include the start of a request.
+fn has_request(first: &[u8]) -> bool {
+    let Some(mut frames) = first.strip_prefix(PREFACE) else { return !PREFACE.starts_with(first) };
+    while let [high, middle, low, kind, ..] = *frames {
+        if kind == HEADERS {
+            return true;
+        }
+        let len = u32::from_be_bytes([0, high, middle, low]) as usize;
+        frames = frames.get(HEADER_BYTES + len..).unwrap_or_default();
+    }
+    false
+}
+
+impl<S: AsyncRead + Unpin> AsyncRead for Replayed<S> {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        if self.first.is_empty() {
+            return Pin::new(&mut self.stream).poll_read(context, buffer);
+        }
+        let len = self.first.len().min(buffer.remaining());
+        buffer.put_slice(&self.first[..len]);
+        self.first.advance(len);
+        Poll::Ready(Ok(()))
+    }
+}
+
+impl<S: AsyncWrite + Unpin> AsyncWrite for Replayed<S> {
+    fn poll_write(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        Pin::new(&mut self.stream).poll_write(context, bytes)
+    }
+
+    fn poll_write_vectored(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        slices: &[IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        Pin::new(&mut self.stream).poll_write_vectored(context, slices)
+    }
+
+    fn is_write_vectored(&self) -> bool {
+        self.stream.is_write_vectored()
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_flush(context)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_shutdown(context)
+    }
+}

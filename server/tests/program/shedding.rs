@@ -1,0 +1,77 @@
+//! A member that cannot follow the log sends its clients away, and keeps its probes.
+
+#![expect(clippy::unwrap_used, reason = "helpers of tests")]
+
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use futures_util::{StreamExt as _, stream};
+use server::pb::etcdserverpb::watch_request::RequestUnion;
+use server::pb::etcdserverpb::{PutRequest, StatusRequest, WatchCreateRequest, WatchRequest};
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::TcpStream;
+use tonic::Code;
+use tonic::body::Body;
+use tower::Service as _;
+
+use crate::common::clients::etcdserverpb::kv_client::KvClient;
+use crate::common::clients::etcdserverpb::maintenance_client::MaintenanceClient;
+use crate::common::clients::etcdserverpb::watch_client::WatchClient;
+use crate::common::program::{Running, port};
+use crate::common::surroundings::SlowSyncs;
+use crate::common::{Connection, page, soon, until};
+use crate::founding::member;
+
+/// Whether a client that waits for the server's SETTINGS, as gRPC's do, gets them.
+async fn completes_handshake(address: SocketAddr) -> bool {
+    let mut stream = TcpStream::connect(address).await.unwrap();
+    stream.write_all(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0").await.unwrap();
+    soon(stream.read_u8()).await.is_ok()
+}
+
+async fn serves_metrics(connection: &Connection) -> bool {
+    let request = http::Request::get("/metrics").body(Body::empty()).unwrap();
+    soon(connection.clone().call(request)).await.is_ok_and(|response| response.status() == 200)
+}
+
+async fn put(connection: Connection) -> tonic::Result<()> {
+    soon(KvClient::new(connection).put(PutRequest { key: "k".into(), ..Default::default() })).await.map(drop)
+}
+
+#[tokio::test]
+async fn a_member_with_a_stalled_disk_sheds_its_clients_until_it_has_caught_up() {
+    let (dir, syncs) = (tempfile::tempdir().unwrap(), SlowSyncs::new(Duration::ZERO));
+    let ports = [(); 6].map(|()| [port(), port()]);
+    let command = |n| member(dir.path(), &ports, n, &[0, 1, 2], "");
+    let [healthy, stalled] = [0, 2].map(|n| SocketAddr::from(([127, 0, 0, 1], ports[n][0])));
+    let quorum = [0, 1].map(|n| Running::begin(&mut command(n)));
+    quorum.iter().for_each(|(_, lines)| drop(lines.find("ready to serve client requests")));
+    let (_follower, lines) = Running::ready(syncs.apply(&mut command(2)));
+    let (idle, watching) = (Connection::new(stalled).await, Connection::new(stalled).await);
+    let create = RequestUnion::CreateRequest(WatchCreateRequest { key: "k".into(), ..Default::default() });
+    let requests = stream::iter([WatchRequest { request_union: Some(create) }]).chain(stream::pending());
+    let mut watch = soon(WatchClient::new(watching).watch(requests)).await.unwrap().into_inner();
+    assert!(soon(watch.message()).await.unwrap().unwrap().created);
+
+    syncs.set_delay(Duration::from_secs(3600));
+    put(Connection::new(healthy).await).await.unwrap();
+    assert_eq!(soon(watch.message()).await.unwrap_err().code(), Code::Unavailable);
+    lines.find("shedding its clients");
+    until(async || !serves_metrics(&idle).await).await;
+    assert!(!completes_handshake(stalled).await);
+    assert!(completes_handshake(healthy).await);
+
+    assert_eq!(soon(page(stalled, "GET", "/livez")).await.status, 200);
+    assert_eq!(soon(page(stalled, "GET", "/readyz")).await.status, 503);
+    let eager = Connection::new(stalled).await;
+    assert!(serves_metrics(&eager).await, "also over HTTP/2");
+    soon(MaintenanceClient::new(eager.clone()).status(StatusRequest {})).await.unwrap();
+    let rejected = put(eager.clone()).await.unwrap_err();
+    assert!(rejected.message().contains("use another endpoint"), "{rejected}");
+    until(async || !serves_metrics(&eager).await).await;
+
+    syncs.set_delay(Duration::ZERO);
+    lines.find("accepting clients again");
+    assert!(completes_handshake(stalled).await);
+    put(Connection::new(stalled).await).await.unwrap();
+}
