@@ -12,7 +12,8 @@
 //! 4. `plain`, `checker`: what must hold. `world`: the cluster. `run`, `mix`: what happens next.
 //! 5. `planted`: rules that a run can leave out, to show that a promise needs them. `probe`, `tally`: the record of a run.
 //!
-//! [`sets`] is a model of replica sets, on top of these rules. Four separate models are exhaustive: `founding`, of `--auto-join`;
+//! [`sets`] is a model of replica sets, on top of these rules. Five separate models are exhaustive: `founding`, of `--auto-join`;
+//! `switch`, of choosing the etcd log that `--import-etcd-data` imports;
 //! `versions`, of raising the cluster version; `dictionaries`, of retiring a compression dictionary; and `read_index`, of linearizable reads.
 
 mod across;
@@ -41,6 +42,8 @@ mod run;
 mod set;
 pub mod sets;
 mod state;
+#[cfg(test)]
+mod switch;
 mod tally;
 #[cfg(test)]
 mod versions;
