@@ -39,7 +39,7 @@ pub(crate) use disk_guard::DiskReport;
 pub(crate) use events::EventLog;
 pub(crate) use lag::LagMonitor;
 pub use member_state::{MemberState, MemberStateError};
-pub(crate) use members::{Reconciler, until_followed};
+pub(crate) use members::{Reconciler, until_left, until_voting};
 pub(crate) use peer_service::PeerService;
 pub(crate) use peers::Peers;
 #[cfg(test)]

@@ -8,7 +8,7 @@ use engine::KeyRange;
 use futures_util::future;
 
 use super::Store;
-use crate::cluster::until_followed;
+use crate::cluster::{until_left, until_voting};
 use crate::transport::Lane;
 use crate::types::request::{Member, MemberChange};
 use crate::types::sets::{FIRST_SET, SetId};
@@ -24,17 +24,55 @@ impl Store {
         self.parts.applied.members()
     }
 
-    /// Adds, removes or changes a member, and returns all members afterwards. Returns once raft no longer counts on a removed member, or
-    /// after an election timeout.
+    /// Adds, removes or changes a member, and returns all members afterwards. A removal succeeds only once the others serve without
+    /// that member.
     ///
     /// # Errors
-    /// Those of [`Error`] about members; [`Error::LeaderChanged`] if the outcome is unknown.
+    /// Those of [`Error`] about members; [`Error::LeaderChanged`] or [`Error::Timeout`] if the outcome is unknown.
     pub async fn member_change(&self, change: MemberChange) -> Result<Vec<Member>> {
         self.check_root()?;
-        let Response::Members(members) = self.submit(Command::Member(change.clone())).await?.answer else {
+        if let MemberChange::Remove(id) = change {
+            let timeout = Duration::from_millis(self.parts.config.request_ms());
+            return tokio::time::timeout(timeout, self.remove_member(id))
+                .await
+                .unwrap_or(Err(Error::Timeout));
+        }
+        let members = self.submit_member_change(change.clone()).await?;
+        if let MemberChange::Promote(id) = change {
+            let voting = until_voting(&self.parts.applied, &self.parts.groups, id);
+            // If it takes longer, it is done later.
+            let _ = tokio::time::timeout(self.election_timeout(), voting).await;
+        }
+        Ok(members)
+    }
+
+    async fn remove_member(&self, id: u64) -> Result<Vec<Member>> {
+        let left = || until_left(&self.parts.groups, &self.parts.lifecycle, id);
+        let rest = || self.members().into_iter().filter(|member| member.id != id).collect();
+        let is_self = id == self.member_id();
+        let result = tokio::select! {
+            biased;
+            result = self.submit_member_change(MemberChange::Remove(id)) => result,
+            // The leader may drop this member before it has the response, or the entry that the response rests on.
+            () = left(), if is_self => return Ok(rest()),
+        };
+        match result {
+            Ok(_) => left().await,
+            // A client that retries takes this error for success.
+            Err(Error::MemberNotFound) if self.parts.applied.is_removed(id) => left().await,
+            Err(Error::LeaderChanged) if is_self => {
+                left().await;
+                return Ok(rest());
+            }
+            Err(_) => {}
+        }
+        result
+    }
+
+    async fn submit_member_change(&self, change: MemberChange) -> Result<Vec<Member>> {
+        let Response::Members(members) = self.submit(Command::Member(change)).await?.answer else {
             unreachable!("the response lists members")
         };
-        until_followed(&self.parts.applied, &self.parts.groups, &change, self.election_timeout()).await;
         Ok(members)
     }
 

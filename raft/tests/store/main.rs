@@ -27,6 +27,7 @@ mod quotas;
 mod ranges;
 mod read;
 mod recovery;
+mod removal;
 mod repair;
 mod reports;
 mod response_size;

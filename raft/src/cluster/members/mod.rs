@@ -33,10 +33,10 @@ use engine::log::GroupId;
 use super::router::Router;
 use crate::consensus::{Group, GroupSet, Memberships};
 use crate::local::StoreConfig;
-use crate::replica::AppliedState;
+use crate::replica::{AppliedState, Lifecycle};
 use crate::transport::{Lane, Links};
-use crate::types::HOME;
-use crate::types::request::{Member, MemberChange};
+use crate::types::request::Member;
+use crate::types::{Error, HOME};
 use step::{Next, Of, next};
 pub(crate) use votes::agreed_voters;
 
@@ -186,31 +186,21 @@ fn have_all_started(applied: &AppliedState, groups: &GroupSet) -> bool {
     applied.position_in_all_groups().into_keys().all(|group| groups.get(group).is_some())
 }
 
-/// Waits until raft has followed a change, but not for ever: nothing is left to do for whoever asked for it.
-pub(crate) async fn until_followed(
-    applied: &AppliedState,
-    groups: &GroupSet,
-    change: &MemberChange,
-    at_most: Duration,
-) {
-    let followed = async {
-        match change {
-            // It leaves the home group last.
-            MemberChange::Remove(id) if *id != groups.home.member() => {
-                Group::clone(&groups.home).until_agreed(|now| !now.members().contains(id)).await;
-            }
-            MemberChange::Promote(id) if applied.set_peers().contains(id) || *id == groups.home.member() => {
-                for mut group in groups.voted_in(applied.own_set()) {
-                    group.until_agreed(|now| now.voters.contains(id)).await;
-                }
-            }
-            // The first will be told, the second votes in another set, and the others need nobody's consent.
-            MemberChange::Remove(_)
-            | MemberChange::Promote(_)
-            | MemberChange::Add(_)
-            | MemberChange::Move { .. } => {}
+/// Waits until no group counts on a removed member any more; for ever if the others have no quorum. It leaves the home group last.
+pub(crate) async fn until_left(groups: &GroupSet, lifecycle: &Lifecycle, id: u64) {
+    if id != groups.home.member() {
+        Group::clone(&groups.home).until_agreed(|now| !now.members().contains(&id)).await;
+    } else if lifecycle.until_failed().await != Error::Removed {
+        // It is not sent the entry that drops it, so only a peer's rejection tells it.
+        std::future::pending::<()>().await;
+    }
+}
+
+/// Waits until a promoted member votes in all of its groups, unless those are another set's.
+pub(crate) async fn until_voting(applied: &AppliedState, groups: &GroupSet, id: u64) {
+    if applied.set_peers().contains(&id) || id == groups.home.member() {
+        for mut group in groups.voted_in(applied.own_set()) {
+            group.until_agreed(|now| now.voters.contains(&id)).await;
         }
-    };
-    // If it takes longer, it is done later.
-    let _ = tokio::time::timeout(at_most, followed).await;
+    }
 }
