@@ -18,5 +18,5 @@ pub use archive::{Archive, partial_set};
 pub(crate) use digest::digest;
 pub use import::{Asker, Import, ImportTail, ImportedChange, LoggedRequest, Unstarted};
 pub(crate) use install::{ImageSource, Piece, Want, fetch, give_up, give_up_keeping, renew};
-pub use install::{join, renew_damaged, unfinished};
+pub use install::{join, join_with_urls, renew_damaged, unfinished};
 pub(crate) use repair::Repairer;

@@ -14,6 +14,7 @@ mod erasure;
 mod group_leases;
 mod groups;
 mod install;
+mod joiner;
 mod key_history;
 mod kv;
 mod lease;

@@ -7,7 +7,7 @@ use engine::disk::Disk;
 use engine::{Engine, Options};
 use parking_lot::Mutex;
 
-use super::plan::{Plan, has_reached};
+use super::plan::{Plan, add_urls, has_reached};
 use super::replay::Replay;
 use super::target::Target;
 use super::{Piece, Want, ends};
@@ -27,7 +27,7 @@ pub(super) enum Failure {
     There(Error),
     /// This member cannot go on.
     Here(Error),
-    /// Others are in the cluster than was known here: these.
+    /// Others are in the cluster than was known here, or at other URLs: these.
     Members(Vec<Member>),
     /// The source is in another replica set, as are all of these.
     OtherSet(Vec<u64>),
@@ -129,15 +129,15 @@ pub(super) async fn copy(
     Ok(home.revision)
 }
 
-/// The members that are known now, if there are others than in the plan. Whoever told may have heard less, so nobody goes but those
+/// The members that are known now, if the plan lacks one, or a URL of one. Whoever told may have heard less, so nobody goes but those
 /// who were removed.
 fn newer_members(plan: &Plan, home: &HomeState) -> Option<Vec<Member>> {
     let mut members: BTreeMap<u64, Member> =
         plan.members.iter().map(|member| (member.id, member.clone())).collect();
-    let known: Vec<u64> = members.keys().copied().collect();
+    let known = members.clone();
     for (id, member) in &home.members {
-        members.entry(*id).or_insert_with(|| member.clone());
+        add_urls(members.entry(*id).or_insert_with(|| member.clone()), &member.peer_urls);
     }
     members.retain(|id, _| !home.removed.contains_key(id));
-    (!members.keys().eq(&known)).then(|| members.into_values().collect())
+    (members != known).then(|| members.into_values().collect())
 }

@@ -18,6 +18,7 @@ use crate::local::identity::Identity;
 use crate::local::{Versions, identity, is_store_file};
 use crate::replica::Indexes;
 use crate::transport::{Known, Lane, Links, Us, kinds};
+use crate::types::request::Member;
 use crate::types::{Dialer, Error, Result, Spawners, codec};
 
 /// The file that a process holds the lock of.
@@ -60,10 +61,31 @@ pub async fn join(
     dialer: Dialer,
     election_ms: u64,
 ) -> Result<()> {
+    join_with_urls(disk, options, identity, dialer, election_ms, &[]).await
+}
+
+/// As [`join`], but also dials each peer at the URLs that `listed` has under its id or name: it may have moved since the copy began.
+///
+/// # Errors
+/// As [`join`].
+pub async fn join_with_urls(
+    disk: Arc<dyn Disk>,
+    options: Options,
+    identity: &Identity,
+    dialer: Dialer,
+    election_ms: u64,
+    listed: &[Member],
+) -> Result<()> {
     let versions = Arc::new(Versions::open(&*disk, dialer.build())?);
     let mut plan = begin(&*disk, identity)?;
     let removed = Arc::new(AtomicBool::new(false));
     let me = identity.origin.member_id;
+    for peer in plan.members.iter_mut().filter(|member| member.id != me) {
+        let by_name = listed.iter().find(|listed| listed.name == peer.name);
+        if let Some(listed) = listed.iter().find(|listed| listed.id == peer.id).or(by_name) {
+            plan::add_urls(peer, &listed.peer_urls);
+        }
+    }
     // Members of other sets, to be skipped once. They are asked again later, since only they may know of new peers.
     let mut foreign = BTreeSet::new();
     loop {
@@ -75,7 +97,8 @@ pub async fn join(
             Arc::clone(&removed),
         );
         let others: Vec<u64> = plan.members.iter().map(|member| member.id).filter(|id| *id != me).collect();
-        for other in &others {
+        // The links last until the members change, so each backs off, and logs a failure once.
+        for other in others.iter().cycle() {
             if foreign.remove(other) {
                 continue;
             }
@@ -200,6 +223,16 @@ pub(super) fn join_links(
     let members: BTreeMap<u64, Vec<String>> =
         plan.members.iter().map(|member| (member.id, member.peer_urls.clone())).collect();
     let ours = members.get(&identity.origin.member_id).cloned().unwrap_or_default();
+    let members = Mutex::new(members);
+    // Each attempt starts with another URL, since an outdated one may lead to a different member by now.
+    let urls = move |id| match members.lock().get_mut(&id) {
+        Some(urls) if !urls.is_empty() => {
+            let now = urls.clone();
+            urls.rotate_left(1);
+            now
+        }
+        _ => Vec::new(),
+    };
     Links {
         us: Us {
             cluster_id: identity.origin.cluster_id,
@@ -216,7 +249,7 @@ pub(super) fn join_links(
             shut_out: Arc::new(move |_| removed.store(true, Ordering::SeqCst)),
         },
         dialer,
-        urls: Arc::new(move |id| members.get(&id).cloned().unwrap_or_default()),
+        urls: Arc::new(urls),
         silence: Duration::from_millis(election_ms),
         seed: identity.store_id,
         runtime: Handle::current(),

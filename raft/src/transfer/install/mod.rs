@@ -44,7 +44,7 @@ use plan::Reach;
 
 pub(crate) use consent::all_agree;
 pub use consent::renew_damaged;
-pub use join::{join, unfinished};
+pub use join::{join, join_with_urls, unfinished};
 pub(crate) use plan::{give_up, give_up_keeping, reach_of, renew};
 pub(crate) use source::ImageSource;
 

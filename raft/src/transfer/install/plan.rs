@@ -83,6 +83,12 @@ impl Plan {
     }
 }
 
+/// Gives a member of a plan further peer URLs, ahead of its own. None is dropped: their source may be the outdated one.
+pub(super) fn add_urls(member: &mut Member, urls: &[String]) {
+    let new = urls.iter().filter(|url| !member.peer_urls.contains(url));
+    member.peer_urls = new.chain(&member.peer_urls).cloned().collect();
+}
+
 /// Marks the store in `disk`, whose raft has ended, as one to be made anew, if it still lacks the committed entry at `place`. There is one group
 /// alone: everything else that the store has in it is void.
 ///

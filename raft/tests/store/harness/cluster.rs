@@ -139,7 +139,7 @@ impl Cluster {
         }
     }
 
-    fn dialer(&self, id: u64) -> Dialer {
+    pub(crate) fn dialer(&self, id: u64) -> Dialer {
         let max = self.max_versions.get(&id).copied().unwrap_or(FormatVersion::NEWEST);
         self.network
             .dialer(id)

@@ -38,11 +38,11 @@ impl Network {
         })
     }
 
-    pub(super) fn listen(&self, url: String, id: u64, store: Store) {
+    pub(crate) fn listen(&self, url: String, id: u64, store: Store) {
         self.0.lock().listening.insert(url, (id, store));
     }
 
-    pub(super) fn close(&self, url: &str) {
+    pub(crate) fn close(&self, url: &str) {
         self.0.lock().listening.remove(url);
     }
 

@@ -137,7 +137,8 @@ async fn open_engine(
     let newcomer = newcomer(settings, disk, seed)?;
     if let Some(identity) = &newcomer {
         let (disk, dialer) = (Arc::clone(disk), settings.dialer.clone());
-        raft::join(disk, options.clone(), identity, dialer, settings.election_ms).await?;
+        let listed = settings.bootstrap.as_ref().map_or(&[][..], |origin| &origin.members);
+        raft::join_with_urls(disk, options.clone(), identity, dialer, settings.election_ms, listed).await?;
     }
     let known = known_identity(disk.as_ref())?;
     Ok((Engine::open(Arc::clone(disk), options.clone()), known, newcomer.is_some()))
@@ -303,7 +304,7 @@ impl Member {
 
     /// The same member, with these routes on its peer port too.
     pub(super) fn with_peer_routes(self, peer_routes: axum::Router) -> Member {
-        Member { peer_routes, ..self }
+        Member { peer_routes: self.peer_routes.merge(peer_routes), ..self }
     }
 
     /// The same member, with a status page. Starts sampling for it.
