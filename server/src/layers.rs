@@ -59,5 +59,5 @@ fn imports_go_one_way() {
         }
     }
     tool_users.sort();
-    assert_eq!(tool_users, ["serve", "serve::startup::first_start"], "modules that import a tool");
+    assert_eq!(tool_users, ["serve", "serve::startup::switch"], "modules that import a tool");
 }

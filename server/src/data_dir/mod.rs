@@ -24,16 +24,20 @@ const IDENTITY: &str = "IDENTITY";
 const LOCK: &str = "LOCK";
 /// Marks a directory into which a store is being written from outside, until it has its identity: what is there may look like nothing yet.
 const UNFINISHED: &str = "UNFINISHED";
+/// Marks a store that is being copied from a peer.
+pub(crate) const JOINING: &str = "JOINING";
 /// The snapshot of the source during a migration.
 pub(crate) const MIGRATING: &str = "MIGRATING";
 /// A compressed snapshot is unpacked into this file, whose name is removed at once.
 pub(crate) const UNPACKING: &str = "UNPACKING";
 /// Records which state of etcd's database `--import-etcd-data` imported.
 pub(crate) const ETCD_SOURCE: &str = "ETCD-SOURCE";
+/// The vote of a member that switches in place. It must outlive an interrupted import, so [`clear`] leaves it.
+pub(crate) const ETCD_VOTE: &str = "ETCD-VOTE";
 /// The subdirectory of etcd's data directory into which `--import-etcd-data` writes the store.
 pub(crate) const IMPORTED_STORE: &str = "keelson-store";
 /// What a first start that was cut off leaves.
-const LEFTOVERS: [&str; 6] = [LOCK, "CURRENT.new", "IDENTITY.new", "JOINING", "MANIFEST-", "LOG-END"];
+const LEFTOVERS: [&str; 6] = [LOCK, "CURRENT.new", "IDENTITY.new", JOINING, "MANIFEST-", "LOG-END"];
 
 /// Whether a member was started on the directory before.
 pub(crate) fn has_member(path: &Path) -> bool {
@@ -69,7 +73,9 @@ pub(crate) fn look(path: &Path) -> Result<(), ServeError> {
     names.sort();
     match strangers(&names) {
         None => {
-            let unrelated = names.iter().find(|name| !is_ours(name) && *name != "lost+found");
+            let unrelated = names
+                .iter()
+                .find(|name| !is_ours(name) && *name != "lost+found" && !name.starts_with(ETCD_VOTE));
             if let Some(file) = unrelated.filter(|_| !has_store(path)) {
                 tracing::warn!(data_dir = %path.display(), file, "creating a new store in a directory with unrelated files");
             }
@@ -187,6 +193,14 @@ pub(crate) fn make_new(path: &Path) -> Result<DirDisk, ServeError> {
 pub(crate) fn finish_new(disk: &DirDisk) -> std::io::Result<()> {
     disk.remove(UNFINISHED)?;
     disk.sync_dir()
+}
+
+/// As [`finish_new`], if the process that gave the store its identity ended before that.
+pub(crate) fn finish_interrupted(path: &Path, disk: &DirDisk) -> Result<(), ServeError> {
+    if has_member(path) && path.join(UNFINISHED).exists() {
+        finish_new(disk).map_err(|error| failed(path, &error))?;
+    }
+    Ok(())
 }
 
 /// Removes Keelson's files from a directory that had none before. The mark goes last, since what is there until then may look

@@ -21,6 +21,7 @@ use super::member::{self, Member};
 use super::request::front::Surface;
 use super::shard::{self, Arrival, Door};
 use super::startup::auto_join::{Admission, AutoJoin, Candidate, promote_self};
+use super::startup::switch::{self, Switch};
 use super::startup::{conversion, first_start};
 use crate::config::ListenUrl;
 use crate::data_dir::permissions::restrict_for_server;
@@ -42,6 +43,7 @@ pub(super) fn run(
     settings: Settings,
     status_urls: &[ListenUrl],
     auto_join: Option<&AutoJoin>,
+    mut switch: Option<Switch>,
     stop: FlagPole,
     ready: &Sender<Vec<SocketAddr>>,
 ) -> Result<(), ServeError> {
@@ -49,9 +51,9 @@ pub(super) fn run(
     loop {
         let runtime = shard_threads::runtime()?;
         let threads = ShardThreads::start(runtime.handle(), settings.shards_max)?;
-        if runtime.block_on(serve(settings.clone(), status_urls, &threads, auto_join, stop.clone(), ready))?
-            != End::Behind
-        {
+        let served =
+            serve(settings.clone(), status_urls, &threads, auto_join, switch.take(), stop.clone(), ready);
+        if runtime.block_on(served)? != End::Behind {
             return Ok(());
         }
     }
@@ -62,11 +64,21 @@ async fn serve(
     status_urls: &[ListenUrl],
     threads: &ShardThreads,
     auto_join: Option<&AutoJoin>,
+    switch: Option<Switch>,
     stop: FlagPole,
     ready: &Sender<Vec<SocketAddr>>,
 ) -> Result<End, ServeError> {
     if settings.signals {
         stop_on_signals(stop.clone())?;
+    }
+    let mut bound = None;
+    if let Some(switch) = switch {
+        let listeners = bound.insert(bind(&settings.listen, status_urls)?);
+        let mut stopped = stop.flag();
+        settings.bootstrap = tokio::select! {
+            origin = switch_from_etcd(switch, &settings, listeners) => Ok(origin?),
+            () = stopped.raised() => return Ok(End::Over),
+        };
     }
     look(&settings)?;
     if !data_dir::has_member(&settings.data_dir)
@@ -83,21 +95,19 @@ async fn serve(
     // In this order a second server on the same directory and ports hears of the directory, and one that is refused for
     // its ports has made none.
     let taken = data_dir::take_existing(&settings.data_dir)?;
-    let listeners: Vec<_> = bind(&settings.listen, status_urls)?.into_iter().map(Arc::new).collect();
+    let listeners = bound.map_or_else(|| bind(&settings.listen, status_urls), Ok)?;
     let disk = match taken {
         Some(disk) => disk,
         None => data_dir::make(&settings.data_dir)?,
     };
+    data_dir::finish_interrupted(&settings.data_dir, &disk)?;
     if let Some(warning) = disk.reserve_warning() {
         tracing::warn!(%warning, "disk space cannot be reserved");
     }
     let disk: Arc<dyn Disk> = Arc::new(restrict_for_server(disk));
     // Second names of files, which a killed process left.
     let _ = std::fs::remove_dir_all(settings.data_dir.join(checkpoints::FOLDER));
-    let has_member =
-        answer_early(&listeners, &[Surface::Metrics, Surface::Status], &settings.listen, |request| {
-            pages::without_store(request.uri().path())
-        });
+    let has_member = answer_probes(&listeners, &settings.listen);
     if conversion::run(&settings, &disk, stop.flag()).await? == raft::format1::Outcome::Stopped {
         return Ok(End::Over);
     }
@@ -110,13 +120,15 @@ async fn serve(
     }
     let start = Start {
         settings: &settings,
-        disk,
+        disk: Arc::clone(&disk),
         // What is drawn must differ from one start to the next.
         seed: clock::seed(),
         host: Arc::new(Threads { spawners: threads.for_groups() }),
         stop: stop.flag(),
     };
     life::live(start, |mut member| {
+        let routes = switch::router(member.store(), &*disk);
+        member = member.with_peer_routes(routes);
         if let Some(auto_join) = auto_join {
             tokio::spawn(promote_self(member.store().clone()));
             let routes = Admission::router(member.store(), &settings, auto_join);
@@ -130,6 +142,26 @@ async fn serve(
         serve_all(member, &settings, threads, (listeners, has_member), ready)
     })
     .await
+}
+
+/// Responds to probes and peers until the member has the store that replaces etcd's. Returns its origin.
+async fn switch_from_etcd(
+    switch: Switch,
+    settings: &Settings,
+    listeners: &[Arc<Listener>],
+) -> Result<raft::Origin, ServeError> {
+    let _probes = answer_probes(listeners, &settings.listen);
+    let responder = switch.responder();
+    let _peers = answer_early(listeners, &[Surface::Peer], &settings.listen, move |request| {
+        responder.respond(request.method(), request.uri().path())
+    });
+    switch.run(settings).await
+}
+
+fn answer_probes(listeners: &[Arc<Listener>], listen: &ListenSettings) -> FlagPole {
+    answer_early(listeners, &[Surface::Metrics, Surface::Status], listen, |request| {
+        pages::without_store(request.uri().path())
+    })
 }
 
 /// With `--auto-join`, waits until it is decided how the member starts, and puts that into `settings`.
@@ -280,7 +312,7 @@ fn look(settings: &Settings) -> Result<(), ServeError> {
     }
 }
 
-fn bind(listen: &ListenSettings, status: &[ListenUrl]) -> Result<Vec<Listener>, ServeError> {
+fn bind(listen: &ListenSettings, status: &[ListenUrl]) -> Result<Vec<Arc<Listener>>, ServeError> {
     let client = if listen.client_http.is_empty() { Surface::Client } else { Surface::Grpc };
     let all = [
         (listen.client.as_slice(), client),
@@ -292,7 +324,7 @@ fn bind(listen: &ListenSettings, status: &[ListenUrl]) -> Result<Vec<Listener>, 
     let urls = all.into_iter().flat_map(|(urls, surface)| urls.iter().map(move |url| (url, surface)));
     let bind = |(url, surface)| {
         let tls = if surface == Surface::Peer { &listen.peer_tls } else { &listen.tls };
-        Listener::bind(url, surface, listen.reuse_port, tls.as_ref())
+        Listener::bind(url, surface, listen.reuse_port, tls.as_ref()).map(Arc::new)
     };
     urls.map(bind).collect()
 }

@@ -31,8 +31,6 @@ mod startup;
 
 use std::net::SocketAddr;
 
-use crossbeam_channel::RecvTimeoutError;
-
 use crate::config::{ClusterState, Config, ListenUrl, ids};
 use crate::data_dir;
 use crate::discovery::Discovery;
@@ -41,6 +39,7 @@ use crate::runtime::{shard_threads, thread};
 use crate::tools::import::in_place;
 use connection::room;
 use startup::auto_join::AutoJoin;
+use startup::switch::Switch;
 use startup::{first_start, mlock, notify};
 
 pub use crate::peers::dialer_over;
@@ -65,29 +64,24 @@ impl Server {
     /// # Errors
     /// Any of [`ServeError`]; nothing runs on then.
     pub fn start(settings: Settings) -> Result<Server, ServeError> {
-        Server::start_with(settings, Vec::new(), None)
+        notify::while_starting(|| Server::start_with(settings, Vec::new(), None, None))
     }
 
     fn start_with(
         settings: Settings,
         status_urls: Vec<ListenUrl>,
         auto_join: Option<AutoJoin>,
+        switch: Option<Switch>,
     ) -> Result<Server, ServeError> {
         let stop = FlagPole::new();
         let (ready, started) = crossbeam_channel::unbounded();
         let home = {
             let stop = stop.clone();
             thread::start("keelson-shard-0", move || {
-                home::run(settings, &status_urls, auto_join.as_ref(), stop, &ready)
+                home::run(settings, &status_urls, auto_join.as_ref(), switch, stop, &ready)
             })?
         };
-        let addresses = loop {
-            match started.recv_timeout(notify::START_INTERVAL) {
-                Err(RecvTimeoutError::Timeout) => notify::starting(),
-                addresses => break addresses,
-            }
-        };
-        match addresses {
+        match started.recv() {
             Ok(addresses) => Ok(Server { stop, home, addresses }),
             // It ended before it was ready.
             Err(_) => match join(home) {
@@ -131,22 +125,19 @@ pub fn run(config: &Config, release_memory: fn()) -> Result<(), ServeError> {
     if config.memory_mlock {
         mlock::lock_memory();
     }
-    let auto_join = AutoJoin::from_config(config)?;
-    let data_dir = &config.data_dir;
-    let store = in_place::locate(data_dir, config.import_etcd_data)?;
-    let config = &Config { data_dir: store.path, ..config.clone() };
-    let found = if store.needs_import { None } else { discover(config)? };
-    let mut settings = Settings::from_config(found.as_ref().unwrap_or(config))?;
-    if store.needs_import {
-        first_start::import_etcd_data(data_dir, config, &settings)?;
-    }
-    first_start::describe(config, &mut settings);
-    let traces = settings.traces.clone();
-    let server = Server::start_with(
-        Settings { release_memory, ..settings },
-        config.listen_status_urls.clone(),
-        auto_join,
-    )?;
+    let (server, traces) = notify::while_starting(|| {
+        let auto_join = AutoJoin::from_config(config)?;
+        let data_dir = &config.data_dir;
+        let store = in_place::locate(data_dir, config.import_etcd_data)?;
+        let config = &Config { data_dir: store.path, ..config.clone() };
+        let found = if store.needs_import { None } else { discover(config)? };
+        let mut settings = Settings::from_config(found.as_ref().unwrap_or(config))?;
+        let switch = if store.needs_import { Switch::begin(data_dir, config, &settings)? } else { None };
+        first_start::describe(config, &mut settings);
+        let traces = settings.traces.clone();
+        let settings = Settings { release_memory, ..settings };
+        Ok((Server::start_with(settings, config.listen_status_urls.clone(), auto_join, switch)?, traces))
+    })?;
     notify::ready();
     let ended = server.wait();
     if let Some(traces) = traces {

@@ -5,7 +5,7 @@
 //! left, users and roles; the next change gets the next revision. So watches go on where they were, and nothing that clients remember
 //! becomes wrong. Members are those of the flags: each member of a new cluster imports the same source.
 //!
-//! READING ORDER: `source`: what there is; `compressed`: zip and gzip; `database`: its keys and the rest; `logged`, `tail`: what a member's
+//! READING ORDER: `source`: what there is; `compressed`: zip and gzip; `database`: its keys and the rest; `logged`, `membership`, `tail`: what a member's
 //! log has beside; `in_place`: the import by a server that is started on etcd's directory.
 //!
 //! INVARIANT: the source is never written to. What cannot be imported leaves nothing behind.
@@ -14,6 +14,7 @@ mod compressed;
 mod database;
 pub(crate) mod in_place;
 mod logged;
+mod membership;
 mod source;
 mod tail;
 
@@ -33,7 +34,7 @@ use compressed::Format;
 pub(crate) use database::Database;
 use database::{bump_marker, change};
 use source::Source;
-use tail::TailError;
+use tail::{Extent, TailError};
 
 /// Changes between two reports of how far it is.
 const TOLD_EVERY: u64 = 10_000;
@@ -126,7 +127,8 @@ pub fn run_with(
     check_kind(source).map_err(rejected)?;
     if source.is_dir() {
         let identity = settings.undivided_identity(origin, clock::seed())?;
-        let opened = Source::directory(source, options.wal_dir.as_deref(), settings).map_err(rejected)?;
+        let opened = Source::directory(source, options.wal_dir.as_deref(), Extent::Committed, settings)
+            .map_err(rejected)?;
         return write(&opened, create()?, identity, settings, options, progress);
     }
     let identity = settings.new_identity(origin, clock::seed())?;

@@ -32,6 +32,7 @@ mod small_quota;
 mod space;
 mod status_page;
 mod surroundings;
+mod switch;
 mod tls;
 mod top;
 mod versions;

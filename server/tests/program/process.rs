@@ -291,3 +291,18 @@ fn a_member_that_waits_for_its_data_lives() {
         assert_eq!(get(metrics, path), status, "{path}");
     }
 }
+
+#[test]
+fn discovery_extends_the_start_timeout() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let silent = TcpListener::bind("127.0.0.1:0").expect("a port");
+    let socket = dir.path().join("notify");
+    let manager = UnixDatagram::bind(&socket).expect("a socket");
+    manager.set_read_timeout(Some(Duration::from_secs(20))).expect("a time");
+    let mut args = member(dir.path(), port(), port());
+    args.retain(|arg| !arg.starts_with("--initial-cluster="));
+    args.push("--discovery-token=blue".to_owned());
+    args.push(format!("--discovery-endpoints=http://{}", silent.local_addr().expect("bound")));
+    let _running = Running::begin(keelson(&args).env("NOTIFY_SOCKET", &socket));
+    assert_eq!(told(&manager), "EXTEND_TIMEOUT_USEC=60000000");
+}

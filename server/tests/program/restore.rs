@@ -73,13 +73,13 @@ impl Node {
     }
 }
 
-async fn put(connection: Connection, key: &'static str) -> i64 {
+pub(super) async fn put(connection: Connection, key: &'static str) -> i64 {
     let put = pb::PutRequest { key: key.into(), value: vec![b'v'; 500].into(), ..Default::default() };
     soon(KvClient::new(connection).put(put)).await.unwrap().into_inner().header.unwrap().revision
 }
 
 /// A directory with `backup` and `snapshot`, both of a store with one key at revision 2.
-fn sources() -> tempfile::TempDir {
+pub(super) fn sources() -> tempfile::TempDir {
     let dir = tempfile::tempdir().unwrap();
     served(async |running| {
         let connection = Connection::new(running.client).await;
@@ -91,7 +91,7 @@ fn sources() -> tempfile::TempDir {
 }
 
 #[tokio::main(flavor = "current_thread")]
-async fn block_on(test: impl Future<Output = ()>) {
+pub(super) async fn block_on(test: impl Future<Output = ()>) {
     test.await;
 }
 
@@ -167,8 +167,8 @@ fn data_imported_for_three_members_does_not_start_as_another_cluster() {
     }
 }
 
-/// Makes `dir` the data directory of an etcd with the database of `snapshot`, and one more put in its WAL. Returns both files.
-fn etcd_directory(snapshot: &Path, dir: &Path) -> [PathBuf; 2] {
+/// The database in `snapshot`, with the index and term of its last entry.
+pub(super) fn etcd_database(snapshot: &Path) -> (Vec<u8>, u64, u64) {
     let mut database = std::fs::read(snapshot).unwrap();
     database.truncate(database.len() - 32);
     let (mut buckets, mut meta) = (Vec::new(), Vec::new());
@@ -179,6 +179,12 @@ fn etcd_directory(snapshot: &Path, dir: &Path) -> [PathBuf; 2] {
             meta.iter().find(|(key, _)| key == name.as_bytes()).unwrap().1[..].try_into().unwrap(),
         )
     });
+    (database, index, term)
+}
+
+/// Makes `dir` the data directory of an etcd with the database of `snapshot`, and one more put in its WAL. Returns both files.
+fn etcd_directory(snapshot: &Path, dir: &Path) -> [PathBuf; 2] {
+    let (database, index, term) = etcd_database(snapshot);
     let put = pb::PutRequest { key: "logged".into(), ..Default::default() }.encode_length_delimited_to_vec();
     let mut log = WalFile::after(0);
     // Member 0xd2 of cluster 7 << 32, then a request whose field 4 is the put.
@@ -186,6 +192,10 @@ fn etcd_directory(snapshot: &Path, dir: &Path) -> [PathBuf; 2] {
     log.entry(term, index, b"applied")
         .entry(term, index + 1, &[&[0x22], &put[..]].concat())
         .state(term, index + 1);
+    write_etcd_files(dir, database, &log)
+}
+
+pub(super) fn write_etcd_files(dir: &Path, database: Vec<u8>, log: &WalFile) -> [PathBuf; 2] {
     let files = [dir.join("member/snap/db"), dir.join("member/wal").join(name(0, 0))];
     for (file, bytes) in files.iter().zip([database, log.allocated()]) {
         std::fs::create_dir_all(file.parent().unwrap()).unwrap();

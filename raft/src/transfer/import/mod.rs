@@ -214,6 +214,13 @@ impl Import {
     /// [`Error::Storage`].
     pub fn finish(mut self) -> Result<i64> {
         self.end_changes()?;
+        if self.identity.origin.members.iter().any(|member| member.is_learner) {
+            // With its members in the state the store is not `Unstarted`, all of whose members release 26b16b3 makes voters.
+            for member in &self.identity.origin.members {
+                self.batch.note(&Note::MemberUpdate(member.clone()).encode());
+            }
+            self.end_batch()?;
+        }
         self.end_compression();
         self.flush()?;
         self.engine.log().note_end()?;

@@ -26,7 +26,13 @@ pub(super) fn found(home: &mut HomeState, identity: &Identity) {
 pub(super) fn home_voters(identity: &Identity) -> Vec<u64> {
     match identity.replication_factor() {
         Some(_) => identity.initial_voters(HOME).collect(),
-        None => identity.origin.members.iter().map(|member| member.id).collect(),
+        None => identity
+            .origin
+            .members
+            .iter()
+            .filter(|member| !member.is_learner)
+            .map(|member| member.id)
+            .collect(),
     }
 }
 

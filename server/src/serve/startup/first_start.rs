@@ -11,7 +11,6 @@
 //! URLs: its `--initial-cluster` is outdated if members were added or removed since.
 
 use std::collections::BTreeSet;
-use std::path::Path;
 use std::sync::Arc;
 
 use engine::disk::DirDisk;
@@ -19,41 +18,25 @@ use engine::{Engine, Opened, Options};
 use raft::request::Member;
 use raft::{Identity, Origin, Unstarted};
 
-use super::{notify, sets};
+use super::sets;
 use crate::config::Config;
-use crate::data_dir::ETCD_SOURCE;
+use crate::data_dir::{ETCD_SOURCE, JOINING};
 use crate::serve_error::ServeError;
 use crate::settings::Settings;
-use crate::tools::import::{ImportError, in_place};
 
 /// What a member advertises if no flag says otherwise.
 const DEFAULT_PEER_URL: &str = "http://localhost:2380";
 
-/// Imports etcd's directory `source` into the data directory of `settings`, with the member's identity.
+/// The identity that data from etcd's directory takes instead of `stored`; `None` if it keeps that.
 ///
 /// # Errors
-/// [`ServeError::Config`] if it cannot be imported, or belongs to another cluster than the flags describe.
-pub(crate) fn import_etcd_data(
-    source: &Path,
+/// [`ServeError::Config`] if it belongs to another cluster than the flags describe.
+pub(super) fn adopted_by_etcd_data(
     config: &Config,
-    settings: &Settings,
-) -> Result<(), ServeError> {
-    let (from, to) = (source.display(), settings.data_dir.display());
-    let choose = |stored: Origin, has_run| {
-        let adopted =
-            reconcile(&stored, &described_for_etcd(config, &stored, has_run), config.force_new_cluster)?;
-        tracing::info!(%from, %to, "importing etcd's data");
-        notify::starting();
-        Ok(adopted.unwrap_or(stored))
-    };
-    let imported =
-        in_place::run(source, config.etcd_wal_dir.as_deref(), settings, choose, &mut |_| notify::starting());
-    let imported = imported.map_err(|error| match error {
-        ImportError::Target(error) => error,
-        error => ServeError::Config(format!("--import-etcd-data: {error}")),
-    })?;
-    tracing::info!(%from, %to, revision = imported.revision, "imported etcd's data");
-    Ok(())
+    stored: &Origin,
+    has_run: bool,
+) -> Result<Option<Origin>, ServeError> {
+    reconcile(stored, &described_for_etcd(config, stored, has_run), config.force_new_cluster)
 }
 
 /// For a directory that has a member, completes `settings.bootstrap` with what the flags leave open.
@@ -61,8 +44,9 @@ pub(crate) fn describe(config: &Config, settings: &mut Settings) {
     // Errors are reported when the store is opened.
     let disk = DirDisk::open_unlocked(&settings.data_dir).ok();
     if let Some(identity) = disk.and_then(|disk| Identity::load(&disk).ok().flatten()) {
-        // An import in place has compared the flags already.
-        let is_checked = settings.data_dir.join(ETCD_SOURCE).exists();
+        // An import in place has compared the flags already. A member that copies a store needs their peer URLs.
+        let is_checked =
+            settings.data_dir.join(ETCD_SOURCE).exists() && !settings.data_dir.join(JOINING).exists();
         settings.bootstrap =
             if is_checked { Ok(identity.origin) } else { described(config, &identity.origin) };
     }

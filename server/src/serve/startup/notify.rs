@@ -7,17 +7,32 @@ use std::os::unix::ffi::OsStrExt as _;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
 use std::time::Duration;
 
+use crate::runtime::thread;
+use crate::serve_error::ServeError;
+
 /// How often the service manager is told that a start goes on.
-pub(crate) const START_INTERVAL: Duration = Duration::from_secs(5);
+const START_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Says that the server is ready.
 pub(crate) fn ready() {
     tell("READY=1");
 }
 
-/// Asks for another minute to start in. A new member may need hours, until it has a copy of the store.
-pub(crate) fn starting() {
-    tell("EXTEND_TIMEOUT_USEC=60000000");
+/// Runs `start`, and keeps requesting another minute for it. A member may wait for its peers, or copy their data, for hours.
+///
+/// # Errors
+/// Those of `start`; [`ServeError::Thread`].
+pub(crate) fn while_starting<T>(start: impl FnOnce() -> Result<T, ServeError>) -> Result<T, ServeError> {
+    let (running, ended) = crossbeam_channel::bounded::<()>(0);
+    let extender = thread::start("keelson-notify", move || {
+        while ended.recv_timeout(START_INTERVAL).is_err_and(|error| error.is_timeout()) {
+            tell("EXTEND_TIMEOUT_USEC=60000000");
+        }
+    })?;
+    let started = start();
+    drop(running);
+    extender.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic));
+    started
 }
 
 /// Nothing happens without a service manager.

@@ -9,18 +9,21 @@
 //! * If etcd's database changes after the import, because etcd ran again or a snapshot was restored, the start is rejected: only the
 //!   operator knows which data is wanted.
 
+use std::collections::BTreeSet;
 use std::io;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use engine::disk::{DirDisk, Disk as _};
-use raft::{Origin, sealed_json};
+use engine::disk::{DirDisk, Disk};
+use raft::{Division, Identity, Origin, sealed_json};
 use serde::{Deserialize, Serialize};
 
+use super::membership::Membership;
 use super::source::{self, Source};
-use super::{ImportError, ImportOptions, Imported, write};
-use crate::clock;
+pub(crate) use super::tail::EntryId;
+use super::tail::{Extent, Owner};
+use super::{ImportOptions, write};
 use crate::data_dir::{ETCD_SOURCE, IMPORTED_STORE, has_store, make_new as new_data_dir};
 use crate::serve_error::ServeError;
 use crate::settings::Settings;
@@ -32,7 +35,7 @@ const HEAD_BYTES: u64 = 128 * 1024;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Location {
     pub(crate) path: PathBuf,
-    /// Whether [`run`] has to create it first.
+    /// Whether it has to be created first.
     pub(crate) needs_import: bool,
 }
 
@@ -50,35 +53,128 @@ pub(crate) fn locate(data_dir: &Path, may_import: bool) -> Result<Location, Serv
     Ok(Location { path, needs_import: false })
 }
 
-/// Imports etcd's directory `data_dir` into that of `settings`. `choose` is given the member's identity in etcd and whether etcd has
-/// run under it, and returns the one that it gets.
+/// The directory of a stopped etcd member. etcd cannot start on it while this exists.
+pub(crate) struct EtcdMember {
+    /// Its identity in etcd at the end of its log, as that of a founder.
+    pub(crate) origin: Origin,
+    /// The voters at its commit index, then after each later membership change.
+    pub(crate) voter_sets: Vec<BTreeSet<u64>>,
+    pub(crate) last: EntryId,
+    /// The last entry that it knows to be committed.
+    pub(crate) committed: EntryId,
+    /// Whether etcd has served under this identity.
+    pub(crate) has_run: bool,
+    /// Whether a CORRUPT alarm names it.
+    pub(crate) is_corrupt: bool,
+    data_dir: PathBuf,
+    source: Source,
+}
+
+impl EtcdMember {
+    /// Reads the WAL; changes nothing.
+    ///
+    /// # Errors
+    /// [`ServeError::Config`] if the directory cannot be imported.
+    pub(crate) fn open(
+        data_dir: &Path,
+        wal_dir: Option<&Path>,
+        settings: &Settings,
+    ) -> Result<EtcdMember, ServeError> {
+        let source = Source::directory(data_dir, wal_dir, Extent::All, settings);
+        source.and_then(|source| EtcdMember::of(data_dir, source)).map_err(|reason| {
+            ServeError::Config(format!("--import-etcd-data: {}: {reason}", data_dir.display()))
+        })
+    }
+
+    fn of(data_dir: &Path, source: Source) -> Result<EtcdMember, String> {
+        let tail = source.tail.as_ref().expect("a directory has a WAL");
+        let Owner { member_id, cluster_id } = tail.owner().ok_or("its WAL has no member ID")?;
+        let members = source.database.members().map_err(|error| error.to_string())?;
+        let Membership { members, voter_sets } =
+            tail.membership(members).map_err(|error| error.to_string())?;
+        if members.iter().all(|member| member.id != member_id) {
+            return Err(format!(
+                "member {member_id:x} is not in its cluster: use another member's data, or use `keelson import`, which takes the \
+                 members from its flags"
+            ));
+        }
+        Ok(EtcdMember {
+            origin: Origin { cluster_id, member_id, founds: true, members, division: Division::default() },
+            voter_sets,
+            last: tail.last(),
+            committed: tail.committed(),
+            has_run: source.database.has_run(member_id).map_err(|error| error.to_string())?,
+            is_corrupt: tail.is_corrupt(member_id),
+            data_dir: data_dir.to_owned(),
+            source,
+        })
+    }
+
+    /// Creates and locks the directory of the store, without what an interrupted import has left in it.
+    ///
+    /// # Errors
+    /// As [`new_data_dir`].
+    pub(crate) fn create_store_dir(&self, settings: &Settings) -> Result<Arc<DirDisk>, ServeError> {
+        let disk = Arc::new(new_data_dir(&settings.data_dir)?);
+        // Were the subdirectory's name lost in a power cut, the next start would import again and drop acknowledged writes.
+        let parent = DirDisk::open_unlocked(&self.data_dir).map_err(ServeError::Open)?;
+        parent.sync_dir().map_err(|error| failed(&self.data_dir, &error))?;
+        Ok(disk)
+    }
+
+    /// Records the state of etcd's database, and the end of the log that the members have `chosen`. Due before the store is written.
+    ///
+    /// # Errors
+    /// From the disk.
+    pub(crate) fn record(&self, disk: &DirDisk, chosen: Option<EntryId>) -> Result<(), ServeError> {
+        let database = Fingerprint::of(&self.data_dir).map_err(|error| failed(&self.data_dir, &error))?;
+        Ok(sealed_json::store(disk, ETCD_SOURCE, &database.map(|database| Record { database, chosen }))?)
+    }
+
+    /// Imports the database and the whole WAL into `disk`.
+    ///
+    /// # Errors
+    /// [`ServeError::Config`]; nothing is left of the new store.
+    pub(crate) fn import(
+        &self,
+        disk: Arc<DirDisk>,
+        identity: Identity,
+        settings: &Settings,
+    ) -> Result<(), ServeError> {
+        let (from, to) = (self.data_dir.display(), settings.data_dir.display());
+        tracing::info!(%from, %to, "importing etcd's data");
+        let imported = write(&self.source, disk, identity, settings, ImportOptions::default(), &mut |_| ());
+        let imported = imported.map_err(|error| {
+            // If it is not empty, it is marked as unfinished, or has only the vote.
+            _ = std::fs::remove_dir(&settings.data_dir);
+            ServeError::Config(format!("--import-etcd-data: {error}"))
+        })?;
+        tracing::info!(%from, %to, revision = imported.revision, "imported etcd's data");
+        Ok(())
+    }
+}
+
+/// The end of the etcd log that the store on `disk` began with, if its members chose one.
 ///
 /// # Errors
-/// [`ImportError`]; nothing is left of the new store.
-pub(crate) fn run(
-    data_dir: &Path,
-    wal_dir: Option<&Path>,
-    settings: &Settings,
-    choose: impl FnOnce(Origin, bool) -> Result<Origin, ServeError>,
-    progress: &mut dyn FnMut(u64),
-) -> Result<Imported, ImportError> {
-    let rejected = |reason| ImportError::Source { file: data_dir.display().to_string(), reason };
-    let source = Source::directory(data_dir, wal_dir, settings).map_err(rejected)?;
-    let stored = source.origin().map_err(rejected)?;
-    let has_run = source.database.has_run(stored.member_id).map_err(|error| rejected(error.to_string()))?;
-    let identity = settings.undivided_identity(choose(stored, has_run)?, clock::seed())?;
-    let fingerprint = Fingerprint::of(data_dir).map_err(|error| failed(data_dir, &error))?;
-    let disk = Arc::new(new_data_dir(&settings.data_dir)?);
-    // Were the subdirectory's name lost in a power cut, the next start would import again and drop acknowledged writes.
-    let parent = DirDisk::open_unlocked(data_dir).map_err(ServeError::Open)?;
-    parent.sync_dir().map_err(|error| failed(data_dir, &error))?;
-    sealed_json::store(&*disk, ETCD_SOURCE, &fingerprint).map_err(ServeError::Store)?;
-    let imported = write(&source, disk, identity, settings, ImportOptions::default(), progress);
-    if imported.is_err() {
-        // If it is not empty, it is marked as unfinished.
-        _ = std::fs::remove_dir(&settings.data_dir);
+/// [`ServeError::Store`] if the record cannot be read.
+pub(crate) fn chosen(disk: &dyn Disk) -> Result<Option<EntryId>, ServeError> {
+    Ok(Record::load(disk)?.and_then(|record| record.chosen))
+}
+
+/// The file [`ETCD_SOURCE`].
+#[derive(Serialize, Deserialize)]
+struct Record {
+    #[serde(flatten)]
+    database: Fingerprint,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    chosen: Option<EntryId>,
+}
+
+impl Record {
+    fn load(disk: &dyn Disk) -> raft::Result<Option<Record>> {
+        sealed_json::load(disk, ETCD_SOURCE).map(Option::flatten)
     }
-    imported
 }
 
 /// Identifies one state of etcd's database without reading all of it.
@@ -110,7 +206,7 @@ fn check_unchanged(data_dir: &Path, store: &Path) -> Result<(), ServeError> {
         return Ok(());
     };
     let disk = DirDisk::open_unlocked(store).map_err(ServeError::Open)?;
-    if sealed_json::load::<Option<Fingerprint>>(&disk, ETCD_SOURCE)?.flatten() == Some(now) {
+    if Record::load(&disk)?.is_some_and(|record| record.database == now) {
         return Ok(());
     }
     let (member, store) = (data_dir.join("member"), store.display());

@@ -6,11 +6,10 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use engine::disk::{DirDisk, Disk as _, File};
-use raft::{Division, Origin};
 use ring::digest::{Context, SHA256};
 
 use super::database::Database;
-use super::tail::{Owner, Tail, TailError};
+use super::tail::{Extent, Tail, TailError};
 use crate::bolt::Reader;
 use crate::settings::Settings;
 use crate::tools::wal::Log;
@@ -59,39 +58,21 @@ impl Source {
     pub(super) fn directory(
         path: &Path,
         wal_dir: Option<&Path>,
+        extent: Extent,
         settings: &Settings,
     ) -> Result<Source, String> {
         let ttl_seconds_min =
             i64::try_from((settings.election_ms * 3 / 2).div_ceil(1000)).unwrap_or(i64::MAX);
-        folder(path, wal_dir, ttl_seconds_min)
-    }
-
-    /// The identity that the member has in etcd, as that of a founder.
-    ///
-    /// # Errors
-    /// The reason if it is unknown, or the cluster cannot be founded with these members.
-    pub(super) fn origin(&self) -> Result<Origin, String> {
-        let tail = self.tail.as_ref().ok_or("a snapshot has no member ID")?;
-        let Owner { member_id, cluster_id } = tail.owner().ok_or("its WAL has no member ID")?;
-        tail.check_members().map_err(|error| error.to_string())?;
-        let members = self.database.members().map_err(|error| error.to_string())?;
-        let instead = "or use `keelson import`, which takes the members from its flags";
-        if let Some(learner) = members.iter().find(|member| member.is_learner) {
-            return Err(format!(
-                "member {:x} is a learner: promote or remove it in etcd, {instead}",
-                learner.id
-            ));
-        }
-        if members.iter().all(|member| member.id != member_id) {
-            return Err(format!(
-                "member {member_id:x} is not in its cluster: use another member's data, {instead}"
-            ));
-        }
-        Ok(Origin { cluster_id, member_id, founds: true, members, division: Division::default() })
+        folder(path, wal_dir, extent, ttl_seconds_min)
     }
 }
 
-fn folder(path: &Path, wal_dir: Option<&Path>, ttl_seconds_min: i64) -> Result<Source, String> {
+fn folder(
+    path: &Path,
+    wal_dir: Option<&Path>,
+    extent: Extent,
+    ttl_seconds_min: i64,
+) -> Result<Source, String> {
     let candidates = [path.join("member"), path.to_owned()];
     let has_database = |folder: &&PathBuf| folder.join("snap").join("db").is_file();
     let folder = candidates
@@ -114,7 +95,7 @@ fn folder(path: &Path, wal_dir: Option<&Path>, ttl_seconds_min: i64) -> Result<S
     let position = database.position().map_err(|error| text(&error))?;
     let alarms = database.alarms().map_err(|error| text(&error))?;
     let log = Log::open(&log_folder, position.index, position.term).map_err(|error| error.to_string())?;
-    let tail = Tail::new(log, position, alarms, ttl_seconds_min);
+    let tail = Tail::new(log, extent, position, alarms, ttl_seconds_min);
     tail.each(&mut |_, _| Ok(())).map_err(|error: TailError| error.to_string())?;
     Ok(Source { database, tail: Some(tail), _lock: Some(lock) })
 }

@@ -2,16 +2,19 @@
 //!
 //! WHICH ENTRIES COUNT: those that raft knows to be agreed on. Of those behind them nobody can say it from one member's files,
 //! since the others may have acknowledged them: then the import is refused. But where the member is the only voter, all that lies in
-//! its log counts: etcd would agree on it with itself when it starts.
+//! its log counts: etcd would agree on it with itself when it starts. So it does in a log that the members choose for a switch in
+//! place, as in that of a new leader.
 
 use std::collections::BTreeSet;
 
 use prost::Message;
-use raft::request::{Txn, TxnOp};
+use raft::request::{Member, Txn, TxnOp};
 use raft::{Asker, LoggedRequest};
+use serde::{Deserialize, Serialize};
 
 use super::database::{Alarms, Position};
 use super::logged::{Meaning, meaning};
+use super::membership::Membership;
 use crate::pb::etcdserverpb::AlarmType;
 use crate::pb::etcdserverpb::alarm_request::AlarmAction;
 use crate::tools::wal::{ConfChangeKind, Log, LogError, Logged};
@@ -48,10 +51,27 @@ pub(super) struct Owner {
     pub(super) cluster_id: u64,
 }
 
+/// Which entries count.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Extent {
+    Committed,
+    All,
+}
+
+/// An entry of etcd's log. Of two logs, the one whose last entry is greater is the newer.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(crate) struct EntryId {
+    pub(crate) term: u64,
+    pub(crate) index: u64,
+}
+
 /// See the module's text.
 pub(super) struct Tail {
     log: Log,
+    extent: Extent,
     after: u64,
+    /// Of the entry at `after`.
+    term: u64,
     voters: BTreeSet<u64>,
     alarms: Alarms,
     ttl_seconds_min: i64,
@@ -59,8 +79,22 @@ pub(super) struct Tail {
 
 impl Tail {
     /// What `log` has behind `position`. Leases get at least `ttl_seconds_min`, as from any leader.
-    pub(super) fn new(log: Log, position: Position, alarms: Alarms, ttl_seconds_min: i64) -> Tail {
-        Tail { log, after: position.index, voters: position.voters, alarms, ttl_seconds_min }
+    pub(super) fn new(
+        log: Log,
+        extent: Extent,
+        position: Position,
+        alarms: Alarms,
+        ttl_seconds_min: i64,
+    ) -> Tail {
+        Tail {
+            log,
+            extent,
+            after: position.index,
+            term: position.term,
+            voters: position.voters,
+            alarms,
+            ttl_seconds_min,
+        }
     }
 
     /// Gives `take` each request that counts, in order; gives how many entries there are.
@@ -78,12 +112,12 @@ impl Tail {
             if matches!(&entry, Logged::Request(data) if data.is_empty()) {
                 continue;
             }
-            if index > self.log.commit() && voters.len() != 1 {
+            if self.extent == Extent::Committed && index > self.log.commit() && voters.len() != 1 {
                 return Err(unsure("not known to be committed"));
             }
             let data = match entry {
                 Logged::Request(data) => data,
-                Logged::Member { kind, member } => {
+                Logged::Member { kind, member, .. } => {
                     match kind {
                         ConfChangeKind::AddVoter => _ = voters.insert(member),
                         ConfChangeKind::Remove | ConfChangeKind::AddLearner => _ = voters.remove(&member),
@@ -121,17 +155,37 @@ impl Tail {
         Owner::decode(&self.log.metadata[..]).ok().filter(|owner| owner.member_id != 0)
     }
 
-    /// Checks that the database has the current members.
+    pub(super) fn last(&self) -> EntryId {
+        self.id_at(self.log.last())
+    }
+
+    /// The last entry that is known to be committed.
+    pub(super) fn committed(&self) -> EntryId {
+        self.id_at(self.log.commit().max(self.after))
+    }
+
+    /// What the whole log makes of the database's `members`.
     ///
     /// # Errors
-    /// [`TailError::Unsure`] if the log changes them later.
-    pub(super) fn check_members(&self) -> Result<(), TailError> {
+    /// [`TailError`] if a change cannot be read.
+    pub(super) fn membership(&self, members: Vec<Member>) -> Result<Membership, TailError> {
+        let mut membership = Membership::new(members, &self.voters);
         for index in self.after + 1..=self.log.last() {
-            if let Logged::Member { .. } = self.log.entry(index)? {
-                return Err(TailError::Unsure { index, reason: "a membership change" });
+            if let Logged::Member { kind, member, context } = self.log.entry(index)? {
+                let applied = membership.apply(kind, member, &context, index <= self.log.commit());
+                applied.map_err(|_| TailError::Unsure { index, reason: "a malformed membership change" })?;
             }
         }
-        Ok(())
+        Ok(membership)
+    }
+
+    /// Whether etcd has found the data of `member` to differ from that of its peers.
+    pub(super) fn is_corrupt(&self, member: u64) -> bool {
+        self.alarms.contains(&(member, AlarmType::Corrupt as i32))
+    }
+
+    fn id_at(&self, index: u64) -> EntryId {
+        EntryId { term: self.log.term(index).unwrap_or(self.term), index }
     }
 
     fn raised(&self, mut request: LoggedRequest) -> LoggedRequest {

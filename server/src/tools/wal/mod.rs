@@ -49,6 +49,7 @@ type Result<T> = std::result::Result<T, LogError>;
 /// Where an entry lies.
 #[derive(Debug, Clone, Copy)]
 struct Place {
+    term: u64,
     file: usize,
     /// Where its frame begins.
     at: u64,
@@ -69,6 +70,8 @@ pub(crate) enum Logged {
         kind: ConfChangeKind,
         /// Which one.
         member: u64,
+        /// The member as JSON, unless it is removed.
+        context: Vec<u8>,
     },
 }
 
@@ -117,6 +120,12 @@ impl Log {
         self.after + self.places.len() as u64
     }
 
+    /// The term of the entry at `index`, if that is behind the one that the log was opened after.
+    pub(crate) fn term(&self, index: u64) -> Option<u64> {
+        let at = usize::try_from(index.checked_sub(self.after + 1)?).ok()?;
+        self.places.get(at).map(|place| place.term)
+    }
+
     /// The entry at `index`, which is behind the one that the log was opened after and at most the last.
     ///
     /// # Errors
@@ -138,7 +147,7 @@ impl Log {
                 let change = change.map_err(|_| damaged("malformed membership change"))?;
                 let kind = ConfChangeKind::try_from(change.kind);
                 let kind = kind.map_err(|_| damaged("unknown membership change type"))?;
-                Ok(Logged::Member { kind, member: change.node_id })
+                Ok(Logged::Member { kind, member: change.node_id, context: change.context })
             }
             Ok(EntryKind::ConfChangeV2) | Err(_) => Err(damaged("unknown entry type")),
         }
@@ -157,7 +166,13 @@ impl Log {
                 match record {
                     record::Record::Entry(data) => {
                         let entry = Entry::decode(&data[..]).map_err(|_| damaged("malformed entry"))?;
-                        let place = Place { file: number, at: frame_at, len, crc: crc32c::crc32c(&data) };
+                        let place = Place {
+                            term: entry.term,
+                            file: number,
+                            at: frame_at,
+                            len,
+                            crc: crc32c::crc32c(&data),
+                        };
                         if entry.index <= self.after {
                             let is_foreign = entry.index == self.after && entry.term != term;
                             foreign = is_foreign.then(|| damaged("the database does not belong to this WAL"));

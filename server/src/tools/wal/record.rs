@@ -80,6 +80,8 @@ pub(super) struct ConfChange {
     pub(super) kind: i32,
     #[prost(uint64, tag = "3")]
     pub(super) node_id: u64,
+    #[prost(bytes = "vec", tag = "4")]
+    pub(super) context: Vec<u8>,
 }
 
 /// What becomes of the member.

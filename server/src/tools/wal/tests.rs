@@ -20,7 +20,7 @@ fn open_at(files: &[(String, Vec<u8>)], after: u64, term: u64) -> Result<Log> {
 fn texts(log: &Log) -> Vec<String> {
     let entries = (log.after + 1..=log.last()).map(|index| match log.entry(index).expect("as it was") {
         Logged::Request(data) => String::from_utf8(data).expect("text"),
-        Logged::Member { kind, member } => format!("{kind:?} {member}"),
+        Logged::Member { kind, member, .. } => format!("{kind:?} {member}"),
     });
     entries.collect()
 }

@@ -11,16 +11,16 @@ use std::sync::Arc;
 use axum::Router;
 use axum::body::Body;
 use axum::extract::State;
-use axum::response::{IntoResponse as _, Response};
+use axum::response::Response;
 use axum::routing::get;
-use http::{StatusCode, header};
+use http::StatusCode;
 use raft::Store;
 use raft::request::{Member, MemberChange};
-use serde::Serialize;
 
 use super::AutoJoin;
-use super::protocol::{self, ADMISSION_TIMEOUT, Admitted, BODY_BYTES_MAX, JoinRequest, Status, URLS_MAX};
+use super::protocol::{self, ADMISSION_TIMEOUT, Admitted, JoinRequest, Status, URLS_MAX};
 use crate::config::Url;
+use crate::serve::startup::polling::{BODY_BYTES_MAX, json};
 use crate::settings::Settings;
 use crate::tls::Tls;
 
@@ -83,11 +83,6 @@ impl Admission {
         tracing::info!(name, member_id = %format_args!("{id:x}"), "added a member at its own request");
         Ok(Admitted { cluster_id, members })
     }
-}
-
-pub(super) fn json(value: &impl Serialize) -> Response {
-    ([(header::CONTENT_TYPE, "application/json")], serde_json::to_vec(value).expect("plain data"))
-        .into_response()
 }
 
 async fn join(State(admission): State<Admission>, body: Body) -> Result<Response, Rejection> {

@@ -2,25 +2,20 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Duration;
 
 use axum::response::{IntoResponse as _, Response};
 use futures_util::future::join_all;
 use http::{Method, StatusCode};
 use raft::request::{Member, MemberChange};
 use raft::{Division, Origin, Store};
-use tokio::time::{Instant, sleep};
+use tokio::time::sleep;
 
 use super::AutoJoin;
 use super::decision::{Decision, decide};
 use super::protocol::{self, Admitted, JoinRequest, Status};
 use crate::config::ids;
+use crate::serve::startup::polling::{RETRY_PAUSE, WaitLog, json};
 use crate::tls::Tls;
-
-/// Pause between attempts.
-const RETRY_PAUSE: Duration = Duration::from_millis(250);
-/// Interval at which an unchanged reason to wait is logged again.
-const LOG_INTERVAL: Duration = Duration::from_secs(30);
 
 /// A member between its start and the opening of its store.
 pub(in crate::serve) struct Candidate {
@@ -53,7 +48,7 @@ impl Candidate {
         if method != Method::GET || path != protocol::PATH {
             return (StatusCode::SERVICE_UNAVAILABLE, "the member has no store yet\n").into_response();
         }
-        super::admission::json(&if self.is_empty.load(Ordering::SeqCst) {
+        json(&if self.is_empty.load(Ordering::SeqCst) {
             let name = self.settings.myself().name.clone();
             Status::Empty { name, id: self.id, fingerprint: self.settings.fingerprint() }
         } else {
@@ -152,18 +147,5 @@ pub(in crate::serve) async fn promote_self(store: Store) {
             Err(error) => log.waiting("waiting to be promoted from learner", error.to_string()),
         }
         sleep(RETRY_PAUSE).await;
-    }
-}
-
-/// Logs why the member waits: when the reason changes, and now and then.
-#[derive(Default)]
-struct WaitLog(Option<(String, Instant)>);
-
-impl WaitLog {
-    fn waiting(&mut self, message: &str, reason: String) {
-        if self.0.as_ref().is_none_or(|(last, at)| *last != reason || at.elapsed() >= LOG_INTERVAL) {
-            tracing::warn!(reason, "{message}");
-            self.0 = Some((reason, Instant::now()));
-        }
     }
 }

@@ -1,0 +1,99 @@
+//! How a member without a store queries its peers: JSON over HTTP/1.1 on the peer port, behind its TLS.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::response::{IntoResponse as _, Response};
+use bytes::Bytes;
+use futures_util::future::select_ok;
+use http::{Method, Request, StatusCode, header};
+use http_body_util::{BodyExt as _, Full, Limited};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use tokio::time::Instant;
+
+use crate::peers;
+use crate::tls::Tls;
+
+/// Largest body of a request or a response.
+pub(super) const BODY_BYTES_MAX: usize = 1024 * 1024;
+/// Time for a status, including name lookups on both sides and the handshake.
+pub(super) const STATUS_TIMEOUT: Duration = Duration::from_secs(5);
+/// Pause between attempts.
+pub(super) const RETRY_PAUSE: Duration = Duration::from_millis(250);
+/// Interval at which an unchanged reason to wait is logged again.
+const LOG_INTERVAL: Duration = Duration::from_secs(30);
+
+/// A route of the peer port.
+pub(super) struct Route {
+    pub(super) path: &'static str,
+    /// What status 404 says about the peer.
+    pub(super) if_missing: &'static str,
+}
+
+impl Route {
+    /// The status of the member at `urls`, from the first URL that gives one.
+    pub(super) async fn get<T: DeserializeOwned>(
+        &self,
+        urls: &[String],
+        tls: Option<&Arc<Tls>>,
+    ) -> Result<T, String> {
+        if urls.is_empty() {
+            return Err("it has no peer URL".to_owned());
+        }
+        let calls =
+            urls.iter().map(|url| Box::pin(self.call(url, tls, Method::GET, Vec::new(), STATUS_TIMEOUT)));
+        select_ok(calls).await.map(|(status, _)| status)
+    }
+
+    /// Sends one request to `url`. The error names the URL and the cause.
+    pub(super) async fn call<T: DeserializeOwned>(
+        &self,
+        url: &str,
+        tls: Option<&Arc<Tls>>,
+        method: Method,
+        body: Vec<u8>,
+        timeout: Duration,
+    ) -> Result<T, String> {
+        let request = Request::builder().method(method).uri(self.path).header(header::HOST, "keelson");
+        let request = request.body(Full::new(Bytes::from(body))).expect("a valid request");
+        let exchange = async {
+            let response = peers::ask(peers::connect(url, tls).await?, request).await?;
+            let status = response.status();
+            let body = Limited::new(response.into_body(), BODY_BYTES_MAX).collect().await;
+            std::io::Result::Ok((status, body.map_err(std::io::Error::other)?.to_bytes()))
+        };
+        let reason = match tokio::time::timeout(timeout, exchange).await {
+            Ok(Ok((StatusCode::OK, body))) => match serde_json::from_slice(&body) {
+                Ok(response) => return Ok(response),
+                Err(error) => format!("malformed response: {error}"),
+            },
+            Ok(Ok((StatusCode::NOT_FOUND, _))) => self.if_missing.to_owned(),
+            Ok(Ok((status, body))) => {
+                let text: String = String::from_utf8_lossy(&body).trim().chars().take(1000).collect();
+                format!("{text} (HTTP {})", status.as_u16())
+            }
+            Ok(Err(error)) => error.to_string(),
+            Err(_) => format!("no response within {} s", timeout.as_secs()),
+        };
+        Err(format!("{url}: {reason}"))
+    }
+}
+
+pub(super) fn json(value: &impl Serialize) -> Response {
+    ([(header::CONTENT_TYPE, "application/json")], serde_json::to_vec(value).expect("plain data"))
+        .into_response()
+}
+
+/// Logs why the member waits: when the reason changes, and now and then.
+#[derive(Default)]
+pub(super) struct WaitLog(Option<(String, Instant)>);
+
+impl WaitLog {
+    pub(super) fn waiting(&mut self, message: &str, reason: String) {
+        if self.0.as_ref().is_none_or(|(last, at)| *last != reason || at.elapsed() >= LOG_INTERVAL) {
+            tracing::warn!(reason, "{message}");
+            self.0 = Some((reason, Instant::now()));
+        }
+    }
+}

@@ -1,0 +1,217 @@
+//! `--import-etcd-data`: the members of a stopped etcd cluster choose one log. Its member imports it, and the others copy its store.
+//!
+//! Their logs differ, since leases expire while the members stop. So each votes once, for the newest log among a majority, by raft's
+//! election rule. A vote for a member that has voted passes on to that one's candidate, so votes cannot split. A member votes for itself
+//! only to complete a majority, and is then chosen. `simtest/models/src/switch.rs` checks the rule exhaustively.
+//!
+//! READING ORDER: `protocol`: what members report; `decision`: what follows from it; here: the files, and the loop.
+//!
+//! INVARIANTS
+//! * A vote is durable before any peer sees it, and holds only for the log that it was cast with.
+//! * At most one log is chosen, and it has every entry that etcd has committed.
+//! * etcd's files are only read, and stay locked until the member has a store.
+
+mod decision;
+mod protocol;
+
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::sync::Arc;
+
+use engine::disk::{DirDisk, Disk};
+use futures_util::future::join_all;
+use parking_lot::Mutex;
+use raft::request::Member;
+use raft::{Identity, Origin, Store, has_same_flags, sealed_json};
+use serde::{Deserialize, Serialize};
+use tokio::sync::oneshot;
+
+use super::first_start;
+use super::polling::{RETRY_PAUSE, WaitLog};
+use crate::clock;
+use crate::config::Config;
+use crate::data_dir::ETCD_VOTE;
+use crate::runtime::thread;
+use crate::serve_error::ServeError;
+use crate::settings::Settings;
+use crate::tools::import::in_place::{self, EntryId, EtcdMember};
+use decision::{Decision, START_OVER, decide};
+use protocol::{Ballot, ROUTE, Responder, Status, Switched};
+
+/// The term of what `etcdutl snapshot restore` writes. Every leader's is higher.
+const RESTORED_TERM: u64 = 1;
+
+/// A member that has etcd's data, and needs its peers to get a store.
+pub(in crate::serve) struct Switch {
+    etcd: EtcdMember,
+    /// The one that it has if it is chosen.
+    identity: Identity,
+    disk: Arc<DirDisk>,
+    ballot: Arc<Mutex<Ballot>>,
+}
+
+/// The file [`ETCD_VOTE`].
+#[derive(Serialize, Deserialize)]
+struct Vote {
+    member: u64,
+    /// The end of this member's own log.
+    last: EntryId,
+}
+
+impl Switch {
+    /// Opens etcd's directory `source`. If there is nothing to choose, imports it and returns `None`: the member is alone, or all were
+    /// restored from a snapshot, and then reject a peer with other data.
+    ///
+    /// # Errors
+    /// [`ServeError::Config`] if it cannot be imported, does not fit the flags, or has changed since the member voted.
+    pub(in crate::serve) fn begin(
+        source: &Path,
+        config: &Config,
+        settings: &Settings,
+    ) -> Result<Option<Switch>, ServeError> {
+        let etcd = EtcdMember::open(source, config.etcd_wal_dir.as_deref(), settings)?;
+        let adopted = first_start::adopted_by_etcd_data(config, &etcd.origin, etcd.has_run)?;
+        let is_alone = etcd.origin.members.len() == 1 && etcd.voter_sets.len() == 1;
+        let is_restored = !etcd.has_run && etcd.last.term <= RESTORED_TERM;
+        let votes = !(is_alone || is_restored || adopted.is_some() || config.force_new_cluster);
+        if votes && etcd.is_corrupt {
+            return Err(rejected(
+                "etcd has a CORRUPT alarm for this member; switch the others, then replace it",
+            ));
+        }
+        let identity =
+            settings.undivided_identity(adopted.unwrap_or_else(|| etcd.origin.clone()), clock::seed())?;
+        let disk = etcd.create_store_dir(settings)?;
+        if !votes {
+            etcd.record(&disk, None)?;
+            return etcd.import(disk, identity, settings).map(|()| None);
+        }
+        let vote: Option<Vote> = sealed_json::load(&*disk, ETCD_VOTE)?;
+        if vote.as_ref().is_some_and(|vote| vote.last != etcd.last) {
+            return Err(rejected(&format!(
+                "etcd's log has changed since this member voted. {START_OVER}. Otherwise replace this member"
+            )));
+        }
+        let Origin { cluster_id, member_id, members, .. } = etcd.origin.clone();
+        let (voter_sets, vote) = (etcd.voter_sets.clone(), vote.map(|vote| vote.member));
+        let ballot = Ballot { cluster_id, member_id, last: etcd.last, members, voter_sets, vote };
+        Ok(Some(Switch { etcd, identity, disk, ballot: Arc::new(Mutex::new(ballot)) }))
+    }
+
+    pub(in crate::serve) fn responder(&self) -> Responder {
+        Responder(Arc::clone(&self.ballot))
+    }
+
+    /// Waits for the choice, then imports or copies the store, and returns the member's origin. Dropping this is as safe as a crash.
+    ///
+    /// # Errors
+    /// [`ServeError::Config`] if the member cannot take part in the new cluster; those of the import and the copy.
+    pub(in crate::serve) async fn run(self, settings: &Settings) -> Result<Origin, ServeError> {
+        let (mut peers, mut log) = (Peers::default(), WaitLog::default());
+        peers.learn(&self.etcd.origin.members);
+        loop {
+            let own = self.ballot.lock().clone();
+            if own.vote == Some(own.member_id) {
+                return self.import(settings.clone()).await;
+            }
+            let (voting, switched) = peers.poll(&own, settings).await;
+            match decide(&own, self.etcd.committed, &voting, &switched) {
+                Decision::Vote(member) => {
+                    sealed_json::store(&*self.disk, ETCD_VOTE, &Vote { member, last: own.last })?;
+                    self.ballot.lock().vote = Some(member);
+                    let EntryId { term, index } = own.last;
+                    tracing::info!(member = %format_args!("{member:x}"), own_term = term, own_index = index, "voted for the newest etcd log");
+                }
+                Decision::Copy(cluster) => return self.copy(cluster, settings).await,
+                Decision::Reject(reason) => return Err(rejected(&reason)),
+                Decision::Wait(reason) => {
+                    log.waiting("waiting for peers to switch from etcd", reason);
+                    tokio::time::sleep(RETRY_PAUSE).await;
+                }
+            }
+        }
+    }
+
+    /// Runs on a thread of its own, so that probes, peers and signals are served meanwhile.
+    async fn import(self, settings: Settings) -> Result<Origin, ServeError> {
+        let Switch { etcd, identity, disk, .. } = self;
+        etcd.record(&disk, Some(etcd.last))?;
+        let (origin, (running, ended)) = (identity.origin.clone(), oneshot::channel::<()>());
+        let importer = thread::start("keelson-import", move || {
+            let _running = running;
+            etcd.import(disk, identity, &settings)
+        })?;
+        _ = ended.await;
+        importer.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)).map(|()| origin)
+    }
+
+    /// Once this has begun, the directory is that of any member that installs a snapshot, and a restart continues there.
+    async fn copy(self, cluster: &Switched, settings: &Settings) -> Result<Origin, ServeError> {
+        let Switched { cluster_id, chosen, members } = cluster.clone();
+        tracing::info!(term = chosen.term, index = chosen.index, "copying the store of the chosen etcd log");
+        self.etcd.record(&self.disk, Some(chosen))?;
+        let origin = Origin { cluster_id, members, founds: !cluster.has_served(), ..self.identity.origin };
+        let identity = Identity::new(origin, self.identity.store_id);
+        let mut options = settings.engine.clone();
+        options.log.seed = clock::seed();
+        raft::join(self.disk, options, &identity, settings.dialer.clone(), settings.election_ms).await?;
+        Ok(identity.origin)
+    }
+}
+
+/// The route by which members that start late learn of the choice; none if the store on `disk` did not come from one.
+pub(in crate::serve) fn router(store: &Store, disk: &dyn Disk) -> axum::Router {
+    match in_place::chosen(disk) {
+        Ok(chosen) => chosen.map(|chosen| protocol::router(store.clone(), chosen)).unwrap_or_default(),
+        Err(error) => {
+            tracing::warn!(%error, "cannot report the chosen etcd log to members that have yet to switch");
+            axum::Router::new()
+        }
+    }
+}
+
+/// The members that any log names, by id: a log that is behind may lack some.
+#[derive(Default)]
+struct Peers(BTreeMap<u64, (Vec<String>, WaitLog)>);
+
+impl Peers {
+    fn learn(&mut self, members: &[Member]) {
+        for member in members {
+            let (urls, _) = self.0.entry(member.id).or_default();
+            urls.extend_from_slice(&member.peer_urls);
+            urls.sort();
+            urls.dedup();
+        }
+    }
+
+    /// The statuses of the other members of this cluster. Logs why any is missing.
+    async fn poll(&mut self, own: &Ballot, settings: &Settings) -> (Vec<Ballot>, Vec<Switched>) {
+        self.0.remove(&own.member_id);
+        let tls = settings.listen.peer_tls.as_ref();
+        let responses = join_all(self.0.values().map(|(urls, _)| ROUTE.get(urls, tls))).await;
+        let (mut voting, mut switched) = (Vec::new(), Vec::new());
+        for ((id, (urls, log)), response) in self.0.iter_mut().zip(responses) {
+            match response {
+                Ok(Status::Voting(peer)) if peer.cluster_id == own.cluster_id => voting.push(peer),
+                Ok(Status::Switched(peer)) if has_same_flags(peer.cluster_id, own.cluster_id) => {
+                    switched.push(peer)
+                }
+                other => {
+                    let reason = other
+                        .err()
+                        .unwrap_or_else(|| format!("{} belongs to another cluster", urls.join(",")));
+                    log.waiting(
+                        "peer takes no part in the switch from etcd",
+                        format!("member {id:x}: {reason}"),
+                    );
+                }
+            }
+        }
+        voting.iter().for_each(|peer| self.learn(&peer.members));
+        (voting, switched)
+    }
+}
+
+fn rejected(reason: &str) -> ServeError {
+    ServeError::Config(format!("--import-etcd-data: {reason}"))
+}

@@ -1,0 +1,88 @@
+//! `GET /keelson/switch` on the peer port, which responds with a [`Status`]. No request changes anything.
+//!
+//! Unknown fields are ignored; an unknown state is an error.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use axum::Router;
+use axum::response::{IntoResponse as _, Response};
+use axum::routing::get;
+use http::{Method, StatusCode};
+use parking_lot::Mutex;
+use raft::Store;
+use raft::request::Member;
+use serde::{Deserialize, Serialize};
+
+use super::EntryId;
+use crate::serve::startup::polling::{Route, json};
+
+pub(super) const ROUTE: Route = Route {
+    path: "/keelson/switch",
+    if_missing: "it does not vote: it is an etcd, an older release of Keelson, or has imported its own data. If it serves as Keelson, \
+                 replace this member; otherwise stop it, remove its keelson-store if it has one, and start this release on it",
+};
+
+/// How far a member has come.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(tag = "state", rename_all = "lowercase")]
+pub(super) enum Status {
+    Voting(Ballot),
+    Switched(Switched),
+}
+
+/// A member that has only etcd's data.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Ballot {
+    /// etcd's.
+    pub(super) cluster_id: u64,
+    pub(super) member_id: u64,
+    /// The end of its log.
+    pub(super) last: EntryId,
+    /// The members there.
+    pub(super) members: Vec<Member>,
+    /// The voters at its commit index, then after each later membership change.
+    pub(super) voter_sets: Vec<BTreeSet<u64>>,
+    /// The member that it has voted for: itself if it is chosen. Durable, and never changed.
+    pub(super) vote: Option<u64>,
+}
+
+/// A member that has the new store.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Switched {
+    /// The new cluster's.
+    pub(super) cluster_id: u64,
+    /// The end of the etcd log that was imported.
+    pub(super) chosen: EntryId,
+    /// The current members.
+    pub(super) members: Vec<Member>,
+}
+
+impl Switched {
+    /// Whether the new cluster has had a quorum, which it takes to publish client URLs.
+    pub(super) fn has_served(&self) -> bool {
+        self.members.iter().any(|member| !member.client_urls.is_empty())
+    }
+}
+
+/// Serves the peer port until the member has a store.
+#[derive(Clone)]
+pub(in crate::serve) struct Responder(pub(super) Arc<Mutex<Ballot>>);
+
+impl Responder {
+    pub(in crate::serve) fn respond(&self, method: &Method, path: &str) -> Response {
+        if method != Method::GET || path != ROUTE.path {
+            return (StatusCode::SERVICE_UNAVAILABLE, "the member has no store yet\n").into_response();
+        }
+        json(&Status::Voting(self.0.lock().clone()))
+    }
+}
+
+/// The route of a member that has a store.
+pub(super) fn router(store: Store, chosen: EntryId) -> Router {
+    let status = move || {
+        let switched = Switched { cluster_id: store.cluster_id(), chosen, members: store.members() };
+        std::future::ready(json(&Status::Switched(switched)))
+    };
+    Router::new().route(ROUTE.path, get(status))
+}

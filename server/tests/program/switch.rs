@@ -1,0 +1,212 @@
+//! `--import-etcd-data` on members whose etcd logs differ.
+
+#![expect(clippy::unwrap_used, reason = "helpers of tests")]
+
+use std::path::PathBuf;
+
+use prost::Message as _;
+use server::pb::etcdserverpb as pb;
+
+use crate::common::authority::Authority;
+use crate::common::clients::etcdserverpb::cluster_client::ClusterClient;
+use crate::common::clients::etcdserverpb::kv_client::KvClient;
+use crate::common::program::{Lines, Running, keelson, port};
+use crate::common::wal::WalFile;
+use crate::common::{Connection, soon};
+use crate::restore::{block_on, etcd_database, put, sources, write_etcd_files};
+
+const READY: &str = "ready to serve client requests";
+const VOTED: &str = "voted for the newest etcd log";
+
+/// The directories of stopped etcd members, whose IDs count from 1.
+struct Etcd {
+    dir: tempfile::TempDir,
+    voters: u8,
+    /// For clients and for peers.
+    ports: Vec<[u16; 2]>,
+    /// Of the peer URLs.
+    scheme: &'static str,
+    /// What was written to each of etcd's files.
+    files: Vec<(PathBuf, Vec<u8>)>,
+}
+
+impl Etcd {
+    /// One member for each log, of which the first `voters` vote.
+    fn new(voters: u8, logs: &[&str]) -> Etcd {
+        Etcd::with_scheme("http", voters, logs)
+    }
+
+    fn with_scheme(scheme: &'static str, voters: u8, logs: &[&str]) -> Etcd {
+        let dir = sources();
+        let ports = logs.iter().map(|_| [port(), port()]).collect();
+        let mut etcd = Etcd { dir, voters, ports, scheme, files: Vec::new() };
+        (1..).zip(logs).for_each(|(id, log)| etcd.write(id, log));
+        etcd
+    }
+
+    /// Writes a WAL that replaces the database's member with these. In `log`, a letter is a put of that key, `+` starts a term, and `|`
+    /// is the commit index.
+    fn write(&mut self, id: u8, log: &str) {
+        let (database, mut index, mut term) = etcd_database(&self.dir.path().join("snapshot"));
+        let mut wal = WalFile::after(0);
+        wal.record(1, Some(vec![0x08, id, 0x10, 0x80, 0x80, 0x80, 0x80, 0x70]));
+        let additions = (1..).zip(&self.ports).map(|(id, _)| {
+            let context = format!(r#"{{"peerURLs":["{}"]}}"#, self.peer_url(id));
+            let kind = if id <= self.voters { 0 } else { 3 };
+            [&[0x10, kind, 0x18, id, 0x22, u8::try_from(context.len()).unwrap()], context.as_bytes()].concat()
+        });
+        term += 1;
+        for change in additions.chain([vec![0x10, 1, 0x18, 0xd2, 0x01]]) {
+            index += 1;
+            wal.entry_of(1, term, index, &change);
+        }
+        for step in log.bytes() {
+            match step {
+                b'+' => term += 1,
+                b'|' => _ = wal.state(term, index),
+                key => {
+                    index += 1;
+                    let put = pb::PutRequest { key: vec![key].into(), ..Default::default() };
+                    wal.entry(term, index, &[vec![0x22], put.encode_length_delimited_to_vec()].concat());
+                }
+            }
+        }
+        let files = write_etcd_files(&self.dir.path().join(format!("m{id}")), database, &wal);
+        self.files.extend(files.map(|file| (file.clone(), std::fs::read(file).unwrap())));
+    }
+
+    fn peer_url(&self, id: u8) -> String {
+        format!("{}://127.0.0.1:{}", self.scheme, self.ports[usize::from(id - 1)][1])
+    }
+
+    fn store(&self, id: u8) -> PathBuf {
+        self.dir.path().join(format!("m{id}/keelson-store"))
+    }
+
+    fn start(&self, id: u8) -> (Running, Lines) {
+        self.start_with(id, "")
+    }
+
+    fn start_with(&self, id: u8, more: &str) -> (Running, Lines) {
+        let (client, peer) = (self.ports[usize::from(id - 1)][0], self.peer_url(id));
+        let args = format!(
+            "--import-etcd-data --name=m{id} --data-dir=m{id} --listen-client-urls=http://127.0.0.1:{client} \
+             --advertise-client-urls=http://127.0.0.1:{client} --listen-peer-urls={peer} --initial-advertise-peer-urls={peer} \
+             {more}"
+        );
+        Running::begin(keelson(&[]).args(args.split_whitespace()).current_dir(self.dir.path()))
+    }
+
+    async fn connect(&self, id: u8) -> Connection {
+        Connection::new(([127, 0, 0, 1], self.ports[usize::from(id - 1)][0]).into()).await
+    }
+
+    /// Checks that a member comes to serve exactly these keys from the WAL.
+    fn serves(&self, id: u8, (_, lines): &(Running, Lines), want: &str) {
+        lines.find(READY);
+        block_on(async {
+            let serializable = id > self.voters;
+            let range = pb::RangeRequest {
+                key: "a".into(),
+                range_end: "o".into(),
+                serializable,
+                ..Default::default()
+            };
+            let response =
+                soon(KvClient::new(self.connect(id).await).range(range)).await.unwrap().into_inner();
+            let keys: String = response.kvs.iter().map(|pair| char::from(pair.key[0])).collect();
+            assert_eq!((response.header.unwrap().member_id, &keys[..]), (id.into(), want));
+        });
+    }
+
+    /// Lets member 1 vote for member 2, and leaves both as if they had crashed during its import.
+    fn interrupt(&self) {
+        let (first, second) = (self.start(1), self.start(2));
+        first.1.find(VOTED);
+        second.1.find("importing etcd's data");
+        drop((first, second));
+        (1..=2).for_each(|id| self.keep_only_vote(id));
+    }
+
+    /// Leaves what a crash in the middle of an import does.
+    fn keep_only_vote(&self, id: u8) {
+        let (store, vote) = (self.store(id), std::fs::read(self.store(id).join("ETCD-VOTE")).unwrap());
+        std::fs::remove_dir_all(&store).unwrap();
+        std::fs::create_dir(&store).unwrap();
+        for (name, content) in [("ETCD-VOTE", &vote[..]), ("UNFINISHED", b""), ("00000001.seg", b"torn")] {
+            std::fs::write(store.join(name), content).unwrap();
+        }
+    }
+}
+
+#[test]
+fn the_newest_log_of_a_majority_is_served_and_a_late_member_does_not_override_it() {
+    // Member 5 never starts, and 6 is a learner.
+    let etcd = Etcd::new(5, &["a|+bc", "a|klmn", "|a", "a|+bcd", "a|", "a|"]);
+    let early = [1, 2, 6].map(|id| (id, etcd.start(id)));
+    early[0].1.1.find("a majority of etcd's voters must start");
+    let third = etcd.start(3);
+    etcd.serves(3, &third, "abc");
+    early.iter().for_each(|(id, member)| etcd.serves(*id, member, "abc"));
+    block_on(async {
+        put(etcd.connect(2).await, "e").await;
+        let mut cluster = ClusterClient::new(etcd.connect(1).await);
+        let list = soon(cluster.member_list(pb::MemberListRequest { linearizable: true })).await.unwrap();
+        let learners: Vec<_> = list.get_ref().members.iter().map(|member| member.is_learner).collect();
+        assert_eq!(learners, [false, false, false, false, false, true]);
+    });
+    etcd.serves(4, &etcd.start(4), "abce");
+    etcd.serves(4, &etcd.start(4), "abce");
+    std::fs::remove_dir_all(etcd.store(4)).unwrap();
+    etcd.start(4).1.find("has already been bootstrapped");
+    assert!(etcd.files.iter().all(|(file, content)| std::fs::read(file).unwrap() == *content));
+}
+
+#[test]
+fn the_choice_survives_the_crash_of_every_member() {
+    let etcd = Etcd::new(3, &["a|", "a|b", "a|bc"]);
+    etcd.interrupt();
+    let (third, first) = (etcd.start(3), etcd.start(1));
+    first.1.find("this member has voted for member 2");
+    third.1.find("no member has the votes of a majority");
+    let second = etcd.start(2);
+    (1..).zip([&first, &second, &third]).for_each(|(id, member)| etcd.serves(id, member, "ab"));
+}
+
+#[test]
+fn what_etcd_commits_after_the_choice_is_not_lost() {
+    let mut etcd = Etcd::new(3, &["a|", "a|b", "a|"]);
+    etcd.interrupt();
+    etcd.write(1, "a+c|");
+    etcd.write(3, "a|+c");
+    let second = etcd.start(2);
+    etcd.start(1).1.find("etcd's log has changed since this member voted");
+    etcd.start(3).1.find("this member's log is newer than the chosen one");
+    std::fs::remove_dir_all(etcd.store(1)).unwrap();
+    etcd.start(1).1.find("etcd ran again after its log was imported");
+    drop(second);
+    (1..=3).for_each(|id| std::fs::remove_dir_all(etcd.store(id)).unwrap());
+    let members = [2, 3].map(|id| etcd.start(id));
+    etcd.serves(2, &members[0], "ac");
+}
+
+#[test]
+fn a_peer_that_has_imported_its_own_data_is_named_and_not_followed() {
+    let etcd = Etcd::new(3, &["a|b", "a|bc", "a|"]);
+    let forced = etcd.start_with(1, "--force-new-cluster");
+    etcd.serves(1, &forced, "ab");
+    let (_waiting, lines) = etcd.start(2);
+    lines.find("it does not vote");
+    lines.find("a majority of etcd's voters must start");
+    assert!(!etcd.store(2).join("ETCD-VOTE").exists());
+}
+
+#[test]
+fn members_vote_over_mutual_tls() {
+    let (etcd, ca) = (Etcd::with_scheme("https", 2, &["a|b", "a|"]), Authority::new("ca"));
+    std::fs::write(etcd.dir.path().join("ca.crt"), &ca.pem).unwrap();
+    ca.issue("peer", "127.0.0.1", |_| {}).write(etcd.dir.path(), "peer");
+    let flags = "--peer-client-cert-auth --peer-trusted-ca-file=ca.crt --peer-cert-file=peer.crt --peer-key-file=peer.key";
+    let members = [1, 2].map(|id| etcd.start_with(id, flags));
+    etcd.serves(2, &members[1], "ab");
+}
