@@ -143,23 +143,23 @@ check() {
   done
 }
 
-# switch_to etcd|keelson: the steps of the runbook, which are the same in both directions.
+# switch_to etcd|keelson: the steps of the runbooks. Only the way back needs a snapshot.
 switch_to() {
   local n root
   for n in 1 2 3; do configure "$n" "$1"; done
   adm 1 init phase upload-config kubeadm --config /node.yaml
   stop KILL kube-apiserver-1
-  ctl 1 snapshot save "$DIR/switch.db" >"$DIR/snapshot.log" 2>&1
+  [ "$1" = keelson ] || ctl 1 snapshot save "$DIR/switch.db" >"$DIR/snapshot.log" 2>&1
   stop TERM etcd-{1,2,3}
   for n in 1 2 3; do
     root=$DIR/node$n
-    mv "$root/var/lib/etcd" "$root/var/lib/etcd.before-$1"
-    etcdutl snapshot restore "$DIR/switch.db" --data-dir "$root/var/lib/etcd" --name "node$n" \
-      --initial-advertise-peer-urls "https://$NET.$n:2380" --initial-cluster "$MEMBERS" --initial-cluster-token "to-$1" \
-      >"$DIR/restore.log" 2>&1
-    [ "$1" = etcd ] || cp deploy/kubeadm/switch/* "$root$PATCHES"
+    if [ "$1" = etcd ]; then
+      mv "$root/var/lib/etcd" "$root/var/lib/etcd.before-$1"
+      etcdutl snapshot restore "$DIR/switch.db" --data-dir "$root/var/lib/etcd" --name "node$n" \
+        --initial-advertise-peer-urls "https://$NET.$n:2380" --initial-cluster "$MEMBERS" --initial-cluster-token "to-$1" \
+        >"$DIR/restore.log" 2>&1
+    fi
     adm "$n" init phase etcd local --config /node.yaml
-    rm -f "$root$PATCHES/etcd2+json.yaml"
     run "$n" etcd
   done
   ready 1 2 3
