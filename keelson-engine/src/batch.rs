@@ -52,7 +52,7 @@ pub struct Header {
     pub s0_seen: u64,
     /// Lease time of the leader when it proposed, milliseconds; it never goes back.
     pub lease_time_ms: u64,
-    /// When the leader proposed it, by its calendar, milliseconds since 1970; it never goes back. Nothing is decided by it:
+    /// When the leader proposed it, by its calendar, milliseconds since 1970; it goes back if that does. Nothing is decided by it:
     /// it says which revision was the newest at some time of a day.
     pub wall_time_ms: u64,
 }

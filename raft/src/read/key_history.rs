@@ -85,7 +85,7 @@ impl Clock<'_> {
     /// Reads some entries. Returns `false` if they are gone.
     fn read(&mut self, mut at: HistoryPoint) -> Result<bool> {
         // Not the published index, which may be behind the engine's revision.
-        let end = self.applied.index_and_wall_time_ms().0 + 1;
+        let end = self.applied.state_index() + 1;
         let entries = self.engine.log().entries(HOME, at.index, end, STEP_BYTES)?;
         if entries.first().is_none_or(|entry| entry.index != at.index) {
             return Ok(false);

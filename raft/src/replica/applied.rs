@@ -87,10 +87,9 @@ impl AppliedState {
         self.state.lock().order
     }
 
-    /// Raft index of the last entry in the state, and the wall time of the last valid batch in milliseconds.
-    pub(crate) fn index_and_wall_time_ms(&self) -> (u64, u64) {
-        let state = self.state.lock();
-        (state.index, state.wall_time_ms)
+    /// Raft index of the last entry in the state.
+    pub(crate) fn state_index(&self) -> u64 {
+        self.state.lock().index
     }
 
     /// A copy of the whole state.

@@ -67,7 +67,7 @@ pub(crate) struct HomeState {
     pub(crate) order: Order,
     /// Lease time of the last valid batch.
     pub(crate) lease_time_ms: u64,
-    /// When the last valid batch was proposed, by its leader's calendar.
+    /// The latest time at which a valid batch was proposed, by its leader's calendar.
     pub(crate) wall_time_ms: u64,
     /// Leases.
     pub(crate) leases: Leases,

@@ -3,6 +3,7 @@
 #![allow(clippy::disallowed_methods, reason = "the real calendar, and somebody beside the test")]
 
 use std::path::Path;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use server::backup::{
@@ -16,7 +17,7 @@ use server::serve::Settings;
 use crate::common::clients::etcdserverpb::kv_client::KvClient;
 use crate::common::clients::etcdserverpb::lease_client::LeaseClient;
 use crate::common::clients::etcdserverpb::maintenance_client::MaintenanceClient;
-use crate::common::{Connection, Running, served_with, settings, soon};
+use crate::common::{Connection, Running, served_with, settings, soon, until};
 
 fn now_ms() -> u64 {
     let now = SystemTime::now().duration_since(UNIX_EPOCH).expect("after 1970");
@@ -605,5 +606,30 @@ fn a_new_directory_may_be_the_root_of_a_file_system() {
     restore(folder.path(), At::Newest, &small(dir.path()), &mut |_| ()).expect("restored");
     served_with(small(dir.path()), dir, async |running| {
         assert_eq!(hash(running, 0).await.2, 11);
+    });
+}
+
+#[test]
+fn a_clock_that_was_ahead_never_selects_the_wrong_revision() {
+    static AHEAD_MS: AtomicU64 = AtomicU64::new(0);
+    let (dir, folder) =
+        (tempfile::tempdir().expect("a directory"), tempfile::tempdir().expect("a directory"));
+    let wall_clock = || now_ms() + AHEAD_MS.load(Ordering::Relaxed);
+    served_with(Settings { wall_clock, ..small(dir.path()) }, dir, async |running| {
+        let mut times = Vec::new();
+        for (value, ahead_ms) in [("before", 0), ("ahead", 172_800_000), ("wanted", 0), ("accident", 0)] {
+            AHEAD_MS.store(ahead_ms, Ordering::Relaxed);
+            put(running.client, "k", value, 0).await;
+            let time_ms = now_ms();
+            times.push(time_ms);
+            until(async || now_ms() > time_ms).await;
+        }
+        backup(running, folder.path()).await;
+        let client = client(running).await;
+        for (time_ms, want) in [(times[2], "revisions 2 to 4"), (times[2], "revision 4 was the newest")] {
+            let how = PutBack { at: At::Time(time_ms), ..PutBack::default() };
+            let error = put_back(&client, folder.path(), b"k", how, &mut |_| ()).await.expect_err(want);
+            assert!(error.to_string().contains(want), "{want}: {error}");
+        }
     });
 }

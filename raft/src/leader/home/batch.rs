@@ -173,10 +173,8 @@ impl HomeEvaluator {
         }
     }
 
-    pub(super) fn header(&mut self, seq: u64, lease_time_ms: u64) -> Header {
-        let (s0_seen, applied_wall_time_ms) = self.io.applied.index_and_wall_time_ms();
-        // The wall clock may be set back.
-        self.wall_time_ms = self.wall_time_ms.max(applied_wall_time_ms).max((self.io.config.wall_clock)());
+    pub(super) fn header(&self, seq: u64, lease_time_ms: u64) -> Header {
+        let s0_seen = self.io.applied.state_index();
         let Order { term, generation, .. } = self.order;
         Header {
             fence_term: term,
@@ -184,7 +182,8 @@ impl HomeEvaluator {
             seq,
             s0_seen,
             lease_time_ms,
-            wall_time_ms: self.wall_time_ms,
+            // Not the highest time so far: a clock that was ahead once would hide the times of all writes until then.
+            wall_time_ms: (self.io.config.wall_clock)(),
         }
     }
 }

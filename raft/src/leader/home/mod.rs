@@ -126,8 +126,6 @@ struct HomeEvaluator {
     /// Requests that wait for a large deletion or for the end of a lease, in order.
     blocked: Vec<Queued>,
     last_proposal: Instant,
-    /// That of the last batch proposed.
-    wall_time_ms: u64,
     /// Raft index up to which some member wants to purge its log.
     floor_wanted: u64,
     standing: Standing,
@@ -168,7 +166,6 @@ pub(crate) async fn run_home_evaluator(
         large: None,
         blocked: Vec::new(),
         last_proposal: Instant::now(),
-        wall_time_ms: 0,
         floor_wanted: 0,
         standing: Standing::default(),
         forces_new_cluster: io.config.forces_new_cluster,

@@ -7,9 +7,9 @@
 //! A cluster with several replica sets is read from one store of each: see `sets`.
 
 mod sets;
+mod times;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -26,6 +26,8 @@ use crate::types::request::KeyValue;
 use crate::types::{Error, HOME, Result};
 
 pub use sets::partial_set;
+pub use times::RevisionAt;
+use times::Timeline;
 
 /// Bytes of the log read at once.
 const READ_BYTES: usize = 4 * 1024 * 1024;
@@ -53,6 +55,7 @@ impl std::fmt::Debug for Archive {
 struct Step {
     /// When it was proposed, milliseconds since 1970.
     wall_time_ms: u64,
+    lease_time_ms: u64,
     /// The newest revision after it.
     revision: i64,
     /// Leases that it began, and their seconds.
@@ -109,7 +112,7 @@ impl Archive {
         self.stored.home.compacted.max(1)
     }
 
-    /// When the newest change was proposed, by the leader's calendar: milliseconds since 1970.
+    /// The latest time at which a change was proposed, by the leader's calendar: milliseconds since 1970.
     #[must_use]
     pub fn wall_time_ms(&self) -> u64 {
         self.stored.home.wall_time_ms
@@ -125,18 +128,25 @@ impl Archive {
     /// The revision that was the newest at a time, in milliseconds since 1970; `None` if the log does not go back so far. Reads the log.
     ///
     /// # Errors
-    /// [`Error::Storage`].
+    /// [`Error::Storage`]; [`Error::Malformed`] with the candidates if the time is [ambiguous](RevisionAt::Ambiguous).
     pub fn revision_at(&self, wall_time_ms: u64) -> Result<Option<i64>> {
-        let mut found = None;
-        self.walk(|step| {
-            if step.wall_time_ms > wall_time_ms {
-                return ControlFlow::Break(());
-            }
-            // What the store began with came without its times.
-            found = (step.wall_time_ms > 0).then_some(step.revision);
-            ControlFlow::Continue(())
-        })?;
-        Ok(found.filter(|revision| *revision >= self.oldest()))
+        match self.find_time(wall_time_ms, u64::MAX)? {
+            RevisionAt::Exactly(revision) => Ok(Some(revision)),
+            RevisionAt::TooEarly | RevisionAt::TooLate => Ok(None),
+            RevisionAt::Ambiguous { first, last, .. } => Err(Error::Malformed(format!(
+                "a clock was set back, so that time may be any revision from {first} to {last}"
+            ))),
+        }
+    }
+
+    /// As [`Archive::revision_at`], for a store that was copied at `copied_ms`: changes with a later time show that a clock was wrong.
+    ///
+    /// # Errors
+    /// [`Error::Storage`].
+    pub fn find_time(&self, wall_time_ms: u64, copied_ms: u64) -> Result<RevisionAt> {
+        let mut timeline = Timeline::default();
+        self.walk(|step| timeline.add(step.wall_time_ms, step.lease_time_ms, step.revision))?;
+        Ok(timeline.find(wall_time_ms, copied_ms, self.oldest()))
     }
 
     /// Makes a new store in the empty `disk` that is this one at `revision`. `told` hears of each change. The same archive and revision
@@ -213,7 +223,6 @@ impl Archive {
                     later.insert(id);
                 }
             }
-            ControlFlow::Continue(())
         })?;
         let mut leases = BTreeMap::new();
         for (id, lease) in self.stored.home.leases.iter() {
@@ -247,8 +256,8 @@ impl Archive {
         }
     }
 
-    /// Tells `each` of the batches of the log that count, from the oldest on, until it breaks.
-    fn walk(&self, mut each: impl FnMut(Step) -> ControlFlow<()>) -> Result<()> {
+    /// Tells `each` of the batches of the log that count, from the oldest on.
+    fn walk(&self, mut each: impl FnMut(Step)) -> Result<()> {
         let home = &self.stored.home;
         let Some(mut at) = home.history.front().map(|start| start.point) else { return Ok(()) };
         while at.index <= home.index {
@@ -266,10 +275,13 @@ impl Archive {
                 let damaged =
                     |error: Malformed| Error::Storage(format!("log entry {}: {error}", entry.index));
                 let granted = count(decoder, &mut at.revision).map_err(damaged)?;
-                let step = Step { wall_time_ms: header.wall_time_ms, revision: at.revision, granted };
-                if each(step).is_break() {
-                    return Ok(());
-                }
+                let step = Step {
+                    wall_time_ms: header.wall_time_ms,
+                    lease_time_ms: header.lease_time_ms,
+                    revision: at.revision,
+                    granted,
+                };
+                each(step);
             }
         }
         Ok(())

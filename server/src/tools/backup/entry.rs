@@ -22,7 +22,7 @@ pub struct Backup {
     pub(super) number: u64,
     /// When it was made: milliseconds since 1970.
     pub made_ms: u64,
-    /// When its newest change was made, by the clock of the member that led: milliseconds since 1970.
+    /// The latest time of a change so far, by the clock of the member that led: milliseconds since 1970.
     pub changed_ms: u64,
     /// The cluster's id. A store that was restored with the same flags has another one, with the same upper half.
     pub cluster_id: u64,
@@ -109,8 +109,7 @@ impl Backup {
     }
 
     fn made(&self) -> Timestamp {
-        let made = i64::try_from(self.made_ms).ok().and_then(|ms| Timestamp::from_millisecond(ms).ok());
-        made.unwrap_or_default()
+        timestamp(self.made_ms)
     }
 
     /// The same as it stands in names, which are copied by tools that take a colon for a host's end.
@@ -126,6 +125,11 @@ impl Backup {
     pub(super) fn own_name(&self, name: &str) -> String {
         format!("{}-{name}", self.time_in_names())
     }
+}
+
+/// Converts milliseconds since 1970.
+pub(super) fn timestamp(time_ms: u64) -> Timestamp {
+    i64::try_from(time_ms).ok().and_then(|ms| Timestamp::from_millisecond(ms).ok()).unwrap_or_default()
 }
 
 /// What precedes the names of the files in a set's checkpoint; nothing for a checkpoint with all keys.

@@ -3,10 +3,10 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use raft::Archive;
+use raft::{Archive, RevisionAt};
 
 use super::catalogue::Catalogue;
-use super::entry::Backup;
+use super::entry::{Backup, timestamp};
 use super::{BackupError, Result};
 use crate::clock;
 use crate::data_dir::{clear, finish_new, make_new as new_data_dir};
@@ -15,6 +15,8 @@ use crate::settings::Settings;
 
 /// Changes between two reports of how far it is.
 const TOLD_EVERY: u64 = 10_000;
+/// A backup that was made this long before a time is not searched for it, whatever times its changes have.
+const SKEW_MS: u64 = 60_000;
 
 /// The moment that is wanted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -120,17 +122,32 @@ impl Catalogue {
                 }
                 Err(self.no_moment("revision"))
             }
-            At::Time(time_ms) => {
-                // The first with a later change has all that was there by then. So has the newest one until it was made.
-                let later = backups.iter().find(|backup| backup.changed_ms > time_ms);
-                let backup = later.or(backups.last().filter(|newest| newest.made_ms >= time_ms));
-                let backup = backup.ok_or_else(|| self.no_moment("time"))?;
-                let archive = self.fetch_archive(backup, scratch)?;
-                let failed = |error: raft::Error| BackupError::NotThere(error.to_string());
-                let revision = archive.revision_at(time_ms).map_err(failed)?;
-                Ok((backup, archive, revision.ok_or_else(|| self.no_moment("time"))?))
+            At::Time(time_ms) => self.find_time(time_ms, scratch),
+        }
+    }
+
+    fn find_time(&self, time_ms: u64, scratch: &Path) -> Result<(&Backup, Archive, i64)> {
+        let backups = self.backups();
+        for (at, backup) in backups.iter().enumerate() {
+            // Its own time may be from a clock that was ahead.
+            let made_ms = backups[at..].iter().map(|later| later.made_ms).fold(u64::MAX, u64::min);
+            // The first with a later change has all that was there by then. So has the newest one until it was made.
+            let has_later = backup.changed_ms > time_ms && made_ms.saturating_add(SKEW_MS) >= time_ms;
+            if !(has_later || at + 1 == backups.len() && made_ms >= time_ms) {
+                continue;
+            }
+            let archive = self.fetch_archive(backup, scratch)?;
+            let failed = |error: raft::Error| BackupError::NotThere(error.to_string());
+            match archive.find_time(time_ms, made_ms).map_err(failed)? {
+                RevisionAt::Exactly(revision) => return Ok((backup, archive, revision)),
+                RevisionAt::Ambiguous { first, last, likely } => {
+                    return Err(ambiguous(backup, first, last, &likely));
+                }
+                RevisionAt::TooLate => {}
+                _ => break,
             }
         }
+        Err(self.no_moment("time"))
     }
 
     fn no_moment(&self, what: &str) -> BackupError {
@@ -146,4 +163,19 @@ impl Catalogue {
             each.collect::<String>()
         ))
     }
+}
+
+fn ambiguous(backup: &Backup, first: i64, last: i64, likely: &[(i64, u64)]) -> BackupError {
+    let each = likely.iter().map(|(revision, time_ms)| {
+        format!(
+            "\n  revision {revision} was the newest when the leader's clock passed that time, coming from {}",
+            timestamp(*time_ms)
+        )
+    });
+    BackupError::NotThere(format!(
+        "that time is ambiguous, because a clock was wrong or was set back; the candidates are revisions {first} to {last} in the \
+         backup of {}: choose one with --at REVISION{}",
+        backup.time(),
+        each.collect::<String>()
+    ))
 }

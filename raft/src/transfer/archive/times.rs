@@ -1,0 +1,178 @@
+//! Maps a time to a revision, although the leaders' clocks may have been wrong.
+//!
+//! Each batch has its leader's wall time, and the lease time, which never runs faster than real time. Where the wall time advances less
+//! than the lease time, a clock was SET BACK. Either the batches before it were ahead, since a matching jump forward, or those after it are
+//! behind, until one. The log cannot tell which, so a time has a revision only if both readings agree.
+//!
+//! Releases up to 26b16b3 repeat the highest wall time after a clock was set back. The lease time reveals that as well.
+
+/// A smaller step back is ordinary skew between leaders.
+const SKEW_MS: i64 = 1000;
+/// How much later than the copy's own time a change in it may be: the members catch up first, and the time is another host's.
+const COPY_SKEW_MS: i64 = 60_000;
+/// Times are capped here, so that sums of them cannot overflow.
+const TIME_MS_MAX: u64 = 1 << 60;
+/// Limit of `likely` in [`RevisionAt::Ambiguous`]; the newest are kept.
+const LIKELY_MAX: usize = 10;
+
+/// Which revision was the newest at some time.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum RevisionAt {
+    /// This one.
+    Exactly(i64),
+    /// The history with times begins later.
+    TooEarly,
+    /// The store was copied before that time.
+    TooLate,
+    /// A clock was set back.
+    Ambiguous {
+        /// The oldest candidate that can be restored.
+        first: i64,
+        /// The newest candidate.
+        last: i64,
+        /// The revisions at which the clock passed that time, ascending, each with its last time before, in milliseconds since 1970.
+        likely: Vec<(i64, u64)>,
+    },
+}
+
+/// Consecutive batches with the same wall time.
+#[derive(Debug, Clone, Copy)]
+struct Point {
+    wall_ms: i64,
+    /// Of the first batch.
+    lease_ms: i64,
+    /// After the last batch.
+    revision: i64,
+}
+
+/// The times of a log; at most 24 bytes for each batch.
+#[derive(Debug, Default)]
+pub(super) struct Timeline {
+    points: Vec<Point>,
+    /// The highest so far: the fence of a new leader may have an older one.
+    lease_ms: i64,
+}
+
+impl Timeline {
+    /// Adds the next batch.
+    pub(super) fn add(&mut self, wall_ms: u64, lease_ms: u64, revision: i64) {
+        let wall_ms = signed(wall_ms);
+        self.lease_ms = self.lease_ms.max(signed(lease_ms));
+        match self.points.last_mut() {
+            // Imported changes have no times.
+            _ if wall_ms == 0 => self.points.clear(),
+            Some(last) if last.wall_ms == wall_ms => last.revision = revision,
+            _ => self.points.push(Point { wall_ms, lease_ms: self.lease_ms, revision }),
+        }
+    }
+
+    /// Finds `time_ms` in a log that was copied at `copied_ms`, and whose revisions from `oldest` on can be restored.
+    pub(super) fn find(mut self, time_ms: u64, copied_ms: u64, oldest: i64) -> RevisionAt {
+        let (time_ms, copied_ms) = (signed(time_ms), signed(copied_ms));
+        let Some(&newest) = self.points.last() else { return RevisionAt::TooEarly };
+        if time_ms > copied_ms && time_ms >= newest.wall_ms {
+            return RevisionAt::TooLate;
+        }
+        let end = Point { lease_ms: self.lease_ms, ..newest };
+        let is_ahead = end.wall_ms > copied_ms + COPY_SKEW_MS;
+        self.points.extend([
+            end,
+            Point { wall_ms: if is_ahead { copied_ms } else { copied_ms.max(end.wall_ms) }, ..end },
+        ]);
+        let revision = |count: usize| Some(self.points[..count].last()?.revision).filter(|it| *it >= oldest);
+        let (certain, possible) = self.count_until(time_ms);
+        match (revision(certain), revision(possible)) {
+            (_, None) => RevisionAt::TooEarly,
+            (Some(first), Some(last)) if first == last => RevisionAt::Exactly(last),
+            (first, Some(last)) => {
+                let passes = |pair: &&[Point]| {
+                    (pair[0].wall_ms..pair[1].wall_ms).contains(&time_ms) && pair[0].revision >= oldest
+                };
+                let passed = self.points.windows(2).rev().filter(passes).take(LIKELY_MAX);
+                let mut likely: Vec<_> =
+                    passed.map(|pair| (pair[0].revision, pair[0].wall_ms.cast_unsigned())).collect();
+                likely.reverse();
+                RevisionAt::Ambiguous { first: first.unwrap_or(oldest), last, likely }
+            }
+        }
+    }
+
+    /// How many points, from the first on, are certainly not later than `time_ms`; and how many possibly.
+    fn count_until(&self, time_ms: i64) -> (usize, usize) {
+        let (points, len) = (&self.points, self.points.len());
+        let offset = |at: usize| points[at].wall_ms - points[at].lease_ms;
+        let jump = |at: usize| offset(at) - offset(at - 1);
+        let mut certain = points.iter().position(|point| point.wall_ms > time_ms).unwrap_or(len);
+        let mut possible = certain;
+        for back in (1..len).filter(|at| jump(*at) < -SKEW_MS) {
+            let back_ms = -jump(back);
+            let matches = |at: &usize| jump(*at) >= back_ms - back_ms / 10;
+            // Without a matching jump, the clock drifted, or was ahead before the log begins.
+            let (start, ahead_ms) =
+                (1..back).rfind(matches).map_or((0, back_ms), |at| (at, jump(at).max(back_ms)));
+            // Several steps back add up.
+            let ahead_ms = ahead_ms.max(offset(start) - offset(back));
+            let recorded = (back..len).rfind(|at| points[*at].wall_ms <= time_ms);
+            let last =
+                recorded.or_else(|| (start..back).rfind(|at| points[*at].wall_ms - ahead_ms <= time_ms));
+            possible = possible.max(last.map_or(0, |at| at + 1));
+            if let Some(end) = (back + 1..len).find(matches) {
+                // The time until the copy is mostly idle, so it does not measure the error.
+                let behind_ms = if end + 1 == len { back_ms } else { jump(end) };
+                certain = certain
+                    .min((back..end).find(|at| points[*at].wall_ms + behind_ms > time_ms).unwrap_or(len));
+            }
+        }
+        (certain, possible)
+    }
+}
+
+fn signed(time_ms: u64) -> i64 {
+    time_ms.min(TIME_MS_MAX).cast_signed()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_time_has_its_revision_or_the_candidates() {
+        // Revisions 1 to 6 are written at 1000, 1010, ... 1050 s, and copied at 1060 s. These are the recorded times.
+        let right = [1000, 1010, 1020, 1030, 1040, 1050];
+        let ahead = [1000, 1010, 9020, 9030, 1040, 1050];
+        let briefly = [1000, 1013, 1023, 1030, 1040, 1050];
+        let behind = [1000, 1010, 20, 30, 1040, 1050];
+        let still_ahead = [1000, 1010, 9020, 9030, 9040, 9050];
+        let repeated = [1000, 1010, 9020, 9020, 9020, 9020];
+        let caught_up = [1000, 1035, 1035, 1035, 1040, 1050];
+        let find = |times: [u64; 6], seconds: u64| {
+            let mut timeline = Timeline::default();
+            for (number, wall) in (0u32..).zip(times) {
+                timeline.add(wall * 1000, u64::from(number) * 10_000, i64::from(number) + 1);
+            }
+            timeline.find(seconds * 1000, 1_060_000, 1)
+        };
+        for times in [right, ahead, briefly, behind, still_ahead, repeated, caught_up, [9000; 6]] {
+            for seconds in 1000..1060u64 {
+                let want = (seconds.cast_signed() - 990) / 10;
+                match find(times, seconds) {
+                    RevisionAt::Exactly(got) if got == want => {}
+                    RevisionAt::Ambiguous { first, last, .. }
+                        if times != right && (first..=last).contains(&want) => {}
+                    got => panic!("{times:?} at {seconds}: {got:?}, not {want}"),
+                }
+            }
+        }
+        let likely = vec![(2, 1_010_000), (5, 1_040_000)];
+        for (times, seconds, want, why) in [
+            (right, 999, RevisionAt::TooEarly, "before the log"),
+            (right, 1061, RevisionAt::TooLate, "after the copy"),
+            (ahead, 1005, RevisionAt::Exactly(1), "before the clock was wrong"),
+            (behind, 1045, RevisionAt::Exactly(5), "after it was corrected"),
+            (ahead, 1045, RevisionAt::Ambiguous { first: 2, last: 5, likely }, "the clock passed it twice"),
+        ] {
+            assert_eq!(find(times, seconds), want, "{why}");
+        }
+    }
+}
