@@ -47,7 +47,7 @@ use crate::table::memtable::Memtable;
 use crate::table::reader::BlockCache;
 use crate::types::{FileId, Space, Value};
 use crate::values::{Pin, Values};
-pub use checkpoint::CheckpointFile;
+pub use checkpoint::{CheckpointFile, HeldCheckpoint};
 use image::History;
 pub use image::Image;
 pub use maintenance::{Erasure, Holder};

@@ -39,8 +39,9 @@ mod values;
 pub use compression::CompressionOptions;
 pub use db::{Db, DbOptions};
 pub use engine::{
-    BlockId, BlockSummary, CheckpointFile, Engine, Erasure, Holder, Image, KeptVersion, LostValue,
-    LostValues, MemtableCursor, Opened, Options, Place, Remains, Saving, ScrubStep, Stats, Survey, Work,
+    BlockId, BlockSummary, CheckpointFile, Engine, Erasure, HeldCheckpoint, Holder, Image, KeptVersion,
+    LostValue, LostValues, MemtableCursor, Opened, Options, Place, Remains, Saving, ScrubStep, Stats, Survey,
+    Work,
 };
 pub use error::{Error, Result};
 pub use file_names::is_store_file;

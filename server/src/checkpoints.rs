@@ -3,6 +3,7 @@
 //! One keeper does it, behind everything else: it catches up, flushes, lets the engine give its files a second name in a folder of
 //! the data directory, and reads them from there as fast as the other side takes them. Files that never change are named by what is in
 //! them, so nobody asks for them twice. Meanwhile the member goes on; what it would have used again or removed stays until the call ends.
+//! On a volume without hard links, the engine keeps the files open instead.
 //!
 //! A member of a cluster with several replica sets has only a part of the keys. It serves only a client that names its set in the metadata
 //! [`WANTED_SET`]. Any other is refused, and finds in the refusal's metadata [`SETS`] which sets a backup needs.
@@ -13,7 +14,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use engine::CheckpointFile;
-use engine::disk::{DirDisk, Disk as _};
 use raft::Store;
 use raft::sets::{FIRST_SET, SetId, SetStatus};
 use tokio::sync::mpsc;
@@ -161,11 +161,10 @@ async fn serve(job: &mut Job, folder: &Path) -> Result<(), Status> {
     }
     job.store.flush().await.map_err(|error| status(&error))?;
     let failed = |error: &dyn std::fmt::Display| Status::internal(format!("keelson: checkpoint: {error}"));
-    let files = job.store.engine().checkpoint(folder).map_err(|error| failed(&error))?;
+    let checkpoint = job.store.engine().hold_checkpoint(folder).map_err(|error| failed(&error))?;
+    let files = checkpoint.files();
     // The cluster may have been divided meanwhile.
     check_set(&job.store, job.wanted_set)?;
-    // Only this job uses the directory. A child process that was forked meanwhile could still hold the writer's lock.
-    let disk = DirDisk::open_unlocked(folder).map_err(|error| failed(&error))?;
     let told = files.iter().map(|CheckpointFile { name, bytes, content }| pb::CheckpointFile {
         name: name.clone(),
         bytes: *bytes,
@@ -184,7 +183,7 @@ async fn serve(job: &mut Job, folder: &Path) -> Result<(), Status> {
         let file = files.iter().find(|file| file.name == wanted);
         let file =
             file.ok_or_else(|| Status::not_found(format!("keelson: checkpoint has no file {wanted:?}")))?;
-        let source = disk.open(&file.name).map_err(|error| failed(&error))?;
+        let source = checkpoint.open(&file.name).map_err(|error| failed(&error))?;
         let (mut at, mut crc) = (0, crc32fast::Hasher::new());
         loop {
             let len = PART_BYTES.min(file.bytes - at);

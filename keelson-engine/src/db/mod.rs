@@ -415,12 +415,13 @@ impl Db {
         Feed::new(self, revision)
     }
 
-    /// Makes a store in the new directory `path`, on the same file system, with everything that was acknowledged before the call and
+    /// Makes a store in the new directory `path`, with everything that was acknowledged before the call and
     /// perhaps some that came later. It takes milliseconds, whatever the size: files get a second name. It can be opened at once,
     /// or copied elsewhere, and this store goes on; what the two have in common takes its space once, until one gives it up.
+    /// On another file system, or one without hard links, the files are copied.
     ///
     /// # Errors
-    /// [`Error::Io`], also if there is something at `path` or it is on another file system; [`Error::Full`]. There is no store at
+    /// [`Error::Io`], also if there is something at `path`; [`Error::Full`]. There is no store at
     /// `path` then.
     pub fn checkpoint(&self, path: impl AsRef<Path>) -> Result<()> {
         self.sequencer().checkpoint(path.as_ref())

@@ -23,6 +23,7 @@ pub(crate) mod near;
 pub(crate) mod os;
 mod permissions;
 mod shadow;
+pub(crate) mod sharing;
 
 use std::io::{self, IoSlice};
 use std::path::Path;

@@ -2,13 +2,17 @@
 //!
 //! Tables and runs never change, and full segments do not either. So both stores have the same files until one of them gives its
 //! name up. What each writes itself is its own: the manifest, the log's end, all that comes later.
+//!
+//! Without hard links, the shared files are kept open and away from reuse, and are read or copied while background work goes on.
 
 use std::path::Path;
+use std::sync::Arc;
 
 use super::Engine;
-use crate::disk::Disk;
+use crate::disk::sharing::{Unlinked, copy, try_link};
+use crate::disk::{Disk, File};
 use crate::error::{Error, Result};
-use crate::log::Log;
+use crate::log::{HeldSegments, Log};
 use crate::manifest::{Manifest, State};
 
 /// A file of a checkpoint.
@@ -23,21 +27,87 @@ pub struct CheckpointFile {
     pub content: Option<String>,
 }
 
-impl Engine {
-    /// Makes a store in the new directory `path`, on the same file system, with everything that is durable now; tells its files. It is
-    /// complete, and can be opened, once this returns; before, and if it fails, there is none.
-    ///
-    /// Milliseconds, if the log's newest segment is short: see [`Log::end_segment`]. Background work waits for it.
+/// A checkpoint whose files can be read for as long as this value lives; see [`Engine::hold_checkpoint`].
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct HeldCheckpoint {
+    directory: Arc<dyn Disk>,
+    files: Vec<CheckpointFile>,
+    /// Those of `files` that are not in `directory`.
+    unlinked: Unlinked,
+    segments: HeldSegments,
+}
+
+impl HeldCheckpoint {
+    /// All its files.
+    #[must_use]
+    pub fn files(&self) -> &[CheckpointFile] {
+        &self.files
+    }
+
+    /// Opens one of them. The handle is only for reading, and only while this checkpoint lives.
     ///
     /// # Errors
-    /// [`Error::Io`], also if there is something at `path` or the disk has no links; [`Error::Full`].
+    /// [`Error::Io`].
+    pub fn open(&self, name: &str) -> Result<Arc<dyn File>> {
+        match self.unlinked.get(name) {
+            Some(file) => Ok(Arc::clone(file)),
+            None => self.directory.open(name).map_err(|error| Error::io(name, &error)),
+        }
+    }
+
+    fn copy_unlinked(&self) -> Result<()> {
+        for CheckpointFile { name, bytes, .. } in &self.files {
+            if let Some(file) = self.unlinked.get(name) {
+                copy(&**file, *bytes, &*self.directory, name).map_err(|error| Error::io(name, &error))?;
+            }
+        }
+        Ok(())
+    }
+}
+
+impl Engine {
+    /// Makes a store in the new directory `path`, with everything that is durable now; tells its files. It is
+    /// complete, and can be opened, once this returns; before, and if it fails, there is none.
+    ///
+    /// Milliseconds, if the log's newest segment is short: see [`Log::end_segment`]. Background work waits for it. Files that cannot be
+    /// linked are copied after that.
+    ///
+    /// # Errors
+    /// [`Error::Io`], also if there is something at `path`; [`Error::Full`].
     pub fn checkpoint(&self, path: &Path) -> Result<Vec<CheckpointFile>> {
-        // Held to the end: no file is given up, and the manifest stays as it is.
-        let mut maintenance = self.maintenance.lock();
-        maintenance.manifest.settle()?;
+        Ok(self.make_checkpoint(path, HeldCheckpoint::copy_unlinked)?.files)
+    }
+
+    /// As [`Engine::checkpoint`], for a caller that only reads the files. Those that cannot be linked are not copied, so `path` may be no
+    /// complete store. The caller removes it.
+    ///
+    /// # Errors
+    /// As there.
+    pub fn hold_checkpoint(&self, path: &Path) -> Result<HeldCheckpoint> {
+        self.make_checkpoint(path, |_| Ok(()))
+    }
+
+    fn make_checkpoint(
+        &self,
+        path: &Path,
+        before_manifest: fn(&HeldCheckpoint) -> Result<()>,
+    ) -> Result<HeldCheckpoint> {
         let failed = |error| Error::io(&path.display().to_string(), &error);
         let directory = self.disk.make_directory(path).map_err(failed)?;
-        let made = self.fill(&*directory, path, maintenance.manifest.state());
+        let mut held = HeldCheckpoint {
+            directory: Arc::clone(&directory),
+            files: Vec::new(),
+            unlinked: Unlinked::new(),
+            segments: HeldSegments::default(),
+        };
+        let made = self.share(&mut held, path).and_then(|state| {
+            before_manifest(&held)?;
+            // Makes the names durable, too.
+            Log::create(&*directory)?;
+            Manifest::copy(&*directory, &state)?;
+            Ok(HeldCheckpoint { files: Self::add_own(&*directory, held.files)?, ..held })
+        });
         if made.is_err() {
             for name in directory.list().map_err(failed)? {
                 // Whatever stays, there is no store without its manifest.
@@ -47,24 +117,29 @@ impl Engine {
         made
     }
 
-    fn fill(&self, directory: &dyn Disk, path: &Path, state: &State) -> Result<Vec<CheckpointFile>> {
+    /// Links or holds the files of this moment, and returns the manifest's state for them.
+    fn share(&self, held: &mut HeldCheckpoint, path: &Path) -> Result<State> {
+        // Held to the end: no file is given up, and the manifest stays as it is.
+        let mut maintenance = self.maintenance.lock();
+        maintenance.manifest.settle()?;
+        let state = maintenance.manifest.state();
         let tables = state
             .tables
             .iter()
             .map(|table| (crate::table::writer::file_name(table.uid), table.len, table.crc));
         let runs = state.runs.iter().map(|run| (crate::run::file_name(run.uid), run.len, run.crc));
-        let mut files = Vec::new();
+        let HeldCheckpoint { directory, files, unlinked, segments } = held;
         for (name, bytes, crc) in tables.chain(runs) {
-            self.disk.link(&name, path).map_err(|error| Error::io(&name, &error))?;
+            let failed = |error| Error::io(&name, &error);
+            if !try_link(&*self.disk, &name, path).map_err(failed)? {
+                unlinked.insert(name.clone(), self.disk.open(&name).map_err(failed)?);
+            }
             // A store that was made anew counts from 1 again.
             let content = Some(format!("{crc:08x}-{name}"));
             files.push(CheckpointFile { name, bytes, content });
         }
-        let log = self.log.link(directory, path, &mut files)?;
-        // Makes the names durable, too.
-        Log::create(directory)?;
-        Manifest::copy(directory, &State { log: Some(log.encode().into()), ..state.clone() })?;
-        Self::add_own(directory, files)
+        let log = self.log.link(&**directory, path, files, unlinked, segments)?;
+        Ok(State { log: Some(log.encode().into()), ..state.clone() })
     }
 
     /// Adds what is not shared.

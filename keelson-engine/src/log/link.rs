@@ -1,25 +1,28 @@
 //! A second log that begins as this one is now, without copying it: full segments get a second name, the newest one is copied.
 //!
 //! INVARIANT Nobody writes to a file that has two names, but bytes that are there already (`mend`). So footers are written before,
-//! and the pool (`pool`) takes no such file.
+//! and the pool (`pool`) takes no such file. A segment that cannot be linked is held instead, which keeps it from the pool too.
 
 use super::checkpoint::LogCheckpoint;
 use super::format::{FRAME_HEADER, FrameHeader, SEAL_AT, Seal};
 use super::segment::{Segment, Segments};
 use super::{Log, prepare};
 use crate::disk::Disk;
+use crate::disk::sharing::{Unlinked, copy, try_link};
 use crate::engine::CheckpointFile;
 use crate::error::{Error, Result};
-use std::io::{self, IoSlice};
+use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
-/// Bytes copied at once.
-const COPY_BYTES: u64 = 256 << 10;
+/// Keeps the files of these segments from reuse. Unlike a [`super::SegmentPin`], it holds no later ones.
+#[derive(Debug, Default)]
+pub(crate) struct HeldSegments(Vec<Arc<Segment>>);
 
 impl Log {
     /// Gives `directory`, which is at `path`, the log as far as it is durable: its segments, and the checkpoint to open them with. Those
-    /// that are linked are added to `files`. The caller keeps segments from being released meanwhile, and makes the names durable.
+    /// that are full are added to `files`, and to `unlinked` and `held` if they cannot be linked.
+    /// The caller keeps segments from being released meanwhile, and makes the names durable.
     ///
     /// Costs a sync or two and a link for each full segment, and copies the newest one: end it before, with [`Log::end_segment`] and
     /// a record behind it.
@@ -31,6 +34,8 @@ impl Log {
         directory: &dyn Disk,
         path: &Path,
         files: &mut Vec<CheckpointFile>,
+        unlinked: &mut Unlinked,
+        held: &mut HeldSegments,
     ) -> Result<LogCheckpoint> {
         self.check_poison()?;
         // Held to the end: a footer in the copy would tell of a segment behind it.
@@ -39,14 +44,19 @@ impl Log {
         let uids: Vec<u32> = checkpoint.segments().collect();
         for (number, uid) in uids.iter().enumerate() {
             let segment = &segments[uid];
+            let (file, name) = segment.readable()?;
+            let failed = |error| Error::io(name, &error);
             if number + 1 < uids.len() {
-                let (_, name) = segment.readable()?;
-                let linked = self.disk.link(name, path).and_then(|()| used_bytes(segment));
-                let bytes = linked.map_err(|error| Error::io(name, &error))?;
+                if !try_link(&*self.disk, name, path).map_err(failed)? {
+                    unlinked
+                        .insert(name.to_owned(), Arc::clone(&segment.place().expect("it is readable").file));
+                    held.0.push(Arc::clone(segment));
+                }
+                let bytes = used_bytes(segment).map_err(failed)?;
                 let content = Some(format!("{:016x}-{uid:08}.seg", segment.incarnation()));
                 files.push(CheckpointFile { name: name.to_owned(), bytes, content });
             } else {
-                copy(segment, directory)?;
+                copy(file, segment.durable_end(), directory, name).map_err(failed)?;
             }
         }
         Ok(checkpoint)
@@ -80,21 +90,4 @@ fn used_bytes(segment: &Segment) -> io::Result<u64> {
         || place.file.len(),
         |footer| Ok(footer_at + FRAME_HEADER as u64 + u64::from(footer.len)),
     )
-}
-
-/// Copies a segment up to its durable end, and syncs the copy.
-fn copy(segment: &Segment, directory: &dyn Disk) -> Result<()> {
-    let (file, name) = segment.readable()?;
-    let copied = || {
-        let copy = directory.create(name)?;
-        let (mut at, end) = (0, segment.durable_end());
-        while at < end {
-            let mut bytes = vec![0; COPY_BYTES.min(end - at) as usize];
-            file.read_at(at, &mut bytes)?;
-            copy.write_at(at, &[IoSlice::new(&bytes)])?;
-            at += bytes.len() as u64;
-        }
-        copy.sync()
-    };
-    copied().map_err(|error| Error::io(name, &error))
 }

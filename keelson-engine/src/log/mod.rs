@@ -68,6 +68,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
 pub use checkpoint::LogCheckpoint;
+pub(crate) use link::HeldSegments;
 pub(crate) use recover::LogExtent;
 pub use reserve::RESERVE;
 pub use segment::{SegmentInfo, SegmentPin};

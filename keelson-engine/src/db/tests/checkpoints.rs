@@ -1,11 +1,12 @@
 //! Checkpoints: stores that share files, each of which goes its own way.
 
+use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
 use super::{open, open_on, settle, small};
 use crate::disk::cut::CutDisk;
-use crate::disk::{Disk, MemoryDisk};
+use crate::disk::{Disk, File, MemoryDisk, sharing};
 use crate::{Db, DbOptions, Error, Work};
 
 fn value(revision: i64) -> String {
@@ -144,4 +145,63 @@ fn on_real_files_a_checkpoint_is_links_and_opens_beside_the_store() {
     check(&db);
     assert!(matches!(db.checkpoint(path("store")), Err(Error::Io { .. })), "a store is there");
     assert_eq!(db.revision(), 700);
+}
+
+/// A disk without hard links.
+#[derive(Debug)]
+struct NoLinks(MemoryDisk);
+
+impl Disk for NoLinks {
+    fn create(&self, name: &str) -> io::Result<Arc<dyn File>> {
+        self.0.create(name)
+    }
+    fn open(&self, name: &str) -> io::Result<Arc<dyn File>> {
+        self.0.open(name)
+    }
+    fn rename(&self, from: &str, to: &str) -> io::Result<()> {
+        self.0.rename(from, to)
+    }
+    fn remove(&self, name: &str) -> io::Result<()> {
+        self.0.remove(name)
+    }
+    fn list(&self) -> io::Result<Vec<String>> {
+        self.0.list()
+    }
+    fn sync_dir(&self) -> io::Result<()> {
+        self.0.sync_dir()
+    }
+    fn free_bytes(&self) -> io::Result<u64> {
+        self.0.free_bytes()
+    }
+    fn make_directory(&self, path: &Path) -> io::Result<Arc<dyn Disk>> {
+        self.0.make_directory(path)
+    }
+}
+
+#[test]
+fn without_hard_links_no_file_is_lost_to_reclamation_or_reuse() {
+    let disk = MemoryDisk::new();
+    let db = open_on(Arc::new(NoLinks(disk.clone())));
+    write(&db, 300);
+    db.checkpoint("/copied").unwrap();
+    let held = db.sequencer().engine.hold_checkpoint(Path::new("/held")).unwrap();
+    let written = disk.directory(Path::new("/held")).unwrap().list().unwrap();
+    assert!(
+        held.files().iter().all(|file| written.contains(&file.name) == file.content.is_none()),
+        "{written:?}"
+    );
+    let released = db.stats().segments_released;
+    churn(&db);
+    assert!(db.stats().segments_released > released + 5);
+    let read = MemoryDisk::new();
+    for file in held.files() {
+        sharing::copy(&*held.open(&file.name).unwrap(), file.bytes, &read, &file.name).unwrap();
+    }
+    for disk in [read, disk.directory(Path::new("/copied")).unwrap()] {
+        let copy = open(&disk);
+        assert_eq!(copy.revision(), 300);
+        check(&copy);
+        churn(&copy);
+        check(&copy);
+    }
 }

@@ -1,0 +1,45 @@
+//! Gives another directory files that no longer change: by hard link, or, on a file system without them, by keeping them open.
+
+use std::collections::BTreeMap;
+use std::io::{self, ErrorKind, IoSlice};
+use std::path::Path;
+use std::sync::Arc;
+
+use super::{Disk, File};
+
+/// Bytes copied at once.
+const COPY_BYTES: u64 = 256 << 10;
+
+/// Files that could not be linked, by name. An open file stays readable after its removal.
+pub(crate) type Unlinked = BTreeMap<String, Arc<dyn File>>;
+
+/// As [`Disk::link`]; returns `false` if the file system does not support that.
+pub(crate) fn try_link(disk: &dyn Disk, name: &str, path: &Path) -> io::Result<bool> {
+    match disk.link(name, path) {
+        Ok(()) => Ok(true),
+        Err(error)
+            if matches!(
+                error.kind(),
+                ErrorKind::AlreadyExists | ErrorKind::NotFound | ErrorKind::StorageFull
+            ) =>
+        {
+            Err(error)
+        }
+        // Drivers report it as EPERM, EOPNOTSUPP, ENOSYS, EMLINK, EXDEV, EINVAL or EIO. A failing disk fails the read that follows.
+        Err(error) => {
+            ::log::debug!("cannot link {name}, keeping it open instead: {error}");
+            Ok(false)
+        }
+    }
+}
+
+/// Copies the first `len` bytes of `file` into `directory`, and syncs the copy.
+pub(crate) fn copy(file: &dyn File, len: u64, directory: &dyn Disk, name: &str) -> io::Result<()> {
+    let copy = directory.create(name)?;
+    for at in (0..len).step_by(COPY_BYTES as usize) {
+        let mut bytes = vec![0; COPY_BYTES.min(len - at) as usize];
+        file.read_at(at, &mut bytes)?;
+        copy.write_at(at, &[IoSlice::new(&bytes)])?;
+    }
+    copy.sync()
+}
