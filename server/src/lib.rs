@@ -1,7 +1,8 @@
 //! The `keelson` program: etcd's API on Keelson's store.
 //!
 //! READING ORDER
-//! 1. [`config`]: flags, environment and file; [`logging`]: log lines; `clock`: wall time; [`flag`]: signals shutdown to many tasks.
+//! 1. [`config`]: flags, environment and file; [`logging`]: log lines; `clock`: wall time; [`flag`]: signals shutdown to many tasks;
+//!    [`redact`]: masks credentials in output.
 //! 2. [`pb`]: the protobuf messages and service traits. [`error`]: the one table of status codes and texts; `limits`: limits on requests
 //!    that etcd does not have.
 //! 3. [`tls`]: certificates; [`auth`]: authentication by password, token or certificate.
@@ -42,6 +43,7 @@ mod limits;
 pub mod logging;
 pub mod pb;
 mod peers;
+pub mod redact;
 mod runtime;
 pub mod serve;
 mod serve_error;

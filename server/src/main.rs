@@ -41,7 +41,7 @@ fn main() -> ExitCode {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             tracing::error!(%error, "exiting after a fatal error");
-            eprintln!("keelson: {error}");
+            commands::output::report(&format!("keelson: {error}"));
             ExitCode::FAILURE
         }
     }
@@ -54,6 +54,6 @@ fn release_memory() {
 }
 
 fn refuse(error: &config::ConfigError) -> ExitCode {
-    eprintln!("{error}");
+    commands::output::report(&error.to_string());
     ExitCode::from(error.exit_code())
 }

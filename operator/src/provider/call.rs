@@ -87,6 +87,8 @@ fn builder(proxy: Option<Proxy>) -> ClientBuilder {
 /// Checks a configured URL. Without a scheme it is `http`.
 pub(super) fn url(text: &str) -> Result<String, String> {
     let url = if text.contains("://") { text.to_owned() } else { format!("http://{text}") };
+    // What precedes an @ may be a password.
+    let text = text.rsplit_once('@').map_or(text, |(_, host)| host);
     match url.parse::<Uri>() {
         Ok(uri) if matches!(uri.scheme_str(), Some("http" | "https")) => Ok(url),
         Ok(_) => Err(format!("{text}: expected an http or https URL")),

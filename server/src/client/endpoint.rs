@@ -44,6 +44,7 @@ impl Endpoint {
     /// [`ClientError::Options`] if it is no endpoint.
     pub(super) fn parse(text: &str, has_tls: bool) -> Result<Endpoint, ClientError> {
         Endpoint::parse_trimmed(text.trim(), has_tls).ok_or_else(|| {
+            let text = crate::redact::address(text);
             ClientError::Options(format!(
                 "invalid endpoint {text:?}: use HOST:PORT, http://HOST:PORT, https://HOST:PORT or \
                  unix://PATH"

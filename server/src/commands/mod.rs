@@ -95,7 +95,7 @@ pub(crate) fn run(args: &[OsString]) -> Option<ExitCode> {
         Ok(Some(command)) => command,
         Ok(None) => return Some(output::finish(&format!("{USAGE}\n"), ExitCode::SUCCESS)),
         Err(text) => {
-            eprintln!("{text}\n{USAGE}");
+            output::report(&format!("{text}\n{USAGE}"));
             return Some(ExitCode::from(2));
         }
     };
@@ -112,7 +112,7 @@ pub(crate) fn run(args: &[OsString]) -> Option<ExitCode> {
     Some(match found {
         Ok((text, whole)) => output::finish(&text, if whole { ExitCode::SUCCESS } else { ExitCode::FAILURE }),
         Err(error) => {
-            eprintln!("keelson: {error}");
+            output::report(&format!("keelson: {error}"));
             ExitCode::FAILURE
         }
     })
@@ -134,7 +134,8 @@ fn end(result: Result<String, Failure>) -> ExitCode {
     match result {
         Ok(text) => output::finish(&text, ExitCode::SUCCESS),
         Err(Failure { text, code: 0 }) => {
-            output::finish(&format!("{}\n", text.trim_end()), ExitCode::SUCCESS)
+            // Help shows the values of variables.
+            output::finish(&format!("{}\n", server::redact::credentials(text.trim_end())), ExitCode::SUCCESS)
         }
         Err(Failure { text, code }) => {
             output::report(text.trim_end());

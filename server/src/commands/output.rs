@@ -23,8 +23,8 @@ pub(super) fn print(text: &str) -> io::Result<()> {
     }
 }
 
-/// Writes a line to stderr.
-pub(super) fn report(line: &str) {
+/// Writes a line to stderr, without credentials.
+pub(crate) fn report(line: &str) {
     // There is nowhere left to report a failure.
-    let _ = writeln!(io::stderr(), "{line}");
+    let _ = writeln!(io::stderr(), "{}", server::redact::credentials(line));
 }

@@ -12,6 +12,7 @@ use tracing_subscriber::fmt::format::Writer;
 use tracing_subscriber::fmt::time::FormatTime;
 
 use super::Format;
+use crate::redact;
 
 /// The text of `event`, with the newline.
 pub(super) fn line(format: Format, clock: &impl FormatTime, event: &Event<'_>) -> String {
@@ -121,11 +122,11 @@ impl Fields {
 
 impl Visit for Fields {
     fn record_debug(&mut self, field: &Field, value: &dyn fmt::Debug) {
-        self.push(field, format!("{value:?}").into());
+        self.push(field, redact::credentials(&format!("{value:?}")).into());
     }
 
     fn record_str(&mut self, field: &Field, value: &str) {
-        self.push(field, value.into());
+        self.push(field, redact::credentials(value).into());
     }
 
     fn record_bool(&mut self, field: &Field, value: bool) {
@@ -147,6 +148,6 @@ impl Visit for Fields {
     }
 
     fn record_error(&mut self, field: &Field, value: &(dyn std::error::Error + 'static)) {
-        self.push(field, value.to_string().into());
+        self.record_str(field, &value.to_string());
     }
 }

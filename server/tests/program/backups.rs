@@ -165,3 +165,40 @@ fn check_reads_every_backup_in_a_directory() {
     expect(run(&["check", path], &[]), Err(&format!("corrupt: {older}")));
     expect(run(&["check", path, "--json"], &[]), Err("\"whole\": false"));
 }
+
+#[test]
+fn errors_show_no_credentials() {
+    let reject = async |Path(bucket): Path<String>, headers: HeaderMap| {
+        let token = headers["x-amz-security-token"].to_str().unwrap();
+        let body = if bucket.starts_with("xml") {
+            format!(
+                "<Error><Code>Expired</Code><Message>bad {token}</Message><Token-0>{token}</Token-0></Error>"
+            )
+        } else {
+            format!("Expired: {}", token.replace('/', "%2F"))
+        };
+        (StatusCode::FORBIDDEN, body)
+    };
+    let endpoint =
+        format!("http://id:HIDDEN@127.0.0.1:{}", mock(Router::new().route("/{*bucket}", any(reject))));
+    let variables = [
+        ("AWS_ENDPOINT_URL", &*endpoint),
+        ("AWS_METADATA_ENDPOINT", &*endpoint),
+        ("AWS_ACCESS_KEY_ID", "id"),
+        ("AWS_SECRET_ACCESS_KEY", "HIDDEN-KEY"),
+        ("AWS_SESSION_TOKEN", "a/HIDDEN-TOKEN"),
+        ("ETCDCTL_ENDPOINTS", &*endpoint),
+    ];
+    for (args, want) in [
+        ("backup --to s3://xml/x", "Expired: bad ***"),
+        ("check s3://text/x", "Expired: ***"),
+        ("backup --to id:HIDDEN@127.0.0.1/x", "remote location"),
+        ("backup --help", "ETCDCTL_ENDPOINTS"),
+        ("versions", "invalid endpoint"),
+        ("versions --endpoints id:HIDDEN@127.0.0.1:1", "invalid endpoint"),
+        (&format!("--listen-client-urls {endpoint}/path"), "listen-client-urls"),
+    ] {
+        let (_, text) = run(&args.split(' ').collect::<Vec<_>>(), &variables);
+        assert!(text.contains(want) && !text.contains("HIDDEN"), "{args}: {text}");
+    }
+}

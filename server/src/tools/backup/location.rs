@@ -63,7 +63,8 @@ impl Location<'_> {
             return match path.to_str().and_then(mistake).filter(|_| !path.exists()) {
                 None => Ok(Location::Directory(path)),
                 Some(reason) => Err(BackupError::Folder(format!(
-                    "{path:?} {reason}: use s3://BUCKET/PREFIX or a directory (begin with ./ if this is its name)"
+                    "{:?} {reason}: use s3://BUCKET/PREFIX or a directory (begin with ./ if this is its name)",
+                    crate::redact::address(&path.to_string_lossy())
                 ))),
             };
         };

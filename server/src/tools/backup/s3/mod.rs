@@ -1,7 +1,7 @@
 //! Backups in S3-compatible storage, through `object_store`: one object for each file, all directly below one prefix.
 //!
 //! * `variables`, `credentials`, `settings`: the configuration. `transport`: timeouts. `client`: requests from synchronous code.
-//! * `lock`: one writer at a time. `object`: reading and writing one object.
+//! * `lock`: one writer at a time. `object`: reading and writing one object. `secrets`: errors without credentials.
 //!
 //! It needs put, multipart upload, get, list and delete, and a list that shows every finished put. It uses no conditional request.
 
@@ -9,6 +9,7 @@ mod client;
 mod credentials;
 mod lock;
 mod object;
+mod secrets;
 mod settings;
 #[cfg(test)]
 mod tests;

@@ -8,6 +8,7 @@ use object_store::client::HttpConnector;
 use object_store::{Certificate, ClientOptions, RetryConfig};
 
 use super::credentials;
+use super::secrets::Secrets;
 use super::transport::Transport;
 use super::variables::{Variables, is_true, url, with_profile};
 
@@ -37,13 +38,14 @@ pub(super) fn configure(
     connector: impl HttpConnector,
 ) -> io::Result<AmazonS3Builder> {
     let mut variables = with_profile(variables)?;
+    let secrets = Secrets::extract(&mut variables);
     set_partition(bucket, &mut variables);
     let timeout = timeout(&variables)?;
     let options = client_options(&variables)?.with_timeout(timeout);
     let container_token = credentials::select(&mut variables)?;
     let mut builder = AmazonS3Builder::new()
         .with_client_options(options)
-        .with_http_connector(Transport { inner: connector, timeout, container_token })
+        .with_http_connector(Transport { inner: connector, timeout, container_token, secrets })
         // The window includes the attempts themselves.
         .with_retry(RetryConfig {
             max_retries: RETRIES,

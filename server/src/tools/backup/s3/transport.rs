@@ -13,6 +13,7 @@ use object_store::client::{
 };
 
 use super::object::PART_BYTES;
+use super::secrets::Secrets;
 
 /// Wraps a connector, and each client that it makes.
 #[derive(Debug)]
@@ -22,12 +23,19 @@ pub(super) struct Transport<T> {
     pub(super) timeout: Duration,
     /// Replaces an empty `Authorization` header: see `credentials`.
     pub(super) container_token: Option<HeaderValue>,
+    /// Removed from error responses.
+    pub(super) secrets: Secrets,
 }
 
 impl<C: HttpConnector> HttpConnector for Transport<C> {
     fn connect(&self, options: &ClientOptions) -> object_store::Result<HttpClient> {
         let (inner, container_token) = (self.inner.connect(options)?, self.container_token.clone());
-        Ok(HttpClient::new(Transport { inner, timeout: self.timeout, container_token }))
+        Ok(HttpClient::new(Transport {
+            inner,
+            timeout: self.timeout,
+            container_token,
+            secrets: self.secrets.clone(),
+        }))
     }
 }
 
@@ -53,13 +61,20 @@ impl HttpService for Transport<HttpClient> {
 impl Transport<HttpClient> {
     async fn attempt(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
         let is_download = request.method() == Method::GET && request.uri().query().is_none();
+        let secrets = self.secrets.with_request(&request);
         let response = self.inner.execute(request).await?;
         // The library resumes a download whose body stalls, but no other response.
-        if is_download {
+        if is_download && response.status().is_success() {
             return Ok(response);
         }
         let (head, body) = response.into_parts();
-        Ok(HttpResponse::from_parts(head, body.bytes().await?.into()))
+        let body = body.bytes().await?;
+        let text = String::from_utf8_lossy(&body);
+        // The completion of an upload reports its failure with status 200.
+        if !head.status.is_success() || text.contains("<Error>") {
+            return Ok(HttpResponse::from_parts(head, secrets.summary(&text).into()));
+        }
+        Ok(HttpResponse::from_parts(head, body.into()))
     }
 
     fn timeout_of(&self, request: &HttpRequest) -> Duration {
