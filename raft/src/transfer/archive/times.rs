@@ -108,9 +108,10 @@ impl Timeline {
         for back in (1..len).filter(|at| jump(*at) < -SKEW_MS) {
             let back_ms = -jump(back);
             let matches = |at: &usize| jump(*at) >= back_ms - back_ms / 10;
-            // Without a matching jump, the clock drifted, or was ahead before the log begins.
+            // Without a matching jump, the clock drifted, or was ahead before the log begins. The copy gives no limit for that.
+            let unmatched_ms = if back + 1 == len { signed(u64::MAX) } else { back_ms };
             let (start, ahead_ms) =
-                (1..back).rfind(matches).map_or((0, back_ms), |at| (at, jump(at).max(back_ms)));
+                (1..back).rfind(matches).map_or((0, unmatched_ms), |at| (at, jump(at).max(back_ms)));
             // Several steps back add up.
             let ahead_ms = ahead_ms.max(offset(start) - offset(back));
             let recorded = (back..len).rfind(|at| points[*at].wall_ms <= time_ms);
