@@ -67,6 +67,9 @@ backup:
     url: ""
     # A Secret with AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY, AWS_REGION and so on.
     secretName: ""
+  encryption:
+    # Public keys from age-keygen (age1...). With any, backups are encrypted, and need a directory or prefix without plain ones.
+    recipients: []
   # A Secret with the client certificate (tls.crt, tls.key, ca.crt). Without it: tls.clientSecretName.
   tlsSecretName: ""
   serviceAccountName: ""

@@ -52,6 +52,7 @@ refuse "updateStrategy" keelson --set allowInsecure=true,updateStrategy=Recreate
 refuse "recoverFrom" keelson --set allowInsecure=true,recoverFrom=x-keelson-3
 refuse "app.kubernetes.io/name" keelson --set allowInsecure=true --set-json 'podLabels={"app.kubernetes.io/name": "x"}'
 refuse "backup.s3.url" keelson --set allowInsecure=true,backup.enabled=true,backup.s3.secretName=x
+refuse "recipients" keelson --set 'allowInsecure=true,backup.enabled=true,backup.encryption.recipients[0]='
 refuse "maxUnavailabel" keelson-operator --set maxUnavailabel=1
 refuse "providers" keelson-operator --set providers.x.gcp.zone=a
 # Preemptible policies take the provider that fits their cloud. Without one they drain as late as they can.

@@ -9,6 +9,7 @@
 //! [`WANTED_SET`]. Any other is refused, and finds in the refusal's metadata [`SETS`] which sets a backup needs.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -30,6 +31,8 @@ pub(crate) const FOLDER: &str = "checkpoint";
 pub(crate) const WANTED_SET: &str = "keelson-replica-set";
 /// Metadata of a refusal: [`NeededSets`] as JSON.
 pub(crate) const SETS: &str = "keelson-replica-sets";
+/// Metadata of a response: the member also serves a part of a file, requested as `NAME/OFFSET/LENGTH`.
+pub(crate) const SERVES_RANGES: &str = "keelson-checkpoint-ranges";
 /// Bytes of a part.
 const PART_BYTES: u64 = 256 * 1024;
 /// Parts that wait for the client.
@@ -180,18 +183,17 @@ async fn serve(job: &mut Job, folder: &Path) -> Result<(), Status> {
     }
     loop {
         let Some(pb::CheckpointRequest { file: wanted }) = job.asked().await? else { return Ok(()) };
-        let file = files.iter().find(|file| file.name == wanted);
-        let file =
-            file.ok_or_else(|| Status::not_found(format!("keelson: checkpoint has no file {wanted:?}")))?;
+        let (file, range) = find(files, &wanted)
+            .ok_or_else(|| Status::not_found(format!("keelson: checkpoint has no file {wanted:?}")))?;
         let source = checkpoint.open(&file.name).map_err(|error| failed(&error))?;
-        let (mut at, mut crc) = (0, crc32fast::Hasher::new());
+        let (mut at, mut crc) = (range.start, crc32fast::Hasher::new());
         loop {
-            let len = PART_BYTES.min(file.bytes - at);
+            let len = PART_BYTES.min(range.end - at);
             let mut data = vec![0; usize::try_from(len).expect("a part")];
             source.read_at(at, &mut data).map_err(|error| failed(&error))?;
             at += len;
             crc.update(&data);
-            let ends = at == file.bytes;
+            let ends = at == range.end;
             let crc = if ends { crc.clone().finalize() } else { 0 };
             let part = pb::CheckpointResponse { data: data.into(), ends, crc, ..Default::default() };
             if !is_taken(&job.answers, Ok(part)).await {
@@ -202,4 +204,16 @@ async fn serve(job: &mut Job, folder: &Path) -> Result<(), Status> {
             }
         }
     }
+}
+
+/// The file that a request names, and the bytes of it; see [`SERVES_RANGES`].
+fn find<'a>(files: &'a [CheckpointFile], wanted: &str) -> Option<(&'a CheckpointFile, Range<u64>)> {
+    let named = |name: &str| files.iter().find(|file| file.name == name);
+    let Some((name, range)) = wanted.split_once('/') else {
+        return named(wanted).map(|file| (file, 0..file.bytes));
+    };
+    let (offset, len) = range.split_once('/')?;
+    let start: u64 = offset.parse().ok()?;
+    let end = start.checked_add(len.parse().ok()?)?;
+    named(name).filter(|file| end <= file.bytes).map(|file| (file, start..end))
 }

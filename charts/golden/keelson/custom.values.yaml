@@ -26,6 +26,7 @@ backup:
   enabled: true
   keep: 1000000
   s3: {url: "s3://backups/keelson/main", secretName: keelson-s3}
+  encryption: {recipients: [age1n3pjyrhkx3u5urykwc8s49vz5ajfutfmm4ft2jyw4uqjlf547d9s5f9mjc]}
   tlsSecretName: keelson-backup
   serviceAccountName: keelson-backup
   args: [--rate=50MiB]

@@ -256,6 +256,7 @@ spec:
             - --endpoints=https://keelson-0.keelson-peers.ops.svc:2379,https://keelson-1.keelson-peers.ops.svc:2379,https://keelson-2.keelson-peers.ops.svc:2379,https://keelson-3.keelson-peers.ops.svc:2379,https://keelson-4.keelson-peers.ops.svc:2379
             - "--to=s3://backups/keelson/main"
             - --keep=1000000
+            - "--recipient=age1n3pjyrhkx3u5urykwc8s49vz5ajfutfmm4ft2jyw4uqjlf547d9s5f9mjc"
             - --cacert=/etc/keelson/client/ca.crt
             - --cert=/etc/keelson/client/tls.crt
             - --key=/etc/keelson/client/tls.key

@@ -43,6 +43,9 @@ spec:
             - --endpoints={{ join "," $endpoints }}
             - {{ printf "--to=%s" ($backup.s3.url | default (printf "/backups/%s" $backup.volume.directory)) | quote }}
             - --keep={{ int $backup.keep }}
+            {{- range ($backup.encryption).recipients }}
+            - {{ printf "--recipient=%s" . | quote }}
+            {{- end }}
             {{- if .Values.tls.clientSecretName }}
             - --cacert=/etc/keelson/client/ca.crt
             - --cert=/etc/keelson/client/tls.crt

@@ -8,7 +8,7 @@ use tonic::{Code, Request, Response, Status, Streaming};
 
 use super::Context;
 use super::call::{Call, Endings};
-use crate::checkpoints::WANTED_SET;
+use crate::checkpoints::{SERVES_RANGES, WANTED_SET};
 use crate::http::metrics::grpc::Method;
 use crate::pb::keelsonpb as pb;
 
@@ -38,7 +38,9 @@ impl BackupsApi {
             Ok(answers) => {
                 let sending =
                     Sending { endings: self.0.endings(call.needs_leader).for_copy(), call, answers };
-                Ok(Response::new(stream::unfold(Some(sending), Sending::send).boxed()))
+                let mut response = Response::new(stream::unfold(Some(sending), Sending::send).boxed());
+                response.metadata_mut().insert(SERVES_RANGES, 1.into());
+                Ok(response)
             }
             Err(refusal) => call.answer(Err(refusal)),
         }

@@ -6,10 +6,11 @@ use std::path::{Path, PathBuf};
 
 use clap::Parser;
 use serde_json::json;
-use server::backup::{self, Backup, BackupError, Catalogue, Saved};
+use server::backup::{self, Backup, BackupError, Catalogue, Recipients, SaveOptions, Saved};
 use server::client::Client;
 
 use super::flags::{StoreFlags, parse};
+use super::identity::IdentityFlags;
 use super::progress::{Progress, Unit};
 use super::{Failure, bytes};
 
@@ -20,6 +21,7 @@ revision between the last compaction and the backup. An interrupted backup needs
 
   keelson backup --endpoints http://10.0.0.1:2379 --to /backups/main --keep 48
   keelson backup --endpoints http://10.0.0.1:2379 --to s3://backups/main --keep 48
+  keelson backup --endpoints http://10.0.0.1:2379 --to s3://backups/encrypted --recipients-file public-keys.txt
 
 Of a cluster with several replica sets, one member of each set is copied: from --endpoints, or else by its advertised client URL.
 
@@ -38,12 +40,23 @@ struct Flags {
     /// Keep only the newest N backups
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
     keep: Option<u32>,
+    /// Encrypt to this age public key (age1...); repeatable
+    #[arg(long, value_name = "KEY", conflicts_with_all = ["list", "check"])]
+    recipient: Vec<String>,
+    /// Encrypt to the age public keys in this file, one per line; repeatable
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["list", "check"])]
+    recipients_file: Vec<PathBuf>,
+    /// Store only retained data, without remains of compacted values. Not incremental; needs space in TMPDIR
+    #[arg(long, conflicts_with_all = ["list", "check"])]
+    clean: bool,
     /// List existing backups instead of creating one
     #[arg(long, conflicts_with_all = ["rate", "keep"])]
     list: bool,
     /// Verify all files of the newest backup instead of creating one
     #[arg(long, conflicts_with_all = ["rate", "keep", "list"])]
     check: bool,
+    #[command(flatten)]
+    identity: IdentityFlags,
     #[command(flatten)]
     store: StoreFlags,
 }
@@ -53,16 +66,23 @@ pub(super) fn run(words: &[OsString]) -> Result<String, Failure> {
     let flags: Flags = parse(words)?;
     let failed = |error: backup::BackupError| Failure::failed(&error);
     if flags.list || flags.check {
-        let catalogue = Catalogue::open_read_only(&flags.to).map_err(failed)?;
+        let catalogue = flags.identity.open(&flags.to)?;
         warn(&catalogue);
         return if flags.list { Ok(list(&catalogue)) } else { check(&catalogue) };
     }
+    flags.identity.reject("is for --check; to encrypt, pass --recipient or --recipients-file")?;
+    let mut how = SaveOptions::default();
+    (how.rate, how.is_clean) = (flags.rate, flags.clean);
+    if !flags.recipient.is_empty() || !flags.recipients_file.is_empty() {
+        how.recipients = Some(Recipients::load(&flags.recipient, &flags.recipients_file).map_err(failed)?);
+    }
     let mut catalogue = Catalogue::open(&flags.to).map_err(failed)?;
+    // Before --keep removes anything.
+    catalogue.check_kind(how.recipients.is_some()).map_err(failed)?;
     warn(&catalogue);
     let mut progress = Progress::new();
     let mut told = |at: backup::Progress| progress.tell("copying", at.copied, Unit::Bytes(at.new));
     let mut gone = 0;
-    let rate = flags.rate;
     let saved = super::block_on(async {
         let mut options = flags.store.store();
         let mut client = Client::connect(&options).await?;
@@ -71,7 +91,7 @@ pub(super) fn run(words: &[OsString]) -> Result<String, Failure> {
             gone = catalogue.thin(keep as usize).map_err(failed)?;
         }
         let saved = loop {
-            match backup::save_cluster(&client, &options, &mut catalogue, rate, &mut told).await {
+            match backup::save_cluster_with(&client, &options, &mut catalogue, &how, &mut told).await {
                 // A member that lags rejects the request, and another may not.
                 Err(BackupError::Store(error)) if error.is_transient() => {
                     let reason = format!("backup from {} failed: {error}", client.endpoint());
@@ -177,7 +197,13 @@ fn line(backup: &Backup) -> String {
     let Backup { oldest, revision, .. } = backup;
     let sets: Vec<String> = backup.sets().iter().map(ToString::to_string).collect();
     let sets = if sets.is_empty() { String::new() } else { format!("replica sets {}, ", sets.join(" ")) };
-    format!("{}  revisions {oldest} to {revision}, {sets}{}", backup.time(), bytes(backup.bytes()))
+    let clean = if backup.is_clean() { "clean, " } else { "" };
+    let encrypted = if backup.is_encrypted() { "encrypted, " } else { "" };
+    format!(
+        "{}  revisions {oldest} to {revision}, {sets}{clean}{encrypted}{}",
+        backup.time(),
+        bytes(backup.bytes())
+    )
 }
 
 fn check(catalogue: &Catalogue) -> Result<String, Failure> {

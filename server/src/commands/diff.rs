@@ -1,8 +1,9 @@
-//! `keelson diff --rev A..B`: what changed in a store that serves.
+//! `keelson diff --rev A..B`: what changed in a store that serves, or in its backups.
 
 use std::ffi::OsString;
 use std::fmt::Write as _;
 use std::io::{BufWriter, Write as _};
+use std::path::PathBuf;
 
 use clap::Parser;
 use serde_json::json;
@@ -12,20 +13,26 @@ use server::pb::mvccpb::KeyValue;
 
 use super::Failure;
 use super::flags::{StoreFlags, parse};
+use super::identity::IdentityFlags;
 
-/// List the keys that differ between two revisions of a running cluster: + created, ~ changed, - deleted
+/// List the keys that differ between two revisions of a running cluster or its backups: + created, ~ changed, - deleted
 #[derive(Debug, Parser)]
 #[command(name = "keelson diff", bin_name = "keelson diff")]
 struct Flags {
     /// Revisions to compare; B defaults to the current revision
     #[arg(long, value_name = "A..B", value_parser = revisions)]
     rev: (i64, i64),
+    /// Read the backups in this directory or s3://BUCKET/PREFIX instead of a cluster; B defaults to the newest backup
+    #[arg(long, value_name = "DIR")]
+    from: Option<PathBuf>,
     /// Compare only keys with this prefix
     #[arg(long, default_value = "")]
     prefix: String,
     /// Print one JSON object per line
     #[arg(long)]
     json: bool,
+    #[command(flatten)]
+    identity: IdentityFlags,
     #[command(flatten)]
     store: StoreFlags,
 }
@@ -52,11 +59,7 @@ pub(super) fn run(words: &[OsString]) -> Result<String, Failure> {
 
 /// Prints each change as it comes.
 async fn compare(flags: &Flags) -> Result<Counts, Failure> {
-    let client = Client::connect(&flags.store.store()).await?;
-    let (from, mut to) = flags.rev;
-    if to == 0 {
-        to = client.revision().await?;
-    }
+    let ((from, to), prefix) = (flags.rev, flags.prefix.as_bytes());
     let mut out = BufWriter::new(std::io::stdout().lock());
     let mut written = Ok(());
     let mut each = |change: &Change| {
@@ -65,7 +68,16 @@ async fn compare(flags: &Flags) -> Result<Counts, Failure> {
             written = writeln!(out, "{line}");
         }
     };
-    let counts = diff(&client, flags.prefix.as_bytes(), (from, to), &mut each).await?;
+    let counts = if let Some(location) = &flags.from {
+        let (catalogue, failed) = (flags.identity.open(location)?, |error| Failure::failed(&error));
+        let to = if to == 0 { catalogue.newest().map_err(failed)?.revision } else { to };
+        catalogue.diff(prefix, (from, to), &mut each).map_err(failed)?
+    } else {
+        flags.identity.reject("needs --from")?;
+        let client = Client::connect(&flags.store.store()).await?;
+        let to = if to == 0 { client.revision().await? } else { to };
+        diff(&client, prefix, (from, to), &mut each).await?
+    };
     written.and_then(|()| out.flush()).map_err(|error| Failure::failed(&error))?;
     Ok(counts)
 }

@@ -19,6 +19,7 @@ mod flags;
 mod format1;
 mod groups;
 mod history;
+mod identity;
 mod import;
 mod inspect;
 mod migrate;

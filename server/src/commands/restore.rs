@@ -12,6 +12,7 @@ use server::serve::Settings;
 
 use super::bump::BumpFlags;
 use super::flags::{StoreFlags, parse_own};
+use super::identity::IdentityFlags;
 use super::progress::{Progress, Unit};
 use super::{Failure, diff};
 
@@ -64,6 +65,8 @@ struct Flags {
     #[arg(long, requires = "prefix")]
     include_expired: bool,
     #[command(flatten)]
+    identity: IdentityFlags,
+    #[command(flatten)]
     store: StoreFlags,
 }
 
@@ -76,7 +79,7 @@ pub(super) fn run(words: &[OsString]) -> Result<String, Failure> {
             None => put_back(&flags, prefix),
         };
     }
-    let Flags { from, at, bump, .. } = flags;
+    let Flags { from, at, bump, identity, .. } = flags;
     let bump = bump.amount()?;
     let config = match config::load_offline(others.into_iter(), std::env::vars_os())? {
         Invocation::Serve(config) => config,
@@ -85,7 +88,8 @@ pub(super) fn run(words: &[OsString]) -> Result<String, Failure> {
     let settings = Settings::from_config(&config).map_err(|error| Failure::failed(&error))?;
     let mut progress = Progress::new();
     let mut told = |changes: u64| progress.tell("writing changes", changes, Unit::Count(0));
-    let restored = backup::restore_bumped(&from, at.unwrap_or_default(), bump, &settings, &mut told);
+    let restored =
+        backup::restore_from(&identity.open(&from)?, at.unwrap_or_default(), bump, &settings, &mut told);
     drop(progress);
     let Restored { revision, changes, from } = restored.map_err(|error| Failure::failed(&error))?;
     let directory = settings.data_dir.display();
@@ -109,9 +113,9 @@ fn put_back(flags: &Flags, prefix: &str) -> Result<String, Failure> {
     };
     let (back, expired) = super::block_on(async {
         let client = Client::connect(&flags.store.store()).await?;
+        let catalogue = flags.identity.open(&flags.from)?;
         let back =
-            backup::put_back_with(&client, &flags.from, prefix.as_bytes(), how, expired_keys, &mut each)
-                .await;
+            backup::put_back_from(&client, &catalogue, prefix.as_bytes(), how, expired_keys, &mut each).await;
         back.map_err(|error| Failure::failed(&error))
     })??;
     let Back { revision, counts: Counts { created, changed, deleted }, left } = back;

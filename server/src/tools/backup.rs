@@ -6,29 +6,39 @@
 //!
 //! * `location`: a directory or a URL; `storage`: its files; `s3`: the same in a bucket.
 //! * `catalogue`: the folder and what is in it; `entry`: one backup there; `names`: which file names are valid there.
-//! * `save`: one more backup; `source`: a member's checkpoint; `sets`: one of each replica set.
-//! * `restore`: a data directory from one; `put_back`: some keys of a store that serves.
+//! * `save`: one more backup; `source`: a member's checkpoint; `sets`: one of each replica set; `meter`: progress and rate.
+//! * `keys`, `encryption`: age; `remote`: validation on the member; `clean`: only retained data; `staging`: temporary files.
+//! * `restore`: a data directory from one; `put_back`: some keys of a store that serves; `compare`: two revisions.
 
 mod catalogue;
+mod clean;
+mod compare;
+mod encryption;
 mod entry;
+mod keys;
 mod location;
+mod meter;
 mod names;
 mod put_back;
+mod remote;
 mod restore;
 mod s3;
 mod save;
 mod sets;
 mod source;
+mod staging;
 mod storage;
 
 use crate::client::ClientError;
 use crate::serve_error::ServeError;
 pub use catalogue::Catalogue;
 pub use entry::Backup;
+pub use keys::{Identities, Recipients};
 pub use location::holds_backups;
-pub use put_back::{Back, ExpiredKeys, PutBack, put_back, put_back_with};
-pub use restore::{At, Restored, restore, restore_bumped};
-pub use save::{Progress, Saved, save, save_cluster};
+pub use meter::Progress;
+pub use put_back::{Back, ExpiredKeys, PutBack, put_back, put_back_from, put_back_with};
+pub use restore::{At, Restored, restore, restore_bumped, restore_from};
+pub use save::{SaveOptions, Saved, save, save_cluster, save_cluster_with};
 
 /// Why there is no backup, or nothing is made from one.
 #[derive(Debug, thiserror::Error)]
@@ -36,7 +46,7 @@ pub enum BackupError {
     /// The store that is to be saved.
     #[error(transparent)]
     Store(#[from] ClientError),
-    /// The folder cannot be used, or written.
+    /// The folder cannot be used or written, or the keys for it are wrong.
     #[error("{0}")]
     Folder(String),
     /// A file is not as it was written.

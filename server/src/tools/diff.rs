@@ -3,6 +3,7 @@
 //! Both revisions are read side by side in the order of keys, a page at a time and without values. So it takes no more memory for
 //! a store of any size, and as long as listing its keys twice.
 
+use std::cmp::Ordering;
 use std::collections::VecDeque;
 
 use bytes::Bytes;
@@ -60,23 +61,33 @@ pub async fn diff(
     let mut counts = Counts::default();
     loop {
         tokio::try_join!(before.fill(), after.fill())?;
-        let order = match (before.page.front(), after.page.front()) {
-            (None, None) => return Ok(counts),
-            (Some(_), None) => std::cmp::Ordering::Less,
-            (None, Some(_)) => std::cmp::Ordering::Greater,
-            (Some(before), Some(after)) => before.key.cmp(&after.key),
-        };
-        let old = if order.is_le() { before.page.pop_front() } else { None };
-        let new = if order.is_ge() { after.page.pop_front() } else { None };
-        let change = match (old, new) {
-            (Some(old), Some(new)) if old.mod_revision == new.mod_revision => continue,
-            (Some(old), Some(new)) => Change::Changed(old, new),
-            (Some(old), None) => Change::Deleted(old),
-            (None, Some(new)) => Change::Created(new),
-            (None, None) => unreachable!("one of them has a key"),
-        };
-        counts.add(&change);
-        each(&change);
+        if before.page.is_empty() && after.page.is_empty() {
+            return Ok(counts);
+        }
+        if let Some(change) = compare_next(&mut before.page, &mut after.page) {
+            counts.add(&change);
+            each(&change);
+        }
+    }
+}
+
+/// Takes the lowest key from two sorted pages, and returns how it has changed. A page is empty only at the end of its keys.
+pub(crate) fn compare_next(
+    before: &mut VecDeque<KeyValue>,
+    after: &mut VecDeque<KeyValue>,
+) -> Option<Change> {
+    let order = match (before.front(), after.front()) {
+        (_, None) => Ordering::Less,
+        (None, _) => Ordering::Greater,
+        (Some(before), Some(after)) => before.key.cmp(&after.key),
+    };
+    match order {
+        Ordering::Less => before.pop_front().map(Change::Deleted),
+        Ordering::Greater => after.pop_front().map(Change::Created),
+        Ordering::Equal => {
+            let (old, new) = (before.pop_front()?, after.pop_front()?);
+            (old.mod_revision != new.mod_revision).then_some(Change::Changed(old, new))
+        }
     }
 }
 

@@ -13,6 +13,7 @@ use crate::backups::expect;
 use crate::commands::run;
 use crate::common::program::{Lines, Running, port};
 use crate::common::soon;
+use crate::encrypted_backups::keygen;
 use crate::founding::member;
 
 const READY: &str = "ready to serve client requests";
@@ -84,6 +85,13 @@ async fn two_sets_are_backed_up_as_one_and_restored() {
     let wanted = keys(&client).await;
     expect(keelson(&format!("check {root}/backups")), Ok("all intact"));
     expect(keelson(&format!("backup --to {root}/backups --check")), Ok("revisions 1 to 5"));
+
+    keygen(dir.path(), "key");
+    for (flag, want) in [("", "replica sets 0 1, encrypted"), ("--clean", "to 5, clean, encrypted")] {
+        let to = format!("--to {root}/enc --recipients-file {root}/key.pub");
+        expect(keelson(&format!("backup {to} {flag} --endpoints {}", six.endpoint(4))), Ok(want));
+        expect(keelson(&format!("diff --from {root}/enc --identity {root}/key --rev 1..")), Ok("4 created"));
+    }
 
     // It sends the request of a release without sets.
     let mut catalogue = Catalogue::open(&dir.path().join("part")).unwrap();

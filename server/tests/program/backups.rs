@@ -17,6 +17,7 @@ use server::pb::etcdserverpb as pb;
 use crate::commands::{mock, run};
 use crate::common::clients::etcdserverpb::kv_client::KvClient;
 use crate::common::{Connection, served, soon};
+use crate::encrypted_backups::{contains, keygen};
 
 type Objects = Arc<Mutex<BTreeMap<String, Vec<u8>>>>;
 
@@ -124,6 +125,24 @@ fn backups_go_to_s3_and_come_back() {
         let put_back = format!("restore --from s3://bucket/main --endpoints {} --prefix", running.client);
         expect(keelson(&format!("{put_back} b")), Ok("1 recreated"));
         expect(keelson(&format!("{put_back} /b")), Err("no key with the prefix \"/b\""));
+
+        keygen(dir.path(), "key");
+        let key = dir.path().join("key").display().to_string();
+        let encrypted = format!("{} --recipients-file {key}.pub", backup.replace("main", "enc"));
+        expect(keelson(&encrypted), Ok("encrypted"));
+        let shared = named("Z.age");
+        expect(keelson(&encrypted), Ok("removed: 0"));
+        expect(keelson(&encrypted), Ok("removed: 1"));
+        assert!(named("Z.age").iter().any(|name| shared.contains(name)), "files of the first are reused");
+        assert!(named("enc/").iter().all(|name| !contains(&objects.lock()[name], "vvvvvvvv")));
+        expect(
+            keelson(&format!("backup --to s3://bucket/enc --check --identity {key}")),
+            Ok("no corruption"),
+        );
+        expect(
+            keelson(&format!("restore --from s3://bucket/enc --identity {key} --data-dir {key}.data")),
+            Ok("up to revision 6"),
+        );
     });
     let data = dir.path().join("new/data").display().to_string();
     expect(

@@ -12,6 +12,7 @@ mod backup_of_sets;
 mod backups;
 mod commands;
 mod discovery;
+mod encrypted_backups;
 mod files;
 mod founding;
 mod guards;

@@ -5,6 +5,8 @@
 //!
 //! INVARIANT: a `.backup` is written last and removed first. So whatever was interrupted, each one that is there is whole.
 
+mod encrypted;
+
 use std::collections::BTreeSet;
 use std::io;
 use std::path::Path;
@@ -12,10 +14,11 @@ use std::sync::Arc;
 
 use engine::disk::{DirDisk, Disk, File, PermissionWarning, ShadowDisk};
 use raft::Archive;
+use raft::sets::SetId;
 
 use super::entry::{Backup, Stored, prefix};
 use super::names::{ENDING, PART, is_data_directory, is_entry, is_ours, is_own};
-use super::storage::{Storage, UNAVAILABLE, Upload};
+use super::storage::{Decrypt, Files, Storage, UNAVAILABLE, Upload};
 use super::{BackupError, Result};
 
 /// Bytes read at once.
@@ -31,6 +34,8 @@ pub struct Catalogue {
     /// Names of `.backup` files that cannot be read, and why.
     unreadable: Vec<(String, String)>,
     permission_warnings: Vec<PermissionWarning>,
+    /// For reading encrypted backups.
+    pub(super) identities: Option<Box<dyn Decrypt>>,
 }
 
 impl Catalogue {
@@ -72,13 +77,25 @@ impl Catalogue {
             }
         }
         backups.sort_by_key(|backup| (backup.number, backup.made_ms, backup.revision));
-        Ok(Catalogue { storage, path, backups, unreadable, permission_warnings: Vec::new() })
+        Ok(Catalogue {
+            storage,
+            path,
+            backups,
+            unreadable,
+            permission_warnings: Vec::new(),
+            identities: None,
+        })
     }
 
     /// What [`Catalogue::open`] could not restrict to its owner.
     #[must_use]
     pub fn permission_warnings(&self) -> &[PermissionWarning] {
         &self.permission_warnings
+    }
+
+    /// Its path, unless it is in a bucket.
+    pub(super) fn directory(&self) -> Option<&Path> {
+        self.storage.is_local().then(|| Path::new(&self.path))
     }
 
     /// All backups, the oldest first.
@@ -123,12 +140,12 @@ impl Catalogue {
         self.backups.windows(2).rposition(ends).map_or(0, |last| last + 1)
     }
 
-    /// What is in a backup, opened for reading; nothing in the folder is changed.
+    /// What is in a plain backup, opened for reading; nothing in the folder is changed.
     ///
     /// # Errors
     /// [`BackupError::Damaged`]. The inner error is the reason why its checkpoints are not one whole store.
     pub(super) fn archive(&self, backup: &Backup) -> Result<std::result::Result<Archive, String>> {
-        match open_archive(backup, &self.opened(&backup.files)?) {
+        match open_archive(backup.sets(), &self.opened(&backup.files)?) {
             Err(raft::Error::SetChange(reason)) => Ok(Err(reason)),
             opened => opened.map(Ok).map_err(|error| self.unopened(&error)),
         }
@@ -136,15 +153,16 @@ impl Catalogue {
 
     /// As [`Catalogue::archive`], for reading all of it: remote files are first downloaded to `scratch`.
     pub(super) fn fetch_archive(&self, backup: &Backup, scratch: &Path) -> Result<Archive> {
+        self.check_readable(backup)?;
         let fetch = |file: &Stored| {
             Ok((file.name.clone(), self.with_length(file, self.storage.fetch(&file.stored, scratch))?))
         };
         let fetched: Vec<_> = backup.files.iter().map(fetch).collect::<Result<_>>()?;
-        open_archive(backup, &fetched).map_err(|error| self.unopened(&error))
+        open_archive(backup.sets(), &self.decrypted(backup, fetched)?).map_err(|error| self.unopened(&error))
     }
 
     /// All these files, by what the member calls them: from now on they can be read, even if the backup is removed.
-    fn opened(&self, files: &[Stored]) -> Result<Vec<(String, Arc<dyn File>)>> {
+    fn opened(&self, files: &[Stored]) -> Result<Files> {
         files.iter().map(|file| Ok((file.name.clone(), self.file(file)?))).collect()
     }
 
@@ -157,13 +175,16 @@ impl Catalogue {
     /// # Errors
     /// [`BackupError::Damaged`] with the first that is not as it was written.
     pub fn check(&self, backup: &Backup, told: &mut dyn FnMut(u64)) -> Result<()> {
+        self.check_readable(backup)?;
         let opened = self.opened(&backup.files)?;
         for (stored, (_, file)) in backup.files.iter().zip(&opened) {
             if self.crc(stored, &**file, told)? != stored.crc {
                 return Err(self.damaged(stored, "checksum mismatch"));
             }
         }
-        open_archive(backup, &opened).map(drop).map_err(|error| self.unopened(&error))
+        open_archive(backup.sets(), &self.decrypted(backup, opened)?)
+            .map(drop)
+            .map_err(|error| self.unopened(&error))
     }
 
     /// Reads every file of every backup once, and returns the name of each corrupt one with the reason. `progress` gets the bytes that
@@ -260,21 +281,10 @@ impl Catalogue {
         Ok(Part { stored: stored.to_owned(), upload, bytes: 0, crc: crc32fast::Hasher::new() })
     }
 
-    /// Writes the next bytes of a file.
-    pub(super) fn write(&self, part: &mut Part, bytes: &[u8]) -> Result<()> {
-        part.upload.write(bytes).map_err(|error| self.unwritten(&part.stored, &error))?;
-        part.bytes += bytes.len() as u64;
-        part.crc.update(bytes);
-        Ok(())
-    }
-
-    /// Ends a file that the member calls `name` and that has this checksum there.
-    pub(super) fn end(&self, part: Part, name: &str, crc: u32) -> Result<Stored> {
-        let Part { stored, upload, bytes, crc: found } = part;
-        let stored = Stored { name: name.to_owned(), stored, bytes, crc };
-        if found.finalize() != crc {
-            return Err(self.damaged(&stored, "checksum mismatch after the transfer"));
-        }
+    /// Ends a file that the member calls `name`.
+    pub(super) fn end(&self, part: Part, name: &str) -> Result<Stored> {
+        let Part { stored, upload, bytes, crc } = part;
+        let stored = Stored { name: name.to_owned(), stored, bytes, crc: crc.finalize() };
         upload.finish().map_err(|error| self.unwritten(&stored.stored, &error))?;
         Ok(stored)
     }
@@ -345,13 +355,13 @@ impl Catalogue {
         Ok(())
     }
 
-    fn unwritten(&self, name: &str, error: &io::Error) -> BackupError {
+    pub(super) fn unwritten(&self, name: &str, error: &io::Error) -> BackupError {
         BackupError::Folder(format!("{}/{name}: {error}", self.path))
     }
 }
 
 /// Opens the checkpoints of a backup from its files.
-fn open_archive(backup: &Backup, files: &[(String, Arc<dyn File>)]) -> raft::Result<Archive> {
+pub(super) fn open_archive(sets: &[SetId], files: &[(String, Arc<dyn File>)]) -> raft::Result<Archive> {
     let disk = |set| -> raft::Result<Arc<dyn Disk>> {
         let prefix = prefix(set);
         let own = files
@@ -360,10 +370,10 @@ fn open_archive(backup: &Backup, files: &[(String, Arc<dyn File>)]) -> raft::Res
         Ok(Arc::new(ShadowDisk::new(own).map_err(|error| raft::Error::Storage(error.to_string()))?))
     };
     let options = engine::Options::default();
-    if backup.sets().is_empty() {
+    if sets.is_empty() {
         return Archive::open(disk(None)?, options);
     }
-    let disks = backup.sets().iter().map(|set| Ok((*set, disk(Some(*set))?)));
+    let disks = sets.iter().map(|set| Ok((*set, disk(Some(*set))?)));
     Archive::open_sets(disks.collect::<raft::Result<_>>()?, &options)
 }
 
@@ -373,6 +383,19 @@ pub(super) struct Part {
     upload: Box<dyn Upload>,
     bytes: u64,
     crc: crc32fast::Hasher,
+}
+
+impl io::Write for Part {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.upload.write(bytes)?;
+        self.bytes += bytes.len() as u64;
+        self.crc.update(bytes);
+        Ok(bytes.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
 }
 
 #[cfg(test)]

@@ -6,12 +6,14 @@ use jiff::Timestamp;
 use raft::sets::{FIRST_SET, SetId};
 use serde::{Deserialize, Serialize};
 
-use super::names::{self, ENDING, Listed, TIME};
+use super::names::{self, AGE, ENCRYPTED, ENDING, Listed, TIME};
 
 /// The format of a backup of one member that has all keys.
 const FORMAT: u32 = 1;
 /// The format of a backup with one checkpoint of each replica set. Releases without sets refuse it.
 const FORMAT_OF_SETS: u32 = 2;
+/// The format of an encrypted backup, with or without sets. It is numbered after format version 4, which introduces it.
+const FORMAT_ENCRYPTED: u32 = 4;
 
 /// One backup.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -24,7 +26,8 @@ pub struct Backup {
     pub made_ms: u64,
     /// The latest time of a change so far, by the clock of the member that led: milliseconds since 1970.
     pub changed_ms: u64,
-    /// The cluster's id. A store that was restored with the same flags has another one, with the same upper half.
+    /// The cluster's id. A store that was restored with the same flags has another one, with the same upper half. An encrypted backup
+    /// records only that half.
     pub cluster_id: u64,
     /// The newest revision in it.
     pub revision: i64,
@@ -36,6 +39,9 @@ pub struct Backup {
     /// The replica sets that it has a checkpoint of, ascending; none if one checkpoint has all keys.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(super) sets: Vec<SetId>,
+    /// Whether it was rewritten from the retained data, which has no times.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) clean: bool,
     pub(super) files: Vec<Stored>,
     /// The name of its entry, if that was renamed or copied and no longer follows from `made_ms`.
     #[serde(skip)]
@@ -49,6 +55,7 @@ pub(super) struct Stored {
     pub(super) name: String,
     /// Its name in the folder.
     pub(super) stored: String,
+    /// Length and checksum as stored: of the ciphertext, if it is encrypted.
     pub(super) bytes: u64,
     pub(super) crc: u32,
 }
@@ -72,16 +79,35 @@ impl Backup {
         &self.sets
     }
 
+    /// Whether reading it needs a private key.
+    #[must_use]
+    pub fn is_encrypted(&self) -> bool {
+        self.format == FORMAT_ENCRYPTED
+    }
+
+    /// Whether it holds only retained data; see [`SaveOptions::is_clean`](super::SaveOptions::is_clean).
+    #[must_use]
+    pub fn is_clean(&self) -> bool {
+        self.clean
+    }
+
     /// Makes it a backup of these sets, if there are any.
-    pub(super) fn with_sets(self, sets: Vec<SetId>) -> Backup {
-        Backup { format: if sets.is_empty() { FORMAT } else { FORMAT_OF_SETS }, sets, ..self }
+    pub(super) fn with_format(self, sets: Vec<SetId>, is_encrypted: bool) -> Backup {
+        let plain = if sets.is_empty() { FORMAT } else { FORMAT_OF_SETS };
+        Backup { format: if is_encrypted { FORMAT_ENCRYPTED } else { plain }, sets, ..self }
+    }
+
+    /// Records what its checkpoints contain.
+    pub(super) fn describe(&mut self, archive: &raft::Archive) {
+        (self.revision, self.oldest) = (archive.revision(), archive.oldest());
+        (self.changed_ms, self.stores) = (archive.wall_time_ms(), archive.stores());
     }
 
     /// Validates its format, and the files that it lists.
     pub(super) fn validate(&self) -> std::result::Result<(), String> {
         match self.format {
-            FORMAT if self.sets.is_empty() => {}
-            FORMAT_OF_SETS
+            FORMAT | FORMAT_ENCRYPTED if self.sets.is_empty() => {}
+            FORMAT_OF_SETS | FORMAT_ENCRYPTED
                 if self.sets.first() == Some(&FIRST_SET) && self.sets.is_sorted_by(|a, b| a < b) =>
             {
                 let has_files =
@@ -90,22 +116,28 @@ impl Backup {
                     return Err(format!("it lists no file of replica set {set}"));
                 }
             }
-            FORMAT | FORMAT_OF_SETS => return Err("invalid list of replica sets".to_owned()),
+            FORMAT | FORMAT_OF_SETS | FORMAT_ENCRYPTED => {
+                return Err("invalid list of replica sets".to_owned());
+            }
             _ => return Err("unsupported backup format version".to_owned()),
         }
-        let files = self.files.iter();
-        names::validate(files.map(|file| Listed {
+        let files = self.files.iter().map(|file| Listed {
             name: &file.name,
             stored: &file.stored,
             bytes: file.bytes,
-        }))
+        });
+        if self.is_encrypted() { names::validate_encrypted(files) } else { names::validate(files) }
     }
 
     /// Whether nothing was restored between an older backup and this one, as far as they tell.
     pub(super) fn goes_on_from(&self, older: &Backup) -> bool {
         // Who restores the same moment twice has the same id again, but members with new stores.
         let is_other = |(member, store)| self.stores.get(member).is_some_and(|now| now != store);
-        self.cluster_id == older.cluster_id && !older.stores.iter().any(is_other)
+        // Half an id shows no restore. But a cluster remembers its former members, and a restored one does not.
+        let is_unrelated = self.is_encrypted()
+            && !older.stores.is_empty()
+            && !older.stores.keys().any(|member| self.stores.contains_key(member));
+        self.cluster_id == older.cluster_id && !is_unrelated && !older.stores.iter().any(is_other)
     }
 
     fn made(&self) -> Timestamp {
@@ -118,12 +150,17 @@ impl Backup {
     }
 
     pub(super) fn name(&self) -> String {
-        format!("{}{ENDING}", self.time_in_names())
+        format!("{}{}{ENDING}", if self.is_encrypted() { ENCRYPTED } else { "" }, self.time_in_names())
     }
 
     /// What a file is called in the folder that is its own.
     pub(super) fn own_name(&self, name: &str) -> String {
-        format!("{}-{name}", self.time_in_names())
+        format!("{}-{name}{}", self.time_in_names(), if self.is_encrypted() { AGE } else { "" })
+    }
+
+    /// The name of an encrypted file that later backups may share. No two encryptions are equal, so each has its own name.
+    pub(super) fn shared_name(&self, content_id: &str) -> String {
+        format!("{content_id}-{}{AGE}", self.time_in_names())
     }
 }
 
@@ -149,6 +186,7 @@ pub(super) fn empty(number: u64, made_ms: u64, cluster_id: u64) -> Backup {
         oldest: 0,
         stores: BTreeMap::new(),
         sets: Vec::new(),
+        clean: false,
         files: Vec::new(),
         renamed: None,
     }

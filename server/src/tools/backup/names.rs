@@ -11,6 +11,10 @@ use engine::disk::check_name;
 pub(super) const ENDING: &str = ".backup";
 /// Suffix of a file that is being copied.
 pub(super) const PART: &str = ".part";
+/// Suffix of an encrypted file.
+pub(super) const AGE: &str = ".age";
+/// Prefix of an encrypted backup's entry. Release 26b16b3 prunes an entry that it cannot read only if its name sorts before a time.
+pub(super) const ENCRYPTED: &str = "encrypted-";
 /// How a time stands in names.
 pub(super) const TIME: &str = "%Y%m%dT%H%M%S%.3fZ";
 /// Longest name of a member's file, bytes; leaves room for a time before it and [`PART`] behind it.
@@ -30,13 +34,27 @@ pub(super) struct Listed<'a> {
 /// # Errors
 /// The first problem, with the escaped name.
 pub(super) fn validate<'a>(files: impl IntoIterator<Item = Listed<'a>>) -> Result<(), String> {
+    validate_with(files, |name, stored| is_content(stored) || own_suffix(stored) == Some(name))
+}
+
+/// As [`validate`], for an encrypted backup.
+pub(super) fn validate_encrypted<'a>(files: impl IntoIterator<Item = Listed<'a>>) -> Result<(), String> {
+    validate_with(files, |name, stored| {
+        content_id(stored).is_some() || stored.strip_suffix(AGE).and_then(own_suffix) == Some(name)
+    })
+}
+
+fn validate_with<'a>(
+    files: impl IntoIterator<Item = Listed<'a>>,
+    fits: fn(&str, &str) -> bool,
+) -> Result<(), String> {
     let (mut names, mut stored_names, mut total) = (BTreeSet::new(), BTreeSet::new(), 0u64);
     for Listed { name, stored, bytes } in files {
         check_name(name).and_then(|()| check_name(stored)).map_err(|error| error.to_string())?;
         if !is_member_name(name) {
             return Err(format!("invalid file name {name:?}: not a store file"));
         }
-        if !is_content(stored) && own_suffix(stored) != Some(name) {
+        if !fits(name, stored) {
             return Err(format!("invalid file name {stored:?}: not a backup file"));
         }
         if !names.insert(name) || !stored_names.insert(stored) {
@@ -55,7 +73,31 @@ pub(super) fn is_data_directory(names: &[String]) -> bool {
 /// Whether a file name belongs to a backup; all other files are foreign.
 pub(super) fn is_ours(name: &str) -> bool {
     let whole = name.strip_suffix(PART).unwrap_or(name);
-    is_content(whole) || is_own(whole)
+    is_content(whole) || is_own(whole) || content_id(whole).is_some() || parse_receipt(whole).is_some()
+}
+
+/// Whether an entry or a file of backups belongs to an encrypted one.
+pub(super) fn is_encrypted(name: &str) -> bool {
+    name.starts_with(ENCRYPTED) || name.contains(AGE)
+}
+
+/// `ID` of `ID-TIME.age`, an encrypted file that backups share.
+pub(super) fn content_id(name: &str) -> Option<&str> {
+    let (id, time) = name.strip_suffix(AGE)?.split_once('-')?;
+    (id.len() == 32 && id.bytes().all(|byte| byte.is_ascii_hexdigit()) && is_time(time)).then_some(id)
+}
+
+/// The name of an empty file that records the length and checksum of a shared encrypted file, until an entry does.
+pub(super) fn receipt(stored: &str, bytes: u64, crc: u32) -> String {
+    format!("{stored}.{bytes}.{crc:08x}.sum")
+}
+
+/// The inverse of [`receipt`].
+pub(super) fn parse_receipt(name: &str) -> Option<(&str, u64, u32)> {
+    let (rest, crc) = name.strip_suffix(".sum")?.rsplit_once('.')?;
+    let (stored, bytes) = rest.rsplit_once('.')?;
+    content_id(stored)?;
+    Some((stored, bytes.parse().ok()?, u32::from_str_radix(crc, 16).ok()?))
 }
 
 /// Whether a name is that of a file of one backup alone.
@@ -65,6 +107,7 @@ pub(super) fn is_own(name: &str) -> bool {
 
 /// Whether a name is that of a catalogue entry, complete or being written.
 pub(super) fn is_entry(name: &str) -> bool {
+    let name = name.strip_prefix(ENCRYPTED).unwrap_or(name);
     name.strip_suffix(".new").unwrap_or(name).strip_suffix(ENDING).is_some_and(is_time)
 }
 
@@ -92,6 +135,7 @@ fn is_member_name(name: &str) -> bool {
         && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"._-".contains(&byte))
         && !name.ends_with(ENDING)
         && !name.ends_with(PART)
+        && !name.contains(AGE)
 }
 
 /// Whether this is a time as [`TIME`] gives it.

@@ -90,7 +90,21 @@ pub async fn put_back_with(
     expired_keys: ExpiredKeys,
     each: &mut dyn FnMut(&Change),
 ) -> Result<(Back, Vec<Bytes>)> {
-    let catalogue = Catalogue::open_read_only(folder)?;
+    put_back_from(client, &Catalogue::open_read_only(folder)?, prefix, how, expired_keys, each).await
+}
+
+/// As [`put_back_with`], from an open catalogue, which may have [identities](Catalogue::with_identities).
+///
+/// # Errors
+/// As [`put_back`].
+pub async fn put_back_from(
+    client: &Client,
+    catalogue: &Catalogue,
+    prefix: &[u8],
+    how: PutBack,
+    expired_keys: ExpiredKeys,
+    each: &mut dyn FnMut(&Change),
+) -> Result<(Back, Vec<Bytes>)> {
     let (_, archive, revision) = catalogue.find_moment(how.at, &std::env::temp_dir())?;
     let mut then = Then::new(&archive, prefix, revision);
     let mut now = Keys::with_values(client, prefix, client.revision().await?);
@@ -269,23 +283,23 @@ fn size(change: &Change) -> usize {
 }
 
 /// The keys of the backup, in order.
-struct Then<'a> {
+pub(super) struct Then<'a> {
     archive: &'a Archive,
     revision: i64,
     /// What comes next; `None` at the end.
     rest: Option<KeyRange>,
-    page: VecDeque<KeyValue>,
+    pub(super) page: VecDeque<KeyValue>,
 }
 
 impl<'a> Then<'a> {
-    fn new(archive: &'a Archive, prefix: &[u8], revision: i64) -> Then<'a> {
+    pub(super) fn new(archive: &'a Archive, prefix: &[u8], revision: i64) -> Then<'a> {
         let (start, end) = interval(prefix);
         let rest = KeyRange { start, end: (end != "\0").then_some(end) };
         Then { archive, revision, rest: Some(rest), page: VecDeque::new() }
     }
 
     /// Reads the next page if there is no key left of the last one.
-    fn fill(&mut self) -> Result<()> {
+    pub(super) fn fill(&mut self) -> Result<()> {
         if !self.page.is_empty() {
             return Ok(());
         }

@@ -60,7 +60,20 @@ pub fn restore_bumped(
     settings: &Settings,
     told: &mut dyn FnMut(u64),
 ) -> Result<Restored> {
-    let catalogue = Catalogue::open_read_only(folder)?;
+    restore_from(&Catalogue::open_read_only(folder)?, at, bump, settings, told)
+}
+
+/// As [`restore_bumped`], from an open catalogue, which may have [identities](Catalogue::with_identities).
+///
+/// # Errors
+/// As [`restore`].
+pub fn restore_from(
+    catalogue: &Catalogue,
+    at: At,
+    bump: u64,
+    settings: &Settings,
+    told: &mut dyn FnMut(u64),
+) -> Result<Restored> {
     let (backup, archive, revision) = catalogue.find_moment(at, &scratch(&settings.data_dir))?;
     let from = backup.time();
     let origin = settings.bootstrap.clone().map_err(ServeError::Config)?;
@@ -127,8 +140,9 @@ impl Catalogue {
     }
 
     fn find_time(&self, time_ms: u64, scratch: &Path) -> Result<(&Backup, Archive, i64)> {
-        let backups = self.backups();
-        for (at, backup) in backups.iter().enumerate() {
+        // A clean backup has no times.
+        let backups: Vec<&Backup> = self.backups().iter().filter(|backup| !backup.clean).collect();
+        for (at, &backup) in backups.iter().enumerate() {
             // Its own time may be from a clock that was ahead.
             let made_ms = backups[at..].iter().map(|later| later.made_ms).fold(u64::MAX, u64::min);
             // The first with a later change has all that was there by then. So has the newest one until it was made.
@@ -155,7 +169,13 @@ impl Catalogue {
             return BackupError::NotThere("no backup found".to_owned());
         }
         let each = self.backups().iter().map(|backup| {
-            format!("\n  created {}: revisions {} to {}", backup.time(), backup.oldest, backup.revision)
+            let clean = if backup.clean { " (clean: restore it by revision)" } else { "" };
+            format!(
+                "\n  created {}: revisions {} to {}{clean}",
+                backup.time(),
+                backup.oldest,
+                backup.revision
+            )
         });
         BackupError::NotThere(format!(
             "no backup covers that {what}; each covers the range from its last compaction to its \

@@ -1,20 +1,25 @@
 //! One more backup: the files of its checkpoints that no other one has.
 //!
 //! The checkpoints of several replica sets are made at once and copied side by side, so no member waits for another's files.
+//!
+//! INVARIANT: a backup gets its entry only after it was opened as a store. A plain one is opened at the destination; an encrypted or clean
+//! one before any of it is written.
 
-use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
 use futures_util::future::try_join_all;
-use raft::has_same_flags;
-use tokio::time::Instant;
+use raft::{Archive, has_same_flags};
 
-use super::catalogue::Catalogue;
+use super::catalogue::{Catalogue, open_archive};
+use super::encryption::{Output, conceal, content_id};
 use super::entry::{Backup, Stored, empty, prefix};
+use super::keys::Recipients;
+use super::meter::{Meter, Progress};
 use super::names::{self, Listed};
 use super::source::{Source, invalid};
-use super::{BackupError, Result, sets};
+use super::staging::Staging;
+use super::{BackupError, Result, clean, remote, sets};
 use crate::client::{Client, ClientError, ClientOptions};
 use crate::clock;
 use crate::pb::keelsonpb as pb;
@@ -24,13 +29,16 @@ const ATTEMPTS_MAX: u32 = 5;
 /// Between two attempts. Members need a moment to end their last checkpoint.
 const ATTEMPT_PAUSE: Duration = Duration::from_secs(1);
 
-/// How far it is.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Progress {
-    /// Bytes that were copied.
-    pub copied: u64,
-    /// Bytes that are to be.
-    pub new: u64,
+/// How a backup is made.
+#[derive(Debug, Default)]
+#[non_exhaustive]
+pub struct SaveOptions {
+    /// Limit in bytes per second.
+    pub rate: Option<u64>,
+    /// Encrypts it to these keys.
+    pub recipients: Option<Recipients>,
+    /// Leaves out all remains of compacted data. Such a backup is staged in `TMPDIR`, shares no file, and has no times of changes.
+    pub is_clean: bool,
 }
 
 /// A backup that was made.
@@ -54,9 +62,15 @@ pub async fn save(
     told: &mut dyn FnMut(Progress),
 ) -> Result<Saved> {
     let source = Source::open(client, None).await?;
-    store(vec![source], clock::wall_time_ms(), catalogue, rate, told)
-        .await?
-        .map_err(|reason| incomplete(&reason))
+    store(
+        vec![source],
+        clock::wall_time_ms(),
+        catalogue,
+        &SaveOptions { rate, ..SaveOptions::default() },
+        told,
+    )
+    .await?
+    .map_err(|reason| incomplete(&reason))
 }
 
 /// As [`save`], but of several replica sets it saves one member each. It takes them from the endpoints of `options`, or else by their
@@ -74,6 +88,20 @@ pub async fn save_cluster(
     rate: Option<u64>,
     told: &mut dyn FnMut(Progress),
 ) -> Result<(Saved, i64)> {
+    save_cluster_with(client, options, catalogue, &SaveOptions { rate, ..SaveOptions::default() }, told).await
+}
+
+/// As [`save_cluster`], also for encrypted and clean backups.
+///
+/// # Errors
+/// As there.
+pub async fn save_cluster_with(
+    client: &Client,
+    options: &ClientOptions,
+    catalogue: &mut Catalogue,
+    how: &SaveOptions,
+    told: &mut dyn FnMut(Progress),
+) -> Result<(Saved, i64)> {
     let mut attempts = 0;
     loop {
         let begun_ms = clock::wall_time_ms();
@@ -86,7 +114,7 @@ pub async fn save_cluster(
             }
         };
         attempts += 1;
-        match store(sources, made_ms, catalogue, rate, told).await? {
+        match store(sources, made_ms, catalogue, how, told).await? {
             Ok(saved) => return Ok((saved, reached)),
             Err(reason) if attempts == ATTEMPTS_MAX => return Err(incomplete(&reason)),
             Err(_) => tokio::time::sleep(ATTEMPT_PAUSE).await,
@@ -96,12 +124,14 @@ pub async fn save_cluster(
 
 /// Copies checkpoints, and adds them as one backup. The inner error is the reason why they are not one whole store.
 async fn store(
-    sources: Vec<Source>,
+    mut sources: Vec<Source>,
     made_ms: u64,
     catalogue: &mut Catalogue,
-    rate: Option<u64>,
+    how: &SaveOptions,
     told: &mut dyn FnMut(Progress),
 ) -> Result<std::result::Result<Saved, String>> {
+    let encrypts = how.recipients.is_some();
+    catalogue.check_kind(encrypts)?;
     let cluster_id = sources[0].cluster_id;
     let mut ids = catalogue.backups().iter().map(|backup| backup.cluster_id);
     // After a restore they go on.
@@ -111,11 +141,74 @@ async fn store(
         )));
     }
     let number = catalogue.backups().last().map_or(0, |newest| newest.number).saturating_add(1);
-    let sets = sources.iter().filter_map(|source| source.set).collect();
-    let mut backup = empty(number, made_ms, cluster_id).with_sets(sets);
+    let sets = sources.iter().filter_map(|source| source.set).filter(|_| !how.is_clean).collect();
+    let backup = Backup { clean: how.is_clean, ..empty(number, made_ms, cluster_id) };
     let listed: Vec<_> =
         sources.iter().map(|source| with_stored_names(source, &backup)).collect::<Result<_>>()?;
+    let mut backup = backup.with_format(sets, encrypts);
     catalogue.tidy()?;
+    let copied_bytes;
+    if encrypts || how.is_clean {
+        let archive = match open_checkpoints(&mut sources, catalogue, how, told).await? {
+            Ok(archive) => archive,
+            Err(raft::Error::SetChange(reason)) => return Ok(Err(reason)),
+            Err(error) => {
+                return Err(BackupError::Damaged {
+                    file: "the member's checkpoint".to_owned(),
+                    reason: error.to_string(),
+                });
+            }
+        };
+        backup.describe(&archive);
+        if let Some(recipients) = how.recipients.as_ref().filter(|_| !how.is_clean) {
+            drop(archive);
+            let wanted = share_encrypted(listed, &mut sources, &mut backup, catalogue, recipients).await?;
+            copied_bytes = copy(sources, wanted, &mut backup, catalogue, how, told).await?;
+        } else {
+            drop(sources);
+            copied_bytes = clean::write(archive, &mut backup, catalogue, how, told).await?;
+        }
+    } else {
+        let wanted = share_plain(listed, &mut backup, catalogue);
+        copied_bytes = copy(sources, wanted, &mut backup, catalogue, how, told).await?;
+        match catalogue.archive(&backup)? {
+            Ok(archive) => backup.describe(&archive),
+            Err(reason) => return Ok(Err(reason)),
+        }
+    }
+    if encrypts {
+        conceal(&mut backup);
+    }
+    catalogue.add(backup.clone())?;
+    if encrypts {
+        catalogue.finish_sharing()?;
+    }
+    Ok(Ok(Saved { backup, copied_bytes }))
+}
+
+/// Opens checkpoints without writing to the destination: on their members if that suffices, else from a temporary copy.
+async fn open_checkpoints(
+    sources: &mut [Source],
+    catalogue: &Catalogue,
+    how: &SaveOptions,
+    told: &mut dyn FnMut(Progress),
+) -> Result<raft::Result<Archive>> {
+    // A directory without it could open as a new store.
+    if sources.iter().any(|source| source.files.iter().all(|file| file.name != "CURRENT")) {
+        return Err(invalid("it lists no file CURRENT"));
+    }
+    if !how.is_clean && sources.iter().all(|source| source.serves_ranges) {
+        return remote::open(sources).await;
+    }
+    let meter =
+        Meter::new(sources.iter().flat_map(|source| &source.files).map(|file| file.bytes), how.rate, told);
+    let files = Staging::new(catalogue.directory())?.download(sources, &meter).await?;
+    let sets: Vec<_> = sources.iter().filter_map(|source| source.set).collect();
+    Ok(open_archive(&sets, &files))
+}
+
+/// Adds the files that the destination has already to `backup`, and returns the others.
+fn share_plain(listed: Vec<Vec<Named>>, backup: &mut Backup, catalogue: &Catalogue) -> Vec<Vec<Named>> {
     let (mut wanted, mut taken) = (Vec::new(), BTreeSet::new());
     for files in listed {
         let mut missing = Vec::new();
@@ -135,24 +228,46 @@ async fn store(
         }
         wanted.push(missing);
     }
-    let new = wanted.iter().flatten().fold(0u64, |sum, file| sum.saturating_add(file.remote.bytes));
-    let meter =
-        RefCell::new(Meter { progress: Progress { copied: 0, new }, rate, begun: Instant::now(), told });
-    let copies =
-        sources.into_iter().zip(wanted).map(|(source, files)| copy(source, files, catalogue, &meter));
-    backup.files.extend(try_join_all(copies).await?.into_iter().flatten());
-    // What cannot be listed or opened is no backup.
-    backup.validate().map_err(|reason| invalid(&reason))?;
-    let archive = match catalogue.archive(&backup)? {
-        Ok(archive) => archive,
-        Err(reason) => return Ok(Err(reason)),
-    };
-    (backup.revision, backup.oldest) = (archive.revision(), archive.oldest());
-    backup.changed_ms = archive.wall_time_ms();
-    backup.stores = archive.stores();
-    drop(archive);
-    catalogue.add(backup.clone())?;
-    Ok(Ok(Saved { backup, copied_bytes: new }))
+    wanted
+}
+
+/// As [`share_plain`], for files that are encrypted to the same recipients.
+async fn share_encrypted(
+    listed: Vec<Vec<Named>>,
+    sources: &mut [Source],
+    backup: &mut Backup,
+    catalogue: &Catalogue,
+    recipients: &Recipients,
+) -> Result<Vec<Vec<Named>>> {
+    let (mut shareable, mut wanted) = (catalogue.shareable()?, Vec::new());
+    for (number, files) in listed.into_iter().enumerate() {
+        // A member records its store just after its first start. Until then there is no salt, and so no sharing.
+        let (store, mut missing) = (backup.stores.get(&sources[number].member_id).copied(), Vec::new());
+        for file in files {
+            let pb::CheckpointFile { content, bytes, .. } = &file.remote;
+            let Some(store) = store.filter(|_| !content.is_empty()) else {
+                missing.push(Named { stored: backup.own_name(&file.name), ..file });
+                continue;
+            };
+            let id = content_id(recipients, store, content, *bytes);
+            if let Some(known) = shareable.remove(&id) {
+                try_join_all(sources.iter_mut().map(Source::keep_alive)).await?;
+                match catalogue.check_shared(&known) {
+                    Ok(()) => {
+                        backup.files.push(Stored { name: file.name, ..known });
+                        continue;
+                    }
+                    Err(error @ BackupError::Damaged { .. }) => {
+                        eprintln!("keelson: warning: {error}; copying it again")
+                    }
+                    Err(error) => return Err(error),
+                }
+            }
+            missing.push(Named { stored: backup.shared_name(&id), ..file });
+        }
+        wanted.push(missing);
+    }
+    Ok(wanted)
 }
 
 /// A file of a checkpoint.
@@ -164,52 +279,29 @@ struct Named {
     stored: String,
 }
 
-/// Counts the bytes of all sources together.
-struct Meter<'a> {
-    progress: Progress,
-    rate: Option<u64>,
-    begun: Instant,
-    told: &'a mut dyn FnMut(Progress),
-}
-
-impl Meter<'_> {
-    /// Returns when the rate allows more.
-    fn add(&mut self, bytes: u64) -> Option<Instant> {
-        self.progress.copied += bytes;
-        (self.told)(self.progress);
-        Some(self.begun + Duration::from_secs_f64(self.progress.copied as f64 / self.rate? as f64))
-    }
-}
-
-/// Copies these files, and ends the checkpoint.
+/// Copies the `wanted` files of each source into `backup`, and ends the checkpoints. Returns the bytes that were copied.
 async fn copy(
-    mut source: Source,
-    files: Vec<Named>,
+    sources: Vec<Source>,
+    wanted: Vec<Vec<Named>>,
+    backup: &mut Backup,
     catalogue: &Catalogue,
-    meter: &RefCell<Meter<'_>>,
-) -> Result<Vec<Stored>> {
-    let mut done = Vec::new();
-    for Named { remote, name, stored } in files {
-        let (mut part, mut copied) = (catalogue.create(&stored)?, 0);
-        source.ask(&remote.name)?;
-        let crc = loop {
-            let pb::CheckpointResponse { data, ends, crc, .. } = source.next().await?;
-            copied += data.len() as u64;
-            if copied > remote.bytes || ends && copied < remote.bytes {
-                return Err(invalid(&format!("file {name:?} is not {} bytes long, as listed", remote.bytes)));
-            }
-            catalogue.write(&mut part, &data)?;
-            let due = meter.borrow_mut().add(data.len() as u64);
-            if let Some(due) = due {
-                tokio::time::sleep_until(due).await;
-            }
-            if ends {
-                break crc;
-            }
-        };
-        done.push(catalogue.end(part, &name, crc)?);
-    }
-    Ok(done)
+    how: &SaveOptions,
+    told: &mut dyn FnMut(Progress),
+) -> Result<u64> {
+    let meter = Meter::new(wanted.iter().flatten().map(|file| file.remote.bytes), how.rate, told);
+    let copy = async |(mut source, files): (Source, Vec<Named>)| -> Result<Vec<Stored>> {
+        let mut done = Vec::new();
+        for Named { remote, name, stored } in files {
+            let mut output = Output::create(catalogue, &stored, how.recipients.as_ref())?;
+            source.download(&remote.name, remote.bytes, Some(&meter), |data| output.write(data)).await?;
+            done.push(output.finish(&name)?);
+        }
+        Ok(done)
+    };
+    backup.files.extend(try_join_all(sources.into_iter().zip(wanted).map(copy)).await?.into_iter().flatten());
+    // What cannot be listed is no backup.
+    backup.validate().map_err(|reason| invalid(&reason))?;
+    Ok(meter.total)
 }
 
 /// Validates the endpoint's file list, and names each file.

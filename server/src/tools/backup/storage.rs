@@ -18,8 +18,20 @@ pub(super) const UNAVAILABLE: io::ErrorKind = io::ErrorKind::NetworkDown;
 /// A catalogue entry as it was read: `None` if it has just been removed, an error with the reason if it is corrupt.
 pub(super) type Entry = Result<Option<Backup>, String>;
 
+/// Open files, by their names in a backup.
+pub(super) type Files = Vec<(String, Arc<dyn File>)>;
+
+/// Reads encrypted files.
+pub(super) trait Decrypt: Send + Sync + std::fmt::Debug {
+    /// Authenticates all of a file, and opens its plaintext; `None` if it is encrypted to other keys.
+    fn decrypt(&self, file: Arc<dyn File>) -> io::Result<Option<Arc<dyn File>>>;
+}
+
 /// A flat set of files.
 pub(super) trait Storage: Send + Sync + std::fmt::Debug {
+    /// Whether it is a directory of this host.
+    fn is_local(&self) -> bool;
+
     /// All names.
     fn list(&self) -> io::Result<Vec<String>>;
 
@@ -55,6 +67,10 @@ pub(super) trait Upload: Send {
 }
 
 impl Storage for Arc<DirDisk> {
+    fn is_local(&self) -> bool {
+        true
+    }
+
     fn list(&self) -> io::Result<Vec<String>> {
         DirDisk::list(self)
     }

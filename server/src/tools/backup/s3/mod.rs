@@ -97,6 +97,10 @@ impl Bucket {
 }
 
 impl Storage for Bucket {
+    fn is_local(&self) -> bool {
+        false
+    }
+
     fn list(&self) -> io::Result<Vec<String>> {
         Ok(self.client.list()?.into_iter().map(|(name, _)| name).collect())
     }

@@ -1,0 +1,35 @@
+//! The flag of the commands that read encrypted backups.
+
+use std::path::{Path, PathBuf};
+
+use server::backup::{Catalogue, Identities};
+
+use super::Failure;
+
+#[derive(Debug, clap::Args)]
+pub(super) struct IdentityFlags {
+    /// File with the private key of encrypted backups, as age-keygen writes it; repeatable
+    #[arg(long, value_name = "FILE")]
+    identity: Vec<PathBuf>,
+}
+
+impl IdentityFlags {
+    /// Opens backups for reading.
+    pub(super) fn open(&self, location: &Path) -> Result<Catalogue, Failure> {
+        let failed = |error| Failure::failed(&error);
+        let catalogue = Catalogue::open_read_only(location).map_err(failed)?;
+        if self.identity.is_empty() {
+            return Ok(catalogue);
+        }
+        Ok(catalogue.with_identities(Identities::load(&self.identity).map_err(failed)?))
+    }
+
+    /// Rejects the flag in a use of a command that would ignore it.
+    pub(super) fn reject(&self, reason: &str) -> Result<(), Failure> {
+        if self.identity.is_empty() {
+            Ok(())
+        } else {
+            Err(Failure { text: format!("keelson: --identity {reason}"), code: 2 })
+        }
+    }
+}

@@ -1,0 +1,74 @@
+//! A backup of only the retained data: the checkpoints are restored to a temporary store, whose files are saved instead.
+//!
+//! Its values are not compressed, so it has no dictionary: only the members know which prefixes must stay out of one.
+
+use std::io;
+use std::sync::Arc;
+
+use engine::disk::Disk;
+use raft::request::Member;
+use raft::{Archive, Identity, Origin};
+
+use super::catalogue::{Catalogue, open_archive};
+use super::encryption::Output;
+use super::entry::Backup;
+use super::meter::{Meter, Progress};
+use super::remote::blocking;
+use super::staging::Staging;
+use super::storage::Files;
+use super::{Result, SaveOptions};
+use crate::clock;
+
+/// Bytes read at once.
+const READ_BYTES: u64 = 256 << 10;
+
+/// Writes what `archive` retains as the files of `backup`; returns their bytes.
+pub(super) async fn write(
+    archive: Archive,
+    backup: &mut Backup,
+    catalogue: &Catalogue,
+    how: &SaveOptions,
+    told: &mut dyn FnMut(Progress),
+) -> Result<u64> {
+    let staging = Arc::new(Staging::new(catalogue.directory())?);
+    let target = Arc::clone(&staging);
+    let files = blocking(move || rewrite(&archive, &target)).await.map_err(|error| staging.failed(&error))?;
+    let failed = |error: io::Error| staging.failed(&error);
+    let sizes: Vec<u64> = files.iter().map(|(_, file)| file.len().map_err(failed)).collect::<Result<_>>()?;
+    let meter = Meter::new(sizes.iter().copied(), how.rate, told);
+    for ((name, file), len) in files.iter().zip(sizes) {
+        let stored = backup.own_name(name);
+        let mut output = Output::create(catalogue, &stored, how.recipients.as_ref())?;
+        for at in (0..len).step_by(READ_BYTES as usize) {
+            let mut bytes = vec![0; READ_BYTES.min(len - at) as usize];
+            file.read_at(at, &mut bytes).map_err(failed)?;
+            output.write(&bytes)?;
+            meter.add(bytes.len() as u64).await;
+        }
+        backup.files.push(output.finish(name)?);
+    }
+    Ok(meter.total)
+}
+
+/// Restores the newest revision with its history, and validates the result.
+fn rewrite(archive: &Archive, staging: &Arc<Staging>) -> raft::Result<Files> {
+    let mut options = engine::Options::default();
+    options.log.seed = clock::seed();
+    // Nothing is written to it later, so it needs no spare files.
+    (options.log.reserve_bytes, options.log.pool_files, options.log.prepare_after_bytes) = (0, 0, u64::MAX);
+    // A restore takes its members from its flags.
+    let identity = Identity::new(Origin::alone(0, Member { id: 1, ..Member::default() }), 1);
+    archive.restore(
+        archive.revision(),
+        (Arc::clone(staging) as Arc<dyn Disk>, options, identity),
+        &mut || (),
+    )?;
+    let mut files = staging.files();
+    files.retain(|(name, _)| name != "IDENTITY");
+    let span = |archive: &Archive| archive.oldest()..=archive.revision();
+    let (found, expected) = (span(&open_archive(&[], &files)?), span(archive));
+    if found != expected {
+        return Err(raft::Error::Storage(format!("the copy has revisions {found:?}, not {expected:?}")));
+    }
+    Ok(files)
+}

@@ -1,0 +1,175 @@
+//! Each file of an encrypted backup is one age file. It is encrypted on its way to the destination, and decrypted in memory as it is read.
+//!
+//! INVARIANT: no checksum of plaintext is stored in clear, since it would confirm a guess. A table's content name has one, and so has the ID
+//! of a restored cluster: see [`content_id`] and [`conceal`].
+
+use std::io::{self, BufReader, IoSlice, Read, Seek, SeekFrom, Write as _};
+use std::sync::Arc;
+
+use age::DecryptError;
+use age::stream::{StreamReader, StreamWriter};
+use engine::disk::File;
+use parking_lot::Mutex;
+use ring::digest::{SHA256, digest};
+
+use super::Result;
+use super::catalogue::{Catalogue, Part};
+use super::entry::{Backup, Stored};
+use super::keys::{Identities, Recipients};
+use super::storage::Decrypt;
+
+impl Catalogue {
+    /// Makes it read encrypted backups with these keys, and reject plain ones.
+    #[must_use]
+    pub fn with_identities(mut self, identities: Identities) -> Catalogue {
+        self.identities = Some(Box::new(identities));
+        self
+    }
+}
+
+/// Identifies a content for these recipients. `store`, the member's store ID, is the salt: it is recorded only inside the encrypted files.
+pub(super) fn content_id(recipients: &Recipients, store: u64, content: &str, bytes: u64) -> String {
+    let keys: Vec<&str> = recipients.keys.keys().map(String::as_str).collect();
+    format!("{:032x}", hash(&format!("{store} {content} {bytes} {}", keys.join(" "))))
+}
+
+/// Reduces the IDs in an entry to what comparing backups needs.
+pub(super) fn conceal(backup: &mut Backup) {
+    backup.cluster_id &= u64::MAX << 32;
+    for store in backup.stores.values_mut() {
+        *store = (hash(&store.to_string()) >> 96) as u64;
+    }
+}
+
+fn hash(text: &str) -> u128 {
+    u128::from_be_bytes(*digest(&SHA256, text.as_bytes()).as_ref().first_chunk().expect("32 bytes"))
+}
+
+/// A file on its way to the destination.
+pub(super) struct Output<'a> {
+    catalogue: &'a Catalogue,
+    stored: &'a str,
+    writer: Writer,
+}
+
+enum Writer {
+    Plain(Part),
+    Encrypted(StreamWriter<Part>),
+}
+
+impl<'a> Output<'a> {
+    pub(super) fn create(
+        catalogue: &'a Catalogue,
+        stored: &'a str,
+        recipients: Option<&Recipients>,
+    ) -> Result<Self> {
+        let part = catalogue.create(stored)?;
+        let failed = |error| catalogue.unwritten(stored, &error);
+        let writer = match recipients {
+            Some(recipients) => Writer::Encrypted(recipients.encryptor()?.wrap_output(part).map_err(failed)?),
+            None => Writer::Plain(part),
+        };
+        Ok(Output { catalogue, stored, writer })
+    }
+
+    pub(super) fn write(&mut self, bytes: &[u8]) -> Result<()> {
+        let written = match &mut self.writer {
+            Writer::Plain(part) => part.write_all(bytes),
+            Writer::Encrypted(stream) => stream.write_all(bytes),
+        };
+        written.map_err(|error| self.catalogue.unwritten(self.stored, &error))
+    }
+
+    /// Ends the file, which the member calls `name`.
+    pub(super) fn finish(self, name: &str) -> Result<Stored> {
+        let Output { catalogue, stored, writer } = self;
+        match writer {
+            Writer::Plain(part) => catalogue.end(part, name),
+            Writer::Encrypted(stream) => {
+                let part = stream.finish().map_err(|error| catalogue.unwritten(stored, &error))?;
+                let file = catalogue.end(part, name)?;
+                catalogue.add_receipt(&file)?;
+                Ok(file)
+            }
+        }
+    }
+}
+
+impl Decrypt for Identities {
+    fn decrypt(&self, file: Arc<dyn File>) -> io::Result<Option<Arc<dyn File>>> {
+        let input = BufReader::new(Cursor { len: file.len()?, file, at: 0 });
+        let keys = self.keys.iter().map(|key| &**key as _);
+        let mut stream = match age::Decryptor::new_buffered(input).and_then(|header| header.decrypt(keys)) {
+            Ok(stream) => stream,
+            Err(DecryptError::NoMatchingKeys) => return Ok(None),
+            Err(DecryptError::Io(error)) => return Err(error),
+            Err(_) => return Err(io::Error::other("invalid age header")),
+        };
+        let len = io::copy(&mut stream, &mut io::sink())?;
+        Ok(Some(Arc::new(Plaintext { len, stream: Mutex::new(stream) })))
+    }
+}
+
+/// A read decrypts the chunks of 64 KiB that it touches, and the last one is kept.
+struct Plaintext {
+    len: u64,
+    stream: Mutex<StreamReader<BufReader<Cursor>>>,
+}
+
+impl std::fmt::Debug for Plaintext {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Plaintext").field("len", &self.len).finish_non_exhaustive()
+    }
+}
+
+impl File for Plaintext {
+    fn read_at(&self, offset: u64, buf: &mut [u8]) -> io::Result<()> {
+        let mut stream = self.stream.lock();
+        stream.seek(SeekFrom::Start(offset))?;
+        stream.read_exact(buf)
+    }
+
+    fn write_at(&self, _: u64, _: &[IoSlice<'_>]) -> io::Result<()> {
+        Err(io::ErrorKind::ReadOnlyFilesystem.into())
+    }
+
+    fn sync(&self) -> io::Result<()> {
+        Ok(())
+    }
+
+    fn len(&self) -> io::Result<u64> {
+        Ok(self.len)
+    }
+
+    fn set_len(&self, _: u64) -> io::Result<()> {
+        Err(io::ErrorKind::ReadOnlyFilesystem.into())
+    }
+}
+
+/// A file as a stream.
+struct Cursor {
+    file: Arc<dyn File>,
+    len: u64,
+    at: u64,
+}
+
+impl Read for Cursor {
+    fn read(&mut self, buf: &mut [u8]) -> io::Result<usize> {
+        let len = self.len.saturating_sub(self.at).min(buf.len() as u64) as usize;
+        self.file.read_at(self.at.min(self.len), &mut buf[..len])?;
+        self.at += len as u64;
+        Ok(len)
+    }
+}
+
+impl Seek for Cursor {
+    fn seek(&mut self, to: SeekFrom) -> io::Result<u64> {
+        let at = match to {
+            SeekFrom::Start(at) => Some(at),
+            SeekFrom::Current(by) => self.at.checked_add_signed(by),
+            SeekFrom::End(by) => self.len.checked_add_signed(by),
+        };
+        self.at = at.ok_or(io::ErrorKind::InvalidInput)?;
+        Ok(self.at)
+    }
+}

@@ -1,0 +1,89 @@
+//! Opens checkpoints where they are, on their members. That validates a backup before any of it is written, and transfers only metadata.
+//!
+//! The engine is synchronous, so it runs on another thread, whose reads this task turns into requests.
+
+use std::io::{self, IoSlice};
+use std::sync::Arc;
+
+use engine::disk::File;
+use raft::Archive;
+use tokio::sync::{mpsc, oneshot};
+
+use super::Result;
+use super::catalogue::open_archive;
+use super::entry::prefix;
+use super::source::Source;
+use super::storage::Files;
+
+/// The archive describes itself, but cannot read keys afterwards. The outer error is that of a connection.
+pub(super) async fn open(sources: &mut [Source]) -> Result<raft::Result<Archive>> {
+    let (reads, mut requested) = mpsc::channel(1);
+    let mut files = Files::new();
+    for (number, source) in sources.iter().enumerate() {
+        for file in &source.files {
+            let remote =
+                Remote { source: number, name: file.name.clone(), len: file.bytes, reads: reads.clone() };
+            files.push((prefix(source.set) + &file.name, Arc::new(remote)));
+        }
+    }
+    let sets: Vec<_> = sources.iter().filter_map(|source| source.set).collect();
+    let mut opening = std::pin::pin!(blocking(move || open_archive(&sets, &files)));
+    loop {
+        tokio::select! {
+            opened = &mut opening => return Ok(opened),
+            Some(Read { source, name, offset, len, response }) = requested.recv() => {
+                _ = response.send(sources[source].read(&name, offset, len).await?);
+            }
+        }
+    }
+}
+
+/// Runs `work` on another thread, so that connections are served meanwhile.
+#[expect(clippy::disallowed_methods, reason = "a command's own thread; no simulation runs this")]
+pub(super) async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
+    tokio::task::spawn_blocking(work)
+        .await
+        .unwrap_or_else(|error| std::panic::resume_unwind(error.into_panic()))
+}
+
+struct Read {
+    source: usize,
+    name: String,
+    offset: u64,
+    len: usize,
+    response: oneshot::Sender<Vec<u8>>,
+}
+
+#[derive(Debug)]
+struct Remote {
+    source: usize,
+    name: String,
+    len: u64,
+    reads: mpsc::Sender<Read>,
+}
+
+impl File for Remote {
+    fn read_at(&self, offset: u64, buf: &mut [u8]) -> io::Result<()> {
+        let (response, received) = oneshot::channel();
+        let read = Read { source: self.source, name: self.name.clone(), offset, len: buf.len(), response };
+        self.reads.blocking_send(read).map_err(|_| io::ErrorKind::NotConnected)?;
+        buf.copy_from_slice(&received.blocking_recv().map_err(|_| io::ErrorKind::NotConnected)?);
+        Ok(())
+    }
+
+    fn write_at(&self, _: u64, _: &[IoSlice<'_>]) -> io::Result<()> {
+        Err(io::ErrorKind::ReadOnlyFilesystem.into())
+    }
+
+    fn sync(&self) -> io::Result<()> {
+        Ok(())
+    }
+
+    fn len(&self) -> io::Result<u64> {
+        Ok(self.len)
+    }
+
+    fn set_len(&self, _: u64) -> io::Result<()> {
+        Err(io::ErrorKind::ReadOnlyFilesystem.into())
+    }
+}
