@@ -56,7 +56,15 @@ impl PeerService {
     /// Exchanges hellos; `None` if the connection is rejected or ends.
     pub(crate) async fn admit(&self, connection: Box<dyn Connection>) -> Option<Admitted> {
         let admitted = admit(connection, &self.links.us, self.links.silence).await;
-        admitted.inspect_err(|error| self.report_end(error)).ok()
+        let report = |error: &io::Error| {
+            if is_rejection(error) {
+                self.reject(error.to_string());
+            } else {
+                // The dialling side logs why it cannot connect.
+                tracing::debug!(%error, "peer disconnected during the handshake");
+            }
+        };
+        admitted.inspect_err(report).ok()
     }
 
     /// Serves a connection until it ends. To be called on `shard`.
@@ -138,9 +146,10 @@ impl PeerService {
     }
 
     fn report_end(&self, error: &io::Error) {
-        match error.kind() {
-            io::ErrorKind::InvalidData | io::ErrorKind::PermissionDenied => self.reject(error.to_string()),
-            _ => tracing::info!(%error, "peer connection closed"),
+        if is_rejection(error) {
+            self.reject(error.to_string());
+        } else {
+            tracing::info!(%error, "peer connection closed");
         }
     }
 
@@ -153,6 +162,10 @@ impl PeerService {
             *last = reason;
         }
     }
+}
+
+fn is_rejection(error: &io::Error) -> bool {
+    matches!(error.kind(), io::ErrorKind::InvalidData | io::ErrorKind::PermissionDenied)
 }
 
 fn decode_request<T: DeserializeOwned>(request: &[u8]) -> io::Result<T> {

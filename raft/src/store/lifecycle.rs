@@ -28,7 +28,13 @@ impl Store {
     /// Serves a connection that another member's [`crate::Dialer`] made, until it ends. To be called in the runtime of the home shard;
     /// the connection of another group than home moves on to that group's shard.
     pub async fn serve_peer(&self, connection: impl Connection) {
+        self.serve_peer_with(connection, || {}).await;
+    }
+
+    /// As [`Store::serve_peer`]; calls `admitted` once the handshake has shown that the other end belongs to this cluster.
+    pub async fn serve_peer_with(&self, connection: impl Connection, admitted: impl FnOnce()) {
         let Some(connection) = self.parts.peer_service.admit(Box::new(connection)).await else { return };
+        admitted();
         match self.parts.group_shards.of(connection.group) {
             None => self.parts.peer_service.serve(connection, self.shard.number).await,
             Some((spawner, shard)) => {

@@ -3,11 +3,15 @@
 //! One task keeps the connection: it dials, says hello, and dials again when the connection ends, with growing pauses.
 //! Requests made meanwhile are refused, except while the first words are exchanged.
 //!
+//! SLOW NETWORKS. Requests wait for an attempt to connect no longer than the allowed silence. One attempt at a time goes on beyond that,
+//! until its own deadline, while new ones are made beside it: it may be slow, or its packets may have been lost in a partition that has
+//! ended since. The round trip of the hellos extends the silence that the connection is allowed.
+//!
 //! A connection without requests notices nothing of a member that lost its power, and would lose the first one made later. So the
 //! control connection sends a PROBE while it is idle, and the others end when it does. One that is older than the control connection may
 //! lead to an earlier process of the member, so it sends one probe too.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -15,6 +19,7 @@ use std::time::Duration;
 
 use bytes::{Buf as _, Bytes};
 use engine::log::GroupId;
+use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
@@ -24,7 +29,7 @@ use tokio::time::{Instant, Interval, MissedTickBehavior};
 
 use super::frame::{Frame, Incoming, ONE_WAY, Outgoing, invalid};
 use super::hello::Us;
-use super::port::{ALIVE, HELLO};
+use super::port::{ALIVE, CONNECT_TIMEOUT, HELLO};
 use super::traffic::Counts;
 use super::{Lane, kinds};
 use crate::types::{Connection, Dialer};
@@ -35,6 +40,10 @@ pub(super) const QUEUED_BYTES_MAX: usize = 64 * 1024 * 1024;
 const TAKEN_MAX: usize = 256;
 /// First and longest pause before dialling again.
 const PAUSES: (Duration, Duration) = (Duration::from_millis(20), Duration::from_millis(500));
+/// The most that a long round trip adds to the allowed silence: etcd's read timeout on peer connections.
+const EXTRA_SILENCE_MAX: Duration = Duration::from_secs(5);
+/// Different reasons that are logged while a member cannot be reached.
+const REASONS_MAX: usize = 8;
 
 /// Why there is no answer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -143,7 +152,7 @@ pub(crate) struct Keeper {
     pub(crate) dialer: Dialer,
     /// Where the member is reached, as is known now.
     pub(crate) urls: Arc<dyn Fn(u64) -> Vec<String> + Send + Sync>,
-    /// Silence after which a connection with waiting requests is given up; also the time to connect in.
+    /// Silence after which a connection with waiting requests is given up; also how long they wait for one.
     pub(crate) silence: Duration,
     /// Seed of the pauses between attempts.
     pub(crate) seed: u64,
@@ -244,21 +253,44 @@ impl Waiting {
 /// Who waits for answers since when, by the ids of their requests.
 type Asked = Mutex<BTreeMap<u64, (Instant, oneshot::Sender<Result<Bytes, CallError>>)>>;
 
+/// A connection after the hellos, and their round trip.
+type Greeted = (Box<dyn Connection>, Duration);
+
+/// The attempt to connect that requests no longer wait for, if there is one.
+#[derive(Default)]
+struct SlowAttempt<'a>(Option<BoxFuture<'a, io::Result<Greeted>>>);
+
+impl SlowAttempt<'_> {
+    /// Safe to drop and call again.
+    async fn ended(&mut self) -> io::Result<Greeted> {
+        let Some(attempt) = &mut self.0 else { return std::future::pending().await };
+        let result = attempt.await;
+        self.0 = None;
+        result
+    }
+}
+
 impl Keeper {
     async fn run(self, mut waiting: Waiting, connected: watch::Sender<Option<Instant>>, refused: Refusal) {
         let mut random = SmallRng::seed_from_u64(self.seed);
         let mut pause = PAUSES.0;
-        let mut told = false;
+        let mut logged = BTreeSet::new();
+        let (mut slow, mut ended_in_pause) = (SlowAttempt::default(), None);
         let counts = self.us.traffic.with(self.to);
         loop {
-            let attempt = self.connect().await;
+            let attempt = match ended_in_pause.take() {
+                Some(result) => result,
+                None => self.attempt(&mut slow).await,
+            };
             let is_refused =
                 attempt.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::ConnectionRefused);
             *refused.lock() = is_refused.then(Instant::now);
             match attempt {
                 Ok(connection) => {
+                    slow.0 = None;
                     tracing::info!(peer = %format_args!("{:x}", self.to), "connected to peer");
-                    (pause, told) = (PAUSES.0, false);
+                    pause = PAUSES.0;
+                    logged.clear();
                     let asked = Asked::default();
                     connected.send_replace(Some(Instant::now()));
                     let ended = self.converse(connection, &mut waiting, &asked, &counts).await;
@@ -275,26 +307,39 @@ impl Keeper {
                         }
                     }
                 }
-                // Told once, not at each attempt.
-                Err(error) if !told => {
+                // Each reason once: the first is often only that the member has not started yet.
+                Err(error) if logged.len() < REASONS_MAX && logged.insert(error.to_string()) => {
                     tracing::warn!(peer = %format_args!("{:x}", self.to), %error, "failed to reach peer");
-                    told = true;
                 }
                 Err(_) => {}
             }
+            let paused = tokio::time::timeout(random.random_range(pause / 2..=pause), slow.ended());
             tokio::select! {
                 () = waiting.refuse(&counts) => return,
-                () = tokio::time::sleep(random.random_range(pause / 2..=pause)) => {}
+                result = paused => ended_in_pause = result.ok(),
             }
             pause = (pause * 2).min(PAUSES.1);
         }
     }
 
+    /// Connects, for as long as requests may wait. An attempt that takes longer goes on in `slow`, unless another does.
+    async fn attempt<'a>(&'a self, slow: &mut SlowAttempt<'a>) -> io::Result<Greeted> {
+        let mut attempt = Box::pin(self.connect());
+        let result = tokio::select! {
+            biased;
+            result = &mut attempt => return result,
+            result = slow.ended() => result,
+            () = tokio::time::sleep(self.silence) => Err(io::ErrorKind::TimedOut.into()),
+        };
+        slow.0.get_or_insert(attempt);
+        result
+    }
+
     /// Dials and exchanges hellos.
-    async fn connect(&self) -> io::Result<Box<dyn Connection>> {
+    async fn connect(&self) -> io::Result<Greeted> {
         let connecting = async {
             let mut connection = self.dialer.dial((self.urls)(self.to)).await?;
-            let mut hello = Outgoing::default();
+            let (mut hello, sent_at) = (Outgoing::default(), Instant::now());
             hello.push(0, HELLO, &[self.us.hello_for(self.to, self.group).into()]);
             write(&mut connection, &mut hello).await?;
             let mut incoming = Incoming::of_stranger(&mut connection);
@@ -302,9 +347,11 @@ impl Keeper {
                 return Err(invalid("no handshake response"));
             };
             self.us.welcomed(self.to, &body)?;
-            Ok(connection)
+            Ok((connection, sent_at.elapsed()))
         };
-        tokio::time::timeout(self.silence, connecting).await.unwrap_or(Err(io::ErrorKind::TimedOut.into()))
+        tokio::time::timeout(CONNECT_TIMEOUT + self.silence, connecting)
+            .await
+            .unwrap_or(Err(io::ErrorKind::TimedOut.into()))
     }
 
     /// The probes of a connection that was just made.
@@ -323,7 +370,7 @@ impl Keeper {
     /// Sends requests and hands out answers until the connection ends, or nobody can ask any more.
     async fn converse(
         &self,
-        connection: Box<dyn Connection>,
+        (connection, round_trip): Greeted,
         waiting: &mut Waiting,
         asked: &Asked,
         counts: &Counts,
@@ -392,6 +439,8 @@ impl Keeper {
             // After a pause of this process what has arrived is read first.
             look.set_missed_tick_behavior(MissedTickBehavior::Delay);
             let mut silent = 0;
+            let extra = (2 * round_trip).min(EXTRA_SILENCE_MAX);
+            let silent_max = 4 + extra.as_nanos() / look.period().as_nanos();
             let mut control_ended = std::pin::pin!(control_ended);
             loop {
                 let is_waiting = !asked.lock().is_empty();
@@ -421,7 +470,7 @@ impl Keeper {
                     }
                     _ = look.tick(), if is_waiting => {
                         silent += 1;
-                        if silent >= 4 {
+                        if silent >= silent_max {
                             return Err(io::ErrorKind::TimedOut.into());
                         }
                     }

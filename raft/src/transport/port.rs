@@ -17,6 +17,8 @@ use super::hello::{Refused, Us, group_of};
 use super::link::write;
 use crate::types::Connection;
 
+/// Time to connect and exchange hellos, beyond the allowed silence. A resolver retries a lost query after 5 s.
+pub(super) const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 /// Kind of the first frame each way.
 pub(super) const HELLO: u8 = 0;
 /// Kind of a frame that says only that requests are coming in, or are still being worked on. It has no id.
@@ -45,7 +47,8 @@ pub(crate) async fn admit(
     us: &Us,
     silence: Duration,
 ) -> io::Result<Admitted> {
-    let (from, group) = tokio::time::timeout(silence, greet(&mut connection, us, silence)).await??;
+    let (from, group) =
+        tokio::time::timeout(CONNECT_TIMEOUT + silence, greet(&mut connection, us, silence)).await??;
     Ok(Admitted { connection, from, group })
 }
 

@@ -258,3 +258,52 @@ async fn a_message_that_takes_long_to_carry_arrives() {
         assert_eq!(answer, Ok(Bytes::from(len.to_string())), "{len} bytes, and never a break");
     }
 }
+
+/// Carries bytes one way, each read after `latency`.
+async fn delay(mut from: impl AsyncRead + Unpin, mut to: impl AsyncWrite + Unpin, latency: Duration) {
+    let mut bytes = vec![0; 10_000];
+    while let Ok(read @ 1..) = from.read(&mut bytes).await {
+        tokio::time::sleep(latency).await;
+        if to.write_all(&bytes[..read]).await.is_err() {
+            return;
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn slow_connections_come_up_and_stay() {
+    for (setup_ms, latency_ms) in [(1_300, 0), (9_000, 0), (0, 600), (0, 2_000)] {
+        let (link, mut arrivals) = link();
+        let [setup, latency] = [setup_ms, latency_ms].map(Duration::from_millis);
+        tokio::spawn(async move {
+            while let Some(far) = arrivals.recv().await {
+                tokio::spawn(async move {
+                    tokio::time::sleep(setup).await;
+                    let (near, served) = tokio::io::duplex(16 * 1024);
+                    let (far, near) = (tokio::io::split(far), tokio::io::split(near));
+                    tokio::spawn(delay(far.0, near.1, latency));
+                    tokio::spawn(delay(near.0, far.1, latency));
+                    serve(Box::new(served), &us(2), SILENCE, |_, _, body| async move { vec![body] }, stays)
+                        .await
+                });
+            }
+        });
+        assert_eq!(link.call(1, vec![]).await, Err(CallError::Unsent), "a request does not wait that long");
+        tokio::time::sleep(setup + 2 * latency).await;
+        let since = link.connected_since().expect("the first attempt succeeds");
+        tokio::time::sleep(30 * SILENCE).await;
+        assert_eq!(link.call(1, vec![]).await, Ok(Bytes::new()));
+        assert_eq!(link.connected_since(), Some(since), "{setup:?}, {latency:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_attempt_that_was_lost_delays_no_other() {
+    let (link, mut arrivals) = link();
+    let _lost = arrivals.recv().await.expect("it dials");
+    let next = tokio::time::timeout(SILENCE * 3 / 2, arrivals.recv()).await;
+    let mut next = next.expect("before the first has timed out").expect("it dials");
+    welcome(&mut next).await;
+    tokio::time::sleep(SILENCE / 10).await;
+    assert!(link.connected_since().is_some());
+}
