@@ -23,6 +23,7 @@ use keelson_proto as pb;
 mod request {
     #[path = "fuzz.rs"]
     pub(crate) mod body;
+    mod linger;
     mod rows;
     mod tap;
 }

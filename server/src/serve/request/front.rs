@@ -27,11 +27,12 @@ use tower::Service;
 
 use super::audit::Audit;
 use super::clients::Clients;
+use super::linger::Lingering;
 use super::metadata;
 use super::slow::{Call, Remote, Slow};
 use super::tap::{Counted, Kept, Noted, Source, Watched};
 use super::traced::Traced;
-use super::unread::Unread;
+use super::unread::{self, Unread};
 use crate::api::Services;
 use crate::api::deadline::{Deadline, Limited};
 use crate::auth::audit::RemoteAddress;
@@ -145,11 +146,21 @@ impl hyper::service::Service<Request<Incoming>> for Front {
         self.registration.get_or_init(|| self.register(request.headers()));
         let kind = request.headers().get(header::CONTENT_TYPE).map(HeaderValue::as_bytes);
         let is_grpc = kind.is_some_and(|kind| kind.starts_with(b"application/grpc"));
-        if is_grpc && self.surface.has_grpc() {
-            self.observed(request.map(Source::Wire))
-        } else {
-            self.page(request)
+        if !is_grpc || !self.surface.has_grpc() {
+            return self.page(request);
         }
+        if request.body().size_hint().lower() == 0 {
+            return self.observed(Lingering::wrap(request).map(Source::Wire));
+        }
+        // No gRPC library states a length: this is a plain HTTP client, which expects to finish its upload first.
+        let (request, unread) = Unread::of(request);
+        let answering = self.observed(request.map(|body| Source::Boxed(Body::new(body))));
+        let answer = async move {
+            let mut response = answering.await?;
+            unread.finish(&mut response).await;
+            Ok(response)
+        };
+        Answering::new(Box::pin(answer), None)
     }
 }
 
@@ -169,6 +180,11 @@ impl Front {
             Err(refusal) => return refused(refusal),
         };
         let method = Method::at(request.uri().path());
+        if let Source::Wire(body) = request.body_mut()
+            && method.is_some_and(|method| !method.has_one_request())
+        {
+            body.reset_when_dropped();
+        }
         // Before anything is decided from replicated state, authentication included.
         if let Some(method) = method
             && let Some(rejected) = self.unavailable(method)
@@ -293,7 +309,7 @@ impl Front {
     fn page(&self, mut request: Request<Incoming>) -> Answering {
         if self.surface == Surface::Peer && request.uri().path() == peers::PATH {
             let answer = peers::upgrade(&mut request, self.parts.store.clone());
-            return Answering::new(Box::pin(std::future::ready(Ok(answer))), None);
+            return Answering::new(Box::pin(unread::respond(answer, request)), None);
         }
         if let Some(session) = &self.session {
             request.extensions_mut().insert(session.clone());
@@ -314,7 +330,7 @@ impl Front {
             Surface::Grpc => {
                 let mut response = Status::from(Refusal::NotGrpc).into_http();
                 *response.status_mut() = StatusCode::UNSUPPORTED_MEDIA_TYPE;
-                return Answering::new(Box::pin(std::future::ready(Ok(response))), None);
+                return Answering::new(Box::pin(unread::respond(response, request)), None);
             }
         };
         let mut router = router.clone();
@@ -333,7 +349,7 @@ impl Front {
     fn calls(&self) -> gateway::Calls {
         let front = self.clone();
         let make = move |request: Request<Body>| {
-            let answering = front.observed(request.map(Source::Gateway));
+            let answering = front.observed(request.map(Source::Boxed));
             async { answering.await.unwrap_or_else(|never| match never {}) }.boxed()
         };
         let certified = Credentials::of(&HeaderMap::new(), self.session.as_ref());

@@ -2,7 +2,8 @@
 //!
 //! READING ORDER
 //! 1. `front`: routes the request to a gRPC service or an HTTP handler.
-//! 2. `clients`: identifies the sender for fair queueing; `metadata`: which headers are kept; `unread`: drains the rest of an HTTP/1 body.
+//! 2. `clients`: identifies the sender for fair queueing; `metadata`: which headers are kept; `unread` and `linger`: drain the
+//!    rest of a body before and after an early response.
 //! 3. `tap`: observes bodies as they pass; `rows`: counts the keys of a range response; `describe`: requests and responses as log text.
 //! 4. `slow`: logs slow requests; `traced`: tracing spans; `audit`: logs administrative requests.
 
@@ -12,12 +13,13 @@ mod describe;
 pub(super) mod front;
 #[cfg(test)]
 mod fuzz;
+mod linger;
 mod metadata;
 mod rows;
 pub(super) mod slow;
 mod tap;
 mod traced;
-mod unread;
+pub(super) mod unread;
 
 #[test]
 fn mutated_grpc_bodies_read_as_with_prost() {

@@ -8,13 +8,14 @@ use std::task::{Context, Poll};
 
 use bytes::{Buf as _, Bytes};
 use http_body::{Body, Frame, SizeHint};
-use hyper::body::Incoming;
 use parking_lot::Mutex;
 use prometheus::IntCounter;
 use smallvec::SmallVec;
 use tokio::time::Instant;
 use tonic::Status;
 use tower::BoxError;
+
+use super::linger::Lingering;
 
 /// Bytes of a message that are kept; of a longer one only its length is known.
 const KEPT_BYTES_MAX: usize = 64 * 1024;
@@ -74,9 +75,9 @@ impl Kept {
 /// Where the body of a request comes from.
 #[derive(Debug)]
 pub(super) enum Source {
-    Wire(Incoming),
-    /// The JSON gateway.
-    Gateway(tonic::body::Body),
+    Wire(Lingering),
+    /// The JSON gateway, or a body that is shared with `unread`.
+    Boxed(tonic::body::Body),
 }
 
 /// The body of a request, whose first message is kept for whoever holds the other end.
@@ -103,7 +104,7 @@ impl Body for Noted {
     ) -> Poll<Option<Result<Frame<Bytes>, BoxError>>> {
         let polled = match &mut self.body {
             Source::Wire(body) => Pin::new(body).poll_frame(context).map_err(BoxError::from),
-            Source::Gateway(body) => Pin::new(body).poll_frame(context).map_err(BoxError::from),
+            Source::Boxed(body) => Pin::new(body).poll_frame(context).map_err(BoxError::from),
         };
         if let Poll::Ready(Some(Ok(frame))) = &polled
             && let Some(data) = frame.data_ref()
@@ -121,14 +122,14 @@ impl Body for Noted {
     fn is_end_stream(&self) -> bool {
         match &self.body {
             Source::Wire(body) => body.is_end_stream(),
-            Source::Gateway(body) => body.is_end_stream(),
+            Source::Boxed(body) => body.is_end_stream(),
         }
     }
 
     fn size_hint(&self) -> SizeHint {
         match &self.body {
             Source::Wire(body) => body.size_hint(),
-            Source::Gateway(body) => body.size_hint(),
+            Source::Boxed(body) => body.size_hint(),
         }
     }
 }

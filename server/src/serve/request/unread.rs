@@ -2,10 +2,15 @@
 //!
 //! It is read, so that the connection goes on. If it is long, or the client waits to be asked for it, the answer says that the
 //! connection closes. Go's server does the same, and etcd's gateway reads whatever comes.
+//!
+//! Over HTTP/2 it is read for as long as it keeps coming: curl cuts its upload short when it sees an error status, which makes the
+//! request malformed and resets the stream. What comes after the response is left to `linger`.
 
+use std::convert::Infallible;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
+use std::time::Duration;
 
 use bytes::Bytes;
 use http::{HeaderValue, Request, Response, Version, header};
@@ -13,44 +18,72 @@ use http_body::{Body as _, Frame, SizeHint};
 use http_body_util::BodyExt as _;
 use hyper::body::Incoming;
 use parking_lot::Mutex;
+use tokio::time::{Instant, timeout_at};
 use tonic::body::Body;
 
-/// As much as is read for nothing, bytes.
-const BYTES_MAX: u64 = 16 << 20;
+use super::linger::{DISCARDED_BYTES_MAX, Lingering};
+
+/// Pause in an HTTP/2 body after which the response no longer waits for it; without a stated length, the whole wait.
+const PAUSE_MAX: Duration = Duration::from_secs(1);
+
+/// Returns `response`, which needs nothing of the body of `request`.
+pub(crate) async fn respond(
+    mut response: Response<Body>,
+    request: Request<Incoming>,
+) -> Result<Response<Body>, Infallible> {
+    let (request, unread) = Unread::of(request);
+    drop(request);
+    unread.finish(&mut response).await;
+    Ok(response)
+}
 
 /// A request's body, for whoever answers it and for whoever reads the rest.
 pub(super) struct Shared(Arc<Mutex<Asked>>);
 
 struct Asked {
-    body: Incoming,
+    body: Lingering,
     /// Whether the client has been asked for it, if it waits for that.
     is_asked: bool,
 }
 
 /// See the module's text.
-pub(super) struct Unread(Option<Shared>);
+pub(super) struct Unread {
+    body: Option<Shared>,
+    is_http2: bool,
+}
 
 impl Unread {
     /// The request to be answered, and what will be left of it.
     pub(super) fn of(request: Request<Incoming>) -> (Request<Shared>, Unread) {
-        let may_be_left = request.version() < Version::HTTP_2 && !request.body().is_end_stream();
+        let is_http2 = request.version() == Version::HTTP_2;
+        let may_be_left = !request.body().is_end_stream();
         let is_asked = !request.headers().contains_key(header::EXPECT);
-        let request = request.map(|body| Shared(Arc::new(Mutex::new(Asked { body, is_asked }))));
+        let request =
+            Lingering::wrap(request).map(|body| Shared(Arc::new(Mutex::new(Asked { body, is_asked }))));
         let unread = may_be_left.then(|| Shared(Arc::clone(&request.body().0)));
-        (request, Unread(unread))
+        (request, Unread { body: unread, is_http2 })
     }
 
     /// Reads what `response` left, or lets it say that the connection closes.
     pub(super) async fn finish(self, response: &mut Response<Body>) {
-        let Some(mut body) = self.0 else { return };
+        let Some(mut body) = self.body else { return };
         // Whoever has it still reads it while the answer goes out.
         if Arc::strong_count(&body.0) > 1 || body.is_end_stream() {
             return;
         }
         let is_asked = body.0.lock().is_asked;
-        let mut left = BYTES_MAX;
+        // Without a length it may be a stream that never ends.
+        let deadline = body.size_hint().exact().is_none().then(|| Instant::now() + PAUSE_MAX);
+        let mut left = DISCARDED_BYTES_MAX;
         while is_asked && body.size_hint().lower() < left {
-            match body.frame().await {
+            let frame = if self.is_http2 {
+                timeout_at(deadline.unwrap_or_else(|| Instant::now() + PAUSE_MAX), body.frame())
+                    .await
+                    .unwrap_or(None)
+            } else {
+                body.frame().await
+            };
+            match frame {
                 Some(Ok(frame)) => {
                     let len = frame.data_ref().map_or(0, Bytes::len) as u64;
                     left = left.saturating_sub(len);
@@ -59,7 +92,9 @@ impl Unread {
                 None => return,
             }
         }
-        response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
+        if !self.is_http2 {
+            response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
+        }
     }
 }
 
