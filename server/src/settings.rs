@@ -12,7 +12,7 @@ use crate::auth::AuthSettings;
 use crate::auth::jwt::Jwt;
 use crate::clock;
 use crate::config::{
-    AutoCompaction, Config, FeatureGates, KEELSON_COMMIT, KEELSON_VERSION, ListenUrl, MetricsDetail,
+    AutoCompaction, Config, FeatureGates, KEELSON_COMMIT, KEELSON_VERSION, ListenUrl, MetricsDetail, Resolver,
 };
 use crate::http::Access;
 use crate::peers;
@@ -189,7 +189,8 @@ impl Settings {
         ))
     }
 
-    /// The settings that `config` asks for. Reads the files of TLS.
+    /// The settings that `config` asks for. Reads the files of TLS. Before a first start it resolves names if this member is
+    /// advertised and listed under different ones.
     ///
     /// # Errors
     /// [`ServeError::Config`] if numbers or the keys of tokens do not fit, [`ServeError::Tls`] if a file does not.
@@ -210,7 +211,10 @@ impl Settings {
         let traces = config.traces.as_ref().map(Traces::open).transpose();
         let traces =
             traces.map_err(|error| ServeError::Config(format!("--distributed-tracing-address: {error}")))?;
-        let bootstrap = config.bootstrap();
+        // A restart ignores these flags, and must not wait for their names.
+        let is_restart = crate::data_dir::has_member(&config.data_dir);
+        let bootstrap =
+            config.bootstrap_with(if is_restart { Resolver::OFFLINE } else { Resolver::patient() });
         Ok(Settings {
             name: config.name.clone(),
             auto_compaction: config.auto_compaction,

@@ -11,6 +11,7 @@ use raft::{Division, Identity, Origin};
 use super::error::ConfigError;
 use super::flags::ClusterState;
 use super::ids;
+use super::resolver::Resolver;
 use super::settings::{Config, InitialMember};
 use super::url::Url;
 use super::values::ValueError;
@@ -18,12 +19,19 @@ use super::values::ValueError;
 impl Config {
     /// Checks who founds the cluster, or is in it, and computes the ids. Those of a cluster that exists are only what
     /// they would be in a new one: its members have to be asked. Replica sets are not formed yet: see
-    /// [`Identity::with_replication_factor`].
+    /// [`Identity::with_replication_factor`]. No name is resolved here; [`Settings::from_config`] does that.
+    ///
+    /// [`Settings::from_config`]: crate::serve::Settings::from_config
     ///
     /// # Errors
     /// [`ConfigError::Invalid`] if `--initial-cluster` does not name this member with exactly the URLs it advertises,
     /// or names a URL twice; if they do not form replica sets; or if they are still to be discovered.
     pub fn bootstrap(&self) -> Result<Origin, ConfigError> {
+        self.bootstrap_with(Resolver::OFFLINE)
+    }
+
+    /// As [`Config::bootstrap`], with `resolver` to compare the advertised URLs with the listed ones.
+    pub(crate) fn bootstrap_with(&self, resolver: Resolver) -> Result<Origin, ConfigError> {
         if self.discovery.is_some() {
             return Err(ConfigError::invalid("the members of the cluster have not been discovered yet"));
         }
@@ -34,7 +42,9 @@ impl Config {
             ));
         };
         let listed: Vec<String> = myself.peer_urls.iter().map(|url| url.as_str().to_owned()).collect();
-        if self.initial_cluster_state == ClusterState::New {
+        if self.initial_cluster_state == ClusterState::New
+            && !resolver.is_same(&self.initial_advertise_peer_urls, &listed)
+        {
             self.check_advertised(&listed)?;
         }
         let mut seen = BTreeSet::new();
@@ -87,6 +97,35 @@ impl Config {
     /// The same configuration with the members that were discovered.
     pub(crate) fn founded_by(&self, members: Vec<InitialMember>) -> Config {
         Config { initial_cluster: members, discovery: None, ..self.clone() }
+    }
+
+    /// The same configuration, with peer URLs that mean a member of `stored` written as they are there, so that texts can be compared.
+    /// Advertised URLs that mean none are written as in `--initial-cluster`. Blocks while names are resolved.
+    ///
+    /// Data for a single member takes its URLs from the flags, unless the member `has_run` with it.
+    pub(crate) fn spelled_as(&self, stored: &Origin, has_run: bool) -> Config {
+        let mut config = self.clone();
+        let texts = |member: &InitialMember| member.peer_urls.iter().map(Url::to_string).collect::<Vec<_>>();
+        let known = stored.members.iter().filter(|_| has_run || stored.members.len() > 1);
+        let known: Vec<_> = known.map(|member| &member.peer_urls).collect();
+        let listed: Vec<_> = self.initial_cluster.iter().map(texts).collect();
+        if listed.len() == known.len() {
+            for (member, index) in config.initial_cluster.iter_mut().zip(Resolver::ONCE.pair(&listed, &known))
+            {
+                let urls = index.and_then(|index| known[index].iter().map(|url| url.parse().ok()).collect());
+                if let Some(urls) = urls {
+                    member.peer_urls = urls;
+                }
+            }
+        }
+        let advertised = &mut config.initial_advertise_peer_urls;
+        let own = config.initial_cluster.iter().find(|member| member.name == self.name).map(texts);
+        if let [Some(index)] = Resolver::ONCE.pair(&[&*advertised], &known)[..] {
+            advertised.clone_from(known[index]);
+        } else if let Some(own) = own.filter(|own| Resolver::ONCE.is_same(advertised, own)) {
+            *advertised = own;
+        }
+        config
     }
 
     fn check_advertised(&self, listed: &[String]) -> Result<(), ConfigError> {

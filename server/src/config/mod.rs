@@ -4,7 +4,7 @@
 //! written), `argv`, `environment` and `file` with `yaml` (the three sources), `support` (what has no effect), `guards` (what protects
 //! something), `addresses`, `discovery`, `sets`, `tls` and
 //! `validate` (rules between values), `settings` (the result), `notice` (what is told of it), `bootstrap` and `ids` (a
-//! first start), `help`.
+//! first start), `resolver` (comparing URLs), `help`.
 //!
 //! A flag wins over its variable, a variable over the default. With a configuration file, flags and variables are
 //! ignored.
@@ -32,6 +32,7 @@ mod help;
 mod host;
 pub mod ids;
 mod notice;
+mod resolver;
 mod sets;
 mod settings;
 mod size;
@@ -54,6 +55,7 @@ pub use flags::ClusterState;
 pub use gates::FeatureGates;
 pub use help::{COMMANDS, ETCD_VERSION, KEELSON_COMMIT, KEELSON_VERSION};
 pub use notice::Notice;
+pub(crate) use resolver::Resolver;
 pub use settings::{AutoCompaction, Config, InitialMember, MetricsDetail};
 pub use size::parse_size;
 pub use url::{Encryption, ListenUrl, Place, Scheme, Url};

@@ -36,6 +36,7 @@ pub(super) fn adopted_by_etcd_data(
     stored: &Origin,
     has_run: bool,
 ) -> Result<Option<Origin>, ServeError> {
+    let config = &config.spelled_as(stored, has_run);
     reconcile(stored, &described_for_etcd(config, stored, has_run), config.force_new_cluster)
 }
 
@@ -47,8 +48,11 @@ pub(crate) fn describe(config: &Config, settings: &mut Settings) {
         // An import in place has compared the flags already. A member that copies a store needs their peer URLs.
         let is_checked =
             settings.data_dir.join(ETCD_SOURCE).exists() && !settings.data_dir.join(JOINING).exists();
-        settings.bootstrap =
-            if is_checked { Ok(identity.origin) } else { described(config, &identity.origin) };
+        settings.bootstrap = if is_checked {
+            Ok(identity.origin)
+        } else {
+            described(&config.spelled_as(&identity.origin, false), &identity.origin)
+        };
     }
 }
 

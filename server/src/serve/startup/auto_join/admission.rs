@@ -19,7 +19,7 @@ use raft::request::{Member, MemberChange};
 
 use super::AutoJoin;
 use super::protocol::{self, ADMISSION_TIMEOUT, Admitted, JoinRequest, Status, URLS_MAX};
-use crate::config::Url;
+use crate::config::{Resolver, Url};
 use crate::serve::startup::polling::{BODY_BYTES_MAX, json};
 use crate::settings::Settings;
 use crate::tls::Tls;
@@ -115,12 +115,12 @@ fn parse(body: &[u8]) -> Result<JoinRequest, String> {
 fn predecessor(members: &[Member], request: &JoinRequest) -> Result<Option<u64>, String> {
     let mut found = None;
     for member in members {
-        let is_shared = |url: &String| request.peer_urls.contains(url);
-        if member.peer_urls.iter().all(is_shared)
-            && request.peer_urls.iter().all(|url| member.peer_urls.contains(url))
-        {
+        // No name is resolved: a match removes a member, and behind a proxy all members may have one address.
+        let is_same = |one: &[String], other: &[String]| Resolver::OFFLINE.is_same(one, other);
+        let is_shared = |url| request.peer_urls.chunks(1).any(|other| is_same(url, other));
+        if is_same(&member.peer_urls, &request.peer_urls) {
             found = Some(member.id);
-        } else if member.peer_urls.iter().any(is_shared)
+        } else if member.peer_urls.chunks(1).any(is_shared)
             || !member.name.is_empty() && member.name == request.name
         {
             return Err(format!(

@@ -21,7 +21,7 @@ mod start;
 use raft::Origin;
 use raft::request::Member;
 
-use crate::config::Config;
+use crate::config::{Config, Resolver};
 use crate::serve_error::ServeError;
 
 pub(in crate::serve) use admission::Admission;
@@ -57,8 +57,9 @@ impl AutoJoin {
                 "--auto-join takes the members from --initial-cluster; remove the discovery flags",
             );
         }
-        let listed =
-            config.bootstrap().map_err(|error| ServeError::Config(format!("--auto-join: {error}")))?;
+        let listed = config
+            .bootstrap_with(Resolver::patient())
+            .map_err(|error| ServeError::Config(format!("--auto-join: {error}")))?;
         if listed.members.iter().any(|member| member.peer_urls.len() > protocol::URLS_MAX) {
             return rejected(&format!(
                 "--auto-join allows at most {} peer URLs for a member",
