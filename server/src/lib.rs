@@ -6,7 +6,8 @@
 //! 2. [`pb`]: the protobuf messages and service traits. [`error`]: the one table of status codes and texts; `limits`: limits on requests
 //!    that etcd does not have.
 //! 3. [`tls`]: certificates; [`auth`]: authentication by password, token or certificate.
-//! 4. [`client`]: a client of etcd's API; [`discovery`]: finds the initial members; `peers`: connections to other members.
+//! 4. `dial`: outgoing TCP connections; `descriptors`: the budget of accepted ones;
+//!    [`client`]: a client of etcd's API; [`discovery`]: finds the initial members; `peers`: connections to other members.
 //! 5. `serve_error`: why a server does not start; `runtime`: threads and executors; [`traces`]: exports spans.
 //! 6. `bolt`: etcd's database format, which snapshots write and imports read; `checkpoints`: a running member's files for a backup;
 //!    `taken`: detects clients that stall during a copy; [`space`]: space usage as messages and JSON.
@@ -30,6 +31,8 @@ pub mod client;
 mod clock;
 pub mod config;
 mod data_dir;
+mod descriptors;
+mod dial;
 pub mod discovery;
 pub mod error;
 pub mod flag;

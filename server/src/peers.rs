@@ -11,9 +11,8 @@ use std::time::Duration;
 use axum::http::header;
 use bytes::Bytes;
 use futures_util::StreamExt as _;
-use futures_util::future::join_all;
 use futures_util::stream::FuturesUnordered;
-use http::{HeaderValue, Request, Response, StatusCode};
+use http::{HeaderValue, Request, Response, StatusCode, Version};
 use http_body_util::{BodyExt as _, Empty, Limited};
 use hyper::body::Incoming;
 use hyper::client::conn::http1;
@@ -21,21 +20,30 @@ use hyper_util::rt::TokioIo;
 use raft::request::Member;
 use raft::{Connection, Dialer, Origin, Store, has_same_flags, set_disagreement};
 use serde::Deserialize;
-use tokio::net::{TcpStream, UnixStream};
+use tokio::net::UnixStream;
+use tokio::time::Instant;
 use tonic::body::Body;
 
-use crate::config::Url;
+use crate::config::{Resolver, Url};
+use crate::descriptors::Slot;
+use crate::dial::{first, tcp};
 use crate::runtime::stream::Stream;
+use crate::runtime::thread;
 use crate::tls::Tls;
 
 /// Where raft's stream begins.
 pub(crate) const PATH: &str = "/keelson/raft";
 /// What the connection is upgraded to.
 const PROTOCOL: HeaderValue = HeaderValue::from_static("keelson-raft");
-/// How long a member may take to tell who is in its cluster.
-const MEMBERS_TIMEOUT: Duration = Duration::from_secs(1);
-/// Time that a way to a member has before the next one is tried beside it. Whoever dials allows an election timeout for all.
-const NEXT_AFTER: Duration = Duration::from_millis(100);
+/// Time to resolve a name, connect and complete TLS, for a single request. Raft's connections have their own deadline.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
+/// Time for a response about the cluster's members, once connected; as in etcd.
+const MEMBERS_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long a founder waits for the others, which need not exist yet; as in etcd. The peer handshake repeats its checks.
+const FOUNDER_TIMEOUT: Duration = Duration::from_secs(1);
+/// The way out if a proxy is in front of a peer.
+const PASS_UPGRADE: &str = "forward TCP, or pass the upgrade to keelson-raft on; for nginx add `proxy_http_version 1.1; \
+     proxy_set_header Upgrade $http_upgrade; proxy_set_header Connection upgrade;`";
 /// Longest list of members.
 const MEMBERS_BYTES_MAX: usize = 1024 * 1024;
 /// The way out for a member whose peer is an etcd.
@@ -66,69 +74,63 @@ where
 {
     let connect = &connect;
     first(urls.into_iter().map(|url| async move {
-        let upgraded = async { upgraded(connect(url.clone()).await?).await };
+        let upgraded = async { upgraded(&url, connect(url.clone()).await?).await };
         upgraded.await.map_err(|error| io::Error::new(error.kind(), format!("{url}: {error}")))
     }))
     .await
 }
 
-/// What the first of `ways` gives that leads anywhere. Each begins once one before it has failed, or has taken a while: a network that
-/// is gone swallows what is sent there, and nobody says so.
-async fn first<T>(ways: impl Iterator<Item = impl Future<Output = io::Result<T>>>) -> io::Result<T> {
-    let mut ways = ways.fuse();
-    let mut tried = FuturesUnordered::new();
-    let mut last = io::Error::new(io::ErrorKind::NotFound, "no known address");
-    loop {
-        let next = ways.next();
-        let is_another = next.is_some();
-        tried.extend(next);
-        tokio::select! {
-            biased;
-            ended = tried.next() => match ended {
-                Some(Ok(found)) => return Ok(found),
-                Some(Err(error)) => last = error,
-                None => return Err(last),
-            },
-            () = tokio::time::sleep(NEXT_AFTER), if is_another => {}
-        }
-    }
-}
-
-async fn upgraded(stream: Box<dyn Connection>) -> io::Result<Box<dyn Connection>> {
+async fn upgraded(url: &str, stream: Box<dyn Connection>) -> io::Result<Box<dyn Connection>> {
     let mut request = get(PATH);
     request.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("upgrade"));
     request.headers_mut().insert(header::UPGRADE, PROTOCOL);
-    let answer = ask(stream, request).await?;
-    if answer.status() == StatusCode::NOT_FOUND {
-        return Err(io::Error::other(format!("not a Keelson member, possibly etcd; {NO_MIXED_CLUSTER}")));
-    }
-    if answer.status() == StatusCode::SERVICE_UNAVAILABLE {
-        return Err(io::Error::other("peer has no store yet: HTTP status 503"));
-    }
+    let answer = ask(url, stream, request).await?;
     if answer.status() != StatusCode::SWITCHING_PROTOCOLS {
-        return Err(io::Error::other(format!("not a Keelson member: HTTP status {}", answer.status())));
+        return Err(io::Error::other(why_not_upgraded(answer.status())));
     }
     let connection = hyper::upgrade::on(answer).await.map_err(io::Error::other)?;
     Ok(Box::new(TokioIo::new(connection)))
 }
 
+fn why_not_upgraded(status: StatusCode) -> String {
+    match status {
+        StatusCode::NOT_FOUND => format!(
+            "not a Keelson member, possibly etcd; {NO_MIXED_CLUSTER}. A proxy in front of it must forward {PATH}"
+        ),
+        StatusCode::SERVICE_UNAVAILABLE => "peer has no store yet: HTTP status 503".to_owned(),
+        StatusCode::BAD_GATEWAY | StatusCode::GATEWAY_TIMEOUT => {
+            format!("a proxy cannot reach the peer: HTTP status {status}")
+        }
+        StatusCode::UPGRADE_REQUIRED => {
+            format!("a proxy in front of the peer drops the Upgrade header; {PASS_UPGRADE}")
+        }
+        _ => format!(
+            "not a Keelson member: HTTP status {status}. If a proxy rejects the Upgrade header, {PASS_UPGRADE}"
+        ),
+    }
+}
+
+/// The `Host` header for `url`, by which a proxy may route.
+fn host(url: &str) -> io::Result<HeaderValue> {
+    match url.split_once("://") {
+        Some(("http" | "https", authority)) => authority.parse().map_err(io::Error::other),
+        _ => Ok(HeaderValue::from_static("localhost")),
+    }
+}
+
 fn get(path: &str) -> Request<Empty<Bytes>> {
     let mut request = Request::new(Empty::new());
     *request.uri_mut() = path.parse().expect("a path");
-    request.headers_mut().insert(header::HOST, HeaderValue::from_static("keelson"));
     request
 }
 
-pub(crate) async fn connect(url: &str, tls: Option<&Arc<Tls>>) -> io::Result<Box<dyn Connection>> {
+async fn connect(url: &str, tls: Option<&Arc<Tls>>) -> io::Result<Box<dyn Connection>> {
     let url: Url =
         url.parse().map_err(|error| io::Error::new(io::ErrorKind::InvalidInput, format!("{error}")))?;
     let (stream, host): (Box<dyn Connection>, _) = if url.scheme().is_unix() {
         (Box::new(Stream::unix(UnixStream::connect(url.path()).await?)), "localhost")
     } else {
-        let addresses = tokio::net::lookup_host((url.host(), url.port())).await?;
-        let stream = first(addresses.map(TcpStream::connect)).await?;
-        stream.set_nodelay(true)?;
-        (Box::new(Stream::tcp(stream)), url.host())
+        (Box::new(Stream::tcp(tcp(url.host(), url.port()).await?)), url.host())
     };
     match tls {
         _ if !url.scheme().is_secure() => Ok(stream),
@@ -139,11 +141,43 @@ pub(crate) async fn connect(url: &str, tls: Option<&Arc<Tls>>) -> io::Result<Box
     }
 }
 
-/// Sends one request over a connection that is for it alone.
-pub(crate) async fn ask<B>(stream: Box<dyn Connection>, request: Request<B>) -> io::Result<Response<Incoming>>
+/// Connects to the peer at `url` and sends one request. `timeout` runs from when the connection is up until the response is read.
+///
+/// # Errors
+/// Also if the response has more than `bytes_max`.
+pub(crate) async fn call<B>(
+    url: &str,
+    tls: Option<&Arc<Tls>>,
+    request: Request<B>,
+    timeout: Duration,
+    bytes_max: usize,
+) -> io::Result<Response<Bytes>>
 where
     B: http_body::Body<Data = Bytes, Error = std::convert::Infallible> + Send + 'static,
 {
+    let late = |what: &str, time: Duration| {
+        io::Error::new(io::ErrorKind::TimedOut, format!("no {what} within {} s", time.as_secs()))
+    };
+    let stream = tokio::time::timeout(CONNECT_TIMEOUT, connect(url, tls)).await;
+    let stream = stream.map_err(|_| late("connection", CONNECT_TIMEOUT))??;
+    let exchange = async {
+        let (head, body) = ask(url, stream, request).await?.into_parts();
+        let body = Limited::new(body, bytes_max).collect().await.map_err(io::Error::other)?;
+        Ok(Response::from_parts(head, body.to_bytes()))
+    };
+    tokio::time::timeout(timeout, exchange).await.map_err(|_| late("response", timeout))?
+}
+
+/// Sends one request over a connection to `url` that is for it alone.
+async fn ask<B>(
+    url: &str,
+    stream: Box<dyn Connection>,
+    mut request: Request<B>,
+) -> io::Result<Response<Incoming>>
+where
+    B: http_body::Body<Data = Bytes, Error = std::convert::Infallible> + Send + 'static,
+{
+    request.headers_mut().insert(header::HOST, host(url)?);
     let (mut sender, connection) = http1::handshake(TokioIo::new(stream)).await.map_err(io::Error::other)?;
     tokio::spawn(connection.with_upgrades());
     sender.send_request(request).await.map_err(io::Error::other)
@@ -152,15 +186,17 @@ where
 /// Answers a request at [`PATH`], and serves the stream that follows. To be called on the home shard.
 pub(crate) fn upgrade(request: &mut Request<Incoming>, store: Store) -> Response<Body> {
     let mut answer = Response::new(Body::empty());
-    if request.headers().get(header::UPGRADE) != Some(&PROTOCOL) {
+    if request.headers().get(header::UPGRADE) != Some(&PROTOCOL) || request.version() != Version::HTTP_11 {
         *answer.status_mut() = StatusCode::UPGRADE_REQUIRED;
         answer.headers_mut().insert(header::UPGRADE, PROTOCOL);
         return answer;
     }
+    let slot = request.extensions_mut().remove::<Slot>();
+    let admitted = move || slot.iter().for_each(Slot::identified_as_peer);
     let upgraded = hyper::upgrade::on(request);
     tokio::spawn(async move {
         match upgraded.await {
-            Ok(connection) => store.serve_peer(TokioIo::new(connection)).await,
+            Ok(connection) => store.serve_peer_with(TokioIo::new(connection), admitted).await,
             Err(error) => tracing::debug!(%error, "peer disconnected before the handshake"),
         }
     });
@@ -198,43 +234,65 @@ struct Told {
 pub(crate) async fn agree(origin: Origin, tls: Option<&Arc<Tls>>) -> Result<Origin, String> {
     let others = origin.members.iter().filter(|member| member.id != origin.member_id);
     let urls = others.flat_map(|member| &member.peer_urls);
-    let told = join_all(urls.map(|url| async move {
-        let told = tokio::time::timeout(MEMBERS_TIMEOUT, members(url, tls)).await;
-        let told = told.unwrap_or(Err(io::ErrorKind::TimedOut.into())).inspect_err(|error| {
-            tracing::debug!(url, %error, "failed to get the member list from peer");
-        });
-        Some((told.ok()?, is_etcd(url, tls).await.then_some(url)))
-    }));
-    let (etcds, told): (Vec<_>, Vec<_>) =
-        told.await.into_iter().flatten().partition(|(_, etcd)| etcd.is_some());
+    let founds = origin.founds;
+    let requests = urls.map(|url| async move {
+        let start = Instant::now();
+        let told = if founds {
+            let told = tokio::time::timeout(FOUNDER_TIMEOUT, members(url, tls)).await;
+            told.unwrap_or(Err(io::ErrorKind::TimedOut.into()))
+        } else {
+            members(url, tls).await
+        };
+        let is_etcd = told.is_ok() && is_etcd(url, tls, start.elapsed()).await;
+        (url, told, is_etcd)
+    });
+    let mut responses: FuturesUnordered<_> = requests.collect();
+    let (mut etcd, mut all_told, mut failures) = (None, Vec::new(), String::new());
+    while let Some((url, told, is_etcd)) = responses.next().await {
+        match told {
+            Ok(_) if is_etcd => etcd = Some(url),
+            Ok(told) => {
+                // A member that is down must not delay a join.
+                if !founds && let Ok(joined) = joined_as_told(&origin, &told, Resolver::OFFLINE) {
+                    return Ok(joined);
+                }
+                all_told.push(told);
+            }
+            Err(error) => {
+                tracing::debug!(url, %error, "failed to get the member list from peer");
+                failures += &format!("; {url}: {error}");
+            }
+        }
+    }
+    drop(responses);
     // One Keelson member is enough to join by: the address of a lost member may have gone to an etcd.
-    if let Some((_, Some(url))) = etcds.first().filter(|_| origin.founds || told.is_empty()) {
+    if let Some(url) = etcd.filter(|_| founds || all_told.is_empty()) {
         return Err(format!("{url} is a member of an etcd cluster; {NO_MIXED_CLUSTER}"));
     }
-    let told: Vec<Told> = told.into_iter().map(|(told, _)| told).collect();
-    if !origin.founds {
-        return joined(&origin, &told);
+    if founds {
+        all_told.iter().try_for_each(|told| may_found(&origin, told))?;
+        return Ok(origin);
     }
-    told.iter().try_for_each(|told| may_found(&origin, told))?;
-    Ok(origin)
+    let (send, result) = tokio::sync::oneshot::channel();
+    let resolve = move || drop(send.send(joined(&origin, &all_told, Resolver::patient())));
+    thread::start("keelson-resolve", resolve).map_err(|error| error.to_string())?;
+    result.await.expect("the thread sends a result").map_err(|reason| reason + &failures)
 }
 
-/// Whether a member that has served `/members` is an etcd: it does not know [`PATH`], where Keelson demands an upgrade.
-async fn is_etcd(url: &str, tls: Option<&Arc<Tls>>) -> bool {
-    let response =
-        tokio::time::timeout(MEMBERS_TIMEOUT, async { ask(connect(url, tls).await?, get(PATH)).await });
-    matches!(response.await, Ok(Ok(response)) if response.status() == StatusCode::NOT_FOUND)
+/// Whether a member that has served `/members` is an etcd: it does not know [`PATH`], where Keelson demands an upgrade. The
+/// wait goes by how long `/members` `took`: this only improves an error message.
+async fn is_etcd(url: &str, tls: Option<&Arc<Tls>>, took: Duration) -> bool {
+    let response = call(url, tls, get(PATH), Duration::from_secs(1) + 2 * took, MEMBERS_BYTES_MAX).await;
+    response.is_ok_and(|response| response.status() == StatusCode::NOT_FOUND)
 }
 
 async fn members(url: &str, tls: Option<&Arc<Tls>>) -> io::Result<Told> {
-    let answer = ask(connect(url, tls).await?, get("/members")).await?;
+    let answer = call(url, tls, get("/members"), MEMBERS_TIMEOUT, MEMBERS_BYTES_MAX).await?;
     let invalid = |what: &str| io::Error::new(io::ErrorKind::InvalidData, what.to_owned());
     let cluster_id = answer.headers().get("x-etcd-cluster-id").and_then(|id| id.to_str().ok());
     let cluster_id = cluster_id.and_then(|id| u64::from_str_radix(id, 16).ok());
     let cluster_id = cluster_id.ok_or_else(|| invalid("response has no cluster ID"))?;
-    let body =
-        Limited::new(answer.into_body(), MEMBERS_BYTES_MAX).collect().await.map_err(io::Error::other)?;
-    let members = serde_json::from_slice(&body.to_bytes()).map_err(|_| invalid("malformed member list"))?;
+    let members = serde_json::from_slice(answer.body()).map_err(|_| invalid("malformed member list"))?;
     Ok(Told { cluster_id, members })
 }
 
@@ -272,12 +330,12 @@ fn not_started(member: &Shown) -> Result<(), String> {
 }
 
 /// What a member is in a cluster that exists. Some of those who told of it may not have heard of the newest member.
-fn joined(origin: &Origin, told: &[Told]) -> Result<Origin, String> {
+fn joined(origin: &Origin, told: &[Told], resolver: Resolver) -> Result<Origin, String> {
     let mut reason =
         "cannot fetch cluster info from peer urls: could not retrieve cluster information from the given URLs"
             .to_owned();
     for told in told {
-        match joined_as_told(origin, told) {
+        match joined_as_told(origin, told, resolver) {
             Ok(joined) => return Ok(joined),
             Err(other) => reason = other,
         }
@@ -285,21 +343,20 @@ fn joined(origin: &Origin, told: &[Told]) -> Result<Origin, String> {
     Err(reason)
 }
 
-fn joined_as_told(origin: &Origin, told: &Told) -> Result<Origin, String> {
+fn joined_as_told(origin: &Origin, told: &Told, resolver: Resolver) -> Result<Origin, String> {
     let mismatch = |reason: String| format!("error validating peerURLs: {reason}");
     if told.members.len() != origin.members.len() {
         return Err(mismatch("member count is unequal".to_owned()));
     }
-    let sorted = |urls: &[String]| {
-        let mut urls = urls.to_vec();
-        urls.sort();
-        urls
-    };
+    let ours: Vec<_> = origin.members.iter().map(|member| &member.peer_urls).collect();
+    let theirs: Vec<_> = told.members.iter().map(|member| &member.peer_urls).collect();
     let mut joined = Origin { cluster_id: told.cluster_id, ..origin.clone() };
-    for member in &mut joined.members {
-        let wanted = sorted(&member.peer_urls);
-        let Some(shown) = told.members.iter().find(|shown| sorted(&shown.peer_urls) == wanted) else {
-            return Err(mismatch(format!("unmatched member while checking PeerURLs ({})", wanted.join(","))));
+    for (member, index) in joined.members.iter_mut().zip(resolver.pair(&ours, &theirs)) {
+        let Some(shown) = index.map(|index| &told.members[index]) else {
+            return Err(mismatch(format!(
+                "unmatched member while checking PeerURLs ({})",
+                member.peer_urls.join(",")
+            )));
         };
         if member.id == origin.member_id {
             not_started(shown)?;
@@ -404,7 +461,8 @@ mod tests {
             division: Division::default(),
         };
         let behind = told(99, &[1], &[1]);
-        let joined_well = joined(&origin, &[behind, told(99, &[2, 1], &[1])]).expect("they match");
+        let joined_well =
+            joined(&origin, &[behind, told(99, &[2, 1], &[1])], Resolver::OFFLINE).expect("they match");
         assert_eq!((joined_well.cluster_id, joined_well.member_id), (99, 12));
         assert!(joined_well.members[1].is_learner && !joined_well.members[0].is_learner);
         assert_eq!(joined_well.members.iter().map(|member| member.id).collect::<Vec<_>>(), [11, 12]);
@@ -415,7 +473,7 @@ mod tests {
             (Some(told(99, &[1, 2], &[1, 2])), "already been bootstrapped"),
         ] {
             let told: Vec<Told> = told.into_iter().collect();
-            let error = joined(&origin, &told).expect_err(want);
+            let error = joined(&origin, &told, Resolver::OFFLINE).expect_err(want);
             assert!(error.contains(want), "{error}");
         }
     }

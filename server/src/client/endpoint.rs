@@ -13,7 +13,7 @@ use std::sync::Arc;
 
 use http::Uri;
 use raft::Connection as Stream;
-use tokio::net::{TcpStream, UnixStream};
+use tokio::net::UnixStream;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::rustls::ClientConfig;
 use tokio_rustls::rustls::pki_types::ServerName;
@@ -92,12 +92,7 @@ impl Endpoint {
     pub(super) async fn dial(&self, tls: Option<&Arc<ClientConfig>>) -> io::Result<Box<dyn Stream>> {
         let stream: Box<dyn Stream> = match &self.address {
             Address::Socket(path) => Box::new(UnixStream::connect(path).await?),
-            Address::Port(port) => {
-                let stream = TcpStream::connect((self.host.as_str(), *port)).await?;
-                // A request is written in parts; the second would wait for the first to be acknowledged.
-                stream.set_nodelay(true)?;
-                Box::new(stream)
-            }
+            Address::Port(port) => Box::new(crate::dial::tcp(&self.host, *port).await?),
         };
         if !self.is_secure {
             return Ok(stream);

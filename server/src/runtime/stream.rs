@@ -1,13 +1,11 @@
 //! A socket that follows its task from thread to thread.
 
 use std::io;
-use std::os::fd::AsFd;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
 use raft::Connection;
-use rustix::net::{RecvFlags, recv};
-use tokio::io::{AsyncRead, AsyncWrite, Interest, ReadBuf};
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::{TcpStream, UnixStream};
 use tokio::runtime::{self, Handle};
 
@@ -34,14 +32,6 @@ impl Stream {
     /// Likewise.
     pub(crate) fn unix(stream: UnixStream) -> Stream {
         Stream { registered: Some(Registered::Unix(stream)), runtime: Handle::current().id() }
-    }
-
-    /// Waits for the first byte that the other end sends, and leaves it there. Safe to drop and call again.
-    pub(crate) async fn first_byte(&self) -> io::Result<u8> {
-        match self.registered.as_ref().ok_or(io::ErrorKind::NotConnected)? {
-            Registered::Tcp(stream) => stream.async_io(Interest::READABLE, || peek(stream)).await,
-            Registered::Unix(stream) => stream.async_io(Interest::READABLE, || peek(stream)).await,
-        }
     }
 
     /// The connection in the runtime of the calling task.
@@ -96,13 +86,5 @@ impl AsyncWrite for Stream {
 
     fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         self.here()?.poll_shutdown(context)
-    }
-}
-
-fn peek(socket: impl AsFd) -> io::Result<u8> {
-    let mut byte = [0];
-    match recv(socket, &mut byte, RecvFlags::PEEK)? {
-        (0, _) => Err(io::ErrorKind::UnexpectedEof.into()),
-        _ => Ok(byte[0]),
     }
 }

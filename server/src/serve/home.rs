@@ -10,21 +10,22 @@ use http::Request;
 use hyper::body::Incoming;
 use hyper::service::service_fn;
 use tokio::signal::unix::{SignalKind, signal};
-use tokio::sync::Semaphore;
 use tonic::body::Body;
 
+use super::connection::Connections;
 use super::connection::listener::{Listener, Security};
-use super::connection::{Connections, room};
 use super::member::life::{self, End, Start};
 use super::member::threads::Threads;
 use super::member::{self, Member};
 use super::request::front::Surface;
+use super::request::unread;
 use super::shard::{self, Arrival, Door};
 use super::startup::auto_join::{Admission, AutoJoin, Candidate, promote_self};
 use super::startup::switch::{self, Switch};
 use super::startup::{conversion, first_start};
 use crate::config::ListenUrl;
 use crate::data_dir::permissions::restrict_for_server;
+use crate::descriptors::{Budget, Class};
 use crate::flag::{Flag, FlagPole};
 use crate::runtime::executor::Executor;
 use crate::runtime::shard_threads::{self, ShardThreads};
@@ -34,6 +35,12 @@ use crate::{checkpoints, clock, data_dir, http as pages, peers};
 
 /// Pause after a connection could not be accepted, most likely for want of files.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
+
+/// All listeners, and the budget that their connections share.
+struct Listeners {
+    bound: Vec<Arc<Listener>>,
+    budget: Arc<Budget>,
+}
 
 /// Runs a server until `stop` is raised or it fails; says on `ready` where it listens once it serves.
 ///
@@ -71,9 +78,12 @@ async fn serve(
     if settings.signals {
         stop_on_signals(stop.clone())?;
     }
+    let listen = |listen: &ListenSettings| {
+        bind(listen, status_urls).map(|bound| Listeners { bound, budget: Budget::start() })
+    };
     let mut bound = None;
     if let Some(switch) = switch {
-        let listeners = bound.insert(bind(&settings.listen, status_urls)?);
+        let listeners = bound.insert(listen(&settings.listen)?);
         let mut stopped = stop.flag();
         settings.bootstrap = tokio::select! {
             origin = switch_from_etcd(switch, &settings, listeners) => Ok(origin?),
@@ -86,8 +96,12 @@ async fn serve(
         && let Ok(origin) = settings.bootstrap.clone()
     {
         let origin = settings.new_identity(origin, 0)?.origin;
-        let agreed =
-            peers::agree(origin, settings.listen.peer_tls.as_ref()).await.map_err(ServeError::Config)?;
+        let mut stopped = stop.flag();
+        let agreed = tokio::select! {
+            biased;
+            agreed = peers::agree(origin, settings.listen.peer_tls.as_ref()) => agreed.map_err(ServeError::Config)?,
+            () = stopped.raised() => return Ok(End::Over),
+        };
         if !agreed.founds {
             settings.bootstrap = Ok(agreed);
         }
@@ -95,7 +109,7 @@ async fn serve(
     // In this order a second server on the same directory and ports hears of the directory, and one that is refused for
     // its ports has made none.
     let taken = data_dir::take_existing(&settings.data_dir)?;
-    let listeners = bound.map_or_else(|| bind(&settings.listen, status_urls), Ok)?;
+    let listeners = bound.map_or_else(|| listen(&settings.listen), Ok)?;
     let disk = match taken {
         Some(disk) => disk,
         None => data_dir::make(&settings.data_dir)?,
@@ -148,7 +162,7 @@ async fn serve(
 async fn switch_from_etcd(
     switch: Switch,
     settings: &Settings,
-    listeners: &[Arc<Listener>],
+    listeners: &Listeners,
 ) -> Result<raft::Origin, ServeError> {
     let _probes = answer_probes(listeners, &settings.listen);
     let responder = switch.responder();
@@ -158,7 +172,7 @@ async fn switch_from_etcd(
     switch.run(settings).await
 }
 
-fn answer_probes(listeners: &[Arc<Listener>], listen: &ListenSettings) -> FlagPole {
+fn answer_probes(listeners: &Listeners, listen: &ListenSettings) -> FlagPole {
     answer_early(listeners, &[Surface::Metrics, Surface::Status], listen, |request| {
         pages::without_store(request.uri().path())
     })
@@ -169,7 +183,7 @@ async fn decide_start(
     auto_join: &AutoJoin,
     settings: &mut Settings,
     disk: &Arc<dyn Disk>,
-    listeners: &[Arc<Listener>],
+    listeners: &Listeners,
 ) -> Result<(), ServeError> {
     let has_data = raft::Identity::load(disk.as_ref())?.is_some();
     if !has_data {
@@ -194,19 +208,19 @@ async fn decide_start(
 /// Serves the listeners of `surfaces` with `respond` until the flag is raised or dropped: there may be no store for long, while the member
 /// waits for its peers or copies their data.
 fn answer_early(
-    listeners: &[Arc<Listener>],
+    listeners: &Listeners,
     surfaces: &[Surface],
     listen: &ListenSettings,
     respond: impl Fn(&Request<Incoming>) -> axum::response::Response + Clone + Send + Sync + 'static,
 ) -> FlagPole {
     let has_member = FlagPole::new();
-    for listener in listeners.iter().filter(|listener| surfaces.contains(&listener.surface)) {
+    for listener in listeners.bound.iter().filter(|listener| surfaces.contains(&listener.surface)) {
         let (connections, over) = (Connections::new(listen, Executor::default()), has_member.flag());
         let respond = respond.clone();
-        let serve = move |Arrival { socket, security, .. }| {
-            let (remote, respond) = (socket.remote(), respond.clone());
+        let serve = move |Arrival { socket, remote, security, .. }| {
+            let respond = respond.clone();
             let answer =
-                move |request: Request<Incoming>| std::future::ready(Ok(respond(&request).map(Body::new)));
+                move |request: Request<Incoming>| unread::respond(respond(&request).map(Body::new), request);
             let connection = connections.clone().serve(
                 socket,
                 security,
@@ -216,7 +230,7 @@ fn answer_early(
             );
             tokio::spawn(connection);
         };
-        tokio::spawn(accept(Arc::clone(listener), serve, room::unlimited(), has_member.flag()));
+        tokio::spawn(accept(Arc::clone(listener), serve, Arc::clone(&listeners.budget), has_member.flag()));
     }
     has_member
 }
@@ -226,13 +240,14 @@ async fn serve_all(
     member: Member,
     settings: &Settings,
     threads: &ShardThreads,
-    (listeners, has_member): (Vec<Arc<Listener>>, FlagPole),
+    (Listeners { bound: listeners, budget }, has_member): (Listeners, FlagPole),
     ready: &Sender<Vec<SocketAddr>>,
 ) -> Result<impl Future<Output = ()>, ServeError> {
     // Not before the store is there: the directory of a first start that was cut off would seem to be somebody's.
     for tls in [&settings.listen.tls, &settings.listen.peer_tls].into_iter().flatten() {
         tls.keep()?;
     }
+    budget.store_opened();
     let (home_door, arrivals) = shard::door();
     let mut doors = vec![home_door];
     let mut shards = Vec::new();
@@ -255,17 +270,13 @@ async fn serve_all(
     for listener in for_peers {
         announce(&listener);
         let give = giving(&doors[..1]);
-        tokio::spawn(accept(listener, give, room::unlimited(), member.stopping()));
+        tokio::spawn(accept(listener, give, Arc::clone(&budget), member.stopping()));
     }
     member.joined().await;
     has_member.set(true);
-    let room = room::for_clients();
     for listener in for_clients {
         announce(&listener);
-        // Probes must be answered however many clients there are.
-        let is_for_probes = listener.surface == Surface::Metrics;
-        let room = if is_for_probes { room::unlimited() } else { Arc::clone(&room) };
-        tokio::spawn(accept(listener, giving(&doors), room, member.stopping()));
+        tokio::spawn(accept(listener, giving(&doors), Arc::clone(&budget), member.stopping()));
     }
     let (cluster_id, member_id) = member.ids();
     tracing::info!(
@@ -350,21 +361,31 @@ fn announce(listener: &Listener) {
     }
 }
 
-/// Accepts connections while there is room, and lets `give` have them, until `stopping` is raised.
-async fn accept(listener: Arc<Listener>, give: impl Fn(Arrival), room: Arc<Semaphore>, mut stopping: Flag) {
+/// Accepts connections within the budget, and lets `give` have them, until `stopping` is raised.
+async fn accept(listener: Arc<Listener>, give: impl Fn(Arrival), budget: Arc<Budget>, mut stopping: Flag) {
+    let class = match listener.surface {
+        Surface::Peer => Class::Unidentified,
+        Surface::Metrics => Class::Metrics,
+        Surface::Client | Surface::Grpc | Surface::Http | Surface::Status => Class::Client,
+    };
     loop {
         let accepted = async {
-            let place = Arc::clone(&room).acquire_owned().await.expect("it is never closed");
-            Ok::<_, std::io::Error>((listener.accept().await?, place))
+            let socket = listener.accept().await?;
+            let remote = socket.remote();
+            Ok::<_, std::io::Error>((budget.admit(socket.into_stream()?, class, remote.ip()).await, remote))
         };
         let accepted = tokio::select! {
             accepted = accepted => accepted,
             () = stopping.raised() => return,
         };
         match accepted {
-            Ok((socket, place)) => {
+            Ok((socket, remote)) => {
                 let security = listener.security.clone();
-                give(Arrival { socket, surface: listener.surface, security, place });
+                give(Arrival { socket, remote, surface: listener.surface, security });
+                if class != Class::Client {
+                    // The next one may displace another, so handshakes must advance meanwhile.
+                    tokio::task::yield_now().await;
+                }
             }
             Err(error) => {
                 tracing::warn!(address = listener.address, %error, "failed to accept a connection");

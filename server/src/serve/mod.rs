@@ -20,7 +20,7 @@
 //! * `keelson-history`: reads all of it, for snapshots and hashes, and makes answers that take long.
 //! * `keelson-backup`: copies files for backups, behind all others.
 //! * `keelson-hash`: hashes passwords, behind all others. `keelson-traces`: sends traces, if they are wanted; `keelson-profile`: writes a
-//!   profile.
+//!   profile; `keelson-resolve`: looks up the names of peers before a join.
 
 mod connection;
 mod home;
@@ -37,7 +37,6 @@ use crate::discovery::Discovery;
 use crate::flag::FlagPole;
 use crate::runtime::{shard_threads, thread};
 use crate::tools::import::in_place;
-use connection::room;
 use startup::auto_join::AutoJoin;
 use startup::switch::Switch;
 use startup::{first_start, mlock, notify};
@@ -121,7 +120,7 @@ fn join(thread: std::thread::JoinHandle<Result<(), ServeError>>) -> Result<(), S
 /// # Errors
 /// As [`Server::start`] and [`Server::wait`].
 pub fn run(config: &Config, release_memory: fn()) -> Result<(), ServeError> {
-    room::open_all_files();
+    crate::descriptors::raise_limit();
     if config.memory_mlock {
         mlock::lock_memory();
     }

@@ -5,14 +5,15 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use tokio::runtime::Handle;
-use tokio::sync::{Notify, OwnedSemaphorePermit, mpsc, oneshot};
+use tokio::sync::{Notify, mpsc, oneshot};
 use tokio::task::JoinSet;
 
 use super::connection::Connections;
 use super::connection::listener::Security;
-use super::connection::socket::Socket;
 use super::member::Member;
 use super::request::front::{Front, Parts, Surface};
+use super::request::slow::Remote;
+use crate::descriptors::Accepted;
 use crate::flag::Flag;
 use crate::limits::watch_quota;
 
@@ -28,11 +29,10 @@ const WORK_MAX: Duration = Duration::from_millis(100);
 
 /// A connection for a shard.
 pub(super) struct Arrival {
-    pub(super) socket: Socket,
+    pub(super) socket: Accepted,
+    pub(super) remote: Remote,
     pub(super) surface: Surface,
     pub(super) security: Security,
-    /// Its place among the connections that there may be.
-    pub(super) place: OwnedSemaphorePermit,
 }
 
 /// Where a shard is given its connections. What waits in the queue is bounded by the files that the process may
@@ -107,9 +107,8 @@ async fn serve_with(
     loop {
         tokio::select! {
             arrival = arrivals.queue.recv() => {
-                let Some(Arrival { socket, surface, security, place }) = arrival else { break };
+                let Some(Arrival { socket, remote, surface, security }) = arrival else { break };
                 let (executor, parts) = (&parts.executor, Arc::clone(&parts));
-                let remote = socket.remote();
                 let client = parts.clients.next(remote);
                 let connections = connections.shed_by(parts.shedding_at(surface));
                 let (in_use, unused) = oneshot::channel();
@@ -133,7 +132,6 @@ async fn serve_with(
                     let _ = ended.await;
                     // It may have become a WebSocket, which goes on.
                     let _ = unused.await;
-                    drop(place);
                     open.fetch_sub(1, Ordering::Relaxed);
                 });
             }
@@ -165,26 +163,30 @@ async fn serve_with(
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::descriptors::{Budget, Class};
+    use crate::runtime::stream::Stream;
 
-    #[test]
-    fn the_emptiest_shard_is_given_the_next() {
+    #[tokio::test]
+    async fn the_emptiest_shard_is_given_the_next() {
         let (doors, queues): (Vec<_>, Vec<_>) = (0..3).map(|_| door()).unzip();
         let open = || doors.iter().map(|door| door.open.load(Ordering::Relaxed)).collect::<Vec<_>>();
-        let room = crate::serve::connection::room::unlimited();
-        let connect = || {
-            let (socket, _) = std::os::unix::net::UnixStream::pair().expect("a pair");
-            let place = Arc::clone(&room).try_acquire_owned().expect("there is room");
-            let (socket, surface, security) = (Socket::Unix(socket), Surface::Client, Security::Clear);
-            give(&doors, Arrival { socket, surface, security, place });
+        let budget = Budget::start();
+        let connect = async || {
+            let (socket, _) = tokio::net::UnixStream::pair().expect("a pair");
+            let socket = budget.admit(Stream::unix(socket), Class::Client, None).await;
+            give(
+                &doors,
+                Arrival { socket, remote: Remote::Unix, surface: Surface::Client, security: Security::Clear },
+            );
         };
-        connect();
+        connect().await;
         assert_eq!(open(), [1, 0, 0], "the home shard on a tie");
         for _ in 0..3 {
-            connect();
+            connect().await;
         }
         assert_eq!(open(), [2, 1, 1]);
         queues[2].open.fetch_sub(1, Ordering::Relaxed);
-        connect();
+        connect().await;
         assert_eq!(open(), [2, 1, 1], "one ended on the last shard, so it is given the next");
     }
 }

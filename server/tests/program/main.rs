@@ -11,6 +11,7 @@ mod backup_of_follower;
 mod backup_of_sets;
 mod backups;
 mod commands;
+mod connections;
 mod discovery;
 mod encrypted_backups;
 mod files;

@@ -31,6 +31,8 @@ pub(super) struct Intake(Arc<Mutex<State>>);
 
 #[derive(Debug, Default)]
 struct State {
+    /// An HTTP/2 frame or a request has arrived.
+    has_greeted: bool,
     /// Frames read in this turn.
     frames: usize,
     /// Bytes read in this turn.
@@ -71,17 +73,25 @@ impl Intake {
         }
     }
 
+    /// Whether the client has completed HTTP/2's preface, or the headers of an HTTP/1 request.
+    pub(super) fn has_greeted(&self) -> bool {
+        self.0.lock().has_greeted
+    }
+
     /// Counts a read.
     pub(super) fn record(&self, bytes: usize, frames: usize, has_resets: bool) {
         let mut state = self.0.lock();
         state.bytes += bytes;
         state.frames += frames;
+        state.has_greeted |= frames > 0;
         state.has_resets |= has_resets;
     }
 
     /// Counts a request as queued until the result has started or is dropped.
     pub(super) fn queue(&self) -> Queued {
-        self.0.lock().queued += 1;
+        let mut state = self.0.lock();
+        state.queued += 1;
+        state.has_greeted = true;
         Queued(self.clone())
     }
 }

@@ -1,11 +1,13 @@
 //! One connection: HTTP/1.1 or HTTP/2, whichever the client begins with; inside TLS where the listener says so.
 //!
 //! READING ORDER
-//! 1. `listener`: accepts connections; `room`: limits their number; `socket`: an accepted one.
+//! 1. `listener`: accepts connections; `socket`: an accepted one.
 //! 2. This file: serves one connection.
 //! 3. `gather`: coalesces writes; `pings`: enforces the keepalive policy; `probe`: delays responses to bandwidth probes.
 //! 4. `intake` and `streams`: limit a connection's share of its thread.
+//! 5. `authority`: repairs requests that h2 would reject.
 
+mod authority;
 #[cfg(test)]
 mod fuzz;
 mod gather;
@@ -15,7 +17,6 @@ mod pings;
 #[cfg(test)]
 mod placement_tests;
 mod probe;
-pub(super) mod room;
 mod shed;
 pub(super) mod socket;
 mod streams;
@@ -35,15 +36,17 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tonic::body::Body;
 
 use super::request::slow::Remote;
+use crate::descriptors::Accepted;
 use crate::flag::Flag;
+use crate::peers;
 use crate::runtime::executor::Executor;
 use crate::settings::ListenSettings;
 use crate::tls::Session;
+use authority::Repaired;
 use gather::{Gathered, Spare};
 use intake::Intake;
 use listener::Security;
 use pings::Guarded;
-use socket::Socket;
 use streams::Streams;
 
 /// Bytes that a client may send on one stream before it is told that they were read.
@@ -55,7 +58,9 @@ const HEADER_LIST_BYTES: u32 = 512 * 1024;
 /// Streams that a client may have begun and reset before any of them was looked at: more than one turn reads, see
 /// [`Intake`].
 const UNSEEN_RESETS_MAX: usize = 8192;
-/// Time that an HTTP/1 client has for its headers, as in etcd.
+/// Time for the TLS handshake and then HTTP/2's preface or the headers of the first HTTP/1 request.
+const GREETING_TIMEOUT: Duration = Duration::from_secs(15);
+/// Time that an HTTP/1 client has for the headers of a further request, as in etcd.
 const HEADER_TIMEOUT: Duration = Duration::from_secs(5 * 60);
 /// The first byte of a TLS handshake, which no HTTP begins with.
 const HANDSHAKE: u8 = 0x16;
@@ -116,7 +121,7 @@ impl Connections {
     /// makes what its requests meet, from what TLS tells of the other end.
     pub(super) async fn serve<F>(
         self,
-        socket: Socket,
+        mut stream: Accepted,
         security: Security,
         remote: Remote,
         front: impl FnOnce(Option<Session>) -> F,
@@ -125,44 +130,72 @@ impl Connections {
         F: Service<Request<Incoming>, Response = Response<Body>, Error = Infallible> + Send + 'static,
         F::Future: Send + 'static,
     {
-        // A socket that this runtime cannot take is closed; the client tries again.
-        let Ok(stream) = socket.into_stream() else { return };
-        let tls = match security {
-            Security::Clear => None,
-            Security::Tls(tls) => Some(tls),
-            Security::Either(tls) => {
-                let first = tokio::select! {
-                    first = stream.first_byte() => first,
-                    () = stopping.raised() => return,
-                };
-                first.is_ok_and(|first| first == HANDSHAKE).then_some(tls)
-            }
-        };
-        match tls {
-            None => self.serve_stream(stream, front(None), stopping).await,
-            Some(tls) => {
-                let accepted = tokio::select! {
-                    accepted = tls.accept(stream, remote, remote.ip()) => accepted,
-                    () = stopping.raised() => return,
-                };
-                if let Some((stream, session)) = accepted {
-                    self.serve_stream(stream, front(Some(session)), stopping).await;
+        let (slot, intake) = (stream.slot(), Intake::default());
+        let front = |session| {
+            let front = front(session);
+            service_fn(move |mut request: Request<Incoming>| {
+                slot.requested();
+                if request.uri().path() == peers::PATH {
+                    request.extensions_mut().insert(slot.clone());
                 }
+                front.call(request)
+            })
+        };
+        let mut served = pin!(async {
+            let tls = match security {
+                Security::Clear => None,
+                Security::Tls(tls) => Some(tls),
+                Security::Either(tls) => {
+                    let first = tokio::select! {
+                        first = stream.first_byte() => first,
+                        () = stopping.raised() => return,
+                    };
+                    first.is_ok_and(|first| first == HANDSHAKE).then_some(tls)
+                }
+            };
+            match tls {
+                None => self.serve_http(stream, front(None), &intake, stopping).await,
+                Some(tls) => {
+                    let accepted = tokio::select! {
+                        accepted = tls.accept(stream, remote, remote.ip()) => accepted,
+                        () = stopping.raised() => return,
+                    };
+                    if let Some((stream, session)) = accepted {
+                        self.serve_http(stream, front(Some(session)), &intake, stopping).await;
+                    }
+                }
+            }
+        });
+        if tokio::time::timeout(GREETING_TIMEOUT, served.as_mut()).await.is_err() {
+            if intake.has_greeted() {
+                served.await;
+            } else {
+                tracing::debug!(%remote, "closing a connection that sent no request or HTTP/2 preface");
             }
         }
     }
 
-    /// The same for a stream that is in this runtime already.
-    pub(super) async fn serve_stream<S, F>(self, stream: S, front: F, mut stopping: Flag)
+    /// The same for a stream that is outside the budget of descriptors, and has no time limit for its greeting.
+    pub(super) async fn serve_stream<S, F>(self, stream: S, front: F, stopping: Flag)
+    where
+        S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
+        F: Service<Request<Incoming>, Response = Response<Body>, Error = Infallible> + Send + 'static,
+        F::Future: Send + 'static,
+    {
+        self.serve_http(stream, front, &Intake::default(), stopping).await;
+    }
+
+    async fn serve_http<S, F>(self, stream: S, front: F, intake: &Intake, mut stopping: Flag)
     where
         S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
         F: Service<Request<Incoming>, Response = Response<Body>, Error = Infallible> + Send + 'static,
         F::Future: Send + 'static,
     {
         let Some((stream, shed)) = shed::Shed::admit(stream, self.shedding.clone()).await else { return };
-        let (builder, intake) = (self.builder(), Intake::default());
+        let builder = self.builder();
         let written = Gathered::new(stream, self.spare);
-        let stream = TokioIo::new(Guarded::new(written.clone(), self.ping_min_time, intake.clone()));
+        let guarded = Guarded::new(written.clone(), self.ping_min_time, intake.clone());
+        let stream = TokioIo::new(Repaired::new(guarded, intake.clone()));
         let queue = intake.clone();
         let closing = shed.clone().until_closing(&mut stopping);
         let service = service_fn(move |request: Request<Incoming>| {
@@ -200,7 +233,9 @@ mod tests {
 
     use super::streams::SLICE;
     use super::*;
+    use crate::descriptors::{Budget, Class};
     use crate::flag::FlagPole;
+    use crate::runtime::stream::Stream;
 
     /// The most requests that a connection accepted and started between two turns of another task, and the most that waited to start.
     #[derive(Debug, Default)]
@@ -208,6 +243,18 @@ mod tests {
         accepted: usize,
         started: usize,
         queued: usize,
+    }
+
+    fn connections() -> Connections {
+        Connections {
+            executor: Executor::default(),
+            max_concurrent_streams: u32::MAX,
+            keepalive_interval: None,
+            keepalive_timeout: FOR_EVER,
+            ping_min_time: Duration::ZERO,
+            spare: Spare::default(),
+            shedding: None,
+        }
     }
 
     /// Sends 50,000 requests at once, each of which keeps the thread for `work`, and observes until `count` have started.
@@ -231,17 +278,8 @@ mod tests {
                 Ok(Response::new(Body::empty()))
             }
         });
-        let connections = Connections {
-            executor: Executor::default(),
-            max_concurrent_streams: u32::MAX,
-            keepalive_interval: None,
-            keepalive_timeout: FOR_EVER,
-            ping_min_time: Duration::ZERO,
-            spare: Spare::default(),
-            shedding: None,
-        };
         let stopping = FlagPole::default();
-        tokio::spawn(connections.serve_stream(server, front, stopping.flag()));
+        tokio::spawn(connections().serve_stream(server, front, stopping.flag()));
         let observer = tokio::spawn(async move {
             let (mut peaks, mut before) = (Peaks::default(), [0, 0]);
             while before[1] < count {
@@ -268,6 +306,25 @@ mod tests {
     async fn busy_streams_of_a_connection_share_one_time_slice() {
         let peaks = flood(SLICE, 100).await;
         assert!(peaks.started <= 2, "{peaks:?}");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn only_connections_without_a_greeting_time_out() {
+        let (budget, stopping) = (Budget::start(), FlagPole::default());
+        for (sent, stays) in [
+            ("", false),
+            ("PRI * HTTP/2.0\r\n", false),
+            ("GET / HTTP/1.1\r\nhost:", false),
+            ("GET / HTTP/1.1\r\nhost: a\r\n\r\n", true),
+            ("PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0", true),
+        ] {
+            let (mut client, server) = tokio::net::UnixStream::pair().expect("a pair");
+            client.write_all(sent.as_bytes()).await.expect("there is room");
+            let server = budget.admit(Stream::unix(server), Class::Client, None).await;
+            let front = |_| service_fn(|_| async { Ok(Response::new(Body::empty())) });
+            let served = connections().serve(server, Security::Clear, Remote::Unix, front, stopping.flag());
+            assert_eq!(timeout(10 * GREETING_TIMEOUT, served).await.is_err(), stays, "{sent:?}");
+        }
     }
 
     #[test]

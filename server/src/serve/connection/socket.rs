@@ -1,4 +1,4 @@
-//! A connection that was accepted, on its way from the thread that accepts to the shard that serves.
+//! A connection that was accepted: its options, and who is at the other end.
 
 use std::io;
 use std::net::SocketAddr;
@@ -37,7 +37,7 @@ impl Socket {
     }
 
     /// Takes it into the runtime of the calling task.
-    pub(super) fn into_stream(self) -> io::Result<Stream> {
+    pub(crate) fn into_stream(self) -> io::Result<Stream> {
         match self {
             Socket::Tcp(stream) => TcpStream::from_std(stream).map(Stream::tcp),
             Socket::Unix(stream) => UnixStream::from_std(stream).map(Stream::unix),

@@ -7,7 +7,7 @@ use axum::response::{IntoResponse as _, Response};
 use bytes::Bytes;
 use futures_util::future::select_ok;
 use http::{Method, Request, StatusCode, header};
-use http_body_util::{BodyExt as _, Full, Limited};
+use http_body_util::Full;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::time::Instant;
@@ -17,8 +17,8 @@ use crate::tls::Tls;
 
 /// Largest body of a request or a response.
 pub(super) const BODY_BYTES_MAX: usize = 1024 * 1024;
-/// Time for a status, including name lookups on both sides and the handshake.
-pub(super) const STATUS_TIMEOUT: Duration = Duration::from_secs(5);
+/// Time for a status once connected, including the other side's name lookups and a proxy's own connecting.
+pub(super) const STATUS_TIMEOUT: Duration = Duration::from_secs(10);
 /// Pause between attempts.
 pub(super) const RETRY_PAUSE: Duration = Duration::from_millis(250);
 /// Interval at which an unchanged reason to wait is logged again.
@@ -55,26 +55,20 @@ impl Route {
         body: Vec<u8>,
         timeout: Duration,
     ) -> Result<T, String> {
-        let request = Request::builder().method(method).uri(self.path).header(header::HOST, "keelson");
+        let request = Request::builder().method(method).uri(self.path);
         let request = request.body(Full::new(Bytes::from(body))).expect("a valid request");
-        let exchange = async {
-            let response = peers::ask(peers::connect(url, tls).await?, request).await?;
-            let status = response.status();
-            let body = Limited::new(response.into_body(), BODY_BYTES_MAX).collect().await;
-            std::io::Result::Ok((status, body.map_err(std::io::Error::other)?.to_bytes()))
-        };
-        let reason = match tokio::time::timeout(timeout, exchange).await {
-            Ok(Ok((StatusCode::OK, body))) => match serde_json::from_slice(&body) {
+        let response = peers::call(url, tls, request, timeout, BODY_BYTES_MAX).await;
+        let reason = match response.map(|response| (response.status(), response.into_body())) {
+            Ok((StatusCode::OK, body)) => match serde_json::from_slice(&body) {
                 Ok(response) => return Ok(response),
                 Err(error) => format!("malformed response: {error}"),
             },
-            Ok(Ok((StatusCode::NOT_FOUND, _))) => self.if_missing.to_owned(),
-            Ok(Ok((status, body))) => {
+            Ok((StatusCode::NOT_FOUND, _)) => self.if_missing.to_owned(),
+            Ok((status, body)) => {
                 let text: String = String::from_utf8_lossy(&body).trim().chars().take(1000).collect();
                 format!("{text} (HTTP {})", status.as_u16())
             }
-            Ok(Err(error)) => error.to_string(),
-            Err(_) => format!("no response within {} s", timeout.as_secs()),
+            Err(error) => error.to_string(),
         };
         Err(format!("{url}: {reason}"))
     }

@@ -1,0 +1,204 @@
+//! The rules of the budget: which connection is admitted, and which is closed. No I/O and no clock.
+//!
+//! | limit = | |
+//! | --- | --- |
+//! | files | every descriptor that is no accepted connection |
+//! | headroom | kept free for the files that are opened before the next count |
+//! | peers | as many as there are |
+//! | three reserves | one each for the other classes, so that a flood on one port shuts no other |
+//! | the rest | for any class; clients displace the other two |
+//!
+//! The peer and metrics ports never stop accepting, or a peer or a probe would wait in the listen queue behind a flood.
+//!
+//! INVARIANT: a client is closed only once files and peers have taken half of the headroom.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+use std::time::Duration;
+
+use super::process::Usage;
+
+/// Descriptors that clients never get, up to half of the limit; as in etcd.
+const NOT_FOR_CLIENTS: usize = 150;
+/// Connections of each class in [`DISPLACEABLE`]. It bounds the work of choosing one to close.
+const DISPLACEABLE_MAX: usize = 1024;
+const DISPLACEABLE: [Class; 2] = [Class::Unidentified, Class::Metrics];
+
+/// What a connection is for, in the order in which they are closed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Class {
+    /// On a peer port, before the peer handshake has succeeded.
+    Unidentified,
+    Metrics,
+    /// On a client, HTTP or status port.
+    Client,
+    Peer,
+}
+
+/// How far a connection has come.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Stage {
+    Silent,
+    SentBytes,
+    /// With TLS, its certificate was accepted too.
+    SentRequest,
+}
+
+/// What the rules need to know of a connection.
+pub(super) trait Staged {
+    fn stage(&self) -> Stage;
+}
+
+pub(super) struct Entry<C> {
+    /// `None` on a Unix socket.
+    pub(super) host: Option<IpAddr>,
+    pub(super) connection: C,
+}
+
+pub(super) enum Verdict<C> {
+    /// The caller must close `displaced`.
+    Admitted {
+        id: u64,
+        displaced: Option<C>,
+    },
+    Wait,
+}
+
+pub(super) struct Ledger<C> {
+    pub(super) limit: usize,
+    /// Descriptors other than accepted connections, at the last count.
+    pub(super) files: usize,
+    pub(super) has_store: bool,
+    /// By class and id. A later connection has a higher id.
+    open: [BTreeMap<u64, Entry<C>>; 4],
+    last_id: u64,
+}
+
+impl<C: Staged> Ledger<C> {
+    pub(super) fn new(usage: Usage) -> Self {
+        let mut ledger =
+            Ledger { limit: 0, files: 0, has_store: false, open: Default::default(), last_id: 0 };
+        ledger.update(usage);
+        ledger
+    }
+
+    pub(super) fn admit(&mut self, class: Class, entry: Entry<C>) -> Verdict<C> {
+        let count = self.count(class);
+        let is_at_max = count >= self.count_max(class);
+        let mut displaced = None;
+        if is_at_max || count >= self.reserve() && self.committed() + self.headroom() >= self.limit {
+            let largest = DISPLACEABLE.into_iter().max_by_key(|class| self.count(*class));
+            let from =
+                largest.filter(|class| !is_at_max && self.count(*class) > self.reserve()).unwrap_or(class);
+            if from == Class::Client {
+                return Verdict::Wait;
+            }
+            displaced = self.displace(from);
+        }
+        self.last_id += 1;
+        self.open[class as usize].insert(self.last_id, entry);
+        Verdict::Admitted { id: self.last_id, displaced }
+    }
+
+    /// Counts a connection as a peer's from now on. Returns the connections to close.
+    pub(super) fn promote(&mut self, id: u64) -> Vec<C> {
+        if let Some(entry) = self.remove(id) {
+            self.open[Class::Peer as usize].insert(id, entry);
+        }
+        self.shed()
+    }
+
+    pub(super) fn remove(&mut self, id: u64) -> Option<Entry<C>> {
+        self.open.iter_mut().find_map(|open| open.remove(&id))
+    }
+
+    /// Takes a new count. Returns the connections to close.
+    pub(super) fn update(&mut self, Usage { limit, open }: Usage) -> Vec<C> {
+        self.limit = limit;
+        self.files = open.map_or(limit / 2, |open| open.saturating_sub(self.counts().iter().sum()));
+        self.shed()
+    }
+
+    /// Time between two counts: storage is taken to gain less than a file per millisecond.
+    pub(super) fn count_interval(&self) -> Duration {
+        Duration::from_millis(self.limit.saturating_sub(self.committed()).clamp(20, 60_000) as u64)
+    }
+
+    /// Connections of each class.
+    pub(super) fn counts(&self) -> [usize; 4] {
+        self.open.each_ref().map(BTreeMap::len)
+    }
+
+    fn count(&self, class: Class) -> usize {
+        self.open[class as usize].len()
+    }
+
+    fn count_max(&self, class: Class) -> usize {
+        match class {
+            _ if !self.has_store => self.reserve(),
+            Class::Client => self.limit.saturating_sub(NOT_FOR_CLIENTS).max(self.limit / 2),
+            _ => DISPLACEABLE_MAX,
+        }
+    }
+
+    fn headroom(&self) -> usize {
+        (self.limit / 8).clamp(16, 1024)
+    }
+
+    /// Shrinks when storage nears the limit, but an operator can always connect.
+    fn reserve(&self) -> usize {
+        (self.limit / 32).clamp(8, 256).min(self.limit.saturating_sub(self.files) / 8).max(1)
+    }
+
+    /// Descriptors that are open or reserved.
+    fn committed(&self) -> usize {
+        let [others @ .., peers] = self.counts();
+        self.files + peers + others.into_iter().map(|count| count.max(self.reserve())).sum::<usize>()
+    }
+
+    fn shed(&mut self) -> Vec<C> {
+        let mut closed = Vec::new();
+        let headroom = self.headroom();
+        for (class, free) in [
+            (Class::Unidentified, headroom),
+            (Class::Metrics, headroom),
+            (Class::Client, headroom / 2),
+            (Class::Peer, headroom / 4),
+        ] {
+            let missing = (self.committed() + free).saturating_sub(self.limit);
+            let excess = missing.min(self.count(class).saturating_sub(self.reserve()));
+            if excess == 0 {
+                continue;
+            }
+            let hosts = self.hosts(class);
+            let rank = |(id, entry): (&u64, &Entry<C>)| {
+                (entry.connection.stage(), Reverse(hosts[&entry.host]), Reverse(*id))
+            };
+            let mut ranked: Vec<_> = self.open[class as usize].iter().map(rank).collect();
+            ranked.sort_unstable();
+            closed.extend(ranked[..excess].iter().filter_map(|(.., id)| Some(self.remove(id.0)?.connection)));
+        }
+        closed
+    }
+
+    /// Removes the least advanced connection of the host that has most. Its newer half is spared: those had no time to advance.
+    fn displace(&mut self, class: Class) -> Option<C> {
+        let hosts = self.hosts(class);
+        let most = *hosts.values().max()?;
+        let candidates: Vec<_> =
+            self.open[class as usize].iter().filter(|(_, entry)| hosts[&entry.host] == most).collect();
+        let older = &candidates[..candidates.len().div_ceil(2)];
+        let id = *older.iter().min_by_key(|(_, entry)| entry.connection.stage())?.0;
+        Some(self.remove(id)?.connection)
+    }
+
+    /// Connections of a class by host.
+    fn hosts(&self, class: Class) -> BTreeMap<Option<IpAddr>, usize> {
+        let mut hosts = BTreeMap::new();
+        for entry in self.open[class as usize].values() {
+            *hosts.entry(entry.host).or_default() += 1;
+        }
+        hosts
+    }
+}

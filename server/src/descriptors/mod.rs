@@ -1,0 +1,147 @@
+//! One budget of file descriptors for the connections of all ports: storage first, then peers, then the rest.
+//!
+//! Storage and outgoing connections request nothing here. Their descriptors are counted, more often the fewer are free, and accepted
+//! connections get what is left beyond a headroom.
+//!
+//! READING ORDER: `process` (the kernel's numbers), `ledger` (the rules), `accepted` (a connection that the budget can close), this file.
+//!
+//! Does not know: HTTP, TLS, or what storage opens.
+//!
+//! INVARIANT: a connection is in the ledger for as long as its socket is open, also after an upgrade.
+
+mod accepted;
+mod ledger;
+mod process;
+#[cfg(test)]
+mod tests;
+
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tokio::sync::Notify;
+use tokio::time::Instant;
+
+use crate::runtime::stream::Stream;
+use accepted::Shared;
+pub(crate) use accepted::{Accepted, Slot};
+pub(crate) use ledger::Class;
+use ledger::{Entry, Ledger, Verdict};
+pub(crate) use process::raise_limit;
+
+/// Least time between two warnings.
+const WARNING_INTERVAL: Duration = Duration::from_secs(60);
+
+/// See the module's text.
+pub(crate) struct Budget {
+    ledger: Mutex<Ledger<Arc<Shared>>>,
+    /// Wakes the listeners that wait for a descriptor.
+    freed: Notify,
+    /// Wakes the task that counts: its next count may be due sooner.
+    taken: Notify,
+    warned_at: Mutex<Option<Instant>>,
+}
+
+impl Budget {
+    /// A budget whose task runs until the current runtime ends.
+    pub(crate) fn start() -> Arc<Budget> {
+        let budget = Arc::new(Budget {
+            ledger: Mutex::new(Ledger::new(process::usage())),
+            freed: Notify::new(),
+            taken: Notify::new(),
+            warned_at: Mutex::new(None),
+        });
+        tokio::spawn(Arc::clone(&budget).keep_counting());
+        budget
+    }
+
+    /// Until this is called, each class gets only its reserve: a store opens all its files at once.
+    pub(crate) fn store_opened(&self) {
+        self.ledger.lock().has_store = true;
+        self.recount();
+    }
+
+    /// Enters a connection from `host`, closing another if the rules say so. Only [`Class::Client`] ever waits.
+    pub(crate) async fn admit(
+        self: &Arc<Self>,
+        stream: Stream,
+        class: Class,
+        host: Option<IpAddr>,
+    ) -> Accepted {
+        let shared = Arc::new(Shared::new(stream));
+        loop {
+            let freed = self.freed.notified();
+            let verdict = self.ledger.lock().admit(class, Entry { host, connection: Arc::clone(&shared) });
+            let Verdict::Admitted { id, displaced } = verdict else {
+                self.warn("new client connections wait");
+                freed.await;
+                continue;
+            };
+            self.close(displaced);
+            self.taken.notify_one();
+            return Accepted::new(Arc::clone(self), id, shared);
+        }
+    }
+
+    fn promote(&self, id: u64) {
+        let excess = self.ledger.lock().promote(id);
+        self.close(excess);
+    }
+
+    fn release(&self, id: u64) {
+        self.ledger.lock().remove(id);
+        self.freed.notify_waiters();
+    }
+
+    async fn keep_counting(self: Arc<Self>) {
+        let mut counted_at = Instant::now();
+        loop {
+            let due = counted_at + self.ledger.lock().count_interval();
+            tokio::select! {
+                biased;
+                () = tokio::time::sleep_until(due) => {
+                    self.recount();
+                    counted_at = Instant::now();
+                }
+                () = self.taken.notified() => {}
+            }
+        }
+    }
+
+    fn recount(&self) {
+        // Counted under the lock, so that connections that end meanwhile are not taken for files.
+        let excess = self.ledger.lock().update(process::usage());
+        self.close(excess);
+        self.freed.notify_waiters();
+    }
+
+    fn close(&self, connections: impl IntoIterator<Item = Arc<Shared>>) {
+        for connection in connections {
+            connection.close();
+            self.warn("closing connections");
+        }
+    }
+
+    fn warn(&self, action: &str) {
+        let mut warned_at = self.warned_at.lock();
+        if warned_at.is_some_and(|at| at.elapsed() < WARNING_INTERVAL) {
+            return;
+        }
+        *warned_at = Some(Instant::now());
+        let ledger = self.ledger.lock();
+        let (limit, files, [unidentified, metrics, clients, peers]) =
+            (ledger.limit, ledger.files, ledger.counts());
+        drop(ledger);
+        tracing::warn!(
+            action,
+            limit,
+            files,
+            peers,
+            clients,
+            metrics,
+            unidentified,
+            "too many connections; find their source, or raise the open file limit (LimitNOFILE, ulimit -n)"
+        );
+    }
+}

@@ -1,0 +1,242 @@
+//! Replaces an `:authority` that is no URI authority, before h2 resets the stream for it.
+//!
+//! gRPC's C core sends a socket's path or a list of addresses there, and etcd's Go client 3.5.0 `#initially=[...]`. etcd serves them.
+//!
+//! The first request decides. If its authority is valid, or it cannot be read, the connection passes unchanged and is not looked at
+//! again. Otherwise every header block is decoded and encoded again (`block`), since HPACK's table links each to those before it.
+//!
+//! INVARIANTS
+//! * Only header blocks change, and they are not subject to flow control.
+//! * At most one header block and one read are buffered.
+
+mod block;
+#[cfg(test)]
+mod tests;
+
+use std::io;
+use std::pin::Pin;
+use std::task::{Context, Poll, ready};
+
+use bytes::{Bytes, BytesMut};
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+
+use super::HEADER_LIST_BYTES;
+use super::intake::Intake;
+use super::pings::{CONTINUATION, END_HEADERS, END_STREAM, HEADER_BYTES, HEADERS, PREFACE};
+use block::Transcoder;
+
+/// HTTP/2's default, which the server does not raise.
+const FRAME_BYTES_MAX: usize = 16 * 1024;
+/// Flags of HEADERS.
+const PADDED: u8 = 0x8;
+const PRIORITY: u8 = 0x20;
+const PRIORITY_BYTES: usize = 5;
+
+/// A stream whose requests have a valid authority.
+pub(super) struct Repaired<S> {
+    stream: S,
+    /// `None` once the connection is known to need no repair.
+    filter: Option<Box<Filter>>,
+    /// Ready for h2.
+    output: Bytes,
+}
+
+struct Filter {
+    input: BytesMut,
+    /// What has yet to come of the preface.
+    preface: &'static [u8],
+    /// Bytes of the current frame that have yet to pass unchanged.
+    passing: usize,
+    /// The fragments of the current header block, from the frames in `input[..scanned]`.
+    block: Vec<u8>,
+    scanned: usize,
+    /// `None` before the first request.
+    transcoder: Option<Transcoder>,
+    intake: Intake,
+}
+
+enum Step {
+    Output(Bytes),
+    NeedsInput,
+    NeedsNoRepair,
+}
+
+impl<S> Repaired<S> {
+    pub(super) fn new(stream: S, intake: Intake) -> Self {
+        let (input, block) = Default::default();
+        let filter =
+            Filter { input, preface: PREFACE, passing: 0, block, scanned: 0, transcoder: None, intake };
+        Repaired { stream, filter: Some(Box::new(filter)), output: Bytes::new() }
+    }
+}
+
+impl Filter {
+    fn step(&mut self) -> io::Result<Step> {
+        if self.input.is_empty() {
+            // An idle connection holds no buffer.
+            self.input = BytesMut::new();
+            return Ok(Step::NeedsInput);
+        }
+        if !self.preface.is_empty() {
+            self.passing = self.preface.len().min(self.input.len());
+            let Some(rest) = self.preface.strip_prefix(&self.input[..self.passing]) else {
+                return Ok(Step::NeedsNoRepair);
+            };
+            self.preface = rest;
+        } else if self.passing == 0 {
+            let Some(head) = Head::parse(&self.input) else { return Ok(Step::NeedsInput) };
+            if head.kind == HEADERS {
+                return match self.header_block(head) {
+                    // h2 has seen nothing else, so it can decide.
+                    Err(_) if self.transcoder.is_none() => Ok(Step::NeedsNoRepair),
+                    step => step,
+                };
+            }
+            self.passing = HEADER_BYTES + head.len;
+        }
+        let len = self.passing.min(self.input.len());
+        self.passing -= len;
+        Ok(Step::Output(self.input.split_to(len).freeze()))
+    }
+
+    /// Continues with the header block at the start of the input, whose first frame has the head `first`.
+    fn header_block(&mut self, first: Head) -> io::Result<Step> {
+        loop {
+            let Some(head) = Head::parse(&self.input[self.scanned..]) else { return Ok(Step::NeedsInput) };
+            if self.scanned > 0 && (head.kind, head.stream) != (CONTINUATION, first.stream) {
+                return Err(invalid("interrupted header block"));
+            }
+            let end = self.scanned + HEADER_BYTES + head.len;
+            if head.len > FRAME_BYTES_MAX || end > HEADER_LIST_BYTES as usize {
+                return Err(invalid("header block is too large"));
+            }
+            let Some(payload) = self.input.get(end - head.len..end) else { return Ok(Step::NeedsInput) };
+            self.block.extend(head.fragment(payload).ok_or_else(|| invalid("malformed HEADERS frame"))?);
+            self.scanned = end;
+            if head.flags & END_HEADERS != 0 {
+                break;
+            }
+        }
+        let block = std::mem::take(&mut self.block);
+        if self.transcoder.is_none() && !block::needs_repair(&block)? {
+            return Ok(Step::NeedsNoRepair);
+        }
+        let (block, work_bytes) = self.transcoder.get_or_insert_with(Transcoder::new).repair(&block)?;
+        self.intake.record(work_bytes, 0, false);
+        drop(self.input.split_to(std::mem::take(&mut self.scanned)));
+        Ok(Step::Output(first.frames(&block).into()))
+    }
+}
+
+/// The header of a frame.
+#[derive(Clone, Copy)]
+struct Head {
+    len: usize,
+    kind: u8,
+    flags: u8,
+    stream: [u8; 4],
+}
+
+impl Head {
+    fn parse(bytes: &[u8]) -> Option<Head> {
+        let [a, b, c, kind, flags, stream @ ..] = *bytes.first_chunk::<HEADER_BYTES>()?;
+        Some(Head { len: u32::from_be_bytes([0, a, b, c]) as usize, kind, flags, stream })
+    }
+
+    /// The payload without padding and priority, which h2 ignores.
+    fn fragment(self, mut payload: &[u8]) -> Option<&[u8]> {
+        let has = |flag: u8| self.kind == HEADERS && self.flags & flag != 0;
+        if has(PADDED) {
+            let (padding, rest) = payload.split_first()?;
+            payload = &rest[..rest.len().checked_sub(usize::from(*padding))?];
+        }
+        payload.get(if has(PRIORITY) { PRIORITY_BYTES } else { 0 }..)
+    }
+
+    /// The frames that carry `block` in place of the block that began with this head.
+    fn frames(self, mut block: &[u8]) -> Vec<u8> {
+        let mut frames = Vec::with_capacity(HEADER_BYTES + block.len());
+        let (mut kind, mut flags) = (HEADERS, self.flags & END_STREAM);
+        loop {
+            let (fragment, rest) = block.split_at(block.len().min(FRAME_BYTES_MAX));
+            frames.extend(&(fragment.len() as u32).to_be_bytes()[1..]);
+            frames.extend([kind, if rest.is_empty() { flags | END_HEADERS } else { flags }]);
+            frames.extend(self.stream);
+            frames.extend(fragment);
+            if rest.is_empty() {
+                return frames;
+            }
+            (kind, flags, block) = (CONTINUATION, 0, rest);
+        }
+    }
+}
+
+fn invalid(reason: &str) -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidData, reason)
+}
+
+impl<S: AsyncRead + Unpin> AsyncRead for Repaired<S> {
+    fn poll_read(
+        self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        let this = self.get_mut();
+        while this.output.is_empty() {
+            let Some(filter) = &mut this.filter else {
+                return Pin::new(&mut this.stream).poll_read(context, buffer);
+            };
+            if filter.transcoder.is_some() {
+                ready!(filter.intake.poll_ready(context));
+            }
+            match filter.step()? {
+                Step::Output(bytes) => this.output = bytes,
+                Step::NeedsNoRepair => {
+                    this.output = std::mem::take(&mut filter.input).freeze();
+                    this.filter = None;
+                }
+                Step::NeedsInput => {
+                    let before = buffer.filled().len();
+                    ready!(Pin::new(&mut this.stream).poll_read(context, buffer))?;
+                    if buffer.filled().len() == before {
+                        return Poll::Ready(Ok(()));
+                    }
+                    filter.input.extend_from_slice(&buffer.filled()[before..]);
+                    buffer.set_filled(before);
+                }
+            }
+        }
+        buffer.put_slice(&this.output.split_to(this.output.len().min(buffer.remaining())));
+        Poll::Ready(Ok(()))
+    }
+}
+
+impl<S: AsyncWrite + Unpin> AsyncWrite for Repaired<S> {
+    fn poll_write(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        Pin::new(&mut self.stream).poll_write(context, bytes)
+    }
+
+    fn poll_write_vectored(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        parts: &[io::IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        Pin::new(&mut self.stream).poll_write_vectored(context, parts)
+    }
+
+    fn is_write_vectored(&self) -> bool {
+        self.stream.is_write_vectored()
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_flush(context)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_shutdown(context)
+    }
+}

@@ -1,0 +1,242 @@
+//! Connections in real networks: floods, slow paths, proxies, unusual clients, and several spellings of an address.
+
+#![expect(clippy::unwrap_used, reason = "helpers of tests")]
+
+use std::io::{BufRead as _, BufReader, Read as _, Write as _};
+use std::net::{SocketAddr, TcpListener, TcpStream};
+use std::os::unix::net::UnixStream;
+use std::path::Path;
+use std::process::Command;
+use std::time::Duration;
+
+use server::pb::etcdserverpb::{MemberAddRequest, PutRequest};
+
+use crate::common::clients::etcdserverpb::cluster_client::ClusterClient;
+use crate::common::clients::etcdserverpb::kv_client::KvClient;
+use crate::common::program::{Running, keelson, member, port};
+use crate::common::scrape::Scrape;
+use crate::common::surroundings::{Proxy, with_open_files};
+use crate::common::{Connection, page, soon, until};
+
+const READY: &str = "ready to serve client requests";
+const DATA: u8 = 0;
+const HEADERS: u8 = 1;
+const RST_STREAM: u8 = 3;
+const END_STREAM: u8 = 1;
+const END_HEADERS: u8 = 4;
+
+fn at(port: u16) -> SocketAddr {
+    ([127, 0, 0, 1], port).into()
+}
+
+fn url(port: u16) -> String {
+    format!("http://127.0.0.1:{port}")
+}
+
+/// A member that listens on the two ports and advertises the URL `own`.
+fn node(dir: &Path, name: &str, [client, peer]: [u16; 2], own: &str, cluster: &str) -> Command {
+    let mut command = keelson(&member(&dir.join(name), client, peer));
+    command.args(["--name", name, "--initial-advertise-peer-urls", own, "--initial-cluster", cluster]);
+    command
+}
+
+async fn put(connection: &Connection) -> bool {
+    KvClient::new(connection.clone()).put(PutRequest { key: "k".into(), ..Default::default() }).await.is_ok()
+}
+
+async fn add_learner(client: u16, url: &str) {
+    let request = MemberAddRequest { peer_ur_ls: vec![url.to_owned()], is_learner: true };
+    soon(ClusterClient::new(Connection::new(at(client)).await).member_add(request)).await.unwrap();
+}
+
+#[tokio::test]
+async fn floods_on_all_ports_leave_descriptors_for_storage_peers_and_probes() {
+    let (dir, [a, b, [http, metrics]]) = (tempfile::tempdir().unwrap(), [(); 3].map(|()| [port(), port()]));
+    let (cluster, socket) = (format!("a={},b={}", url(a[1]), url(b[1])), dir.path().join("socket"));
+    let mut flooded = node(dir.path(), "a", a, &url(a[1]), &cluster);
+    flooded.args(["--listen-client-http-urls", &url(http)]);
+    flooded.arg(format!("--listen-metrics-urls={},unix://{}", url(metrics), socket.display()));
+    let (_flooded, lines) = Running::begin(&mut with_open_files(&flooded, 160));
+    let mut other = node(dir.path(), "b", b, &url(b[1]), &cluster);
+    let running = Running::ready(&mut other);
+    let established = Connection::new(at(a[0])).await;
+    until(async || put(&established).await).await;
+    drop(running);
+
+    let flood = |port| (0..120).map(|_| TcpStream::connect(at(port)).unwrap()).collect::<Vec<_>>();
+    let floods = [a[0], a[1], http, metrics].map(flood);
+    let _local: Vec<_> = (0..120).map(|_| UnixStream::connect(&socket).unwrap()).collect();
+    for mut stream in floods.iter().flatten() {
+        // After a request they do not time out. Some are closed already.
+        let _ = stream.write_all(b"GET /version HTTP/1.1\r\nhost: a\r\n\r\n");
+    }
+    lines.find("too many connections");
+    let _running = Running::ready(&mut other);
+    until(async || put(&established).await).await;
+    let open = Scrape::new(&soon(page(at(metrics), "GET", "/metrics")).await.text).value("process_open_fds");
+    assert!(open <= 150.0, "{open} descriptors leave less than half of the headroom");
+}
+
+#[tokio::test]
+async fn a_member_joins_although_connecting_takes_longer_than_the_election_timeout() {
+    let (dir, [a, b]) = (tempfile::tempdir().unwrap(), [(); 2].map(|()| [port(), port()]));
+    let proxies = [a[1], b[1]].map(Proxy::to);
+    proxies[0].set_connect_delay(Duration::from_millis(1100));
+    let [via_a, via_b] = proxies.each_ref().map(|proxy| url(proxy.address().port()));
+    let _a = Running::ready(&mut node(dir.path(), "a", a, &via_a, &format!("a={via_a}")));
+    add_learner(a[0], &via_b).await;
+    let mut joiner = node(dir.path(), "b", b, &via_b, &format!("a={via_a},b={via_b}"));
+    Running::ready(joiner.arg("--initial-cluster-state=existing"));
+}
+
+/// `127.1` is a name to Keelson, which the system resolves without DNS.
+#[tokio::test]
+async fn one_peer_address_may_be_spelled_in_several_ways() {
+    let (dir, [a, b]) = (tempfile::tempdir().unwrap(), [(); 2].map(|()| [port(), port()]));
+    let [named_a, named_b] = [a[1], b[1]].map(|port| format!("http://127.1:{port}"));
+    let founder = Running::ready(&mut node(dir.path(), "a", a, &named_a, &format!("a={}", url(a[1]))));
+    add_learner(a[0], &url(b[1])).await;
+    let named = format!("a={named_a},b={named_b}");
+    let joiner =
+        Running::ready(node(dir.path(), "b", b, &named_b, &named).arg("--initial-cluster-state=existing"));
+
+    // Restored by number, and started by name.
+    let run = |args: &str| {
+        let output = keelson(&[]).args(args.split(' ')).current_dir(dir.path()).output().unwrap();
+        assert!(output.status.success(), "{output:?}");
+    };
+    run(&format!("backup --endpoints={} --to=backups", url(a[0])));
+    drop((founder, joiner));
+    let started = [("a", a, &named_a), ("b", b, &named_b)].map(|(name, ports, own)| {
+        let cluster =
+            format!("--initial-advertise-peer-urls={own} --initial-cluster=a={},b={}", url(a[1]), url(b[1]));
+        run(&format!("restore --from=backups --data-dir=restored/{name}/data --name={name} {cluster}"));
+        Running::begin(&mut node(&dir.path().join("restored"), name, ports, own, &named))
+    });
+    started[0].1.find(READY);
+}
+
+#[tokio::test]
+async fn a_proxy_gets_the_host_and_is_named_if_it_drops_the_upgrade() {
+    let (dir, a, proxy) = (tempfile::tempdir().unwrap(), [port(), port()], port());
+    let listener = TcpListener::bind(at(proxy)).unwrap();
+    listener.set_nonblocking(true).unwrap();
+    let listener = tokio::net::TcpListener::from_std(listener).unwrap();
+    let cluster = format!("a={},b=http://127.1:{proxy}", url(a[1]));
+    let (_a, lines) = Running::begin(&mut node(dir.path(), "a", a, &url(a[1]), &cluster));
+    // The peer behind it starts late.
+    for status in [502, 502, 426, 426] {
+        let mut stream = soon(listener.accept()).await.unwrap().0.into_std().unwrap();
+        stream.set_nonblocking(false).unwrap();
+        let head: Vec<_> =
+            BufReader::new(&stream).lines().map(Result::unwrap).take_while(|line| !line.is_empty()).collect();
+        assert!(head.contains(&format!("host: 127.1:{proxy}")), "{head:?}");
+        stream.write_all(format!("HTTP/1.1 {status} \r\ncontent-length: 0\r\n\r\n").as_bytes()).unwrap();
+    }
+    assert!(lines.find("drops the Upgrade header").contains("proxy_set_header Upgrade $http_upgrade"));
+}
+
+/// An HTTP/2 client that sends what libraries do not, and fails on any stream reset.
+struct Frames {
+    socket: TcpStream,
+    encoder: loona_hpack::Encoder<'static>,
+    decoder: loona_hpack::Decoder<'static>,
+}
+
+impl Frames {
+    fn connect(port: u16) -> Frames {
+        let mut socket = TcpStream::connect(at(port)).unwrap();
+        socket.set_nodelay(true).unwrap();
+        socket.set_read_timeout(Some(Duration::from_secs(20))).unwrap();
+        socket.write_all(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0").unwrap();
+        Frames { socket, encoder: loona_hpack::Encoder::new(), decoder: loona_hpack::Decoder::new() }
+    }
+
+    fn send(&mut self, kind: u8, flags: u8, stream: u8, payload: &[u8]) {
+        let len = (payload.len() as u32).to_be_bytes();
+        self.socket.write_all(&[&len[1..], &[kind, flags, 0, 0, 0, stream], payload].concat()).unwrap();
+    }
+
+    fn post(&mut self, stream: u8, authority: &str, path: &str, header: (&str, &str)) {
+        let fields =
+            [(":method", "POST"), (":scheme", "http"), (":path", path), (":authority", authority), header];
+        let block = self.encoder.encode(fields.map(|(name, value)| (name.as_bytes(), value.as_bytes())));
+        self.send(HEADERS, END_HEADERS, stream, &block);
+    }
+
+    /// The gRPC status of the next response, or else its HTTP status.
+    fn status(&mut self) -> String {
+        let mut fields = Vec::new();
+        loop {
+            let mut head = [0; 9];
+            self.socket.read_exact(&mut head).unwrap();
+            let [a, b, c, kind, flags, ..] = head;
+            let mut payload = vec![0; u32::from_be_bytes([0, a, b, c]) as usize];
+            self.socket.read_exact(&mut payload).unwrap();
+            assert_ne!(kind, RST_STREAM, "a stream was reset: {head:?}");
+            if kind == HEADERS {
+                fields.extend(self.decoder.decode(&payload).unwrap());
+            }
+            if matches!(kind, DATA | HEADERS) && flags & END_STREAM != 0 {
+                let (_, status) = fields.into_iter().rfind(|(name, _)| name.ends_with(b"status")).unwrap();
+                return String::from_utf8(status).unwrap();
+            }
+        }
+    }
+}
+
+const GRPC: (&str, &str) = ("content-type", "application/grpc");
+const JSON: (&str, &str) = ("content-type", "application/json");
+
+#[test]
+fn any_authority_is_served_and_none_passes_the_host_whitelist() {
+    let (dir, client) = (tempfile::tempdir().unwrap(), port());
+    let _running =
+        Running::ready(keelson(&member(dir.path(), client, port())).arg("--host-whitelist=localhost"));
+    for authority in ["127.0.0.1:1,127.0.0.1:2", "tmp%2Fs.sock", "/run/s", "#initially=[a:1;b:2]", "", "a:1"]
+    {
+        let mut frames = Frames::connect(client);
+        for (stream, path, kind, want) in [
+            (1, "/etcdserverpb.Maintenance/Status", GRPC, "0"),
+            (3, "/etcdserverpb.Cluster/MemberList", GRPC, "0"),
+            (5, "/v3/kv/range", JSON, "421"),
+        ] {
+            frames.post(stream, authority, path, kind);
+            frames.send(DATA, END_STREAM, stream, &[0; 5]);
+            assert_eq!(frames.status(), want, "{authority:?} {path}");
+        }
+    }
+}
+
+#[test]
+fn a_response_before_the_request_body_is_not_followed_by_a_reset() {
+    let (dir, [grpc, peer, http, metrics]) = (tempfile::tempdir().unwrap(), [(); 4].map(|()| port()));
+    let mut command = keelson(&member(dir.path(), grpc, peer));
+    let _running = Running::ready(command.args([
+        "--listen-client-http-urls",
+        &url(http),
+        "--listen-metrics-urls",
+        &url(metrics),
+    ]));
+    let requests = [
+        (http, "/v3/kv/range", ("grpc-timeout", "soon"), "400"),
+        (http, "/v3/none", ("content-length", "5"), "404"),
+        (metrics, "/none", JSON, "404"),
+        (peer, "/keelson/raft", JSON, "426"),
+        (grpc, "/v3/kv/range", JSON, "2"),
+        (grpc, "/etcdserverpb.KV/None", GRPC, "12"),
+    ];
+    // Side by side, since a response waits a second for the body.
+    let begun = requests.map(|(port, path, header, _)| {
+        let mut frames = Frames::connect(port);
+        frames.post(1, "a", path, header);
+        frames
+    });
+    for (mut frames, (_, path, header, want)) in begun.into_iter().zip(requests) {
+        assert_eq!(frames.status(), want, "{path}");
+        // A reset would arrive before the next response.
+        frames.post(3, "a", path, header);
+        frames.send(DATA, END_STREAM, 3, &[0; 5]);
+        assert_eq!(frames.status(), want, "{path}");
+    }
+}
