@@ -6,11 +6,13 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::time::Duration;
 
 use age::secrecy::ExposeSecret as _;
 use server::backup::{Catalogue, Recipients, SaveOptions, save_cluster_with};
 use server::client::{Client, ClientOptions};
 use server::pb::etcdserverpb as pb;
+use tokio::time::Instant;
 
 use crate::backups::expect;
 use crate::common::program::{Running, keelson, member, port};
@@ -32,6 +34,17 @@ pub(crate) fn contains(bytes: &[u8], text: &str) -> bool {
     String::from_utf8_lossy(bytes).contains(text)
 }
 
+/// Repeats a command while the member is still removing its previous checkpoint, which it does at low priority.
+pub(crate) fn when_free(run: impl Fn() -> (bool, String)) -> (bool, String) {
+    let deadline = Instant::now() + Duration::from_secs(60);
+    loop {
+        let result = run();
+        if !result.1.contains("another backup of this member") || Instant::now() > deadline {
+            return result;
+        }
+    }
+}
+
 /// A working directory with the keys `a` and `b`. `TMPDIR` is its missing subdirectory `tmp`, so staging fails unless a test creates it.
 struct Place(tempfile::TempDir);
 
@@ -48,13 +61,15 @@ impl Place {
     }
 
     fn run(&self, args: &str) -> (bool, String) {
-        let output = keelson(&[])
-            .args(args.split_whitespace())
-            .current_dir(&self.0)
-            .env("TMPDIR", "tmp")
-            .output()
-            .unwrap();
-        (output.status.success(), String::from_utf8([output.stdout, output.stderr].concat()).unwrap())
+        when_free(|| {
+            let output = keelson(&[])
+                .args(args.split_whitespace())
+                .current_dir(&self.0)
+                .env("TMPDIR", "tmp")
+                .output()
+                .unwrap();
+            (output.status.success(), String::from_utf8([output.stdout, output.stderr].concat()).unwrap())
+        })
     }
 
     fn files(&self, directory: &str) -> BTreeMap<String, Vec<u8>> {
@@ -136,7 +151,8 @@ fn encrypted_backups_are_incremental_and_reveal_nothing() {
         );
 
         let old = place.shared();
-        expect(backup("--recipients-file b.pub --keep 1"), Ok("removed: 2"));
+        expect(backup("--recipients-file b.pub --keep 1"), Ok("to 5, encrypted"));
+        expect(place.run("check enc"), Ok("backups: 1,"));
         assert!(place.shared().iter().all(|name| !old.contains(name)), "a removed key reads no file");
         expect(place.run("backup --to enc --check --identity a"), Err("no identity matches"));
         want = hash(&client).await;
