@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc;
 
 use serde::Serialize;
-use simtest::checkers::{GUARANTEES, OF_NOISE, OF_ONE_MEMBER, OF_RECOVERY};
+use simtest::checkers::{GUARANTEES, OF_AVAILABILITY, OF_NOISE, OF_ONE_MEMBER, OF_RECOVERY};
 use simtest::cli::SeedsArguments;
 use simtest::world::{Coverage, Plan};
 
@@ -79,6 +79,14 @@ pub(crate) fn run(arguments: &SeedsArguments) -> ExitCode {
     if arguments.compression {
         summary.below_floor.extend(summary.coverage.below_compression_floor(summary.seeds));
     }
+    let is_timed = arguments.sets == 1
+        && arguments.seeds.clone().any(|seed| Plan::new(seed, arguments.members).lies_from_ms.is_none());
+    if is_timed {
+        summary
+            .below_floor
+            .extend(summary.coverage.below_availability_floor(summary.seeds, arguments.members));
+    }
+    let of_availability = if is_timed { &OF_AVAILABILITY[..] } else { &[] };
     let is_judged = |guarantee: &&&str| arguments.members == 1 || !OF_ONE_MEMBER.contains(*guarantee);
     let recovers = |seed| !arguments.noisy && Plan::is_recovery(seed, arguments.members);
     let of_histories = if arguments.seeds.clone().all(recovers) { &[][..] } else { &GUARANTEES };
@@ -88,6 +96,7 @@ pub(crate) fn run(arguments: &SeedsArguments) -> ExitCode {
         .iter()
         .chain(of_recovery)
         .chain(of_noise)
+        .chain(of_availability)
         .filter(is_judged)
         .filter(|which| !summary.judged.contains_key(**which));
     summary.below_floor.extend(idle.map(|guarantee| format!("nothing was judged by {guarantee}")));

@@ -21,7 +21,14 @@ pub(crate) fn run(arguments: &ShrinkArguments) -> ExitCode {
 }
 
 fn shrink(path: &Path) -> Result<String, String> {
-    let mut plan = load(path)?;
+    let scenario = load(path)?;
+    let mut plan = scenario.plan.clone();
+    // The availability phase stays as it is.
+    let store = |plan: &Plan, path: &Path| {
+        let mut scenario = scenario.clone();
+        scenario.plan.clone_from(plan);
+        store(&scenario, path)
+    };
     let kind = failure(path)?.ok_or("the plan does not fail")?;
     let trial = path.with_extension("trial");
     let mut tries = 0;

@@ -7,7 +7,7 @@ use std::process::ExitCode;
 
 use rustix::process::{Resource, Rlimit, setrlimit};
 use simtest::cli::{ReplayArguments, RunArguments};
-use simtest::world::{self, Plan, Report, Trace};
+use simtest::world::{self, Plan, Report, Scenario, Trace};
 use tracing_subscriber::EnvFilter;
 use tracing_subscriber::fmt::format::Writer;
 use tracing_subscriber::fmt::time::FormatTime;
@@ -22,7 +22,7 @@ pub(crate) fn run(arguments: &RunArguments) -> ExitCode {
     let plan =
         draw(arguments.seed, arguments.members).with_groups(arguments.groups).with_sets(arguments.sets);
     let plan = if arguments.noisy { plan.with_noise() } else { plan };
-    let plan = Plan { compresses: arguments.compression, ..plan };
+    let plan = Scenario::new(Plan { compresses: arguments.compression, ..plan });
     if let Some(path) = &arguments.plan
         && let Err(error) = store(&plan, path)
     {
@@ -40,13 +40,16 @@ pub(crate) fn replay(arguments: &ReplayArguments) -> ExitCode {
 }
 
 /// Reads a plan.
-pub(crate) fn load(path: &Path) -> Result<Plan, String> {
+pub(crate) fn load(path: &Path) -> Result<Scenario, String> {
     let text = std::fs::read(path).map_err(|error| format!("{}: {error}", path.display()))?;
-    serde_json::from_slice(&text).map_err(|error| format!("{} is no plan: {error}", path.display()))
+    let scenario: Scenario =
+        serde_json::from_slice(&text).map_err(|error| format!("{} is no plan: {error}", path.display()))?;
+    scenario.check().map_err(|error| format!("{}: {error}", path.display()))?;
+    Ok(scenario)
 }
 
 /// Writes a plan.
-pub(crate) fn store(plan: &Plan, path: &Path) -> Result<(), String> {
+pub(crate) fn store(plan: &Scenario, path: &Path) -> Result<(), String> {
     let text = serde_json::to_vec(plan).map_err(|error| error.to_string())?;
     std::fs::write(path, text).map_err(|error| format!("{}: {error}", path.display()))
 }
@@ -56,7 +59,7 @@ pub(crate) fn refuse(reason: &str) -> ExitCode {
     ExitCode::from(2)
 }
 
-fn simulate(plan: Plan, trace: Option<&Path>, log: Option<&str>) -> ExitCode {
+fn simulate(plan: Scenario, trace: Option<&Path>, log: Option<&str>) -> ExitCode {
     if let Some(filter) = log
         && let Err(error) = tell_log(filter)
     {
@@ -98,7 +101,7 @@ impl FormatTime for WorldTime {
 
 /// Runs `plan` in a thread of its own: what libraries draw once for a thread is then drawn in the world.
 #[allow(clippy::disallowed_methods, reason = "the one thread that the world runs in")]
-fn in_a_world(plan: Plan, path: Option<&Path>) -> Result<Report, String> {
+fn in_a_world(plan: Scenario, path: Option<&Path>) -> Result<Report, String> {
     let text = match path {
         None => None,
         Some(path) => {
@@ -109,7 +112,8 @@ fn in_a_world(plan: Plan, path: Option<&Path>) -> Result<Report, String> {
     let trace = Trace::new(text);
     let traced = trace.clone();
     let thread = std::thread::Builder::new().name("world".to_owned());
-    let running = thread.spawn(move || world::run(&plan, &traced)).map_err(|error| error.to_string())?;
+    let running =
+        thread.spawn(move || world::run_scenario(&plan, &traced)).map_err(|error| error.to_string())?;
     let report = running.join().map_err(|_| "the world itself panicked".to_owned())?;
     trace.flush().map_err(|error| format!("the trace can't be written: {error}"))?;
     Ok(report)

@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 use std::process::Command;
 
-use serde_json::Value;
-use simtest::checkers::{GUARANTEES, OF_ONE_MEMBER, Options};
+use serde_json::{Value, json};
+use simtest::checkers::{GUARANTEES, OF_AVAILABILITY, OF_ONE_MEMBER, Options};
 use simtest::world::plan::{Fault, MoveRole, Outage, Timed};
 use simtest::world::{Coverage, Plan};
 
@@ -17,7 +17,7 @@ fn simtest(arguments: &[&str]) -> Value {
 }
 
 /// The report of a plan.
-fn replay(plan: &Plan) -> Value {
+fn replay(plan: &impl serde::Serialize) -> Value {
     let file = tempfile::NamedTempFile::new().expect("a temporary file");
     serde_json::to_writer(std::io::BufWriter::new(&file), plan).expect("the plan is written");
     simtest(&["replay", file.path().to_str().expect("a name")])
@@ -68,6 +68,46 @@ fn short_noisy_world(members: usize, groups: u32, quota_bytes: Option<u64>) -> V
         assert!(report["coverage"][what].as_u64() > Some(0), "no {what}: {report}");
     }
     report["coverage"].clone()
+}
+
+/// Runs a world that has next to nothing but its availability phase, with a fixed one-way delay and disk step. Returns its coverage.
+fn availability_world(members: usize, delay_ms: u64, sync_ms: u64, mut phase: Value) -> Value {
+    let plan = Plan {
+        clients: Vec::new(),
+        watchers: 0,
+        keepers: 0,
+        duration_ms: 0,
+        quota_bytes: None,
+        ..Plan::calm(1, members)
+    };
+    phase["network"] = json!({ "min_ms": delay_ms, "max_ms": delay_ms, "lost_one_in": 0 });
+    phase["disk"] = json!({ "min_ms": sync_ms, "max_ms": sync_ms });
+    let mut scenario = json!(plan);
+    scenario["availability"] = phase;
+    let report = replay(&scenario);
+    for guarantee in OF_AVAILABILITY {
+        assert!(report["judged"][guarantee].as_u64() > Some(0), "{guarantee} checked nothing: {report}");
+    }
+    report["coverage"].clone()
+}
+
+#[test]
+fn revocations_share_commits() {
+    let coverage = availability_world(3, 15, 2, json!({ "burst": "revocations" }));
+    assert_eq!(coverage["timed_in_revocation_bursts"], 3 * 150, "grants, puts and revocations");
+}
+
+#[test]
+fn a_burst_of_large_writes_waits() {
+    let coverage = availability_world(1, 1, 30, json!({ "burst": "large_writes" }));
+    assert_eq!(coverage["timed_in_large_write_bursts"], 100);
+}
+
+#[test]
+fn clients_leave_a_member_whose_disk_is_full() {
+    let coverage = availability_world(3, 1, 2, json!({ "burst": "writes", "fault": "full_disk" }));
+    assert!(coverage["timed_with_a_full_disk"].as_u64() > Some(200), "{coverage}");
+    assert_eq!(coverage["timed_watches_resumed"], 1, "only the watch on that member ends");
 }
 
 #[test]

@@ -11,6 +11,7 @@
 //! may be there, and writes of unknown outcome.
 
 mod answers;
+pub(crate) mod availability;
 mod compaction;
 mod counts;
 mod describe;
@@ -139,6 +140,9 @@ pub const OF_RECOVERY: [&str; 3] = ["member_backups", "member_denials", "member_
 
 /// Guarantees that only noisy worlds check.
 pub const OF_NOISE: [&str; 2] = ["heartbeats", "quota"];
+
+/// Guarantees that the availability phase checks.
+pub const OF_AVAILABILITY: [&str; 2] = ["availability", "watch_availability"];
 
 /// Every guarantee that is judged of a history.
 pub const GUARANTEES: [&str; 29] = [

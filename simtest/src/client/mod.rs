@@ -3,6 +3,7 @@
 //! It knows no deadline and tries nothing twice; the workload does.
 
 mod auth;
+pub(crate) mod balancer;
 mod decode;
 mod encode;
 
@@ -18,6 +19,7 @@ use server::client::rpc::keelsonpb::groups_client::GroupsClient;
 use server::pb::{etcdserverpb as pb, keelsonpb};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::UnboundedReceiverStream;
+use tonic::metadata::MetadataValue;
 use tonic::service::interceptor::InterceptedService;
 use tonic::transport::Channel;
 use tonic::{Code, Status, Streaming};
@@ -308,10 +310,23 @@ impl Client {
     /// # Errors
     /// As [`Client::ask`].
     pub async fn watch(&mut self, first: &WatchRequest) -> Result<WatchLink, Refusal> {
+        self.open_watch(first, false).await
+    }
+
+    /// The same. If it `requires_leader`, a member without one must end the stream.
+    pub(crate) async fn open_watch(
+        &mut self,
+        first: &WatchRequest,
+        requires_leader: bool,
+    ) -> Result<WatchLink, Refusal> {
         let (sender, receiver) = mpsc::unbounded_channel();
         // The receiver is right here.
         let _ = sender.send(encode::watch(first));
-        let answered = self.watch.watch(UnboundedReceiverStream::new(receiver)).await;
+        let mut request = tonic::Request::new(UnboundedReceiverStream::new(receiver));
+        if requires_leader {
+            request.metadata_mut().insert("hasleader", MetadataValue::from_static("true"));
+        }
+        let answered = self.watch.watch(request).await;
         let receiver = answered.map_err(|status| refusal(&status))?.into_inner();
         Ok(WatchLink { sender, receiver })
     }
@@ -388,6 +403,6 @@ pub(crate) fn lost(text: &str) -> Refusal {
     Refusal { code: Code::Unavailable as i32, text: text.to_owned() }
 }
 
-fn refusal(status: &Status) -> Refusal {
+pub(crate) fn refusal(status: &Status) -> Refusal {
     Refusal { code: status.code() as i32, text: status.message().to_owned() }
 }

@@ -28,6 +28,7 @@ pub(super) struct Computer {
     settings: Settings,
     noise: Option<Arc<Noise>>,
     sets_range_policy: bool,
+    resets_policies: bool,
     sets: Option<Sets>,
     /// Whether it is switched off for good.
     is_dismantled: bool,
@@ -80,6 +81,7 @@ impl Computer {
             settings,
             noise: None,
             sets_range_policy: false,
+            resets_policies: false,
             sets: None,
             is_dismantled: false,
             running: None,
@@ -188,6 +190,7 @@ impl Computer {
             wire: Arc::clone(&wire),
             noise: self.noise.clone(),
             sets_range_policy: self.sets_range_policy,
+            resets_policies: self.resets_policies,
             sets: self.sets.clone(),
         };
         let process = Process::start(now_ms, member::run(start));
@@ -197,7 +200,7 @@ impl Computer {
     /// The process ended at an operation of its disk.
     fn end(&mut self, end: Ordered, now_ms: u64, coverage: &mut Coverage) {
         let Ordered { cut, down_ms, .. } = end;
-        let served = self.running.as_ref().is_some_and(|running| *running.wire.served.lock());
+        let served = self.has_served();
         self.leave(now_ms + down_ms);
         coverage.count(match cut {
             Cut::Power => "power_cuts",
@@ -245,6 +248,18 @@ impl Computer {
             running.down_ms = Some(down_ms);
             running.wire.stop.set(true);
         }
+    }
+
+    /// Starts a stopped member with the settings that `reset` leaves. It restores the default policies.
+    pub(super) fn restart_with_defaults(&mut self, now_ms: u64, reset: impl FnOnce(&mut Settings)) {
+        reset(&mut self.settings);
+        (self.noise, self.sets_range_policy, self.resets_policies) = (None, false, true);
+        self.start_ms = Some(now_ms);
+    }
+
+    /// Whether its process has come to accept clients.
+    pub(super) fn has_served(&self) -> bool {
+        self.running.as_ref().is_some_and(|running| *running.wire.served.lock())
     }
 
     /// Takes it down in a blackout, for `down_ms` at least.

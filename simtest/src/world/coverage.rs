@@ -107,6 +107,26 @@ const COMPRESSION_FLOORS: [(&str, u64); 4] = [
     ("starts_with_dictionaries", 1_000),
 ];
 
+/// The same of requests that the availability checker has timed. A hundred seeds need one of the rare bursts, and a few of the others.
+const AVAILABILITY_FLOORS: [(&str, u64); 8] = [
+    ("timed_with_slow_connects", 20_000),
+    ("timed_with_long_round_trips", 10_000),
+    ("timed_with_slow_disks", 10_000),
+    ("timed_in_write_bursts", 20_000),
+    ("timed_in_large_write_bursts", 1_000),
+    ("timed_in_revocation_bursts", 45_000),
+    ("timed_in_login_bursts", 10_000),
+    ("timed_in_lease_bursts", 20_000),
+];
+
+/// The same in clusters that can lose a member, beside the others.
+const LASTING_FAULT_FLOORS: [(&str, u64); 4] = [
+    ("timed_with_a_member_down", 10_000),
+    ("timed_with_a_member_isolated", 10_000),
+    ("timed_with_a_full_disk", 10_000),
+    ("timed_watches_resumed", 400),
+];
+
 /// Fewer seeds than these say nothing about floors.
 const SEEDS_MIN: u64 = 100;
 
@@ -142,6 +162,13 @@ impl Coverage {
     #[must_use]
     pub fn below_compression_floor(&self, seeds: u64) -> Vec<String> {
         self.below(seeds, COMPRESSION_FLOORS.iter())
+    }
+
+    /// What the availability phase of worlds with so many members timed too rarely.
+    #[must_use]
+    pub fn below_availability_floor(&self, seeds: u64, members: usize) -> Vec<String> {
+        let of_faults = if members >= 3 { &LASTING_FAULT_FLOORS[..] } else { &[] };
+        self.below(seeds, AVAILABILITY_FLOORS.iter().chain(of_faults))
     }
 
     fn below<'a>(&self, seeds: u64, floors: impl Iterator<Item = &'a (&'a str, u64)>) -> Vec<String> {

@@ -18,6 +18,7 @@ use server::serve::{
 };
 use tokio::task::JoinSet;
 
+use super::availability;
 use super::compression::Progress;
 use super::dice::Dice;
 use super::network::{Host, Listener, Network, Port};
@@ -46,6 +47,7 @@ pub(super) struct Told {
     /// Transactions over several groups that it decided, and those that it lost with its leadership.
     pub(super) across: (u64, u64),
     pub(super) compression: Progress,
+    pub(super) has_default_policies: bool,
     /// Actions of its range reconciler, by kind.
     pub(super) range_actions: [u64; range_policy::COVERAGE.len()],
 }
@@ -90,6 +92,7 @@ pub(super) struct Start {
     pub(super) wire: Arc<Wire>,
     pub(super) noise: Option<Arc<Noise>>,
     pub(super) sets_range_policy: bool,
+    pub(super) resets_policies: bool,
     pub(super) sets: Option<Sets>,
 }
 
@@ -113,13 +116,17 @@ impl Hardware for Tasks {
 
 /// The whole life of a process; its end is put on the wire.
 pub(super) async fn run(start: Start) {
-    let Start { settings, disk, network, host, seed, wire, noise, sets_range_policy, sets } = start;
+    let Start { settings, disk, network, host, seed, wire, noise, sets_range_policy, resets_policies, sets } =
+        start;
     let policy_dice = || sets_range_policy.then(|| Dice::new(seed).apart(2));
     let tasks = Tasks { wire: Arc::clone(&wire), dice: Mutex::new(Dice::new(seed).apart(1)) };
     let life = Life { settings: &settings, disk, seed, host: Arc::new(tasks), stop: wire.stop.flag() };
     let ended = live(life, |member| {
         if let Some(sets) = &sets {
             sets.spawn(member.store(), host, Dice::new(seed).apart(3), member.stopping());
+        }
+        if resets_policies {
+            tokio::spawn(availability::reset_policies(member.store().clone(), member.stopping()));
         }
         serve(member, &network, host, &wire, noise, policy_dice(), sets.is_some())
     })
@@ -174,6 +181,7 @@ async fn tell(store: Store, wire: Arc<Wire>) {
             differ,
             across,
             compression: Progress::of(&store),
+            has_default_policies: availability::has_default_policies(&store),
             range_actions: range_policy::actions(&store),
         };
     }

@@ -6,13 +6,15 @@
 //!    `member`, and the `computer` that it runs on. 4. [`run`]: the loop that moves them all; `remains`: what is left by a
 //!    disk that lied; `installs`: what a new store must keep; `repairable`: where lasting rot is aimed.
 //!    `trace`: what is written down of it; `coverage`: what happened. `noise`: overload. `sets`: several replica sets.
+//!    `availability`: the last phase, in which requests are timed.
 //!
 //! INVARIANTS
-//! * Nothing of a run depends on anything but its [`Plan`]: in a program that answers the system's clocks and random
+//! * Nothing of a run depends on anything but its [`Scenario`]: in a program that answers the system's clocks and random
 //!   bytes from [`system`], two runs have the same trace, byte for byte.
 //! * One thread runs it all, and one process runs one world: what libraries keep for a thread or a process would else
 //!   carry over.
 
+mod availability;
 mod compression;
 mod computer;
 mod coverage;
@@ -56,6 +58,8 @@ use crate::settings;
 use crate::tally::Tally;
 use crate::workload::noise::{Setup, Stage};
 use crate::workload::{self, Operations, REQUEST_BYTES_MAX, Session, recovery};
+use availability::Phase;
+pub use availability::Scenario;
 use computer::Computer;
 pub use coverage::Coverage;
 use dice::Dice;
@@ -146,6 +150,16 @@ impl Report {
 /// Runs `plan`. The calling thread must be new, and the process must have run no other world.
 #[must_use]
 pub fn run(plan: &Plan, trace: &Trace) -> Report {
+    run_phases(plan, None, trace)
+}
+
+/// The same with the availability phase, if `scenario` has one and all was well until then.
+#[must_use]
+pub fn run_scenario(scenario: &Scenario, trace: &Trace) -> Report {
+    run_phases(&scenario.plan, scenario.availability, trace)
+}
+
+fn run_phases(plan: &Plan, availability: Option<Phase>, trace: &Trace) -> Report {
     system::begin(plan.seed);
     panics::watch();
     let mut world = World::new(plan, trace.clone());
@@ -153,9 +167,8 @@ pub fn run(plan: &Plan, trace: &Trace) -> Report {
         Ok((history, remains)) => (history, remains, None),
         Err(failure) => (History::default(), None, Some(failure)),
     };
-    if let Some(panic) = panics::first() {
-        failure = Some(format!("something panicked: {panic}"));
-    }
+    let panicked = || panics::first().map(|panic| format!("something panicked: {panic}"));
+    failure = panicked().or(failure);
     let options = checkers::Options {
         faults_end: Duration::from_millis(plan.calm_ms.max(world.replaced_ms)),
         several_members: plan.members > 1,
@@ -190,6 +203,13 @@ pub fn run(plan: &Plan, trace: &Trace) -> Report {
     }
     for operation in &history.operations {
         trace.line("client", format_args!("{operation:?}"));
+    }
+    if let Some(phase) = availability.filter(|_| violations.is_empty() && failure.is_none()) {
+        match world.check_availability(plan, phase, &mut judged) {
+            Ok(found) => violations = found,
+            Err(reason) => failure = Some(reason),
+        }
+        failure = panicked().or(failure);
     }
     let (digest, lines) = trace.digest();
     let is_good = violations.is_empty() && failure.is_none();

@@ -12,6 +12,7 @@ use std::io;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
+use std::time::Duration;
 
 use bytes::{Buf as _, Bytes};
 use parking_lot::Mutex;
@@ -59,6 +60,8 @@ pub(super) struct Network(Arc<Mutex<Inner>>);
 struct Inner {
     dice: Dice,
     delays: Delays,
+    /// What a new connection takes before its first segment, as with a slow resolver.
+    connect_delay: Duration,
     trace: Trace,
     streams: BTreeMap<u64, [End; 2]>,
     next_stream: u64,
@@ -158,6 +161,7 @@ impl Network {
         Network(Arc::new(Mutex::new(Inner {
             dice,
             delays,
+            connect_delay: Duration::ZERO,
             trace,
             streams: BTreeMap::new(),
             next_stream: 0,
@@ -269,6 +273,11 @@ impl Network {
         self.0.lock().delays = delays;
     }
 
+    /// Delays every new connection from now on.
+    pub(super) fn set_connect_delay(&self, delay: Duration) {
+        self.0.lock().connect_delay = delay;
+    }
+
     /// Takes connections to a port of `host` from now on.
     pub(super) fn listen(&self, host: Host, port: Port) -> Listener {
         self.0.lock().listeners.insert((host, port), Backlog::default());
@@ -280,6 +289,10 @@ impl Network {
     /// # Errors
     /// `ConnectionRefused` if nobody listens; it waits for as long as nobody answers.
     pub(super) async fn connect(&self, from: Host, to: Host, port: Port) -> io::Result<Stream> {
+        let delay = self.0.lock().connect_delay;
+        if !delay.is_zero() {
+            tokio::time::sleep(delay).await;
+        }
         let stream = {
             let mut inner = self.0.lock();
             let to = inner.redirects.get(&to).copied().filter(|_| port == Port::Client).unwrap_or(to);

@@ -16,7 +16,6 @@ use crate::workload::Profile;
 
 /// See the module's text.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
 pub struct Plan {
     /// Where everything that is drawn in the run comes from.
     pub seed: u64,

@@ -1,0 +1,292 @@
+//! Once faults have been unchanged for some election timeouts, every request succeeds and every watch delivers within a bound.
+//!
+//! [`Bounds`] counts the protocol's round trips and syncs; `docs/develop/testing.md` derives them. No term is fitted to a measurement, and
+//! none grows with the number of requests, except through their bytes. All times are milliseconds of the world.
+
+use super::{Judged, OF_AVAILABILITY, Violation};
+
+const REQUESTS: &str = OF_AVAILABILITY[0];
+const WATCHES: &str = OF_AVAILABILITY[1];
+
+/// The default write window, and the least that it shrinks to. A simulated connection carries the latter in half a round trip.
+const WINDOW_BYTES_MAX: u64 = 2 << 20;
+const WINDOW_BYTES_MIN: u64 = 256 << 10;
+/// Leases that expire in one batch.
+const EXPIRIES_PER_BATCH: u64 = 1_000;
+
+/// Requests that take the same steps.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Kind {
+    Read,
+    /// A grant or a renewal.
+    Lease,
+    Put,
+    /// A write that locks keys, if there are several groups.
+    CrossGroup,
+    Revocation,
+    Login,
+}
+
+/// What the bounds depend on.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Bounds {
+    pub(crate) members: u64,
+    pub(crate) has_groups: bool,
+    pub(crate) round_trip_ms: u64,
+    /// The longest step of a disk.
+    pub(crate) sync_ms: u64,
+    /// What a new connection takes beside its round trips.
+    pub(crate) connect_ms: u64,
+}
+
+impl Bounds {
+    /// A new peer connection: TCP, the upgrade and the hellos.
+    pub(crate) fn dial_ms(self) -> u64 {
+        self.connect_ms + 3 * self.round_trip_ms
+    }
+
+    /// From the last deadline of so many leases until all are gone: the leader confirms itself for each batch.
+    pub(crate) fn expiry_ms(self, leases: u64) -> u64 {
+        (1 + leases.div_ceil(EXPIRIES_PER_BATCH)) * (self.peer_trip_ms() + self.entry_ms())
+    }
+
+    fn peer_trip_ms(self) -> u64 {
+        if self.members > 1 { self.round_trip_ms } else { 0 }
+    }
+
+    /// An append, the sync under way and its own. Each timer may fire a tick late.
+    fn commit_ms(self) -> u64 {
+        self.peer_trip_ms() + 2 * (self.sync_ms + 1)
+    }
+
+    /// The two batches in flight, then its own.
+    fn entry_ms(self) -> u64 {
+        3 * self.commit_ms()
+    }
+
+    /// A request behind no queue.
+    fn request_ms(self, kind: Kind) -> u64 {
+        // The read index round under way and its own, each through the leader to a quorum. Then the member applies.
+        let read = 4 * self.peer_trip_ms() + self.commit_ms();
+        // Each entry follows a message to its leader. Then the member applies.
+        let write = |entries: u64| entries * (self.peer_trip_ms() + self.entry_ms()) + self.commit_ms();
+        let steps = match (kind, self.has_groups) {
+            (Kind::Read, _) => read,
+            (Kind::Login, _) => 2 * read + write(1),
+            (Kind::Lease, _) | (Kind::Put | Kind::CrossGroup | Kind::Revocation, false) => write(1),
+            // A group's connections are opened on first use.
+            (Kind::Put, true) => write(2) + self.dial_ms(),
+            (Kind::CrossGroup | Kind::Revocation, true) => write(3) + self.dial_ms(),
+        };
+        self.round_trip_ms + steps
+    }
+
+    /// The time for `bytes` of writes: each smallest window is sent, forwarded and committed, and cut if there are groups.
+    fn queue_ms(self, bytes: u64) -> u64 {
+        let commits = if self.has_groups { 2 } else { 1 };
+        bytes / WINDOW_BYTES_MIN * (self.round_trip_ms + commits * self.commit_ms())
+    }
+
+    /// From a write's response to its event: the watcher's member appends and syncs the entry, learns of its commit, and sends it.
+    fn event_ms(self) -> u64 {
+        self.entry_ms() + self.peer_trip_ms() + self.round_trip_ms
+    }
+}
+
+/// A request with all its attempts.
+#[derive(Debug, Clone)]
+pub(crate) struct Call {
+    pub(crate) kind: Kind,
+    /// What it costs in the write window.
+    pub(crate) bytes: u64,
+    /// Whether the burst's client sent it. The others do not share its queue.
+    pub(crate) is_of_burst: bool,
+    /// The member of each attempt, counted from 0.
+    pub(crate) members: Vec<usize>,
+    pub(crate) sent_ms: u64,
+    /// When and how it ended, if it did.
+    pub(crate) outcome: Option<(u64, Result<(), String>)>,
+}
+
+/// A watch, which its client resumes whenever a stream ends.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Watch {
+    /// When each revision arrived.
+    pub(crate) events: Vec<(u64, i64)>,
+    /// When streams ended.
+    pub(crate) ends_ms: Vec<u64>,
+    /// The member of its last stream.
+    pub(crate) member: usize,
+}
+
+/// What the clients saw.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Observed {
+    /// The requests since the faults have settled.
+    pub(crate) calls: Vec<Call>,
+    /// When those that wrote a watched key were acknowledged, and their revisions.
+    pub(crate) watched_writes: Vec<(u64, i64)>,
+    pub(crate) watches: Vec<Watch>,
+    /// Leases that were still there after [`Bounds::expiry_ms`].
+    pub(crate) overdue_leases: usize,
+    /// A member that clients reach, but no majority. As in etcd, requests to it may fail; its watches must end.
+    pub(crate) isolated: Option<usize>,
+}
+
+impl Observed {
+    /// The requests that must succeed.
+    pub(crate) fn due(&self) -> impl Iterator<Item = &Call> {
+        self.calls.iter().filter(|call| self.isolated.is_none_or(|member| !call.members.contains(&member)))
+    }
+
+    /// Whether nothing is outstanding that [`check`] expects.
+    pub(crate) fn is_complete(&self) -> bool {
+        let newest = self.watched_writes.iter().map(|(_, revision)| revision).max();
+        self.due().all(|call| call.outcome.is_some())
+            && self.watches.iter().all(|watch| watch.events.last().map(|(_, revision)| revision) >= newest)
+    }
+
+    /// Bytes that may be ahead of something between two times: all that is outstanding for a request of the burst, and for anything
+    /// else each member's window and the next one. A window is exceeded by one write at most.
+    fn bytes_ahead(&self, from_ms: u64, to_ms: u64, is_of_burst: bool, bounds: Bounds) -> u64 {
+        let overlaps = |call: &&Call| {
+            call.sent_ms <= to_ms && call.outcome.as_ref().is_none_or(|(at_ms, _)| *at_ms >= from_ms)
+        };
+        let (sum, largest) = self
+            .calls
+            .iter()
+            .filter(overlaps)
+            .fold((0, 0), |(sum, largest), call| (sum + call.bytes, call.bytes.max(largest)));
+        if is_of_burst { sum } else { sum.min(2 * bounds.members * (WINDOW_BYTES_MAX + largest)) }
+    }
+
+    /// The bound, if something between two times has exceeded it. `base_ms` is the bound without a queue.
+    fn exceeded(
+        &self,
+        (from_ms, to_ms): (u64, u64),
+        base_ms: u64,
+        is_of_burst: bool,
+        bounds: Bounds,
+    ) -> Option<u64> {
+        let bound = || base_ms + bounds.queue_ms(self.bytes_ahead(from_ms, to_ms, is_of_burst, bounds));
+        (to_ms > from_ms + base_ms).then(bound).filter(|bound_ms| to_ms > from_ms + bound_ms)
+    }
+}
+
+/// The requests that failed or were late, and the events that were late: one violation for each of the two.
+pub(crate) fn check(observed: &Observed, bounds: Bounds, judged: &mut Judged) -> Vec<Violation> {
+    let mut requests: Vec<_> = observed.due().map(|call| check_call(call, observed, bounds)).collect();
+    if observed.overdue_leases > 0 {
+        requests.push(Some(format!("{} leases did not expire in time", observed.overdue_leases)));
+    }
+    let events = observed.watches.iter().flat_map(|watch| {
+        observed.watched_writes.iter().map(move |write| check_event(watch, *write, observed, bounds))
+    });
+    let mut violations = Vec::new();
+    for (guarantee, results) in [(REQUESTS, requests), (WATCHES, events.collect())] {
+        let all = results.len();
+        if all > 0 {
+            *judged.entry(guarantee).or_default() += all as u64;
+        }
+        let mut window: Vec<String> = results.into_iter().flatten().collect();
+        if let Some(first) = window.first() {
+            let message = format!("{} of {all} failed or were late; first, {first}", window.len());
+            window.truncate(6);
+            violations.push(Violation { guarantee, message, revision: None, window });
+        }
+    }
+    violations
+}
+
+fn check_call(call: &Call, observed: &Observed, bounds: Bounds) -> Option<String> {
+    let Call { kind, members, sent_ms, .. } = call;
+    let problem = match &call.outcome {
+        None => "got no response".to_owned(),
+        Some((at_ms, Err(error))) => format!("failed after {} ms: {error}", at_ms - sent_ms),
+        Some((at_ms, Ok(()))) => {
+            let bound_ms =
+                observed.exceeded((*sent_ms, *at_ms), bounds.request_ms(*kind), call.is_of_burst, bounds)?;
+            format!("took {} ms, above the bound of {bound_ms}", at_ms - sent_ms)
+        }
+    };
+    Some(format!("{kind:?} at {sent_ms} ms to members {members:?} {problem}"))
+}
+
+fn check_event(
+    watch: &Watch,
+    (written_ms, revision): (u64, i64),
+    observed: &Observed,
+    bounds: Bounds,
+) -> Option<String> {
+    let problem = match watch.events.iter().find(|(_, delivered)| *delivered == revision) {
+        None => "never arrived".to_owned(),
+        Some((at_ms, _)) => {
+            // A stream may end instead, once: the next one is created, and reads the log.
+            let has_ended = watch
+                .ends_ms
+                .iter()
+                .any(|end_ms| end_ms <= at_ms && end_ms.abs_diff(written_ms) <= bounds.event_ms());
+            let resume_ms = if has_ended { bounds.request_ms(Kind::Read) + bounds.event_ms() } else { 0 };
+            let bound_ms =
+                observed.exceeded((written_ms, *at_ms), bounds.event_ms() + resume_ms, false, bounds)?;
+            format!("took {} ms, above the bound of {bound_ms}", at_ms - written_ms)
+        }
+    };
+    Some(format!("revision {revision} of {written_ms} ms, watched on member {}, {problem}", watch.member))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A commit takes 20 ms.
+    const BOUNDS: Bounds =
+        Bounds { members: 3, has_groups: false, round_trip_ms: 10, sync_ms: 4, connect_ms: 0 };
+
+    fn put(member: usize, outcome: Option<(u64, Result<(), String>)>) -> Call {
+        Call { kind: Kind::Put, bytes: 0, is_of_burst: false, members: vec![member], sent_ms: 0, outcome }
+    }
+
+    fn holds(observed: &Observed) -> bool {
+        check(observed, BOUNDS, &mut Judged::new()).is_empty()
+    }
+
+    #[test]
+    fn a_request_succeeds_within_its_bound() {
+        let after = |ms| put(0, Some((ms, Ok(()))));
+        let burst = |ms| vec![Call { bytes: 1 << 20, is_of_burst: true, ..after(ms) }; 100];
+        for (calls, want, why) in [
+            (vec![after(100)], true, "two round trips and four commits"),
+            (vec![after(101)], false, "late"),
+            (vec![after(101); 150], false, "small requests share commits"),
+            (vec![put(0, None)], false, "no response"),
+            (vec![put(0, Some((1, Err("too many requests".to_owned()))))], false, "rejected"),
+            (vec![put(2, None)], true, "its member reaches no majority"),
+            (burst(12_100), true, "400 windows"),
+            (burst(12_101), false, "more than its queue needs"),
+            ([burst(12_100), vec![after(2_260)]].concat(), true, "behind the windows"),
+            ([burst(12_100), vec![after(2_261)]].concat(), false, "behind another client's queue"),
+        ] {
+            assert_eq!(holds(&Observed { calls, isolated: Some(2), ..Observed::default() }), want, "{why}");
+        }
+    }
+
+    #[test]
+    fn a_watch_delivers_or_is_resumed_within_its_bound() {
+        for (events, ends_ms, want, why) in [
+            (vec![(80, 7)], vec![], true, "in time"),
+            (vec![(81, 7)], vec![], false, "late"),
+            (vec![(1, 6)], vec![], false, "silent"),
+            (vec![(230, 7)], vec![80], true, "resumed"),
+            (vec![(230, 7)], vec![81], false, "ended late"),
+            (vec![(231, 7)], vec![80, 160], false, "ended again and again"),
+        ] {
+            let watches = vec![Watch { events, ends_ms, member: 0 }];
+            assert_eq!(
+                holds(&Observed { watched_writes: vec![(0, 7)], watches, ..Observed::default() }),
+                want,
+                "{why}"
+            );
+        }
+    }
+}

@@ -1,0 +1,342 @@
+//! The clients of the availability phase. One probes with small requests at a fixed rate and has a watch on each member; another sends
+//! the burst. Both balance and retry as clientv3 does.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use parking_lot::Mutex;
+use tokio::sync::watch;
+use tokio::task::JoinSet;
+use tokio::time::{sleep, timeout};
+
+use super::plan::{Burst, LastingFault, Phase};
+use crate::checkers::availability::{Bounds, Call, Kind, Observed, Watch};
+use crate::client::balancer::{Balancer, RETRY_PAUSE, is_repeatable};
+use crate::client::{self, AuthRequest, Client, Token};
+use crate::model::refuse;
+use crate::op::{Answer, Put, Range, Refusal, Request, Txn, TxnOp, WatchCreate, WatchRequest};
+use crate::world::network::Port;
+use crate::world::system::now_ms;
+use crate::world::{Access, CLIENTS};
+
+/// Pause between two probes while a fault settles, and once they are timed.
+const SETTLING_PAUSE: Duration = Duration::from_millis(200);
+const PROBE_PAUSE: Duration = Duration::from_millis(40);
+/// How long probes are timed before the burst: each of the five kinds goes to each of three members.
+const BEFORE_BURST: Duration = Duration::from_millis(800);
+/// How long a client waits for a response or an event: longer than a member's queue and request timeouts together.
+const PATIENCE: Duration = Duration::from_secs(15);
+
+/// The sizes of the bursts. A kube-apiserver has up to 200 writes in flight.
+const WRITES: i64 = 200;
+const LARGE_WRITES: i64 = 100;
+const LARGE_VALUE_BYTES: usize = 900_000;
+const REVOCATIONS: i64 = 150;
+const LOGINS: i64 = 100;
+const LEASES: i64 = 2_000;
+
+/// The probes' lease. Those of the burst follow it.
+const LEASE: i64 = 1 << 50;
+const LONG_TTL_SECONDS: i64 = 600;
+const SHORT_TTL_SECONDS: u64 = 2;
+/// What an operation costs in the write window beside its key and value.
+const OPERATION_BYTES: usize = 256;
+/// The start and the end of the watched keys, which are of the first class.
+const HEARTBEATS: [&str; 2] = ["/registry/leases/~/", "/registry/leases/~0"];
+/// Prefixes that start out in different raft groups.
+const PREFIXES: [&str; 4] = ["a~", "b~", "c~", "/registry/pods/~"];
+
+/// How far the phase has come.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Stage {
+    Connecting,
+    Settling,
+    Timed,
+    Over,
+}
+
+/// Shared by the world and the clients' tasks.
+pub(super) struct Clients {
+    access: Access,
+    phase: Phase,
+    bounds: Bounds,
+    /// The member that the fault hits, counted from 0.
+    victim: usize,
+    stage: watch::Sender<Stage>,
+    observed: Mutex<Observed>,
+}
+
+/// One of the two clients.
+#[derive(Clone)]
+struct Sender {
+    clients: Arc<Clients>,
+    balancer: Arc<Balancer>,
+    is_of_burst: bool,
+}
+
+impl Clients {
+    pub(super) fn new(access: Access, phase: Phase, bounds: Bounds, victim: usize) -> Arc<Clients> {
+        let observed = Mutex::new(Observed {
+            watches: vec![Watch::default(); bounds.members as usize],
+            isolated: (phase.fault == Some(LastingFault::Isolated)).then_some(victim),
+            ..Observed::default()
+        });
+        Arc::new(Clients {
+            access,
+            phase,
+            bounds,
+            victim,
+            stage: watch::Sender::new(Stage::Connecting),
+            observed,
+        })
+    }
+
+    pub(super) fn has_reached(&self, stage: Stage) -> bool {
+        *self.stage.borrow() >= stage
+    }
+
+    pub(super) fn advance(&self, stage: Stage) {
+        self.stage.send_replace(stage);
+    }
+
+    pub(super) fn take_observed(&self) -> Observed {
+        std::mem::take(&mut self.observed.lock())
+    }
+
+    /// Runs until [`Stage::Over`]. The world advances to [`Stage::Timed`].
+    pub(super) async fn run(self: Arc<Self>) {
+        let all: Vec<usize> = (0..self.bounds.members as usize).collect();
+        let isolated = self.observed.lock().isolated;
+        let of_burst: Vec<usize> = match self.phase.burst {
+            Burst::LargeWrites => vec![(self.victim + 1) % all.len()],
+            // Requests to an isolated member would not be timed.
+            _ => all.iter().copied().filter(|member| Some(*member) != isolated).collect(),
+        };
+        let (prober, burster) = (self.sender(&all, false), self.sender(&of_burst, true));
+        prober.balancer.connected().await;
+        burster.balancer.connected().await;
+        let revision = prober.prepare().await;
+        for number in all {
+            tokio::spawn(prober.clone().watch(number, revision + 1));
+        }
+        // The watches are created before the fault.
+        sleep(Duration::from_millis(self.bounds.round_trip_ms)).await;
+        let probes = tokio::spawn(prober.probe());
+        self.advance(Stage::Settling);
+        // The sender is in `self`.
+        let _ = self.stage.subscribe().wait_for(|stage| *stage == Stage::Timed).await;
+        sleep(BEFORE_BURST).await;
+        burster.burst().await;
+        probes.abort();
+        let complete = async {
+            while !self.observed.lock().is_complete() {
+                sleep(PROBE_PAUSE).await;
+            }
+        };
+        // The checker reports what is missing.
+        let _ = timeout(PATIENCE, complete).await;
+        self.advance(Stage::Over);
+    }
+
+    fn sender(self: &Arc<Self>, members: &[usize], is_of_burst: bool) -> Sender {
+        let network = self.access.network.clone();
+        let balancer = Balancer::new(members, self.access.root.clone(), move |member| {
+            let network = network.clone();
+            async move { network.connect(CLIENTS, member + 1, Port::Client).await }
+        });
+        Sender { clients: Arc::clone(self), balancer: Arc::new(balancer), is_of_burst }
+    }
+}
+
+impl Sender {
+    /// Grants the probes' lease, enables authentication for logins, and waits until all members accept writes. Returns a revision.
+    async fn prepare(&self) -> i64 {
+        let grant = Request::Grant { id: LEASE, ttl: LONG_TTL_SECONDS };
+        while self.send(Kind::Lease, &grant).await.is_err_and(|error| error != refuse::lease_exists()) {
+            sleep(SETTLING_PAUSE).await;
+        }
+        let root = &self.clients.access.root;
+        while self.clients.phase.burst == Burst::Logins && !root.is_set() {
+            let (_, mut client) = self.balancer.pick().await;
+            let role = AuthRequest::GrantRole { user: "root", role: "root" };
+            // A step may have been done by an earlier attempt. The login succeeds once all are.
+            for request in
+                [AuthRequest::AddUser("root"), AuthRequest::AddRole("root"), role, AuthRequest::Enable]
+            {
+                let _ = client.change_auth(request).await;
+            }
+            let _ = client.log_in("root", root).await;
+        }
+        let mut revisions = Vec::new();
+        while revisions.len() < self.clients.bounds.members as usize {
+            if let Ok(answer) =
+                self.send(Kind::Put, &Request::Put(put(key("ready", revisions.len() as i64)))).await
+            {
+                revisions.push(answer.revision());
+            } else {
+                revisions.clear();
+                sleep(SETTLING_PAUSE).await;
+            }
+        }
+        revisions[0]
+    }
+
+    /// Sends probes without waiting for responses. No two write the same key, so none waits for another.
+    async fn probe(self) {
+        for number in 0.. {
+            let is_heartbeat = number % 5 == 0;
+            let (kind, request) = match number % 5 {
+                0 => (Kind::Put, Request::Put(put(format!("{}{number}", HEARTBEATS[0]).into()))),
+                1 => (Kind::Put, Request::Put(put(key("probe", number)))),
+                2 => {
+                    (Kind::Read, Request::Range(Range { key: key("probe", number - 1), ..Range::default() }))
+                }
+                3 => (Kind::Lease, Request::KeepAlive { id: LEASE }),
+                _ => {
+                    let success =
+                        [number, number + 1].map(|number| TxnOp::Put(put(key("txn", number)))).into();
+                    (Kind::CrossGroup, Request::Txn(Txn { success, ..Txn::default() }))
+                }
+            };
+            let (sender, is_timed) = (self.clone(), self.clients.has_reached(Stage::Timed));
+            tokio::spawn(async move {
+                if let Ok(answer) = sender.send(kind, &request).await
+                    && is_heartbeat
+                    && is_timed
+                {
+                    sender.clients.observed.lock().watched_writes.push((now_ms(), answer.revision()));
+                }
+            });
+            sleep(if is_timed { PROBE_PAUSE } else { SETTLING_PAUSE }).await;
+        }
+    }
+
+    /// Watches the heartbeats, and resumes on the next endpoint whenever the stream ends. Like kube-apiserver, it requires a leader.
+    async fn watch(self, number: usize, mut start_revision: i64) {
+        let observed = &self.clients.observed;
+        loop {
+            let (member, mut client) = self.balancer.pick().await;
+            observed.lock().watches[number].member = member;
+            let [key, range_end] = HEARTBEATS.map(Bytes::from);
+            let create = WatchRequest::Create(WatchCreate {
+                key,
+                range_end,
+                start_revision,
+                ..WatchCreate::default()
+            });
+            if let Ok(mut stream) = client.open_watch(&create, true).await {
+                while let Ok(message) = stream.receive().await {
+                    for event in message.events {
+                        observed.lock().watches[number].events.push((now_ms(), event.kv.mod_revision));
+                        start_revision = event.kv.mod_revision + 1;
+                    }
+                }
+            } else {
+                sleep(RETRY_PAUSE).await;
+            }
+            observed.lock().watches[number].ends_ms.push(now_ms());
+        }
+    }
+
+    async fn burst(&self) {
+        let write =
+            |value: Bytes| move |n| Request::Put(Put { value: value.clone(), ..put(key("burst", n)) });
+        let grant = |ttl| move |n| Request::Grant { id: LEASE + n, ttl };
+        match self.clients.phase.burst {
+            Burst::Writes => self.send_all(WRITES, Kind::Put, write(vec![b'v'; 1_000].into())).await,
+            Burst::LargeWrites => {
+                self.send_all(LARGE_WRITES, Kind::Put, write(vec![b'v'; LARGE_VALUE_BYTES].into())).await
+            }
+            Burst::Revocations => {
+                self.send_all(REVOCATIONS, Kind::Lease, grant(LONG_TTL_SECONDS)).await;
+                let attach = |n| Request::Put(Put { lease: LEASE + n, ..put(key("burst", n)) });
+                self.send_all(REVOCATIONS, Kind::CrossGroup, attach).await;
+                self.send_all(REVOCATIONS, Kind::Revocation, |n| Request::Revoke { id: LEASE + n }).await;
+            }
+            Burst::Logins => {
+                let log_in = |mut client: Client| async move {
+                    client.log_in("root", &Token::default()).await.map_err(|status| client::refusal(&status))
+                };
+                let logins = (0..LOGINS)
+                    .map(|_| self.clone())
+                    .map(|sender| async move { sender.call(Kind::Login, 0, false, log_in).await });
+                logins.collect::<JoinSet<_>>().join_all().await;
+            }
+            Burst::Leases => {
+                self.send_all(LEASES, Kind::Lease, grant(SHORT_TTL_SECONDS as i64)).await;
+                sleep(Duration::from_millis(
+                    1_000 * SHORT_TTL_SECONDS + self.clients.bounds.expiry_ms(LEASES as u64),
+                ))
+                .await;
+                if let Ok(Answer::Leases { ids, .. }) = self.send(Kind::Read, &Request::Leases).await {
+                    let overdue = ids.iter().filter(|id| (LEASE + 1..=LEASE + LEASES).contains(id));
+                    self.clients.observed.lock().overdue_leases = overdue.count();
+                }
+            }
+        }
+    }
+
+    /// Sends the requests 1 to `count` at once, and waits for them.
+    async fn send_all(&self, count: i64, kind: Kind, request: impl Fn(i64) -> Request) {
+        let mut calls = JoinSet::new();
+        for number in 1..=count {
+            let (sender, request) = (self.clone(), request(number));
+            calls.spawn(async move { sender.send(kind, &request).await });
+        }
+        calls.join_all().await;
+    }
+
+    async fn send(&self, kind: Kind, request: &Request) -> Result<Answer, Refusal> {
+        let bytes = client::limited_len(request).unwrap_or(0);
+        self.call(kind, bytes, is_repeatable(request), |mut client| async move { client.ask(request).await })
+            .await
+    }
+
+    /// Sends a request of `bytes`, and records it if requests are timed.
+    async fn call<T, F>(
+        &self,
+        kind: Kind,
+        bytes: usize,
+        is_repeatable: bool,
+        attempt: impl Fn(Client) -> F,
+    ) -> Result<T, Refusal>
+    where
+        F: Future<Output = Result<T, Refusal>>,
+    {
+        let observed = &self.clients.observed;
+        let index = self.clients.has_reached(Stage::Timed).then(|| {
+            let (bytes, is_of_burst) = ((OPERATION_BYTES + bytes) as u64, self.is_of_burst);
+            let calls = &mut observed.lock().calls;
+            calls.push(Call {
+                kind,
+                bytes,
+                is_of_burst,
+                members: Vec::new(),
+                sent_ms: now_ms(),
+                outcome: None,
+            });
+            calls.len() - 1
+        });
+        let attempts = self.balancer.call(is_repeatable, |member, client| {
+            if let Some(index) = index {
+                observed.lock().calls[index].members.push(member);
+            }
+            attempt(client)
+        });
+        let result = timeout(PATIENCE, attempts).await.unwrap_or_else(|_| Err(client::lost("no response")));
+        if let Some(index) = index {
+            let outcome = result.as_ref().map(drop).map_err(|error| error.text.clone());
+            observed.lock().calls[index].outcome = Some((now_ms(), outcome));
+        }
+        result
+    }
+}
+
+fn key(purpose: &str, number: i64) -> Bytes {
+    format!("{}{purpose}/{number}", PREFIXES[number as usize % PREFIXES.len()]).into()
+}
+
+fn put(key: Bytes) -> Put {
+    Put { key, value: Bytes::from_static(b"v"), ..Put::default() }
+}

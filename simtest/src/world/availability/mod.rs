@@ -1,0 +1,153 @@
+//! The last phase of a world: ordinary load under conditions that last, timed by `checkers::availability`.
+//!
+//! The members restart on what the faults have left, with default limits and policies: the tiny ones of the plan reject and serialize
+//! requests on purpose. Once all serve, one gets a lasting fault. When that has settled, the `clients` are timed.
+
+mod clients;
+mod plan;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use raft::Store;
+use raft::policy::Policy;
+use raft::ranges::RangePolicy;
+use server::flag::Flag;
+use server::serve::Settings;
+
+use super::member::TELL_MS;
+use super::process::Process;
+use super::{END_MS, Plan, World};
+use crate::checkers::availability::{self, Bounds};
+use crate::checkers::{Judged, Violation};
+use crate::settings;
+use clients::{Clients, Stage};
+pub(super) use plan::Phase;
+pub use plan::Scenario;
+use plan::{Burst, LastingFault};
+
+/// Election timeouts until a fault has settled: one to notice it, three until streams without a leader end, and one for their check.
+const SETTLE_ELECTIONS: u64 = 5;
+/// The same after the start alone, in which groups move to their preferred leaders.
+const START_ELECTIONS: u64 = 1;
+/// Large enough for a write window. Those of the default size would take most of a world's CPU time to fill with zeros.
+const SEGMENT_BYTES: u32 = 4 << 20;
+
+impl World {
+    /// Runs the phase. All members must be stopped.
+    pub(super) fn check_availability(
+        &mut self,
+        plan: &Plan,
+        phase: Phase,
+        judged: &mut Judged,
+    ) -> Result<Vec<Violation>, String> {
+        self.trace.event("world", format_args!("availability: {phase:?}"));
+        let defaults = settings::of_flags(&["--bcrypt-cost=4"])?;
+        let bounds = Bounds {
+            members: plan.members as u64,
+            has_groups: plan.groups > 1,
+            round_trip_ms: 2 * phase.network.max_ms.max(1),
+            sync_ms: phase.disk.max_ms,
+            connect_ms: phase.connect_ms,
+        };
+        self.limit_ms = self.now_ms + END_MS;
+        self.network.set_delays(phase.network);
+        self.network.set_connect_delay(Duration::from_millis(phase.connect_ms));
+        for member in &mut self.members {
+            member.set_disk_times(phase.disk);
+            member.restart_with_defaults(self.now_ms, |settings| reset_limits(settings, &defaults));
+        }
+        let leader = self.until("the members restart with the default policies", |world| {
+            let is_ready =
+                world.members.iter().all(|member| member.has_served() && member.told().has_default_policies);
+            world.members.iter().position(|member| is_ready && member.told().leads_in.is_some())
+        })?;
+        let victim = (leader + usize::from(!phase.hits_leader)) % plan.members;
+        let clients = Clients::new(self.access.clone(), phase, bounds, victim);
+        self.clients = Process::start(self.now_ms, Arc::clone(&clients).run());
+        self.until("the restarted members serve", |_| clients.has_reached(Stage::Settling).then_some(()))?;
+
+        if let Some(fault) = phase.fault {
+            self.trace.event("fault", format_args!("member {victim}: {fault:?} from now on"));
+        }
+        match phase.fault {
+            Some(LastingFault::Down) => self.members[victim].dismantle(),
+            Some(LastingFault::Isolated) => self.set_apart(self.members[victim].host, true, true),
+            Some(LastingFault::FullDisk) | None => {}
+        }
+        let elections = if phase.fault.is_some() { SETTLE_ELECTIONS } else { START_ELECTIONS };
+        let settled_ms = self.now_ms + elections * defaults.election_ms + bounds.dial_ms();
+        self.until("the timed clients end", |world| {
+            if phase.fault == Some(LastingFault::FullDisk) {
+                // Whatever fills the disk also takes what the member frees.
+                world.members[victim].disk.set_room(Some(0));
+            }
+            if world.now_ms == settled_ms {
+                world.trace.event("world", format_args!("requests are timed from now on"));
+                clients.advance(Stage::Timed);
+            }
+            clients.has_reached(Stage::Over).then_some(())
+        })?;
+
+        let observed = clients.take_observed();
+        for call in &observed.calls {
+            self.trace.line("client", format_args!("{call:?}"));
+        }
+        let (requests, of_burst) =
+            (observed.due().count(), observed.due().filter(|call| call.is_of_burst).count());
+        for (what, applies) in [
+            ("timed_with_a_member_down", phase.fault == Some(LastingFault::Down)),
+            ("timed_with_a_member_isolated", phase.fault == Some(LastingFault::Isolated)),
+            ("timed_with_a_full_disk", phase.fault == Some(LastingFault::FullDisk)),
+            ("timed_with_slow_connects", phase.connect_ms > 0),
+            ("timed_with_long_round_trips", bounds.round_trip_ms >= 100),
+            ("timed_with_slow_disks", bounds.sync_ms >= 20),
+        ] {
+            self.coverage.count_many(what, if applies { requests as u64 } else { 0 });
+        }
+        let burst = match phase.burst {
+            Burst::Writes => "timed_in_write_bursts",
+            Burst::LargeWrites => "timed_in_large_write_bursts",
+            Burst::Revocations => "timed_in_revocation_bursts",
+            Burst::Logins => "timed_in_login_bursts",
+            Burst::Leases => "timed_in_lease_bursts",
+        };
+        self.coverage.count_many(burst, of_burst as u64);
+        for watch in &observed.watches {
+            self.coverage.count_if("timed_watches_resumed", !watch.ends_ms.is_empty());
+        }
+        Ok(availability::check(&observed, bounds, judged))
+    }
+}
+
+/// Whether a member has the default admission and range policies.
+pub(super) fn has_default_policies(store: &Store) -> bool {
+    *store.policy() == Policy::default() && *store.range_policy() == RangePolicy::default()
+}
+
+/// Runs in a member's process until it stops: restores those policies if the member leads.
+pub(super) async fn reset_policies(store: Store, mut stop: Flag) {
+    while tokio::time::timeout(Duration::from_millis(TELL_MS), stop.raised()).await.is_err() {
+        if store.status().leader == store.member_id() && !has_default_policies(&store) {
+            // After a failure the next check tries again.
+            let _ = store.set_range_policy(&RangePolicy::default()).await;
+            let _ = store.set_policy(&Policy::default()).await;
+        }
+    }
+}
+
+/// Undoes what the plan has made small or frequent.
+fn reset_limits(settings: &mut Settings, defaults: &Settings) {
+    let reserve_bytes = settings.engine.log.reserve_bytes;
+    settings.engine = defaults.engine.clone();
+    settings.engine.log.segment_bytes = SEGMENT_BYTES;
+    settings.engine.log.prepare_after_bytes = u64::from(SEGMENT_BYTES) / 2;
+    settings.engine.log.reserve_bytes = reserve_bytes;
+    settings.auth.bcrypt_cost = defaults.auth.bcrypt_cost;
+    settings.max_request_bytes = defaults.max_request_bytes;
+    settings.quota_bytes = defaults.quota_bytes;
+    settings.kept_log_bytes = defaults.kept_log_bytes;
+    settings.compare_ms = defaults.compare_ms;
+    settings.scrub_interval = defaults.scrub_interval;
+    settings.part_keys = defaults.part_keys;
+}
