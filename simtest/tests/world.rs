@@ -111,6 +111,13 @@ fn clients_leave_a_member_whose_disk_is_full() {
 }
 
 #[test]
+fn a_leader_keeps_its_quorum_at_a_round_trip_of_one_heartbeat_interval() {
+    let phase = json!({ "burst": "writes", "fault": "isolated", "hits_leader": true, "connect_ms": 300 });
+    let coverage = availability_world(3, 50, 50, phase);
+    assert!(coverage["timed_with_long_round_trips"].as_u64() > Some(200), "{coverage}");
+}
+
+#[test]
 fn a_seed_is_one_world_and_a_member_restarts_with_its_dictionaries() {
     let run = || replay(&shortened(Plan { compresses: true, ..Plan::new(1, 1) }));
     let (first, again) = std::thread::scope(|scope| {

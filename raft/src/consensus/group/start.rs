@@ -139,7 +139,9 @@ async fn elect_if_alone(group: &Group) -> Result<()> {
 pub(in crate::consensus) fn raft_config(store: &StoreConfig) -> Result<Config> {
     let config = Config {
         cluster_name: format!("{:x}", store.identity.origin.cluster_id),
-        heartbeat_interval: store.heartbeat_ms,
+        // `drive_clock` sends the heartbeats. openraft ignores a response that takes longer than this, and rejects writes once no quorum
+        // has responded for a leader lease. So this is the longest interval that the election timeout allows.
+        heartbeat_interval: store.heartbeat_ms.max(store.election_ms / 5),
         // openraft waits for a leader lease first, then for the drawn timeout: so a member campaigns 0.75 to 1 election timeouts after
         // the last heartbeat.
         election_timeout_min: store.election_ms / 4,

@@ -10,7 +10,7 @@ use super::Group;
 use crate::replica::Lifecycle;
 use crate::types::Error;
 
-/// Lets raft's clock tick on a follower only. It ticks five times a heartbeat, which would be most of an idle leader's work; so a
+/// Lets raft's clock tick on a follower only. It ticks several times a heartbeat, which would be most of an idle leader's work; so a
 /// leader's clock is stopped, and heartbeats are triggered from here. A group of one member needs neither.
 pub(super) async fn drive_clock(mut group: Group, heartbeat: Duration) {
     loop {
