@@ -32,9 +32,13 @@ fn shortened(plan: Plan) -> Plan {
 
 /// Runs `plans`. Together they must reach `floors` and exercise every checker: faults that hit nothing would prove nothing.
 fn check_worlds(plans: impl IntoIterator<Item = Plan>, floors: &[(&str, u64)]) {
+    check_reports(plans.into_iter().map(|plan| (replay(&plan), plan)), floors);
+}
+
+/// The same for worlds that have run.
+fn check_reports(reports: impl Iterator<Item = (Value, Plan)>, floors: &[(&str, u64)]) {
     let (mut coverage, mut idle) = (Coverage::default(), BTreeSet::from(GUARANTEES));
-    for plan in plans {
-        let report = replay(&plan);
+    for (report, plan) in reports {
         println!("seed {}: {}", plan.seed, report["coverage"]);
         coverage.add(&serde_json::from_value(report["coverage"].clone()).expect("counts"));
         idle.retain(|guarantee| plan.members == 1 || !OF_ONE_MEMBER.contains(guarantee));
@@ -147,8 +151,12 @@ fn what_failed_once_does_not_fail_again() {
 
 #[test]
 fn worlds_with_faults_hold_every_guarantee() {
-    check_worlds(
-        (2..6).map(|seed| shortened(Plan::new(seed, 1))),
+    // One runs in full, with its availability phase.
+    let summary = simtest(&["seeds", "4..5"]);
+    assert_eq!(summary["seeds"], 1);
+    let others = [2, 3, 5].map(|seed| shortened(Plan::new(seed, 1))).map(|plan| (replay(&plan), plan));
+    check_reports(
+        others.into_iter().chain([(summary, Plan::new(4, 1))]),
         &[("power_cuts_with_unsynced_data", 4), ("kills", 1), ("stops", 1)],
     );
 }
@@ -226,8 +234,10 @@ fn two_replica_sets_are_one_store() {
 
 #[test]
 fn a_minority_that_restarts_alone_takes_nothing_back() {
-    let summary = simtest(&["seeds", "12..13", "--members", "3"]);
-    assert_eq!(summary["seeds"], 1);
+    let summary = replay(&shortened(Plan::new(12, 3)));
+    for guarantee in simtest::checkers::OF_RECOVERY {
+        assert!(summary["judged"][guarantee].as_u64() > Some(0), "{guarantee} checked nothing: {summary}");
+    }
     for (what, least) in [("blackouts", 2), ("rejected_unconfirmed", 1)] {
         assert!(summary["coverage"][what].as_u64() >= Some(least), "too few {what}: {summary}");
     }
