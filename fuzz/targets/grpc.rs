@@ -13,6 +13,7 @@ mod target;
 mod api {
     pub(crate) mod deadline;
     mod nested;
+    pub(crate) mod position;
 
     pub(crate) use nested::NestedTxn;
 }

@@ -4,7 +4,7 @@
 //! under way happens is as open as if the client had gone.
 
 use std::pin::Pin;
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -14,6 +14,7 @@ use tokio::time::{Instant, Sleep};
 use tonic::Status;
 use tonic::body::Body;
 
+use super::position::Position;
 use crate::error::Refusal;
 
 /// The header, of at most eight digits and a unit.
@@ -66,16 +67,18 @@ pub(crate) fn duration(text: &[u8]) -> Option<Duration> {
     }
 }
 
-/// The body of an answer that ends at a deadline, whatever is still to come.
+/// The body of an answer that ends at a deadline, whatever is still to come. A message that has begun is completed first: grpc-go
+/// reports a status within a message as `Internal: unexpected EOF`.
 pub(crate) struct Limited {
     /// `None` once the deadline has passed.
     body: Option<Body>,
     deadline: Deadline,
+    position: Position,
 }
 
 impl Limited {
     pub(crate) fn new(body: Body, deadline: Deadline) -> Limited {
-        Limited { body: Some(body), deadline }
+        Limited { body: Some(body), deadline, position: Position::default() }
     }
 }
 
@@ -89,8 +92,14 @@ impl http_body::Body for Limited {
     ) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
         let limited = &mut *self;
         let Some(body) = &mut limited.body else { return Poll::Ready(None) };
-        if limited.deadline.poll(context).is_pending() {
-            return Pin::new(body).poll_frame(context);
+        if limited.position.is_within_message() || limited.deadline.poll(context).is_pending() {
+            let frame = ready!(Pin::new(body).poll_frame(context));
+            if let Some(Ok(frame)) = &frame
+                && let Some(data) = frame.data_ref()
+            {
+                limited.position.advance(data);
+            }
+            return Poll::Ready(frame);
         }
         limited.body = None;
         let mut trailers = HeaderMap::new();

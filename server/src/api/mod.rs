@@ -38,6 +38,7 @@ mod lease;
 mod maintenance;
 mod nested;
 mod policies;
+pub(crate) mod position;
 mod range;
 mod readers;
 mod recipes;

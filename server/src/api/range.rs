@@ -147,7 +147,6 @@ async fn next_frame(under_way: UnderWay) -> Option<(Result<Frame<Bytes>, Status>
             return Some((Ok(Frame::data(piece)), Some((rows, context, call))));
         }
         Ok(None) => Status::ok(""),
-        // The client may have a part of a message, and learns why there is no more of it.
         Err(failed) => failed,
     };
     call.end(ended.code());

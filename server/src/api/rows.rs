@@ -7,7 +7,8 @@
 //! To a compressed request a message is compressed too if it fits into the first piece. Of a longer one nobody knows how
 //! long it would be; it goes as it is, which gRPC allows message by message.
 //!
-//! INVARIANT: a message has just the length that was told.
+//! INVARIANT: a message has just the length that was told, even if a read fails. grpc-go would report a status within a message as
+//! `Internal: unexpected EOF`. So the rest is filled with `more = true`, which is right for the rows before it, and the status follows.
 
 use std::sync::Arc;
 
@@ -25,6 +26,10 @@ use crate::pb::etcdserverpb::{RangeResponse, ResponseHeader};
 
 /// The field `kvs` of `RangeResponse`.
 const KVS: u32 = 2;
+/// The tag of the field `more` of `RangeResponse`.
+const MORE_TAG: u8 = 3 << 3;
+/// The longest piece of filler.
+const FILLER_BYTES_MAX: u64 = 16 * 1024;
 /// The field `range_response` of `RangeStreamResponse`.
 const RANGE_RESPONSE: u32 = 1;
 /// Bytes of a row beside its key and value at most: three lengths and four numbers, each with its tag.
@@ -88,7 +93,7 @@ pub(super) async fn begin(
         });
     }
     let bytes = budget.hold_piece(message.freeze());
-    Ok(Begun { bytes, len, rest: Some(Rest { to_come, end: Some(end) }), is_last })
+    Ok(Begun { bytes, len, rest: Some(Rest { to_come, end: Some(end), failed: None }), is_last })
 }
 
 /// A message that is there as a whole.
@@ -121,6 +126,8 @@ pub(super) struct Rest {
     to_come: u64,
     /// What follows the rows; `None` once it was given.
     end: Option<Bytes>,
+    /// Why no more rows can be read. `to_come` then counts filler.
+    failed: Option<Status>,
 }
 
 impl Rest {
@@ -130,11 +137,21 @@ impl Rest {
         pieces: &mut RangePieces,
         budget: &Arc<Budget>,
     ) -> Result<Option<Bytes>, Status> {
+        if self.failed.is_some() {
+            return self.fill();
+        }
         if self.end.is_none() {
             return Ok(None);
         }
         let bytes = budget.list_piece_bytes();
-        let Piece { kvs, last } = pieces.next(bytes).await.map_err(|error| status(&error))?;
+        let Piece { kvs, last } = match pieces.next(bytes).await {
+            Ok(piece) => piece,
+            Err(error) => {
+                self.to_come += self.end.take().map_or(0, |end| end.len() as u64);
+                self.failed = Some(status(&error));
+                return self.fill();
+            }
+        };
         let rows: usize = kvs.iter().map(|pair| pair.key.len() + pair.value.len() + ROW_FIELDS_MAX).sum();
         let mut piece = BytesMut::with_capacity(rows + self.end.as_ref().map_or(0, Bytes::len));
         kvs.into_iter().for_each(|pair| put_row(pair, &mut piece));
@@ -146,6 +163,21 @@ impl Rest {
             piece.put(self.end.take().expect("not given yet"));
         }
         Ok(Some(budget.hold_piece(piece.freeze())))
+    }
+
+    /// The next piece of filler, and after the last the failure. No field is shorter than two bytes, so neither is what is missing.
+    fn fill(&mut self) -> Result<Option<Bytes>, Status> {
+        let filler = match self.to_come {
+            0 => return Err(self.failed.take().expect("a read has failed")),
+            1 => unreachable!("one byte of a message is missing"),
+            // A varint may be longer than it has to be.
+            odd if odd % 2 == 1 => vec![MORE_TAG, 0x81, 0],
+            even => {
+                [MORE_TAG, 1].repeat(usize::try_from(even.min(FILLER_BYTES_MAX) / 2).expect("it is small"))
+            }
+        };
+        self.to_come -= filler.len() as u64;
+        Ok(Some(filler.into()))
     }
 }
 
@@ -199,5 +231,18 @@ mod tests {
         let refused = Status::from(prefixed(MESSAGE_BYTES_MAX + 1, 0, false).expect_err("one more"));
         assert_eq!(refused.code(), Code::ResourceExhausted);
         assert_eq!(refused.message(), "trying to send message larger than max (2147483648 vs. 2147483647)");
+    }
+
+    #[test]
+    fn filler_has_the_missing_length_and_says_only_that_there_is_more() {
+        for len in [0, 2, 3, 5, FILLER_BYTES_MAX + 1, 3 * FILLER_BYTES_MAX] {
+            let mut rest = Rest { to_come: len, end: None, failed: Some(Status::out_of_range("")) };
+            let filler: Vec<u8> = std::iter::from_fn(|| rest.fill().ok()?).flatten().collect();
+            assert_eq!(filler.len() as u64, len);
+            assert_eq!(
+                RangeResponse::decode(&filler[..]),
+                Ok(RangeResponse { more: len > 0, ..RangeResponse::default() })
+            );
+        }
     }
 }

@@ -268,3 +268,50 @@ fn endless_resets_harm_nobody_else() {
         assert!(slowest < Duration::from_secs(2), "{slowest:?}");
     });
 }
+
+/// grpc-go reports a status within a message as `Internal: unexpected EOF`.
+#[test]
+fn an_interrupted_range_completes_its_message_before_the_status() {
+    use http_body_util::{BodyExt as _, Full};
+    use prost::Message as _;
+    use server::pb::etcdserverpb::{CompactionRequest, RangeResponse};
+    use tower::ServiceExt as _;
+
+    const KEYS: usize = 1500;
+    const TIMEOUT: Duration = Duration::from_secs(2);
+    served(async |running| {
+        let mut kv = KvClient::new(Connection::new(running.client).await);
+        let puts = (0..KEYS).map(|n| {
+            let mut kv = kv.clone();
+            async move { kv.put(put(&format!("k{n}"), 8000)).await }
+        });
+        futures_util::future::try_join_all(puts).await.expect("written");
+        for code in [Code::DeadlineExceeded, Code::OutOfRange] {
+            let message = range("k", "l").encode_to_vec();
+            let framed = [vec![0, 0, 0, 0, u8::try_from(message.len()).expect("short")], message].concat();
+            let mut request =
+                http::Request::post("/etcdserverpb.KV/Range").header("content-type", "application/grpc");
+            if code == Code::DeadlineExceeded {
+                request = request.header("grpc-timeout", format!("{}S", TIMEOUT.as_secs()));
+            }
+            let request =
+                request.body(tonic::body::Body::new(Full::new(Bytes::from(framed)))).expect("a request");
+            // Flow control stalls the response until its body is read.
+            let response = Connection::new(running.client).await.oneshot(request).await.expect("a response");
+            if code == Code::DeadlineExceeded {
+                tokio::time::sleep(TIMEOUT).await;
+            } else {
+                let header = kv.put(put("a", 1)).await.expect("written").into_inner().header;
+                let revision = header.expect("a header").revision;
+                kv.compact(CompactionRequest { revision, physical: true }).await.expect("compacted");
+            }
+            let body = soon(response.into_body().collect()).await.expect("a body");
+            let status = body.trailers().and_then(tonic::Status::from_header_map).expect("a status");
+            assert_eq!(status.code(), code);
+            let body = body.to_bytes();
+            assert_eq!(body[1..5], u32::try_from(body.len() - 5).expect("it fits").to_be_bytes(), "{code}");
+            let rows = RangeResponse::decode(&body[5..]).expect("a valid message");
+            assert_eq!(rows.more, rows.kvs.len() < KEYS, "{code}");
+        }
+    });
+}

@@ -16,6 +16,7 @@ use tonic::Status;
 use tower::BoxError;
 
 use super::linger::Lingering;
+use crate::api::position::Position;
 
 /// Bytes of a message that are kept; of a longer one only its length is known.
 const KEPT_BYTES_MAX: usize = 64 * 1024;
@@ -190,42 +191,18 @@ impl<W: Watcher> Body for Watched<W> {
 #[derive(Debug)]
 pub(super) struct Counted {
     counter: IntCounter,
-    /// Bytes of the prefix that have come, and the length that they say so far.
-    prefix: usize,
-    len: u64,
-    /// Bytes of the message still to come.
-    rest: u64,
+    position: Position,
 }
 
 impl Counted {
     pub(super) fn new(counter: IntCounter) -> Counted {
-        Counted { counter, prefix: 0, len: 0, rest: 0 }
+        Counted { counter, position: Position::default() }
     }
 }
 
 impl Watcher for Counted {
     fn pass(&mut self, data: &Bytes) {
-        let mut data = &data[..];
-        while !data.is_empty() {
-            if self.rest > 0 {
-                let skipped = usize::try_from(self.rest).map_or(data.len(), |rest| rest.min(data.len()));
-                self.rest -= skipped as u64;
-                data = &data[skipped..];
-            } else {
-                if self.prefix > 0 {
-                    self.len = self.len << 8 | u64::from(data[0]);
-                }
-                self.prefix += 1;
-                data = &data[1..];
-                if self.prefix < PREFIX_BYTES {
-                    continue;
-                }
-                (self.rest, self.len, self.prefix) = (self.len, 0, 0);
-            }
-            if self.rest == 0 {
-                self.counter.inc();
-            }
-        }
+        self.counter.inc_by(self.position.advance(data));
     }
 }
 

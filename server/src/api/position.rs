@@ -1,0 +1,44 @@
+//! Follows the boundaries of gRPC's length-prefixed messages through the frames of a body.
+
+/// What comes before a message: whether it is compressed, and its length.
+const PREFIX_BYTES: usize = 5;
+
+/// How much of the current message has passed.
+#[derive(Debug, Default)]
+pub(crate) struct Position {
+    /// Bytes of the prefix that have come, and the length that they say so far.
+    prefix: usize,
+    len: u64,
+    /// Bytes of the message still to come.
+    rest: u64,
+}
+
+impl Position {
+    /// Returns how many messages end in `data`.
+    pub(crate) fn advance(&mut self, mut data: &[u8]) -> u64 {
+        let mut ended = 0;
+        while !data.is_empty() {
+            if self.rest > 0 {
+                let skipped = usize::try_from(self.rest).map_or(data.len(), |rest| rest.min(data.len()));
+                self.rest -= skipped as u64;
+                data = &data[skipped..];
+            } else {
+                if self.prefix > 0 {
+                    self.len = self.len << 8 | u64::from(data[0]);
+                }
+                self.prefix += 1;
+                data = &data[1..];
+                if self.prefix < PREFIX_BYTES {
+                    continue;
+                }
+                (self.rest, self.len, self.prefix) = (self.len, 0, 0);
+            }
+            ended += u64::from(self.rest == 0);
+        }
+        ended
+    }
+
+    pub(crate) fn is_within_message(&self) -> bool {
+        self.prefix > 0 || self.rest > 0
+    }
+}
