@@ -33,6 +33,9 @@ const CALL_BYTES: u64 = 32 << 10;
 /// synced at once anyway.
 const PACED_BYTES: u64 = 256 << 10;
 
+/// The free space of a volume that reports no size. As under a quota, only a failed write shows that it is full.
+const UNKNOWN_FREE_BYTES: u64 = 1 << 50;
+
 /// A directory of the operating system.
 #[derive(Debug)]
 pub struct DirDisk {
@@ -133,6 +136,11 @@ impl DirDisk {
     #[must_use]
     pub fn reserve_warning(&self) -> Option<String> {
         let path = self.path.display();
+        if matches!(self.sizes(), Ok(None)) {
+            return Some(format!(
+                "{path} is on a volume that reports no size: only a failed write will show that it is full"
+            ));
+        }
         match self.os.copy_on_write_file_system(&self.directory) {
             Ok(name) => name.map(|name| {
                 format!(
@@ -154,6 +162,14 @@ impl DirDisk {
     fn path_of(&self, name: &str) -> io::Result<PathBuf> {
         check_name(name)?;
         Ok(self.path.join(name))
+    }
+
+    /// `None` if the volume reports no size, as ramfs and some FUSE drivers do.
+    fn sizes(&self) -> io::Result<Option<rustix::fs::StatVfs>> {
+        match rustix::fs::fstatvfs(&self.directory) {
+            Err(rustix::io::Errno::NOSYS | rustix::io::Errno::OPNOTSUPP) => Ok(None),
+            stats => Ok(Some(stats?).filter(|stats| stats.f_blocks != 0)),
+        }
     }
 
     fn options(&self) -> OpenOptions {
@@ -221,13 +237,11 @@ impl Disk for DirDisk {
     }
 
     fn free_bytes(&self) -> io::Result<u64> {
-        let stats = rustix::fs::fstatvfs(&self.directory)?;
-        Ok(stats.f_bavail.saturating_mul(stats.f_frsize))
+        Ok(self.sizes()?.map_or(UNKNOWN_FREE_BYTES, |stats| stats.f_bavail.saturating_mul(stats.f_frsize)))
     }
 
     fn total_bytes(&self) -> io::Result<u64> {
-        let stats = rustix::fs::fstatvfs(&self.directory)?;
-        Ok(stats.f_blocks.saturating_mul(stats.f_frsize))
+        Ok(self.sizes()?.map_or(u64::MAX, |stats| stats.f_blocks.saturating_mul(stats.f_frsize)))
     }
 
     fn make_directory(&self, path: &Path) -> io::Result<Arc<dyn Disk>> {
@@ -429,5 +443,13 @@ mod tests {
             assert_eq!(file.len().unwrap(), 20_000);
             file.write_at(0, &[IoSlice::new(b"x")]).unwrap_err();
         }
+    }
+
+    #[cfg(target_os = "linux")]
+    #[test]
+    fn a_volume_without_a_size_is_not_full() {
+        let disk = DirDisk::open_unlocked(Path::new("/proc")).unwrap();
+        assert_eq!((disk.free_bytes().unwrap(), disk.total_bytes().unwrap()), (UNKNOWN_FREE_BYTES, u64::MAX));
+        assert!(disk.reserve_warning().unwrap().contains("reports no size"));
     }
 }

@@ -33,7 +33,11 @@ impl Os for Linux {
         let error = io::Error::last_os_error();
         // Some file systems do not know it: then the sync has all to do.
         let is_unknown = matches!(error.kind(), io::ErrorKind::Unsupported | io::ErrorKind::InvalidInput);
-        if is_unknown { Ok(()) } else { Err(error) }
+        if is_unknown || error.kind() == io::ErrorKind::PermissionDenied && is_write_out_filtered() {
+            Ok(())
+        } else {
+            Err(error)
+        }
     }
 
     fn allocate(&self, file: &std::fs::File, offset: u64, len: u64) -> io::Result<()> {
@@ -48,6 +52,14 @@ impl Os for Linux {
         // The field's width and sign differ between architectures; the magic numbers have 32 bits.
         Ok(copy_on_write_name(rustix::fs::fstatfs(file)?.f_type as u32))
     }
+}
+
+/// Whether a seccomp filter denies `sync_file_range`, whatever the file. The same error from a file system is a failed write, which
+/// the next sync would not report again.
+fn is_write_out_filtered() -> bool {
+    // SAFETY: the call takes no pointer, and -1 is no descriptor.
+    let result = unsafe { libc::sync_file_range(-1, 0, 0, 0) };
+    result != 0 && io::Error::last_os_error().kind() == io::ErrorKind::PermissionDenied
 }
 
 /// Writes what follows the first `written` bytes of `parts`, which begin at `offset`.
