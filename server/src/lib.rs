@@ -6,7 +6,7 @@
 //! 2. [`pb`]: the protobuf messages and service traits. [`error`]: the one table of status codes and texts; `limits`: limits on requests
 //!    that etcd does not have.
 //! 3. [`tls`]: certificates; [`auth`]: authentication by password, token or certificate.
-//! 4. `dial`: outgoing TCP connections; `descriptors`: the budget of accepted ones;
+//! 4. `dns`, `dial` and `egress`: outgoing TCP connections; `descriptors`: the budget of accepted ones;
 //!    [`client`]: a client of etcd's API; [`discovery`]: finds the initial members; `peers`: connections to other members.
 //! 5. `serve_error`: why a server does not start; `runtime`: threads and executors; [`traces`]: exports spans.
 //! 6. `bolt`: etcd's database format, which snapshots write and imports read; `checkpoints`: a running member's files for a backup;
@@ -34,6 +34,8 @@ mod data_dir;
 mod descriptors;
 mod dial;
 pub mod discovery;
+mod dns;
+mod egress;
 pub mod error;
 pub mod flag;
 #[cfg(test)]

@@ -26,7 +26,8 @@ use tonic::body::Body;
 
 use crate::config::{Resolver, Url};
 use crate::descriptors::Slot;
-use crate::dial::{first, tcp};
+use crate::dial::first;
+use crate::egress;
 use crate::runtime::stream::Stream;
 use crate::runtime::thread;
 use crate::tls::Tls;
@@ -130,7 +131,9 @@ async fn connect(url: &str, tls: Option<&Arc<Tls>>) -> io::Result<Box<dyn Connec
     let (stream, host): (Box<dyn Connection>, _) = if url.scheme().is_unix() {
         (Box::new(Stream::unix(UnixStream::connect(url.path()).await?)), "localhost")
     } else {
-        (Box::new(Stream::tcp(tcp(url.host(), url.port()).await?)), url.host())
+        // A certificate has no IPv6 zone.
+        let host = url.host().split_once('%').map_or(url.host(), |(address, _)| address);
+        (Box::new(Stream::tcp(egress::connect(&url).await?)), host)
     };
     match tls {
         _ if !url.scheme().is_secure() => Ok(stream),
@@ -251,6 +254,10 @@ pub(crate) async fn agree(origin: Origin, tls: Option<&Arc<Tls>>) -> Result<Orig
     while let Some((url, told, is_etcd)) = responses.next().await {
         match told {
             Ok(_) if is_etcd => etcd = Some(url),
+            Ok(told) if founds && is_unrelated(&origin, &told) => {
+                let cluster_id = format!("{:x}", told.cluster_id);
+                tracing::warn!(url, cluster_id, "peer belongs to another cluster; bootstrapping without it");
+            }
             Ok(told) => {
                 // A member that is down must not delay a join.
                 if !founds && let Ok(joined) = joined_as_told(&origin, &told, Resolver::OFFLINE) {
@@ -294,6 +301,17 @@ async fn members(url: &str, tls: Option<&Arc<Tls>>) -> io::Result<Told> {
     let cluster_id = cluster_id.ok_or_else(|| invalid("response has no cluster ID"))?;
     let members = serde_json::from_slice(answer.body()).map_err(|_| invalid("malformed member list"))?;
     Ok(Told { cluster_id, members })
+}
+
+/// Whether another cluster still occupies a founder's address, as when members are replaced one at a time. A cluster that shares a
+/// member ID with this one, or waits for a member at our URL, is the intended one, and a mismatch is a mistake in the flags.
+fn is_unrelated(origin: &Origin, told: &Told) -> bool {
+    let is_related = |ours: &Member, theirs: &Shown| {
+        let is_awaited = ours.id == origin.member_id && theirs.client_urls.is_empty();
+        ours.id == theirs.id || is_awaited && Resolver::OFFLINE.is_same(&ours.peer_urls, &theirs.peer_urls)
+    };
+    !has_same_flags(told.cluster_id, origin.cluster_id)
+        && !origin.members.iter().any(|ours| told.members.iter().any(|theirs| is_related(ours, theirs)))
 }
 
 /// Judges a founder without data by what one of the others tells.
@@ -475,6 +493,26 @@ mod tests {
             let told: Vec<Told> = told.into_iter().collect();
             let error = joined(&origin, &told, Resolver::OFFLINE).expect_err(want);
             assert!(error.contains(want), "{error}");
+        }
+    }
+
+    #[test]
+    fn a_founder_ignores_only_an_unrelated_cluster() {
+        let origin = Origin {
+            cluster_id: 7,
+            member_id: 2,
+            founds: true,
+            members: vec![member(2), member(13)],
+            division: Division::default(),
+        };
+        for (told, want, why) in [
+            (told(7 << 32, &[1, 2], &[1, 2]), true, "the old cluster at the same URLs"),
+            (told(7 << 32, &[1], &[1]), true, "a reused address"),
+            (told(7 << 32, &[1, 2], &[1]), false, "it waits for this member"),
+            (told(7 << 32, &[2, 3], &[2, 3]), false, "the same token"),
+            (told(7, &[1], &[1]), false, "this cluster, after all founders were replaced"),
+        ] {
+            assert_eq!(is_unrelated(&origin, &told), want, "{why}");
         }
     }
 }

@@ -20,7 +20,7 @@ use super::endpoint::Endpoint;
 use super::{ClientError, diagnosis};
 
 /// How long an endpoint may take to answer at all.
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+pub(super) const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long it may take to respond to the first call. A member that has just started waits 5 s for a quorum before it does.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(15);
 /// A connection on which nothing comes is asked whether it still is one; more often than every 5 s etcd does not like it.
@@ -48,7 +48,7 @@ impl Connection {
     /// [`ClientError::Unreachable`], or [`ClientError::Options`] if it is no endpoint.
     pub async fn open(endpoint: &str, tls: Option<&Arc<ClientConfig>>) -> Result<Connection, ClientError> {
         let endpoint = Endpoint::parse(endpoint, false)?;
-        let connection = Connection::over(dial(&endpoint, tls).await?, endpoint.base).await;
+        let connection = Connection::over(dial(&endpoint, tls, CONNECT_TIMEOUT).await?, endpoint.base).await;
         connection.map_err(|error| ClientError::Unreachable(error.to_string()))
     }
 
@@ -61,9 +61,10 @@ impl Connection {
         endpoint: &str,
         has_tls: bool,
         tls: Option<&Arc<ClientConfig>>,
+        dial_timeout: Duration,
     ) -> Result<Connection, ClientError> {
         let endpoint = Endpoint::parse(endpoint, has_tls)?;
-        let stream = dial(&endpoint, tls).await?;
+        let stream = dial(&endpoint, tls, dial_timeout).await?;
         let checked = async {
             let mut connection = Connection::over(stream, endpoint.base.clone()).await?;
             Ok::<_, hyper::Error>(connection.serves_grpc().await?.then_some(connection))
@@ -148,9 +149,10 @@ impl Service<http::Request<Body>> for Connection {
 async fn dial(
     endpoint: &Endpoint,
     tls: Option<&Arc<ClientConfig>>,
+    timeout: Duration,
 ) -> Result<Box<dyn raft::Connection>, ClientError> {
-    match tokio::time::timeout(CONNECT_TIMEOUT, endpoint.dial(tls)).await {
+    match tokio::time::timeout(timeout, endpoint.dial(tls)).await {
         Ok(dialed) => dialed.map_err(|error| ClientError::Unreachable(diagnosis::cause(&error))),
-        Err(_) => Err(ClientError::Unreachable(format!("no response within {CONNECT_TIMEOUT:?}"))),
+        Err(_) => Err(ClientError::Unreachable(format!("no response within {timeout:?}"))),
     }
 }

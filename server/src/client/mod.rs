@@ -100,6 +100,12 @@ impl Client {
     /// # Errors
     /// [`ClientError`].
     pub async fn connect(options: &ClientOptions) -> Result<Client> {
+        Client::reconnect(options, 0).await
+    }
+
+    /// As [`Client::connect`], after `failures` attempts. Each of the first four doubles the time that a connection may take.
+    pub(crate) async fn reconnect(options: &ClientOptions, failures: u32) -> Result<Client> {
+        let dial_timeout = connection::CONNECT_TIMEOUT * (1 << failures.min(4));
         if options.endpoints.is_empty() {
             return Err(ClientError::Options("no endpoint specified".to_owned()));
         }
@@ -107,7 +113,7 @@ impl Client {
         let (mut reasons, mut cut_off) = (Vec::new(), None);
         let mut found = None;
         for endpoint in &options.endpoints {
-            match Connection::open_checked(endpoint, options.has_tls(), tls.as_ref()).await {
+            match Connection::open_checked(endpoint, options.has_tls(), tls.as_ref(), dial_timeout).await {
                 Ok(connection) => {
                     let client = Client { endpoint: endpoint.clone(), connection };
                     if options.endpoints.len() == 1 || client.knows_leader().await {

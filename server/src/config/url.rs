@@ -134,7 +134,8 @@ impl FromStr for Url {
         let digits_only = !port.is_empty() && port.bytes().all(|byte| byte.is_ascii_digit());
         let port = if digits_only { port.parse::<u16>().ok() } else { None }
             .ok_or_else(|| ValueError::new(format!("invalid port {port:?}: {text}")))?;
-        Ok(Url { text: normal, scheme, host: host.to_owned(), port, path: PathBuf::new() })
+        // `%25` precedes the zone of an IPv6 address.
+        Ok(Url { text: normal, scheme, host: host.replacen("%25", "%", 1), port, path: PathBuf::new() })
     }
 }
 
@@ -375,5 +376,11 @@ mod tests {
         let shown: Vec<_> =
             listeners.iter().map(|one| (one.socket_address().expect("TCP").port(), one.encryption)).collect();
         assert_eq!(shown, [(1, Encryption::Optional), (3, Encryption::Off), (2, Encryption::On)]);
+    }
+
+    #[test]
+    fn an_ipv6_zone_is_decoded_in_the_host_only() {
+        let url: Url = "http://[fe80::1%25eth0]:2380".parse().unwrap();
+        assert_eq!((url.host(), url.as_str()), ("fe80::1%eth0", "http://[fe80::1%25eth0]:2380"));
     }
 }

@@ -15,6 +15,7 @@ use domain::resolv::stub::conf::ResolvConf;
 
 use super::DiscoveryError;
 use crate::config::{InitialMember, Url};
+use crate::dns;
 
 /// See the module's text.
 #[derive(Debug, Clone)]
@@ -35,8 +36,7 @@ struct Target {
 
 impl Records {
     pub(super) async fn members(&self, myself: &InitialMember) -> Result<Vec<InitialMember>, DiscoveryError> {
-        // The system's configuration, read each time.
-        self.members_by(ResolvConf::default(), myself).await
+        self.members_by(dns::system_configuration(), myself).await
     }
 
     /// The members that the servers in `servers` know.
@@ -51,9 +51,14 @@ impl Records {
         for (scheme, service) in [("https", "etcd-server-ssl"), ("http", "etcd-server")] {
             let suffix = if self.service.is_empty() { String::new() } else { format!("-{}", self.service) };
             let name = format!("_{service}{suffix}._tcp.{}", self.domain);
-            match targets_at(&resolver, scheme, &name).await {
-                Ok(found) => targets.extend(found),
-                Err(reason) => reasons.push(format!("{name}: {reason}")),
+            for name in dns::candidates(&name, resolver.options()) {
+                match targets_at(&resolver, scheme, &name).await {
+                    Ok(found) => {
+                        targets.extend(found);
+                        break;
+                    }
+                    Err(reason) => reasons.push(format!("{name}: {reason}")),
+                }
             }
         }
         if targets.is_empty() {
@@ -118,8 +123,8 @@ async fn addresses_of(urls: &[Url]) -> BTreeSet<SocketAddr> {
 
 /// Where a host is; none if nobody knows.
 async fn addresses(host: &str, port: u16) -> Vec<SocketAddr> {
-    match tokio::net::lookup_host((host, port)).await {
-        Ok(found) => found.collect(),
+    match dns::addresses(host, port).await {
+        Ok(found) => found,
         Err(error) => {
             tracing::warn!(host, %error, "failed to resolve a member's address");
             Vec::new()
@@ -159,6 +164,7 @@ mod tests {
         });
         let mut servers = ResolvConf::new();
         servers.servers.push(ServerConf::new(address, Transport::UdpTcp));
+        servers.options.search.push("svc.test".parse().expect("a name"));
         servers.finalize();
         servers
     }
@@ -168,6 +174,7 @@ mod tests {
         let servers = server(&[
             ("_etcd-server._tcp.example.com", 12380, "localhost"),
             ("_etcd-server._tcp.example.com", 22380, "localhost"),
+            ("_etcd-server-green._tcp.example.com.svc.test", 12380, "localhost"),
             ("_etcd-server-ssl-blue._tcp.example.com", 12380, "localhost"),
         ])
         .await;
@@ -180,6 +187,7 @@ mod tests {
             ),
             ("", "http://127.0.0.1:32380", Err("cannot find local etcd member"), "it is not among them"),
             ("blue", "https://127.0.0.1:12380", Ok("b=https://localhost:12380"), "with TLS, and a name"),
+            ("green", "http://127.0.0.1:12380", Ok("b=http://localhost:12380"), "by the search list"),
             ("red", "http://127.0.0.1:12380", Err("no such host"), "no records of that name"),
         ] {
             let records = Records { domain: "example.com".to_owned(), service: service.to_owned() };

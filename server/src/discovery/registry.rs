@@ -49,7 +49,7 @@ impl Registry {
     ) -> Result<Vec<InitialMember>, DiscoveryError> {
         let mut attempts = 0;
         loop {
-            match self.attempt(myself, id).await {
+            match self.attempt(myself, id, attempts).await {
                 Err(DiscoveryError::Client(error)) if error.is_transient() => {
                     attempts = PAUSE_DOUBLINGS_MAX.min(attempts + 1);
                     let pause = Duration::from_secs(1 << attempts);
@@ -61,8 +61,13 @@ impl Registry {
         }
     }
 
-    async fn attempt(&self, myself: &InitialMember, id: u64) -> Result<Vec<InitialMember>, DiscoveryError> {
-        let client = Client::connect(&self.store).await?;
+    async fn attempt(
+        &self,
+        myself: &InitialMember,
+        id: u64,
+        failures: u32,
+    ) -> Result<Vec<InitialMember>, DiscoveryError> {
+        let client = Client::reconnect(&self.store, failures).await?;
         let size = self.size(&client).await?;
         let key = Bytes::from(format!("{}/{id:x}", self.folder()));
         // Nobody may come to a cluster that has all its members.
@@ -167,4 +172,28 @@ fn first(mut entries: Vec<Entry>, size: usize, key: &[u8]) -> Result<Vec<Entry>,
 fn text(member: &InitialMember) -> String {
     let pairs: Vec<String> = member.peer_urls.iter().map(|url| format!("{}={url}", member.name)).collect();
     pairs.join(",")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn each_failure_allows_more_time_to_connect() {
+        let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let endpoints = vec![format!("https://{}", silent.local_addr().unwrap())];
+        let store = ClientOptions {
+            endpoints,
+            trusts_anybody: true,
+            trusted_ca: None,
+            certificate: None,
+            user: None,
+        };
+        let registry = Registry { token: "t".to_owned(), store, request_timeout: Duration::from_secs(5) };
+        let myself = InitialMember { name: "a".to_owned(), peer_urls: Vec::new() };
+        for (failures, want) in [(0, "within 5s"), (1, "within 10s"), (8, "within 80s")] {
+            let error = registry.attempt(&myself, 1, failures).await.unwrap_err().to_string();
+            assert!(error.contains(want), "{error}");
+        }
+    }
 }

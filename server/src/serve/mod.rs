@@ -121,6 +121,9 @@ fn join(thread: std::thread::JoinHandle<Result<(), ServeError>>) -> Result<(), S
 /// As [`Server::start`] and [`Server::wait`].
 pub fn run(config: &Config, release_memory: fn()) -> Result<(), ServeError> {
     crate::descriptors::raise_limit();
+    if config.feature_gates.set_member_local_addr {
+        crate::egress::set_source(&config.initial_advertise_peer_urls);
+    }
     if config.memory_mlock {
         mlock::lock_memory();
     }

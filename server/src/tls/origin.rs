@@ -1,23 +1,26 @@
 //! Whether a member comes from where its certificate is for, as etcd looks at it: by its addresses, and by what the names in it
 //! stand for. One that names no host may come from anywhere.
 
+use std::io;
 use std::net::IpAddr;
 
 use super::names::Names;
+use crate::{dial, dns};
 
 /// Looks up names, so it may take a while.
 ///
 /// # Errors
 /// Why `names` are not of somebody at `address`, in the words of etcd.
 pub(super) async fn check(names: &Names, address: IpAddr) -> Result<(), String> {
-    check_with(names, address, name_of, addresses_of).await
+    let is_named = |address| dns::has_name(address, |name| is_for(names, name));
+    check_with(names, address, is_named, addresses_of).await
 }
 
 /// [`check`], with the reverse and the forward lookup given.
-async fn check_with<N: Future<Output = Option<String>>, A: Future<Output = Vec<IpAddr>>>(
+async fn check_with<N: Future<Output = bool>, A: Future<Output = Vec<IpAddr>>>(
     names: &Names,
     address: IpAddr,
-    name_of: impl Fn(IpAddr) -> N,
+    is_named: impl Fn(IpAddr) -> N,
     addresses_of: impl Fn(String) -> A,
 ) -> Result<(), String> {
     let Names { dns_names, ip_addresses, .. } = names;
@@ -30,15 +33,26 @@ async fn check_with<N: Future<Output = Option<String>>, A: Future<Output = Vec<I
         let valid: Vec<String> = ip_addresses.iter().map(ToString::to_string).collect();
         return Err(format!("x509: certificate is valid for {}, not {address}", valid.join(", ")));
     }
-    if name_of(address).await.is_some_and(|name| dns_names.iter().any(|pattern| covers(pattern, &name))) {
+    // The reverse lookup, then each forward one. Many name servers drop some queries, so none waits long for the one before.
+    let forward = dns_names.iter().filter(|name| !name.starts_with("*.")).cloned().map(Some);
+    let lookups: Vec<_> = std::iter::once(None)
+        .chain(forward)
+        .map(|name| async {
+            let matches = match name {
+                None => is_named(address).await,
+                Some(name) => addresses_of(name).await.iter().any(|found| found.to_canonical() == address),
+            };
+            if matches { Ok(()) } else { Err(io::ErrorKind::NotFound.into()) }
+        })
+        .collect();
+    if dial::first(lookups.into_iter()).await.is_ok() {
         return Ok(());
     }
-    for name in dns_names.iter().filter(|name| !name.starts_with("*.")) {
-        if addresses_of(name.clone()).await.iter().any(|found| found.to_canonical() == address) {
-            return Ok(());
-        }
-    }
     Err(format!("tls: \"{address}\" does not match any of DNSNames {dns_names:?}"))
+}
+
+fn is_for(names: &Names, name: &str) -> bool {
+    names.dns_names.iter().any(|pattern| covers(pattern, name))
 }
 
 /// Whether a name in a certificate is for `name`. A star stands for one label or several.
@@ -51,17 +65,8 @@ fn covers(pattern: &str, name: &str) -> bool {
 
 /// The addresses that the system has for a name.
 async fn addresses_of(name: String) -> Vec<IpAddr> {
-    let found = tokio::net::lookup_host((name, 0)).await;
+    let found = dns::addresses(&name, 0).await;
     found.into_iter().flatten().map(|found| found.ip()).collect()
-}
-
-/// The name that the system has for an address.
-#[allow(clippy::disallowed_methods, reason = "the system's call blocks, and a simulation speaks no TLS")]
-async fn name_of(address: IpAddr) -> Option<String> {
-    let asked = tokio::task::spawn_blocking(move || dns_lookup::lookup_addr(&address));
-    let name = asked.await.ok()?.ok()?;
-    // Where there is none, the address comes back.
-    (name.parse::<IpAddr>().is_err()).then(|| name.trim_end_matches('.').to_owned())
 }
 
 #[cfg(test)]
@@ -72,7 +77,6 @@ mod tests {
     async fn a_member_comes_from_where_its_certificate_is_for() {
         let home = IpAddr::from([127, 0, 0, 1]);
         let other = IpAddr::from([10, 9, 8, 7]);
-        let name_of = |address| async move { (address == home).then(|| "a.pods.test".to_owned()) };
         let addresses_of = |name: String| async move {
             match name.as_str() {
                 "alias.test" => vec![other, home],
@@ -98,7 +102,9 @@ mod tests {
             let dns_names = dns_names.iter().map(|name| (*name).to_owned()).collect();
             let names = Names { dns_names, ip_addresses: ip_addresses.to_vec(), ..Names::default() };
             let address = "::ffff:127.0.0.1".parse().expect("an address");
-            let refused = check_with(&names, address, name_of, addresses_of).await.err();
+            let is_named =
+                |address: IpAddr| std::future::ready(address == home && is_for(&names, "a.pods.test"));
+            let refused = check_with(&names, address, is_named, addresses_of).await.err();
             assert_eq!(refused.is_some(), want.is_some(), "{why}: {refused:?}");
             assert!(refused.unwrap_or_default().contains(want.unwrap_or_default()), "{why}");
         }
@@ -116,5 +122,16 @@ mod tests {
         ] {
             assert_eq!(covers(pattern, name), want, "{pattern} {name}");
         }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_lookup_without_response_hides_no_other() {
+        let address = IpAddr::from([127, 0, 0, 1]);
+        let names = Names { dns_names: vec!["silent".to_owned(), "good".to_owned()], ..Names::default() };
+        let addresses_of = |name: String| async move {
+            if name == "good" { vec![address] } else { std::future::pending().await }
+        };
+        let checked = check_with(&names, address, |_| std::future::pending(), addresses_of);
+        assert_eq!(tokio::time::timeout(std::time::Duration::from_secs(1), checked).await, Ok(Ok(())));
     }
 }
