@@ -24,6 +24,7 @@ use super::settings::{AutoCompaction, Config, MetricsDetail};
 use super::support;
 use super::tls;
 use super::values::{GoDuration, Signed, Whole, Words};
+use crate::data_dir::{IMPORTED_STORE, has_member};
 use crate::discovery::Discovery;
 use crate::logging::{LogConfig, Output, Rotation};
 use crate::traces::TraceSettings;
@@ -36,7 +37,7 @@ const ELECTION_MS_MAX: u64 = 50_000;
 /// # Errors
 /// [`ConfigError::Invalid`] or [`ConfigError::Unsupported`], naming the setting.
 pub(super) fn validate(
-    flags: Flags,
+    mut flags: Flags,
     given: &[Given],
     source: Source,
     purpose: Purpose,
@@ -72,7 +73,6 @@ pub(super) fn validate(
     warn(&flags, given, &mut notices);
 
     let replication_factor = super::sets::replication_factor(&flags, given)?;
-    let addresses = addresses::resolve(&flags, given, source, default_host)?;
     let data_dir = if flags.member.data_dir.is_empty() {
         let data_dir = format!("{}.keelson", flags.member.name);
         notices.push(Notice::DefaultDataDir(data_dir.clone()));
@@ -80,6 +80,18 @@ pub(super) fn validate(
     } else {
         PathBuf::from(&flags.member.data_dir)
     };
+    // Also if it is malformed: the first start on restored data must fail then, not form a cluster of one.
+    let has_initial_cluster =
+        !["", super::flags::DEFAULT_INITIAL_CLUSTER].contains(&flags.clustering.initial_cluster.as_str());
+    if let Err(error) = super::bootstrap::parse_members(&flags.clustering.initial_cluster)
+        && (has_member(&data_dir) || has_member(&data_dir.join(IMPORTED_STORE)))
+    {
+        notices.push(Notice::Warning(format!(
+            "malformed --initial-cluster; only a first start needs it: {error}"
+        )));
+        flags.clustering.initial_cluster.clear();
+    }
+    let addresses = addresses::resolve(&flags, given, source, default_host)?;
     let clients: Vec<_> = addresses.listen_client.iter().chain(&addresses.listen_client_http).collect();
     let listeners =
         (clients.as_slice(), addresses.listen_metrics.as_slice(), addresses.listen_status.as_slice());
@@ -101,7 +113,8 @@ pub(super) fn validate(
     Ok(Config {
         discovery,
         traces,
-        has_profiles: flags.monitoring.enable_pprof.0,
+        has_profiles: flags.monitoring.enable_pprof.0
+            || flags.logging.log_level == crate::logging::Level::Debug,
         data_dir,
         memory_mlock: flags.member.memory_mlock.0,
         import_etcd_data: flags.own.import_etcd_data.0,
@@ -120,8 +133,7 @@ pub(super) fn validate(
         socket_reuse_port: flags.member.socket_reuse_port.0,
         socket_reuse_address: flags.member.socket_reuse_address.0,
         initial_cluster: addresses.initial_cluster,
-        has_initial_cluster: !["", super::flags::DEFAULT_INITIAL_CLUSTER]
-            .contains(&flags.clustering.initial_cluster.as_str()),
+        has_initial_cluster,
         initial_cluster_state: flags.clustering.initial_cluster_state,
         initial_cluster_token: token,
         strict_reconfig_check: flags.clustering.strict_reconfig_check.0,
@@ -218,6 +230,12 @@ fn log_config(
             "stdout" => Output::Stdout,
             "" => {
                 return Err(broken_rule(given, OUTPUTS, "--log-outputs must not be empty".to_owned()));
+            }
+            url if url.starts_with("file:/") => {
+                let path = reqwest::Url::parse(url).ok().and_then(|url| url.to_file_path().ok());
+                let invalid =
+                    || broken_rule(given, OUTPUTS, format!("--log-outputs: {url} is not file:///PATH"));
+                Output::File(path.ok_or_else(invalid)?.display().to_string())
             }
             path => Output::File(path.to_owned()),
         };

@@ -140,6 +140,19 @@ fn strangers(names: &[String]) -> Option<String> {
     })
 }
 
+/// Waits until no other member holds the directory. Any other obstacle is left to [`take_existing`] to report.
+#[allow(clippy::disallowed_methods, reason = "a simulation has no other processes")]
+pub(crate) async fn released(path: &Path) {
+    let Ok(lock) = std::fs::File::open(path.join(LOCK)) else { return };
+    let is_held = || matches!(lock.try_lock_shared(), Err(std::fs::TryLockError::WouldBlock));
+    if is_held() {
+        tracing::warn!(data_dir = %path.display(), "waiting for another process to release the data directory");
+    }
+    while is_held() {
+        tokio::time::sleep(std::time::Duration::from_millis(50)).await;
+    }
+}
+
 /// Takes a directory that was used before for this process alone; `None` if it never was.
 ///
 /// # Errors

@@ -7,7 +7,7 @@
 //! | client | `/version` `/health` `/livez[/check]` `/readyz[/check]` `/metrics` `/debug/vars`, `/v3/*` for the JSON gateway, `/debug/pprof/*` if asked for |
 //! | metrics | `/health` `/livez[/check]` `/readyz[/check]` `/metrics` |
 //! | status | the status page; see `status` |
-//! | peer | `/version` `/members`; `/keelson/join` is in `serve/auto_join` |
+//! | peer | `/version` `/members` `/raft/probing`; `/keelson/join` is in `serve/auto_join` |
 
 mod access;
 mod health;
@@ -22,8 +22,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::Router;
-use axum::http::{HeaderValue, Method, StatusCode, header};
-use axum::response::{IntoResponse as _, Response};
+use axum::http::{HeaderValue, Method, StatusCode, Uri, header};
+use axum::response::{IntoResponse as _, Redirect, Response};
 use axum::routing::any;
 use raft::Store;
 
@@ -92,6 +92,7 @@ pub fn peer_router(view: View) -> Router {
     Router::new()
         .route("/version", any(version::answer))
         .route("/members", any(members::answer))
+        .route("/raft/probing", any(probing))
         .fallback(not_found)
         .with_state(view)
 }
@@ -113,8 +114,21 @@ async fn metrics_text(axum::extract::State(view): axum::extract::State<View>) ->
     ([(header::CONTENT_TYPE, kind)], view.metrics.text()).into_response()
 }
 
-async fn not_found() -> Response {
-    not_found_page()
+/// The liveness probe of etcd's peer port.
+async fn probing() -> String {
+    format!("{{\"OK\":true,\"Now\":\"{}\"}}\n", crate::logging::time_text(crate::clock::since_epoch()))
+}
+
+/// As in Go, a path with repeated slashes is redirected. It comes from an endpoint that is configured with a trailing slash.
+async fn not_found(uri: Uri) -> Response {
+    // A browser would read a backslash as a slash, and what follows as a host.
+    if !uri.path().contains("//") || uri.path().contains('\\') {
+        return not_found_page();
+    }
+    let mut path: Vec<char> = uri.path().chars().collect();
+    path.dedup_by(|one, other| (*one, *other) == ('/', '/'));
+    let query = uri.query().map_or_else(String::new, |query| format!("?{query}"));
+    Redirect::temporary(&(String::from_iter(path) + &query)).into_response()
 }
 
 /// Go's page for a path that there is not.

@@ -78,6 +78,14 @@ async fn serve(
     if settings.signals {
         stop_on_signals(stop.clone())?;
     }
+    // The flag lets a new process start before the old one has ended.
+    if settings.listen.reuse_port {
+        let mut stopped = stop.flag();
+        tokio::select! {
+            () = data_dir::released(&settings.data_dir) => {}
+            () = stopped.raised() => return Ok(End::Over),
+        }
+    }
     let listen = |listen: &ListenSettings| {
         bind(listen, status_urls).map(|bound| Listeners { bound, budget: Budget::start() })
     };
@@ -301,6 +309,19 @@ async fn serve_all(
 fn stop_on_signals(stop: FlagPole) -> Result<(), ServeError> {
     let listen =
         |kind| signal(kind).map_err(|source| ServeError::Thread { what: "signals".to_owned(), source });
+    // A Go program survives these, and log rotation scripts send the first two. tokio never removes a handler.
+    for ignored in [
+        libc::SIGUSR1,
+        libc::SIGUSR2,
+        libc::SIGALRM,
+        libc::SIGVTALRM,
+        libc::SIGXCPU,
+        libc::SIGXFSZ,
+        libc::SIGIO,
+        libc::SIGPWR,
+    ] {
+        drop(listen(SignalKind::from_raw(ignored))?);
+    }
     let mut terminate = listen(SignalKind::terminate())?;
     let mut interrupt = listen(SignalKind::interrupt())?;
     tokio::spawn(async move {

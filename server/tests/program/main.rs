@@ -17,6 +17,7 @@ mod encrypted_backups;
 mod files;
 mod founding;
 mod guards;
+mod hosting;
 mod logs;
 mod observed;
 mod peer_tls;

@@ -262,3 +262,20 @@ fn version_and_help_come_before_everything_else() {
         assert!(matches!(load_with(&words(args), &[]), Ok(Invocation::Help(_))), "{args}");
     }
 }
+
+#[test]
+fn log_settings_have_etcds_other_spellings_and_effects() {
+    assert_eq!(config("--log-level=warning").log, config("--log-level=warn").log);
+    assert_eq!(config("--log-outputs=file:///a/%62").log, config("--log-outputs=/a/b").log);
+    assert!(try_config("--log-outputs=file://host/a", &[]).unwrap_err().to_string().contains("file:///PATH"));
+    assert!(config("--log-level=debug").has_profiles && !config("--log-level=info").has_profiles);
+}
+
+#[test]
+fn a_malformed_initial_cluster_does_not_count_as_omitted() {
+    let restored = tempfile::tempdir().unwrap();
+    std::fs::write(restored.path().join("IDENTITY"), "").unwrap();
+    let config =
+        config(&format!("--data-dir={} --initial-cluster=default=http://:", restored.path().display()));
+    assert!(config.has_initial_cluster && config.bootstrap().is_err());
+}

@@ -1,13 +1,13 @@
 //! Where the server listens.
 //!
-//! As in etcd, `0.0.0.0` is every address of the machine, those of IPv6 too.
+//! As in etcd, `0.0.0.0` and `[::]` both mean every address of the machine, of IPv4 and of IPv6.
 //!
 //! SO_REUSEADDR is always set, so that a server that comes back gets its port although connections of the one
 //! before linger. A Unix socket's file of a server that is gone is removed before, and the own one at the end;
 //! whatever else is in its place stays, and binding fails.
 
 use std::io;
-use std::net::{Ipv6Addr, SocketAddr};
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::os::unix::fs::FileTypeExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -125,15 +125,15 @@ impl Drop for Listener {
 
 fn tcp<T>(address: SocketAddr, bind: impl Fn(SocketAddr) -> io::Result<T>) -> io::Result<T> {
     let every = SocketAddr::from((Ipv6Addr::UNSPECIFIED, address.port()));
-    match address {
-        SocketAddr::V4(v4) if v4.ip().is_unspecified() => match bind(every) {
-            Err(error) if error.kind() != io::ErrorKind::AddrInUse => {
-                // There is no IPv6 here.
-                bind(address)
-            }
-            bound => bound,
-        },
-        _ => bind(address),
+    if !address.ip().is_unspecified() {
+        return bind(address);
+    }
+    match bind(every) {
+        // There is no IPv6 here.
+        Err(error) if error.kind() != io::ErrorKind::AddrInUse => {
+            bind((Ipv4Addr::UNSPECIFIED, address.port()).into())
+        }
+        bound => bound,
     }
 }
 
@@ -189,7 +189,7 @@ mod tests {
             ("0.0.0.0:7", None, Ok("[::]:7"), "both kinds"),
             ("0.0.0.0:7", Some(Unsupported), Ok("0.0.0.0:7"), "no IPv6"),
             ("0.0.0.0:7", Some(AddrInUse), Err(AddrInUse), "another process has the port"),
-            ("[::]:7", Some(Unsupported), Err(Unsupported), "IPv6 was requested"),
+            ("[::]:7", Some(Unsupported), Ok("0.0.0.0:7"), "no IPv6, as in etcd"),
             ("127.0.0.1:7", None, Ok("127.0.0.1:7"), "one interface"),
         ] {
             let bound = tcp(address.parse().expect("an address"), |address| match ipv6_error {

@@ -5,12 +5,13 @@
 //! 2. This file: serves one connection.
 //! 3. `gather`: coalesces writes; `pings`: enforces the keepalive policy; `probe`: delays responses to bandwidth probes.
 //! 4. `intake` and `streams`: limit a connection's share of its thread.
-//! 5. `authority`: repairs requests that h2 would reject.
+//! 5. `authority`: repairs requests that h2 would reject; `half_close`: keeps those that hyper would drop.
 
 mod authority;
 #[cfg(test)]
 mod fuzz;
 mod gather;
+mod half_close;
 mod intake;
 pub(super) mod listener;
 mod pings;
@@ -195,15 +196,22 @@ impl Connections {
         let builder = self.builder();
         let written = Gathered::new(stream, self.spare);
         let guarded = Guarded::new(written.clone(), self.ping_min_time, intake.clone());
-        let stream = TokioIo::new(Repaired::new(guarded, intake.clone()));
+        let exchange = half_close::Exchange::default();
+        let stream = half_close::HalfClose::new(Repaired::new(guarded, intake.clone()), exchange.clone());
+        let stream = TokioIo::new(stream);
         let queue = intake.clone();
         let closing = shed.clone().until_closing(&mut stopping);
         let service = service_fn(move |request: Request<Incoming>| {
             shed.observe(request.uri().path());
+            let probe = exchange.begin(&request);
             let (queued, response) = (queue.queue(), front.call(request));
             async move {
                 queued.start().await;
-                response.await
+                let response = response.await;
+                if let Some(probe) = probe {
+                    probe.responded();
+                }
+                response
             }
         });
         let mut connection = pin!(builder.serve_connection_with_upgrades(stream, service));
@@ -330,5 +338,28 @@ mod tests {
     #[test]
     fn mutated_http2_frames_pass_unchanged() {
         crate::fuzz::mutate::run(2000, &fuzz::seeds(), fuzz::check);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_end_of_input_cancels_a_gateway_request_but_no_probe() {
+        use tokio::io::AsyncReadExt as _;
+        const BYTES: usize = 1 << 20;
+        for (line, is_served) in [
+            ("GET /metrics HTTP/1.0", true),
+            ("GET /health HTTP/1.1", true),
+            ("POST /v3/watch HTTP/1.1", false),
+        ] {
+            let ((mut client, server), stopping) = (tokio::io::duplex(4096), FlagPole::default());
+            client.write_all(format!("{line}\r\nhost: a\r\n\r\n").as_bytes()).await.unwrap();
+            client.shutdown().await.unwrap();
+            let front = service_fn(|_| async {
+                tokio::time::sleep(Duration::from_secs(1)).await;
+                Ok(Response::new(Body::new("x".repeat(BYTES))))
+            });
+            tokio::spawn(connections().serve_stream(server, front, stopping.flag()));
+            let mut response = Vec::new();
+            timeout(Duration::from_secs(5), client.read_to_end(&mut response)).await.expect(line).unwrap();
+            assert_eq!(response.len() > BYTES, is_served, "{line}: {} bytes", response.len());
+        }
     }
 }

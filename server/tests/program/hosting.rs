@@ -1,0 +1,116 @@
+//! What supervisors, sandboxes and probes do to a member, and etcd tolerates.
+
+#![expect(clippy::unwrap_used, reason = "helpers of tests")]
+
+use std::io::{self, Read as _, Write as _};
+use std::net::{Shutdown, TcpStream};
+use std::os::unix::process::CommandExt as _;
+use std::process::Command;
+use std::time::Duration;
+
+use server::pb::etcdserverpb::PutRequest;
+
+use crate::common::clients::etcdserverpb::kv_client::KvClient;
+use crate::common::program::{Running, keelson, member, port};
+use crate::common::{Connection, soon};
+
+/// A request as `nc` sends it.
+fn probe(port: u16, path: &str) -> String {
+    let mut stream = TcpStream::connect(("127.0.0.1", port)).unwrap();
+    stream.set_read_timeout(Some(Duration::from_secs(60))).unwrap();
+    stream.write_all(format!("GET {path} HTTP/1.0\r\n\r\n").as_bytes()).unwrap();
+    stream.shutdown(Shutdown::Write).unwrap();
+    let mut response = String::new();
+    stream.read_to_string(&mut response).unwrap();
+    response
+}
+
+/// Makes a system call fail with `errno`, by a seccomp filter.
+fn deny(command: &mut Command, call: libc::c_long, errno: i32) {
+    let step = |code: u32, jf, k| libc::sock_filter { code: code.try_into().unwrap(), jt: 0, jf, k };
+    let mut filter = [
+        step(libc::BPF_LD | libc::BPF_W | libc::BPF_ABS, 0, 0),
+        step(libc::BPF_JMP | libc::BPF_JEQ, 1, call.try_into().unwrap()),
+        step(libc::BPF_RET, 0, libc::SECCOMP_RET_ERRNO | errno.cast_unsigned()),
+        step(libc::BPF_RET, 0, libc::SECCOMP_RET_ALLOW),
+    ];
+    let install = move || {
+        let program = libc::sock_fprog { len: 4, filter: filter.as_mut_ptr() };
+        // SAFETY: `program` and its filter outlive the calls.
+        let is_installed = unsafe {
+            libc::prctl(libc::PR_SET_NO_NEW_PRIVS, 1_u64, 0_u64, 0_u64, 0_u64) == 0
+                && libc::prctl(libc::PR_SET_SECCOMP, u64::from(libc::SECCOMP_MODE_FILTER), &raw const program)
+                    == 0
+        };
+        if is_installed { Ok(()) } else { Err(io::Error::last_os_error()) }
+    };
+    // SAFETY: `install` neither allocates nor locks.
+    unsafe { command.pre_exec(install) };
+}
+
+#[tokio::test]
+async fn writes_need_neither_statfs_nor_sync_file_range() {
+    let (dir, client) = (tempfile::tempdir().unwrap(), port());
+    let mut command = keelson(&member(dir.path(), client, port()));
+    deny(&mut command, libc::SYS_fstatfs, libc::ENOSYS);
+    deny(&mut command, libc::SYS_sync_file_range, libc::EPERM);
+    let (running, lines) = Running::ready(command.arg("--value-compression=false"));
+    lines.find("reports no size");
+    let mut kv = KvClient::new(Connection::new(([127, 0, 0, 1], client).into()).await);
+    soon(kv.put(PutRequest { key: "k".into(), value: vec![1; 1 << 20].into(), ..Default::default() }))
+        .await
+        .unwrap();
+    drop(running);
+}
+
+#[test]
+fn probes_are_served_after_signals_that_etcd_ignores() {
+    let (dir, client, peer) = (tempfile::tempdir().unwrap(), port(), port());
+    let (running, _) = Running::ready(&mut keelson(&member(dir.path(), client, peer)));
+    for signal in ["USR1", "USR2", "ALRM", "XCPU"] {
+        assert!(
+            Command::new("kill").args(["-s", signal, &running.id().to_string()]).status().unwrap().success()
+        );
+    }
+    for (port, path, want) in [
+        (client, "/health", r#""health":"true""#),
+        (client, "//health?a=//", "location: /health?a=//\r\n"),
+        (client, "//\\other.test", "404 page not found"),
+        (peer, "/raft/probing", r#"{"OK":true,"Now":"2"#),
+    ] {
+        let response = probe(port, path);
+        assert!(response.contains(want), "{path}: {response}");
+    }
+    running.end("TERM");
+}
+
+#[test]
+fn with_reuse_port_a_new_process_waits_for_the_old_one() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut command = keelson(&member(dir.path(), port(), port()));
+    let (old, _) = Running::ready(command.arg("--socket-reuse-port"));
+    let [(new, lines), (canceled, canceled_lines)] = [(); 2].map(|()| {
+        let (running, lines) = Running::begin(&mut command);
+        lines.find("waiting for another process");
+        (running, lines)
+    });
+    assert!(Command::new("kill").arg(canceled.id().to_string()).status().unwrap().success());
+    canceled_lines.find("stopped during startup");
+    old.end("TERM");
+    lines.find("ready to serve client requests");
+    new.end("TERM");
+}
+
+#[test]
+fn only_a_first_start_needs_a_valid_initial_cluster() {
+    let dir = tempfile::tempdir().unwrap();
+    let flags = member(dir.path(), port(), port());
+    let mut malformed = keelson(&flags);
+    malformed.arg("--initial-cluster=default=http://:,");
+    let (_rejected, lines) = Running::begin(&mut malformed);
+    lines.find("error setting up --initial-cluster");
+    Running::ready(&mut keelson(&flags)).0.end("TERM");
+    let (running, lines) = Running::ready(&mut malformed);
+    lines.find("malformed --initial-cluster");
+    running.end("TERM");
+}
