@@ -155,6 +155,8 @@ async fn a_dictionary_outlives_its_removal_until_a_lagging_group_leader_has_seen
     cluster.store(1).delete_range(delete("b/", "b0")).await.unwrap();
     cluster.store(1).compact(cluster.server(1).put("b/short", "").await).await.unwrap();
     cluster.store(1).defragment().await.unwrap();
+    // The leader counts the keys within a second of that compaction, and must still find this one.
+    tokio::time::sleep(Duration::from_secs(1)).await;
     let revision = cluster.server(1).delete("b/short").await;
     tokio::time::sleep(Duration::from_millis(200)).await;
 
