@@ -7,9 +7,12 @@ use super::codec;
 
 use serde::de;
 
-/// One for each format version.
-const FILES: &[&str] =
-    &[include_str!("../../tests/golden/version-2.txt"), include_str!("../../tests/golden/version-3.txt")];
+/// One for each format version, and one for variants that never leave a member.
+const FILES: &[&str] = &[
+    include_str!("../../tests/golden/version-2.txt"),
+    include_str!("../../tests/golden/version-3.txt"),
+    include_str!("../../tests/golden/unsent.txt"),
+];
 
 /// Gives the encoding of a value in JSON, and whether some bytes decode to that value.
 type Check = dyn Fn(&str, &[u8]) -> (Vec<u8>, bool);
