@@ -3,7 +3,7 @@
 //! INVARIANT: no checksum of plaintext is stored in clear, since it would confirm a guess. A table's content name has one, and so has the ID
 //! of a restored cluster: see [`content_id`] and [`conceal`].
 
-use std::io::{self, BufReader, IoSlice, Read, Seek, SeekFrom, Write as _};
+use std::io::{self, BufReader, BufWriter, IoSlice, Read, Seek, SeekFrom, Write as _};
 use std::sync::Arc;
 
 use age::DecryptError;
@@ -54,7 +54,7 @@ pub(super) struct Output<'a> {
 
 enum Writer {
     Plain(Part),
-    Encrypted(StreamWriter<Part>),
+    Encrypted(StreamWriter<BufWriter<Part>>),
 }
 
 impl<'a> Output<'a> {
@@ -66,7 +66,10 @@ impl<'a> Output<'a> {
         let part = catalogue.create(stored)?;
         let failed = |error| catalogue.unwritten(stored, &error);
         let writer = match recipients {
-            Some(recipients) => Writer::Encrypted(recipients.encryptor()?.wrap_output(part).map_err(failed)?),
+            Some(recipients) => {
+                // age garbles an error from writing its header, so the buffer defers that write.
+                Writer::Encrypted(recipients.encryptor()?.wrap_output(BufWriter::new(part)).map_err(failed)?)
+            }
             None => Writer::Plain(part),
         };
         Ok(Output { catalogue, stored, writer })
@@ -86,7 +89,8 @@ impl<'a> Output<'a> {
         match writer {
             Writer::Plain(part) => catalogue.end(part, name),
             Writer::Encrypted(stream) => {
-                let part = stream.finish().map_err(|error| catalogue.unwritten(stored, &error))?;
+                let part = stream.finish().and_then(|buffer| Ok(buffer.into_inner()?));
+                let part = part.map_err(|error| catalogue.unwritten(stored, &error))?;
                 let file = catalogue.end(part, name)?;
                 catalogue.add_receipt(&file)?;
                 Ok(file)
