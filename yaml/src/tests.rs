@@ -64,6 +64,7 @@ fn what_libyaml_accepts_is_read() {
 #[test]
 fn nesting_and_aliases_are_limited() {
     // Files are read on the main thread. Unoptimized, the deepest nesting needs more than a test's stack.
+    #[allow(clippy::disallowed_methods, reason = "the test needs a stack of a known size")]
     let thread = std::thread::Builder::new().stack_size(8 << 20).spawn(check_limits);
     thread.expect("a thread").join().expect("no panic");
 }
