@@ -79,6 +79,7 @@ impl Drop for Turn {
 pub(crate) struct Checkpoints {
     jobs: mpsc::Sender<Job>,
     is_busy: Arc<AtomicBool>,
+    pub(crate) data_dir: Arc<Path>,
 }
 
 impl std::fmt::Debug for Checkpoints {
@@ -91,8 +92,8 @@ impl Checkpoints {
     /// The handle, and what does the work until all handles are gone.
     pub(crate) fn new(data_dir: PathBuf) -> (Checkpoints, impl Future<Output = ()> + Send + 'static) {
         let (jobs, mut waiting) = mpsc::channel::<Job>(1);
+        let folder = data_dir.join(FOLDER);
         let keeper = async move {
-            let folder = data_dir.join(FOLDER);
             while let Some(mut job) = waiting.recv().await {
                 let served = serve(&mut job, &folder).await;
                 // It has second names alone.
@@ -107,7 +108,7 @@ impl Checkpoints {
                 }
             }
         };
-        (Checkpoints { jobs, is_busy: Arc::default() }, keeper)
+        (Checkpoints { jobs, is_busy: Arc::default(), data_dir: data_dir.into() }, keeper)
     }
 
     /// Serves a client with the files of `store`; gives what it is answered.

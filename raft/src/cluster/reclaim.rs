@@ -41,7 +41,7 @@ impl Reclaimer<'_> {
     ///
     /// # Errors
     /// As [`Reclaimer::flush`].
-    pub(crate) async fn defragment(&self, erased: &mut i64) -> Result<()> {
+    pub(crate) async fn defragment(&self, erased: &mut i64, other_reasons: &[&str]) -> Result<()> {
         // A follower may not have applied the compaction yet.
         self.mark().await;
         let compacted = self.engine.compacted();
@@ -58,7 +58,7 @@ impl Reclaimer<'_> {
             holders.clear();
             *erased = compacted;
         }
-        self.report(compacted, &holders);
+        self.report(compacted, &holders, other_reasons);
         Ok(())
     }
 
@@ -85,17 +85,22 @@ impl Reclaimer<'_> {
         }
     }
 
-    fn report(&self, compacted: i64, holders: &BTreeSet<Holder>) {
+    fn report(&self, compacted: i64, holders: &BTreeSet<Holder>, other_reasons: &[&str]) {
         const REMAINS: &str = "compacted values may remain after defragmentation";
+        for reason in other_reasons {
+            tracing::warn!(compacted, reason, "{REMAINS}");
+        }
         for holder in holders {
             let reason = match holder {
                 Holder::NewestSegment => {
                     "there is no leader, so the newest log segment stays; restore the quorum"
                 }
                 Holder::History => {
-                    "the watch history shares log segments with them; compact at the newest revision"
+                    "the watch history shares log segments with them; compact again later, at the newest revision"
                 }
-                Holder::Replica => "an absent or lagging member needs the log; start or remove that member",
+                Holder::Replica => {
+                    "an absent or lagging member needs the log; retry once all members are healthy"
+                }
                 Holder::Reader => "a snapshot, scrub or other long read uses their files; wait for its end",
                 Holder::Corruption => "a corrupt file cannot be rewritten; see `keelson check`",
                 Holder::DiskSpace => "the disk has no room to rewrite files; free space on it",
@@ -111,7 +116,7 @@ impl Reclaimer<'_> {
         if !prefixes.is_empty() {
             let reason = "compression dictionaries in use hold fragments of the values under their prefixes";
             tracing::warn!(compacted, reason, ?prefixes, "{REMAINS}");
-        } else if holders.is_empty() {
+        } else if holders.is_empty() && other_reasons.is_empty() {
             tracing::info!(compacted, "defragmentation erased all compacted values");
         }
     }

@@ -36,11 +36,19 @@ impl Store {
     /// # Errors
     /// [`crate::Error::Storage`] if the store has ended.
     pub async fn defragment(&self) -> Result<()> {
+        self.defragment_beside(Vec::new()).await
+    }
+
+    /// As [`Store::defragment`], for an owner that knows of copies outside the store. Its `reasons` why values remain join the report.
+    ///
+    /// # Errors
+    /// As there.
+    pub async fn defragment_beside(&self, reasons: Vec<&'static str>) -> Result<()> {
         self.check_root()?;
         let (store, mut erased) = (self.clone(), self.parts.flushes.erased.clone().lock_owned().await);
         // etcdctl gives up after 5 s.
         let task = tokio::spawn(async move {
-            store.parts.lifecycle.run(store.reclaimer().defragment(&mut erased)).await
+            store.parts.lifecycle.run(store.reclaimer().defragment(&mut erased, &reasons)).await
         });
         task.await.ok().flatten().unwrap_or(Err(crate::types::Error::Stopped))
     }

@@ -149,17 +149,9 @@ impl MaintenanceApi {
         request: Request<DefragmentRequest>,
     ) -> Result<Response<DefragmentResponse>, Status> {
         let call = self.0.begin(Method::MaintenanceDefragment, request.metadata())?;
-        let names = self.0.store.engine().disk().list().unwrap_or_default();
-        for (directory, reason) in [
-            (crate::checkpoints::FOLDER, "a running backup has links to their files; wait for its end"),
-            ("member", "etcd's files are still in the data directory; delete its subdirectory `member`"),
-        ] {
-            if names.iter().any(|name| name == directory) {
-                tracing::warn!(reason, "compacted values may remain after defragmentation");
-            }
-        }
+        let copies = crate::data_dir::other_copies(&self.0.checkpoints.data_dir);
         // Merges give space back all the time; this one asks for the rest of it. etcd's answer has no header.
-        let done = self.0.store.defragment().await.map_err(|error| status(&error));
+        let done = self.0.store.defragment_beside(copies).await.map_err(|error| status(&error));
         call.answer(done.map(|()| DefragmentResponse { header: None }))
     }
 

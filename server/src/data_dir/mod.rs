@@ -39,6 +39,17 @@ pub(crate) const IMPORTED_STORE: &str = "keelson-store";
 /// What a first start that was cut off leaves.
 const LEFTOVERS: [&str; 6] = [LOCK, "CURRENT.new", "IDENTITY.new", JOINING, "MANIFEST-", "LOG-END"];
 
+/// Why files other than the store's may hold its deleted values, and what to do about it.
+pub(crate) fn other_copies(data_dir: &Path) -> Vec<&'static str> {
+    let has_backup = data_dir.join(crate::checkpoints::FOLDER).exists();
+    let has_etcd = data_dir.ends_with(IMPORTED_STORE) && data_dir.with_file_name("member").exists();
+    let reasons = [
+        has_backup.then_some("a running backup uses their files; wait for its end"),
+        has_etcd.then_some("etcd's files are still in the data directory; delete its subdirectory `member`"),
+    ];
+    reasons.into_iter().flatten().collect()
+}
+
 /// Whether a member was started on the directory before.
 pub(crate) fn has_member(path: &Path) -> bool {
     path.join(IDENTITY).exists()

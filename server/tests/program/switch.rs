@@ -10,6 +10,7 @@ use server::pb::etcdserverpb as pb;
 use crate::common::authority::Authority;
 use crate::common::clients::etcdserverpb::cluster_client::ClusterClient;
 use crate::common::clients::etcdserverpb::kv_client::KvClient;
+use crate::common::clients::etcdserverpb::maintenance_client::MaintenanceClient;
 use crate::common::program::{Lines, Running, keelson, port};
 use crate::common::wal::WalFile;
 use crate::common::{Connection, soon};
@@ -209,4 +210,29 @@ fn members_vote_over_mutual_tls() {
     let flags = "--peer-client-cert-auth --peer-trusted-ca-file=ca.crt --peer-cert-file=peer.crt --peer-key-file=peer.key";
     let members = [1, 2].map(|id| etcd.start_with(id, flags));
     etcd.serves(2, &members[1], "ab");
+}
+
+#[test]
+fn a_defragmentation_reports_etcds_files_until_they_are_deleted() {
+    let etcd = Etcd::new(1, &["a|"]);
+    let (_running, lines) = etcd.start(1);
+    lines.find(READY);
+    let erase = || {
+        block_on(async {
+            let connection = etcd.connect(1).await;
+            let mut kv = KvClient::new(connection.clone());
+            let put = soon(kv.put(pb::PutRequest { key: "a".into(), ..Default::default() })).await.unwrap();
+            let revision = put.into_inner().header.unwrap().revision;
+            soon(kv.compact(pb::CompactionRequest { revision, physical: false })).await.unwrap();
+            soon(MaintenanceClient::new(connection).defragment(pb::DefragmentRequest {})).await.unwrap();
+        });
+        lines.find("compacted values")
+    };
+    for _ in 0..2 {
+        let line = erase();
+        assert!(line.contains("etcd's files are still in the data directory"), "{line}");
+    }
+    std::fs::remove_dir_all(etcd.store(1).with_file_name("member")).unwrap();
+    let line = erase();
+    assert!(line.contains("erased all"), "{line}");
 }
