@@ -19,7 +19,7 @@ use crate::leader::ReachabilityProbe;
 /// A short election timeout counts as this: a brief lag is not worth moving the clients.
 const INTERVAL_MIN: Duration = Duration::from_secs(1);
 
-/// See the module's text.
+/// Compares this member's applied index with those of the other voters.
 pub(crate) struct LagMonitor<'a> {
     groups: &'a GroupSet,
     probe: &'a ReachabilityProbe,

@@ -11,6 +11,7 @@
 //! | `load` | a sample of the keys written | the state machine |
 //! | `groups`, `registry` | the progress of groups other than home | their state machines |
 //! | `proposals` | batches in flight, with their responses | the home evaluator |
+//! | `quota` | the size that counts against the quota | the engine |
 //! | `leadership`, `lease_clock` | whether reads need a quorum; lease time | the home evaluator |
 //! | `shards` | the way to each shard | the store |
 //! | `flushes` | the progress of the engine's maintenance | the store |

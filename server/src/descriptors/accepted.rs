@@ -14,7 +14,7 @@ use super::Budget;
 use super::ledger::{Stage, Staged};
 use crate::runtime::stream::Stream;
 
-/// See the module's text. Dropping it closes the socket and returns the descriptor to the budget.
+/// An accepted connection. Dropping it closes the socket and returns the descriptor to the budget.
 pub(crate) struct Accepted {
     slot: Slot,
     /// Read by [`Accepted::first_byte`], and not delivered yet.

@@ -33,7 +33,7 @@ pub(crate) use process::raise_limit;
 /// Least time between two warnings.
 const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
-/// See the module's text.
+/// Admits and evicts the connections of all listeners.
 pub(crate) struct Budget {
     ledger: Mutex<Ledger<Arc<Shared>>>,
     /// Wakes the listeners that wait for a descriptor.

@@ -33,7 +33,7 @@ const HEADER_BYTES: usize = 9;
 const SETTINGS: u8 = 4;
 const GOAWAY: u8 = 7;
 
-/// See the module's text.
+/// Spreads requests over the endpoints.
 pub(crate) struct Balancer {
     /// The endpoints that are ready.
     ready: watch::Sender<BTreeMap<usize, Channel>>,

@@ -7,7 +7,7 @@ use serde::Deserialize;
 
 use crate::tools::wal::ConfChangeKind;
 
-/// See the module's text.
+/// etcd's members, as its log changes them.
 pub(super) struct Membership {
     pub(super) members: Vec<Member>,
     /// The voters at the commit index, then after each later change. Any of these sets may have been in force when etcd stopped.
