@@ -32,7 +32,7 @@ pub(crate) async fn tcp_from(source: Option<IpAddr>, host: &str, port: u16) -> i
 }
 
 /// What the first of `ways` gives that leads anywhere. Each begins once one before it has failed, or has taken a while: a network that
-/// is gone swallows what is sent there, and nobody says so.
+/// is down drops packets without an error.
 pub(crate) async fn first<T>(
     ways: impl Iterator<Item = impl Future<Output = io::Result<T>>>,
 ) -> io::Result<T> {

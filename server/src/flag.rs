@@ -44,7 +44,7 @@ impl Flag {
         let _ = self.0.wait_for(|up| *up).await;
     }
 
-    /// Waits until the flag is down, or nobody is left who could lower it.
+    /// Waits until the flag is down, or its pole is dropped.
     pub(crate) async fn lowered(&mut self) {
         let _ = self.0.wait_for(|up| !*up).await;
     }

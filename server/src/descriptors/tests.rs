@@ -41,7 +41,7 @@ fn floods_leave_the_headroom_and_each_reserve() {
         (false, Class::Metrics, [0, 32, 0, 0], "the store has yet to open its files"),
         (true, Class::Metrics, [0, 792, 0, 0], "what is free may be used"),
         (true, Class::Client, [0, 32, 792, 0], "clients displace the others"),
-        (true, Class::Unidentified, [32, 32, 792, 0], "nobody displaces clients"),
+        (true, Class::Unidentified, [32, 32, 792, 0], "clients are never evicted"),
     ] {
         ledger.has_store = has_store;
         flood(&mut ledger, class, Stage::Silent);

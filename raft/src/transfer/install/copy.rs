@@ -129,8 +129,8 @@ pub(super) async fn copy(
     Ok(home.revision)
 }
 
-/// The members that are known now, if the plan lacks one, or a URL of one. Whoever told may have heard less, so nobody goes but those
-/// who were removed.
+/// The members that are known now, if the plan lacks one, or a URL of one. The source may be behind, so only removed
+/// members are dropped.
 fn newer_members(plan: &Plan, home: &HomeState) -> Option<Vec<Member>> {
     let mut members: BTreeMap<u64, Member> =
         plan.members.iter().map(|member| (member.id, member.clone())).collect();
