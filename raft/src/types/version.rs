@@ -30,6 +30,8 @@ impl FormatVersion {
     pub const V2: FormatVersion = FormatVersion(2);
     /// Adds the cluster version and the admission policy to the log and to the stored state.
     pub const V3: FormatVersion = FormatVersion(3);
+    /// Adds peer messages for the limits of replica sets, and encrypted and offline backups.
+    pub const V4: FormatVersion = FormatVersion(4);
     /// The lowest version that this binary can run a cluster at.
     pub const OLDEST: FormatVersion = FormatVersion::V2;
     /// The highest.
