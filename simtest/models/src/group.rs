@@ -1,7 +1,7 @@
 //! The evaluator of a group other than home.
 //!
-//! It evaluates on its member's applied state. A request waits if it touches a key that is locked or has a write without a
-//! revision, or if it names a lease that is locked. So do all later requests for the same keys.
+//! It evaluates on its member's applied state and its own pending rows, which have no revision yet. A request waits if it needs such a
+//! revision, has no effects on pending rows, or names a key or a lease that is locked. So do all later requests for the same keys.
 
 use std::collections::VecDeque;
 
@@ -9,7 +9,7 @@ use crate::entry::{Group, Item, Lock};
 use crate::log::Log;
 use crate::planted::Bug;
 use crate::probe::Probe;
-use crate::request::{Command, Request};
+use crate::request::{Command, Op, Request};
 use crate::set::Set;
 use crate::state::State;
 use crate::tally::Event;
@@ -20,8 +20,8 @@ pub(crate) struct GroupEvaluator {
     pub(crate) inbox: Vec<Request>,
     /// Proposed or standing.
     locks: Vec<Lock>,
-    /// The number and the keys of each batch that no cut has passed.
-    uncut: VecDeque<(u32, Set)>,
+    /// The number and the effects of each batch that no cut has passed.
+    uncut: VecDeque<(u32, Vec<Op>)>,
 }
 
 impl GroupEvaluator {
@@ -41,7 +41,7 @@ impl GroupEvaluator {
             probe.count(Event::LateLockRequest);
         } else if !self.locks.contains(&lock) {
             self.locks.push(lock);
-            self.uncut.push_back((log.propose(vec![Item::Lock(lock)]), Set::EMPTY));
+            self.uncut.push_back((log.propose(vec![Item::Lock(lock)]), Vec::new()));
         }
     }
 
@@ -61,15 +61,23 @@ impl GroupEvaluator {
             return Vec::new();
         }
         let mut held = self.locks.iter().fold(Set::EMPTY, |held, lock| held | lock.keys);
+        let (mut rows, mut pending) = (applied.rows, Set::EMPTY);
         if !probe.has(Bug::UncutKeysEvaluated) {
-            held = self.uncut.iter().fold(held, |held, (_, keys)| held | *keys);
+            for (key, row) in self.uncut.iter().flat_map(|(_, ops)| ops) {
+                rows[*key] = *row;
+                pending.add(*key);
+            }
         }
-        let (mut items, mut changed, mut returned) = (Vec::new(), Set::EMPTY, Vec::new());
+        let (mut items, mut changed, mut returned) = (Vec::new(), Vec::new(), Vec::new());
         for request in std::mem::take(&mut self.inbox) {
             let Command::Write(write) = request.command else { unreachable!("only writes are routed here") };
             let is_lease_locked =
                 write.lease().is_some() && self.locks.iter().any(|lock| lock.lease == write.lease());
-            if write.keys.meets(held | changed) || is_lease_locked && !probe.has(Bug::LeaseLockIgnored) {
+            let ops = write.evaluate(request.id, &rows, applied.permitted);
+            let needs_cut = write.compares(pending)
+                || write.follows_pending_creation(&rows)
+                || ops.is_empty() && write.keys.meets(pending);
+            if write.keys.meets(held) || needs_cut || is_lease_locked && !probe.has(Bug::LeaseLockIgnored) {
                 probe.count(if is_lease_locked { Event::WaitsForLease } else { Event::WaitsForKey });
                 held = held | write.keys;
                 self.inbox.push(request);
@@ -79,7 +87,6 @@ impl GroupEvaluator {
                 true => Option::is_some(&applied.leases[lease]),
                 false => applied.open(lease).has(self.group),
             };
-            let ops = write.evaluate(request.id, &applied.rows, applied.permitted);
             if applied.owners_of(write.keys) != Set::of(self.group) && !probe.has(Bug::GroupIgnoresOwners) {
                 returned.push((request, Stage::Route));
             } else if !write.lease().is_none_or(is_usable) {
@@ -88,7 +95,11 @@ impl GroupEvaluator {
                 returned.push((request, Stage::Confirm));
             } else {
                 probe.tally.add_to(Event::GroupAttaches, u64::from(write.lease().is_some()));
-                changed = changed | ops.iter().map(|(key, _)| *key).collect();
+                for (key, row) in &ops {
+                    rows[*key] = *row;
+                    pending.add(*key);
+                }
+                changed.extend_from_slice(&ops);
                 items.push(Item::Txn { request, ops, revision: None });
             }
         }

@@ -28,7 +28,8 @@ impl Plain {
                     && !matches!(write.action, Action::Put(Some(lease)) if !self.leases.has(lease));
                 for key in write.keys.iter().filter(|_| succeeds) {
                     let version = before[key].map_or(1, |row| row.version + 1);
-                    let put = |lease| Row { value: request.id, version, modified, lease };
+                    let created = before[key].map_or(modified, |row| row.created);
+                    let put = |lease| Row { value: request.id, version, modified, created, lease };
                     self.rows[key] = match write.action {
                         Action::Put(lease) => Some(put(lease)),
                         Action::PutKeepingLease => before[key].map(|row| put(row.lease)),

@@ -36,7 +36,7 @@ bugs! {
     // Writes within one group
     /// A new leader evaluates before a cut has passed its fence.
     BeginsBeforeCut ELECTIONS,
-    /// A request does not wait for a write of its keys that has no revision yet.
+    /// A request is evaluated without the writes of its keys that have no revision yet.
     UncutKeysEvaluated EVEN,
     /// A group's leader writes keys that have moved away.
     GroupIgnoresOwners MOVES,

@@ -52,13 +52,32 @@ pub(crate) struct Row {
     pub(crate) version: u32,
     /// 0 until the write has its revision.
     pub(crate) modified: Revision,
+    /// 0 until the write that created the key has its revision.
+    pub(crate) created: Revision,
     pub(crate) lease: Option<Lease>,
 }
 
 /// A key and its new row; `None` deletes it.
 pub(crate) type Op = (Key, Option<Row>);
 
+impl Row {
+    /// Once its write has a revision.
+    pub(crate) fn at(self, modified: Revision) -> Row {
+        Row { modified, created: if self.created == 0 { modified } else { self.created }, ..self }
+    }
+}
+
 impl Write {
+    /// Whether it compares the revision of one of these keys.
+    pub(crate) fn compares(&self, keys: Set) -> bool {
+        self.if_modified.is_some() && self.keys.first().is_some_and(|key| keys.has(key))
+    }
+
+    /// Whether one of its keys was created by a write without a revision.
+    pub(crate) fn follows_pending_creation(&self, rows: &[Option<Row>]) -> bool {
+        self.keys.iter().any(|key| rows[key].is_some_and(|row| row.created == 0))
+    }
+
     /// The lease that it names.
     pub(crate) fn lease(&self) -> Option<Lease> {
         match self.action {
@@ -82,7 +101,8 @@ impl Write {
                 Action::Delete => return old.map(|_| (key, None)),
             };
             let version = old.map_or(0, |row| row.version) + 1;
-            Some((key, Some(Row { value: id, version, modified: 0, lease })))
+            let created = old.map_or(0, |row| row.created);
+            Some((key, Some(Row { value: id, version, modified: 0, created, lease })))
         };
         self.keys.iter().filter_map(op).collect()
     }

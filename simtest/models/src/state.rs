@@ -125,7 +125,7 @@ impl State {
             Item::Txn { ref ops, .. } => {
                 self.revision += 1;
                 for (key, row) in ops {
-                    self.rows[*key] = row.map(|row| Row { modified: self.revision, ..row });
+                    self.rows[*key] = row.map(|row| row.at(self.revision));
                 }
             }
             Item::Unchanged(_) => {}

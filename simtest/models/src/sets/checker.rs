@@ -106,7 +106,7 @@ impl Checker {
 
     fn execute(&mut self, request: &Request, ops: &[Op], probe: &mut Probe) {
         let (mut rows, modified) = (self.plain.rows, self.plain.revision + 1);
-        ops.iter().for_each(|(key, row)| rows[*key] = row.map(|row| Row { modified, ..row }));
+        ops.iter().for_each(|(key, row)| rows[*key] = row.map(|row| row.at(modified)));
         let is_change = self.plain.execute(request);
         let agrees = rows == self.plain.rows && is_change != ops.is_empty();
         probe.require(agrees, format_args!("writes: {request:?} has the effects {ops:?}"));

@@ -66,21 +66,31 @@ impl World {
             lock.group == group
                 && (lock.keys.meets(write.keys) || lock.lease.is_some() && lock.lease == write.lease())
         };
-        let is_uncut = |entry: &Entry| match entry {
-            Entry::Txn(_, ops) => ops.iter().any(|(key, _)| write.keys.has(*key)),
-            Entry::Lock(lock) => holds_back(lock),
-            Entry::Fence | Entry::Rows(..) => false,
-        };
+        let uncut = &self.logs.groups[group][state.cuts[group].entries..];
         if state.cuts[group].entries <= leader.fence
             || state.owners_of(write.keys) != Set::of(group)
             || write.lease().is_some_and(|lease| !state.open(lease).has(group))
             || state.standing.iter().any(holds_back)
-            || self.logs.groups[group][state.cuts[group].entries..].iter().any(is_uncut)
+            || uncut.iter().any(|entry| matches!(entry, Entry::Lock(lock) if holds_back(lock)))
         {
             return false;
         }
-        let rows: [_; KEYS] = std::array::from_fn(|key| store.versions.get(key, Position::NEWEST));
+        let mut rows: [_; KEYS] = std::array::from_fn(|key| store.versions.get(key, Position::NEWEST));
+        let mut pending = Set::EMPTY;
+        for entry in uncut.iter().filter(|_| !self.probe.has(Bug::PendingRowsIgnored)) {
+            let Entry::Txn(_, ops) = entry else { continue };
+            for (key, row) in ops {
+                rows[*key] = *row;
+                pending.add(*key);
+            }
+        }
         let ops = write.evaluate(request.id, &rows, state.permitted);
+        if write.compares(pending) && !self.probe.has(Bug::PendingRevisionCompared)
+            || write.follows_pending_creation(&rows) && !self.probe.has(Bug::PendingCreationLogged)
+            || ops.is_empty() && write.keys.meets(pending)
+        {
+            return false;
+        }
         if !ops.is_empty() {
             self.probe.count(Event::GroupWrite);
             self.append(group, Entry::Txn(request, ops));

@@ -78,7 +78,7 @@ impl Versions {
         match *change {
             Change::Txn(modified, ops) => {
                 for (key, row) in ops.iter().filter(|(key, _)| holds(*key, modified)) {
-                    let row = row.map(|row| Row { modified, ..row });
+                    let row = row.map(|row| row.at(modified));
                     self.insert(*key, Position::before_transfers(modified), row);
                 }
             }

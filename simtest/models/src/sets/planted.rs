@@ -150,4 +150,12 @@ bugs! {
     RemovedWithKeys,
     /// A set is removed while a listed move names it.
     RemovedWithHistory,
+
+    // Rows without revisions
+    /// A group's leader evaluates on the applied rows alone.
+    PendingRowsIgnored,
+    /// A write compares the placeholder of a pending row.
+    PendingRevisionCompared,
+    /// A write logs the placeholder of a pending creation.
+    PendingCreationLogged,
 }

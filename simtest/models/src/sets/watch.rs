@@ -179,7 +179,7 @@ impl World {
             for (sub, (key, row)) in ops.iter().copied().enumerate() {
                 if (from..=to).contains(&revision) && watcher.keys.has(key) && state.holder(key, held) == set
                 {
-                    let row = row.map(|row| Row { modified: revision, ..row });
+                    let row = row.map(|row| row.at(revision));
                     let previous = (revision > state.compacted).then(|| store.versions.get(key, before));
                     pending.push(KeyEvent { revision, sub, key, row, previous });
                 }
