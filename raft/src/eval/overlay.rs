@@ -53,7 +53,11 @@ impl Overlay {
     }
 
     /// The changes in a range that count at `revision`, in key order.
-    fn changes(&self, range: &KeyRange, revision: i64) -> impl Iterator<Item = (&Bytes, &Option<Row>)> {
+    pub(crate) fn changes(
+        &self,
+        range: &KeyRange,
+        revision: i64,
+    ) -> impl Iterator<Item = (&Bytes, &Option<Row>)> {
         let empty = range.end.as_ref().is_some_and(|end| *end <= range.start);
         let upper = match &range.end {
             _ if empty => Bound::Excluded(&range.start[..]),

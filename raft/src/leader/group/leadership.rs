@@ -8,7 +8,7 @@ use crate::consensus::Group;
 use crate::leader::inbox::{Inbox, TURN_REQUESTS_MAX};
 use crate::leader::quotas::QuotaGuard;
 use crate::leader::terms::{Evaluator, IN_FLIGHT_MAX, check_timer, fence_batch, oldest_applied};
-use crate::state::{Latches, Order};
+use crate::state::Order;
 use crate::types::{Command, Error, Result, Settled};
 
 /// This many requests are worth a batch while the last one is not cut yet. Fewer wait: each batch costs every member a sync, and would
@@ -125,7 +125,7 @@ impl Evaluator for GroupEvaluator {
         self.quotas = QuotaGuard::default();
         self.backlog.clear();
         self.backlog_bytes = 0;
-        self.changing = Latches::default();
+        self.pending.clear();
         self.blocked.clear();
         self.outdone_checks = 0;
     }
@@ -136,10 +136,8 @@ impl GroupEvaluator {
     fn settle(&mut self, upto: Order) {
         while let Some(batch) = self.backlog.pop_front_if(|batch| batch.seq <= upto.seq) {
             self.backlog_bytes -= batch.bytes;
-            for key in &batch.keys {
-                self.changing.free_key(key);
-            }
         }
+        self.pending.settle(upto.seq);
     }
 
     /// Sends the group's log floor to the home leader, which replicates it.

@@ -5,7 +5,7 @@
 //!
 //! * `leadership`: the start and end of a term, and the event loop in between.
 //! * `turn`: orders requests, and builds batches. `writes`: evaluates one write. `drain`: its part in a retirement.
-//! * `receive`: the rows of a slice from another replica set.
+//! * `pending`: the rows without revisions. `receive`: the rows of a slice from another replica set.
 //! * `visible`: what it may conclude from the applied state, which changes on another thread.
 //! * `placement`: which member should lead the group. `reports`: tells the home leader what is committed.
 //!
@@ -13,6 +13,7 @@
 
 mod drain;
 mod leadership;
+mod pending;
 mod placement;
 mod receive;
 mod reports;
@@ -23,7 +24,6 @@ mod writes;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
-use bytes::Bytes;
 use engine::Engine;
 use tokio::time::Instant;
 
@@ -37,8 +37,9 @@ use crate::consensus::{Group, Proposed, Retention};
 use crate::local::StoreConfig;
 use crate::replica::OtherGroups;
 use crate::replica::{AppliedState, GroupProgress, Lifecycle, Shards, Usage, ValueCompression};
-use crate::state::{Latches, Order};
+use crate::state::Order;
 use crate::types::{Lock, Reply, Settled, TxnId};
+use pending::PendingRows;
 use visible::Visible;
 
 /// What the evaluator of a group reads and writes.
@@ -68,8 +69,8 @@ struct GroupEvaluator {
     /// Batches without revisions, oldest first.
     backlog: VecDeque<Backlogged>,
     backlog_bytes: usize,
-    /// The keys of the backlog.
-    changing: Latches,
+    /// The rows of the backlog, and of the batch being built.
+    pending: PendingRows,
     locks: BTreeMap<TxnId, Lock>,
     /// The lease of each of `locks` that has one.
     locked_leases: BTreeMap<TxnId, i64>,
@@ -89,7 +90,6 @@ struct GroupEvaluator {
 /// A batch without revisions.
 struct Backlogged {
     seq: u64,
-    keys: Vec<Bytes>,
     bytes: usize,
 }
 
@@ -116,7 +116,7 @@ pub(crate) async fn run_group_evaluator(
         in_flight: VecDeque::new(),
         backlog: VecDeque::new(),
         backlog_bytes: 0,
-        changing: Latches::default(),
+        pending: PendingRows::default(),
         locks: BTreeMap::new(),
         locked_leases: BTreeMap::new(),
         visible: Visible::default(),

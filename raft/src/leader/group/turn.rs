@@ -1,15 +1,15 @@
 //! One turn of a group's evaluator: each write is evaluated into a batch, answered at once, or set aside.
 //!
-//! A write that reads or changes a key whose last change has no revision yet waits for the cut, and so does every later request that
-//! overlaps it. So all writes are evaluated on known revisions, and only a write's own revision is open in its response. Keys that are
-//! locked for a transaction of the home group wait for its end, and so do puts with a locked lease.
+//! A write that needs the revision of a pending row waits for the cut, and so does every later request that overlaps it. So only a write's
+//! own revision is open in its response. Keys that are locked for a transaction of the home group wait for its end, and so do puts with a
+//! locked lease.
 
-use bytes::Bytes;
-use engine::batch::{Encoder, Header, Op};
+use engine::batch::{Encoder, Header};
 
+use super::pending::Dependence;
 use super::writes::Verdict;
 use super::{Backlogged, GroupEvaluator};
-use crate::eval::Touched;
+use crate::eval::{Outcome, Touched};
 use crate::leader::inbox::{Queued, is_abandoned};
 use crate::leader::terms::BATCH_BYTES;
 use crate::replica::Unnumbered;
@@ -22,14 +22,13 @@ use crate::types::{Command, Lock, Reply, Request, Response, Result, Settled};
 /// A batch being built.
 struct GroupBatch {
     encoder: Encoder,
-    keys: Vec<Bytes>,
     /// One for each transaction, in order.
     replies: Vec<(Reply, Response, u32)>,
 }
 
 impl Default for GroupBatch {
     fn default() -> Self {
-        GroupBatch { encoder: Encoder::new(0), keys: Vec::new(), replies: Vec::new() }
+        GroupBatch { encoder: Encoder::new(0), replies: Vec::new() }
     }
 }
 
@@ -78,16 +77,22 @@ impl GroupEvaluator {
             };
             let touched = Touched::by(&write);
             let is_locked = |lease| self.locked_leases.values().any(|locked| locked == lease);
-            if touched.keys.iter().any(|keys| held.meets(keys) || self.changing.meets(keys))
-                || touched.leases.iter().any(is_locked)
-            {
-                touched.keys.iter().for_each(|keys| held.take(keys));
-                self.blocked.push((Command::Write(write).by(caller).into(), reply));
-                continue;
-            }
+            let is_held = touched.keys.iter().any(|keys| held.meets(keys));
             let Some(reply) = reply else { continue };
-            match self.evaluate(&caller, &write, &touched, fill) {
-                Ok(Verdict::Propose(ops, response)) => self.add(&mut batch, &caller, ops, reply, response),
+            let verdict = match self.pending.dependence(&write, &touched) {
+                _ if is_held || touched.leases.iter().any(is_locked) => None,
+                Dependence::Revisions => None,
+                Dependence::Contents => Some(self.evaluate(&caller, &write, &touched, fill))
+                    .filter(|verdict| matches!(verdict, Ok(Verdict::Propose(_)))),
+                Dependence::None => Some(self.evaluate(&caller, &write, &touched, fill)),
+            };
+            let Some(verdict) = verdict else {
+                touched.keys.iter().for_each(|keys| held.take(keys));
+                self.blocked.push((Command::Write(write).by(caller).into(), Some(reply)));
+                continue;
+            };
+            match verdict {
+                Ok(Verdict::Propose(outcome)) => self.add(&mut batch, &caller, outcome, reply),
                 Ok(Verdict::Redirect(answer)) => {
                     let result = Ok(At { revision: self.io.engine.revision(), answer });
                     self.responses.push((reply, Settled { result, confirm: None }));
@@ -128,21 +133,14 @@ impl GroupEvaluator {
         Header { fence_term: term, fence_gen: generation, seq, s0_seen, lease_time_ms: 0, wall_time_ms: 0 }
     }
 
-    fn add(
-        &mut self,
-        batch: &mut GroupBatch,
-        caller: &Caller,
-        ops: Vec<Op>,
-        reply: Reply,
-        response: Response,
-    ) {
+    fn add(&mut self, batch: &mut GroupBatch, caller: &Caller, outcome: Outcome, reply: Reply) {
+        let Outcome { ops, rows, answer } = outcome;
         self.io.compression.encode(&mut batch.encoder, &ops, self.io.applied.auth(), Some(caller));
-        for Op { key, .. } in ops {
-            self.changing.take_key(&key);
-            batch.keys.push(key);
+        for (op, row) in ops.iter().zip(rows) {
+            self.pending.put(self.order.seq + 1, &op.key, row);
         }
         let txn = u32::try_from(batch.replies.len()).expect("a batch has about a MiB");
-        batch.replies.push((reply, response, txn));
+        batch.replies.push((reply, Response::Op(answer), txn));
     }
 
     /// Locks keys, and perhaps a lease, for a transaction, unless they are locked already or the transaction has ended.
@@ -170,7 +168,7 @@ impl GroupEvaluator {
         let body = batch.encoder.finish(&self.header(self.order.seq));
         self.io.progress.pending.lock().push_back(Unnumbered { order: self.order, replies: batch.replies });
         self.backlog_bytes += bytes;
-        self.backlog.push_back(Backlogged { seq: self.order.seq, keys: batch.keys, bytes });
+        self.backlog.push_back(Backlogged { seq: self.order.seq, bytes });
         self.in_flight.push_back(self.group.propose(self.order.term, body).await?);
         Ok(())
     }

@@ -4,9 +4,9 @@
 //! dictionaries, ranges, the applied index, the group's `numbered`. The evaluator never stops it, so each read may see a later moment than the one before,
 //! and the state may be ahead of the index. The state holds only committed entries.
 //!
-//! CLAIM: when a write is evaluated, the index has every earlier change of its keys, and no other change of them can come before its own.
+//! CLAIM: when a write is evaluated, the index or `pending` has every earlier change of its keys, and no other change of them can come before its own.
 //! Such a change has one of three origins:
-//! * This group. Its keys are in `changing` until `numbered`, which follows the index, has passed it. A new leader first waits until
+//! * This group. Its rows are in `pending` until `numbered`, which follows the index, has passed it. A new leader first waits until
 //!   `numbered` has passed its fence.
 //! * The home leader, while this group owns the keys. It needs a lock of this group. The evaluator keeps a lock until the applied index has
 //!   reached the entry that ends it: see [`GroupEvaluator::refresh`]. A new leader takes over the locks of the state, and then waits for
@@ -14,7 +14,7 @@
 //! * An earlier owner. Ranges follow the index, and ownership is checked before the index is read. A range is given away only under a lock,
 //!   and ranges precede the applied index: so the evaluator knows of the loss before it drops the lock.
 //!
-//! So a write's keys are the same at every revision from the ownership check on, and it does not matter which one the engine's view has.
+//! So a write's keys are pending, or the same at every revision from the ownership check on, and it does not matter which one the engine's view has.
 //! If a compaction passes that revision meanwhile, the read fails and the write is routed again.
 //!
 //! Permissions change under a lock of all keys, and are published first. Whether a lease is open is read from the state, ahead of the index.

@@ -10,9 +10,8 @@ use tokio::time::Instant;
 
 use super::GroupEvaluator;
 use crate::admission::{Profile, is_first_class};
-use crate::eval::{Context, EngineView, Layered, Outcome, Overlay, Permit, Touched, deletes_many, evaluate};
+use crate::eval::{Context, EngineView, Outcome, Permit, Touched, deletes_many, evaluate};
 use crate::leader::admission::{Demand, Fill};
-use crate::state::BEFORE;
 use crate::types::auth::Caller;
 use crate::types::policy::Policy;
 use crate::types::{Command, Error, FormatVersion, Response, Result, Write};
@@ -23,7 +22,7 @@ const BACKLOG_BYTES_MAX: usize = 64 * 1024 * 1024;
 /// What becomes of a write that is not rejected.
 pub(super) enum Verdict {
     /// These changes go into the log; the response follows once they have a revision.
-    Propose(Vec<Op>, Response),
+    Propose(Outcome),
     /// [`Response::Nothing`] or [`Response::Home`].
     Redirect(Response),
 }
@@ -52,8 +51,8 @@ impl GroupEvaluator {
             return at_home;
         }
         self.admit(caller, write, fill)?;
-        let (applied, no_overlay) = (EngineView::latest(&self.io.engine), Overlay::default());
-        let view = Layered::new(&applied, &no_overlay, BEFORE);
+        let applied = EngineView::latest(&self.io.engine);
+        let view = self.pending.over(&applied);
         if deletes_many(&view, write, self.io.config.part_keys) {
             return at_home;
         }
@@ -65,7 +64,7 @@ impl GroupEvaluator {
             response_bytes_max: self.io.config.response_bytes_max(),
         };
         // The read reports the error.
-        let Ok(Outcome { ops, answer, .. }) = evaluate(&view, write, &context) else { return as_read };
+        let Ok(Outcome { ops, rows, answer }) = evaluate(&view, write, &context) else { return as_read };
         let has_lease =
             |op: &Op| op.old_lease != 0 || matches!(op.change, Change::Put { lease, .. } if lease != 0);
         if ops.is_empty() {
@@ -82,7 +81,7 @@ impl GroupEvaluator {
                     admitted => admitted?,
                 }
             }
-            Ok(Verdict::Propose(ops, Response::Op(answer)))
+            Ok(Verdict::Propose(Outcome { ops, rows, answer }))
         }
     }
 

@@ -5,7 +5,7 @@
 //! over. Leaders may change on either side: a new home leader's fence ends all transactions of the one before.
 
 use std::cmp::Ordering;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use engine::KeyRange;
@@ -96,30 +96,18 @@ pub(crate) fn meet(a: &KeyRange, b: &KeyRange) -> bool {
     !a.is_empty() && !b.is_empty() && !before(a, b) && !before(b, a)
 }
 
-/// Keys that are taken, each as often as it was.
+/// Keys that are taken.
 #[derive(Debug, Default)]
 pub(crate) struct Latches {
-    keys: BTreeMap<Bytes, u32>,
+    keys: BTreeSet<Bytes>,
     intervals: Vec<KeyRange>,
 }
 
 impl Latches {
-    pub(crate) fn take_key(&mut self, key: &Bytes) {
-        *self.keys.entry(key.clone()).or_default() += 1;
-    }
-
-    pub(crate) fn free_key(&mut self, key: &[u8]) {
-        let times = self.keys.get_mut(key).expect("it was taken");
-        *times -= 1;
-        if *times == 0 {
-            self.keys.remove(key);
-        }
-    }
-
     /// Takes an interval, for good.
     pub(crate) fn take(&mut self, keys: &KeyRange) {
         if is_single(keys) {
-            self.take_key(&keys.start);
+            self.keys.insert(keys.start.clone());
         } else {
             self.intervals.push(keys.clone());
         }
@@ -128,9 +116,9 @@ impl Latches {
     /// Whether anything of an interval is taken.
     pub(crate) fn meets(&self, keys: &KeyRange) -> bool {
         let is_taken = if is_single(keys) {
-            self.keys.contains_key(&keys.start)
+            self.keys.contains(&keys.start)
         } else {
-            self.keys.range(keys.start.clone()..).next().is_some_and(|(key, _)| keys.contains(key))
+            self.keys.range(keys.start.clone()..).next().is_some_and(|key| keys.contains(key))
         };
         is_taken || self.intervals.iter().any(|interval| meet(interval, keys))
     }
@@ -156,7 +144,6 @@ mod tests {
     #[test]
     fn what_is_taken_meets_what_has_a_key_of_it() {
         let mut latches = Latches::default();
-        latches.take_key(&Bytes::from_static(b"b"));
         latches.take(&keys("b", ""));
         latches.take(&keys("f", "h"));
         for (asked, want, why) in [
@@ -171,10 +158,6 @@ mod tests {
         ] {
             assert_eq!(latches.meets(&asked), want, "{asked:?}: {why}");
         }
-        latches.free_key(b"b");
-        assert!(latches.meets(&keys("b", "")), "taken twice, freed once");
-        latches.free_key(b"b");
-        assert!(!latches.meets(&keys("b", "")));
     }
 
     #[test]

@@ -6,6 +6,7 @@ mod fetches;
 mod founding;
 mod growth;
 mod history;
+mod hot_key;
 mod moves;
 mod space;
 mod stores;
