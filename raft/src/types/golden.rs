@@ -11,6 +11,7 @@ use serde::de;
 const FILES: &[&str] = &[
     include_str!("../../tests/golden/version-2.txt"),
     include_str!("../../tests/golden/version-3.txt"),
+    include_str!("../../tests/golden/version-4.txt"),
     include_str!("../../tests/golden/unsent.txt"),
 ];
 

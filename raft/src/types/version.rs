@@ -35,7 +35,7 @@ impl FormatVersion {
     /// The lowest version that this binary can run a cluster at.
     pub const OLDEST: FormatVersion = FormatVersion::V2;
     /// The highest.
-    pub const NEWEST: FormatVersion = FormatVersion::V3;
+    pub const NEWEST: FormatVersion = FormatVersion::V4;
 
     /// The version with this number, if this binary supports it.
     #[must_use]

@@ -56,7 +56,7 @@ async fn settles_at(cluster: &Cluster, members: &[u64], version: FormatVersion, 
         }
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
-    if version == V2 {
+    if version < NEWEST {
         tokio::time::sleep(RAISED_WITHIN).await;
     }
     for &id in members {
@@ -96,6 +96,15 @@ async fn the_cluster_version_is_the_lowest_maximum_of_all_members() {
         for key in ["a", "k", "z"] {
             assert_eq!(cluster.server(2).get(key, 0).await.unwrap().version, 6);
         }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_version_rises_as_far_as_the_hold() {
+    let mut cluster = start(3, &[1]).await;
+    for max in [FormatVersion::V3, NEWEST] {
+        restart(&mut cluster, 1, max).await;
+        settles_at(&cluster, &[1, 2, 3], max, "the maximum of member 1").await;
     }
 }
 
@@ -213,7 +222,7 @@ async fn a_raised_directory_is_rejected_below_its_version_and_restores_to_versio
     server.kill().await;
     let disk = disk.crash(1);
     let error = rejection(&disk).await;
-    assert!(error.contains("(IDENTITY) has format version 3, above --max-cluster-version=2"), "{error}");
+    assert!(error.contains("(IDENTITY) has format version 4, above --max-cluster-version=2"), "{error}");
 
     let server = Server::open(&disk).await;
     server.store.flush().await.unwrap();

@@ -54,7 +54,7 @@ async fn a_member_with_a_stalled_disk_sheds_its_clients_until_it_has_caught_up()
     assert!(soon(watch.message()).await.unwrap().unwrap().created);
 
     // Raising the cluster version syncs a file on the serving thread, once.
-    until(async || page(stalled, "GET", "/metrics").await.text.contains("keelson_cluster_version 3")).await;
+    until(async || page(stalled, "GET", "/metrics").await.text.contains("keelson_cluster_version 4")).await;
     syncs.set_delay(Duration::from_secs(3600));
     put(Connection::new(healthy).await).await.unwrap();
     assert_eq!(soon(watch.message()).await.unwrap_err().code(), Code::Unavailable);

@@ -15,7 +15,9 @@ async fn the_version_is_held_then_raised_and_shown_everywhere() {
         let output = keelson(&["versions".to_owned(), format!("--endpoints={address}")]).args(more).output();
         String::from_utf8(output.expect("it runs").stdout).expect("text")
     };
-    for (flag, version, column) in [("2", 2, "2 (held; supports 3)"), ("0", 3, "3")] {
+    for (flag, version, column) in
+        [("2", 2, "2 (held; supports 4)"), ("3", 3, "3 (held; supports 4)"), ("0", 4, "4")]
+    {
         let (running, lines) = Running::ready(keelson(&args).env("KEELSON_MAX_CLUSTER_VERSION", flag));
         let first: Value = serde_json::from_str(&lines.find("")).expect("JSON");
         assert_eq!(
@@ -43,9 +45,9 @@ async fn the_version_is_held_then_raised_and_shown_everywhere() {
         running.end("TERM");
     }
     for (flag, want) in [
-        ("2", "(IDENTITY) has format version 3, above --max-cluster-version=2"),
-        ("1", "--max-cluster-version must be 0, or from 2 to 3"),
-        ("4", "--max-cluster-version must be 0, or from 2 to 3"),
+        ("3", "(IDENTITY) has format version 4, above --max-cluster-version=3"),
+        ("1", "--max-cluster-version must be 0, or from 2 to 4"),
+        ("5", "--max-cluster-version must be 0, or from 2 to 4"),
     ] {
         let output = keelson(&args).args(["--max-cluster-version", flag]).output().expect("it runs");
         let said = String::from_utf8_lossy(&output.stderr);

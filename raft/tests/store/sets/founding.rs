@@ -23,7 +23,8 @@ async fn every_member_puts_and_gets_the_keys_of_both_sets() {
     for id in 1..=6 {
         let store = cluster.store(id);
         assert_eq!((store.own_set(), store.is_learner()), (u32::from(id > 3), false));
-        assert_eq!((store.voters(), store.cluster_version()), ([1, 2, 3].into(), FormatVersion::V3));
+        assert_eq!(store.voters(), [1, 2, 3].into());
+        assert!(store.allows(FormatVersion::V3), "sets are founded at version 3");
     }
     let error = cluster.store(cluster.leader().await).move_leader(4).await.unwrap_err();
     assert!(error.to_string().contains("choose a member of replica set 0"), "{error}");
