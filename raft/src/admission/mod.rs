@@ -24,3 +24,4 @@ pub(crate) use count::{keep_counted, measure};
 pub(crate) use gate::{Gate, Sender};
 pub(crate) use profile::{Profile, is_first_class};
 pub(crate) use turns::{Pacer, Turn, Turns};
+pub(crate) use window::Permit;

@@ -14,7 +14,7 @@ const OPERATION_COST: u64 = 256;
 pub(crate) struct Profile<'a> {
     pub(super) method: Method,
     /// Bytes of keys and values, with [`OPERATION_COST`] for each operation.
-    pub(super) cost: u64,
+    pub(crate) cost: u64,
     keys: KeyList<'a>,
 }
 

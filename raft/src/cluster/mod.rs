@@ -8,6 +8,7 @@
 //! * `compare`: checks that all members have the same data. `ranges`: splits, merges and moves ranges by the range policy.
 //! * `retirement`: stops a retired group. `member_state`: each member's progress and disk usage, for display.
 //! * `catch_up`: brings this member up to date before a snapshot or a backup. `lag`: detects that the cluster goes on without it.
+//! * `outages`: finds the replica sets that do not respond.
 //!
 //! It knows nothing of the API: the store checks requests before they get here.
 
@@ -20,6 +21,7 @@ mod events;
 mod lag;
 mod member_state;
 mod members;
+mod outages;
 mod peer_service;
 mod peers;
 mod ranges;
@@ -40,6 +42,7 @@ pub(crate) use events::EventLog;
 pub(crate) use lag::LagMonitor;
 pub use member_state::{MemberState, MemberStateError};
 pub(crate) use members::{Reconciler, until_left, until_voting};
+pub(crate) use outages::OutageMonitor;
 pub(crate) use peer_service::PeerService;
 pub(crate) use peers::Peers;
 #[cfg(test)]

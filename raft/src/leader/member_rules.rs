@@ -10,6 +10,7 @@ use crate::consensus::Progress;
 use crate::local::MemberRules;
 use crate::state::Note;
 use crate::types::request::{Member, MemberChange};
+use crate::types::sets::SetId;
 use crate::types::{Error, Result};
 
 /// How long a member must have been connected to count as healthy.
@@ -47,6 +48,14 @@ pub(crate) fn judge(situation: &Situation<'_>, change: &MemberChange) -> Result<
             Ok(Note::MemberUpdate(Member { peer_urls: peer_urls.clone(), ..member.clone() }))
         }
     }
+}
+
+/// The rejection of a change in a set whose groups could never agree on it. A removed member could not restore their quorum either.
+pub(crate) fn set_without_quorum(set: SetId) -> Error {
+    Error::SetChange(format!(
+        "replica set {set} has no quorum, so its members cannot change; restart them or restore their network. If most of them have lost \
+         their data, stop the cluster, run `keelson backup --from-data-dir` with one data directory of each set, and restore that backup"
+    ))
 }
 
 /// Whether those who have started are a majority of `voters`.

@@ -22,6 +22,8 @@ use std::time::Duration;
 
 /// Pause before a rejected call is retried.
 const RETRY_PAUSE: Duration = Duration::from_millis(20);
+/// Pause before a probe is repeated.
+const PROBE_PAUSE: Duration = Duration::from_millis(50);
 
 /// The home evaluator's way to the other groups.
 #[derive(Clone)]
@@ -78,6 +80,18 @@ impl ToGroups {
         };
         let unavailable = || Error::SetUnavailable(self.remote.applied.placement().sets.of_group(id));
         tokio::time::timeout(self.remote.patience, taken).await.map_err(|_| unavailable())?
+    }
+
+    /// Waits, perhaps for ever, until a group has a leader that a quorum follows and that takes requests. Nothing is logged.
+    pub(crate) async fn probe(&self, id: GroupId) {
+        let election = self.remote.election;
+        // A leader that is cut off may never respond, and one that is only busy needs more time.
+        for time in [election, 2 * election, self.remote.patience].into_iter().cycle() {
+            if let Ok(Ok(_)) = tokio::time::timeout(time, self.try_call(id, &Command::Mark)).await {
+                return;
+            }
+            tokio::time::sleep(PROBE_PAUSE).await;
+        }
     }
 
     async fn try_call(&self, id: GroupId, command: &Command) -> Result<At<Response>> {

@@ -22,6 +22,7 @@ pub(crate) use admission::Admission;
 pub(crate) use group::{GroupInputs, run_group_evaluator};
 pub(crate) use home::{HomeInputs, run_home_evaluator};
 pub(crate) use inbox::{Inbox, Queue, Queued};
+pub(crate) use member_rules::set_without_quorum;
 pub(crate) use messages::{ToGroups, ToHome};
 #[cfg(test)]
 pub(crate) use reachability::Reachability;

@@ -45,7 +45,17 @@ impl Remote {
     /// Adds `needs` to a view of keys that are locked, and so are the same at every revision from now on. After a compaction some may be
     /// left out: the next run lacks them again, or rejects their revision.
     pub(crate) async fn fetch_locked(&self, view: &mut Fetched, needs: &Needs) -> Result<()> {
-        self.fetch(view, needs, self.engine.revision()).await.map(drop)
+        // A past revision may be held by a set in which nothing is locked.
+        let (placement, mut past) = (self.applied.placement(), BTreeSet::new());
+        for (when, keys) in &needs.keys {
+            past.extend(keys.iter().filter_map(|key| Some(placement.holder(key, (*when)?))));
+        }
+        for (when, keys, _) in &needs.ranges {
+            past.extend(when.iter().flat_map(|when| placement.holders(keys, *when)).map(|(_, set)| set));
+        }
+        self.unless_lost(&Vec::from_iter(past), self.fetch(view, needs, self.engine.revision()))
+            .await
+            .map(drop)
     }
 
     /// Runs `read` with the newest revision, and again with a later one if that is compacted meanwhile.
@@ -107,6 +117,15 @@ impl Remote {
 
     /// A lease as of this member's newest state, with its keys in order.
     pub(crate) async fn attached(&self, lease: i64) -> Result<(LeaseView, Vec<Bytes>)> {
+        self.attached_in_sets(lease, false).await
+    }
+
+    /// The keys of a lease, without those that no member can serve now.
+    pub(crate) async fn reachable_attached(&self, lease: i64) -> Result<Vec<Bytes>> {
+        self.attached_in_sets(lease, true).await.map(|(_, keys)| keys)
+    }
+
+    async fn attached_in_sets(&self, lease: i64, skips_lost: bool) -> Result<(LeaseView, Vec<Bytes>)> {
         'state: loop {
             let view = self.applied.lease_view(lease);
             self.catch_up(view.revision, view.epoch).await?;
@@ -114,10 +133,11 @@ impl Remote {
             for set in &view.sets {
                 let mut from = Some(Bytes::new());
                 while let Some(start) = from {
-                    match self
-                        .query(*set, view.revision, view.epoch, Subject::Attached { lease, from: start })
-                        .await
-                    {
+                    let query =
+                        self.query(*set, view.revision, view.epoch, Subject::Attached { lease, from: start });
+                    let found = if skips_lost { self.unless_lost(&[*set], query).await } else { query.await };
+                    match found {
+                        Err(Error::SetUnavailable(_)) if skips_lost => break,
                         Ok(Some(Found::Attached(found, may_go_on))) => {
                             from = found.last().filter(|_| may_go_on).map(|last| after(last));
                             keys.extend(found);

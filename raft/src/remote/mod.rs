@@ -3,12 +3,14 @@
 //! * `calls`: reaching some member of a set, or the leader of one of its groups.
 //! * `query`: the reads that a holder serves. `holder`: how it serves them.
 //! * `gather`: reads of any keys, put together from their holders.
+//! * `outages`: the groups and sets that do not respond.
 //!
 //! This member's own set is a holder like any other, but is called directly.
 
 mod calls;
 mod gather;
 mod holder;
+mod outages;
 mod query;
 
 use std::collections::BTreeMap;
@@ -40,6 +42,7 @@ pub(crate) struct Remote {
     pub(crate) patience: Duration,
     /// See [`StoreConfig::response_bytes_max`].
     pub(crate) response_bytes_max: usize,
+    pub(crate) outages: outages::Outages,
     /// The member of each set that responded last.
     holders: Mutex<BTreeMap<SetId, u64>>,
     /// The member that is taken to lead each group.
@@ -61,6 +64,7 @@ impl Remote {
             election: Duration::from_millis(config.election_ms),
             patience: Duration::from_millis(config.request_ms() * 3 / 5),
             response_bytes_max: config.response_bytes_max(),
+            outages: Default::default(),
             holders: Mutex::default(),
             leaders: Mutex::default(),
         }

@@ -189,7 +189,8 @@ impl Store {
         let permit = parts.gate.admit_command(&command, self.sender()).await?;
         let _slot = parts.router.reserve()?;
         self.enter(Phase::Raft);
-        let result = parts.router.submit(command.by(self.caller.clone()), self.shard.number).await;
+        let (command, mut permit) = (command.by(self.caller.clone()), permit);
+        let result = parts.router.submit_admitted(&command, self.shard.number, &mut permit).await;
         if let (Some(mut permit), Ok(response)) = (permit, &result) {
             permit
                 .charge(Profile::cost_of_response(&response.answer), Profile::is_committed(&response.answer));

@@ -85,6 +85,12 @@ impl Store {
         }
     }
 
+    /// The sets with a group that has not responded to this member for longer than an election takes. It sends no request.
+    #[must_use]
+    pub fn unavailable_sets(&self) -> Vec<SetId> {
+        self.parts.remote.outages.unavailable.lock().iter().copied().collect()
+    }
+
     /// Pauses or resumes the moves between sets, or changes their rate. A slice that has started is finished.
     ///
     /// # Errors

@@ -8,11 +8,12 @@ use futures_util::future;
 use tokio::sync::mpsc;
 
 use super::Parts;
-use crate::cluster::{Comparer, DictionaryKeeper, DiskGuard, GroupRetirer, Reconciler, SpaceMonitor};
+use crate::cluster::{
+    Comparer, DictionaryKeeper, DiskGuard, GroupRetirer, OutageMonitor, Reconciler, SpaceMonitor,
+};
 use crate::consensus::{Group, Retention};
 use crate::leader::{
-    Admission, GroupInputs, HomeInputs, Inbox, Queue, Queued, ToGroups, ToHome, run_group_evaluator,
-    run_home_evaluator,
+    Admission, GroupInputs, HomeInputs, Inbox, Queue, Queued, ToHome, run_group_evaluator, run_home_evaluator,
 };
 use crate::replica::{Proposals, Registry, unless_retired};
 use crate::transfer::Repairer;
@@ -41,12 +42,7 @@ impl Evaluators {
             compression: parts.compression.clone(),
             retention: retention(parts),
             remote: parts.remote.clone(),
-            to_groups: ToGroups {
-                remote: parts.remote.clone(),
-                groups: parts.groups.clone(),
-                queues: self.group_queues.clone(),
-                links: parts.links.clone(),
-            },
+            to_groups: parts.router.to_groups(),
         };
         tokio::spawn(run_home_evaluator(
             inputs,
@@ -122,6 +118,7 @@ pub(super) fn start_cluster_tasks(parts: &Parts, space: Arc<SpaceMonitor>, disk:
     spawn_until_stopped(parts, async move {
         future::join(reconciler.reconcile(HOME), reconciler.keep_connected()).await
     });
+    spawn_until_stopped(parts, OutageMonitor::new(parts.router.to_groups()).run());
     let version = parts.version_raiser.clone();
     spawn_until_stopped(parts, async move { version.run().await });
     let activity = parts.peer_service.activity.clone();

@@ -157,6 +157,10 @@ impl Command {
         }
     }
 
+    pub(crate) fn without_caller(&self) -> &Command {
+        if let Command::By(_, command) = self { command } else { self }
+    }
+
     pub(crate) fn caller(&self) -> &Caller {
         if let Command::By(caller, _) = self { caller } else { &Caller::Nobody }
     }

@@ -8,13 +8,14 @@
 //! back-pressure, without effect: the request waits here, holding its place in the write window, and is retried.
 //!
 //! * `owner`: writes in a cluster with several groups. `lease_time`: the time that a lease has left.
-//! * `sets`: checks in a cluster with several replica sets.
+//! * `sets`: checks in a cluster with several replica sets. `stalled`: requests that wait for a silent group.
 //! * `forwarded`: the leader's side of requests from other members.
 
 mod forwarded;
 mod lease_time;
 mod owner;
 mod sets;
+mod stalled;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -26,7 +27,7 @@ use serde::de::DeserializeOwned;
 use tokio::time::Instant;
 
 use crate::consensus::{Confirmer, Group, GroupSet};
-use crate::leader::Queue;
+use crate::leader::{Queue, ToGroups};
 use crate::remote::{Remote, forwarded_result};
 use crate::replica::{AppliedState, HOME_SHARD, Leadership, Lifecycle, Registry};
 use crate::transport::{Lane, Links, Relays, kinds};
@@ -64,6 +65,7 @@ pub(crate) struct Router {
     io: RouterInputs,
     /// Client requests in progress.
     waiting: AtomicUsize,
+    stalled: stalled::Room,
 }
 
 /// Counts one client request until it is dropped.
@@ -77,7 +79,16 @@ impl Drop for WaitingSlot<'_> {
 
 impl Router {
     pub(crate) fn new(io: RouterInputs) -> Self {
-        Router { io, waiting: AtomicUsize::new(0) }
+        Router { io, waiting: AtomicUsize::new(0), stalled: Default::default() }
+    }
+
+    pub(crate) fn to_groups(&self) -> ToGroups {
+        ToGroups {
+            remote: self.io.remote.clone(),
+            groups: self.io.groups.clone(),
+            queues: self.io.group_queues.clone(),
+            links: self.io.links.clone(),
+        }
     }
 
     /// Counts a client's request.
@@ -103,9 +114,13 @@ impl Router {
     /// # Errors
     /// The reason for its rejection; [`Error::Timeout`]; [`Error::TooManyRequests`] if back-pressure lasts for the request timeout.
     pub(crate) async fn submit(&self, command: Command, shard: usize) -> Result<At<Response>> {
+        self.route_with_backoff(&command, shard).await
+    }
+
+    async fn route_with_backoff(&self, command: &Command, shard: usize) -> Result<At<Response>> {
         let (mut pause, mut rejected_at) = (RETRY_PAUSE, None);
         loop {
-            match self.route(&command, shard).await {
+            match self.route(command, shard).await {
                 Err(Error::TooManyRequests)
                     if rejected_at.get_or_insert_with(Instant::now).elapsed() + pause < self.io.timeout => {}
                 result => return result,

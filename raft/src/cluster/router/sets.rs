@@ -1,27 +1,40 @@
 //! The checks that a gateway makes before it routes a command, in a cluster with several replica sets.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use bytes::Bytes;
 use engine::log::GroupId;
 use futures_util::future::try_join_all;
 
-use super::{RETRY_PAUSE, Router};
+use super::Router;
 use crate::consensus::Group;
 use crate::eval::Touched;
+use crate::leader::set_without_quorum;
 use crate::types::auth::{Access, Caller};
+use crate::types::request::MemberChange;
+use crate::types::sets::{FIRST_SET, SetCommand, SetId};
 use crate::types::{Command, Error, Result};
 
 impl Router {
     /// # Errors
-    /// Those of [`Router::check_lease`]; [`Error::SetUnavailable`].
+    /// Those of [`Router::check_lease`]; [`Error::SetUnavailable`]; [`Error::SetChange`].
     pub(super) async fn check_across_sets(&self, command: &Command) -> Result<()> {
-        let inner = if let Command::By(_, inner) = command { inner } else { command };
-        let leases = match inner {
+        let leases = match command.without_caller() {
             // It pauses all writes until every group has locked, so it is not even tried while one cannot.
-            Command::Auth(change) if !change.is_session() => return self.check_leaders().await,
+            Command::Auth(change) if !change.is_session() => {
+                let owners = self.io.applied.placement().ranges.owners().collect();
+                return self.check_leaders(owners).await;
+            }
+            Command::Member(MemberChange::Remove(id) | MemberChange::Promote(id))
+                if self.io.applied.member(*id).is_some() =>
+            {
+                return self.check_quorum(self.io.applied.placement().sets.of_member(*id)).await;
+            }
+            Command::Set(SetCommand::AddMember(_, set)) => return self.check_quorum(*set).await,
             _ if !self.io.applied.auth().is_enabled() => return Ok(()),
             Command::Write(write) => Touched::by(write).leases,
-            Command::LeaseRenew(id) => vec![*id],
+            Command::LeaseRenew(id) => return self.check_renewal(command.caller(), *id).await,
             // The home leader checks a revocation once it has the keys.
             _ => return Ok(()),
         };
@@ -44,8 +57,7 @@ impl Router {
             return Ok(());
         }
         let (_, keys) = self.io.remote.attached(lease).await?;
-        let auth = self.io.applied.auth().read().clone();
-        keys.iter().try_for_each(|key| auth.check_keys(caller, access, key, b""))
+        self.check_keys(caller, access, &keys)
     }
 
     /// Whether this member leads a group of a divided cluster, and its quorum has been silent for an election timeout. A write that it
@@ -55,27 +67,47 @@ impl Router {
         self.io.applied.is_divided() && self.io.groups.others.get(group).is_some_and(is_cut_off)
     }
 
-    fn is_exempt(&self, caller: &Caller) -> bool {
+    pub(super) fn is_exempt(&self, caller: &Caller) -> bool {
         let auth = self.io.applied.auth();
         !auth.is_enabled() || auth.read().check_root(caller).is_ok()
     }
 
-    /// Waits until every group of the other sets has a leader that takes requests, and not for long.
-    async fn check_leaders(&self) -> Result<()> {
-        let placement = self.io.applied.placement();
-        let groups: std::collections::BTreeSet<_> = placement.ranges.owners().collect();
-        let responds = |group| {
-            let set = placement.sets.of_group(group);
-            let probe = async move {
-                while self.try_group(group, &Command::Mark, crate::replica::HOME_SHARD).await.is_err() {
-                    tokio::time::sleep(RETRY_PAUSE).await;
-                }
-            };
-            async move {
-                tokio::time::timeout(self.io.remote.patience / 2, probe)
-                    .await
-                    .map_err(|_| Error::SetUnavailable(set))
-            }
+    /// Checks the keys that can be read now. A lease must outlive the outage of a set, which also keeps it from being revoked.
+    async fn check_renewal(&self, caller: &Caller, lease: i64) -> Result<()> {
+        if self.is_exempt(caller) {
+            return Ok(());
+        }
+        self.io.confirmer.confirm().await?;
+        let keys = self.io.remote.reachable_attached(lease).await?;
+        self.check_keys(caller, Access::Write, &keys)
+    }
+
+    fn check_keys(&self, caller: &Caller, access: Access, keys: &[Bytes]) -> Result<()> {
+        let auth = self.io.applied.auth().read().clone();
+        keys.iter().try_for_each(|key| auth.check_keys(caller, access, key, b""))
+    }
+
+    /// The first set commits every change of members, so that proves the quorum of no other.
+    async fn check_quorum(&self, set: SetId) -> Result<()> {
+        if set == FIRST_SET {
+            return Ok(());
+        }
+        match self.check_leaders(self.io.remote.groups_of(set).into_iter().collect()).await {
+            Err(Error::SetUnavailable(set)) => Err(set_without_quorum(set)),
+            checked => checked,
+        }
+    }
+
+    /// Waits until each of `groups` has a leader that takes requests, for longer than an election takes.
+    async fn check_leaders(&self, groups: BTreeSet<GroupId>) -> Result<()> {
+        let to_groups = &self.to_groups();
+        let responds = |group| async move {
+            tokio::time::timeout(self.io.remote.patience, to_groups.probe(group)).await.map_err(
+                |_| match self.home().status().leader {
+                    0 => Error::Timeout,
+                    _ => Error::SetUnavailable(self.io.applied.placement().sets.of_group(group)),
+                },
+            )
         };
         try_join_all(groups.into_iter().map(responds)).await.map(drop)
     }

@@ -9,6 +9,8 @@
 //! All this is in the memory of the home leader. If it loses leadership, nothing has happened: the next fence ends the locks. A group that
 //! does not lock in time also ends the transaction without effect.
 //!
+//! With several sets, a transaction that needs a silent group is WITHDRAWN: it ends without effect, and its request waits in `stalls`.
+//!
 //! The revocation of a lease with keys in other groups is such a transaction (see `revocation`). Requests that would attach or detach a
 //! key here wait for it.
 //!
@@ -26,6 +28,7 @@ use tokio::time::Instant;
 use super::HomeEvaluator;
 use super::batch::Building;
 use super::fetches::Supply;
+use super::stalls::{Parked, Release, Stalls};
 use crate::eval::Touched;
 use crate::replica::LockView;
 use crate::state::Sets;
@@ -33,7 +36,7 @@ use crate::state::{Latches, Note};
 use crate::types::auth::Caller;
 use crate::types::request::RangeChange;
 use crate::types::sets::FIRST_SET;
-use crate::types::{Command, HOME, Lock, Reply, Result, TxnId};
+use crate::types::{Command, Error, HOME, Lock, Reply, Result, TxnId};
 
 /// Pause before a lock is requested again.
 const LOCK_RETRY: Duration = Duration::from_millis(50);
@@ -128,6 +131,7 @@ pub(super) struct Across {
     /// Leases that are being revoked.
     revoking: BTreeSet<i64>,
     retry_at: Option<Instant>,
+    pub(super) stalls: Stalls,
 }
 
 impl Across {
@@ -251,6 +255,11 @@ impl HomeEvaluator {
         let mut claims = Claims::default();
         self.across.running.values().for_each(|running| claims.add(running));
         for mut next in std::mem::take(&mut self.across.waiting) {
+            if self.across.stalls.first_silent(self.needed_by(&next)).is_some() {
+                self.across.stalls.is_due = true;
+                self.across.waiting.push(next);
+                continue;
+            }
             let must_wait = claims.conflict_with(&next);
             claims.add(&next);
             if must_wait {
@@ -290,7 +299,80 @@ impl HomeEvaluator {
     /// Forgets a transaction, and adds the notes that end it to `batch`.
     pub(super) fn end_across(&mut self, number: u64, batch: &mut Building) {
         let ended = self.across.running.remove(&number).expect("it runs");
-        for phase in ended.earlier_phases.iter().chain([&number]) {
+        self.end_phases(&ended, Some(number), batch);
+    }
+
+    /// Has the groups of slow transactions probed.
+    pub(super) fn suspect_slow_groups(&self, now: Instant) {
+        let remote = &self.io.remote;
+        let is_slow = |txn: &&Transaction| txn.deadline + remote.election / 4 <= now + remote.patience;
+        let slow = self.across.running.values().filter(is_slow);
+        remote.outages.suspects.lock().extend(slow.flat_map(|txn| self.needed_by(txn)));
+    }
+
+    /// Withdraws the transactions that need a silent group, and retries or rejects the parked requests that are due. No large deletion may
+    /// be in progress.
+    pub(super) async fn withdraw_stalled(&mut self) -> Result<()> {
+        let mut batch = self.new_batch(0);
+        let stalled = |(number, txn): (&u64, &Transaction)| {
+            Some((*number, self.across.stalls.first_silent(self.needed_by(txn))?))
+        };
+        for (number, group) in Vec::from_iter(self.across.running.iter().filter_map(stalled)) {
+            let txn = self.across.running.remove(&number).expect("it runs");
+            self.withdraw(txn, Some(number), group, &mut batch);
+        }
+        for txn in std::mem::take(&mut self.across.waiting) {
+            let silent = self.across.stalls.first_silent(self.needed_by(&txn));
+            match silent {
+                Some(group) => self.withdraw(txn, None, group, &mut batch),
+                None => self.across.waiting.push(txn),
+            }
+        }
+        for release in self.across.stalls.release(Instant::now()) {
+            match release {
+                Release::Retry(Parked { command, reply, .. }) => {
+                    self.blocked.push((command.into(), Some(reply)))
+                }
+                Release::Reject(Parked { group, reply, .. }) => {
+                    let error = Error::SetUnavailable(self.sets.of_group(group));
+                    self.record(&mut batch, Err(error), &[], Some(reply));
+                }
+            }
+        }
+        self.propose(batch).await?;
+        self.start_waiting_across();
+        self.retry_blocked().await
+    }
+
+    /// A slice, an expiry or a retirement has no reply, and starts again by itself.
+    fn withdraw(&mut self, txn: Transaction, number: Option<u64>, group: GroupId, batch: &mut Building) {
+        self.end_phases(&txn, number, batch);
+        let command = match txn.command {
+            Command::Set(_) => return self.mover.abandon_slice(),
+            Command::Write(write) => Command::Across(write),
+            command => command,
+        };
+        if let Some(reply) = txn.reply {
+            self.across.stalls.park(Parked {
+                command: command.by(txn.caller),
+                reply,
+                group,
+                deadline: txn.deadline,
+            });
+        }
+    }
+
+    /// The groups without which a transaction cannot finish, with repetitions.
+    fn needed_by(&self, txn: &Transaction) -> impl Iterator<Item = GroupId> {
+        let owners = txn.keys.iter().flat_map(|keys| self.ranges.parts(keys)).map(|(_, owner)| owner);
+        let open = txn.revokes().into_iter().flat_map(|lease| self.open_leases.groups(lease));
+        let is_slice = matches!(txn.command, Command::Set(_)) && !txn.keys.is_empty();
+        owners.chain(open).chain(self.sets.jobs.front().filter(|_| is_slice).map(|job| job.to))
+    }
+
+    /// `number` is that of its current phase, if that has started.
+    fn end_phases(&mut self, ended: &Transaction, number: Option<u64>, batch: &mut Building) {
+        for phase in ended.earlier_phases.iter().chain(&number) {
             self.across.earlier_phases.remove(phase);
             batch.encoder.note(&self.across.decision(*phase).encode());
         }

@@ -1,6 +1,7 @@
 //! Bounds the revocations of expired leases that wait for locks, so that a group without a leader delays only the leases that need it.
 //!
-//! Leases that need the same groups share a queue. Of each queue [`RUNNING_MAX`] are revoked at a time.
+//! Leases that need the same groups share a queue. Of each queue [`RUNNING_MAX`] are revoked at a time, and none while one of its
+//! groups is silent.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -19,6 +20,7 @@ pub(super) type Needed = BTreeSet<GroupId>;
 pub(super) struct Expiry {
     queues: BTreeMap<Needed, Queue>,
     running: BTreeMap<i64, Needed>,
+    silent: BTreeSet<GroupId>,
 }
 
 #[derive(Default)]
@@ -32,7 +34,7 @@ impl Expiry {
     /// Whether the revocation of a suspended lease may start now. If not, the lease is queued.
     pub(super) fn admit(&mut self, lease: i64, needed: Needed) -> bool {
         let queue = self.queues.entry(needed.clone()).or_default();
-        if queue.running >= RUNNING_MAX {
+        if queue.running >= RUNNING_MAX || !needed.is_disjoint(&self.silent) {
             queue.waiting.push_back(lease);
             return false;
         }
@@ -48,10 +50,15 @@ impl Expiry {
         }
     }
 
+    pub(super) fn set_silent(&mut self, silent: BTreeSet<GroupId>, leases: &mut Leases) {
+        self.silent = silent;
+        self.resume(leases);
+    }
+
     /// Resumes as many queued leases as there is room for.
     pub(super) fn resume(&mut self, leases: &mut Leases) {
-        self.queues.retain(|_, queue| {
-            let mut room = RUNNING_MAX - queue.running;
+        self.queues.retain(|needed, queue| {
+            let mut room = if needed.is_disjoint(&self.silent) { RUNNING_MAX - queue.running } else { 0 };
             while room > 0
                 && let Some(lease) = queue.waiting.pop_front()
             {

@@ -259,13 +259,10 @@ impl HomeEvaluator {
             let has_values = matches!(large.keys, Keys::Range { prev_kv: true, .. });
             let page = Page { has_values, ..Page::of_keys(self.io.config.part_keys) };
             let (remote, rest) = (Arc::clone(&self.io.remote), large.rest.clone());
+            let holder = self.sets.of_group(self.ranges.owner(&rest.start));
             self.fetches.running.spawn(async move {
-                Arrival::Part(
-                    remote
-                        .at_newest(|revision| remote.page(&rest, revision, page))
-                        .await
-                        .map(|rows| rows.answer),
-                )
+                let rows = remote.at_newest(|revision| remote.page(&rest, revision, page));
+                Arrival::Part(remote.unless_lost(&[holder], rows).await.map(|rows| rows.answer))
             });
             self.large = Some(large);
             return Ok(());
@@ -321,6 +318,7 @@ impl HomeEvaluator {
         }
         self.begin(self.order.term).await?;
         self.across.retry_now();
+        self.start_waiting_across();
         let mut nothing = self.new_batch(0);
         self.record(&mut nothing, Err(error), &[], large.reply);
         self.retry_blocked().await

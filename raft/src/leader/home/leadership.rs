@@ -61,6 +61,8 @@ impl Evaluator for HomeEvaluator {
         }
         // Often enough that lease time never stands still while a quorum follows.
         let mut checks = check_timer(&self.io.config);
+        let mut silent = self.io.remote.outages.silent.subscribe();
+        silent.mark_changed();
         loop {
             if self.across.has_arrivals {
                 self.start_waiting_across();
@@ -84,6 +86,15 @@ impl Evaluator for HomeEvaluator {
                     }
                 },
                 applied = oldest_applied(self.in_flight.front_mut().map(|batch| &mut batch.proposed)) => applied.map(|()| self.settle_oldest()),
+                Ok(()) = silent.changed(), if !self.groups.is_empty() => {
+                    let silent = silent.borrow_and_update().clone();
+                    self.expiry.set_silent(silent.clone(), &mut self.leases);
+                    self.across.stalls.set_silent(silent);
+                    Ok(())
+                }
+                () = std::future::ready(()), if has_room && self.across.stalls.is_due && self.large.is_none() => {
+                    self.withdraw_stalled().await
+                }
                 () = self.io.other_groups.commits.notified(), if awaits_commits => {
                     self.note_commits();
                     Ok(())
@@ -174,7 +185,7 @@ impl HomeEvaluator {
         self.group.quorum_age().map_or(now, |age| now + election.saturating_sub(age))
     }
 
-    /// Extends the lease clock, creates a new set's first group, and raises the log floor.
+    /// Extends the lease clock, looks for stalled transactions, creates a new set's first group, and raises the log floor.
     async fn check_periodically(&mut self, now: Instant, has_room: bool) -> Result<()> {
         if !has_room {
             self.inbox.drop_abandoned();
@@ -182,6 +193,10 @@ impl HomeEvaluator {
         if !self.standing.decides_alone {
             let until = self.followed_until(now);
             self.io.leadership.update_lease_clock(|clock| clock.extend(now, until));
+        }
+        if self.sets.is_divided() {
+            self.suspect_slow_groups(now);
+            self.across.stalls.tick();
         }
         if has_room && let Some(command) = self.first_group_due() {
             return self.turn(&mut vec![(command.into(), None)]).await;

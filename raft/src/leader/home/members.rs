@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::HomeEvaluator;
-use crate::leader::member_rules::{Situation, judge};
+use crate::leader::member_rules::{Situation, judge, set_without_quorum};
 use crate::local::MemberRules;
 use crate::state::{Note, SetNote};
 use crate::types::request::{Member, MemberChange};
@@ -66,6 +66,20 @@ impl HomeEvaluator {
             return Err(Error::SetChange(format!(
                 "member {id:x} is the last voter of replica set {set}; drain the set and remove it instead"
             )));
+        }
+        let needs_quorum = match change {
+            MemberChange::Add(_) => true,
+            MemberChange::Remove(id) | MemberChange::Promote(id) => members.contains_key(id),
+            // New peer URLs may be what restores the quorum.
+            MemberChange::Move { .. } => false,
+        };
+        // A set's leader still responds to the gateway's probe for a moment after it has lost its quorum.
+        if needs_quorum
+            && set != FIRST_SET
+            && self.has_group(set)
+            && (self.io.remote.is_unavailable(set) || !self.io.remote.reaches_majority(set))
+        {
+            return Err(set_without_quorum(set));
         }
         let situation = Situation {
             members: &self.io.applied.members_of(set),

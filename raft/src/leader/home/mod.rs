@@ -8,7 +8,7 @@
 //! * `turn`: dispatches each request. `admit`: permissions and admission. `batch`: building and proposing batches.
 //! * `writes`, `leases`, `admin`, `members`, `groups`, `range_steps`, `retire`, `dictionaries`: the requests, by subject.
 //! * `large`: deletions that take several batches. `across`, `decide`: transactions over several groups. `cuts`: revisions for other groups.
-//! * `revocation`, `expiry`: leases with keys in other groups.
+//! * `revocation`, `expiry`: leases with keys in other groups. `stalls`: requests that wait for a silent group.
 //! * `sets`, `set_changes`: replica sets. `fetches`: rows from other sets. `moves`: ranges on their way to another set.
 //!
 //! INVARIANTS
@@ -36,6 +36,7 @@ mod retire;
 mod revocation;
 mod set_changes;
 mod sets;
+mod stalls;
 mod turn;
 mod writes;
 

@@ -4,7 +4,8 @@
 //! 2. Its rows are fetched, and sent to the target group, which logs them.
 //! 3. The batch whose cut passes those rows ends the transaction and assigns the slice.
 //!
-//! Only step 3 changes the replicated state. After any failure the lock ends, and the same slice starts again.
+//! Only step 3 changes the replicated state. After any failure the lock ends, and the same slice starts again. No slice starts while its
+//! source or its target is silent.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -42,6 +43,11 @@ enum Stage {
 }
 
 impl Mover {
+    /// Its transaction has ended without effect.
+    pub(super) fn abandon_slice(&mut self) {
+        self.stage = Stage::Idle;
+    }
+
     pub(super) fn forget_fetches(&mut self) {
         self.stage = match self.stage {
             Stage::Idle | Stage::FindingBounds => Stage::Idle,
@@ -156,6 +162,18 @@ impl HomeEvaluator {
             batch.encoder.note(&self.change_sets(SetNote::Cancel { count: 1 }).encode());
             return self.propose(batch).await;
         }
+        let can_move = |rest: &KeyRange, to| {
+            self.across.stalls.first_silent([self.ranges.owner(&rest.start), to]).is_none()
+        };
+        if !can_move(&rest, to) {
+            let mut batch = self.new_batch(0);
+            if self.sets.jobs.iter().any(|job| can_move(&job.rest, job.to)) {
+                batch.encoder.note(&self.change_sets(SetNote::Defer).encode());
+            } else {
+                self.mover.not_before = Some(Instant::now() + self.io.remote.election / 4);
+            }
+            return self.propose(batch).await;
+        }
         let (keys, _) = self.ranges.parts(&rest).into_iter().next().expect("a move has keys left");
         if !self.crosses_sets(&keys, to) {
             self.lock_slice(keys, Ok((Vec::new(), None)));
@@ -177,6 +195,7 @@ impl HomeEvaluator {
         };
         self.start_across(Caller::Member, Command::Set(SetCommand::Slice), keys, None);
         if let Some(error) = failure {
+            self.start_waiting_across();
             let is_slice =
                 |running: &&mut super::across::Transaction| matches!(running.command, Command::Set(_));
             self.across.running.values_mut().find(is_slice).expect("nothing conflicts with it").supply =

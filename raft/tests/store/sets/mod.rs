@@ -8,6 +8,7 @@ mod growth;
 mod history;
 mod hot_key;
 mod moves;
+mod outages;
 mod space;
 mod stores;
 mod watches;
