@@ -29,8 +29,7 @@ impl Reconciler {
     /// The members of the `home` group that may vote in another one.
     pub(super) async fn voters_of_others(&self, home: &Configuration) -> BTreeSet<u64> {
         let own = self.groups.others.all();
-        let mut voters: BTreeSet<u64> =
-            own.iter().flat_map(|(_, group)| group.configuration().voters).collect();
+        let mut voters: BTreeSet<u64> = own.iter().flat_map(|(_, group)| group.possible_voters()).collect();
         let placement = self.applied.placement();
         for member in home.learners.iter().copied().filter(|member| self.applied.is_removed(*member)) {
             let set = placement.sets.of_member(member);

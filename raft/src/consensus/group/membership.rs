@@ -63,6 +63,12 @@ impl Group {
         (*newest == server.committed_membership_config).then(|| Configuration::of(newest))
     }
 
+    /// The members whose votes may be needed. A change that is not committed can be lost with its leader, which restores the old voters.
+    pub(crate) fn possible_voters(&self) -> BTreeSet<u64> {
+        let server = self.server.borrow_watched();
+        server.membership_config.voter_ids().chain(server.committed_membership_config.voter_ids()).collect()
+    }
+
     /// Waits until `holds` is true of the committed membership.
     pub(crate) async fn until_agreed(&mut self, holds: impl Fn(&Configuration) -> bool) {
         loop {
