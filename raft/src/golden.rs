@@ -81,6 +81,8 @@ fn codecs() -> Vec<Codec> {
         Codec::postcard::<Option<crate::types::space::Usage>>("USAGE.response"),
         Codec::postcard::<(bytes::Bytes, i64, usize)>("KEY_HISTORY"),
         Codec::postcard::<Option<crate::types::space::KeyHistory>>("KEY_HISTORY.response"),
+        Codec::postcard::<crate::remote::SharesRequest>("QUOTA_SHARES"),
+        Codec::postcard::<Option<Vec<Option<crate::replica::Share>>>>("QUOTA_SHARES.response"),
         Codec::postcard::<Query>("QUERY"),
         Codec::postcard::<Option<Found>>("QUERY.response"),
         Codec::postcard::<crate::watch::WatchRequest>("WATCH"),

@@ -8,7 +8,7 @@ use engine::{Direction, Engine, KeyRange, Space};
 
 use super::turns::Pacer;
 use crate::eval::after;
-use crate::replica::{Size, Usage};
+use crate::replica::{Size, Usage, keys_under};
 use crate::types::Result;
 use crate::types::policy::{Quota, QuotaUsage};
 
@@ -58,11 +58,9 @@ pub(crate) async fn measure(engine: &Engine, quota: &Quota, pacer: &Pacer) -> Re
 /// The size of the next keys with `prefix` from `from` on, and where to go on if there may be more.
 fn step(engine: &Engine, prefix: &str, from: Bytes) -> Result<(Size, Option<Bytes>)> {
     let mut found = Vec::with_capacity(STEP_KEYS);
-    // The last byte of UTF-8 is below 0xff.
-    let end = prefix.as_bytes().split_last().map(|(last, head)| Bytes::from([head, &[last + 1]].concat()));
     engine.scan(
         Space::Kv,
-        &KeyRange { start: from, end },
+        &KeyRange { start: from, ..keys_under(prefix) },
         engine.revision(),
         Direction::Forward,
         STEP_KEYS,

@@ -106,6 +106,7 @@ impl PeerService {
                 codec::encode(&router.serve_other_set(group, command, shard).await)
             }
             kinds::QUERY => codec::encode(&self.remote.serve(decode_request(&request)?).await),
+            kinds::QUOTA_SHARES => codec::encode(&self.remote.serve_shares(decode_request(&request)?).await),
             kinds::SET_SUMMARY => codec::encode(&self.ranges.serve_summary(decode_request(&request)?).await),
             kinds::WATCH => codec::encode(&self.watch_sources.serve(from, decode_request(&request)?).await),
             kinds::TIME_TO_LIVE => {

@@ -1,52 +1,97 @@
 //! Enforces the hard limits of quotas by prefix.
 //!
 //! A write is rejected only if it makes a prefix grow beyond a limit, so deletions, and updates that do not grow, always work. The size
-//! that counts is the applied one plus the changes that this evaluator has in flight. It does not see those of other groups.
+//! that counts is the applied one, plus the other sets' shares, plus this evaluator's changes that these lack. It does not see what other
+//! groups have in flight.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use engine::batch::{Change, Op};
 
-use crate::eval::View;
-use crate::replica::{Size, Usage};
-use crate::types::{Error, Result};
+use crate::eval::{Touched, View};
+use crate::replica::{Shares, Size, Usage};
+use crate::types::sets::SetId;
+use crate::types::{Error, Result, Write};
 
 /// The changes in flight of one evaluator, under quotas with hard limits.
 #[derive(Default)]
 pub(super) struct QuotaGuard {
-    /// Mark, prefix and change, oldest first.
+    /// Mark, prefix and change in this member's set, oldest first.
     changes: VecDeque<(u64, String, Size)>,
     /// Their sums, by prefix.
     sums: BTreeMap<String, Size>,
+    /// Mark, set and change in other sets, by prefix. Only the home evaluator has any, and its marks are revisions.
+    elsewhere: BTreeMap<String, Vec<(u64, SetId, Size)>>,
+}
+
+/// A key before a write changes it.
+pub(super) struct Previous {
+    /// `None` if it does not exist.
+    pub(super) value_bytes: Option<usize>,
+    /// Its set, if that is not this member's.
+    pub(super) other_set: Option<SetId>,
 }
 
 /// What one write does to one quota.
 struct Demand {
-    change: Size,
-    /// As applied.
+    /// By [`Previous::other_set`].
+    changes: BTreeMap<Option<SetId>, Size>,
+    /// As applied, with `shares`.
     used: Size,
+    shares: Shares,
     hard_bytes: Option<u64>,
     hard_keys: Option<u64>,
 }
 
+impl Previous {
+    /// Of a key in this member's set. `op` was evaluated on `view`.
+    pub(super) fn local(view: &impl View, op: &Op) -> Result<Previous> {
+        let row = if op.change.weight() > 0 { None } else { view.get(&op.key, view.revision())? };
+        Ok(Previous { value_bytes: row.map(|row| row.value.len()), other_set: None })
+    }
+}
+
+/// The prefixes with a hard limit that `write` may grow in each other set. It needs those sets anyway.
+pub(super) fn shares_needed(
+    usage: &Usage,
+    write: &Write,
+    set_of: impl Fn(&[u8]) -> SetId,
+) -> BTreeMap<SetId, BTreeSet<String>> {
+    let mut needed = BTreeMap::<_, BTreeSet<_>>::new();
+    if !usage.is_active() || matches!(write, Write::DeleteRange(_)) {
+        return needed;
+    }
+    for keys in Touched::by(write).keys.iter().filter(|keys| !keys.is_empty()) {
+        let set = set_of(&keys.start);
+        usage.for_hard_quotas_of(&keys.start, |quota, _, shares| {
+            if shares.contains_key(&set) {
+                needed.entry(set).or_default().insert(quota.prefix.clone());
+            }
+        });
+    }
+    needed
+}
+
 impl QuotaGuard {
-    /// Checks the changes `ops` of a write that was evaluated on `view`, and counts them as in flight. Marks order an evaluator's writes:
-    /// this one has `mark`, and all up to `applied_mark` are in `usage`.
+    /// Checks the changes `ops` of a write, and counts them as in flight. Marks order an evaluator's writes: this one has `mark`, and all
+    /// up to `applied_mark` are applied on this member.
     ///
     /// # Errors
-    /// [`Error::NoSpace`]; [`Error::Storage`].
+    /// [`Error::NoSpace`]; those of `previous`.
     pub(super) fn admit(
         &mut self,
         usage: &Usage,
-        view: &impl View,
+        previous: impl Fn(&Op) -> Result<Previous>,
         ops: &[Op],
         applied_mark: u64,
         mark: u64,
     ) -> Result<()> {
         self.settle(applied_mark);
-        let demands = demands(usage, view, ops)?;
-        for (prefix, Demand { change, used, hard_bytes, hard_keys }) in &demands {
-            let after = *used + self.sums.get(prefix).copied().unwrap_or_default() + *change;
+        let demands = demands(usage, previous, ops)?;
+        for (prefix, Demand { changes, used, shares, hard_bytes, hard_keys }) in &demands {
+            let change = changes.values().fold(Size::default(), |sum, change| sum + *change);
+            let in_flight = self.sums.get(prefix).copied().unwrap_or_default();
+            let after = *used + in_flight + self.unreported(prefix, shares) + change;
             let exceeds = |change: i64, after: i64, limit: &Option<u64>| {
                 change > 0 && limit.is_some_and(|limit| after.max(0).cast_unsigned() > limit)
             };
@@ -54,11 +99,26 @@ impl QuotaGuard {
                 return Err(Error::NoSpace);
             }
         }
-        for (prefix, Demand { change, .. }) in demands {
-            self.add(&prefix, change);
-            self.changes.push_back((mark, prefix, change));
+        for (prefix, demand) in demands {
+            for (other_set, change) in demand.changes {
+                if let Some(set) = other_set {
+                    self.elsewhere.entry(prefix.clone()).or_default().push((mark, set, change));
+                } else {
+                    self.add(&prefix, change);
+                    self.changes.push_back((mark, prefix.clone(), change));
+                }
+            }
         }
         Ok(())
+    }
+
+    /// The sum of the changes that are later than their set's share. Forgets the others.
+    fn unreported(&mut self, prefix: &str, shares: &Shares) -> Size {
+        let Some(changes) = self.elsewhere.get_mut(prefix) else { return Size::default() };
+        changes.retain(|(mark, set, _)| {
+            shares.get(set).copied().flatten().is_some_and(|share| share.revision.cast_unsigned() < *mark)
+        });
+        changes.iter().fold(Size::default(), |sum, (.., change)| sum + *change)
     }
 
     fn settle(&mut self, applied_mark: u64) {
@@ -76,37 +136,35 @@ impl QuotaGuard {
 }
 
 /// By prefix.
-fn demands(usage: &Usage, view: &impl View, ops: &[Op]) -> Result<BTreeMap<String, Demand>> {
+fn demands(
+    usage: &Usage,
+    previous: impl Fn(&Op) -> Result<Previous>,
+    ops: &[Op],
+) -> Result<BTreeMap<String, Demand>> {
     let (mut demands, mut prefixes) = (BTreeMap::new(), Vec::new());
     // A nested transaction may change a key twice.
     let mut written: BTreeMap<&[u8], Size> = BTreeMap::new();
-    for Op { key, change, .. } in ops {
-        usage.for_quotas_of(key, |quota, used| {
-            let (hard_bytes, hard_keys) = (quota.hard_bytes, quota.hard_keys);
-            if hard_bytes.or(hard_keys).is_some() {
-                demands.entry(quota.prefix.clone()).or_insert(Demand {
-                    change: Size::default(),
-                    used,
-                    hard_bytes,
-                    hard_keys,
-                });
-                prefixes.push(quota.prefix.clone());
-            }
+    for op @ Op { key, change, .. } in ops {
+        usage.for_hard_quotas_of(key, |quota, used, shares| {
+            demands.entry(quota.prefix.clone()).or_insert_with(|| Demand {
+                changes: BTreeMap::new(),
+                used,
+                shares: shares.clone(),
+                hard_bytes: quota.hard_bytes,
+                hard_keys: quota.hard_keys,
+            });
+            prefixes.push(quota.prefix.clone());
         });
         if prefixes.is_empty() {
             continue;
         }
         let after =
             Size::of(key, if let Change::Put { value, .. } = change { Some(value.len()) } else { None });
-        let before = match written.insert(key, after) {
-            Some(before) => before,
-            None if change.weight() > 0 => Size::default(),
-            None => Size::of(key, view.get(key, view.revision())?.map(|row| row.value.len())),
-        };
+        let Previous { value_bytes, other_set } = previous(op)?;
+        let before = written.insert(key, after).unwrap_or(Size::of(key, value_bytes));
         for prefix in prefixes.drain(..) {
-            demands
-                .entry(prefix)
-                .and_modify(|demand: &mut Demand| demand.change = demand.change + after - before);
+            let sum = demands.get_mut(&prefix).expect("added above").changes.entry(other_set).or_default();
+            *sum = *sum + after - before;
         }
     }
     Ok(demands)

@@ -4,6 +4,7 @@
 //! * `query`: the reads that a holder serves. `holder`: how it serves them.
 //! * `gather`: reads of any keys, put together from their holders.
 //! * `outages`: the groups and sets that do not respond.
+//! * `shares`: the other sets' usage of quotas by prefix.
 //!
 //! This member's own set is a holder like any other, but is called directly.
 
@@ -12,6 +13,7 @@ mod gather;
 mod holder;
 mod outages;
 mod query;
+mod shares;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -20,14 +22,17 @@ use std::time::Duration;
 use engine::Engine;
 use engine::log::GroupId;
 use parking_lot::Mutex;
+use tokio::time::Instant;
 
 pub(crate) use calls::forwarded_result;
 pub(crate) use query::Page;
 #[cfg(test)]
 pub(crate) use query::{Found, Query};
+#[cfg(test)]
+pub(crate) use shares::SharesRequest;
 
 use crate::local::StoreConfig;
-use crate::replica::AppliedState;
+use crate::replica::{AppliedState, Usage};
 use crate::transport::Links;
 use crate::types::sets::SetId;
 
@@ -35,6 +40,7 @@ use crate::types::sets::SetId;
 pub(crate) struct Remote {
     pub(crate) engine: Arc<Engine>,
     pub(crate) applied: Arc<AppliedState>,
+    usage: Arc<Usage>,
     links: Arc<Links>,
     member: u64,
     pub(crate) election: Duration,
@@ -47,6 +53,8 @@ pub(crate) struct Remote {
     holders: Mutex<BTreeMap<SetId, u64>>,
     /// The member that is taken to lead each group.
     leaders: Mutex<BTreeMap<GroupId, u64>>,
+    /// When a count of each set's keys last failed.
+    failed_counts: Mutex<BTreeMap<SetId, Instant>>,
 }
 
 impl Remote {
@@ -54,11 +62,13 @@ impl Remote {
         config: &StoreConfig,
         engine: Arc<Engine>,
         applied: Arc<AppliedState>,
+        usage: Arc<Usage>,
         links: Arc<Links>,
     ) -> Remote {
         Remote {
             engine,
             applied,
+            usage,
             links,
             member: config.member.id,
             election: Duration::from_millis(config.election_ms),
@@ -67,6 +77,7 @@ impl Remote {
             outages: Default::default(),
             holders: Mutex::default(),
             leaders: Mutex::default(),
+            failed_counts: Mutex::default(),
         }
     }
 }

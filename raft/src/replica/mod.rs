@@ -63,4 +63,4 @@ pub(crate) use registry::Registry;
 pub(crate) use reports::Report;
 pub(crate) use shards::{HOME_SHARD, HubPort, Shards};
 pub(crate) use tail::{Batch, Recent, Tail};
-pub(crate) use usage::{Size, Usage};
+pub(crate) use usage::{Share, Shares, Size, Usage, keys_under};

@@ -4,26 +4,46 @@
 //! how far it has come. The state machine adds the changes of keys before the cursor, which costs a lookup for each update or deletion
 //! under a quota. Keys from the cursor on are left to the count.
 //!
-//! INVARIANT: a quota's size is exactly that of its keys before the cursor, in the engine's newest revision.
+//! Each other replica set that owns a part of a prefix has a SHARE of its quota, which is as that set last reported it.
+//!
+//! INVARIANT: a quota's size is exactly that of this set's keys before the cursor, in the engine's newest revision.
 
 use std::collections::BTreeMap;
 use std::ops::{Add, Sub};
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
-use engine::{Engine, Space, Value, Write};
+use engine::{Engine, KeyRange, Space, Value, Write};
 use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;
 
+use crate::state::Placement;
 use crate::types::policy::{Quota, QuotaUsage};
+use crate::types::sets::SetId;
 
 /// The size of some keys, or a change of it.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub(crate) struct Size {
     /// Of keys and values.
     pub(crate) bytes: i64,
     pub(crate) keys: i64,
 }
+
+/// One set's keys under a quota. The order of the fields is their encoding. Since format version 4.
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+pub(crate) struct Share {
+    /// `size` has the changes up to this revision, and no later one.
+    pub(crate) revision: i64,
+    /// It has at least the moves up to this epoch.
+    epoch: u32,
+    pub(crate) size: Size,
+    /// `false` while the set is counting, or does not respond.
+    is_exact: bool,
+}
+
+/// Those of the other sets that own a part of a prefix; `None` until the set has responded.
+pub(crate) type Shares = BTreeMap<SetId, Option<Share>>;
 
 /// See the module's text.
 #[derive(Default)]
@@ -40,6 +60,8 @@ struct Table {
     entries: Vec<Entry>,
     /// No entry before this one has a cursor.
     first_uncounted: usize,
+    /// That of the last writes that were added. The engine reaches it a moment later.
+    revision: i64,
 }
 
 struct Entry {
@@ -49,6 +71,16 @@ struct Entry {
     size: Size,
     /// `None` once all keys are counted.
     cursor: Option<Bytes>,
+    shares: Shares,
+    /// Whether several sets own a part of the prefix.
+    spans_sets: bool,
+}
+
+/// The keys with a prefix.
+pub(crate) fn keys_under(prefix: &str) -> KeyRange {
+    // The last byte of UTF-8 is below 0xff.
+    let end = prefix.as_bytes().split_last().map(|(last, head)| Bytes::from([head, &[last + 1]].concat()));
+    KeyRange { start: Bytes::copy_from_slice(prefix.as_bytes()), end }
 }
 
 impl Size {
@@ -90,40 +122,98 @@ impl Usage {
     }
 
     /// Replaces the quotas. Prefixes that had one before keep their counts.
-    pub(crate) fn set_quotas(&self, quotas: &[Quota]) {
+    pub(crate) fn set_quotas(&self, quotas: &[Quota], placement: &Placement) {
         let mut table = self.table.lock();
         let mut before: BTreeMap<String, Entry> =
             table.entries.drain(..).map(|entry| (entry.quota.prefix.clone(), entry)).collect();
         let sorted: BTreeMap<&String, &Quota> = quotas.iter().map(|quota| (&quota.prefix, quota)).collect();
         for (prefix, quota) in sorted {
             let parent = table.covering(prefix.as_bytes()).next();
-            let (size, cursor) = before
-                .remove(prefix)
-                .map_or_else(|| (Size::default(), Some(prefix.clone().into())), |old| (old.size, old.cursor));
-            table.entries.push(Entry { quota: quota.clone(), parent, size, cursor });
+            let (size, cursor, shares) = before.remove(prefix).map_or_else(
+                || (Size::default(), Some(prefix.clone().into()), Shares::new()),
+                |old| (old.size, old.cursor, old.shares),
+            );
+            table.entries.push(Entry {
+                quota: quota.clone(),
+                parent,
+                size,
+                cursor,
+                shares,
+                spans_sets: false,
+            });
         }
         table.first_uncounted = 0;
+        table.place(placement);
         self.is_active.store(!quotas.is_empty(), Ordering::Relaxed);
         self.uncounted.notify_one();
     }
 
+    /// Follows a change of the ranges' owners.
+    pub(crate) fn set_placement(&self, placement: &Placement) {
+        self.table.lock().place(placement);
+    }
+
+    /// The sums over all sets.
     pub(crate) fn report(&self) -> Vec<QuotaUsage> {
         self.table
             .lock()
             .entries
             .iter()
-            .map(|entry| entry.size.usage_of(entry.quota.clone(), entry.cursor.is_none()))
+            .map(|entry| entry.total().usage_of(entry.quota.clone(), entry.is_exact()))
             .collect()
     }
 
-    /// Calls `each` with every quota that covers `key`, and its size.
-    pub(crate) fn for_quotas_of(&self, key: &[u8], mut each: impl FnMut(&Quota, Size)) {
+    /// Calls `each` with every quota that covers `key` and has a hard limit, its size in all sets, and the shares in that size.
+    pub(crate) fn for_hard_quotas_of(&self, key: &[u8], mut each: impl FnMut(&Quota, Size, &Shares)) {
         let table = self.table.lock();
-        table.covering(key).for_each(|index| each(&table.entries[index].quota, table.entries[index].size));
+        for entry in table.covering(key).map(|index| &table.entries[index]).filter(|entry| entry.is_hard()) {
+            each(&entry.quota, entry.total(), &entry.shares);
+        }
     }
 
-    /// Accounts for writes that are about to be applied to `engine`.
-    pub(crate) fn add_writes(&self, engine: &Engine, writes: &[Write]) {
+    /// The prefixes of which another set has a share.
+    pub(crate) fn prefixes_in(&self, set: SetId) -> Vec<String> {
+        self.prefixes(|entry| entry.shares.contains_key(&set))
+    }
+
+    /// Those of them where the share limits the writes to a further set.
+    pub(crate) fn contended_prefixes_in(&self, set: SetId) -> Vec<String> {
+        self.prefixes(|entry| entry.spans_sets && entry.is_hard() && entry.shares.contains_key(&set))
+    }
+
+    fn prefixes(&self, is_wanted: impl Fn(&&Entry) -> bool) -> Vec<String> {
+        self.table.lock().entries.iter().filter(is_wanted).map(|entry| entry.quota.prefix.clone()).collect()
+    }
+
+    /// This set's share of each prefix; `None` for one without a quota. `revision` and `epoch` are the newest that are applied.
+    pub(crate) fn own_shares(&self, prefixes: &[String], revision: i64, epoch: u32) -> Vec<Option<Share>> {
+        let mut table = self.table.lock();
+        let revision = revision.max(table.revision);
+        let share =
+            |entry: &mut Entry| Share { revision, epoch, size: entry.size, is_exact: entry.cursor.is_none() };
+        prefixes.iter().map(|prefix| table.entry(prefix).map(share)).collect()
+    }
+
+    /// Takes in what a set has reported for `prefixes`. A share that `reported` lacks keeps its size, but is no longer exact.
+    pub(crate) fn set_shares(&self, set: SetId, prefixes: &[String], reported: &[Option<Share>]) {
+        let mut table = self.table.lock();
+        for (index, prefix) in prefixes.iter().enumerate() {
+            let Some(known) = table.entry(prefix).and_then(|entry| entry.shares.get_mut(&set)) else {
+                continue;
+            };
+            *known = match (*known, reported.get(index).copied().flatten()) {
+                (Some(old), Some(new)) if (new.revision, new.epoch) < (old.revision, old.epoch) => Some(old),
+                (old, new) => new.or(old.map(|old| Share { is_exact: false, ..old })),
+            };
+        }
+    }
+
+    /// Accounts for writes that are about to bring `engine` to `revision`. Readers see all of them at once.
+    pub(crate) fn add_writes(&self, engine: &Engine, writes: &[Write], revision: i64) {
+        if !self.is_active() {
+            return;
+        }
+        let (mut changes, mut unread) = (Vec::new(), Vec::new());
         // The sizes that earlier ones of these writes have left.
         let mut written: BTreeMap<&[u8], Size> = BTreeMap::new();
         for write in writes.iter().filter(|write| write.space == Space::Kv) {
@@ -149,16 +239,18 @@ impl Usage {
                     .map(|old| Size::of(key, old.and_then(|old| old.value).as_ref().map(Value::len))),
             };
             match before {
-                Ok(before) => {
-                    let mut table = self.table.lock();
-                    counted.into_iter().for_each(|index| {
-                        table.entries[index].size = table.entries[index].size + after - before
-                    });
-                }
+                Ok(before) => changes.extend(counted.into_iter().map(|index| (index, after - before))),
                 // The engine reports corruption by itself.
-                Err(_) => self.recount(key, key),
+                Err(_) => unread.push(key),
             }
         }
+        let mut table = self.table.lock();
+        for (index, change) in changes {
+            table.entries[index].size = table.entries[index].size + change;
+        }
+        table.revision = revision;
+        drop(table);
+        unread.into_iter().for_each(|key| self.recount(key, key));
     }
 
     /// Counts again every quota with keys from `first` to `last`, which have changed in a way that [`Usage::add_writes`] has not seen.
@@ -188,9 +280,7 @@ impl Usage {
 
     /// Adds the keys from a prefix's cursor up to `cursor`; `None`: up to its end.
     pub(crate) fn add_counted(&self, prefix: &str, size: Size, cursor: Option<Bytes>) {
-        let mut table = self.table.lock();
-        if let Ok(index) = table.entries.binary_search_by(|entry| entry.quota.prefix.as_str().cmp(prefix)) {
-            let entry = &mut table.entries[index];
+        if let Some(entry) = self.table.lock().entry(prefix) {
             (entry.size, entry.cursor) = (entry.size + size, cursor);
         }
     }
@@ -201,7 +291,36 @@ impl Usage {
     }
 }
 
+impl Entry {
+    fn total(&self) -> Size {
+        self.shares.values().flatten().fold(self.size, |total, share| total + share.size)
+    }
+
+    fn is_exact(&self) -> bool {
+        self.cursor.is_none() && self.shares.values().all(|share| share.is_some_and(|share| share.is_exact))
+    }
+
+    fn is_hard(&self) -> bool {
+        self.quota.hard_bytes.or(self.quota.hard_keys).is_some()
+    }
+}
+
 impl Table {
+    fn entry(&mut self, prefix: &str) -> Option<&mut Entry> {
+        let index = self.entries.binary_search_by(|entry| entry.quota.prefix.as_str().cmp(prefix)).ok()?;
+        Some(&mut self.entries[index])
+    }
+
+    fn place(&mut self, placement: &Placement) {
+        for entry in &mut self.entries {
+            let parts = placement.ranges.parts(&keys_under(&entry.quota.prefix));
+            let sets = parts.iter().map(|(_, group)| placement.sets.of_group(*group));
+            entry.shares = sets.map(|set| (set, entry.shares.get(&set).copied().flatten())).collect();
+            entry.spans_sets = entry.shares.len() > 1;
+            entry.shares.remove(&placement.own_set);
+        }
+    }
+
     /// The entries whose prefix `key` has, innermost first. Each is the last entry at or before the key, or one of its ancestors.
     fn covering(&self, key: &[u8]) -> impl Iterator<Item = usize> {
         let last = self.entries.partition_point(|entry| entry.quota.prefix.as_bytes() <= key).checked_sub(1);

@@ -88,7 +88,7 @@ impl Store {
         let state = StateWriter::new(stored.home, config.member.id, config.identity.origin.members.clone());
         let applied = Arc::clone(state.reader());
         let usage = Arc::new(Usage::default());
-        usage.set_quotas(&applied.policy().quotas);
+        usage.set_quotas(&applied.policy().quotas, &applied.placement());
         let load = Arc::new(LoadSampler::new(config.seed));
         let gate = Arc::new(Gate::new(applied.clone(), Duration::from_millis(config.request_ms())));
         let flushes = Arc::new(Flushes::new(flushed(HOME)));
@@ -141,7 +141,8 @@ impl Store {
         let groups = Arc::new(GroupSet { home: Arc::new(started.home), others: Registry::default() });
 
         // The ways in: watches, routing, peers.
-        let remote = Arc::new(Remote::new(&config, engine.clone(), applied.clone(), links.clone()));
+        let remote =
+            Arc::new(Remote::new(&config, engine.clone(), applied.clone(), usage.clone(), links.clone()));
         let watch_sources = Arc::new(Sources {
             engine: engine.clone(),
             applied: applied.clone(),

@@ -49,20 +49,27 @@ impl Store {
         Ok(At { revision, answer: () })
     }
 
-    /// The usage of each quota of the policy, by prefix.
+    /// The usage of each quota of the policy, by prefix. The part in other replica sets may be an election timeout old.
     #[must_use]
     pub fn quota_usage(&self) -> Vec<QuotaUsage> {
         self.parts.usage.report()
     }
 
+    /// Requests the usage of the other replica sets now, for [`Store::quota_usage`]. It takes two election timeouts at most.
+    pub async fn refresh_quota_usage(&self) {
+        self.parts.remote.refresh_shares().await;
+    }
+
     /// Counts the keys under a quota that need not be in the policy. Reads the index, at the pace of a list; writes meanwhile may be
-    /// missed.
+    /// missed. The result is not exact if a replica set does not respond.
     ///
     /// # Errors
     /// [`Error::PermissionDenied`] for all but root; [`Error::Storage`].
     pub async fn measure_quota(&self, quota: &Quota) -> Result<QuotaUsage> {
         self.check_root()?;
-        measure(&self.parts.engine, quota, &self.pacer(Method::List)).await
+        let mut usage = measure(&self.parts.engine, quota, &self.pacer(Method::List)).await?;
+        self.parts.remote.count_other_sets(&mut usage).await;
+        Ok(usage)
     }
 
     /// What this member has admitted, delayed and shed, for each class.

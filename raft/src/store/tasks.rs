@@ -125,6 +125,12 @@ pub(super) fn start_cluster_tasks(parts: &Parts, space: Arc<SpaceMonitor>, disk:
     spawn_until_stopped(parts, async move { activity.run().await });
     let ranges = parts.range_manager.clone();
     spawn_until_stopped(parts, async move { ranges.run().await });
+    let (remote, groups) = (parts.remote.clone(), parts.groups.clone());
+    let leads = move || {
+        groups.home.leads_in().is_some()
+            || groups.others.all().iter().any(|(_, group)| group.leads_in().is_some())
+    };
+    spawn_until_stopped(parts, async move { remote.follow_shares(leads).await });
     let dictionaries = DictionaryKeeper {
         interval: Duration::from_millis(parts.config.election_ms),
         compression: parts.compression.clone(),

@@ -35,6 +35,8 @@ pub(crate) const READ_HISTORY: u8 = 32;
 pub(crate) const VOTERS: u8 = 33;
 /// Measure the ranges of your set: whether this is a periodic check. The response is an `Option<SetSummary>`. Since format version 3.
 pub(crate) const SET_SUMMARY: u8 = 35;
+/// What does your set use of these quotas? A `SharesRequest`. The response is an `Option<Vec<Option<Share>>>`. Since format version 4.
+pub(crate) const QUOTA_SHARES: u8 = 52;
 /// Read changes that your set held: a `WatchRequest`. The response is an `Option<WatchResponse>`. Since format version 3.
 pub(crate) const WATCH: u8 = 30;
 /// What are your clients doing? An `activity::Query`. The response is a `Part`. Both are JSON; only at cluster version 3.

@@ -155,7 +155,7 @@ pub struct QuotaUsage {
     pub bytes: u64,
     /// Number of keys.
     pub keys: u64,
-    /// `false` while the member is still counting; the figures are then too low.
+    /// `false` while a member is still counting, or the part in another replica set is unknown. The figures may then be too low.
     pub is_exact: bool,
 }
 

@@ -19,6 +19,7 @@ pub(crate) struct PoliciesApi(pub(super) Arc<Context>);
 impl PoliciesApi {
     async fn get(&self, store: &Store) -> raft::Result<pb::PolicyGetResponse> {
         let revision = store.linearizable_barrier().await?;
+        store.refresh_quota_usage().await;
         let (policy, counted) = (store.policy(), counted(store));
         let usage = policy.quotas.iter().map(|quota| usage(quota, counted.get(&quota.prefix))).collect();
         Ok(pb::PolicyGetResponse { header: self.0.header(revision), policy: json(&policy), usage })

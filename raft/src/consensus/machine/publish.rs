@@ -66,7 +66,7 @@ impl Publisher {
             state.publish_auth();
         }
         if effects.policy {
-            self.usage.set_quotas(&state.publish_policy().quotas);
+            self.usage.set_quotas(&state.publish_policy().quotas, &state.reader().placement());
         }
         if !others.is_empty() {
             self.load.add_writes(&effects.writes);
@@ -81,6 +81,7 @@ impl Publisher {
         }
         if effects.ranges || effects.members {
             state.publish_ranges();
+            self.usage.set_placement(&state.reader().placement());
         }
         if effects.members {
             state.publish_members();
@@ -120,9 +121,7 @@ impl Publisher {
         Counters::add(&counters.deletes, count(false));
         let parts = effects.parts.take();
         let before_large = revision - i64::from(matches!(parts, Some(PartsEffect::End { .. })));
-        if self.usage.is_active() {
-            self.usage.add_writes(engine, &effects.writes);
-        }
+        self.usage.add_writes(engine, &effects.writes, before_large);
         engine.apply(&effects.writes, before_large);
         let mut large = None;
         match parts {
@@ -137,11 +136,8 @@ impl Publisher {
             Some(PartsEffect::Void) => engine.unstage(),
         }
         if let Some(transfer) = &effects.transfer {
+            self.usage.add_writes(engine, &transfer.writes, revision);
             transfer.apply(engine);
-            let mut keys =
-                transfer.writes.iter().filter(|write| write.space == Space::Kv).map(|write| &write.key);
-            let first = keys.next().expect("a transfer has keys");
-            self.usage.recount(first, keys.next_back().unwrap_or(first));
         }
         if let Some(compacted) = effects.compacted {
             engine.compact(compacted);

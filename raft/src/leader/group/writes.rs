@@ -12,6 +12,7 @@ use super::GroupEvaluator;
 use crate::admission::{Profile, is_first_class};
 use crate::eval::{Context, EngineView, Outcome, Permit, Touched, deletes_many, evaluate};
 use crate::leader::admission::{Demand, Fill};
+use crate::leader::quotas::Previous;
 use crate::types::auth::Caller;
 use crate::types::policy::Policy;
 use crate::types::{Command, Error, FormatVersion, Response, Result, Write};
@@ -75,7 +76,8 @@ impl GroupEvaluator {
         } else {
             if self.io.usage.is_active() {
                 let applied_seq = self.io.progress.numbered.borrow().0.order.seq;
-                match self.quotas.admit(&self.io.usage, &view, &ops, applied_seq, self.order.seq + 1) {
+                let previous = |op: &Op| Previous::local(&view, op);
+                match self.quotas.admit(&self.io.usage, previous, &ops, applied_seq, self.order.seq + 1) {
                     // A compaction has passed the view.
                     Err(Error::Compacted) => return Err(Error::NoLeader),
                     admitted => admitted?,

@@ -2,6 +2,7 @@
 //!
 //! A transaction that has all its locks is evaluated on a view of fetched rows, for a trial. What the view lacked is fetched, and the
 //! trial is repeated. The real evaluation then lacks nothing. The locks keep the rows current until the transaction is decided.
+//! The sets' usage of quotas comes with their rows.
 //!
 //! INVARIANT: nothing that was fetched outlives the fence under which its locks were taken.
 
@@ -9,10 +10,12 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use engine::KeyRange;
+use futures_util::future::{try_join, try_join_all};
 use tokio::task::JoinSet;
 
 use super::HomeEvaluator;
 use crate::eval::{Fetched, attached_keys};
+use crate::leader::quotas::shares_needed;
 use crate::types::sets::{SentRow, SetCommand};
 use crate::types::{Command, Error, Result};
 
@@ -77,8 +80,10 @@ impl HomeEvaluator {
                 let Supply::View(mut view) = std::mem::take(&mut self.fetches.current) else {
                     unreachable!("set above")
                 };
+                let shares = shares_needed(&self.io.usage, write, |key| self.sets.of_group(self.ranges.owner(key)));
                 self.fetches.running.spawn(async move {
-                    let fetched = remote.fetch_locked(&mut view, &needs).await;
+                    let shares = shares.into_iter().map(|(set, prefixes)| remote.fetch_shares(set, Vec::from_iter(prefixes)));
+                    let fetched = try_join(remote.fetch_locked(&mut view, &needs), try_join_all(shares)).await.map(drop);
                     Arrival::Supply(number, fetched.map_or_else(Supply::Failed, |()| Supply::View(view)))
                 });
             }

@@ -6,6 +6,7 @@ use super::HomeEvaluator;
 use super::batch::Building;
 use crate::eval::Overlay;
 use crate::eval::{Context, EngineView, Layered, Outcome, evaluate};
+use crate::leader::quotas::Previous;
 use crate::types::auth::Caller;
 use crate::types::sets::FIRST_SET;
 use crate::types::{Response, Result, Write};
@@ -51,13 +52,18 @@ impl HomeEvaluator {
         if self.io.usage.is_active() {
             let applied = EngineView::latest(&self.io.engine);
             let view = Layered::new(&applied, &self.overlay, self.revision);
-            let is_own = |op: &&Op| self.sets.of_group(self.ranges.owner(&op.key)) == FIRST_SET;
-            let own: Option<Vec<Op>> =
-                self.sets.is_divided().then(|| ops.iter().filter(is_own).cloned().collect());
+            let previous = |op: &Op| {
+                let Some(fetched) = self.fetches.view() else { return Previous::local(&view, op) };
+                let set = self.sets.of_group(self.ranges.owner(&op.key));
+                Ok(Previous {
+                    value_bytes: fetched.value_len(&op.key),
+                    other_set: (set != FIRST_SET).then_some(set),
+                })
+            };
             self.quotas.admit(
                 &self.io.usage,
-                &view,
-                own.as_ref().unwrap_or(&ops),
+                previous,
+                &ops,
                 self.io.engine.revision().cast_unsigned(),
                 self.revision.cast_unsigned() + 1,
             )?;

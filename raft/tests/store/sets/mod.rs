@@ -9,6 +9,7 @@ mod history;
 mod hot_key;
 mod moves;
 mod outages;
+mod quotas;
 mod space;
 mod stores;
 mod watches;

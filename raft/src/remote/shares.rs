@@ -1,0 +1,146 @@
+//! Fetches the other sets' shares of the quotas by prefix into this member's [`crate::replica::Usage`].
+//!
+//! Every member fetches all shares once per election timeout. A leader also fetches those that limit its writes, whenever it has applied an
+//! entry. Each set has a loop of its own, and no write waits for one, so an unavailable set delays nothing. Its last share goes on counting.
+
+use std::time::Duration;
+
+use engine::KeyRange;
+use futures_util::future::{join, join_all, pending};
+use serde::{Deserialize, Serialize};
+use tokio::time::{Instant, sleep, timeout, timeout_at};
+
+use super::{Page, Remote};
+use crate::replica::{Share, keys_under};
+use crate::transport::kinds;
+use crate::types::policy::QuotaUsage;
+use crate::types::sets::{SentRow, SetId};
+use crate::types::{Error, FormatVersion, Result, codec};
+
+/// The least time between two of a leader's requests to one set.
+const PAUSE: Duration = Duration::from_millis(10);
+
+/// The order of the fields is their encoding. Since format version 4.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct SharesRequest {
+    /// The revision, the epoch and the home index that the sender has applied.
+    revision: i64,
+    epoch: u32,
+    index: u64,
+    prefixes: Vec<String>,
+}
+
+impl Remote {
+    /// Keeps the shares current, for ever. `leads`: whether this member leads any group.
+    pub(crate) async fn follow_shares(&self, leads: impl Fn() -> bool) {
+        let mut members = self.applied.subscribe_members();
+        loop {
+            let following = join_all(self.other_sets().into_iter().map(|set| self.follow_set(set, &leads)));
+            tokio::select! {
+                biased;
+                changed = members.changed() => changed.expect("the applied state has the sender"),
+                _ = join(following, pending::<()>()) => {}
+            }
+        }
+    }
+
+    /// Fetches all shares now. It takes two election timeouts at most.
+    pub(crate) async fn refresh_shares(&self) {
+        join_all(self.other_sets().into_iter().map(|set| self.refresh(set, self.usage.prefixes_in(set))))
+            .await;
+    }
+
+    /// Fetches a set's shares, as of this member's state or later. Below cluster version 4 they stay unknown.
+    ///
+    /// # Errors
+    /// [`Error::SetUnavailable`].
+    pub(crate) async fn fetch_shares(&self, set: SetId, prefixes: Vec<String>) -> Result<()> {
+        if prefixes.is_empty() || !self.links.us.versions.allows(FormatVersion::V4) {
+            return Ok(());
+        }
+        let (revision, epoch) = (self.engine.revision(), self.applied.placement().sets.epoch);
+        let request = SharesRequest { revision, epoch, index: self.applied.index(), prefixes };
+        let (_, shares): (_, Vec<_>) = self.call(set, kinds::QUOTA_SHARES, codec::encode(&request)).await?;
+        self.usage.set_shares(set, &request.prefixes, &shares);
+        Ok(())
+    }
+
+    /// For a peer. `None` if this member is behind.
+    pub(crate) async fn serve_shares(&self, request: SharesRequest) -> Option<Vec<Option<Share>>> {
+        let SharesRequest { revision, epoch, index, prefixes } = request;
+        let read =
+            || self.usage.own_shares(&prefixes, self.engine.revision(), self.applied.placement().sets.epoch);
+        let current = async {
+            self.applied.until_at(&self.engine, revision, epoch).await;
+            let shares = read();
+            if shares.iter().all(Option::is_some) {
+                return shares;
+            }
+            // A new policy takes no revision.
+            self.applied.until_index(index).await;
+            read()
+        };
+        timeout(self.election / 2, current).await.ok()
+    }
+
+    /// Adds the keys of the other sets to `usage` by listing them, so its quota need not be in the policy. It is not exact if a set fails.
+    pub(crate) async fn count_other_sets(&self, usage: &mut QuotaUsage) {
+        let placement = self.applied.placement();
+        for (keys, set) in placement.holders(&keys_under(&usage.quota.prefix), self.engine.revision()) {
+            if set == placement.own_set {
+                continue;
+            }
+            // A policy has up to 10,000 quotas, which must not wait for the same set one after the other.
+            let has_failed =
+                self.failed_counts.lock().get(&set).is_some_and(|at| at.elapsed() < self.patience);
+            if has_failed {
+                usage.is_exact = false;
+            } else if self.count_into(keys, usage).await.is_err() {
+                usage.is_exact = false;
+                self.failed_counts.lock().insert(set, Instant::now());
+            }
+        }
+    }
+
+    async fn count_into(&self, keys: KeyRange, usage: &mut QuotaUsage) -> Result<()> {
+        let mut rest = Some(keys);
+        while let Some(keys) = rest {
+            let page = self.at_newest(|revision| self.page(&keys, revision, Page::of_keys(Page::KEYS_MAX)));
+            let rows;
+            (rows, rest) = timeout(2 * self.election, page).await.map_err(|_| Error::Timeout)??.answer;
+            usage.keys += rows.len() as u64;
+            usage.bytes += rows.iter().map(SentRow::size).sum::<usize>() as u64;
+        }
+        Ok(())
+    }
+
+    async fn follow_set(&self, set: SetId, leads: &impl Fn() -> bool) {
+        loop {
+            self.refresh(set, self.usage.prefixes_in(set)).await;
+            let all_due = Instant::now() + self.election;
+            while Instant::now() < all_due {
+                let contended = if leads() { self.usage.contended_prefixes_in(set) } else { Vec::new() };
+                if contended.is_empty() {
+                    sleep(self.election / 10).await;
+                    continue;
+                }
+                let index = self.applied.index();
+                self.refresh(set, contended).await;
+                sleep(PAUSE).await;
+                let _ = timeout_at(all_due, self.applied.until_index(index + 1)).await;
+            }
+        }
+    }
+
+    async fn refresh(&self, set: SetId, prefixes: Vec<String>) {
+        // That is time enough to give up on one member.
+        if timeout(2 * self.election, self.fetch_shares(set, prefixes.clone())).await != Ok(Ok(())) {
+            self.usage.set_shares(set, &prefixes, &[]);
+        }
+    }
+
+    fn other_sets(&self) -> Vec<SetId> {
+        let placement = self.applied.placement();
+        placement.sets.ids().filter(|set| *set != placement.own_set).collect()
+    }
+}
