@@ -6,7 +6,7 @@
 //! * `members`: keeps raft's membership in step with the members. `version`: raises the cluster version.
 //! * `space`: the NOSPACE alarm. `reclaim`: flushing and freeing space on request. `disk_guard`: full and stalled disks.
 //! * `compare`: checks that all members have the same data. `ranges`: splits, merges and moves ranges by the range policy.
-//! * `retirement`: stops a retired group. `member_state`: each member's progress and disk usage, for display.
+//! * `retirement`: stops a retired group.
 //! * `catch_up`: brings this member up to date before a snapshot or a backup. `lag`: detects that the cluster goes on without it.
 //! * `outages`: finds the replica sets that do not respond.
 //!
@@ -19,7 +19,6 @@ mod dictionaries;
 mod disk_guard;
 mod events;
 mod lag;
-mod member_state;
 mod members;
 mod outages;
 mod peer_service;
@@ -31,6 +30,7 @@ mod router;
 mod space;
 mod version;
 
+pub use crate::remote::{MemberState, MemberStateError};
 pub(crate) use activity::Activity;
 pub(crate) use catch_up::CatchUp;
 pub(crate) use compare::Comparer;
@@ -40,7 +40,6 @@ pub(crate) use disk_guard::DiskGuard;
 pub(crate) use disk_guard::DiskReport;
 pub(crate) use events::EventLog;
 pub(crate) use lag::LagMonitor;
-pub use member_state::{MemberState, MemberStateError};
 pub(crate) use members::{Reconciler, until_left, until_voting};
 pub(crate) use outages::OutageMonitor;
 pub(crate) use peer_service::PeerService;

@@ -9,10 +9,10 @@ use parking_lot::Mutex;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+use super::MemberState;
 use super::RangeManager;
 use super::activity::Activity;
 use super::disk_guard::DiskGuard;
-use super::member_state::MemberState;
 use super::members::agreed_voters;
 use super::peers::Peers;
 use super::router::Router;

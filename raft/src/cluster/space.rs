@@ -6,6 +6,7 @@
 //!
 //! While its alarm is on, a member ends its log segment and memtable early after a compaction, so that even a small quota comes free. It
 //! clears the alarm once a tenth of the quota has been free for some seconds. An alarm that an operator raised stays until it is disarmed.
+//! With several replica sets, all members of its set free space likewise: the fullest one decides whether the set receives ranges.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -40,7 +41,7 @@ pub(crate) struct SpaceMonitor {
 impl SpaceMonitor {
     /// Checks this member's space for ever.
     pub(crate) async fn run(&self) {
-        // Held while the alarm is on.
+        // Held while space is freed early.
         let mut saving: Option<Saving> = None;
         let mut ended_at = 0;
         let mut room_since: Option<Instant> = None;
@@ -53,15 +54,18 @@ impl SpaceMonitor {
             let (is_on, compacted) = (self.is_alarm_on(), self.applied.compacted());
             self.clear_for_inactive(&mut inactive).await;
             room_since = (is_on && self.has_room()).then(|| room_since.unwrap_or_else(Instant::now));
+            let is_set_full = self.is_set_full();
             if !is_on {
-                saving = None;
                 // The leader of the only group admits every write itself.
                 let admits_all_writes =
                     self.groups.home.leads_in().is_some() && self.groups.others.is_empty();
                 if !admits_all_writes && self.is_over_quota() {
                     self.raise_alarm().await;
                 }
-                continue;
+                if !is_set_full {
+                    saving = None;
+                    continue;
+                }
             }
             if saving.is_none() {
                 saving = Some(self.engine.save_space());
@@ -78,7 +82,9 @@ impl SpaceMonitor {
                     room_since = None;
                     tracing::info!("space is available again; cleared NOSPACE alarm");
                 }
-                continue;
+                if !is_set_full {
+                    continue;
+                }
             }
             if compacted > ended_at {
                 ended_at = compacted;
@@ -142,6 +148,13 @@ impl SpaceMonitor {
 
     fn is_alarm_on(&self) -> bool {
         self.applied.alarms().contains(&Alarm { member: self.config.member.id, kind: AlarmKind::NoSpace })
+    }
+
+    /// Whether the cluster has several sets, and a member of this one has run out of space.
+    fn is_set_full(&self) -> bool {
+        let (placement, full) = (self.applied.placement(), self.applied.out_of_space());
+        placement.sets.is_divided()
+            && placement.members(placement.own_set).iter().any(|member| full.contains(member))
     }
 
     /// 0: no quota.

@@ -4,6 +4,7 @@
 //! * `query`: the reads that a holder serves. `holder`: how it serves them.
 //! * `gather`: reads of any keys, put together from their holders.
 //! * `outages`: the groups and sets that do not respond.
+//! * `member_state`: one member's progress and disk usage. `room`: how much more all members of a set can store.
 //! * `shares`: the other sets' usage of quotas by prefix.
 //!
 //! This member's own set is a holder like any other, but is called directly.
@@ -11,8 +12,10 @@
 mod calls;
 mod gather;
 mod holder;
+mod member_state;
 mod outages;
 mod query;
+mod room;
 mod shares;
 
 use std::collections::BTreeMap;
@@ -25,9 +28,11 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 pub(crate) use calls::forwarded_result;
+pub use member_state::{MemberState, MemberStateError};
 pub(crate) use query::Page;
 #[cfg(test)]
 pub(crate) use query::{Found, Query};
+pub(crate) use room::Room;
 #[cfg(test)]
 pub(crate) use shares::SharesRequest;
 
@@ -55,6 +60,9 @@ pub(crate) struct Remote {
     leaders: Mutex<BTreeMap<GroupId, u64>>,
     /// When a count of each set's keys last failed.
     failed_counts: Mutex<BTreeMap<SetId, Instant>>,
+    /// This member's; 0 or less for none.
+    quota_bytes: i64,
+    capacities: Mutex<BTreeMap<u64, room::Capacity>>,
 }
 
 impl Remote {
@@ -78,6 +86,8 @@ impl Remote {
             holders: Mutex::default(),
             leaders: Mutex::default(),
             failed_counts: Mutex::default(),
+            quota_bytes: config.quota_bytes,
+            capacities: Mutex::default(),
         }
     }
 }

@@ -40,6 +40,9 @@ impl Store {
     /// [`Error::LeaderChanged`] if the outcome is unknown.
     pub async fn range_change(&self, change: RangeChange) -> Result<At<Vec<OwnedRange>>> {
         self.check_root()?;
+        if let RangeChange::Move { key, to } = &change {
+            self.parts.range_manager.check_fit(key, *to).await?;
+        }
         let At { revision, .. } = self.submit(Command::Range(change)).await?;
         Ok(At { revision, answer: self.all_ranges().await? })
     }

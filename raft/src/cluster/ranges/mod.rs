@@ -6,10 +6,11 @@
 //! * `size`: the live bytes of a range. `load`: its writes. `survey`: both for all ranges, with the times since they changed.
 //! * `plan`: a pure function from the survey to actions. `reconciler`: takes them, one at a time.
 //! * `summary`: what a replica set tells the others. Each set measures and plans for its own groups; the home leader also plans the
-//!   moves between sets.
+//!   moves between sets. `fit`: whether a range fits on every member of a set.
 //!
 //! The reconciler keeps nothing that a crash could lose: each action is one home entry, and the next plan starts from the log's result.
 
+mod fit;
 mod load;
 mod plan;
 mod reconciler;
@@ -122,6 +123,7 @@ impl RangeManager {
         let between = self.plan_between_sets(&policy, own).await;
         plan.actions.extend(between.actions);
         plan.notes.extend(between.notes);
+        plan.notes.extend(self.io.applied.placement().sets.abandoned.values().cloned());
         let retirements = self.io.applied.retirements().into_iter();
         let draining = retirements.filter(|(_, stage)| *stage == RetirementStage::Draining).map(|(group, _)| {
             format!("group {group} is draining; it is retired once its ranges have moved and every member has its log")
@@ -149,7 +151,7 @@ impl RangeManager {
         if !self.io.applied.is_divided() {
             return Plan::default();
         }
-        let summaries = self.with_other_sets(own, true).await;
+        let summaries = self.summaries_for_placement(own).await;
         let (placement, usable) = (self.io.applied.placement(), self.usable_groups());
         if !placement.sets.jobs.is_empty() {
             let note = format!(

@@ -71,13 +71,16 @@ impl RangeManager {
     }
 
     pub(super) async fn with_other_sets(&self, own: Vec<RangeSummary>, is_periodic: bool) -> Summaries {
-        let (placement, remote) = (self.io.applied.placement(), &self.io.remote);
-        let ask = async |set| {
-            let response = remote.call(set, kinds::SET_SUMMARY, codec::encode(&is_periodic));
-            Some((set, tokio::time::timeout(remote.patience / 2, response).await.ok()?.ok()?.1))
-        };
+        let placement = self.io.applied.placement();
+        let ask = async |set| Some((set, self.summary_of(set, is_periodic).await?));
         let others = join_all(placement.sets.ids().filter(|set| *set != placement.own_set).map(ask)).await;
         others.into_iter().flatten().chain([(placement.own_set, self.summary(own))]).collect()
+    }
+
+    /// That of another set, if it responds in time.
+    pub(super) async fn summary_of(&self, set: SetId, is_periodic: bool) -> Option<SetSummary> {
+        let response = self.io.remote.call(set, kinds::SET_SUMMARY, codec::encode(&is_periodic));
+        Some(tokio::time::timeout(self.io.remote.patience / 2, response).await.ok()?.ok()?.1)
     }
 
     fn summary(&self, ranges: Vec<RangeSummary>) -> SetSummary {

@@ -14,6 +14,7 @@ use futures_util::future::{try_join, try_join_all};
 use tokio::task::JoinSet;
 
 use super::HomeEvaluator;
+use super::misfit::Misfit;
 use crate::eval::{Fetched, attached_keys};
 use crate::leader::quotas::shares_needed;
 use crate::types::sets::{SentRow, SetCommand};
@@ -43,6 +44,8 @@ pub(super) enum Arrival {
     Part(Result<Rows>),
     /// The keys of the next slice, before it is locked.
     SliceBounds(KeyRange, Result<Rows>),
+    /// The next slice does not fit into its target.
+    Misfit(Misfit),
     /// The rows of the slice that this transaction has locked.
     SliceRows(u64, Result<Rows>),
     /// The target has accepted the rows of this transaction, or has not.
@@ -111,6 +114,7 @@ impl HomeEvaluator {
             Arrival::Supply(number, supply) => self.set_supply(number, supply),
             Arrival::Part(rows) => self.large.as_mut().expect("it waits for its part").supply(rows),
             Arrival::SliceBounds(keys, rows) => self.lock_slice(keys, rows),
+            Arrival::Misfit(misfit) => self.mover.give_up(misfit),
             Arrival::SliceRows(number, rows) => self.send_slice(number, rows),
             Arrival::SliceSent(_, Ok(())) => {}
             Arrival::SliceSent(number, Err(error)) => self.set_supply(number, Supply::Failed(error)),

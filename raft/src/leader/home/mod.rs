@@ -30,6 +30,7 @@ mod large;
 mod leadership;
 mod leases;
 mod members;
+mod misfit;
 mod moves;
 mod range_steps;
 mod retire;

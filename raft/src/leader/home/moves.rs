@@ -17,6 +17,7 @@ use tokio::time::Instant;
 use super::HomeEvaluator;
 use super::batch::Building;
 use super::fetches::{Arrival, Rows, Supply};
+use super::misfit::{Misfit, check_slice};
 use crate::remote::Page;
 use crate::state::{Cut, Note, SetNote, Sets, Slice};
 use crate::types::auth::Caller;
@@ -29,6 +30,8 @@ pub(super) struct Mover {
     stage: Stage,
     /// No slice starts before.
     not_before: Option<Instant>,
+    /// Its move is cancelled in place of the next slice.
+    misfit: Option<Misfit>,
 }
 
 #[derive(Default)]
@@ -46,6 +49,10 @@ impl Mover {
     /// Its transaction has ended without effect.
     pub(super) fn abandon_slice(&mut self) {
         self.stage = Stage::Idle;
+    }
+
+    pub(super) fn give_up(&mut self, misfit: Misfit) {
+        (self.stage, self.misfit) = (Stage::Idle, Some(misfit));
     }
 
     pub(super) fn forget_fetches(&mut self) {
@@ -96,6 +103,7 @@ impl HomeEvaluator {
                 Sets::JOBS_MAX
             )));
         }
+        self.mover.misfit = None;
         notes.push(self.change_sets(SetNote::Queue { keys, to }));
         Ok(())
     }
@@ -154,6 +162,16 @@ impl HomeEvaluator {
     }
 
     pub(super) async fn start_slice(&mut self) -> Result<()> {
+        let version = self.io.applied.cluster_version();
+        if let Some(note) =
+            self.mover.misfit.take().and_then(|misfit| misfit.cancellation(&self.sets, version))
+        {
+            // The planner may queue the same move again.
+            self.mover.not_before = Some(Instant::now() + Duration::from_millis(self.io.config.election_ms));
+            let mut batch = self.new_batch(0);
+            batch.encoder.note(&self.change_sets(note).encode());
+            return self.propose(batch).await;
+        }
         let job = self.sets.jobs.front().expect("a slice is due");
         let (to, rest) = (job.to, job.rest.clone());
         if self.check_target(to).is_err() || self.sets.is_draining(self.sets.of_group(to)) {
@@ -181,7 +199,12 @@ impl HomeEvaluator {
         }
         self.mover.stage = Stage::FindingBounds;
         let rows = self.read_slice(keys.clone(), false);
-        self.fetches.running.spawn(async move { Arrival::SliceBounds(keys, rows.await) });
+        self.fetches.running.spawn(check_slice(
+            Arc::clone(&self.io.remote),
+            keys,
+            (to, self.sets.of_group(to)),
+            rows,
+        ));
         Ok(())
     }
 

@@ -46,16 +46,25 @@ impl Sets {
             }
             SetNote::Remove(set) => {
                 self.others.remove(&set);
+                self.abandoned.remove(&set);
                 self.members.retain(|_, of| *of != set);
             }
-            SetNote::Queue { ref keys, to } => self.jobs.push_back(MoveJob {
-                keys: keys.clone(),
-                rest: keys.clone(),
-                to,
-                moved_keys: 0,
-                moved_bytes: 0,
-                made_boundary: false,
-            }),
+            SetNote::Queue { ref keys, to } => {
+                self.abandoned.remove(&self.of_group(to));
+                self.jobs.push_back(MoveJob {
+                    keys: keys.clone(),
+                    rest: keys.clone(),
+                    to,
+                    moved_keys: 0,
+                    moved_bytes: 0,
+                    made_boundary: false,
+                });
+            }
+            SetNote::Abandon(ref reason) => {
+                if let Some(job) = self.jobs.pop_front() {
+                    self.abandoned.insert(self.of_group(job.to), reason.clone());
+                }
+            }
             SetNote::Cancel { count } => drop(self.jobs.drain(..self.jobs.len().min(count as usize))),
             SetNote::Defer => self.jobs.rotate_left(self.jobs.len().min(1)),
             SetNote::Pace(pace) => self.pace = pace,

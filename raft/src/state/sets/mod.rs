@@ -46,6 +46,9 @@ pub(crate) struct Sets {
     /// Ranges that are still to move; the first is moving.
     pub(crate) jobs: VecDeque<MoveJob>,
     pub(crate) pace: MovePace,
+    /// Why the last move to each set was abandoned, until another is queued. Since format version 4.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) abandoned: BTreeMap<SetId, String>,
 }
 
 /// A set other than the first.

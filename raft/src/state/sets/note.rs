@@ -1,4 +1,4 @@
-//! The notes about replica sets. All are of format version 3.
+//! The notes about replica sets. They are of format version 3, unless stated otherwise.
 
 use bytes::Bytes;
 use engine::KeyRange;
@@ -57,6 +57,8 @@ pub(crate) enum SetNote {
         txn: TxnId,
         modified: Vec<(i64, u32)>,
     },
+    /// The first move ends where it is, for this reason. Since format version 4.
+    Abandon(String),
 }
 
 impl SetNote {

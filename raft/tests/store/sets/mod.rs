@@ -3,6 +3,7 @@
 mod backup;
 mod differential;
 mod fetches;
+mod fit;
 mod founding;
 mod growth;
 mod history;

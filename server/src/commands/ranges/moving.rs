@@ -35,7 +35,9 @@ pub(super) async fn run(
     if let Some(started) = started.filter(|_| waits)
         && ranges.iter().any(|range| range.group != group && overlaps(range, &started))
     {
-        return Err(Failure::failed(&"the move was cancelled; `keelson ranges` shows how far it got"));
+        return Err(Failure::failed(
+            &"the move was cancelled; `keelson ranges` shows how far it got, and `keelson ranges plan` whether it lacked space",
+        ));
     }
     Ok(ranges)
 }

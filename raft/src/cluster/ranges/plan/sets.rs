@@ -15,13 +15,14 @@ use engine::log::GroupId;
 
 use super::{Condition, Plan, Planned, seconds_left};
 use crate::cluster::ranges::summary::{RangeSummary, SetSummary};
+use crate::remote::Room;
 use crate::types::ranges::{Quoted, RangeAction, RangePolicy};
 use crate::types::sets::SetId;
 
 /// Percent of its quota from which a set gives ranges away without waiting.
 const URGENT_PERCENT: u64 = 60;
 /// Percent of its quota up to which a set receives ranges.
-const FULL_PERCENT: u64 = 80;
+const FULL_PERCENT: u64 = Room::START_PERCENT;
 
 /// A set whose measurements are current.
 pub(in crate::cluster::ranges) struct SetView<'a> {

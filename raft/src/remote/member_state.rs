@@ -1,6 +1,4 @@
 //! How far each member has applied the log, and how full its disk is. Members are asked directly, so this needs no leader.
-//!
-//! It is for display: nothing is decided from it.
 
 use std::time::Duration;
 
