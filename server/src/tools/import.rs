@@ -247,7 +247,8 @@ pub(crate) fn keys(
     options.log.seed = clock::seed();
     let mut import = Import::begin(disk, options, identity, compacted, &leases, accounts)
         .map_err(text)?
-        .compressing(settings.dialer.compression());
+        .compressing(settings.dialer.compression())
+        .with_set_quota(settings.quota_bytes);
     let (mut changes, mut marker) = (0u64, None);
     while let Some((key, value)) = stored.next_item().map_err(damaged)? {
         if let Some(revision) = bump_marker(&key, &value, compacted) {

@@ -43,6 +43,7 @@ pub struct Archive {
     stored: StoredState,
     /// For a restore.
     compression: CompressionOptions,
+    set_quota_bytes: i64,
 }
 
 impl std::fmt::Debug for Archive {
@@ -86,13 +87,25 @@ impl Archive {
             home.compacted = engine.compacted().min(home.revision);
         }
         engine.apply(&[], home.revision.max(engine.compacted()));
-        Ok(Archive { engine, others: Vec::new(), stored, compression: CompressionOptions::default() })
+        Ok(Archive {
+            engine,
+            others: Vec::new(),
+            stored,
+            compression: CompressionOptions::default(),
+            set_quota_bytes: 0,
+        })
     }
 
     /// Makes a restore compress values, as [`Import::compressing`] does.
     #[must_use]
     pub fn compressing(self, compression: CompressionOptions) -> Archive {
         Archive { compression, ..self }
+    }
+
+    /// Makes a restore check that each replica set has room, as [`Import::with_set_quota`] does.
+    #[must_use]
+    pub fn with_set_quota(self, set_quota_bytes: i64) -> Archive {
+        Archive { set_quota_bytes, ..self }
     }
 
     /// Where the engine has `revision`: the newest one may be below a compaction, with nothing in between.
@@ -184,7 +197,8 @@ impl Archive {
         let compacted = self.stored.home.compacted.max(0);
         let (leases, accounts) = (self.leases(revision)?, self.stored.home.auth.accounts());
         let mut import = Import::begin(disk, options, identity, compacted, &leases, accounts)?
-            .compressing(self.compression.clone());
+            .compressing(self.compression.clone())
+            .with_set_quota(self.set_quota_bytes);
         self.history(revision, |change| {
             told();
             import.add(change)

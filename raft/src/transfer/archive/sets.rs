@@ -72,6 +72,7 @@ impl Archive {
             engine,
             others: others.into_values().collect(),
             stored,
+            set_quota_bytes: 0,
             compression: Default::default(),
         };
         archive.engines().for_each(|engine| engine.compact(compacted));

@@ -11,10 +11,11 @@
 //!
 //! What the other store had agreed on and not yet written to its keys comes behind them: see `tail`. Until its first start the
 //! store can be given other members: see `unstarted`. A founder of several replica sets takes only its own keys: see `sets`.
-//! Values may be compressed on the way: see `compression`.
+//! Values may be compressed on the way: see `compression`. Each set must have room: see `sizes`.
 
 mod compression;
 mod sets;
+mod sizes;
 mod tail;
 mod unstarted;
 
@@ -24,7 +25,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use crc32fast::Hasher;
 use engine::batch::{Change, Encoder, Header, Op};
-use engine::compression::{CompressionOptions, Compressor};
+use engine::compression::{Compression, CompressionOptions, Compressor};
 use engine::disk::Disk;
 use engine::{Applied, Engine, Options, Revision, Space, Write};
 
@@ -74,6 +75,8 @@ pub struct Import {
     /// Changes below it that wait to be written.
     loader: Loader,
     compressor: Compressor,
+    /// `None` without a quota, and once they are checked.
+    set_sizes: Option<sizes::SetSizes>,
     /// The batch that is being made, the number of the next, and the transaction that is being gathered.
     batch: Encoder,
     seq: u64,
@@ -130,6 +133,7 @@ impl Import {
             loader: Loader::default(),
             compressor: Compressor::new(CompressionOptions::default()),
             batch: Encoder::new(LOAD_BYTES),
+            set_sizes: None,
             seq: 0,
             revision: 0,
             ops: Vec::new(),
@@ -157,7 +161,8 @@ impl Import {
         }
         if revision.main <= self.stored.home.compacted {
             self.add_to_checksum(&change);
-            return self.add_below(change);
+            let compressed = self.compress(&change.pair.key, &change.pair.value);
+            return self.add_below(change, compressed);
         }
         if !self.has_history {
             self.begin_history()?;
@@ -291,11 +296,15 @@ impl Import {
     }
 
     /// A change at or below the compaction revision: of each key the newest stays.
-    fn add_below(&mut self, change: ImportedChange) -> Result<()> {
+    fn add_below(
+        &mut self,
+        change: ImportedChange,
+        compressed: Option<(Vec<u8>, Compression)>,
+    ) -> Result<()> {
         let ImportedChange { revision, pair, deleted } = change;
         let before = self.replace(&pair.key, (!deleted).then_some(pair.lease))?;
         let (key, old_lease, new_lease) = (pair.key.clone(), before.unwrap_or(0), pair.lease);
-        let stored = match self.compress(&key, &pair.value) {
+        let stored = match compressed {
             Some((frame, compression)) => (frame.into(), Some(compression)),
             None => (pair.value, None),
         };
@@ -334,6 +343,7 @@ impl Import {
     fn begin_history(&mut self) -> Result<()> {
         self.write_below()?;
         if self.is_divided() && !self.has_history {
+            self.set_sizes.take().map_or(Ok(()), sizes::SetSizes::check)?;
             self.align_with_other_sets();
         }
         self.has_history = true;

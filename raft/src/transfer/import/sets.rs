@@ -60,12 +60,13 @@ impl Import {
             home.open_leases.open(pair.lease, group);
         }
         self.add_to_checksum(&change);
-        if set == self.identity.set() {
-            return self.add_below(change);
+        // In every set, for the dictionaries, the checksum and the sizes.
+        let compressed = self.compress(&pair.key, &pair.value);
+        if let Some(sizes) = &mut self.set_sizes {
+            let stored = compressed.as_ref().map_or(pair.value.len(), |(frame, _)| frame.len());
+            sizes.record(set, &pair.key, (!change.deleted).then_some(stored));
         }
-        // For the dictionaries and the checksum.
-        self.compress(&change.pair.key, &change.pair.value);
-        Ok(())
+        if set == self.identity.set() { self.add_below(change, compressed) } else { Ok(()) }
     }
 
     /// After the last change: brings revision and raft index to values that do not depend on the set.

@@ -86,6 +86,24 @@ async fn checkpoints_on_either_side_of_a_move_are_one_store() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn all_founders_refuse_a_restore_that_overfills_one_set() {
+    let cluster = filled().await;
+    cluster.server(1).delete("a").await;
+    cluster.store(4).linearizable_barrier().await.expect("a leader");
+    let parts = [checkpoint(&cluster, 1).await, checkpoint(&cluster, 4).await];
+    for member in [1, 4] {
+        let restore = |quota_bytes| {
+            let target = (Arc::new(MemoryDisk::new()) as Arc<dyn Disk>, small(), cluster.identity(member));
+            let archive = open(&[&parts[0], &parts[1]]).expect("one store").with_set_quota(quota_bytes);
+            archive.restore(14, target, &mut || ())
+        };
+        let reason = refusal(restore(600));
+        assert!(reason.starts_with("replica set 1 would store about 699 bytes"), "member {member}: {reason}");
+        assert_eq!(restore(700), Ok(14), "neither history nor the other set counts");
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_restore_into_other_sets_gives_each_its_keys_and_keeps_the_leases() {
     let cluster = filled().await;
     let wanted = keys(cluster.store(1), 0).await;

@@ -89,7 +89,7 @@ pub fn restore_from(
         }
     };
     let target = (Arc::clone(&disk) as Arc<dyn engine::disk::Disk>, options, identity);
-    let archive = archive.compressing(settings.dialer.compression());
+    let archive = archive.compressing(settings.dialer.compression()).with_set_quota(settings.quota_bytes);
     let restored = archive.restore_bumped(revision, bump, target, &mut count).and_then(|revision| {
         finish_new(&disk).map_err(|error| raft::Error::Storage(error.to_string()))?;
         Ok(revision)
