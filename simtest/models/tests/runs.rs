@@ -24,17 +24,17 @@ fn the_same_seed_gives_the_same_run() {
 /// Bugs that few runs show, each with the first seed that does. If the model changes, the search goes on from there, and is slow until
 /// the seed is updated: `scripts/faults/models.sh --bug NAME` lists seeds.
 const RARE: &[(Bug, u64)] = &[
-    (Bug::ReadBeforeFence, 99),
-    (Bug::FailureFromEvaluator, 40),
-    (Bug::ReportBeforeCommit, 27),
-    (Bug::CutWithoutTerm, 17),
-    (Bug::KeptLeaseOpened, 973),
-    (Bug::FirstPhaseNotLive, 29),
-    (Bug::InstallDropsTail, 56),
-    (Bug::InstallForgetsVotes, 806),
-    (Bug::OlderImageInstalled, 764),
-    (Bug::RetiredWhileTarget, 71),
-    (Bug::RetiredByOldReport, 40),
+    (Bug::ReadBeforeFence, 136),
+    (Bug::FailureFromEvaluator, 10),
+    (Bug::ReportBeforeCommit, 9),
+    (Bug::CutWithoutTerm, 20),
+    (Bug::KeptLeaseOpened, 1_300),
+    (Bug::FirstPhaseNotLive, 19),
+    (Bug::InstallDropsTail, 20),
+    (Bug::InstallForgetsVotes, 167),
+    (Bug::OlderImageInstalled, 19),
+    (Bug::RetiredWhileTarget, 14),
+    (Bug::RetiredByOldReport, 18),
 ];
 
 #[test]
