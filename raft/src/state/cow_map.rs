@@ -1,9 +1,18 @@
 //! The map for parts of the state that can be large. Each flush and each new leader copies the state, on a thread that serves requests.
 
 /// An ordered map whose copy costs O(1), and whose changes copy only the chunk that they touch. It is serialized like a `BTreeMap`.
-pub(super) type CowMap<K, V> = immutable_chunkmap::map::Map<K, V, 32>;
+pub(super) type CowMap<K, V> = immutable_chunkmap::map::Map<K, V, 128>;
 
 /// The lowest key.
 pub(super) fn first<K: Ord + Clone, V: Clone>(map: &CowMap<K, V>) -> Option<&K> {
     map.into_iter().next().map(|(key, _)| key)
+}
+
+/// A map of `pairs`. The library's own `collect` takes quadratic time.
+pub(super) fn from_pairs<K: Ord + Clone, V: Clone>(pairs: impl IntoIterator<Item = (K, V)>) -> CowMap<K, V> {
+    let mut map = CowMap::new();
+    for (key, value) in pairs {
+        map.insert_cow(key, value);
+    }
+    map
 }

@@ -10,7 +10,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::cow_map::{CowMap, first};
+use super::cow_map::{CowMap, first, from_pairs};
 
 /// etcd's largest time to live, seconds.
 pub(crate) const TTL_SECONDS_MAX: i64 = 9_000_000_000;
@@ -118,9 +118,9 @@ impl From<CowMap<i64, Lease>> for Leases {
     fn from(leases: CowMap<i64, Lease>) -> Self {
         let mut deadlines: Vec<_> =
             leases.into_iter().map(|(id, lease)| ((lease.deadline_ms, *id), ())).collect();
-        // Sorted input is inserted chunk by chunk.
+        // Sorted input fills one chunk after the other.
         deadlines.sort_unstable();
-        Leases { leases, by_deadline: deadlines.into_iter().collect() }
+        Leases { leases, by_deadline: from_pairs(deadlines) }
     }
 }
 

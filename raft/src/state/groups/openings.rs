@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use engine::log::GroupId;
 use serde::{Deserialize, Serialize};
 
-use crate::state::cow_map::CowMap;
+use crate::state::cow_map::{CowMap, from_pairs};
 
 /// The groups other than home that each lease is open for. No set is empty.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
@@ -42,7 +42,7 @@ impl OpenLeases {
     /// The group is retired.
     pub(crate) fn close_for(&mut self, group: GroupId) {
         let rest = self.0.into_iter().map(|(lease, groups)| (*lease, groups - &[group].into()));
-        self.0 = rest.filter(|(_, groups)| !groups.is_empty()).collect();
+        self.0 = from_pairs(rest.filter(|(_, groups)| !groups.is_empty()));
     }
 
     /// The lease has ended.
