@@ -6,6 +6,8 @@
 //!
 //! Without such a majority there is no mark. So a sole, required or last member is never left behind; nor is one that is cut off from its
 //! peers, since it cannot tell that from being the last.
+//!
+//! Outside the first replica set only the home group counts: its voters serve every key that can be served, whatever this member's set lacks.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -15,6 +17,8 @@ use tokio::time::{sleep, timeout};
 
 use crate::consensus::GroupSet;
 use crate::leader::ReachabilityProbe;
+use crate::types::HOME;
+use crate::types::sets::FIRST_SET;
 
 /// A short election timeout counts as this: a brief lag is not worth moving the clients.
 const INTERVAL_MIN: Duration = Duration::from_secs(1);
@@ -74,7 +78,9 @@ impl<'a> LagMonitor<'a> {
     }
 
     async fn mark(&self) -> Option<u64> {
-        let mut groups: Vec<_> = self.groups.all().iter().map(|group| group.configuration().voters).collect();
+        let mut groups = self.groups.all();
+        groups.retain(|group| group.id() == HOME || self.probe.applied.own_set() == FIRST_SET);
+        let mut groups: Vec<_> = groups.iter().map(|group| group.configuration().voters).collect();
         // A group whose log has not arrived yet.
         groups.retain(|voters| !voters.is_empty());
         let mut others: BTreeSet<u64> = groups.iter().flatten().copied().collect();

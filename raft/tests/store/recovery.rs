@@ -337,3 +337,17 @@ async fn a_sole_member_with_a_full_disk_is_not_left_behind() {
     timeout(DEADLINE, cluster.store(1).until_left_behind()).await.expect_err("no other member serves");
     cluster.server(1).delete("a0").await;
 }
+
+#[tokio::test(start_paused = true)]
+async fn the_stale_survivor_of_a_set_is_left_behind() {
+    let mut cluster = crate::sets::six().await;
+    cluster.kill(4).await;
+    crate::sets::until("set 1 commits", async || cluster.store(1).put(put("z", "missed")).await.is_ok())
+        .await;
+    cluster.kill(5).await;
+    cluster.kill(6).await;
+    cluster.open(4).await;
+    timeout(DEADLINE, cluster.store(4).until_left_behind())
+        .await
+        .expect("it cannot apply the cut of that put");
+}
