@@ -1,6 +1,7 @@
 //! Reaches another set: any member for a read, and a group's leader for a command.
 //!
 //! A member keeps calling the one that responded last. At first that is the one with its own rank, which spreads the gateways over a set.
+//! Members without a connection are skipped while another has one.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -38,8 +39,8 @@ impl Remote {
         while Instant::now() < deadline {
             let placement = self.applied.placement();
             let known = self.holders.lock().get(&set).copied();
-            let Some(member) = self.choose(&placement, set, known) else { break };
-            let link = self.link(&placement, set, member);
+            let link_to = |member| self.link(&placement, set, member);
+            let Some((member, link)) = self.choose(&placement, set, known, link_to) else { break };
             // A member that is only busy gets more time in the next round.
             let until = deadline.min(Instant::now() + self.election * (1 + attempts / 3));
             let response = tokio::time::timeout_at(until, link.call(kind, vec![request.clone()])).await;
@@ -82,11 +83,11 @@ impl Remote {
         // A rejection that names the leader is followed at once.
         for _ in 0..2 {
             let known = self.leaders.lock().get(&group).copied();
-            let member = self.choose(&placement, set, known).ok_or(Error::NoLeader)?;
+            let link_to = |member| self.links.for_group(member, Lane::Requests, group);
+            let (member, link) = self.choose(&placement, set, known, link_to).ok_or(Error::NoLeader)?;
             let next = after(placement.members(set), member);
             let mut attempt =
                 Attempt { remote: self, group, known, next, slow_from: Some(Instant::now() + self.election) };
-            let link = self.links.for_group(member, Lane::Requests, group);
             let response = send(link, kinds::ASK_SET, vec![request.clone()]).await;
             attempt.slow_from = None;
             match decode::<(Result<At<Response>>, u64, Option<u64>)>(response) {
@@ -111,13 +112,22 @@ impl Remote {
         self.leaders.lock().insert(group, member);
     }
 
-    /// `known`, if that is still a member of the set.
-    fn choose(&self, placement: &Placement, set: SetId, known: Option<u64>) -> Option<u64> {
+    /// `known`, if that is still a member of the set, or else the next one that is connected. The first call dials all members at once, so
+    /// that neither a redirection nor a failure has to wait for a new connection.
+    fn choose(
+        &self,
+        placement: &Placement,
+        set: SetId,
+        known: Option<u64>,
+        link_to: impl Fn(u64) -> Link,
+    ) -> Option<(u64, Link)> {
         let members = placement.members(set);
-        known.filter(|known| members.contains(known)).or_else(|| {
-            let rank = placement.members(placement.own_set).iter().position(|member| *member == self.member);
-            members.get(rank.unwrap_or(0) % members.len().max(1)).copied()
-        })
+        let first = members.iter().position(|member| Some(*member) == known).or_else(|| {
+            placement.members(placement.own_set).iter().position(|member| *member == self.member)
+        });
+        let ring = members.iter().cycle().skip(first.unwrap_or(0)).take(members.len());
+        let mut links = ring.map(|member| (*member, link_to(*member)));
+        links.clone().find(|(_, link)| link.connected_since().is_some()).or_else(|| links.next())
     }
 }
 
