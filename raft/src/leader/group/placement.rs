@@ -1,7 +1,8 @@
 //! Which member should lead a group other than home. Its leader checks periodically, and transfers leadership.
 //!
 //! A member that is connected to more of the cluster comes first. Otherwise the preferred leader does: the one that an operator has set,
-//! or else the one that the group's id selects, which spreads the groups over the voters.
+//! or else the one that the group's id selects, which spreads the groups over the voters. With several sets the home leader is the busiest
+//! member, and is left out.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -9,7 +10,7 @@ use std::time::Duration;
 use super::GroupEvaluator;
 use crate::consensus::Group;
 use crate::leader::reachability::ReachabilityProbe;
-use crate::types::{Error, Result};
+use crate::types::{Error, FormatVersion, Result};
 
 /// Entries that the preferred leader may lag by when it takes over.
 const LAG_ENTRIES_MAX: u64 = 64;
@@ -54,7 +55,10 @@ impl GroupEvaluator {
         // The ids of one set's groups may all leave the same remainder.
         let rank = || self.io.other_groups.progress.all().iter().filter(|(other, _)| *other <= id).count();
         let number = if self.io.applied.is_divided() { rank() } else { id as usize };
-        let by_id = || voters.iter().nth(number % voters.len());
+        // Members that disagreed on this rule would pass the group back and forth.
+        let is_apart = self.io.applied.is_divided() && self.io.applied.cluster_version() >= FormatVersion::V4;
+        let home_leader = if is_apart { Some(self.io.to_home.group.leader()?) } else { None };
+        let by_id = || voters.iter().filter(|voter| Some(**voter) != home_leader).cycle().nth(number);
         let preferred = voters.get(&chosen).or_else(by_id).copied().filter(|preferred| *preferred != me)?;
         if !self.group.progress(preferred).is_some_and(|progress| progress.is_within(LAG_ENTRIES_MAX)) {
             return None;

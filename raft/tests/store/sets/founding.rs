@@ -29,3 +29,16 @@ async fn every_member_puts_and_gets_the_keys_of_both_sets() {
     let error = cluster.store(cluster.leader().await).move_leader(4).await.unwrap_err();
     assert!(error.to_string().contains("choose a member of replica set 0"), "{error}");
 }
+
+#[tokio::test(start_paused = true)]
+async fn the_home_leader_leads_no_other_group() {
+    let cluster = six().await;
+    for home_leader in 1..=3 {
+        cluster.store(cluster.leader().await).move_leader(home_leader).await.expect("a voter");
+        super::until("group 1 has another leader", async || {
+            let groups = cluster.store(home_leader).groups().expect("it serves");
+            groups[0].leader == home_leader && ![0, home_leader].contains(&groups[1].leader)
+        })
+        .await;
+    }
+}
