@@ -79,8 +79,8 @@ pub(crate) fn run(arguments: &SeedsArguments) -> ExitCode {
     if arguments.compression {
         summary.below_floor.extend(summary.coverage.below_compression_floor(summary.seeds));
     }
-    let is_timed = arguments.sets == 1
-        && arguments.seeds.clone().any(|seed| Plan::new(seed, arguments.members).lies_from_ms.is_none());
+    let is_timed =
+        arguments.seeds.clone().any(|seed| Plan::new(seed, arguments.members).lies_from_ms.is_none());
     if is_timed {
         summary
             .below_floor

@@ -216,20 +216,51 @@ fn several_groups_are_one_store() {
     );
 }
 
-#[test]
-fn two_replica_sets_are_one_store() {
-    let fault = Fault::CrashInMove { role: MoveRole::Target, outage: Outage::Power, down_ms: 200 };
-    let plan = Plan {
+/// Runs a short world of two sets with one fault, and then the availability phase. Each of `covers` must occur.
+fn short_world_with_sets(seed: u64, fault: Fault, mut phase: Value, covers: [&str; 2]) {
+    let mut scenario = json!(Plan {
         faults: vec![Timed { at_ms: 1_000, member: 0, fault }],
         calm_ms: 3_000,
         duration_ms: 3_500,
         shrinks_at_ms: None,
-        ..Plan::calm(1, 6).with_sets(2)
-    };
-    let report = replay(&plan);
-    for what in ["slices_moved", "target_crashes_in_a_move", "indexes_checked"] {
+        joiners: 0,
+        grows_at_ms: None,
+        groups: 3,
+        ..Plan::calm(seed, 6).with_sets(2)
+    });
+    phase["network"] = json!({ "min_ms": 1, "max_ms": 5, "lost_one_in": 0 });
+    phase["disk"] = json!({ "min_ms": 1, "max_ms": 2 });
+    scenario["availability"] = phase;
+    let report = replay(&scenario);
+    for what in ["slices_moved", "indexes_checked"].into_iter().chain(covers) {
         assert!(report["coverage"][what].as_u64() > Some(0), "no {what}: {report}");
     }
+}
+
+#[test]
+fn two_replica_sets_are_one_store() {
+    let fault = Fault::CrashInMove { role: MoveRole::Target, outage: Outage::Power, down_ms: 200 };
+    let phase = json!({ "burst": "revocations", "fault": "down", "hits_last_set": true });
+    short_world_with_sets(1, fault, phase, ["target_crashes_in_a_move", "timed_across_sets"]);
+}
+
+#[test]
+fn a_set_that_is_down_stops_only_its_own_keys() {
+    let fault = Fault::CrashInMove { role: MoveRole::Source, outage: Outage::Kill, down_ms: 200 };
+    let phase = json!({ "burst": "writes", "fault": "set_down" });
+    short_world_with_sets(2, fault, phase, ["source_crashes_in_a_move", "timed_with_a_set_down"]);
+}
+
+#[test]
+fn a_set_without_a_quorum_stops_only_its_own_keys() {
+    let fault = Fault::CrashInMove { role: MoveRole::HomeLeader, outage: Outage::Power, down_ms: 200 };
+    let phase = json!({ "burst": "writes", "fault": "set_without_quorum" });
+    short_world_with_sets(
+        3,
+        fault,
+        phase,
+        ["home_leader_crashes_in_a_move", "timed_with_a_set_without_quorum"],
+    );
 }
 
 #[test]

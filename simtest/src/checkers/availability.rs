@@ -32,6 +32,7 @@ pub(crate) enum Kind {
 pub(crate) struct Bounds {
     pub(crate) members: u64,
     pub(crate) has_groups: bool,
+    pub(crate) has_sets: bool,
     pub(crate) round_trip_ms: u64,
     /// The longest step of a disk.
     pub(crate) sync_ms: u64,
@@ -78,7 +79,22 @@ impl Bounds {
             (Kind::Put, true) => write(2) + self.dial_ms(),
             (Kind::CrossGroup | Kind::Revocation, true) => write(3) + self.dial_ms(),
         };
-        self.round_trip_ms + steps
+        let in_other_set = match kind {
+            _ if !self.has_sets => 0,
+            Kind::Lease | Kind::Login => 0,
+            Kind::Read => self.fetch_ms(),
+            // A rejection names the group's leader.
+            Kind::Put => self.peer_trip_ms(),
+            Kind::CrossGroup => self.peer_trip_ms() + self.fetch_ms(),
+            // The lease is locked and its keys are listed; then they are locked, listed again and fetched.
+            Kind::Revocation => self.peer_trip_ms() + write(2) + 3 * self.fetch_ms(),
+        };
+        self.round_trip_ms + steps + in_other_set
+    }
+
+    /// A request to a member of another set, which first appends and syncs the newest entry, and learns of its commit.
+    fn fetch_ms(self) -> u64 {
+        2 * self.peer_trip_ms() + self.commit_ms()
     }
 
     /// The time for `bytes` of writes: each smallest window is sent, forwarded and committed, and cut if there are groups.
@@ -89,7 +105,9 @@ impl Bounds {
 
     /// From a write's response to its event: the watcher's member appends and syncs the entry, learns of its commit, and sends it.
     fn event_ms(self) -> u64 {
-        self.entry_ms() + self.peer_trip_ms() + self.round_trip_ms
+        // An event of another set waits for the round of polls under way, and its own.
+        let polls = if self.has_sets { 2 * self.fetch_ms() } else { 0 };
+        self.entry_ms() + self.peer_trip_ms() + self.round_trip_ms + polls
     }
 }
 
@@ -240,8 +258,14 @@ mod tests {
     use super::*;
 
     /// A commit takes 20 ms.
-    const BOUNDS: Bounds =
-        Bounds { members: 3, has_groups: false, round_trip_ms: 10, sync_ms: 4, connect_ms: 0 };
+    const BOUNDS: Bounds = Bounds {
+        members: 3,
+        has_groups: false,
+        has_sets: false,
+        round_trip_ms: 10,
+        sync_ms: 4,
+        connect_ms: 0,
+    };
 
     fn put(member: usize, outcome: Option<(u64, Result<(), String>)>) -> Call {
         Call { kind: Kind::Put, bytes: 0, is_of_burst: false, members: vec![member], sent_ms: 0, outcome }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use raft::Origin;
 use server::serve::{End, Settings};
 
+use super::availability::Layout;
 use super::coverage::Coverage;
 use super::dice::Dice;
 use super::disk::{Cut, Machine, Ordered, Rot};
@@ -29,6 +30,7 @@ pub(super) struct Computer {
     noise: Option<Arc<Noise>>,
     sets_range_policy: bool,
     resets_policies: bool,
+    layout: Option<Arc<Layout>>,
     sets: Option<Sets>,
     /// Whether it is switched off for good.
     is_dismantled: bool,
@@ -82,6 +84,7 @@ impl Computer {
             noise: None,
             sets_range_policy: false,
             resets_policies: false,
+            layout: None,
             sets: None,
             is_dismantled: false,
             running: None,
@@ -191,6 +194,7 @@ impl Computer {
             noise: self.noise.clone(),
             sets_range_policy: self.sets_range_policy,
             resets_policies: self.resets_policies,
+            layout: self.layout.clone(),
             sets: self.sets.clone(),
         };
         let process = Process::start(now_ms, member::run(start));
@@ -251,7 +255,13 @@ impl Computer {
     }
 
     /// Starts a stopped member with the settings that `reset` leaves. It restores the default policies.
-    pub(super) fn restart_with_defaults(&mut self, now_ms: u64, reset: impl FnOnce(&mut Settings)) {
+    pub(super) fn restart_with_defaults(
+        &mut self,
+        now_ms: u64,
+        layout: Option<Arc<Layout>>,
+        reset: impl FnOnce(&mut Settings),
+    ) {
+        self.layout = layout;
         reset(&mut self.settings);
         (self.noise, self.sets_range_policy, self.resets_policies) = (None, false, true);
         self.start_ms = Some(now_ms);

@@ -54,7 +54,10 @@ const GROUP_FLOORS: [(&str, u64); 12] = [
 ];
 
 /// The same of clusters with several replica sets, beside [`FLOORS`].
-const SET_FLOORS: [(&str, u64); 24] = [
+const SET_FLOORS: [(&str, u64); 27] = [
+    ("timed_across_sets", 10_000),
+    ("timed_with_a_set_down", 10_000),
+    ("timed_with_a_set_without_quorum", 10_000),
     ("slices_moved", 50_000),
     ("slices_at_an_unchanged_revision", 5_000),
     ("leased_keys_moved", 1_000),

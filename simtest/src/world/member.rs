@@ -93,6 +93,7 @@ pub(super) struct Start {
     pub(super) noise: Option<Arc<Noise>>,
     pub(super) sets_range_policy: bool,
     pub(super) resets_policies: bool,
+    pub(super) layout: Option<Arc<availability::Layout>>,
     pub(super) sets: Option<Sets>,
 }
 
@@ -116,13 +117,27 @@ impl Hardware for Tasks {
 
 /// The whole life of a process; its end is put on the wire.
 pub(super) async fn run(start: Start) {
-    let Start { settings, disk, network, host, seed, wire, noise, sets_range_policy, resets_policies, sets } =
-        start;
+    let Start {
+        settings,
+        disk,
+        network,
+        host,
+        seed,
+        wire,
+        noise,
+        sets_range_policy,
+        resets_policies,
+        layout,
+        sets,
+    } = start;
     let policy_dice = || sets_range_policy.then(|| Dice::new(seed).apart(2));
     let tasks = Tasks { wire: Arc::clone(&wire), dice: Mutex::new(Dice::new(seed).apart(1)) };
     let life = Life { settings: &settings, disk, seed, host: Arc::new(tasks), stop: wire.stop.flag() };
     let ended = live(life, |member| {
-        if let Some(sets) = &sets {
+        if let Some(layout) = layout {
+            tokio::spawn(layout.run(member.store().clone(), member.stopping()));
+        }
+        if let Some(sets) = sets.as_ref().filter(|_| !resets_policies) {
             sets.spawn(member.store(), host, Dice::new(seed).apart(3), member.stopping());
         }
         if resets_policies {

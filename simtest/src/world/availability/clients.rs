@@ -1,5 +1,5 @@
 //! The clients of the availability phase. One probes with small requests at a fixed rate and has a watch on each member; another sends
-//! the burst. Both balance and retry as clientv3 does.
+//! the burst. Both balance and retry as clientv3 does. If a replica set is lost, the first also keeps sending requests that need it.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,6 +10,7 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
+use super::layout::{HEARTBEATS, LOST, PREFIXES};
 use super::plan::{Burst, LastingFault, Phase};
 use crate::checkers::availability::{Bounds, Call, Kind, Observed, Watch};
 use crate::client::balancer::{Balancer, RETRY_PAUSE, is_repeatable};
@@ -42,10 +43,6 @@ const LONG_TTL_SECONDS: i64 = 600;
 const SHORT_TTL_SECONDS: u64 = 2;
 /// What an operation costs in the write window beside its key and value.
 const OPERATION_BYTES: usize = 256;
-/// The start and the end of the watched keys, which are of the first class.
-const HEARTBEATS: [&str; 2] = ["/registry/leases/~/", "/registry/leases/~0"];
-/// Prefixes that start out in different raft groups.
-const PREFIXES: [&str; 4] = ["a~", "b~", "c~", "/registry/pods/~"];
 
 /// How far the phase has come.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -109,6 +106,7 @@ impl Clients {
         let all: Vec<usize> = (0..self.bounds.members as usize).collect();
         let isolated = self.observed.lock().isolated;
         let of_burst: Vec<usize> = match self.phase.burst {
+            Burst::LargeWrites if self.phase.loses_set() => vec![0],
             Burst::LargeWrites => vec![(self.victim + 1) % all.len()],
             // Requests to an isolated member would not be timed.
             _ => all.iter().copied().filter(|member| Some(*member) != isolated).collect(),
@@ -168,6 +166,9 @@ impl Sender {
             }
             let _ = client.log_in("root", root).await;
         }
+        if self.clients.bounds.has_sets {
+            self.prepare_sets().await;
+        }
         let mut revisions = Vec::new();
         while revisions.len() < self.clients.bounds.members as usize {
             if let Ok(answer) =
@@ -182,9 +183,46 @@ impl Sender {
         revisions[0]
     }
 
+    /// Lets every member reach the other set, as in a cluster that has run for a while. The probes' lease gets a key in the last set.
+    async fn prepare_sets(&self) {
+        let keys = (0..PREFIXES.len() as i64).map(|number| key("ready", number));
+        for key in keys.chain([HEARTBEATS[0], LOST].map(Bytes::from)) {
+            let members = self.clients.bounds.members as i64;
+            self.send_all(members, Kind::Put, |_| Request::Put(put(key.clone()))).await;
+            self.send_all(members, Kind::Read, |_| {
+                Request::Range(Range { key: key.clone(), ..Range::default() })
+            })
+            .await;
+        }
+        // The second lease expires after the fault.
+        let _ = self
+            .send(Kind::Lease, &Request::Grant { id: LEASE - 1, ttl: 2 * SHORT_TTL_SECONDS as i64 })
+            .await;
+        let attach = |n| Request::Put(Put { lease: LEASE + 1 - n, ..put(format!("{LOST}lease/{n}").into()) });
+        self.send_all(2, Kind::CrossGroup, attach).await;
+    }
+
+    /// Sends a request that needs the lost set, and is not timed. The transaction also writes the key of the next probe.
+    async fn request_lost_set(self, number: i64) {
+        let lost = Bytes::from(format!("{LOST}{number}"));
+        let request = match number % 5 {
+            0 => {
+                let success = [lost, key("probe", number + 1)].map(|key| TxnOp::Put(put(key))).into();
+                Request::Txn(Txn { success, ..Txn::default() })
+            }
+            1 => Request::Put(put(lost)),
+            2 => Request::Range(Range { key: lost, ..Range::default() }),
+            _ => return,
+        };
+        let _ = self.balancer.pick().await.1.ask(&request).await;
+    }
+
     /// Sends probes without waiting for responses. No two write the same key, so none waits for another.
     async fn probe(self) {
         for number in 0.. {
+            if self.clients.phase.loses_set() {
+                tokio::spawn(self.clone().request_lost_set(number));
+            }
             let is_heartbeat = number % 5 == 0;
             let (kind, request) = match number % 5 {
                 0 => (Kind::Put, Request::Put(put(format!("{}{number}", HEARTBEATS[0]).into()))),

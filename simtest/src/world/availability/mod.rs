@@ -2,11 +2,14 @@
 //!
 //! The members restart on what the faults have left, with default limits and policies: the tiny ones of the plan reject and serialize
 //! requests on purpose. Once all serve, one gets a lasting fault. When that has settled, the `clients` are timed.
+//! With replica sets, the `layout` decides which set has which of their keys.
 
 mod clients;
+mod layout;
 mod plan;
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use raft::Store;
@@ -17,11 +20,13 @@ use server::serve::Settings;
 
 use super::member::TELL_MS;
 use super::process::Process;
+use super::sets::SET_SIZE;
 use super::{END_MS, Plan, World};
 use crate::checkers::availability::{self, Bounds};
 use crate::checkers::{Judged, Violation};
 use crate::settings;
 use clients::{Clients, Stage};
+pub(super) use layout::Layout;
 pub(super) use plan::Phase;
 pub use plan::Scenario;
 use plan::{Burst, LastingFault};
@@ -43,9 +48,14 @@ impl World {
     ) -> Result<Vec<Violation>, String> {
         self.trace.event("world", format_args!("availability: {phase:?}"));
         let defaults = settings::of_flags(&["--bcrypt-cost=4"])?;
+        self.forget_removed_set();
+        let members = self.members.len();
+        let has_sets = plan.sets > 1 && members > SET_SIZE;
+        let layout = has_sets.then(|| Arc::new(Layout { loses_set: phase.loses_set(), ..Layout::default() }));
         let bounds = Bounds {
-            members: plan.members as u64,
-            has_groups: plan.groups > 1,
+            members: members as u64,
+            has_groups: plan.groups > 1 || plan.sets > 1,
+            has_sets,
             round_trip_ms: 2 * phase.network.max_ms.max(1),
             sync_ms: phase.disk.max_ms,
             connect_ms: phase.connect_ms,
@@ -55,14 +65,20 @@ impl World {
         self.network.set_connect_delay(Duration::from_millis(phase.connect_ms));
         for member in &mut self.members {
             member.set_disk_times(phase.disk);
-            member.restart_with_defaults(self.now_ms, |settings| reset_limits(settings, &defaults));
+            member.restart_with_defaults(self.now_ms, layout.clone(), |settings| {
+                reset_limits(settings, &defaults)
+            });
         }
         let leader = self.until("the members restart with the default policies", |world| {
             let is_ready =
-                world.members.iter().all(|member| member.has_served() && member.told().has_default_policies);
+                world.members.iter().all(|member| member.has_served() && member.told().has_default_policies)
+                    && layout.iter().all(|layout| layout.is_arranged.load(Ordering::Relaxed));
             world.members.iter().position(|member| is_ready && member.told().leads_in.is_some())
         })?;
-        let victim = (leader + usize::from(!phase.hits_leader)) % plan.members;
+        let set_size = if has_sets { SET_SIZE } else { members };
+        let last_set = members - set_size..members;
+        let victim = (leader + usize::from(!phase.hits_leader)) % set_size
+            + if phase.hits_last_set || phase.loses_set() { last_set.start } else { 0 };
         let clients = Clients::new(self.access.clone(), phase, bounds, victim);
         self.clients = Process::start(self.now_ms, Arc::clone(&clients).run());
         self.until("the restarted members serve", |_| clients.has_reached(Stage::Settling).then_some(()))?;
@@ -73,7 +89,16 @@ impl World {
         match phase.fault {
             Some(LastingFault::Down) => self.members[victim].dismantle(),
             Some(LastingFault::Isolated) => self.set_apart(self.members[victim].host, true, true),
+            Some(LastingFault::SetDown) => last_set.for_each(|member| self.members[member].dismantle()),
+            Some(LastingFault::SetWithoutQuorum) => {
+                last_set
+                    .filter(|member| *member != victim)
+                    .for_each(|member| self.members[member].dismantle());
+            }
             Some(LastingFault::FullDisk) | None => {}
+        }
+        if let Some(layout) = layout {
+            layout.has_lost_set.store(layout.loses_set, Ordering::Relaxed);
         }
         let elections = if phase.fault.is_some() { SETTLE_ELECTIONS } else { START_ELECTIONS };
         let settled_ms = self.now_ms + elections * defaults.election_ms + bounds.dial_ms();
@@ -99,6 +124,9 @@ impl World {
             ("timed_with_a_member_down", phase.fault == Some(LastingFault::Down)),
             ("timed_with_a_member_isolated", phase.fault == Some(LastingFault::Isolated)),
             ("timed_with_a_full_disk", phase.fault == Some(LastingFault::FullDisk)),
+            ("timed_with_a_set_down", phase.fault == Some(LastingFault::SetDown)),
+            ("timed_with_a_set_without_quorum", phase.fault == Some(LastingFault::SetWithoutQuorum)),
+            ("timed_across_sets", has_sets && !phase.loses_set()),
             ("timed_with_slow_connects", phase.connect_ms > 0),
             ("timed_with_long_round_trips", bounds.round_trip_ms >= 100),
             ("timed_with_slow_disks", bounds.sync_ms >= 20),

@@ -19,7 +19,7 @@ pub struct Scenario {
 }
 
 impl Scenario {
-    /// `plan` with the phase that its seed draws. There is none with replica sets, or after a disk has ignored syncs.
+    /// `plan` with the phase that its seed draws. There is none after a disk has ignored syncs.
     #[must_use]
     pub fn new(plan: Plan) -> Scenario {
         Scenario { availability: allows_phase(&plan).then(|| Phase::new(&plan)), plan }
@@ -30,7 +30,9 @@ impl Scenario {
     pub fn check(&self) -> Result<(), String> {
         let Some(phase) = &self.availability else { return Ok(()) };
         let problem = if !allows_phase(&self.plan) {
-            "it does not combine with `sets` or `lies_from_ms`"
+            "it does not combine with `lies_from_ms`"
+        } else if (phase.loses_set() || phase.hits_last_set) && !ends_with_sets(&self.plan) {
+            "a fault of the last set needs several `sets` at the end"
         } else if phase.fault.is_some() && self.plan.members < 3 {
             "a `fault` must leave a majority, so it needs three members"
         } else if phase.network.lost_one_in > 0 {
@@ -64,10 +66,13 @@ pub(in crate::world) struct Phase {
     /// Whether the fault hits the home leader, or the member after it.
     #[serde(default)]
     pub(super) hits_leader: bool,
+    /// Whether it hits the member with the same rank in the last replica set instead.
+    #[serde(default)]
+    pub(super) hits_last_set: bool,
     pub(super) burst: Burst,
 }
 
-/// A fault of one member that does not end.
+/// A fault that does not end: of one member, or of the last replica set.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(super) enum LastingFault {
@@ -75,6 +80,9 @@ pub(super) enum LastingFault {
     /// Cut off from the other members, but not from the clients.
     Isolated,
     FullDisk,
+    SetDown,
+    /// One member survives.
+    SetWithoutQuorum,
 }
 
 /// Requests that one client sends at once.
@@ -93,7 +101,7 @@ pub(super) enum Burst {
 impl Phase {
     fn new(plan: &Plan) -> Phase {
         use Burst::{LargeWrites, Leases, Logins, Revocations, Writes};
-        use LastingFault::{Down, FullDisk, Isolated};
+        use LastingFault::{Down, FullDisk, Isolated, SetDown, SetWithoutQuorum};
         let mut dice = Dice::new(plan.seed).apart(20);
         // Large writes and many leases cost the most CPU time.
         let burst = if dice.one_in(5) {
@@ -103,23 +111,36 @@ impl Phase {
         };
         let (delay_ms, sync_ms) = match burst {
             // The writes must arrive faster than they commit, and yet commit before the client gives up.
-            LargeWrites => (1, if plan.groups > 1 { 10 } else { 30 }),
+            LargeWrites => (1, if plan.groups > 1 || plan.sets > 1 { 10 } else { 30 }),
             _ => (dice.pick(&[1, 5, 15, 50]), dice.pick(&[0, 2, 8, 50])),
         };
-        let fault = dice.pick(&[None, Some(Down), Some(Isolated), Some(FullDisk)]);
+        let fault = if ends_with_sets(plan) && dice.one_in(2) {
+            Some(dice.pick(&[SetDown, SetWithoutQuorum]))
+        } else {
+            dice.pick(&[None, Some(Down), Some(Isolated), Some(FullDisk)])
+        };
         Phase {
             network: Delays { min_ms: dice.pick(&[1, delay_ms]), max_ms: delay_ms, lost_one_in: 0 },
             disk: Times { min_ms: dice.pick(&[sync_ms / 2, sync_ms]), max_ms: sync_ms },
             connect_ms: dice.pick(&[0, 0, 300, 1_300]),
             fault: fault.filter(|_| plan.members >= 3 && !plan.faults.is_empty()),
             hits_leader: dice.one_in(2),
+            hits_last_set: ends_with_sets(plan) && dice.one_in(2),
             burst,
         }
+    }
+
+    pub(super) fn loses_set(&self) -> bool {
+        matches!(self.fault, Some(LastingFault::SetDown | LastingFault::SetWithoutQuorum))
     }
 }
 
 fn allows_phase(plan: &Plan) -> bool {
-    plan.sets == 1 && plan.lies_from_ms.is_none()
+    plan.lies_from_ms.is_none()
+}
+
+fn ends_with_sets(plan: &Plan) -> bool {
+    plan.sets > 1 + u32::from(plan.shrinks_at_ms.is_some())
 }
 
 #[cfg(test)]

@@ -72,6 +72,13 @@ impl World {
         self.schedule = Some(schedule);
     }
 
+    /// Ends the schedule, and drops the machines of the set that was removed, if one was. All members must be stopped.
+    pub(in crate::world) fn forget_removed_set(&mut self) {
+        let Some(schedule) = self.schedule.take() else { return };
+        let removed = schedule.dismantles.map(|(set, _)| set);
+        self.members.retain(|member| !member.is_dismantled() && Some(set_of(member.host)) != removed);
+    }
+
     /// Cuts the set of `host` off from the other sets, or ends that. Clients still reach it.
     pub(in crate::world) fn set_set_apart(&self, host: Host, deaf: bool, mute: bool) {
         for outside in (1..=self.members.len()).filter(|other| set_of(*other) != set_of(host)) {
