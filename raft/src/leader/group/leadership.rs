@@ -11,7 +11,7 @@ use crate::leader::terms::{Evaluator, IN_FLIGHT_MAX, check_timer, fence_batch, o
 use crate::state::Order;
 use crate::types::{Command, Error, Result, Settled};
 
-/// This many requests are worth a batch while the last one is not cut yet. Fewer wait: each batch costs every member a sync, and would
+/// The fewest requests that are worth a batch while the last one is not cut yet. Fewer wait: each batch costs every member a sync, and would
 /// mostly end up in the same cut as the next.
 const REQUESTS_WORTH_A_BATCH: usize = 32;
 
@@ -62,8 +62,7 @@ impl Evaluator for GroupEvaluator {
         let mut checks = check_timer(&self.io.config);
         loop {
             let has_room = self.in_flight.len() < IN_FLIGHT_MAX;
-            let takes_requests =
-                has_room && (self.backlog.is_empty() || self.inbox.len() >= REQUESTS_WORTH_A_BATCH);
+            let takes_requests = has_room && self.is_batch_due();
             let step = tokio::select! {
                 biased;
                 lost = group.until_not_leader(term) => return lost,
@@ -138,6 +137,14 @@ impl GroupEvaluator {
             self.backlog_bytes -= batch.bytes;
         }
         self.pending.settle(upto.seq);
+    }
+
+    /// Batches grow with the load: one that follows others without a cut has as many requests as all of those together.
+    fn is_batch_due(&self) -> bool {
+        let uncut = || self.io.progress.pending.lock().iter().map(|batch| batch.replies.len()).sum::<usize>();
+        let waiting = self.inbox.len();
+        self.backlog.is_empty()
+            || waiting >= REQUESTS_WORTH_A_BATCH && waiting >= uncut().min(TURN_REQUESTS_MAX)
     }
 
     /// Sends the group's log floor to the home leader, which replicates it.

@@ -23,6 +23,8 @@ use crate::types::{FormatVersion, Result};
 
 /// The longest pause, for each member, since each pays for an entry. A group needs about one sync and one round trip.
 const PAUSE_PER_MEMBER: Duration = Duration::from_millis(1);
+/// With several sets, a pause may last as long as the last commit took, which grows with the members' load; but no longer than this.
+const LOADED_PAUSE_MAX: Duration = Duration::from_millis(40);
 
 /// What the next cut waits for.
 #[derive(Default)]
@@ -46,7 +48,11 @@ impl HomeEvaluator {
     pub(super) fn start_pause(&mut self) {
         if self.in_flight.is_empty() && !self.has_all_commits() {
             let members = u32::try_from(self.io.applied.member_count()).expect("a few");
-            self.cuts.paused_until = Some(Instant::now() + PAUSE_PER_MEMBER * members);
+            let mut pause = PAUSE_PER_MEMBER * members;
+            if self.sets.is_divided() {
+                pause = pause.max(self.last_proposal.elapsed().min(LOADED_PAUSE_MAX));
+            }
+            self.cuts.paused_until = Some(Instant::now() + pause);
         }
     }
 
