@@ -25,7 +25,6 @@ use std::time::Duration;
 use engine::Engine;
 use engine::log::GroupId;
 use parking_lot::Mutex;
-use tokio::time::Instant;
 
 pub(crate) use calls::forwarded_result;
 pub use member_state::{MemberState, MemberStateError};
@@ -58,8 +57,6 @@ pub(crate) struct Remote {
     holders: Mutex<BTreeMap<SetId, u64>>,
     /// The member that is taken to lead each group.
     leaders: Mutex<BTreeMap<GroupId, u64>>,
-    /// When a count of each set's keys last failed.
-    failed_counts: Mutex<BTreeMap<SetId, Instant>>,
     /// This member's; 0 or less for none.
     quota_bytes: i64,
     capacities: Mutex<BTreeMap<u64, room::Capacity>>,
@@ -85,7 +82,6 @@ impl Remote {
             outages: Default::default(),
             holders: Mutex::default(),
             leaders: Mutex::default(),
-            failed_counts: Mutex::default(),
             quota_bytes: config.quota_bytes,
             capacities: Mutex::default(),
         }

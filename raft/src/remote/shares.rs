@@ -15,7 +15,7 @@ use crate::replica::{Share, keys_under};
 use crate::transport::kinds;
 use crate::types::policy::QuotaUsage;
 use crate::types::sets::{SentRow, SetId};
-use crate::types::{Error, FormatVersion, Result, codec};
+use crate::types::{FormatVersion, Result, codec};
 
 /// The least time between two of a leader's requests to one set.
 const PAUSE: Duration = Duration::from_millis(10);
@@ -53,7 +53,7 @@ impl Remote {
     /// Fetches a set's shares, as of this member's state or later. Below cluster version 4 they stay unknown.
     ///
     /// # Errors
-    /// [`Error::SetUnavailable`].
+    /// [`crate::Error::SetUnavailable`].
     pub(crate) async fn fetch_shares(&self, set: SetId, prefixes: Vec<String>) -> Result<()> {
         if prefixes.is_empty() || !self.links.us.versions.allows(FormatVersion::V4) {
             return Ok(());
@@ -87,17 +87,10 @@ impl Remote {
     pub(crate) async fn count_other_sets(&self, usage: &mut QuotaUsage) {
         let placement = self.applied.placement();
         for (keys, set) in placement.holders(&keys_under(&usage.quota.prefix), self.engine.revision()) {
-            if set == placement.own_set {
-                continue;
-            }
-            // A policy has up to 10,000 quotas, which must not wait for the same set one after the other.
-            let has_failed =
-                self.failed_counts.lock().get(&set).is_some_and(|at| at.elapsed() < self.patience);
-            if has_failed {
-                usage.is_exact = false;
-            } else if self.count_into(keys, usage).await.is_err() {
-                usage.is_exact = false;
-                self.failed_counts.lock().insert(set, Instant::now());
+            if set != placement.own_set {
+                let is_counted = !self.is_unavailable(set)
+                    && self.unless_lost(&[set], self.count_into(keys, usage)).await.is_ok();
+                usage.is_exact &= is_counted;
             }
         }
     }
@@ -107,7 +100,7 @@ impl Remote {
         while let Some(keys) = rest {
             let page = self.at_newest(|revision| self.page(&keys, revision, Page::of_keys(Page::KEYS_MAX)));
             let rows;
-            (rows, rest) = timeout(2 * self.election, page).await.map_err(|_| Error::Timeout)??.answer;
+            (rows, rest) = page.await?.answer;
             usage.keys += rows.len() as u64;
             usage.bytes += rows.iter().map(SentRow::size).sum::<usize>() as u64;
         }
