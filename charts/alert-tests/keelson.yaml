@@ -336,6 +336,16 @@ tests:
   - {alertname: KeelsonMoveStuck, eval_time: 55m, exp_alerts: [{exp_labels: {severity: warning},
       exp_annotations: {summary: "A move between replica sets makes no progress. Check `keelson sets moves`, and that both sets have a quorum."}}]}
 
+- name: a set stops responding, and returns
+  interval: 1m
+  input_series:
+  - {series: 'keelson_set_unavailable{instance="a", set="1"}', values: 0x5 1x9 0x9}
+  alert_rule_test:
+  - {alertname: KeelsonSetUnavailable, eval_time: 5m, exp_alerts: []}
+  - {alertname: KeelsonSetUnavailable, eval_time: 10m, exp_alerts: [{exp_labels: {severity: critical, set: '1'},
+      exp_annotations: {summary: "Replica set 1 is unavailable, and the other members retain log for it without limit. Restore it before their disks fill."}}]}
+  - {alertname: KeelsonSetUnavailable, eval_time: 20m, exp_alerts: []}
+
 - name: a drain moves ranges, stalls, and ends
   interval: 1m
   input_series:

@@ -132,6 +132,14 @@ pub fn status(error: &Error) -> Status {
     Status::new(code, text)
 }
 
+/// [`status`] for a snapshot. `etcdctl snapshot save` has no timeout and retries `Unavailable`, so it would hang while a set is down.
+pub(crate) fn snapshot_status(error: &Error) -> Status {
+    match error {
+        Error::SetUnavailable(_) => Status::failed_precondition(answer(error).1),
+        _ => status(error),
+    }
+}
+
 /// The response of a member that sheds its clients because it lags.
 pub(crate) fn left_behind() -> Status {
     Status::unavailable("keelson: member cannot keep up with the cluster; use another endpoint")

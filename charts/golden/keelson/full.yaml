@@ -560,6 +560,11 @@ spec:
       for: 1m
       labels: {severity: critical}
       annotations: {summary: "A raft group of this member's replica set has no leader, so its keys cannot be written. `keelson sets` lists the set's members."}
+    - alert: KeelsonSetUnavailable
+      expr: max without (instance, pod) (keelson_set_unavailable) == 1
+      for: 1m
+      labels: {severity: critical}
+      annotations: {summary: "Replica set {{ $labels.set }} is unavailable, and the other members retain log for it without limit. Restore it before their disks fill."}
     - alert: KeelsonMoveStuck
       expr: keelson_set_moves > 0 and keelson_set_moves_paused == 0 and increase(keelson_set_moved_slices_total[5m]) == 0
       for: 10m

@@ -16,6 +16,7 @@ use parking_lot::Mutex;
 
 use crate::consensus::GroupSet;
 use crate::local::StoreConfig;
+use crate::remote::Remote;
 use crate::replica::AppliedState;
 use crate::types::Counters;
 use crate::types::activity::{ClusterEvent, KEY_BYTES_MAX, NAME_BYTES_MAX, ROWS_MAX, printable};
@@ -32,6 +33,7 @@ pub(crate) struct EventLog {
     applied: Arc<AppliedState>,
     groups: Arc<GroupSet>,
     counters: Arc<Counters>,
+    remote: Arc<Remote>,
     /// At the last tick.
     facts: Mutex<Facts>,
     /// Oldest first.
@@ -50,6 +52,8 @@ struct Facts {
     cluster_version: u32,
     policy: Arc<Policy>,
     repairs: u64,
+    /// Whether each replica set is unavailable.
+    outages: BTreeMap<u32, bool>,
 }
 
 impl EventLog {
@@ -58,9 +62,17 @@ impl EventLog {
         applied: Arc<AppliedState>,
         groups: Arc<GroupSet>,
         counters: Arc<Counters>,
+        remote: Arc<Remote>,
     ) -> EventLog {
-        let log =
-            EventLog { config, applied, groups, counters, facts: Mutex::default(), events: Mutex::default() };
+        let log = EventLog {
+            config,
+            applied,
+            groups,
+            counters,
+            remote,
+            facts: Mutex::default(),
+            events: Mutex::default(),
+        };
         // Every leader is news to a member that starts.
         *log.facts.lock() = Facts { leaders: BTreeMap::new(), ..log.observe() };
         log.add("start", format!("{} started", log.own_name()));
@@ -113,6 +125,13 @@ impl EventLog {
             cluster_version: self.applied.cluster_version().number(),
             policy,
             repairs: self.counters.mended.load(Ordering::Relaxed),
+            outages: self
+                .applied
+                .placement()
+                .sets
+                .ids()
+                .map(|set| (set, self.remote.is_unavailable(set)))
+                .collect(),
         }
     }
 }
@@ -176,6 +195,15 @@ fn changes(old: &Facts, new: &Facts, observer: &str) -> Vec<(&'static str, Strin
     }
     if !Arc::ptr_eq(&new.policy, &old.policy) && new.policy != old.policy {
         events.push(("policy", "admission policy changed".to_owned()));
+    }
+    for (set, before, after) in differences(&old.outages, &new.outages) {
+        match (before, after) {
+            (_, Some(true)) => events.push(("outage", format!("replica set {set} is unavailable"))),
+            (Some(true), Some(false)) => {
+                events.push(("outage", format!("replica set {set} is available again")))
+            }
+            _ => {}
+        }
     }
     if let repairs @ 1.. = new.repairs - old.repairs {
         events

@@ -216,7 +216,13 @@ impl Store {
         let recorder = Arc::new(Recorder::new(config.seed, config.wall_clock));
         let activity = Arc::new(Activity {
             recorder: recorder.clone(),
-            events: EventLog::new(config.clone(), applied.clone(), groups.clone(), counters.clone()),
+            events: EventLog::new(
+                config.clone(),
+                applied.clone(),
+                groups.clone(),
+                counters.clone(),
+                remote.clone(),
+            ),
             watches: watch_sources.clone(),
             applied: applied.clone(),
             links: links.clone(),

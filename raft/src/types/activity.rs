@@ -228,7 +228,7 @@ pub struct WatcherLag {
 pub struct ClusterEvent {
     /// When it was first observed, since 1970.
     pub time_ms: u64,
-    /// `start`, `install`, `election`, `alarm`, `member`, `range`, `group`, `version`, `policy` or `repair`.
+    /// `start`, `install`, `election`, `alarm`, `outage`, `member`, `range`, `group`, `version`, `policy` or `repair`.
     pub kind: String,
     /// For people.
     pub text: String,

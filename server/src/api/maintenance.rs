@@ -64,6 +64,9 @@ impl MaintenanceApi {
         let status = self.0.store.status();
         let mut errors = errors(&status);
         errors.extend(self.0.store.check_available().err().map(|error| answer(&error).1.into_owned()));
+        errors.extend(self.0.store.unavailable_sets().into_iter().map(|set| {
+            format!("keelson: replica set {set} is unavailable; log is retained for it without limit")
+        }));
         let quota = self.0.limits.quota_bytes;
         StatusResponse {
             header: self.0.header(status.revision),

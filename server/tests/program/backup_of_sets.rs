@@ -12,7 +12,7 @@ use server::pb::mvccpb::KeyValue;
 use crate::backups::expect;
 use crate::commands::run;
 use crate::common::program::{Lines, Running, port};
-use crate::common::soon;
+use crate::common::{soon, until};
 use crate::encrypted_backups::{keygen, when_free};
 use crate::founding::member;
 
@@ -112,6 +112,15 @@ async fn two_sets_are_backed_up_as_one_and_restored() {
     running.truncate(3);
     let lost = keelson(&format!("backup --to {root}/backups --endpoints {}", six.endpoint(0)));
     expect(lost, Err("no member of replica set 1 responds"));
+    let survivor = six.client(0).await;
+    let error = soon(survivor.maintenance().snapshot(pb::SnapshotRequest {})).await.map(drop).unwrap_err();
+    assert_eq!(error.code(), tonic::Code::FailedPrecondition, "etcdctl must not retry it: {error}");
+    assert!(error.message().contains("replica set 1 is unavailable"), "{error}");
+    until(async || {
+        let status = survivor.maintenance().status(pb::StatusRequest {}).await.unwrap().into_inner();
+        status.errors.iter().any(|error| error.contains("replica set 1 is unavailable"))
+    })
+    .await;
     drop(running);
     for (command, n, set) in [("check", 0, 0), ("inspect", 5, 1)] {
         expect(

@@ -24,7 +24,7 @@ use super::call::{Call, Endings};
 use super::hash::put_stored_key;
 use super::{Context, auth, maintenance};
 use crate::bolt::Bucket;
-use crate::error::status;
+use crate::error::snapshot_status;
 use crate::http::{members, version};
 use crate::pb::authpb;
 use crate::pb::etcdserverpb::SnapshotResponse;
@@ -44,7 +44,7 @@ pub(super) async fn begin(context: &Context, store: Store, call: Call) -> Result
     let opening = async { raft::Result::Ok((context.readers.reserve()?, store.whole_read().await?)) };
     let (slot, whole) = match opening.await {
         Ok(opened) => opened,
-        Err(error) => return Err((call, status(&error))),
+        Err(error) => return Err((call, snapshot_status(&error))),
     };
     let (answers, answered) = mpsc::channel(WAITING_MAX);
     context.readers.begin(Some(slot), make(whole, answers));
@@ -74,7 +74,7 @@ impl Sending {
         let next = tokio::select! {
             biased;
             ending = sending.endings.reached() => Err(ending.into()),
-            next = sending.answers.recv() => next.unwrap_or(Err(raft::Error::Stopped)).map_err(|error| status(&error)),
+            next = sending.answers.recv() => next.unwrap_or(Err(raft::Error::Stopped)).map_err(|error| snapshot_status(&error)),
         };
         match next {
             Ok(Some(answer)) => Some((Ok(answer), Some(sending))),

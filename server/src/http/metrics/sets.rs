@@ -1,9 +1,9 @@
-//! Replica sets and the moves between them, from the replicated state: every member exports the same, but for its own set.
+//! Replica sets and the moves between them, from the replicated state: every member exports the same, but for its own set and outages.
 
 use prometheus::core::{Collector, Desc};
 use prometheus::proto::{Metric, MetricFamily, MetricType};
 use raft::Store;
-use raft::sets::{SetStatus, SetsStatus};
+use raft::sets::{SetId, SetStatus, SetsStatus};
 
 use super::family::{Family, counter, described, filled, gauge};
 
@@ -22,6 +22,13 @@ const BY_SET: [Family<SetStatus>; 4] = [
         series(set, set.is_draining.into())
     }),
 ];
+
+const OUTAGES: [Family<(SetId, bool)>; 1] = [(
+    "keelson_set_unavailable",
+    G,
+    "Whether a replica set has stopped responding to this member. The home log is retained for it without limit.",
+    |(set, is_unavailable)| vec![gauge([("set", set.to_string())], (*is_unavailable).into())],
+)];
 
 const CLUSTER: [Family<SetsStatus>; 7] = [
     ("keelson_set_id", G, "The replica set of this member.", |status| vec![gauge([], status.own_set.into())]),
@@ -66,7 +73,10 @@ pub(super) struct SetCollector {
 
 impl SetCollector {
     pub(super) fn new(store: Store) -> Self {
-        SetCollector { store, descriptions: [described(&BY_SET), described(&CLUSTER)].concat() }
+        SetCollector {
+            store,
+            descriptions: [described(&BY_SET), described(&OUTAGES), described(&CLUSTER)].concat(),
+        }
     }
 }
 
@@ -78,6 +88,9 @@ impl Collector for SetCollector {
     fn collect(&self) -> Vec<MetricFamily> {
         let status = self.store.sets_without_figures().answer;
         let mut all = filled(&BY_SET, &status.sets);
+        let unavailable = self.store.unavailable_sets();
+        let outages: Vec<_> = status.sets.iter().map(|set| (set.id, unavailable.contains(&set.id))).collect();
+        all.extend(filled(&OUTAGES, &outages));
         all.extend(filled(&CLUSTER, &[status]));
         all
     }

@@ -131,7 +131,7 @@ function showActivity(report) {
 
   table("events", report.events, [
     ["Time", "", (row) => dateAndClock(row.time_ms)],
-    ["Kind", "", (row) => tinted(["alarm", "repair", "install"].includes(row.kind) ? "warn" : "", row.kind)],
+    ["Kind", "", (row) => tinted(["alarm", "outage", "repair", "install"].includes(row.kind) ? "warn" : "", row.kind)],
     ["Event", "text", (row) => row.text],
     ["Seen by", "text", (row) => row.members.join(", ")],
   ], { stacks: true });
