@@ -2,6 +2,8 @@
 //!
 //! Each waits for earlier ones that conflict, locks, fetches rows, and is decided. A slice first sends its rows to the target. A
 //! revocation starts over with more locks until the attachments that it fetched cannot change.
+//!
+//! One that needs a set without a quorum is stalled: it releases its locks, takes none, and no other waits for it.
 
 use super::entry::{Entry, Item, Lock, Move, Rows, SET_OF, TxnId, sets_of};
 use super::group::Message;
@@ -91,14 +93,49 @@ impl World {
         }
     }
 
+    /// The groups without which a transaction cannot finish.
+    pub(super) fn needed_by(&self, txn: &Transaction) -> Set {
+        let ahead = &self.home.ahead;
+        txn.groups() | ahead.owners_of(txn.keys) | txn.revokes().map_or(Set::EMPTY, |lease| ahead.open(lease))
+    }
+
+    fn is_stalled(&self, txn: &Transaction) -> bool {
+        let needed = match txn.request.command {
+            Command::Move(..) if self.probe.has(Bug::DeadTargetIgnored) => {
+                self.home.ahead.owners_of(txn.keys)
+            }
+            Command::Permit(_) if self.probe.has(Bug::PermissionsWaitForDeadSet) => Set::EMPTY,
+            _ => self.needed_by(txn),
+        };
+        sets_of(needed).iter().any(|set| !self.has_quorum(set))
+    }
+
+    /// Ends the stalled transactions that have started, and queues their requests again.
+    pub(super) fn withdraw_stalled(&mut self) {
+        while !self.probe.has(Bug::LocksKeptForDeadSet)
+            && let Some(at) = self.home.across.iter().position(|txn| txn.id.is_some() && self.is_stalled(txn))
+        {
+            let txn = &self.home.across[at];
+            let keys = if txn.revokes().is_some() { Set::EMPTY } else { txn.keys };
+            let request = self.end(at);
+            self.queue(request, keys);
+        }
+    }
+
     pub(super) fn start_phases(&mut self) {
         for at in 0..self.home.across.len() {
             let across = &self.home.across;
             let is_waiting = |at: usize| matches!(across[at].stage, Stage::Waiting);
-            let blocks = |other: usize| {
-                (other < at || !is_waiting(other)) && across[at].conflicts_with(&across[other], &self.probe)
+            let claims = |txn: &Transaction| {
+                !self.is_stalled(txn)
+                    || self.probe.has(Bug::StalledClaimsKeys)
+                    || self.probe.has(Bug::RevokesInTurn) && txn.revokes().is_some()
             };
-            if is_waiting(at) && !(0..across.len()).any(blocks) {
+            let blocks = |other: usize| {
+                (other < at && claims(&across[other]) || !is_waiting(other))
+                    && across[at].conflicts_with(&across[other], &self.probe)
+            };
+            if is_waiting(at) && !self.is_stalled(&across[at]) && !(0..across.len()).any(blocks) {
                 self.start_phase(at);
                 self.pursue(at);
             }

@@ -108,6 +108,7 @@ impl World {
             self.change_set(set, is_added);
         }
         self.continue_job();
+        self.withdraw_stalled();
         self.start_phases();
         let passed: Vec<_> = self.home.ahead.groups().iter().flat_map(|group| self.cut(group)).collect();
         passed.into_iter().for_each(|(group, at, txn)| self.rows_passed(group, at, txn));

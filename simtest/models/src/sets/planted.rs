@@ -158,4 +158,12 @@ bugs! {
     PendingRevisionCompared,
     /// A write logs the placeholder of a pending creation.
     PendingCreationLogged,
+
+    // Stalled transactions
+    /// A transaction keeps its locks when a set that it needs dies.
+    LocksKeptForDeadSet,
+    /// Later transactions wait behind one that waits for a dead set.
+    StalledClaimsKeys,
+    /// A slice is locked though its target is dead.
+    DeadTargetIgnored,
 }

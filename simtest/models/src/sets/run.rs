@@ -296,21 +296,35 @@ impl World {
 
     /// Kills a set, sends requests that need it, and requires that the others finish.
     fn outlive(&mut self, set: SetId) {
+        // One of these is under way when the set dies.
+        let healthy = Self::all_keys() - self.checker.state.keys_of(groups_of(set));
+        if let Some(target) = groups_of(set).first().filter(|_| !healthy.is_empty()) {
+            self.send_home(Command::Move(healthy, target));
+        }
+        if self.probe.chance(50) {
+            let write = Write {
+                keys: Self::all_keys(),
+                if_modified: None,
+                action: Action::Put(None),
+                by_user: false,
+            };
+            self.send_home(Command::Write(write));
+        }
+        self.home_turn();
         self.kill(set);
         let state = &self.checker.state;
         let stuck: Set = (0..LEASES).filter(|lease| sets_of(state.open(*lease)).has(set)).collect();
-        let keys = Self::all_keys() - state.keys_of(groups_of(set));
         stuck.iter().for_each(|_| self.probe.count(Event::StuckRevoke));
         let leases = stuck.iter().chain((0..LEASES).filter(|lease| !stuck.has(*lease)));
         leases.for_each(|lease| self.send_home(Command::Revoke(lease)));
         self.send_home(Command::Permit(Self::all_keys()));
-        if !keys.is_empty() {
-            self.send_put(keys);
-            self.reads.push(Read::new(0, keys, true, self.logs.last(), 0));
+        if !healthy.is_empty() {
+            self.send_put(healthy);
+            self.reads.push(Read::new(0, healthy, true, self.logs.last(), 0));
         }
         self.settle("what does not need the dead set", |world| {
-            let is_stuck = |lease| stuck.has(lease);
-            world.has_no_requests() && world.home.across.iter().all(|txn| txn.revokes().is_some_and(is_stuck))
+            world.has_no_requests()
+                && world.home.across.iter().all(|txn| sets_of(world.needed_by(txn)).has(set))
         });
     }
 
