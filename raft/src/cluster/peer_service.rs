@@ -129,7 +129,7 @@ impl PeerService {
             )),
             kinds::MEMBER_STATE => codec::encode(&MemberState::local(&self.engine, self.quota_bytes)),
             kinds::DISK => codec::encode(&self.disk_guard.report_to_peer()),
-            kinds::PREPARE_VERSION => codec::encode(&self.version.prepare(decode_request(&request)?)),
+            kinds::PREPARE_VERSION => codec::encode(&self.version.prepare(decode_request(&request)?).await),
             kinds::OPEN_HISTORY => codec::encode(&self.histories.open(from, decode_request(&request)?).await),
             kinds::READ_HISTORY => codec::encode(&self.histories.step(from, decode_request(&request)?).await),
             kinds::USAGE => codec::encode(&self.space.serve_usage(decode_request(&request)?).await),

@@ -64,12 +64,13 @@ impl VersionRaiser {
         self.router.submit_internal(Internal::RaiseVersion { version, prepared: members }).await.map(drop)
     }
 
-    /// Marks this member's directory for a leader that is about to raise the cluster version. Syncs the disk.
+    /// Marks this member's directory for a leader that is about to raise the cluster version. Syncs the disk, on another thread.
     ///
     /// # Errors
     /// [`Error::Version`] if this member does not allow `version`; [`Error::Storage`].
-    pub(super) fn prepare(&self, version: FormatVersion) -> Result<()> {
-        self.versions.mark(&*self.disk, &self.config.identity, version)
+    pub(super) async fn prepare(&self, version: FormatVersion) -> Result<()> {
+        let (versions, disk, config) = (self.versions.clone(), self.disk.clone(), self.config.clone());
+        self.groups.home.run_blocking(move || versions.mark(&*disk, &config.identity, version)).await?
     }
 
     async fn log_changes(&self) {
@@ -118,7 +119,7 @@ impl VersionRaiser {
 
     async fn request_mark(&self, member: u64, version: FormatVersion) -> Result<()> {
         if member == self.config.member.id {
-            return self.prepare(version);
+            return self.prepare(version).await;
         }
         let link = self.links.to(member, Lane::Control);
         let time = Duration::from_millis(self.config.request_ms());

@@ -143,7 +143,7 @@ impl LogReads {
     }
 }
 
-/// Work that a task waits for: reading up to a MiB of entries, or encoding the state for a raft snapshot.
+/// Work that a task waits for: reading up to a MiB of entries, encoding the state for a raft snapshot, or recording a format version.
 pub struct LogRead(Box<dyn FnOnce() + Send + Sync>);
 
 impl std::fmt::Debug for LogRead {

@@ -31,6 +31,10 @@ pub(crate) struct Versions {
     build: Build,
     /// As applied.
     cluster: watch::Sender<FormatVersion>,
+    /// What the directory is known to be durably marked with. Never locked during I/O.
+    marked: Mutex<FormatVersion>,
+    /// Locked while the mark is written.
+    marking: Mutex<()>,
     /// From the last hello of each peer.
     peers: Mutex<BTreeMap<u64, Option<Announcement>>>,
 }
@@ -47,6 +51,8 @@ impl Versions {
                 identity.format_version(),
                 &format!("the data directory ({})", identity::FILE),
             )?;
+            // The last process may have ended before its mark was durable.
+            versions.mark(disk, &identity, identity.format_version())?;
         }
         Ok(versions)
     }
@@ -68,13 +74,21 @@ impl Versions {
         &self.build
     }
 
-    /// Durably marks the directory with `version`, so that no binary with a lower maximum opens it again.
+    /// Durably marks the directory with `version`, so that no binary with a lower maximum opens it again. Waits for the disk, unless
+    /// it is marked already.
     ///
     /// # Errors
     /// [`Error::Version`] if this member does not allow it; [`Error::Storage`].
     pub(crate) fn mark(&self, disk: &dyn Disk, identity: &Identity, version: FormatVersion) -> Result<()> {
         self.check_allowed(version, "the cluster")?;
-        identity.raise_format(disk, version)
+        if *self.marked.lock() >= version {
+            return Ok(());
+        }
+        let _marking = self.marking.lock();
+        identity.raise_format(disk, version)?;
+        let mut marked = self.marked.lock();
+        *marked = version.max(*marked);
+        Ok(())
     }
 
     /// Takes over the cluster version of an applied state. The directory is marked already, unless it is new or an old copy.

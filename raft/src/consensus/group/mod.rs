@@ -94,10 +94,15 @@ impl Group {
 
     /// Encodes a state on a thread that serves no requests.
     pub(crate) async fn encode(&self, state: super::StoredState) -> Result<Bytes> {
-        self.log
-            .on_read_thread(move || state.encode())
-            .await
-            .map_err(|error| Error::Storage(error.to_string()))
+        self.run_blocking(move || state.encode()).await
+    }
+
+    /// Runs `work` on a thread that serves no requests, and may wait for the disk.
+    pub(crate) async fn run_blocking<T: Send + 'static>(
+        &self,
+        work: impl FnOnce() -> T + Send + Sync + 'static,
+    ) -> Result<T> {
+        self.log.on_read_thread(work).await.map_err(|error| Error::Storage(error.to_string()))
     }
 
     /// Starts a flush of the applied state, unless one is in progress.
