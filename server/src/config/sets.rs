@@ -14,8 +14,6 @@ pub(super) fn replication_factor(flags: &Flags, given: &[Given]) -> Result<Optio
         return Ok(None);
     } else if !SET_SIZES.contains(&(factor as usize)) {
         "--replication-factor must be 3 or 5, or 0 for one replica set"
-    } else if flags.own.auto_join.0 {
-        "--auto-join founds one replica set; remove --replication-factor, and add further sets with `keelson sets add`"
     } else if flags.own.max_cluster_version.0 == FormatVersion::V2.number() {
         "--replication-factor needs cluster version 3; remove --max-cluster-version"
     } else {

@@ -209,6 +209,8 @@ async fn decide_start(
         settings.force_new_cluster |= candidate.is_sole_survivor().await;
     } else {
         settings.bootstrap = Ok(candidate.found_or_join().await);
+        // The founder starts alone: replica sets are formed as their members are admitted.
+        settings.dialer = settings.dialer.clone().with_replication_factor(None);
     }
     Ok(())
 }

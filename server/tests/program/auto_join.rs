@@ -17,7 +17,8 @@ use crate::common::clients::etcdserverpb::auth_client::AuthClient;
 use crate::common::clients::etcdserverpb::cluster_client::ClusterClient;
 use crate::common::clients::etcdserverpb::kv_client::KvClient;
 use crate::common::program::{Lines, Running, keelson, port};
-use crate::common::{Connection, soon};
+use crate::common::scrape::Scrape;
+use crate::common::{Connection, page, soon, until};
 
 const READY: &str = "ready to serve client requests";
 /// With `--raft-groups=3` and these boundaries, one key for each group.
@@ -25,11 +26,11 @@ const KEYS: [&str; 3] = ["a", "k", "u"];
 
 type Process = (Running, Lines);
 
-/// Up to three members, named m0 to m2.
+/// Up to six members, named m0 to m5.
 struct Cluster {
     dir: tempfile::TempDir,
     /// Client, peer and metrics port of each member.
-    ports: [[u16; 3]; 3],
+    ports: [[u16; 3]; 6],
     scheme: &'static str,
     /// How many members `--initial-cluster` lists.
     listed: usize,
@@ -40,7 +41,7 @@ impl Cluster {
     fn new(flags: &str) -> Cluster {
         Cluster {
             dir: tempfile::tempdir().expect("a directory"),
-            ports: [(); 3].map(|()| [port(), port(), port()]),
+            ports: [(); 6].map(|()| [port(), port(), port()]),
             scheme: "http",
             listed: 3,
             flags: flags.split_whitespace().map(str::to_owned).collect(),
@@ -264,4 +265,30 @@ fn data_without_an_identity_is_not_reported_as_empty() {
     member.0.end("TERM");
     std::fs::remove_file(cluster.data_dir(0).join("IDENTITY")).expect("removed");
     Cluster { listed: 3, ..cluster }.start(0, "").1.find("has data but no IDENTITY");
+}
+
+#[tokio::test]
+async fn two_sets_are_founded_and_lost_members_rejoin_their_own() {
+    let cluster = Cluster { listed: 6, ..Cluster::new("--replication-factor=3") };
+    let [_m0, m1, _m2, m3, _m4, _m5] = [0, 1, 2, 3, 4, 5].map(|n| cluster.start(n, ""));
+    let before = cluster.until_complete().await;
+    cluster.write(4).await;
+    let mut move_keys = keelson(&[]);
+    move_keys
+        .args(["ranges", "move", "a", "--to=2", "--wait"])
+        .arg(format!("--endpoints={}", cluster.address(0, 0)));
+    // It fails until the second set has its group.
+    until(async || move_keys.output().expect("it runs").status.success()).await;
+
+    cluster.lose(1, m1);
+    cluster.lose(3, m3);
+    let _replacements = [3, 1].map(|n| cluster.start(n, ""));
+    let after = cluster.until_complete().await;
+    for n in 0..6 {
+        let name = format!("m{n}");
+        assert_eq!(before[&name] != after[&name], [1, 3].contains(&n), "whether {name} is new");
+        let metrics = Scrape::new(&page(cluster.address(n, 0), "GET", "/metrics").await.text);
+        assert_eq!(metrics.value("keelson_set_id"), f64::from(n >= 3), "{name}");
+    }
+    cluster.assert_all_have_the_keys().await;
 }

@@ -52,7 +52,12 @@ async fn six_members_form_sets_in_the_order_listed() {
         (&[0, 1, 2, 3, 4, 5], flags, "different orders"),
         (&ORDER[..5], flags, "5, is not a multiple of the replication factor 3"),
         (&ORDER, "--replication-factor=2", "must be 3 or 5"),
-        (&ORDER, "--replication-factor=3 --auto-join", "founds one replica set"),
+        (&ORDER, "--replication-factor=3 --auto-join --auto-join-recover=m0", "no member has all keys"),
+        (
+            &ORDER[..5],
+            "--replication-factor=3 --auto-join --initial-cluster-state=existing",
+            "not a multiple",
+        ),
         (&ORDER, "--replication-factor=3 --max-cluster-version=2", "needs cluster version 3"),
     ] {
         let text = refusal(command(1, order, flags));

@@ -12,13 +12,14 @@ use axum::Router;
 use axum::body::Body;
 use axum::extract::State;
 use axum::response::Response;
-use axum::routing::get;
+use axum::routing::{get, post};
 use http::StatusCode;
 use raft::Store;
 use raft::request::{Member, MemberChange};
+use raft::sets::SET_SIZES;
 
-use super::AutoJoin;
 use super::protocol::{self, ADMISSION_TIMEOUT, Admitted, JoinRequest, Status, URLS_MAX};
+use super::{AutoJoin, sets};
 use crate::config::{Resolver, Url};
 use crate::serve::startup::polling::{BODY_BYTES_MAX, json};
 use crate::settings::Settings;
@@ -47,6 +48,7 @@ impl Admission {
         };
         Router::new()
             .route(protocol::PATH, get(async || json(&Status::Member)).post(join))
+            .route(protocol::SET_PATH, post(join))
             .with_state(admission)
     }
 
@@ -71,14 +73,27 @@ impl Admission {
             }
             Err(reason) => return Err(conflict(format!("cannot reach the new member: {reason}"))),
         }
-        let JoinRequest { id, name, peer_urls, .. } = request;
+        let JoinRequest { id, name, peer_urls, set: listed, .. } = request;
+        let known_sets = self.store.sets_without_figures().answer.sets;
+        let set = sets::existing_set(&known_sets, &members, predecessor, listed.as_ref());
+        if let (None, Some(listed)) = (set, &listed) {
+            let new =
+                sets::new_members(listed, &peer_urls, &members, self.tls.as_ref()).await.map_err(conflict)?;
+            let added = self.store.add_set(new).await;
+            let set = added.map_err(|error| unavailable("cannot add a replica set yet", &error))?;
+            tracing::info!(name, set, "added a replica set at the request of its first member");
+            return Ok(Admitted { cluster_id, members: self.store.members() });
+        }
         if let Some(lost) = predecessor {
             let removed = self.store.member_change(MemberChange::Remove(lost)).await;
             removed.map_err(|error| unavailable("cannot remove the member that lost its data", &error))?;
             tracing::warn!(name, member_id = %format_args!("{lost:x}"), "removed a member that lost its data");
         }
         let member = Member { id, peer_urls, is_learner: self.adds_learners, ..Member::default() };
-        let added = self.store.member_change(MemberChange::Add(member)).await;
+        let added = match set {
+            Some(set) if known_sets.len() > 1 => self.store.member_add_to_set(member, set).await,
+            _ => self.store.member_change(MemberChange::Add(member)).await,
+        };
         let members = added.map_err(|error| unavailable("cannot add a member yet", &error))?;
         tracing::info!(name, member_id = %format_args!("{id:x}"), "added a member at its own request");
         Ok(Admitted { cluster_id, members })
@@ -101,14 +116,32 @@ async fn join(State(admission): State<Admission>, body: Body) -> Result<Response
 
 fn parse(body: &[u8]) -> Result<JoinRequest, String> {
     let mut request: JoinRequest = serde_json::from_slice(body).map_err(|error| error.to_string())?;
-    if request.id == 0 || !(1..=URLS_MAX).contains(&request.peer_urls.len()) {
-        return Err(format!("it needs an id other than 0, and 1 to {URLS_MAX} peer URLs"));
+    if request.id == 0 {
+        return Err("it needs an id other than 0".to_owned());
     }
-    for url in &request.peer_urls {
+    check_and_sort(&mut request.peer_urls)?;
+    if let Some(set) = &mut request.set {
+        let size = set.members.len();
+        if !SET_SIZES.contains(&size) || ![0, size].contains(&set.previous.len()) {
+            return Err("its replica sets need 3 or 5 members each".to_owned());
+        }
+        set.members.iter_mut().chain(&mut set.previous).try_for_each(|urls| check_and_sort(urls))?;
+        if !set.members.contains(&request.peer_urls) {
+            return Err("its replica set does not list the member".to_owned());
+        }
+    }
+    Ok(request)
+}
+
+fn check_and_sort(peer_urls: &mut [String]) -> Result<(), String> {
+    if !(1..=URLS_MAX).contains(&peer_urls.len()) {
+        return Err(format!("a member needs 1 to {URLS_MAX} peer URLs"));
+    }
+    for url in &*peer_urls {
         url.parse::<Url>().map_err(|error| format!("peer URL: {error}"))?;
     }
-    request.peer_urls.sort();
-    Ok(request)
+    peer_urls.sort();
+    Ok(())
 }
 
 /// The member that `request` replaces: the one with the same peer URLs. A partial match is left to the operator.
@@ -159,9 +192,31 @@ mod tests {
             ("a", "a3", None, "the old entry would stay as a voter"),
             ("c", "a1", None, "member 1 may still run at a2"),
         ] {
-            let request =
-                JoinRequest { id: 9, name: name.to_owned(), peer_urls: urls(at), token: String::new() };
+            let request = JoinRequest {
+                id: 9,
+                name: name.to_owned(),
+                peer_urls: urls(at),
+                token: String::new(),
+                set: None,
+            };
             assert_eq!(predecessor(&members, &request).ok(), want, "{why}");
+        }
+    }
+
+    #[test]
+    fn a_listed_set_must_be_complete_and_have_the_member() {
+        let urls = |hosts: &str| Vec::from_iter(hosts.chars().map(|host| [format!("http://{host}:1")]));
+        for (members, previous, is_valid) in [
+            ("abc", "", true),
+            ("abc", "def", true),
+            ("", "", false),
+            ("abc", "d", false),
+            ("def", "", false),
+        ] {
+            let set =
+                serde_json::json!({"members": urls(members), "previous": urls(previous), "fingerprint": 1});
+            let body = serde_json::json!({"id": 1, "name": "a", "peer_urls": ["http://a:1"], "token": "", "set": set});
+            assert_eq!(parse(body.to_string().as_bytes()).is_ok(), is_valid, "{body}");
         }
     }
 

@@ -43,8 +43,8 @@ pub(super) fn decide(
             }
             Ok(Status::Empty { fingerprint, .. }) if *fingerprint != settings.fingerprint() => obstacles
                 .push(format!(
-                    "{listed} has a different --initial-cluster, --initial-cluster-token, --raft-groups or \
-                 --raft-boundaries"
+                    "{listed} has a different --initial-cluster, --initial-cluster-token, --raft-groups, \
+                 --replication-factor or --raft-boundaries"
                 )),
             Ok(Status::Empty { id, .. }) => ids.push(*id),
             Ok(Status::Member) => unreachable!("handled above"),

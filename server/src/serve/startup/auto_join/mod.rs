@@ -4,9 +4,10 @@
 //! lost its data later. So there is no second founder to race with, and no member id follows from the flags.
 //!
 //! READING ORDER
-//! 1. `protocol`: the two requests on the peer port.
+//! 1. `protocol`: the requests on the peer port.
 //! 2. `decision`: what follows from the peers' responses. Pure; `simtest/models/src/founding.rs` checks the rule exhaustively.
 //! 3. `start`: the member that starts. `admission`: the member that admits it.
+//! 4. `sets`: the replica set that it is admitted to, with `--replication-factor`.
 //!
 //! INVARIANTS
 //! * A cluster is founded only if, at one moment, every other listed member was running and empty.
@@ -16,12 +17,13 @@
 mod admission;
 mod decision;
 mod protocol;
+mod sets;
 mod start;
 
 use raft::Origin;
 use raft::request::Member;
 
-use crate::config::{Config, Resolver};
+use crate::config::{Config, Resolver, ids};
 use crate::serve_error::ServeError;
 
 pub(in crate::serve) use admission::Admission;
@@ -35,6 +37,8 @@ pub(crate) struct AutoJoin {
     token: String,
     /// Whether `--auto-join-recover` names this member.
     recovers: bool,
+    /// `--replication-factor`, if the listed members form several replica sets.
+    set_size: Option<usize>,
 }
 
 impl AutoJoin {
@@ -66,7 +70,19 @@ impl AutoJoin {
                 protocol::URLS_MAX
             ));
         }
+        let count = listed.members.len();
+        let set_size = config.replication_factor.map(|factor| factor as usize).filter(|size| count > *size);
+        if let Some(size) = set_size.filter(|size| !count.is_multiple_of(*size)) {
+            return rejected(&format!(
+                "--auto-join: the number of members, {count}, is not a multiple of the replication factor {size}"
+            ));
+        }
         if let Some(name) = survivor {
+            if set_size.is_some() {
+                return rejected(
+                    "--auto-join-recover is not possible with several replica sets, since no member has all keys; restore a backup",
+                );
+            }
             if !listed.members.iter().any(|member| member.name == *name) {
                 return rejected(&format!("--auto-join-recover: --initial-cluster has no member {name:?}"));
             }
@@ -75,7 +91,7 @@ impl AutoJoin {
             }
         }
         let token = config.initial_cluster_token.clone();
-        Ok(Some(AutoJoin { listed, token, recovers: survivor == Some(&config.name) }))
+        Ok(Some(AutoJoin { listed, token, recovers: survivor == Some(&config.name), set_size }))
     }
 
     fn myself(&self) -> &Member {
@@ -87,14 +103,19 @@ impl AutoJoin {
         self.listed.members.iter().filter(|member| member.id != self.listed.member_id)
     }
 
-    /// The only member that may found an empty cluster: the first by name.
+    /// The only member that may found an empty cluster: the first by name, or as listed with `--replication-factor`.
     fn founder(&self) -> &Member {
         &self.listed.members[0]
     }
 
-    /// Equal on members that have the same peer URLs, token, raft groups and founder.
+    /// Equal on members that have the same peer URLs, token, raft groups, replica sets and founder.
     fn fingerprint(&self) -> u64 {
-        crate::config::ids::cluster_id(&[self.listed.cluster_id, self.founder().id])
+        let mut parts = vec![self.listed.cluster_id, self.founder().id];
+        if let Some(size) = self.set_size {
+            let order: Vec<_> = self.listed.members.iter().map(|member| member.id.to_string()).collect();
+            parts.push(ids::member_id(&[order.join(",")], &size.to_string()));
+        }
+        ids::cluster_id(&parts)
     }
 }
 

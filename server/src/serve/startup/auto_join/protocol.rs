@@ -4,6 +4,7 @@
 //! | --- | --- |
 //! | `GET /keelson/join` | [`Status`] |
 //! | `POST /keelson/join` with a [`JoinRequest`] | [`Admitted`], or an error status with the reason as text |
+//! | `POST /keelson/join-set` with one that has a [`ListedSet`] | The same. Release 26b16b3, which would ignore the set, lacks this path |
 //!
 //! Older members, and those without the flag, respond with 404. Unknown fields are ignored; an unknown state is an error.
 
@@ -20,6 +21,9 @@ use crate::tls::Tls;
 pub(super) const PATH: &str = "/keelson/join";
 const ROUTE: Route =
     Route { path: PATH, if_missing: "it runs without --auto-join, or is an older version or an etcd" };
+pub(super) const SET_PATH: &str = "/keelson/join-set";
+const SET_ROUTE: Route =
+    Route { path: SET_PATH, if_missing: "its version cannot admit members to replica sets; upgrade it" };
 /// Most peer URLs of one member.
 pub(super) const URLS_MAX: usize = 64;
 /// Time in which a member admits another or gives up; the request is then repeated.
@@ -49,6 +53,20 @@ pub(super) struct JoinRequest {
     pub(super) peer_urls: Vec<String>,
     /// `--initial-cluster-token`.
     pub(super) token: String,
+    /// Only if the flags list several replica sets.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) set: Option<ListedSet>,
+}
+
+/// The replica set that a member is listed in. Members are given by their peer URLs.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(super) struct ListedSet {
+    /// In the order listed, with the requesting member.
+    pub(super) members: Vec<Vec<String>>,
+    /// The members of the set that is listed before it; none for the first set.
+    pub(super) previous: Vec<Vec<String>>,
+    /// As in [`Status::Empty`].
+    pub(super) fingerprint: u64,
 }
 
 /// The cluster, with the new member in it.
@@ -70,9 +88,10 @@ pub(super) async fn join(
     request: &JoinRequest,
 ) -> Result<Admitted, String> {
     let body = serde_json::to_vec(request).expect("plain data");
+    let route = if request.set.is_some() { SET_ROUTE } else { ROUTE };
     let mut reasons = Vec::new();
     for url in urls {
-        match ROUTE.call(url, tls, Method::POST, body.clone(), ADMISSION_TIMEOUT + STATUS_TIMEOUT).await {
+        match route.call(url, tls, Method::POST, body.clone(), ADMISSION_TIMEOUT + STATUS_TIMEOUT).await {
             Ok(admitted) => return Ok(admitted),
             Err(reason) => reasons.push(reason),
         }

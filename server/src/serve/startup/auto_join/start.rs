@@ -108,12 +108,20 @@ impl Candidate {
         let myself = Member { id: self.id, ..self.settings.myself().clone() };
         // The cluster id is new too, so that neither an old volume nor a backup directory mistakes this cluster for an earlier one.
         let origin = Origin::alone(ids::cluster_id(&[self.id]), myself);
-        Origin { division: self.settings.listed.division.clone(), ..origin }
+        let division = &self.settings.listed.division;
+        // With several sets the flags have boundaries even for one group.
+        if division.groups > 1 { Origin { division: division.clone(), ..origin } } else { origin }
     }
 
     async fn join(&self, peers: &[&Member]) -> Result<Origin, String> {
         let Member { name, peer_urls, .. } = self.settings.myself().clone();
-        let request = JoinRequest { id: self.id, name, peer_urls, token: self.settings.token.clone() };
+        let request = JoinRequest {
+            id: self.id,
+            name,
+            peer_urls,
+            token: self.settings.token.clone(),
+            set: self.settings.listed_set(),
+        };
         let mut reasons = Vec::new();
         for peer in peers {
             match protocol::join(&peer.peer_urls, self.tls.as_ref(), &request).await {
