@@ -14,10 +14,12 @@ use bytes::Bytes;
 use engine::log::GroupId;
 use parking_lot::Mutex;
 
+use super::set_events;
 use crate::consensus::GroupSet;
 use crate::local::StoreConfig;
 use crate::remote::Remote;
 use crate::replica::AppliedState;
+use crate::state::Placement;
 use crate::types::Counters;
 use crate::types::activity::{ClusterEvent, KEY_BYTES_MAX, NAME_BYTES_MAX, ROWS_MAX, printable};
 use crate::types::policy::Policy;
@@ -49,6 +51,7 @@ struct Facts {
     alarms: BTreeMap<Alarm, ()>,
     /// The owner of each range, by its first key.
     ranges: BTreeMap<Bytes, GroupId>,
+    placement: Option<Arc<Placement>>,
     cluster_version: u32,
     policy: Arc<Policy>,
     repairs: u64,
@@ -122,6 +125,7 @@ impl EventLog {
             members: members.map(|member| (member.id, (member.name, member.is_learner))).collect(),
             alarms: self.applied.alarms().into_iter().map(|alarm| (alarm, ())).collect(),
             ranges,
+            placement: Some(self.applied.placement()),
             cluster_version: self.applied.cluster_version().number(),
             policy,
             repairs: self.counters.mended.load(Ordering::Relaxed),
@@ -189,6 +193,11 @@ fn changes(old: &Facts, new: &Facts, observer: &str) -> Vec<(&'static str, Strin
             (_, None) => format!("ranges merged at \"{start}\""),
         };
         events.push(("range", text));
+    }
+    if let (Some(old), Some(new)) = (&old.placement, &new.placement)
+        && !Arc::ptr_eq(old, new)
+    {
+        events.extend(set_events::changes(old, new));
     }
     if new.cluster_version != old.cluster_version {
         events.push(("version", format!("cluster version is now {}", new.cluster_version)));

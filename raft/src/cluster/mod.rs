@@ -1,6 +1,7 @@
 //! This member as a part of its cluster: routing, and the background tasks that keep the cluster in order.
 //!
 //! * `activity`: gathers what clients are doing from all members. `events`: recent elections, alarms and other changes.
+//!   `set_events`: those of replica sets and moves.
 //! * `peers`: what the transport needs to know of other members. `router`: takes a request to the leader that evaluates it.
 //!   `peer_service`: serves the connections of other members.
 //! * `members`: keeps raft's membership in step with the members. `version`: raises the cluster version.
@@ -27,6 +28,7 @@ mod ranges;
 mod reclaim;
 mod retirement;
 mod router;
+mod set_events;
 mod space;
 mod version;
 

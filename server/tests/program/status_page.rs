@@ -12,9 +12,10 @@ use crate::common::authority::Authority;
 use crate::common::clients::etcdserverpb::auth_client::AuthClient;
 use crate::common::clients::etcdserverpb::kv_client::KvClient;
 use crate::common::program::{Running, keelson, member, port};
-use crate::common::{Connection, Page, page_with, soon};
+use crate::common::{Connection, Page, page_with, soon, until};
 
-const DATA: [&str; 5] = ["/api/cluster", "/api/ranges", "/api/samples", "/api/space", "/api/activity"];
+const DATA: [&str; 6] =
+    ["/api/cluster", "/api/sets", "/api/ranges", "/api/samples", "/api/space", "/api/activity"];
 const LOCAL: (&str, &str) = ("host", "localhost");
 
 /// Starts a member with a status page; returns it with its client port and its status port.
@@ -191,4 +192,35 @@ async fn members_report_their_state_and_a_missing_one_is_named() {
     for path in DATA {
         get_json(ports[0][2], path).await;
     }
+}
+
+#[tokio::test]
+async fn sets_and_moves_are_shown_also_while_a_set_is_down() {
+    let (dir, status) = (tempfile::tempdir().expect("a directory"), port());
+    let (ports, order) = ([(); 6].map(|()| [port(), port()]), [0, 1, 2, 3, 4, 5]);
+    let mut members = Vec::from(order.map(|n| {
+        let flags = "--replication-factor=3 --raft-boundaries=m";
+        let mut command = crate::founding::member(dir.path(), &ports, n, &order, flags);
+        Running::begin(
+            command.args((n == 0).then(|| format!("--listen-status-urls=http://127.0.0.1:{status}"))),
+        )
+    }));
+    members.iter().for_each(|(_, lines)| drop(lines.find("ready to serve client requests")));
+    for words in ["sets pause", "ranges move m --to=1"] {
+        let mut command = keelson(&[]);
+        command.args(words.split(' ')).arg(format!("--endpoints=127.0.0.1:{}", ports[0][0]));
+        until(async || command.output().expect("it runs").status.success()).await;
+    }
+    until(async || get_json(status, "/api/sets").await["sets"][1]["state"] == "active").await;
+    members.truncate(3);
+    until(async || get_json(status, "/api/sets").await["sets"][1]["state"] == "unavailable").await;
+
+    let shown = get_json(status, "/api/sets").await;
+    let (own, lost) = (&shown["sets"][0], &shown["sets"][1]);
+    assert_eq!(own["figures"]["quota_bytes"], 2_u64 << 30);
+    assert_eq!(lost["members"].as_array().map(Vec::len), Some(3));
+    assert_eq!(json!([lost["groups"], lost["figures"], shown["paused"]]), json!([[2], null, true]));
+    let queued =
+        json!({"start": "m", "end": null, "from_set": 1, "to_set": 0, "moved_keys": 0, "moved_bytes": 0});
+    assert_eq!(shown["moves"], json!([queued]));
 }

@@ -2,6 +2,7 @@
 
 mod backup;
 mod differential;
+mod events;
 mod fetches;
 mod fit;
 mod founding;

@@ -1,4 +1,4 @@
-//! The cluster as this member sees it: members, alarms, classes, quotas, groups and ranges.
+//! The cluster as this member sees it: members, alarms, classes, quotas, groups, ranges and replica sets.
 //!
 //! IDs are hexadecimal strings, since a script's numbers have only 53 bits.
 
@@ -9,12 +9,13 @@ use axum::extract::State;
 use raft::Store;
 use raft::policy::QuotaUsage;
 use raft::request::AlarmKind;
+use raft::sets::SetStatus;
 use serde_json::{Value, json};
 
 use super::{Context, Failure};
 use crate::space::printable;
 
-/// Quotas and ranges that are listed: the fullest and the largest.
+/// Quotas, ranges and moves that are listed: the fullest, the largest and the next.
 const ROWS_MAX: usize = 50;
 /// Bytes of a key or name that are shown.
 const TEXT_BYTES_MAX: usize = 256;
@@ -86,6 +87,59 @@ pub(super) async fn groups_and_ranges(
         "range_count": ranges.len(),
         "ranges": Value::from_iter(rows),
     })))
+}
+
+pub(super) async fn sets_and_moves(
+    State(Context { store, .. }): State<Context>,
+) -> Result<Json<Value>, Failure> {
+    let status = store.sets().await?.answer;
+    let sets = status.sets.iter().map(|set| {
+        let figures = json!({
+            "keys": set.keys,
+            "live_bytes": set.live_bytes,
+            "db_bytes": set.db_bytes,
+            "quota_bytes": (set.quota_bytes != 0).then_some(set.quota_bytes),
+        });
+        json!({
+            "set": set.id,
+            "state": set_state(set),
+            "members": Value::from_iter(set.members.iter().copied().map(id)),
+            "groups": set.groups,
+            "ranges": set.ranges,
+            "figures": set.responded.then_some(figures),
+        })
+    });
+    let moves = status.moves.iter().take(ROWS_MAX).map(|moving| {
+        json!({
+            "start": text(&moving.start),
+            "end": moving.end.as_deref().map(text),
+            "from_set": moving.from_set,
+            "to_set": moving.to_set,
+            "moved_keys": moving.moved_keys,
+            "moved_bytes": moving.moved_bytes,
+        })
+    });
+    Ok(Json(json!({
+        "sets": Value::from_iter(sets),
+        "move_count": status.moves.len(),
+        "moves": Value::from_iter(moves),
+        "paused": status.pace.paused,
+        "bytes_per_second": status.pace.bytes_per_second,
+        "waits_for_compaction": status.waits_for_compaction,
+    })))
+}
+
+/// In the words of `keelson sets`.
+fn set_state(set: &SetStatus) -> &'static str {
+    match set {
+        SetStatus { is_draining: true, ranges: 0, history_until: None, .. } => "removable",
+        SetStatus { is_draining: true, ranges: 0, .. } => "drained",
+        SetStatus { id: 1.., .. } if set.groups.is_empty() => "joining",
+        SetStatus { responded: false, .. } => "unavailable",
+        SetStatus { lacks_leader: true, .. } => "leaderless",
+        SetStatus { is_draining: true, .. } => "draining",
+        _ => "active",
+    }
 }
 
 /// Every member, by name. One that does not respond has `missing` instead of `state`.

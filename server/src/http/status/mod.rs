@@ -98,6 +98,7 @@ impl StatusPage {
         let mut router = Router::new()
             .route("/api/cluster", get(cluster::members_and_admission))
             .route("/api/ranges", get(cluster::groups_and_ranges))
+            .route("/api/sets", get(cluster::sets_and_moves))
             .route("/api/samples", get(samples::last_hour))
             .route("/api/space", get(space::usage))
             .route("/api/activity", get(activity))

@@ -15,6 +15,8 @@ let prefix = "";
 let names = new Map();
 /** The raft groups without a leader. */
 let leaderless = [];
+/** The replica sets that accept no writes. */
+let failedSets = [];
 
 const nameOf = (id) => names.get(id) || id;
 const tinted = (level, text) => element("span", level, text);
@@ -33,6 +35,7 @@ function showCluster(cluster) {
   const own = members.find((member) => member.id === cluster.member)?.state;
   const [level, health] = !leader ? ["bad", "No leader"]
     : alarms.length ? ["bad", "Alarm"]
+    : failedSets.length ? ["bad", "Set unavailable"]
     : leaderless.length ? ["bad", "Group without leader"]
     : responding.length < members.length ? ["warn", "Incomplete"]
     : ["good", "Healthy"];
@@ -73,6 +76,33 @@ function showCluster(cluster) {
   ], { empty: "The policy has no quotas.", note: shownOf(cluster.quotas, cluster.quota_count), stacks: true });
 
   return alarms.map((alarm) => `Alarm ${alarm.kind} on ${nameOf(alarm.member)}.`).join(" ");
+}
+
+function showSets({ sets, moves, move_count, paused, bytes_per_second, waits_for_compaction }) {
+  const isDivided = sets.length > 1;
+  byId("replica-sets").hidden = byId("sets-link").hidden = !isDivided;
+  failedSets = sets.filter((row) => isDivided && ["unavailable", "leaderless"].includes(row.state));
+  const reported = (content) => ({ figures }) => (figures ? content(figures) : null);
+  table("sets", sets, [
+    ["Set", "", (row) => String(row.set)],
+    ["State", "", (row) => tinted(failedSets.includes(row) ? "bad" : row.state === "active" ? "good" : "warn", row.state)],
+    ["Members", "text", (row) => row.members.map(nameOf).sort().join(", ")],
+    ["Groups", "", (row) => row.groups.join(", ")],
+    ["Ranges", "number", (row) => count(row.ranges)],
+    ["Keys", "number", reported((figures) => count(figures.keys))],
+    ["Live", "number", reported((figures) => bytes(figures.live_bytes))],
+    ["Database and quota", "number", reported((figures) => usage(bytes, figures.db_bytes, figures.quota_bytes))],
+  ]);
+  byId("pace").textContent = paused ? "paused" : waits_for_compaction ? "waiting for a compaction" : `up to ${bytes(bytes_per_second)}/s`;
+  table("moves", moves, [
+    ["Range", "key", (row) => interval(row.start, row.end)],
+    ["From set", "number", (row) => String(row.from_set)],
+    ["To set", "number", (row) => String(row.to_set)],
+    ["Keys moved", "number", (row) => count(row.moved_keys)],
+    ["Bytes moved", "number", (row) => bytes(row.moved_bytes)],
+  ], { note: shownOf(moves, move_count) });
+
+  return failedSets.map((row) => `Replica set ${row.set} is ${row.state}.`).join(" ");
 }
 
 function showRanges({ groups, ranges, range_count }) {
@@ -204,6 +234,7 @@ function poll(id, intervalMs, path, show) {
 
 const refresh = {
   cluster: poll("overview", 2000, () => "api/cluster", showCluster),
+  sets: poll("replica-sets", 10_000, () => "api/sets", showSets),
   samples: poll("charts", 5000, () => `api/samples?after=${newestSampleTime()}`, addSamples),
   activity: poll("activity", 3000, () => `api/activity?sort=${byId("sort").value}`, showActivity),
   space: poll("space", 15_000, () => `api/space?prefix=${encodeURIComponent(prefix)}`, showSpace),
@@ -214,7 +245,7 @@ async function start() {
   byId("log-out").hidden = !sessionStorage.getItem(TOKEN);
   // First, since it has the members' names and tells whether a login is needed.
   await refresh.cluster();
-  if (login.hidden) [refresh.samples, refresh.activity, refresh.space, refresh.ranges].forEach((section) => section());
+  if (login.hidden) [refresh.sets, refresh.samples, refresh.activity, refresh.space, refresh.ranges].forEach((section) => section());
 }
 
 function askForLogin(error) {
