@@ -2,6 +2,8 @@
 
 # 1, 3 or 5. Raise it at any time. Before lowering it, remove the members: see docs/operate/helm.md.
 replicas: 3
+# Replica sets, each with `replicas` members and its own part of the keys; up to 15. Before lowering it, see docs/operate/helm.md.
+sets: 1
 # An empty pod joins the cluster, and founds one only if all pods are empty. Turn it off only for an image without --auto-join.
 autoJoin: true
 # After a majority of volumes is lost: the pod whose data the cluster continues with. See docs/operate/helm.md.

@@ -13,6 +13,7 @@ SECRETS=tls.clientSecretName=tls,tls.peerSecretName=tls
 CHART=charts/keelson KEYS=0
 
 for n in 0 1 2 3 4; do echo "127.0.0.1$n keelson-$n.$DOMAIN"; done >"$DIR/hosts"
+for n in 0 1 2; do echo "127.0.1.1$n keelson-set1-$n.$DOMAIN"; done >>"$DIR/hosts"
 echo "127.0.0.1 localhost" >>"$DIR/hosts"
 mount --bind "$DIR/hosts" /etc/hosts
 make_image keelson "$SERVER" /keelson
@@ -76,6 +77,16 @@ delete_pod() { k delete pod "keelson-$1" --timeout=180s >/dev/null; }
 rolled_out() {
   wait_until holds statefulset/keelson '.status.observedGeneration == .metadata.generation
     and ([.spec.replicas, (.status | .replicas, .updatedReplicas, .readyReplicas)] | unique | length == 1)'
+}
+
+# lose N...: replaces the volumes of these pods, and leaves the pods down.
+lose() {
+  local n
+  down "$@"
+  for n; do
+    k delete pvc "data-keelson-$n" --wait=false >/dev/null
+    delete_pod "$n"
+  done
 }
 
 ctl() { etcdctl --endpoints "https://keelson-$1.$DOMAIN:2379" --cacert "$TLS/ca.crt" --cert "$TLS/tls.crt" --key "$TLS/tls.key" "${@:2}"; }

@@ -13,16 +13,6 @@ RELEASE=1068678
 
 probe() { curl --silent --fail --max-time 5 "http://127.0.0.1$1:2381/$2" >/dev/null; }
 
-# lose N...: replaces the volumes of these pods, and leaves the pods down.
-lose() {
-  local n
-  down "$@"
-  for n; do
-    k delete pvc "data-keelson-$n" --wait=false >/dev/null
-    delete_pod "$n"
-  done
-}
-
 # waiting REASON N...: these pods are alive, not ready, and have no identity.
 waiting() {
   local n volume

@@ -48,6 +48,11 @@ refuse() { # WORDS CHART FLAG...
 }
 refuse "tls.clientSecretName" keelson
 refuse "replicas" keelson --set allowInsecure=true,replicas=2
+refuse "sets" keelson --set allowInsecure=true,sets=16
+refuse "must be 3 or 5" keelson --set allowInsecure=true,sets=2,replicas=1
+refuse "need autoJoin" keelson --set allowInsecure=true,sets=2,autoJoin=false
+refuse "no pod has all keys" keelson --set allowInsecure=true,sets=2,recoverFrom=x-keelson-0
+refuse "remove --replication-factor" keelson --set 'allowInsecure=true,sets=2,args[0]=--replication-factor=5'
 refuse "updateStrategy" keelson --set allowInsecure=true,updateStrategy=Recreate
 refuse "recoverFrom" keelson --set allowInsecure=true,recoverFrom=x-keelson-3
 refuse "app.kubernetes.io/name" keelson --set allowInsecure=true --set-json 'podLabels={"app.kubernetes.io/name": "x"}'

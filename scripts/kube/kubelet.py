@@ -2,7 +2,7 @@
 
 It keeps the nodes ready, runs the first container of each scheduled pod as a process, and reports the pod's status.
 It never creates, places or replaces a pod. Unlike a kubelet, it probes readiness every second and liveness never, and
-pod N of a StatefulSet listens on 127.0.0.1N instead of 0.0.0.0.
+pod N of a StatefulSet listens on 127.0.S.1N instead of 0.0.0.0, where S is its replica set.
 
 While the file DIR/down/POD exists, that pod's container is killed and stays down. Its log is DIR/POD.log.
 """
@@ -50,7 +50,8 @@ class Pod(threading.Thread):
         self.uid = metadata["uid"]
         self.namespace = f"namespaces/{metadata['namespace']}"
         self.path = f"{self.namespace}/pods/{self.name}"
-        self.address = "127.0.0.1" + metadata.get("labels", {}).get("apps.kubernetes.io/pod-index", "")
+        labels = metadata.get("labels", {})
+        self.address = f"127.0.{labels.get('keelson-replica-set', 0)}.1{labels.get('apps.kubernetes.io/pod-index', '')}"
         self.spec = pod["spec"]
         self.container = self.spec["containers"][0]
         self.image = self.container["image"].split(":")[0]

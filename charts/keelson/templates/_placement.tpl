@@ -1,21 +1,22 @@
 {{- /*
-The rule that spreads members over nodes: OnePerNode, DoNotSchedule or ScheduleAnyway.
+The rule that spreads the members of a replica set over nodes: OnePerNode, DoNotSchedule or ScheduleAnyway.
 
 A volume may tie its member to a node, so DoNotSchedule becomes OnePerNode only if that is known to leave every existing member
-schedulable. Without a cluster it is not known: `helm template` sets .Release.IsInstall for upgrades too.
+schedulable. Without a cluster it is not known: `helm template` sets .Release.IsInstall for upgrades too. Several sets then get
+OnePerNode all the same.
 */}}
 {{- define "spread" }}
 {{- $rule := .Values.spread }}
 {{- /* A list is empty only without a cluster. Otherwise it has at least a kind. */}}
 {{- if and (eq $rule "DoNotSchedule") (lookup "apps/v1" "StatefulSet" .Release.Namespace "") }}
-  {{- with lookup "apps/v1" "StatefulSet" .Release.Namespace (include "name" .) }}
+  {{- with lookup "apps/v1" "StatefulSet" .Release.Namespace (include "set-name" .) }}
     {{- $current := dict }}
     {{- range .spec.template.spec.topologySpreadConstraints }}
       {{- if eq .topologyKey "kubernetes.io/hostname" }}{{ $current = . }}{{ end }}
     {{- end }}
     {{- $nodes := list }}
     {{- range until (int $.Values.replicas) }}
-      {{- with lookup "v1" "Pod" $.Release.Namespace (printf "%s-%d" (include "name" $) .) | dig "spec" "nodeName" "" }}
+      {{- with lookup "v1" "Pod" $.Release.Namespace (printf "%s-%d" (include "set-name" $) .) | dig "spec" "nodeName" "" }}
         {{- $nodes = append $nodes . }}
       {{- end }}
     {{- end }}
@@ -30,6 +31,8 @@ schedulable. Without a cluster it is not known: `helm template` sets .Release.Is
   {{- else }}
     {{- $rule = "OnePerNode" }}
   {{- end }}
+{{- else if and (eq $rule "DoNotSchedule") (gt (int (include "sets" .)) 1) }}
+  {{- $rule = "OnePerNode" }}
 {{- end }}
 {{- $rule }}
 {{- end }}

@@ -6,8 +6,8 @@
 {{- /* The name of a CronJob has at most 52 characters. */}}
 {{- $name := printf "%s-backup" (include "name" . | trunc 45 | trimSuffix "-") }}
 {{- $endpoints := list }}
-{{- range $number := until (int .Values.replicas) }}
-{{- $endpoints = append $endpoints (printf "%s://%s-%d.%s:2379" (include "client-scheme" $) (include "name" $) $number (include "domain" $)) }}
+{{- range include "pods" . | splitList " " }}
+{{- $endpoints = append $endpoints (printf "%s://%s.%s:2379" (include "client-scheme" $) . (include "domain" $)) }}
 {{- end }}
 apiVersion: batch/v1
 kind: CronJob

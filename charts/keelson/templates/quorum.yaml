@@ -4,8 +4,11 @@ whatever the state of the lower ones. That is harmless if a member can be spared
 itself not ready: the controller waits for it before it goes on.
 
 Members are the pods that exist both before and after the change: the others have been removed, or have yet to join.
+Each replica set has its own quorum and its own rollout.
 */}}
-{{- $name := include "name" . }}
+{{- range $set := until (int (include "sets" .)) }}
+{{- with set (omit $) "Set" $set }}
+{{- $name := include "set-name" . }}
 {{- $advice := "Wait until the members are ready. For a repair, set updateStrategy=OnDelete, which restarts no pod, and delete the broken pod. See \"Upgrade while a member is down\" in docs/operate/helm.md." }}
 {{- if ne (toString .Values.updateStrategy) "OnDelete" }}
 {{- with lookup "apps/v1" "StatefulSet" .Release.Namespace $name }}
@@ -26,6 +29,7 @@ Members are the pods that exist both before and after the change: the others hav
 {{- end }}
 {{- end }}
 {{- if .Values.admissionPolicy }}
+---
 # The API server rejects a change of the StatefulSet that would lose the quorum, from any client.
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicy
@@ -64,4 +68,6 @@ metadata:
 spec:
   policyName: {{ $name }}.{{ .Release.Namespace }}
   validationActions: [Deny]
+{{- end }}
+{{- end }}
 {{- end }}

@@ -1,21 +1,25 @@
 {{- if not (or .Values.allowInsecure (and .Values.tls.clientSecretName .Values.tls.peerSecretName)) }}
 {{- fail "name the Secrets with certificates in tls.clientSecretName and tls.peerSecretName, or set allowInsecure: true" }}
 {{- end }}
+{{- include "check-sets" . }}
+{{- $isDivided := gt (int (include "sets" .)) 1 }}
 {{- $name := include "name" . }}
 {{- $autoJoin := ne (toString .Values.autoJoin) "false" }}
 {{- $members := list }}
-{{- $pods := list }}
-{{- range $number := until (int .Values.replicas) }}
-{{- $members = append $members (printf "%s-%d=%s://%s-%d.%s:2380" $name $number (include "peer-scheme" $) $name $number (include "domain" $)) }}
-{{- $pods = append $pods (printf "%s-%d" $name $number) }}
+{{- $pods := include "pods" . | splitList " " }}
+{{- range $pods }}
+{{- $members = append $members (printf "%s=%s://%s.%s:2380" . (include "peer-scheme" $) . (include "domain" $)) }}
 {{- end }}
 {{- if and .Values.recoverFrom (not (and $autoJoin (gt (len $pods) 1) (has .Values.recoverFrom $pods))) }}
 {{- fail (printf "recoverFrom needs autoJoin, more than one replica, and one of these pods: %s" (join ", " $pods)) }}
 {{- end }}
+{{- range $set := until (int (include "sets" .)) }}
+{{- with set (omit $) "Set" $set }}
+---
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
-  name: {{ $name }}
+  name: {{ include "set-name" . }}
   namespace: {{ .Release.Namespace }}
   labels: {{- include "labels" . | nindent 4 }}
 spec:
@@ -30,10 +34,10 @@ spec:
   updateStrategy: {type: RollingUpdate, rollingUpdate: {partition: 0}}
   {{- end }}
   selector:
-    matchLabels: {{- include "selector" . | nindent 6 }}
+    matchLabels: {{- include "set-labels" . | nindent 6 }}
   template:
     metadata:
-      labels: {{- merge (include "labels" . | fromYaml) (.Values.podLabels | default dict) | toYaml | nindent 8 }}
+      labels: {{- merge (include "set-labels" . | fromYaml) (include "labels" . | fromYaml) (.Values.podLabels | default dict) | toYaml | nindent 8 }}
       {{- with .Values.podAnnotations }}
       annotations: {{- toYaml . | nindent 8 }}
       {{- end }}
@@ -60,13 +64,19 @@ spec:
         {{- else }}
         whenUnsatisfiable: {{ $spread }}
         {{- end }}
-        labelSelector:
-          matchLabels: {{- include "selector" . | nindent 12 }}
+        labelSelector: {{- include "set-selector" . | nindent 10 }}
+      {{- if and $isDivided (ne $spread "ScheduleAnyway") }}
+      # Members of different sets avoid each other too, but may share a node.
       - maxSkew: 1
-        topologyKey: topology.kubernetes.io/zone
+        topologyKey: kubernetes.io/hostname
         whenUnsatisfiable: ScheduleAnyway
         labelSelector:
           matchLabels: {{- include "selector" . | nindent 12 }}
+      {{- end }}
+      - maxSkew: 1
+        topologyKey: topology.kubernetes.io/zone
+        whenUnsatisfiable: ScheduleAnyway
+        labelSelector: {{- include "set-selector" . | nindent 10 }}
       {{- end }}
       {{- with .Values.initContainers }}
       initContainers: {{- toYaml . | nindent 6 }}
@@ -82,6 +92,9 @@ spec:
         {{- end }}
         {{- with .Values.recoverFrom }}
         - --auto-join-recover={{ . }}
+        {{- end }}
+        {{- if $isDivided }}
+        - --replication-factor={{ .Values.replicas }}
         {{- end }}
         - --initial-cluster={{ join "," $members }}
         - --initial-cluster-token={{ .Release.Namespace }}-{{ $name }}
@@ -158,11 +171,12 @@ spec:
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:
-  name: {{ $name }}
+  name: {{ include "set-name" . }}
   namespace: {{ .Release.Namespace }}
   labels: {{- include "labels" . | nindent 4 }}
 spec:
   maxUnavailable: 1
-  selector:
-    matchLabels: {{- include "selector" . | nindent 6 }}
+  selector: {{- include "set-selector" . | nindent 4 }}
+{{- end }}
+{{- end }}
 {{- end }}

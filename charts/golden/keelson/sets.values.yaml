@@ -1,0 +1,4 @@
+sets: 2
+allowInsecure: true
+admissionPolicy: true
+backup: {enabled: true}
