@@ -7,6 +7,7 @@ RELEASE is a commit and BINARY its `keelson`, with its `keelson-operator`, `keel
 Needs etcdctl on the PATH and six free ports on loopback.
 Writes compat/releases/RELEASE/: each NAME.tar.gz has data or backup directories and record.txt, what the release served
 from them; surface.txt lists its subcommands, flags, routes, metrics and chart values.
+With `unreleased` as RELEASE, it writes only two sets and their backup, to compat/formats/N/ for the newest version N of BINARY.
 """
 
 import base64
@@ -391,33 +392,55 @@ def second_release(release: str, binary: str, port: int, out: Path) -> set[str]:
     return lines
 
 
+def fill(cluster: Cluster, *flags: str) -> int:
+    cluster.start("--memtable-bytes=65536", "--bcrypt-cost=4", *flags)
+    train_dictionaries(cluster)
+    cluster.keelson("policy", "set", "-", stdin="quotas: [{prefix: /h/, soft_keys: 500, hard_keys: 1000, hard_bytes: 64MiB}]")
+    # The ranges stay as recorded.
+    cluster.keelson("ranges", "pause")
+    change_keys(cluster, "compacted")
+    write_objects(cluster, "compacted")
+    compacted = compact(cluster)
+    write_objects(cluster, "kept")
+    add_users(cluster)
+    return compacted
+
+
+def save(cluster: Cluster, out: Path, name: str, compacted: int) -> None:
+    cluster.keelson("backup", "--to=backup")
+    change_keys(cluster, "latest")
+    cluster.keelson("backup", "--to=backup")
+    record(cluster, compacted)
+    cluster.archive(out / f"{name}-backup.tar.gz", "backup")
+    write_objects(cluster, "unflushed")
+    cluster.run("del", "/a/counter")
+    record(cluster, compacted)
+    record_state(cluster)
+    cluster.kill()
+    cluster.archive(out / f"{name}.tar.gz", "state.json", *cluster.ports)
+
+
+def fill_two_sets(cluster: Cluster) -> int:
+    compacted = fill(cluster, "--replication-factor=3", "--raft-boundaries=/g,/p")
+    # From set 0, which keeps their history: leased keys and compressed values.
+    cluster.keelson("ranges", "move", "/p", "--to=2", "--wait")
+    return compacted
+
+
+def unreleased_format(binary: str, port: int) -> None:
+    def version(name: str) -> str:
+        return str(re.findall(rf"^keelson_{name} (\d+)$", cluster.page("/metrics")[1], re.MULTILINE)[0])
+
+    with Cluster(binary, port, 6) as cluster:
+        compacted = fill_two_sets(cluster)
+        newest = version("max_cluster_version")
+        wait_for(lambda: version("cluster_version") == newest, f"cluster version {newest}")
+        out = ROOT / "compat" / "formats" / newest
+        out.mkdir(exist_ok=True)
+        save(cluster, out, "two-sets", compacted)
+
+
 def later_release(release: str, binary: str, port: int, out: Path) -> set[str]:
-    def fill(cluster: Cluster, *flags: str) -> int:
-        cluster.start("--memtable-bytes=65536", "--bcrypt-cost=4", *flags)
-        train_dictionaries(cluster)
-        cluster.keelson("policy", "set", "-", stdin="quotas: [{prefix: /h/, soft_keys: 500, hard_keys: 1000, hard_bytes: 64MiB}]")
-        # The ranges stay as recorded.
-        cluster.keelson("ranges", "pause")
-        change_keys(cluster, "compacted")
-        write_objects(cluster, "compacted")
-        compacted = compact(cluster)
-        write_objects(cluster, "kept")
-        add_users(cluster)
-        return compacted
-
-    def save(cluster: Cluster, name: str, compacted: int) -> None:
-        cluster.keelson("backup", "--to=backup")
-        change_keys(cluster, "latest")
-        cluster.keelson("backup", "--to=backup")
-        record(cluster, compacted)
-        cluster.archive(out / f"{name}-backup.tar.gz", "backup")
-        write_objects(cluster, "unflushed")
-        cluster.run("del", "/a/counter")
-        record(cluster, compacted)
-        record_state(cluster)
-        cluster.kill()
-        cluster.archive(out / f"{name}.tar.gz", "state.json", *cluster.ports)
-
     def further_metrics(cluster: Cluster, kind: str) -> set[str]:
         return {line for line in metrics(cluster, kind) if line.replace(kind, "metric", 1) not in lines}
 
@@ -440,17 +463,15 @@ def later_release(release: str, binary: str, port: int, out: Path) -> set[str]:
         # Not the page's asset files, which only the page itself requests.
         paths = ["/", *re.findall(r'\.route\("([^"]+)"', source(release, "server/src/http/status/mod.rs"))]
         lines |= {f"status-route {path}" for path in paths if cluster.page(path, port + 1)[0] not in (None, 404)}
-        save(cluster, "one-member", compacted)
+        save(cluster, out, "one-member", compacted)
     with Cluster(binary, port, 6) as cluster:
-        compacted = fill(cluster, "--replication-factor=3", "--raft-boundaries=/g,/p")
-        # From set 0, which keeps their history: leased keys and compressed values.
-        cluster.keelson("ranges", "move", "/p", "--to=2", "--wait")
+        compacted = fill_two_sets(cluster)
         lines |= further_metrics(cluster, "sets-metric")
-        save(cluster, "two-sets", compacted)
+        save(cluster, out, "two-sets", compacted)
     with Cluster(binary, port, 3) as cluster:
         compacted = fill(cluster, "--raft-groups=3", "--raft-boundaries=/g,/p")
         lines |= further_metrics(cluster, "cluster-metric")
-        save(cluster, "three-groups", compacted)
+        save(cluster, out, "three-groups", compacted)
         cluster.start("--metrics=extensive", "--peer-auto-tls")
         wait_for(lambda: has_all_metrics(cluster), "every metric of the release's manual")
     return lines
@@ -460,6 +481,9 @@ def main() -> None:
     if len(sys.argv) not in (3, 4):
         sys.exit(__doc__)
     release, binary, port = sys.argv[1], str(Path(sys.argv[2]).resolve()), int((sys.argv + ["15500"])[3])
+    if release == "unreleased":
+        unreleased_format(binary, port)
+        return
     if not source(release, "Cargo.toml"):
         sys.exit(f"{release} is not a commit of this repository")
     out = ROOT / "compat" / "releases" / release

@@ -89,7 +89,7 @@ async fn serves_and_continues<const N: usize>(fixture: &Fixture, metrics: &str) 
         .await;
 }
 
-async fn compare_state(fixture: &Fixture, member: &Member) {
+pub(super) async fn compare_state(fixture: &Fixture, member: &Member) {
     Client::connect(member.address, false).await;
     for (command, want) in state(fixture) {
         let got =
@@ -103,7 +103,7 @@ fn state(fixture: &Fixture) -> Map<String, Value> {
 }
 
 /// An array of the objects that a subcommand prints.
-fn json(fixture: &Fixture, words: &str) -> Value {
+pub(super) fn json(fixture: &Fixture, words: &str) -> Value {
     let output = fixture.command(&format!("{words} --json")).output().unwrap();
     assert!(output.status.success(), "{words}: {}", String::from_utf8_lossy(&output.stderr));
     Deserializer::from_slice(&output.stdout).into_iter::<Value>().map(Result::unwrap).collect()

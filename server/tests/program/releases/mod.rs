@@ -5,10 +5,12 @@
 #![allow(clippy::unwrap_used, reason = "helpers of tests")]
 
 mod format3;
+mod format4;
 mod record;
 mod surface;
 
 use std::net::SocketAddr;
+use std::path::Path;
 use std::process::Command;
 
 use crate::common::program::{Running, keelson, port};
@@ -28,7 +30,11 @@ struct Member {
 
 impl Fixture {
     fn unpack(release: &str, name: &str) -> Fixture {
-        let (dir, archive) = (tempfile::tempdir().unwrap(), release_file(release, &format!("{name}.tar.gz")));
+        Fixture::unpack_file(&release_file(release, &format!("{name}.tar.gz")))
+    }
+
+    fn unpack_file(archive: &Path) -> Fixture {
+        let dir = tempfile::tempdir().unwrap();
         assert!(Command::new("tar").arg("-xzf").arg(archive).current_dir(&dir).status().unwrap().success());
         let record = std::fs::read_to_string(dir.path().join("record.txt")).unwrap();
         Fixture { dir, record: record.lines().map(str::to_owned).collect() }
