@@ -163,7 +163,11 @@ async fn serve(job: &mut Job, folder: &Path) -> Result<(), Status> {
     if job.asked().await?.is_none() {
         return Ok(());
     }
-    job.store.flush().await.map_err(|error| status(&error))?;
+    tokio::select! {
+        biased;
+        flushed = job.store.flush() => flushed.map_err(|error| status(&error))?,
+        () = job.answers.closed() => return Ok(()),
+    }
     let failed = |error: &dyn std::fmt::Display| Status::internal(format!("keelson: checkpoint: {error}"));
     let checkpoint = job.store.engine().hold_checkpoint(folder).map_err(|error| failed(&error))?;
     let files = checkpoint.files();

@@ -32,11 +32,11 @@ pub(crate) struct CatchUp<'a> {
 
 impl CatchUp<'_> {
     /// Waits until every write that was acknowledged before is applied here, unless there is no quorum. Takes at most the request timeout
-    /// and two election timeouts.
+    /// and two election timeouts. Returns whether it has caught up.
     ///
     /// # Errors
     /// [`Error::Timeout`] or [`Error::DiskFull`] if this member stays behind a quorum; [`Error::Stopped`].
-    pub(crate) async fn run(&self) -> Result<()> {
+    pub(crate) async fn run(&self) -> Result<bool> {
         let confirm = async {
             self.availability.check_replicating()?;
             self.router.confirm().await
@@ -44,7 +44,7 @@ impl CatchUp<'_> {
         tokio::select! {
             biased;
             confirmed = confirm => match confirmed {
-                Ok(()) | Err(Error::Stopped) => return confirmed,
+                Ok(()) | Err(Error::Stopped) => return confirmed.map(|()| true),
                 Err(error) if self.is_behind_quorum().await => {
                     tracing::warn!(%error, "rejected a snapshot or backup: this member cannot catch up; use another member");
                     return Err(error);
@@ -57,7 +57,7 @@ impl CatchUp<'_> {
             applied_index = self.applied.index(),
             "serving a snapshot or backup without a quorum; it may lack writes that other members acknowledged"
         );
-        Ok(())
+        Ok(false)
     }
 
     /// Waits until there is no leader, and too many of the home group's voters refuse connections to elect one.

@@ -147,14 +147,26 @@ impl Reclaimer<'_> {
     /// # Errors
     /// [`crate::Error::Storage`] if the store has ended.
     pub(crate) async fn flush(&self) -> Result<u64> {
-        let mut flushed = self.flushes.flushed.subscribe();
         self.engine.end_early();
         // The next segment starts with an entry.
         self.mark().await;
+        self.flush_applied().await
+    }
+
+    /// As [`Reclaimer::flush`], without the entry that ends the segment: for a member that could not apply it.
+    pub(crate) async fn flush_applied(&self) -> Result<u64> {
+        let mut flushed = self.flushes.flushed.subscribe();
         let applied = self.applied.index();
         while *flushed.borrow_and_update() < applied {
             // This has no effect until a flush in progress has ended.
-            self.home.freeze().await?;
+            let mut frozen = std::pin::pin!(self.home.freeze());
+            loop {
+                match tokio::time::timeout(FLUSH_WAIT, &mut frozen).await {
+                    Ok(frozen) => break frozen?,
+                    Err(_) if *flushed.borrow() >= applied => return Ok(applied),
+                    Err(_) => self.flushes.wanted.notify_waiters(),
+                }
+            }
             let _ = tokio::time::timeout(FLUSH_WAIT, flushed.changed()).await;
         }
         Ok(applied)

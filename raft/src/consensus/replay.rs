@@ -41,6 +41,8 @@ pub(super) struct Replayed {
     pub(super) applied: (u64, u64),
     /// Of the home group: the last entry behind `applied` that changes what clients can see.
     pub(super) unconfirmed: Option<(u64, u64)>,
+    /// Whether it stopped at a committed cut of entries that this member lacks.
+    pub(super) is_blocked: bool,
 }
 
 /// Applies the committed entries behind those that `machine` has. Stops at a cut of entries that have not reached this member.
@@ -103,7 +105,7 @@ pub(super) async fn replay(
         _ => (0, 0),
     };
     let unconfirmed = [last_visible, lost].into_iter().filter(|at| at.1 > applied.1).max_by_key(|at| at.1);
-    Ok(Replayed { applied, unconfirmed })
+    Ok(Replayed { applied, unconfirmed, is_blocked })
 }
 
 /// The raft index that the leader had applied when it proposed a batch, and whether the batch changes what a client can read from one

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use engine::log::GroupId;
 use tokio::sync::mpsc;
@@ -57,7 +58,7 @@ pub(crate) async fn start_groups(
         check_undivided(&starter)?;
     }
     let known = if is_forced { Known::All } else { Known::UpTo(committed) };
-    let Replayed { applied, unconfirmed } = recover(&starter, &mut home, known).await?;
+    let Replayed { applied, unconfirmed, is_blocked } = recover(&starter, &mut home, known).await?;
     if let Some(tail) = unconfirmed.filter(|_| !is_forced) {
         tracing::info!(
             applied = applied.1,
@@ -65,6 +66,10 @@ pub(crate) async fn start_groups(
             "the end of the log is not known to be committed; not serving until a leader confirms it"
         );
         availability.await_confirmation(tail);
+        availability.applied_before.store(committed.1, Ordering::Release);
+        if is_blocked {
+            availability.note_blocked(applied.1);
+        }
     }
     let mut prepared = home.machine.end_replay();
     let mut ends = Vec::new();

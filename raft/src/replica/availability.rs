@@ -7,7 +7,7 @@
 //! newest state (see `disk_guard`).
 
 use std::sync::OnceLock;
-use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -42,6 +42,8 @@ impl Participation {
 pub(crate) struct Availability {
     /// Term and raft index of the last entry of the unconfirmed tail.
     tail: OnceLock<(u64, u64)>,
+    /// A raft index that the member is known to have applied before its restart.
+    pub(crate) applied_before: AtomicU64,
     is_unconfirmed: AtomicBool,
     /// See `cluster::lag`.
     pub(crate) is_left_behind: AtomicBool,
@@ -95,6 +97,17 @@ impl Availability {
             self.is_unconfirmed.store(false, Ordering::Release);
             self.changes.send_replace(());
             tracing::info!(term, index, "leader confirmed the end of the log");
+        }
+    }
+
+    /// Notes that the committed entry after raft index `applied` is a cut of entries that this member lacks. So it has never served
+    /// anything later, unless it has lost entries.
+    pub(crate) fn note_blocked(&self, applied: u64) {
+        if applied >= self.applied_before.load(Ordering::Acquire)
+            && self.is_unconfirmed.swap(false, Ordering::AcqRel)
+        {
+            self.changes.send_replace(());
+            tracing::info!(applied, "the end of the log was never applied here; serving the state before it");
         }
     }
 

@@ -2,13 +2,15 @@
 
 use std::sync::Arc;
 
-use tokio::sync::{Mutex, watch};
+use tokio::sync::{Mutex, Notify, watch};
 
 /// See the module's text.
 #[derive(Debug)]
 pub(crate) struct Flushes {
     /// Raft index up to which the engine's tables hold the home log.
     pub(crate) flushed: watch::Sender<u64>,
+    /// Requests a flush from a state machine that waits at a cut, where raft's requests do not reach it.
+    pub(crate) wanted: Notify,
     /// How many steps of maintenance found nothing to do.
     pub(crate) idle_steps: watch::Sender<u64>,
     /// The compaction revision up to which values are known to be erased. Locked during a defragmentation.
@@ -19,6 +21,7 @@ impl Flushes {
     pub(crate) fn new(flushed: u64) -> Self {
         Flushes {
             flushed: watch::Sender::new(flushed),
+            wanted: Notify::new(),
             idle_steps: watch::Sender::new(0),
             erased: Arc::default(),
         }

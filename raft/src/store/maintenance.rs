@@ -59,8 +59,13 @@ impl Store {
     /// # Errors
     /// [`crate::Error::Storage`] if the store has ended; else as [`Store::whole_read`].
     pub async fn flush(&self) -> Result<()> {
-        self.before_copy().await?;
-        self.reclaimer().flush().await.map(drop)
+        let reclaimer = self.reclaimer();
+        if self.before_copy().await? {
+            reclaimer.flush().await?;
+        } else {
+            reclaimer.flush_applied().await?;
+        }
+        Ok(())
     }
 
     /// Opens the history up to `revision` (0: this member's newest), for a hash of it. The keys of this member's replica set are read from
@@ -103,14 +108,16 @@ impl Store {
         WholeRead::new(&self.parts.histories, &self.parts.leadership, &self.pacer(Method::Snapshot)).await
     }
 
-    /// Checks that the caller may copy this member's data, and brings that up to date.
-    async fn before_copy(&self) -> Result<()> {
+    /// Checks that the caller may copy this member's data, and brings that up to date. Returns `false` if there is no quorum for that.
+    async fn before_copy(&self) -> Result<bool> {
         self.check_complete()?;
         self.check_root()?;
         let Parts { applied, availability, groups, links, peer_service, router, .. } = &*self.parts;
-        CatchUp { applied, availability, groups, links, probe: &peer_service.probe, router }.run().await?;
+        let is_current = CatchUp { applied, availability, groups, links, probe: &peer_service.probe, router }
+            .run()
+            .await?;
         // What was applied meanwhile may have revoked the permission.
-        self.check_root()
+        self.check_root().map(|()| is_current)
     }
 
     async fn change_alarm(&self, command: Command) -> Result<Vec<Alarm>> {

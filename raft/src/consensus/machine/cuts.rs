@@ -1,7 +1,7 @@
 //! Applies the entries of other groups that a cut in the home log assigns revisions to.
 //!
 //! They are read from this member's copies of those logs. If one has not arrived yet, everything before the cut is published, and the
-//! state machine waits.
+//! state machine waits. That may be for ever, so it still flushes on request.
 
 use std::io;
 
@@ -32,7 +32,15 @@ impl Home {
                     return Ok(false);
                 }
                 self.publish_so_far(gathered);
-                log.until_at(cut.to, &self.lifecycle).await?;
+                self.out.publisher.availability.note_blocked(self.out.state.reader().index());
+                let mut arrived = std::pin::pin!(log.until_at(cut.to, &self.lifecycle));
+                loop {
+                    tokio::select! {
+                        biased;
+                        arrived = &mut arrived => break arrived?,
+                        () = self.flushes.wanted.notified() => self.freeze(),
+                    }
+                }
             }
             self.until_durable(cut.group, cut.to.index, gathered).await?;
         }

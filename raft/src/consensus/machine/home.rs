@@ -30,7 +30,7 @@ use crate::consensus::memberships::Memberships;
 use crate::consensus::snapshots::Snapshots;
 use crate::consensus::types::{BatchBody, StoredMembership, TypeConfig, log_id, position};
 use crate::local::{StoreConfig, Versions};
-use crate::replica::{Lifecycle, OtherGroups, Proposals, StateWriter};
+use crate::replica::{Flushes, Lifecycle, OtherGroups, Proposals, StateWriter};
 use crate::state::{Order, Place};
 use crate::types::HOME;
 use crate::types::sets::FIRST_SET;
@@ -53,6 +53,7 @@ pub(in crate::consensus) struct Home {
     pub(super) others: BTreeMap<GroupId, OtherLog>,
     pub(super) other_groups: Arc<OtherGroups>,
     pub(super) lifecycle: Arc<Lifecycle>,
+    pub(super) flushes: Arc<Flushes>,
     config: Arc<StoreConfig>,
     snapshots: Snapshots,
     births: Births,
@@ -84,6 +85,7 @@ impl Home {
             others,
             other_groups: Arc::clone(&starter.other_groups),
             lifecycle,
+            flushes: Arc::clone(&starter.flushes),
             config,
             snapshots,
             births,
@@ -170,7 +172,7 @@ impl Home {
     }
 
     /// Starts a flush, unless one is in progress.
-    pub(super) fn freeze(&mut self) {
+    pub(super) fn freeze(&self) {
         if self.snapshots.is_flushing() {
             return;
         }

@@ -1,6 +1,7 @@
 //! Checkpoints of two replica sets that were taken at different moments, restored as one store and as sets.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use engine::KeyRange;
 use engine::disk::{Disk, MemoryDisk};
@@ -22,13 +23,13 @@ fn open(parts: &[&MemoryDisk]) -> raft::Result<Archive> {
     Archive::open_sets((0..).zip(disks).collect(), &small())
 }
 
-async fn keys(store: &Store, revision: i64) -> Vec<KeyValue> {
+pub(super) async fn keys(store: &Store, revision: i64) -> Vec<KeyValue> {
     let range = Range { key: bytes("\0"), range_end: bytes("\0"), revision, ..Range::default() };
     store.range(range).await.expect("read").answer.kvs
 }
 
 /// Revisions 2 to 13 on keys of both sets; `b` and `y` have lease 7, `c` has lease 8.
-async fn filled() -> Cluster {
+pub(super) async fn filled() -> Cluster {
     let cluster = six().await;
     for lease in [7, 8] {
         cluster.server(1).grant(lease, 600).await;
@@ -39,6 +40,14 @@ async fn filled() -> Cluster {
         }
     }
     cluster
+}
+
+/// Kills member 4, once it has all of [`filled`], and writes `z` at revision 14.
+pub(super) async fn miss_a_write(cluster: &mut Cluster) {
+    keys(cluster.store(4), 0).await;
+    cluster.kill(4).await;
+    tokio::time::sleep(Duration::from_secs(5)).await;
+    assert_eq!(cluster.store(1).put(put("z", "missed")).await.expect("written").revision, 14);
 }
 
 #[tokio::test(start_paused = true)]
@@ -139,4 +148,32 @@ async fn a_restore_into_other_sets_gives_each_its_keys_and_keeps_the_leases() {
     restored.store(5).lease_revoke(8).await.expect("revoked");
     let left: Vec<_> = keys(restored.store(5), 0).await.into_iter().map(|pair| pair.key).collect();
     assert_eq!(left, ["a", "x", "z"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_stale_survivor_gives_checkpoints_repeatedly_and_after_a_restart() {
+    // Without later entries, its log does not show that the cut at which it waits is committed.
+    for later_writes in [0, 3] {
+        let mut cluster = filled().await;
+        let wanted = keys(cluster.store(4), 0).await;
+        miss_a_write(&mut cluster).await;
+        cluster.kill(5).await;
+        cluster.kill(6).await;
+        for _ in 0..later_writes {
+            cluster.store(1).put(put("a", "later")).await.expect("written");
+        }
+        for _ in 0..2 {
+            cluster.open(4).await;
+            tokio::time::sleep(Duration::from_secs(3)).await;
+            for _ in 0..2 {
+                let stale = tokio::time::timeout(Duration::from_secs(12), checkpoint(&cluster, 4))
+                    .await
+                    .expect("it ends");
+                let archive = open(&[&checkpoint(&cluster, 1).await, &stale]).expect("they fit");
+                assert_eq!(archive.revision(), 13);
+                assert_eq!(archive.keys(&KeyRange::all(), 13, 10).expect("read"), wanted);
+            }
+            cluster.kill(4).await;
+        }
+    }
 }
