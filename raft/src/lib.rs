@@ -63,8 +63,8 @@ pub use read::{GrantedLease, HistoryRead, PastChange, Piece, RangePieces, RangeR
 pub use read::{RangeChunk, RangeStream};
 pub use store::{Metrics, Store};
 pub use transfer::{
-    Archive, Asker, Import, ImportTail, ImportedChange, LoggedRequest, RevisionAt, Unstarted, format1, join,
-    join_with_urls, partial_set, renew_damaged, unfinished,
+    Archive, Asker, Import, ImportTail, ImportedChange, LoggedRequest, Recovered, RevisionAt, Survivors,
+    Unstarted, format1, join, join_with_urls, partial_set, renew_damaged, unfinished,
 };
 pub use transport::{PeerMessages, PeerTraffic};
 pub use types::{

@@ -9,7 +9,7 @@ use engine::compression::Compression;
 use engine::log::{Entry, GroupId, Kind, Log, Record};
 use engine::{Applied, Engine, FileId, Pointer, Value, Work, Write};
 
-use crate::state::BodyAt;
+use crate::state::{BodyAt, Effects, PartsEffect};
 use crate::types::{Error, Result};
 
 /// Bytes of values that are buffered before they are written.
@@ -103,6 +103,23 @@ pub(super) fn append_entries(
     let written = log.entries(group, index, to, usize::MAX)?;
     assert_eq!(written.len() as u64, to - index, "entries that were just written are missing");
     Ok(written)
+}
+
+/// Indexes the effects of an entry; `revision` is the one after it. The index has an image of the changes up to `compacted` already.
+pub(super) fn apply_effects(engine: &Engine, mut effects: Effects, revision: i64, compacted: i64) {
+    effects.writes.retain(|write| write.revision.main > compacted);
+    let ends_parts = matches!(effects.parts, Some(PartsEffect::End { .. }));
+    engine.apply(&effects.writes, (revision - i64::from(ends_parts)).max(compacted));
+    match effects.parts {
+        None => {}
+        Some(PartsEffect::Part(writes)) => engine.stage(&writes),
+        Some(PartsEffect::End { .. }) if revision > compacted => engine.join(revision),
+        Some(PartsEffect::End { .. } | PartsEffect::Void) => engine.unstage(),
+    }
+    // The image has no transfer at its own revision.
+    if let Some(transfer) = effects.transfer.filter(|transfer| transfer.at.main >= compacted) {
+        transfer.apply(engine);
+    }
 }
 
 /// Where the body of an entry lies.

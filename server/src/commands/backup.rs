@@ -6,7 +6,9 @@ use std::path::{Path, PathBuf};
 
 use clap::Parser;
 use serde_json::json;
-use server::backup::{self, Backup, BackupError, Catalogue, Recipients, SaveOptions, Saved};
+use server::backup::{
+    self, Backup, BackupError, Catalogue, DataDirs, OfflineMode, Recipients, SaveOptions, Saved,
+};
 use server::client::Client;
 
 use super::flags::{StoreFlags, parse};
@@ -24,6 +26,10 @@ revision between the last compaction and the backup. An interrupted backup needs
   keelson backup --endpoints http://10.0.0.1:2379 --to s3://backups/encrypted --recipients-file public-keys.txt
 
 Of a cluster with several replica sets, one member of each set is copied: from --endpoints, or else by its advertised client URL.
+
+After the loss of a majority, stop the members and back up one data directory of each replica set:
+
+  keelson backup --from-data-dir /mnt/m1 --from-data-dir /mnt/m4 --to /backups/rescue
 
 For S3, set AWS_REGION, credentials in AWS_* variables or ~/.aws, and AWS_ENDPOINT_URL for an S3-compatible server.";
 
@@ -49,6 +55,13 @@ struct Flags {
     /// Store only retained data, without remains of compacted values. Not incremental; needs space in TMPDIR
     #[arg(long, conflicts_with_all = ["list", "check"])]
     clean: bool,
+    /// Read this data directory of a stopped member instead of --endpoints; repeat it for one member of each replica set. Changes
+    /// nothing in it; needs space in TMPDIR
+    #[arg(long, value_name = "DIR", conflicts_with_all = ["list", "check", "keep"])]
+    from_data_dir: Vec<PathBuf>,
+    /// With --from-data-dir, take each replica set's newest keys, even if a set is missing. Transactions over sets may be partial
+    #[arg(long, requires = "from_data_dir", conflicts_with_all = ["list", "check", "keep"])]
+    newest_keys: bool,
     /// List existing backups instead of creating one
     #[arg(long, conflicts_with_all = ["rate", "keep"])]
     list: bool,
@@ -75,6 +88,9 @@ pub(super) fn run(words: &[OsString]) -> Result<String, Failure> {
     (how.rate, how.is_clean) = (flags.rate, flags.clean);
     if !flags.recipient.is_empty() || !flags.recipients_file.is_empty() {
         how.recipients = Some(Recipients::load(&flags.recipient, &flags.recipients_file).map_err(failed)?);
+    }
+    if !flags.from_data_dir.is_empty() {
+        return save_offline(&flags, &how);
     }
     let mut catalogue = Catalogue::open(&flags.to).map_err(failed)?;
     // Before --keep removes anything.
@@ -115,7 +131,7 @@ pub(super) fn run(words: &[OsString]) -> Result<String, Failure> {
     if backup.revision < reached {
         eprintln!(
             "keelson: warning: the backup ends with revision {}, but the cluster had reached {reached}: one replica set's member is \
-             behind. List another member of that set first in --endpoints",
+             behind. List another member of that set first in --endpoints, or restore with --bump-revision and --mark-compacted",
             backup.revision
         );
     }
@@ -125,6 +141,27 @@ pub(super) fn run(words: &[OsString]) -> Result<String, Failure> {
         let _ = writeln!(text, "old backups removed: {gone}");
     }
     Ok(text)
+}
+
+fn save_offline(flags: &Flags, how: &SaveOptions) -> Result<String, Failure> {
+    let failed = |error: BackupError| Failure::failed(&error);
+    let dirs = DataDirs::open(&flags.from_data_dir, &flags.to).map_err(failed)?;
+    let mut catalogue = Catalogue::open(&flags.to).map_err(failed)?;
+    warn(&catalogue);
+    let mode = if flags.newest_keys { OfflineMode::NewestKeys } else { OfflineMode::Consistent };
+    let mut progress = Progress::new();
+    let mut told = |at: backup::Progress| progress.tell("copying", at.copied, Unit::Bytes(at.new));
+    let (Saved { backup, .. }, recovered) =
+        super::block_on(dirs.save(mode, &mut catalogue, how, &mut told))?.map_err(failed)?;
+    drop(progress);
+    let present = &catalogue.backups()[catalogue.abandoned()..];
+    if let Some(later) = present.iter().rfind(|other| other.revision > backup.revision) {
+        eprintln!(
+            "keelson: warning: an earlier backup has later revisions, which a restore uses only with --at: {}",
+            line(later)
+        );
+    }
+    Ok(format!("{}\n{}", line(&backup), super::backup_offline::report(&recovered)))
 }
 
 /// Notifies the member, for its metric. The backup is good even if that fails.
@@ -197,10 +234,15 @@ fn line(backup: &Backup) -> String {
     let Backup { oldest, revision, .. } = backup;
     let sets: Vec<String> = backup.sets().iter().map(ToString::to_string).collect();
     let sets = if sets.is_empty() { String::new() } else { format!("replica sets {}, ", sets.join(" ")) };
-    let clean = if backup.is_clean() { "clean, " } else { "" };
+    let kind = match backup.offline() {
+        Some(OfflineMode::NewestKeys) => "offline, newest keys, ",
+        Some(_) => "offline, ",
+        None if backup.is_clean() => "clean, ",
+        None => "",
+    };
     let encrypted = if backup.is_encrypted() { "encrypted, " } else { "" };
     format!(
-        "{}  revisions {oldest} to {revision}, {sets}{clean}{encrypted}{}",
+        "{}  revisions {oldest} to {revision}, {sets}{kind}{encrypted}{}",
         backup.time(),
         bytes(backup.bytes())
     )

@@ -19,6 +19,11 @@ pub(super) struct BumpFlags {
 }
 
 impl BumpFlags {
+    /// As [`BumpFlags::amount`]; `None` if neither flag is given.
+    pub(super) fn given(&self) -> Result<Option<u64>, Failure> {
+        (self.bump_revision.is_some() || self.mark_compacted.is_some()).then(|| self.amount()).transpose()
+    }
+
     /// The bump; 0 for none.
     ///
     /// # Errors

@@ -9,6 +9,7 @@
 //! damage or the directory cannot be looked at, 2 for words that are no command line.
 
 mod backup;
+mod backup_offline;
 mod bump;
 mod check;
 mod diff;

@@ -28,6 +28,8 @@ To restore a multi-member cluster, restore every member from the same backups wi
 --initial-cluster and --initial-advertise-peer-urls. Restart clients that have seen later revisions, or use --bump-revision and
 --mark-compacted to make them list again. With --replication-factor, each member gets only the keys of its replica set, and no history.
 
+A backup made with --from-data-dir implies --bump-revision 1000000000 --mark-compacted; --bump-revision 0 turns that off.
+
 With --prefix, keys are restored into the running cluster at --endpoints.
 
   keelson restore --from /backups/main --at 2026-12-20T09:30:00Z --prefix /registry/secrets/shop/ --dry-run";
@@ -80,7 +82,7 @@ pub(super) fn run(words: &[OsString]) -> Result<String, Failure> {
         };
     }
     let Flags { from, at, bump, identity, .. } = flags;
-    let bump = bump.amount()?;
+    let bump = bump.given()?;
     let config = match config::load_offline(others.into_iter(), std::env::vars_os())? {
         Invocation::Serve(config) => config,
         Invocation::Version(text) | Invocation::Help(text) => return Ok(text),

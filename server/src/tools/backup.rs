@@ -8,6 +8,7 @@
 //! * `catalogue`: the folder and what is in it; `entry`: one backup there; `names`: which file names are valid there.
 //! * `save`: one more backup; `source`: a member's checkpoint; `sets`: one of each replica set; `meter`: progress and rate.
 //! * `keys`, `encryption`: age; `remote`: validation on the member; `clean`: only retained data; `staging`: temporary files.
+//! * `offline`: a backup from data directories.
 //! * `restore`: a data directory from one; `put_back`: some keys of a store that serves; `compare`: two revisions.
 
 mod catalogue;
@@ -19,6 +20,7 @@ mod keys;
 mod location;
 mod meter;
 mod names;
+mod offline;
 mod put_back;
 mod remote;
 mod restore;
@@ -32,12 +34,13 @@ mod storage;
 use crate::client::ClientError;
 use crate::serve_error::ServeError;
 pub use catalogue::Catalogue;
-pub use entry::Backup;
+pub use entry::{Backup, OfflineMode};
 pub use keys::{Identities, Recipients};
 pub use location::holds_backups;
 pub use meter::Progress;
+pub use offline::DataDirs;
 pub use put_back::{Back, ExpiredKeys, PutBack, put_back, put_back_from, put_back_with};
-pub use restore::{At, Restored, restore, restore_bumped, restore_from};
+pub use restore::{At, OFFLINE_BUMP, Restored, restore, restore_bumped, restore_from};
 pub use save::{SaveOptions, Saved, save, save_cluster, save_cluster_with};
 
 /// Why there is no backup, or nothing is made from one.

@@ -99,7 +99,7 @@ pub(crate) struct Slice {
 
 impl Slice {
     /// Whether it changes the index of any member.
-    pub(in crate::state) fn has_transfers(&self) -> bool {
+    pub(crate) fn has_transfers(&self) -> bool {
         self.from != self.to && !self.live.is_empty()
     }
 }

@@ -4,8 +4,9 @@
 //! Every revision from the compaction revision on can be had again, as a new store: keys and history are those of that revision.
 //! Users and roles are those of the end. Leases are those that held keys, or were there at the end and had begun by then.
 //!
-//! A cluster with several replica sets is read from one store of each: see `sets`.
+//! A cluster with several replica sets is read from one store of each: see `sets`. Data directories are replayed first: see `offline`.
 
+mod offline;
 mod sets;
 mod times;
 
@@ -25,6 +26,7 @@ use crate::state::{Cut, Note, attachments, holder};
 use crate::types::request::KeyValue;
 use crate::types::{Error, HOME, Result};
 
+pub use offline::{Recovered, Survivors};
 pub use sets::partial_set;
 pub use times::RevisionAt;
 use times::Timeline;

@@ -16,6 +16,7 @@ use super::Archive;
 use crate::consensus::StoredState;
 use crate::local::identity::Identity;
 use crate::read::{PastChange, STEP_VERSIONS, past_changes};
+use crate::state::HomeState;
 use crate::transfer::import::ImportedChange;
 use crate::types::sets::{FIRST_SET, SetId};
 use crate::types::{Error, Result};
@@ -51,12 +52,9 @@ impl Archive {
             others.insert(set, part.engine);
         }
         let home = &mut stored.home;
-        let owners = home.ranges.owners().map(|group| home.sets.of_group(group));
-        let mut holders = owners.chain(home.sets.moved.iter().flat_map(|moved| [moved.from, moved.to]));
-        if let Some(set) = holders.find(|set| *set != FIRST_SET && !others.contains_key(set)) {
+        if let Some(set) = holding_sets(home).find(|set| *set != FIRST_SET && !others.contains_key(set)) {
             return Err(missing(set));
         }
-        drop(holders);
         let compacted = others.values().map(Engine::compacted).fold(engine.compacted(), i64::max);
         if compacted > home.revision {
             return Err(Error::SetChange(format!(
@@ -89,17 +87,7 @@ impl Archive {
         revision: i64,
         mut each: impl FnMut(ImportedChange) -> Result<()>,
     ) -> Result<()> {
-        let open = |engine| Changes::open(engine, self.at(revision));
-        let mut stores: Vec<Changes<'_>> = self.engines().map(open).collect::<Result<_>>()?;
-        loop {
-            stores.retain(|store| !store.page.is_empty());
-            let Some(store) = stores.iter_mut().min_by_key(|store| store.page[0].revision) else {
-                return Ok(());
-            };
-            let PastChange { revision, pair, deleted, .. } = store.page.pop_front().expect("it is not empty");
-            each(ImportedChange { revision, pair, deleted })?;
-            store.fill()?;
-        }
+        merge_histories(self.engines(), self.at(revision), |_, change| each(change))
     }
 
     /// Leases that held a key at `revision`. Walks all keys, since the index of leases cannot be read before a transfer.
@@ -115,6 +103,30 @@ impl Archive {
             }
         }
         Ok(holders)
+    }
+}
+
+/// The sets that have keys or their history, with repetitions.
+pub(super) fn holding_sets(home: &HomeState) -> impl Iterator<Item = SetId> {
+    let owners = home.ranges.owners().map(|group| home.sets.of_group(group));
+    owners.chain(home.sets.moved.iter().flat_map(|moved| [moved.from, moved.to]))
+}
+
+/// Gives `each` the changes of all `engines` up to `revision`, oldest first, with the position of their engine.
+pub(super) fn merge_histories<'a>(
+    engines: impl Iterator<Item = &'a Engine>,
+    revision: i64,
+    mut each: impl FnMut(usize, ImportedChange) -> Result<()>,
+) -> Result<()> {
+    let mut stores: Vec<_> = engines.map(|engine| Changes::open(engine, revision)).collect::<Result<_>>()?;
+    loop {
+        let unfinished = stores.iter_mut().enumerate().filter(|(_, store)| !store.page.is_empty());
+        let Some((source, store)) = unfinished.min_by_key(|(_, store)| store.page[0].revision) else {
+            return Ok(());
+        };
+        let PastChange { revision, pair, deleted, .. } = store.page.pop_front().expect("it is not empty");
+        each(source, ImportedChange { revision, pair, deleted })?;
+        store.fill()?;
     }
 }
 

@@ -14,8 +14,8 @@ use super::kept::Kept;
 use super::plan::Reach;
 use crate::consensus::{StoredState, vote_record};
 use crate::replica::{Indexes, position_of};
-use crate::state::{Effects, PartsEffect, attachment};
-use crate::transfer::loader::{Loader, append_entries, append_records, body_at, flush_steps};
+use crate::state::{Effects, attachment};
+use crate::transfer::loader::{Loader, append_entries, append_records, apply_effects, body_at, flush_steps};
 use crate::types::HOME;
 
 type Result<T> = std::result::Result<T, Failure>;
@@ -93,21 +93,8 @@ impl Target {
     }
 
     /// Applies the effects of an entry; `revision` is the one after it. Changes up to the compaction revision are in the index already.
-    pub(super) async fn apply(&mut self, revision: i64, mut effects: Effects) -> Result<()> {
-        let compacted = self.compacted;
-        effects.writes.retain(|write| write.revision.main > compacted);
-        let ends_parts = matches!(effects.parts, Some(PartsEffect::End { .. }));
-        self.engine.apply(&effects.writes, (revision - i64::from(ends_parts)).max(compacted));
-        match effects.parts {
-            None => {}
-            Some(PartsEffect::Part(writes)) => self.engine.stage(&writes),
-            Some(PartsEffect::End { .. }) if revision > compacted => self.engine.join(revision),
-            Some(PartsEffect::End { .. } | PartsEffect::Void) => self.engine.unstage(),
-        }
-        // The image has no transfer at its own revision.
-        if let Some(transfer) = effects.transfer.filter(|transfer| transfer.at.main >= compacted) {
-            transfer.apply(&self.engine);
-        }
+    pub(super) async fn apply(&mut self, revision: i64, effects: Effects) -> Result<()> {
+        apply_effects(&self.engine, effects, revision, self.compacted);
         self.flush_if_due().await
     }
 

@@ -10,6 +10,7 @@ mod growth;
 mod history;
 mod hot_key;
 mod moves;
+mod offline;
 mod outages;
 mod quotas;
 mod space;

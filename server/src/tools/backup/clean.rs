@@ -3,6 +3,7 @@
 //! Its values are not compressed, so it has no dictionary: only the members know which prefixes must stay out of one.
 
 use std::io;
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use engine::disk::Disk;
@@ -16,11 +17,14 @@ use super::meter::{Meter, Progress};
 use super::remote::blocking;
 use super::staging::Staging;
 use super::storage::Files;
-use super::{Result, SaveOptions};
+use super::{BackupError, Result, SaveOptions};
 use crate::clock;
 
 /// Bytes read at once.
 const READ_BYTES: u64 = 256 << 10;
+
+/// Where a temporary store is written.
+type Target = (Arc<dyn Disk>, engine::Options, Identity);
 
 /// Writes what `archive` retains as the files of `backup`; returns their bytes.
 pub(super) async fn write(
@@ -30,9 +34,29 @@ pub(super) async fn write(
     how: &SaveOptions,
     told: &mut dyn FnMut(Progress),
 ) -> Result<u64> {
+    let fill = move |target| {
+        archive.restore(archive.revision(), target, &mut || ())?;
+        Ok((archive.oldest()..=archive.revision(), ()))
+    };
+    Ok(write_with(fill, backup, catalogue, how, told).await?.0)
+}
+
+/// As [`write()`], for the store that `fill` makes. That returns the store's revisions, and a result for the caller.
+pub(super) async fn write_with<T: Send + 'static>(
+    fill: impl FnOnce(Target) -> raft::Result<(RangeInclusive<i64>, T)> + Send + 'static,
+    backup: &mut Backup,
+    catalogue: &Catalogue,
+    how: &SaveOptions,
+    told: &mut dyn FnMut(Progress),
+) -> Result<(u64, T)> {
     let staging = Arc::new(Staging::new(catalogue.directory())?);
     let target = Arc::clone(&staging);
-    let files = blocking(move || rewrite(&archive, &target)).await.map_err(|error| staging.failed(&error))?;
+    let (files, result) = blocking(move || rewrite(fill, &target)).await.map_err(|error| match error {
+        raft::Error::SetChange(_) => unusable(error),
+        error => {
+            staging.failed(&format!("{error}; if that names corruption, run `keelson check` on the source"))
+        }
+    })?;
     let failed = |error: io::Error| staging.failed(&error);
     let sizes: Vec<u64> = files.iter().map(|(_, file)| file.len().map_err(failed)).collect::<Result<_>>()?;
     let meter = Meter::new(sizes.iter().copied(), how.rate, told);
@@ -47,28 +71,41 @@ pub(super) async fn write(
         }
         backup.files.push(output.finish(name)?);
     }
-    Ok(meter.total)
+    Ok((meter.total, result))
 }
 
-/// Restores the newest revision with its history, and validates the result.
-fn rewrite(archive: &Archive, staging: &Arc<Staging>) -> raft::Result<Files> {
+/// The sources of a backup cannot be read as one store.
+pub(super) fn unusable(error: raft::Error) -> BackupError {
+    let reason = match error {
+        raft::Error::SetChange(reason) | raft::Error::Storage(reason) => reason,
+        error => error.to_string(),
+    };
+    BackupError::Folder(format!("no backup was added: {reason}"))
+}
+
+/// For an engine that never serves.
+pub(super) fn temporary_options() -> engine::Options {
     let mut options = engine::Options::default();
     options.log.seed = clock::seed();
     // Nothing is written to it later, so it needs no spare files.
     (options.log.reserve_bytes, options.log.pool_files, options.log.prepare_after_bytes) = (0, 0, u64::MAX);
+    options
+}
+
+/// Has `fill` make a store, and validates it.
+fn rewrite<T>(
+    fill: impl FnOnce(Target) -> raft::Result<(RangeInclusive<i64>, T)>,
+    staging: &Arc<Staging>,
+) -> raft::Result<(Files, T)> {
     // A restore takes its members from its flags.
     let identity = Identity::new(Origin::alone(0, Member { id: 1, ..Member::default() }), 1);
-    archive.restore(
-        archive.revision(),
-        (Arc::clone(staging) as Arc<dyn Disk>, options, identity),
-        &mut || (),
-    )?;
+    let (expected, result) = fill((Arc::clone(staging) as Arc<dyn Disk>, temporary_options(), identity))?;
     let mut files = staging.files();
     files.retain(|(name, _)| name != "IDENTITY");
-    let span = |archive: &Archive| archive.oldest()..=archive.revision();
-    let (found, expected) = (span(&open_archive(&[], &files)?), span(archive));
+    let copy = open_archive(&[], &files)?;
+    let found = copy.oldest()..=copy.revision();
     if found != expected {
         return Err(raft::Error::Storage(format!("the copy has revisions {found:?}, not {expected:?}")));
     }
-    Ok(files)
+    Ok((files, result))
 }

@@ -12,8 +12,19 @@ use super::names::{self, AGE, ENCRYPTED, ENDING, Listed, TIME};
 const FORMAT: u32 = 1;
 /// The format of a backup with one checkpoint of each replica set. Releases without sets refuse it.
 const FORMAT_OF_SETS: u32 = 2;
-/// The format of an encrypted backup, with or without sets. It is numbered after format version 4, which introduces it.
-const FORMAT_ENCRYPTED: u32 = 4;
+/// The format of an encrypted or offline backup, with or without sets. It is numbered after format version 4, which introduces it.
+const FORMAT_4: u32 = 4;
+
+/// What a backup from data directories takes, if their replica sets end at different revisions.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum OfflineMode {
+    /// The history up to the newest revision that all sets have.
+    Consistent,
+    /// Each set's newest keys, without history. Transactions over several sets may be partial.
+    NewestKeys,
+}
 
 /// One backup.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -42,6 +53,12 @@ pub struct Backup {
     /// Whether it was rewritten from the retained data, which has no times.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(super) clean: bool,
+    /// Set if it was made from data directories. Clients may then have seen higher revisions.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) offline: Option<OfflineMode>,
+    /// Whether it has format 4 without being encrypted.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) plain: bool,
     pub(super) files: Vec<Stored>,
     /// The name of its entry, if that was renamed or copied and no longer follows from `made_ms`.
     #[serde(skip)]
@@ -82,7 +99,7 @@ impl Backup {
     /// Whether reading it needs a private key.
     #[must_use]
     pub fn is_encrypted(&self) -> bool {
-        self.format == FORMAT_ENCRYPTED
+        self.format == FORMAT_4 && !self.plain
     }
 
     /// Whether it holds only retained data; see [`SaveOptions::is_clean`](super::SaveOptions::is_clean).
@@ -91,10 +108,18 @@ impl Backup {
         self.clean
     }
 
+    /// How it was made from data directories; `None` if it is of running members.
+    #[must_use]
+    pub fn offline(&self) -> Option<OfflineMode> {
+        self.offline
+    }
+
     /// Makes it a backup of these sets, if there are any.
     pub(super) fn with_format(self, sets: Vec<SetId>, is_encrypted: bool) -> Backup {
-        let plain = if sets.is_empty() { FORMAT } else { FORMAT_OF_SETS };
-        Backup { format: if is_encrypted { FORMAT_ENCRYPTED } else { plain }, sets, ..self }
+        let older = if sets.is_empty() { FORMAT } else { FORMAT_OF_SETS };
+        // Earlier releases would ignore `offline`, and restore without a bump.
+        let plain = self.offline.is_some() && !is_encrypted;
+        Backup { format: if is_encrypted || plain { FORMAT_4 } else { older }, sets, plain, ..self }
     }
 
     /// Records what its checkpoints contain.
@@ -106,8 +131,8 @@ impl Backup {
     /// Validates its format, and the files that it lists.
     pub(super) fn validate(&self) -> std::result::Result<(), String> {
         match self.format {
-            FORMAT | FORMAT_ENCRYPTED if self.sets.is_empty() => {}
-            FORMAT_OF_SETS | FORMAT_ENCRYPTED
+            FORMAT | FORMAT_4 if self.sets.is_empty() => {}
+            FORMAT_OF_SETS | FORMAT_4
                 if self.sets.first() == Some(&FIRST_SET) && self.sets.is_sorted_by(|a, b| a < b) =>
             {
                 let has_files =
@@ -116,7 +141,7 @@ impl Backup {
                     return Err(format!("it lists no file of replica set {set}"));
                 }
             }
-            FORMAT | FORMAT_OF_SETS | FORMAT_ENCRYPTED => {
+            FORMAT | FORMAT_OF_SETS | FORMAT_4 => {
                 return Err("invalid list of replica sets".to_owned());
             }
             _ => return Err("unsupported backup format version".to_owned()),
@@ -187,6 +212,8 @@ pub(super) fn empty(number: u64, made_ms: u64, cluster_id: u64) -> Backup {
         stores: BTreeMap::new(),
         sets: Vec::new(),
         clean: false,
+        offline: None,
+        plain: false,
         files: Vec::new(),
         renamed: None,
     }

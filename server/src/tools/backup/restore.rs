@@ -13,6 +13,8 @@ use crate::data_dir::{clear, finish_new, make_new as new_data_dir};
 use crate::serve_error::ServeError;
 use crate::settings::Settings;
 
+/// What a restore adds to the revision of an [offline](Backup::offline) backup by default.
+pub const OFFLINE_BUMP: u64 = 1_000_000_000;
 /// Changes between two reports of how far it is.
 const TOLD_EVERY: u64 = 10_000;
 /// A backup that was made this long before a time is not searched for it, whatever times its changes have.
@@ -41,12 +43,13 @@ pub struct Restored {
     pub from: String,
 }
 
-/// Makes the data directory of `settings` from the backups in `folder`. `told` hears how many changes were written, now and then.
+/// Makes the data directory of `settings` from the backups in `folder`. `told` hears how many changes were written, now and then. The
+/// revision of an offline backup is bumped by [`OFFLINE_BUMP`].
 ///
 /// # Errors
 /// [`BackupError`]. A directory that already has a store is rejected; of what was begun nothing is left.
 pub fn restore(folder: &Path, at: At, settings: &Settings, told: &mut dyn FnMut(u64)) -> Result<Restored> {
-    restore_bumped(folder, at, 0, settings, told)
+    restore_from(&Catalogue::open_read_only(folder)?, at, None, settings, told)
 }
 
 /// As [`restore`]; then raises the revision by `bump` and compacts to it, unless `bump` is 0.
@@ -60,21 +63,23 @@ pub fn restore_bumped(
     settings: &Settings,
     told: &mut dyn FnMut(u64),
 ) -> Result<Restored> {
-    restore_from(&Catalogue::open_read_only(folder)?, at, bump, settings, told)
+    restore_from(&Catalogue::open_read_only(folder)?, at, Some(bump), settings, told)
 }
 
-/// As [`restore_bumped`], from an open catalogue, which may have [identities](Catalogue::with_identities).
+/// As [`restore_bumped`], from an open catalogue, which may have [identities](Catalogue::with_identities). Without a `bump`,
+/// as [`restore`].
 ///
 /// # Errors
 /// As [`restore`].
 pub fn restore_from(
     catalogue: &Catalogue,
     at: At,
-    bump: u64,
+    bump: Option<u64>,
     settings: &Settings,
     told: &mut dyn FnMut(u64),
 ) -> Result<Restored> {
     let (backup, archive, revision) = catalogue.find_moment(at, &scratch(&settings.data_dir))?;
+    let bump = bump.unwrap_or(if backup.offline.is_some() { OFFLINE_BUMP } else { 0 });
     let from = backup.time();
     let origin = settings.bootstrap.clone().map_err(ServeError::Config)?;
     let identity = settings.new_identity(origin, clock::seed())?;

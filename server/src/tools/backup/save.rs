@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use futures_util::future::try_join_all;
 use raft::{Archive, has_same_flags};
+use tonic::Code;
 
 use super::catalogue::{Catalogue, open_archive};
 use super::encryption::{Output, conceal, content_id};
@@ -102,22 +103,39 @@ pub async fn save_cluster_with(
     how: &SaveOptions,
     told: &mut dyn FnMut(Progress),
 ) -> Result<(Saved, i64)> {
-    let mut attempts = 0;
+    let (mut client, mut attempts) = (client.clone(), 0);
     loop {
-        let begun_ms = clock::wall_time_ms();
-        let (sources, made_ms, reached) = match Source::open(client, None).await {
-            Ok(source) => (vec![source], clock::wall_time_ms(), 0),
-            Err(error) => {
-                let Some(needed) = sets::needed(&error) else { return Err(error) };
-                let (sources, reached) = sets::open(client, options, &needed).await?;
-                (sources, begun_ms, reached)
-            }
-        };
         attempts += 1;
-        match store(sources, made_ms, catalogue, how, told).await? {
-            Ok(saved) => return Ok((saved, reached)),
-            Err(reason) if attempts == ATTEMPTS_MAX => return Err(incomplete(&reason)),
-            Err(_) => tokio::time::sleep(ATTEMPT_PAUSE).await,
+        match open_sources(&client, options).await {
+            // A member that falls behind ends its connections, but serves checkpoints on new ones.
+            Err(BackupError::Store(ClientError::Refused(status)))
+                if attempts == 1
+                    && matches!(status.code(), Code::Unknown | Code::Cancelled | Code::Internal) => {}
+            Err(error) => return Err(error),
+            Ok((sources, made_ms, reached)) => match store(sources, made_ms, catalogue, how, told).await? {
+                Ok(saved) => return Ok((saved, reached)),
+                Err(reason) if attempts == ATTEMPTS_MAX => return Err(incomplete(&reason)),
+                Err(_) => {}
+            },
+        }
+        tokio::time::sleep(ATTEMPT_PAUSE).await;
+        client = Client::connect(&ClientOptions {
+            endpoints: vec![client.endpoint().to_owned()],
+            ..options.clone()
+        })
+        .await?;
+    }
+}
+
+/// Opens the checkpoints of one backup. Also returns its time, and the revision that [`save_cluster`] does.
+async fn open_sources(client: &Client, options: &ClientOptions) -> Result<(Vec<Source>, u64, i64)> {
+    let begun_ms = clock::wall_time_ms();
+    match Source::open(client, None).await {
+        Ok(source) => Ok((vec![source], clock::wall_time_ms(), 0)),
+        Err(error) => {
+            let Some(needed) = sets::needed(&error) else { return Err(error) };
+            let (sources, reached) = sets::open(client, options, &needed).await?;
+            Ok((sources, begun_ms, reached))
         }
     }
 }
@@ -131,18 +149,9 @@ async fn store(
     told: &mut dyn FnMut(Progress),
 ) -> Result<std::result::Result<Saved, String>> {
     let encrypts = how.recipients.is_some();
-    catalogue.check_kind(encrypts)?;
-    let cluster_id = sources[0].cluster_id;
-    let mut ids = catalogue.backups().iter().map(|backup| backup.cluster_id);
-    // After a restore they go on.
-    if let Some(other) = ids.find(|other| !has_same_flags(*other, cluster_id)) {
-        return Err(BackupError::Folder(format!(
-            "the location holds backups of cluster {other:x}, but this is cluster {cluster_id:x}; specify another location"
-        )));
-    }
-    let number = catalogue.backups().last().map_or(0, |newest| newest.number).saturating_add(1);
+    let backup = next_backup(catalogue, sources[0].cluster_id, made_ms, encrypts)?;
     let sets = sources.iter().filter_map(|source| source.set).filter(|_| !how.is_clean).collect();
-    let backup = Backup { clean: how.is_clean, ..empty(number, made_ms, cluster_id) };
+    let backup = Backup { clean: how.is_clean, ..backup };
     let listed: Vec<_> =
         sources.iter().map(|source| with_stored_names(source, &backup)).collect::<Result<_>>()?;
     let mut backup = backup.with_format(sets, encrypts);
@@ -184,6 +193,25 @@ async fn store(
         catalogue.finish_sharing()?;
     }
     Ok(Ok(Saved { backup, copied_bytes }))
+}
+
+/// The next backup of `catalogue`, still without files. Fails if the location is for another cluster or kind.
+pub(super) fn next_backup(
+    catalogue: &Catalogue,
+    cluster_id: u64,
+    made_ms: u64,
+    encrypts: bool,
+) -> Result<Backup> {
+    catalogue.check_kind(encrypts)?;
+    let mut ids = catalogue.backups().iter().map(|backup| backup.cluster_id);
+    // After a restore they go on.
+    if let Some(other) = ids.find(|other| !has_same_flags(*other, cluster_id)) {
+        return Err(BackupError::Folder(format!(
+            "the location holds backups of cluster {other:x}, but this is cluster {cluster_id:x}; specify another location"
+        )));
+    }
+    let number = catalogue.backups().last().map_or(0, |newest| newest.number).saturating_add(1);
+    Ok(empty(number, made_ms, cluster_id))
 }
 
 /// Opens checkpoints without writing to the destination: on their members if that suffices, else from a temporary copy.
@@ -323,7 +351,8 @@ fn with_stored_names(source: &Source, backup: &Backup) -> Result<Vec<Named>> {
 
 fn incomplete(reason: &str) -> BackupError {
     let text = format!(
-        "no backup was added: {reason}; check that the members keep up with the cluster, and try again"
+        "no backup was added: {reason}; check that the members keep up with the cluster, and try again. If a replica set has lost its \
+         majority, use --from-data-dir"
     );
     ClientError::from(tonic::Status::aborted(text)).into()
 }

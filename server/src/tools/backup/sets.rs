@@ -51,7 +51,7 @@ pub(super) async fn open(
             let reasons = found.iter().filter_map(|it| it.as_ref().err()).map(|reason| format!("\n  {reason}"));
             ClientError::Unreachable(format!(
                 "no member of replica set {set} responds, and a backup needs one of each set; start one, or add its client URL to \
-                 --endpoints{}",
+                 --endpoints. If the set is lost, use --from-data-dir{}",
                 reasons.collect::<String>()
             ))
         })

@@ -4,6 +4,7 @@
 #![allow(clippy::disallowed_methods, reason = "the real binary, seen from outside")]
 #![allow(clippy::unwrap_used, reason = "helpers of tests")]
 
+mod data_dirs;
 mod format3;
 mod format4;
 mod record;

@@ -1,0 +1,112 @@
+//! A backup from the data directories of stopped members. It is stored as a clean one, and marked so that a restore bumps the revision.
+//!
+//! INVARIANT: the directories are opened read-only, under a shared lock that keeps members out. What the replay writes stays in memory.
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use engine::disk::{DirDisk, Disk, ShadowDisk};
+use raft::{Recovered, Survivors};
+
+use super::catalogue::Catalogue;
+use super::encryption::conceal;
+use super::entry::{Backup, OfflineMode};
+use super::meter::Progress;
+use super::save::next_backup;
+use super::{BackupError, Result, SaveOptions, Saved, clean};
+use crate::clock;
+use crate::data_dir::{IMPORTED_STORE, JOINING, has_member};
+
+/// The data directories of stopped members, one of each replica set.
+#[derive(Debug)]
+pub struct DataDirs {
+    survivors: Survivors,
+    locks: Vec<DirDisk>,
+}
+
+impl DataDirs {
+    /// Locks and replays them, for a backup to `destination`.
+    ///
+    /// # Errors
+    /// [`BackupError::Folder`] if one is in use, incomplete or corrupt, or contains `destination`; or if they do not belong together.
+    pub fn open(paths: &[PathBuf], destination: &Path) -> Result<DataDirs> {
+        let (mut locks, mut disks) = (Vec::new(), Vec::new());
+        for path in paths {
+            let name = path.display().to_string();
+            let (lock, disk) = shadow(path, destination)
+                .map_err(|reason| BackupError::Folder(format!("cannot back up {name}: {reason}")))?;
+            locks.push(lock);
+            disks.push((name, Arc::new(disk) as Arc<dyn Disk>));
+        }
+        let survivors = Survivors::open(disks, &clean::temporary_options()).map_err(clean::unusable)?;
+        Ok(DataDirs { survivors, locks })
+    }
+
+    /// Adds their backup to `catalogue`, and reports what it lacks.
+    ///
+    /// # Errors
+    /// [`BackupError`]; all backups that there were are still there.
+    pub async fn save(
+        self,
+        mode: OfflineMode,
+        catalogue: &mut Catalogue,
+        how: &SaveOptions,
+        told: &mut dyn FnMut(Progress),
+    ) -> Result<(Saved, Recovered)> {
+        let DataDirs { survivors, locks: _locks } = self;
+        let encrypts = how.recipients.is_some();
+        let backup = next_backup(catalogue, survivors.cluster_id(), clock::wall_time_ms(), encrypts)?;
+        let mut backup =
+            Backup { clean: true, offline: Some(mode), ..backup }.with_format(Vec::new(), encrypts);
+        catalogue.tidy()?;
+        let fill = move |target| {
+            let recovered = match mode {
+                OfflineMode::Consistent => survivors.write_consistent(target),
+                OfflineMode::NewestKeys => survivors.write_newest(target),
+            };
+            recovered.map(|recovered| (recovered.oldest..=recovered.revision, recovered))
+        };
+        let (copied_bytes, recovered) = clean::write_with(fill, &mut backup, catalogue, how, told).await?;
+        (backup.oldest, backup.revision) = (recovered.oldest, recovered.revision);
+        (backup.changed_ms, backup.stores) = (recovered.wall_time_ms, recovered.stores.clone());
+        if encrypts {
+            conceal(&mut backup);
+        }
+        catalogue.add(backup.clone())?;
+        Ok((Saved { backup, copied_bytes }, recovered))
+    }
+}
+
+/// Locks a data directory, and returns a view of it whose writes go to memory.
+fn shadow(
+    path: &Path,
+    destination: &Path,
+) -> std::result::Result<(DirDisk, ShadowDisk), Box<dyn std::error::Error>> {
+    let path = path.canonicalize()?;
+    let is_url = destination.to_string_lossy().contains("://");
+    let existing = std::path::absolute(destination)?.ancestors().find_map(|above| above.canonicalize().ok());
+    if !is_url && existing.is_some_and(|existing| existing.starts_with(&path)) {
+        return Err("--to is inside it; specify a separate directory for backups".into());
+    }
+    let path = Some(path.join(IMPORTED_STORE)).filter(|imported| has_member(imported)).unwrap_or(path);
+    let disk = DirDisk::open_read_only(&path)
+        .map_err(|error| format!("{error}; --from-data-dir needs the directory of a stopped member"))?;
+    let mut names = disk.list()?;
+    if names.iter().any(|name| name == JOINING) {
+        return Err(
+            "its member had not finished copying the store from a peer; use another member's directory"
+                .into(),
+        );
+    }
+    // Without CURRENT it could open as a new store.
+    if let Some(file) = ["IDENTITY", "CURRENT"].iter().find(|file| !names.iter().any(|name| name == *file)) {
+        return Err(format!("it has no file {file}; specify the --data-dir of a Keelson member").into());
+    }
+    names.retain(|name| raft::is_store_file(name));
+    let mut files = Vec::new();
+    for name in names {
+        let file = disk.open(&name).map_err(|error| format!("{name}: {error}"))?;
+        files.push((name, file));
+    }
+    Ok((disk, ShadowDisk::new(files)?))
+}

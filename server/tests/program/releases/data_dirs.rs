@@ -1,0 +1,107 @@
+//! `keelson backup --from-data-dir`, on the directories of killed members of release 26b16b3.
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::process::Command;
+
+use super::Fixture;
+use crate::backups::expect;
+use crate::encrypted_backups::keygen;
+
+const AS_M1: &str =
+    "--name=m1 --initial-advertise-peer-urls=unix://m1:2380 --initial-cluster=m1=unix://m1:2380";
+
+impl Fixture {
+    fn files(&self, dirs: &[&str]) -> BTreeMap<PathBuf, Vec<u8>> {
+        let entries = dirs.iter().flat_map(|dir| std::fs::read_dir(self.dir.path().join(dir)).unwrap());
+        entries
+            .map(|entry| entry.unwrap().path())
+            .map(|path| (path.clone(), std::fs::read(path).unwrap()))
+            .collect()
+    }
+
+    fn inspect(&self, dir: &str) -> serde_json::Value {
+        serde_json::from_str(&self.run(&format!("inspect {dir} --json")).1).unwrap()
+    }
+
+    fn revision(&self) -> i64 {
+        let line = self.record.iter().find_map(|line| line.strip_prefix("revision ")).unwrap();
+        line.split(' ').next().unwrap().parse().unwrap()
+    }
+}
+
+#[tokio::test]
+async fn directories_stay_unchanged_and_their_backup_has_all_data() {
+    for (name, dirs) in [("one-member", &["m1"][..]), ("three-groups", &["m1"]), ("two-sets", &["m5", "m1"])]
+    {
+        let fixture = Fixture::unpack("26b16b3", name);
+        let before = fixture.files(dirs);
+        let backup = format!("backup --to=backup --from-data-dir={}", dirs.join(" --from-data-dir="));
+        expect(fixture.run(&backup), Ok(&format!("consistent up to revision {}\n", fixture.revision())));
+        assert!(fixture.files(dirs) == before, "{name}");
+        let entry = fixture
+            .files(&["backup"])
+            .into_iter()
+            .find(|(path, _)| path.extension().is_some_and(|it| it == "backup"));
+        assert!(entry.unwrap().1.starts_with(br#"{"format":4,"#), "earlier releases must reject it");
+
+        std::fs::remove_dir_all(fixture.dir.path().join("m1")).unwrap();
+        expect(
+            fixture.run(&format!("restore --from=backup --data-dir=m1 --bump-revision=0 {AS_M1}")),
+            Ok("restored"),
+        );
+        let [member] = fixture.start();
+        fixture.compare(&member, &["identity ", "member "]).await;
+        expect(fixture.run(&backup), Err("in use by another process"));
+    }
+}
+
+#[test]
+fn bad_directories_are_rejected_and_a_missing_set_needs_newest_keys() {
+    let fixture = Fixture::unpack("26b16b3", "two-sets");
+    std::fs::write(fixture.dir.path().join("m3/JOINING"), "").unwrap();
+    std::fs::remove_file(fixture.dir.path().join("m6/CURRENT")).unwrap();
+    keygen(fixture.dir.path(), "key");
+    for (flags, wanted) in [
+        ("--to=b", Err("no directory is of replica set 1")),
+        ("--to=b --from-data-dir=m2", Err("m1 and m2 are both of replica set 0")),
+        ("--to=b --from-data-dir=m3", Err("had not finished copying")),
+        ("--to=b --from-data-dir=m6", Err("m6: it has no file CURRENT")),
+        ("--to=b --from-data-dir=m7", Err("cannot back up m7")),
+        ("--to=m1/new/b", Err("--to is inside it")),
+        (
+            "--to=b --newest-keys --recipients-file=key.pub",
+            Ok("replica set 1: no directory\nlost: all keys from"),
+        ),
+    ] {
+        expect(fixture.run(&format!("backup --from-data-dir=m1 {flags}")), wanted);
+    }
+    expect(fixture.run("backup --to=b --list"), Ok("offline, newest keys, encrypted"));
+    let bumped = format!("up to revision {} ", fixture.revision() + 1_000_000_000);
+    expect(fixture.run("restore --from=b --identity=key --data-dir=new"), Ok(&bumped));
+}
+
+#[test]
+fn the_offline_fixture_restores_with_the_same_bump_on_every_member() {
+    let fixture = Fixture::unpack("26b16b3", "two-sets");
+    let archive = concat!(env!("CARGO_MANIFEST_DIR"), "/../compat/formats/4/offline-backup.tar.gz");
+    assert!(
+        Command::new("tar").args(["-xzf", archive]).current_dir(&fixture.dir).status().unwrap().success()
+    );
+    let cluster = [1, 2, 3, 4, 5, 6].map(|n| format!("m{n}=unix://m{n}:2380")).join(",");
+    let ids = [1, 4].map(|n| {
+        let flags =
+            format!("--name=m{n} --initial-advertise-peer-urls=unix://m{n}:2380 --initial-cluster={cluster}");
+        expect(
+            fixture.run(&format!("restore --from=backup --data-dir=new{n} --replication-factor=3 {flags}")),
+            Ok("restored"),
+        );
+        let found = fixture.inspect(&format!("new{n}"));
+        for field in ["revision", "compacted"] {
+            assert_eq!(found[field], fixture.revision() + 1_000_000_000, "{found}");
+        }
+        found["identity"]["cluster_id"].clone()
+    });
+    assert_eq!(ids[0], ids[1]);
+    assert_ne!(ids[0], fixture.inspect("m1")["identity"]["cluster_id"]);
+}
