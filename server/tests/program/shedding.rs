@@ -3,7 +3,6 @@
 #![expect(clippy::unwrap_used, reason = "helpers of tests")]
 
 use std::net::SocketAddr;
-use std::path::Path;
 use std::time::Duration;
 
 use futures_util::{StreamExt as _, stream};
@@ -35,13 +34,6 @@ async fn serves_metrics(connection: &Connection) -> bool {
     soon(connection.clone().call(request)).await.is_ok_and(|response| response.status() == 200)
 }
 
-/// A member syncs the file `PEERS` on its serving thread when it first meets each of its two peers.
-async fn until_peers_are_recorded(data_dir: &Path, address: SocketAddr) {
-    let peers = data_dir.join("PEERS");
-    until(async || std::fs::read_to_string(&peers).is_ok_and(|text| text.matches(':').count() == 2)).await;
-    soon(page(address, "GET", "/livez")).await;
-}
-
 async fn put(connection: Connection) -> tonic::Result<()> {
     soon(KvClient::new(connection).put(PutRequest { key: "k".into(), ..Default::default() })).await.map(drop)
 }
@@ -61,7 +53,6 @@ async fn a_member_with_a_stalled_disk_sheds_its_clients_until_it_has_caught_up()
     let mut watch = soon(WatchClient::new(watching).watch(requests)).await.unwrap().into_inner();
     assert!(soon(watch.message()).await.unwrap().unwrap().created);
 
-    until_peers_are_recorded(&dir.path().join("m2"), stalled).await;
     syncs.set_delay(Duration::from_secs(3600));
     put(Connection::new(healthy).await).await.unwrap();
     assert_eq!(soon(watch.message()).await.unwrap_err().code(), Code::Unavailable);
@@ -91,10 +82,10 @@ async fn a_member_responds_while_its_disk_stalls_the_raise_of_the_cluster_versio
     let ports = [(); 6].map(|()| [port(), port()]);
     let command = |n, flags| member(dir.path(), &ports, n, &[0, 1, 2], flags);
     let stalled = SocketAddr::from(([127, 0, 0, 1], ports[2][0]));
-    let _first = Running::begin(&mut command(0, ""));
+    let first = Running::begin(&mut command(0, ""));
     let held = Running::ready(&mut command(1, "--max-cluster-version=2"));
+    first.1.find("ready to serve client requests");
     let (_follower, lines) = Running::ready(syncs.apply(&mut command(2, "")));
-    until_peers_are_recorded(&dir.path().join("m2"), stalled).await;
 
     syncs.set_delay(Duration::from_secs(3600));
     drop(held);
