@@ -57,11 +57,18 @@ impl Store {
     /// and shares most files with the next one. Without a leader the segment stays open. It first catches up, as [`Store::whole_read`] does.
     ///
     /// # Errors
-    /// [`crate::Error::Storage`] if the store has ended; else as [`Store::whole_read`].
+    /// [`crate::Error::Storage`] if the store has ended; [`crate::Error::SetChange`] if a large deletion lacks a quorum; else as
+    /// [`Store::whole_read`].
     pub async fn flush(&self) -> Result<()> {
         let reclaimer = self.reclaimer();
         if self.before_copy().await? {
             reclaimer.flush().await?;
+        } else if self.parts.applied.first_part().is_some() {
+            return Err(crate::Error::SetChange(
+                "a large deletion is in progress, and cannot end without a quorum; stop this member and use `keelson backup \
+                 --from-data-dir`"
+                    .to_owned(),
+            ));
         } else {
             reclaimer.flush_applied().await?;
         }

@@ -242,6 +242,22 @@ async fn a_leader_lost_between_parts_takes_them_with_it() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_backup_between_parts_without_a_quorum_names_the_offline_one() {
+    let mut cluster = Cluster::start(3).await;
+    let leader = cluster.leader().await;
+    fill(cluster.server(leader), "d", 100).await;
+    let (store, before) = (cluster.store(leader).clone(), cluster.store(leader).status().raft_applied_index);
+    tokio::spawn(async move { store.delete_range(delete("d", "e")).await });
+    until_parts(cluster.store(leader), before, 2).await;
+    for other in (1..=3).filter(|id| *id != leader) {
+        cluster.kill(other).await;
+    }
+    let flushed = tokio::time::timeout(Duration::from_secs(30), cluster.store(leader).flush()).await;
+    let error = flushed.expect("it does not hang").expect_err("no part can be flushed");
+    assert!(error.to_string().contains("--from-data-dir"), "{error}");
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_lease_that_holds_many_keys_ends_as_one() {
     let server = Server::open(&MemoryDisk::new()).await;
     for (id, ttl_seconds) in [(5, 1000), (6, 10)] {
