@@ -27,6 +27,8 @@ pub(super) const LOST: &str = "z~";
 pub(in crate::world) struct Layout {
     pub(super) loses_set: bool,
     pub(super) is_arranged: AtomicBool,
+    /// Whether the last move may be queued. An earlier pause is left from the previous phase.
+    pub(super) has_paused: AtomicBool,
     pub(super) has_lost_set: AtomicBool,
 }
 
@@ -49,6 +51,9 @@ impl Layout {
             }
             return Ok(());
         }
+        if status.pace.paused && !self.has_paused.load(Ordering::Relaxed) {
+            return store.pace_moves(Some(false), None).await;
+        }
         let group = |set: Option<&SetStatus>| set.and_then(|set| set.groups.last().copied());
         let Some((first, last)) = group(status.sets.first()).zip(group(status.sets.last())) else {
             return Ok(());
@@ -64,6 +69,7 @@ impl Layout {
             is_arranged &= place(store, prefix, group).await?;
         }
         if is_arranged && self.loses_set {
+            self.has_paused.store(true, Ordering::Relaxed);
             store.pace_moves(Some(true), None).await?;
             return place(store, PREFIXES[0], last).await.map(drop);
         }
