@@ -240,7 +240,7 @@ fn short_world_with_sets(seed: u64, fault: Fault, mut phase: Value, covers: [&st
 #[test]
 fn two_replica_sets_are_one_store() {
     let fault = Fault::CrashInMove { role: MoveRole::Target, outage: Outage::Power, down_ms: 200 };
-    let phase = json!({ "burst": "revocations", "fault": "down", "hits_last_set": true });
+    let phase = json!({ "burst": "revocations", "fault": "down", "hits_leader": true, "connect_ms": 300 });
     short_world_with_sets(1, fault, phase, ["target_crashes_in_a_move", "timed_across_sets"]);
 }
 
