@@ -156,10 +156,21 @@ impl Identity {
     pub(crate) fn record_set(&self, disk: &dyn Disk, set: SetId) -> Result<()> {
         let stored = Identity::load(disk)?.unwrap_or_else(|| self.clone());
         if stored.set != set {
-            return Identity { set, ..stored }.store(disk);
+            return Identity { set, ..stored }.update(disk);
         }
         // If an earlier attempt failed after its rename, `join` has synced the directory since.
         Ok(())
+    }
+
+    /// Replaces the file. A full disk is [`Error::NoSpace`], so that a joining member waits for space.
+    fn update(&self, disk: &dyn Disk) -> Result<()> {
+        sealed_json::write(disk, FILE, self).map_err(|error| match error.kind() {
+            std::io::ErrorKind::StorageFull | std::io::ErrorKind::QuotaExceeded => {
+                tracing::warn!(file = FILE, %error, "failed to update a file; free disk space");
+                Error::NoSpace
+            }
+            _ => Error::Storage(format!("{FILE}: {error}")),
+        })
     }
 
     /// Raises the format version of a directory that is being made.
@@ -171,7 +182,7 @@ impl Identity {
     pub(crate) fn raise_format(&self, disk: &dyn Disk, format: FormatVersion) -> Result<()> {
         let stored = Identity::load(disk)?.unwrap_or_else(|| self.clone());
         if stored.format < format {
-            return Identity { format, ..stored }.store(disk);
+            return Identity { format, ..stored }.update(disk);
         }
         // An earlier attempt may have failed after its rename.
         disk.sync_dir().map_err(|error| Error::Storage(format!("{FILE}: {error}")))
@@ -186,6 +197,15 @@ fn is_first_set(set: &SetId) -> bool {
 mod tests {
     use super::*;
     use engine::disk::MemoryDisk;
+
+    #[test]
+    fn a_full_disk_is_no_fatal_error_for_a_joining_member() {
+        let (disk, identity) = (MemoryDisk::new(), Identity::new(Origin::alone(1, Member::default()), 3));
+        identity.store(&disk).unwrap();
+        disk.set_room(0);
+        assert_eq!(identity.record_set(&disk, 1), Err(Error::NoSpace));
+        assert_eq!(identity.raise_format(&disk, FormatVersion::V4), Err(Error::NoSpace));
+    }
 
     #[test]
     fn an_identity_is_read_back_and_damage_is_named() {

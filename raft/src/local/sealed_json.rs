@@ -53,19 +53,20 @@ pub fn encode(value: &impl Serialize) -> String {
 /// # Errors
 /// [`Error::Storage`] if it cannot be written.
 pub fn store(disk: &dyn Disk, name: &str, value: &impl Serialize) -> Result<()> {
-    let text = encode(value);
+    write(disk, name, value).map_err(|error| Error::Storage(format!("{name}: {error}")))
+}
+
+/// As [`store`], with the disk's error.
+pub(super) fn write(disk: &dyn Disk, name: &str, value: &impl Serialize) -> io::Result<()> {
     let new = format!("{name}.new");
-    let write = || -> io::Result<()> {
-        if disk.list()?.contains(&new) {
-            disk.remove(&new)?;
-        }
-        let file = disk.create(&new)?;
-        file.write_at(0, &[IoSlice::new(text.as_bytes())])?;
-        file.sync()?;
-        disk.rename(&new, name)?;
-        disk.sync_dir()
-    };
-    write().map_err(|error| Error::Storage(format!("{name}: {error}")))
+    if disk.list()?.contains(&new) {
+        disk.remove(&new)?;
+    }
+    let file = disk.create(&new)?;
+    file.write_at(0, &[IoSlice::new(encode(value).as_bytes())])?;
+    file.sync()?;
+    disk.rename(&new, name)?;
+    disk.sync_dir()
 }
 
 fn checked(bytes: &[u8]) -> std::result::Result<&str, &'static str> {
