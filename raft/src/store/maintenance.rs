@@ -64,7 +64,7 @@ impl Store {
         if self.before_copy().await? {
             reclaimer.flush().await?;
         } else if self.parts.applied.first_part().is_some() {
-            return Err(crate::Error::SetChange(
+            return Err(crate::types::Error::SetChange(
                 "a large deletion is in progress, and cannot end without a quorum; stop this member and use `keelson backup \
                  --from-data-dir`"
                     .to_owned(),
