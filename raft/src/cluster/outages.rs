@@ -15,7 +15,6 @@ use futures_util::stream::FuturesUnordered;
 use tokio::time::{Instant, sleep_until};
 
 use crate::leader::ToGroups;
-use crate::transport::Lane;
 use crate::types::sets::SetId;
 
 /// Bytes of retained log at which the first warning is logged. Each doubling logs another.
@@ -67,7 +66,7 @@ impl OutageMonitor {
 
     /// Ages the running probes, and ends those of groups that are gone. Returns the groups that need a new one.
     fn check(&mut self, interval: Duration) -> BTreeSet<GroupId> {
-        let ToGroups { remote, groups, links, .. } = &self.to_groups;
+        let ToGroups { remote, groups, .. } = &self.to_groups;
         let mut suspects = std::mem::take(&mut *remote.outages.suspects.lock());
         let (placement, mut existing) = (remote.applied.placement(), BTreeSet::new());
         for set in placement.sets.ids().filter(|_| placement.sets.is_divided()) {
@@ -78,12 +77,6 @@ impl OutageMonitor {
                     suspects.insert(id);
                 }
             }
-        }
-        // With many members, some forward nothing for long. Their first keepalive must not wait for a connection to the home leader.
-        if let Some(leader) =
-            groups.home.leader().filter(|id| placement.sets.is_divided() && *id != groups.home.member())
-        {
-            links.to(leader, Lane::Requests);
         }
         self.probes.retain(|group, (probe, silence)| {
             if groups.home.status().leader != 0 {

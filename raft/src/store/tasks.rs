@@ -116,7 +116,12 @@ pub(super) fn start_cluster_tasks(parts: &Parts, space: Arc<SpaceMonitor>, disk:
     spawn_until_stopped(parts, async move { disk.run().await });
     let reconciler = reconciler(parts);
     spawn_until_stopped(parts, async move {
-        future::join(reconciler.reconcile(HOME), reconciler.keep_connected()).await
+        future::join3(
+            reconciler.reconcile(HOME),
+            reconciler.keep_connected(),
+            reconciler.keep_connected_to_leader(),
+        )
+        .await
     });
     spawn_until_stopped(parts, OutageMonitor::new(parts.router.to_groups()).run());
     let version = parts.version_raiser.clone();

@@ -161,6 +161,19 @@ impl Reconciler {
         self.router.confirm().await.is_ok() && self.applied.roles_in(id) == *members
     }
 
+    /// Connects to each new home leader, so that the first forwarded request need not wait for that; for ever.
+    pub(crate) async fn keep_connected_to_leader(&self) {
+        let home = &self.groups.home;
+        loop {
+            if let Some(leader) =
+                home.leader().filter(|id| *id != home.member() && !self.applied.is_removed(*id))
+            {
+                self.links.to(leader, Lane::Requests);
+            }
+            home.leader_changed_within(Duration::from_secs(60)).await;
+        }
+    }
+
     /// Keeps a connection to each other member, and to no other peer; for ever.
     pub(crate) async fn keep_connected(&self) {
         let mut changes = self.applied.subscribe_members();
