@@ -20,7 +20,7 @@ use crate::types::sets::SetId;
 /// Bytes of retained log at which the first warning is logged. Each doubling logs another.
 const HELD_BYTES_WARNED: u64 = 64 * 1024 * 1024;
 
-/// See the module's text.
+/// Probes suspected groups, and publishes the silent ones.
 pub(crate) struct OutageMonitor {
     to_groups: ToGroups,
     /// The running probes, and how long each has had no response.

@@ -19,7 +19,7 @@ use super::Remote;
 use crate::types::sets::SetId;
 use crate::types::{Error, Result};
 
-/// See the module's text. Empty in a cluster with one set.
+/// The suspected and silent groups, and the unavailable sets. Empty in a cluster with one set.
 #[derive(Default)]
 pub(crate) struct Outages {
     /// The groups to be probed next, because a request that needs them is slow.

@@ -19,7 +19,7 @@ const ROOM_BYTES: usize = 64 * 1024 * 1024;
 /// What a request counts as at least, so that 4,096 wait at most.
 const PLACE_BYTES_MIN: u64 = 16 * 1024;
 
-/// See the module's text.
+/// The bytes of requests that wait outside the write window.
 pub(super) struct Room(Semaphore);
 
 impl Default for Room {

@@ -16,7 +16,7 @@ use crate::state::BEFORE;
 use crate::types::Write;
 use crate::types::request::{CompareTarget, Txn, TxnOp};
 
-/// See the module's text.
+/// The rows of the batches that have no cut yet.
 #[derive(Default)]
 pub(super) struct PendingRows {
     /// Ordered by the sequence numbers of batches, in place of revisions.

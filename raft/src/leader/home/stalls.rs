@@ -9,7 +9,7 @@ use tokio::time::Instant;
 
 use crate::types::{Command, Reply};
 
-/// See the module's text.
+/// The silent groups, and the requests that wait for them.
 #[derive(Default)]
 pub(super) struct Stalls {
     silent: BTreeSet<GroupId>,

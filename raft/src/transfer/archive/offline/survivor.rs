@@ -24,7 +24,7 @@ use crate::types::{Error, HOME, Result};
 /// The last raft index of each term in a log.
 pub(super) type Terms = BTreeMap<u64, u64>;
 
-/// See the module's text.
+/// A stopped member's store, and the position of its replay.
 pub(super) struct Survivor {
     /// Its directory, for messages.
     pub(super) name: String,
