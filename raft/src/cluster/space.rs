@@ -64,6 +64,10 @@ impl SpaceMonitor {
                 }
                 if !is_set_full {
                     saving = None;
+                    // Only an entry starts a flush. A compaction during the last one would otherwise free nothing until the next write.
+                    if self.engine.wants_flush() && self.groups.home.status().leader != 0 {
+                        let _ = self.router.submit(Command::Mark, HOME_SHARD).await;
+                    }
                     continue;
                 }
             }
