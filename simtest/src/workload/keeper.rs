@@ -58,7 +58,8 @@ impl Keeper {
             if !leases.is_empty() && permille(&mut self.random, 60) {
                 leases.swap_remove(self.random.random_range(0..leases.len()));
             }
-            if permille(&mut self.random, 40) {
+            // An unused stream is not read, so its end would be taken for the failure of a much later renewal.
+            if permille(&mut self.random, 40) || leases.is_empty() {
                 link = None;
             }
         }
