@@ -209,7 +209,9 @@ async fn what_a_peer_says_again_changes_nothing() {
         for said in said {
             let (hello, rest) = said.split_at(frame_len(&said));
             let (ended, answered) = cluster.network.say(to, hello, rest, Duration::from_secs(1)).await;
-            assert!(!ended && answered > 50, "it is answered as anybody is: {answered} bytes");
+            // The connection for requests to the new leader has carried only its handshake.
+            let least = if rest.is_empty() { 0 } else { 50 };
+            assert!(!ended && answered > least, "it is answered as anybody is: {answered} bytes");
         }
     }
     for id in 1..=3 {
