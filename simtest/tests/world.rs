@@ -209,11 +209,11 @@ fn lasting_rot_is_repaired_from_a_peer() {
 
 #[test]
 fn several_groups_are_one_store() {
-    // This one has failed once.
-    check_worlds(
-        [shortened(Plan::new(5031, 3).with_groups(3))],
-        &[("leader_changes", 1), ("ranges_moved", 10)],
-    );
+    // This one has failed once. Its faults need not depose the leader, so the members that it does not stop early are stopped too.
+    let mut plan = shortened(Plan::new(5031, 3).with_groups(3));
+    let stop = |(at_ms, member)| Timed { at_ms, member, fault: Fault::Stop { down_ms: 100 } };
+    plan.faults.extend([(1_000, 0), (2_000, 1)].map(stop));
+    check_worlds([plan], &[("leader_changes", 1), ("ranges_moved", 10)]);
 }
 
 /// Runs a short world of two sets with one fault, and then the availability phase. Each of `covers` must occur.
