@@ -83,10 +83,12 @@ async fn three_members_grow_to_six_and_shrink_again() {
     members.start(&[0, 1, 2].map(flags));
     until(old, "sets --json", r#""groups":[2]"#);
 
+    check(new, &[("ranges split --at m", Ok("m              the end  1"))]);
+    // The count comes from a member of set 0, which may apply the split later.
+    until(new, "ranges", "m              the end  1      10");
     check(
         new,
         &[
-            ("ranges split --at m", Ok("m              the end  1      10")),
             ("ranges move m --to 2", Ok("is queued; follow it with: keelson sets moves --wait")),
             ("sets moves", Ok("m     the end  0           1           2      0")),
         ],
