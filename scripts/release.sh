@@ -61,7 +61,7 @@ STATIC=-Ctarget-feature=+crt-static
 RUSTFLAGS="$STATIC -Cprofile-use=$PROFILE --remap-path-prefix=$PWD=/keelson --remap-path-prefix=$CARGO_HOME=/cargo" \
   cargo build --profile dist --locked --offline --target "$TARGET" "${packages[@]}"
 
-# lay_out NAME: the root of the image. containers/NAME.Containerfile copies the same.
+# lay_out NAME: the root of the image. packaging/containers/NAME.Containerfile copies the same.
 lay_out() {
   local root=$WORK/$1
   mkdir -p "$root/etc/ssl/certs"
@@ -71,8 +71,8 @@ lay_out() {
   echo "keelson:x:10001:" >"$root/etc/group"
   chmod 644 "$root/etc/passwd" "$root/etc/group"
   find "$root" -type d -exec chmod 755 {} +
-  diff <(sed -n 's/^COPY //p' "containers/$1.Containerfile" | awk '{for (i = 1; i < NF; i++) print $i}' | sort) \
-    <(find "$root" -type f -printf '%P\n' | sort) || { echo "containers/$1.Containerfile has other files" >&2; exit 1; }
+  diff <(sed -n 's/^COPY //p' "packaging/containers/$1.Containerfile" | awk '{for (i = 1; i < NF; i++) print $i}' | sort) \
+    <(find "$root" -type f -printf '%P\n' | sort) || { echo "packaging/containers/$1.Containerfile has other files" >&2; exit 1; }
 }
 
 # blob FILE: puts it where an image wants it, and prints its description.

@@ -1,4 +1,4 @@
-# Cases for `promtool test rules`. scripts/kube/alerts.sh runs them, and describes their layout.
+# Cases for `promtool test rules`. scripts/tests/kube/alerts.sh runs them, and describes their layout.
 rule_files: [../keelson-operator/files/alerts.yaml]
 tests:
 - name: the leader ends, and the standby does not take over

@@ -1,4 +1,4 @@
-# Cases for `promtool test rules`. scripts/kube/alerts.sh runs them, and describes their layout.
+# Cases for `promtool test rules`. scripts/tests/kube/alerts.sh runs them, and describes their layout.
 rule_files: [../keelson/files/alerts.yaml]
 tests:
 - name: three members lose one, whose target disappears, and then another

@@ -1,4 +1,4 @@
-# Kinds of monitoring systems, as far as scripts/kube/charts.sh needs them: an API server that knows them takes what the charts make.
+# Kinds of monitoring systems, as far as scripts/tests/kube/charts.sh needs them: an API server that knows them takes what the charts make.
 apiVersion: apiextensions.k8s.io/v1
 kind: CustomResourceDefinition
 metadata: {name: servicemonitors.monitoring.coreos.com}

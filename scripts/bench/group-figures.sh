@@ -11,8 +11,8 @@
 # groups; syncs and peer messages of all members.
 # env: SERVER (default target/release/keelson), LOAD (target/release/keelson-load), PORT=25190, TMPDIR.
 set -euo pipefail
-# shellcheck source=scripts/groups/common.sh
-. "$(dirname "$0")/../groups/common.sh"
+# shellcheck source=scripts/tests/groups/common.sh
+. "$(dirname "$0")/../tests/groups/common.sh"
 cd "$ROOT"
 GROUP_COUNT=3 ROUNDS='' PUTS='' QUICK=''
 while [ $# -gt 0 ]; do

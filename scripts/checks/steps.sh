@@ -24,7 +24,7 @@ check_fuzz() {
     step cargo check --quiet --manifest-path fuzz/Cargo.toml --target-dir "${CARGO_TARGET_DIR:-target}"
 }
 
-# All at once, as scripts/faults/planted.sh applies them.
+# All at once, as scripts/tests/faults/planted.sh applies them.
 check_planted() {
   cat simtest/planted/*.patch | step git apply --check
 }
@@ -44,15 +44,15 @@ check_python() {
   local files
   use_tools ruff mypy
   # The client examples are older than these checks.
-  mapfile -t files < <(find scripts -name '*.py' -not -path 'scripts/clients/*' | sort)
+  mapfile -t files < <(find scripts -name '*.py' -not -path 'scripts/tests/clients/*' | sort)
   step ruff check --no-cache "${files[@]}"
   step mypy --cache-dir target/mypy --ignore-missing-imports --disallow-untyped-defs "${files[@]}"
 }
 
 check_charts() {
   use_tools helm promtool
-  HELM=helm step scripts/kube/charts.sh
-  step scripts/kube/alerts.sh
+  HELM=helm step scripts/tests/kube/charts.sh
+  step scripts/tests/kube/alerts.sh
 }
 
 # After the tests are built, `cargo run` must have nothing left to compile.

@@ -6,7 +6,7 @@
 #
 # scripts/release.sh builds with that file. It is in the repository, so that a release has the same bytes wherever it is built; code that
 # has changed since is built without it, and so is a whole crate whose dependencies have changed: its functions have other names then. Make it
-# anew when either has happened. Needs `rustup component add llvm-tools`, and the programs of scripts/kube/figures.sh.
+# anew when either has happened. Needs `rustup component add llvm-tools`, and the programs of scripts/tests/kube/figures.sh.
 # env: LOAD (target/release/keelson-load), PORT=25390.
 set -euo pipefail
 # shellcheck source=scripts/lib.sh
@@ -58,7 +58,7 @@ kubemix --nodes 3000 --apiservers 2 --churn 100 --compact-seconds 5 --seconds 20
 LOADS
 stop
 
-SERVER=$instrumented PORT=$PORT scripts/kube/figures.sh --without-etcd --rounds 1 --restarts 1 --rest 1 >&2
+SERVER=$instrumented PORT=$PORT scripts/tests/kube/figures.sh --without-etcd --rounds 1 --restarts 1 --rest 1 >&2
 
 scripts/cluster.sh --tls --bin "$instrumented" --dir "$DIR/cluster" --port "$PORT" >/dev/null &
 SERVER=$!

@@ -65,7 +65,7 @@ pub(crate) struct CompressionArgs {
 /// Options of `ratios`.
 #[derive(Debug, Args)]
 pub(crate) struct RatiosArgs {
-    /// Also measure this recording of a real control plane, as scripts/kube/values.sh writes it.
+    /// Also measure this recording of a real control plane, as scripts/tests/kube/values.sh writes it.
     #[arg(long, value_name = "FILE")]
     pub(crate) recording: Option<PathBuf>,
     /// Random seed for the generated values.

@@ -82,7 +82,7 @@ pub(super) fn ratios(args: &RatiosArgs) -> Result<bool, Failure> {
 fn recorded(path: &Path) -> Result<Vec<Ratios>, Failure> {
     let unusable = |reason: String| {
         Failure::Usage(format!(
-            "cannot use `{}`: {reason}; scripts/kube/values.sh writes a recording",
+            "cannot use `{}`: {reason}; scripts/tests/kube/values.sh writes a recording",
             path.display()
         ))
     };

@@ -142,7 +142,7 @@ mod tests {
 
     #[test]
     fn generated_values_compress_no_better_than_a_real_control_planes() {
-        // Of a recording by scripts/kube/values.sh: mean bytes; alone, previous, dictionary. The custom resource's are those of
+        // Of a recording by scripts/tests/kube/values.sh: mean bytes; alone, previous, dictionary. The custom resource's are those of
         // argoproj.io. Generated events have no updates. A share may be 1 % below the real one.
         let real = [
             ("pods", 6009, 0.398, Some(0.030), 0.103),

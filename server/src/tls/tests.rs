@@ -1,5 +1,5 @@
 //! Handshakes with the certificates in `server/testdata/certificates`, compared with the verdicts that etcd gave on them.
-//! `scripts/tls/certificate-verdicts.sh` records those.
+//! `scripts/tests/compat/certificate-verdicts.sh` records those.
 
 use std::path::{Path, PathBuf};
 

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Generates the certificates of the verdict table into the current directory, and prints its rows: certificate, key, CA file.
-# Run by scripts/tls/certificate-verdicts.sh --record. Needs OpenSSL 3.0 or 3.1: later ones cannot write version 1.
+# Run by scripts/tests/compat/certificate-verdicts.sh --record. Needs OpenSSL 3.0 or 3.1: later ones cannot write version 1.
 set -euo pipefail
 mkdir work
 cat >work/openssl.cnf <<'END'

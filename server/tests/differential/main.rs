@@ -8,7 +8,7 @@
 //! * `recording`: what etcd answered, kept in files.
 //! * `sets`: the recordings against six members, while ranges move between their replica sets.
 //!
-//! `cargo test` plays the recordings against a Keelson of its own: it needs no etcd. `scripts/compat/differential.sh` runs
+//! `cargo test` plays the recordings against a Keelson of its own: it needs no etcd. `scripts/tests/compat/differential.sh` runs
 //! the rest, with as many seeds as wanted, and makes the recordings.
 
 mod call;
@@ -151,7 +151,7 @@ async fn compare(
 }
 
 #[test]
-#[ignore = "needs etcd: scripts/compat/differential.sh"]
+#[ignore = "needs etcd: scripts/tests/compat/differential.sh"]
 fn keelson_answers_as_etcd_does() {
     let program = etcd::program().expect("ETCD names the program");
     let (mut requests, mut transactions, mut compactions, mut differences) = (0, 0, 0, 0);
@@ -175,7 +175,7 @@ fn keelson_answers_as_etcd_does() {
 }
 
 #[test]
-#[ignore = "makes the recordings anew; needs etcd: scripts/compat/differential.sh --record"]
+#[ignore = "makes the recordings anew; needs etcd: scripts/tests/compat/differential.sh --record"]
 fn etcd_is_recorded() {
     let program = etcd::program().expect("ETCD names the program");
     for seed in seeds() {

@@ -1,6 +1,6 @@
 //! Stores with bytes changed in any of their files: what is read is true, or an error; nothing panics.
 //!
-//! A plain run has a few hundred cases. `KEELSON_DAMAGES=1000..9000` runs those with these numbers, `scripts/faults/damages.sh` millions.
+//! A plain run has a few hundred cases. `KEELSON_DAMAGES=1000..9000` runs those with these numbers, `scripts/tests/faults/damages.sh` millions.
 
 use std::collections::BTreeMap;
 use std::ops::Range;

@@ -1,9 +1,0 @@
-# The image of keelson, for those who build their own: it has the program and what names its user, and trusts the usual certificates.
-#   podman build -f containers/keelson.Containerfile FOLDER
-# FOLDER is what scripts/release.sh lays out for the image that it makes itself, without any builder.
-FROM scratch
-COPY keelson /keelson
-COPY etc/passwd etc/group /etc/
-COPY etc/ssl/certs/ca-certificates.crt /etc/ssl/certs/ca-certificates.crt
-USER 10001:10001
-ENTRYPOINT ["/keelson"]

@@ -1,0 +1,1 @@
+tests/kube/migrate.sh

@@ -1,0 +1,1 @@
+tests/compat/move-in.sh

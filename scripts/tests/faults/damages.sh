@@ -1,0 +1,21 @@
+#!/usr/bin/env bash
+# Bytes changed in any file of small stores, millions of times: what is read then is true or an error, and nothing panics.
+#
+#   scripts/tests/faults/damages.sh [CASES, default 10000000] [FIRST, default 1]
+#
+# Every core takes a share, in pieces of 100,000; ten million take an hour on two cores. A case that fails is named, and
+# `KEELSON_DAMAGES=N..N+1 cargo test -p keelson-engine damage` runs it alone. env: JOBS (all cores).
+set -euo pipefail
+# shellcheck source=scripts/lib.sh
+. "$(dirname "$0")/../../lib.sh"
+cd "$ROOT"
+cases=${1:-10000000} first=${2:-1}
+built=$(cargo test --quiet --release -p keelson-engine --lib --no-run --message-format=json | grep '"executable":"')
+test=$(sed -E 's/.*"executable":"([^"]*)".*/\1/' <<<"$built")
+# shellcheck disable=SC2016 # the inner shell expands them
+for ((from = first; from < first + cases; from += 100000)); do
+  end=$((from + 100000))
+  echo "$from..$((end < first + cases ? end : first + cases))"
+done | xargs -P "${JOBS:-$(nproc)}" -I{} sh -c '
+  told=$(KEELSON_DAMAGES={} "$0" damage::with --nocapture 2>&1) || { printf "%s\n" "$told"; exit 255; }
+  printf "%s\n" "$told" | sed -n "s/^.*Coverage/{}/p"' "$test"

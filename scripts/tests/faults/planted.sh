@@ -1,0 +1,82 @@
+#!/usr/bin/env bash
+# Bugs put in on purpose, which simulated worlds must catch: the patches of simtest/planted/. All are built into one copy of
+# the last commit, where the variable PLANTED switches one on by its name.
+#
+#   scripts/tests/faults/planted.sh [--from SEED] [--most 300] [--jobs N] [NAME ...]
+#
+# Seeds are tried from --from on (default: the time in seconds, so they are not those that the code was mended by) until
+# one fails, in worlds of one member and one raft group unless the patch says `members: N` and `groups: N` or `sets: N`, and
+# without a noisy client unless it says `noisy: yes`; likewise `compression: yes`. Prints that seed and what was wrong, and fails if a bug was not caught, or if a world
+# fails without one. The copy and what is built of it stay under target/planted. env: PROFILE (sim, which keeps assertions; release takes what is built).
+set -euo pipefail
+# shellcheck source=scripts/lib.sh
+. "$(dirname "$0")/../../lib.sh"
+cd "$ROOT"
+from=$(date +%s) most=300 jobs=$(nproc)
+: "${PROFILE:=sim}"
+while [ $# -gt 0 ]; do
+  case $1 in
+  --from) from=$2; shift 2 ;;
+  --most) most=$2; shift 2 ;;
+  --jobs) jobs=$2; shift 2 ;;
+  -*) usage ;;
+  *) break ;;
+  esac
+done
+patches=$PWD/simtest/planted
+if [ $# = 0 ]; then
+  for patch in "$patches"/*.patch; do set -- "$@" "$(basename "$patch" .patch)"; done
+fi
+
+copy=$PWD/target/planted
+[ -d "$copy" ] || git clone --quiet --shared . "$copy"
+git -C "$copy" fetch --quiet origin HEAD
+git -C "$copy" reset --quiet --hard FETCH_HEAD
+cat "$patches/switch.rs" >>"$copy/keelson-engine/src/lib.rs"
+for patch in "$patches"/*.patch; do
+  git -C "$copy" apply "$patch"
+done
+if [ ! -d "$copy/target" ] && [ -d "target/$PROFILE" ]; then
+  # The crates of others are the same here, and need not be built again.
+  mkdir "$copy/target"
+  cp -a "target/$PROFILE" "$copy/target/"
+fi
+packages=(-p simtest)
+# As they are built for other purposes, or else other features of theirs would be built anew.
+[ "$PROFILE" != release ] || packages=(-p server -p benches -p simtest)
+(cd "$copy" && cargo build --quiet --profile "$PROFILE" "${packages[@]}")
+
+# The first seed that fails from $from on in a world of so many members and groups, with what is wrong; nothing if none does.
+failing() { # SEEDS MEMBERS GROUPS NOISY SETS COMPRESSION
+  local summary shape=(--members "$2" --groups "$3")
+  [ "$4" != yes ] || shape+=(--noisy)
+  [ "$5" = 1 ] || shape+=(--sets "$5")
+  [ "$6" != yes ] || shape+=(--compression)
+  summary=$("$copy/target/$PROFILE/simtest" seeds "$from..$((from + $1))" "${shape[@]}" --jobs "$jobs" --until-failure 2>/dev/null) || true
+  sed -n '/"failed": {$/,/}/s/^ *"\([0-9]*\)": "\(.*\)".*/\1 \2/p' <<<"$summary" | head -1
+}
+
+for world in "1 1 no 1 no" "3 1 no 1 no" "3 3 no 1 no" "1 1 yes 1 no" "6 1 no 2 no" "3 1 no 1 yes"; do
+  read -r members groups noisy sets compression <<<"$world"
+  found=$(failing 5 "$members" "$groups" "$noisy" "$sets" "$compression")
+  if [ -n "$found" ]; then
+    echo "without a bug, with members: $members, groups: $groups, noisy: $noisy, sets: $sets, compression: $compression: seed $found" >&2
+    exit 1
+  fi
+done
+missed=0
+for name in "$@"; do
+  # A patch that needs a cluster says of how many.
+  members=$(sed -n 's/^members: //p' "$patches/$name.patch") groups=$(sed -n 's/^groups: //p' "$patches/$name.patch")
+  noisy=$(sed -n 's/^noisy: //p' "$patches/$name.patch") sets=$(sed -n 's/^sets: //p' "$patches/$name.patch")
+  compression=$(sed -n 's/^compression: //p' "$patches/$name.patch")
+  [ -z "$sets" ] || members=$((3 * sets))
+  found=$(PLANTED=$name failing "$most" "${members:-1}" "${groups:-1}" "${noisy:-no}" "${sets:-1}" "${compression:-no}")
+  if [ -n "$found" ]; then
+    printf '%-22s seed %s\n' "$name" "${found:0:160}"
+  else
+    printf '%-22s NOT CAUGHT in %s seeds from %s\n' "$name" "$most" "$from"
+    missed=1
+  fi
+done
+exit $missed

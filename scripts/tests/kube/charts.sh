@@ -1,0 +1,87 @@
+#!/usr/bin/env bash
+# The Helm charts: linted, rendered, and compared with what is stored in charts/golden.
+#
+#   scripts/tests/kube/charts.sh [--update] [--server]
+#
+# charts/golden/CHART/CASE.values.yaml has the values of a case, CASE.yaml what comes of them; --update writes the latter anew, to be read
+# as code. --server also lets a real API server check all of it, without storing anything.
+# env: PEERS (default ~/.cache/keelson-peers) has helm, built by scripts/peers/helm.sh; with --server also Kubernetes. APIPORT=24030.
+#      HELM names another helm.
+set -euo pipefail
+# shellcheck source=scripts/lib.sh
+. "$(dirname "$0")/../../lib.sh"
+cd "$ROOT"
+export APIPORT=${APIPORT:-24030}
+: "${HELM:=$PEERS/bin/helm}"
+UPDATE='' SERVER=''
+while [ $# -gt 0 ]; do
+  case $1 in
+  --update) UPDATE=1; shift ;;
+  --server) SERVER=1; shift ;;
+  *) usage ;;
+  esac
+done
+need "scripts/peers/helm.sh builds it" "$HELM"
+WORK=$(mktemp -d "${TMPDIR:-/tmp}/keelson-charts.XXXXXX")
+export RUN=$WORK/kube
+kube() { scripts/tests/kube/control-plane.sh "$@"; }
+clean_up() { [ -z "$SERVER" ] || kube down >/dev/null 2>&1 || true; rm -rf "$WORK"; }
+trap clean_up EXIT
+FAILED=0
+fail() { echo "$*" >&2; FAILED=1; }
+
+for values in charts/golden/*/*.values.yaml; do
+  chart=$(basename "$(dirname "$values")") golden=${values%.values.yaml}.yaml
+  made=$WORK/$chart-$(basename "$golden")
+  "$HELM" lint --quiet --strict "charts/$chart" -f "$values" >"$WORK/lint" 2>&1 || fail "$values: $(cat "$WORK/lint")"
+  "$HELM" template "$chart" "charts/$chart" --namespace ops -f "$values" >"$made" || { fail "$values is not rendered"; continue; }
+  if [ -n "$UPDATE" ]; then cp "$made" "$golden"; fi
+  # Versions of helm differ in blank lines.
+  diff -uB "$golden" "$made" || fail "$golden is something else: see --update"
+done
+# What must be refused, and by which words.
+refuse() { # WORDS CHART FLAG...
+  local words=$1 chart=$2 said
+  shift 2
+  if said=$("$HELM" template x "charts/$chart" "$@" 2>&1); then fail "$chart $* is not refused"; fi
+  grep -q "$words" <<<"$said" || fail "$chart $*: $said"
+}
+refuse "tls.clientSecretName" keelson
+refuse "replicas" keelson --set allowInsecure=true,replicas=2
+refuse "sets" keelson --set allowInsecure=true,sets=16
+refuse "must be 3 or 5" keelson --set allowInsecure=true,sets=2,replicas=1
+refuse "need autoJoin" keelson --set allowInsecure=true,sets=2,autoJoin=false
+refuse "no pod has all keys" keelson --set allowInsecure=true,sets=2,recoverFrom=x-keelson-0
+refuse "remove --replication-factor" keelson --set 'allowInsecure=true,sets=2,args[0]=--replication-factor=5'
+refuse "updateStrategy" keelson --set allowInsecure=true,updateStrategy=Recreate
+refuse "recoverFrom" keelson --set allowInsecure=true,recoverFrom=x-keelson-3
+refuse "app.kubernetes.io/name" keelson --set allowInsecure=true --set-json 'podLabels={"app.kubernetes.io/name": "x"}'
+refuse "backup.s3.url" keelson --set allowInsecure=true,backup.enabled=true,backup.s3.secretName=x
+refuse "recipients" keelson --set 'allowInsecure=true,backup.enabled=true,backup.encryption.recipients[0]='
+refuse "maxUnavailabel" keelson-operator --set maxUnavailabel=1
+refuse "providers" keelson-operator --set providers.x.gcp.zone=a
+# Preemptible policies take the provider that fits their cloud. Without one they drain as late as they can.
+preemptible() { # EXPECTED VALUES
+  local got
+  got=$("$HELM" template x charts/keelson-operator -s templates/preemptible.yaml --set "preemptible.enabled=true,$2" |
+    awk '$1 == "provider:" || $1 == "startAfter:" {print $2}' | paste -sd' ')
+  [ "$got" = "$1" ] || fail "preemptible policies with $2: $got instead of $1"
+}
+preemptible "eks 24h eks" providers.eks.ec2.region=eu-west-1
+preemptible "any eks 12h any any eks" providers.eks.ec2.region=eu-west-1,providers.any.annotate.key=end
+preemptible "24h" providers.any.annotate.key=end,preemptible.policy.provider=
+
+if [ -n "$SERVER" ]; then
+  mkdir -p "$RUN"
+  ETCD=start ETCDPORT=$((APIPORT + 5)) kube up >"$WORK/up" || { cat "$WORK/up" >&2; exit 1; }
+  k() { kube k "$@"; }
+  k create namespace ops >/dev/null
+  k apply --server-side -f "$PWD/charts/keelson-operator/crds" -f "$PWD/charts/golden/monitoring-crds.yaml" >/dev/null
+  k wait --for condition=established crd --all --timeout=60s >/dev/null
+  for made in "$WORK"/*.yaml; do
+    k apply --dry-run=server --validate=strict -f "$made" >"$WORK/said" 2>&1 || fail "$(basename "$made"): $(grep -v '(server dry run)' "$WORK/said")"
+    echo "$(basename "$made"): $(grep -c 'server dry run' "$WORK/said") objects are accepted"
+  done
+fi
+[ "$FAILED" = 0 ] || exit 1
+echo "charts are as they should be"
