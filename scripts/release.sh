@@ -125,21 +125,17 @@ try_image() {
   grep -qF "$VERSION" <<<"$said" || { echo "$1 in its image says: $said" >&2; exit 1; }
 }
 
-# materials NAME: every crate and vendored library in it, with version and licence, as CycloneDX.
+# materials NAME: every crate in it, with version and licence, as CycloneDX.
 materials() {
-  local uplot
-  uplot=$(sed -n '1s/.*(v\([0-9.]*\)).*/\1/p' server/src/http/status/assets/uplot/uPlot.iife.min.js)
   cargo tree --locked --offline --target "$TARGET" -e normal,build --prefix none --no-dedupe -p "${PACKAGE[$1]}" --format '{p}|{l}' |
     sed 's/ (\*)$//; s/ (proc-macro)//; s/ (\/[^)]*)//' | sort -u |
-    jq -Rnc --arg name "$1" --arg version "$VERSION" --arg created "$CREATED" --arg uplot "$uplot" '{
+    jq -Rnc --arg name "$1" --arg version "$VERSION" --arg created "$CREATED" '{
       bomFormat: "CycloneDX", specVersion: "1.6", version: 1,
       metadata: {timestamp: $created, component: {type: "application", name: $name, version: $version}},
-      components: ([inputs | split("|") | (.[0] | split(" v")) as [$crate, $of] | {
+      components: [inputs | split("|") | (.[0] | split(" v")) as [$crate, $of] | {
         type: "library", name: $crate, version: $of, purl: "pkg:cargo/\($crate)@\($of)",
         licenses: (if (.[1] // "") == "" then [] else [{expression: (.[1] | gsub("/"; " OR "))}] end)
-      }] + if $name != "keelson" then [] else [{
-        type: "library", name: "uplot", version: $uplot, purl: "pkg:npm/uplot@\($uplot)", licenses: [{expression: "MIT"}]
-      }] end)
+      }]
     }' | jq . >"$OUT/$1-$VERSION$SUFFIX.cdx.json"
 }
 

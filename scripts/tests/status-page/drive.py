@@ -56,8 +56,38 @@ def check_offenders(page: Page) -> None:
     expect(page.locator("#members tbody tr")).to_have_count(3)
     expect(page.locator("#groups tbody tr")).to_have_count(3)
     expect(page.locator("#events tbody tr").first).to_be_visible()
-    expect(page.locator("#plots canvas")).to_have_count(6)
-    expect(page.locator(".u-series", has_text="cluster revisions")).to_contain_text(re.compile("[1-9]"))
+    expect(page.locator("#plots svg")).to_have_count(6)
+    expect(page.locator(".legend button", has_text="cluster revisions")).to_contain_text(re.compile("[1-9]"))
+
+
+def check_charts(page: Page, screenshot: Path) -> None:
+    """Replaces the member's samples with none, and then with a known hour in which reads pause around the middle sample."""
+    samples: list[dict[str, int | None]] = []
+    page.route("**/api/samples?*", lambda route: route.fulfill(json=samples))
+    page.reload()
+    chart = page.locator(".plot", has_text="Read latency")
+    values, drawing = chart.locator(".value"), chart.locator("svg")
+    expect(values).to_have_text(["–", "–"])
+
+    for n in range(61):
+        p50 = None if n in (29, 31) else n + 1
+        samples.append({"time_ms": 1_700_000_000_000 + n * 59_000, "read_p50_ms": p50, "read_p99_ms": 900, "db_bytes": n << 30})
+    page.reload()
+    expect(values).to_have_text(["61 ms", "900 ms"])
+    expect(chart.locator(".line").first).to_have_attribute("d", re.compile(r"^(M[^M]+){3}$"))
+    expect(chart.locator("circle")).to_have_count(1)
+    drawing.hover(position={"x": float(chart.locator("circle").get_attribute("cx") or ""), "y": 50})
+    expect(values).to_have_text(["31 ms", "900 ms"])
+    expect(page.locator(".plot", has_text="Database size").locator(".value")).to_have_text(["30 GiB", "–"])
+    expect(page.locator(".plot .cursor")).to_have_count(6)
+    page.screenshot(path=screenshot)
+
+    expect(drawing).to_contain_text("500 ms")
+    chart.get_by_role("button", name="p99").click()
+    expect(values).to_have_text(["61 ms", "900 ms"])
+    expect(chart.locator(".line")).to_have_count(1)
+    expect(drawing).to_contain_text("60 ms")
+    page.close()
 
 
 def check_width(page: Page) -> None:
@@ -181,7 +211,7 @@ def main() -> None:
             check_width(page)
             page.screenshot(path=args.screenshots / f"{screen}-light.png", full_page=True)
             page.emulate_media(color_scheme="dark")
-            expect(page.locator(".u-marker").nth(1)).to_have_css("border-color", "rgb(108, 176, 255)")
+            expect(page.locator(".plot .line").first).to_have_css("stroke", "rgb(108, 176, 255)")
             page.screenshot(path=args.screenshots / f"{screen}-dark.png", full_page=True)
             page.close()
         print("ok: each offender is the first row of its table")
@@ -189,6 +219,9 @@ def main() -> None:
         for writer in writers:
             writer.join()
         watch.close()
+
+        check_charts(open_page(browser, url, "laptop", complaints), args.screenshots / "charts.png")
+        print("ok: the charts show gaps, and the values under the pointer")
 
         page = open_page(browser, url, "laptop", complaints)
         check_markup(page, args.server, args.port)

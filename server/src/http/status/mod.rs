@@ -2,7 +2,7 @@
 //!
 //! * `access`: host names, the root check, logging in, and the headers that confine the page.
 //! * `cluster`: members, classes, quotas, groups and ranges. `samples`: the last hour of this member. `space`: `du`, cached.
-//! * `assets/`: the page, and the chart library uPlot with its license.
+//! * `assets/`: the page.
 //!
 //! INVARIANTS
 //! * The files contain no data. Everything under `/api/` but the login needs root while authentication is on.
@@ -44,16 +44,14 @@ const LOGIN_BYTES_MAX: usize = 32 * 1024;
 const SCRIPT: &str = "text/javascript; charset=utf-8";
 const STYLE: &str = "text/css; charset=utf-8";
 /// Path, content type and content.
-const FILES: [(&str, &str, &str); 9] = [
+const FILES: [(&str, &str, &str); 7] = [
     ("/", "text/html; charset=utf-8", include_str!("assets/index.html")),
     ("/icon.svg", "image/svg+xml", include_str!("assets/icon.svg")),
     ("/page.css", STYLE, include_str!("assets/page.css")),
     ("/page.js", SCRIPT, include_str!("assets/page.js")),
     ("/charts.js", SCRIPT, include_str!("assets/charts.js")),
     ("/elements.js", SCRIPT, include_str!("assets/elements.js")),
-    ("/uplot/uPlot.min.css", STYLE, include_str!("assets/uplot/uPlot.min.css")),
-    ("/uplot/uPlot.iife.min.js", SCRIPT, include_str!("assets/uplot/uPlot.iife.min.js")),
-    ("/uplot/LICENSE", "text/plain; charset=utf-8", include_str!("assets/uplot/LICENSE")),
+    ("/plot.js", SCRIPT, include_str!("assets/plot.js")),
 ];
 
 /// What the shards share of the page.
@@ -180,7 +178,7 @@ mod tests {
 
     #[test]
     fn the_page_builds_no_markup_from_text_and_names_no_other_site() {
-        for (path, _, content) in FILES.iter().filter(|(path, ..)| !path.starts_with("/uplot/")) {
+        for (path, _, content) in FILES {
             for word in
                 ["innerHTML", "outerHTML", "insertAdjacentHTML", "document.write", "eval(", "https://"]
             {
