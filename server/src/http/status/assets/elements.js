@@ -23,8 +23,9 @@ export function bytes(value) {
   return `${digits(unit ? value : Math.round(value))} ${units[unit]}`;
 }
 
-/** A value, with its error if it is an estimate. */
-export const estimate = (format, value, error) => [format(value), error > 0 ? element("span", "note", ` ±${format(error)}`) : null];
+/** A value, with its error if it is an estimate. In a narrow table, the error wraps as a whole. */
+export const estimate = (format, value, error) =>
+  [format(value), error > 0 ? element("span", "note wraps", ` ±${format(error).replace(" ", "\u00a0")}`) : null];
 
 /** "used of limit" with a bar. Without a limit, only what is used. */
 export const usage = (format, used, limit, soft) =>
