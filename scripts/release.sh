@@ -2,22 +2,27 @@
 # Everything that ships, in one folder: programs that need no library, images of nothing but them, a Debian package, Helm charts with
 # their index, checksums, and a list of all that went into them.
 #
-#   scripts/release.sh [--out target/release-files] [--url http://127.0.0.1:8000] [--target TRIPLE] [keelson] [keelson-operator]
+#   scripts/release.sh [--out target/release-files] [--url http://127.0.0.1:8000] [--target TRIPLE] [--profile FILE] \
+#     [keelson] [keelson-operator]
 #
 # It asks no network, and makes the same bytes each time from the same commit with the same compiler. --url is where the folder
 # will be served: the charts' index names it. Without names, both are made. --target is x86_64-unknown-linux-gnu or
 # aarch64-unknown-linux-gnu, by default this machine's; docs/operate/install.md says what cross-compiling needs.
+# --profile turns on profile-guided optimization with a file from scripts/release/profile.sh. The same bytes then need the same file too.
 set -euo pipefail
 # shellcheck source=scripts/lib.sh
 . "$(dirname "$0")/lib.sh"
 cd "$ROOT"
-OUT=target/release-files URL=http://127.0.0.1:8000 TARGET='' NAMES=()
+OUT=target/release-files URL=http://127.0.0.1:8000 TARGET='' PROFILE='' NAMES=()
 while [ $# -gt 0 ]; do
   [[ $1 != --* || $# -gt 1 ]] || usage
   case $1 in
   --out) OUT=$2; shift 2 ;;
   --url) URL=$2; shift 2 ;;
   --target) TARGET=$2; shift 2 ;;
+  --profile)
+    [ -f "$2" ] || reject "--profile: '$2' is not a file; scripts/release/profile.sh writes one"
+    PROFILE=$2; shift 2 ;;
   keelson | keelson-operator) NAMES+=("$1"); shift ;;
   *) usage ;;
   esac
@@ -32,7 +37,7 @@ aarch64-unknown-linux-gnu) ARCHITECTURE=arm64 SUFFIX=-arm64 ;;
 *) reject "unsupported target $TARGET: use x86_64-unknown-linux-gnu or aarch64-unknown-linux-gnu" ;;
 esac
 [ -d "$(rustc --print target-libdir --target "$TARGET")" ] || reject "no standard library for $TARGET: rustup target add $TARGET"
-need "install jq and xz-utils" jq xz
+need "install it" jq
 [[ " ${NAMES[*]} " != *" keelson "* ]] || need "install dpkg-dev and binutils" dpkg-deb dpkg-shlibdeps readelf
 VERSION=$(workspace_version)
 SOURCE_DATE_EPOCH=${SOURCE_DATE_EPOCH:-$(git log -1 --format=%ct)}
@@ -50,15 +55,22 @@ digest() { sha256sum "$1" | cut -d' ' -f1; }
 declare -A PACKAGE=([keelson]=server [keelson-operator]=operator)
 packages=()
 for name in "${NAMES[@]}"; do packages+=(-p "${PACKAGE[$name]}"); done
-# What scripts/release/profile.sh has found out. Its path goes into the names of functions, so it is the same wherever this runs.
-PROFILE=/tmp/keelson.profdata
-xz -dc server/keelson.profdata.xz >"$WORK/profdata"
-# A newer file makes cargo build every crate anew.
-cmp -s "$WORK/profdata" "$PROFILE" || cp "$WORK/profdata" "$PROFILE"
+GUIDED=''
+if [ -n "$PROFILE" ]; then
+  need "install xz-utils" xz
+  # The magic number of LLVM's indexed profiles.
+  if ! xz -dcf <"$PROFILE" >"$WORK/profdata" || ! cmp -sn 8 "$WORK/profdata" <(printf '\xfflprofi\x81'); then
+    reject "--profile: '$PROFILE' is not an LLVM profile, plain or compressed with xz; scripts/release/profile.sh writes one"
+  fi
+  # The path goes into the names of functions, so it is the same wherever this runs. A newer file makes cargo rebuild every crate.
+  fixed=/tmp/keelson.profdata
+  cmp -s "$WORK/profdata" "$fixed" || cp "$WORK/profdata" "$fixed"
+  GUIDED=" -Cprofile-use=$fixed"
+fi
 # Packed relocations take a fiftieth of the room; they need glibc 2.36 where this runs.
 STATIC=-Ctarget-feature=+crt-static
 [ "$ARCHITECTURE" != amd64 ] || STATIC+=" -Clink-arg=-Wl,-z,pack-relative-relocs"
-RUSTFLAGS="$STATIC -Cprofile-use=$PROFILE --remap-path-prefix=$PWD=/keelson --remap-path-prefix=$CARGO_HOME=/cargo" \
+RUSTFLAGS="$STATIC$GUIDED --remap-path-prefix=$PWD=/keelson --remap-path-prefix=$CARGO_HOME=/cargo" \
   cargo build --profile dist --locked --offline --target "$TARGET" "${packages[@]}"
 
 # lay_out NAME: the root of the image. packaging/containers/NAME.Containerfile copies the same.

@@ -2,21 +2,22 @@
 # Finds out which code of the server is hot, for the compiler: an instrumented build serves the loads of the benchmarks, alone and as
 # three members with TLS, and a real control plane. What none of them runs is made small, not fast.
 #
-#   scripts/release/profile.sh [FILE, default server/keelson.profdata.xz]
+#   scripts/release/profile.sh [FILE, default target/keelson.profdata.xz]
 #
-# scripts/release.sh builds with that file. It is in the repository, so that a release has the same bytes wherever it is built; code that
-# has changed since is built without it, and so is a whole crate whose dependencies have changed: its functions have other names then. Make it
-# anew when either has happened. Needs `rustup component add llvm-tools`, and the programs of scripts/tests/kube/figures.sh.
+# `scripts/release.sh --profile FILE` builds with it. Make it from the commit to release: it applies neither to changed code nor to a crate
+# whose dependencies have changed. Two runs give different profiles, so publish the file with the release.
+# Needs `rustup component add llvm-tools`, and the programs of scripts/tests/kube/figures.sh.
 # env: LOAD (target/release/keelson-load), PORT=25390.
 set -euo pipefail
 # shellcheck source=scripts/lib.sh
 . "$(dirname "$0")/../lib.sh"
 cd "$ROOT"
-FILE=$(realpath "${1:-server/keelson.profdata.xz}") TARGET=x86_64-unknown-linux-gnu
+FILE=$(realpath -m "${1:-target/keelson.profdata.xz}") TARGET=x86_64-unknown-linux-gnu
 : "${LOAD:=target/release/keelson-load}" "${PORT:=25390}"
 merge=$(rustc --print sysroot)/lib/rustlib/$TARGET/bin/llvm-profdata
 [ -x "$merge" ] || { echo "no llvm-profdata: rustup component add llvm-tools" >&2; exit 2; }
 need "cargo build --release" "$LOAD"
+mkdir -p "$(dirname "$FILE")"
 DIR=$(mktemp -d -t keelson-profile.XXXXXX) SERVER=
 trap '[ -z "$SERVER" ] || kill "$SERVER" 2>/dev/null || true; rm -rf "$DIR"' EXIT
 RUSTFLAGS="-Ctarget-feature=+crt-static -Cprofile-generate=/tmp/pgo-raw" \
