@@ -6,7 +6,7 @@
 #   scripts/tests/compat/backup.sh [--keys 20000]
 #
 # env: BIN (default target/release) has keelson and keelson-load; PEERS (default ~/.cache/keelson-peers) bin/etcd, etcdctl and
-# etcdutl.
+# etcdutl. PORT (default random) is the first port.
 set -euo pipefail
 # shellcheck source=scripts/lib.sh
 . "$(dirname "$0")/../../lib.sh"
@@ -19,7 +19,7 @@ while [ $# -gt 0 ]; do
   *) usage ;;
   esac
 done
-work=$(mktemp -d) port=$(random_port) pids=()
+work=$(mktemp -d) port=${PORT:-$(random_port)} pids=()
 trap 'stop_processes TERM "${pids[@]}"; rm -rf "$work"' EXIT
 serve() { start_member "$@" --log-level error; pids+=("$MEMBER_PID"); }
 

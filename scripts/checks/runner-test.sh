@@ -1,0 +1,51 @@
+#!/usr/bin/env bash
+# Tests that scripts/tests/run lists every system test and counts outcomes correctly, and that the links at former paths work.
+set -euo pipefail
+# shellcheck source=scripts/lib.sh
+. "$(dirname "$0")/../lib.sh"
+cd "$ROOT"
+work=$(mktemp -d)
+trap 'rm -rf "$work"' EXIT
+
+# expect STATUS TEXT COMMAND...
+expect() {
+  local output status=0
+  output=$("${@:3}" 2>&1) || status=$?
+  [[ $status = "$1" && $output == *"$2"* ]] || { printf '%s: expected %s and "%s", got %s:\n%s\n' "${*:3}" "$1" "$2" "$status" "$output" >&2; exit 1; }
+}
+
+# Parts of other tests, and measurements without a verdict.
+UNLISTED='compat/certificate-verdicts compat/etcdctl-session kube/control-plane kube/figures kube/values operator/provider sets/suite-member'
+while read -r file; do
+  [[ " $UNLISTED " == *" ${file%.sh} "* ]] || grep -qE "^define ${file%.sh} |scripts/tests/$file" scripts/tests/list.sh ||
+    reject "add $file to scripts/tests/list.sh"
+done < <(find scripts/tests -name '*.sh' -executable -printf '%P\n')
+expect 0 '* faults/kill-rounds' scripts/tests/run --list
+
+for link in $(find scripts -type l -name '*.sh') scripts/{compat/migrate,kube/check,operator/e2e}.sh; do
+  expect 2 "$(realpath --relative-to=. "$link")" "$link" --help
+done
+
+cp --parents scripts/lib.sh scripts/tests/{run,needs.sh} "$work"
+cat >"$work/scripts/tests/list.sh" <<'LIST'
+define a/passes bash '' true
+define a/skipped no-such-command '' false
+define only-quick bash '' test 'x y' =
+quick 'x y'
+define hangs bash '' sleep 60
+define compiles build '' false
+define gets helm '' true
+LIST
+mkdir -p "$work/peers/bin" "$work/scripts/peers"
+ln -s "$(type -P false)" "$work/peers/bin/go"
+run() { PEERS=$work/peers "$work/scripts/tests/run" --logs "$work/logs" "$@"; }
+expect 0 '1 passed, 0 failed, 1 skipped' run a
+expect 0 '1 passed, 0 failed, 0 skipped' run --quick
+expect 1 '1 passed, 1 failed, 1 skipped' run only-quick a
+expect 1 '0 passed, 0 failed, 2 skipped' run --no-build compiles gets
+expect 1 'timed out' run --timeout 1 hangs
+expect 2 'no test is named a/pass' run a/pass
+expect 1 'could not get helm' run gets
+echo 'ln -s go peers/bin/helm' >"$work/scripts/peers/helm.sh"
+chmod +x "$work/scripts/peers/helm.sh"
+expect 0 '1 passed' run gets

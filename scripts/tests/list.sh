@@ -1,0 +1,76 @@
+# shellcheck shell=bash
+# The system tests: name, needs and purpose. `run` documents `define` and `quick`, and needs.sh resolves the needs.
+
+member='keelson curl jq'
+loaded="$member keelson-load"
+kube="$member openssl etcd kubernetes"
+containers="$kube root ip setpriv pyyaml"
+
+# define_client NAME NEEDS
+define_client() {
+  define "clients/$1" "$member openssl etcd $2" "The $1 client, with authentication" \
+    scripts/tests/clients/run.sh --bin "$SERVER" ${PORT:+--port "$PORT"} "$1"
+}
+define_client etcdctl ''
+define_client go 'build go'
+define_client java 'build mvn'
+define_client patroni 'build python3'
+define_client python 'build python3'
+define_client rust 'build cargo'
+
+define compat/backup "$loaded etcd" "etcd restores Keelson's snapshot, and the reverse"
+quick --keys 2000
+define compat/differential 'build cargo etcd' 'etcd and Keelson respond alike to random requests'
+define compat/etcdctl "$member etcd" 'etcdctl prints the same for etcd and Keelson'
+quick
+define compat/migrate "$loaded etcd" 'Live migration from etcd, and back' env LOAD="$BIN" scripts/tests/compat/migrate.sh
+quick --keys 2000 --rate 200
+define compat/move-in "$member etcd" "Import of a stopped, a killed and a restored etcd's directory"
+define compat/s3 "$member etcd weed" 'Backup and restore on a real S3 server'
+define compat/snapshot-shapes "$member etcd" 'etcd restores, compacts and deletes in snapshots of unusual shapes'
+quick puts:370 users:3:2100
+
+suite='keelson etcd-suite go root ip'
+define etcd/suite "$suite" "etcd's black-box suite" scripts/tests/etcd-suite.sh "$SERVER"
+define etcd/groups "$suite" 'Its KV, Txn, Watch and Lease tests on three raft groups' scripts/tests/etcd-suite.sh --groups 3 "$SERVER"
+define etcd/sets "$suite setpriv" 'The same on two replica sets' scripts/tests/etcd-suite.sh --sets 2 "$SERVER"
+define etcd/e2e "$suite build" "etcd's end-to-end tests; fails as docs/reference/compatibility.md lists" scripts/tests/etcd-e2e.sh "$SERVER"
+
+define faults/cluster-rounds "$member simtest etcd root ip" 'Three members are partitioned, killed, paused or replaced'
+define faults/crash-images 'build cargo' 'The engine after power loss at every point'
+define faults/damages 'build cargo' 'The engine with corrupt files'
+define faults/full-disk "$loaded etcd root" 'A member survives a full disk'
+define faults/fuzz 'build cargo-fuzz nightly' 'The parsers under cargo-fuzz'
+define faults/kill-rounds "$loaded" 'kill -9 of a real process under load'
+quick 5 --round-ms 200..800
+define faults/models 'build cargo' 'The protocol models, from thousands of seeds'
+define faults/planted 'build cargo' 'Simulations catch the planted bugs'
+
+define groups/absent-member "$loaded" 'Disk usage stays flat while a member of three raft groups is down, and it returns'
+define groups/ranges "$loaded" 'Ranges split, merge and even out under load, and then stay put'
+
+define kube/alerts promtool "The charts' alerts under promtool"
+define kube/blackout "$kube" 'Kubernetes on three members that are all killed'
+define kube/chart-scenarios "$containers helm" "The Helm chart's procedures under Kubernetes' controllers, as local processes"
+define kube/chart-sets "$containers helm" 'The chart with two replica sets'
+define kube/chart-upgrades "$containers helm" 'Upgrades of the chart keep the quorum'
+define kube/charts helm 'The charts lint, and render as in charts/golden'
+define kube/check "$kube kwok go" 'Kubernetes on a member that is killed'
+define kube/kubeadm "$containers kubeadm" "kubeadm's manifests and runbooks, as local processes"
+define kube/lost-set "$kube" 'Recovery from a lost replica set under kube-apiserver, with TLS and authentication'
+define kube/migrate "$kube kwok go" 'Migration of a running Kubernetes cluster from etcd'
+define kube/quorum-alert "$member prometheus" 'Prometheus fires the quorum alert when two of three members are killed'
+define kube/quota "$kube kwok go" 'Leader election survives a store at its quota, and a cleanup clears the alarm'
+define kube/ranges "$kube" 'No request fails and no watch restarts while ranges split, move and merge'
+define kube/rolling "$kube kwok go" 'Certificates and members are replaced under Kubernetes'
+define kube/rounds "$kube kwok go" 'Kubernetes on three members whose leader is killed every 20 s'
+define kube/sets "$kube" 'A cluster grows to two replica sets, loses its leader in a move, and shrinks back'
+
+define operator/e2e "$kube keelson-operator kwok go helm python3" 'The node operator on a real control plane'
+define sets/endpoint "$member simtest" 'The checked workload on nine members in three replica sets, while ranges move'
+quick --operations 2000
+define sets/recordings 'build cargo' 'All recordings of keys, leases and watches on two replica sets, while ranges move' \
+  cargo test --workspace --test differential in_all_recordings -- --ignored
+define status-page/check "$loaded chromium playwright" 'top, du and the status page find planted offenders; charts, markup in keys and login'
+define try-install 'build cargo etcd root ip dpkg-deb' 'cargo install, the Debian package and the packaged engine, outside the checkout'
+define upgrade/roll "$member last-release" 'Rolling upgrade and rollback under load' env NEW="$SERVER" scripts/tests/upgrade/roll.sh

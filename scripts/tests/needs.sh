@@ -1,0 +1,53 @@
+# shellcheck shell=bash
+# How `run` finds and gets what a test needs. A need that has no case here is a command in PATH.
+
+# Whether the binaries in BIN are to be used as they are. Otherwise cargo updates them once.
+BUILT=$PREBUILT$NO_BUILD
+PLAYWRIGHT=$PEERS/playwright
+if [ -x "$PLAYWRIGHT/bin/playwright" ]; then export PYTHON=${PYTHON:-$PLAYWRIGHT/bin/python}; fi
+
+has() {
+  case $1 in
+  keelson* | simtest) [[ -n $BUILT && -x $BIN/$1 ]] ;;
+  etcd) [[ -x $PEERS/bin/etcd && -x $PEERS/bin/etcdctl && -x $PEERS/bin/etcdutl ]] ;;
+  etcd-suite) has etcd && [ -x "$PEERS/etcd/common.test" ] ;;
+  kubernetes) [[ -x $PEERS/bin/kube-apiserver && -x $PEERS/bin/kube-controller-manager && -x $PEERS/bin/kube-scheduler && -x $PEERS/bin/kubectl ]] ;;
+  kubeadm | kwok | helm) [ -x "$PEERS/bin/$1" ] ;;
+  root) [ "$EUID" = 0 ] ;;
+  # The test itself compiles or installs something.
+  build) [ -z "$NO_BUILD" ] ;;
+  last-release) [ -n "${OLD:-}" ] || { has build && has cargo; } ;;
+  nightly) rustup toolchain list | grep ^nightly ;;
+  playwright) "${PYTHON:-python3}" -c 'import playwright' ;;
+  pyyaml) python3 -c 'import yaml' ;;
+  chromium) type -P "${CHROMIUM:-chromium}" ;;
+  prometheus) type -P "${PROMETHEUS:-prometheus}" ;;
+  weed) type -P "${WEED:-weed}" ;;
+  *) type -P "$1" ;;
+  esac >/dev/null 2>&1
+}
+
+can_get() {
+  has build || return
+  case $1 in
+  keelson* | simtest) [ -z "$PREBUILT" ] && has cargo ;;
+  etcd | etcd-suite | kubernetes | kubeadm | kwok | helm) has go ;;
+  playwright) has python3 ;;
+  promtool) has apt-get ;;
+  *) false ;;
+  esac
+}
+
+get() {
+  case $1 in
+  keelson* | simtest) step cargo build --locked --release --workspace && BUILT=1 ;;
+  etcd | etcd-suite) step scripts/peers/etcd.sh ;;
+  kubernetes) step scripts/peers/kube.sh ;;
+  kubeadm) TARGETS=kubeadm step scripts/peers/kube.sh ;;
+  # kwok is built against the modules that kube.sh resolves.
+  kwok) { [ -n "$(compgen -G "$PEERS/kube/mod-*")" ] || get kubernetes; } && step scripts/peers/kwok.sh ;;
+  helm) step scripts/peers/helm.sh ;;
+  playwright) python3 -m venv "$PLAYWRIGHT" && step "$PLAYWRIGHT/bin/pip" install --quiet playwright && export PYTHON=$PLAYWRIGHT/bin/python ;;
+  promtool) step scripts/checks/tools.sh promtool ;;
+  esac >&2 && has "$1"
+}
