@@ -44,7 +44,7 @@ mod shards;
 mod tail;
 mod usage;
 
-pub(crate) use applied::{AppliedState, LockView, StateWriter};
+pub(crate) use applied::{AppliedState, StateWriter};
 pub(crate) use availability::{Availability, Participation};
 pub(crate) use compression::ValueCompression;
 pub(crate) use corruption::{CorruptFiles, WHOLE_STORE};

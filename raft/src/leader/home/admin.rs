@@ -16,7 +16,7 @@ impl HomeEvaluator {
             return Err(Error::FutureRevision);
         }
         self.compacted = revision;
-        self.sets.compact(revision);
+        self.layout.sets.compact(revision);
         notes.push(Note::Compact(revision));
         Ok(())
     }
@@ -74,7 +74,7 @@ impl HomeEvaluator {
 
     /// The sender is freeing space, and wants to purge its log up to this entry.
     pub(super) fn mark(&mut self, notes: &mut Vec<Note>) -> Response {
-        self.floor_wanted = self.io.applied.index() + self.in_flight.len() as u64 + 1;
+        self.floor_wanted = self.io.applied.index() + self.batcher.in_flight() + 1;
         notes.push(Note::Mark);
         Response::Done
     }

@@ -1,7 +1,7 @@
 //! The checks before a command is evaluated: the caller's permissions, then admission. Both see the batches in flight.
 
 use super::HomeEvaluator;
-use super::fetches::Supply;
+use super::machines::Supply;
 use crate::admission::{Profile, is_first_class};
 use crate::eval::Permit;
 use crate::leader::admission::{Demand, Fill};

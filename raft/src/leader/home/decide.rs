@@ -3,21 +3,18 @@
 use tokio::time::Instant;
 
 use super::HomeEvaluator;
-use super::across::Transaction;
 use super::batch::Building;
-use super::fetches::Supply;
-use super::large::LargeDeletion;
+use super::machines::{LargeDeletion, Supply};
 use crate::eval::Fetched;
 use crate::leader::terms::BATCH_BYTES;
-use crate::types::Error;
 use crate::types::request::RangeChange;
-use crate::types::{Command, Counters, Response, Result};
+use crate::types::{Command, Counters, Error, Response, Result};
 
 impl HomeEvaluator {
     /// The transactions that have all their locks, or whose deadline has passed; each with whether it has them.
     pub(super) fn decidable(&self) -> Vec<(u64, bool)> {
         // A large deletion must find its keys unchanged at its end.
-        if self.across.running.is_empty() || self.large.is_some() {
+        if self.across.running() == 0 || self.large.is_some() {
             return Vec::new();
         }
         let (now, locks) = (Instant::now(), self.io.applied.locks());
@@ -25,22 +22,17 @@ impl HomeEvaluator {
             // Writes before a lock may not be in the index yet. They will be once the batch with the cut is published.
             return Vec::new();
         }
-        let due = |(number, running): (&u64, &Transaction)| {
-            let is_locked = !matches!(running.supply, Supply::Awaited)
-                && running.has_all_locks(self.txn_id(*number), &locks);
-            (is_locked || running.deadline <= now).then_some((*number, is_locked))
-        };
-        self.across.running.iter().filter_map(due).collect()
+        self.across.decidable(|group, txn| locks.is_held(group, txn), now)
     }
 
     /// Ends as many [`HomeEvaluator::decidable`] transactions as fit into one batch.
     pub(super) async fn decide(&mut self, mut due: Vec<(u64, bool)>) -> Result<()> {
         let mut batch = self.new_batch(0);
         // Revocations come first: they read attachments from the applied state, and change none of another lease.
-        let revokes = |number: &u64| self.across.running[number].revokes().is_some();
+        let revokes = |number: &u64| self.across.get(*number).expect("it runs").revokes().is_some();
         due.sort_by_key(|(number, _)| !revokes(number));
         for (number, _) in &due {
-            let Some(lease) = self.across.running[number].revokes() else { break };
+            let Some(lease) = self.across.get(*number).expect("it runs").revokes() else { break };
             self.settle_attachments(lease, &mut batch).await?;
         }
         for (number, is_locked) in due {
@@ -59,15 +51,15 @@ impl HomeEvaluator {
             }
         }
         self.propose_with_cut(batch).await?;
-        self.start_waiting_across();
+        self.across.start_waiting(&self.layout, Instant::now());
         self.retry_blocked().await
     }
 
     /// Ends a transaction, with its effects if it `is_locked`. A large deletion only starts here.
     async fn decide_one(&mut self, number: u64, is_locked: bool, batch: &mut Building) -> Result<()> {
-        let running = &self.across.running[&number];
+        let running = self.across.get(number).expect("it runs");
         let failure = self.failure_of(number, is_locked);
-        if matches!(running.command, Command::Set(_)) {
+        if running.is_slice() {
             self.decide_slice(number, failure.or((!is_locked).then_some(Error::Timeout)), batch);
             return Ok(());
         }
@@ -75,14 +67,13 @@ impl HomeEvaluator {
         if let Some(lease) = running.revokes().filter(|_| is_locked)
             && let Some(keys) = self.keys_of_next_phase(lease, running)?
         {
-            self.start_next_phase(number, keys);
+            self.across.start_next_phase(number, keys);
             return Ok(());
         }
-        let running = self.across.running.get_mut(&number).expect("it runs");
-        let opens = running.opens(&self.sets);
-        let (caller, command, reply) =
-            (running.caller.clone(), running.command.clone(), running.reply.take());
+        let opens = running.opens(&self.layout.sets);
+        let (caller, command) = (running.caller.clone(), running.command.clone());
         let first_range = running.keys.first().cloned();
+        let reply = self.across.take_reply(number);
         if is_locked
             && let Some(keys) = self.large_deletion_of(&command)
             && self.authorize(&caller, &command).is_ok()
@@ -122,11 +113,12 @@ impl HomeEvaluator {
         if let Supply::Failed(error) = &self.fetches.current {
             return Some(error.clone());
         }
-        if is_locked || !self.sets.is_divided() {
+        if is_locked || !self.layout.sets.is_divided() {
             return None;
         }
+        let (running, locks) = (self.across.get(number).expect("it runs"), self.io.applied.locks());
         let group =
-            self.across.running[&number].missing_lock(self.txn_id(number), &self.io.applied.locks())?;
-        Some(Error::SetUnavailable(self.sets.of_group(group)))
+            running.missing_lock(self.across.txn_id(number), |group, txn| locks.is_held(group, txn))?;
+        Some(Error::SetUnavailable(self.layout.sets.of_group(group)))
     }
 }

@@ -14,27 +14,11 @@ use futures_util::future::{try_join, try_join_all};
 use tokio::task::JoinSet;
 
 use super::HomeEvaluator;
-use super::misfit::Misfit;
+use super::machines::{Misfit, Rows, Supply};
 use crate::eval::{Fetched, attached_keys};
 use crate::leader::quotas::shares_needed;
-use crate::types::sets::{SentRow, SetCommand};
-use crate::types::{Command, Error, Result};
-
-/// Rows in key order, and the rest of their interval.
-pub(super) type Rows = (Vec<SentRow>, Option<KeyRange>);
-
-/// What a transaction has of other sets.
-#[derive(Default)]
-pub(super) enum Supply {
-    #[default]
-    Nothing,
-    /// A fetch is running, or the rows of a slice wait for their cut.
-    Awaited,
-    View(Box<Fetched>),
-    /// The keys of the lease that it revokes, in order.
-    Attached(Vec<Bytes>),
-    Failed(Error),
-}
+use crate::types::sets::SetCommand;
+use crate::types::{Command, Result};
 
 /// The result of a fetch.
 pub(super) enum Arrival {
@@ -62,13 +46,12 @@ pub(super) struct Fetches {
 impl HomeEvaluator {
     /// Makes the supply of a transaction with all its locks the current one. Returns `false` if it has to wait for a fetch.
     pub(super) fn supply(&mut self, number: u64) -> bool {
-        let running = self.across.running.get_mut(&number).expect("it runs");
-        let (supply, remote) = (std::mem::take(&mut running.supply), Arc::clone(&self.io.remote));
-        let command = running.command.clone();
+        let (supply, remote) = (self.across.take_supply(number), Arc::clone(&self.io.remote));
+        let command = self.across.get(number).expect("it runs").command.clone();
         match (&command, supply) {
             (Command::Write(write), supply @ (Supply::Nothing | Supply::View(_)))
                 // A view stays in use if the last other set is removed meanwhile.
-                if self.sets.is_divided() || matches!(supply, Supply::View(_)) =>
+                if self.layout.sets.is_divided() || matches!(supply, Supply::View(_)) =>
             {
                 let new = || Supply::View(Box::new(Fetched::new(self.io.engine.revision(), remote.response_bytes_max)));
                 self.fetches.current = if matches!(supply, Supply::Nothing) { new() } else { supply };
@@ -83,14 +66,14 @@ impl HomeEvaluator {
                 let Supply::View(mut view) = std::mem::take(&mut self.fetches.current) else {
                     unreachable!("set above")
                 };
-                let shares = shares_needed(&self.io.usage, write, |key| self.sets.of_group(self.ranges.owner(key)));
+                let shares = shares_needed(&self.io.usage, write, |key| self.layout.sets.of_group(self.layout.ranges.owner(key)));
                 self.fetches.running.spawn(async move {
                     let shares = shares.into_iter().map(|(set, prefixes)| remote.fetch_shares(set, Vec::from_iter(prefixes)));
                     let fetched = try_join(remote.fetch_locked(&mut view, &needs), try_join_all(shares)).await.map(drop);
                     Arrival::Supply(number, fetched.map_or_else(Supply::Failed, |()| Supply::View(view)))
                 });
             }
-            (&Command::LeaseRevoke(id), Supply::Nothing) if self.sets.is_divided() => {
+            (&Command::LeaseRevoke(id), Supply::Nothing) if self.layout.sets.is_divided() => {
                 self.fetches.running.spawn(async move {
                     let fetched = remote.attached(id).await;
                     Arrival::Supply(
@@ -105,34 +88,20 @@ impl HomeEvaluator {
                 return true;
             }
         }
-        self.across.running.get_mut(&number).expect("it runs").supply = Supply::Awaited;
+        self.across.set_supply(number, Supply::Awaited);
         false
     }
 
     pub(super) fn take_arrival(&mut self, arrival: Arrival) {
         match arrival {
-            Arrival::Supply(number, supply) => self.set_supply(number, supply),
+            Arrival::Supply(number, supply) => self.across.set_supply(number, supply),
             Arrival::Part(rows) => self.large.as_mut().expect("it waits for its part").supply(rows),
             Arrival::SliceBounds(keys, rows) => self.lock_slice(keys, rows),
             Arrival::Misfit(misfit) => self.mover.give_up(misfit),
             Arrival::SliceRows(number, rows) => self.send_slice(number, rows),
             Arrival::SliceSent(_, Ok(())) => {}
-            Arrival::SliceSent(number, Err(error)) => self.set_supply(number, Supply::Failed(error)),
+            Arrival::SliceSent(number, Err(error)) => self.across.set_supply(number, Supply::Failed(error)),
         }
-    }
-
-    /// The transaction may have timed out meanwhile.
-    pub(super) fn set_supply(&mut self, number: u64, supply: Supply) {
-        if let Some(running) = self.across.running.get_mut(&number) {
-            running.supply = supply;
-        }
-    }
-
-    /// A new fence has ended all locks.
-    pub(super) fn forget_fetches(&mut self) {
-        self.fetches = Fetches::default();
-        self.across.running.values_mut().for_each(|running| running.supply = Supply::Nothing);
-        self.mover.forget_fetches();
     }
 
     /// The keys of a lease, in order. With several sets, those of the first set alone unless they have been fetched.

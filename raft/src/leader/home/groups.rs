@@ -2,51 +2,46 @@
 
 use std::collections::BTreeSet;
 
-use engine::KeyRange;
 use engine::log::GroupId;
 
 use super::HomeEvaluator;
-use crate::eval::Touched;
-use crate::state::assign;
 use crate::state::{Note, Place, Placed, SetNote};
 use crate::types::request::RangeChange;
 use crate::types::sets::{FIRST_SET, SetId};
-use crate::types::{Command, Error, HOME, Response, Result};
+use crate::types::{Error, Response, Result};
 
 /// Entries that a member may lag by when a group is created.
 const LAG_ENTRIES_MAX: u64 = 100;
 
 impl HomeEvaluator {
-    /// Whether the home group owns all keys of a command.
-    pub(super) fn owns(&self, command: &Command) -> bool {
-        let Command::Write(write) = command else { return true };
-        self.groups.is_empty()
-            || Touched::by(write).keys.iter().all(|keys| self.ranges.owner_of(keys) == Some(HOME))
-    }
-
     pub(super) fn create_initial_groups(&mut self, notes: &mut Vec<Note>) -> Response {
         for group in 1..self.io.config.identity.origin.division.groups {
-            self.groups.insert(group, Place::default());
+            self.layout.groups.insert(group, Place::default());
             notes.push(Note::Born(group));
         }
         let intervals = self.io.config.identity.initial_intervals();
-        notes.extend(intervals.into_iter().map(|(keys, group)| self.assign(keys, group)));
+        notes.extend(intervals.into_iter().map(|(keys, group)| self.layout.assign(keys, group)));
         Response::Done
     }
 
     /// Creates a group in the set with the fewest. No batch may be in flight.
     pub(super) fn add_group(&mut self, notes: &mut Vec<Note>) -> Result<GroupId> {
-        let sets = self.sets.ids().filter(|set| self.has_group(*set) && !self.sets.is_draining(*set));
-        let set =
-            sets.min_by_key(|set| self.running_groups(*set).count()).expect("the first set never drains");
+        let sets = self
+            .layout
+            .sets
+            .ids()
+            .filter(|set| self.layout.has_group(*set) && !self.layout.sets.is_draining(*set));
+        let set = sets
+            .min_by_key(|set| self.layout.running_groups(*set).count())
+            .expect("the first set never drains");
         self.add_group_to(set, notes)
     }
 
     /// Creates a group in a set that [is up to date](Self::is_up_to_date). No batch may be in flight.
     pub(super) fn add_group_to(&mut self, set: SetId, notes: &mut Vec<Note>) -> Result<GroupId> {
-        self.check_set(set)?;
-        let highest = self.groups.keys().copied().fold(self.retirements.highest, GroupId::max);
-        let has_room = self.free_groups() > 0 || !self.has_group(set);
+        self.layout.check_set(set)?;
+        let highest = self.layout.groups.keys().copied().fold(self.layout.retirements.highest, GroupId::max);
+        let has_room = self.layout.free_groups() > 0 || !self.layout.has_group(set);
         let group = highest.checked_add(1).filter(|_| has_room).ok_or(Error::TooManyGroups)?;
         if !self.is_up_to_date(set) {
             return Err(Error::Unhealthy);
@@ -54,7 +49,7 @@ impl HomeEvaluator {
         if set != FIRST_SET {
             notes.push(self.change_sets(SetNote::Group { group, set }));
         }
-        self.groups.insert(group, Place::default());
+        self.layout.groups.insert(group, Place::default());
         notes.push(Note::Born(group));
         Ok(group)
     }
@@ -69,19 +64,19 @@ impl HomeEvaluator {
         let Some(mut agreed) = self.group.agreed_configuration().map(|agreed| agreed.members()) else {
             return false;
         };
-        agreed.retain(|member| self.sets.of_member(*member) == set);
+        agreed.retain(|member| self.layout.sets.of_member(*member) == set);
         !members.is_empty() && agreed == members && members.iter().all(is_ready)
     }
 
     pub(super) fn prefer_leader(&self, group: GroupId, member: u64, notes: &mut Vec<Note>) -> Result<()> {
-        if !self.groups.contains_key(&group) {
+        if !self.layout.groups.contains_key(&group) {
             return Err(Error::GroupNotFound);
         }
         if member != 0 && self.io.applied.member(member).is_none() {
             return Err(Error::MemberNotFound);
         }
-        let set = self.sets.of_group(group);
-        if member != 0 && self.sets.of_member(member) != set {
+        let set = self.layout.sets.of_group(group);
+        if member != 0 && self.layout.sets.of_member(member) != set {
             return Err(Error::SetChange(format!(
                 "group {group} is in replica set {set}, and member {member:x} is not; choose a member of that set"
             )));
@@ -93,31 +88,25 @@ impl HomeEvaluator {
     /// The changes of ranges that need no lock. A move to another group is in `across`.
     pub(super) fn change_ranges(&mut self, change: RangeChange, notes: &mut Vec<Note>) -> Result<()> {
         match change {
-            RangeChange::Split(at) if self.ranges.automatic.boundaries.contains(&at) => {
-                notes.push(self.place(Placed::PermanentBoundary(at)));
+            RangeChange::Split(at) if self.layout.ranges.automatic.boundaries.contains(&at) => {
+                notes.push(self.layout.place(Placed::PermanentBoundary(at)));
             }
             RangeChange::Split(at) => {
-                self.ranges.split(&at)?;
+                self.layout.ranges.split(&at)?;
                 notes.push(Note::Split(at));
             }
             RangeChange::Merge(at) => {
-                self.ranges.merge(&at)?;
+                self.layout.ranges.merge(&at)?;
                 notes.push(Note::Merge(at));
             }
             // It is rejected, the group owns the range already, or it is in another set.
             RangeChange::Move { key, to } => {
-                self.check_target(to)?;
-                if self.ranges.owner(&key) != to {
-                    self.move_keys(self.ranges.around(&key), to, notes)?;
+                self.layout.check_target(to)?;
+                if self.layout.ranges.owner(&key) != to {
+                    self.move_keys(self.layout.ranges.around(&key), to, notes)?;
                 }
             }
         }
         Ok(())
-    }
-
-    /// Gives keys to a group of the set that has them; returns the note for the log.
-    pub(super) fn assign(&mut self, keys: KeyRange, group: GroupId) -> Note {
-        assign(&self.sets, &mut self.ranges, &mut self.open_leases, &keys, group);
-        Note::Assign { start: keys.start, end: keys.end, group }
     }
 }

@@ -5,13 +5,12 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::HomeEvaluator;
-use super::across::Across;
-use super::expiry::Expiry;
-use super::retire::Retirements;
+use super::fetches::Fetches;
+use super::machines::{Coordinator, Layout, Mover, Retirements};
 use crate::consensus::Group;
 use crate::leader::inbox::{Inbox, TURN_REQUESTS_MAX};
 use crate::leader::quotas::QuotaGuard;
-use crate::leader::terms::{Evaluator, IN_FLIGHT_MAX, check_timer, fence_batch, oldest_applied};
+use crate::leader::terms::{Evaluator, check_timer, fence_batch, oldest_applied};
 use crate::replica::LeaseClock;
 use crate::types::sets::FIRST_SET;
 use crate::types::{Command, Counters, Error, Internal, Result};
@@ -22,7 +21,7 @@ impl Evaluator for HomeEvaluator {
     }
 
     async fn begin(&mut self, term: u64) -> Result<()> {
-        self.order = self.io.applied.order().fence(term, self.order);
+        self.batcher.fence(term, self.io.applied.order());
         let header = self.header(0, self.lease_time_ms());
         let mut fence = self.group.propose(term, fence_batch(&header)).await?;
         tokio::select! {
@@ -32,22 +31,28 @@ impl Evaluator for HomeEvaluator {
             () = self.inbox.keep_dropping_abandoned(Duration::from_millis(self.io.config.election_ms)) => {}
         }
         let state = self.io.applied.snapshot();
-        if state.order != self.order {
+        if state.order != self.batcher.order() {
             return Err(Error::LeaderChanged);
         }
-        self.retirements = Retirements::of(&state);
+        self.layout = Layout {
+            groups: state.groups.iter().map(|(group, state)| (*group, state.numbered)).collect(),
+            retirements: Retirements::of(&state),
+            sets: state.sets,
+            ranges: state.ranges,
+            open_leases: state.open_leases,
+        };
         (self.revision, self.compacted) = (state.revision, state.compacted);
-        (self.leases, self.alarms, self.auth, self.ranges) =
-            (state.leases, state.alarms, state.auth, state.ranges);
-        (self.open_leases, self.sets) = (state.open_leases, state.sets);
-        self.forget_fetches();
-        self.groups = state.groups.iter().map(|(group, state)| (*group, state.numbered)).collect();
+        (self.alarms, self.auth) = (state.alarms, state.auth);
+        self.lessor.fence(state.leases);
+        self.fetches = Fetches::default();
+        self.across.fence(state.order);
+        self.mover.fence();
         // Only now: entries that were committed before the fence carry lease time too.
         let now = Instant::now();
         self.io.leadership.set_lease_clock(Some(LeaseClock::new(state.lease_time_ms, now, Some(now))));
         self.update_standing();
         // Other groups may have committed entries meanwhile.
-        self.cuts.is_wanted = !self.groups.is_empty();
+        self.batcher.set_cut_wanted(!self.layout.groups.is_empty());
         Ok(())
     }
 
@@ -64,18 +69,20 @@ impl Evaluator for HomeEvaluator {
         let mut silent = self.io.remote.outages.silent.subscribe();
         silent.mark_changed();
         loop {
-            if self.across.has_arrivals {
-                self.start_waiting_across();
+            if self.across.has_arrivals() {
+                self.across.start_waiting(&self.layout, Instant::now());
             }
-            let has_room = self.in_flight.len() < IN_FLIGHT_MAX;
+            let has_room = self.batcher.has_room();
             let lease_work = self.next_lease_work();
             let standing = self.standing;
             let decidable = if has_room { self.decidable() } else { Vec::new() };
             let lock_retry = self.across.retry_at();
-            let pause = self.cuts.paused_until;
-            let next_slice = self.next_slice_at();
-            let awaits_commits = !self.groups.is_empty() && (!self.cuts.is_wanted || pause.is_some());
-            let is_cut_due = self.is_cut_due();
+            let pause = self.batcher.paused_until();
+            let past = self.batcher.last_proposal();
+            let next_slice = self.mover.next_slice_at(&self.layout.sets, past);
+            let awaits_commits =
+                !self.layout.groups.is_empty() && (!self.batcher.is_cut_wanted() || pause.is_some());
+            let is_cut_due = self.batcher.is_cut_due();
             let step = tokio::select! {
                 biased;
                 changed = self.group.until_standing_changes(term, standing) => match changed {
@@ -85,18 +92,18 @@ impl Evaluator for HomeEvaluator {
                         Ok(())
                     }
                 },
-                applied = oldest_applied(self.in_flight.front_mut().map(|batch| &mut batch.proposed)) => applied.map(|()| self.settle_oldest()),
-                Ok(()) = silent.changed(), if !self.groups.is_empty() => {
+                applied = oldest_applied(self.batcher.oldest()) => applied.map(|()| self.settle_oldest()),
+                Ok(()) = silent.changed(), if !self.layout.groups.is_empty() => {
                     let silent = silent.borrow_and_update().clone();
-                    self.expiry.set_silent(silent.clone(), &mut self.leases);
-                    self.across.stalls.set_silent(silent);
+                    self.lessor.set_silent(silent.clone());
+                    self.across.set_silent(silent);
                     Ok(())
                 }
-                () = std::future::ready(()), if has_room && self.across.stalls.is_due && self.large.is_none() => {
+                () = std::future::ready(()), if has_room && self.across.has_stalls() && self.large.is_none() => {
                     self.withdraw_stalled().await
                 }
                 () = self.io.other_groups.commits.notified(), if awaits_commits => {
-                    self.note_commits();
+                    self.batcher.note_commits(pause.is_some() && self.has_all_commits());
                     Ok(())
                 }
                 () = std::future::ready(()), if has_room && (self.is_batch_due(&requests) || is_cut_due) => {
@@ -106,11 +113,11 @@ impl Evaluator for HomeEvaluator {
                 () = std::future::ready(()), if !decidable.is_empty() => {
                     self.decide(decidable).await
                 }
-                () = tokio::time::sleep_until(pause.unwrap_or(self.last_proposal)), if pause.is_some() => {
-                    self.end_pause();
+                () = tokio::time::sleep_until(pause.unwrap_or(past)), if pause.is_some() => {
+                    self.batcher.end_pause();
                     Ok(())
                 }
-                () = tokio::time::sleep_until(lock_retry.unwrap_or(self.last_proposal)), if lock_retry.is_some() => {
+                () = tokio::time::sleep_until(lock_retry.unwrap_or(past)), if lock_retry.is_some() => {
                     self.request_locks();
                     Ok(())
                 }
@@ -118,7 +125,7 @@ impl Evaluator for HomeEvaluator {
                     self.take_arrival(arrival.unwrap_or_else(|error| std::panic::resume_unwind(error.into_panic())));
                     Ok(())
                 }
-                () = tokio::time::sleep_until(next_slice.unwrap_or(self.last_proposal)), if has_room && next_slice.is_some() => {
+                () = tokio::time::sleep_until(next_slice.unwrap_or(past)), if has_room && next_slice.is_some() => {
                     self.start_slice().await
                 }
                 // Before new requests: they have their turn while the part is in flight.
@@ -130,7 +137,7 @@ impl Evaluator for HomeEvaluator {
                     if self.is_batch_due(&requests) { self.turn(&mut requests).await } else { Ok(()) }
                 }
                 now = checks.tick(), if !standing.is_alone || !has_room => self.check_periodically(now, has_room).await,
-                () = tokio::time::sleep_until(lease_work.unwrap_or(self.last_proposal)), if has_room && lease_work.is_some() => {
+                () = tokio::time::sleep_until(lease_work.unwrap_or(past)), if has_room && lease_work.is_some() => {
                     self.lease_work().await
                 }
             };
@@ -144,15 +151,16 @@ impl Evaluator for HomeEvaluator {
         self.io.leadership.set_leads_alone(false);
         self.io.leadership.set_lease_clock(None);
         self.io.shards.respond(self.io.proposals.fail_all(reason));
-        self.in_flight.clear();
+        self.batcher.reset();
         self.quotas = QuotaGuard::default();
         self.overlay.clear();
         // These drop their replies, which tells the clients that their requests had no effect.
         self.large = None;
         Counters::add(&self.io.counters.across_lost, self.across.running());
-        self.across = Across::default();
-        self.expiry = Expiry::default();
-        (self.fetches, self.mover) = Default::default();
+        self.across = Coordinator::default();
+        self.lessor.reset();
+        self.fetches = Fetches::default();
+        self.mover = Mover::new(self.io.remote.election);
         self.blocked.clear();
     }
 }
@@ -161,10 +169,13 @@ impl HomeEvaluator {
     /// What a new leader must record before it takes requests: the founding of the cluster, or a forced new one.
     fn first_requests(&mut self) -> Vec<Internal> {
         let founds_sets =
-            self.io.config.identity.replication_factor().is_some() && self.sets.highest == FIRST_SET;
+            self.io.config.identity.replication_factor().is_some() && self.layout.sets.highest == FIRST_SET;
         let mut requests = Vec::from_iter(founds_sets.then_some(Internal::CreateInitialSets));
         requests.extend(self.initial_members());
-        if self.groups.is_empty() && self.retirements.highest == 0 && !self.io.other_groups.is_empty() {
+        if self.layout.groups.is_empty()
+            && self.layout.retirements.highest == 0
+            && !self.io.other_groups.is_empty()
+        {
             requests.push(Internal::CreateInitialGroups);
         }
         requests
@@ -194,9 +205,9 @@ impl HomeEvaluator {
             let until = self.followed_until(now);
             self.io.leadership.update_lease_clock(|clock| clock.extend(now, until));
         }
-        if self.sets.is_divided() {
+        if self.layout.sets.is_divided() {
             self.suspect_slow_groups(now);
-            self.across.stalls.tick();
+            self.across.tick();
         }
         if has_room && let Some(command) = self.first_group_due() {
             return self.turn(&mut vec![(command.into(), None)]).await;

@@ -1,24 +1,19 @@
-//! Leases: grant, renewal, revocation and expiry.
-
-use std::time::Duration;
+//! Adds the lessor's grants, renewals, revocations and expiries to batches.
 
 use engine::batch::{Change, Op};
-use rand::Rng as _;
 use tokio::time::Instant;
 
 use super::HomeEvaluator;
 use super::batch::Building;
-use super::large::LargeDeletion;
+use super::machines::LargeDeletion;
 use crate::leader::terms::BATCH_BYTES;
-use crate::state::{Leases, Note, TTL_SECONDS_MAX};
+use crate::state::Note;
 use crate::types::auth::Caller;
 use crate::types::request::LeaseGrant;
 use crate::types::{Command, Counters, Error, Response, Result};
 
 /// Leases that expire in one batch at most.
 const EXPIRED_MAX: usize = 1000;
-/// While there are leases, lease time is recorded at least this often: a crash loses at most so much of it.
-const LEASE_TIME_EVERY: Duration = Duration::from_secs(1);
 
 impl HomeEvaluator {
     pub(super) fn lease_time_ms(&self) -> u64 {
@@ -31,18 +26,7 @@ impl HomeEvaluator {
         batch: &Building,
         notes: &mut Vec<Note>,
     ) -> Result<Response> {
-        if grant.ttl_seconds > TTL_SECONDS_MAX {
-            return Err(Error::LeaseTtlTooLarge);
-        }
-        let mut id = grant.id;
-        while id == 0 || (grant.id == 0 && self.leases.get(id).is_some()) {
-            id = self.random.random_range(1..=i64::MAX);
-        }
-        if self.leases.get(id).is_some() {
-            return Err(Error::LeaseExists);
-        }
-        let ttl_seconds = grant.ttl_seconds.max(self.io.config.min_lease_ttl_seconds());
-        self.leases.start(id, ttl_seconds, batch.lease_time_ms);
+        let LeaseGrant { id, ttl_seconds } = self.lessor.grant(grant, batch.lease_time_ms)?;
         notes.push(Note::LeaseGrant { id, ttl_seconds });
         Counters::add(&self.io.counters.leases_granted, 1);
         Ok(Response::Lease { id, ttl_seconds })
@@ -50,10 +34,9 @@ impl HomeEvaluator {
 
     /// Responds with a time to live of 0 if there is no such lease.
     pub(super) fn renew_lease(&mut self, id: i64, batch: &Building, notes: &mut Vec<Note>) -> Response {
-        let Some(ttl_seconds) = self.leases.get(id).map(|lease| lease.ttl_seconds) else {
+        let Some(ttl_seconds) = self.lessor.renew(id, batch.lease_time_ms) else {
             return Response::Lease { id, ttl_seconds: 0 };
         };
-        self.leases.renew(id, batch.lease_time_ms);
         notes.push(Note::LeaseRenew { id });
         Counters::add(&self.io.counters.leases_renewed, 1);
         Response::Lease { id, ttl_seconds }
@@ -61,7 +44,7 @@ impl HomeEvaluator {
 
     /// Ends a lease and deletes its keys in one revision. No change of its attachments may be in flight.
     pub(super) fn revoke_lease(&mut self, id: i64, batch: &mut Building) -> Result<()> {
-        if self.leases.get(id).is_none() {
+        if !self.lessor.exists(id) {
             return Err(Error::LeaseNotFound);
         }
         let delete = |key| Op { key, old_lease: id, change: Change::Delete };
@@ -81,8 +64,8 @@ impl HomeEvaluator {
 
     /// Ends a lease; the caller deletes its keys in the same batch.
     pub(super) fn end_lease(&mut self, id: i64, batch: &mut Building) {
-        self.leases.end(id);
-        self.open_leases.close(id);
+        self.lessor.end(id);
+        self.layout.open_leases.close(id);
         batch.encoder.note(&Note::LeaseRevoke { id }.encode());
         Counters::add(&self.io.counters.leases_revoked, 1);
     }
@@ -94,23 +77,14 @@ impl HomeEvaluator {
 
     /// When the first lease expires, or lease time must be recorded.
     pub(super) fn next_lease_work(&self) -> Option<Instant> {
-        let (deadline_ms, _) = self.leases.next_deadline()?;
-        let left = Duration::from_millis(deadline_ms.saturating_sub(self.lease_time_ms()));
-        let record = self.last_proposal + LEASE_TIME_EVERY;
-        if self.is_expiry_paused() {
-            return Some(record);
-        }
-        // A lease may outlive the range of `Instant`.
-        Some(Instant::now().checked_add(left).map_or(record, |expires| record.min(expires)))
+        let now = || (self.lease_time_ms(), Instant::now());
+        self.lessor.next_work(self.batcher.last_proposal(), self.is_expiry_paused(), now)
     }
 
     /// Revokes the leases that have expired; if there are none, records lease time.
     pub(super) async fn lease_work(&mut self) -> Result<()> {
         let now = self.lease_time_ms();
-        let expired = |leases: &Leases| {
-            leases.next_deadline().filter(|(deadline_ms, _)| *deadline_ms <= now).map(|(_, id)| id)
-        };
-        if self.is_expiry_paused() || expired(&self.leases).is_none() {
+        if self.is_expiry_paused() || self.lessor.expired(now).is_none() {
             return self.propose_even_if_empty(self.new_batch(0)).await;
         }
         // A leader that was cut off or paused must not revoke a lease that its successor keeps alive.
@@ -120,7 +94,7 @@ impl HomeEvaluator {
         }
         let mut batch = self.new_batch(0);
         for _ in 0..EXPIRED_MAX {
-            let Some(id) = expired(&self.leases) else { break };
+            let Some(id) = self.lessor.expired(now) else { break };
             self.settle_attachments(id, &mut batch).await?;
             if self.expire_across(id)? {
                 continue;
@@ -137,7 +111,7 @@ impl HomeEvaluator {
                 break;
             }
         }
-        self.expiry.resume(&mut self.leases);
+        self.lessor.resume();
         self.propose(batch).await
     }
 
@@ -145,13 +119,13 @@ impl HomeEvaluator {
     fn expire_across(&mut self, id: i64) -> Result<bool> {
         if !self.across.is_revoking(id) {
             let Some(keys) = self.keys_of_revocation(id)? else { return Ok(false) };
-            let needed = self.groups_of_revocation(id, &keys);
-            if self.expiry.admit(id, needed) {
+            let needed = self.layout.groups_of_revocation(id, &keys);
+            if self.lessor.admit(id, needed) {
                 Counters::add(&self.io.counters.leases_expired, 1);
                 self.start_across(Caller::Member, Command::LeaseRevoke(id), keys, None);
             }
         }
-        self.leases.suspend(id);
+        self.lessor.suspend(id);
         Ok(true)
     }
 

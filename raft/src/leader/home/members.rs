@@ -44,7 +44,7 @@ impl HomeEvaluator {
         let set = match change {
             MemberChange::Add(_) => self.set_lacking_member()?,
             MemberChange::Remove(id) | MemberChange::Promote(id) | MemberChange::Move { id, .. } => {
-                self.sets.of_member(*id)
+                self.layout.sets.of_member(*id)
             }
         };
         self.change_members_of(set, change, notes)
@@ -76,7 +76,7 @@ impl HomeEvaluator {
         // A set's leader still responds to the gateway's probe for a moment after it has lost its quorum.
         if needs_quorum
             && set != FIRST_SET
-            && self.has_group(set)
+            && self.layout.has_group(set)
             && (self.io.remote.is_unavailable(set) || !self.io.remote.reaches_majority(set))
         {
             return Err(set_without_quorum(set));
@@ -89,7 +89,7 @@ impl HomeEvaluator {
             connected_for: &|member| links.connected_since(member).map(|since| since.elapsed()),
             progress: &|member| self.group.progress(member),
             // A set without a group has no quorum to lose.
-            rules: MemberRules { strict: rules.strict && self.has_group(set), ..rules },
+            rules: MemberRules { strict: rules.strict && self.layout.has_group(set), ..rules },
         };
         let note = judge(&situation, change)?;
         tracing::info!(change = %format_args!("{change:x?}"), "changing cluster membership");
@@ -111,10 +111,10 @@ impl HomeEvaluator {
 
     /// The set for a new member that names none: the smallest with fewer than three members, or with an even number.
     fn set_lacking_member(&self) -> Result<SetId> {
-        if !self.sets.is_divided() {
+        if !self.layout.sets.is_divided() {
             return Ok(FIRST_SET);
         }
-        let sizes = self.sets.ids().map(|set| (self.io.applied.members_of(set).len(), set));
+        let sizes = self.layout.sets.ids().map(|set| (self.io.applied.members_of(set).len(), set));
         let lacking = sizes.filter(|(size, _)| *size < SET_SIZES[0] || size.is_multiple_of(2)).min();
         lacking.map(|(_, set)| set).ok_or_else(|| {
             Error::SetChange(

@@ -4,17 +4,18 @@
 //! batch. Revisions and responses are known at evaluation; a response is held until its batch is applied. Meanwhile the next batch is
 //! evaluated, so requests gather into batches by themselves.
 //!
+//! `machines` has the state and the rules of batching, leases, transactions over several groups, moves and large deletions. The other
+//! modules evaluate requests, pass events to the machines, and carry out what they return:
+//!
 //! * `leadership`: the start and end of a term, and the event loop in between.
 //! * `turn`: dispatches each request. `admit`: permissions and admission. `batch`: building and proposing batches.
 //! * `writes`, `leases`, `admin`, `members`, `groups`, `range_steps`, `retire`, `dictionaries`: the requests, by subject.
 //! * `large`: deletions that take several batches. `across`, `decide`: transactions over several groups. `cuts`: revisions for other groups.
-//! * `revocation`, `expiry`: leases with keys in other groups. `stalls`: requests that wait for a silent group.
+//! * `revocation`: leases with keys in other groups.
 //! * `sets`, `set_changes`: replica sets. `fetches`: rows from other sets. `moves`: ranges on their way to another set.
 //!
-//! INVARIANTS
-//! * `revision`, `compacted`, `leases`, `open_leases`, `alarms`, `auth`, `groups`, `sets` and `ranges` are what the home state will hold once all
-//!   batches in flight are applied. The state machine asserts the revision of each batch.
-//! * `order.seq` is the number of the last batch proposed after the fence.
+//! INVARIANT: `revision`, `compacted`, `alarms`, `auth`, `layout` and the lessor's leases are what the home state will hold once all batches
+//! in flight are applied. The state machine asserts the revision of each batch.
 
 mod across;
 mod admin;
@@ -23,12 +24,12 @@ mod batch;
 mod cuts;
 mod decide;
 mod dictionaries;
-mod expiry;
 mod fetches;
 mod groups;
 mod large;
 mod leadership;
 mod leases;
+mod machines;
 mod members;
 mod misfit;
 mod moves;
@@ -37,17 +38,13 @@ mod retire;
 mod revocation;
 mod set_changes;
 mod sets;
-mod stalls;
 mod turn;
 mod writes;
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use engine::Engine;
-use engine::log::GroupId;
-use rand::SeedableRng as _;
-use rand::rngs::SmallRng;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
@@ -56,25 +53,18 @@ use super::inbox::{Inbox, Queued};
 use super::messages::ToGroups;
 use super::quotas::QuotaGuard;
 use super::terms::run_terms;
-use crate::consensus::{Group, Retention, Standing};
+use crate::consensus::{Group, Proposed, Retention, Standing};
 use crate::eval::Overlay;
 use crate::local::StoreConfig;
 use crate::remote::Remote;
 use crate::replica::{
     AppliedState, Leadership, Lifecycle, OtherGroups, Proposals, Shards, Usage, ValueCompression,
 };
-use crate::state::Sets;
-use crate::state::{Auth, Leases, OpenLeases, Order, Place, Ranges};
+use crate::state::Auth;
 use crate::types::Counters;
 use crate::types::request::Alarm;
-use across::Across;
-use batch::InFlight;
-use cuts::CutPacing;
-use expiry::Expiry;
 use fetches::Fetches;
-use large::LargeDeletion;
-use moves::Mover;
-use retire::Retirements;
+use machines::{Batcher, Coordinator, LargeDeletion, Layout, Lessor, Mover};
 
 /// What the home evaluator reads and writes.
 pub(crate) struct HomeInputs {
@@ -96,44 +86,33 @@ pub(crate) struct HomeInputs {
     pub(crate) remote: Arc<Remote>,
 }
 
-/// See the module's text.
+/// Connects the machines to the inbox, raft, the clock and the other groups.
 struct HomeEvaluator {
     io: HomeInputs,
     group: Group,
     inbox: Inbox,
     /// The changes of keys in the batches in flight.
     overlay: Overlay,
-    in_flight: VecDeque<InFlight>,
-    order: Order,
     quotas: QuotaGuard,
     revision: i64,
     compacted: i64,
-    /// An expired lease is suspended here while its revocation waits.
-    leases: Leases,
-    open_leases: OpenLeases,
-    expiry: Expiry,
     alarms: BTreeSet<Alarm>,
     auth: Auth,
-    /// Up to where the other groups' entries have revisions.
-    groups: BTreeMap<GroupId, Place>,
-    cuts: CutPacing,
-    ranges: Ranges,
-    retirements: Retirements,
-    across: Across,
-    sets: Sets,
+    layout: Layout,
+    batcher: Batcher<Proposed>,
+    lessor: Lessor,
+    across: Coordinator,
     fetches: Fetches,
     mover: Mover,
     /// At most one is in progress.
     large: Option<LargeDeletion>,
     /// Requests that wait for a large deletion or for the end of a lease, in order.
     blocked: Vec<Queued>,
-    last_proposal: Instant,
     /// Raft index up to which some member wants to purge its log.
     floor_wanted: u64,
     standing: Standing,
     /// The other members are lost, and are still to be removed.
     forces_new_cluster: bool,
-    random: SmallRng,
 }
 
 /// Evaluates the requests in `inbox` whenever this member leads the home group, until the store stops.
@@ -147,31 +126,22 @@ pub(crate) async fn run_home_evaluator(
         group,
         inbox,
         overlay: Overlay::default(),
-        in_flight: VecDeque::new(),
-        order: Order::default(),
         quotas: QuotaGuard::default(),
         revision: 0,
         compacted: -1,
-        leases: Leases::default(),
-        open_leases: OpenLeases::default(),
-        expiry: Expiry::default(),
         alarms: BTreeSet::new(),
         auth: Auth::default(),
-        groups: BTreeMap::new(),
-        cuts: CutPacing::default(),
-        ranges: Ranges::default(),
-        retirements: Retirements::default(),
-        across: Across::default(),
-        sets: Sets::default(),
+        layout: Layout::default(),
+        batcher: Batcher::new(Instant::now()),
+        lessor: Lessor::new(io.config.min_lease_ttl_seconds(), io.config.seed),
+        across: Coordinator::default(),
         fetches: Fetches::default(),
-        mover: Mover::default(),
+        mover: Mover::new(io.remote.election),
         large: None,
         blocked: Vec::new(),
-        last_proposal: Instant::now(),
         floor_wanted: 0,
         standing: Standing::default(),
         forces_new_cluster: io.config.forces_new_cluster,
-        random: SmallRng::seed_from_u64(io.config.seed ^ 0x6c65_6173_6573),
         io,
     };
     run_terms(evaluator, lifecycle).await;

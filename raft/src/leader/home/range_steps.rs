@@ -16,7 +16,7 @@ impl HomeEvaluator {
             serde_json::from_str(json).map_err(|error| Error::InvalidPolicy(error.to_string()))?;
         policy
             .check()
-            .and_then(|()| policy.check_pins(|group| self.check_target(group).is_ok()))
+            .and_then(|()| policy.check_pins(|group| self.layout.check_target(group).is_ok()))
             .map_err(Error::InvalidPolicy)?;
         self.check_version_3()?;
         tracing::info!(
@@ -25,7 +25,7 @@ impl HomeEvaluator {
             pins = policy.pins.len(),
             "changing the range policy"
         );
-        self.ranges.automatic.set_policy(policy.clone());
+        self.layout.ranges.automatic.set_policy(policy.clone());
         notes.push(Note::RangePolicy(policy));
         Ok(())
     }
@@ -42,17 +42,17 @@ impl HomeEvaluator {
         let keys = step.keys();
         match step.action {
             RangeAction::Split { at } => {
-                self.ranges.split(&at)?;
-                notes.extend([Note::Split(at.clone()), self.place(Placed::AutomaticBoundary(at))]);
+                self.layout.ranges.split(&at)?;
+                notes.extend([Note::Split(at.clone()), self.layout.place(Placed::AutomaticBoundary(at))]);
             }
             RangeAction::Merge { at } => {
-                self.ranges.merge(&at)?;
+                self.layout.ranges.merge(&at)?;
                 notes.push(Note::Merge(at));
             }
             RangeAction::Move { to, .. } => self.move_keys(keys, to, notes)?,
             RangeAction::Lead { group, member } => {
                 self.prefer_leader(group, member, notes)?;
-                notes.push(self.place(Placed::AutomaticLeader(group)));
+                notes.push(self.layout.place(Placed::AutomaticLeader(group)));
             }
         }
         Ok(())
@@ -60,18 +60,12 @@ impl HomeEvaluator {
 
     /// The keys that must be locked before a step is taken, if any.
     pub(super) fn keys_of_step(&self, step: &Step) -> Option<Vec<KeyRange>> {
-        matches!(step.action, RangeAction::Move { to, .. } if !self.crosses_sets(&step.keys(), to))
+        matches!(step.action, RangeAction::Move { to, .. } if !self.layout.crosses_sets(&step.keys(), to))
             .then(|| vec![step.keys()])
     }
 
-    /// Records who made a choice; returns the note for the log.
-    pub(super) fn place(&mut self, placed: Placed) -> Note {
-        self.ranges.automatic.record(placed.clone());
-        Note::Placed(placed)
-    }
-
     fn is_current(&self, step: &Step) -> bool {
-        let (ranges, keys) = (&self.ranges, step.keys());
+        let (ranges, keys) = (&self.layout.ranges, step.keys());
         let first = ranges.around(&keys.start);
         step.policy_version == ranges.automatic.policy_version
             && match &step.action {
@@ -83,7 +77,9 @@ impl HomeEvaluator {
                         && ranges.automatic.boundaries.contains(at)
                 }
                 RangeAction::Move { from, to, .. } => {
-                    first == keys && ranges.owner(&keys.start) == *from && self.check_target(*to).is_ok()
+                    first == keys
+                        && ranges.owner(&keys.start) == *from
+                        && self.layout.check_target(*to).is_ok()
                 }
                 RangeAction::Lead { group, .. } => self.io.applied.group(*group).is_some_and(|state| {
                     state.leader == 0 || self.io.applied.ranges().automatic.leaders.contains(group)

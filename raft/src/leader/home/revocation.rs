@@ -10,8 +10,7 @@ use engine::KeyRange;
 use engine::log::GroupId;
 
 use super::HomeEvaluator;
-use super::across::Transaction;
-use super::expiry::Needed;
+use super::machines::Transaction;
 use crate::state::Note;
 use crate::types::{FormatVersion, HOME, Result};
 
@@ -19,9 +18,9 @@ impl HomeEvaluator {
     /// Lets a group attach keys to those of `leases` that exist.
     pub(super) fn open_leases_for(&mut self, group: GroupId, leases: &[i64], notes: &mut Vec<Note>) {
         for &id in leases {
-            if self.leases.get(id).is_some()
+            if self.lessor.exists(id)
                 && self.io.applied.cluster_version() >= FormatVersion::V3
-                && self.open_leases.open(id, group)
+                && self.layout.open_leases.open(id, group)
             {
                 notes.push(Note::LeaseOpen { id, group });
             }
@@ -31,12 +30,12 @@ impl HomeEvaluator {
     /// The keys of a lease, in order; `None` if its revocation concerns no other group. No change of its attachments by this evaluator may be
     /// in flight.
     pub(super) fn keys_of_revocation(&self, lease: i64) -> Result<Option<Vec<KeyRange>>> {
-        if self.groups.is_empty() {
+        if self.layout.groups.is_empty() {
             return Ok(None);
         }
         let attached = self.attached_keys(lease)?;
-        let is_open = self.open_leases.groups(lease).next().is_some();
-        let needs_locks = is_open || attached.iter().any(|key| self.ranges.owner(key) != HOME);
+        let is_open = self.layout.open_leases.groups(lease).next().is_some();
+        let needs_locks = is_open || attached.iter().any(|key| self.layout.ranges.owner(key) != HOME);
         // Those of the home group too: they must not move meanwhile.
         Ok(needs_locks.then(|| attached.iter().map(|key| KeyRange::single(key)).collect()))
     }
@@ -50,13 +49,8 @@ impl HomeEvaluator {
         let is_locked =
             |key: &KeyRange| running.keys.binary_search_by(|locked| locked.start.cmp(&key.start)).is_ok();
         // A move may have opened it for another group.
-        let is_closed = self.open_leases.groups(lease).all(|group| running.lease_locks.contains(&group));
+        let is_closed =
+            self.layout.open_leases.groups(lease).all(|group| running.lease_locks.contains(&group));
         Ok(self.keys_of_revocation(lease)?.filter(|attached| !is_closed || !attached.iter().all(is_locked)))
-    }
-
-    /// The groups that the revocation of a lease with these keys needs locks from.
-    pub(super) fn groups_of_revocation(&self, lease: i64, keys: &[KeyRange]) -> Needed {
-        let owners = keys.iter().map(|key| self.ranges.owner(&key.start)).filter(|owner| *owner != HOME);
-        owners.chain(self.open_leases.groups(lease)).collect()
     }
 }

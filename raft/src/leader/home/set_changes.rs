@@ -24,18 +24,19 @@ impl HomeEvaluator {
             return Ok(Response::Done);
         }
         self.check_new_members(&members)?;
-        let needs_group = self.running_groups(FIRST_SET).next().is_none();
-        if self.free_groups() < 1 + usize::from(needs_group) {
+        let needs_group = self.layout.running_groups(FIRST_SET).next().is_none();
+        if self.layout.free_groups() < 1 + usize::from(needs_group) {
             return Err(Error::SetChange(format!(
                 "a new replica set needs a raft group, but the limit of {} is reached; retire a group first",
                 Division::GROUPS_MAX
             )));
         }
-        self.check_unpinned(|group| group == HOME, "with several replica sets the home group owns no keys")?;
-        if needs_group || self.ranges.all().any(|(_, owner)| owner == HOME) {
+        self.layout
+            .check_unpinned(|group| group == HOME, "with several replica sets the home group owns no keys")?;
+        if needs_group || self.layout.ranges.all().any(|(_, owner)| owner == HOME) {
             return Ok(Response::Home);
         }
-        let set = self.sets.highest + 1;
+        let set = self.layout.sets.highest + 1;
         tracing::info!(set, "adding replica set");
         notes.push(self.change_sets(SetNote::Add(set)));
         for Member { id, peer_urls, .. } in members {
@@ -48,20 +49,20 @@ impl HomeEvaluator {
     /// The command that creates the first group of a new set, if the members of one are ready for it.
     pub(super) fn first_group_due(&self) -> Option<Command> {
         let is_due = |set: &SetId| {
-            !self.has_group(*set)
-                && !self.sets.is_draining(*set)
+            !self.layout.has_group(*set)
+                && !self.layout.sets.is_draining(*set)
                 && self.io.applied.members_of(*set).values().all(|member| !member.name.is_empty())
                 && self.is_up_to_date(*set)
         };
-        let set = self.sets.others.keys().copied().find(is_due)?;
+        let set = self.layout.sets.others.keys().copied().find(is_due)?;
         Some(Command::Set(SetCommand::AddGroup(set)).by(Caller::Member))
     }
 
     pub(super) fn remove_set(&mut self, set: SetId, notes: &mut Vec<Note>) -> Result<()> {
         self.check_removable(set)?;
         tracing::info!(set, "removing replica set");
-        for group in self.groups_of(set).collect::<Vec<_>>() {
-            notes.push(self.end_group(group));
+        for group in self.layout.groups_of(set).collect::<Vec<_>>() {
+            notes.push(self.layout.end_group(group));
         }
         for member in self.io.applied.members_of(set).into_keys() {
             self.alarms.retain(|alarm| alarm.member != member);
@@ -71,39 +72,11 @@ impl HomeEvaluator {
         Ok(())
     }
 
-    /// # Errors
-    /// [`Error::SetChange`] if there is no such set.
-    pub(super) fn check_set(&self, set: SetId) -> Result<()> {
-        if set == FIRST_SET || self.sets.others.contains_key(&set) {
-            return Ok(());
-        }
-        Err(Error::SetChange(format!("there is no replica set {set}; `keelson sets` lists them")))
-    }
-
-    /// The groups of a set, other than home.
-    pub(super) fn groups_of(&self, set: SetId) -> impl Iterator<Item = GroupId> {
-        self.groups.keys().copied().filter(move |group| self.sets.of_group(*group) == set)
-    }
-
-    /// Those that are not draining.
-    pub(super) fn running_groups(&self, set: SetId) -> impl Iterator<Item = GroupId> {
-        self.groups_of(set).filter(|group| !self.retirements.draining.contains(group))
-    }
-
-    /// Whether a set votes in any group, as the first one always does.
-    pub(super) fn has_group(&self, set: SetId) -> bool {
-        set == FIRST_SET || self.groups_of(set).next().is_some()
-    }
-
-    /// How many groups may be created, beside the first one of each new set.
-    pub(super) fn free_groups(&self) -> usize {
-        let reserved = self.sets.ids().filter(|set| !self.has_group(*set)).count();
-        (Division::GROUPS_MAX as usize).saturating_sub(1 + self.groups.len() + reserved)
-    }
-
     /// Whether these very members are a set already: the request is repeated.
     fn is_added(&self, members: &[Member]) -> bool {
-        let Some(set) = members.first().map(|member| self.sets.of_member(member.id)) else { return false };
+        let Some(set) = members.first().map(|member| self.layout.sets.of_member(member.id)) else {
+            return false;
+        };
         let wanted: BTreeSet<_> = members.iter().map(|member| (member.id, &member.peer_urls)).collect();
         let known = self.io.applied.members_of(set);
         set != FIRST_SET && known.values().map(|member| (member.id, &member.peer_urls)).eq(wanted)
@@ -139,24 +112,25 @@ impl HomeEvaluator {
 
     fn check_removable(&self, set: SetId) -> Result<()> {
         let refused = |reason: String| Err(Error::SetChange(format!("replica set {set} {reason}")));
-        self.check_set(set)?;
+        self.layout.check_set(set)?;
         if set == FIRST_SET {
             return refused("cannot be removed: it runs the home group; remove another set".into());
         }
-        let is_ours = |group: GroupId| self.sets.of_group(group) == set;
-        self.check_unpinned(is_ours, &format!("replica set {set} cannot be removed"))?;
-        let ranges = self.ranges.all().filter(|(_, owner)| is_ours(*owner)).count();
+        let is_ours = |group: GroupId| self.layout.sets.of_group(group) == set;
+        self.layout.check_unpinned(is_ours, &format!("replica set {set} cannot be removed"))?;
+        let ranges = self.layout.ranges.all().filter(|(_, owner)| is_ours(*owner)).count();
         if ranges > 0 {
             return refused(format!(
                 "still owns keys, in {ranges} of the ranges; drain it first: keelson sets drain {set}"
             ));
         }
-        if self.groups_of(set).any(|group| self.is_move_target(group)) {
+        if self.layout.groups_of(set).any(|group| self.is_move_target(group)) {
             return refused(format!(
                 "is the target of a move; cancel the moves, or drain it: keelson sets drain {set}"
             ));
         }
-        let Some(last) = self.sets.moved.iter().rfind(|moved| moved.from == set || moved.to == set) else {
+        let Some(last) = self.layout.sets.moved.iter().rfind(|moved| moved.from == set || moved.to == set)
+        else {
             return Ok(());
         };
         let needed = last.revision + 1;
@@ -169,17 +143,5 @@ impl HomeEvaluator {
             "still has history up to revision {}, which a compaction at {needed} or above ends; {write}run: etcdctl compact {needed}",
             last.revision
         ))
-    }
-
-    /// Rejects a change, for `reason`, while the range policy pins keys to one of some groups.
-    fn check_unpinned(&self, is_affected: impl Fn(GroupId) -> bool, reason: &str) -> Result<()> {
-        let Some(pin) = self.ranges.automatic.policy().pins.into_iter().find(|pin| is_affected(pin.group))
-        else {
-            return Ok(());
-        };
-        Err(Error::SetChange(format!(
-            "{reason}: the range policy pins {:?} to group {}; remove that pin first",
-            pin.prefix, pin.group
-        )))
     }
 }

@@ -32,7 +32,7 @@ impl HomeEvaluator {
             SetCommand::Add(members) => return self.add_set(members, notes),
             SetCommand::Remove(set) => self.remove_set(set, notes)?,
             SetCommand::AddMember(member, set) => {
-                self.check_set(set)?;
+                self.layout.check_set(set)?;
                 return self.change_members_of(set, &MemberChange::Add(member), notes);
             }
             SetCommand::AddGroup(set) => return self.add_group_to(set, notes).map(Response::Group),

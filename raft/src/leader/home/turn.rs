@@ -1,8 +1,8 @@
 //! One turn: each request is evaluated into a batch, rejected, or set aside.
 
 use super::HomeEvaluator;
-use super::batch::{Building, Evaluated, expected_bytes};
-use super::large::LargeDeletion;
+use super::batch::{Building, Evaluated};
+use super::machines::{LargeDeletion, expected_bytes};
 use crate::leader::admission::Fill;
 use crate::leader::inbox::{Queued, is_abandoned};
 use crate::leader::terms::BATCH_BYTES;
@@ -57,11 +57,13 @@ impl HomeEvaluator {
             Command::Dictionary(change) => return self.change_dictionaries(&change, reply, batch).await,
             command => (false, command),
         };
-        if !is_across && !self.owns(&command) {
+        if !is_across && !self.layout.owns(&command) {
             // It was routed by outdated ranges. The dropped reply makes the router retry.
             return Ok(());
         }
-        if self.waits_for_large_deletion(&command) || self.waits_for_lease_end(&command) {
+        if self.large.as_ref().is_some_and(|large| large.delays(&command))
+            || self.waits_for_lease_end(&command)
+        {
             self.blocked.push((command.by(caller).into(), reply));
             return Ok(());
         }

@@ -14,7 +14,7 @@ use crate::types::{Response, Result, Write};
 impl HomeEvaluator {
     /// Evaluates a write on the newest state, without any effect.
     pub(super) fn outcome(&self, write: &Write) -> Result<Outcome> {
-        let lease_exists = |id| self.leases.get(id).is_some();
+        let lease_exists = |id| self.lessor.exists(id);
         let context = Context {
             compacted: self.compacted,
             lease_exists: &lease_exists,
@@ -45,16 +45,16 @@ impl HomeEvaluator {
         outcome: Outcome,
         batch: &mut Building,
     ) -> Result<(Response, bool)> {
-        let Outcome { ops, rows, answer } = outcome;
+        let Outcome { ops, rows, answer: response } = outcome;
         if ops.is_empty() {
-            return Ok((Response::Op(answer), false));
+            return Ok((Response::Op(response), false));
         }
         if self.io.usage.is_active() {
             let applied = EngineView::latest(&self.io.engine);
             let view = Layered::new(&applied, &self.overlay, self.revision);
             let previous = |op: &Op| {
                 let Some(fetched) = self.fetches.view() else { return Previous::local(&view, op) };
-                let set = self.sets.of_group(self.ranges.owner(&op.key));
+                let set = self.layout.sets.of_group(self.layout.ranges.owner(&op.key));
                 Ok(Previous {
                     value_bytes: fetched.value_len(&op.key),
                     other_set: (set != FIRST_SET).then_some(set),
@@ -78,6 +78,6 @@ impl HomeEvaluator {
             self.overlay.put(&op.key, self.revision, row);
             batch.keys += 1;
         }
-        Ok((Response::Op(answer), true))
+        Ok((Response::Op(response), true))
     }
 }

@@ -1,0 +1,225 @@
+//! The batches in flight, and when the next batch or cut is due.
+//!
+//! THE ONLY VOTER proposes no small batch behind a large one: requests that arrive a moment later would wait for both syncs and need a
+//! third. In a cluster a second batch always pays, since it travels while the first is synced. With several groups the leader gathers
+//! too: the requests then share an entry with the next cut.
+//!
+//! Every entry costs each member a sync and some messages, whatever it holds. So a cut is the last item of the next batch of requests
+//! or decisions, and gets an entry of its own only if no other cut is in flight.
+//!
+//! PACING. Once a busy batch is applied, the groups in its cut propose what they have gathered. The home leader pauses until they have
+//! committed that, so that one entry serves them all and its own requests. A group that misses a pause is not waited for until its next cut.
+
+use std::collections::{BTreeSet, VecDeque};
+use std::time::Duration;
+
+use engine::log::GroupId;
+use tokio::time::Instant;
+
+use crate::leader::admission::Demand;
+use crate::leader::inbox::Queued;
+use crate::leader::terms::IN_FLIGHT_MAX;
+use crate::state::{Cut, Order};
+use crate::types::Request;
+
+/// A batch with this many requests suggests that more are about to arrive.
+const BUSY_REQUESTS: usize = 8;
+/// This many requests, or bytes of them, are worth a batch behind a busy one: evaluating them takes about as long as a fast sync.
+const WORTH_A_BATCH: (usize, usize) = (32, 64 * 1024);
+/// The longest pause, for each member, since each pays for an entry. A group needs about one sync and one round trip.
+const PAUSE_PER_MEMBER: Duration = Duration::from_millis(1);
+/// With several sets, a pause may last as long as the last commit took, which grows with the members' load; but no longer than this.
+const LOADED_PAUSE_MAX: Duration = Duration::from_millis(40);
+
+/// Numbers and paces batches. `P` is what its owner awaits a proposal with.
+pub(crate) struct Batcher<P> {
+    /// `seq` is the number of the last batch proposed after the fence.
+    order: Order,
+    in_flight: VecDeque<InFlight<P>>,
+    last_proposal: Instant,
+    /// Some group may have committed entries since the last cut.
+    is_cut_wanted: bool,
+    paused_until: Option<Instant>,
+    /// The groups that a pause waits for.
+    active: BTreeSet<GroupId>,
+}
+
+/// A batch that is proposed and not applied yet.
+#[derive(Default)]
+pub(crate) struct InFlight<P> {
+    pub(crate) proposed: P,
+    /// Whether it assigns revisions to the entries of other groups.
+    pub(crate) is_cut: bool,
+    /// Including those in its cut.
+    pub(crate) requests: usize,
+    pub(crate) revision: i64,
+    /// The leases that it attaches keys to, or detaches keys from.
+    pub(crate) attaches: BTreeSet<i64>,
+}
+
+impl<P> InFlight<P> {
+    fn is_busy(&self) -> bool {
+        self.requests >= BUSY_REQUESTS
+    }
+}
+
+impl<P> Batcher<P> {
+    pub(crate) fn new(now: Instant) -> Self {
+        let (order, in_flight, active) = Default::default();
+        Batcher { order, in_flight, last_proposal: now, is_cut_wanted: false, paused_until: None, active }
+    }
+
+    /// Starts numbering under a new fence, above the `applied` one and its own last one.
+    pub(crate) fn fence(&mut self, term: u64, applied: Order) {
+        self.order = applied.fence(term, self.order);
+    }
+
+    /// Numbers the batch that is about to be proposed.
+    pub(crate) fn next_order(&mut self) -> Order {
+        self.order.seq += 1;
+        self.order
+    }
+
+    pub(crate) fn proposed(&mut self, batch: InFlight<P>, now: Instant) {
+        self.last_proposal = now;
+        self.paused_until = None;
+        self.in_flight.push_back(batch);
+    }
+
+    pub(crate) fn oldest(&mut self) -> Option<&mut P> {
+        self.in_flight.front_mut().map(|batch| &mut batch.proposed)
+    }
+
+    /// The oldest batch has been applied. Returns its revision, and whether a pause may follow.
+    pub(crate) fn applied(&mut self) -> (i64, bool) {
+        let applied = self.in_flight.pop_front().expect("it was awaited");
+        (applied.revision, applied.is_busy() && self.in_flight.is_empty())
+    }
+
+    /// Leadership or a proposal is lost.
+    pub(crate) fn reset(&mut self) {
+        self.in_flight.clear();
+    }
+
+    pub(crate) fn start_pause(&mut self, members: usize, has_sets: bool, now: Instant) {
+        let mut pause = PAUSE_PER_MEMBER * u32::try_from(members).expect("a few");
+        if has_sets {
+            pause = pause.max((now - self.last_proposal).min(LOADED_PAUSE_MAX));
+        }
+        self.paused_until = Some(now + pause);
+    }
+
+    /// The pause has lasted its full time. The next cut tells which groups are active.
+    pub(crate) fn end_pause(&mut self) {
+        self.paused_until = None;
+        self.active.clear();
+    }
+
+    /// Some group may have committed entries. A pause ends once all [active](Self::active) groups have.
+    pub(crate) fn note_commits(&mut self, has_all: bool) {
+        self.is_cut_wanted = true;
+        self.paused_until.take_if(|_| has_all);
+    }
+
+    pub(crate) fn set_cut_wanted(&mut self, is_wanted: bool) {
+        self.is_cut_wanted = is_wanted;
+    }
+
+    /// `cuts` have all that is known to be committed.
+    pub(crate) fn note_cuts(&mut self, cuts: &[Cut]) {
+        self.is_cut_wanted = false;
+        self.active.extend(cuts.iter().filter(|cut| cut.revisions() > 0).map(|cut| cut.group));
+    }
+
+    /// Whether `requests` are to be evaluated now. A leader that `gathers` may wait for more until the batch in flight is applied.
+    pub(crate) fn is_batch_due(&self, requests: &[Queued], gathers: bool) -> bool {
+        let is_busy = self.in_flight.front().is_some_and(InFlight::is_busy) || self.paused_until.is_some();
+        let is_worth_it = || requests.len() >= WORTH_A_BATCH.0 || expected_bytes(requests) >= WORTH_A_BATCH.1;
+        !requests.is_empty() && (!gathers || !is_busy || is_worth_it())
+    }
+
+    /// Whether a cut is to be proposed now, even if no request is waiting.
+    pub(crate) fn is_cut_due(&self) -> bool {
+        self.is_cut_wanted
+            && self.paused_until.is_none()
+            && !self.in_flight.iter().any(|batch| batch.is_cut || batch.is_busy())
+    }
+
+    pub(crate) fn is_cut_wanted(&self) -> bool {
+        self.is_cut_wanted
+    }
+
+    pub(crate) fn has_room(&self) -> bool {
+        self.in_flight.len() < IN_FLIGHT_MAX
+    }
+
+    /// Whether a batch in flight changes the attachments of a lease.
+    pub(crate) fn attaches(&self, lease: i64) -> bool {
+        self.in_flight.iter().any(|batch| batch.attaches.contains(&lease))
+    }
+
+    pub(crate) fn in_flight(&self) -> u64 {
+        self.in_flight.len() as u64
+    }
+
+    pub(crate) fn order(&self) -> Order {
+        self.order
+    }
+
+    pub(crate) fn last_proposal(&self) -> Instant {
+        self.last_proposal
+    }
+
+    pub(crate) fn paused_until(&self) -> Option<Instant> {
+        self.paused_until
+    }
+
+    pub(crate) fn active(&self) -> &BTreeSet<GroupId> {
+        &self.active
+    }
+}
+
+/// Bytes that `requests` are expected to add to the log.
+pub(crate) fn expected_bytes(requests: &[Queued]) -> usize {
+    let bytes = |(request, _): &Queued| match request {
+        Request::Command(command) => Demand::of(command).bytes,
+        Request::Internal(_) => 0,
+    };
+    requests.iter().map(bytes).sum()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::types::Command;
+
+    fn behind(requests: usize, now: Instant) -> Batcher<()> {
+        let mut batcher = Batcher::new(now);
+        batcher.proposed(InFlight { requests, revision: 7, ..InFlight::default() }, now);
+        batcher
+    }
+
+    #[test]
+    fn only_a_few_requests_wait_behind_a_busy_batch() {
+        for (ahead, waiting, gathers, is_due) in
+            [(8, 31, true, false), (8, 32, true, true), (7, 1, true, true), (8, 1, false, true)]
+        {
+            let requests: Vec<Queued> = (0..waiting).map(|_| (Command::Mark.into(), None)).collect();
+            let batcher = behind(ahead, Instant::now());
+            assert_eq!(batcher.is_batch_due(&requests, gathers), is_due, "{waiting} behind {ahead}");
+        }
+    }
+
+    #[test]
+    fn a_pause_is_bounded_and_holds_the_cut_until_all_groups_have_committed() {
+        let start = Instant::now();
+        let (mut batcher, now) = (behind(8, start), start + Duration::from_secs(1));
+        assert_eq!(batcher.applied(), (7, true));
+        batcher.start_pause(3, true, now);
+        assert_eq!(batcher.paused_until(), Some(now + LOADED_PAUSE_MAX));
+        for has_all in [false, true] {
+            batcher.note_commits(has_all);
+            assert_eq!(batcher.is_cut_due(), has_all);
+        }
+    }
+}

@@ -1,0 +1,422 @@
+//! Transactions over several groups, and other commands that touch keys outside the home group.
+//!
+//! 1. A transaction starts once no other one concerns the same keys.
+//! 2. Each group that owns some of them is asked for a lock, repeatedly, until it has one: an entry of its log.
+//! 3. Once a cut has passed a group's lock, all earlier writes of these keys are applied here, and no later one can follow.
+//! 4. When that holds in all groups, the command is evaluated like any other, with the home keys as they are then. Its batch ends the
+//!    transaction and its locks, and has all its effects under one revision (see `decide`).
+//!
+//! All this is in the memory of the home leader. If it loses leadership, nothing has happened: the next fence ends the locks. A group that
+//! does not lock in time also ends the transaction without effect.
+//!
+//! With several sets, a transaction that needs a silent group is WITHDRAWN: it ends without effect, and its request is parked until
+//! the group responds or its deadline passes (see `remote::outages`). A parked request holds no lock and claims no key, so nothing waits
+//! behind it. The gateways bound how many there are.
+//!
+//! The revocation of a lease with keys in other groups is such a transaction (see `revocation`). Requests that would attach or detach a
+//! key here wait for it.
+//!
+//! A range moves to another group in the same way, so that no write hits it meanwhile. So do changes of users: the leaders of other groups
+//! check permissions against their applied state, and could otherwise accept a forbidden write for a moment longer.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use engine::KeyRange;
+use engine::batch::{Change, Op};
+use engine::log::GroupId;
+use tokio::time::Instant;
+
+use super::Layout;
+use super::transaction::{Claims, Supply, Transaction};
+use crate::eval::Touched;
+use crate::state::{Note, Order};
+use crate::types::auth::Caller;
+use crate::types::request::RangeChange;
+use crate::types::{Command, Error, HOME, Lock, Reply, TxnId};
+
+/// Pause before a lock is requested again.
+const LOCK_RETRY: Duration = Duration::from_millis(50);
+
+/// The transactions that run, wait or are parked.
+#[derive(Default)]
+pub(crate) struct Coordinator {
+    /// The fence under which locks are taken.
+    fence: Order,
+    /// Number of the next transaction.
+    next: u64,
+    running: BTreeMap<u64, Transaction>,
+    /// In order of arrival.
+    waiting: Vec<Transaction>,
+    /// Whether some of `waiting` are new. They start together after the turn, since that visits all transactions.
+    has_arrivals: bool,
+    /// Those of all transactions.
+    earlier_phases: BTreeSet<u64>,
+    /// Leases that are being revoked.
+    revoking: BTreeSet<i64>,
+    retry_at: Option<Instant>,
+    silent: BTreeSet<GroupId>,
+    /// In order of arrival.
+    parked: Vec<Parked>,
+    /// Whether transactions may have to be withdrawn, or parked requests released.
+    has_stalls: bool,
+}
+
+/// What is to be done when a transaction has ended.
+#[must_use]
+pub(crate) struct Ended {
+    /// For the log: they end its locks.
+    pub(crate) notes: Vec<Note>,
+    /// For the lessor.
+    pub(crate) revokes: Option<i64>,
+    /// For the mover.
+    pub(crate) is_slice: bool,
+}
+
+/// What to do with a request that is parked no longer.
+pub(crate) enum Release {
+    Retry(Command, Reply),
+    /// This group is still silent.
+    Reject(GroupId, Reply),
+}
+
+/// A request that has had no effect.
+struct Parked {
+    command: Command,
+    reply: Reply,
+    group: GroupId,
+    deadline: Instant,
+}
+
+impl Coordinator {
+    /// A new fence has ended all locks, and outdated what was fetched under them.
+    pub(crate) fn fence(&mut self, fence: Order) {
+        self.fence = fence;
+        self.running.values_mut().for_each(|running| running.supply = Supply::Nothing);
+    }
+
+    /// Queues a transaction: a write, or a command that must lock `keys`.
+    pub(crate) fn submit(
+        &mut self,
+        caller: Caller,
+        command: Command,
+        keys: Vec<KeyRange>,
+        reply: Option<Reply>,
+        deadline: Instant,
+    ) {
+        let (keys, leases) = match &command {
+            Command::Write(write) => {
+                let touched = Touched::by(write);
+                (touched.keys, touched.leases)
+            }
+            Command::LeaseRevoke(id) => {
+                self.revoking.insert(*id);
+                (keys, vec![*id])
+            }
+            _ => (keys, Vec::new()),
+        };
+        self.waiting.push(Transaction {
+            caller,
+            command,
+            reply,
+            keys,
+            leases,
+            locks: BTreeMap::new(),
+            earlier_phases: Vec::new(),
+            lease_locks: BTreeSet::new(),
+            supply: Supply::Nothing,
+            deadline,
+        });
+        self.has_arrivals = true;
+    }
+
+    /// Starts every waiting transaction that conflicts with no earlier one.
+    pub(crate) fn start_waiting(&mut self, layout: &Layout, now: Instant) {
+        self.has_arrivals = false;
+        let mut claims = Claims::default();
+        self.running.values().for_each(|running| claims.add(running));
+        for mut next in std::mem::take(&mut self.waiting) {
+            if self.first_silent(next.needed(layout)).is_some() {
+                self.has_stalls = true;
+                self.waiting.push(next);
+                continue;
+            }
+            let must_wait = claims.conflict_with(&next);
+            claims.add(&next);
+            if must_wait {
+                self.waiting.push(next);
+                continue;
+            }
+            for (keys, group) in next.keys.iter().flat_map(|keys| layout.ranges.parts(keys)) {
+                if group != HOME {
+                    next.locks.entry(group).or_default().push(keys);
+                }
+            }
+            next.lease_locks =
+                next.revokes().into_iter().flat_map(|lease| layout.open_leases.groups(lease)).collect();
+            for group in &next.lease_locks {
+                next.locks.entry(*group).or_default();
+            }
+            self.running.insert(self.next, next);
+            self.next += 1;
+            self.retry_locks(now);
+        }
+    }
+
+    /// Has the missing locks requested at once.
+    pub(crate) fn retry_locks(&mut self, now: Instant) {
+        self.retry_at = Some(now);
+    }
+
+    /// The locks to request, each with its group and the lease that it includes.
+    pub(crate) fn lock_requests(
+        &mut self,
+        is_held: impl Fn(GroupId, TxnId) -> bool,
+        now: Instant,
+    ) -> Vec<(GroupId, Lock, Option<i64>)> {
+        let mut requests = Vec::new();
+        for (number, running) in &self.running {
+            let txn = self.txn_id(*number);
+            for (group, keys) in running.locks.iter().filter(|(group, _)| !is_held(**group, txn)) {
+                let lease = running.revokes().filter(|_| running.lease_locks.contains(group));
+                requests.push((*group, Lock { txn, keys: keys.clone() }, lease));
+            }
+        }
+        self.retry_at = (!requests.is_empty()).then(|| now + LOCK_RETRY);
+        requests
+    }
+
+    /// The transactions that have all their locks, or whose deadline has passed; each with whether it has them.
+    pub(crate) fn decidable(
+        &self,
+        is_held: impl Fn(GroupId, TxnId) -> bool,
+        now: Instant,
+    ) -> Vec<(u64, bool)> {
+        let due = |(number, running): (&u64, &Transaction)| {
+            let is_locked = !matches!(running.supply, Supply::Awaited)
+                && running.missing_lock(self.txn_id(*number), &is_held).is_none();
+            (is_locked || running.deadline <= now).then_some((*number, is_locked))
+        };
+        self.running.iter().filter_map(due).collect()
+    }
+
+    /// The transaction may have timed out meanwhile.
+    pub(crate) fn set_supply(&mut self, number: u64, supply: Supply) {
+        if let Some(running) = self.running.get_mut(&number) {
+            running.supply = supply;
+        }
+    }
+
+    pub(crate) fn take_supply(&mut self, number: u64) -> Supply {
+        std::mem::take(&mut self.running.get_mut(&number).expect("it runs").supply)
+    }
+
+    pub(crate) fn take_reply(&mut self, number: u64) -> Option<Reply> {
+        self.running.get_mut(&number).expect("it runs").reply.take()
+    }
+
+    /// The slice that has started without keys is to end with `error`.
+    pub(crate) fn fail_slice(&mut self, error: Error) {
+        let slice = self.running.values_mut().find(|txn| txn.is_slice());
+        slice.expect("nothing conflicts with it").supply = Supply::Failed(error);
+    }
+
+    /// Queues a transaction again with other keys, ahead of all that wait. Its locks stay until it ends.
+    pub(crate) fn start_next_phase(&mut self, number: u64, keys: Vec<KeyRange>) {
+        let mut running = self.running.remove(&number).expect("it runs");
+        running.earlier_phases.push(number);
+        self.earlier_phases.insert(number);
+        self.waiting
+            .insert(0, Transaction { keys, locks: BTreeMap::new(), supply: Supply::Nothing, ..running });
+    }
+
+    pub(crate) fn end(&mut self, number: u64) -> Ended {
+        let ended = self.running.remove(&number).expect("it runs");
+        self.end_phases(&ended, Some(number))
+    }
+
+    pub(crate) fn set_silent(&mut self, silent: BTreeSet<GroupId>) {
+        self.has_stalls |= silent != self.silent;
+        self.silent = silent;
+    }
+
+    /// Time has passed.
+    pub(crate) fn tick(&mut self) {
+        self.has_stalls |= !self.silent.is_empty();
+    }
+
+    /// Withdraws the transactions that need a silent group.
+    pub(crate) fn withdraw_stalled(&mut self, layout: &Layout) -> Vec<Ended> {
+        let mut ended = Vec::new();
+        let stalled =
+            |(number, txn): (&u64, &Transaction)| Some((*number, self.first_silent(txn.needed(layout))?));
+        for (number, group) in Vec::from_iter(self.running.iter().filter_map(stalled)) {
+            let txn = self.running.remove(&number).expect("it runs");
+            ended.push(self.withdraw(txn, Some(number), group));
+        }
+        for txn in std::mem::take(&mut self.waiting) {
+            let silent = self.first_silent(txn.needed(layout));
+            match silent {
+                Some(group) => ended.push(self.withdraw(txn, None, group)),
+                None => self.waiting.push(txn),
+            }
+        }
+        ended
+    }
+
+    /// The parked requests that wait no longer.
+    pub(crate) fn release(&mut self, now: Instant) -> Vec<Release> {
+        self.has_stalls = false;
+        let is_silent = |parked: &Parked| self.silent.contains(&parked.group);
+        self.parked
+            .extract_if(.., |parked| {
+                !is_silent(parked) || parked.deadline <= now || parked.reply.is_abandoned()
+            })
+            .map(|parked| {
+                if is_silent(&parked) {
+                    Release::Reject(parked.group, parked.reply)
+                } else {
+                    Release::Retry(parked.command, parked.reply)
+                }
+            })
+            .collect()
+    }
+
+    /// The first of `needed` that is silent. Usually none is, and `needed` is not read.
+    pub(crate) fn first_silent(&self, needed: impl IntoIterator<Item = GroupId>) -> Option<GroupId> {
+        if self.silent.is_empty() {
+            return None;
+        }
+        needed.into_iter().find(|group| self.silent.contains(group))
+    }
+
+    /// The groups that the running transactions need whose deadline `is_near`, with repetitions.
+    pub(crate) fn suspects(
+        &self,
+        layout: &Layout,
+        is_near: impl Fn(Instant) -> bool,
+    ) -> impl Iterator<Item = GroupId> {
+        self.running.values().filter(move |txn| is_near(txn.deadline)).flat_map(move |txn| txn.needed(layout))
+    }
+
+    /// Whether a change must wait for the revocation of a lease.
+    pub(crate) fn blocks(&self, op: &Op) -> bool {
+        !self.revoking.is_empty()
+            && (self.revoking.contains(&op.old_lease)
+                || matches!(op.change, Change::Put { lease, .. } if self.revoking.contains(&lease)))
+    }
+
+    pub(crate) fn is_revoking(&self, lease: i64) -> bool {
+        self.revoking.contains(&lease)
+    }
+
+    /// Whether a transaction locks keys or a lease in a group, or is to move a range to it.
+    pub(crate) fn needs(&self, group: GroupId) -> bool {
+        self.running.values().chain(&self.waiting).any(|txn| {
+            txn.locks.contains_key(&group)
+                || matches!(txn.command, Command::Range(RangeChange::Move { to, .. }) if to == group)
+        })
+    }
+
+    /// Whether the range with `key` is about to move.
+    pub(crate) fn moves(&self, key: &[u8]) -> bool {
+        self.running.values().chain(&self.waiting).any(|txn| {
+            matches!(txn.command, Command::Range(_)) && txn.keys.iter().any(|keys| keys.contains(key))
+        })
+    }
+
+    /// When locks are to be requested again; `None` if none is missing.
+    pub(crate) fn retry_at(&self) -> Option<Instant> {
+        self.retry_at
+    }
+
+    /// Transactions that have started and are not decided.
+    pub(crate) fn running(&self) -> u64 {
+        self.running.len() as u64
+    }
+
+    /// A transaction that runs.
+    pub(crate) fn get(&self, number: u64) -> Option<&Transaction> {
+        self.running.get(&number)
+    }
+
+    pub(crate) fn has_arrivals(&self) -> bool {
+        self.has_arrivals
+    }
+
+    pub(crate) fn has_stalls(&self) -> bool {
+        self.has_stalls
+    }
+
+    pub(crate) fn txn_id(&self, number: u64) -> TxnId {
+        TxnId { term: self.fence.term, generation: self.fence.generation, number }
+    }
+
+    /// A slice, an expiry or a retirement has no reply, and starts again by itself.
+    fn withdraw(&mut self, txn: Transaction, number: Option<u64>, group: GroupId) -> Ended {
+        let ended = self.end_phases(&txn, number);
+        let command = match txn.command {
+            Command::Write(write) => Command::Across(write),
+            command => command,
+        };
+        if let Some(reply) = txn.reply {
+            let command = command.by(txn.caller);
+            self.parked.push(Parked { command, reply, group, deadline: txn.deadline });
+        }
+        ended
+    }
+
+    /// `number` is that of its current phase, if that has started.
+    fn end_phases(&mut self, txn: &Transaction, number: Option<u64>) -> Ended {
+        let mut notes = Vec::new();
+        for &number in txn.earlier_phases.iter().chain(&number) {
+            self.earlier_phases.remove(&number);
+            let oldest = self.running.keys().next().into_iter().chain(self.earlier_phases.first()).min();
+            notes.push(Note::Decide { number, live: oldest.copied().unwrap_or(self.next) });
+        }
+        if let Some(id) = txn.revokes() {
+            self.revoking.remove(&id);
+        }
+        Ended { notes, revokes: txn.revokes(), is_slice: txn.is_slice() }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const TIMEOUT: Duration = Duration::from_secs(5);
+
+    /// Two transactions on all keys, which group 1 owns.
+    fn two_conflicting(reply: Option<Reply>) -> (Coordinator, Layout, Instant) {
+        let (mut across, mut layout, now) = (Coordinator::default(), Layout::default(), Instant::now());
+        layout.ranges.assign(&KeyRange::all(), 1);
+        for reply in [reply, None] {
+            across.submit(Caller::Member, Command::Mark, vec![KeyRange::all()], reply, now + TIMEOUT);
+        }
+        across.start_waiting(&layout, now);
+        (across, layout, now)
+    }
+
+    #[test]
+    fn conflicting_transactions_lock_and_end_in_turn() {
+        let (mut across, layout, now) = two_conflicting(None);
+        assert!(matches!(across.lock_requests(|_, _| false, now)[..], [(1, _, None)]));
+        assert_eq!(across.retry_at(), Some(now + LOCK_RETRY));
+        assert!(across.decidable(|_, _| false, now).is_empty());
+        assert_eq!(across.decidable(|_, _| true, now), [(0, true)]);
+        assert!(matches!(across.end(0).notes[..], [Note::Decide { number: 0, live: 1 }]));
+        across.start_waiting(&layout, now);
+        assert_eq!(across.decidable(|_, _| false, now + TIMEOUT), [(1, false)], "overdue");
+    }
+
+    #[test]
+    fn a_request_for_a_silent_group_is_parked_until_its_deadline() {
+        let (reply, _response) = Reply::channel(0);
+        let (mut across, layout, now) = two_conflicting(Some(reply));
+        across.set_silent([1].into());
+        assert_eq!((across.withdraw_stalled(&layout).len(), across.running()), (2, 0));
+        assert!(across.release(now).is_empty());
+        assert!(matches!(across.release(now + TIMEOUT)[..], [Release::Reject(1, _)]));
+    }
+}

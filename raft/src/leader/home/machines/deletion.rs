@@ -1,0 +1,298 @@
+//! A deletion that is too large for one batch: of the keys of a range, or of a lease.
+//!
+//! It is proposed in parts. Each is a batch of its own, proposed once the previous one is applied; other batches go between them, with
+//! lower revisions. The parts are invisible until the end makes them one transaction (see [`crate::state`]). If leadership is lost
+//! before, they have no effect.
+//!
+//! WHAT WAITS. The keys that it reads and writes must not change until its end. So writes of these keys wait, as do all revocations and
+//! any other large deletion. Reads see the earlier state. While the end is in flight, nothing is evaluated.
+//!
+//! A transaction that only deletes a range counts too; writes of the keys that it compared wait as well.
+//!
+//! Other groups have locked their keys before it begins (see `coordinator`); its end ends their locks.
+
+use std::collections::VecDeque;
+
+use bytes::Bytes;
+use engine::batch::{Change, Op};
+use engine::{Direction, Engine, KeyRange, Space};
+
+use super::{Rows, Supply};
+use crate::eval::{Allowance, EngineView, Row, Touched, View, after, key_range, lone_deletion};
+use crate::leader::terms::BATCH_BYTES;
+use crate::remote::Page;
+use crate::state::attachments;
+use crate::types::request::{DeleteRangeAnswer, TxnAnswer, TxnOpAnswer};
+use crate::types::sets::SentRow;
+use crate::types::{Command, Error, Reply, Response, Result, Write};
+
+/// Which keys are deleted.
+#[derive(Debug, Clone)]
+pub(crate) enum Keys {
+    Range {
+        keys: KeyRange,
+        prev_kv: bool,
+        /// The transaction around it.
+        txn: Option<Around>,
+    },
+    OfLease(i64),
+}
+
+/// A transaction whose only operation is the deletion.
+#[derive(Debug, Clone)]
+pub(crate) struct Around {
+    succeeded: bool,
+    /// The keys that it touches.
+    keys: Vec<KeyRange>,
+}
+
+/// What a deletion needs next.
+pub(crate) enum DeletionStep {
+    /// Fetch a page of these keys for [`LargeDeletion::supply`].
+    Fetch(KeyRange, Page),
+    /// Propose this part.
+    Propose(Vec<Op>),
+    /// All parts are applied.
+    End,
+}
+
+/// A deletion in progress.
+pub(crate) struct LargeDeletion {
+    keys: Keys,
+    /// Where the keys, or their attachments, are that no part has yet.
+    rest: KeyRange,
+    response: DeleteRangeAnswer,
+    /// For the previous values in the response.
+    allowance: Allowance,
+    reply: Option<Reply>,
+    /// The first key in its parts and the last.
+    bounds: (Bytes, Bytes),
+    /// Number of the batch with its last part.
+    seq: u64,
+    /// The transaction over several groups that it is, if it is one.
+    across: Option<u64>,
+    /// With several replica sets, the keys come from their holders instead of this member's index.
+    fetched: Option<FetchedKeys>,
+}
+
+/// The keys of the next parts.
+#[derive(Default)]
+struct FetchedKeys {
+    rows: VecDeque<SentRow>,
+    /// No further rows follow.
+    is_complete: bool,
+    is_awaited: bool,
+    failure: Option<Error>,
+}
+
+impl LargeDeletion {
+    pub(crate) fn new(
+        keys: Keys,
+        reply: Option<Reply>,
+        across: Option<u64>,
+        response_bytes_max: usize,
+    ) -> Self {
+        let rest = match &keys {
+            Keys::Range { keys, .. } => keys.clone(),
+            Keys::OfLease(id) => attachments(*id),
+        };
+        let (response, bounds) = Default::default();
+        let allowance = Allowance::new(response_bytes_max);
+        LargeDeletion { keys, rest, response, allowance, reply, bounds, seq: 0, across, fetched: None }
+    }
+
+    /// Takes its keys from where its transaction got them.
+    pub(crate) fn with(self, supply: &Supply) -> Self {
+        let row = |key: &Bytes| SentRow { key: key.clone(), ..SentRow::default() };
+        let fetched = match supply {
+            Supply::View(_) => Some(FetchedKeys::default()),
+            Supply::Attached(keys) => Some(FetchedKeys {
+                rows: keys.iter().map(row).collect(),
+                is_complete: true,
+                ..FetchedKeys::default()
+            }),
+            _ => None,
+        };
+        LargeDeletion { fetched, ..self }
+    }
+
+    /// Takes the next page of its range.
+    pub(crate) fn supply(&mut self, page: Result<Rows>) {
+        let fetched = self.fetched.insert(FetchedKeys::default());
+        match page {
+            Ok((rows, Some(rest))) => (fetched.rows, self.rest) = (rows.into(), rest),
+            Ok((rows, None)) => (fetched.rows, fetched.is_complete) = (rows.into(), true),
+            Err(error) => fetched.failure = Some(error),
+        }
+    }
+
+    /// Whether another request's change must wait.
+    pub(crate) fn blocks(&self, op: &Op) -> bool {
+        match &self.keys {
+            Keys::Range { keys, txn, .. } => {
+                let compared = txn.iter().flat_map(|txn| &txn.keys);
+                std::iter::once(keys).chain(compared).any(|keys| keys.contains(&op.key))
+            }
+            Keys::OfLease(id) => {
+                op.old_lease == *id || matches!(op.change, Change::Put { lease, .. } if lease == *id)
+            }
+        }
+    }
+
+    /// Whether `command` must wait, whatever its outcome.
+    pub(crate) fn delays(&self, command: &Command) -> bool {
+        match command {
+            Command::LeaseRevoke(_) => true,
+            // Its response would promise time to a lease that is ending.
+            Command::LeaseRenew(id) => matches!(self.keys, Keys::OfLease(ending) if ending == *id),
+            _ => false,
+        }
+    }
+
+    /// Whether the next step is due, with the batches up to `applied_seq` applied.
+    pub(crate) fn is_due(&self, applied_seq: u64) -> bool {
+        self.seq <= applied_seq && !self.fetched.as_ref().is_some_and(|fetched| fetched.is_awaited)
+    }
+
+    /// A part has `keys_max` keys at most. They are read from `engine`, unless they are fetched.
+    ///
+    /// # Errors
+    /// The keys cannot be read, or the response is too large.
+    pub(crate) fn next_step(&mut self, engine: &Engine, keys_max: usize) -> Result<DeletionStep> {
+        if self.fetched.is_some() { self.take_fetched(keys_max) } else { self.take_stored(engine, keys_max) }
+    }
+
+    /// The batch with this number has its latest part.
+    pub(crate) fn proposed(&mut self, seq: u64) {
+        self.seq = seq;
+    }
+
+    /// The transaction over several groups that ends with it.
+    pub(crate) fn across(&self) -> Option<u64> {
+        self.across
+    }
+
+    /// The lease that ends with it.
+    pub(crate) fn lease(&self) -> Option<i64> {
+        if let Keys::OfLease(id) = self.keys { Some(id) } else { None }
+    }
+
+    pub(crate) fn take_reply(&mut self) -> Option<Reply> {
+        self.reply.take()
+    }
+
+    /// Ends it at `revision`. Returns the response, and its first and last key.
+    pub(crate) fn end(self, revision: i64) -> (Response, (Bytes, Bytes)) {
+        let deleted = TxnOpAnswer::DeleteRange(self.response);
+        let response = match self.keys {
+            Keys::Range { txn: None, .. } => Response::Op(deleted),
+            Keys::Range { txn: Some(Around { succeeded, .. }), .. } => {
+                let txn = TxnAnswer { succeeded, answers: vec![deleted], revisions: vec![revision] };
+                Response::Op(TxnOpAnswer::Txn(txn))
+            }
+            Keys::OfLease(_) => Response::Done,
+        };
+        (response, self.bounds)
+    }
+
+    fn add_part(&mut self, ops: Vec<Op>) -> DeletionStep {
+        let (Some(first), Some(last)) = (ops.first(), ops.last()) else { return DeletionStep::End };
+        if self.response.deleted == 0 {
+            self.bounds.0 = first.key.clone();
+        }
+        self.bounds.1 = last.key.clone();
+        self.response.deleted += ops.len() as i64;
+        DeletionStep::Propose(ops)
+    }
+
+    fn take_fetched(&mut self, keys_max: usize) -> Result<DeletionStep> {
+        let fetched = self.fetched.as_mut().expect("its keys are fetched");
+        fetched.failure.take().map_or(Ok(()), Err)?;
+        if fetched.rows.is_empty() && !fetched.is_complete {
+            fetched.is_awaited = true;
+            let has_values = matches!(self.keys, Keys::Range { prev_kv: true, .. });
+            return Ok(DeletionStep::Fetch(
+                self.rest.clone(),
+                Page { has_values, ..Page::of_keys(keys_max) },
+            ));
+        }
+        let (mut ops, mut bytes) = (Vec::new(), 0);
+        while let Some(row) = fetched.rows.pop_front_if(|_| ops.len() < keys_max && bytes < BATCH_BYTES) {
+            bytes += row.key.len();
+            let old_lease = if let Keys::OfLease(id) = self.keys { id } else { row.lease };
+            ops.push(Op { key: row.key.clone(), old_lease, change: Change::Delete });
+            if matches!(self.keys, Keys::Range { prev_kv: true, .. }) {
+                self.allowance.charge([row.key.len() + row.value.len()])?;
+                self.response.prev_kvs.push(row.into());
+            }
+        }
+        Ok(self.add_part(ops))
+    }
+
+    fn take_stored(&mut self, engine: &Engine, keys_max: usize) -> Result<DeletionStep> {
+        let view = EngineView::latest(engine);
+        let space = if matches!(self.keys, Keys::OfLease(_)) { Space::Lease } else { Space::Kv };
+        let mut found = Vec::new();
+        engine.scan(space, &self.rest, view.revision(), Direction::Forward, keys_max, &mut found)?;
+        let (mut ops, mut bytes) = (Vec::with_capacity(found.len()), 0);
+        for meta in found {
+            if bytes >= BATCH_BYTES {
+                break;
+            }
+            bytes += meta.key.len();
+            self.rest.start = after(&meta.key);
+            let (key, old_lease) = match self.keys {
+                Keys::OfLease(id) => (meta.key.slice(8..), id),
+                Keys::Range { prev_kv, .. } => {
+                    let (key, lease) = (meta.key.clone(), meta.lease);
+                    if prev_kv {
+                        let row = Row::from(meta);
+                        self.allowance.charge([row.size()])?;
+                        self.response.prev_kvs.push(view.pair(&row)?);
+                    }
+                    (key, lease)
+                }
+            };
+            ops.push(Op { key, old_lease, change: Change::Delete });
+        }
+        Ok(self.add_part(ops))
+    }
+}
+
+/// The deletion of a range that is all that `write` does, and the number of its keys.
+pub(crate) fn counted_deletion(view: &impl View, write: &Write) -> Option<(Keys, u64)> {
+    let (delete, branch) = lone_deletion(view, write).ok()??;
+    let keys = key_range(&delete.key, &delete.range_end);
+    let count = view.count(&keys, view.revision()).ok()?;
+    let around = |succeeded| Around { succeeded, keys: Touched::by(write).keys };
+    Some((Keys::Range { keys, prev_kv: delete.prev_kv, txn: branch.map(around) }, count.cast_unsigned()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_part_waits_for_the_previous_one() {
+        let keys = Supply::Attached(["a", "b", "c"].map(Bytes::from).into());
+        let mut large = LargeDeletion::new(Keys::OfLease(7), None, None, 0).with(&keys);
+        assert!(large.delays(&Command::LeaseRenew(7)) && !large.delays(&Command::LeaseRenew(8)));
+        for (seq, keys) in [(1, 2), (2, 1)] {
+            assert!(matches!(large.take_fetched(2), Ok(DeletionStep::Propose(ops)) if ops.len() == keys));
+            large.proposed(seq);
+            assert!(!large.is_due(seq - 1) && large.is_due(seq));
+        }
+        assert!(matches!(large.take_fetched(2), Ok(DeletionStep::End)));
+        assert_eq!(large.end(9).1, (Bytes::from("a"), Bytes::from("c")));
+    }
+
+    #[test]
+    fn neither_an_empty_page_nor_a_failed_fetch_is_the_end() {
+        let keys = Keys::Range { keys: KeyRange::all(), prev_kv: false, txn: None };
+        let mut large = LargeDeletion::new(keys, None, None, 0);
+        large.supply(Ok((Vec::new(), Some(KeyRange::all()))));
+        assert!(matches!(large.take_fetched(2), Ok(DeletionStep::Fetch(..))) && !large.is_due(0));
+        large.supply(Err(Error::Timeout));
+        assert!(large.is_due(0) && matches!(large.take_fetched(2), Err(Error::Timeout)));
+    }
+}

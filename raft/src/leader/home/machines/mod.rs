@@ -1,0 +1,25 @@
+//! The home evaluator's state machines. Each owns its state, takes events with their time, and returns what is to be done.
+//!
+//! * `batcher`: the batches in flight, and when the next batch or cut is due.
+//! * `lessor`: leases and their expiry.
+//! * `coordinator`, `transaction`: transactions over several groups.
+//! * `mover`: moves between replica sets. `deletion`: a deletion that takes several batches.
+//! * `layout`: the groups, sets and ranges, which the coordinator and the mover read.
+//!
+//! None of them reads a clock, waits, sends or proposes, so their tests need no runtime.
+
+mod batcher;
+mod coordinator;
+mod deletion;
+mod layout;
+mod lessor;
+mod mover;
+mod transaction;
+
+pub(super) use batcher::{Batcher, InFlight, expected_bytes};
+pub(super) use coordinator::{Coordinator, Ended, Release};
+pub(super) use deletion::{DeletionStep, Keys, LargeDeletion, counted_deletion};
+pub(super) use layout::{Layout, Retirements};
+pub(super) use lessor::Lessor;
+pub(super) use mover::{Misfit, MoveStep, Mover};
+pub(super) use transaction::{Rows, Supply, Transaction};

@@ -1,0 +1,119 @@
+//! One transaction over several groups, and which others it conflicts with. Only the coordinator changes it.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::Bytes;
+use engine::KeyRange;
+use engine::log::GroupId;
+use tokio::time::Instant;
+
+use super::Layout;
+use crate::eval::Fetched;
+use crate::state::{Latches, Sets};
+use crate::types::auth::Caller;
+use crate::types::sets::{FIRST_SET, SentRow};
+use crate::types::{Command, Error, Reply, TxnId};
+
+/// Rows in key order, and the rest of their interval.
+pub(crate) type Rows = (Vec<SentRow>, Option<KeyRange>);
+
+/// What a transaction has of other sets.
+#[derive(Default)]
+pub(crate) enum Supply {
+    #[default]
+    Nothing,
+    /// A fetch is running, or the rows of a slice wait for their cut.
+    Awaited,
+    View(Box<Fetched>),
+    /// The keys of the lease that it revokes, in order.
+    Attached(Vec<Bytes>),
+    Failed(Error),
+}
+
+/// A transaction that runs, or waits for its turn.
+pub(crate) struct Transaction {
+    pub(crate) caller: Caller,
+    pub(crate) command: Command,
+    pub(super) reply: Option<Reply>,
+    /// All keys that it concerns. Of a move: the range as it was when requested, whatever is split or merged later.
+    pub(crate) keys: Vec<KeyRange>,
+    /// Leases that it revokes, or attaches keys to.
+    pub(super) leases: Vec<i64>,
+    /// What each group has to lock; empty until it runs.
+    pub(super) locks: BTreeMap<GroupId, Vec<KeyRange>>,
+    /// The numbers under which it has locked other keys.
+    pub(super) earlier_phases: Vec<u64>,
+    /// The groups that lock the lease which it revokes, in this phase.
+    pub(crate) lease_locks: BTreeSet<GroupId>,
+    pub(super) supply: Supply,
+    pub(super) deadline: Instant,
+}
+
+impl Transaction {
+    pub(crate) fn revokes(&self) -> Option<i64> {
+        if let Command::LeaseRevoke(id) = self.command { Some(id) } else { None }
+    }
+
+    /// The groups for which a write opens its leases. If it concerns one group, the next such write need not come here. Outside the
+    /// first set, a revocation finds keys only in open groups.
+    pub(crate) fn opens(&self, sets: &Sets) -> Vec<(GroupId, Vec<i64>)> {
+        let opens = |group: &&GroupId| {
+            self.revokes().is_none() && (self.locks.len() == 1 || sets.of_group(**group) != FIRST_SET)
+        };
+        self.locks.keys().filter(opens).map(|group| (*group, self.leases.clone())).collect()
+    }
+
+    /// A group that has not locked.
+    pub(crate) fn missing_lock(
+        &self,
+        txn: TxnId,
+        is_held: impl Fn(GroupId, TxnId) -> bool,
+    ) -> Option<GroupId> {
+        self.locks.keys().copied().find(|group| !is_held(*group, txn))
+    }
+
+    /// The groups without which it cannot finish, with repetitions.
+    pub(super) fn needed(&self, layout: &Layout) -> impl Iterator<Item = GroupId> {
+        let owners = self.keys.iter().flat_map(|keys| layout.ranges.parts(keys)).map(|(_, owner)| owner);
+        let open = self.revokes().into_iter().flat_map(|lease| layout.open_leases.groups(lease));
+        let is_slice = self.is_slice() && !self.keys.is_empty();
+        owners.chain(open).chain(layout.sets.jobs.front().filter(|_| is_slice).map(|job| job.to))
+    }
+
+    /// Whether it moves a slice to another set.
+    pub(crate) fn is_slice(&self) -> bool {
+        matches!(self.command, Command::Set(_))
+    }
+}
+
+/// The keys and leases of earlier transactions.
+///
+/// A revocation needs its lease exclusively, while any number of writes may attach keys to it. Revocations share keys with each other,
+/// since each deletes only those that are attached to its own lease at the end.
+#[derive(Default)]
+pub(super) struct Claims {
+    of_revocations: (Latches, BTreeSet<i64>),
+    of_others: (Latches, BTreeSet<i64>),
+}
+
+impl Claims {
+    pub(super) fn add(&mut self, txn: &Transaction) {
+        let (keys, leases) =
+            if txn.revokes().is_some() { &mut self.of_revocations } else { &mut self.of_others };
+        txn.keys.iter().for_each(|claimed| keys.take(claimed));
+        leases.extend(&txn.leases);
+    }
+
+    pub(super) fn conflict_with(&self, txn: &Transaction) -> bool {
+        let on_keys = |(keys, _): &(Latches, _)| txn.keys.iter().any(|claimed| keys.meets(claimed));
+        let on_leases =
+            |(_, leases): &(_, BTreeSet<i64>)| txn.leases.iter().any(|lease| leases.contains(lease));
+        on_keys(&self.of_others)
+            || on_leases(&self.of_revocations)
+            || if txn.revokes().is_some() {
+                on_leases(&self.of_others)
+            } else {
+                on_keys(&self.of_revocations)
+            }
+    }
+}
