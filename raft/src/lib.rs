@@ -13,6 +13,7 @@
 //! | `accounting` | samples of requests, by key and client | raft, watches |
 //! | `admission` | classes, fair queues, rate limits: whether a request runs now, waits or is shed | leaders |
 //! | `consensus` | openraft on the engine's log, its state machines, read index | how requests are evaluated |
+//! | `remote` | requests to other replica sets | the client's request |
 //! | `read`, `watch` | ranges in chunks; watch hubs, cursors, history | evaluators |
 //! | `leader` | evaluators: batching, admission, leases, cuts, locks | routing |
 //! | `transfer` | [`Import`], [`Archive`], [`format1`], install, repair | client requests |
@@ -21,7 +22,7 @@
 //!
 //! A write goes from [`Store`] through admission and the router to an evaluator, which computes effects, revision and response; then through raft to
 //! the log, with one sync for all that waits; then into the index; and last to watches and the client. Followers apply effects without
-//! reading.
+//! evaluating them.
 //!
 //! WHAT IT DOES NOT KNOW: protobuf, sockets, flags, threads. Tasks run on the tokio runtime that opens the store, or where a [`Spawner`]
 //! starts them. Work that blocks on the disk comes as steps that the owner calls: writing the log ([`Committer`]), reading it

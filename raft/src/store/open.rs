@@ -9,7 +9,7 @@ use engine::{Engine, Opened};
 use parking_lot::Mutex;
 
 use super::tasks::{Evaluators, spawn_until_stopped, start_cluster_tasks};
-use super::{GroupShards, Parts, Store, add_shard};
+use super::{GroupShards, Parts, Shard, Store, add_shard};
 use crate::accounting::Recorder;
 use crate::admission::{Gate, Sender, keep_counted};
 use crate::cluster::{
@@ -20,17 +20,18 @@ use crate::consensus::{
     Awaited, Committer, Confirmer, GroupSet, LogReads, Majority, Memberships, Outputs, Publisher,
     RaftService, Starter, StoredState, start_groups, with_seed,
 };
-use crate::leader::{Inbox, ReachabilityProbe};
+use crate::leader::{Inbox, Queue, ReachabilityProbe};
 use crate::local::{CommitFile, Met, StoreConfig, Versions};
 use crate::read::{Histories, HistorySessions, SpaceReader};
 use crate::remote::Remote;
 use crate::replica::{
-    Availability, CorruptFiles, Flushes, GroupProgress, HOME_SHARD, Holds, Leadership, Lifecycle,
-    LoadSampler, OtherGroups, Proposals, Registry, Shards, StateWriter, Tail, Usage, ValueCompression,
+    AppliedState, Availability, CorruptFiles, Flushes, GroupProgress, HOME_SHARD, Holds, Leadership,
+    Lifecycle, LoadSampler, OtherGroups, Proposals, Registry, Shards, StateWriter, Tail, Usage,
+    ValueCompression,
 };
 use crate::state::HomeState;
 use crate::transfer::ImageSource;
-use crate::transport::Relays;
+use crate::transport::{Links, Relays};
 use crate::types::auth::Caller;
 use crate::types::policy::{Client, Method};
 use crate::types::{Counters, HOME, Result, Spawner, Spawners};
@@ -67,259 +68,24 @@ impl Store {
         wake: Arc<dyn Fn() + Send + Sync>,
         keep: impl FnOnce(Arc<Committer>, LogReads),
     ) -> Result<Store> {
-        // What the disk has.
-        let mut stored = StoredState::open(opened.state.as_deref())?;
-        let (config, engine) = (Arc::new(config), Arc::new(opened.engine));
-        let versions = Arc::new(Versions::open(&**engine.disk(), config.dialer.build())?);
-        stored.home.own_set = config.identity.stored_set(&**engine.disk())?;
-        let met = Met::load(Arc::clone(engine.disk()))?;
-        let commit_file = CommitFile::open(Arc::clone(engine.disk()));
-        restore_revisions(&engine, &stored.home);
-        end_retired_groups(&engine, &stored.home);
-        versions.advance(&**engine.disk(), &config.identity, stored.home.cluster_version)?;
-
-        // The replica.
-        let flushed = |group| opened.applied.groups.get(&group).copied().unwrap_or(0);
-        let (other_groups, memberships) = restore_groups(&config, &stored, flushed);
-        let compression = Arc::new(ValueCompression::new(config.dialer.compression()));
-        compression.set_cluster_version(stored.home.cluster_version);
-        compression.set_dictionaries(&stored.home.dictionaries, &engine)?;
-        let tail = Arc::new(Tail::new(stored.home.revision));
-        let state = StateWriter::new(stored.home, config.member.id, config.identity.origin.members.clone());
-        let applied = Arc::clone(state.reader());
-        let usage = Arc::new(Usage::default());
-        usage.set_quotas(&applied.policy().quotas, &applied.placement());
-        let load = Arc::new(LoadSampler::new(config.seed));
-        let gate = Arc::new(Gate::new(applied.clone(), Duration::from_millis(config.request_ms())));
-        let flushes = Arc::new(Flushes::new(flushed(HOME)));
-        let (counters, lifecycle) = (Arc::<Counters>::default(), Arc::<Lifecycle>::default());
-        let (leadership, availability) = (Arc::<Leadership>::default(), Arc::<Availability>::default());
-        let (holds, corrupt) = (Arc::<Holds>::default(), Arc::<CorruptFiles>::default());
-        let (shards, proposals) = (Arc::<Shards>::default(), Arc::new(Proposals::new(counters.clone())));
-
-        // Raft.
-        let spawners = Spawners::new(spawners);
-        let peers = Arc::new(Peers::new(
-            config.member.id,
-            applied.clone(),
-            memberships.clone(),
-            versions.clone(),
-            met,
-        ));
-        let links = Arc::new(peers.links(&config, lifecycle.clone(), spawners.clone()));
-        let awaited = Arc::new(Awaited::default());
-        let starter = Starter {
-            awaited: awaited.clone(),
-            config: config.clone(),
-            links: links.clone(),
-            applied: applied.clone(),
-            other_groups: other_groups.clone(),
-            flushes: flushes.clone(),
-            lifecycle: lifecycle.clone(),
-            counters: counters.clone(),
-            spawners: spawners.clone(),
-        };
-        let outputs = Outputs {
-            state,
-            memberships: memberships.clone(),
-            proposals: proposals.clone(),
-            versions: versions.clone(),
-            publisher: Publisher {
-                engine: engine.clone(),
-                tail: tail.clone(),
-                usage: usage.clone(),
-                load: load.clone(),
-                compression: compression.clone(),
-                shards: shards.clone(),
-                availability: availability.clone(),
-                counters: counters.clone(),
-            },
-        };
-        let started =
-            with_seed(config.seed, start_groups(starter, outputs, commit_file.position(), wake, keep))
-                .await?;
+        let (base, state) = Base::restore(opened, config, spawners)?;
+        let (starter, outputs) = base.raft_inputs(state);
+        let starting = start_groups(starter, outputs, base.commit_file.position(), wake, keep);
+        let started = with_seed(base.config.seed, starting).await?;
         let groups = Arc::new(GroupSet { home: Arc::new(started.home), others: Registry::default() });
 
-        // The ways in: watches, routing, peers.
-        let remote =
-            Arc::new(Remote::new(&config, engine.clone(), applied.clone(), usage.clone(), links.clone()));
-        let watch_sources = Arc::new(Sources {
-            engine: engine.clone(),
-            applied: applied.clone(),
-            tail: tail.clone(),
-            hubs: Default::default(),
-            counters: counters.clone(),
-            config: config.clone(),
-            merged: SourceState::new(&remote),
-        });
-        tokio::spawn(watch_sources.clone().wake_polls());
-        let relays = Arc::<Relays>::default();
-        let (shard, shard_task) = add_shard(&shards, &relays, watch_sources.clone());
-        assert_eq!(shard.number, HOME_SHARD, "the first shard is the home shard");
-        tokio::spawn(shard_task);
         let (home_queue, home_inbox) = Inbox::channel();
         let evaluators = Evaluators { home_queue: home_queue.downgrade(), group_queues: Arc::default() };
-        let confirmer =
-            Confirmer::new(applied.clone(), leadership.clone(), groups.home.clone(), links.clone());
-        let router = Arc::new(Router::new(RouterInputs {
-            engine: engine.clone(),
-            applied: applied.clone(),
-            leadership: leadership.clone(),
-            lifecycle: lifecycle.clone(),
-            groups: groups.clone(),
-            links: links.clone(),
-            relays: relays.clone(),
-            remote: remote.clone(),
-            confirmer: confirmer.clone(),
-            home_queue,
-            group_queues: evaluators.group_queues.clone(),
-            timeout: Duration::from_millis(config.request_ms()),
-        }));
-        let version_raiser = Arc::new(VersionRaiser {
-            config: config.clone(),
-            disk: Arc::clone(engine.disk()),
-            versions: versions.clone(),
-            applied: applied.clone(),
-            groups: groups.clone(),
-            links: links.clone(),
-            router: router.clone(),
-        });
-        let range_manager = Arc::new(RangeManager::new(RangeInputs {
-            engine: engine.clone(),
-            applied: applied.clone(),
-            load,
-            other_groups: other_groups.clone(),
-            remote: remote.clone(),
-            quota_bytes: u64::try_from(config.quota_bytes).unwrap_or(0),
-            groups: groups.clone(),
-            links: links.clone(),
-            router: router.clone(),
-        }));
-        let space = Arc::new(SpaceMonitor {
-            config: config.clone(),
-            engine: engine.clone(),
-            applied: applied.clone(),
-            availability: availability.clone(),
-            groups: groups.clone(),
-            router: router.clone(),
-        });
-        let disk_guard = Arc::new(DiskGuard {
-            election: Duration::from_millis(config.election_ms),
-            engine: engine.clone(),
-            applied: applied.clone(),
-            availability: availability.clone(),
-            groups: groups.clone(),
-            links: links.clone(),
-            router: router.clone(),
-            space: space.clone(),
-        });
-        let recorder = Arc::new(Recorder::new(config.seed, config.wall_clock));
-        let activity = Arc::new(Activity {
-            recorder: recorder.clone(),
-            events: EventLog::new(
-                config.clone(),
-                applied.clone(),
-                groups.clone(),
-                counters.clone(),
-                remote.clone(),
-            ),
-            watches: watch_sources.clone(),
-            applied: applied.clone(),
-            links: links.clone(),
-        });
-        let new_pacer = {
-            let (gate, turns) = (gate.clone(), shard.turns.clone());
-            move || {
-                gate.pacer(
-                    Method::Snapshot,
-                    Sender { caller: &Caller::Member, client: Client::default() },
-                    &turns,
-                )
-            }
-        };
-        let peer_service = PeerService {
-            activity,
-            links: links.clone(),
-            peers,
-            engine: engine.clone(),
-            quota_bytes: config.quota_bytes,
-            raft: RaftService {
-                awaited,
-                tail: tail.clone(),
-                groups: groups.clone(),
-                other_groups: other_groups.clone(),
-                log: Arc::clone(engine.log()),
-                availability: availability.clone(),
-                corrupt: corrupt.clone(),
-                lifecycle: lifecycle.clone(),
-                applied: applied.clone(),
-                majority: Arc::new(Majority::new(applied.clone(), memberships.clone(), links.clone())),
-                lacked: Mutex::default(),
-            },
-            router: router.clone(),
-            ranges: range_manager.clone(),
-            remote: remote.clone(),
-            watch_sources: watch_sources.clone(),
-            probe: ReachabilityProbe {
-                applied: applied.clone(),
-                availability: availability.clone(),
-                links: links.clone(),
-            },
-            disk_guard: disk_guard.clone(),
-            version: version_raiser.clone(),
-            images: ImageSource {
-                engine: engine.clone(),
-                applied: applied.clone(),
-                memberships: memberships.clone(),
-                groups: groups.clone(),
-                holds: holds.clone(),
-                corrupt: corrupt.clone(),
-            },
-            histories: HistorySessions::new(remote.clone(), new_pacer.clone()),
-            space: SpaceReader::new(remote.clone(), new_pacer),
-            counters: counters.clone(),
-            last_rejection: Mutex::default(),
-        };
+        let paths = base.open_paths(groups, home_queue, evaluators.group_queues.clone());
+        let (shard, proposals) = (paths.shard.clone(), base.proposals.clone());
+        let parts = Arc::new(base.into_parts(paths));
 
-        let parts = Arc::new(Parts {
-            config,
-            engine,
-            applied,
-            other_groups,
-            leadership,
-            availability,
-            lifecycle,
-            flushes,
-            holds,
-            corrupt,
-            counters,
-            usage,
-            compression,
-            gate,
-            recorder,
-            versions,
-            memberships,
-            commit_file,
-            group_shards: GroupShards::new(spawners, shards.clone()),
-            shards,
-            relays,
-            histories: Arc::new(Histories::new(remote.clone())),
-            remote,
-            watch_sources,
-            groups,
-            confirmer,
-            links,
-            router,
-            version_raiser,
-            range_manager,
-            peer_service,
-        });
         evaluators.start_home(&parts, home_inbox, proposals);
         for (id, group) in started.others {
             evaluators.start_group(&parts, id, group);
         }
         tokio::spawn(evaluators.start_created_groups(Arc::downgrade(&parts), started.created));
-        start_cluster_tasks(&parts, space, disk_guard);
+        start_cluster_tasks(&parts);
         let store = Store { parts, shard, caller: Caller::Member, client: Client::default(), trace: None };
         let (engine, usage, pacer) =
             (store.parts.engine.clone(), store.parts.usage.clone(), store.pacer(Method::List));
@@ -333,6 +99,353 @@ impl Store {
     /// [`crate::Error::Storage`] if the stored state cannot be used.
     pub fn groups_in(opened: &Opened) -> Result<usize> {
         StoredState::groups_in(opened.state.as_deref())
+    }
+}
+
+/// The parts that exist before raft starts.
+struct Base {
+    config: Arc<StoreConfig>,
+    engine: Arc<Engine>,
+    versions: Arc<Versions>,
+    applied: Arc<AppliedState>,
+    other_groups: Arc<OtherGroups>,
+    memberships: Arc<Memberships>,
+    compression: Arc<ValueCompression>,
+    tail: Arc<Tail>,
+    usage: Arc<Usage>,
+    load: Arc<LoadSampler>,
+    gate: Arc<Gate>,
+    flushes: Arc<Flushes>,
+    counters: Arc<Counters>,
+    lifecycle: Arc<Lifecycle>,
+    leadership: Arc<Leadership>,
+    availability: Arc<Availability>,
+    holds: Arc<Holds>,
+    corrupt: Arc<CorruptFiles>,
+    shards: Arc<Shards>,
+    proposals: Arc<Proposals>,
+    peers: Arc<Peers>,
+    links: Arc<Links>,
+    awaited: Arc<Awaited>,
+    relays: Arc<Relays>,
+    spawners: Spawners,
+    commit_file: CommitFile,
+}
+
+/// The parts that reads, watches and writes go through.
+struct Paths {
+    groups: Arc<GroupSet>,
+    remote: Arc<Remote>,
+    watch_sources: Arc<Sources>,
+    shard: Arc<Shard>,
+    confirmer: Confirmer,
+    router: Arc<Router>,
+}
+
+impl Base {
+    /// Reads what the disk has. The writer is for the state machine.
+    fn restore(opened: Opened, config: StoreConfig, spawners: Vec<Spawner>) -> Result<(Base, StateWriter)> {
+        let mut stored = StoredState::open(opened.state.as_deref())?;
+        let (config, engine) = (Arc::new(config), Arc::new(opened.engine));
+        let versions = Arc::new(Versions::open(&**engine.disk(), config.dialer.build())?);
+        stored.home.own_set = config.identity.stored_set(&**engine.disk())?;
+        let met = Met::load(Arc::clone(engine.disk()))?;
+        let commit_file = CommitFile::open(Arc::clone(engine.disk()));
+        restore_revisions(&engine, &stored.home);
+        end_retired_groups(&engine, &stored.home);
+        versions.advance(&**engine.disk(), &config.identity, stored.home.cluster_version)?;
+
+        let flushed = |group| opened.applied.groups.get(&group).copied().unwrap_or(0);
+        let (other_groups, memberships) = restore_groups(&config, &stored, flushed);
+        let compression = Arc::new(ValueCompression::new(config.dialer.compression()));
+        compression.set_cluster_version(stored.home.cluster_version);
+        compression.set_dictionaries(&stored.home.dictionaries, &engine)?;
+        let tail = Arc::new(Tail::new(stored.home.revision));
+        let state = StateWriter::new(stored.home, config.member.id, config.identity.origin.members.clone());
+        let applied = Arc::clone(state.reader());
+        let usage = Arc::new(Usage::default());
+        usage.set_quotas(&applied.policy().quotas, &applied.placement());
+        let (counters, lifecycle) = (Arc::<Counters>::default(), Arc::<Lifecycle>::default());
+
+        let spawners = Spawners::new(spawners);
+        let peers = Arc::new(Peers::new(
+            config.member.id,
+            applied.clone(),
+            memberships.clone(),
+            versions.clone(),
+            met,
+        ));
+        let links = Arc::new(peers.links(&config, lifecycle.clone(), spawners.clone()));
+        let base = Base {
+            load: Arc::new(LoadSampler::new(config.seed)),
+            gate: Arc::new(Gate::new(applied.clone(), Duration::from_millis(config.request_ms()))),
+            flushes: Arc::new(Flushes::new(flushed(HOME))),
+            proposals: Arc::new(Proposals::new(counters.clone())),
+            leadership: Arc::default(),
+            availability: Arc::default(),
+            holds: Arc::default(),
+            corrupt: Arc::default(),
+            shards: Arc::default(),
+            awaited: Arc::default(),
+            relays: Arc::default(),
+            config,
+            engine,
+            versions,
+            applied,
+            other_groups,
+            memberships,
+            compression,
+            tail,
+            usage,
+            counters,
+            lifecycle,
+            peers,
+            links,
+            spawners,
+            commit_file,
+        };
+        Ok((base, state))
+    }
+
+    fn raft_inputs(&self, state: StateWriter) -> (Starter, Outputs) {
+        let starter = Starter {
+            awaited: self.awaited.clone(),
+            config: self.config.clone(),
+            links: self.links.clone(),
+            applied: self.applied.clone(),
+            other_groups: self.other_groups.clone(),
+            flushes: self.flushes.clone(),
+            lifecycle: self.lifecycle.clone(),
+            counters: self.counters.clone(),
+            spawners: self.spawners.clone(),
+        };
+        let outputs = Outputs {
+            state,
+            memberships: self.memberships.clone(),
+            proposals: self.proposals.clone(),
+            versions: self.versions.clone(),
+            publisher: Publisher {
+                engine: self.engine.clone(),
+                tail: self.tail.clone(),
+                usage: self.usage.clone(),
+                load: self.load.clone(),
+                compression: self.compression.clone(),
+                shards: self.shards.clone(),
+                availability: self.availability.clone(),
+                counters: self.counters.clone(),
+            },
+        };
+        (starter, outputs)
+    }
+
+    /// Also starts the tasks of the home shard and of its watches.
+    fn open_paths(
+        &self,
+        groups: Arc<GroupSet>,
+        home_queue: Queue,
+        group_queues: Arc<Registry<Queue>>,
+    ) -> Paths {
+        let remote = Arc::new(Remote::new(
+            &self.config,
+            self.engine.clone(),
+            self.applied.clone(),
+            self.usage.clone(),
+            self.links.clone(),
+        ));
+        let watch_sources = Arc::new(Sources {
+            engine: self.engine.clone(),
+            applied: self.applied.clone(),
+            tail: self.tail.clone(),
+            hubs: Default::default(),
+            counters: self.counters.clone(),
+            config: self.config.clone(),
+            merged: SourceState::new(&remote),
+        });
+        tokio::spawn(watch_sources.clone().wake_polls());
+        let (shard, shard_task) = add_shard(&self.shards, &self.relays, watch_sources.clone());
+        assert_eq!(shard.number, HOME_SHARD, "the first shard is the home shard");
+        tokio::spawn(shard_task);
+        let confirmer = Confirmer::new(
+            self.applied.clone(),
+            self.leadership.clone(),
+            groups.home.clone(),
+            self.links.clone(),
+        );
+        let router = Arc::new(Router::new(RouterInputs {
+            engine: self.engine.clone(),
+            applied: self.applied.clone(),
+            leadership: self.leadership.clone(),
+            lifecycle: self.lifecycle.clone(),
+            groups: groups.clone(),
+            links: self.links.clone(),
+            relays: self.relays.clone(),
+            remote: remote.clone(),
+            confirmer: confirmer.clone(),
+            home_queue,
+            group_queues,
+            timeout: Duration::from_millis(self.config.request_ms()),
+        }));
+        Paths { groups, remote, watch_sources, shard, confirmer, router }
+    }
+
+    fn into_parts(self, paths: Paths) -> Parts {
+        let peer_service = self.peer_service(&paths);
+        Parts {
+            config: self.config,
+            engine: self.engine,
+            applied: self.applied,
+            other_groups: self.other_groups,
+            leadership: self.leadership,
+            availability: self.availability,
+            lifecycle: self.lifecycle,
+            flushes: self.flushes,
+            holds: self.holds,
+            corrupt: self.corrupt,
+            counters: self.counters,
+            usage: self.usage,
+            compression: self.compression,
+            gate: self.gate,
+            recorder: peer_service.activity.recorder.clone(),
+            versions: self.versions,
+            memberships: self.memberships,
+            commit_file: self.commit_file,
+            group_shards: GroupShards::new(self.spawners, self.shards.clone()),
+            shards: self.shards,
+            relays: self.relays,
+            histories: Arc::new(Histories::new(paths.remote.clone())),
+            remote: paths.remote,
+            watch_sources: paths.watch_sources,
+            groups: paths.groups,
+            confirmer: paths.confirmer,
+            links: self.links,
+            router: paths.router,
+            version_raiser: peer_service.version.clone(),
+            range_manager: peer_service.ranges.clone(),
+            peer_service,
+        }
+    }
+
+    fn peer_service(&self, paths: &Paths) -> PeerService {
+        let new_pacer = {
+            let (gate, turns) = (self.gate.clone(), paths.shard.turns.clone());
+            move || {
+                gate.pacer(
+                    Method::Snapshot,
+                    Sender { caller: &Caller::Member, client: Client::default() },
+                    &turns,
+                )
+            }
+        };
+        PeerService {
+            activity: self.activity(paths),
+            links: self.links.clone(),
+            peers: self.peers.clone(),
+            engine: self.engine.clone(),
+            quota_bytes: self.config.quota_bytes,
+            raft: RaftService {
+                awaited: self.awaited.clone(),
+                tail: self.tail.clone(),
+                groups: paths.groups.clone(),
+                other_groups: self.other_groups.clone(),
+                log: Arc::clone(self.engine.log()),
+                availability: self.availability.clone(),
+                corrupt: self.corrupt.clone(),
+                lifecycle: self.lifecycle.clone(),
+                applied: self.applied.clone(),
+                majority: Arc::new(Majority::new(
+                    self.applied.clone(),
+                    self.memberships.clone(),
+                    self.links.clone(),
+                )),
+                lacked: Mutex::default(),
+            },
+            router: paths.router.clone(),
+            ranges: self.range_manager(paths),
+            remote: paths.remote.clone(),
+            watch_sources: paths.watch_sources.clone(),
+            probe: ReachabilityProbe {
+                applied: self.applied.clone(),
+                availability: self.availability.clone(),
+                links: self.links.clone(),
+            },
+            disk_guard: self.disk_guard(paths),
+            version: self.version_raiser(paths),
+            images: ImageSource {
+                engine: self.engine.clone(),
+                applied: self.applied.clone(),
+                memberships: self.memberships.clone(),
+                groups: paths.groups.clone(),
+                holds: self.holds.clone(),
+                corrupt: self.corrupt.clone(),
+            },
+            histories: HistorySessions::new(paths.remote.clone(), new_pacer.clone()),
+            space: SpaceReader::new(paths.remote.clone(), new_pacer),
+            counters: self.counters.clone(),
+            last_rejection: Mutex::default(),
+        }
+    }
+
+    fn version_raiser(&self, paths: &Paths) -> Arc<VersionRaiser> {
+        Arc::new(VersionRaiser {
+            config: self.config.clone(),
+            disk: Arc::clone(self.engine.disk()),
+            versions: self.versions.clone(),
+            applied: self.applied.clone(),
+            groups: paths.groups.clone(),
+            links: self.links.clone(),
+            router: paths.router.clone(),
+        })
+    }
+
+    fn range_manager(&self, paths: &Paths) -> Arc<RangeManager> {
+        Arc::new(RangeManager::new(RangeInputs {
+            engine: self.engine.clone(),
+            applied: self.applied.clone(),
+            load: self.load.clone(),
+            other_groups: self.other_groups.clone(),
+            remote: paths.remote.clone(),
+            quota_bytes: u64::try_from(self.config.quota_bytes).unwrap_or(0),
+            groups: paths.groups.clone(),
+            links: self.links.clone(),
+            router: paths.router.clone(),
+        }))
+    }
+
+    fn disk_guard(&self, paths: &Paths) -> Arc<DiskGuard> {
+        let space = Arc::new(SpaceMonitor {
+            config: self.config.clone(),
+            engine: self.engine.clone(),
+            applied: self.applied.clone(),
+            availability: self.availability.clone(),
+            groups: paths.groups.clone(),
+            router: paths.router.clone(),
+        });
+        Arc::new(DiskGuard {
+            election: Duration::from_millis(self.config.election_ms),
+            engine: self.engine.clone(),
+            applied: self.applied.clone(),
+            availability: self.availability.clone(),
+            groups: paths.groups.clone(),
+            links: self.links.clone(),
+            router: paths.router.clone(),
+            space,
+        })
+    }
+
+    fn activity(&self, paths: &Paths) -> Arc<Activity> {
+        Arc::new(Activity {
+            recorder: Arc::new(Recorder::new(self.config.seed, self.config.wall_clock)),
+            events: EventLog::new(
+                self.config.clone(),
+                self.applied.clone(),
+                paths.groups.clone(),
+                self.counters.clone(),
+                paths.remote.clone(),
+            ),
+            watches: paths.watch_sources.clone(),
+            applied: self.applied.clone(),
+            links: self.links.clone(),
+        })
     }
 }
 

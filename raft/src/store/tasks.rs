@@ -8,9 +8,7 @@ use futures_util::future;
 use tokio::sync::mpsc;
 
 use super::Parts;
-use crate::cluster::{
-    Comparer, DictionaryKeeper, DiskGuard, GroupRetirer, OutageMonitor, Reconciler, SpaceMonitor,
-};
+use crate::cluster::{Comparer, DictionaryKeeper, GroupRetirer, OutageMonitor, Reconciler};
 use crate::consensus::{Group, Retention};
 use crate::leader::{
     Admission, GroupInputs, HomeInputs, Inbox, Queue, Queued, ToHome, run_group_evaluator, run_home_evaluator,
@@ -111,7 +109,9 @@ impl Evaluators {
     }
 }
 
-pub(super) fn start_cluster_tasks(parts: &Parts, space: Arc<SpaceMonitor>, disk: Arc<DiskGuard>) {
+pub(super) fn start_cluster_tasks(parts: &Parts) {
+    let disk = parts.peer_service.disk_guard.clone();
+    let space = disk.space.clone();
     spawn_until_stopped(parts, async move { space.run().await });
     spawn_until_stopped(parts, async move { disk.run().await });
     let reconciler = reconciler(parts);
