@@ -7,7 +7,7 @@ use raft::{Error, WatchCreate};
 use tokio::time::Instant;
 
 use crate::harness::cluster::Cluster;
-use crate::harness::{bytes, events, next, put, silent, wait_while};
+use crate::harness::{bytes, division, events, next, put, silent, wait_while};
 
 /// The two members that do not lead.
 fn others(leader: u64) -> [u64; 2] {
@@ -36,6 +36,28 @@ async fn until_written(cluster: &Cluster, id: u64) -> Duration {
             Err(Error::LeaderChanged | Error::Timeout) => {}
             Err(error) => panic!("{error}"),
         }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_write_that_raft_rejects_while_the_quorum_is_late_is_retried_and_applied_once() {
+    for (leader, key) in [(1, "a"), (2, "b"), (3, "c")] {
+        let cluster = division::settled().await;
+        let before = cluster.server(leader).put(key, "before").await;
+        let hold = |hold| others(leader).map(|other| cluster.network.hold(other, leader, hold));
+        hold(true);
+        // Longer than the leader's lease, and shorter than any election timeout.
+        tokio::time::sleep(Duration::from_millis(520)).await;
+        let release = async {
+            tokio::time::sleep(Duration::from_millis(30)).await;
+            hold(false);
+        };
+        let (revision, ()) = tokio::join!(cluster.server(leader).put(key, "late"), release);
+        assert_eq!(
+            (revision, cluster.server(leader).put(key, "after").await),
+            (before + 1, before + 2),
+            "{key}"
+        );
     }
 }
 

@@ -39,7 +39,7 @@ impl Evaluator for GroupEvaluator {
             lost = self.group.until_not_leader(term) => return Err(lost),
             successor = until_outdone(&group, &self.io.probe, election) => {
                 group.transfer_leader(successor).await;
-                return Err(Error::NoLeader);
+                return Err(Error::LeaderChanged);
             }
             () = self.inbox.keep_dropping_abandoned(election) => {}
         }
@@ -52,6 +52,8 @@ impl Evaluator for GroupEvaluator {
         self.locked_leases = applied.locks().leases_of(group.id()).collect();
         // The transactions that released other locks are in the index by then.
         applied.until_index(applied.position().1).await;
+        // All batches before the fence are applied. Any that are left came with a raft snapshot, which has no responses.
+        self.fail_newest(usize::MAX, &Error::LeaderChanged);
         Ok(())
     }
 
@@ -67,6 +69,10 @@ impl Evaluator for GroupEvaluator {
                 biased;
                 lost = group.until_not_leader(term) => return lost,
                 applied = oldest_applied(self.in_flight.front_mut()) => {
+                    if applied == Err(Error::NoLeader) {
+                        // Raft rejects proposals while a quorum is late. The batches behind a rejected one are void too.
+                        self.fail_newest(self.in_flight.len(), &Error::NoLeader);
+                    }
                     self.in_flight.pop_front();
                     applied
                 }
@@ -113,13 +119,12 @@ impl Evaluator for GroupEvaluator {
         }
     }
 
-    /// The outcome of every write without a revision is unknown: even if a proposal was rejected, earlier ones may be committed.
-    fn reset(&mut self, _: &Error) {
-        let pending = std::mem::take(&mut *self.io.progress.pending.lock());
-        let replies = pending.into_iter().flat_map(|batch| batch.replies);
-        self.io.shards.respond_from_group(
-            replies.map(|(reply, ..)| (reply, Settled::failed(Error::LeaderChanged))).collect(),
-        );
+    /// After a rejected proposal, the batches before it are committed and get their responses from a cut. After any other loss, the outcome
+    /// of every write without a revision is unknown.
+    fn reset(&mut self, reason: &Error) {
+        if *reason != Error::NoLeader {
+            self.fail_newest(usize::MAX, &Error::LeaderChanged);
+        }
         self.in_flight.clear();
         self.quotas = QuotaGuard::default();
         self.backlog.clear();
@@ -131,6 +136,16 @@ impl Evaluator for GroupEvaluator {
 }
 
 impl GroupEvaluator {
+    /// Responds with `error` to the requests of the newest `batches` that have no revisions yet.
+    fn fail_newest(&self, batches: usize, error: &Error) {
+        let mut pending = self.io.progress.pending.lock();
+        let first = pending.len().saturating_sub(batches);
+        let replies = pending.drain(first..).flat_map(|batch| batch.replies);
+        let responses = replies.map(|(reply, ..)| (reply, Settled::failed(error.clone()))).collect();
+        drop(pending);
+        self.io.shards.respond_from_group(responses);
+    }
+
     /// All batches up to `upto` have revisions, and are applied.
     fn settle(&mut self, upto: Order) {
         while let Some(batch) = self.backlog.pop_front_if(|batch| batch.seq <= upto.seq) {

@@ -19,7 +19,7 @@ const OUTDONE_CHECKS: u32 = 4;
 
 impl GroupEvaluator {
     /// # Errors
-    /// [`Error::NoLeader`] if it has transferred leadership.
+    /// [`Error::LeaderChanged`] if it has transferred leadership.
     pub(super) async fn yield_leadership_if_due(&mut self) -> Result<()> {
         let timeout = Duration::from_millis(self.io.config.election_ms / 4);
         let probe = &self.io.probe;
@@ -40,7 +40,7 @@ impl GroupEvaluator {
             return Ok(());
         }
         self.group.transfer_leader(to).await;
-        Err(Error::NoLeader)
+        Err(Error::LeaderChanged)
     }
 
     /// The preferred leader, if that is another member and it is ready. Never a member that was removed.
