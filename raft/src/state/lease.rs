@@ -8,9 +8,11 @@
 //!
 //! INVARIANT: `by_deadline` holds exactly the pairs (deadline, id) of `leases`.
 
-use serde::{Deserialize, Serialize};
+use serde::de::{MapAccess, Visitor};
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::cow_map::{CowMap, first, from_pairs};
+use super::id_map::IdMap;
 
 /// etcd's largest time to live, seconds.
 pub(crate) const TTL_SECONDS_MAX: i64 = 9_000_000_000;
@@ -27,21 +29,20 @@ pub(crate) struct Lease {
     pub(crate) deadline_ms: u64,
 }
 
-/// All leases, by id and by deadline.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(from = "CowMap<i64, Lease>", into = "CowMap<i64, Lease>")]
+/// All leases, by id and by deadline. Serialized as a map in the order of ids.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Leases {
-    leases: CowMap<i64, Lease>,
+    leases: IdMap<Lease>,
     by_deadline: CowMap<(u64, i64), ()>,
 }
 
 impl Leases {
     pub(crate) fn get(&self, id: i64) -> Option<&Lease> {
-        self.leases.get(&id)
+        self.leases.get(id)
     }
 
     pub(crate) fn len(&self) -> usize {
-        self.leases.len()
+        self.by_deadline.len()
     }
 
     /// Begins or renews a lease at `now_ms` of lease time.
@@ -52,14 +53,14 @@ impl Leases {
 
     /// In a leader's copy: takes an expired lease out of the order of deadlines until it is resumed or renewed.
     pub(crate) fn suspend(&mut self, id: i64) {
-        if let Some(&lease) = self.leases.get(&id) {
+        if let Some(&lease) = self.leases.get(id) {
             self.set(id, Lease { deadline_ms: SUSPENDED, ..lease });
         }
     }
 
     /// Makes a suspended lease due again. Returns whether it was suspended.
     pub(crate) fn resume(&mut self, id: i64) -> bool {
-        let Some(&lease) = self.leases.get(&id).filter(|lease| lease.deadline_ms == SUSPENDED) else {
+        let Some(&lease) = self.leases.get(id).filter(|lease| lease.deadline_ms == SUSPENDED) else {
             return false;
         };
         self.set(id, Lease { deadline_ms: 0, ..lease });
@@ -69,21 +70,21 @@ impl Leases {
     /// Begins a lease with less time left than it was granted, at 0 of lease time.
     pub(crate) fn start_with(&mut self, id: i64, ttl_seconds: i64, left_seconds: i64) {
         self.start(id, left_seconds, 0);
-        if let Some(lease) = self.leases.get_mut_cow(&id) {
-            lease.ttl_seconds = ttl_seconds;
+        if let Some(&lease) = self.leases.get(id) {
+            self.leases.insert(id, Lease { ttl_seconds, ..lease });
         }
     }
 
     /// Renews a lease at `now_ms`; nothing happens to one that is not there.
     pub(crate) fn renew(&mut self, id: i64, now_ms: u64) {
-        if let Some(&Lease { ttl_seconds, .. }) = self.leases.get(&id) {
+        if let Some(&Lease { ttl_seconds, .. }) = self.leases.get(id) {
             self.start(id, ttl_seconds, now_ms);
         }
     }
 
     /// Ends a lease; whether it was there.
     pub(crate) fn end(&mut self, id: i64) -> bool {
-        let Some(lease) = self.leases.remove_cow(&id) else { return false };
+        let Some(lease) = self.leases.remove(id) else { return false };
         assert!(
             self.by_deadline.remove_cow(&(lease.deadline_ms, id)).is_some(),
             "lease {id} without its deadline"
@@ -96,9 +97,9 @@ impl Leases {
         first(&self.by_deadline).copied()
     }
 
-    /// All of them, by id.
+    /// All of them, by id. Sorts them first.
     pub(crate) fn iter(&self) -> impl Iterator<Item = (i64, &Lease)> {
-        self.leases.into_iter().map(|(id, lease)| (*id, lease))
+        self.leases.sorted()
     }
 
     /// Ids, soonest deadline first.
@@ -107,26 +108,45 @@ impl Leases {
     }
 
     fn set(&mut self, id: i64, lease: Lease) {
-        if let Some(before) = self.leases.insert_cow(id, lease) {
+        if let Some(before) = self.leases.insert(id, lease) {
             self.by_deadline.remove_cow(&(before.deadline_ms, id));
         }
         self.by_deadline.insert_cow((lease.deadline_ms, id), ());
     }
 }
 
-impl From<CowMap<i64, Lease>> for Leases {
-    fn from(leases: CowMap<i64, Lease>) -> Self {
-        let mut deadlines: Vec<_> =
-            leases.into_iter().map(|(id, lease)| ((lease.deadline_ms, *id), ())).collect();
-        // Sorted input fills one chunk after the other.
-        deadlines.sort_unstable();
-        Leases { leases, by_deadline: from_pairs(deadlines) }
+impl Serialize for Leases {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.collect_map(self.leases.sorted())
     }
 }
 
-impl From<Leases> for CowMap<i64, Lease> {
-    fn from(leases: Leases) -> Self {
-        leases.leases
+impl<'de> Deserialize<'de> for Leases {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        deserializer.deserialize_map(LeasesVisitor)
+    }
+}
+
+struct LeasesVisitor;
+
+impl<'de> Visitor<'de> for LeasesVisitor {
+    type Value = Leases;
+
+    fn expecting(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("a map of leases by id")
+    }
+
+    fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Leases, A::Error> {
+        let (mut leases, mut deadlines) = (IdMap::default(), Vec::new());
+        while let Some((id, lease)) = map.next_entry::<i64, Lease>()? {
+            if leases.insert(id, lease).is_some() {
+                return Err(serde::de::Error::custom(format!("lease {id} appears twice")));
+            }
+            deadlines.push(((lease.deadline_ms, id), ()));
+        }
+        // Sorted input fills one chunk after the other.
+        deadlines.sort_unstable();
+        Ok(Leases { leases, by_deadline: from_pairs(deadlines) })
     }
 }
 
@@ -156,7 +176,7 @@ mod tests {
         let mut leases = Leases::default();
         (0..500).for_each(|id| leases.start(id * 7919 % 500, 10, 0));
         let copy = leases.clone();
-        assert_eq!((copy.leases.strong_count(), copy.by_deadline.strong_count()), (2, 2));
+        assert_eq!(copy.by_deadline.strong_count(), 2);
         (1..500).for_each(|id| assert!(leases.end(id)));
         leases.renew(0, 5);
         assert_eq!(

@@ -17,6 +17,7 @@ mod effects;
 mod groups;
 mod history;
 mod home;
+mod id_map;
 mod lease;
 mod note;
 mod order;

@@ -1,0 +1,73 @@
+//! A hash map by lease id whose copy costs O(1). Ids are scattered, so a lookup in an ordered map misses the cache at every level.
+//!
+//! Copies share their shards; a change copies the shard that it touches. The order of a shard is never visible.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+
+/// With a million leases, a shard has about 200 KiB.
+const SHARD_BITS: u32 = 8;
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct IdMap<V> {
+    shards: Arc<[Arc<HashMap<i64, V>>]>,
+}
+
+impl<V> Default for IdMap<V> {
+    fn default() -> Self {
+        IdMap { shards: std::iter::repeat_n(Arc::default(), 1 << SHARD_BITS).collect() }
+    }
+}
+
+impl<V: Clone> IdMap<V> {
+    pub(super) fn get(&self, id: i64) -> Option<&V> {
+        self.shards[shard_of(id)].get(&id)
+    }
+
+    pub(super) fn insert(&mut self, id: i64, value: V) -> Option<V> {
+        self.shard_mut(id).insert(id, value)
+    }
+
+    pub(super) fn remove(&mut self, id: i64) -> Option<V> {
+        let shard = self.shard_mut(id);
+        let removed = shard.remove(&id);
+        if shard.len() < shard.capacity() / 8 {
+            shard.shrink_to_fit();
+        }
+        removed
+    }
+
+    /// All entries, by id.
+    pub(super) fn sorted(&self) -> impl ExactSizeIterator<Item = (i64, &V)> {
+        let entries = self.shards.iter().flat_map(|shard| shard.iter());
+        let mut entries: Vec<_> = entries.map(|(id, value)| (*id, value)).collect();
+        entries.sort_unstable_by_key(|(id, _)| *id);
+        entries.into_iter()
+    }
+
+    fn shard_mut(&mut self, id: i64) -> &mut HashMap<i64, V> {
+        Arc::make_mut(&mut Arc::make_mut(&mut self.shards)[shard_of(id)])
+    }
+}
+
+/// Fibonacci hashing, since clients may choose consecutive ids.
+fn shard_of(id: i64) -> usize {
+    (id.cast_unsigned().wrapping_mul(0x9E37_79B9_7F4A_7C15) >> (u64::BITS - SHARD_BITS)) as usize
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_change_copies_one_small_shard() {
+        let mut map = IdMap::default();
+        (-1000..1000).for_each(|id| assert_eq!(map.insert(id, id), None));
+        let copy = map.clone();
+        assert_eq!((map.remove(7), map.get(7), copy.get(7)), (Some(7), None, Some(&7)));
+        let copied = map.shards.iter().zip(&*copy.shards).filter(|(new, old)| !Arc::ptr_eq(new, old));
+        assert_eq!(copied.count(), 1);
+        assert!(map.shards.iter().all(|shard| shard.len() < 16));
+        assert!(copy.sorted().map(|(id, _)| id).eq(-1000..1000));
+    }
+}
