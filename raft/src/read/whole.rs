@@ -5,6 +5,7 @@ use std::sync::Arc;
 use super::history::HistoryRead;
 use super::sets::Histories;
 use crate::admission::Pacer;
+use crate::consensus::Group;
 use crate::replica::Leadership;
 use crate::types::auth::Accounts;
 use crate::types::request::{Alarm, Member};
@@ -46,6 +47,7 @@ impl WholeRead {
         histories: &Arc<Histories>,
         leadership: &Leadership,
         pacer: &Pacer,
+        home: &Group,
     ) -> Result<Self> {
         let applied = &histories.remote.applied;
         loop {
@@ -56,19 +58,24 @@ impl WholeRead {
                 Err(Error::FutureRevision | Error::Compacted) => tokio::task::yield_now().await,
                 Err(error) => return Err(error),
                 Ok(history) => {
-                    let leases = state.leases.iter().map(|(id, lease)| {
-                        let left_ms = lease.deadline_ms.saturating_sub(now_ms);
-                        let left_seconds = i64::try_from(left_ms.div_ceil(1000)).unwrap_or(i64::MAX).max(1);
-                        GrantedLease { id, ttl_seconds: lease.ttl_seconds, left_seconds }
-                    });
+                    let list = move || {
+                        let leases = state.leases.iter().map(|(id, lease)| {
+                            let left_ms = lease.deadline_ms.saturating_sub(now_ms);
+                            let left_seconds =
+                                i64::try_from(left_ms.div_ceil(1000)).unwrap_or(i64::MAX).max(1);
+                            GrantedLease { id, ttl_seconds: lease.ttl_seconds, left_seconds }
+                        });
+                        (leases.collect(), state.auth.accounts())
+                    };
+                    let (leases, accounts) = home.run_blocking(list).await?;
                     return Ok(WholeRead {
                         history,
                         raft_index: state.index,
                         raft_term: state.term,
-                        leases: leases.collect(),
+                        leases,
                         alarms: state.alarms.into_iter().collect(),
                         members: state.members.into_values().collect(),
-                        accounts: state.auth.accounts(),
+                        accounts,
                     });
                 }
             }

@@ -112,7 +112,8 @@ impl Store {
     /// with several sets, as [`Store::open_history`].
     pub async fn whole_read(&self) -> Result<WholeRead> {
         self.before_copy().await?;
-        WholeRead::new(&self.parts.histories, &self.parts.leadership, &self.pacer(Method::Snapshot)).await
+        let Parts { groups, histories, leadership, .. } = &*self.parts;
+        WholeRead::new(histories, leadership, &self.pacer(Method::Snapshot), &groups.home).await
     }
 
     /// Checks that the caller may copy this member's data, and brings that up to date. Returns `false` if there is no quorum for that.

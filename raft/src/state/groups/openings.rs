@@ -1,52 +1,170 @@
 //! Which groups may attach keys to which leases by themselves.
 //!
+//! Leases that are open for the same groups share a class. Each slice of a move changes the classes, and visits no lease.
+//!
 //! INVARIANT: an open lease is revoked only while every group that it is open for holds a lock on it.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use engine::log::GroupId;
 use serde::{Deserialize, Serialize};
 
 use crate::state::cow_map::{CowMap, from_pairs};
 
-/// The groups other than home that each lease is open for. No set is empty.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
-#[serde(transparent)]
-pub(crate) struct OpenLeases(CowMap<i64, BTreeSet<GroupId>>);
+type Groups = BTreeSet<GroupId>;
+/// The serialized form. No set is empty.
+type ByLease = BTreeMap<i64, Groups>;
+
+/// The groups other than home that each lease is open for.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(from = "ByLease", into = "ByLease")]
+pub(crate) struct OpenLeases {
+    class_of: CowMap<i64, u64>,
+    classes: CowMap<u64, Class>,
+    /// A class with these groups. After a move, others may have the same.
+    by_groups: CowMap<Groups, u64>,
+    last_class: u64,
+}
+
+#[derive(Debug, Clone, Default)]
+struct Class {
+    /// Empty once all of them are retired.
+    groups: Groups,
+    /// Invariant: leases > 0.
+    leases: usize,
+}
 
 impl OpenLeases {
     pub(crate) fn is_empty(&self) -> bool {
-        self.0.len() == 0
+        self.classes.into_iter().all(|(_, class)| class.groups.is_empty())
     }
 
     pub(crate) fn is_open(&self, lease: i64, group: GroupId) -> bool {
-        self.0.get(&lease).is_some_and(|groups| groups.contains(&group))
+        self.groups(lease).any(|open| open == group)
     }
 
     pub(crate) fn groups(&self, lease: i64) -> impl Iterator<Item = GroupId> {
-        self.0.get(&lease).into_iter().flatten().copied()
+        self.class_of.get(&lease).into_iter().flat_map(|class| &self.classes[class].groups).copied()
     }
 
     /// Returns whether the lease was closed for the group.
     pub(crate) fn open(&mut self, lease: i64, group: GroupId) -> bool {
-        self.0.get_or_default_cow(lease).insert(group)
+        let was_closed = !self.is_open(lease, group);
+        if was_closed {
+            self.set(lease, self.groups(lease).chain([group]).collect());
+        }
+        was_closed
     }
 
     /// Opens for `to` all leases that are open for `from`.
     pub(crate) fn inherit(&mut self, from: GroupId, to: GroupId) {
-        for (_, groups) in self.0.iter_mut_cow().filter(|(_, groups)| groups.contains(&from)) {
-            groups.insert(to);
-        }
+        self.change_classes(|groups| groups.extend(groups.contains(&from).then_some(to)));
     }
 
     /// The group is retired.
     pub(crate) fn close_for(&mut self, group: GroupId) {
-        let rest = self.0.into_iter().map(|(lease, groups)| (*lease, groups - &[group].into()));
-        self.0 = from_pairs(rest.filter(|(_, groups)| !groups.is_empty()));
+        self.change_classes(|groups| groups.retain(|open| *open != group));
     }
 
     /// The lease has ended.
     pub(crate) fn close(&mut self, lease: i64) {
-        self.0.remove_cow(&lease);
+        let Some(id) = self.class_of.remove_cow(&lease) else { return };
+        let class = self.classes.get_mut_cow(&id).expect("it has a lease");
+        class.leases -= 1;
+        if class.leases == 0 {
+            if self.by_groups.get(&class.groups) == Some(&id) {
+                self.by_groups.remove_cow(&class.groups);
+            }
+            self.classes.remove_cow(&id);
+        }
+    }
+
+    fn set(&mut self, lease: i64, groups: Groups) {
+        self.close(lease);
+        let id = self.by_groups.get(&groups).copied().unwrap_or_else(|| {
+            self.last_class += 1;
+            self.by_groups.insert_cow(groups.clone(), self.last_class);
+            self.last_class
+        });
+        let class = self.classes.get_or_default_cow(id);
+        (class.groups, class.leases) = (groups, class.leases + 1);
+        self.class_of.insert_cow(lease, id);
+    }
+
+    fn change_classes(&mut self, change: impl Fn(&mut Groups)) {
+        self.classes.iter_mut_cow().for_each(|(_, class)| change(&mut class.groups));
+        self.by_groups = from_pairs(self.classes.into_iter().map(|(id, class)| (class.groups.clone(), *id)));
+    }
+
+    fn iter(&self) -> impl Iterator<Item = (i64, &Groups)> {
+        let all = self.class_of.into_iter().map(|(lease, class)| (*lease, &self.classes[class].groups));
+        all.filter(|(_, groups)| !groups.is_empty())
+    }
+}
+
+impl PartialEq for OpenLeases {
+    fn eq(&self, other: &Self) -> bool {
+        self.iter().eq(other.iter())
+    }
+}
+
+impl Eq for OpenLeases {}
+
+impl From<ByLease> for OpenLeases {
+    fn from(by_lease: ByLease) -> Self {
+        let mut open = OpenLeases::default();
+        by_lease.into_iter().for_each(|(lease, groups)| open.set(lease, groups));
+        open
+    }
+}
+
+impl From<OpenLeases> for ByLease {
+    fn from(open: OpenLeases) -> Self {
+        open.iter().map(|(lease, groups)| (lease, groups.clone())).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use rand::rngs::SmallRng;
+    use rand::{Rng as _, SeedableRng as _};
+
+    use super::*;
+
+    #[test]
+    fn classes_agree_with_a_set_for_each_lease() {
+        let (mut open, mut model, mut random) =
+            (OpenLeases::default(), ByLease::new(), SmallRng::seed_from_u64(1));
+        for _ in 0..2_000 {
+            let (lease, group, to) =
+                (random.random_range(0..8), random.random_range(1..4), random.random_range(1..4));
+            match random.random_range(0..6) {
+                0 => {
+                    let _copy = open.clone();
+                    open.inherit(group, to);
+                    assert!(model.is_empty() || open.class_of.strong_count() == 2, "no lease is touched");
+                    model
+                        .values_mut()
+                        .filter(|groups| groups.contains(&group))
+                        .for_each(|groups| groups.extend([to]));
+                }
+                1 => {
+                    open.close_for(group);
+                    model.retain(|_, groups| !groups.remove(&group) || !groups.is_empty());
+                }
+                2 => {
+                    open.close(lease);
+                    model.remove(&lease);
+                }
+                _ => assert_eq!(open.open(lease, group), model.entry(lease).or_default().insert(group)),
+            }
+            let stored = serde_json::to_string(&model).unwrap();
+            assert_eq!(
+                (&serde_json::to_string(&open).unwrap(), open.is_empty()),
+                (&stored, model.is_empty())
+            );
+            assert_eq!(serde_json::from_str::<OpenLeases>(&stored).unwrap(), open);
+            assert!(open.by_groups.len() <= open.classes.len() && open.classes.len() <= 8);
+        }
     }
 }
