@@ -32,17 +32,6 @@ pub(super) async fn run(
         None => {}
     }
     let ranges = received(&client, client.groups().range_list(RangeListRequest {}).await)?.ranges;
-    if let Some(started) = started.filter(|_| waits)
-        && ranges.iter().any(|range| range.group != group && overlaps(range, &started))
-    {
-        return Err(Failure::failed(
-            &"the move was cancelled; `keelson ranges` shows how far it got, and `keelson ranges plan` whether it lacked space",
-        ));
-    }
+    follow::check_completed(started.filter(|_| waits).as_slice(), &ranges)?;
     Ok(ranges)
-}
-
-fn overlaps(range: &OwnedRange, moving: &RangeMove) -> bool {
-    (range.range_end.is_empty() || moving.key < range.range_end)
-        && (moving.range_end.is_empty() || range.key < moving.range_end)
 }

@@ -5,7 +5,7 @@
 use std::time::Duration;
 
 use server::client::{Client, ClientError, ClientOptions};
-use server::pb::keelsonpb::{RangeMove, SetListRequest, SetListResponse};
+use server::pb::keelsonpb::{OwnedRange, RangeMove, SetListRequest, SetListResponse};
 use tokio::time::{Instant, sleep, timeout};
 use tonic::Code;
 
@@ -68,6 +68,28 @@ pub(in crate::commands) async fn until(
     }
 }
 
+/// Fails unless the keys of `moves`, which have left the queue, are where one of them was to take them.
+pub(in crate::commands) fn check_completed(
+    moves: &[RangeMove],
+    ranges: &[OwnedRange],
+) -> Result<(), Failure> {
+    let is_left_behind = |range: &OwnedRange| {
+        let mut moves = moves.iter().filter(|moving| overlaps(range, moving)).peekable();
+        moves.peek().is_some() && moves.all(|moving| moving.to_group != range.group)
+    };
+    if ranges.iter().any(is_left_behind) {
+        return Err(Failure::failed(
+            &"the move was cancelled; `keelson ranges` shows how far it got, and `keelson ranges plan` whether it lacked space",
+        ));
+    }
+    Ok(())
+}
+
+fn overlaps(range: &OwnedRange, moving: &RangeMove) -> bool {
+    (range.range_end.is_empty() || moving.key < range.range_end)
+        && (moving.range_end.is_empty() || range.key < moving.range_end)
+}
+
 /// Keeps the connection only after a success.
 async fn list(options: &ClientOptions, kept: &mut Option<Client>) -> Result<SetListResponse, ClientError> {
     let client = match kept.take() {
@@ -77,4 +99,24 @@ async fn list(options: &ClientOptions, kept: &mut Option<Client>) -> Result<SetL
     let status = client.sets().set_list(SetListRequest::default()).await?.into_inner();
     *kept = Some(client);
     Ok(status)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn keys_left_behind_show_a_cancellation() {
+        let ranges = [("", "m", 1), ("m", "p", 2), ("p", "", 1)].map(|(key, end, group)| OwnedRange {
+            key: key.into(),
+            range_end: end.into(),
+            group,
+            ..Default::default()
+        });
+        for (end, want, why) in [("p", true, "complete"), ("", false, "stopped at p")] {
+            let moving =
+                RangeMove { key: "m".into(), range_end: end.into(), to_group: 2, ..Default::default() };
+            assert_eq!(check_completed(&[moving], &ranges).is_ok(), want, "{why}");
+        }
+    }
 }

@@ -13,8 +13,8 @@ use serde_json::json;
 use server::client::Client;
 use server::config::parse_size;
 use server::pb::keelsonpb::{
-    MoveCancelRequest, MovePaceRequest, SetAddRequest, SetDrainRequest, SetGroupAddRequest, SetListRequest,
-    SetListResponse, SetMemberAddRequest, SetRemoveRequest,
+    MoveCancelRequest, MovePaceRequest, RangeListRequest, SetAddRequest, SetDrainRequest, SetGroupAddRequest,
+    SetListRequest, SetListResponse, SetMemberAddRequest, SetRemoveRequest,
 };
 use tonic::{Code, Response, Status};
 
@@ -151,8 +151,11 @@ async fn act(flags: &Flags, action: &Action) -> Result<String, Failure> {
         }
         Action::Moves { wait } => {
             let mut status = list(false).await?;
-            if *wait {
+            if *wait && !status.moves.is_empty() {
+                let queued = status.moves;
                 status = follow::until(&options, |status| Ok(status.moves.is_empty())).await?;
+                let listed = Client::connect(&options).await?.groups().range_list(RangeListRequest {}).await;
+                follow::check_completed(&queued, &received(listed)?.ranges)?;
             }
             Ok(report::moves(&status, as_json))
         }
