@@ -123,14 +123,11 @@ impl HomeEvaluator {
 
     /// The oldest batch in flight has been applied.
     pub(super) fn settle_oldest(&mut self) {
-        let (revision, may_pause) = self.batcher.applied();
+        let now = Instant::now();
+        let (revision, may_pause) = self.batcher.applied(self.standing.decides_alone, now);
         self.overlay.settle(revision);
         if may_pause && !self.layout.groups.is_empty() && !self.has_all_commits() {
-            self.batcher.start_pause(
-                self.io.applied.member_count(),
-                self.layout.sets.is_divided(),
-                Instant::now(),
-            );
+            self.batcher.start_pause(self.io.applied.member_count(), self.layout.sets.is_divided(), now);
         }
     }
 

@@ -4,6 +4,9 @@
 //! third. In a cluster a second batch always pays, since it travels while the first is synced. With several groups the leader gathers
 //! too: the requests then share an entry with the next cut.
 //!
+//! ON A SLOW DISK the only voter holds no request behind two batches: the log starts the next sync the moment that one ends, so the request
+//! would miss it. Further batches share that sync, and cost no messages.
+//!
 //! Every entry costs each member a sync and some messages, whatever it holds. So a cut is the last item of the next batch of requests
 //! or decisions, and gets an entry of its own only if no other cut is in flight.
 //!
@@ -26,6 +29,10 @@ use crate::types::Request;
 const BUSY_REQUESTS: usize = 8;
 /// This many requests, or bytes of them, are worth a batch behind a busy one: evaluating them takes about as long as a fast sync.
 const WORTH_A_BATCH: (usize, usize) = (32, 64 * 1024);
+/// The only voter's disk is slow if its last batch took this long.
+const SLOW_COMMIT: Duration = Duration::from_millis(40);
+/// Batches in flight at most on a slow disk.
+const SLOW_IN_FLIGHT_MAX: usize = 64;
 /// The longest pause, for each member, since each pays for an entry. A group needs about one sync and one round trip.
 const PAUSE_PER_MEMBER: Duration = Duration::from_millis(1);
 /// With several sets, a pause may last as long as the last commit took, which grows with the members' load; but no longer than this.
@@ -35,7 +42,9 @@ const LOADED_PAUSE_MAX: Duration = Duration::from_millis(40);
 pub(crate) struct Batcher<P> {
     /// `seq` is the number of the last batch proposed after the fence.
     order: Order,
-    in_flight: VecDeque<InFlight<P>>,
+    /// With the time of each proposal.
+    in_flight: VecDeque<(InFlight<P>, Instant)>,
+    has_slow_disk: bool,
     last_proposal: Instant,
     /// Some group may have committed entries since the last cut.
     is_cut_wanted: bool,
@@ -66,7 +75,15 @@ impl<P> InFlight<P> {
 impl<P> Batcher<P> {
     pub(crate) fn new(now: Instant) -> Self {
         let (order, in_flight, active) = Default::default();
-        Batcher { order, in_flight, last_proposal: now, is_cut_wanted: false, paused_until: None, active }
+        Batcher {
+            order,
+            in_flight,
+            has_slow_disk: false,
+            last_proposal: now,
+            is_cut_wanted: false,
+            paused_until: None,
+            active,
+        }
     }
 
     /// Starts numbering under a new fence, above the `applied` one and its own last one.
@@ -83,16 +100,17 @@ impl<P> Batcher<P> {
     pub(crate) fn proposed(&mut self, batch: InFlight<P>, now: Instant) {
         self.last_proposal = now;
         self.paused_until = None;
-        self.in_flight.push_back(batch);
+        self.in_flight.push_back((batch, now));
     }
 
     pub(crate) fn oldest(&mut self) -> Option<&mut P> {
-        self.in_flight.front_mut().map(|batch| &mut batch.proposed)
+        self.in_flight.front_mut().map(|(batch, _)| &mut batch.proposed)
     }
 
     /// The oldest batch has been applied. Returns its revision, and whether a pause may follow.
-    pub(crate) fn applied(&mut self) -> (i64, bool) {
-        let applied = self.in_flight.pop_front().expect("it was awaited");
+    pub(crate) fn applied(&mut self, is_only_voter: bool, now: Instant) -> (i64, bool) {
+        let (applied, proposed_at) = self.in_flight.pop_front().expect("it was awaited");
+        self.has_slow_disk = is_only_voter && now - proposed_at >= SLOW_COMMIT;
         (applied.revision, applied.is_busy() && self.in_flight.is_empty())
     }
 
@@ -133,16 +151,18 @@ impl<P> Batcher<P> {
 
     /// Whether `requests` are to be evaluated now. A leader that `gathers` may wait for more until the batch in flight is applied.
     pub(crate) fn is_batch_due(&self, requests: &[Queued], gathers: bool) -> bool {
-        let is_busy = self.in_flight.front().is_some_and(InFlight::is_busy) || self.paused_until.is_some();
+        let is_busy =
+            self.in_flight.front().is_some_and(|(batch, _)| batch.is_busy()) || self.paused_until.is_some();
         let is_worth_it = || requests.len() >= WORTH_A_BATCH.0 || expected_bytes(requests) >= WORTH_A_BATCH.1;
-        !requests.is_empty() && (!gathers || !is_busy || is_worth_it())
+        let shares_a_sync = self.has_slow_disk && self.in_flight.len() >= IN_FLIGHT_MAX;
+        !requests.is_empty() && (!gathers || !is_busy || shares_a_sync || is_worth_it())
     }
 
     /// Whether a cut is to be proposed now, even if no request is waiting.
     pub(crate) fn is_cut_due(&self) -> bool {
         self.is_cut_wanted
             && self.paused_until.is_none()
-            && !self.in_flight.iter().any(|batch| batch.is_cut || batch.is_busy())
+            && !self.in_flight.iter().any(|(batch, _)| batch.is_cut || batch.is_busy())
     }
 
     pub(crate) fn is_cut_wanted(&self) -> bool {
@@ -150,12 +170,12 @@ impl<P> Batcher<P> {
     }
 
     pub(crate) fn has_room(&self) -> bool {
-        self.in_flight.len() < IN_FLIGHT_MAX
+        self.in_flight.len() < if self.has_slow_disk { SLOW_IN_FLIGHT_MAX } else { IN_FLIGHT_MAX }
     }
 
     /// Whether a batch in flight changes the attachments of a lease.
     pub(crate) fn attaches(&self, lease: i64) -> bool {
-        self.in_flight.iter().any(|batch| batch.attaches.contains(&lease))
+        self.in_flight.iter().any(|(batch, _)| batch.attaches.contains(&lease))
     }
 
     pub(crate) fn in_flight(&self) -> u64 {
@@ -211,10 +231,24 @@ mod tests {
     }
 
     #[test]
+    fn on_a_slow_disk_a_request_joins_the_sync_of_the_second_batch() {
+        for (is_only_voter, took_ms, want) in [(true, 100, true), (true, 5, false), (false, 100, false)] {
+            let start = Instant::now();
+            let (mut batcher, now) = (behind(1, start), start + Duration::from_millis(took_ms));
+            batcher.applied(is_only_voter, now);
+            for requests in [8, 1] {
+                batcher.proposed(InFlight { requests, ..InFlight::default() }, now);
+            }
+            let is_taken = batcher.has_room() && batcher.is_batch_due(&[(Command::Mark.into(), None)], true);
+            assert_eq!(is_taken, want, "only voter: {is_only_voter}, {took_ms} ms");
+        }
+    }
+
+    #[test]
     fn a_pause_is_bounded_and_holds_the_cut_until_all_groups_have_committed() {
         let start = Instant::now();
         let (mut batcher, now) = (behind(8, start), start + Duration::from_secs(1));
-        assert_eq!(batcher.applied(), (7, true));
+        assert_eq!(batcher.applied(false, now), (7, true));
         batcher.start_pause(3, true, now);
         assert_eq!(batcher.paused_until(), Some(now + LOADED_PAUSE_MAX));
         for has_all in [false, true] {
