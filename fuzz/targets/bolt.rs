@@ -2,7 +2,7 @@
 
 #![no_main]
 
-#[path = "../../server/src/fuzz/bolt.rs"]
+#[path = "../../server/src/bolt/fuzz.rs"]
 mod body;
 #[path = "../../server/src/bolt/mod.rs"]
 mod bolt;

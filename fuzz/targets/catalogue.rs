@@ -2,7 +2,7 @@
 
 #![no_main]
 
-#[path = "../../server/src/fuzz/catalogue.rs"]
+#[path = "../../server/src/tools/backup/fuzz.rs"]
 mod body;
 #[macro_use]
 mod target;

@@ -2,10 +2,6 @@
 
 #![no_main]
 
-#[path = "../../server/src/error.rs"]
-mod error;
-#[path = "../../server/src/limits.rs"]
-mod limits;
 #[macro_use]
 mod target;
 
@@ -18,7 +14,13 @@ mod api {
     pub(crate) use nested::NestedTxn;
 }
 
-use keelson_proto as pb;
+#[path = "../../server/src/protocol"]
+mod protocol {
+    pub(crate) mod error;
+    pub(crate) mod limits;
+
+    pub(crate) use keelson_proto as pb;
+}
 
 #[path = "../../server/src/serve/request"]
 mod request {

@@ -2,7 +2,7 @@
 
 #![no_main]
 
-#[path = "../../server/src/fuzz/wal.rs"]
+#[path = "../../server/src/tools/wal/fuzz.rs"]
 mod body;
 #[path = "../../server/src/tools/wal/mod.rs"]
 mod wal;

@@ -1,63 +1,98 @@
-//! Checks the direction of imports that the crate's documentation states.
+//! Checks that every file of this crate is in a layer, and that imports go downward only, in tests too.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
-/// The public paths of the tools, which the crate root re-exports.
-const TOOL_ALIASES: [&str; 6] = ["backup", "diff", "follow", "import", "migrate", "mirror"];
-/// The modules of `serve`, lowest first.
-const SERVE: [&str; 6] = ["startup", "request", "connection", "member", "shard", "home"];
+/// From the bottom. A module belongs to the first one that contains it.
+const LAYERS: &str = "util errors values logging runtime net descriptors data_dir tls protocol bolt auth client discovery config peers \
+    metrics api gateway http settings tools \
+    serve::startup serve::request serve::connection serve::member serve::shard serve::home serve commands";
 
-/// The library's files below `directory` as module paths, each with its code without comments and tests.
-fn modules(directory: &Path, parent: &[String], found: &mut Vec<(Vec<String>, String)>) {
-    for entry in std::fs::read_dir(directory).unwrap() {
-        let file = entry.unwrap().path();
-        let name = file.file_stem().unwrap().to_str().unwrap();
-        if name.ends_with("tests") || ["commands", "fuzz", "layers", "lib", "main"].contains(&name) {
-            continue;
-        }
-        let mut path = parent.to_vec();
-        path.extend((name != "mod").then(|| name.to_owned()));
-        if file.is_dir() {
-            modules(&file, &path, found);
-        } else if file.extension().is_some_and(|extension| extension == "rs") {
-            let text = std::fs::read_to_string(&file).unwrap();
-            let lines = text.lines().take_while(|line| *line != "mod tests {");
-            found.push((path, lines.filter(|line| !line.trim_start().starts_with("//")).collect()));
-        }
-    }
+fn level(path: &[&str]) -> Option<usize> {
+    LAYERS.split(' ').position(|layer| path.starts_with(&layer.split("::").collect::<Vec<_>>()))
 }
 
-/// Whether `code`, in module `from`, names module `to` by a path from `crate` or `super`.
-fn imports(from: &[String], code: &str, to: &[&str]) -> bool {
-    let (name, parent) = to.split_last().unwrap();
-    let mut prefixes = vec![parent.iter().fold("crate::".to_owned(), |path, part| path + part + "::")];
-    if from.len() > parent.len() && from[..parent.len()] == *parent {
-        prefixes.push("super::".repeat(from.len() - parent.len()));
+/// The paths that the path or `use` tree at the start of `text` names.
+fn paths(text: &str) -> Vec<Vec<&str>> {
+    let text = text.trim_start();
+    let end = text.find(|c: char| !c.is_alphanumeric() && c != '_' && c != ':').unwrap_or(text.len());
+    let prefix: Vec<&str> = text[..end].split_terminator("::").collect();
+    let Some(list) = text[end..].strip_prefix('{') else { return vec![prefix] };
+    let (mut tails, mut depth) = (paths(list), 0);
+    for (at, c) in list.char_indices() {
+        match (c, depth) {
+            ('}', 0) => break,
+            (',', 0) => tails.extend(paths(&list[at + 1..])),
+            ('{', _) => depth += 1,
+            ('}', _) => depth -= 1,
+            _ => {}
+        }
     }
-    let is_word = |c: char| c.is_alphanumeric() || c == '_';
-    prefixes.iter().flat_map(|prefix| code.split(prefix.as_str()).skip(1)).any(|rest| {
-        let list = rest.strip_prefix('{').and_then(|list| list.split(';').next());
-        let paths = list.map_or(vec![rest], |list| list.split(',').collect());
-        paths.iter().any(|path| path.trim_start().split(|c| !is_word(c)).next() == Some(name))
-    })
+    tails.iter().filter(|tail| !tail.is_empty()).map(|tail| [&prefix[..], tail].concat()).collect()
+}
+
+/// What the `source` of `module` imports from a higher layer, or through a re-export of the root, which could hide one.
+fn violations(module: &[&str], source: &str) -> Vec<String> {
+    let lines: Vec<&str> = source.lines().filter(|line| !line.trim_start().starts_with("//")).collect();
+    let code = lines.join("\n");
+    let tests_start = code.find("mod tests {").unwrap_or(code.len());
+    let starts = code.match_indices("crate::").chain(code.match_indices("super::"));
+    let mut found = Vec::new();
+    for (at, _) in starts.filter(|(at, _)| !code[..*at].ends_with("::") && !code[..*at].ends_with("pub(in "))
+    {
+        for path in paths(&code[at..]) {
+            let mut target = module.to_vec();
+            target.extend((at > tests_start).then_some("tests"));
+            for name in path {
+                match name {
+                    "crate" => target.clear(),
+                    "super" => target.truncate(target.len() - 1),
+                    _ => target.push(name),
+                }
+            }
+            if level(&target).is_none_or(|to| Some(to) > level(module)) {
+                found.push(format!("{} imports {}", module.join("::"), target.join("::")));
+            }
+        }
+    }
+    found
+}
+
+fn files(directory: &Path) -> Vec<PathBuf> {
+    let entries = std::fs::read_dir(directory).unwrap().map(|entry| entry.unwrap().path());
+    entries.flat_map(|path| if path.is_dir() { files(&path) } else { vec![path] }).collect()
 }
 
 #[test]
-fn imports_go_one_way() {
+fn no_layer_imports_one_above_it() {
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("src");
     let mut found = Vec::new();
-    modules(&Path::new(env!("CARGO_MANIFEST_DIR")).join("src"), &[], &mut found);
-    let mut tool_users = Vec::new();
-    for (from, code) in &found {
-        let name = from.join("::");
-        assert!(from[0] == "serve" || !imports(from, code, &["serve"]), "{name} imports serve");
-        if from[0] != "tools" && TOOL_ALIASES.iter().chain(&["tools"]).any(|to| imports(from, code, &[to])) {
-            tool_users.push(name.clone());
+    for file in files(&root) {
+        let Some(name) = file.strip_prefix(&root).unwrap().to_str().unwrap().strip_suffix(".rs") else {
+            continue;
+        };
+        if !name.contains('/') {
+            assert!(["layers", "lib", "main"].contains(&name), "{name}.rs belongs in a directory");
+            continue;
         }
-        let layer = SERVE.iter().position(|layer| name.starts_with(&format!("serve::{layer}")));
-        for above in layer.map_or(&[][..], |layer| &SERVE[layer + 1..]) {
-            assert!(!imports(from, code, &["serve", above]), "{name} imports serve::{above}");
-        }
+        let module: Vec<&str> = name.trim_end_matches("/mod").split('/').collect();
+        assert!(level(&module).is_some(), "give {name} its place in LAYERS");
+        found.extend(violations(&module, &std::fs::read_to_string(&file).unwrap()));
     }
-    tool_users.sort();
-    assert_eq!(tool_users, ["serve", "serve::startup::switch"], "modules that import a tool");
+    assert!(found.is_empty(), "imports that break the layering:\n{}", found.join("\n"));
+}
+
+#[test]
+fn each_way_of_importing_upward_is_detected() {
+    for (source, want, why) in [
+        ("use crate::{\n api::{Context, Readers},\n tls,\n};", 0, "downward"),
+        ("/// See [`crate::serve::Member`].", 0, "a link in a comment"),
+        ("mod tests { use super::super::tap; }", 0, "its own layer"),
+        ("let shard = crate::serve::shard::new();", 1, "an inline path"),
+        ("use crate::{api::{Context, Readers}, serve::home};", 1, "in a list"),
+        ("use super::super::member::Member;", 1, "a relative path"),
+        ("mod tests { use crate::serve::Member; }", 1, "in a test"),
+        ("use crate::pb;", 1, "through the root"),
+    ] {
+        assert_eq!(violations(&["serve", "request", "front"], source).len(), want, "{why}");
+    }
 }

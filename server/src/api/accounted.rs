@@ -6,8 +6,10 @@ use prost::Message as _;
 use raft::activity::{Effect, Subject};
 
 use super::NestedTxn;
-use crate::pb::etcdserverpb::request_op::Request;
-use crate::pb::etcdserverpb::{CompactionRequest, DeleteRangeRequest, PutRequest, RangeRequest, TxnRequest};
+use crate::protocol::pb::etcdserverpb::request_op::Request;
+use crate::protocol::pb::etcdserverpb::{
+    CompactionRequest, DeleteRangeRequest, PutRequest, RangeRequest, TxnRequest,
+};
 
 /// The length from which a value makes its put costly.
 const COSTLY_VALUE_BYTES: usize = 32 * 1024;

@@ -6,9 +6,9 @@ use raft::activity::{Query, Sort};
 use tonic::{Request, Response, Status};
 
 use super::Context;
-use crate::error::status;
-use crate::http::metrics::grpc::Method;
-use crate::pb::keelsonpb as pb;
+use crate::metrics::grpc::Method;
+use crate::protocol::error::status;
+use crate::protocol::pb::keelsonpb as pb;
 
 /// The service.
 #[derive(Debug, Clone)]

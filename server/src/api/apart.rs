@@ -9,13 +9,13 @@ use tonic::Status;
 
 use super::Context;
 use super::unary::encoded;
-use crate::error::status;
+use crate::protocol::error::status;
 
 impl Context {
     /// Has an answer made elsewhere; gives what [`encoded`] makes of it.
     ///
     /// # Errors
-    /// Those of `making`; [`crate::error::Refusal::AnswerTooLarge`].
+    /// Those of `making`; [`crate::protocol::error::Refusal::AnswerTooLarge`].
     pub(super) async fn apart<T: Message>(
         &self,
         making: impl Future<Output = Result<T, Status>> + Send + 'static,

@@ -12,11 +12,11 @@ use tonic::{Request, Response, Status};
 
 use super::Context;
 use crate::auth::LoginError;
-use crate::error::{Refusal, status};
-use crate::http::metrics::grpc::Method;
-use crate::limits::check_name;
-use crate::pb::authpb::{self, permission::Type};
-use crate::pb::etcdserverpb::{
+use crate::metrics::grpc::Method;
+use crate::protocol::error::{Refusal, status};
+use crate::protocol::limits::check_name;
+use crate::protocol::pb::authpb::{self, permission::Type};
+use crate::protocol::pb::etcdserverpb::{
     AuthDisableRequest, AuthDisableResponse, AuthEnableRequest, AuthEnableResponse, AuthRoleAddRequest,
     AuthRoleAddResponse, AuthRoleDeleteRequest, AuthRoleDeleteResponse, AuthRoleGetRequest,
     AuthRoleGetResponse, AuthRoleGrantPermissionRequest, AuthRoleGrantPermissionResponse,

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use tonic::{Request, Response, Status};
 
 use super::Context;
-use crate::http::metrics::grpc::Method;
-use crate::pb::keelsonpb as pb;
+use crate::metrics::grpc::Method;
+use crate::protocol::pb::keelsonpb as pb;
 
 /// The service.
 #[derive(Debug, Clone)]

@@ -8,9 +8,9 @@ use tonic::{Code, Request, Response, Status, Streaming};
 
 use super::Context;
 use super::call::{Call, Endings};
-use crate::checkpoints::{SERVES_RANGES, WANTED_SET};
-use crate::http::metrics::grpc::Method;
-use crate::pb::keelsonpb as pb;
+use crate::api::checkpoints::{SERVES_RANGES, WANTED_SET};
+use crate::metrics::grpc::Method;
+use crate::protocol::pb::keelsonpb as pb;
 
 /// The service.
 #[derive(Debug, Clone)]

@@ -13,10 +13,10 @@ use tonic::{Code, Response, Status};
 use super::Context;
 use super::accounted::Accounted;
 use crate::auth::Credentials;
-use crate::error::Refusal;
-use crate::flag::Flag;
-use crate::http::metrics::grpc::{CODES, Handling, Method};
-use crate::pb::etcdserverpb::ResponseHeader;
+use crate::metrics::grpc::{CODES, Handling, Method};
+use crate::protocol::error::Refusal;
+use crate::protocol::pb::etcdserverpb::ResponseHeader;
+use crate::util::flag::Flag;
 
 /// How the messages of a request are compressed.
 ///

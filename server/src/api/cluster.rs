@@ -8,9 +8,9 @@ use tonic::{Request, Response, Status};
 
 use super::{Context, translate};
 use crate::config::{Url, ids};
-use crate::error::{Refusal, status};
-use crate::http::metrics::grpc::Method;
-use crate::pb::etcdserverpb::{
+use crate::metrics::grpc::Method;
+use crate::protocol::error::{Refusal, status};
+use crate::protocol::pb::etcdserverpb::{
     Member as Shown, MemberAddRequest, MemberAddResponse, MemberListRequest, MemberListResponse,
     MemberPromoteRequest, MemberPromoteResponse, MemberRemoveRequest, MemberRemoveResponse,
     MemberUpdateRequest, MemberUpdateResponse,

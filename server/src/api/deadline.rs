@@ -15,7 +15,7 @@ use tonic::Status;
 use tonic::body::Body;
 
 use super::position::Position;
-use crate::error::Refusal;
+use crate::protocol::error::Refusal;
 
 /// The header, of at most eight digits and a unit.
 const TIMEOUT: &str = "grpc-timeout";

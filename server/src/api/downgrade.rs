@@ -4,10 +4,10 @@
 //! what an older etcd stores is no format of Keelson's, and a client that was told of a downgrade under way would wait
 //! for one that never comes. So nothing is ever under way either, and to cancel that succeeds, as in etcd.
 
-use crate::error::Refusal;
-use crate::http::version;
-use crate::pb::etcdserverpb::downgrade_request::DowngradeAction;
-use crate::pb::etcdserverpb::{DowngradeRequest, DowngradeResponse};
+use crate::protocol::error::Refusal;
+use crate::protocol::pb::etcdserverpb::downgrade_request::DowngradeAction;
+use crate::protocol::pb::etcdserverpb::{DowngradeRequest, DowngradeResponse};
+use crate::protocol::version;
 
 /// The answer, but for its header.
 ///

@@ -10,8 +10,8 @@ use tonic::body::Body;
 use tonic::codec::CompressionEncoding;
 use tonic::{Code, Status};
 
-use crate::error::Refusal;
-use crate::http::metrics::wire_bytes;
+use crate::protocol::error::Refusal;
+use crate::protocol::traffic::wire_bytes;
 
 /// What comes before a message: whether it is compressed, and its length.
 pub(super) const PREFIX_BYTES: usize = 5;

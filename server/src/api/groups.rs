@@ -6,9 +6,9 @@ use raft::request::{At, GroupStatus, OwnedRange, RangeChange};
 use tonic::{Request, Response, Status};
 
 use super::{Context, reconciler};
-use crate::error::status;
-use crate::http::metrics::grpc::Method;
-use crate::pb::keelsonpb as pb;
+use crate::metrics::grpc::Method;
+use crate::protocol::error::status;
+use crate::protocol::pb::keelsonpb as pb;
 
 /// The service.
 #[derive(Debug, Clone)]

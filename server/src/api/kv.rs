@@ -10,10 +10,10 @@ use tonic::Status;
 
 use super::unary::{Unary, encoded};
 use super::{Context, NestedTxn, translate};
-use crate::error::{Refusal, status};
-use crate::http::metrics::grpc::Method;
-use crate::limits::Exceeded;
-use crate::pb::etcdserverpb::{
+use crate::metrics::grpc::Method;
+use crate::protocol::error::{Refusal, status};
+use crate::protocol::limits::Exceeded;
+use crate::protocol::pb::etcdserverpb::{
     CompactionRequest, CompactionResponse, DeleteRangeRequest, PutRequest, TxnResponse,
 };
 

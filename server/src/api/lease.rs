@@ -12,10 +12,10 @@ use tonic::{Code, Request, Response, Status, Streaming};
 use super::Context;
 use super::call::{self, Call, Endings};
 use crate::auth::Credentials;
-use crate::error::{status, worded_by_tonic};
-use crate::http::metrics::grpc::Method;
-use crate::limits::check_lease_grant;
-use crate::pb::etcdserverpb::{
+use crate::metrics::grpc::Method;
+use crate::protocol::error::{status, worded_by_tonic};
+use crate::protocol::limits::check_lease_grant;
+use crate::protocol::pb::etcdserverpb::{
     LeaseGrantRequest, LeaseGrantResponse, LeaseKeepAliveRequest, LeaseKeepAliveResponse, LeaseLeasesRequest,
     LeaseLeasesResponse, LeaseRevokeRequest, LeaseRevokeResponse, LeaseStatus, LeaseTimeToLiveRequest,
     LeaseTimeToLiveResponse,

@@ -9,16 +9,16 @@ use tonic::{Request, Response, Status};
 use super::hash::{self, HashOfRevision};
 use super::snapshot::Blobs;
 use super::{Context, downgrade, snapshot};
-use crate::error::{Refusal, answer, status};
-use crate::http::metrics::grpc::Method;
-use crate::http::metrics::store::size_in_use;
-use crate::http::version;
-use crate::pb::etcdserverpb::alarm_request::AlarmAction;
-use crate::pb::etcdserverpb::{
+use crate::metrics::grpc::Method;
+use crate::metrics::store::size_in_use;
+use crate::protocol::error::{Refusal, answer, status};
+use crate::protocol::pb::etcdserverpb::alarm_request::AlarmAction;
+use crate::protocol::pb::etcdserverpb::{
     AlarmMember, AlarmRequest, AlarmResponse, AlarmType, DefragmentRequest, DefragmentResponse,
     DowngradeInfo, DowngradeRequest, DowngradeResponse, HashKvRequest, HashKvResponse, HashRequest,
     HashResponse, MoveLeaderRequest, MoveLeaderResponse, SnapshotRequest, StatusRequest, StatusResponse,
 };
+use crate::protocol::version;
 
 /// etcd's quota where none is configured, bytes.
 const DEFAULT_QUOTA_BYTES: i64 = 2 * 1024 * 1024 * 1024;

@@ -11,6 +11,7 @@
 //!   `downgrade`: what `maintenance` needs for these; `readers`: where the whole history is read; `apart`: answers that are made there.
 //! * `activity`: who loads the cluster; `accounted`: what it learns of each request of KV.
 //! * `recipes`: locks and elections, which are made of the others' calls.
+//! * `checkpoints`: a running member's files, for a backup; `stalled`: aborts a copy whose client does not read.
 //! * `space`: what takes the space; `backup_reports`: a client has stored a backup.
 //! * `groups`, `sets`, `backups`, `policies`: what etcd does not have: raft groups and their keys; replica sets; a member's files; admission control.
 //!
@@ -25,8 +26,8 @@ mod auth;
 mod backup_reports;
 mod backups;
 mod call;
+pub(crate) mod checkpoints;
 mod cluster;
-pub mod codec;
 pub(crate) mod deadline;
 mod downgrade;
 mod erased;
@@ -48,6 +49,7 @@ mod rows;
 mod sets;
 mod snapshot;
 mod space;
+mod stalled;
 mod translate;
 mod unary;
 mod versions;
@@ -58,9 +60,10 @@ use std::sync::Arc;
 use raft::Store;
 
 use crate::auth::Logins;
-use crate::checkpoints::Checkpoints;
-use crate::flag::Flag;
-use crate::http::metrics::Metrics;
+use crate::metrics::Metrics;
+pub use crate::protocol::codec;
+use crate::util::flag::Flag;
+use checkpoints::Checkpoints;
 
 pub(crate) use auth::permission_of;
 pub use hash::AskedHashes;

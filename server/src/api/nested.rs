@@ -9,9 +9,9 @@ use bytes::{Buf, BufMut};
 use prost::encoding::{self, DecodeContext, WireType};
 use prost::{DecodeError, Message};
 
-use crate::limits::TXN_DEPTH_MAX;
-use crate::pb::etcdserverpb::request_op::Request;
-use crate::pb::etcdserverpb::{RequestOp, TxnRequest};
+use crate::protocol::limits::TXN_DEPTH_MAX;
+use crate::protocol::pb::etcdserverpb::request_op::Request;
+use crate::protocol::pb::etcdserverpb::{RequestOp, TxnRequest};
 
 /// The fields `success` and `failure` of `TxnRequest`.
 const SUCCESS: u32 = 2;

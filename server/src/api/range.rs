@@ -22,9 +22,9 @@ use super::call::Call;
 use super::rows::{self, Begun, Form, Rest};
 use super::unary::{Answered, Asked, Received, Reply, Until, Whole};
 use super::{Context, framing, translate};
-use crate::error::{Refusal, status};
-use crate::http::metrics::grpc::Method;
-use crate::pb::etcdserverpb::RangeRequest;
+use crate::metrics::grpc::Method;
+use crate::protocol::error::{Refusal, status};
+use crate::protocol::pb::etcdserverpb::RangeRequest;
 
 /// Rows of the first chunk of a stream.
 const FIRST_CHUNK_ROWS: usize = 10;

@@ -5,7 +5,7 @@ use raft::{Error, Result};
 use serde_json::{Map, Value, json};
 
 use super::Context;
-use crate::pb::keelsonpb as pb;
+use crate::protocol::pb::keelsonpb as pb;
 
 pub(super) async fn stats(context: &Context) -> Result<pb::RangeStatsResponse> {
     let revision = context.store.linearizable_barrier().await?;

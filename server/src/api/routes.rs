@@ -16,7 +16,6 @@ use super::auth::AuthApi;
 use super::backup_reports::BackupReportsApi;
 use super::backups::BackupsApi;
 use super::cluster::ClusterApi;
-use super::codec::{CountingCodec, grpc};
 use super::groups::GroupsApi;
 use super::lease::LeaseApi;
 use super::maintenance::MaintenanceApi;
@@ -27,8 +26,9 @@ use super::space::SpaceApi;
 use super::unary::{self, Answered, Received};
 use super::versions::VersionsApi;
 use super::{NestedTxn, Services, erased, range, watch};
-use crate::http::metrics::grpc::Method;
-use crate::pb::etcdserverpb::{CompactionRequest, DeleteRangeRequest, PutRequest};
+use crate::metrics::grpc::Method;
+use crate::protocol::codec::{CountingCodec, grpc};
+use crate::protocol::pb::etcdserverpb::{CompactionRequest, DeleteRangeRequest, PutRequest};
 
 impl Services {
     /// Serves a call of `method`. `client` and `watches` belong to its connection.

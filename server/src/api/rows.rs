@@ -21,8 +21,8 @@ use tonic::Status;
 use tonic::codec::CompressionEncoding;
 
 use super::{framing, translate};
-use crate::error::{Refusal, status};
-use crate::pb::etcdserverpb::{RangeResponse, ResponseHeader};
+use crate::protocol::error::{Refusal, status};
+use crate::protocol::pb::etcdserverpb::{RangeResponse, ResponseHeader};
 
 /// The field `kvs` of `RangeResponse`.
 const KVS: u32 = 2;

@@ -8,9 +8,9 @@ use tonic::{Request, Response, Status};
 
 use super::cluster::new_member;
 use super::{Context, translate};
-use crate::error::status;
-use crate::http::metrics::grpc::Method;
-use crate::pb::keelsonpb as pb;
+use crate::metrics::grpc::Method;
+use crate::protocol::error::status;
+use crate::protocol::pb::keelsonpb as pb;
 
 /// The service.
 #[derive(Debug, Clone)]

@@ -5,11 +5,11 @@ use std::sync::Arc;
 use tonic::{Request, Response, Status};
 
 use super::Context;
-use crate::error::status;
-use crate::http::metrics::grpc::Method;
-use crate::limits::{check_rows, check_usage_prefix};
-use crate::pb::keelsonpb as pb;
-use crate::space;
+use crate::metrics::grpc::Method;
+use crate::protocol::error::status;
+use crate::protocol::limits::{check_rows, check_usage_prefix};
+use crate::protocol::pb::keelsonpb as pb;
+use crate::protocol::space;
 
 /// The service.
 #[derive(Debug, Clone)]

@@ -6,8 +6,8 @@ use raft::request::{
     Range, RangeAnswer, SortOrder, SortTarget, Txn, TxnAnswer, TxnOp, TxnOpAnswer,
 };
 
-use crate::pb::etcdserverpb::{self as pb, compare, range_request, request_op, response_op};
-use crate::pb::mvccpb;
+use crate::protocol::pb::etcdserverpb::{self as pb, compare, range_request, request_op, response_op};
+use crate::protocol::pb::mvccpb;
 
 pub(super) fn range(request: pb::RangeRequest) -> Range {
     let sort_order = match range_request::SortOrder::try_from(request.sort_order) {

@@ -24,11 +24,11 @@ use tower::BoxError;
 
 use super::accounted::Accounted;
 use super::call::{self, Call};
-use super::codec::CountingCodec;
 use super::framing::{self, PREFIX_BYTES};
 use super::{Context, codec};
-use crate::error::Refusal;
-use crate::http::metrics::grpc::Method;
+use crate::metrics::grpc::Method;
+use crate::protocol::codec::CountingCodec;
+use crate::protocol::error::Refusal;
 
 /// The body of a request.
 pub(crate) trait Received: HttpBody<Data = Bytes, Error = BoxError> + Unpin + Send + 'static {}
@@ -219,7 +219,7 @@ impl HttpBody for Whole {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::pb::etcdserverpb::PutRequest;
+    use crate::protocol::pb::etcdserverpb::PutRequest;
 
     /// What becomes of a body that comes in `frames`.
     async fn received(frames: &[&[u8]], largest: usize) -> Result<PutRequest, Code> {

@@ -6,8 +6,8 @@ use raft::MemberVersion;
 use tonic::{Request, Response, Status};
 
 use super::Context;
-use crate::http::metrics::grpc::Method;
-use crate::pb::keelsonpb as pb;
+use crate::metrics::grpc::Method;
+use crate::protocol::pb::keelsonpb as pb;
 
 /// The service.
 #[derive(Debug, Clone)]

@@ -25,17 +25,17 @@ use tonic::metadata::MetadataMap;
 use tonic::{Code, Status, Streaming};
 
 use super::call::{self, Call, Endings};
-use super::codec::CountingCodec;
 use super::framing::{self, PREFIX_BYTES};
 use super::{Context, translate};
 use crate::auth::Credentials;
-use crate::error::{Refusal, status, worded_by_tonic};
-use crate::http::metrics::grpc::Method;
-use crate::http::metrics::wire_bytes;
-use crate::pb::etcdserverpb::watch_create_request::FilterType;
-use crate::pb::etcdserverpb::watch_request::RequestUnion;
-use crate::pb::etcdserverpb::{ResponseHeader, WatchCreateRequest, WatchRequest, WatchResponse};
-use crate::pb::mvccpb;
+use crate::metrics::grpc::Method;
+use crate::protocol::codec::CountingCodec;
+use crate::protocol::error::{Refusal, status, worded_by_tonic};
+use crate::protocol::pb::etcdserverpb::watch_create_request::FilterType;
+use crate::protocol::pb::etcdserverpb::watch_request::RequestUnion;
+use crate::protocol::pb::etcdserverpb::{ResponseHeader, WatchCreateRequest, WatchRequest, WatchResponse};
+use crate::protocol::pb::mvccpb;
+use crate::protocol::traffic::wire_bytes;
 
 /// The field `events` of `WatchResponse`, the last that it has.
 const EVENTS: u32 = 11;

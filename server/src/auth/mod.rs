@@ -1,8 +1,8 @@
 //! Who is calling: passwords, tokens, the names of certificates.
 //!
 //! READING ORDER: `passwords`: hashing them, in a thread of its own; `tokens`: what a client shows after it has logged in, and
-//! [`jwt`], which it may show instead; `credentials`: what a request says of who sends it; `needs`: which methods only root may
-//! call. Here: [`Logins`], which makes a [`Caller`] of all that.
+//! [`jwt`], which it may show instead; `credentials`: what a request says of who sends it.
+//! Here: [`Logins`], which makes a [`Caller`] of all that.
 //!
 //! WHAT IT DOES NOT KNOW: what a user may do. That is decided by the store, with the request in hand.
 //!
@@ -15,7 +15,6 @@
 pub(crate) mod audit;
 mod credentials;
 pub mod jwt;
-mod needs;
 mod passwords;
 mod tokens;
 
@@ -28,10 +27,9 @@ use raft::auth::{AuthChange, AuthStatus, Caller, SessionId};
 use raft::request::At;
 use raft::{Error, Store};
 
-use crate::error::Refusal;
+use crate::protocol::error::Refusal;
 pub(crate) use credentials::Credentials;
 use jwt::Jwt;
-pub(crate) use needs::Need;
 pub(crate) use passwords::Passwords;
 
 /// What an operator chose.

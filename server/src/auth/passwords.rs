@@ -9,7 +9,7 @@ use raft::Error;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 
 use super::LoginError;
-use crate::error::Refusal;
+use crate::protocol::error::Refusal;
 
 /// Bytes of a password that bcrypt takes.
 const PASSWORD_BYTES_MAX: usize = 72;

@@ -10,6 +10,8 @@
 //! SOURCE: go.etcd.io/bbolt, internal/common (page.go, meta.go, bucket.go), version 2 of the format.
 
 mod file;
+#[cfg(test)]
+mod fuzz;
 mod layout;
 mod reader;
 #[cfg(test)]

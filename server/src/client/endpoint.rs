@@ -44,7 +44,7 @@ impl Endpoint {
     /// [`ClientError::Options`] if it is no endpoint.
     pub(super) fn parse(text: &str, has_tls: bool) -> Result<Endpoint, ClientError> {
         Endpoint::parse_trimmed(text.trim(), has_tls).ok_or_else(|| {
-            let text = crate::redact::address(text);
+            let text = crate::util::redact::address(text);
             ClientError::Options(format!(
                 "invalid endpoint {text:?}: use HOST:PORT, http://HOST:PORT, https://HOST:PORT or \
                  unix://PATH"
@@ -92,7 +92,7 @@ impl Endpoint {
     pub(super) async fn dial(&self, tls: Option<&Arc<ClientConfig>>) -> io::Result<Box<dyn Stream>> {
         let stream: Box<dyn Stream> = match &self.address {
             Address::Socket(path) => Box::new(UnixStream::connect(path).await?),
-            Address::Port(port) => Box::new(crate::dial::tcp(&self.host, *port).await?),
+            Address::Port(port) => Box::new(crate::net::dial::tcp(&self.host, *port).await?),
         };
         if !self.is_secure {
             return Ok(stream);

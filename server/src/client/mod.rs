@@ -14,7 +14,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use tonic::Status;
 
-use crate::pb::etcdserverpb as pb;
+use crate::protocol::pb::etcdserverpb as pb;
 pub use connection::Connection;
 pub use keelson_proto::rpc;
 pub use options::{ClientOptions, PemPaths};

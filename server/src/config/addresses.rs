@@ -5,13 +5,12 @@
 
 use std::net::{IpAddr, SocketAddr};
 
-use super::bootstrap::parse_members;
 use super::discovery;
-use super::error::ConfigError;
 use super::flags::{DEFAULT_INITIAL_CLUSTER, Flags};
 use super::given::{Given, broken_rule};
-use super::settings::InitialMember;
-use super::url::{ListenUrl, Place, Url, UrlList};
+use crate::errors::ConfigError;
+use crate::values::members::{InitialMember, parse_members};
+use crate::values::url::{ListenUrl, Place, Url, UrlList};
 
 /// Where the settings come from, for the one rule that differs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -2,8 +2,8 @@
 
 use std::str::FromStr;
 
-use super::url::UrlList;
-use super::values::ValueError;
+use crate::values::ValueError;
+use crate::values::url::UrlList;
 
 /// A set of names, or all of them.
 #[derive(Debug, Clone, PartialEq, Eq)]

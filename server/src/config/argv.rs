@@ -10,10 +10,10 @@ use std::ffi::OsString;
 
 use clap::CommandFactory;
 
-use super::error::ConfigError;
 use super::flags::{Flags, IGNORED};
 use super::given::{Given, Origin};
-use super::values::{Kind, kind_of};
+use crate::errors::ConfigError;
+use crate::values::{Kind, kind_of};
 
 /// The command line, split.
 #[derive(Debug, Default, PartialEq, Eq)]

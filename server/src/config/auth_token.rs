@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use super::error::ConfigError;
 use super::given::{Given, broken_rule};
 use super::notice::Notice;
-use super::values::GoDuration;
 use crate::auth::jwt::JwtSettings;
+use crate::errors::ConfigError;
+use crate::values::GoDuration;
 
 const FLAG: &str = "auth-token";
 /// How long a token is good unless its options say so.

@@ -3,18 +3,18 @@
 //! Only for a member without data. One that has data goes by it, whatever the flags say, as etcd does; so these rules
 //! are not applied when the configuration is loaded, but when whoever knows the data directory asks.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use raft::request::Member;
 use raft::{Division, Identity, Origin};
 
-use super::error::ConfigError;
 use super::flags::ClusterState;
 use super::ids;
 use super::resolver::Resolver;
-use super::settings::{Config, InitialMember};
-use super::url::Url;
-use super::values::ValueError;
+use super::settings::Config;
+use crate::errors::ConfigError;
+use crate::values::members::InitialMember;
+use crate::values::url::Url;
 
 impl Config {
     /// Checks who founds the cluster, or is in it, and computes the ids. Those of a cluster that exists are only what
@@ -162,25 +162,10 @@ fn pairs(members: &[InitialMember]) -> String {
     pairs.join(",")
 }
 
-/// Reads `NAME=URL` pairs; a name that occurs again has one more URL. Members are sorted by name.
-pub(crate) fn parse_members(text: &str) -> Result<Vec<InitialMember>, ValueError> {
-    let mut members: BTreeMap<String, Vec<Url>> = BTreeMap::new();
-    for pair in text.split(',').filter(|pair| !pair.is_empty()) {
-        let (name, url) = pair.split_once('=').unwrap_or((pair, ""));
-        members.entry(name.to_owned()).or_default().push(url.parse()?);
-    }
-    Ok(members
-        .into_iter()
-        .map(|(name, mut peer_urls)| {
-            peer_urls.sort();
-            InitialMember { name, peer_urls }
-        })
-        .collect())
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::values::members::parse_members;
 
     #[test]
     fn members_are_read_as_etcd_reads_them() {

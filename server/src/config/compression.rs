@@ -5,10 +5,10 @@
 
 use engine::CompressionOptions;
 
-use super::error::ConfigError;
 use super::given::{Given, broken_rule};
 use super::guards::{self, EXCLUSIONS};
 use super::notice::Notice;
+use crate::errors::ConfigError;
 
 /// Excluded prefixes at most. Each compressible value is checked against all of them.
 const EXCLUDED_MAX: usize = 256;

@@ -1,10 +1,10 @@
 //! Flags of discovery: where the members of a new cluster are written down, if not in `--initial-cluster`.
 
-use super::error::ConfigError;
 use super::flags::{ClusteringFlags, DiscoveryFallback};
 use super::given::{Given, broken_rule};
 use crate::client::{ClientOptions, PemPaths};
 use crate::discovery::{Discovery, Records, Registry};
+use crate::errors::ConfigError;
 
 /// Whether members are to be discovered.
 pub(crate) fn is_asked(flags: &ClusteringFlags) -> bool {

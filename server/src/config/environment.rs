@@ -8,10 +8,10 @@ use std::ffi::OsString;
 
 use clap::CommandFactory;
 
-use super::error::ConfigError;
 use super::flags::{Flags, IGNORED, OWN_SECTION};
 use super::given::{Given, Origin};
 use super::notice::Notice;
+use crate::errors::ConfigError;
 
 /// The variables that concern us, by name.
 pub(crate) type Variables = BTreeMap<String, OsString>;

@@ -9,13 +9,13 @@ use std::sync::LazyLock;
 
 use clap::CommandFactory;
 
-use super::error::ConfigError;
 use super::flags::Flags;
 use super::given::{Given, Origin};
 use super::guards;
 use super::notice::Notice;
-use super::values::{Kind, Signed, kind_of};
 use super::yaml::{self, Node};
+use crate::errors::ConfigError;
+use crate::values::{Kind, Signed, kind_of};
 
 /// Keys of the mappings inside the file, by the keys that lead there, with the flag that each one is.
 const NESTED: [(&str, &[(&str, &str)]); 9] = [

@@ -5,7 +5,7 @@
 
 use std::str::FromStr;
 
-use super::values::{Switch, ValueError};
+use crate::values::{Switch, ValueError};
 
 /// The gates, each on or off.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -6,8 +6,8 @@
 use clap::error::{ContextKind, ContextValue};
 use clap::{CommandFactory, FromArgMatches};
 
-use super::error::ConfigError;
 use super::flags::Flags;
+use crate::errors::ConfigError;
 
 /// Where a value was written.
 #[derive(Debug, Clone, PartialEq, Eq)]

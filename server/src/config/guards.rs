@@ -2,9 +2,9 @@
 //!
 //! Does not know what any of them protects. An empty variable, and what etcd takes for unset in a file, never get here.
 
-use super::error::ConfigError;
 use super::given::{Given, Origin, broken_rule, setting_of};
 use super::notice::Notice;
+use crate::errors::ConfigError;
 
 /// Each value of these forbids something more, so a later one must not replace an earlier one.
 pub(super) const DENY_LISTS: [&str; 3] = ["client-crl-file", "peer-crl-file", EXCLUSIONS];

@@ -8,15 +8,6 @@ use super::environment::variable_of;
 use super::flags::Flags;
 use super::support::no_effect_reason;
 
-/// What is printed after an error in the command line.
-pub(crate) const USAGE: &str = "\
-Usage: keelson [flags]
-
-  keelson --name NAME --data-dir DIR   start a member
-  keelson COMMAND [flags]              run a subcommand, such as backup or check
-  keelson --help                       list all subcommands and flags
-  keelson --version                    print the version";
-
 /// The subcommands of the binary, each with a line of help.
 pub const COMMANDS: &[(&str, &str)] = &[
     ("backup", "Back up a running member, incrementally"),
@@ -38,7 +29,7 @@ pub const COMMANDS: &[(&str, &str)] = &[
 ];
 
 /// The release of etcd whose API and flags this is.
-pub const ETCD_VERSION: &str = "3.7.3";
+pub const ETCD_VERSION: &str = crate::protocol::version::ETCD;
 
 /// The release of Keelson.
 pub const KEELSON_VERSION: &str = env!("CARGO_PKG_VERSION");

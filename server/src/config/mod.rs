@@ -1,6 +1,6 @@
 //! Configuration: etcd's flags, `ETCD_*` variables and configuration file, turned into one typed [`Config`].
 //!
-//! READING ORDER: `values`, `size` and `url` (texts to values), `flags` (all names), `given` (values with where they were
+//! READING ORDER: `flags` (all names), `given` (values with where they were
 //! written), `argv`, `environment` and `file` with `yaml` (the three sources), `support` (what has no effect), `guards` (what protects
 //! something), `addresses`, `discovery`, `sets`, `tls` and
 //! `validate` (rules between values), `settings` (the result), `notice` (what is told of it), `bootstrap` and `ids` (a
@@ -22,7 +22,6 @@ mod bootstrap;
 mod compression;
 mod discovery;
 mod environment;
-mod error;
 mod file;
 mod flags;
 mod gates;
@@ -35,31 +34,29 @@ mod notice;
 mod resolver;
 mod sets;
 mod settings;
-mod size;
 mod support;
 mod tls;
-mod url;
 mod validate;
-mod values;
 mod yaml;
 
 use std::ffi::OsString;
 use std::net::IpAddr;
 use std::path::PathBuf;
 
+pub use crate::errors::ConfigError;
+use crate::values;
+pub use crate::values::members::InitialMember;
 use addresses::Source;
 pub use allowed::Allowed;
-pub(crate) use bootstrap::parse_members;
-pub use error::ConfigError;
 pub use flags::ClusterState;
 pub use gates::FeatureGates;
 pub use help::{COMMANDS, ETCD_VERSION, KEELSON_COMMIT, KEELSON_VERSION};
 pub use notice::Notice;
 pub(crate) use resolver::Resolver;
-pub use settings::{AutoCompaction, Config, InitialMember, MetricsDetail};
-pub use size::parse_size;
-pub use url::{Encryption, ListenUrl, Place, Scheme, Url};
+pub use settings::{AutoCompaction, Config, MetricsDetail};
 pub(crate) use values::GoDuration;
+pub use values::size::parse_size;
+pub use values::url::{Encryption, ListenUrl, Place, Scheme, Url};
 pub use values::{ValueError, parse_duration};
 pub use yaml::{pasted_text_hint, read_text};
 

@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::url::Url;
+use crate::values::url::Url;
 
 /// How long a first start waits for a name to appear, and the pause between attempts; as in etcd.
 const PATIENCE: Duration = Duration::from_secs(30);

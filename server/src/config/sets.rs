@@ -3,9 +3,9 @@
 use raft::FormatVersion;
 use raft::sets::SET_SIZES;
 
-use super::error::ConfigError;
 use super::flags::Flags;
 use super::given::{Given, broken_rule};
+use crate::errors::ConfigError;
 
 /// `None` without the flag.
 pub(super) fn replication_factor(flags: &Flags, given: &[Given]) -> Result<Option<u32>, ConfigError> {

@@ -12,12 +12,13 @@ use super::allowed::Allowed;
 use super::flags::ClusterState;
 use super::gates::FeatureGates;
 use super::notice::Notice;
-use super::url::{ListenUrl, Url};
 use crate::auth::jwt::JwtSettings;
 use crate::discovery::Discovery;
 use crate::logging::LogConfig;
+use crate::logging::traces::TraceSettings;
 use crate::tls::TlsSettings;
-use crate::traces::TraceSettings;
+use crate::values::members::InitialMember;
+use crate::values::url::ListenUrl;
 
 /// What one member needs to know to start.
 #[derive(Debug, Clone)]
@@ -180,15 +181,6 @@ impl Config {
             bytes => u64::try_from(bytes).ok(),
         }
     }
-}
-
-/// A member of `--initial-cluster`.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct InitialMember {
-    /// Its name; unique in the cluster.
-    pub name: String,
-    /// Its peer URLs, sorted. Never empty.
-    pub peer_urls: Vec<Url>,
 }
 
 /// Compaction that the member does by itself.

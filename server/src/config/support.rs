@@ -9,7 +9,7 @@ use clap::CommandFactory;
 use super::flags::Flags;
 use super::given::Given;
 use super::notice::Notice;
-use super::values::{Kind, Switch, kind_of};
+use crate::values::{Kind, Switch, kind_of};
 
 const NO_CALLS: &str = "a member does not connect to its own client URLs";
 const ONE_ATTEMPT: &str = "connections to the discovery service use built-in timeouts";

@@ -8,14 +8,14 @@ use std::path::{Path, PathBuf};
 
 use tokio_rustls::rustls::pki_types::ServerName;
 
-use super::error::ConfigError;
 use super::flags::Flags;
 use super::given::{Given, broken_rule, setting_of};
 use super::guards;
 use super::notice::Notice;
-use super::url::{Encryption, ListenUrl, Url};
-use super::values::{Whole, Words};
+use crate::errors::ConfigError;
 use crate::tls::{AllowedNames, Audience, Certificate, PemFiles, Protocol, TlsSettings};
+use crate::values::url::{Encryption, ListenUrl, Url};
+use crate::values::{Whole, Words};
 
 /// Versions and cipher suites.
 ///

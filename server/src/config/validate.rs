@@ -14,7 +14,6 @@ use super::addresses::{self, Source};
 use super::allowed::Allowed;
 use super::auth_token;
 use super::discovery;
-use super::error::ConfigError;
 use super::flags::{ClusteringFlags, Flags, LoggingFlags, MemberFlags, MonitoringFlags};
 use super::gates::FeatureGates;
 use super::given::{Given, broken_rule, setting_of};
@@ -23,11 +22,12 @@ use super::notice::Notice;
 use super::settings::{AutoCompaction, Config, MetricsDetail};
 use super::support;
 use super::tls;
-use super::values::{GoDuration, Signed, Whole, Words};
 use crate::data_dir::{IMPORTED_STORE, has_member};
 use crate::discovery::Discovery;
+use crate::errors::ConfigError;
+use crate::logging::traces::TraceSettings;
 use crate::logging::{LogConfig, Output, Rotation};
-use crate::traces::TraceSettings;
+use crate::values::{GoDuration, Signed, Whole, Words};
 
 /// The longest election timeout, in milliseconds.
 const ELECTION_MS_MAX: u64 = 50_000;
@@ -83,7 +83,7 @@ pub(super) fn validate(
     // Also if it is malformed: the first start on restored data must fail then, not form a cluster of one.
     let has_initial_cluster =
         !["", super::flags::DEFAULT_INITIAL_CLUSTER].contains(&flags.clustering.initial_cluster.as_str());
-    if let Err(error) = super::bootstrap::parse_members(&flags.clustering.initial_cluster)
+    if let Err(error) = crate::values::members::parse_members(&flags.clustering.initial_cluster)
         && (has_member(&data_dir) || has_member(&data_dir.join(IMPORTED_STORE)))
     {
         notices.push(Notice::Warning(format!(

@@ -9,8 +9,8 @@ use std::path::Path;
 
 pub(super) use ::yaml::Node;
 
-use super::error::ConfigError;
 use super::notice::Notice;
+use crate::errors::ConfigError;
 
 /// Largest configuration file, MiB; etcd's sample has 5 KB.
 const FILE_MIB_MAX: u64 = 1;

@@ -13,8 +13,7 @@ use std::path::Path;
 
 use engine::disk::{DirDisk, Disk as _};
 
-use crate::checkpoints;
-use crate::serve_error::ServeError;
+use crate::errors::ServeError;
 
 /// The file that a store with data has.
 const MANIFEST_POINTER: &str = "CURRENT";
@@ -36,12 +35,14 @@ pub(crate) const ETCD_SOURCE: &str = "ETCD-SOURCE";
 pub(crate) const ETCD_VOTE: &str = "ETCD-VOTE";
 /// The subdirectory of etcd's data directory into which `--import-etcd-data` writes the store.
 pub(crate) const IMPORTED_STORE: &str = "keelson-store";
+/// The subdirectory with the checkpoint of a running backup. One that a killed process left is removed at the next start.
+pub(crate) const CHECKPOINT: &str = "checkpoint";
 /// What a first start that was cut off leaves.
 const LEFTOVERS: [&str; 6] = [LOCK, "CURRENT.new", "IDENTITY.new", JOINING, "MANIFEST-", "LOG-END"];
 
 /// Why files other than the store's may hold its deleted values, and what to do about it.
 pub(crate) fn other_copies(data_dir: &Path) -> Vec<&'static str> {
-    let has_backup = data_dir.join(crate::checkpoints::FOLDER).exists();
+    let has_backup = data_dir.join(CHECKPOINT).exists();
     let has_etcd = data_dir.ends_with(IMPORTED_STORE) && data_dir.with_file_name("member").exists();
     let reasons = [
         has_backup.then_some("a running backup uses their files; wait for its end"),
@@ -62,7 +63,7 @@ pub(crate) fn has_store(path: &Path) -> bool {
 
 /// Whether Keelson may create, overwrite or remove an entry with this name.
 fn is_ours(name: &str) -> bool {
-    let own = [UNFINISHED, MIGRATING, UNPACKING, ETCD_SOURCE, checkpoints::FOLDER];
+    let own = [UNFINISHED, MIGRATING, UNPACKING, ETCD_SOURCE, CHECKPOINT];
     raft::is_store_file(name) || own.contains(&name) || name.strip_suffix(".new") == Some(ETCD_SOURCE)
 }
 

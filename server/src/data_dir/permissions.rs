@@ -14,7 +14,7 @@ const MEMBER_FILES: [&str; 11] = [
     super::UNPACKING,
     super::ETCD_SOURCE,
     "fixtures",
-    crate::checkpoints::FOLDER,
+    super::CHECKPOINT,
 ];
 
 /// Restricts the directory of a starting member; logs what cannot be restricted.

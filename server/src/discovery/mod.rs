@@ -7,7 +7,7 @@ mod records;
 mod registry;
 
 use crate::client::ClientError;
-use crate::config::InitialMember;
+use crate::values::members::InitialMember;
 
 pub use records::Records;
 pub use registry::Registry;

@@ -14,10 +14,11 @@ use domain::resolv::StubResolver;
 use domain::resolv::stub::conf::ResolvConf;
 
 use super::DiscoveryError;
-use crate::config::{InitialMember, Url};
-use crate::dns;
+use crate::net::dns;
+use crate::values::members::InitialMember;
+use crate::values::url::Url;
 
-/// See the module's text.
+/// Discovery by DNS SRV records.
 #[derive(Debug, Clone)]
 pub struct Records {
     /// Where the records are.

@@ -14,14 +14,14 @@ use futures_util::{StreamExt as _, stream};
 
 use super::DiscoveryError;
 use crate::client::{Client, ClientError, ClientOptions, interval};
-use crate::config::{InitialMember, parse_members};
-use crate::pb::etcdserverpb as pb;
-use crate::pb::mvccpb::KeyValue;
+use crate::protocol::pb::etcdserverpb as pb;
+use crate::protocol::pb::mvccpb::KeyValue;
+use crate::values::members::{InitialMember, parse_members};
 
 /// Pauses between attempts double up to this power of two, in seconds.
 const PAUSE_DOUBLINGS_MAX: u32 = 8;
 
-/// See the module's text.
+/// Discovery by keys in another store, where each member registers itself.
 #[derive(Debug, Clone)]
 pub struct Registry {
     /// What the cluster is called there.

@@ -13,7 +13,7 @@ use tonic::{Code, Status};
 
 use super::{PREFIX_BYTES, json};
 use crate::api::Readers;
-use crate::error::status;
+use crate::protocol::error::status;
 
 /// The longest message that becomes JSON at once, bytes.
 const SHORT_BYTES: usize = 128 * 1024;

@@ -17,9 +17,9 @@ use serde_json::value::RawValue;
 use serde_json::{Map, Number, Value};
 use tonic::Status;
 
-use crate::http::metrics::grpc::Method;
-use crate::limits::{Exceeded, TXN_DEPTH_MAX};
-use crate::pb::DESCRIPTORS;
+use crate::metrics::grpc::Method;
+use crate::protocol::limits::{Exceeded, TXN_DEPTH_MAX};
+use crate::protocol::pb::DESCRIPTORS;
 
 static POOL: LazyLock<DescriptorPool> =
     LazyLock::new(|| DescriptorPool::decode(DESCRIPTORS).expect("they were built with the program"));

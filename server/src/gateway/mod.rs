@@ -69,9 +69,6 @@ pub(crate) async fn answer(request: axum::extract::Request) -> Response {
     let Some(calls) = head.extensions.remove::<Calls>() else {
         return refused(&Status::unimplemented("Not Implemented"));
     };
-    if calls.loses_name {
-        return crate::http::certificate_ignored();
-    }
     let Some(route) = routes::find(head.uri.path()) else {
         return refused(&Status::not_found("Not Found"));
     };

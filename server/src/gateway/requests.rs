@@ -104,7 +104,7 @@ pub(super) fn framed(message: &[u8]) -> Bytes {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::http::metrics::grpc::Method;
+    use crate::metrics::grpc::Method;
 
     #[tokio::test]
     async fn values_come_however_they_are_cut() {

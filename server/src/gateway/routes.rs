@@ -6,7 +6,7 @@ use std::sync::LazyLock;
 use prost_reflect::MethodDescriptor;
 
 use super::json;
-use crate::http::metrics::grpc::Method;
+use crate::metrics::grpc::Method;
 
 /// A method that has a path.
 #[derive(Debug)]

@@ -74,9 +74,9 @@ impl Check {
 /// Why the member rejects such reads without trying, if it does.
 fn available(view: &View, serializable: bool) -> Result<(), String> {
     let checked = if serializable { view.store.check_recovered() } else { view.store.check_available() };
-    checked.map_err(|error| crate::error::answer(&error).1.into_owned())?;
+    checked.map_err(|error| crate::protocol::error::answer(&error).1.into_owned())?;
     if !serializable && view.store.is_left_behind() {
-        return Err(crate::error::left_behind().message().to_owned());
+        return Err(crate::protocol::error::left_behind().message().to_owned());
     }
     Ok(())
 }
@@ -85,13 +85,13 @@ fn available(view: &View, serializable: bool) -> Result<(), String> {
 async fn read(view: &View, serializable: bool) -> Result<(), String> {
     available(view, serializable)?;
     if !serializable {
-        view.store.check_own_set().map_err(|error| crate::error::answer(&error).1.into_owned())?;
+        view.store.check_own_set().map_err(|error| crate::protocol::error::answer(&error).1.into_owned())?;
     }
     let (key, range_end) = view.store.own_interval();
     let range = Range { key, range_end, limit: 1, keys_only: true, serializable, ..Range::default() };
     match tokio::time::timeout(view.request_timeout, view.store.range(range)).await {
         Ok(Ok(_)) => Ok(()),
-        Ok(Err(error)) => Err(crate::error::answer(&error).1.into_owned()),
+        Ok(Err(error)) => Err(crate::protocol::error::answer(&error).1.into_owned()),
         Err(_) => Err("context deadline exceeded".to_owned()),
     }
 }

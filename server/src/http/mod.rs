@@ -11,25 +11,30 @@
 
 mod access;
 mod health;
-pub(crate) mod members;
-pub mod metrics;
 mod profiles;
 pub(crate) mod status;
 mod vars;
 pub mod version;
 
+/// Metrics under etcd's names, in the Prometheus text format.
+pub mod metrics {
+    pub use crate::metrics::{Metrics, WireBytes, clients, disk, family, grpc, process, store, wire_bytes};
+}
+
 use std::sync::Arc;
 use std::time::Duration;
 
 use axum::Router;
+use axum::extract::State;
 use axum::http::{HeaderValue, Method, StatusCode, Uri, header};
 use axum::response::{IntoResponse as _, Redirect, Response};
 use axum::routing::any;
 use raft::Store;
 
 use crate::gateway;
+use crate::metrics::Metrics;
+use crate::protocol::members;
 pub use access::Access;
-use metrics::Metrics;
 
 /// What the handlers look at.
 #[derive(Debug, Clone)]
@@ -57,8 +62,7 @@ pub fn client_router(view: View, access: Arc<Access>, pages: Pages) -> Router {
     let versions = any(version::answer).with_state(view.clone());
     let mut router = router(view).route("/version", versions).route("/debug/vars", variables);
     if pages.has_gateway {
-        router =
-            router.route("/v3/{*path}", any(gateway::answer)).route("/v3beta/{*path}", any(gateway::answer));
+        router = router.route("/v3/{*path}", any(to_gateway)).route("/v3beta/{*path}", any(to_gateway));
     }
     if pages.has_profiles {
         router = router.merge(profiles::router());
@@ -66,12 +70,15 @@ pub fn client_router(view: View, access: Arc<Access>, pages: Pages) -> Router {
     router.layer(axum::middleware::from_fn_with_state(access, access::control))
 }
 
-/// What the gateway says to whoever relies on a certificate there.
-pub(crate) fn certificate_ignored() -> Response {
-    error(
-        StatusCode::BAD_REQUEST,
-        "CommonName of client sending a request against gateway will be ignored and not used as expected",
-    )
+/// Passes a request to the gateway, unless its client relies on a certificate's name.
+async fn to_gateway(request: axum::extract::Request) -> Response {
+    if request.extensions().get::<gateway::Calls>().is_some_and(|calls| calls.loses_name) {
+        return error(
+            StatusCode::BAD_REQUEST,
+            "CommonName of client sending a request against gateway will be ignored and not used as expected",
+        );
+    }
+    gateway::answer(request).await
 }
 
 /// The paths of a port for metrics alone.
@@ -91,7 +98,7 @@ pub(crate) fn without_store(path: &str) -> Response {
 pub fn peer_router(view: View) -> Router {
     Router::new()
         .route("/version", any(version::answer))
-        .route("/members", any(members::answer))
+        .route("/members", any(member_list))
         .route("/raft/probing", any(probing))
         .fallback(not_found)
         .with_state(view)
@@ -109,14 +116,25 @@ fn router(view: View) -> Router {
         .with_state(view)
 }
 
-async fn metrics_text(axum::extract::State(view): axum::extract::State<View>) -> Response {
+async fn metrics_text(State(view): State<View>) -> Response {
     let kind = HeaderValue::from_static("text/plain; version=0.0.4; charset=utf-8; escaping=underscores");
     ([(header::CONTENT_TYPE, kind)], view.metrics.text()).into_response()
 }
 
+/// The members of the cluster, as this member knows them.
+async fn member_list(State(view): State<View>, method: Method) -> Response {
+    if let Some(refused) = refuse_method(&method) {
+        return refused;
+    }
+    let cluster = format!("{:x}", view.store.cluster_id());
+    let kind = HeaderValue::from_static("application/json");
+    ([("x-etcd-cluster-id", cluster)], [(header::CONTENT_TYPE, kind)], members::json(&view.store.members()))
+        .into_response()
+}
+
 /// The liveness probe of etcd's peer port.
 async fn probing() -> String {
-    format!("{{\"OK\":true,\"Now\":\"{}\"}}\n", crate::logging::time_text(crate::clock::since_epoch()))
+    format!("{{\"OK\":true,\"Now\":\"{}\"}}\n", crate::logging::time_text(crate::util::clock::since_epoch()))
 }
 
 /// As in Go, a path with repeated slashes is redirected. It comes from an endpoint that is configured with a trailing slash.

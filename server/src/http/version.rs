@@ -6,15 +6,7 @@ use axum::response::{IntoResponse as _, Response};
 use serde_json::Value;
 
 use super::View;
-
-/// The version of etcd whose API this is.
-pub const ETCD: &str = "3.7.3";
-/// The version that all members of the cluster speak.
-pub const CLUSTER: &str = "3.7.0";
-/// [`CLUSTER`] as `Downgrade` and a metric show it.
-pub const CLUSTER_SHORT: &str = "3.7";
-/// The version of what is stored, in etcd's count.
-pub const STORAGE: &str = "3.7.0";
+pub use crate::protocol::version::{CLUSTER, CLUSTER_SHORT, ETCD, STORAGE};
 
 pub(super) async fn answer(State(view): State<View>, method: Method) -> Response {
     if let Some(refused) = super::refuse_method(&method) {

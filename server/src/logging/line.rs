@@ -12,7 +12,7 @@ use tracing_subscriber::fmt::format::Writer;
 use tracing_subscriber::fmt::time::FormatTime;
 
 use super::Format;
-use crate::redact;
+use crate::util::redact;
 
 /// The text of `event`, with the newline.
 pub(super) fn line(format: Format, clock: &impl FormatTime, event: &Event<'_>) -> String {

@@ -1,7 +1,7 @@
 //! The log: one line per event, in the form of etcd's zap logger, so that what reads etcd's logs reads these.
 //!
 //! READING ORDER: `line` (an event as text), `time` (and its time), `rotation` (files that are put aside), `journal` (systemd's),
-//! then levels, forms and outputs here.
+//! then levels, forms and outputs here. `traces` exports spans.
 //!
 //! Does not know: who logs, or what. Lines are written where they arise and in one piece; nothing is buffered, so the last
 //! line before a crash is there.
@@ -15,6 +15,7 @@ mod journal;
 mod line;
 mod rotation;
 mod time;
+pub(crate) mod traces;
 
 use std::fs::OpenOptions;
 use std::io::{self, Write};
@@ -28,8 +29,9 @@ use tracing_subscriber::filter::Targets;
 use tracing_subscriber::fmt::time::{FormatTime, SystemTime};
 use tracing_subscriber::layer::{Context, Layer, SubscriberExt};
 
-use crate::clock;
-use crate::config::{ConfigError, ValueError};
+use crate::errors::ConfigError;
+use crate::util::clock;
+use crate::values::ValueError;
 
 use journal::Journal;
 use rotation::RotatingFile;

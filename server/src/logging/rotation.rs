@@ -23,7 +23,7 @@ use flate2::write::GzEncoder;
 use serde_json::Value;
 
 use super::time::seconds;
-use crate::config::ValueError;
+use crate::values::ValueError;
 
 /// Bytes of a megabyte in the settings.
 const MEGABYTE: u64 = 1024 * 1024;
@@ -94,7 +94,7 @@ impl Rotation {
 /// Gives the time as `2026-12-01T02:03:04.567890Z`.
 pub(super) type Clock = fn() -> String;
 
-/// See the module's text.
+/// A log file that is rotated by size.
 pub(super) struct RotatingFile {
     path: PathBuf,
     settings: Rotation,

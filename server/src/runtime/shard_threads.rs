@@ -14,7 +14,7 @@ use tokio::sync::oneshot;
 use super::executor::Executor;
 use super::placement::Placement;
 use super::thread;
-use crate::serve_error::ServeError;
+use crate::errors::ServeError;
 
 /// See the module's text. Dropping it drops their tasks, and waits for the threads.
 #[derive(Debug)]

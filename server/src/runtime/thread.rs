@@ -2,7 +2,7 @@
 
 use std::thread::JoinHandle;
 
-use crate::serve_error::ServeError;
+use crate::errors::ServeError;
 
 /// Stack of each thread, bytes; only what is used takes memory. The deepest transaction needs nearly all of Rust's default of 2 MiB in a
 /// build without optimization.

@@ -24,14 +24,17 @@ use super::startup::auto_join::{Admission, AutoJoin, Candidate, promote_self};
 use super::startup::switch::{self, Switch};
 use super::startup::{conversion, first_start};
 use crate::config::ListenUrl;
+use crate::data_dir;
 use crate::data_dir::permissions::restrict_for_server;
 use crate::descriptors::{Budget, Class};
-use crate::flag::{Flag, FlagPole};
+use crate::errors::ServeError;
+use crate::http as pages;
+use crate::peers;
 use crate::runtime::executor::Executor;
 use crate::runtime::shard_threads::{self, ShardThreads};
-use crate::serve_error::ServeError;
 use crate::settings::{ListenSettings, Settings};
-use crate::{checkpoints, clock, data_dir, http as pages, peers};
+use crate::util::clock;
+use crate::util::flag::{Flag, FlagPole};
 
 /// Pause after a connection could not be accepted, most likely for want of files.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
@@ -128,7 +131,7 @@ async fn serve(
     }
     let disk: Arc<dyn Disk> = Arc::new(restrict_for_server(disk));
     // Second names of files, which a killed process left.
-    let _ = std::fs::remove_dir_all(settings.data_dir.join(checkpoints::FOLDER));
+    let _ = std::fs::remove_dir_all(settings.data_dir.join(data_dir::CHECKPOINT));
     let has_member = answer_probes(&listeners, &settings.listen);
     if conversion::run(&settings, &disk, stop.flag()).await? == raft::format1::Outcome::Stopped {
         return Ok(End::Over);

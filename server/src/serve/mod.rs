@@ -34,15 +34,15 @@ use std::net::SocketAddr;
 use crate::config::{ClusterState, Config, ListenUrl, ids};
 use crate::data_dir;
 use crate::discovery::Discovery;
-use crate::flag::FlagPole;
 use crate::runtime::{shard_threads, thread};
 use crate::tools::import::in_place;
+use crate::util::flag::FlagPole;
 use startup::auto_join::AutoJoin;
 use startup::switch::Switch;
 use startup::{first_start, mlock, notify};
 
+pub use crate::errors::ServeError;
 pub use crate::peers::dialer_over;
-pub use crate::serve_error::ServeError;
 pub use crate::settings::{ListenSettings, Observation, Settings, SlowLimits};
 pub use member::life::{End, Start, live};
 pub use member::storage::{Host, Keeper, Urgency};
@@ -122,7 +122,7 @@ fn join(thread: std::thread::JoinHandle<Result<(), ServeError>>) -> Result<(), S
 pub fn run(config: &Config, release_memory: fn()) -> Result<(), ServeError> {
     crate::descriptors::raise_limit();
     if config.feature_gates.set_member_local_addr {
-        crate::egress::set_source(&config.initial_advertise_peer_urls);
+        crate::peers::egress::set_source(&config.initial_advertise_peer_urls);
     }
     if config.memory_mlock {
         mlock::lock_memory();

@@ -14,8 +14,8 @@ use super::member::Member;
 use super::request::front::{Front, Parts, Surface};
 use super::request::slow::Remote;
 use crate::descriptors::Accepted;
-use crate::flag::Flag;
-use crate::limits::watch_quota;
+use crate::protocol::limits::watch_quota;
+use crate::util::flag::Flag;
 
 /// Time that what is under way has to be answered once the server ends.
 const DRAIN: Duration = Duration::from_secs(3);

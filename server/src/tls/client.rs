@@ -5,11 +5,12 @@ use std::sync::Arc;
 
 use tokio_rustls::rustls::ClientConfig;
 
-use super::files::{self, FileError, Pair};
+use super::files::{self, Pair};
 use super::pem;
 use super::protocol::Protocol;
 use super::settings::PemFiles;
 use super::verify::{Anybody, ServerCheck, Trust};
+use crate::errors::FileError;
 
 /// Which servers a client trusts.
 #[derive(Debug, Clone, Copy)]

@@ -1,9 +1,10 @@
 //! The files that TLS is made from, as bytes.
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use super::own;
 use super::settings::{Certificate, PemFiles, TlsSettings};
+use crate::errors::FileError;
 
 /// What all files said at one look. Not shown by `Debug`: there is a key in it.
 #[derive(Clone, PartialEq, Eq)]
@@ -30,22 +31,6 @@ pub(super) struct Pair {
 impl Pair {
     pub(super) fn read(files: &PemFiles) -> Result<Pair, FileError> {
         Ok(Pair { certificate: read(&files.certificate)?, key: read(&files.key)? })
-    }
-}
-
-/// A file that is not what it should be.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("{}: {reason}", path.display())]
-pub struct FileError {
-    /// The file.
-    pub path: PathBuf,
-    /// What is wrong with it.
-    pub reason: String,
-}
-
-impl FileError {
-    pub(super) fn new(path: &Path, reason: impl ToString) -> FileError {
-        FileError { path: path.to_owned(), reason: reason.to_string() }
     }
 }
 

@@ -10,14 +10,15 @@ use tokio_rustls::rustls::sign::SingleCertAndKey;
 use tokio_rustls::rustls::time_provider::TimeProvider;
 use tokio_rustls::rustls::{ClientConfig, ServerConfig};
 
-use super::files::{FileError, Files};
+use super::files::Files;
 use super::pem::{self, certified};
 use super::protocol::Protocol;
 use super::revocation::Revoked;
 use super::settings::{AllowedNames, Audience, Certificate, PemFiles, TlsSettings};
 use super::verify::{Anybody, Check, Trust};
 use super::x509::Roots;
-use crate::clock;
+use crate::errors::FileError;
+use crate::util::clock;
 
 /// What is spoken inside TLS, the best first.
 const INSIDE: [&[u8]; 2] = [b"h2", b"http/1.1"];

@@ -44,8 +44,8 @@ use tokio_rustls::rustls::server::Acceptor;
 use tokio_rustls::server::TlsStream;
 use tokio_rustls::{LazyConfigAcceptor, TlsConnector};
 
+pub use crate::errors::FileError;
 pub(crate) use client::{ServerTrust, client_config};
-pub use files::FileError;
 use files::{Files, Part};
 use material::Material;
 pub use names::Names;
@@ -54,7 +54,7 @@ pub use settings::{AllowedNames, Audience, Certificate, PemFiles, TlsSettings};
 use verify::Check;
 use x509::Rejection;
 
-use crate::clock;
+use crate::util::clock;
 
 /// How long a handshake may take, as in etcd.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);

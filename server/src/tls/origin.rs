@@ -5,7 +5,7 @@ use std::io;
 use std::net::IpAddr;
 
 use super::names::Names;
-use crate::{dial, dns};
+use crate::net::{dial, dns};
 
 /// Looks up names, so it may take a while.
 ///

@@ -15,8 +15,9 @@ use x509_parser::certificate::X509Certificate;
 use x509_parser::prelude::FromDer as _;
 use x509_parser::time::ASN1Time;
 
-use super::files::{self, FileError, Pair};
-use crate::clock;
+use super::files::{self, Pair};
+use crate::errors::FileError;
+use crate::util::clock;
 
 const CERTIFICATE: &str = "cert.pem";
 const KEY: &str = "key.pem";

@@ -7,10 +7,11 @@ use tokio_rustls::rustls::pki_types::pem::PemObject as _;
 use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use tokio_rustls::rustls::sign::{CertifiedKey, SingleCertAndKey};
 
-use super::files::{FileError, Pair};
+use super::files::Pair;
 use super::key;
 use super::settings::PemFiles;
 use super::x509::{Parsed, Roots};
+use crate::errors::FileError;
 
 /// A certificate with its key, ready to be presented; `paths` are where they come from.
 pub(super) fn certified(paths: &PemFiles, pair: &Pair) -> Result<Arc<SingleCertAndKey>, FileError> {

@@ -10,7 +10,7 @@ use tokio_rustls::rustls::pki_types::pem::PemObject as _;
 use x509_parser::prelude::FromDer as _;
 use x509_parser::revocation_list::CertificateRevocationList;
 
-use super::files::FileError;
+use crate::errors::FileError;
 
 /// The serial numbers on all lists of a file.
 #[derive(Debug, Default)]

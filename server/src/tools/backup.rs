@@ -16,6 +16,8 @@ mod clean;
 mod compare;
 mod encryption;
 mod entry;
+#[cfg(test)]
+mod fuzz;
 mod keys;
 mod location;
 mod meter;
@@ -32,7 +34,7 @@ mod staging;
 mod storage;
 
 use crate::client::ClientError;
-use crate::serve_error::ServeError;
+use crate::errors::ServeError;
 pub use catalogue::Catalogue;
 pub use entry::{Backup, OfflineMode};
 pub use keys::{Identities, Recipients};

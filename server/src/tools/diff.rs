@@ -9,8 +9,8 @@ use std::collections::VecDeque;
 use bytes::Bytes;
 
 use crate::client::{Client, ClientError, interval};
-use crate::pb::etcdserverpb::RangeRequest;
-use crate::pb::mvccpb::KeyValue;
+use crate::protocol::pb::etcdserverpb::RangeRequest;
+use crate::protocol::pb::mvccpb::KeyValue;
 
 /// Keys without values that are asked for at once.
 const PAGE_KEYS: i64 = 1000;

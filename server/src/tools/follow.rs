@@ -11,9 +11,9 @@ use raft::request::KeyValue;
 use tonic::Streaming;
 
 use crate::client::{Client, ClientError, ClientOptions, interval};
-use crate::pb::etcdserverpb::watch_request::RequestUnion;
-use crate::pb::etcdserverpb::{WatchCreateRequest, WatchRequest, WatchResponse};
-use crate::pb::mvccpb;
+use crate::protocol::pb::etcdserverpb::watch_request::RequestUnion;
+use crate::protocol::pb::etcdserverpb::{WatchCreateRequest, WatchRequest, WatchResponse};
+use crate::protocol::pb::mvccpb;
 
 /// How often a lost connection is made anew before it is given up, and the time between.
 const TRIES: u32 = 120;

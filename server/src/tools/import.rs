@@ -26,10 +26,10 @@ use engine::disk::DirDisk;
 use raft::{Identity, Import};
 
 use crate::bolt::ReadError;
-use crate::clock;
 use crate::data_dir::{IMPORTED_STORE, clear, finish_new, has_store, make_new as new_data_dir};
-use crate::serve_error::ServeError;
+use crate::errors::ServeError;
 use crate::settings::Settings;
+use crate::util::clock;
 use compressed::Format;
 pub(crate) use database::Database;
 use database::{bump_marker, change};
@@ -159,7 +159,7 @@ fn check_kind(source: &Path) -> Result<(), String> {
     }
     let reason = if source.to_str().is_some_and(|text| text.contains("://")) && !source.exists() {
         "a URL cannot be imported: download the snapshot first, or use `keelson restore` for backups in S3"
-    } else if source.is_dir() && crate::backup::holds_backups(source) {
+    } else if source.is_dir() && super::backup::holds_backups(source) {
         "it holds Keelson backups: use `keelson restore --from`"
     } else if source.exists() && !source.is_dir() && !source.is_file() {
         "a pipe or device cannot be imported: save the snapshot to a file first"

@@ -23,16 +23,16 @@ use raft::{Asker, GrantedLease, Import, ImportTail, LoggedRequest, PastChange};
 
 use crate::api::Hasher;
 use crate::client::{Client, ClientError, ClientOptions};
-use crate::clock;
 use crate::data_dir::{MIGRATING as MARK, clear, finish_new, make_new as new_data_dir};
-use crate::pb::etcdserverpb::{
+use crate::errors::ServeError;
+use crate::protocol::pb::etcdserverpb::{
     AlarmRequest, AlarmType, AuthStatusRequest, HashKvRequest, LeaseLeasesRequest, LeaseTimeToLiveRequest,
     alarm_request::AlarmAction,
 };
-use crate::serve_error::ServeError;
 use crate::settings::Settings;
 use crate::tools::follow::{FollowError, Follower};
 use crate::tools::import::{Keys, keys};
+use crate::util::clock;
 
 /// How often the source is asked how far it is.
 const ASK_EVERY: Duration = Duration::from_millis(500);

@@ -15,7 +15,7 @@ mod target;
 use std::time::Duration;
 
 use crate::client::{Client, ClientError, ClientOptions};
-use crate::pb::etcdserverpb::{CompactionRequest, HashKvRequest, HashKvResponse, RangeRequest};
+use crate::protocol::pb::etcdserverpb::{CompactionRequest, HashKvRequest, HashKvResponse, RangeRequest};
 use crate::tools::follow::{FollowError, Follower};
 use target::Target;
 

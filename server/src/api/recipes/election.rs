@@ -12,9 +12,9 @@ use super::observe;
 use super::queue::{Entrant, Place, Queue};
 use super::{failed, session};
 use crate::api::{Context, translate};
-use crate::error::Refusal;
-use crate::http::metrics::grpc::Method;
-use crate::pb::v3electionpb::{
+use crate::metrics::grpc::Method;
+use crate::protocol::error::Refusal;
+use crate::protocol::pb::v3electionpb::{
     CampaignRequest, CampaignResponse, LeaderKey, LeaderRequest, LeaderResponse, ProclaimRequest,
     ProclaimResponse, ResignRequest, ResignResponse,
 };

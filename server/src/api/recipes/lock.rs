@@ -10,9 +10,9 @@ use tonic::{Request, Response, Status};
 use super::queue::Entrant;
 use super::{failed, session};
 use crate::api::Context;
-use crate::error::Refusal;
-use crate::http::metrics::grpc::Method;
-use crate::pb::v3lockpb::{LockRequest, LockResponse, UnlockRequest, UnlockResponse};
+use crate::metrics::grpc::Method;
+use crate::protocol::error::Refusal;
+use crate::protocol::pb::v3lockpb::{LockRequest, LockResponse, UnlockRequest, UnlockResponse};
 
 /// The service.
 #[derive(Debug, Clone)]

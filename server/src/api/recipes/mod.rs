@@ -20,8 +20,8 @@ use raft::request::LeaseGrant;
 use raft::{Error, Store};
 use tonic::Status;
 
-use crate::error::answer;
-use crate::limits::check_lease_grant;
+use crate::protocol::error::answer;
+use crate::protocol::limits::check_lease_grant;
 
 pub(crate) use election::ElectionApi;
 pub(crate) use lock::LockApi;

@@ -14,7 +14,7 @@ use super::failed;
 use super::queue::Queue;
 use crate::api::call::{Call, Endings};
 use crate::api::{Context, translate};
-use crate::pb::v3electionpb::LeaderResponse;
+use crate::protocol::pb::v3electionpb::LeaderResponse;
 
 /// The answers to a call.
 pub(super) fn leaders(

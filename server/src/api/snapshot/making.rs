@@ -11,10 +11,10 @@ use tokio::sync::mpsc;
 use super::super::hash::put_stored_key;
 use super::super::{rows, translate};
 use super::buckets;
+use crate::api::stalled::send_unless_stalled;
 use crate::bolt::{Database, KEY_BYTES_MAX, PAGE_BYTES, Plan};
-use crate::http::version;
-use crate::pb::etcdserverpb::SnapshotResponse;
-use crate::taken::is_taken;
+use crate::protocol::pb::etcdserverpb::SnapshotResponse;
+use crate::protocol::version;
 
 /// Bytes of the file in a message.
 const BLOB_BYTES: usize = 64 * 1024;
@@ -27,7 +27,7 @@ pub(super) async fn make(whole: WholeRead, answers: mpsc::Sender<Answer>) {
     let made = async {
         let mut making = Making::new(whole).await?;
         while let Some(answer) = making.next().await? {
-            if !is_taken(&answers, Ok(Some(answer))).await {
+            if !send_unless_stalled(&answers, Ok(Some(answer))).await {
                 return Err(raft::Error::Timeout);
             }
         }

@@ -24,10 +24,10 @@ use super::call::{Call, Endings};
 use super::hash::put_stored_key;
 use super::{Context, auth, maintenance};
 use crate::bolt::Bucket;
-use crate::error::snapshot_status;
-use crate::http::{members, version};
-use crate::pb::authpb;
-use crate::pb::etcdserverpb::SnapshotResponse;
+use crate::protocol::error::snapshot_status;
+use crate::protocol::pb::authpb;
+use crate::protocol::pb::etcdserverpb::SnapshotResponse;
+use crate::protocol::{members, version};
 use making::{Answer, make};
 
 /// Messages that wait for the client.
@@ -63,7 +63,7 @@ struct Sending {
     call: Call,
     endings: Endings,
     timer: HistogramTimer,
-    last_backup: crate::http::metrics::backups::Timestamp,
+    last_backup: crate::metrics::backups::Timestamp,
     answers: mpsc::Receiver<Answer>,
 }
 
@@ -196,7 +196,7 @@ mod tests {
         assert_eq!(stored_lease(&lease), (vec![0, 0, 0, 0, 0, 0, 0, 7], vec![8, 7, 16, 60, 24, 5]));
         // What decides about an item's length is known without its value.
         let size = RowSize { key: 1, value: 300, create_revision: 2, mod_revision: 3, version: 1, lease: 7 };
-        let pair = crate::pb::mvccpb::KeyValue {
+        let pair = crate::protocol::pb::mvccpb::KeyValue {
             key: "a".into(),
             value: vec![0; 300].into(),
             create_revision: 2,

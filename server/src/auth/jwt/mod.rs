@@ -20,7 +20,7 @@ use jsonwebtoken::{Algorithm, Header, Validation};
 use quick_cache::sync::Cache;
 use serde::{Deserialize, Serialize};
 
-use crate::error::Refusal;
+use crate::protocol::error::Refusal;
 
 /// Tokens whose signatures are remembered as good: looking at one again costs less than a request.
 const REMEMBERED_MAX: usize = 4096;

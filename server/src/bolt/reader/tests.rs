@@ -1,7 +1,7 @@
 //! Trees and meta pages that bbolt never writes.
 
 use super::*;
-use crate::fuzz::bolt::{branch, bucket, file, header, leaf, meta, open};
+use crate::bolt::fuzz::{branch, bucket, file, header, leaf, meta, open};
 
 /// A file with pages of 1 KiB whose bucket `key` has `pages`, from page 3 on.
 fn tree(pages: &[Vec<u8>]) -> Vec<u8> {

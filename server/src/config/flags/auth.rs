@@ -1,6 +1,6 @@
 //! Section Auth: tokens and passwords.
 
-use crate::config::values::Whole;
+use crate::values::Whole;
 
 #[derive(clap::Args, Debug)]
 #[command(next_help_heading = "Auth")]

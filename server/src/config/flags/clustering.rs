@@ -3,8 +3,8 @@
 use std::fmt;
 use std::str::FromStr;
 
-use crate::config::url::UrlList;
-use crate::config::values::{GoDuration, Signed, Switch, ValueError, Words};
+use crate::values::url::UrlList;
+use crate::values::{GoDuration, Signed, Switch, ValueError, Words};
 
 #[derive(clap::Args, Debug)]
 #[command(next_help_heading = "Clustering")]

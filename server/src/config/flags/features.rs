@@ -1,7 +1,7 @@
 //! Section Features: checks, watch progress, and what etcd tries out.
 
 use crate::config::gates::FeatureGates;
-use crate::config::values::{GoDuration, Signed, Whole};
+use crate::values::{GoDuration, Signed, Whole};
 
 #[derive(clap::Args, Debug)]
 #[command(next_help_heading = "Features")]

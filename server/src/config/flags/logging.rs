@@ -1,6 +1,6 @@
 //! Section Logging: where lines go, how they look, when they warn.
 
-use crate::config::values::{GoDuration, Switch, Words};
+use crate::values::{GoDuration, Switch, Words};
 
 #[derive(clap::Args, Debug)]
 #[command(next_help_heading = "Logging")]

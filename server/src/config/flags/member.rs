@@ -1,8 +1,8 @@
 //! Section Member: names, listeners, timers, limits.
 
-use crate::config::size::{SignedSize, Size};
-use crate::config::url::UrlList;
-use crate::config::values::{GoDuration, Signed, Switch, Whole, Whole32};
+use crate::values::size::{SignedSize, Size};
+use crate::values::url::UrlList;
+use crate::values::{GoDuration, Signed, Switch, Whole, Whole32};
 
 #[derive(clap::Args, Debug)]
 #[command(next_help_heading = "Member")]

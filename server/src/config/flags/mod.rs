@@ -25,7 +25,7 @@ pub(crate) use own::OwnFlags;
 pub(crate) use security::SecurityFlags;
 pub(crate) use unsafety::UnsafeFlags;
 
-use super::values::Switch;
+use crate::values::Switch;
 
 /// Section of Keelson's own flags; theirs are the `KEELSON_` variables.
 pub(crate) const OWN_SECTION: &str = "Keelson";

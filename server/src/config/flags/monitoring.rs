@@ -1,7 +1,7 @@
 //! Section Monitoring: metrics, profiles, traces.
 
-use crate::config::url::UrlList;
-use crate::config::values::{Signed, Switch};
+use crate::values::url::UrlList;
+use crate::values::{Signed, Switch};
 
 #[derive(clap::Args, Debug)]
 #[command(next_help_heading = "Monitoring")]

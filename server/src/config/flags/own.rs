@@ -1,8 +1,8 @@
 //! Keelson's own section: what etcd has no word for. Variables begin with `KEELSON_`.
 
-use crate::config::size::Size;
-use crate::config::url::UrlList;
-use crate::config::values::{GoDuration, Switch, Whole32, Words};
+use crate::values::size::Size;
+use crate::values::url::UrlList;
+use crate::values::{GoDuration, Switch, Whole32, Words};
 
 #[derive(clap::Args, Debug)]
 #[command(next_help_heading = super::OWN_SECTION)]

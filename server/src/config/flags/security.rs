@@ -1,7 +1,7 @@
 //! Section Security: TLS for clients and between members, and what browsers may do.
 
 use crate::config::allowed::Origins;
-use crate::config::values::{Switch, Whole, Words};
+use crate::values::{Switch, Whole, Words};
 
 #[derive(clap::Args, Debug)]
 #[command(next_help_heading = "Security")]

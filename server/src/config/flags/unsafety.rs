@@ -1,6 +1,6 @@
 //! Section Unsafe: what etcd offers to people in distress.
 
-use crate::config::values::Switch;
+use crate::values::Switch;
 
 #[derive(clap::Args, Debug)]
 #[command(next_help_heading = "Unsafe")]

@@ -6,7 +6,7 @@ use clap::CommandFactory;
 use super::*;
 use crate::config::flags::{Flags, IGNORED, OWN_SECTION};
 use crate::config::support::no_effect_reason;
-use crate::config::values::{Kind, kind_of};
+use crate::values::{Kind, kind_of};
 
 /// See the file's first lines.
 const ETCDS: &str = include_str!("etcd-flags.txt");

@@ -67,7 +67,7 @@ proptest! {
         let _ = parse_size(&text);
         let _ = text.parse::<Url>();
         let _ = text.parse::<FeatureGates>();
-        let _ = bootstrap::parse_members(&text);
+        let _ = values::members::parse_members(&text);
         let _ = file::settings(&text, &mut Vec::new());
     }
 }

@@ -83,7 +83,7 @@ pub(super) async fn require_root(
         store.asked_by(caller.clone()).check_root().inspect_err(|error| {
             let user = if let Caller::User { name, .. } = &caller { name } else { "" };
             let remote = request.extensions().get().map_or("", |RemoteAddress(address)| address);
-            audit::log(user, remote, request.uri().path(), "", crate::error::answer(error).0);
+            audit::log(user, remote, request.uri().path(), "", crate::protocol::error::answer(error).0);
         })?;
     }
     Ok(next.run(request).await)

@@ -13,7 +13,7 @@ use raft::sets::SetStatus;
 use serde_json::{Value, json};
 
 use super::{Context, Failure};
-use crate::space::printable;
+use crate::protocol::space::printable;
 
 /// Quotas, ranges and moves that are listed: the fullest, the largest and the next.
 const ROWS_MAX: usize = 50;

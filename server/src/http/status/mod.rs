@@ -28,10 +28,10 @@ use raft::activity::{Report, Sort};
 use serde::Deserialize;
 use tonic::Code;
 
-use super::metrics::Metrics;
 use crate::auth::Logins;
 use crate::config::Allowed;
-use crate::flag::Flag;
+use crate::metrics::Metrics;
+use crate::util::flag::Flag;
 use access::Hosts;
 use samples::Samples;
 use space::SpaceCache;
@@ -146,7 +146,7 @@ impl Failure {
 impl From<raft::Error> for Failure {
     fn from(error: raft::Error) -> Failure {
         use raft::Error::{AuthFailed, AuthRevisionOld, InvalidToken, NoPasswordUser, UserEmpty};
-        let (code, text) = crate::error::answer(&error);
+        let (code, text) = crate::protocol::error::answer(&error);
         let status = match error {
             UserEmpty | InvalidToken | AuthRevisionOld | AuthFailed | NoPasswordUser => {
                 StatusCode::UNAUTHORIZED

@@ -16,8 +16,8 @@ use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
 use super::Context;
-use crate::http::metrics::grpc::Method;
-use crate::http::metrics::{Metrics, wire_bytes};
+use crate::metrics::grpc::Method;
+use crate::metrics::{Metrics, wire_bytes};
 
 const INTERVAL: Duration = Duration::from_secs(5);
 /// One hour.

@@ -11,9 +11,9 @@ use tokio::sync::Mutex;
 use tokio::time::Instant;
 
 use super::{Context, Failure, ROWS};
-use crate::limits::check_usage_prefix;
-use crate::pb::keelsonpb::SpaceUsageRequest;
-use crate::space::{unescape, usage_json};
+use crate::protocol::limits::check_usage_prefix;
+use crate::protocol::pb::keelsonpb::SpaceUsageRequest;
+use crate::protocol::space::{unescape, usage_json};
 
 /// How long a result is reused.
 const FRESH: Duration = Duration::from_secs(15);
@@ -45,7 +45,7 @@ pub(super) async fn usage(
         return Ok(Json(usage.clone()));
     }
     let request = SpaceUsageRequest { prefix: prefix.clone().into(), limit: ROWS, ..Default::default() };
-    let usage = usage_json(&crate::space::usage(&store, &request).await?);
+    let usage = usage_json(&crate::protocol::space::usage(&store, &request).await?);
     if cache.len() == ENTRIES_MAX {
         cache.pop_front();
     }

@@ -17,8 +17,8 @@ use tokio::net::{TcpListener, UnixListener};
 
 use super::socket::Socket;
 use crate::config::{Encryption, ListenUrl, Place};
+use crate::errors::ServeError;
 use crate::serve::request::front::Surface;
-use crate::serve_error::ServeError;
 use crate::tls::Tls;
 
 /// Connections that may wait to be accepted.

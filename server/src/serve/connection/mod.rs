@@ -38,11 +38,11 @@ use tonic::body::Body;
 
 use super::request::slow::Remote;
 use crate::descriptors::Accepted;
-use crate::flag::Flag;
 use crate::peers;
 use crate::runtime::executor::Executor;
 use crate::settings::ListenSettings;
 use crate::tls::Session;
+use crate::util::flag::Flag;
 use authority::Repaired;
 use gather::{Gathered, Spare};
 use intake::Intake;
@@ -242,8 +242,8 @@ mod tests {
     use super::streams::SLICE;
     use super::*;
     use crate::descriptors::{Budget, Class};
-    use crate::flag::FlagPole;
     use crate::runtime::stream::Stream;
+    use crate::util::flag::FlagPole;
 
     /// The most requests that a connection accepted and started between two turns of another task, and the most that waited to start.
     #[derive(Debug, Default)]
@@ -337,7 +337,7 @@ mod tests {
 
     #[test]
     fn mutated_http2_frames_pass_unchanged() {
-        crate::fuzz::mutate::run(2000, &fuzz::seeds(), fuzz::check);
+        crate::util::mutate::run(2000, &fuzz::seeds(), fuzz::check);
     }
 
     #[tokio::test(start_paused = true)]

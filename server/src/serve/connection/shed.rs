@@ -20,8 +20,8 @@ use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, ReadBuf};
 use tokio::sync::Notify;
 
 use super::pings::{HEADER_BYTES, HEADERS, PREFACE};
-use crate::flag::Flag;
 use crate::serve::request::front::is_shed;
+use crate::util::flag::Flag;
 
 /// Time for the first request of a new connection.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);

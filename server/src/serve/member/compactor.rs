@@ -10,8 +10,8 @@ use std::time::Duration;
 use prometheus::IntGauge;
 use raft::Store;
 
-use crate::clock;
 use crate::config::AutoCompaction;
+use crate::util::clock;
 
 const HOUR: Duration = Duration::from_secs(3600);
 /// Pause between compactions by revisions.

@@ -12,9 +12,9 @@ use raft::{Committer, LogReads, Store};
 use tokio::sync::Notify;
 
 use super::storage::Host;
-use crate::clock;
-use crate::http::metrics::disk::DiskMetrics;
-use crate::serve_error::ServeError;
+use crate::errors::ServeError;
+use crate::metrics::disk::DiskMetrics;
+use crate::util::clock;
 
 /// Bytes that one step of upkeep may move.
 const STEP_BYTES: u64 = 4 * 1024 * 1024;

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use raft::Store;
 
-use crate::flag::FlagPole;
+use crate::util::flag::FlagPole;
 
 /// Looks in a row without a leader after which streams end.
 const LOOKS_MAX: u32 = 3;

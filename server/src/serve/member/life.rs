@@ -15,12 +15,12 @@ use engine::disk::Disk;
 use super::Member;
 use super::storage::{Host, Storage, Urgency};
 use crate::api::Readers;
+use crate::api::checkpoints::Checkpoints;
 use crate::auth::Passwords;
-use crate::checkpoints::Checkpoints;
-use crate::flag::{Flag, FlagPole};
-use crate::http::metrics::Metrics;
-use crate::serve_error::ServeError;
+use crate::errors::ServeError;
+use crate::metrics::Metrics;
 use crate::settings::Settings;
+use crate::util::flag::{Flag, FlagPole};
 
 /// What a member is started with.
 pub struct Start<'a> {

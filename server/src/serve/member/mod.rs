@@ -37,18 +37,18 @@ use super::request::clients::Clients;
 use super::request::front::{Front, Parts, Surface};
 use super::request::slow::{Remote, Slow};
 use super::startup::{first_start, sets};
+use crate::api::checkpoints::Checkpoints;
 use crate::api::{AskedHashes, Context, Limits, Readers, Services};
 use crate::auth::{Logins, Passwords};
-use crate::checkpoints::Checkpoints;
-use crate::flag::{Flag, FlagPole};
-use crate::http::metrics::Metrics;
-use crate::http::metrics::store::Facts;
+use crate::errors::ServeError;
 use crate::http::status::StatusPage;
 use crate::http::{self, Access, Pages, View};
+use crate::logging::traces::Traces;
+use crate::metrics::Metrics;
+use crate::metrics::store::Facts;
 use crate::runtime::executor::Executor;
-use crate::serve_error::ServeError;
 use crate::settings::{ListenSettings, Settings};
-use crate::traces::Traces;
+use crate::util::flag::{Flag, FlagPole};
 
 /// How long a member waits for a quorum before it serves.
 const JOINING_MAX: Duration = Duration::from_secs(5);
@@ -371,7 +371,7 @@ impl Member {
                 client: Client::default(),
                 session: None,
                 registration: Arc::default(),
-                watches: crate::limits::watch_quota(),
+                watches: crate::protocol::limits::watch_quota(),
                 in_use: None,
             },
             stopping: self.stopping.clone(),
@@ -514,7 +514,7 @@ impl Port {
         let front = Front {
             client,
             registration: Arc::default(),
-            watches: crate::limits::watch_quota(),
+            watches: crate::protocol::limits::watch_quota(),
             ..self.front
         };
         let connections = self.connections.shed_by(front.parts.shedding_at(front.surface));

@@ -7,8 +7,8 @@ use raft::Store;
 
 use super::keepers::{Bell, take_time};
 use super::storage::Host;
-use crate::clock;
-use crate::http::metrics::disk::DiskMetrics;
+use crate::metrics::disk::DiskMetrics;
+use crate::util::clock;
 
 /// Bytes read in one step.
 const STEP_BYTES: u64 = 1 << 20;

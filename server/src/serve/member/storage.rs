@@ -13,8 +13,8 @@ use tokio::sync::oneshot;
 
 use super::keepers::{self, Bell};
 use super::scrubber;
-use crate::http::metrics::Metrics;
-use crate::serve_error::ServeError;
+use crate::errors::ServeError;
+use crate::metrics::Metrics;
 use crate::settings::Settings;
 
 /// How soon a keeper's work is to be done, where others want the same cores.

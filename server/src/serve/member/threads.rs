@@ -7,8 +7,8 @@ use rustix::process::setpriority_process;
 use tokio::runtime::Builder;
 
 use super::storage::{Host, Keeper, Urgency};
+use crate::errors::ServeError;
 use crate::runtime::thread::start;
-use crate::serve_error::ServeError;
 
 /// Priority of threads behind all others: while a core is wanted by others too, they get about a tenth of it.
 const BEHIND: i32 = 10;

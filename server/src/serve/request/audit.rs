@@ -13,13 +13,14 @@ use tonic::body::Body;
 use tonic::{Code, Status};
 
 use super::describe::Fields;
+use super::needs::Need;
 use super::slow::Remote;
 use super::tap::Kept;
-use crate::auth::{Need, audit};
-use crate::http::metrics::grpc::Method;
-use crate::pb::authpb::permission::Type;
-use crate::pb::etcdserverpb as pb;
-use crate::pb::keelsonpb as groups;
+use crate::auth::audit;
+use crate::metrics::grpc::Method;
+use crate::protocol::pb::authpb::permission::Type;
+use crate::protocol::pb::etcdserverpb as pb;
+use crate::protocol::pb::keelsonpb as groups;
 
 /// A call that may have to be told of, under way.
 pub(super) struct Audit {
@@ -216,7 +217,7 @@ mod tests {
     fn what_is_told_of_a_request() {
         let permission = pb::AuthRoleGrantPermissionRequest {
             name: "r".into(),
-            perm: Some(crate::pb::authpb::Permission {
+            perm: Some(crate::protocol::pb::authpb::Permission {
                 perm_type: 2,
                 key: "a".into(),
                 range_end: "b".into(),

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use prost::Message as _;
 
 use crate::api::NestedTxn;
-use crate::pb::etcdserverpb::{
+use crate::protocol::pb::etcdserverpb::{
     AlarmRequest, CompactionRequest, Compare, DeleteRangeRequest, DeleteRangeResponse, LeaseGrantRequest,
     LeaseRevokeRequest, PutRequest, RangeRequest, RequestOp, TxnRequest, TxnResponse, compare, request_op,
     response_op,
@@ -464,7 +464,7 @@ mod tests {
 
     #[test]
     fn answers_are_counted() {
-        let read = |count| crate::pb::etcdserverpb::RangeResponse {
+        let read = |count| crate::protocol::pb::etcdserverpb::RangeResponse {
             kvs: vec![Default::default(); count],
             count: 9,
             ..Default::default()
@@ -482,7 +482,7 @@ mod tests {
         };
         let answer = TxnResponse {
             succeeded: true,
-            responses: vec![crate::pb::etcdserverpb::ResponseOp {
+            responses: vec![crate::protocol::pb::etcdserverpb::ResponseOp {
                 response: Some(response_op::Response::ResponseRange(read(3))),
             }],
             ..TxnResponse::default()

@@ -29,6 +29,7 @@ use super::audit::Audit;
 use super::clients::Clients;
 use super::linger::Lingering;
 use super::metadata;
+use super::needs::Need;
 use super::slow::{Call, Remote, Slow};
 use super::tap::{Counted, Kept, Noted, Source, Watched};
 use super::traced::Traced;
@@ -36,16 +37,16 @@ use super::unread::{self, Unread};
 use crate::api::Services;
 use crate::api::deadline::{Deadline, Limited};
 use crate::auth::audit::RemoteAddress;
-use crate::auth::{Credentials, Logins, Need};
-use crate::error::{Refusal, left_behind, status, worded_by_tonic};
-use crate::flag::Flag;
+use crate::auth::{Credentials, Logins};
 use crate::gateway;
-use crate::http::metrics::Metrics;
-use crate::http::metrics::grpc::Method;
+use crate::logging::traces::Traces;
+use crate::metrics::Metrics;
+use crate::metrics::grpc::Method;
 use crate::peers;
+use crate::protocol::error::{Refusal, left_behind, status, worded_by_tonic};
 use crate::runtime::executor::Executor;
 use crate::tls::Session;
-use crate::traces::Traces;
+use crate::util::flag::Flag;
 
 /// What is served at a listener.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

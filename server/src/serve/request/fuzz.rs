@@ -14,10 +14,10 @@ use super::rows::Rows;
 use super::tap::{Counted, Kept, Watcher as _};
 use crate::api::NestedTxn;
 use crate::api::deadline;
-use crate::limits::TXN_DEPTH_MAX;
-use crate::pb::etcdserverpb::request_op::Request;
-use crate::pb::etcdserverpb::{Compare, PutRequest, RangeResponse, RequestOp, TxnRequest};
-use crate::pb::mvccpb::KeyValue;
+use crate::protocol::limits::TXN_DEPTH_MAX;
+use crate::protocol::pb::etcdserverpb::request_op::Request;
+use crate::protocol::pb::etcdserverpb::{Compare, PutRequest, RangeResponse, RequestOp, TxnRequest};
+use crate::protocol::pb::mvccpb::KeyValue;
 
 pub(crate) fn seeds() -> Vec<Vec<u8>> {
     let op = |request| vec![RequestOp { request: Some(request) }];

@@ -1,7 +1,7 @@
 //! One request, from its headers to the end of its response. It knows no sockets.
 //!
 //! READING ORDER
-//! 1. `front`: routes the request to a gRPC service or an HTTP handler.
+//! 1. `front`: routes the request to a gRPC service or an HTTP handler; `needs`: who may call each method.
 //! 2. `clients`: identifies the sender for fair queueing; `metadata`: which headers are kept; `unread` and `linger`: drain the
 //!    rest of a body before and after an early response.
 //! 3. `tap`: observes bodies as they pass; `rows`: counts the keys of a range response; `describe`: requests and responses as log text.
@@ -15,6 +15,7 @@ pub(super) mod front;
 mod fuzz;
 mod linger;
 mod metadata;
+mod needs;
 mod rows;
 pub(super) mod slow;
 mod tap;
@@ -23,5 +24,5 @@ pub(super) mod unread;
 
 #[test]
 fn mutated_grpc_bodies_read_as_with_prost() {
-    crate::fuzz::mutate::run(3000, &fuzz::seeds(), fuzz::check);
+    crate::util::mutate::run(3000, &fuzz::seeds(), fuzz::check);
 }

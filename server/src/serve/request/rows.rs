@@ -107,8 +107,8 @@ mod tests {
     use prost::Message as _;
 
     use super::*;
-    use crate::pb::etcdserverpb::{RangeResponse, ResponseHeader};
-    use crate::pb::mvccpb::KeyValue;
+    use crate::protocol::pb::etcdserverpb::{RangeResponse, ResponseHeader};
+    use crate::protocol::pb::mvccpb::KeyValue;
 
     fn message(response: &RangeResponse) -> Vec<u8> {
         let body = response.encode_to_vec();

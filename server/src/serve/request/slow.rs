@@ -23,11 +23,11 @@ use tonic::body::Body;
 use super::describe::{Answered, Asked, Stats, is_applied};
 use super::rows::Rows;
 use super::tap::{Kept, Watched, Watcher};
-use crate::clock;
 use crate::config::GoDuration;
 use crate::logging::time_text;
-use crate::pb::etcdserverpb::LeaseGrantResponse;
+use crate::protocol::pb::etcdserverpb::LeaseGrantResponse;
 use crate::settings::SlowLimits;
+use crate::util::clock;
 
 /// What every call is measured against, and where slow ones are counted.
 #[derive(Debug)]

@@ -16,10 +16,10 @@ use tonic::{Code, Status};
 
 use super::describe::Asked;
 use super::tap::{Kept, Watched, Watcher};
-use crate::clock;
-use crate::pb::etcdserverpb::RequestOp;
-use crate::pb::etcdserverpb::request_op::Request;
-use crate::traces::Traces;
+use crate::logging::traces::Traces;
+use crate::protocol::pb::etcdserverpb::RequestOp;
+use crate::protocol::pb::etcdserverpb::request_op::Request;
+use crate::util::clock;
 
 /// A call under way. Given up, it ends as cancelled.
 pub(super) struct Traced {

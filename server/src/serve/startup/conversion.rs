@@ -8,11 +8,11 @@ use raft::format1::{self, Outcome, Stage};
 use raft::request::Member;
 use tokio::sync::oneshot;
 
-use crate::clock;
-use crate::flag::Flag;
+use crate::errors::ServeError;
 use crate::runtime::thread;
-use crate::serve_error::ServeError;
 use crate::settings::Settings;
+use crate::util::clock;
+use crate::util::flag::Flag;
 
 /// Converts the directory if it needs it. That runs on a thread of its own, so that probes and signals are served meanwhile.
 ///

@@ -21,7 +21,7 @@ use raft::{Identity, Origin, Unstarted};
 use super::sets;
 use crate::config::Config;
 use crate::data_dir::{ETCD_SOURCE, JOINING};
-use crate::serve_error::ServeError;
+use crate::errors::ServeError;
 use crate::settings::Settings;
 
 /// What a member advertises if no flag says otherwise.

@@ -7,8 +7,8 @@ use std::os::unix::ffi::OsStrExt as _;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
 use std::time::Duration;
 
+use crate::errors::ServeError;
 use crate::runtime::thread;
-use crate::serve_error::ServeError;
 
 /// How often the service manager is told that a start goes on.
 const START_INTERVAL: Duration = Duration::from_secs(5);

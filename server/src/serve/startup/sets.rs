@@ -5,7 +5,7 @@
 use raft::sets::SET_SIZES;
 use raft::{Identity, Origin};
 
-use crate::serve_error::ServeError;
+use crate::errors::ServeError;
 use crate::settings::Settings;
 
 /// Rejects the flags that contradict how a member has founded its cluster.

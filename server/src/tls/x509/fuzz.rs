@@ -116,5 +116,5 @@ fn resign(certificate: &mut Parsed) {
 
 #[test]
 fn mutated_certificates_are_verified_or_rejected() {
-    crate::fuzz::mutate::run(1500, &seeds(), check);
+    crate::util::mutate::run(1500, &seeds(), check);
 }

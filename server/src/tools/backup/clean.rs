@@ -18,7 +18,7 @@ use super::remote::blocking;
 use super::staging::Staging;
 use super::storage::Files;
 use super::{BackupError, Result, SaveOptions};
-use crate::clock;
+use crate::util::clock;
 
 /// Bytes read at once.
 const READ_BYTES: u64 = 256 << 10;

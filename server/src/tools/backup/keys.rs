@@ -120,7 +120,7 @@ fn read<T>(
     let failed = |reason: &dyn std::fmt::Display| {
         BackupError::Folder(format!(
             "{kind} file {}: {reason}",
-            crate::redact::credentials(&path.to_string_lossy())
+            crate::util::redact::credentials(&path.to_string_lossy())
         ))
     };
     #[expect(clippy::disallowed_methods, reason = "a user's file, which may be a pipe")]

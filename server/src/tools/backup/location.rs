@@ -64,7 +64,7 @@ impl Location<'_> {
                 None => Ok(Location::Directory(path)),
                 Some(reason) => Err(BackupError::Folder(format!(
                     "{:?} {reason}: use s3://BUCKET/PREFIX or a directory (begin with ./ if this is its name)",
-                    crate::redact::address(&path.to_string_lossy())
+                    crate::util::redact::address(&path.to_string_lossy())
                 ))),
             };
         };

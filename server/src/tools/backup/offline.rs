@@ -14,8 +14,8 @@ use super::entry::{Backup, OfflineMode};
 use super::meter::Progress;
 use super::save::next_backup;
 use super::{BackupError, Result, SaveOptions, Saved, clean};
-use crate::clock;
 use crate::data_dir::{IMPORTED_STORE, JOINING, has_member};
+use crate::util::clock;
 
 /// The data directories of stopped members, one of each replica set.
 #[derive(Debug)]

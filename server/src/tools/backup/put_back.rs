@@ -17,9 +17,9 @@ use raft::Archive;
 use super::catalogue::Catalogue;
 use super::{At, BackupError, Result};
 use crate::client::{Client, ClientError, interval};
-use crate::pb::etcdserverpb as pb;
-use crate::pb::etcdserverpb::request_op::Request;
-use crate::pb::mvccpb::KeyValue;
+use crate::protocol::pb::etcdserverpb as pb;
+use crate::protocol::pb::etcdserverpb::request_op::Request;
+use crate::protocol::pb::mvccpb::KeyValue;
 use crate::tools::diff::{Change, Counts, Keys};
 
 /// Keys read at once.

@@ -8,10 +8,10 @@ use raft::{Archive, RevisionAt};
 use super::catalogue::Catalogue;
 use super::entry::{Backup, timestamp};
 use super::{BackupError, Result};
-use crate::clock;
 use crate::data_dir::{clear, finish_new, make_new as new_data_dir};
-use crate::serve_error::ServeError;
+use crate::errors::ServeError;
 use crate::settings::Settings;
+use crate::util::clock;
 
 /// What a restore adds to the revision of an [offline](Backup::offline) backup by default.
 pub const OFFLINE_BUMP: u64 = 1_000_000_000;

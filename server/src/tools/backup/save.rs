@@ -22,8 +22,8 @@ use super::source::{Source, invalid};
 use super::staging::Staging;
 use super::{BackupError, Result, clean, remote, sets};
 use crate::client::{Client, ClientError, ClientOptions};
-use crate::clock;
-use crate::pb::keelsonpb as pb;
+use crate::protocol::pb::keelsonpb as pb;
+use crate::util::clock;
 
 /// How often checkpoints are taken before they must fit together.
 const ATTEMPTS_MAX: u32 = 5;

@@ -10,9 +10,9 @@ use tonic::Status;
 
 use super::source::Source;
 use super::{BackupError, Result};
-use crate::checkpoints::{NeededSets, SETS};
+use crate::api::checkpoints::{NeededSets, SETS};
 use crate::client::{Client, ClientError, ClientOptions, STATUS_TIMEOUT};
-use crate::pb::etcdserverpb::{ResponseHeader, StatusRequest};
+use crate::protocol::pb::etcdserverpb::{ResponseHeader, StatusRequest};
 
 /// The sets that a backup needs, if `error` is the refusal of a member that has only one of them.
 pub(super) fn needed(error: &BackupError) -> Option<NeededSets> {

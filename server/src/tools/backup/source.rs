@@ -7,9 +7,9 @@ use tonic::{Request, Streaming};
 
 use super::meter::Meter;
 use super::{BackupError, Result};
-use crate::checkpoints::{SERVES_RANGES, WANTED_SET};
+use crate::api::checkpoints::{SERVES_RANGES, WANTED_SET};
 use crate::client::{Client, ClientError};
-use crate::pb::keelsonpb as pb;
+use crate::protocol::pb::keelsonpb as pb;
 
 /// A checkpoint of the member, for as long as this lives.
 pub(super) struct Source {

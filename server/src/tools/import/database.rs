@@ -11,7 +11,7 @@ use serde::Deserialize;
 
 use crate::api::{StoredLease, permission_of};
 use crate::bolt::{Items, ReadError, Reader};
-use crate::pb::{authpb, etcdserverpb, mvccpb};
+use crate::protocol::pb::{authpb, etcdserverpb, mvccpb};
 
 /// All buckets that etcd has; with others in it a database is of a version that nobody here knows.
 const BUCKETS: [&str; 10] = [

@@ -25,7 +25,7 @@ pub(crate) use super::tail::EntryId;
 use super::tail::{Extent, Owner};
 use super::{ImportOptions, write};
 use crate::data_dir::{ETCD_SOURCE, IMPORTED_STORE, has_store, make_new as new_data_dir};
-use crate::serve_error::ServeError;
+use crate::errors::ServeError;
 use crate::settings::Settings;
 
 /// Bytes at the start of a database that hold both meta pages, at the largest page size.

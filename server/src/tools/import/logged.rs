@@ -12,7 +12,7 @@ use raft::request::{LeaseGrant, Txn, TxnOp};
 use raft::{Asker, LoggedRequest};
 
 use crate::api;
-use crate::pb::etcdserverpb as pb;
+use crate::protocol::pb::etcdserverpb as pb;
 
 /// etcd's `InternalRaftRequest`: one of its fields is there.
 #[derive(Clone, PartialEq, Message)]
@@ -247,7 +247,7 @@ fn second_api(data: &[u8]) -> Result<Meaning, &'static str> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::limits::TXN_DEPTH_MAX;
+    use crate::protocol::limits::TXN_DEPTH_MAX;
 
     #[test]
     fn a_logged_transaction_may_be_nested_up_to_the_limit() {

@@ -15,8 +15,8 @@ use serde::{Deserialize, Serialize};
 use super::database::{Alarms, Position};
 use super::logged::{Meaning, meaning};
 use super::membership::Membership;
-use crate::pb::etcdserverpb::AlarmType;
-use crate::pb::etcdserverpb::alarm_request::AlarmAction;
+use crate::protocol::pb::etcdserverpb::AlarmType;
+use crate::protocol::pb::etcdserverpb::alarm_request::AlarmAction;
 use crate::tools::wal::{ConfChangeKind, Log, LogError, Logged};
 
 /// Why the end of the log cannot be applied.

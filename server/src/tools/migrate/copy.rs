@@ -9,7 +9,7 @@ use ring::digest::{Context, SHA256};
 use super::{MARK, MigrateError, Progress, Result};
 use crate::bolt::Reader;
 use crate::client::{Client, ClientError};
-use crate::pb::etcdserverpb::SnapshotRequest;
+use crate::protocol::pb::etcdserverpb::SnapshotRequest;
 use crate::tools::import::Database;
 
 /// Asks `client` for a copy and writes it to `disk`.

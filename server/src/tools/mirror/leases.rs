@@ -10,7 +10,7 @@ use futures_util::stream;
 
 use super::{Result, source_error, target_error};
 use crate::client::Client;
-use crate::pb::etcdserverpb as pb;
+use crate::protocol::pb::etcdserverpb as pb;
 
 /// Seconds for a lease that has ended at the source already, while its last changes still come.
 const LAST_SECONDS: i64 = 60;

@@ -7,8 +7,8 @@ use raft::request::KeyValue;
 use super::leases::Leases;
 use super::{MirrorError, Result, source_error, target_error};
 use crate::client::{Client, ClientOptions};
-use crate::pb::etcdserverpb as pb;
-use crate::pb::etcdserverpb::request_op::Request;
+use crate::protocol::pb::etcdserverpb as pb;
+use crate::protocol::pb::etcdserverpb::request_op::Request;
 
 /// See the module's text.
 pub(super) struct Target {

@@ -11,6 +11,8 @@
 //! SOURCE: go.etcd.io/etcd/server/v3/storage/wal (encoder.go, decoder.go, wal.go), go.etcd.io/raft/v3/raftpb.
 
 mod frames;
+#[cfg(test)]
+mod fuzz;
 mod record;
 
 use std::path::Path;

@@ -1,7 +1,7 @@
 //! What is found in logs that are whole, and what is said of others.
 
+use super::fuzz::fixture::{WalFile, name};
 use super::*;
-use crate::fuzz::wal::fixture::{WalFile, name};
 
 /// Opens a log of these files behind entry `after` of term 1.
 fn open(files: &[(String, Vec<u8>)], after: u64) -> Result<Log> {

@@ -99,7 +99,7 @@ async fn scrape_all(address: SocketAddr) -> String {
     soon(cluster.member_list(MemberListRequest::default())).await.expect("the member list");
     page(address, "GET", "/livez").await;
     let mut declared = BTreeSet::new();
-    collect_declared(&Path::new(env!("CARGO_MANIFEST_DIR")).join("src/http/metrics"), &mut declared);
+    collect_declared(&Path::new(env!("CARGO_MANIFEST_DIR")).join("src/metrics"), &mut declared);
     assert!(!declared.is_empty(), "no metrics found in the source");
     let deadline = Instant::now() + Duration::from_secs(20);
     let mut policies = PoliciesClient::new(Connection::new(address).await);

@@ -24,7 +24,7 @@ use raft::Origin;
 use raft::request::Member;
 
 use crate::config::{Config, Resolver, ids};
-use crate::serve_error::ServeError;
+use crate::errors::ServeError;
 
 pub(in crate::serve) use admission::Admission;
 pub(in crate::serve) use start::{Candidate, promote_self};

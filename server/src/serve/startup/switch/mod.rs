@@ -28,13 +28,13 @@ use tokio::sync::oneshot;
 
 use super::first_start;
 use super::polling::{RETRY_PAUSE, WaitLog};
-use crate::clock;
 use crate::config::Config;
 use crate::data_dir::ETCD_VOTE;
+use crate::errors::ServeError;
 use crate::runtime::thread;
-use crate::serve_error::ServeError;
 use crate::settings::Settings;
 use crate::tools::import::in_place::{self, EntryId, EtcdMember};
+use crate::util::clock;
 use decision::{Decision, START_OVER, decide};
 use protocol::{Ballot, ROUTE, Responder, Status, Switched};
 

@@ -89,5 +89,5 @@ fn describe(error: &object_store::Error) -> String {
     let root = std::iter::successors(Some(first), |error| error.source()).last().unwrap_or(first).to_string();
     let text = error.to_string();
     let text = if text.contains(&root) { text } else { format!("{text}: {root}") };
-    crate::redact::credentials(&text).replace(char::is_control, " ")
+    crate::util::redact::credentials(&text).replace(char::is_control, " ")
 }

@@ -16,7 +16,7 @@ use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
 
 use super::client::Client;
-use crate::clock;
+use crate::util::clock;
 
 const PREFIX: &str = "LOCK-";
 const CONTENT: &str = "keelson backup is writing here\n";

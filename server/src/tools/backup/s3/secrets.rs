@@ -4,7 +4,7 @@ use object_store::client::HttpRequest;
 use reqwest::Url;
 
 use super::variables::Variables;
-use crate::redact::MASK;
+use crate::util::redact::MASK;
 
 /// A word that shares so many consecutive bytes with a secret is masked. That covers escaped and truncated copies.
 const SHARED_BYTES: usize = 8;

@@ -1,0 +1,223 @@
+//! Checkpoints of a running member, sent file by file: what backups are made of.
+//!
+//! One keeper does it, behind everything else: it catches up, flushes, lets the engine give its files a second name in a folder of
+//! the data directory, and reads them from there as fast as the other side takes them. Files that never change are named by what is in
+//! them, so nobody asks for them twice. Meanwhile the member goes on; what it would have used again or removed stays until the call ends.
+//! On a volume without hard links, the engine keeps the files open instead.
+//!
+//! A member of a cluster with several replica sets has only a part of the keys. It serves only a client that names its set in the metadata
+//! [`WANTED_SET`]. Any other is refused, and finds in the refusal's metadata [`SETS`] which sets a backup needs.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use engine::CheckpointFile;
+use raft::Store;
+use raft::sets::{FIRST_SET, SetId, SetStatus};
+use tokio::sync::mpsc;
+use tonic::{Status, Streaming};
+
+use crate::api::stalled::{PAUSE_MAX, send_unless_stalled};
+use crate::data_dir::CHECKPOINT;
+use crate::protocol::error::{Refusal, status};
+use crate::protocol::pb::etcdserverpb::ResponseHeader;
+use crate::protocol::pb::keelsonpb as pb;
+
+/// Metadata of a request: the number of the replica set whose checkpoint is wanted.
+pub(crate) const WANTED_SET: &str = "keelson-replica-set";
+/// Metadata of a refusal: [`NeededSets`] as JSON.
+pub(crate) const SETS: &str = "keelson-replica-sets";
+/// Metadata of a response: the member also serves a part of a file, requested as `NAME/OFFSET/LENGTH`.
+pub(crate) const SERVES_RANGES: &str = "keelson-checkpoint-ranges";
+/// Bytes of a part.
+const PART_BYTES: u64 = 256 * 1024;
+/// Parts that wait for the client.
+const WAITING_MAX: usize = 4;
+
+/// The ids of the members of each replica set that has keys or their history, and of the first.
+pub(crate) type NeededSets = BTreeMap<SetId, Vec<u64>>;
+
+type Answer = Result<pb::CheckpointResponse, Status>;
+
+/// A client that wants a checkpoint.
+struct Job {
+    store: Store,
+    /// `None`: all keys.
+    wanted_set: Option<SetId>,
+    requests: Streaming<pb::CheckpointRequest>,
+    header: Option<ResponseHeader>,
+    answers: mpsc::Sender<Answer>,
+    _turn: Turn,
+}
+
+impl Job {
+    /// What is asked for next; `None` if the client has all, or has given up.
+    async fn asked(&mut self) -> Result<Option<pb::CheckpointRequest>, Status> {
+        tokio::select! {
+            request = self.requests.message() => request,
+            () = self.answers.closed() => Ok(None),
+            () = tokio::time::sleep(PAUSE_MAX) => Ok(None),
+        }
+    }
+}
+
+/// Held by the only client that is served.
+struct Turn(Arc<AtomicBool>);
+
+impl Drop for Turn {
+    fn drop(&mut self) {
+        self.0.store(false, Ordering::Release);
+    }
+}
+
+/// The queue of the task that makes and sends checkpoints. Cheap to clone.
+#[derive(Clone)]
+pub(crate) struct Checkpoints {
+    jobs: mpsc::Sender<Job>,
+    is_busy: Arc<AtomicBool>,
+    pub(crate) data_dir: Arc<Path>,
+}
+
+impl std::fmt::Debug for Checkpoints {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Checkpoints").finish_non_exhaustive()
+    }
+}
+
+impl Checkpoints {
+    /// The handle, and what does the work until all handles are gone.
+    pub(crate) fn new(data_dir: PathBuf) -> (Checkpoints, impl Future<Output = ()> + Send + 'static) {
+        let (jobs, mut waiting) = mpsc::channel::<Job>(1);
+        let folder = data_dir.join(CHECKPOINT);
+        let keeper = async move {
+            while let Some(mut job) = waiting.recv().await {
+                let served = serve(&mut job, &folder).await;
+                // It has second names alone.
+                if let Err(error) = std::fs::remove_dir_all(&folder)
+                    && error.kind() != std::io::ErrorKind::NotFound
+                {
+                    tracing::warn!(%error, "failed to remove a checkpoint; it will be removed at the next start");
+                }
+                if let Err(status) = served {
+                    // Who is gone does not want to know, and who takes nothing more keeps nobody else waiting for ever.
+                    send_unless_stalled(&job.answers, Err(status)).await;
+                }
+            }
+        };
+        (Checkpoints { jobs, is_busy: Arc::default(), data_dir: data_dir.into() }, keeper)
+    }
+
+    /// Serves a client with the files of `store`; gives what it is answered.
+    ///
+    /// # Errors
+    /// [`Refusal::CheckpointUnderWay`] if another one is served; as [`check_set`].
+    pub(crate) fn begin(
+        &self,
+        store: Store,
+        wanted_set: Option<SetId>,
+        requests: Streaming<pb::CheckpointRequest>,
+        header: Option<ResponseHeader>,
+    ) -> Result<mpsc::Receiver<Answer>, Status> {
+        check_set(&store, wanted_set)?;
+        if self.is_busy.swap(true, Ordering::AcqRel) {
+            return Err(Refusal::CheckpointUnderWay.into());
+        }
+        let turn = Turn(Arc::clone(&self.is_busy));
+        let (answers, answered) = mpsc::channel(WAITING_MAX);
+        let job = Job { store, wanted_set, requests, header, answers, _turn: turn };
+        self.jobs.try_send(job).map_err(|_| Refusal::CheckpointUnderWay)?;
+        Ok(answered)
+    }
+}
+
+/// Checks that this member has the keys that are wanted: those of a set, or all.
+///
+/// # Errors
+/// `FailedPrecondition`, with [`SETS`].
+fn check_set(store: &Store, wanted: Option<SetId>) -> Result<(), Status> {
+    let status = store.sets_without_figures().answer;
+    let own = status.own_set;
+    let mut refusal = Status::failed_precondition(match wanted {
+        None if own == FIRST_SET && status.sets.len() == 1 => return Ok(()),
+        Some(wanted) if wanted == own => return Ok(()),
+        Some(wanted) => format!("keelson: this member is in replica set {own}, not {wanted}"),
+        None => format!(
+            "keelson: this member has only the keys of replica set {own}; use `keelson backup` of the cluster's release, which \
+             backs up all sets"
+        ),
+    });
+    let is_needed = |set: &SetStatus| set.id == FIRST_SET || set.ranges > 0 || set.history_until.is_some();
+    let sets: NeededSets =
+        status.sets.into_iter().filter(is_needed).map(|set| (set.id, set.members)).collect();
+    let json = serde_json::to_string(&sets).expect("plain data");
+    refusal.metadata_mut().insert(SETS, json.parse().expect("digits and punctuation"));
+    Err(refusal)
+}
+
+/// Makes the checkpoint in `folder` and sends what is asked for, until the client has all, or has given up.
+async fn serve(job: &mut Job, folder: &Path) -> Result<(), Status> {
+    if job.asked().await?.is_none() {
+        return Ok(());
+    }
+    tokio::select! {
+        biased;
+        flushed = job.store.flush() => flushed.map_err(|error| status(&error))?,
+        () = job.answers.closed() => return Ok(()),
+    }
+    let failed = |error: &dyn std::fmt::Display| Status::internal(format!("keelson: checkpoint: {error}"));
+    let checkpoint = job.store.engine().hold_checkpoint(folder).map_err(|error| failed(&error))?;
+    let files = checkpoint.files();
+    // The cluster may have been divided meanwhile.
+    check_set(&job.store, job.wanted_set)?;
+    let told = files.iter().map(|CheckpointFile { name, bytes, content }| pb::CheckpointFile {
+        name: name.clone(),
+        bytes: *bytes,
+        content: content.clone().unwrap_or_default(),
+    });
+    let first = pb::CheckpointResponse {
+        header: job.header.take(),
+        files: told.collect(),
+        ..pb::CheckpointResponse::default()
+    };
+    if !send_unless_stalled(&job.answers, Ok(first)).await {
+        return Ok(());
+    }
+    loop {
+        let Some(pb::CheckpointRequest { file: wanted }) = job.asked().await? else { return Ok(()) };
+        let (file, range) = find(files, &wanted)
+            .ok_or_else(|| Status::not_found(format!("keelson: checkpoint has no file {wanted:?}")))?;
+        let source = checkpoint.open(&file.name).map_err(|error| failed(&error))?;
+        let (mut at, mut crc) = (range.start, crc32fast::Hasher::new());
+        loop {
+            let len = PART_BYTES.min(range.end - at);
+            let mut data = vec![0; usize::try_from(len).expect("a part")];
+            source.read_at(at, &mut data).map_err(|error| failed(&error))?;
+            at += len;
+            crc.update(&data);
+            let ends = at == range.end;
+            let crc = if ends { crc.clone().finalize() } else { 0 };
+            let part = pb::CheckpointResponse { data: data.into(), ends, crc, ..Default::default() };
+            if !send_unless_stalled(&job.answers, Ok(part)).await {
+                return Ok(());
+            }
+            if ends {
+                break;
+            }
+        }
+    }
+}
+
+/// The file that a request names, and the bytes of it; see [`SERVES_RANGES`].
+fn find<'a>(files: &'a [CheckpointFile], wanted: &str) -> Option<(&'a CheckpointFile, Range<u64>)> {
+    let named = |name: &str| files.iter().find(|file| file.name == name);
+    let Some((name, range)) = wanted.split_once('/') else {
+        return named(wanted).map(|file| (file, 0..file.bytes));
+    };
+    let (offset, len) = range.split_once('/')?;
+    let start: u64 = offset.parse().ok()?;
+    let end = start.checked_add(len.parse().ok()?)?;
+    named(name).filter(|file| end <= file.bytes).map(|file| (file, start..end))
+}

@@ -1,0 +1,25 @@
+//! Why the binary does not start, or exits. The errors of requests are in `protocol::error`.
+
+mod config;
+mod serve;
+
+use std::path::{Path, PathBuf};
+
+pub use config::ConfigError;
+pub use serve::ServeError;
+
+/// A certificate, key or revocation list that cannot be used.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("{}: {reason}", path.display())]
+pub struct FileError {
+    /// The file.
+    pub path: PathBuf,
+    /// What is wrong with it.
+    pub reason: String,
+}
+
+impl FileError {
+    pub(crate) fn new(path: &Path, reason: impl ToString) -> FileError {
+        FileError { path: path.to_owned(), reason: reason.to_string() }
+    }
+}

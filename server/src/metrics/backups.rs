@@ -1,0 +1,39 @@
+//! When this member was last backed up. It is not stored: alerts take the maximum over time and over all members.
+
+use prometheus::{IntGauge, Registry};
+
+use super::{gauges, register};
+use crate::util::clock;
+
+/// One time for each kind of backup.
+#[derive(Debug)]
+pub(crate) struct LastBackup {
+    /// `keelson backup` has reported that it is stored.
+    pub(crate) incremental: Timestamp,
+    /// A snapshot was sent to its end.
+    pub(crate) snapshot: Timestamp,
+}
+
+/// A gauge of seconds since 1970.
+#[derive(Debug, Clone)]
+pub(crate) struct Timestamp(IntGauge);
+
+impl LastBackup {
+    pub(super) fn new(registry: &Registry) -> LastBackup {
+        let family = gauges(
+            "keelson_last_backup_timestamp_seconds",
+            "When the last backup of this member ended, by keelson backup (incremental) or the Snapshot call (snapshot). 0 if there was none since the process started.",
+            &["kind"],
+        );
+        register(registry, &family);
+        let [incremental, snapshot] =
+            ["incremental", "snapshot"].map(|kind| Timestamp(family.with_label_values(&[kind])));
+        LastBackup { incremental, snapshot }
+    }
+}
+
+impl Timestamp {
+    pub(crate) fn set_to_now(&self) {
+        self.0.set(clock::since_epoch().as_secs().cast_signed());
+    }
+}

@@ -1,0 +1,280 @@
+//! Metrics under etcd's names, in the Prometheus text format 0.0.4.
+//!
+//! * [`grpc`]: calls by method and code, counted where a call begins and ends.
+//! * [`clients`]: requests by the version of the client.
+//! * [`disk`]: how long syncs and flushes take, observed by the threads that do them.
+//! * [`store`]: what the store knows of itself, read when somebody asks; `peers`: what passes between members.
+//! * `admission`: requests by class, and quotas by prefix. `writes`: writes by Kubernetes resource.
+//! * `groups`: the work of raft groups; `ranges`: the size and load of ranges, and the reconciler's actions.
+//! * `sets`: replica sets and the moves between them.
+//! * `space`: keys and bytes by Kubernetes resource; `backups`: the time of the last one; `certificates`: when they expire.
+//! * [`process`]: the process as the kernel sees it, read when somebody asks.
+//!
+//! Only quantities that exist here are shown. What is counted on the way of a request is an atomic that was
+//! found beforehand: no name is looked up, no lock taken.
+
+mod admission;
+pub(crate) mod backups;
+mod certificates;
+pub mod clients;
+mod compression;
+pub mod disk;
+mod engine;
+pub mod family;
+mod groups;
+pub mod grpc;
+mod peers;
+pub mod process;
+mod ranges;
+mod sets;
+mod space;
+pub mod store;
+mod versions;
+mod writes;
+
+use std::sync::Arc;
+
+use prometheus::core::Collector;
+use prometheus::{
+    Encoder as _, Histogram, HistogramOpts, IntCounter, IntCounterVec, IntGauge, IntGaugeVec, Opts, Registry,
+    TextEncoder, exponential_buckets,
+};
+
+use crate::config::MetricsDetail;
+pub use crate::protocol::traffic::{WireBytes, wire_bytes};
+use crate::protocol::version;
+use crate::tls::Tls;
+use admission::AdmissionCollector;
+use backups::LastBackup;
+use certificates::CertificateCollector;
+use clients::ClientMetrics;
+use compression::CompressionCollector;
+use disk::DiskMetrics;
+use engine::EngineCollector;
+use groups::GroupCollector;
+use grpc::GrpcMetrics;
+use peers::PeerCollector;
+use process::ProcessCollector;
+use ranges::RangeCollector;
+use sets::SetCollector;
+use space::SpaceCollector;
+use store::{Facts, StoreCollector};
+use versions::VersionCollector;
+use writes::WriteCollector;
+
+/// Everything that this member counts itself.
+#[derive(Debug)]
+pub struct Metrics {
+    registry: Registry,
+    detail: MetricsDetail,
+    /// Calls.
+    pub grpc: GrpcMetrics,
+    /// Clients.
+    pub clients: ClientMetrics,
+    /// Syncs and flushes.
+    pub disk: Arc<DiskMetrics>,
+    /// Answers of `/health`.
+    pub health_success: IntCounter,
+    /// See `health_success`.
+    pub health_failures: IntCounter,
+    /// Results of the checks behind `/livez` and `/readyz`, as numbers of times: type, name, status.
+    pub health_checks: IntCounterVec,
+    /// The same as 1 or 0: type, name.
+    pub health_check: IntGaugeVec,
+    /// Requests that took too long to apply.
+    pub slow_applies: IntCounter,
+    /// Seconds that leases are granted for.
+    pub lease_ttls: Histogram,
+    /// Seconds that hashes of the history take.
+    pub hash_kv_times: Histogram,
+    /// Seconds that hashes over all took.
+    pub hash_times: Histogram,
+    /// Seconds that copies of the store took until clients had them.
+    pub snapshot_times: Histogram,
+    /// When this member was last backed up.
+    pub(crate) last_backup: LastBackup,
+    /// Answers of `/metrics`.
+    scrapes: IntCounter,
+}
+
+impl Metrics {
+    /// Metrics of a member whose store is not yet open.
+    #[must_use]
+    pub fn new() -> Arc<Metrics> {
+        Metrics::with(MetricsDetail::Basic)
+    }
+
+    /// The same in as much detail as `detail`.
+    #[must_use]
+    pub fn with(detail: MetricsDetail) -> Arc<Metrics> {
+        let registry = Registry::new();
+        let scrapes = counters(
+            "promhttp_metric_handler_requests_total",
+            "Total number of scrapes by HTTP status code.",
+            &["code"],
+        );
+        register(&registry, &scrapes);
+        // The scrape that reads it is the one that is under way.
+        let scraping =
+            gauge("promhttp_metric_handler_requests_in_flight", "Current number of scrapes being served.");
+        scraping.set(1);
+        register(&registry, &scraping);
+        let metrics = Metrics {
+            grpc: GrpcMetrics::new(&registry, detail),
+            slow_applies: counter(
+                "etcd_server_slow_apply_total",
+                "The total number of slow apply requests (likely overloaded from slow disk).",
+            ),
+            lease_ttls: histogram(
+                "etcd_debugging_lease_ttl_total",
+                "Bucketed histogram of lease TTLs.",
+                exponential_buckets(1.0, 2.0, 24).expect("a positive start and a factor above one"),
+            ),
+            hash_times: histogram(
+                "etcd_mvcc_hash_duration_seconds",
+                "The latency distribution of storage hash operation.",
+                exponential_buckets(0.01, 2.0, 15).expect("a positive start and a factor above one"),
+            ),
+            snapshot_times: histogram(
+                "etcd_disk_backend_snapshot_duration_seconds",
+                "The latency distribution of backend snapshots.",
+                exponential_buckets(0.01, 2.0, 17).expect("a positive start and a factor above one"),
+            ),
+            hash_kv_times: histogram(
+                "etcd_mvcc_hash_rev_duration_seconds",
+                "The latency distribution of storage hash by revision operation.",
+                exponential_buckets(0.01, 2.0, 15).expect("a positive start and a factor above one"),
+            ),
+            scrapes: scrapes.with_label_values(&["200"]),
+            disk: Arc::new(DiskMetrics::new(&registry)),
+            health_success: counter(
+                "etcd_server_health_success",
+                "The total number of successful health checks",
+            ),
+            health_failures: counter(
+                "etcd_server_health_failures",
+                "The total number of failed health checks",
+            ),
+            health_checks: counters(
+                "etcd_server_healthchecks_total",
+                "The total number of each kind of healthcheck.",
+                &["type", "name", "status"],
+            ),
+            health_check: gauges(
+                "etcd_server_healthcheck",
+                "The result of each kind of healthcheck.",
+                &["type", "name"],
+            ),
+            clients: ClientMetrics::new(&registry),
+            last_backup: LastBackup::new(&registry),
+            registry,
+            detail,
+        };
+        register(&metrics.registry, &metrics.health_success);
+        register(&metrics.registry, &metrics.health_failures);
+        register(&metrics.registry, &metrics.health_checks);
+        register(&metrics.registry, &metrics.health_check);
+        register(&metrics.registry, &metrics.slow_applies);
+        register(&metrics.registry, &metrics.lease_ttls);
+        register(&metrics.registry, &metrics.hash_kv_times);
+        register(&metrics.registry, &metrics.hash_times);
+        register(&metrics.registry, &metrics.snapshot_times);
+        register(&metrics.registry, &wire_bytes().sent);
+        register(&metrics.registry, &wire_bytes().received);
+        let running = gauges(
+            "etcd_server_version",
+            "Which version is running. 1 for 'server_version' label with current version.",
+            &["server_version"],
+        );
+        running.with_label_values(&[version::ETCD]).set(1);
+        register(&metrics.registry, &running);
+        let cluster = gauges(
+            "etcd_cluster_version",
+            "Which version is running. 1 for 'cluster_version' label with current cluster version",
+            &["cluster_version"],
+        );
+        cluster.with_label_values(&[version::CLUSTER_SHORT]).set(1);
+        register(&metrics.registry, &cluster);
+        register(&metrics.registry, &ProcessCollector::new());
+        Arc::new(metrics)
+    }
+
+    /// Shows what `store` knows from now on.
+    pub fn add_store(&self, store: raft::Store, facts: Facts) {
+        let id = gauges(
+            "etcd_server_id",
+            "Server or member ID in hexadecimal format. 1 for 'server_id' label with current ID.",
+            &["server_id"],
+        );
+        id.with_label_values(&[format!("{:x}", store.member_id())]).set(1);
+        register(&self.registry, &id);
+        let features = gauges(
+            "etcd_server_feature_enabled",
+            "Whether or not a feature is enabled. 1 is enabled, 0 is not.",
+            &["name", "stage"],
+        );
+        for (name, stage, on) in facts.feature_gates.named() {
+            features.with_label_values(&[name, stage]).set(i64::from(on));
+        }
+        register(&self.registry, &features);
+        register(&self.registry, &EngineCollector::new(Arc::clone(store.engine())));
+        register(&self.registry, &VersionCollector::new(store.clone()));
+        register(&self.registry, &CompressionCollector::new(store.clone()));
+        register(&self.registry, &AdmissionCollector::new(store.clone()));
+        register(&self.registry, &WriteCollector::new(store.clone()));
+        register(&self.registry, &GroupCollector::new(store.clone()));
+        register(&self.registry, &RangeCollector::new(store.clone(), self.detail));
+        register(&self.registry, &SetCollector::new(store.clone()));
+        register(&self.registry, &PeerCollector::new(store.clone()));
+        register(&self.registry, &StoreCollector::new(store, facts));
+    }
+
+    /// Shows when the certificates of the client port and the peer port expire.
+    pub(crate) fn add_certificates(&self, client: Option<Arc<Tls>>, peer: Option<Arc<Tls>>) {
+        register(&self.registry, &CertificateCollector::new(client, peer));
+    }
+
+    /// Shows the space by resource, while the collector that it returns is run.
+    pub(crate) fn add_space(&self) -> SpaceCollector {
+        let collector = SpaceCollector::new();
+        register(&self.registry, &collector);
+        collector
+    }
+
+    /// All of it as text.
+    #[must_use]
+    pub fn text(&self) -> Vec<u8> {
+        let mut text = Vec::with_capacity(128 * 1024);
+        let encoded = TextEncoder::new().encode(&self.registry.gather(), &mut text);
+        encoded.expect("families are made here and well-formed; memory takes what is written");
+        self.scrapes.inc();
+        text
+    }
+}
+
+/// A counter under a name that is known to be valid.
+pub(crate) fn counter(name: &str, help: &str) -> IntCounter {
+    IntCounter::new(name, help).expect("a valid name")
+}
+
+/// A gauge under a name that is known to be valid.
+pub(crate) fn gauge(name: &str, help: &str) -> IntGauge {
+    IntGauge::new(name, help).expect("a valid name")
+}
+
+/// A histogram under a name that is known to be valid.
+pub(crate) fn histogram(name: &str, help: &str, buckets: Vec<f64>) -> Histogram {
+    Histogram::with_opts(HistogramOpts::new(name, help).buckets(buckets)).expect("a valid name")
+}
+
+fn counters(name: &str, help: &str, labels: &[&str]) -> IntCounterVec {
+    IntCounterVec::new(Opts::new(name, help), labels).expect("a valid name and labels")
+}
+
+fn gauges(name: &str, help: &str, labels: &[&str]) -> IntGaugeVec {
+    IntGaugeVec::new(Opts::new(name, help), labels).expect("a valid name and labels")
+}
+
+pub(crate) fn register<C: Collector + Clone + 'static>(registry: &Registry, collector: &C) {
+    registry.register(Box::new(collector.clone())).expect("names are unique within a registry");
+}

@@ -1,0 +1,115 @@
+//! Keys and bytes by Kubernetes resource, as `keelson du` measures them.
+//!
+//! A scrape never waits: it gets the last result, and starts the next measurement unless there was one within [`PAUSE`]. A member that
+//! nobody scrapes measures nothing.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use prometheus::core::{Collector, Desc};
+use prometheus::proto::{Metric, MetricFamily, MetricType};
+use raft::space::{Resource, Size, Usage, UsageQuery};
+use tokio::sync::Notify;
+
+use super::family::{Family, described, filled, gauge};
+
+/// Between two measurements, at least.
+const PAUSE: Duration = Duration::from_secs(60);
+/// The largest resources get a label of their own.
+const RESOURCES_MAX: usize = 64;
+/// The label of all other keys.
+const OTHER: &str = "other";
+
+/// A label, with its keys, live bytes and history bytes.
+type Row = (String, [u64; 3]);
+
+const TABLE: &[Family<Row>] = &[
+    ("keelson_resource_keys", MetricType::GAUGE, "Live keys of a Kubernetes resource.", series::<0>),
+    (
+        "keelson_resource_live_bytes",
+        MetricType::GAUGE,
+        "Bytes of the live keys and values of a Kubernetes resource. An estimate in a large store.",
+        series::<1>,
+    ),
+    (
+        "keelson_resource_history_bytes",
+        MetricType::GAUGE,
+        "Bytes of the older versions of a Kubernetes resource that are not compacted yet. An estimate in a large store.",
+        series::<2>,
+    ),
+];
+
+/// Reports keys and bytes by Kubernetes resource. Clones share their state.
+#[derive(Clone)]
+pub(crate) struct SpaceCollector {
+    rows: Arc<Mutex<Vec<Row>>>,
+    scraped: Arc<Notify>,
+    descriptions: Vec<Desc>,
+}
+
+impl SpaceCollector {
+    pub(super) fn new() -> Self {
+        SpaceCollector { rows: Arc::default(), scraped: Arc::default(), descriptions: described(TABLE) }
+    }
+
+    /// Measures after scrapes, for ever. After a failure there are no series, and the next scrape tries again.
+    pub(crate) async fn run<F: Future<Output = raft::Result<Usage>>>(
+        self,
+        measure: impl Fn(UsageQuery) -> F,
+    ) {
+        loop {
+            self.scraped.notified().await;
+            let mut query = UsageQuery::default();
+            query.limit = RESOURCES_MAX;
+            match measure(query).await {
+                Ok(usage) => {
+                    *self.rows.lock() = rows(&usage);
+                    tokio::time::sleep(PAUSE).await;
+                }
+                Err(error) => {
+                    self.rows.lock().clear();
+                    tracing::debug!(%error, "failed to measure the space by resource");
+                }
+            }
+        }
+    }
+}
+
+impl Collector for SpaceCollector {
+    fn desc(&self) -> Vec<&Desc> {
+        self.descriptions.iter().collect()
+    }
+
+    fn collect(&self) -> Vec<MetricFamily> {
+        self.scraped.notify_one();
+        filled(TABLE, &self.rows.lock())
+    }
+}
+
+fn series<const COLUMN: usize>((resource, columns): &Row) -> Vec<Metric> {
+    vec![gauge([("resource", resource.clone())], columns[COLUMN])]
+}
+
+fn rows(usage: &Usage) -> Vec<Row> {
+    let columns = |size: &Size| [size.keys, size.live_bytes, size.history_bytes];
+    let (mut rows, mut other) = (BTreeMap::<String, [u64; 3]>::new(), columns(&usage.total));
+    for (path, size) in &usage.resources.rows {
+        let Some(label) = label(path) else { continue };
+        let sums = rows.entry(label).or_default();
+        for (at, amount) in columns(size).into_iter().enumerate() {
+            sums[at] += amount;
+            other[at] = other[at].saturating_sub(amount);
+        }
+    }
+    rows.into_iter().chain([(OTHER.to_owned(), other)]).collect()
+}
+
+/// As kubectl names it. `None` for what Kubernetes would not write: `/metrics` needs no user.
+fn label(path: &[u8]) -> Option<String> {
+    let is_allowed = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || b"-.".contains(&byte);
+    String::from_utf8(Resource { path }.name())
+        .ok()
+        .filter(|name| name.bytes().all(is_allowed) && name != OTHER)
+}

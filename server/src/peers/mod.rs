@@ -1,0 +1,519 @@
+//! How other members are reached: by an HTTP/1.1 request on their peer port that turns the connection into a stream of
+//! raft's own. What passes there is the business of [`raft`]; below it is TLS, where the URL says so.
+//!
+//! Before its first start a member asks the others who they are: whether the cluster that it is to join is the one it was
+//! told of, and whether it has been there before. One that has, and comes without its data, is refused.
+
+pub(crate) mod egress;
+
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::http::header;
+use bytes::Bytes;
+use futures_util::StreamExt as _;
+use futures_util::stream::FuturesUnordered;
+use http::{HeaderValue, Request, Response, StatusCode, Version};
+use http_body_util::{BodyExt as _, Empty, Limited};
+use hyper::body::Incoming;
+use hyper::client::conn::http1;
+use hyper_util::rt::TokioIo;
+use raft::request::Member;
+use raft::{Connection, Dialer, Origin, Store, has_same_flags, set_disagreement};
+use serde::Deserialize;
+use tokio::net::UnixStream;
+use tokio::time::Instant;
+use tonic::body::Body;
+
+use crate::config::{Resolver, Url};
+use crate::descriptors::Slot;
+use crate::net::dial::first;
+use crate::runtime::stream::Stream;
+use crate::runtime::thread;
+use crate::tls::Tls;
+
+/// Where raft's stream begins.
+pub(crate) const PATH: &str = "/keelson/raft";
+/// What the connection is upgraded to.
+const PROTOCOL: HeaderValue = HeaderValue::from_static("keelson-raft");
+/// Time to resolve a name, connect and complete TLS, for a single request. Raft's connections have their own deadline.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
+/// Time for a response about the cluster's members, once connected; as in etcd.
+const MEMBERS_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long a founder waits for the others, which need not exist yet; as in etcd. The peer handshake repeats its checks.
+const FOUNDER_TIMEOUT: Duration = Duration::from_secs(1);
+/// The way out if a proxy is in front of a peer.
+const PASS_UPGRADE: &str = "forward TCP, or pass the upgrade to keelson-raft on; for nginx add `proxy_http_version 1.1; \
+     proxy_set_header Upgrade $http_upgrade; proxy_set_header Connection upgrade;`";
+/// Longest list of members.
+const MEMBERS_BYTES_MAX: usize = 1024 * 1024;
+/// The way out for a member whose peer is an etcd.
+const NO_MIXED_CLUSTER: &str = "Keelson and etcd cannot be members of one cluster. Move the data with `keelson migrate`, and if this member was added to etcd, \
+     undo that with `etcdctl member remove`";
+
+/// Reaches other members over TCP and Unix sockets, and with `tls` those that ask for it.
+pub(crate) fn dialer(tls: Option<Arc<Tls>>) -> Dialer {
+    dialer_over(move |url| {
+        let tls = tls.clone();
+        async move { connect(&url, tls.as_ref()).await }
+    })
+}
+
+/// Reaches other members over whatever `connect` makes to a URL of theirs.
+pub fn dialer_over<C, S>(connect: C) -> Dialer
+where
+    C: Fn(String) -> S + Clone + Send + Sync + 'static,
+    S: Future<Output = io::Result<Box<dyn Connection>>> + Send + 'static,
+{
+    Dialer::new(move |urls| Box::pin(dial(urls, connect.clone())))
+}
+
+/// Connects to the first URL that answers.
+async fn dial<S>(urls: Vec<String>, connect: impl Fn(String) -> S) -> io::Result<Box<dyn Connection>>
+where
+    S: Future<Output = io::Result<Box<dyn Connection>>>,
+{
+    let connect = &connect;
+    first(urls.into_iter().map(|url| async move {
+        let upgraded = async { upgraded(&url, connect(url.clone()).await?).await };
+        upgraded.await.map_err(|error| io::Error::new(error.kind(), format!("{url}: {error}")))
+    }))
+    .await
+}
+
+async fn upgraded(url: &str, stream: Box<dyn Connection>) -> io::Result<Box<dyn Connection>> {
+    let mut request = get(PATH);
+    request.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("upgrade"));
+    request.headers_mut().insert(header::UPGRADE, PROTOCOL);
+    let answer = ask(url, stream, request).await?;
+    if answer.status() != StatusCode::SWITCHING_PROTOCOLS {
+        return Err(io::Error::other(why_not_upgraded(answer.status())));
+    }
+    let connection = hyper::upgrade::on(answer).await.map_err(io::Error::other)?;
+    Ok(Box::new(TokioIo::new(connection)))
+}
+
+fn why_not_upgraded(status: StatusCode) -> String {
+    match status {
+        StatusCode::NOT_FOUND => format!(
+            "not a Keelson member, possibly etcd; {NO_MIXED_CLUSTER}. A proxy in front of it must forward {PATH}"
+        ),
+        StatusCode::SERVICE_UNAVAILABLE => "peer has no store yet: HTTP status 503".to_owned(),
+        StatusCode::BAD_GATEWAY | StatusCode::GATEWAY_TIMEOUT => {
+            format!("a proxy cannot reach the peer: HTTP status {status}")
+        }
+        StatusCode::UPGRADE_REQUIRED => {
+            format!("a proxy in front of the peer drops the Upgrade header; {PASS_UPGRADE}")
+        }
+        _ => format!(
+            "not a Keelson member: HTTP status {status}. If a proxy rejects the Upgrade header, {PASS_UPGRADE}"
+        ),
+    }
+}
+
+/// The `Host` header for `url`, by which a proxy may route.
+fn host(url: &str) -> io::Result<HeaderValue> {
+    match url.split_once("://") {
+        Some(("http" | "https", authority)) => authority.parse().map_err(io::Error::other),
+        _ => Ok(HeaderValue::from_static("localhost")),
+    }
+}
+
+fn get(path: &str) -> Request<Empty<Bytes>> {
+    let mut request = Request::new(Empty::new());
+    *request.uri_mut() = path.parse().expect("a path");
+    request
+}
+
+async fn connect(url: &str, tls: Option<&Arc<Tls>>) -> io::Result<Box<dyn Connection>> {
+    let url: Url =
+        url.parse().map_err(|error| io::Error::new(io::ErrorKind::InvalidInput, format!("{error}")))?;
+    let (stream, host): (Box<dyn Connection>, _) = if url.scheme().is_unix() {
+        (Box::new(Stream::unix(UnixStream::connect(url.path()).await?)), "localhost")
+    } else {
+        // A certificate has no IPv6 zone.
+        let host = url.host().split_once('%').map_or(url.host(), |(address, _)| address);
+        (Box::new(Stream::tcp(egress::connect(&url).await?)), host)
+    };
+    match tls {
+        _ if !url.scheme().is_secure() => Ok(stream),
+        Some(tls) => Ok(Box::new(tls.connect(stream, host).await?)),
+        None => Err(io::Error::other(
+            "its URL needs TLS; start this member with --peer-cert-file, --peer-key-file and --peer-trusted-ca-file",
+        )),
+    }
+}
+
+/// Connects to the peer at `url` and sends one request. `timeout` runs from when the connection is up until the response is read.
+///
+/// # Errors
+/// Also if the response has more than `bytes_max`.
+pub(crate) async fn call<B>(
+    url: &str,
+    tls: Option<&Arc<Tls>>,
+    request: Request<B>,
+    timeout: Duration,
+    bytes_max: usize,
+) -> io::Result<Response<Bytes>>
+where
+    B: http_body::Body<Data = Bytes, Error = std::convert::Infallible> + Send + 'static,
+{
+    let late = |what: &str, time: Duration| {
+        io::Error::new(io::ErrorKind::TimedOut, format!("no {what} within {} s", time.as_secs()))
+    };
+    let stream = tokio::time::timeout(CONNECT_TIMEOUT, connect(url, tls)).await;
+    let stream = stream.map_err(|_| late("connection", CONNECT_TIMEOUT))??;
+    let exchange = async {
+        let (head, body) = ask(url, stream, request).await?.into_parts();
+        let body = Limited::new(body, bytes_max).collect().await.map_err(io::Error::other)?;
+        Ok(Response::from_parts(head, body.to_bytes()))
+    };
+    tokio::time::timeout(timeout, exchange).await.map_err(|_| late("response", timeout))?
+}
+
+/// Sends one request over a connection to `url` that is for it alone.
+async fn ask<B>(
+    url: &str,
+    stream: Box<dyn Connection>,
+    mut request: Request<B>,
+) -> io::Result<Response<Incoming>>
+where
+    B: http_body::Body<Data = Bytes, Error = std::convert::Infallible> + Send + 'static,
+{
+    request.headers_mut().insert(header::HOST, host(url)?);
+    let (mut sender, connection) = http1::handshake(TokioIo::new(stream)).await.map_err(io::Error::other)?;
+    tokio::spawn(connection.with_upgrades());
+    sender.send_request(request).await.map_err(io::Error::other)
+}
+
+/// Answers a request at [`PATH`], and serves the stream that follows. To be called on the home shard.
+pub(crate) fn upgrade(request: &mut Request<Incoming>, store: Store) -> Response<Body> {
+    let mut answer = Response::new(Body::empty());
+    if request.headers().get(header::UPGRADE) != Some(&PROTOCOL) || request.version() != Version::HTTP_11 {
+        *answer.status_mut() = StatusCode::UPGRADE_REQUIRED;
+        answer.headers_mut().insert(header::UPGRADE, PROTOCOL);
+        return answer;
+    }
+    let slot = request.extensions_mut().remove::<Slot>();
+    let admitted = move || slot.iter().for_each(Slot::identified_as_peer);
+    let upgraded = hyper::upgrade::on(request);
+    tokio::spawn(async move {
+        match upgraded.await {
+            Ok(connection) => store.serve_peer_with(TokioIo::new(connection), admitted).await,
+            Err(error) => tracing::debug!(%error, "peer disconnected before the handshake"),
+        }
+    });
+    *answer.status_mut() = StatusCode::SWITCHING_PROTOCOLS;
+    answer.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("upgrade"));
+    answer.headers_mut().insert(header::UPGRADE, PROTOCOL);
+    answer
+}
+
+/// A member as `/members` shows it.
+#[derive(Debug, Clone, Deserialize)]
+struct Shown {
+    id: u64,
+    #[serde(rename = "peerURLs", default)]
+    peer_urls: Vec<String>,
+    #[serde(default)]
+    name: String,
+    #[serde(rename = "clientURLs", default)]
+    client_urls: Vec<String>,
+    #[serde(rename = "isLearner", default)]
+    is_learner: bool,
+}
+
+/// A cluster as one of its members tells it.
+#[derive(Debug, Clone)]
+struct Told {
+    cluster_id: u64,
+    members: Vec<Shown>,
+}
+
+/// Asks the other members whether a member without data may start as it was told. Gives what it is then.
+///
+/// # Errors
+/// Why not, in etcd's words where etcd has any.
+pub(crate) async fn agree(origin: Origin, tls: Option<&Arc<Tls>>) -> Result<Origin, String> {
+    let others = origin.members.iter().filter(|member| member.id != origin.member_id);
+    let urls = others.flat_map(|member| &member.peer_urls);
+    let founds = origin.founds;
+    let requests = urls.map(|url| async move {
+        let start = Instant::now();
+        let told = if founds {
+            let told = tokio::time::timeout(FOUNDER_TIMEOUT, members(url, tls)).await;
+            told.unwrap_or(Err(io::ErrorKind::TimedOut.into()))
+        } else {
+            members(url, tls).await
+        };
+        let is_etcd = told.is_ok() && is_etcd(url, tls, start.elapsed()).await;
+        (url, told, is_etcd)
+    });
+    let mut responses: FuturesUnordered<_> = requests.collect();
+    let (mut etcd, mut all_told, mut failures) = (None, Vec::new(), String::new());
+    while let Some((url, told, is_etcd)) = responses.next().await {
+        match told {
+            Ok(_) if is_etcd => etcd = Some(url),
+            Ok(told) if founds && is_unrelated(&origin, &told) => {
+                let cluster_id = format!("{:x}", told.cluster_id);
+                tracing::warn!(url, cluster_id, "peer belongs to another cluster; bootstrapping without it");
+            }
+            Ok(told) => {
+                // A member that is down must not delay a join.
+                if !founds && let Ok(joined) = joined_as_told(&origin, &told, Resolver::OFFLINE) {
+                    return Ok(joined);
+                }
+                all_told.push(told);
+            }
+            Err(error) => {
+                tracing::debug!(url, %error, "failed to get the member list from peer");
+                failures += &format!("; {url}: {error}");
+            }
+        }
+    }
+    drop(responses);
+    // One Keelson member is enough to join by: the address of a lost member may have gone to an etcd.
+    if let Some(url) = etcd.filter(|_| founds || all_told.is_empty()) {
+        return Err(format!("{url} is a member of an etcd cluster; {NO_MIXED_CLUSTER}"));
+    }
+    if founds {
+        all_told.iter().try_for_each(|told| may_found(&origin, told))?;
+        return Ok(origin);
+    }
+    let (send, result) = tokio::sync::oneshot::channel();
+    let resolve = move || drop(send.send(joined(&origin, &all_told, Resolver::patient())));
+    thread::start("keelson-resolve", resolve).map_err(|error| error.to_string())?;
+    result.await.expect("the thread sends a result").map_err(|reason| reason + &failures)
+}
+
+/// Whether a member that has served `/members` is an etcd: it does not know [`PATH`], where Keelson demands an upgrade. The
+/// wait goes by how long `/members` `took`: this only improves an error message.
+async fn is_etcd(url: &str, tls: Option<&Arc<Tls>>, took: Duration) -> bool {
+    let response = call(url, tls, get(PATH), Duration::from_secs(1) + 2 * took, MEMBERS_BYTES_MAX).await;
+    response.is_ok_and(|response| response.status() == StatusCode::NOT_FOUND)
+}
+
+async fn members(url: &str, tls: Option<&Arc<Tls>>) -> io::Result<Told> {
+    let answer = call(url, tls, get("/members"), MEMBERS_TIMEOUT, MEMBERS_BYTES_MAX).await?;
+    let invalid = |what: &str| io::Error::new(io::ErrorKind::InvalidData, what.to_owned());
+    let cluster_id = answer.headers().get("x-etcd-cluster-id").and_then(|id| id.to_str().ok());
+    let cluster_id = cluster_id.and_then(|id| u64::from_str_radix(id, 16).ok());
+    let cluster_id = cluster_id.ok_or_else(|| invalid("response has no cluster ID"))?;
+    let members = serde_json::from_slice(answer.body()).map_err(|_| invalid("malformed member list"))?;
+    Ok(Told { cluster_id, members })
+}
+
+/// Whether another cluster still occupies a founder's address, as when members are replaced one at a time. A cluster that shares a
+/// member ID with this one, or waits for a member at our URL, is the intended one, and a mismatch is a mistake in the flags.
+fn is_unrelated(origin: &Origin, told: &Told) -> bool {
+    let is_related = |ours: &Member, theirs: &Shown| {
+        let is_awaited = ours.id == origin.member_id && theirs.client_urls.is_empty();
+        ours.id == theirs.id || is_awaited && Resolver::OFFLINE.is_same(&ours.peer_urls, &theirs.peer_urls)
+    };
+    !has_same_flags(told.cluster_id, origin.cluster_id)
+        && !origin.members.iter().any(|ours| told.members.iter().any(|theirs| is_related(ours, theirs)))
+}
+
+/// Judges a founder without data by what one of the others tells.
+fn may_found(origin: &Origin, told: &Told) -> Result<(), String> {
+    if !has_same_flags(told.cluster_id, origin.cluster_id) {
+        let why = set_disagreement(told.cluster_id, origin.cluster_id)
+            .map_or_else(String::new, |why| format!("; {why}"));
+        return Err(format!(
+            "cluster ID mismatch: {:x} from --initial-cluster and its token, but the peers have {:x}{why}",
+            origin.cluster_id, told.cluster_id
+        ));
+    }
+    match told.members.iter().find(|member| member.id == origin.member_id) {
+        Some(member) => not_started(member)?,
+        None => return Err(format!("member {:x} was removed from the cluster", origin.member_id)),
+    }
+    if told.cluster_id != origin.cluster_id {
+        return Err(
+            "the other members were bootstrapped from restored or imported data, and this member has \
+             none: create its data directory from the same backup with `keelson restore`, or from the \
+             same source with `keelson import`"
+                .to_owned(),
+        );
+    }
+    Ok(())
+}
+
+/// Refuses a member that has been there: it comes back without what it has promised.
+fn not_started(member: &Shown) -> Result<(), String> {
+    if member.client_urls.is_empty() {
+        return Ok(());
+    }
+    Err(format!("member {:x} has already been bootstrapped", member.id))
+}
+
+/// What a member is in a cluster that exists. Some of those who told of it may not have heard of the newest member.
+fn joined(origin: &Origin, told: &[Told], resolver: Resolver) -> Result<Origin, String> {
+    let mut reason =
+        "cannot fetch cluster info from peer urls: could not retrieve cluster information from the given URLs"
+            .to_owned();
+    for told in told {
+        match joined_as_told(origin, told, resolver) {
+            Ok(joined) => return Ok(joined),
+            Err(other) => reason = other,
+        }
+    }
+    Err(reason)
+}
+
+fn joined_as_told(origin: &Origin, told: &Told, resolver: Resolver) -> Result<Origin, String> {
+    let mismatch = |reason: String| format!("error validating peerURLs: {reason}");
+    if told.members.len() != origin.members.len() {
+        return Err(mismatch("member count is unequal".to_owned()));
+    }
+    let ours: Vec<_> = origin.members.iter().map(|member| &member.peer_urls).collect();
+    let theirs: Vec<_> = told.members.iter().map(|member| &member.peer_urls).collect();
+    let mut joined = Origin { cluster_id: told.cluster_id, ..origin.clone() };
+    for (member, index) in joined.members.iter_mut().zip(resolver.pair(&ours, &theirs)) {
+        let Some(shown) = index.map(|index| &told.members[index]) else {
+            return Err(mismatch(format!(
+                "unmatched member while checking PeerURLs ({})",
+                member.peer_urls.join(",")
+            )));
+        };
+        if member.id == origin.member_id {
+            not_started(shown)?;
+            joined.member_id = shown.id;
+        }
+        let Shown { id, name, client_urls, is_learner, .. } = shown.clone();
+        *member = Member { id, name, client_urls, is_learner, peer_urls: member.peer_urls.clone() };
+    }
+    Ok(joined)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use raft::Division;
+
+    fn member(id: u64) -> Member {
+        Member { id, name: format!("m{id}"), peer_urls: vec![format!("http://m{id}:1")], ..Member::default() }
+    }
+
+    fn told(cluster_id: u64, ids: &[u64], started: &[u64]) -> Told {
+        let shown = |&id: &u64| Shown {
+            // A running cluster's ids are its own.
+            id: id + 10,
+            peer_urls: member(id).peer_urls,
+            name: String::new(),
+            is_learner: id == 2,
+            client_urls: if started.contains(&id) { vec!["http://c".to_owned()] } else { Vec::new() },
+        };
+        Told { cluster_id, members: ids.iter().map(shown).collect() }
+    }
+
+    /// A host has several addresses so that one may go.
+    #[tokio::test(start_paused = true)]
+    async fn an_address_that_swallows_everything_hides_no_other() {
+        use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+        let connect = |url: String| async move {
+            if url == "swallows" {
+                std::future::pending::<()>().await;
+            }
+            let (ours, mut theirs) = tokio::io::duplex(4096);
+            tokio::spawn(async move {
+                let mut request = [0; 4096];
+                let _ = theirs.read(&mut request).await;
+                let answer = "HTTP/1.1 101 Switching Protocols\r\nconnection: upgrade\r\nupgrade: keelson-raft\r\n\r\n";
+                theirs.write_all(answer.as_bytes()).await.expect("it listens");
+                theirs.write_all(url.as_bytes()).await.expect("it listens");
+            });
+            Ok(Box::new(ours) as Box<dyn Connection>)
+        };
+        for (urls, want, why) in [
+            (&["good", "swallows"][..], Some("good"), "the first is good"),
+            (&["swallows", "swallows", "good"], Some("good"), "the last is"),
+            (&["swallows"], None, "none is"),
+        ] {
+            let urls = urls.iter().map(|url| (*url).to_owned()).collect();
+            // The time that there is to connect in.
+            let dialled = tokio::time::timeout(Duration::from_secs(1), dial(urls, connect)).await;
+            let mut found = [0; 4];
+            match dialled {
+                Ok(connection) => {
+                    connection.expect(why).read_exact(&mut found).await.expect("it speaks");
+                    assert_eq!(Some(&found[..]), want.map(str::as_bytes), "{why}");
+                }
+                Err(_) => assert_eq!(want, None, "{why}"),
+            }
+        }
+    }
+
+    #[test]
+    fn a_founder_that_has_been_there_is_refused() {
+        let origin = Origin {
+            cluster_id: 7,
+            member_id: 12,
+            founds: true,
+            members: vec![member(11), member(12)],
+            division: Division::default(),
+        };
+        for (told, want, why) in [
+            (told(7, &[1, 2], &[1]), Ok(()), "the others were faster"),
+            (told(7, &[1, 2], &[1, 2]), Err("member c has already been bootstrapped"), "it lost its data"),
+            (told(8, &[1, 2], &[1, 2]), Err("already been bootstrapped"), "it lost what was restored"),
+            (told(8, &[1, 2], &[1]), Err("`keelson restore`"), "the others were restored"),
+            (told(7 << 32, &[1, 2], &[]), Err("cluster ID mismatch"), "another token"),
+            (told(7, &[1, 3], &[1]), Err("was removed"), "its place was taken"),
+        ] {
+            match (may_found(&origin, &told), want) {
+                (Ok(()), Ok(())) => {}
+                (Err(error), Err(want)) => assert!(error.contains(want), "{why}: {error}"),
+                (got, _) => panic!("{why}: {got:?}"),
+            }
+        }
+    }
+
+    #[test]
+    fn a_cluster_that_exists_gives_the_ids() {
+        let origin = Origin {
+            cluster_id: 7,
+            member_id: 2,
+            founds: false,
+            members: vec![member(1), member(2)],
+            division: Division::default(),
+        };
+        let behind = told(99, &[1], &[1]);
+        let joined_well =
+            joined(&origin, &[behind, told(99, &[2, 1], &[1])], Resolver::OFFLINE).expect("they match");
+        assert_eq!((joined_well.cluster_id, joined_well.member_id), (99, 12));
+        assert!(joined_well.members[1].is_learner && !joined_well.members[0].is_learner);
+        assert_eq!(joined_well.members.iter().map(|member| member.id).collect::<Vec<_>>(), [11, 12]);
+        for (told, want) in [
+            (None, "cannot fetch cluster info from peer urls"),
+            (Some(told(99, &[1], &[1])), "member count is unequal"),
+            (Some(told(99, &[1, 3], &[1])), "unmatched member while checking PeerURLs (http://m2:1)"),
+            (Some(told(99, &[1, 2], &[1, 2])), "already been bootstrapped"),
+        ] {
+            let told: Vec<Told> = told.into_iter().collect();
+            let error = joined(&origin, &told, Resolver::OFFLINE).expect_err(want);
+            assert!(error.contains(want), "{error}");
+        }
+    }
+
+    #[test]
+    fn a_founder_ignores_only_an_unrelated_cluster() {
+        let origin = Origin {
+            cluster_id: 7,
+            member_id: 2,
+            founds: true,
+            members: vec![member(2), member(13)],
+            division: Division::default(),
+        };
+        for (told, want, why) in [
+            (told(7 << 32, &[1, 2], &[1, 2]), true, "the old cluster at the same URLs"),
+            (told(7 << 32, &[1], &[1]), true, "a reused address"),
+            (told(7 << 32, &[1, 2], &[1]), false, "it waits for this member"),
+            (told(7 << 32, &[2, 3], &[2, 3]), false, "the same token"),
+            (told(7, &[1], &[1]), false, "this cluster, after all founders were replaced"),
+        ] {
+            assert_eq!(is_unrelated(&origin, &told), want, "{why}");
+        }
+    }
+}

@@ -1,0 +1,10 @@
+//! The versions of etcd's API, which clients act on.
+
+/// The version of etcd whose API this is.
+pub const ETCD: &str = "3.7.3";
+/// The version that all members of the cluster speak.
+pub const CLUSTER: &str = "3.7.0";
+/// [`CLUSTER`] as `Downgrade` and a metric show it.
+pub const CLUSTER_SHORT: &str = "3.7";
+/// The version of what is stored, in etcd's count.
+pub const STORAGE: &str = "3.7.0";

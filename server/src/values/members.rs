@@ -1,0 +1,31 @@
+//! The list of members in `--initial-cluster` and in a discovery registry.
+
+use std::collections::BTreeMap;
+
+use super::ValueError;
+use super::url::Url;
+
+/// A member of `--initial-cluster`.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct InitialMember {
+    /// Its name; unique in the cluster.
+    pub name: String,
+    /// Its peer URLs, sorted. Never empty.
+    pub peer_urls: Vec<Url>,
+}
+
+/// Reads `NAME=URL` pairs; a name that occurs again has one more URL. Members are sorted by name.
+pub(crate) fn parse_members(text: &str) -> Result<Vec<InitialMember>, ValueError> {
+    let mut members: BTreeMap<String, Vec<Url>> = BTreeMap::new();
+    for pair in text.split(',').filter(|pair| !pair.is_empty()) {
+        let (name, url) = pair.split_once('=').unwrap_or((pair, ""));
+        members.entry(name.to_owned()).or_default().push(url.parse()?);
+    }
+    Ok(members
+        .into_iter()
+        .map(|(name, mut peer_urls)| {
+            peer_urls.sort();
+            InitialMember { name, peer_urls }
+        })
+        .collect())
+}
