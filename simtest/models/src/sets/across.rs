@@ -5,10 +5,11 @@
 //!
 //! One that needs a set without a quorum is stalled: it releases its locks, takes none, and no other waits for it.
 
+use super::cluster::Cluster;
 use super::entry::{Entry, Item, Lock, Move, Rows, SET_OF, TxnId, sets_of};
 use super::group::Message;
+use super::home::HomeLeader;
 use super::remote::{At, Fetch};
-use super::world::World;
 use super::{Bug, Event, Probe};
 use crate::entry::{Group, Index, KEYS, LEASES, Lease};
 use crate::request::{Command, Request, Write};
@@ -73,174 +74,173 @@ impl Transaction {
     }
 }
 
-impl World {
+impl HomeLeader {
     pub(super) fn queue(&mut self, request: Request, keys: Set) {
         let txn =
             Transaction { request, keys, id: None, locks: Vec::new(), barrier: 0, stage: Stage::Waiting };
-        self.home.across.push(txn);
+        self.across.push(txn);
     }
 
     /// Queues the next slice of the replicated job, unless one runs.
-    pub(super) fn continue_job(&mut self) {
-        let ahead = &self.home.ahead;
+    pub(super) fn continue_job(&mut self, cluster: &mut Cluster) {
+        let ahead = &self.ahead;
         let (keys, target) = ahead.job;
         let Some(first) = keys.first() else { return };
-        if self.home.across.iter().all(|txn| txn.target().is_none()) {
+        if self.across.iter().all(|txn| txn.target().is_none()) {
             let of_source = keys & ahead.keys_of(Set::of(ahead.owners[first]));
             let slice = of_source.iter().take(SLICE_KEYS_MAX).collect();
-            let request = self.request(Command::Move(slice, target));
+            let request = cluster.request(Command::Move(slice, target));
             self.queue(request, slice);
         }
     }
 
     /// The groups without which a transaction cannot finish.
     pub(super) fn needed_by(&self, txn: &Transaction) -> Set {
-        let ahead = &self.home.ahead;
+        let ahead = &self.ahead;
         txn.groups() | ahead.owners_of(txn.keys) | txn.revokes().map_or(Set::EMPTY, |lease| ahead.open(lease))
     }
 
-    fn is_stalled(&self, txn: &Transaction) -> bool {
+    fn is_stalled(&self, cluster: &Cluster, txn: &Transaction) -> bool {
         let needed = match txn.request.command {
-            Command::Move(..) if self.probe.has(Bug::DeadTargetIgnored) => {
-                self.home.ahead.owners_of(txn.keys)
-            }
-            Command::Permit(_) if self.probe.has(Bug::PermissionsWaitForDeadSet) => Set::EMPTY,
+            Command::Move(..) if cluster.probe.has(Bug::DeadTargetIgnored) => self.ahead.owners_of(txn.keys),
+            Command::Permit(_) if cluster.probe.has(Bug::PermissionsWaitForDeadSet) => Set::EMPTY,
             _ => self.needed_by(txn),
         };
-        sets_of(needed).iter().any(|set| !self.has_quorum(set))
+        sets_of(needed).iter().any(|set| !cluster.has_quorum(set))
     }
 
     /// Ends the stalled transactions that have started, and queues their requests again.
-    pub(super) fn withdraw_stalled(&mut self) {
-        while !self.probe.has(Bug::LocksKeptForDeadSet)
-            && let Some(at) = self.home.across.iter().position(|txn| txn.id.is_some() && self.is_stalled(txn))
+    pub(super) fn withdraw_stalled(&mut self, cluster: &Cluster) {
+        while !cluster.probe.has(Bug::LocksKeptForDeadSet)
+            && let Some(at) =
+                self.across.iter().position(|txn| txn.id.is_some() && self.is_stalled(cluster, txn))
         {
-            let txn = &self.home.across[at];
+            let txn = &self.across[at];
             let keys = if txn.revokes().is_some() { Set::EMPTY } else { txn.keys };
-            let request = self.end(at);
+            let request = self.end(cluster, at);
             self.queue(request, keys);
         }
     }
 
-    pub(super) fn start_phases(&mut self) {
-        for at in 0..self.home.across.len() {
-            let across = &self.home.across;
+    pub(super) fn start_phases(&mut self, cluster: &mut Cluster) {
+        for at in 0..self.across.len() {
+            let across = &self.across;
             let is_waiting = |at: usize| matches!(across[at].stage, Stage::Waiting);
             let claims = |txn: &Transaction| {
-                !self.is_stalled(txn)
-                    || self.probe.has(Bug::StalledClaimsKeys)
-                    || self.probe.has(Bug::RevokesInTurn) && txn.revokes().is_some()
+                !self.is_stalled(cluster, txn)
+                    || cluster.probe.has(Bug::StalledClaimsKeys)
+                    || cluster.probe.has(Bug::RevokesInTurn) && txn.revokes().is_some()
             };
             let blocks = |other: usize| {
                 (other < at && claims(&across[other]) || !is_waiting(other))
-                    && across[at].conflicts_with(&across[other], &self.probe)
+                    && across[at].conflicts_with(&across[other], &cluster.probe)
             };
-            if is_waiting(at) && !self.is_stalled(&across[at]) && !(0..across.len()).any(blocks) {
+            if is_waiting(at) && !self.is_stalled(cluster, &across[at]) && !(0..across.len()).any(blocks) {
                 self.start_phase(at);
-                self.pursue(at);
+                self.pursue(cluster, at);
             }
         }
     }
 
     /// Sends what a transaction waits for, again if it was sent before.
-    pub(super) fn pursue(&mut self, at: usize) {
-        let txn = &self.home.across[at];
-        let applied = self.applied();
+    pub(super) fn pursue(&mut self, cluster: &mut Cluster, at: usize) {
+        let txn = &self.across[at];
+        let applied = self.applied(cluster);
         match &txn.stage {
             Stage::Locking => {
                 let missing: Vec<Lock> =
                     txn.locks.iter().filter(|lock| !applied.standing.contains(lock)).copied().collect();
-                let is_applied = applied.index >= txn.barrier || self.probe.has(Bug::AttachmentsBeforeApply);
-                if (missing.is_empty() || self.probe.has(Bug::FetchedBeforeLock)) && is_applied {
-                    self.home.across[at].stage = Stage::Fetching(self.fetch_for(txn));
+                let is_applied =
+                    applied.index >= txn.barrier || cluster.probe.has(Bug::AttachmentsBeforeApply);
+                if (missing.is_empty() || cluster.probe.has(Bug::FetchedBeforeLock)) && is_applied {
+                    self.across[at].stage = Stage::Fetching(self.fetch_for(cluster, txn));
                 }
                 missing
                     .into_iter()
-                    .for_each(|lock| self.send(Message::Append(lock.group, Entry::Lock(lock))));
+                    .for_each(|lock| cluster.send(Message::Append(lock.group, Entry::Lock(lock))));
             }
             Stage::Fetching(fetch) => {
                 let mut fetch = fetch.clone();
-                let result = self.fetch(&mut fetch);
-                self.home.across[at].stage = result.map_or(Stage::Locking, |()| Stage::Fetching(fetch));
+                let result = fetch.step(cluster);
+                self.across[at].stage = result.map_or(Stage::Locking, |()| Stage::Fetching(fetch));
             }
             Stage::Sending(rows) => {
                 let (id, group) = txn.id.zip(txn.target()).expect("a slice that has started");
-                self.send(Message::Append(group, Entry::Rows(id, rows.clone())));
+                cluster.send(Message::Append(group, Entry::Rows(id, rows.clone())));
             }
             Stage::Waiting | Stage::Passed(..) => {}
         }
     }
 
     /// Goes on with each transaction that has all its rows.
-    pub(super) fn decide_ready(&mut self) {
+    pub(super) fn decide_ready(&mut self, cluster: &mut Cluster) {
         let is_ready =
             |txn: &Transaction| matches!(&txn.stage, Stage::Fetching(fetch) if fetch.sets.is_empty());
-        while let Some(at) = self.home.across.iter().position(is_ready) {
-            let txn = &mut self.home.across[at];
+        while let Some(at) = self.across.iter().position(is_ready) {
+            let txn = &mut self.across[at];
             let Stage::Fetching(Fetch { rows, .. }) = std::mem::replace(&mut txn.stage, Stage::Waiting)
             else {
                 unreachable!("it is ready")
             };
             match txn.request.command {
-                Command::Write(write) => self.decide_write(at, &write, &rows),
-                Command::Revoke(lease) => self.decide_revoke(at, lease, &rows),
+                Command::Write(write) => self.decide_write(cluster, at, &write, &rows),
+                Command::Revoke(lease) => self.decide_revoke(cluster, at, lease, &rows),
                 Command::Move(keys, group) if sets_of(txn.groups()).len() == 1 => {
-                    self.move_within(at, keys, group)
+                    self.move_within(cluster, at, keys, group)
                 }
                 Command::Move(..) => {
                     txn.stage = Stage::Sending(rows);
-                    self.pursue(at);
+                    self.pursue(cluster, at);
                 }
                 Command::Permit(keys) => {
-                    self.probe.count(Event::PermissionChange);
-                    self.end(at);
-                    self.push(Item::Permit(keys));
+                    cluster.probe.count(Event::PermissionChange);
+                    self.end(cluster, at);
+                    self.push(cluster, Item::Permit(keys));
                 }
                 other => unreachable!("{other:?} takes no locks"),
             }
         }
-        let passed = self.home.across.iter().enumerate().find_map(|(at, txn)| match &txn.stage {
+        let passed = self.across.iter().enumerate().find_map(|(at, txn)| match &txn.stage {
             Stage::Passed(rows, index) => Some((at, rows.clone(), *index)),
             _ => None,
         });
-        if let Some((at, rows, index)) = passed.filter(|_| self.probe.chance(3)) {
-            self.assign(at, &rows, index);
+        if let Some((at, rows, index)) = passed.filter(|_| cluster.probe.chance(3)) {
+            self.assign(cluster, at, &rows, index);
         }
     }
 
     /// A cut of the next batch passes rows. If their slice still runs, that batch assigns it, after all its cuts.
-    pub(super) fn rows_passed(&mut self, group: Group, index: Index, id: TxnId) {
-        let takes_any = self.probe.has(Bug::LateRowsAdopted);
-        let slice = self.home.across.iter().enumerate().find_map(|(at, txn)| match &txn.stage {
+    pub(super) fn rows_passed(&mut self, cluster: &mut Cluster, group: Group, index: Index, id: TxnId) {
+        let takes_any = cluster.probe.has(Bug::LateRowsAdopted);
+        let slice = self.across.iter().enumerate().find_map(|(at, txn)| match &txn.stage {
             Stage::Sending(rows) if txn.id == Some(id) || takes_any && txn.target() == Some(group) => {
                 Some((at, rows.clone()))
             }
             _ => None,
         });
         match slice {
-            Some((at, rows)) if self.probe.has(Bug::AssignedAfterCut) => {
-                self.home.across[at].stage = Stage::Passed(rows, index);
+            Some((at, rows)) if cluster.probe.has(Bug::AssignedAfterCut) => {
+                self.across[at].stage = Stage::Passed(rows, index);
             }
-            Some((at, rows)) => self.assign(at, &rows, index),
-            None => self.probe.count(Event::UnusedRows),
+            Some((at, rows)) => self.assign(cluster, at, &rows, index),
+            None => cluster.probe.count(Event::UnusedRows),
         }
     }
 
     /// Forgets a transaction, and releases its locks.
-    pub(super) fn end(&mut self, at: usize) -> Request {
-        let txn = self.home.across.remove(at);
+    pub(super) fn end(&mut self, cluster: &Cluster, at: usize) -> Request {
+        let txn = self.across.remove(at);
         if let Some(TxnId { number, .. }) = txn.id {
-            let live = self.home.across.iter().filter_map(|txn| Some(txn.id?.number)).min();
-            self.push(Item::Decide { number, live: live.unwrap_or(self.home.next) });
+            let live = self.across.iter().filter_map(|txn| Some(txn.id?.number)).min();
+            self.push(cluster, Item::Decide { number, live: live.unwrap_or(self.next) });
         }
         txn.request
     }
 
     fn start_phase(&mut self, at: usize) {
-        let home = &mut self.home;
-        let (txn, ahead) = (&mut home.across[at], &home.ahead);
-        let id = *txn.id.get_or_insert(TxnId { fence: ahead.fence, number: home.next });
-        home.next += 1;
+        let (txn, ahead) = (&mut self.across[at], &self.ahead);
+        let id = *txn.id.get_or_insert(TxnId { fence: ahead.fence, number: self.next });
+        self.next += 1;
         let keys = txn.locks.iter().fold(txn.keys, |keys, lock| keys - lock.keys);
         let open = txn.revokes().map_or(Set::EMPTY, |lease| ahead.open(lease)) - txn.lease_groups();
         for group in (ahead.owners_of(keys) | open).iter() {
@@ -252,99 +252,104 @@ impl World {
         txn.stage = Stage::Locking;
     }
 
-    fn fetch_for(&self, txn: &Transaction) -> Fetch {
-        let applied = self.applied();
+    fn fetch_for(&self, cluster: &Cluster, txn: &Transaction) -> Fetch {
+        let applied = self.applied(cluster);
         if txn.revokes().is_none() {
-            let sets = sets_of(self.home.ahead.owners_of(txn.keys));
+            let sets = sets_of(self.ahead.owners_of(txn.keys));
             return Fetch::new(At::Newest(applied.index), txn.keys, sets);
         }
-        let at = match self.probe.has(Bug::AttachmentsAtNewest) {
+        let at = match cluster.probe.has(Bug::AttachmentsAtNewest) {
             true => At::Newest(applied.index),
             false => At::Revision { revision: applied.revision, epoch: applied.epoch },
         };
-        let sets = match self.probe.has(Bug::AttachmentsFromAllSets) {
+        let sets = match cluster.probe.has(Bug::AttachmentsFromAllSets) {
             true => applied.sets,
             false => sets_of(txn.lease_groups()) | Set::of(0),
         };
-        Fetch::new(at, Self::all_keys(), sets)
+        Fetch::new(at, Cluster::all_keys(), sets)
     }
 
-    fn decide_write(&mut self, at: usize, write: &Write, fetched: &Rows) {
-        let request = self.end(at);
-        let ahead = &self.home.ahead;
+    fn decide_write(&mut self, cluster: &mut Cluster, at: usize, write: &Write, fetched: &Rows) {
+        let request = self.end(cluster, at);
+        let ahead = &self.ahead;
         let mut rows = [None; KEYS];
         fetched.iter().for_each(|(key, row)| rows[*key] = Some(*row));
         let ops = write.evaluate(request.id, &rows, ahead.permitted);
         if ops.is_empty() || write.lease().is_some_and(|lease| ahead.leases[lease].is_none()) {
-            return self.push(Item::Unchanged(request));
+            return self.push(cluster, Item::Unchanged(request));
         }
         let groups = ahead.owners_of(write.keys);
         if sets_of(groups).len() > 1 {
-            self.probe.count(Event::CrossSetWrite);
+            cluster.probe.count(Event::CrossSetWrite);
         }
-        self.push(Item::Txn(request, ops));
+        self.push(cluster, Item::Txn(request, ops));
         for (lease, group) in
             write.lease().into_iter().flat_map(|lease| groups.iter().map(move |group| (lease, group)))
         {
             // The home leader finds attachments in its own set without an opening.
-            let is_optional = SET_OF[group] == 0 || self.probe.has(Bug::OpeningLeftOut);
-            if !is_optional || self.probe.chance(40) {
-                self.push(Item::Open(lease, group));
+            let is_optional = SET_OF[group] == 0 || cluster.probe.has(Bug::OpeningLeftOut);
+            if !is_optional || cluster.probe.chance(40) {
+                self.push(cluster, Item::Open(lease, group));
             }
         }
     }
 
-    fn decide_revoke(&mut self, at: usize, lease: Lease, rows: &Rows) {
-        let txn = &self.home.across[at];
+    fn decide_revoke(&mut self, cluster: &mut Cluster, at: usize, lease: Lease, rows: &Rows) {
+        let txn = &self.across[at];
         let attached: Set =
             rows.iter().filter(|(_, row)| row.lease == Some(lease)).map(|(key, _)| *key).collect();
-        let has_key = !(attached - txn.keys).is_empty() && !self.probe.has(Bug::UnlockedKeyIgnored);
-        let has_group = !(self.home.ahead.open(lease) - txn.lease_groups()).is_empty()
-            && !self.probe.has(Bug::FurtherGroupIgnored);
+        let has_key = !(attached - txn.keys).is_empty() && !cluster.probe.has(Bug::UnlockedKeyIgnored);
+        let has_group = !(self.ahead.open(lease) - txn.lease_groups()).is_empty()
+            && !cluster.probe.has(Bug::FurtherGroupIgnored);
         if has_key || has_group {
-            self.probe.count(if has_group { Event::FurtherGroup } else { Event::FurtherPhase });
-            let mut txn = self.home.across.remove(at);
+            cluster.probe.count(if has_group { Event::FurtherGroup } else { Event::FurtherPhase });
+            let mut txn = self.across.remove(at);
             txn.keys = txn.keys | attached;
             // Ahead of all that wait, since they may wait for its locks.
-            return self.home.across.insert(0, txn);
+            return self.across.insert(0, txn);
         }
-        let request = self.end(at);
-        if self.home.ahead.leases[lease].is_some() {
-            self.probe.count(Event::Revoke);
+        let request = self.end(cluster, at);
+        if self.ahead.leases[lease].is_some() {
+            cluster.probe.count(Event::Revoke);
             let ops: Vec<_> = attached.iter().map(|key| (key, None)).collect();
-            self.push(if ops.is_empty() { Item::Unchanged(request) } else { Item::Txn(request, ops) });
-            self.push(Item::Revoke(lease));
+            self.push(
+                cluster,
+                if ops.is_empty() { Item::Unchanged(request) } else { Item::Txn(request, ops) },
+            );
+            self.push(cluster, Item::Revoke(lease));
         }
     }
 
     /// The server fetches no rows for this, so it opens every lease that the keys can have.
-    fn move_within(&mut self, at: usize, keys: Set, group: Group) {
-        self.probe.count(Event::MoveWithinSet);
-        self.end(at);
-        if !self.probe.has(Bug::MoveWithinSetOpensNothing) {
-            self.leases_open_at(keys).iter().for_each(|lease| self.push(Item::Open(lease, group)));
+    fn move_within(&mut self, cluster: &mut Cluster, at: usize, keys: Set, group: Group) {
+        cluster.probe.count(Event::MoveWithinSet);
+        self.end(cluster, at);
+        if !cluster.probe.has(Bug::MoveWithinSetOpensNothing) {
+            self.leases_open_at(keys).iter().for_each(|lease| self.push(cluster, Item::Open(lease, group)));
         }
-        self.push(Item::Assign { keys, group, transfer: None });
+        self.push(cluster, Item::Assign { keys, group, transfer: None });
     }
 
-    fn assign(&mut self, at: usize, rows: &Rows, index: Index) {
-        let Command::Move(keys, group) = self.end(at).command else { unreachable!("only slices send rows") };
-        let leases = match self.probe.has(Bug::SliceOpensLikeSource) {
+    fn assign(&mut self, cluster: &Cluster, at: usize, rows: &Rows, index: Index) {
+        let Command::Move(keys, group) = self.end(cluster, at).command else {
+            unreachable!("only slices send rows")
+        };
+        let leases = match cluster.probe.has(Bug::SliceOpensLikeSource) {
             true => self.leases_open_at(keys),
             false => rows.iter().filter_map(|(_, row)| row.lease).collect(),
         };
-        leases.iter().for_each(|lease| self.push(Item::Open(lease, group)));
-        let ahead = &self.home.ahead;
+        leases.iter().for_each(|lease| self.push(cluster, Item::Open(lease, group)));
+        let ahead = &self.ahead;
         let from = sets_of(ahead.owners_of(keys)).first().expect("a slice has keys");
         let live = rows.iter().map(|(key, _)| *key).collect();
         let moved =
             Move { number: ahead.epoch, revision: ahead.revision, keys, live, from, to: SET_OF[group] };
-        self.push(Item::Assign { keys, group, transfer: Some((moved, index)) });
+        self.push(cluster, Item::Assign { keys, group, transfer: Some((moved, index)) });
     }
 
     /// The leases that are open for an owner of `keys`.
     fn leases_open_at(&self, keys: Set) -> Set {
-        let ahead = &self.home.ahead;
+        let ahead = &self.ahead;
         (0..LEASES).filter(|lease| ahead.open(*lease).meets(ahead.owners_of(keys))).collect()
     }
 }

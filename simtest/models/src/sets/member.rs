@@ -5,11 +5,11 @@
 //!
 //! PROMISES: a cut has the count and the locks of its entries, and a member's index has exactly the keys that its set holds.
 
-use super::entry::{Entry, Item, REPLICAS, SET_OF, groups_of};
+use super::cluster::Cluster;
+use super::entry::{Entry, Item, Logs, REPLICAS, SET_OF, SetId, groups_of};
 use super::index::{Position, Versions};
 use super::state::State;
-use super::world::World;
-use super::{Bug, Event};
+use super::{Bug, Probe};
 use crate::entry::{Index, MemberId};
 
 #[derive(Clone, Debug)]
@@ -59,73 +59,25 @@ impl Member {
     pub(super) fn announced(&self) -> &State {
         self.applying.as_ref().map_or(&self.store.state, |(state, _)| state)
     }
-}
-
-impl World {
-    /// One step of applying.
-    pub(super) fn apply(&mut self, id: MemberId) {
-        let member = &mut self.members[id];
-        match member.applying.take() {
-            None if member.store.state.index < member.received => self.announce(id),
-            None => {}
-            Some((state, Some(versions))) => {
-                member.store.versions = versions;
-                member.applying = Some((state, None));
-            }
-            Some((state, None)) => {
-                member.store.state = state;
-                self.check_index(id);
-            }
-        }
-    }
-
-    pub(super) fn check_index(&mut self, id: MemberId) {
-        let Store { state, versions, .. } = &self.members[id].store;
-        let expected = self.checker.rows(state.keys_of(groups_of(id / REPLICAS)), state.revision);
-        let rows = versions.rows(Self::all_keys(), Position::NEWEST);
-        self.probe
-            .require(rows == expected, format_args!("index: member {id} has {rows:?}, not {expected:?}"));
-    }
 
     /// Drops compacted versions, and stores what a crash returns to.
-    pub(super) fn flush(&mut self, id: MemberId) {
-        let member = &mut self.members[id];
-        if member.applying.is_none() {
-            let at = Position::of(member.store.state.compacted, self.probe.has(Bug::TransfersCompacted));
-            member.store.versions.compact(at);
-            member.flushed = member.store.clone();
+    pub(super) fn flush(&mut self, probe: &Probe) {
+        if self.applying.is_none() {
+            let at = Position::of(self.store.state.compacted, probe.has(Bug::TransfersCompacted));
+            self.store.versions.compact(at);
+            self.flushed = self.store.clone();
         }
     }
 
-    pub(super) fn crash(&mut self, id: MemberId) {
-        self.probe.count(Event::Crash);
-        self.probe.note(format_args!("member {id} crashes"));
-        let member = &mut self.members[id];
-        (member.store, member.applying) = (member.flushed.clone(), None);
-        self.forget(id);
-    }
-
-    /// Restarts a member with a binary that does not know sets. It refuses a state with several.
-    pub(super) fn downgrade(&mut self, id: MemberId) {
-        self.crash(id);
-        let member = &mut self.members[id];
-        member.is_old = member.store.state.sets.len() == 1 || self.probe.has(Bug::OldBinaryServes);
-        if !member.is_old {
-            self.probe.count(Event::OldBinaryRefuses);
-        }
-    }
-
-    fn announce(&mut self, id: MemberId) {
-        let World { members, logs, probe, .. } = self;
-        let (member, set) = (&mut members[id], id / REPLICAS);
-        let Store { mut state, mut versions, .. } = member.store.clone();
+    fn announce(&mut self, set: SetId, logs: &Logs, probe: &mut Probe) {
+        let Store { mut state, mut versions, .. } = self.store.clone();
         state.index += 1;
         let items = &logs.home[state.index].items;
         let adds_set = items.iter().any(|item| matches!(item, Item::AddSet(_)));
-        if member.is_old && adds_set && !probe.has(Bug::OldBinaryServes) {
+        if self.is_old && adds_set && !probe.has(Bug::OldBinaryServes) {
             return;
         }
-        let freed = logs.home[member.flushed.history().min(state.index)].cuts;
+        let freed = logs.home[self.flushed.history().min(state.index)].cuts;
         let takes_all = probe.has(Bug::AllEffectsIndexed);
         for item in items {
             if let Item::Cut { group, from, to, locks } = item
@@ -145,6 +97,35 @@ impl World {
             }
             state.take(item, probe);
         }
-        member.applying = Some((state, Some(versions)));
+        self.applying = Some((state, Some(versions)));
+    }
+}
+
+impl Cluster {
+    /// One step of applying.
+    pub(super) fn apply(&mut self, id: MemberId) {
+        let member = &mut self.members[id];
+        match member.applying.take() {
+            None if member.store.state.index < member.received => {
+                member.announce(id / REPLICAS, &self.logs, &mut self.probe)
+            }
+            None => {}
+            Some((state, Some(versions))) => {
+                member.store.versions = versions;
+                member.applying = Some((state, None));
+            }
+            Some((state, None)) => {
+                member.store.state = state;
+                self.check_index(id);
+            }
+        }
+    }
+
+    pub(super) fn check_index(&mut self, id: MemberId) {
+        let Store { state, versions, .. } = &self.members[id].store;
+        let expected = self.checker.rows(state.keys_of(groups_of(id / REPLICAS)), state.revision);
+        let rows = versions.rows(Cluster::all_keys(), Position::NEWEST);
+        self.probe
+            .require(rows == expected, format_args!("index: member {id} has {rows:?}, not {expected:?}"));
     }
 }

@@ -7,14 +7,17 @@
 //!
 //! READING ORDER
 //! 1. `entry`: what logs hold. `state`: what follows from the home log. `index`: a set's versions.
-//! 2. `member`: applying, flushes and crashes. `transfer`: the log floor, state transfer, comparison and restore.
+//! 2. `cluster`: what the other parts act on.
+//!    `member`: applying, flushes and crashes. `transfer`: the log floor, state transfer, comparison and restore.
 //! 3. `remote`: the holder's side of a request. `read`, `watch`: the gateway's side.
 //! 4. `group`, `home`: the evaluators. `across`: transactions, revocations and moves.
-//! 5. `checker`: what must hold. `world`: the cluster. `run`: what happens next.
+//! 5. `checker`: what must hold. `clients`: what they send. `run`: what happens next.
 //! 6. `planted`: rules that a run can leave out. `tally`: what a run covered.
 
 mod across;
 mod checker;
+mod clients;
+mod cluster;
 mod entry;
 mod group;
 mod home;
@@ -28,7 +31,6 @@ mod state;
 mod tally;
 mod transfer;
 mod watch;
-mod world;
 
 pub use planted::Bug;
 pub use run::{Outcome, Plan, run};

@@ -2,9 +2,9 @@
 //!
 //! PROMISES: a read returns what the single store had at its revision, and fails only if that revision is compacted.
 
+use super::cluster::Cluster;
 use super::entry::{REPLICAS, Rows};
 use super::remote::{At, Fetch, Rejection};
-use super::world::World;
 use super::{Bug, Event};
 use crate::entry::{Index, MemberId, Revision};
 use crate::set::Set;
@@ -39,68 +39,68 @@ impl Read {
             rows: Vec::new(),
         }
     }
-}
 
-impl World {
     /// One step of a read. Returns whether it has ended.
-    pub(super) fn read(&mut self, read: &mut Read) -> bool {
-        let state = &self.members[read.gateway].store.state;
-        if state.index < read.confirmed {
+    pub(super) fn step(&mut self, cluster: &mut Cluster) -> bool {
+        let state = &cluster.members[self.gateway].store.state;
+        if state.index < self.confirmed {
             return false;
         }
-        let revision = *read.revision.get_or_insert(state.revision.saturating_sub(read.age).max(1));
-        match self.page(read, revision) {
-            Ok(()) | Err(Rejection::Stale) if !read.remaining.is_empty() => false,
+        let revision = *self.revision.get_or_insert(state.revision.saturating_sub(self.age).max(1));
+        match self.page(cluster, revision) {
+            Ok(()) | Err(Rejection::Stale) if !self.remaining.is_empty() => false,
             Ok(()) | Err(Rejection::Stale) => {
-                self.probe.count(if read.is_count { Event::Count } else { Event::List });
-                let rows = std::mem::take(&mut read.rows);
-                self.checker.check_rows("reads", rows, read.keys, revision, &mut self.probe);
+                cluster.probe.count(if self.is_count { Event::Count } else { Event::List });
+                let rows = std::mem::take(&mut self.rows);
+                cluster.checker.check_rows("reads", rows, self.keys, revision, &mut cluster.probe);
                 true
             }
             // Nothing is sent yet, so a read of the current revision takes a newer one.
-            Err(Rejection::Compacted) if read.age == 0 && read.remaining == read.keys => {
-                read.revision = None;
+            Err(Rejection::Compacted) if self.age == 0 && self.remaining == self.keys => {
+                self.revision = None;
                 false
             }
             Err(Rejection::Compacted) => {
-                self.probe.count(Event::ReadCompacted);
-                let is_compacted = revision < self.checker.state.compacted;
-                self.probe.require(is_compacted, format_args!("reads: revision {revision} is not compacted"));
+                cluster.probe.count(Event::ReadCompacted);
+                let is_compacted = revision < cluster.checker.state.compacted;
+                cluster
+                    .probe
+                    .require(is_compacted, format_args!("reads: revision {revision} is not compacted"));
                 true
             }
         }
     }
 
-    fn page(&mut self, read: &mut Read, revision: Revision) -> Result<(), Rejection> {
-        let Some(mut page) = read.page.take() else {
-            read.page = Some(self.route(read, revision)?);
+    fn page(&mut self, cluster: &mut Cluster, revision: Revision) -> Result<(), Rejection> {
+        let Some(mut page) = self.page.take() else {
+            self.page = Some(self.route(cluster, revision)?);
             return Ok(());
         };
-        match self.fetch(&mut page) {
-            Err(Rejection::Stale) if self.probe.has(Bug::CountMixesEpochs) && read.is_count => {
-                page.at = self.route(read, revision)?.at;
+        match page.step(cluster) {
+            Err(Rejection::Stale) if cluster.probe.has(Bug::CountMixesEpochs) && self.is_count => {
+                page.at = self.route(cluster, revision)?.at;
             }
             result => result?,
         }
         if page.sets.is_empty() {
-            read.remaining = read.remaining - page.keys;
-            read.rows.extend(page.rows);
+            self.remaining = self.remaining - page.keys;
+            self.rows.extend(page.rows);
         } else {
-            read.page = Some(page);
+            self.page = Some(page);
         }
         Ok(())
     }
 
-    fn route(&self, read: &Read, revision: Revision) -> Result<Fetch, Rejection> {
-        let gateway = &self.members[read.gateway];
+    fn route(&self, cluster: &Cluster, revision: Revision) -> Result<Fetch, Rejection> {
+        let gateway = &cluster.members[self.gateway];
         let state = &gateway.store.state;
-        if revision < state.compacted && !self.probe.has(Bug::PageRoutedAfterCompaction) {
+        if revision < state.compacted && !cluster.probe.has(Bug::PageRoutedAfterCompaction) {
             return Err(Rejection::Compacted);
         }
-        let keys = if read.is_count { read.keys } else { read.remaining.iter().take(1).collect() };
-        let routed = if self.probe.has(Bug::RoutedToOwner) { state.revision } else { revision };
+        let keys = if self.is_count { self.keys } else { self.remaining.iter().take(1).collect() };
+        let routed = if cluster.probe.has(Bug::RoutedToOwner) { state.revision } else { revision };
         let sets =
-            if gateway.is_old { Set::of(read.gateway / REPLICAS) } else { state.holders(keys, routed) };
+            if gateway.is_old { Set::of(self.gateway / REPLICAS) } else { state.holders(keys, routed) };
         Ok(Fetch::new(At::Revision { revision, epoch: state.epoch }, keys, sets))
     }
 }

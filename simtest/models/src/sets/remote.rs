@@ -5,9 +5,9 @@
 //!
 //! PROMISES: unless the revision is compacted, a holder lists every move after the request's epoch.
 
+use super::cluster::Cluster;
 use super::entry::{REPLICAS, Rows};
 use super::index::Position;
-use super::world::World;
 use super::{Bug, Event};
 use crate::entry::{Index, MemberId, Revision};
 use crate::set::Set;
@@ -41,28 +41,26 @@ impl Fetch {
     pub(super) fn new(at: At, keys: Set, sets: Set) -> Fetch {
         Fetch { at, keys, sets, rows: Vec::new() }
     }
-}
 
-impl World {
     /// Tries one member of one of the sets that have not responded.
-    pub(super) fn fetch(&mut self, fetch: &mut Fetch) -> Result<(), Rejection> {
-        let Some(set) = self.probe.pick(fetch.sets) else { return Ok(()) };
-        if !self.checker.state.sets.has(set) {
+    pub(super) fn step(&mut self, cluster: &mut Cluster) -> Result<(), Rejection> {
+        let Some(set) = cluster.probe.pick(self.sets) else { return Ok(()) };
+        if !cluster.checker.state.sets.has(set) {
             return Err(Rejection::Stale);
         }
-        let Some(id) = self.any_of(set) else { return Ok(()) };
-        if let Some(position) = self.position(id, fetch.at)? {
-            fetch.rows.extend(self.members[id].store.versions.rows(fetch.keys, position));
-            fetch.sets = fetch.sets - Set::of(set);
+        let Some(id) = cluster.any_of(set) else { return Ok(()) };
+        if let Some(position) = self.position(cluster, id)? {
+            self.rows.extend(cluster.members[id].store.versions.rows(self.keys, position));
+            self.sets = self.sets - Set::of(set);
         }
         Ok(())
     }
 
     /// Where a holder reads; `None` while it must wait.
-    fn position(&mut self, id: MemberId, at: At) -> Result<Option<Position>, Rejection> {
-        let (member, probe, set) = (&self.members[id], &mut self.probe, id / REPLICAS);
+    fn position(&self, cluster: &mut Cluster, id: MemberId) -> Result<Option<Position>, Rejection> {
+        let (member, probe, set) = (&cluster.members[id], &mut cluster.probe, id / REPLICAS);
         let state = &member.store.state;
-        let (revision, epoch) = match at {
+        let (revision, epoch) = match self.at {
             At::Newest(index) if state.index < index && !probe.has(Bug::FetchedFromLagging) => {
                 return Ok(None);
             }

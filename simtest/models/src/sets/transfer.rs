@@ -4,16 +4,16 @@
 //!
 //! PROMISES: members of a set agree at every revision that both can read, and one member of each set together have every key once.
 
+use super::cluster::Cluster;
 use super::entry::{Change, REPLICAS, SET_OF, SetId, groups_of};
 use super::index::{Position, Versions};
 use super::member::{Member, Store};
-use super::world::World;
 use super::{Bug, Event};
 use crate::entry::{Index, MemberId, Revision};
 
-impl World {
-    pub(super) fn raise_floor(&mut self) {
-        let state = &self.members[self.home.member].store.state;
+impl Cluster {
+    pub(super) fn raise_floor(&mut self, leader: MemberId) {
+        let state = &self.members[leader].store.state;
         let of_set = |set: SetId| {
             let mut received: [Index; REPLICAS] = std::array::from_fn(|at| {
                 let member = &self.members[set * REPLICAS + at];
@@ -26,16 +26,16 @@ impl World {
         self.floor = sets.map(of_set).fold(state.index, Index::min).max(self.floor);
     }
 
-    /// Gives a member the home log, or a copy of `source` if it has no store or needs purged entries.
-    pub(super) fn catch_up(&mut self, id: MemberId, source: MemberId) {
+    /// Gives a member the home log, or a copy of `source` if it has no store or needs purged entries. Returns whether it copied.
+    pub(super) fn catch_up(&mut self, id: MemberId, source: MemberId) -> bool {
         let member = &mut self.members[id];
         if !member.is_empty && member.received >= self.floor {
             member.received = self.logs.last();
-            return;
+            return false;
         }
         let (set, state) = (id / REPLICAS, &self.members[source].store.state);
         if source == id || !self.is_up(source) || state.index < self.floor || !state.sets.has(set) {
-            return;
+            return false;
         }
         let is_new = set != 0 && groups_of(set).iter().all(|group| state.cuts[group].entries == 0);
         let has_held = !state.keys_of(groups_of(set)).is_empty();
@@ -46,22 +46,12 @@ impl World {
             self.probe.count(Event::StateCopied);
             Store { state: state.clone(), versions: Versions::default(), first: state.index + 1 }
         } else {
-            return;
+            return false;
         };
         self.probe.note(format_args!("member {id} copies {source} at {}", store.state.index));
         self.members[id] = Member::new(store);
-        self.forget(id);
         self.check_index(id);
-    }
-
-    /// Replaces a member by one without a store, if the rest of its set has theirs.
-    pub(super) fn replace(&mut self, id: MemberId) {
-        let first = id - id % REPLICAS;
-        if self.members[first..first + REPLICAS].iter().all(|member| !member.is_empty) {
-            self.probe.note(format_args!("member {id} is replaced"));
-            self.members[id].is_empty = true;
-            self.forget(id);
-        }
+        true
     }
 
     pub(super) fn compare(&mut self, set: SetId) {
@@ -69,7 +59,7 @@ impl World {
         let Some(revision) = self.common_revision(&[one, other]).filter(|_| one != other) else { return };
         let at = Position::of(revision, self.probe.has(Bug::DigestAfterTransfers));
         let [first, second] =
-            [one, other].map(|id| self.members[id].store.versions.rows(Self::all_keys(), at));
+            [one, other].map(|id| self.members[id].store.versions.rows(Cluster::all_keys(), at));
         self.probe.count(Event::Compared);
         self.probe.require(
             first == second,
@@ -88,9 +78,10 @@ impl World {
             return;
         };
         let at = Position::of(revision, self.probe.has(Bug::RestoreAfterTransfers));
-        let rows = members.iter().flat_map(|id| self.members[*id].store.versions.rows(Self::all_keys(), at));
+        let rows =
+            members.iter().flat_map(|id| self.members[*id].store.versions.rows(Cluster::all_keys(), at));
         self.probe.count(Event::Restored);
-        self.checker.check_rows("restore", rows.collect(), Self::all_keys(), revision, &mut self.probe);
+        self.checker.check_rows("restore", rows.collect(), Cluster::all_keys(), revision, &mut self.probe);
     }
 
     /// The newest revision that all of `members` can read.
@@ -102,12 +93,12 @@ impl World {
 
     /// The keys as of the compaction revision, and a replay of the history.
     fn copy(&mut self, source: MemberId) -> Store {
-        let World { members, logs, probe, .. } = self;
+        let Cluster { members, logs, probe, .. } = self;
         let (store, set) = (&members[source].store, source / REPLICAS);
         let (state, compacted) = (&store.state, store.state.compacted);
         let mut versions = Versions::default();
         let at = Position::of(compacted, probe.has(Bug::CopyHasTransfers));
-        for (key, row) in store.versions.rows(Self::all_keys(), at) {
+        for (key, row) in store.versions.rows(Cluster::all_keys(), at) {
             versions.insert(key, Position::before_transfers(row.modified), Some(row));
         }
         let first = match probe.has(Bug::HistoryPassesMove) {

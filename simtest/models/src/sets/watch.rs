@@ -4,10 +4,10 @@
 //! * A watcher gets the single store's events, in order and in whole revisions, and ends only if its cursor is compacted.
 //! * At a progress notification every watcher has all events up to its revision, and none above.
 
+use super::cluster::Cluster;
 use super::entry::{Change, REPLICAS, SETS, SetId};
 use super::index::Position;
 use super::remote::Rejection;
-use super::world::World;
 use super::{Bug, Event};
 use crate::entry::{Index, Key, MemberId, Revision};
 use crate::request::Row;
@@ -69,93 +69,116 @@ impl Stream {
     pub(super) fn is_idle(&self) -> bool {
         self.progress.is_none()
     }
+
+    /// One step of the stream.
+    pub(super) fn step(&mut self, cluster: &mut Cluster) {
+        if cluster.is_up(self.gateway) {
+            self.notify_progress(cluster);
+            let Stream { gateway, watchers, sent, progress } = self;
+            let watcher = &mut watchers[cluster.probe.rng.usize(..2)];
+            let limit = match *progress {
+                Some(Progress::Due(revision)) if !cluster.probe.has(Bug::EventAboveProgress) => revision,
+                _ => Revision::MAX,
+            };
+            if watcher.keys.is_empty() {
+                let start = (cluster.checker.state.revision + 1).saturating_sub(cluster.probe.rng.u32(..4));
+                *watcher = Watcher::new(cluster.some_keys(), start.max(2));
+            } else if watcher.advance(cluster, *gateway, limit, sent).is_err() {
+                cluster.probe.count(Event::WatchCompacted);
+                let (cursor, compacted) = (watcher.cursor, cluster.checker.state.compacted);
+                cluster.probe.require(cursor < compacted, format_args!("watches: {cursor} is not compacted"));
+                *watcher = Watcher::default();
+            }
+        } else if let Some(gateway) = cluster.any_member() {
+            self.resume(gateway);
+        }
+    }
+
+    fn notify_progress(&mut self, cluster: &mut Cluster) {
+        let state = &cluster.members[self.gateway].store.state;
+        match self.progress {
+            Some(Progress::Confirming(index)) if state.index >= index && cluster.probe.chance(20) => {
+                let confirmed =
+                    cluster.logs.home.get(index + 1).map_or(state.revision, |batch| batch.revision);
+                let sent = if cluster.probe.has(Bug::ProgressBelowSent) { 0 } else { self.sent };
+                self.progress = Some(Progress::Due(confirmed.max(sent)));
+            }
+            Some(Progress::Due(revision)) => {
+                let has_reached = |watcher: &Watcher| watcher.keys.is_empty() || watcher.cursor > revision;
+                if self.watchers.iter().all(has_reached) || cluster.probe.has(Bug::ProgressAboveSource) {
+                    cluster.probe.count(Event::Progress);
+                    let sent = self.sent;
+                    cluster
+                        .probe
+                        .require(sent <= revision, format_args!("progress: {revision} follows {sent}"));
+                    for watcher in self.watchers.iter_mut().filter(|watcher| !watcher.keys.is_empty()) {
+                        watcher.skip(cluster, revision + 1);
+                    }
+                    self.progress = None;
+                }
+            }
+            _ => {}
+        }
+    }
 }
 
 impl Watcher {
     fn new(keys: Set, start: Revision) -> Watcher {
         Watcher { keys, cursor: start, received: start, ..Watcher::default() }
     }
-}
-
-impl World {
-    /// One step of the stream.
-    pub(super) fn watch(&mut self) {
-        let mut stream = std::mem::take(&mut self.stream);
-        if self.is_up(stream.gateway) {
-            self.notify_progress(&mut stream);
-            let Stream { gateway, watchers, sent, progress } = &mut stream;
-            let watcher = &mut watchers[self.probe.rng.usize(..2)];
-            let limit = match *progress {
-                Some(Progress::Due(revision)) if !self.probe.has(Bug::EventAboveProgress) => revision,
-                _ => Revision::MAX,
-            };
-            if watcher.keys.is_empty() {
-                let start = (self.checker.state.revision + 1).saturating_sub(self.probe.rng.u32(..4));
-                *watcher = Watcher::new(self.some_keys(), start.max(2));
-            } else if self.advance(*gateway, watcher, limit, sent).is_err() {
-                self.probe.count(Event::WatchCompacted);
-                let (cursor, compacted) = (watcher.cursor, self.checker.state.compacted);
-                self.probe.require(cursor < compacted, format_args!("watches: {cursor} is not compacted"));
-                *watcher = Watcher::default();
-            }
-        } else if let Some(gateway) = self.any_member() {
-            stream.resume(gateway);
-        }
-        self.stream = stream;
-    }
 
     fn advance(
         &mut self,
+        cluster: &mut Cluster,
         gateway: MemberId,
-        watcher: &mut Watcher,
         limit: Revision,
         sent: &mut Revision,
     ) -> Result<(), Rejection> {
-        let state = &self.members[gateway].store.state;
-        if watcher.cursor < state.compacted && !self.probe.has(Bug::WatchRoutedAfterCompaction) {
+        let state = &cluster.members[gateway].store.state;
+        if self.cursor < state.compacted && !cluster.probe.has(Bug::WatchRoutedAfterCompaction) {
             return Err(Rejection::Compacted);
         }
-        if watcher.chosen.is_empty() || self.probe.chance(20) {
-            let revisions = watcher.cursor - 1..=state.revision.max(watcher.cursor);
-            watcher.chosen = revisions.fold(Set::EMPTY, |sets, at| sets | state.holders(watcher.keys, at));
+        if self.chosen.is_empty() || cluster.probe.chance(20) {
+            let revisions = self.cursor - 1..=state.revision.max(self.cursor);
+            self.chosen = revisions.fold(Set::EMPTY, |sets, at| sets | state.holders(self.keys, at));
         }
-        if self.probe.chance(60) {
-            let source = self.probe.pick(watcher.chosen).and_then(|set| self.any_of(set));
-            return source.map_or(Ok(()), |source| self.pull(source, watcher));
+        if cluster.probe.chance(60) {
+            let source = cluster.probe.pick(self.chosen).and_then(|set| cluster.any_of(set));
+            return source.map_or(Ok(()), |source| self.pull(cluster, source));
         }
-        let limit = if self.probe.has(Bug::WatchAboveGateway) { limit } else { limit.min(state.revision) };
-        while watcher.cursor <= limit && self.is_complete(gateway, watcher) {
-            let revision = watcher.cursor;
-            watcher.cursor += 1;
+        let limit = if cluster.probe.has(Bug::WatchAboveGateway) { limit } else { limit.min(state.revision) };
+        while self.cursor <= limit && self.is_complete(cluster, gateway) {
+            let revision = self.cursor;
+            self.cursor += 1;
             let (mut events, mut sources) = (Vec::new(), 0);
-            for (_, pending) in &mut watcher.sources {
+            for (_, pending) in &mut self.sources {
                 let due = pending.partition_point(|event| event.revision <= revision);
                 sources += usize::from(due > 0);
                 events.extend(pending.drain(..due));
             }
             if sources > 1 {
-                self.probe.count(Event::MergedRevision);
+                cluster.probe.count(Event::MergedRevision);
             }
-            if !self.probe.has(Bug::MergedBySet) {
+            if !cluster.probe.has(Bug::MergedBySet) {
                 events.sort_by_key(|event| event.sub);
             }
             if sources > 0 {
                 *sent = revision.max(*sent);
-                self.receive(watcher, revision, &events);
+                self.receive(cluster, revision, &events);
             }
         }
         Ok(())
     }
 
     /// Whether the sources have responded for the revision at the cursor.
-    fn is_complete(&self, gateway: MemberId, watcher: &Watcher) -> bool {
-        let held = watcher.cursor - u32::from(!self.probe.has(Bug::EventFromNewHolder));
-        let sets = match self.probe.has(Bug::SourcesChosenEarly) {
-            true => watcher.chosen,
-            false => self.members[gateway].store.state.holders(watcher.keys, held),
+    fn is_complete(&self, cluster: &Cluster, gateway: MemberId) -> bool {
+        let held = self.cursor - u32::from(!cluster.probe.has(Bug::EventFromNewHolder));
+        let sets = match cluster.probe.has(Bug::SourcesChosenEarly) {
+            true => self.chosen,
+            false => cluster.members[gateway].store.state.holders(self.keys, held),
         };
-        let has_reached = |set: SetId| watcher.sources[set].0 >= watcher.cursor;
-        if self.probe.has(Bug::WatchAboveSource) {
+        let has_reached = |set: SetId| self.sources[set].0 >= self.cursor;
+        if cluster.probe.has(Bug::WatchAboveSource) {
             sets.iter().any(has_reached)
         } else {
             sets.iter().all(has_reached)
@@ -163,22 +186,21 @@ impl World {
     }
 
     /// A source responds with the changes of the keys that its set held, for a few revisions.
-    fn pull(&mut self, source: MemberId, watcher: &mut Watcher) -> Result<(), Rejection> {
-        let (store, set, probe) = (&self.members[source].store, source / REPLICAS, &mut self.probe);
-        let (state, (position, pending)) = (&store.state, &mut watcher.sources[set]);
-        let from = watcher.cursor.max(*position + 1);
+    fn pull(&mut self, cluster: &mut Cluster, source: MemberId) -> Result<(), Rejection> {
+        let (store, set, probe) = (&cluster.members[source].store, source / REPLICAS, &mut cluster.probe);
+        let (state, (position, pending)) = (&store.state, &mut self.sources[set]);
+        let from = self.cursor.max(*position + 1);
         if from < state.compacted && !probe.has(Bug::SourceIgnoresCompaction) {
             return Err(Rejection::Compacted);
         }
         let to = state.revision.min(from + probe.rng.u32(..8));
-        let first = self.logs.batch_of(from).max(store.history());
-        for change in self.logs.history(first, state.index.min(self.logs.batch_of(to)), set) {
+        let first = cluster.logs.batch_of(from).max(store.history());
+        for change in cluster.logs.history(first, state.index.min(cluster.logs.batch_of(to)), set) {
             let Change::Txn(revision, ops) = change else { continue };
             let held = if probe.has(Bug::SourceFiltersByOwner) { state.revision } else { revision - 1 };
             let before = Position::of(revision - 1, !probe.has(Bug::PreviousBeforeTransfers));
             for (sub, (key, row)) in ops.iter().copied().enumerate() {
-                if (from..=to).contains(&revision) && watcher.keys.has(key) && state.holder(key, held) == set
-                {
+                if (from..=to).contains(&revision) && self.keys.has(key) && state.holder(key, held) == set {
                     let row = row.map(|row| row.at(revision));
                     let previous = (revision > state.compacted).then(|| store.versions.get(key, before));
                     pending.push(KeyEvent { revision, sub, key, row, previous });
@@ -191,49 +213,24 @@ impl World {
         Ok(())
     }
 
-    fn notify_progress(&mut self, stream: &mut Stream) {
-        let state = &self.members[stream.gateway].store.state;
-        match stream.progress {
-            Some(Progress::Confirming(index)) if state.index >= index && self.probe.chance(20) => {
-                let confirmed = self.logs.home.get(index + 1).map_or(state.revision, |batch| batch.revision);
-                let sent = if self.probe.has(Bug::ProgressBelowSent) { 0 } else { stream.sent };
-                stream.progress = Some(Progress::Due(confirmed.max(sent)));
-            }
-            Some(Progress::Due(revision)) => {
-                let has_reached = |watcher: &Watcher| watcher.keys.is_empty() || watcher.cursor > revision;
-                if stream.watchers.iter().all(has_reached) || self.probe.has(Bug::ProgressAboveSource) {
-                    self.probe.count(Event::Progress);
-                    let sent = stream.sent;
-                    self.probe.require(sent <= revision, format_args!("progress: {revision} follows {sent}"));
-                    for watcher in stream.watchers.iter_mut().filter(|watcher| !watcher.keys.is_empty()) {
-                        self.skip(watcher, revision + 1);
-                    }
-                    stream.progress = None;
-                }
-            }
-            _ => {}
-        }
-    }
-
     /// The client gets the events of a revision.
-    fn receive(&mut self, watcher: &mut Watcher, revision: Revision, events: &[KeyEvent]) {
-        self.skip(watcher, revision);
-        self.probe.count(Event::WatchEvent);
-        let expected = self.checker.events(watcher.keys, revision);
+    fn receive(&mut self, cluster: &mut Cluster, revision: Revision, events: &[KeyEvent]) {
+        self.skip(cluster, revision);
+        cluster.probe.count(Event::WatchEvent);
+        let expected = cluster.checker.events(self.keys, revision);
         let agrees = |(event, (key, before, after)): (&KeyEvent, &(Key, Option<Row>, Option<Row>))| {
             (event.revision, event.key, event.row) == (revision, *key, *after)
                 && event.previous.is_none_or(|previous| previous == *before)
         };
         let is_exact = events.len() == expected.len() && events.iter().zip(&expected).all(agrees);
-        self.probe.require(is_exact, format_args!("watches: got {events:?}, not {expected:?}"));
-        watcher.received = revision + 1;
+        cluster.probe.require(is_exact, format_args!("watches: got {events:?}, not {expected:?}"));
+        self.received = revision + 1;
     }
 
     /// The client learns that it has all events below `revision`.
-    fn skip(&mut self, watcher: &mut Watcher, revision: Revision) {
-        let missed =
-            (watcher.received..revision).find(|at| !self.checker.events(watcher.keys, *at).is_empty());
-        self.probe.require(missed.is_none(), format_args!("watches: missed the events of {missed:?}"));
-        watcher.received = revision.max(watcher.received);
+    fn skip(&mut self, cluster: &mut Cluster, revision: Revision) {
+        let missed = (self.received..revision).find(|at| !cluster.checker.events(self.keys, *at).is_empty());
+        cluster.probe.require(missed.is_none(), format_args!("watches: missed the events of {missed:?}"));
+        self.received = revision.max(self.received);
     }
 }

@@ -1,23 +1,20 @@
-//! The cluster and its clients.
+//! What leaders and clients act on: the logs, the members and the messages between them. It knows no leader and no client.
 
 use super::Probe;
 use super::checker::Checker;
-use super::entry::{Batch, GROUPS, Logs, REPLICAS, SETS, SetId};
-use super::group::{GroupLeader, Message};
-use super::home::HomeLeader;
+use super::entry::{Batch, Entry, Logs, REPLICAS, SETS, SetId};
+use super::group::Message;
 use super::index::Versions;
 use super::member::{Member, Store};
-use super::read::Read;
 use super::state::State;
-use super::watch::Stream;
-use crate::entry::{Index, KEYS, MemberId};
+use crate::entry::{Group, Index, KEYS, MemberId};
 use crate::request::{Command, Request};
 use crate::set::Set;
 
 /// Messages under way at most; a further one is lost.
 const MESSAGES_MAX: usize = 8;
 
-pub(super) struct World {
+pub(super) struct Cluster {
     pub(super) probe: Probe,
     pub(super) checker: Checker,
     pub(super) logs: Logs,
@@ -26,37 +23,23 @@ pub(super) struct World {
     /// The number of sets that the cluster started with.
     pub(super) founded: usize,
     pub(super) members: Vec<Member>,
-    pub(super) home: HomeLeader,
-    /// Otherwise `home` has crashed, and only its batches in flight matter.
-    pub(super) is_home_led: bool,
-    pub(super) leaders: [Option<GroupLeader>; GROUPS],
     pub(super) messages: Vec<Message>,
-    /// Those that no evaluator has taken.
-    pub(super) writes: Vec<Request>,
-    pub(super) reads: Vec<Read>,
-    pub(super) stream: Stream,
     requests: u32,
 }
 
-impl World {
-    pub(super) fn new(probe: Probe, founded: usize) -> World {
+impl Cluster {
+    pub(super) fn new(probe: Probe, founded: usize) -> Cluster {
         let state = State::new(founded);
         let store = Store { state: state.clone(), versions: Versions::default(), first: 1 };
         let member = |id| Member { is_empty: id / REPLICAS >= founded, ..Member::new(store.clone()) };
-        World {
+        Cluster {
             probe,
-            checker: Checker::new(state.clone()),
+            checker: Checker::new(state),
             logs: Logs { home: vec![Batch::default()], groups: Default::default() },
             floor: 0,
             founded,
             members: (0..SETS * REPLICAS).map(member).collect(),
-            home: HomeLeader::new(0, state),
-            is_home_led: false,
-            leaders: [None; GROUPS],
             messages: Vec::new(),
-            writes: Vec::new(),
-            reads: Vec::new(),
-            stream: Stream::default(),
             requests: 0,
         }
     }
@@ -100,15 +83,17 @@ impl World {
         }
     }
 
-    /// Ends what lived in a member's memory.
-    pub(super) fn forget(&mut self, id: MemberId) {
-        self.is_home_led &= self.home.member != id;
-        for leader in &mut self.leaders {
-            leader.take_if(|leader| leader.member == id);
-        }
-        self.reads.retain(|read| read.gateway != id);
-        if self.stream.gateway == id {
-            self.stream.resume(id);
-        }
+    pub(super) fn happens(&mut self, rate: u32) -> bool {
+        self.probe.rng.u32(..10_000) < rate
+    }
+
+    pub(super) fn kill(&mut self, set: SetId) {
+        self.probe.note(format_args!("set {set} is dead"));
+        self.members[set * REPLICAS..][..REPLICAS].iter_mut().for_each(|member| member.is_unavailable = true);
+    }
+
+    pub(super) fn append(&mut self, group: Group, entry: Entry) {
+        self.probe.note(format_args!("group {group} entry {}: {entry:?}", self.logs.groups[group].len()));
+        self.logs.groups[group].push(entry);
     }
 }
