@@ -13,10 +13,9 @@ pub mod checkers;
 pub mod cli;
 pub mod client;
 pub mod endpoint;
-pub mod history;
-pub mod model;
-pub mod op;
 pub mod settings;
 pub mod tally;
 pub mod workload;
 pub mod world;
+
+pub use oracle::{history, model, op};

@@ -43,7 +43,7 @@ fn good() -> (Vec<Event>, Vec<Call>) {
         call(10, 20, Action::Put { key: 1, write: 1 }, wrote(101)),
         call(30, 40, Action::Update { key: 1, write: 2, expected: 101 }, wrote(102)),
         call(50, 60, Action::Update { key: 1, write: 9, expected: 101 }, read(102, row(102, 2, 101, 2))),
-        call(50, 70, Action::Pair { keys: [2, 1], write: 3 }, wrote(103)),
+        call(50, 70, Action::Pair { keys: [1, 2], write: 3 }, wrote(103)),
         call(80, 90, Action::Delete { key: 1 }, wrote(104)),
         call(91, 95, Action::Delete { key: 1 }, read(104, None)),
         call(96, 97, Action::Get { key: 2 }, read(104, row(103, 3, 103, 1))),
@@ -76,69 +76,73 @@ fn a_good_round_has_no_findings() {
 fn each_broken_promise_is_found_under_its_rule() {
     type Break = fn(&mut Vec<Event>, &mut Vec<Call>);
     let cases: &[(&'static str, Break, &'static str)] = &[
-        ("gap", |told, _| told.retain(|event| event.revision != 105), "a revision is told by nobody"),
-        ("gap", |told, _| told.truncate(7), "the last revision is missing"),
-        ("order", |told, _| told.swap(0, 1), "two revisions swapped"),
-        ("order", |told, _| told.insert(0, put(100, 9, 1, 100, 1)), "the base is told again"),
-        ("overrun", |told, _| told.push(delete(108, 1)), "told beyond the head"),
-        ("counters", |told, _| told[1] = put(102, 1, 2, 101, 3), "version skips"),
-        ("counters", |told, _| told[6] = put(106, 1, 5, 101, 4), "a delete does not start the key anew"),
-        ("counters", |told, _| told[4] = delete(104, 7), "deletes what is not there"),
-        ("phantom", |told, _| told[5] = put(105, 3, 999, 105, 1), "nobody's write"),
-        ("phantom", |told, _| told.retain(|event| event.key != 2), "half of a pair"),
-        ("phantom", |told, _| told[3] = put(103, 5, 3, 103, 1), "a pair on the wrong key"),
-        ("phantom", |told, _| told[5] = put(105, 4, 4, 105, 1), "a put on the wrong key"),
-        ("phantom", |told, _| told[6] = put(106, 3, 4, 105, 2), "a write that happens twice"),
-        ("phantom", |told, _| told[7] = delete(107, 2), "a delete that nobody asked for"),
+        ("revisions", |told, _| told.retain(|event| event.revision != 105), "a revision is told by nobody"),
+        ("revisions", |told, _| told.truncate(7), "the last revision is missing"),
+        ("revisions", |told, _| told.swap(0, 1), "two revisions swapped"),
+        ("revisions", |told, _| told.insert(0, put(100, 9, 1, 100, 1)), "the base is told again"),
+        ("revisions", |told, _| told.push(delete(108, 1)), "told beyond the head"),
+        ("order", |told, _| told[1] = put(102, 1, 2, 101, 3), "version skips"),
+        ("order", |told, _| told[6] = put(106, 1, 5, 101, 4), "a delete does not start the key anew"),
+        ("order", |told, _| told[4] = delete(104, 7), "deletes what is not there"),
+        ("order", |told, _| told[5] = put(105, 3, 999, 105, 1), "nobody's write"),
+        ("order", |told, _| told.retain(|event| event.key != 2), "half of a pair"),
+        ("order", |told, _| told[3] = put(103, 5, 3, 103, 1), "a pair on the wrong key"),
+        ("order", |told, _| told[5] = put(105, 4, 4, 105, 1), "a put on the wrong key"),
+        ("order", |told, _| told[6] = put(106, 3, 4, 105, 2), "a write that happens twice"),
+        ("order", |told, _| told[7] = delete(107, 2), "a delete that nobody asked for"),
         ("lost", |_, calls| calls[9].outcome = wrote(108), "an acknowledged delete is told nowhere"),
-        ("reused", |_, calls| calls[10].outcome = wrote(106), "two acknowledgements of one revision"),
         (
-            "reused",
+            "revisions_unique",
+            |_, calls| calls[10].outcome = wrote(106),
+            "two acknowledgements of one revision",
+        ),
+        (
+            "order",
             |told, calls| {
                 told[0] = put(101, 1, 7, 101, 1);
                 calls.push(call(10, 0, Action::Put { key: 1, write: 7 }, Outcome::Unknown));
             },
             "an acknowledged revision tells a write in doubt",
         ),
-        ("moved", |_, calls| calls[8].outcome = wrote(108), "told at another revision"),
+        ("order", |_, calls| calls[8].outcome = wrote(108), "told at another revision"),
         (
-            "refused",
+            "order",
             |_, calls| calls[7].outcome = Outcome::Read { revision: 104, row: None },
             "read, yet written",
         ),
         (
-            "back",
+            "real_time",
             |_, calls| calls[8] = call(5, 9, calls[8].action, calls[8].outcome),
             "106 was there before 101 began",
         ),
-        ("back", |_, calls| calls[7].started_nanos = 200, "a call in doubt below an answer before it"),
+        ("real_time", |_, calls| calls[7].started_nanos = 200, "a call in doubt below an answer before it"),
         (
-            "back",
+            "real_time",
             |_, calls| calls[6].outcome = Outcome::Read { revision: 99, row: None },
             "a read below the base",
         ),
         (
-            "read",
+            "answers",
             |_, calls| calls[6].outcome = Outcome::Read { revision: 104, row: None },
             "a key is not seen",
         ),
         (
-            "read",
+            "answers",
             |_, calls| calls[5].outcome = Outcome::Read { revision: 103, row: None },
             "deletes nothing, yet the key was there",
         ),
         (
-            "ahead",
+            "lost",
             |_, calls| calls[6].outcome = Outcome::Read { revision: 108, row: None },
             "a revision that was lost",
         ),
         (
-            "compare",
+            "order",
             |_, calls| calls[1].action = Action::Update { key: 1, write: 2, expected: 7 },
             "wrote though the compare was false",
         ),
         (
-            "compare",
+            "answers",
             |_, calls| calls[2].action = Action::Update { key: 1, write: 9, expected: 102 },
             "did not write though the compare was true",
         ),
@@ -158,7 +162,7 @@ fn a_delete_in_doubt_is_used_once() {
     told.push(delete(109, 3));
     calls[10].started_nanos = 101;
     let (findings, _) = round(&mut History::new(BASE), 109, &told, &calls);
-    assert_eq!(findings.iter().map(|finding| finding.rule).collect::<Vec<_>>(), ["phantom"]);
+    assert_eq!(findings.iter().map(|finding| finding.rule).collect::<Vec<_>>(), ["order"]);
 }
 
 #[test]
@@ -166,8 +170,10 @@ fn a_write_of_an_earlier_round_is_a_phantom_in_a_later_one() {
     let (told, calls) = good();
     let mut history = History::new(BASE);
     round(&mut history, HEAD, &told, &calls);
-    let late = [put(108, 3, 6, 108, 1)];
-    assert_eq!(round(&mut history, 108, &late, &[]).0[0].rule, "phantom");
+    let next = [call(1, 2, Action::Update { key: 2, write: 7, expected: 103 }, wrote(108))];
+    assert_eq!(round(&mut history, 108, &[put(108, 2, 7, 103, 2)], &next).0, [], "rows carry over");
+    let late = [put(109, 3, 6, 109, 1)];
+    assert_eq!(round(&mut history, 109, &late, &[]).0[0].rule, "order");
 }
 
 #[test]

@@ -5,10 +5,11 @@
 mod auth;
 pub(crate) mod balancer;
 mod decode;
-mod encode;
 
 use std::collections::BTreeSet;
 
+use oracle::encode;
+pub use oracle::encode::limited_len;
 use server::client::rpc::etcdserverpb::auth_client::AuthClient;
 use server::client::rpc::etcdserverpb::cluster_client::ClusterClient;
 use server::client::rpc::etcdserverpb::kv_client::KvClient;
@@ -383,18 +384,6 @@ impl RenewalLink {
             Ok(None) => Err(lost("the stream ended")),
             Err(status) => Err(refusal(&status)),
         }
-    }
-}
-
-/// Bytes of `request` as it is sent, if it is one that a server limits.
-#[must_use]
-pub fn limited_len(request: &Request) -> Option<usize> {
-    use prost::Message as _;
-    match request {
-        Request::Put(put) => Some(encode::put(put).encoded_len()),
-        Request::Delete(delete) => Some(encode::delete(delete).encoded_len()),
-        Request::Txn(txn) => Some(encode::txn(txn).encoded_len()),
-        _ => None,
     }
 }
 

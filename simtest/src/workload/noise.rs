@@ -22,6 +22,7 @@ use tonic::transport::Channel;
 use super::chance::{generator, permille, prefix_end, skewed, value};
 use super::knowledge::Knowledge;
 use super::{Options, clients, mixed};
+pub(crate) use crate::checkers::noise::{HEARTBEAT_PREFIX, QUOTA_PREFIX, puts_under};
 use crate::client::Client;
 use crate::history::{Clock, Operation, Outcome};
 use crate::op::{Answer, Delete, Put, Range, Request};
@@ -30,10 +31,6 @@ use crate::op::{Answer, Delete, Put, Range, Request};
 pub(crate) const FLOOD_PREFIX: &str = "noise/flood/";
 /// Has a rate limit.
 pub(crate) const LIMITED_PREFIX: &str = "noise/limited/";
-/// Has a hard quota. Its keys continue with two digits.
-pub(crate) const QUOTA_PREFIX: &str = "noise/quota/";
-/// Belongs to the first class by the default rules.
-pub(crate) const HEARTBEAT_PREFIX: &str = "/registry/leases/noise/";
 
 /// Bytes of a value of the flood: below the smallest request limit of a plan. Ten fill the write window, and ten the queue.
 const FLOOD_VALUE_BYTES: usize = 6_000;
@@ -111,11 +108,6 @@ enum Role {
     Limited,
     Heartbeat,
     Lease,
-}
-
-/// Whether `request` is a put of a key with `prefix`.
-pub(crate) fn puts_under(request: &Request, prefix: &str) -> bool {
-    matches!(request, Request::Put(put) if put.key.starts_with(prefix.as_bytes()))
 }
 
 impl NoisyClients {

@@ -20,7 +20,7 @@ use super::coverage::Coverage;
 use super::network::{Delays, Host};
 use super::plan::{Plan, Times};
 use super::{ALIKE_MS, system};
-use crate::checkers::{self, HardQuota};
+use crate::checkers;
 use crate::client::Client;
 use crate::history::{History, Operation, Outcome};
 use crate::model::refuse;
@@ -152,16 +152,8 @@ impl Noise {
         let observed = self.observed.lock();
         // The writes in flight in other groups.
         let error_bytes = if plan.groups > 1 { plan.members as u64 * WINDOW_BYTES } else { 0 };
-        checkers::Noise {
-            storm: observed.storm.clone(),
-            heartbeat_max: heartbeat_max(plan),
-            quota: HardQuota {
-                prefix: QUOTA_PREFIX,
-                bytes_max: HARD_BYTES + error_bytes,
-                keys_max: HARD_KEYS + error_bytes / OPERATION_BYTES,
-                recounts: observed.recounts.clone(),
-            },
-        }
+        let limits = (HARD_BYTES + error_bytes, HARD_KEYS + error_bytes / OPERATION_BYTES);
+        checkers::Noise::new(observed.storm.clone(), heartbeat_max(plan), limits, observed.recounts.clone())
     }
 
     /// What the members and the clients ran into.

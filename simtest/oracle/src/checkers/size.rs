@@ -1,7 +1,7 @@
 //! A write that is larger than the server takes is refused, and no other for its size.
 
 use crate::checkers::{Case, Violation, describe};
-use crate::client;
+use crate::encode;
 use crate::history::Outcome;
 use crate::model::refuse;
 use crate::op::{Request, TxnOp};
@@ -14,7 +14,7 @@ pub(crate) fn sizes(case: &Case<'_>) -> Vec<Violation> {
     let mut violations = Vec::new();
     let Some(most) = case.options.request_bytes_max else { return violations };
     for operation in &case.history.operations {
-        let Some(len) = client::limited_len(&operation.request) else { continue };
+        let Some(len) = encode::limited_len(&operation.request) else { continue };
         let wrong = match &operation.outcome {
             Outcome::Refused(refusal) if *refusal == refuse::too_large() => {
                 (len + LOG_BYTES.1 <= most).then_some("was refused for its size")

@@ -379,7 +379,7 @@ impl Refusal {
     }
 
     /// Whether it names a replica set that is unavailable. The request has failed, but surely had no effect.
-    pub(crate) fn names_unavailable_set(&self) -> bool {
+    pub fn names_unavailable_set(&self) -> bool {
         self.text.starts_with("keelson: replica set ") && self.text.contains(" is unavailable")
     }
 }

@@ -2,8 +2,8 @@
 //! and the value under which etcd stores it. Of what lies at or below the compaction revision only what is visible at the
 //! hashed revision counts.
 
+use keelson_proto::mvccpb;
 use prost::Message as _;
-use server::pb::mvccpb;
 
 use crate::model::Model;
 

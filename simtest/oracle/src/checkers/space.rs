@@ -6,11 +6,11 @@
 use std::ops::Range;
 use std::time::Duration;
 
+use crate::checkers::noise::{HEARTBEAT_PREFIX, puts_under};
 use crate::checkers::{Case, Violation, describe};
 use crate::history::{Operation, Outcome};
 use crate::model::refuse;
 use crate::op::{Answer, Request, TxnOp};
-use crate::workload::noise::{HEARTBEAT_PREFIX, puts_under};
 
 /// Refusals for want of space that have no reason.
 pub(crate) fn space(case: &Case<'_>) -> Vec<Violation> {
@@ -100,12 +100,12 @@ pub(crate) fn needs_space(request: &Request) -> bool {
 mod tests {
     use std::time::Duration;
 
+    use crate::checkers::noise::{HEARTBEAT_PREFIX, QUOTA_PREFIX};
     use crate::checkers::testing::{answer_of, found, good, noise, rejected_put};
     use crate::checkers::{Judge, Options, check_all};
     use crate::history::{History, Outcome};
     use crate::model::refuse;
     use crate::op::{Answer, Request};
-    use crate::workload::noise::{HEARTBEAT_PREFIX, QUOTA_PREFIX};
 
     /// Refuses the first operation of the history that is `wanted` for want of space.
     fn deny(history: &mut History, wanted: fn(&Request) -> bool) -> Duration {

@@ -152,7 +152,7 @@ impl Compactions {
 }
 
 /// The revision that an answered request wrote, if it can be told from the answer. A revoke's can't.
-pub(crate) fn written(answer: &Answer) -> Option<i64> {
+pub fn written(answer: &Answer) -> Option<i64> {
     let wrote = match answer {
         Answer::Put(_) => true,
         Answer::Delete(delete) => delete.deleted > 0,

@@ -1,10 +1,23 @@
 //! Plain data to protobuf.
 
-use server::pb::etcdserverpb as pb;
+use keelson_proto::etcdserverpb as pb;
 
-use crate::op::{Compare, Delete, Operand, Put, Range, Txn, TxnOp, WatchCreate, WatchRequest};
+use crate::op::{Compare, Delete, Operand, Put, Range, Request, Txn, TxnOp, WatchCreate, WatchRequest};
 
-pub(super) fn range(range: &Range) -> pb::RangeRequest {
+/// Bytes of `request` as it is sent, if it is one that a server limits.
+#[must_use]
+pub fn limited_len(request: &Request) -> Option<usize> {
+    use prost::Message as _;
+    match request {
+        Request::Put(request) => Some(put(request).encoded_len()),
+        Request::Delete(request) => Some(delete(request).encoded_len()),
+        Request::Txn(request) => Some(txn(request).encoded_len()),
+        _ => None,
+    }
+}
+
+/// The message of a range request.
+pub fn range(range: &Range) -> pb::RangeRequest {
     pb::RangeRequest {
         key: range.key.clone(),
         range_end: range.range_end.clone(),
@@ -22,7 +35,8 @@ pub(super) fn range(range: &Range) -> pb::RangeRequest {
     }
 }
 
-pub(super) fn put(put: &Put) -> pb::PutRequest {
+/// The message of a put request.
+pub fn put(put: &Put) -> pb::PutRequest {
     pb::PutRequest {
         key: put.key.clone(),
         value: put.value.clone(),
@@ -33,7 +47,8 @@ pub(super) fn put(put: &Put) -> pb::PutRequest {
     }
 }
 
-pub(super) fn delete(delete: &Delete) -> pb::DeleteRangeRequest {
+/// The message of a delete request.
+pub fn delete(delete: &Delete) -> pb::DeleteRangeRequest {
     pb::DeleteRangeRequest {
         key: delete.key.clone(),
         range_end: delete.range_end.clone(),
@@ -41,7 +56,8 @@ pub(super) fn delete(delete: &Delete) -> pb::DeleteRangeRequest {
     }
 }
 
-pub(super) fn txn(txn: &Txn) -> pb::TxnRequest {
+/// The message of a txn request.
+pub fn txn(txn: &Txn) -> pb::TxnRequest {
     pb::TxnRequest {
         compare: txn.compare.iter().map(compare).collect(),
         success: txn.success.iter().map(operation).collect(),
@@ -78,7 +94,8 @@ fn operation(operation: &TxnOp) -> pb::RequestOp {
     pb::RequestOp { request }
 }
 
-pub(super) fn watch(request: &WatchRequest) -> pb::WatchRequest {
+/// The message of a watch request.
+pub fn watch(request: &WatchRequest) -> pb::WatchRequest {
     use pb::watch_request::RequestUnion;
     let request = match request {
         WatchRequest::Create(create) => RequestUnion::CreateRequest(watch_create(create)),

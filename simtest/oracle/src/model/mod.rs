@@ -77,6 +77,14 @@ impl Model {
         Model { keys: BTreeMap::new(), log: BTreeMap::new(), revision, floor: revision, forgotten: i64::MIN }
     }
 
+    /// A store that has `pairs` at `revision`, and no history.
+    pub(crate) fn with_pairs(revision: i64, pairs: Vec<KeyValue>) -> Model {
+        let entry = |pair: KeyValue| {
+            (pair.key.clone(), vec![Version { revision: pair.mod_revision, sub: 0, pair: Some(pair) }])
+        };
+        Model { keys: pairs.into_iter().map(entry).collect(), ..Model::new(revision) }
+    }
+
     /// The newest revision.
     #[must_use]
     pub fn revision(&self) -> i64 {

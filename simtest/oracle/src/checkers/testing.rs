@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
+use crate::checkers::noise::QUOTA_PREFIX;
 use crate::checkers::{HardQuota, Judge, Noise, Options, check_all};
 use crate::history::{History, Operation, Outcome, Resumed, Stamp, Stream, StreamEnd};
 use crate::model::{Model, refuse};
@@ -12,7 +13,6 @@ use crate::op::{
     Range, RangeAnswer, Refusal, Request, StatusAnswer, Txn, TxnAnswer, TxnOp, WatchCreate, WatchMessage,
     WatchRequest,
 };
-use crate::workload::noise::QUOTA_PREFIX;
 
 /// Asserts that `corrupt` makes the good history violate `guarantee`.
 pub(crate) fn found(guarantee: &str, why: &str, corrupt: impl FnOnce(&mut History)) {

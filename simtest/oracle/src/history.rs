@@ -149,7 +149,7 @@ pub struct History {
 impl History {
     /// Marks every request that got `too many requests` as rejected: it must have had no effect, and is no failure of liveness.
     /// Its gRPC code alone leaves the outcome unknown.
-    pub(crate) fn mark_shed_as_rejected(&mut self) {
+    pub fn mark_shed_as_rejected(&mut self) {
         let shed = Outcome::Unknown(refuse::too_many_requests());
         for operation in self.operations.iter_mut().filter(|operation| operation.outcome == shed) {
             operation.outcome = Outcome::Refused(refuse::too_many_requests());

@@ -3,11 +3,11 @@
 
 use std::time::Duration;
 
+use crate::checkers::noise::{HEARTBEAT_PREFIX, puts_under};
 use crate::checkers::{Case, Violation, describe};
 use crate::history::{Operation, Outcome};
 use crate::model::refuse;
 use crate::op::Request;
-use crate::workload::noise::{HEARTBEAT_PREFIX, puts_under};
 
 const GUARANTEE: &str = "heartbeats";
 

@@ -1,0 +1,353 @@
+//! What must hold of a history, one file a guarantee.
+//!
+//! The order of everything is given: writes carry revisions, and the witness tells what each revision changed. So
+//! [`replay`](self) puts the model into that order first, and every other checker asks the model.
+//!
+//! READING ORDER
+//! 1. `facts`: what a history says about order. `leases::book`: the same of leases. `views`: what is possible.
+//! 2. `replay`, `answers`. 3. Everything else, in any order.
+//!
+//! A [`Judge`] takes a run in windows and keeps between them only the model above the compaction, the leases that
+//! may be there, and writes of unknown outcome.
+
+mod answers;
+mod compaction;
+mod counts;
+mod describe;
+mod durable;
+mod facts;
+mod hash;
+mod heartbeats;
+mod leases;
+mod liveness;
+pub mod noise;
+mod quota;
+mod real_time;
+mod replay;
+mod revisions;
+mod size;
+mod space;
+mod status;
+#[cfg(test)]
+mod testing;
+mod views;
+mod watch;
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::time::Duration;
+
+use crate::history::{History, Operation};
+use crate::model::Model;
+use crate::op::KeyValue;
+pub use facts::written;
+use facts::{Bounds, Compactions};
+use leases::book::Book;
+pub(crate) use quota::HardQuota;
+
+/// What the checkers take for granted.
+#[derive(Debug, Clone)]
+pub struct Options {
+    /// When faults ended, in the history's time; zero if there were none. Nothing that depends on time is due
+    /// before.
+    pub faults_end: Duration,
+    /// How long after the faults' end a request may still fail.
+    pub recovery: Duration,
+    /// How far a lease's end may come after its time ran out, without faults.
+    pub lease_grace: Duration,
+    /// Whether several members were asked. One that is behind may answer from its own past whatever need not be
+    /// linearizable, and a watch from now on begins at its own newest revision.
+    pub several_members: bool,
+    /// When the disk was full, in the history's time.
+    pub full: Vec<Range<Duration>>,
+    /// Whether there is a quota that the clients can use up.
+    pub has_quota: bool,
+    /// Whether members come and go.
+    pub members_change: bool,
+    /// Largest write that the server takes, bytes; `None` if nobody knows.
+    pub request_bytes_max: Option<usize>,
+    /// Most violations reported of each guarantee.
+    pub violations_max: usize,
+}
+
+impl Default for Options {
+    fn default() -> Options {
+        Options {
+            faults_end: Duration::ZERO,
+            recovery: Duration::from_secs(10),
+            lease_grace: Duration::from_secs(5),
+            several_members: false,
+            full: Vec::new(),
+            has_quota: false,
+            members_change: false,
+            request_bytes_max: None,
+            violations_max: 5,
+        }
+    }
+}
+
+/// What the checkers know of a noisy world.
+#[derive(Debug, Clone)]
+pub struct Noise {
+    /// When the flood was continuous and nothing else went on, in the history's time.
+    pub(crate) storm: Range<Duration>,
+    /// How long a heartbeat may take then.
+    pub(crate) heartbeat_max: Duration,
+    pub(crate) quota: HardQuota,
+}
+
+impl Noise {
+    /// The limits are those on [`noise::QUOTA_PREFIX`], with their allowed error. During `recounts`, a member's usage may be too low.
+    pub fn new(
+        storm: Range<Duration>,
+        heartbeat_max: Duration,
+        (bytes_max, keys_max): (u64, u64),
+        recounts: Vec<Range<Duration>>,
+    ) -> Noise {
+        let quota = HardQuota { prefix: noise::QUOTA_PREFIX, bytes_max, keys_max, recounts };
+        Noise { storm, heartbeat_max, quota }
+    }
+}
+
+/// A guarantee that did not hold.
+#[derive(Debug, Clone, PartialEq, Eq, serde::Serialize)]
+pub struct Violation {
+    /// The guarantee's name: that of its checker.
+    pub guarantee: &'static str,
+    /// What happened and what had to.
+    pub message: String,
+    /// The revision that it is about, if it is about one.
+    pub revision: Option<i64>,
+    /// Lines of the history around it.
+    pub window: Vec<String>,
+}
+
+/// Every guarantee that `history` violates; none is well.
+#[must_use]
+pub fn check_all(history: &History, options: &Options) -> Vec<Violation> {
+    Judge::new(options.clone()).window(history)
+}
+
+/// Checks only that the KV requests of `history` are linearizable, in a store that had the pairs `before` at its first revision.
+/// Also returns how many writes with an unknown outcome took effect.
+#[must_use]
+pub fn check_linearizable(history: &History, before: Vec<KeyValue>) -> (Vec<Violation>, usize) {
+    let mut model = Model::with_pairs(history.first_revision, before);
+    let mut case = Case {
+        history,
+        options: &Options::default(),
+        noise: None,
+        bounds: Bounds::new(history),
+        compactions: Compactions::new(history.first_compacted),
+        book: Book::default(),
+        judged: RefCell::default(),
+    };
+    let (mut replayed, mut violations) = replay::replay(&case, &mut model, &mut Vec::new());
+    case.bounds.note_writes(model.revision(), std::mem::take(&mut replayed.asked));
+    violations.extend(revisions::unique(&case));
+    violations.extend(real_time::real_time(&case, &replayed));
+    violations.extend(answers::answers(&case, &model, &replayed));
+    violations.extend(revisions::dense(&case));
+    (few_of_each(violations, case.options.violations_max), replayed.found.len())
+}
+
+/// A history to judge, with what is known of it.
+pub(crate) struct Case<'a> {
+    pub(crate) history: &'a History,
+    pub(crate) options: &'a Options,
+    pub(crate) noise: Option<&'a Noise>,
+    pub(crate) bounds: Bounds,
+    pub(crate) compactions: Compactions,
+    pub(crate) book: Book,
+    /// How much was judged by each guarantee.
+    judged: RefCell<Judged>,
+}
+
+/// How often each guarantee could have been found broken, by its name.
+pub type Judged = BTreeMap<&'static str, u64>;
+
+/// Guarantees that several members do not give: one that is behind knows less.
+pub const OF_ONE_MEMBER: [&str; 1] = ["lease_left"];
+
+/// Guarantees that recovery worlds judge, which only clusters have.
+pub const OF_RECOVERY: [&str; 3] = ["member_backups", "member_denials", "member_reads"];
+
+/// Guarantees that only noisy worlds check.
+pub const OF_NOISE: [&str; 2] = ["heartbeats", "quota"];
+
+/// Guarantees that the availability phase checks.
+pub const OF_AVAILABILITY: [&str; 2] = ["availability", "watch_availability"];
+
+/// Every guarantee that is judged of a history.
+pub const GUARANTEES: [&str; 29] = [
+    "answers",
+    "compaction",
+    "counts",
+    "durable",
+    "hash",
+    "lease_early",
+    "lease_forever",
+    "lease_kept",
+    "lease_left",
+    "lease_listed",
+    "liveness",
+    "order",
+    "real_time",
+    "reason",
+    "revisions_dense",
+    "revisions_never_back",
+    "revisions_unique",
+    "size",
+    "space",
+    "status",
+    "watch_atomic",
+    "watch_bookmarkable",
+    "watch_complete",
+    "watch_created",
+    "watch_ordered",
+    "watch_prev_kv",
+    "watch_progress",
+    "watch_resumable",
+    "watch_unique",
+];
+
+impl Case<'_> {
+    /// Notes that `guarantee` was held against so many things.
+    pub(crate) fn judged(&self, guarantee: &'static str, things: usize) {
+        *self.judged.borrow_mut().entry(guarantee).or_default() += things as u64;
+    }
+
+    pub(crate) fn violation(
+        &self,
+        guarantee: &'static str,
+        message: String,
+        revision: Option<i64>,
+        window: Vec<String>,
+    ) -> Violation {
+        Violation { guarantee, message, revision, window }
+    }
+}
+
+/// Judges a run, window by window.
+#[derive(Debug)]
+pub struct Judge {
+    options: Options,
+    noise: Option<Noise>,
+    /// What carries over from the last window; `None` before the first.
+    carried: Option<Carried>,
+    judged: Judged,
+}
+
+#[derive(Debug)]
+struct Carried {
+    model: Model,
+    compactions: Compactions,
+    book: Book,
+    /// Writes of unknown outcome that were not found to be done.
+    pending: Vec<Operation>,
+    /// When the window ended. What nothing later can ask for is forgotten once there is something later.
+    end: u64,
+}
+
+impl Judge {
+    /// Before the first window.
+    #[must_use]
+    pub fn new(options: Options) -> Judge {
+        Judge { options, noise: None, carried: None, judged: Judged::new() }
+    }
+
+    /// The same for a noisy world, which has one window.
+    pub fn with_noise(self, noise: Option<Noise>) -> Judge {
+        Judge { noise, ..self }
+    }
+
+    /// Every guarantee that the next window violates.
+    pub fn window(&mut self, history: &History) -> Vec<Violation> {
+        let Carried { mut model, mut compactions, mut book, mut pending, end } =
+            self.carried.take().unwrap_or_else(|| Carried {
+                model: Model::new(history.first_revision),
+                compactions: Compactions::new(history.first_compacted),
+                book: Book::default(),
+                pending: Vec::new(),
+                end: 0,
+            });
+        model.forget(compactions.low(end));
+        compactions.forget(end);
+        book.forget(end);
+        compactions.note(history);
+        let sightings = book.note(history);
+        let mut case = Case {
+            history,
+            options: &self.options,
+            noise: self.noise.as_ref(),
+            bounds: Bounds::new(history),
+            compactions,
+            book,
+            judged: RefCell::new(std::mem::take(&mut self.judged)),
+        };
+        let (mut replayed, mut violations) = replay::replay(&case, &mut model, &mut pending);
+        case.bounds.note_writes(model.revision(), std::mem::take(&mut replayed.asked));
+        violations.extend(revisions::unique(&case));
+        violations.extend(revisions::dense(&case));
+        violations.extend(revisions::never_back(&case));
+        violations.extend(real_time::real_time(&case, &replayed));
+        violations.extend(answers::answers(&case, &model, &replayed));
+        violations.extend(counts::counts(&case));
+        violations.extend(compaction::requests(&case));
+        violations.extend(watch::check(&case, &model));
+        violations.extend(leases::early::early(&case, &replayed, &sightings));
+        violations.extend(leases::kept::kept(&case, &replayed, &sightings));
+        violations.extend(leases::forever::forever(&case, &sightings));
+        violations.extend(leases::listed::listed(&case));
+        violations.extend(leases::left::left(&case));
+        violations.extend(hash::hashes(&case, &model));
+        violations.extend(status::status(&case));
+        violations.extend(size::sizes(&case));
+        violations.extend(durable::durable(&case, &model));
+        violations.extend(liveness::liveness(&case));
+        violations.extend(space::space(&case));
+        violations.extend(heartbeats::heartbeats(&case));
+        violations.extend(quota::quota(&case, &model, &replayed));
+        let Case { compactions, book, judged, .. } = case;
+        self.judged = judged.into_inner();
+        self.carried = Some(Carried { model, compactions, book, pending, end: history.ended.order });
+        few_of_each(violations, self.options.violations_max)
+    }
+}
+
+impl Judge {
+    /// How much each guarantee was held against so far. One that judged nothing proves nothing.
+    #[must_use]
+    pub fn judged(&self) -> &Judged {
+        &self.judged
+    }
+
+    /// Every pair at `revision`, by key, as the last window had them; `None` if it did not come so far.
+    #[must_use]
+    pub fn pairs(&self, revision: i64) -> Option<Vec<KeyValue>> {
+        let model = &self.carried.as_ref()?.model;
+        (revision <= model.revision()).then(|| model.all(revision))
+    }
+
+    /// Whether the next window can't be judged, as `history`, the last, was not told to its end.
+    #[must_use]
+    pub fn has_lost_track(&self, history: &History) -> bool {
+        let known = self.carried.as_ref().map(|carried| carried.model.revision());
+        history.final_revision.is_none() || known < history.final_revision
+    }
+}
+
+/// At most `most` violations of each guarantee.
+fn few_of_each(violations: Vec<Violation>, most: usize) -> Vec<Violation> {
+    let mut counts: BTreeMap<&'static str, usize> = BTreeMap::new();
+    let mut few = Vec::new();
+    for violation in violations {
+        let count = counts.entry(violation.guarantee).or_default();
+        *count += 1;
+        if *count <= most {
+            few.push(violation);
+        }
+    }
+    few
+}

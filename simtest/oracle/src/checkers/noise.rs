@@ -1,0 +1,13 @@
+//! The keys by which the checkers recognize the requests of a noisy world.
+
+use crate::op::Request;
+
+/// Has a hard quota. Its keys continue with two digits.
+pub const QUOTA_PREFIX: &str = "noise/quota/";
+/// Belongs to the first class by the default rules.
+pub const HEARTBEAT_PREFIX: &str = "/registry/leases/noise/";
+
+/// Whether `request` is a put of a key with `prefix`.
+pub fn puts_under(request: &Request, prefix: &str) -> bool {
+    matches!(request, Request::Put(put) if put.key.starts_with(prefix.as_bytes()))
+}
