@@ -3,10 +3,12 @@
 use std::fs;
 use std::time::Instant;
 
+use procfs_core::process::Stat;
+use procfs_core::{CpuInfo, FromRead as _, Meminfo};
 use serde::{Deserialize, Serialize};
 
 use crate::clock;
-use crate::load::process::Processes;
+use crate::load::process::{self, Processes};
 
 /// USER_HZ of every Linux of today.
 const TICKS_PER_SECOND: f64 = 100.0;
@@ -27,17 +29,13 @@ pub(crate) struct Machine {
 impl Machine {
     /// This machine.
     pub(crate) fn this() -> Self {
-        let read = |path| fs::read_to_string(path).unwrap_or_default();
-        let (cpus, memory) = (read("/proc/cpuinfo"), read("/proc/meminfo"));
-        let name = cpus.lines().find(|line| line.starts_with("model name"));
-        let total = memory.lines().find_map(|line| line.strip_prefix("MemTotal:")?.split_whitespace().next());
+        let cpus = CpuInfo::from_file("/proc/cpuinfo").ok();
+        let memory_bytes = Meminfo::from_file("/proc/meminfo").map_or(0, |memory| memory.mem_total);
         Machine {
             cores: std::thread::available_parallelism().map_or(1, usize::from),
-            processor: name
-                .and_then(|line| line.split_once(':'))
-                .map_or("unknown".to_owned(), |(_, name)| name.trim().to_owned()),
-            kernel: read("/proc/sys/kernel/osrelease").trim().to_owned(),
-            memory_gib: total.and_then(|kib| kib.parse::<f64>().ok()).unwrap_or(0.0) / f64::from(1 << 20),
+            processor: cpus.as_ref().and_then(|cpus| cpus.model_name(0)).unwrap_or("unknown").to_owned(),
+            kernel: fs::read_to_string("/proc/sys/kernel/osrelease").unwrap_or_default().trim().to_owned(),
+            memory_gib: memory_bytes as f64 / f64::from(1 << 30),
         }
     }
 }
@@ -62,13 +60,6 @@ fn busy_ticks(stat: &str) -> Option<u64> {
         .sum()
 }
 
-/// Ticks of a process (`own`) or of its children that have ended, from its `stat`.
-fn process_ticks(stat: &str, own: bool) -> Option<u64> {
-    let skip = if own { 11 } else { 13 };
-    let mut fields = stat.rsplit_once(')')?.1.split_whitespace().skip(skip);
-    Some(fields.next()?.parse::<u64>().ok()? + fields.next()?.parse::<u64>().ok()?)
-}
-
 /// Measures what others take of the machine from now on.
 pub(crate) struct Others {
     begun: Instant,
@@ -85,13 +76,12 @@ impl Others {
 
     /// Busy ticks of the machine and of ours.
     fn ticks(server: Option<&Processes>) -> Option<(u64, u64)> {
-        let read = |path: &str| fs::read_to_string(path).ok();
-        let own = read("/proc/self/stat")?;
-        let mut ours = process_ticks(&own, true)? + process_ticks(&own, false)?;
+        let own = Stat::from_file("/proc/self/stat").ok()?;
+        let mut ours = own.utime + own.stime + u64::try_from(own.cutime + own.cstime).ok()?;
         for pid in server.iter().flat_map(|server| &server.0) {
-            ours += process_ticks(&read(&format!("/proc/{pid}/stat"))?, true)?;
+            ours += process::ticks(&pid.to_string()).ok()?;
         }
-        Some((busy_ticks(&read("/proc/stat")?)?, ours))
+        Some((busy_ticks(&fs::read_to_string("/proc/stat").ok()?)?, ours))
     }
 
     /// The cores that others have kept busy on average; `None` if the kernel does not say.
@@ -109,11 +99,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn ticks_of_machine_and_process() {
+    fn ticks_of_the_machine() {
         let stat = "cpu  10 1 20 1000 500 3 4 5 7 0\ncpu0 1 2 3 4\n";
         assert_eq!(busy_ticks(stat), Some(10 + 1 + 20 + 3 + 4 + 5), "without idle, waiting and guests");
-        let stat = "42 (a) R 9) S 1 42 42 0 -1 4194304 100 0 0 0 17 5 2 3 20 0 8 0 100 1000 200";
-        assert_eq!((process_ticks(stat, true), process_ticks(stat, false)), (Some(22), Some(5)));
     }
 
     #[test]

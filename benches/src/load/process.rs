@@ -5,6 +5,8 @@
 
 use std::fs;
 
+use procfs_core::FromRead as _;
+use procfs_core::process::{Io, Schedstat, Stat, Status};
 use serde::Serialize;
 
 use crate::client::Failure;
@@ -81,11 +83,7 @@ impl Processes {
     /// # Errors
     /// [`Failure::Usage`] if one is not there.
     pub(crate) fn total_cpu_nanos(&self) -> Result<u64, Failure> {
-        let nanos = |pid: &u32| {
-            let ticks = fs::read_to_string(format!("/proc/{pid}/stat")).ok().as_deref().and_then(stat_ticks);
-            ticks.map(|ticks| ticks * TICK_NANOS).ok_or_else(|| Failure::Usage(format!("no process {pid}")))
-        };
-        self.0.iter().map(nanos).sum()
+        self.0.iter().map(|pid| Ok(ticks(&pid.to_string())? * TICK_NANOS)).sum()
     }
 }
 
@@ -94,20 +92,19 @@ impl Processes {
 /// # Errors
 /// [`Failure::Usage`] if there is no such process.
 pub(crate) fn sample(pid: &str) -> Result<Sample, Failure> {
-    let stat = fs::read_to_string(format!("/proc/{pid}/stat"))
-        .map_err(|error| Failure::Usage(format!("no process {pid}: {error}")))?;
-    let status = fs::read_to_string(format!("/proc/{pid}/status")).unwrap_or_default();
-    let io = fs::read_to_string(format!("/proc/{pid}/io")).unwrap_or_default();
+    let ticks = ticks(pid)?;
+    let status = Status::from_file(format!("/proc/{pid}/status"))
+        .map_err(|error| Failure::Usage(format!("cannot read the memory of process {pid}: {error}")))?;
     let (cpu_nanos, cpu_source) = match schedstat_nanos(pid) {
         Some(nanos) => (nanos, CpuSource::Schedstat),
-        None => (stat_ticks(&stat).unwrap_or(0) * TICK_NANOS, CpuSource::Stat),
+        None => (ticks * TICK_NANOS, CpuSource::Stat),
     };
     Ok(Sample {
         cpu_nanos,
         cpu_source,
-        resident_bytes: field(&status, "VmRSS:").unwrap_or(0) * 1024,
-        peak_bytes: field(&status, "VmHWM:").unwrap_or(0) * 1024,
-        written_bytes: field(&io, "write_bytes:"),
+        resident_bytes: status.vmrss.unwrap_or(0) * 1024,
+        peak_bytes: status.vmhwm.unwrap_or(0) * 1024,
+        written_bytes: Io::from_file(format!("/proc/{pid}/io")).ok().map(|io| io.write_bytes),
     })
 }
 
@@ -192,8 +189,8 @@ fn schedstat_nanos(pid: &str) -> Option<u64> {
     let mut sum = 0;
     for task in fs::read_dir(format!("/proc/{pid}/task")).ok()? {
         // A thread may end while we look.
-        let Ok(text) = fs::read_to_string(task.ok()?.path().join("schedstat")) else { continue };
-        sum += text.split_whitespace().next()?.parse::<u64>().ok()?;
+        let Ok(thread) = Schedstat::from_file(task.ok()?.path().join("schedstat")) else { continue };
+        sum += thread.sum_exec_runtime;
     }
     (sum > 0).then_some(sum)
 }
@@ -203,38 +200,19 @@ pub(crate) fn thread_nanos(pid: u32, name: &str) -> Option<u64> {
     let mut tasks = fs::read_dir(format!("/proc/{pid}/task")).ok()?.flatten().map(|task| task.path());
     let task =
         tasks.find(|task| fs::read_to_string(task.join("comm")).is_ok_and(|comm| comm.trim_end() == name))?;
-    fs::read_to_string(task.join("schedstat")).ok()?.split_whitespace().next()?.parse().ok()
+    Some(Schedstat::from_file(task.join("schedstat")).ok()?.sum_exec_runtime)
 }
 
-/// `utime + stime` of a `stat` line. The name in parentheses may hold anything, so counting starts after the last `)`.
-fn stat_ticks(stat: &str) -> Option<u64> {
-    let mut fields = stat.rsplit_once(')')?.1.split_whitespace().skip(11);
-    let user: u64 = fields.next()?.parse().ok()?;
-    let system: u64 = fields.next()?.parse().ok()?;
-    Some(user + system)
-}
-
-/// The number behind `name` in a file of `name number` lines.
-fn field(text: &str, name: &str) -> Option<u64> {
-    text.lines().find_map(|line| line.strip_prefix(name)?.split_whitespace().next()?.parse().ok())
+/// The CPU time of the process `pid`, in ticks.
+pub(crate) fn ticks(pid: &str) -> Result<u64, Failure> {
+    let stat = Stat::from_file(format!("/proc/{pid}/stat"))
+        .map_err(|error| Failure::Usage(format!("no process {pid}: {error}")))?;
+    Ok(stat.utime + stat.stime)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn a_stat_line_with_a_hostile_name() {
-        let stat = "42 (a) R 9 9) S 1 42 42 0 -1 4194304 100 0 0 0 17 5 0 0 20 0 8 0 100 1000 200";
-        assert_eq!(stat_ticks(stat), Some(22));
-    }
-
-    #[test]
-    fn fields_of_status_and_io() {
-        assert_eq!(field("Name:\tx\nVmRSS:\t  1234 kB\n", "VmRSS:"), Some(1234));
-        assert_eq!(field("cancelled_write_bytes: 5\nwrite_bytes: 4096\n", "write_bytes:"), Some(4096));
-        assert_eq!(field("", "VmRSS:"), None);
-    }
 
     #[test]
     fn processes_are_added_up() {
