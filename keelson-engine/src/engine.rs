@@ -20,6 +20,7 @@
 
 mod checkpoint;
 mod dictionaries;
+mod fit;
 mod image;
 mod maintenance;
 mod mend;
@@ -47,7 +48,7 @@ use crate::table::memtable::Memtable;
 use crate::table::reader::BlockCache;
 use crate::types::{FileId, Space, Value};
 use crate::values::{Pin, Values};
-pub use checkpoint::{CheckpointFile, HeldCheckpoint};
+pub use checkpoint::HeldCheckpoint;
 use image::History;
 pub use image::Image;
 pub use maintenance::{Erasure, Holder};

@@ -22,12 +22,16 @@ pub mod compression;
 mod damages;
 pub mod db;
 pub mod disk;
+mod encoding;
 mod engine;
 mod error;
 mod file_names;
 mod keep;
+#[cfg(test)]
+mod layers;
 pub mod log;
 mod manifest;
+mod merge;
 mod mixture;
 pub mod mvcc;
 mod run;
@@ -38,10 +42,10 @@ mod values;
 
 pub use compression::CompressionOptions;
 pub use db::{Db, DbOptions};
+pub use disk::sharing::CheckpointFile;
 pub use engine::{
-    BlockId, BlockSummary, CheckpointFile, Engine, Erasure, HeldCheckpoint, Holder, Image, KeptVersion,
-    LostValue, LostValues, MemtableCursor, Opened, Options, Place, Remains, Saving, ScrubStep, Stats, Survey,
-    Work,
+    BlockId, BlockSummary, Engine, Erasure, HeldCheckpoint, Holder, Image, KeptVersion, LostValue,
+    LostValues, MemtableCursor, Opened, Options, Place, Remains, Saving, ScrubStep, Stats, Survey, Work,
 };
 pub use error::{Error, Result};
 pub use file_names::is_store_file;

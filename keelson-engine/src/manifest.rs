@@ -33,10 +33,10 @@ use bytes::Bytes;
 
 use crate::compression::{Dictionary, DictionaryId};
 use crate::disk::{Disk, File};
+use crate::encoding::envelope::HEADER_LEN;
 use crate::error::{Error, Result};
 use crate::run::{RunRecord, Runs};
 use crate::table::Applied;
-use crate::table::footer::HEADER_LEN;
 use crate::table::writer::TableRecord;
 use crate::types::{FileId, Pointer};
 pub(crate) use codec::is_file_name;

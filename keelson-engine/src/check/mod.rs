@@ -12,8 +12,6 @@
 
 mod inventory;
 pub(crate) mod sums;
-#[cfg(test)]
-mod tests;
 mod whole;
 
 pub use inventory::{DictionaryContent, Inventory, RunContent, TableContent, dictionaries, inspect};

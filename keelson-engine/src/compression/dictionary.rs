@@ -13,7 +13,7 @@ use zstd::zstd_safe::{CDict, DDict};
 use super::codec::LEVEL;
 use super::prefix::PREFIX_BYTES_MAX;
 use crate::batch::{Malformed, put_varint};
-use crate::table::fields::{Fields, Reason};
+use crate::encoding::fields::{Fields, Reason};
 
 /// Bytes of a zstd dictionary at most.
 pub(super) const CONTENT_BYTES_MAX: usize = 32 << 10;

@@ -249,7 +249,7 @@ impl Db {
     ) -> Result<Self> {
         let disk = Arc::new(DirDisk::open_or_create(path.as_ref())?);
         let db = Db::open_compressed_on(Arc::clone(&disk) as Arc<dyn Disk>, options, compression)?;
-        for warning in disk.restrict_permissions(&crate::is_store_file) {
+        for warning in disk.restrict_permissions(&crate::file_names::is_store_file) {
             ::log::warn!("{warning}");
         }
         if let Some(warning) = disk.reserve_warning() {

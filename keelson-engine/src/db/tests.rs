@@ -4,6 +4,7 @@ mod checkpoints;
 mod commits;
 mod compression;
 mod damage;
+mod directories;
 mod histories;
 mod history;
 mod together;
@@ -48,5 +49,5 @@ fn open_on(disk: Arc<dyn Disk>) -> Db {
 
 /// Does upkeep until there is none.
 fn settle(db: &Db) {
-    while !matches!(db.upkeep_step(1 << 20).unwrap(), crate::Work::Idle) {}
+    while !matches!(db.upkeep_step(1 << 20).unwrap(), crate::engine::Work::Idle) {}
 }

@@ -21,7 +21,7 @@ mod memory;
 mod name;
 pub(crate) mod near;
 pub(crate) mod os;
-mod permissions;
+pub(crate) mod permissions;
 mod shadow;
 pub(crate) mod sharing;
 

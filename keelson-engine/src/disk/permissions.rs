@@ -141,27 +141,16 @@ fn is_private(metadata: &Metadata) -> bool {
 }
 
 #[cfg(test)]
-mod tests {
+pub(crate) mod tests {
     use super::*;
     use crate::disk::DirDisk;
-    use crate::{Db, DbOptions};
 
-    fn mode(path: &Path) -> u32 {
+    pub(crate) fn mode(path: &Path) -> u32 {
         path.metadata().unwrap().mode() & 0o7777
     }
 
-    fn chmod(path: &Path, mode: u32) {
+    pub(crate) fn chmod(path: &Path, mode: u32) {
         std::fs::set_permissions(path, Permissions::from_mode(mode)).unwrap();
-    }
-
-    fn files(path: &Path) -> impl Iterator<Item = PathBuf> {
-        std::fs::read_dir(path).unwrap().map(|entry| entry.unwrap().path())
-    }
-
-    fn assert_private(path: &Path) {
-        assert_eq!(mode(path), 0o700, "{path:?}");
-        assert!(files(path).count() > 3, "{path:?} holds a store");
-        files(path).for_each(|file| assert_eq!(mode(&file), 0o600, "{file:?}"));
     }
 
     /// Creates the 0644 files `names` in `path` and restricts those that end with `.own`.
@@ -173,27 +162,6 @@ mod tests {
         chmod(path, directory_mode);
         let warnings = DirDisk::open(path).unwrap().restrict_permissions(&|name| name.ends_with(".own"));
         warnings.iter().map(ToString::to_string).collect()
-    }
-
-    #[test]
-    fn the_library_keeps_stores_and_checkpoints_private() {
-        let root = tempfile::tempdir().unwrap();
-        let [store, new, existing] = ["parent/store", "new", "existing"].map(|name| root.path().join(name));
-        let db = Db::open(&store, DbOptions::default()).unwrap();
-        db.put("key", "secret").unwrap();
-        db.checkpoint(&new).unwrap();
-        drop(db);
-        assert_private(&store);
-        assert_private(&new);
-
-        // The modes that earlier versions left.
-        chmod(&store, 0o755);
-        files(&store).for_each(|file| chmod(&file, 0o644));
-        std::fs::create_dir(&existing).unwrap();
-        chmod(&existing, 0o755);
-        Db::open(&store, DbOptions::default()).unwrap().checkpoint(&existing).unwrap();
-        assert_private(&store);
-        assert_private(&existing);
     }
 
     #[test]

@@ -7,6 +7,18 @@ use std::sync::Arc;
 
 use super::{Disk, File};
 
+/// A file of a checkpoint.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct CheckpointFile {
+    /// Its name there.
+    pub name: String,
+    /// Bytes of it that count, from the beginning: a segment that was ended early is a longer file.
+    pub bytes: u64,
+    /// What is in it, named so that no other content of any file ever has this name: whoever has it from an earlier checkpoint needs no
+    /// second copy. `None` if it was written for this checkpoint.
+    pub content: Option<String>,
+}
+
 /// Bytes copied at once.
 const COPY_BYTES: u64 = 256 << 10;
 

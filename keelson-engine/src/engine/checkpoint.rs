@@ -9,23 +9,11 @@ use std::path::Path;
 use std::sync::Arc;
 
 use super::Engine;
-use crate::disk::sharing::{Unlinked, copy, try_link};
+use crate::disk::sharing::{CheckpointFile, Unlinked, copy, try_link};
 use crate::disk::{Disk, File};
 use crate::error::{Error, Result};
 use crate::log::{HeldSegments, Log};
 use crate::manifest::{Manifest, State};
-
-/// A file of a checkpoint.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct CheckpointFile {
-    /// Its name there.
-    pub name: String,
-    /// Bytes of it that count, from the beginning: a segment that was ended early is a longer file.
-    pub bytes: u64,
-    /// What is in it, named so that no other content of any file ever has this name: whoever has it from an earlier checkpoint needs no
-    /// second copy. `None` if it was written for this checkpoint.
-    pub content: Option<String>,
-}
 
 /// A checkpoint whose files can be read for as long as this value lives; see [`Engine::hold_checkpoint`].
 #[derive(Debug)]

@@ -6,10 +6,10 @@
 use bytes::Bytes;
 
 use super::Engine;
-use crate::Direction;
 use crate::compression::Registry;
 use crate::error::{Error, Result};
 use crate::mvcc::KeyRange;
+use crate::table::Direction;
 use crate::table::versions::{MergedVersions, Versions};
 use crate::table::writer::file_name;
 use crate::types::{FileId, Pointer, Revision, Space, Value};

@@ -29,7 +29,7 @@ const ETCD_FOLDER: &str = "member";
 
 pub(super) fn open(disk: Arc<dyn Disk>, mut options: Options) -> Result<Opened> {
     let total = disk.total_bytes().map_err(|source| Error::io("data directory", &source))?;
-    crate::space::fit(&mut options, total);
+    super::fit::fit(&mut options, total);
     let names = disk.list().map_err(|source| Error::io("data directory", &source))?;
     refuse_foreign(&names)?;
     let mut manifest = match Manifest::open(Arc::clone(&disk), &names)? {

@@ -1,5 +1,6 @@
 //! The whole engine against a plain model: batches, compactions, flushes, merges, restarts, power cuts.
 
+mod check;
 mod concurrent;
 mod erase;
 mod images;

@@ -4,10 +4,10 @@ use bytes::{BufMut, Bytes};
 
 use super::{DictionaryRecord, Edit, corrupt};
 use crate::batch::{put_varint, zigzag};
+use crate::encoding::fields::{Fields, Reason};
 use crate::error::Error;
 use crate::run::RunRecord;
 use crate::table::Applied;
-use crate::table::fields::{Fields, Reason};
 use crate::table::writer::TableRecord;
 
 const HEADER_MAGIC: u32 = u32::from_le_bytes(*b"KMAN");

@@ -79,7 +79,7 @@ mod tests {
     fn the_rule_case_by_case() {
         let deleted = [(7, 0, -1), (5, 0, 0), (3, 0, 1)];
         let recreated = [(7, 1, 1), (7, 0, -1), (3, 0, 1)];
-        let released = [(7, crate::Revision::FIRST_TRANSFER_SUB, -1), (3, 0, 1)];
+        let released = [(7, crate::types::Revision::FIRST_TRANSFER_SUB, -1), (3, 0, 1)];
         for (versions, compacted, with_oldest, want, why) in [
             (&deleted[..], 2, true, &[(7, 0, -1), (5, 0, 0), (3, 0, 1)][..], "all are newer"),
             (&deleted, 3, true, &[(7, 0, -1), (5, 0, 0), (3, 0, 1)], "the newest at C stays"),

@@ -16,8 +16,8 @@ use bytes::Bytes;
 use super::pages::PastVersion;
 use crate::batch::{put_varint, zigzag};
 use crate::disk::{Disk, File};
+use crate::encoding::fields::{Fields, Reason};
 use crate::error::{Error, Result};
-use crate::table::fields::{Fields, Reason};
 use crate::table::{KeyMeta, Version};
 use crate::types::{FileId, Pointer, Revision, Value};
 

@@ -13,7 +13,7 @@
 
 use bytes::BufMut;
 
-use crate::table::fields::{Fields, Reason};
+use crate::encoding::fields::{Fields, Reason};
 
 /// Bytes of values after which a block ends.
 pub(super) const BLOCK_BYTES: u64 = 64 << 10;

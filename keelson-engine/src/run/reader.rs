@@ -7,8 +7,8 @@ use bytes::Bytes;
 
 use super::format::{Block, FORMAT, MAGIC, RunRecord, decode_footer, file_name};
 use crate::disk::{Disk, File};
+use crate::encoding::envelope::{HEADER_LEN, Section, TRAILER_LEN, decode_header, decode_trailer};
 use crate::error::{Error, Result};
-use crate::table::footer::{HEADER_LEN, Section, TRAILER_LEN, decode_header, decode_trailer};
 use crate::types::Pointer;
 
 /// An open run.

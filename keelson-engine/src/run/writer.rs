@@ -7,8 +7,8 @@ use crc32fast::Hasher;
 
 use super::format::{BLOCK_BYTES, Block, FORMAT, MAGIC, RunRecord, encode_footer, file_name};
 use crate::disk::{Disk, File};
+use crate::encoding::envelope::{HEADER_LEN, Section, encode_header, encode_trailer};
 use crate::error::{Error, Result};
-use crate::table::footer::{HEADER_LEN, Section, encode_header, encode_trailer};
 
 /// Bytes collected before they are written.
 const WRITE_BYTES: usize = 1 << 20;

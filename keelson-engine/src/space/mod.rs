@@ -6,12 +6,9 @@
 //!
 //! WHAT IT DOES NOT KNOW: who asks, what a key is, how values move. It counts and chooses.
 
-mod fit;
-
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::types::FileId;
-pub(crate) use fit::fit;
 
 /// Space that may be taken, for each byte of live values, before files are emptied: five quarters.
 const TARGET: (u64, u64) = (5, 4);

@@ -23,8 +23,8 @@ use std::cmp::Ordering;
 use bytes::{BufMut, Bytes};
 
 use super::Version;
-use super::fields::{Fields, Reason};
 use crate::batch::{put_varint, zigzag};
+use crate::encoding::fields::{Fields, Reason};
 use crate::types::{FileId, Pointer, Revision, Value};
 
 /// Entries of an interval.

@@ -12,7 +12,7 @@
 use bytes::Bytes;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use super::fields::Reason;
+use crate::encoding::fields::Reason;
 use crate::types::Space;
 
 /// Odd numbers that spread one 32-bit hash over eight words (those of Apache Parquet).

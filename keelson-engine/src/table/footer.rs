@@ -16,30 +16,18 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::{BufMut, Bytes};
 
 use super::Applied;
-use super::fields::{Fields, Reason};
 use super::index::{Revisions, Sums, decode_space};
 use crate::batch::{put_varint, zigzag};
+use crate::encoding::envelope::Section;
+use crate::encoding::fields::{Fields, Reason};
 use crate::types::{FileId, Space};
 
-/// Length of the header of a table: magic u32, format u16, zero u16, uid u64, crc u32.
-pub(crate) const HEADER_LEN: usize = 20;
-/// Length of the trailer.
-pub(crate) const TRAILER_LEN: usize = 20;
 /// The format of a table without transfers and compressed values.
 pub(crate) const FORMAT: u16 = 3;
 /// The format of a table with either. A reader of [`FORMAT`] would take a transfer for a change.
 pub(crate) const FORMAT_EXTENDED: u16 = 4;
 /// Magic number of a table's header.
 pub(crate) const MAGIC: u32 = u32::from_le_bytes(*b"KTAB");
-const TRAILER_MAGIC: u32 = u32::from_le_bytes(*b"KEND");
-
-/// A part of the file.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Section {
-    pub(crate) offset: u64,
-    pub(crate) len: u32,
-    pub(crate) crc: u32,
-}
 
 /// A slice of the timeline.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -77,80 +65,6 @@ pub(crate) struct Footer {
     pub(crate) timeline: Vec<Slice>,
     /// The dictionaries of its compressed values, with 0 if some have none.
     pub(crate) dictionaries: BTreeSet<u32>,
-}
-
-/// The fixed header's bytes: of a table, or of another file that is written once.
-pub(crate) fn encode_header(magic: u32, format: u16, uid: u64) -> Vec<u8> {
-    let mut bytes = Vec::with_capacity(HEADER_LEN);
-    bytes.put_u32_le(magic);
-    bytes.put_u16_le(format);
-    bytes.put_u16_le(0);
-    bytes.put_u64_le(uid);
-    let crc = crc32fast::hash(&bytes);
-    bytes.put_u32_le(crc);
-    bytes
-}
-
-/// What the header of a table holds.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Header {
-    pub(crate) format: u16,
-    pub(crate) uid: u64,
-}
-
-/// Reads the header of a file with that magic number; the caller judges the format.
-pub(crate) fn decode_header(magic: u32, bytes: &[u8]) -> Result<Header, Reason> {
-    let mut fields = Fields::new(bytes, 0);
-    let covered = fields.take(HEADER_LEN - 4)?;
-    if fields.u32()? != crc32fast::hash(covered) {
-        return Err("header checksum mismatch");
-    }
-    let mut fields = Fields::new(covered, 0);
-    if fields.u32()? != magic {
-        return Err("unexpected file type");
-    }
-    let format = fields.u16()?;
-    if fields.u16()? != 0 {
-        return Err("unknown flags in the header");
-    }
-    Ok(Header { format, uid: fields.u64()? })
-}
-
-/// The fixed trailer's bytes.
-pub(crate) fn encode_trailer(footer: Section) -> Vec<u8> {
-    let mut bytes = Vec::with_capacity(TRAILER_LEN);
-    bytes.put_u64_le(footer.offset);
-    bytes.put_u32_le(footer.len);
-    bytes.put_u32_le(footer.crc);
-    bytes.put_u32_le(TRAILER_MAGIC);
-    bytes
-}
-
-/// Reads the trailer; its checksum is the caller's, who has it from the manifest.
-pub(crate) fn decode_trailer(bytes: &[u8]) -> Result<Section, Reason> {
-    let mut fields = Fields::new(bytes, 0);
-    let section = decode_section_fixed(&mut fields)?;
-    if fields.u32()? != TRAILER_MAGIC {
-        return Err("missing trailer");
-    }
-    fields.end()?;
-    Ok(section)
-}
-
-fn decode_section_fixed(fields: &mut Fields<'_>) -> Result<Section, Reason> {
-    Ok(Section { offset: fields.u64()?, len: fields.u32()?, crc: fields.u32()? })
-}
-
-impl Section {
-    fn encode(self, bytes: &mut Vec<u8>) {
-        put_varint(bytes, self.offset);
-        put_varint(bytes, u64::from(self.len));
-        bytes.put_u32_le(self.crc);
-    }
-
-    fn decode(fields: &mut Fields<'_>) -> Result<Self, Reason> {
-        Ok(Section { offset: fields.varint()?, len: fields.varint32()?, crc: fields.u32()? })
-    }
 }
 
 impl Applied {
@@ -270,6 +184,7 @@ impl Footer {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::encoding::envelope::*;
     use proptest::prelude::*;
 
     fn footer() -> Footer {

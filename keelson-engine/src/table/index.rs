@@ -16,9 +16,9 @@ use std::ops::Range;
 use bytes::{BufMut, Bytes};
 
 use super::block::order;
-use super::fields::{Fields, Reason};
 use super::{KeyRange, Version};
 use crate::batch::{put_varint, zigzag};
+use crate::encoding::fields::{Fields, Reason};
 use crate::types::{Revision, Space};
 
 /// What versions add up to.

@@ -3,11 +3,10 @@
 //! READING ORDER
 //! 1. `entry`, `range`: what is stored, and how a part of it is named.
 //! 2. `memtable`: the newest versions, in memory, sorted and counted.
-//! 3. `fields`, `block`, `filter`, `index`, `timeline`, `footer`: the parts of a table, as bytes.
+//! 3. `block`, `filter`, `index`, `timeline`, `footer`: the parts of a table, as bytes.
 //! 4. `writer`, `reader`: a table as a file, written once, read by block. `weight`: what it adds to a count.
 //! 5. `walker`, `versions`, `visible`: walking a source: every version, or one per key at a revision.
-//! 6. `levels`: which table stands where. `merging`, with `row_writer` and `moving`: several tables become one row,
-//!    and values leave the files that are to be emptied. `choice`: which tables next. `verify`: reading all of one.
+//! 6. `levels`: which table stands where. `choice`: which tables to merge next. `verify`: reading all of one.
 //!
 //! WHAT IT DOES NOT KNOW: the log (a pointer is a file and three numbers here), the manifest, what a compaction
 //! revision means (the rule comes from [`crate::mvcc`]).
@@ -25,17 +24,13 @@ mod applied;
 pub(crate) mod block;
 pub(crate) mod choice;
 mod entry;
-pub(crate) mod fields;
 pub(crate) mod filter;
 pub(crate) mod footer;
 pub(crate) mod index;
 pub(crate) mod levels;
 pub(crate) mod memtable;
-pub(crate) mod merging;
-pub(crate) mod moving;
 mod range;
 pub(crate) mod reader;
-mod row_writer;
 mod timeline;
 pub(crate) mod verify;
 pub(crate) mod versions;

@@ -11,13 +11,12 @@ use quick_cache::Weighter;
 use super::Version;
 use super::block::{Block, Interval};
 use super::filter::{Filter, hash};
-use super::footer::{
-    FORMAT, FORMAT_EXTENDED, Footer, HEADER_LEN, MAGIC, Section, TRAILER_LEN, decode_header, decode_trailer,
-};
+use super::footer::{FORMAT, FORMAT_EXTENDED, Footer, MAGIC};
 use super::index::BlockIndex;
 use super::verify::Verification;
 use super::writer::{TableRecord, file_name};
 use crate::disk::{Disk, File};
+use crate::encoding::envelope::{HEADER_LEN, Section, TRAILER_LEN, decode_header, decode_trailer};
 use crate::error::{Error, Result};
 use crate::types::{Revision, Space};
 

@@ -20,8 +20,8 @@ use std::ops::Range;
 
 use bytes::BufMut;
 
-use super::fields::{Fields, Reason};
 use crate::batch::{put_varint, zigzag};
+use crate::encoding::fields::{Fields, Reason};
 
 /// Changes in a slice for each block of the table: the totals then take two bytes a change.
 const CHANGES_PER_BLOCK: usize = 2;

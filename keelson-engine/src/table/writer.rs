@@ -11,12 +11,11 @@ use std::sync::Arc;
 use bytes::{BufMut, Bytes};
 
 use super::filter::{self, hash};
-use super::footer::{
-    FORMAT, FORMAT_EXTENDED, Footer, HEADER_LEN, MAGIC, Section, Slice, encode_header, encode_trailer,
-};
+use super::footer::{FORMAT, FORMAT_EXTENDED, Footer, MAGIC, Slice};
 use super::index::{BlockEntry, Revisions, Sums};
 use super::{Applied, Version, block, timeline};
 use crate::disk::{Disk, File};
+use crate::encoding::envelope::{HEADER_LEN, Section, encode_header, encode_trailer};
 use crate::error::{Error, Result};
 use crate::types::{FileId, Revision, Space, Value};
 

@@ -5,9 +5,11 @@ use std::path::Path;
 use std::sync::Arc;
 
 use super::{open, open_on, settle, small};
+use crate::db::{Db, DbOptions};
 use crate::disk::cut::CutDisk;
 use crate::disk::{Disk, File, MemoryDisk, sharing};
-use crate::{Db, DbOptions, Error, Work};
+use crate::engine::Work;
+use crate::error::Error;
 
 fn value(revision: i64) -> String {
     format!("{revision} {}", "v".repeat(200 + revision as usize * 31 % 700))

@@ -6,9 +6,11 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use super::{open, open_on, settle, small};
+use crate::db::{Db, DbOptions};
 use crate::disk::cut::CutDisk;
 use crate::disk::{Disk, File, MemoryDisk};
-use crate::{Db, DbOptions, Engine, Error};
+use crate::engine::Engine;
+use crate::error::Error;
 
 #[test]
 fn each_change_is_a_revision_and_all_of_them_are_there_after_a_restart() {

@@ -5,10 +5,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::{open, settle, small};
+use crate::compression::CompressionOptions;
 use crate::compression::examples::{object, object_of_kind, random};
+use crate::db::Db;
 use crate::disk::cut::CutDisk;
 use crate::disk::{Disk, MemoryDisk};
-use crate::{CompressionOptions, Db, Error};
+use crate::error::Error;
 
 fn open_compressed(disk: impl Disk + 'static) -> Db {
     let compression = CompressionOptions { training_bytes: 16 << 10, ..CompressionOptions::enabled() };
@@ -79,7 +81,8 @@ fn every_read_returns_the_original_also_without_the_option() {
             assert_eq!(snapshot.get(key).unwrap().as_deref(), Some(&want[..]), "{key}");
             assert_eq!(snapshot.meta(key).unwrap().unwrap().value.unwrap().len(), want.len(), "{key}");
         }
-        let listed = snapshot.range(crate::KeyRange::prefix("jobs/")).map(|pair| pair.unwrap().1.to_vec());
+        let listed =
+            snapshot.range(crate::table::KeyRange::prefix("jobs/")).map(|pair| pair.unwrap().1.to_vec());
         assert!(listed.eq(newest.values().cloned()));
     };
     check(&db);
@@ -105,7 +108,7 @@ fn a_value_that_is_smaller_than_the_header_and_footer_of_its_run_is_moved_once()
     db.delete("filler").unwrap();
     let _saving = db.sequencer().engine.save_space();
     db.compact(db.put("marker", "").unwrap()).unwrap();
-    let settles = (0..1000).any(|_| matches!(db.upkeep_step(1 << 20).unwrap(), crate::Work::Idle));
+    let settles = (0..1000).any(|_| matches!(db.upkeep_step(1 << 20).unwrap(), crate::engine::Work::Idle));
     assert!(settles && (1..32).contains(&db.stats().moved_bytes), "{:?}", db.stats());
     assert_eq!(db.get("tiny").unwrap().unwrap(), value);
 }

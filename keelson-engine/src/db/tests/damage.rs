@@ -11,12 +11,12 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use super::{settle, small};
-use crate::db::{DbOptions, Snapshot};
+use crate::db::{Db, DbOptions, Snapshot};
 use crate::disk::cut::Dice;
 use crate::disk::{Disk, MemoryDisk};
 use crate::engine::Options;
+use crate::error::{Error, Result};
 use crate::log::LogOptions;
-use crate::{Db, Error, Result};
 
 /// Cases of a plain run.
 const CASES: Range<u64> = 1..501;

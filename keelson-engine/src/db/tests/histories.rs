@@ -7,10 +7,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use super::{open, open_on};
-use crate::db::{Commit, Transaction};
+use crate::db::{Commit, Db, Transaction};
 use crate::disk::MemoryDisk;
 use crate::disk::cut::{CutDisk, Dice};
-use crate::{Db, Error, KeyRange};
+use crate::error::Error;
+use crate::table::KeyRange;
 
 /// Histories of a plain run.
 const HISTORIES: u64 = 40;
@@ -171,9 +172,9 @@ fn check(db: &Db, model: &Model, dice: &mut Dice) {
     let snapshot = db.snapshot_at(revision).unwrap();
     let want = &model.contents[revision as usize];
     let text = |bytes: bytes::Bytes| String::from_utf8(bytes.into()).unwrap();
-    let pair = |pair: crate::Result<(_, _)>| pair.map(|(key, value)| (text(key), text(value)));
+    let pair = |pair: crate::error::Result<(_, _)>| pair.map(|(key, value)| (text(key), text(value)));
     assert_eq!(
-        &snapshot.range(..).map(pair).collect::<crate::Result<Content>>().unwrap(),
+        &snapshot.range(..).map(pair).collect::<crate::error::Result<Content>>().unwrap(),
         want,
         "at {revision}"
     );

@@ -4,9 +4,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::{open, settle, small};
-use crate::db::Change;
+use crate::db::{Change, Db, DbOptions};
 use crate::disk::MemoryDisk;
-use crate::{Db, DbOptions, Error};
+use crate::error::Error;
 
 #[test]
 fn what_is_compacted_cannot_be_read_and_gives_its_space_back_after_a_restart_too() {

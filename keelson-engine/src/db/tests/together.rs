@@ -9,10 +9,10 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use super::{open, small};
-use crate::db::Snapshot;
+use crate::db::{Db, DbOptions, Snapshot};
 use crate::disk::MemoryDisk;
 use crate::disk::cut::Dice;
-use crate::{Db, DbOptions, Error, Result};
+use crate::error::{Error, Result};
 
 const KEYS: u64 = 40;
 const TRANSACTIONS: u64 = 600;

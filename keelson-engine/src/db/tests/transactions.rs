@@ -1,8 +1,10 @@
 //! Transactions by example; at random in `histories`.
 
 use super::open;
+use crate::db::{Db, DbOptions};
 use crate::disk::MemoryDisk;
-use crate::{Db, DbOptions, Error, KeyRange};
+use crate::error::Error;
+use crate::table::KeyRange;
 use std::sync::Arc;
 
 #[test]
@@ -17,7 +19,7 @@ fn a_transaction_sees_its_own_changes_and_nobody_else_does_before_the_commit() {
     transaction.delete("c");
     db.put("d", "late").unwrap();
     let text = |pairs: crate::db::Iter<'_>| {
-        let pair = |pair: crate::Result<(bytes::Bytes, bytes::Bytes)>| {
+        let pair = |pair: crate::error::Result<(bytes::Bytes, bytes::Bytes)>| {
             let (key, value) = pair.unwrap();
             format!("{}={}", key.escape_ascii(), value.escape_ascii())
         };
@@ -36,7 +38,7 @@ fn a_transaction_sees_its_own_changes_and_nobody_else_does_before_the_commit() {
 }
 
 /// Two doctors may go off call if the other one stays; returns how many are left.
-fn both_leave(begin: impl Fn(&Db) -> crate::db::Transaction) -> (crate::Result<i64>, u64) {
+fn both_leave(begin: impl Fn(&Db) -> crate::db::Transaction) -> (crate::error::Result<i64>, u64) {
     let db = open(&MemoryDisk::new());
     db.put("on call/ann", "").unwrap();
     db.put("on call/bob", "").unwrap();
@@ -127,7 +129,7 @@ fn transfers_by_many_threads_lose_nothing() {
     };
     let sum = |revision: i64| -> i64 {
         let snapshot = db.snapshot_at(revision).unwrap();
-        let balance = |pair: crate::Result<(_, bytes::Bytes)>| pair.unwrap().1;
+        let balance = |pair: crate::error::Result<(_, bytes::Bytes)>| pair.unwrap().1;
         snapshot
             .range(..)
             .map(balance)

@@ -1,7 +1,7 @@
 //! Upkeep: space comes back on a full disk and under load, and a start has little to read.
 
 use super::{open, settle, small};
-use crate::Db;
+use crate::db::Db;
 use crate::disk::{Disk, MemoryDisk};
 use std::sync::Arc;
 

@@ -1,8 +1,7 @@
-//! The native calls and the portable fallbacks behave alike, up to a complete store.
+//! The native calls and the portable fallbacks behave alike.
 
 use super::*;
 use crate::disk::{DirDisk, Disk};
-use crate::{Db, DbOptions};
 
 #[test]
 fn every_shape_of_write_is_read_back_with_and_without_the_cache() {
@@ -27,27 +26,6 @@ fn every_shape_of_write_is_read_back_with_and_without_the_cache() {
                 assert_eq!(file.len().unwrap(), 5 + len as u64, "{os:?}: {why}");
                 assert_eq!(file.read_at(6, &mut back).unwrap_err().kind(), io::ErrorKind::UnexpectedEof);
             }
-        }
-    }
-}
-
-#[test]
-fn a_store_written_with_either_opens_with_the_other() {
-    let value = |n: usize| vec![n as u8; n * n * 1000];
-    for [writer, reader] in [BOTH, [BOTH[1], BOTH[0]]] {
-        let directory = tempfile::tempdir().unwrap();
-        let open = |os| {
-            let disk = DirDisk::open(directory.path()).unwrap().with_os(os);
-            Db::open_on(Arc::new(disk), DbOptions::default()).unwrap()
-        };
-        let db = open(writer);
-        for n in 0..20 {
-            db.put(format!("key{n}"), value(n)).unwrap();
-        }
-        drop(db);
-        let db = open(reader);
-        for n in 0..20 {
-            assert!(db.get(format!("key{n}")).unwrap().unwrap() == value(n), "{writer:?}: key{n}");
         }
     }
 }

@@ -13,11 +13,11 @@ use crate::compression::DictionaryId;
 use crate::error::Result;
 use crate::log::Ticket;
 use crate::manifest::Edit;
+use crate::merge::moving::Mover;
+use crate::merge::{Input, Merge, MergePlan, Merged};
 use crate::table::Applied;
 use crate::table::levels::{BOTTOM, Levels};
 use crate::table::memtable::Memtable;
-use crate::table::merging::{Input, Merge, MergePlan, Merged};
-use crate::table::moving::Mover;
 use crate::table::reader::Table;
 
 /// Memtables that wait for their flush.

@@ -10,11 +10,11 @@ use super::reclaim::{Marks, occupied};
 use super::{Maintenance, commit, erase};
 use crate::error::{Error, Result};
 use crate::manifest::Edit;
+use crate::merge::moving::Mover;
+use crate::merge::{Input, Merge, MergePlan, Merged};
 use crate::space::{Bounds, victims};
 use crate::table::choice::{Job, choose};
 use crate::table::levels::Levels;
-use crate::table::merging::{Input, Merge, MergePlan, Merged};
-use crate::table::moving::Mover;
 use crate::table::reader::Table;
 use crate::table::writer::{TableRecord, file_name};
 

@@ -10,9 +10,8 @@ use super::world::options;
 use crate::disk::MemoryDisk;
 use crate::engine::{Engine, Options};
 use crate::error::Error;
-use crate::table::Applied;
+use crate::table::{Applied, Direction, KeyRange, Write};
 use crate::types::{Revision, Space, Value};
-use crate::{Direction, KeyRange, Write};
 
 const KEYS: i64 = 500;
 const REVISIONS: i64 = 6000;

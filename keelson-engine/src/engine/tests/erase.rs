@@ -5,7 +5,8 @@ use std::sync::Arc;
 
 use super::world::{World, options};
 use crate::disk::{Disk as _, MemoryDisk};
-use crate::{Engine, Holder, KeyRange, Work};
+use crate::engine::{Engine, Holder, Work};
+use crate::table::KeyRange;
 
 /// A store with dead values in tables, runs, live segments and spare files. The first revision is above the bytes that keys repeat.
 fn used() -> World {
@@ -39,7 +40,7 @@ fn dead_values(world: &World) -> BTreeSet<u8> {
         let bytes = world.disk.file_bytes(&name).unwrap();
         found.extend(bytes.chunk_by(u8::eq).filter(|run| run.len() >= 60).map(|run| run[0]));
     }
-    let live = world.engine.history(crate::Space::Kv, &KeyRange::all(), 0, i64::MAX).unwrap();
+    let live = world.engine.history(crate::types::Space::Kv, &KeyRange::all(), 0, i64::MAX).unwrap();
     found.retain(|byte| {
         (65..255).contains(byte) && live.iter().all(|key| key.modified.main != i64::from(*byte))
     });

@@ -7,11 +7,11 @@
 use std::sync::Arc;
 
 use super::world::{Wish, World, options};
-use crate::KeyRange;
 use crate::disk::MemoryDisk;
 use crate::disk::cut::{CutDisk, Dice, Image};
 use crate::engine::Options;
 use crate::log::LogOptions;
+use crate::table::KeyRange;
 
 /// Images that a plain run looks at.
 const IMAGES: u64 = 400;

@@ -11,10 +11,9 @@ use bytes::Bytes;
 use crate::disk::MemoryDisk;
 use crate::engine::{Engine, Options, Work};
 use crate::log::LogOptions;
-use crate::table::Applied;
 use crate::table::choice::NEWEST_CROWDED;
+use crate::table::{Applied, KeyRange, Write};
 use crate::types::{Revision, Space, Value};
-use crate::{KeyRange, Write};
 
 /// Keys of a plain run.
 const KEYS: u64 = 10_000;

@@ -5,11 +5,11 @@ use std::io::IoSlice;
 use std::sync::Arc;
 
 use super::world::{World, options};
-use crate::KeyRange;
 use crate::disk::{Disk, MemoryDisk};
 use crate::engine::{Engine, Work};
 use crate::error::Error;
 use crate::log::LOG_END;
+use crate::table::KeyRange;
 
 type Files = BTreeMap<String, Vec<u8>>;
 

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 
+use crate::table::{Direction, KeyRange};
 use crate::types::{Revision, Space};
-use crate::{Direction, KeyRange};
 
 /// A version with its value's bytes.
 #[derive(Debug, Clone, PartialEq, Eq)]

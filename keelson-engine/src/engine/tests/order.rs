@@ -10,8 +10,8 @@ use crate::disk::MemoryDisk;
 use crate::engine::{Engine, Work};
 use crate::error::Error;
 use crate::log::{Kind, Record};
-use crate::table::Applied;
-use crate::{KeyRange, Space};
+use crate::table::{Applied, KeyRange};
+use crate::types::Space;
 
 #[test]
 fn a_flush_waits_until_the_log_is_durable_up_to_its_boundary() {
@@ -55,7 +55,9 @@ fn the_state_is_encoded_by_the_flush_and_not_by_the_freeze() {
     let (sender, encoded) = std::sync::mpsc::channel();
     let encode = move || sender.send(()).map(|()| bytes::Bytes::new()).unwrap();
     assert!(
-        world.engine.freeze_with(crate::Applied { revision: 0, groups: [(4, 0)].into() }, Box::new(encode))
+        world
+            .engine
+            .freeze_with(crate::table::Applied { revision: 0, groups: [(4, 0)].into() }, Box::new(encode))
     );
     assert_eq!(encoded.try_iter().count(), 0);
     world.settle();

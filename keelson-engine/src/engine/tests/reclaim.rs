@@ -2,8 +2,9 @@
 
 use super::world::{Wish, World};
 use crate::disk::{Disk, MemoryDisk};
+use crate::engine::{Engine, Options, Work};
 use crate::log::{Kind, Record};
-use crate::{Applied, Engine, KeyRange, Options, Work};
+use crate::table::{Applied, KeyRange};
 use bytes::Bytes;
 use std::sync::Arc;
 
@@ -127,9 +128,14 @@ fn a_file_with_a_damaged_value_is_not_emptied_again_and_again() {
     }
     assert!(world.freeze());
     world.settle();
-    let cold =
-        world.engine.get(crate::Space::Kv, &super::world::key(100), world.model.revision).unwrap().unwrap();
-    let Some(crate::Value::Pointer(pointer)) = cold.value else { panic!("a long value lies in the log") };
+    let cold = world
+        .engine
+        .get(crate::types::Space::Kv, &super::world::key(100), world.model.revision)
+        .unwrap()
+        .unwrap();
+    let Some(crate::types::Value::Pointer(pointer)) = cold.value else {
+        panic!("a long value lies in the log")
+    };
     let segment = pointer.file.as_segment().expect("in the log");
     world.disk.flip_bit(&format!("{segment:08}.seg"), pointer.offset.into(), 0);
     world.compact(world.model.revision);
@@ -193,7 +199,7 @@ fn deleted_keys_leave_nothing() {
     flush(&mut world);
     world.compact(world.model.revision);
     flush(&mut world);
-    let tombstones = world.engine.history(crate::Space::Kv, &KeyRange::all(), 0, i64::MAX).unwrap();
+    let tombstones = world.engine.history(crate::types::Space::Kv, &KeyRange::all(), 0, i64::MAX).unwrap();
     assert_eq!(tombstones.len(), 60, "tombstones exactly at the compaction revision stay");
     world.batch(&[vec![(61, Some(1))]]);
     world.compact(world.model.revision);
@@ -215,7 +221,7 @@ fn a_reader_keeps_the_tables_it_reads() {
     flush(&mut world);
     assert!(world.disk.list().unwrap().contains(&name), "held");
     let revision = view.tables.iter().next().unwrap().footer().applied.revision;
-    assert_eq!(view.count(crate::Space::Kv, &KeyRange::all(), revision).unwrap(), 60);
+    assert_eq!(view.count(crate::types::Space::Kv, &KeyRange::all(), revision).unwrap(), 60);
     drop(view);
     world.settle();
     assert!(!world.disk.list().unwrap().contains(&name), "gone with its reader");
@@ -228,8 +234,11 @@ fn a_value_outlives_its_segment_for_who_holds_a_pin() {
     flush(&mut world);
     let pin = world.engine.pin();
     assert_eq!(world.engine.pin().time(), pin.time());
-    let meta =
-        world.engine.get(crate::Space::Kv, &super::world::key(1), world.model.revision).unwrap().unwrap();
+    let meta = world
+        .engine
+        .get(crate::types::Space::Kv, &super::world::key(1), world.model.revision)
+        .unwrap()
+        .unwrap();
     for _ in 0..4 {
         put_all(&mut world, 3000);
         world.compact(world.model.revision);

@@ -3,10 +3,10 @@
 use std::sync::Arc;
 
 use super::world::{World, options};
-use crate::KeyRange;
 use crate::disk::{Disk, MemoryDisk};
 use crate::engine::{Engine, Work};
 use crate::error::Error;
+use crate::table::KeyRange;
 
 fn everything(disk: &MemoryDisk) -> Vec<(String, Option<Vec<u8>>)> {
     disk.list().unwrap().into_iter().map(|name| (name.clone(), disk.file_bytes(&name))).collect()

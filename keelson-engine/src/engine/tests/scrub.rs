@@ -4,8 +4,8 @@ use bytes::Bytes;
 
 use super::world::{Wish, World, key};
 use crate::check::Damage;
-use crate::types::{Revision, Value};
-use crate::{KeyRange, Space, Write};
+use crate::table::{KeyRange, Write};
+use crate::types::{Revision, Space, Value};
 
 /// A round of the scrub in steps of `budget`; what it found, and the steps it took.
 fn round(world: &World, budget: u64) -> (Vec<Damage>, u64) {

@@ -3,7 +3,7 @@
 use proptest::prelude::*;
 
 use super::world::{Wish, World, key};
-use crate::KeyRange;
+use crate::table::KeyRange;
 
 #[derive(Debug, Clone)]
 enum Step {

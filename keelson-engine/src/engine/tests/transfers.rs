@@ -11,9 +11,9 @@ use super::world::{key, options};
 use crate::disk::{Disk, MemoryDisk};
 use crate::engine::{Engine, Work};
 use crate::log::{Kind, Record};
-use crate::table::Applied;
+use crate::mvcc::{PageStep, PastVersion};
+use crate::table::{Applied, Direction, KeyMeta, KeyRange, Write};
 use crate::types::{FileId, Pointer, Revision, Space, Value};
-use crate::{Direction, KeyMeta, KeyRange, PageStep, PastVersion, Write};
 
 const KEYS: u16 = 24;
 

@@ -11,9 +11,9 @@ use crate::disk::{Disk, MemoryDisk};
 use crate::engine::{Engine, Opened, Options, Work};
 use crate::error::{Error, Result};
 use crate::log::{Entry, Kind, LogOptions, Record};
-use crate::table::Applied;
+use crate::mvcc::PageStep;
+use crate::table::{Applied, Direction, KeyMeta, KeyRange, Write};
 use crate::types::{FileId, Pointer, Revision, Space, Value};
-use crate::{Direction, KeyMeta, KeyRange, PageStep, Write};
 
 const GROUP: u32 = 4;
 

@@ -31,7 +31,7 @@ fn settled(steps: &[Step]) -> World {
     world
 }
 
-fn reopen(world: &World) -> crate::Result<Log> {
+fn reopen(world: &World) -> crate::error::Result<Log> {
     let checkpoint = world.manifest.as_ref().map(|bytes| LogCheckpoint::decode(bytes).unwrap());
     open(&world.disk, 5, checkpoint.as_ref())
 }

@@ -310,7 +310,7 @@ proptest! {
         headed in any::<bool>(),
     ) {
         let disk = MemoryDisk::new();
-        let mut file = if headed { crate::table::footer::encode_header(crate::table::footer::MAGIC, crate::table::footer::FORMAT, 3) } else { Vec::new() };
+        let mut file = if headed { crate::encoding::envelope::encode_header(crate::table::footer::MAGIC, crate::table::footer::FORMAT, 3) } else { Vec::new() };
         file.extend_from_slice(&bytes);
         let trailer = &file[file.len().saturating_sub(20)..];
         let record = TableRecord { uid: 3, len: file.len() as u64, crc: crc32fast::hash(trailer), level: 0 };

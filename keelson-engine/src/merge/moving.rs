@@ -11,11 +11,11 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::Version;
-use super::merging::Output;
+use super::Output;
 use crate::disk::Disk;
 use crate::error::{Error, Result};
 use crate::run::{RunRecord, RunWriter};
+use crate::table::Version;
 use crate::types::{FileId, Pointer, Space, Value};
 use crate::values::Values;
 

@@ -1,12 +1,12 @@
 //! Sizes that fit the file system: what a store takes beside its data is at most a quarter of it.
 
-use crate::engine::Options;
+use super::Options;
 
 /// Bytes of a segment at least, unless less is asked for.
 const SEGMENT_BYTES_MIN: u64 = 8 << 20;
 
 /// Makes the sizes smaller where the file system, of `total` bytes, is small.
-pub(crate) fn fit(options: &mut Options, total: u64) {
+pub(super) fn fit(options: &mut Options, total: u64) {
     let at_most = |size: &mut u64, max: u64| *size = (*size).min(max);
     let segment_bytes = (total / 64).max(SEGMENT_BYTES_MIN).min(options.log.segment_bytes.into());
     options.log.segment_bytes = u32::try_from(segment_bytes).expect("no more than it was");

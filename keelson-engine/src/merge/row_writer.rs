@@ -1,10 +1,10 @@
 //! Writing a row of tables: sorted versions in; a table ends when it is long enough, between two keys.
 
-use super::writer::{BLOCK_BYTES, TablePlan, TableRecord, Writer, file_name};
-use super::{Applied, Version};
+use super::Output;
 use crate::disk::Disk;
 use crate::error::Result;
-use crate::table::merging::Output;
+use crate::table::writer::{BLOCK_BYTES, TablePlan, TableRecord, Writer, file_name};
+use crate::table::{Applied, Version};
 use crate::types::Space;
 
 /// Bytes that an entry of a table has at least, about: bounds the room for keys in a filter.

@@ -2,11 +2,12 @@
 
 use std::sync::Arc;
 
-use super::{Report, check, inspect};
+use crate::check::{Report, check, inspect};
 use crate::disk::{Disk, MemoryDisk};
+use crate::engine::Engine;
 use crate::engine::tests::world::{World, options};
 use crate::error::Error;
-use crate::{Engine, KeyRange};
+use crate::table::KeyRange;
 
 fn checked(disk: &MemoryDisk) -> Report {
     let disk: Arc<dyn Disk> = Arc::new(disk.clone());
@@ -57,7 +58,7 @@ fn a_whole_store_is_told_to_be_whole_and_counted() {
     let stats = world.engine.stats();
     assert_eq!((report.tables, report.versions), (stats.tables, stats.table_versions));
     assert!(report.segments > 2 && report.frames > 3 && report.values > 30, "{report:?}");
-    let visible = world.engine.count(crate::Space::Kv, &KeyRange::all(), report.revision).unwrap();
+    let visible = world.engine.count(crate::types::Space::Kv, &KeyRange::all(), report.revision).unwrap();
     assert_eq!(report.keys, visible);
     assert_eq!(report.compacted, world.model.compacted);
 

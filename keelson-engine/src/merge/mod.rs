@@ -4,20 +4,23 @@
 //! has put its tables into the manifest; the sources are only read. What the compaction rule gives up is
 //! left out on the way, and values that lie in files to be emptied move (`moving`).
 
+pub(crate) mod moving;
+mod row_writer;
+
 use std::sync::Arc;
 
-use super::levels::covers;
-use super::memtable::Memtable;
-use super::moving::{Moved, Mover};
-use super::reader::Table;
-use super::row_writer::RowWriter;
-use super::versions::{MergedVersions, Versions};
-use super::writer::TableRecord;
-use super::{Applied, KeyRange, Version};
+use self::moving::{Moved, Mover};
+use self::row_writer::RowWriter;
 use crate::disk::Disk;
 use crate::error::Result;
 use crate::mvcc::rule::Rule;
 use crate::run::RunRecord;
+use crate::table::levels::covers;
+use crate::table::memtable::Memtable;
+use crate::table::reader::Table;
+use crate::table::versions::{MergedVersions, Versions};
+use crate::table::writer::TableRecord;
+use crate::table::{Applied, KeyRange, Version};
 use crate::types::Space;
 
 /// Every revision.
