@@ -15,11 +15,14 @@ use gungraun::{library_benchmark, library_benchmark_group, main};
 
 #[path = "support/data.rs"]
 mod data;
+#[path = "support/embedded.rs"]
+mod embedded;
 #[path = "support/member.rs"]
 mod member;
 #[path = "support/node.rs"]
 mod node;
 
+use embedded::db_paths;
 use member::Puts;
 use node::Node;
 
@@ -157,4 +160,4 @@ fn server_put_512(mut puts: Puts) -> Puts {
 library_benchmark_group!(name = codec; benchmarks = encode, decode);
 library_benchmark_group!(name = engine_paths; benchmarks = put, get, scan_500, scan_50_old, count);
 library_benchmark_group!(name = server_paths; benchmarks = server_put_512);
-main!(library_benchmark_groups = codec, engine_paths, server_paths);
+main!(library_benchmark_groups = codec, engine_paths, db_paths, server_paths);

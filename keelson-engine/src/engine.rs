@@ -28,6 +28,7 @@ mod open;
 mod scrub;
 mod survey;
 mod transfer;
+mod value_cache;
 
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 use std::sync::{Arc, LazyLock};
@@ -72,7 +73,7 @@ pub struct Options {
     pub memtable_bytes_max: u64,
     /// Bytes appended to the log since the last flush at which one is asked for: bounds the work of a start.
     pub log_bytes_max_since_flush: u64,
-    /// Bytes of table blocks kept in memory.
+    /// Bytes of table blocks kept in memory. A [`Db`](crate::Db) also caches short values within this budget.
     pub block_cache_bytes: u64,
     /// Length of a table below those that were flushed, about, bytes: what one merge rewrites at least.
     pub table_bytes: u64,
@@ -234,6 +235,7 @@ struct Counters {
     moved_bytes: AtomicU64,
     segments_released: AtomicU64,
     sorts: AtomicU64,
+    page_misses: AtomicU64,
 }
 
 impl Engine {

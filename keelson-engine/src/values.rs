@@ -9,7 +9,7 @@ use bytes::Bytes;
 use crate::compression::{DictionaryHold, Registry};
 use crate::disk::near::together;
 use crate::error::Result;
-use crate::log::{Log, SegmentPin};
+use crate::log::{Location, Log, SegmentPin};
 use crate::run::{RunHold, Runs};
 use crate::types::{Pointer, Value};
 
@@ -65,6 +65,13 @@ impl Values {
             None => Ok(stored),
             Some(compression) => self.dictionaries.decompress(&stored, compression, &mut None),
         }
+    }
+
+    /// Where a value is; `None` if its file is missing.
+    pub(crate) fn locate(&self, pointer: &Pointer) -> Option<Location> {
+        let Some(uid) = pointer.file.as_run() else { return self.log.locate(pointer) };
+        let run = self.runs.get(uid).ok()?;
+        Some(Location::File { file: Arc::clone(run.file()), synced_len: run.record().len })
     }
 
     /// The stored bytes of a value; at most one read.

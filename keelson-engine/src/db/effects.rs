@@ -42,13 +42,27 @@ impl Latest {
     }
 }
 
+/// The deletion of `keys`.
+///
+/// # Errors
+/// The first error of `keys`; [`Error::TooLarge`] as soon as the keys alone exceed an entry.
+pub(super) fn deletions(keys: impl Iterator<Item = Result<Bytes>>) -> Result<Writes> {
+    let (mut bytes, bytes_max) = (0, BODY_BYTES_MAX as u64);
+    keys.map(|key| {
+        let key = key?;
+        bytes += key.len() as u64;
+        if bytes > bytes_max { Err(Error::TooLarge { bytes, bytes_max }) } else { Ok((key, None)) }
+    })
+    .collect()
+}
+
 /// The body of the entry that stands for `writes`; `latest` tells of each key in turn. `None` if they change nothing.
 ///
 /// # Errors
 /// [`Error::TooLarge`], whether or not it would fit compressed.
 pub(super) fn encode(writes: &Writes, latest: &[Latest], compressor: &Compressor) -> Result<Option<Bytes>> {
-    let ops: Vec<Op> =
-        writes.iter().zip(latest).filter_map(|((key, value), latest)| op(key, value, latest)).collect();
+    let mut ops = Vec::with_capacity(writes.len());
+    ops.extend(writes.iter().zip(latest).filter_map(|((key, value), latest)| op(key, value, latest)));
     if ops.is_empty() {
         return Ok(None);
     }
@@ -133,7 +147,9 @@ pub(super) fn ops(entry: &Entry) -> Result<Vec<StoredOp>> {
 /// As [`ops`].
 pub(super) fn add_writes(entry: &Entry, writes: &mut Vec<Write>) -> Result<()> {
     let main = revision(entry);
-    for (sub, stored) in (0..).zip(ops(entry)?) {
+    let ops = ops(entry)?;
+    writes.reserve(ops.len());
+    for (sub, stored) in (0..).zip(ops) {
         let (value, op) = (stored.index_value(entry.segment, entry.body_offset), stored.op);
         let weight = op.change.weight();
         let (create, version) = match op.change {

@@ -1,9 +1,10 @@
-//! Walking the keys of a range, from both ends if need be.
+//! Iterating over a range, from either end or both.
 //!
-//! Keys come in pages, short ones first, so memory is bounded by a page at each end, and who looks at the first key only does
-//! not pay for a thousand. The values of a page are read together.
+//! Each end seeks once and keeps its position in the index. A short scan reads only the values that it returns. A longer one reads ahead
+//! in growing batches, so that neighbours in a file share a read; memory is bounded by one batch at each end.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::cmp::Ordering;
+use std::collections::{VecDeque, btree_map};
 
 use bytes::Bytes;
 use parking_lot::Mutex;
@@ -11,32 +12,52 @@ use parking_lot::Mutex;
 use super::effects::Writes;
 use super::reads::Reads;
 use super::snapshot::Snapshot;
+use crate::engine::Engine;
 use crate::error::Result;
-use crate::table::{Direction, KeyMeta, KeyRange};
+use crate::table::visible::{MergedVisible, Question};
+use crate::table::{Direction, KeyRange};
 use crate::types::{Space, Value};
 
-/// Keys of the first page and of the longest.
-const PAGE_KEYS: (usize, usize) = (8, 1024);
-/// Bytes of the values of a page, but for a single longer one.
-const PAGE_BYTES: usize = 1 << 20;
+/// Keys that an end returns before it starts to read ahead.
+const UNBATCHED_KEYS: usize = 16;
+const BATCH_KEYS_MAX: usize = 1024;
+/// A batch ends once its keys and values have this many bytes.
+const BATCH_BYTES: usize = 1 << 20;
 
 /// Keys of a range with their values, in order; [`Iterator::rev`] walks down. Ends after an error.
 #[derive(Debug)]
 pub struct Iter<'t> {
     snapshot: Snapshot,
-    /// What the transaction has changed itself.
+    range: KeyRange,
+    /// The transaction's own changes.
     writes: Option<&'t Writes>,
-    /// Where a serializable transaction keeps what it has read.
+    /// Where a serializable transaction records what it has read.
     reads: Option<&'t Mutex<Reads>>,
-    /// What the caller has not been told of.
-    untold: KeyRange,
-    /// What is not fetched yet.
-    rest: KeyRange,
-    /// Fetched from the start, first key first.
-    front: VecDeque<(Bytes, Bytes)>,
-    /// Fetched from the end, last key first.
-    back: VecDeque<(Bytes, Bytes)>,
-    page_keys: usize,
+    front: Option<Box<End<'t>>>,
+    back: Option<Box<End<'t>>>,
+    is_keys_only: bool,
+    is_finished: bool,
+}
+
+/// Keys of a range, in order; [`Iterator::rev`] walks down. Reads only the index. Ends after an error.
+#[derive(Debug)]
+pub struct Keys<'t>(Iter<'t>);
+
+/// A walk over the whole range in one direction.
+#[derive(Debug)]
+struct End<'t> {
+    direction: Direction,
+    stored: MergedVisible,
+    /// Taken from `stored`, and waiting behind one of the transaction's own changes.
+    deferred: Option<(Bytes, Option<Value>)>,
+    own: btree_map::Range<'t, Bytes, Option<Bytes>>,
+    /// Taken from `own`; `None` after the last.
+    next_own: Option<(&'t Bytes, &'t Option<Bytes>)>,
+    batch: VecDeque<(Bytes, Bytes)>,
+    /// How many keys it has returned.
+    count: usize,
+    /// The last of them: the other end stops here.
+    last_key: Vec<u8>,
 }
 
 impl<'t> Iter<'t> {
@@ -46,117 +67,177 @@ impl<'t> Iter<'t> {
         writes: Option<&'t Writes>,
         reads: Option<&'t Mutex<Reads>>,
     ) -> Self {
-        let (front, back) = (VecDeque::new(), VecDeque::new());
-        Iter {
-            snapshot,
-            writes,
-            reads,
-            untold: range.clone(),
-            rest: range,
-            front,
-            back,
-            page_keys: PAGE_KEYS.0,
+        let is_finished = range.is_empty();
+        Iter { snapshot, range, writes, reads, front: None, back: None, is_keys_only: false, is_finished }
+    }
+
+    pub(super) fn keys(self) -> Keys<'t> {
+        Keys(Iter { is_keys_only: true, ..self })
+    }
+
+    fn step(&mut self, direction: Direction) -> Option<Result<(Bytes, Bytes)>> {
+        if self.is_finished {
+            return None;
         }
-    }
-
-    fn take(&mut self, direction: Direction) -> Option<Result<(Bytes, Bytes)>> {
-        loop {
-            let (near, far) = match direction {
-                Direction::Forward => (&mut self.front, &mut self.back),
-                Direction::Backward => (&mut self.back, &mut self.front),
-            };
-            let found = near.pop_front().or_else(|| if self.rest.is_empty() { far.pop_back() } else { None });
-            if found.is_some() || self.rest.is_empty() {
-                self.tell(found.as_ref().map(|(key, _)| key), direction);
-                return found.map(Ok);
-            }
-            if let Err(error) = self.fetch(direction) {
-                self.tell(None, direction);
-                self.rest = KeyRange::nothing();
-                self.front.clear();
-                self.back.clear();
-                return Some(Err(error));
-            }
+        let next = self.advance(direction).transpose();
+        self.is_finished = !matches!(next, Some(Ok(_)));
+        if let Some(reads) = self.reads {
+            reads.lock().add(match &next {
+                Some(Ok((key, _))) => self.range.up_to(key, direction),
+                _ => self.range.clone(),
+            });
         }
+        next
     }
 
-    /// Notes that the caller knows all up to `key` now; without one, all there is.
-    fn tell(&mut self, key: Option<&Bytes>, direction: Direction) {
-        let Some(reads) = self.reads else { return };
-        let (told, untold) = match key {
-            Some(key) => (self.untold.up_to(key, direction), self.untold.after(key, direction)),
-            None => (self.untold.clone(), KeyRange::nothing()),
-        };
-        self.untold = untold;
-        reads.lock().add(told);
-    }
-
-    /// Fetches the next page from one end of the rest.
-    fn fetch(&mut self, direction: Direction) -> Result<()> {
+    fn advance(&mut self, direction: Direction) -> Result<Option<(Bytes, Bytes)>> {
         let engine = &self.snapshot.db.sequencer().engine;
-        let (view, revision) = (self.snapshot.view(), self.snapshot.revision);
-        let mut found = Vec::new();
-        let limit = self.page_keys;
-        engine.noted(view.scan(Space::Kv, &self.rest, revision, direction, limit, &mut found))?;
-        let is_last = found.len() < limit;
-        let fitting = fitting(&found);
-        let covered = if is_last && fitting == found.len() {
-            std::mem::replace(&mut self.rest, KeyRange::nothing())
-        } else {
-            found.truncate(fitting);
-            let last = &found.last().expect("a page that is not the last has keys").key;
-            let covered = self.rest.up_to(last, direction);
-            self.rest = self.rest.after(last, direction);
-            covered
+        let (near, far) = match direction {
+            Direction::Forward => (&mut self.front, &self.back),
+            Direction::Backward => (&mut self.back, &self.front),
         };
-        self.page_keys = (2 * limit).min(PAGE_KEYS.1);
-        let page = self.with_own(self.with_values(found)?, &covered);
-        match direction {
-            Direction::Forward => self.front.extend(page),
-            Direction::Backward => self.back.extend(page.into_iter().rev()),
+        let near = match near {
+            Some(near) => near,
+            None => {
+                near.insert(engine.noted(End::seek(&self.snapshot, &self.range, self.writes, direction))?)
+            }
+        };
+        let next = if self.is_keys_only {
+            near.next_entry(engine)?.map(|(key, _)| (key, Bytes::new()))
+        } else {
+            near.next_pair(engine)?
+        };
+        let Some((key, _)) = &next else { return Ok(None) };
+        if far.as_ref().is_some_and(|far| near.order(key, &far.last_key).is_ge()) {
+            return Ok(None);
+        }
+        near.count += 1;
+        key[..].clone_into(&mut near.last_key);
+        Ok(next)
+    }
+}
+
+impl<'t> End<'t> {
+    fn seek(
+        snapshot: &Snapshot,
+        range: &KeyRange,
+        writes: Option<&'t Writes>,
+        direction: Direction,
+    ) -> Result<Box<Self>> {
+        let question =
+            Question { space: Space::Kv, range: range.clone(), main: snapshot.revision, direction };
+        let mut end = Box::new(End {
+            direction,
+            stored: snapshot.view().visible(&question, 1)?,
+            deferred: None,
+            own: writes.map(|writes| range.within(writes)).unwrap_or_default(),
+            next_own: None,
+            batch: VecDeque::new(),
+            count: 0,
+            last_key: Vec::new(),
+        });
+        end.advance_own();
+        Ok(end)
+    }
+
+    fn next_pair(&mut self, engine: &Engine) -> Result<Option<(Bytes, Bytes)>> {
+        if self.count < UNBATCHED_KEYS {
+            let Some((key, value)) = self.next_entry(engine)? else { return Ok(None) };
+            return Ok(Some((key, engine.cached_value(value)?)));
+        }
+        if self.batch.is_empty() {
+            self.read_batch(engine)?;
+        }
+        Ok(self.batch.pop_front())
+    }
+
+    fn read_batch(&mut self, engine: &Engine) -> Result<()> {
+        let (mut bytes, mut uncached) = (0, Vec::new());
+        while self.batch.len() < (self.count / 2).min(BATCH_KEYS_MAX)
+            && bytes < BATCH_BYTES
+            && let Some((key, value)) = self.next_entry(engine)?
+        {
+            bytes += key.len() + value.len();
+            let value = match value {
+                Value::Inline(bytes) => bytes,
+                Value::Pointer(pointer) => engine.value_if_cached(&pointer)?.unwrap_or_else(|| {
+                    uncached.push((self.batch.len(), value));
+                    Bytes::new()
+                }),
+            };
+            self.batch.push_back((key, value));
+        }
+        for ((at, _), value) in uncached.iter().zip(engine.values(uncached.iter().map(|(_, value)| value))?) {
+            self.batch[*at].1 = value;
         }
         Ok(())
     }
 
-    /// The keys with their values, which are read together.
-    fn with_values(&self, found: Vec<KeyMeta>) -> Result<BTreeMap<Bytes, Bytes>> {
-        let values = found.iter().map(|meta| meta.value.as_ref().expect("a scan finds what exists"));
-        let values = self.snapshot.db.sequencer().engine.values(values)?;
-        Ok(found.into_iter().map(|meta| meta.key).zip(values).collect())
-    }
-
-    /// The page with the changes that the transaction has made in `covered`.
-    fn with_own(&self, mut page: BTreeMap<Bytes, Bytes>, covered: &KeyRange) -> BTreeMap<Bytes, Bytes> {
-        for (key, value) in self.writes.into_iter().flat_map(|writes| covered.within(writes)) {
-            match value {
-                Some(value) => page.insert(key.clone(), value.clone()),
-                None => page.remove(key),
+    /// The next key that exists. The transaction's own values come as inline ones.
+    fn next_entry(&mut self, engine: &Engine) -> Result<Option<(Bytes, Value)>> {
+        loop {
+            let mut next = match self.deferred.take() {
+                None => match self.stored.next() {
+                    Ok(found) => found.map(|found| (found.key, found.version.value)),
+                    Err(error) => return engine.noted(Err(error)),
+                },
+                deferred => deferred,
             };
+            if let Some((key, value)) = self.next_own
+                && next.as_ref().is_none_or(|(stored, _)| self.order(key, stored).is_le())
+            {
+                let own = (key.clone(), value.clone().map(Value::Inline));
+                self.deferred = next.replace(own).filter(|(stored, _)| stored != key);
+                self.advance_own();
+            }
+            match next {
+                Some((key, Some(value))) => return Ok(Some((key, value))),
+                Some((_, None)) => {}
+                None => return Ok(None),
+            }
         }
-        page
     }
-}
 
-/// How many of the keys make a page.
-fn fitting(found: &[KeyMeta]) -> usize {
-    let mut bytes = 0;
-    let fits = |meta: &&KeyMeta| {
-        bytes += meta.value.as_ref().map_or(0, Value::len);
-        bytes <= PAGE_BYTES
-    };
-    found.iter().take_while(fits).count().max(1).min(found.len())
+    fn advance_own(&mut self) {
+        self.next_own = match self.direction {
+            Direction::Forward => self.own.next(),
+            Direction::Backward => self.own.next_back(),
+        };
+    }
+
+    /// The order in which this end meets two keys.
+    fn order(&self, a: &[u8], b: &[u8]) -> Ordering {
+        match self.direction {
+            Direction::Forward => a.cmp(b),
+            Direction::Backward => b.cmp(a),
+        }
+    }
 }
 
 impl Iterator for Iter<'_> {
     type Item = Result<(Bytes, Bytes)>;
 
     fn next(&mut self) -> Option<Self::Item> {
-        self.take(Direction::Forward)
+        self.step(Direction::Forward)
     }
 }
 
 impl DoubleEndedIterator for Iter<'_> {
     fn next_back(&mut self) -> Option<Self::Item> {
-        self.take(Direction::Backward)
+        self.step(Direction::Backward)
+    }
+}
+
+impl Iterator for Keys<'_> {
+    type Item = Result<Bytes>;
+
+    fn next(&mut self) -> Option<Self::Item> {
+        Some(self.0.next()?.map(|(key, _)| key))
+    }
+}
+
+impl DoubleEndedIterator for Keys<'_> {
+    fn next_back(&mut self) -> Option<Self::Item> {
+        Some(self.0.next_back()?.map(|(key, _)| key))
     }
 }

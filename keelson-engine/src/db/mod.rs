@@ -137,18 +137,16 @@
 //! # Larger programs
 //!
 //! `keelson-engine/examples` has a queue of jobs (`jobs`), a bank (`bank`), and settings that services follow (`settings`).
-//!
-//! # For whoever works on it
-//!
-//! READING ORDER
-//! 1. `effects`: what a transaction is in the log and in the index.
-//! 2. `recent`, `order`, `turn`, `sequencer`: how transactions get their revisions, become durable and can be read. `compression`: when
-//!    dictionaries change.
-//! 3. `snapshot`, `iter`: reading. `transaction`, `reads`: changing much at once, on the ground of what was read.
-//! 4. `feed`: being told of changes.
-//! 5. `threads`: who does the work that nobody waits for.
-//!
-//! WHAT IT DOES NOT KNOW: raft, whose store has groups and leases that this one does not; neither opens the other's.
+
+// READING ORDER
+// 1. `effects`: what a transaction is in the log and in the index.
+// 2. `recent`, `order`, `turn`, `sequencer`: how transactions get their revisions, become durable and can be read. `compression`: when
+//    dictionaries change.
+// 3. `snapshot`, `iter`: reading. `transaction`, `reads`: changing much at once, on the ground of what was read.
+// 4. `feed`: being told of changes.
+// 5. `threads`: who does the work that nobody waits for.
+//
+// WHAT IT DOES NOT KNOW: raft, whose store has groups and leases that this one does not; neither opens the other's.
 
 mod compression;
 mod effects;
@@ -179,8 +177,9 @@ use crate::compression::CompressionOptions;
 use crate::disk::{DirDisk, Disk};
 use crate::engine::{Options, Stats, Work};
 use crate::error::{Error, Result};
+use crate::table::KeyRange;
 pub use feed::{Change, Changes, Feed};
-pub use iter::Iter;
+pub use iter::{Iter, Keys};
 pub use snapshot::Snapshot;
 pub use transaction::{Commit, Transaction};
 
@@ -210,7 +209,16 @@ impl Default for DbOptions {
     }
 }
 
-/// An open store; clones are the same one. See [the module's text](self).
+/// Why [`Db::compare_and_swap`] changed nothing.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("the key does not have the expected value")]
+#[non_exhaustive]
+pub struct Mismatch {
+    /// The key's value; `None` if it does not exist.
+    pub current: Option<Bytes>,
+}
+
+/// An open store; clones are the same one. The [guide](self) has examples.
 #[derive(Debug, Clone)]
 pub struct Db {
     shared: Arc<Shared>,
@@ -307,6 +315,58 @@ impl Db {
     /// As [`Db::put`], but that a full disk takes deletions.
     pub fn delete(&self, key: impl AsRef<[u8]>) -> Result<i64> {
         self.change(key.as_ref(), None)
+    }
+
+    /// Removes all keys of `range` atomically. Returns the revision as [`Db::delete`] does.
+    ///
+    /// Time and memory grow with the number of keys, and other writers wait meanwhile. Readers do not wait for the scan.
+    ///
+    /// # Errors
+    /// As [`Db::delete`]; [`Error::TooLarge`] from about 1 GiB of keys on: delete smaller ranges.
+    pub fn delete_range(&self, range: impl Into<KeyRange>) -> Result<i64> {
+        let range = range.into();
+        let submitted =
+            self.sequencer().submit_exclusively(|| effects::deletions(self.snapshot().keys(range)))?;
+        self.sequencer().settle(submitted.ticket)?;
+        Ok(submitted.revision)
+    }
+
+    /// Sets a key to `new` if its value is `expected`, atomically. In both, `None` means that the key does not exist.
+    ///
+    /// Returns the revision once it is durable, or a [`Mismatch`] with the current value.
+    ///
+    /// ```
+    /// # use keelson_engine::{Db, DbOptions, disk::MemoryDisk};
+    /// # let db = Db::open_on(std::sync::Arc::new(MemoryDisk::new()), DbOptions::default())?;
+    /// assert!(db.compare_and_swap("owner", None, Some(b"ann"))?.is_ok());
+    /// let mismatch = db.compare_and_swap("owner", None, Some(b"bob"))?.unwrap_err();
+    /// assert_eq!(mismatch.current.as_deref(), Some(&b"ann"[..]));
+    /// # Ok::<_, keelson_engine::Error>(())
+    /// ```
+    ///
+    /// # Errors
+    /// Those of [`Db::get`] and [`Db::put`].
+    pub fn compare_and_swap(
+        &self,
+        key: impl AsRef<[u8]>,
+        expected: Option<&[u8]>,
+        new: Option<&[u8]>,
+    ) -> Result<std::result::Result<i64, Mismatch>> {
+        loop {
+            let mut transaction = self.begin();
+            let current = transaction.get(&key)?;
+            if current.as_deref() != expected {
+                return Ok(Err(Mismatch { current }));
+            }
+            match new {
+                Some(value) => transaction.put(&key, value),
+                None => transaction.delete(&key),
+            }
+            match transaction.commit() {
+                Err(Error::Conflict) => {}
+                committed => return committed.map(Ok),
+            }
+        }
     }
 
     fn change(&self, key: &[u8], value: Option<Bytes>) -> Result<i64> {

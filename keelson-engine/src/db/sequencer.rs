@@ -10,14 +10,14 @@
 //! * Readers see only what is durable.
 //! * The compaction revision, like all the rest, is what the log says: a restart finds it again.
 //!
-//! LOCKS, in the order in which they nest: the turn, `order`, the log's.
+//! LOCKS, in the order in which they nest: `submitting`, the turn, `order`, the log's.
 
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
-use parking_lot::Mutex;
+use parking_lot::{Mutex, RwLock};
 
 use super::DbOptions;
 use super::compression::Dictionaries;
@@ -51,6 +51,8 @@ pub(super) const STEP_BYTES: u64 = 4 << 20;
 pub(super) struct Sequencer {
     pub(super) engine: Engine,
     pub(super) turns: Turns,
+    /// Shared by those who submit, except in [`Sequencer::submit_exclusively`].
+    submitting: RwLock<()>,
     order: Mutex<Order>,
     dictionaries: Dictionaries,
     memtable_bytes_max: u64,
@@ -105,6 +107,7 @@ impl Sequencer {
             dictionaries: Dictionaries::open(&engine, compression),
             engine,
             turns: Turns::default(),
+            submitting: RwLock::default(),
             order: Mutex::new(order),
             memtable_bytes_max,
             keep_revisions: options.keep_revisions,
@@ -121,6 +124,7 @@ impl Sequencer {
     pub(super) fn submit(&self, writes: &Writes, basis: Option<&Basis>) -> Result<Submitted> {
         self.make_room(writes)?;
         let submitted = loop {
+            let _shared = self.submitting.read();
             if let Some(submitted) = self.try_submit(writes, basis)? {
                 break submitted;
             }
@@ -129,6 +133,18 @@ impl Sequencer {
             self.settle(submitted.ticket)?;
         }
         Ok(submitted)
+    }
+
+    /// Submits what `evaluate` returns. It can read all earlier transactions, and later ones wait, so it never has to retry.
+    ///
+    /// # Errors
+    /// Those of `evaluate`, and of [`Sequencer::submit`] except [`Error::Conflict`].
+    pub(super) fn submit_exclusively(&self, evaluate: impl FnOnce() -> Result<Writes>) -> Result<Submitted> {
+        let _exclusive = self.submitting.write();
+        self.sync()?;
+        let writes = evaluate()?;
+        self.make_room(&writes)?;
+        Ok(self.try_submit(&writes, None)?.expect("nothing was submitted meanwhile"))
     }
 
     /// `None` if so much was changed meanwhile that the recent changes do not reach back to what was looked up.
@@ -143,7 +159,7 @@ impl Sequencer {
         if order.recent.since() > checked {
             return Ok(None);
         }
-        let is_outdated = order.recent.update(writes, &mut latest);
+        let is_outdated = order.recent.update(checked, writes, &mut latest);
         if let Some(Basis { revision, reads }) = basis
             && (latest.iter().any(|latest| latest.modified > *revision)
                 || !reads.is_empty() && order.recent.has_changed(checked, |key| reads.contains(key)))
@@ -164,9 +180,9 @@ impl Sequencer {
     fn look_up(&self, writes: &Writes) -> Result<Vec<Latest>> {
         let view = self.engine.view();
         let newest = |key: &Bytes| {
-            let newest = self.engine.noted(view.newest(Space::Kv, key, i64::MAX))?;
+            let newest = self.engine.noted(view.newest_version(Space::Kv, key, i64::MAX))?;
             Ok(newest.map_or(Latest::default(), |meta| Latest {
-                modified: meta.modified.main,
+                modified: meta.modified().main,
                 alive: meta.value.is_some().then_some((meta.create, meta.version)),
             }))
         };

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::Db;
-use super::iter::Iter;
+use super::iter::{Iter, Keys};
 use crate::error::{Error, Result};
 use crate::mvcc::view::View;
 use crate::table::{KeyMeta, KeyRange};
@@ -57,8 +57,9 @@ impl Snapshot {
     /// # Errors
     /// [`Error::Corrupt`] and [`Error::Io`].
     pub fn get(&self, key: impl AsRef<[u8]>) -> Result<Option<Bytes>> {
-        let value = self.meta(key)?.and_then(|meta| meta.value);
-        value.map(|value| self.db.sequencer().engine.value(&value)).transpose()
+        let engine = &self.db.sequencer().engine;
+        let version = engine.noted(self.view().newest_version(Space::Kv, key.as_ref(), self.revision))?;
+        version.and_then(|version| version.value).map(|value| engine.cached_value(value)).transpose()
     }
 
     /// When the key was created and changed, and how often; `None` if it does not exist. Its value is not read.
@@ -82,6 +83,12 @@ impl Snapshot {
     #[must_use]
     pub fn range(&self, range: impl Into<KeyRange>) -> Iter<'static> {
         Iter::new(self.clone(), range.into(), None, None)
+    }
+
+    /// The keys of `range`, without reading their values.
+    #[must_use]
+    pub fn keys(&self, range: impl Into<KeyRange>) -> Keys<'static> {
+        self.range(range).keys()
     }
 
     pub(super) fn view(&self) -> &View {

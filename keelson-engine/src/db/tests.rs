@@ -1,5 +1,6 @@
 //! The library on disks that are slow, fail, fill up and lose power; in the order of its manual.
 
+mod cache;
 mod checkpoints;
 mod commits;
 mod compression;
@@ -7,6 +8,7 @@ mod damage;
 mod directories;
 mod histories;
 mod history;
+mod ranges;
 mod together;
 mod transactions;
 mod upkeep;

@@ -3,12 +3,12 @@
 //! Nothing is locked. A transaction reads a snapshot and keeps its changes to itself; at the commit it is decided whether somebody
 //! got in its way.
 
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 use parking_lot::Mutex;
 
 use super::Db;
-use super::effects::Writes;
-use super::iter::Iter;
+use super::effects::{Writes, deletions};
+use super::iter::{Iter, Keys};
 use super::reads::Reads;
 use super::sequencer::{Basis, Submitted};
 use super::snapshot::Snapshot;
@@ -16,12 +16,21 @@ use crate::error::{Error, Result};
 use crate::log::Ticket;
 use crate::table::KeyRange;
 
+/// From this many writes on, a transaction's short keys and values share allocations.
+const CHUNKED_WRITES_MIN: usize = 256;
+/// Small, because a key among the recent changes keeps its chunk after the commit.
+const KEY_CHUNK_BYTES: usize = 1 << 10;
+const VALUE_CHUNK_BYTES: usize = 8 << 10;
+
 /// A transaction under way; dropped, it never was. See [`Db::begin`].
 #[derive(Debug)]
 #[must_use = "nothing happens before the commit"]
 pub struct Transaction {
     snapshot: Snapshot,
     writes: Writes,
+    /// The unused rest of the current chunks.
+    key_chunk: BytesMut,
+    value_chunk: BytesMut,
     /// What it has read, if that is to hold until the commit.
     reads: Option<Mutex<Reads>>,
 }
@@ -36,7 +45,13 @@ pub struct Commit {
 impl Transaction {
     pub(super) fn begin(db: &Db, is_serializable: bool) -> Self {
         let reads = is_serializable.then(Mutex::default);
-        Transaction { snapshot: db.snapshot(), writes: Writes::new(), reads }
+        Transaction {
+            snapshot: db.snapshot(),
+            writes: Writes::new(),
+            key_chunk: BytesMut::new(),
+            value_chunk: BytesMut::new(),
+            reads,
+        }
     }
 
     /// The revision that it reads.
@@ -66,15 +81,39 @@ impl Transaction {
         Iter::new(self.snapshot.clone(), range.into(), Some(&self.writes), self.reads.as_ref())
     }
 
+    /// As [`Transaction::range`], without reading the values.
+    #[must_use]
+    pub fn keys(&self, range: impl Into<KeyRange>) -> Keys<'_> {
+        self.range(range).keys()
+    }
+
     /// Gives a key a value.
     pub fn put(&mut self, key: impl AsRef<[u8]>, value: impl AsRef<[u8]>) {
-        let value = Bytes::copy_from_slice(value.as_ref());
-        self.writes.insert(Bytes::copy_from_slice(key.as_ref()), Some(value));
+        let (key, value) = (key.as_ref(), value.as_ref());
+        if self.writes.len() < CHUNKED_WRITES_MIN {
+            self.writes.insert(Bytes::copy_from_slice(key), Some(Bytes::copy_from_slice(value)));
+        } else {
+            let value = copy_to_chunk(&mut self.value_chunk, VALUE_CHUNK_BYTES, value);
+            self.writes.insert(copy_to_chunk(&mut self.key_chunk, KEY_CHUNK_BYTES, key), Some(value));
+        }
     }
 
     /// Removes a key, if it exists.
     pub fn delete(&mut self, key: impl AsRef<[u8]>) {
         self.writes.insert(Bytes::copy_from_slice(key.as_ref()), None);
+    }
+
+    /// Removes the keys of `range` that this transaction sees, and returns their number.
+    ///
+    /// A key that another transaction adds to the range meanwhile is a conflict if this one is serializable, and otherwise stays.
+    ///
+    /// # Errors
+    /// [`Error::Corrupt`], [`Error::Io`], and [`Error::TooLarge`] above 1 GiB of keys. Nothing is removed then.
+    pub fn delete_range(&mut self, range: impl Into<KeyRange>) -> Result<u64> {
+        let deletions = deletions(self.keys(range))?;
+        let count = deletions.len() as u64;
+        self.writes.extend(deletions);
+        Ok(count)
     }
 
     /// Makes all changes at once, in one revision, and returns that once it is durable. If there are none, it returns the
@@ -101,7 +140,7 @@ impl Transaction {
 
     /// Gives the transaction its place in the order.
     fn place(self) -> Result<Commit> {
-        let Transaction { snapshot, writes, reads } = self;
+        let Transaction { snapshot, writes, reads, .. } = self;
         let (db, revision) = (snapshot.db.clone(), snapshot.revision());
         if writes.is_empty() {
             return Ok(Commit { db, submitted: Submitted { revision, ticket: Ticket::default() } });
@@ -135,4 +174,16 @@ impl Commit {
         self.db.sequencer().settle(self.submitted.ticket)?;
         Ok(self.submitted.revision)
     }
+}
+
+/// Copies `bytes` into `chunk`, which is replaced when it is full. Long ones get an allocation of their own.
+fn copy_to_chunk(chunk: &mut BytesMut, chunk_bytes: usize, bytes: &[u8]) -> Bytes {
+    if bytes.len() > chunk_bytes / 8 {
+        return Bytes::copy_from_slice(bytes);
+    }
+    if chunk.capacity() < bytes.len() {
+        *chunk = BytesMut::with_capacity(chunk_bytes);
+    }
+    chunk.extend_from_slice(bytes);
+    chunk.split().freeze()
 }

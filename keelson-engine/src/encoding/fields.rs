@@ -30,6 +30,7 @@ impl<'a> Fields<'a> {
     }
 
     /// The next `len` bytes.
+    #[inline]
     pub(crate) fn take(&mut self, len: usize) -> Result<&'a [u8], Reason> {
         if self.left() < len {
             return Err("truncated field");
@@ -40,6 +41,7 @@ impl<'a> Fields<'a> {
     }
 
     /// A byte string with its length before it.
+    #[inline]
     pub(crate) fn string(&mut self) -> Result<&'a [u8], Reason> {
         let len = self.length()?;
         self.take(len)
@@ -53,6 +55,7 @@ impl<'a> Fields<'a> {
         Ok(whole.slice(at..at + len))
     }
 
+    #[inline]
     pub(crate) fn u8(&mut self) -> Result<u8, Reason> {
         Ok(self.take(1)?[0])
     }
@@ -61,6 +64,7 @@ impl<'a> Fields<'a> {
         Ok(u16::from_le_bytes(self.take(2)?.try_into().expect("2 bytes")))
     }
 
+    #[inline]
     pub(crate) fn u32(&mut self) -> Result<u32, Reason> {
         Ok(u32::from_le_bytes(self.take(4)?.try_into().expect("4 bytes")))
     }
@@ -119,6 +123,7 @@ impl<'a> Fields<'a> {
     }
 
     /// A length or a count that fits the bytes that are left, so that nobody allocates for a lie.
+    #[inline]
     pub(crate) fn length(&mut self) -> Result<usize, Reason> {
         let len = usize::try_from(self.varint()?).map_err(|_| "length out of range")?;
         if len > self.left() { Err("length exceeds the remaining bytes") } else { Ok(len) }

@@ -69,6 +69,7 @@ use std::sync::{Arc, OnceLock};
 
 pub use checkpoint::LogCheckpoint;
 pub(crate) use link::HeldSegments;
+pub(crate) use read::Location;
 pub(crate) use recover::LogExtent;
 pub use reserve::RESERVE;
 pub use segment::{SegmentInfo, SegmentPin};
@@ -385,6 +386,17 @@ impl Log {
         }
         out.append(&mut found);
         Ok(())
+    }
+
+    /// Where a value is; `None` if its segment is missing. The caller holds a [`SegmentPin`] while it reads the file.
+    pub(crate) fn locate(&self, pointer: &Pointer) -> Option<Location> {
+        let (uid, state) = (pointer.file.as_segment()?, self.state.lock());
+        if let Some(bytes) = state.tail.bytes_at(uid, pointer.offset, pointer.len) {
+            return Some(Location::Memory(bytes));
+        }
+        let segment = state.segment(uid, pointer.offset).ok()?;
+        drop(state);
+        Some(Location::File { file: Arc::clone(&segment.place()?.file), synced_len: segment.durable_end() })
     }
 
     /// Damage that readers have met since this was last asked, one of each file.

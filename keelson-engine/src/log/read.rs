@@ -11,6 +11,7 @@ use super::state::State;
 use super::tail::Tail;
 use super::window::Window;
 use super::{Entry, GroupId};
+use crate::disk::File;
 use crate::disk::near::together;
 use crate::error::{Error, Result};
 use crate::types::{FileId, Pointer};
@@ -229,6 +230,12 @@ impl<'a> Records<'a> {
             _ => Error::io(name, &error),
         })
     }
+}
+
+/// Where the stored bytes of a value are, unverified.
+pub(crate) enum Location {
+    Memory(Bytes),
+    File { file: Arc<dyn File>, synced_len: u64 },
 }
 
 /// Values to be read from disk: which place in the caller's list each fills.

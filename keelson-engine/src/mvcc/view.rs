@@ -97,7 +97,7 @@ impl View {
         if limit == 0 || range.is_empty() {
             return Ok(());
         }
-        let mut merged = self.visible(&Question { space, range: range.clone(), main, direction })?;
+        let mut merged = self.visible(&Question { space, range: range.clone(), main, direction }, limit)?;
         let mut found = 0;
         while let Some(next) = merged.next()? {
             if next.version.is_tombstone() {
@@ -120,7 +120,7 @@ impl View {
         limit: usize,
     ) -> Result<Vec<KeyMeta>> {
         let (space, direction, mut found) = (Space::Kv, Direction::Forward, Vec::new());
-        let mut merged = self.visible(&Question { space, range: range.clone(), main, direction })?;
+        let mut merged = self.visible(&Question { space, range: range.clone(), main, direction }, limit)?;
         while found.len() < limit
             && let Some(mut next) = merged.next()?
         {
@@ -192,9 +192,10 @@ impl View {
         Ok(out)
     }
 
-    fn newest_version(&self, space: Space, key: &[u8], main: i64) -> Result<Option<Version>> {
-        if let Some(found) = self.memtables().find_map(|memtable| memtable.get(space, key, main)) {
-            return Ok(Some(found.version));
+    /// As [`View::newest`], without the key.
+    pub(crate) fn newest_version(&self, space: Space, key: &[u8], main: i64) -> Result<Option<Version>> {
+        if let Some(version) = self.memtables().find_map(|memtable| memtable.version(space, key, main)) {
+            return Ok(Some(version));
         }
         self.newest_in_tables(space, key, main)
     }
@@ -203,10 +204,11 @@ impl View {
         self.tables.of_key(space, key).find_map(|table| table.get(space, key, main).transpose()).transpose()
     }
 
-    fn visible(&self, question: &Question) -> Result<MergedVisible> {
+    /// Starts a scan that expects to take `expected_keys`, and may take any number.
+    pub(crate) fn visible(&self, question: &Question, expected_keys: usize) -> Result<MergedVisible> {
         let mut sources: Vec<_> = self
             .memtables()
-            .map(|memtable| Visible::of_memtable(Arc::clone(memtable), question.clone()))
+            .map(|memtable| Visible::of_memtable(Arc::clone(memtable), question.clone(), expected_keys))
             .collect();
         for row in self.tables.meeting(question.space, &question.range) {
             if row.iter().any(|table| table.footer().revisions.min <= question.main) {

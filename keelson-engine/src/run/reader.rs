@@ -84,6 +84,10 @@ impl Run {
         self.footer.offset.saturating_sub(HEADER_LEN as u64)
     }
 
+    pub(crate) fn file(&self) -> &Arc<dyn File> {
+        &self.file
+    }
+
     pub(crate) fn name(&self) -> &str {
         &self.name
     }

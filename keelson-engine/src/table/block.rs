@@ -223,13 +223,12 @@ impl Block {
     pub(crate) fn interval(&self, at: usize, out: &mut Interval) -> Result<(), Reason> {
         out.clear();
         out.entries.reserve(INTERVAL_ENTRIES);
-        let end = if at + 1 < self.n_intervals { self.offset(at + 1) } else { self.entries_end };
-        let mut fields = Fields::new(&self.bytes[..end], self.offset(at));
+        let mut fields = Fields::new(&self.bytes[..self.end(at)], self.offset(at));
         let mut last_main = 0i64;
         let mut last_key = (0, 0);
         while fields.left() > 0 {
             last_key = key(&mut fields, last_key, &mut out.keys)?;
-            let version = self.version(&mut fields, last_main)?;
+            let version = version(&mut fields, last_main, |fields| fields.shared_string(&self.bytes))?;
             last_main = version.main;
             out.entries.push((last_key, version));
         }
@@ -289,48 +288,148 @@ impl Block {
         u32::from_le_bytes(self.bytes[at..at + 4].try_into().expect("4 bytes")) as usize
     }
 
-    fn version(&self, fields: &mut Fields<'_>, last_main: i64) -> Result<Version, Reason> {
-        let flags = fields.u8()?;
-        if !matches!(flags & (TOMBSTONE | INLINE | COMPRESSED), 0 | TOMBSTONE | INLINE | COMPRESSED) {
-            return Err("unknown entry flags");
-        }
-        let main = fields.zigzag()?.wrapping_add(last_main);
-        let sub = if flags & SUB != 0 { fields.varint32()? } else { 0 };
-        let origin = if flags & ORIGIN != 0 {
-            Some(Box::new(Revision { main: main.wrapping_sub(fields.zigzag()?), sub: fields.varint32()? }))
-        } else {
-            None
-        };
-        let create = main.wrapping_sub(fields.zigzag()?);
-        let version = fields.varint()?.cast_signed();
-        let lease = if flags & LEASE != 0 { fields.zigzag()? } else { 0 };
-        let weight = match (flags >> WEIGHT_SHIFT) & 3 {
-            0 => 0,
-            1 => 1,
-            2 => -1,
-            _ => i32::try_from(fields.zigzag()?).map_err(|_| "weight out of range")?,
-        };
-        let value = if flags & TOMBSTONE != 0 {
-            None
-        } else if flags & INLINE != 0 {
-            Some(Value::Inline(fields.shared_string(&self.bytes)?))
-        } else {
-            let file = FileId::decode(fields.varint32()?);
-            let (offset, len) = (fields.varint32()?, fields.varint32()?);
-            let pointer = Pointer { file, offset, len, crc: fields.u32()? };
-            let compression = if flags & COMPRESSED != 0 { Some(fields.compression()?) } else { None };
-            Some(Value::Pointer(pointer.with_compression(compression)))
-        };
-        Ok(Version { main, sub, origin, create, version, lease, weight, value })
+    fn end(&self, interval: usize) -> usize {
+        if interval + 1 < self.n_intervals { self.offset(interval + 1) } else { self.entries_end }
     }
+}
+
+/// Decodes a block's entries one at a time, forward: a lookup or a short scan needs a fraction of an [`Interval`].
+#[derive(Debug)]
+pub(crate) struct Cursor {
+    block: Block,
+    interval: usize,
+    /// Offset of the next field.
+    at: usize,
+    /// Offset of the interval's end.
+    end: usize,
+    key: Vec<u8>,
+    /// Whether `at` is between `key` and its version.
+    is_after_key: bool,
+    last_main: i64,
+}
+
+impl Cursor {
+    /// Starts before the first entry.
+    pub(crate) fn new(block: Block) -> Self {
+        Cursor {
+            end: block.end(0),
+            block,
+            interval: 0,
+            at: 0,
+            key: Vec::new(),
+            is_after_key: false,
+            last_main: 0,
+        }
+    }
+
+    /// Moves past all smaller keys, to less than an interval before `(key, revision)`.
+    pub(crate) fn seek(&mut self, key: &[u8], revision: Revision) -> Result<(), Reason> {
+        self.enter(self.block.seek((key, revision))?);
+        while self.next_key()? && self.key() < key {
+            self.next_version(|fields| fields.string().map(|_| Bytes::new()))?;
+        }
+        Ok(())
+    }
+
+    /// The next entry's version, which does not hold the block's memory; `None` after the last.
+    #[inline(always)] // Spares a scan one copy of each version.
+    pub(crate) fn next(&mut self) -> Result<Option<Version>, Reason> {
+        if !self.is_after_key && !self.next_key()? {
+            return Ok(None);
+        }
+        self.next_version(|fields| fields.string().map(Bytes::copy_from_slice)).map(Some)
+    }
+
+    /// The key that was decoded last.
+    pub(crate) fn key(&self) -> &[u8] {
+        &self.key
+    }
+
+    fn enter(&mut self, interval: usize) {
+        (self.interval, self.at, self.end) =
+            (interval, self.block.offset(interval), self.block.end(interval));
+        self.last_main = 0;
+        self.key.clear();
+    }
+
+    #[inline(always)]
+    fn next_key(&mut self) -> Result<bool, Reason> {
+        if self.at == self.end {
+            if self.interval + 1 == self.block.n_intervals {
+                return Ok(false);
+            }
+            self.enter(self.interval + 1);
+        }
+        let mut fields = Fields::new(&self.block.bytes[..self.end], self.at);
+        self.key.truncate(shared_len(&mut fields, self.key.len())?);
+        self.key.extend_from_slice(fields.string()?);
+        (self.at, self.is_after_key) = (self.end - fields.left(), true);
+        Ok(true)
+    }
+
+    #[inline(always)]
+    fn next_version(
+        &mut self,
+        inline: impl FnOnce(&mut Fields<'_>) -> Result<Bytes, Reason>,
+    ) -> Result<Version, Reason> {
+        let mut fields = Fields::new(&self.block.bytes[..self.end], self.at);
+        let version = version(&mut fields, self.last_main, inline)?;
+        (self.at, self.is_after_key, self.last_main) = (self.end - fields.left(), false, version.main);
+        Ok(version)
+    }
+}
+
+/// Decodes what follows an entry's key; `inline` reads an inline value.
+#[inline(always)] // A seek then computes only what it needs to skip the entry.
+fn version(
+    fields: &mut Fields<'_>,
+    last_main: i64,
+    inline: impl FnOnce(&mut Fields<'_>) -> Result<Bytes, Reason>,
+) -> Result<Version, Reason> {
+    let flags = fields.u8()?;
+    if !matches!(flags & (TOMBSTONE | INLINE | COMPRESSED), 0 | TOMBSTONE | INLINE | COMPRESSED) {
+        return Err("unknown entry flags");
+    }
+    let main = fields.zigzag()?.wrapping_add(last_main);
+    let sub = if flags & SUB != 0 { fields.varint32()? } else { 0 };
+    let origin = if flags & ORIGIN != 0 {
+        Some(Box::new(Revision { main: main.wrapping_sub(fields.zigzag()?), sub: fields.varint32()? }))
+    } else {
+        None
+    };
+    let create = main.wrapping_sub(fields.zigzag()?);
+    let version = fields.varint()?.cast_signed();
+    let lease = if flags & LEASE != 0 { fields.zigzag()? } else { 0 };
+    let weight = match (flags >> WEIGHT_SHIFT) & 3 {
+        0 => 0,
+        1 => 1,
+        2 => -1,
+        _ => i32::try_from(fields.zigzag()?).map_err(|_| "weight out of range")?,
+    };
+    let value = if flags & TOMBSTONE != 0 {
+        None
+    } else if flags & INLINE != 0 {
+        Some(Value::Inline(inline(fields)?))
+    } else {
+        let file = FileId::decode(fields.varint32()?);
+        let (offset, len) = (fields.varint32()?, fields.varint32()?);
+        let pointer = Pointer { file, offset, len, crc: fields.u32()? };
+        let compression = if flags & COMPRESSED != 0 { Some(fields.compression()?) } else { None };
+        Some(Value::Pointer(pointer.with_compression(compression)))
+    };
+    Ok(Version { main, sub, origin, create, version, lease, weight, value })
+}
+
+/// Decodes how many bytes a key shares with the previous one, which has `last_len`.
+#[inline]
+fn shared_len(fields: &mut Fields<'_>, last_len: usize) -> Result<usize, Reason> {
+    let shared = usize::try_from(fields.varint()?).ok().filter(|shared| *shared <= last_len);
+    shared.ok_or("shared prefix is longer than the previous key")
 }
 
 /// Decodes a key behind the others in `keys`; `last` is where the key before lies.
 fn key(fields: &mut Fields<'_>, last: (usize, usize), keys: &mut Vec<u8>) -> Result<(usize, usize), Reason> {
-    let shared = usize::try_from(fields.varint()?).map_err(|_| "length out of range")?;
-    if shared > last.1 - last.0 {
-        return Err("shared prefix is longer than the previous key");
-    }
+    let shared = shared_len(fields, last.1 - last.0)?;
     let rest = fields.string()?;
     if rest.is_empty() && shared == last.1 - last.0 && shared > 0 {
         return Ok(last);
@@ -393,6 +492,15 @@ pub(crate) mod tests {
         bytes
     }
 
+    fn walk(block: &Block, from: &[u8]) -> Result<Vec<(Vec<u8>, Version)>, Reason> {
+        let (mut cursor, mut entries) = (Cursor::new(block.clone()), Vec::new());
+        cursor.seek(from, Revision { main: i64::MAX, sub: u32::MAX })?;
+        while let Some(version) = cursor.next()? {
+            entries.push((cursor.key().to_vec(), version));
+        }
+        Ok(entries)
+    }
+
     proptest! {
         #[test]
         fn entries_come_back_and_are_found(entries in any_entries()) {
@@ -410,6 +518,9 @@ pub(crate) mod tests {
             for (position, (key, version)) in entries.iter().enumerate() {
                 prop_assert_eq!(block.seek((key, version.revision())).unwrap(), position / INTERVAL_ENTRIES);
             }
+            prop_assert_eq!(&walk(&block, b"").unwrap(), &entries);
+            let key = &entries[entries.len() / 2].0;
+            prop_assert_eq!(&walk(&block, key).unwrap(), &entries[entries.partition_point(|entry| entry.0 < *key)..]);
         }
 
         #[test]
@@ -425,7 +536,7 @@ pub(crate) mod tests {
             for bytes in [bytes, framed, counted] {
                 let Ok(block) = Block::new(bytes.into()) else { continue };
                 let mut interval = Interval::default();
-                let _ = block.seek((b"a", Revision::default()));
+                let _ = (walk(&block, b""), walk(&block, b"a"));
                 for at in 0..block.n_intervals() {
                     let _ = block.interval(at, &mut interval);
                 }
@@ -439,7 +550,7 @@ pub(crate) mod tests {
             bytes[at] ^= 1 << bit;
             if let Ok(block) = Block::new(bytes.into()) {
                 let mut interval = Interval::default();
-                let _ = block.seek((b"a", Revision::default()));
+                let _ = (walk(&block, b""), walk(&block, b"a"));
                 for at in 0..block.n_intervals() {
                     let _ = block.interval(at, &mut interval);
                 }

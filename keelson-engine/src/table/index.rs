@@ -66,6 +66,8 @@ pub(crate) struct BlockEntry {
 #[derive(Debug, Default)]
 pub(crate) struct BlockIndex {
     pub(crate) blocks: Vec<BlockEntry>,
+    /// How many of them, the first ones, are of [`Space::Kv`].
+    kv_blocks: usize,
 }
 
 impl Sums {
@@ -183,13 +185,15 @@ impl BlockIndex {
         if next != end {
             return Err("blocks do not end where the filter begins");
         }
-        Ok(BlockIndex { blocks })
+        Ok(BlockIndex { kv_blocks: blocks.partition_point(|block| block.space == Space::Kv), blocks })
     }
 
     /// The blocks of a space.
     pub(crate) fn of(&self, space: Space) -> Range<usize> {
-        self.blocks.partition_point(|block| block.space < space)
-            ..self.blocks.partition_point(|block| block.space <= space)
+        match space {
+            Space::Kv => 0..self.kv_blocks,
+            Space::Lease => self.kv_blocks..self.blocks.len(),
+        }
     }
 
     /// The last block of the space that begins at or before `(key, revision)`; the space's first if none does.

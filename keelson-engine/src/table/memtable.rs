@@ -28,6 +28,8 @@ use crate::types::{FileId, Revision, Space, Value};
 
 /// Keys that a reader looks at in one hold of the lock.
 const CHUNK: usize = 256;
+/// Longest scan whose slots are prefetched, in keys. Longer ones gain little.
+const PREFETCHED_MAX: usize = 16;
 
 /// A sorted set of versions.
 #[derive(Debug, Default)]
@@ -133,6 +135,13 @@ impl Memtable {
         Some(self.found(&slot.key, slot.at(self.inside(main)?)?))
     }
 
+    /// As [`Memtable::get`], without the key, whose first clone allocates.
+    pub(crate) fn version(&self, space: Space, key: &[u8], main: i64) -> Option<Version> {
+        let mut version = self.content.read().leaves(space).slot(key)?.at(self.inside(main)?)?.clone();
+        version.main += self.origin.load(Ordering::Acquire);
+        Some(version)
+    }
+
     /// Sum of the weights of the versions at or below revision `main` in `range`.
     pub(crate) fn weight(&self, space: Space, range: &KeyRange, main: i64) -> i64 {
         let Some(main) = self.inside(main).filter(|_| !range.is_empty()) else { return 0 };
@@ -156,8 +165,11 @@ impl Memtable {
         let leaves = content.leaves(space);
         match direction {
             Direction::Forward => {
-                let slots = leaves.slots_from(&range.start).take_while(|slot| !range.is_past(&slot.key));
-                self.first_visible(slots, main, limit, out)
+                let slots = leaves.slots_from(&range.start);
+                if limit <= PREFETCHED_MAX {
+                    prefetch(slots.clone(), range, limit);
+                }
+                self.first_visible(slots.take_while(|slot| !range.is_past(&slot.key)), main, limit, out)
             }
             Direction::Backward => {
                 let slots = leaves.slots_before(range.end.as_deref());
@@ -223,6 +235,19 @@ impl Memtable {
             }
         }
         None
+    }
+}
+
+/// Loads the first `limit` slots into the CPU's cache, unless `range` has none. Their cache misses overlap here; between the atomic
+/// operations of copying them out, they cannot.
+fn prefetch<'s>(mut slots: impl Iterator<Item = &'s Slot>, range: &KeyRange, limit: usize) {
+    if slots.next().is_some_and(|slot| !range.is_past(&slot.key)) {
+        slots.take(limit).for_each(|slot| {
+            std::hint::black_box((
+                slot.key.first().copied(),
+                slot.versions.last().map(|version| version.main),
+            ));
+        });
     }
 }
 

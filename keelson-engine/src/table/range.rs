@@ -1,6 +1,6 @@
 //! A part of a keyspace, and the order to walk it in.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, btree_map};
 use std::ops::{Bound, Range, RangeFrom, RangeFull, RangeInclusive, RangeTo, RangeToInclusive};
 
 use bytes::{BufMut, Bytes, BytesMut};
@@ -80,16 +80,8 @@ impl KeyRange {
         }
     }
 
-    /// The range without keys.
-    pub(crate) fn nothing() -> Self {
-        KeyRange { start: Bytes::new(), end: Some(Bytes::new()) }
-    }
-
     /// What `map` has in the range.
-    pub(crate) fn within<'a, T>(
-        &self,
-        map: &'a BTreeMap<Bytes, T>,
-    ) -> impl Iterator<Item = (&'a Bytes, &'a T)> {
+    pub(crate) fn within<'a, T>(&self, map: &'a BTreeMap<Bytes, T>) -> btree_map::Range<'a, Bytes, T> {
         // A map takes no range that ends before it begins.
         let end = self.end.as_ref().map_or(Bound::Unbounded, |end| Bound::Excluded(end.max(&self.start)));
         map.range::<Bytes, _>((Bound::Included(&self.start), end))

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use quick_cache::Weighter;
 
 use super::Version;
-use super::block::{Block, Interval};
+use super::block::{Block, Cursor};
 use super::filter::{Filter, hash};
 use super::footer::{FORMAT, FORMAT_EXTENDED, Footer, MAGIC};
 use super::index::BlockIndex;
@@ -23,12 +23,14 @@ use crate::types::{Revision, Space};
 /// Parts of all tables, by table and offset, weighed by their bytes.
 pub(crate) type BlockCache = quick_cache::sync::Cache<(u64, u64), Cached, ByBytes>;
 
-/// A part of a table whose checksum was verified.
+/// A part of a table whose checksum was verified, or a page of values.
 #[derive(Debug, Clone)]
 pub(crate) enum Cached {
     Block(Block),
     /// Of the timeline.
     Slice(Bytes),
+    /// Of a segment or run; unverified.
+    Page(Bytes),
 }
 
 /// Weighs a part by its bytes.
@@ -39,7 +41,7 @@ impl Weighter<(u64, u64), Cached> for ByBytes {
     fn weight(&self, _: &(u64, u64), part: &Cached) -> u64 {
         match part {
             Cached::Block(block) => block.len() as u64,
-            Cached::Slice(bytes) => bytes.len() as u64,
+            Cached::Slice(bytes) | Cached::Page(bytes) => bytes.len() as u64,
         }
     }
 }
@@ -223,31 +225,23 @@ impl Table {
             return Ok(None);
         }
         let mut at = self.index.seek(space, key, newest);
-        let mut block = self.block(at)?;
-        let mut interval_at = block.seek((key, newest)).map_err(|reason| self.corrupt(at, reason))?;
-        let mut interval = Interval::default();
-        // What is sought is in the interval found or begins the next one.
-        for _ in 0..2 {
-            block.interval(interval_at, &mut interval).map_err(|reason| self.corrupt(at, reason))?;
-            for position in interval.below(key)..interval.len() {
-                let (found, version) = interval.entry(position);
-                if found != key {
+        loop {
+            let corrupt = |reason| self.corrupt(at, reason);
+            let mut cursor = Cursor::new(self.block(at)?);
+            cursor.seek(key, newest).map_err(corrupt)?;
+            while let Some(version) = cursor.next().map_err(corrupt)? {
+                if cursor.key() != key {
                     return Ok(None);
                 }
                 if version.main <= main {
-                    return Ok(Some(detached(version)));
+                    return Ok(Some(version));
                 }
             }
-            interval_at += 1;
-            if interval_at == block.n_intervals() {
-                at += 1;
-                if at == of.end || self.index.blocks[at].first_key != key {
-                    return Ok(None);
-                }
-                (block, interval_at) = (self.block(at)?, 0);
+            at += 1;
+            if at == of.end || self.index.blocks[at].first_key != key {
+                return Ok(None);
             }
         }
-        Ok(None)
     }
 
     /// About how many versions here are at or below `compacted`, without tombstones that a merge would keep,

@@ -13,6 +13,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
+use super::block::Cursor;
 use super::memtable::Memtable;
 use super::reader::{Table, detached};
 use super::walker::Walker;
@@ -28,6 +29,8 @@ const BOTTOM: Revision = Revision { main: i64::MIN, sub: 0 };
 /// Keys that are copied out of a memtable at once. Of a few new keys among many old ones a scan needs less, and a long row of them costs
 /// one search for each so many.
 const COPIED: usize = 32;
+/// Keys of the first chunk at least. Chunks double up to [`COPIED`].
+const COPIED_MIN: usize = 6;
 
 /// What is asked of each source.
 #[derive(Debug, Clone)]
@@ -70,15 +73,18 @@ pub(crate) struct MemoryVisible {
     /// What is not copied out yet.
     rest: Option<KeyRange>,
     chunk: VecDeque<Found>,
+    /// Keys of the next chunk.
+    chunk_keys: usize,
 }
 
 /// Those of a table, keys ascending.
 #[derive(Debug)]
 struct ForwardVisible {
-    walker: Walker,
+    table: Arc<Table>,
     question: Question,
-    /// Position in the walker's interval; `None` at the end.
-    position: Option<usize>,
+    block_at: usize,
+    /// Position in that block; `None` at the end.
+    cursor: Option<Cursor>,
     /// The key given last.
     given: Option<Vec<u8>>,
 }
@@ -103,10 +109,17 @@ enum Next {
 }
 
 impl Visible {
-    /// Those of a memtable.
-    pub(crate) fn of_memtable(memtable: Arc<Memtable>, question: Question) -> Self {
+    /// Those of a memtable, for a scan that expects to take `expected_keys`.
+    pub(crate) fn of_memtable(memtable: Arc<Memtable>, question: Question, expected_keys: usize) -> Self {
+        let chunk_keys = expected_keys.saturating_add(1).clamp(COPIED_MIN, COPIED);
         let rest = Some(question.range.clone());
-        Visible::Memory(MemoryVisible { memtable, question, rest, chunk: VecDeque::new() })
+        Visible::Memory(MemoryVisible {
+            memtable,
+            question,
+            rest,
+            chunk: VecDeque::with_capacity(COPIED_MIN),
+            chunk_keys,
+        })
     }
 
     /// Those of a row of tables, which ascend without overlap.
@@ -148,16 +161,21 @@ impl TablesVisible {
 
 impl InTable {
     fn new(table: Arc<Table>, question: Question) -> Result<Self> {
-        let mut walker = Walker::new(table, question.space);
-        let range = &question.range;
-        let empty = range.is_empty() || walker.table().index().meeting(question.space, range).is_empty();
+        let (range, index) = (&question.range, table.index());
+        let first = index.blocks[index.of(question.space)].first();
+        let empty = range.is_empty() || first.is_none_or(|block| range.is_past(&block.first_key));
         match question.direction {
             Direction::Forward => {
-                let found = !empty && walker.seek(&range.start, TOP)?;
-                let position = found.then(|| walker.interval().below(&range.start));
-                Ok(InTable::Forward(ForwardVisible { walker, question, position, given: None }))
+                let block_at = index.seek(question.space, &range.start, TOP);
+                let mut cursor = None;
+                if !empty {
+                    let cursor = cursor.insert(Cursor::new(table.block(block_at)?));
+                    cursor.seek(&range.start, TOP).map_err(|reason| table.corrupt(block_at, reason))?;
+                }
+                Ok(InTable::Forward(ForwardVisible { table, question, block_at, cursor, given: None }))
             }
             Direction::Backward => {
+                let mut walker = Walker::new(table, question.space);
                 let found = !empty
                     && match &range.end {
                         Some(end) => walker.seek(end, TOP)?,
@@ -185,7 +203,9 @@ impl MemoryVisible {
         if self.chunk.is_empty() {
             let Some(rest) = self.rest.take() else { return Next::End };
             let Question { space, main, direction, .. } = self.question;
-            self.rest = self.memtable.visible(space, &rest, main, direction, COPIED, &mut self.chunk);
+            self.rest =
+                self.memtable.visible(space, &rest, main, direction, self.chunk_keys, &mut self.chunk);
+            self.chunk_keys = (2 * self.chunk_keys).min(COPIED);
         }
         match (self.chunk.pop_front(), &self.rest) {
             (Some(found), _) => Next::Found(found),
@@ -200,46 +220,39 @@ impl MemoryVisible {
 
 impl ForwardVisible {
     fn next(&mut self) -> Result<Option<Found>> {
-        while let Some(at) = self.position {
-            if at == self.walker.interval().len() {
-                self.position = self.next_interval()?.then_some(0);
+        while let Some(cursor) = &mut self.cursor {
+            let Some(version) = cursor.next().map_err(|reason| self.table.corrupt(self.block_at, reason))?
+            else {
+                self.next_block()?;
                 continue;
-            }
-            let (key, version) = self.walker.interval().entry(at);
+            };
+            let key = cursor.key();
             if self.question.range.is_past(key) {
-                self.position = None;
-                break;
-            }
-            self.position = Some(at + 1);
-            if version.main <= self.question.main && self.given.as_deref() != Some(key) {
+                self.cursor = None;
+            } else if version.main <= self.question.main && self.given.as_deref() != Some(key) {
                 let given = self.given.get_or_insert_default();
                 given.clear();
                 given.extend_from_slice(key);
-                return Ok(Some(Found { key: Bytes::copy_from_slice(key), version: detached(version) }));
+                return Ok(Some(Found { key: Bytes::copy_from_slice(key), version }));
             }
         }
         Ok(None)
     }
 
-    /// Goes to the next interval, past blocks that hold nothing but hidden versions.
-    fn next_interval(&mut self) -> Result<bool> {
-        if !self.walker.is_last_of_block() {
-            return self.walker.next();
-        }
+    /// Goes to the next block, past those that hold nothing but hidden versions.
+    fn next_block(&mut self) -> Result<()> {
         let Question { space, main, .. } = self.question;
-        let index = self.walker.table().index();
-        let mut at = self.walker.block_at() + 1;
-        let len = self.walker.interval().len();
-        if let Some((key, _)) = len.checked_sub(1).map(|last| self.walker.interval().entry(last)) {
-            // A key with many versions: those before the wanted one, or after it, may fill blocks.
-            let wanted =
-                if self.given.as_deref() == Some(key) { BOTTOM } else { Revision { main, sub: u32::MAX } };
-            at = at.max(index.seek(space, key, wanted));
+        let index = self.table.index();
+        let key = self.cursor.as_ref().expect("a block has ended").key();
+        // A key with many versions: those before the wanted one, or after it, may fill blocks.
+        let wanted =
+            if self.given.as_deref() == Some(key) { BOTTOM } else { Revision { main, sub: u32::MAX } };
+        let from = index.seek(space, key, wanted).max(self.block_at + 1);
+        match (from..index.of(space).end).find(|at| index.blocks[*at].revisions.min <= main) {
+            Some(at) => (self.block_at, self.cursor) = (at, Some(Cursor::new(self.table.block(at)?))),
+            None => self.cursor = None,
         }
-        while at < self.walker.blocks().end && index.blocks[at].revisions.min > main {
-            at += 1;
-        }
-        self.walker.go_to_block(at)
+        Ok(())
     }
 }
 

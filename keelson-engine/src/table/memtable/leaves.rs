@@ -118,9 +118,10 @@ impl Leaves {
     }
 
     /// Slots with a key at or above `start`, ascending.
-    pub(super) fn slots_from(&self, start: &[u8]) -> impl Iterator<Item = &Slot> {
-        let skip = self.leaves_from(start).next().map_or(0, |leaf| leaf.slots.position(start));
-        self.leaves_from(start).flat_map(|leaf| leaf.slots.items()).skip(skip).map(|slot| &**slot)
+    pub(super) fn slots_from(&self, start: &[u8]) -> impl Iterator<Item = &Slot> + Clone {
+        let mut leaves = self.leaves_from(start);
+        let first = leaves.next().map(|leaf| &leaf.slots.items()[leaf.slots.position(start)..]);
+        first.into_iter().chain(leaves.map(|leaf| leaf.slots.items())).flatten().map(|slot| &**slot)
     }
 
     /// Slots with a key below `end`, descending.
@@ -144,7 +145,7 @@ impl Leaves {
     }
 
     /// The leaf that holds `start` if any does, and those behind it.
-    fn leaves_from(&self, start: &[u8]) -> impl Iterator<Item = &Leaf> {
+    fn leaves_from(&self, start: &[u8]) -> impl Iterator<Item = &Leaf> + Clone {
         let at = self.branch_of(start);
         let skip = self.branches.get(at).map_or(0, |branch| branch.leaves.holder(start));
         self.branches[at..].iter().flat_map(|branch| branch.leaves.items()).skip(skip)

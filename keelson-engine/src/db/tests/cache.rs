@@ -1,0 +1,52 @@
+//! Which reads reach the files of values, shown by corrupting a value there.
+
+use super::open;
+use crate::db::Db;
+use crate::disk::{Disk, MemoryDisk};
+use crate::error::Error;
+
+/// A store whose first values have left the log's tail, and a function that flips a bit in the value of key 5.
+fn store() -> (Db, impl Fn()) {
+    let disk = MemoryDisk::new();
+    let db = open(&disk);
+    for number in 1..=60 {
+        db.put([number], [number; 500]).unwrap();
+    }
+    let find = |name: String| {
+        let offset = disk.file_bytes(&name)?.windows(500).position(|bytes| bytes == [5; 500])?;
+        Some((name, offset as u64))
+    };
+    let (name, offset) = disk.list().unwrap().into_iter().find_map(find).unwrap();
+    (db, move || disk.flip_bit(&name, offset + 100, 0))
+}
+
+#[test]
+fn a_value_is_served_from_the_page_that_its_neighbour_loaded() {
+    let (db, flip) = store();
+    db.get([4]).unwrap();
+    flip();
+    assert_eq!(db.get([5]).unwrap().unwrap(), [5; 500][..]);
+}
+
+#[test]
+fn a_corrupt_value_in_a_cached_page_is_an_error_until_the_file_is_repaired() {
+    let (db, flip) = store();
+    flip();
+    for _ in 0..2 {
+        assert!(matches!(db.get([5]), Err(Error::Corrupt { .. })));
+        assert!(!db.take_troubles().is_empty());
+        assert_eq!(db.get([4]).unwrap().unwrap(), [4; 500][..]);
+    }
+    flip();
+    assert_eq!(db.get([5]).unwrap().unwrap(), [5; 500][..]);
+}
+
+#[test]
+fn scans_and_range_deletions_do_not_read_values_that_they_do_not_return() {
+    let (db, flip) = store();
+    flip();
+    assert_eq!(db.snapshot().keys(..).map(Result::unwrap).filter(|key| key.len() == 1).count(), 60);
+    let intact: Vec<bool> = db.snapshot().range(..).map(|pair| pair.is_ok()).collect();
+    assert_eq!(intact, [true, true, true, true, false], "a scan ends at its error");
+    assert_eq!(db.delete_range(..).unwrap(), 61);
+}
