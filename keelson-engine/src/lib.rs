@@ -1,23 +1,40 @@
-//! Keelson's storage engine: one log per node that is raft log, write-ahead log, value store and watch
-//! history at once, and an index from `(key, revision)` to metadata and a pointer into that log.
+//! [`Db`] is an embedded, transactional key-value store that keeps every revision. It needs no server and no async runtime.
 //!
-//! READING ORDER
-//! 1. [`disk`]: the one seam to storage; real files, and a memory disk that gives crash images.
-//! 2. [`log`]: segments of checksummed frames, group commit, recovery.
-//! 3. [`batch`]: what an entry of the log says: transactions of effects. [`compression`]: values as zstd frames, and their dictionaries.
-//! 4. [`table`]: memtable, blocks, tables, merging: the sorted index. `run`: values that left the log. `values`: reading
-//!    them, wherever they are. `space`: which files are to be emptied.
-//! 5. [`mvcc`]: reads at a revision, counts, history, etcd's compaction rule.
-//! 6. [`Engine`]: opens all of it, applies batches, flushes, merges, hands segments back.
-//! 7. [`check`]: whether a store that nobody uses is whole, and what is in it.
-//! 8. [`db`]: all of it as a library for other programs; its text is their manual. **Whoever wants a store of their own
-//!    begins there.** Nothing else here uses it.
+//! ```
+//! use keelson_engine::{Db, DbOptions, KeyRange};
 //!
-//! WHAT IT DOES NOT KNOW: raft, etcd's API, clocks, threads. It is synchronous; whoever owns it calls its
-//! steps ([`log::Log::commit_step`], [`Engine::maintain_step`]) from threads or from simulated tasks. A [`Db`] alone has threads.
+//! # let directory = tempfile::tempdir()?;
+//! let db = Db::open(directory.path(), DbOptions::default())?;
+//! let revision = db.put("fruit/apple", "red")?;
+//! db.delete_range(KeyRange::prefix("fruit/"))?;
+//!
+//! assert_eq!(db.get("fruit/apple")?, None);
+//! assert_eq!(db.snapshot_at(revision)?.keys(..).collect::<Result<Vec<_>, _>>()?, ["fruit/apple"]);
+//! # Ok::<_, Box<dyn std::error::Error>>(())
+//! ```
+//!
+//! The module [`db`] is the guide: transactions, past revisions, the change feed, compression and durability. [`disk`] has an in-memory
+//! disk for tests, and [`check`] verifies a closed store.
 
+// The hidden items are the engine below `Db`, which Keelson's server drives itself: one log that is raft log, write-ahead log, value
+// store and watch history at once, and an index from `(key, revision)` to metadata and a pointer into that log.
+//
+// READING ORDER (`layers` has the order of all modules, and checks it)
+// 1. `disk`: the one seam to storage; real files, and a memory disk that gives crash images.
+// 2. `log`: segments of checksummed frames, group commit, recovery.
+// 3. `batch`: an entry of the log: transactions of effects. `compression`: values as zstd frames, and their dictionaries.
+// 4. `run`: values that left the log. `values`: reading them, wherever they are. `table`: the sorted index.
+// 5. `mvcc`: reads at a revision, counts, history, etcd's compaction rule. `merge`: writing tables. `space`: which files to empty.
+// 6. `check`: offline verification. `engine`: opens all of it, applies batches, flushes, merges, releases segments.
+// 7. `db`: the embedded API.
+//
+// WHAT IT DOES NOT KNOW: raft, etcd's API, clocks, threads. It is synchronous; its owner calls its steps (`Log::commit_step`,
+// `Engine::maintain_step`) from threads or from simulated tasks. Only a `Db` has threads.
+
+#[doc(hidden)]
 pub mod batch;
 pub mod check;
+#[doc(hidden)]
 pub mod compression;
 mod damages;
 pub mod db;
@@ -29,30 +46,43 @@ mod file_names;
 mod keep;
 #[cfg(test)]
 mod layers;
+#[doc(hidden)]
 pub mod log;
 mod manifest;
 mod merge;
 mod mixture;
+#[doc(hidden)]
 pub mod mvcc;
 mod run;
 mod space;
+#[doc(hidden)]
 pub mod table;
 mod types;
 mod values;
 
-pub use compression::CompressionOptions;
-pub use db::{Db, DbOptions};
-pub use disk::sharing::CheckpointFile;
-pub use engine::{
-    BlockId, BlockSummary, Engine, Erasure, HeldCheckpoint, Holder, Image, KeptVersion, LostValue,
-    LostValues, MemtableCursor, Opened, Options, Place, Remains, Saving, ScrubStep, Stats, Survey, Work,
+#[doc(inline)]
+pub use self::{
+    compression::CompressionOptions,
+    db::{Db, DbOptions},
+    engine::{Options, Stats, Work},
+    error::{Error, Result},
+    log::LogOptions,
+    table::{KeyMeta, KeyRange},
+    types::{Revision, Value},
 };
-pub use error::{Error, Result};
-pub use file_names::is_store_file;
-pub use mvcc::{Digest, Direction, HistoryPages, KeyMeta, KeyRange, PageStep, PastVersion, Write};
-pub use table::Applied;
-pub use types::{FileId, Pointer, Revision, Space, Value};
-pub use values::{Pin, PinTime};
+#[doc(hidden)]
+pub use self::{
+    disk::sharing::CheckpointFile,
+    engine::{
+        BlockId, BlockSummary, Engine, Erasure, HeldCheckpoint, Holder, Image, KeptVersion, LostValue,
+        LostValues, MemtableCursor, Opened, Place, Remains, Saving, ScrubStep, Survey,
+    },
+    file_names::is_store_file,
+    mvcc::{Digest, HistoryPages, PageStep, PastVersion},
+    table::{Applied, Direction, Write},
+    types::{FileId, Pointer, Space},
+    values::{Pin, PinTime},
+};
 
 #[cfg(doctest)]
 #[doc = include_str!("../README.md")]
