@@ -20,6 +20,7 @@ pub(crate) mod plot;
 pub(crate) mod runner;
 pub(crate) mod samples;
 mod storm;
+pub(crate) mod svg;
 pub(crate) mod table;
 mod trial;
 pub(crate) mod upkeep;

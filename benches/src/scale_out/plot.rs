@@ -3,7 +3,8 @@
 use std::fmt::Write as _;
 
 use super::results::{Load, Resource, Results, Shape};
-use crate::compare::plot::{BETTER, ETCD, begin, line, text};
+use crate::compare::plot::{BETTER, ETCD};
+use crate::compare::svg::{begin, line, text};
 
 const LABELS: f64 = 280.0;
 const WIDTH: f64 = 420.0;

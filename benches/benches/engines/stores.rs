@@ -1,0 +1,183 @@
+//! The four engines behind one interface. Every commit is atomic, and synced when it returns.
+
+use std::fs::File;
+use std::path::Path;
+
+use redb::{ReadableDatabase, ReadableTable};
+use serde::{Deserialize, Serialize};
+
+use crate::Result;
+
+#[derive(Clone, Copy, PartialEq, Serialize, Deserialize)]
+pub(crate) enum Engine {
+    Keelson,
+    Fjall,
+    Redb,
+    Sled,
+}
+
+pub(crate) enum Store {
+    Keelson(engine::Db),
+    Fjall(fjall::Keyspace, fjall::Database),
+    Redb(redb::Database),
+    /// With its file: sled's flush calls `sync_file_range`, which leaves the data in the disk's cache.
+    Sled(sled::Db, File),
+}
+
+/// What one phase reads from.
+pub(crate) enum Reader<'s> {
+    Keelson(engine::db::Snapshot),
+    Fjall(&'s fjall::Keyspace),
+    Redb(Box<redb::ReadOnlyTable<&'static [u8], &'static [u8]>>),
+    Sled(&'s sled::Db),
+}
+
+const TABLE: redb::TableDefinition<&[u8], &[u8]> = redb::TableDefinition::new("data");
+
+impl Engine {
+    pub(crate) const ALL: [Engine; 4] = [Engine::Keelson, Engine::Fjall, Engine::Redb, Engine::Sled];
+
+    /// With the version that Cargo.toml pins.
+    pub(crate) fn name(self) -> &'static str {
+        match self {
+            Engine::Keelson => "Keelson",
+            Engine::Fjall => "fjall 3.1.13",
+            Engine::Redb => "redb 5.0.1",
+            Engine::Sled => "sled 0.34.7",
+        }
+    }
+
+    #[allow(clippy::disallowed_methods, reason = "the file is sled's")]
+    pub(crate) fn open(self, directory: &Path, cache_bytes: Option<u64>) -> Result<Store> {
+        Ok(match self {
+            Engine::Keelson => {
+                let mut options = engine::DbOptions::default();
+                if let Some(bytes) = cache_bytes {
+                    options.engine.block_cache_bytes = bytes;
+                }
+                Store::Keelson(engine::Db::open(directory, options)?)
+            }
+            Engine::Fjall => {
+                let mut builder = fjall::Database::builder(directory);
+                if let Some(bytes) = cache_bytes {
+                    builder = builder.cache_size(bytes);
+                }
+                let db = builder.open()?;
+                Store::Fjall(db.keyspace("data", fjall::KeyspaceCreateOptions::default)?, db)
+            }
+            Engine::Redb => {
+                let mut builder = redb::Database::builder();
+                if let Some(bytes) = cache_bytes {
+                    builder.set_cache_size(bytes.try_into()?);
+                }
+                Store::Redb(builder.create(directory.join("db"))?)
+            }
+            Engine::Sled => {
+                let mut config = sled::Config::new().path(directory);
+                if let Some(bytes) = cache_bytes {
+                    config = config.cache_capacity(bytes);
+                }
+                Store::Sled(config.open()?, File::open(directory.join("db"))?)
+            }
+        })
+    }
+}
+
+impl Store {
+    pub(crate) fn commit<'p>(&self, pairs: impl Iterator<Item = (&'p [u8], &'p [u8])>) -> Result<()> {
+        match self {
+            Store::Keelson(db) => {
+                let mut transaction = db.begin();
+                pairs.for_each(|(key, value)| transaction.put(key, value));
+                transaction.commit()?;
+            }
+            Store::Fjall(keyspace, db) => {
+                let mut batch = db.batch().durability(Some(fjall::PersistMode::SyncData));
+                pairs.for_each(|(key, value)| batch.insert(keyspace, key, value));
+                batch.commit()?;
+            }
+            Store::Redb(db) => {
+                let transaction = db.begin_write()?;
+                let mut table = transaction.open_table(TABLE)?;
+                for (key, value) in pairs {
+                    table.insert(key, value)?;
+                }
+                drop(table);
+                transaction.commit()?;
+            }
+            Store::Sled(db, file) => {
+                let pairs: Vec<_> = pairs.collect();
+                if let [(key, value)] = pairs[..] {
+                    // A batch would take a lock on the whole store.
+                    db.insert(key, value)?;
+                } else {
+                    let mut batch = sled::Batch::default();
+                    pairs.into_iter().for_each(|(key, value)| batch.insert(key, value));
+                    db.apply_batch(batch)?;
+                }
+                db.flush()?;
+                file.sync_data()?;
+            }
+        }
+        Ok(())
+    }
+
+    pub(crate) fn reader(&self) -> Result<Reader<'_>> {
+        Ok(match self {
+            Store::Keelson(db) => Reader::Keelson(db.snapshot()),
+            Store::Fjall(keyspace, _) => Reader::Fjall(keyspace),
+            Store::Redb(db) => Reader::Redb(Box::new(db.begin_read()?.open_table(TABLE)?)),
+            Store::Sled(db, _) => Reader::Sled(db),
+        })
+    }
+}
+
+impl Reader<'_> {
+    /// Visits the value of a key that must exist.
+    pub(crate) fn get(&self, key: &[u8], visit: impl Fn(&[u8], &[u8])) -> Result<()> {
+        const MISSING: &str = "a committed key is missing";
+        match self {
+            Reader::Keelson(snapshot) => visit(key, &snapshot.get(key)?.ok_or(MISSING)?),
+            Reader::Fjall(keyspace) => visit(key, &keyspace.get(key)?.ok_or(MISSING)?),
+            Reader::Redb(table) => visit(key, table.get(key)?.ok_or(MISSING)?.value()),
+            Reader::Sled(db) => visit(key, &db.get(key)?.ok_or(MISSING)?),
+        }
+        Ok(())
+    }
+
+    /// Visits up to `limit` pairs from `start` on, and returns their number.
+    pub(crate) fn scan(&self, start: &[u8], limit: usize, visit: impl Fn(&[u8], &[u8])) -> Result<u64> {
+        let mut count = 0;
+        let mut visit = |key: &[u8], value: &[u8]| {
+            count += 1;
+            visit(key, value);
+        };
+        match self {
+            Reader::Keelson(snapshot) => {
+                for pair in snapshot.range(start..).take(limit) {
+                    let (key, value) = pair?;
+                    visit(&key, &value);
+                }
+            }
+            Reader::Fjall(keyspace) => {
+                for pair in keyspace.range(start..).take(limit) {
+                    let (key, value) = pair.into_inner()?;
+                    visit(&key, &value);
+                }
+            }
+            Reader::Redb(table) => {
+                for pair in table.range(start..)?.take(limit) {
+                    let (key, value) = pair?;
+                    visit(key.value(), value.value());
+                }
+            }
+            Reader::Sled(db) => {
+                for pair in db.range(start..).take(limit) {
+                    let (key, value) = pair?;
+                    visit(&key, &value);
+                }
+            }
+        }
+        Ok(count)
+    }
+}

@@ -1,0 +1,143 @@
+//! One run: load a new store, commit, read and reopen. Each value starts with its key, so every read is checked.
+
+use std::ops::Range;
+use std::os::unix::fs::MetadataExt;
+use std::path::Path;
+use std::time::Instant;
+
+use fastrand::Rng;
+use serde::{Deserialize, Serialize};
+
+use crate::Result;
+use crate::stores::{Engine, Store};
+
+pub(crate) const KEY_BYTES: usize = 24;
+const SINGLE_COMMITS: u64 = 400;
+const THREADS: u64 = 16;
+const COMMITS_PER_THREAD: u64 = 100;
+const GETS: u64 = 200_000;
+const SCANS: u64 = 20_000;
+const MIB: f64 = (1 << 20) as f64;
+
+/// What a run measures, in the order of [`Outcome::Figures`].
+pub(crate) const FIGURES: [&str; 9] = [
+    "load, ms",
+    "400 single commits, ms",
+    "1,600 commits by 16 threads, ms",
+    "200,000 gets, ms",
+    "20,000 scans of 10 keys, ms",
+    "one scan of everything, ms",
+    "reopen and get, ms",
+    "peak memory, MiB",
+    "disk, MiB",
+];
+
+#[derive(Clone, Copy, Serialize, Deserialize)]
+pub(crate) struct Workload {
+    pub(crate) keys: u64,
+    /// Keys in each commit of the load.
+    pub(crate) commit_keys: u64,
+    pub(crate) value_bytes: usize,
+    /// `None` leaves each engine its default.
+    pub(crate) cache_bytes: Option<u64>,
+    pub(crate) load_seconds_max: u64,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) enum Outcome {
+    Figures([f64; FIGURES.len()]),
+    TimedOut { loaded_keys: u64 },
+}
+
+impl Workload {
+    pub(crate) fn run(&self, engine: Engine, directory: &Path) -> Result<Outcome> {
+        let store = engine.open(directory, self.cache_bytes)?;
+        let mut load = 0.0;
+        for first in (0..self.keys).step_by(self.commit_keys.try_into()?) {
+            if load > 1000.0 * self.load_seconds_max as f64 {
+                return Ok(Outcome::TimedOut { loaded_keys: first });
+            }
+            let values = self.values(first..self.keys.min(first + self.commit_keys));
+            load += time_ms(|| self.commit(&store, &values))?;
+        }
+        let commit_each = |mut numbers: Range<u64>| {
+            numbers.try_for_each(|number| self.commit(&store, &self.values(number..number + 1)))
+        };
+        let first_of = |thread| self.keys + SINGLE_COMMITS + thread * COMMITS_PER_THREAD;
+        let single = time_ms(|| commit_each(self.keys..first_of(0)))?;
+        let concurrent = time_ms(|| {
+            std::thread::scope(|scope| {
+                let spawn = |thread| scope.spawn(move || commit_each(first_of(thread)..first_of(thread + 1)));
+                let threads: Vec<_> = (0..THREADS).map(spawn).collect();
+                threads.into_iter().try_for_each(|thread| thread.join().expect("a writer panicked"))
+            })
+        })?;
+
+        let check = |key: &[u8], value: &[u8]| {
+            assert!(value.len() == self.value_bytes && value.starts_with(key), "wrong value of {key:?}");
+        };
+        let (reader, mut random) = (store.reader()?, Rng::with_seed(1));
+        let mut any_key = || key(random.u64(..self.keys));
+        let gets = time_ms(|| (0..GETS).try_for_each(|_| reader.get(&any_key(), check)))?;
+        let scans = time_ms(|| (0..SCANS).try_for_each(|_| reader.scan(&any_key(), 10, check).map(drop)))?;
+        let scan = time_ms(|| {
+            assert_eq!(reader.scan(&[0], usize::MAX, check)?, first_of(THREADS), "keys of the full scan");
+            Ok(())
+        })?;
+        let memory = proc_kib("/proc/self/status", "VmHWM")? / 1024.0;
+        drop(reader);
+        drop(store);
+
+        let disk = allocated_bytes(directory)? as f64 / MIB;
+        let mut reopened = None;
+        let reopen = time_ms(|| {
+            reopened.insert(engine.open(directory, self.cache_bytes)?).reader()?.get(&any_key(), check)
+        })?;
+        Ok(Outcome::Figures([load, single, concurrent, gets, scans, scan, reopen, memory, disk]))
+    }
+
+    /// The values of these keys, concatenated. They do not compress.
+    fn values(&self, numbers: Range<u64>) -> Vec<u8> {
+        let mut values = vec![0; (numbers.end - numbers.start) as usize * self.value_bytes];
+        for (number, value) in numbers.zip(values.chunks_mut(self.value_bytes)) {
+            Rng::with_seed(number).fill(value);
+        }
+        values
+    }
+
+    fn commit(&self, store: &Store, values: &[u8]) -> Result<()> {
+        store.commit(values.chunks(self.value_bytes).map(|value| (&value[..KEY_BYTES], value)))
+    }
+}
+
+/// The value of the line `name: value` in a file of `/proc`.
+pub(crate) fn proc_field(path: &str, name: &str) -> Result<String> {
+    let text = std::fs::read_to_string(path)?;
+    let value = text.lines().find_map(|line| line.strip_prefix(name)?.trim_start().strip_prefix(':'));
+    Ok(value.ok_or_else(|| format!("{path} has no {name}"))?.trim().to_owned())
+}
+
+pub(crate) fn proc_kib(path: &str, name: &str) -> Result<f64> {
+    Ok(proc_field(path, name)?.trim_end_matches(" kB").parse()?)
+}
+
+fn key(number: u64) -> [u8; KEY_BYTES] {
+    let mut key = [0; KEY_BYTES];
+    Rng::with_seed(number).fill(&mut key);
+    key
+}
+
+#[allow(clippy::disallowed_methods, reason = "a benchmark measures real time")]
+fn time_ms(run: impl FnOnce() -> Result<()>) -> Result<f64> {
+    let start = Instant::now();
+    run()?;
+    Ok(start.elapsed().as_secs_f64() * 1000.0)
+}
+
+fn allocated_bytes(path: &Path) -> std::io::Result<u64> {
+    if path.is_dir() {
+        path.read_dir()?.map(|entry| allocated_bytes(&entry?.path())).sum()
+    } else {
+        Ok(path.metadata()?.blocks() * 512)
+    }
+}
