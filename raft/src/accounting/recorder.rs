@@ -118,7 +118,7 @@ impl Recorder {
     pub(super) fn record(&self, mut record: Record, weight: u32) {
         record.ended_ms = (self.wall_clock)();
         // Only successes, so that a client without permissions cannot use up the labels.
-        if record.effect == Effect::Write && record.outcome == "OK" {
+        if record.effect == Effect::Write && record.outcome == "OK" && !record.key.is_empty() {
             self.resources.lock().add(&record.key, weight.into(), record.bytes);
         }
         self.window.lock().add(Arc::new(record), weight.into());

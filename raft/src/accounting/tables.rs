@@ -51,6 +51,8 @@ impl Part {
         let matching = contents.samples.iter().filter(|sample| sample.record.key.starts_with(&query.prefix));
         let samples: Vec<(&Record, Rates)> =
             matching.map(|sample| (&*sample.record, rates_of(sample, contents.seconds))).collect();
+        // Lease requests have no key.
+        let keyed: Vec<_> = samples.iter().filter(|(record, _)| !record.key.is_empty()).copied().collect();
         let mut slowest: Vec<_> =
             contents.slowest.iter().filter(|record| record.key.starts_with(&query.prefix)).collect();
         slowest.sort_by_key(|record| Reverse(record.duration()));
@@ -64,8 +66,8 @@ impl Part {
                 sampled_one_in: stride,
                 rates: samples.iter().fold(Rates::default(), |total, (_, rates)| sum(total, *rates)),
             },
-            prefixes: Table::new(&samples, query.sort, |record| text(row_of(&record.key, query))),
-            keys: Table::new(&samples, query.sort, |record| text(&record.key)),
+            prefixes: Table::new(&keyed, query.sort, |record| text(row_of(&record.key, query))),
+            keys: Table::new(&keyed, query.sort, |record| text(&record.key)),
             clients: Table::new(&samples, query.sort, |record| record.sender.host_name()),
             slowest: slowest
                 .iter()

@@ -1,4 +1,4 @@
-//! What the requests of KV are to the store's accounting, which `keelson top` shows.
+//! What the requests for keys, leases, locks and elections are to the store's accounting, which `keelson top` shows.
 //!
 //! [`Accounted::is_costly`] runs for every request, and only compares lengths. [`Accounted::subject`] runs for those that are sampled.
 
@@ -8,8 +8,13 @@ use raft::activity::{Effect, Subject};
 use super::NestedTxn;
 use crate::protocol::pb::etcdserverpb::request_op::Request;
 use crate::protocol::pb::etcdserverpb::{
-    CompactionRequest, DeleteRangeRequest, PutRequest, RangeRequest, TxnRequest,
+    CompactionRequest, DeleteRangeRequest, LeaseGrantRequest, LeaseKeepAliveRequest, LeaseLeasesRequest,
+    LeaseRevokeRequest, LeaseTimeToLiveRequest, PutRequest, RangeRequest, TxnRequest,
 };
+use crate::protocol::pb::v3electionpb::{
+    CampaignRequest, LeaderKey, LeaderRequest, ProclaimRequest, ResignRequest,
+};
+use crate::protocol::pb::v3lockpb::{LockRequest, UnlockRequest};
 
 /// The length from which a value makes its put costly.
 const COSTLY_VALUE_BYTES: usize = 32 * 1024;
@@ -22,34 +27,40 @@ pub(super) trait Accounted {
     fn subject(&self) -> Subject<'_>;
 }
 
-impl Accounted for RangeRequest {
-    fn is_costly(&self) -> bool {
-        !self.range_end.is_empty()
-    }
+/// Each row has a request's method and effect, then its key and whether it is costly.
+macro_rules! accounted {
+    ($($type:ty: $method:literal, $effect:ident, |$request:pat_param| $key:expr, $is_costly:expr;)*) => {$(
+        #[allow(unused_variables, reason = "a row may use the request in only one of its expressions")]
+        impl Accounted for $type {
+            fn is_costly(&self) -> bool {
+                let $request = self;
+                $is_costly
+            }
 
-    fn subject(&self) -> Subject<'_> {
-        Subject { method: "Range", effect: Effect::Read, key: &self.key, bytes: self.encoded_len() }
-    }
+            fn subject(&self) -> Subject<'_> {
+                let $request = self;
+                Subject { method: $method, effect: Effect::$effect, key: $key, bytes: self.encoded_len() }
+            }
+        }
+    )*};
 }
 
-impl Accounted for PutRequest {
-    fn is_costly(&self) -> bool {
-        self.value.len() >= COSTLY_VALUE_BYTES
-    }
-
-    fn subject(&self) -> Subject<'_> {
-        Subject { method: "Put", effect: Effect::Write, key: &self.key, bytes: self.encoded_len() }
-    }
-}
-
-impl Accounted for DeleteRangeRequest {
-    fn is_costly(&self) -> bool {
-        !self.range_end.is_empty()
-    }
-
-    fn subject(&self) -> Subject<'_> {
-        Subject { method: "DeleteRange", effect: Effect::Write, key: &self.key, bytes: self.encoded_len() }
-    }
+accounted! {
+    RangeRequest: "Range", Read, |range| &range.key, !range.range_end.is_empty();
+    PutRequest: "Put", Write, |put| &put.key, put.value.len() >= COSTLY_VALUE_BYTES;
+    DeleteRangeRequest: "DeleteRange", Write, |delete| &delete.key, !delete.range_end.is_empty();
+    CompactionRequest: "Compact", Other, |_| &[], true;
+    LeaseGrantRequest: "LeaseGrant", Write, |_| &[], false;
+    LeaseRevokeRequest: "LeaseRevoke", Write, |_| &[], true;
+    LeaseKeepAliveRequest: "LeaseKeepAlive", Write, |_| &[], false;
+    LeaseTimeToLiveRequest: "LeaseTimeToLive", Read, |lease| &[], lease.keys;
+    LeaseLeasesRequest: "LeaseLeases", Read, |_| &[], true;
+    LockRequest: "Lock", Write, |lock| &lock.name, false;
+    UnlockRequest: "Unlock", Write, |unlock| &unlock.key, false;
+    CampaignRequest: "Campaign", Write, |campaign| &campaign.name, false;
+    ProclaimRequest: "Proclaim", Write, |proclaim| leader_key(proclaim.leader.as_ref()), false;
+    ResignRequest: "Resign", Write, |resign| leader_key(resign.leader.as_ref()), false;
+    LeaderRequest: "Leader", Read, |leader| &leader.name, false;
 }
 
 impl Accounted for NestedTxn {
@@ -75,14 +86,8 @@ impl Accounted for NestedTxn {
     }
 }
 
-impl Accounted for CompactionRequest {
-    fn is_costly(&self) -> bool {
-        true
-    }
-
-    fn subject(&self) -> Subject<'_> {
-        Subject { method: "Compact", effect: Effect::Other, key: &[], bytes: self.encoded_len() }
-    }
+fn leader_key(leader: Option<&LeaderKey>) -> &[u8] {
+    leader.map_or(&[], |leader| &leader.key)
 }
 
 fn operations(txn: &TxnRequest) -> impl Iterator<Item = &Request> {

@@ -8,7 +8,7 @@ use raft::policy::Client;
 use raft::{Store, Trace};
 use tonic::codec::CompressionEncoding;
 use tonic::metadata::MetadataMap;
-use tonic::{Code, Response, Status};
+use tonic::{Code, Request, Response, Status};
 
 use super::Context;
 use super::accounted::Accounted;
@@ -63,6 +63,17 @@ impl Call {
         self.respond(result.map(Response::new))
     }
 
+    /// As [`Call::answer`], and accounts for the size of the response.
+    pub(super) fn respond_to_read<T: prost::Message>(
+        self,
+        result: Result<T, Status>,
+    ) -> Result<Response<T>, Status> {
+        if let (Some(trace), Ok(response)) = (&self.trace, &result) {
+            trace.sent(response.encoded_len());
+        }
+        self.answer(result)
+    }
+
     /// Counts how a unary call ends that has its answer already.
     pub(super) fn respond<T>(self, result: Result<Response<T>, Status>) -> Result<Response<T>, Status> {
         self.end(result.as_ref().map_or_else(Status::code, |_| Code::Ok));
@@ -92,6 +103,31 @@ impl Context {
                 Err(refusal.into())
             }
         }
+    }
+
+    /// As [`Context::begin`], with the caller's store, and accounts for the request.
+    pub(super) fn begin_accounted(
+        &self,
+        method: Method,
+        request: &Request<impl Accounted>,
+    ) -> Result<(Call, Store), Status> {
+        let mut call = self.begin(method, request.metadata())?;
+        let mut store = self.asked_by(request.extensions());
+        call.account(&mut store, request.get_ref());
+        Ok((call, store))
+    }
+
+    /// The same for a request that waits for other clients. It counts at once, so that waiting does not make it one of the slowest.
+    pub(super) fn begin_waiting(
+        &self,
+        method: Method,
+        request: &Request<impl Accounted>,
+    ) -> Result<(Call, Store), Status> {
+        let (mut call, _) = self.begin_accounted(method, request)?;
+        if let Some(trace) = call.trace.take() {
+            trace.set_outcome("Started");
+        }
+        Ok((call, self.asked_by(request.extensions())))
     }
 
     /// Whether the call needs a leader.

@@ -10,9 +10,10 @@ use raft::request::LeaseGrant;
 use tonic::{Code, Request, Response, Status, Streaming};
 
 use super::Context;
+use super::accounted::Accounted as _;
 use super::call::{self, Call, Endings};
 use crate::auth::Credentials;
-use crate::metrics::grpc::Method;
+use crate::metrics::grpc::{CODES, Method};
 use crate::protocol::error::{status, worded_by_tonic};
 use crate::protocol::limits::check_lease_grant;
 use crate::protocol::pb::etcdserverpb::{
@@ -79,8 +80,7 @@ impl LeaseApi {
         &self,
         request: Request<LeaseGrantRequest>,
     ) -> Result<Response<LeaseGrantResponse>, Status> {
-        let call = self.0.begin(Method::LeaseGrant, request.metadata())?;
-        let store = self.0.asked_by(request.extensions());
+        let (call, store) = self.0.begin_accounted(Method::LeaseGrant, &request)?;
         call.answer(self.grant(&store, request.into_inner()).await)
     }
 
@@ -88,8 +88,7 @@ impl LeaseApi {
         &self,
         request: Request<LeaseRevokeRequest>,
     ) -> Result<Response<LeaseRevokeResponse>, Status> {
-        let call = self.0.begin(Method::LeaseRevoke, request.metadata())?;
-        let store = self.0.asked_by(request.extensions());
+        let (call, store) = self.0.begin_accounted(Method::LeaseRevoke, &request)?;
         call.answer(self.revoke(&store, request.into_inner()).await)
     }
 
@@ -114,18 +113,16 @@ impl LeaseApi {
         &self,
         request: Request<LeaseTimeToLiveRequest>,
     ) -> Result<Response<LeaseTimeToLiveResponse>, Status> {
-        let call = self.0.begin(Method::LeaseTimeToLive, request.metadata())?;
-        let store = self.0.asked_by(request.extensions());
-        call.answer(self.time_to_live(&store, request.into_inner()).await)
+        let (call, store) = self.0.begin_accounted(Method::LeaseTimeToLive, &request)?;
+        call.respond_to_read(self.time_to_live(&store, request.into_inner()).await)
     }
 
     pub(super) async fn lease_leases(
         &self,
         request: Request<LeaseLeasesRequest>,
     ) -> Result<Response<LeaseLeasesResponse>, Status> {
-        let call = self.0.begin(Method::LeaseLeases, request.metadata())?;
-        let store = self.0.asked_by(request.extensions());
-        call.answer(self.leases(&store).await)
+        let (call, store) = self.0.begin_accounted(Method::LeaseLeases, &request)?;
+        call.respond_to_read(self.leases(&store).await)
     }
 }
 
@@ -175,7 +172,7 @@ impl Session {
             tokio::select! {
                 Some(renewed) = self.renewals.next() => return renewed.map(Some),
                 request = request => match request {
-                    Ok(Some(LeaseKeepAliveRequest { id })) => self.renew(id),
+                    Ok(Some(request)) => self.renew(request),
                     Ok(None) => self.requests = None,
                     Err(status) => return Err(worded_by_tonic(&status).map_or(status, Status::from)),
                 },
@@ -186,14 +183,18 @@ impl Session {
     }
 
     /// Begins to renew a lease.
-    fn renew(&mut self, id: i64) {
+    fn renew(&mut self, request: LeaseKeepAliveRequest) {
         let context = Arc::clone(&self.context);
         // The header first: a renewal must never claim a revision at which the lease is already revoked.
         let header = context.header(context.store.revision());
-        let store = context.asked_with(&self.credentials, self.client);
+        let mut store = context.asked_with(&self.credentials, self.client);
+        let trace = store.trace(request.is_costly(), || request.subject());
         self.renewals.push_back(Box::pin(async move {
-            let at = store.lease_keep_alive(id).await.map_err(|error| status(&error))?;
-            Ok(LeaseKeepAliveResponse { header, id, ttl: at.answer })
+            let renewed = store.lease_keep_alive(request.id).await.map_err(|error| status(&error));
+            if let Some(trace) = trace {
+                trace.set_outcome(CODES[renewed.as_ref().map_or_else(Status::code, |_| Code::Ok) as usize]);
+            }
+            Ok(LeaseKeepAliveResponse { header, id: request.id, ttl: renewed?.answer })
         }));
     }
 }

@@ -9,7 +9,7 @@
 //! * one file for each service: `kv`, `watch`, `lease`, `cluster`, `maintenance`, `auth`; `range`: KV's two ranges, on `rows`, which
 //!   puts messages of any length on the wire piece by piece; `framing`: how such messages look there; `hash`, `snapshot`,
 //!   `downgrade`: what `maintenance` needs for these; `readers`: where the whole history is read; `apart`: answers that are made there.
-//! * `activity`: who loads the cluster; `accounted`: what it learns of each request of KV.
+//! * `activity`: who loads the cluster; `accounted`: what it learns of each request.
 //! * `recipes`: locks and elections, which are made of the others' calls.
 //! * `checkpoints`: a running member's files, for a backup; `stalled`: aborts a copy whose client does not read.
 //! * `space`: what takes the space; `backup_reports`: a client has stored a backup.

@@ -9,7 +9,7 @@ use server::pb::keelsonpb::{SpaceUsageRequest, SpaceUsageResponse, SpaceUsageRow
 use server::space::{printable, usage_json};
 
 use super::flags::{StoreFlags, parse};
-use super::space::{ListFlags, failure};
+use super::space::{ListFlags, NO_SLASH, failure};
 use super::table::table;
 use super::{Failure, bytes};
 
@@ -70,7 +70,7 @@ fn report(response: &SpaceUsageResponse) -> String {
         );
     }
     let prefix = |name: &[u8]| match printable(name) {
-        text if total.name == name => format!("{text}* (no further /)"),
+        text if total.name == name => format!("{text}{NO_SLASH}"),
         text => text,
     };
     text += &section("PREFIX", response.prefixes.as_ref(), &prefix);

@@ -1,4 +1,4 @@
-//! What `keelson du` and `keelson history` share: flags, keys as arguments, and errors.
+//! What `keelson du`, `history` and `top` share: flags, keys as arguments, and errors.
 
 use std::ffi::OsStr;
 
@@ -8,6 +8,9 @@ use server::space::unescape;
 use tonic::{Code, Status};
 
 use super::Failure;
+
+/// The row of the keys that are in no directory.
+pub(super) const NO_SLASH: &str = "* (no further /)";
 
 /// How keys are given, and rows are listed.
 #[derive(Debug, clap::Args)]
@@ -27,13 +30,18 @@ pub(super) struct ListFlags {
 impl ListFlags {
     /// The key or prefix that an argument stands for.
     pub(super) fn key(&self, argument: &OsStr) -> Result<Bytes, Failure> {
-        let text = argument.as_encoded_bytes();
-        let key = if self.escaped { unescape(text) } else { Some(text.to_vec()) };
-        key.map(Bytes::from).ok_or_else(|| Failure {
-            text: r"keelson: with --escaped, a backslash must begin \xNN or \\".to_owned(),
-            code: 2,
-        })
+        key(argument, self.escaped)
     }
+}
+
+/// The key or prefix that an argument stands for, with or without `--escaped`.
+pub(super) fn key(argument: &OsStr, is_escaped: bool) -> Result<Bytes, Failure> {
+    let text = argument.as_encoded_bytes();
+    let key = if is_escaped { unescape(text) } else { Some(text.to_vec()) };
+    key.map(Bytes::from).ok_or_else(|| Failure {
+        text: r"keelson: with --escaped, a backslash must begin \xNN or \\".to_owned(),
+        code: 2,
+    })
 }
 
 /// Why a call of `keelsonpb.Space` failed.

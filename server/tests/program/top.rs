@@ -9,12 +9,17 @@ use futures_util::stream::{self, StreamExt as _};
 use serde_json::{Value, json};
 use server::pb::etcdserverpb as pb;
 use server::pb::keelsonpb::TopRequest;
+use server::pb::v3electionpb::CampaignRequest;
+use server::pb::v3lockpb::LockRequest;
 use tonic::transport::Channel;
 
 use crate::common::clients::etcdserverpb::auth_client::AuthClient;
 use crate::common::clients::etcdserverpb::kv_client::KvClient;
+use crate::common::clients::etcdserverpb::lease_client::LeaseClient;
 use crate::common::clients::etcdserverpb::watch_client::WatchClient;
 use crate::common::clients::keelsonpb::activity_client::ActivityClient;
+use crate::common::clients::v3electionpb::election_client::ElectionClient;
+use crate::common::clients::v3lockpb::lock_client::LockClient;
 use crate::common::program::{Running, keelson, member, port};
 use crate::common::{page, soon};
 
@@ -193,4 +198,40 @@ async fn it_names_users_needs_root_and_rejects_bad_queries() {
         json!([report["keys"][0]["name"], report["clients"][0]["client"]["user"], report["total"]["reads"]]),
         json!(["/a/written", "root", 0.0])
     );
+}
+
+#[tokio::test]
+async fn leases_locks_and_elections_are_counted() {
+    let (dir, client) = (tempfile::tempdir().expect("a directory"), port());
+    let (_running, lines) = Running::begin(&mut keelson(&member(dir.path(), client, port())));
+    lines.find("ready to serve client requests");
+    let channel = connect(client, "session").await;
+    let deadline = Instant::now() + Duration::from_secs(60);
+    // Rates cover only the last seconds, so a slow machine sends the requests again.
+    for id in 1.. {
+        let mut leases = LeaseClient::new(channel.clone());
+        soon(leases.lease_grant(pb::LeaseGrantRequest { id, ttl: 600 })).await.expect("a lease");
+        let renewals = soon(leases.lease_keep_alive(stream::iter([pb::LeaseKeepAliveRequest { id }]))).await;
+        soon(renewals.expect("a stream").into_inner().message()).await.expect("a renewal");
+        let lock = LockRequest { name: b"/\xff/lock".to_vec().into(), lease: id };
+        soon(LockClient::new(channel.clone()).lock(lock)).await.expect("the lock");
+        let campaign = CampaignRequest { name: "election".into(), lease: id, ..Default::default() };
+        soon(ElectionClient::new(channel.clone()).campaign(campaign)).await.expect("elected");
+        soon(leases.lease_revoke(pb::LeaseRevokeRequest { id })).await.expect("revoked");
+
+        let (all, escaped) = (text(client, &["--limit=100"]), report(client, &["--escaped", r"/\xff/"]));
+        let wanted = [
+            "LeaseGrant -",
+            "LeaseKeepAlive -",
+            "LeaseRevoke -",
+            "Campaign (Started) election",
+            "* (no further /)",
+        ];
+        assert!(!all.contains(" -\n"), "a lease is no key: {all}");
+        if wanted.iter().all(|text| all.contains(text)) && escaped["keys"][0]["name"] == r"/\xff/lock" {
+            break;
+        }
+        assert!(Instant::now() < deadline, "{all}\n{escaped:#}");
+    }
+    assert_eq!(top(client, &["--escaped", r"\q"]).status.code(), Some(2));
 }

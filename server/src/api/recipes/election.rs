@@ -90,8 +90,7 @@ impl ElectionApi {
         &self,
         request: Request<CampaignRequest>,
     ) -> Result<Response<CampaignResponse>, Status> {
-        let call = self.0.begin(Method::ElectionCampaign, request.metadata())?;
-        let store = self.0.asked_by(request.extensions());
+        let (call, store) = self.0.begin_waiting(Method::ElectionCampaign, &request)?;
         let mut endings = self.0.endings(call.needs_leader);
         let elected = tokio::select! {
             elected = self.execute_campaign(&store, request.into_inner()) => elected,
@@ -104,8 +103,7 @@ impl ElectionApi {
         &self,
         request: Request<ProclaimRequest>,
     ) -> Result<Response<ProclaimResponse>, Status> {
-        let call = self.0.begin(Method::ElectionProclaim, request.metadata())?;
-        let store = self.0.asked_by(request.extensions());
+        let (call, store) = self.0.begin_accounted(Method::ElectionProclaim, &request)?;
         call.answer(self.execute_proclaim(&store, request.into_inner()).await)
     }
 
@@ -113,9 +111,8 @@ impl ElectionApi {
         &self,
         request: Request<LeaderRequest>,
     ) -> Result<Response<LeaderResponse>, Status> {
-        let call = self.0.begin(Method::ElectionLeader, request.metadata())?;
-        let store = self.0.asked_by(request.extensions());
-        call.answer(self.execute_leader(&store, request.into_inner()).await)
+        let (call, store) = self.0.begin_accounted(Method::ElectionLeader, &request)?;
+        call.respond_to_read(self.execute_leader(&store, request.into_inner()).await)
     }
 
     pub(in crate::api) async fn observe(
@@ -132,8 +129,7 @@ impl ElectionApi {
         &self,
         request: Request<ResignRequest>,
     ) -> Result<Response<ResignResponse>, Status> {
-        let call = self.0.begin(Method::ElectionResign, request.metadata())?;
-        let store = self.0.asked_by(request.extensions());
+        let (call, store) = self.0.begin_accounted(Method::ElectionResign, &request)?;
         call.answer(self.execute_resign(&store, request.into_inner()).await)
     }
 }

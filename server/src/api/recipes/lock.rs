@@ -41,8 +41,7 @@ impl LockApi {
         &self,
         request: Request<LockRequest>,
     ) -> Result<Response<LockResponse>, Status> {
-        let call = self.0.begin(Method::Lock, request.metadata())?;
-        let store = self.0.asked_by(request.extensions());
+        let (call, store) = self.0.begin_waiting(Method::Lock, &request)?;
         let mut endings = self.0.endings(call.needs_leader);
         let locked = tokio::select! {
             locked = self.execute_lock(&store, request.into_inner()) => locked,
@@ -55,8 +54,7 @@ impl LockApi {
         &self,
         request: Request<UnlockRequest>,
     ) -> Result<Response<UnlockResponse>, Status> {
-        let call = self.0.begin(Method::Unlock, request.metadata())?;
-        let store = self.0.asked_by(request.extensions());
+        let (call, store) = self.0.begin_accounted(Method::Unlock, &request)?;
         call.answer(self.execute_unlock(&store, request.into_inner()).await)
     }
 }

@@ -6,7 +6,6 @@
 mod text;
 
 use std::ffi::OsString;
-use std::os::unix::ffi::OsStrExt as _;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -18,7 +17,7 @@ use server::pb::keelsonpb::{TopRequest, top_request};
 use tonic::{Code, Status};
 
 use super::flags::{StoreFlags, parse};
-use super::{Failure, output};
+use super::{Failure, output, space};
 
 /// How long a report is waited for. A member waits 2 s for the others.
 const TIMEOUT: Duration = Duration::from_secs(10);
@@ -29,6 +28,9 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 struct Flags {
     /// Only requests and watchers under this prefix
     prefix: Option<OsString>,
+    /// Decode \xNN and \\ in PREFIX, as they are printed in keys
+    #[arg(long)]
+    escaped: bool,
     /// Print one report and exit; the default if stdout is not a terminal
     #[arg(long)]
     once: bool,
@@ -62,7 +64,8 @@ enum Sort {
 /// Runs the command with the words after it.
 pub(super) fn run(words: &[OsString]) -> Result<String, Failure> {
     let flags: Flags = parse(words)?;
-    if flags.prefix.as_ref().is_some_and(|prefix| prefix.len() > KEY_BYTES_MAX) {
+    let prefix = space::key(flags.prefix.as_deref().unwrap_or_default(), flags.escaped)?;
+    if prefix.len() > KEY_BYTES_MAX {
         return Err(Failure {
             text: format!("error: PREFIX must be at most {KEY_BYTES_MAX} bytes long"),
             code: 2,
@@ -71,9 +74,9 @@ pub(super) fn run(words: &[OsString]) -> Result<String, Failure> {
     let mut source = Source { options: flags.store.store(), client: None };
     let terminal = Term::stdout();
     if !flags.once && !flags.json && terminal.is_term() {
-        return super::block_on(live(&flags, source, &terminal))?;
+        return super::block_on(live(&flags, &prefix, source, &terminal))?;
     }
-    let report = super::block_on(source.report(request(&flags, Query::default().limit)))??;
+    let report = super::block_on(source.report(request(&flags, &prefix, Query::default().limit)))??;
     for line in text::missing(&report).filter(|_| flags.json) {
         output::report(&line);
     }
@@ -85,11 +88,11 @@ pub(super) fn run(words: &[OsString]) -> Result<String, Failure> {
 }
 
 /// Redraws the terminal until the process is interrupted. It changes no mode of the terminal, so there is none to restore.
-async fn live(flags: &Flags, mut source: Source, terminal: &Term) -> Result<String, Failure> {
+async fn live(flags: &Flags, prefix: &Bytes, mut source: Source, terminal: &Term) -> Result<String, Failure> {
     let mut has_drawn = false;
     loop {
         let (height, width) = terminal.size();
-        let text = match source.report(request(flags, text::rows_that_fit(height))).await {
+        let text = match source.report(request(flags, prefix, text::rows_that_fit(height))).await {
             Ok(report) => text::report(&report),
             Err(error) if has_drawn && error.is_transient() => {
                 format!("{}; retrying", error.to_string().escape_debug())
@@ -104,7 +107,7 @@ async fn live(flags: &Flags, mut source: Source, terminal: &Term) -> Result<Stri
     }
 }
 
-fn request(flags: &Flags, default_limit: u32) -> TopRequest {
+fn request(flags: &Flags, prefix: &Bytes, default_limit: u32) -> TopRequest {
     let sort = match flags.sort {
         Sort::Requests => top_request::Sort::Requests,
         Sort::Writes => top_request::Sort::Writes,
@@ -113,11 +116,7 @@ fn request(flags: &Flags, default_limit: u32) -> TopRequest {
     };
     TopRequest {
         limit: flags.limit.unwrap_or(default_limit),
-        prefix: flags
-            .prefix
-            .as_ref()
-            .map(|prefix| Bytes::copy_from_slice(prefix.as_bytes()))
-            .unwrap_or_default(),
+        prefix: prefix.clone(),
         depth: flags.depth.unwrap_or(0),
         sort: sort.into(),
     }

@@ -1,8 +1,9 @@
 //! A report as tables for people. Users' text comes last in each row, so a narrow terminal cuts names and not figures.
 
-use raft::activity::{ClientName, KeyRates, ROWS_MAX, Rates, Report, SlowRequest, WatcherLag};
+use raft::activity::{ClientName, ROWS_MAX, Rates, Report, SlowRequest, WatcherLag};
 
 use crate::commands::bytes;
+use crate::commands::space::NO_SLASH;
 use crate::commands::table::table;
 
 const TABLES: u32 = 6;
@@ -11,14 +12,13 @@ const OTHER_LINES: u32 = 2 + 2 * TABLES + 1;
 
 /// All tables that have rows, below a summary.
 pub(super) fn report(report: &Report) -> String {
-    let by_key =
-        |head, rows: &[KeyRates]| rate_table(head, rows.iter().map(|row| (row.rates, or_dash(&row.name))));
+    let label = |name: &str| if name.is_empty() { NO_SLASH } else { name }.to_owned();
     let events =
         report.events.iter().map(|event| [time(event.time_ms), event.kind.clone(), event.text.clone()]);
     let tables = [
-        by_key("PREFIX", &report.prefixes),
+        rate_table("PREFIX", report.prefixes.iter().map(|row| (row.rates, label(&row.name)))),
         rate_table("CLIENT", report.clients.iter().map(|row| (row.rates, client(&row.client)))),
-        by_key("KEY", &report.keys),
+        rate_table("KEY", report.keys.iter().map(|row| (row.rates, or_dash(&row.name)))),
         table(
             ["SLOWEST", "QUEUE", "RAFT", "EXECUTE", "SEND", "SIZE", "MEMBER", "REQUEST"],
             report.slowest.iter().map(slow_request),

@@ -134,7 +134,7 @@ function showActivity(report) {
   ];
   const who = ({ client }) => [client.user, client.user_agent, client.address].filter(Boolean).join(" · ");
   table("clients", report.clients, [["User · user agent · address", "key", who], ...rates], idle);
-  table("busy-prefixes", report.prefixes, [["Prefix", "key", (row) => row.name], ...rates], idle);
+  table("busy-prefixes", report.prefixes, [["Prefix", "key", (row) => row.name || "* (no further /)"], ...rates], idle);
   table("hot-keys", report.keys, [["Key", "key", (row) => row.name], ...rates], idle);
 
   const watched = ({ key, range_end }) => (range_end ? interval(key, range_end === "\\x00" ? null : range_end) : key);
