@@ -46,7 +46,8 @@ pub enum ClientError {
     #[error("cannot connect: {0}")]
     Unreachable(String),
     /// It was refused, or the connection broke.
-    #[error("{}{}", .0.message(), hint(.0.message()))]
+    // The commands print the name themselves.
+    #[error("{}{}", .0.message().trim_start_matches("keelson: "), hint(.0.message()))]
     Refused(#[from] Status),
 }
 
@@ -299,5 +300,11 @@ mod tests {
             let (from, to) = interval(prefix);
             assert_eq!((&from[..], &to[..]), (start, end), "{why}");
         }
+    }
+
+    #[test]
+    fn a_rejection_does_not_repeat_the_name_of_the_binary() {
+        let error = ClientError::from(Status::unavailable("keelson: replica set 1 is unavailable"));
+        assert_eq!(error.to_string(), "replica set 1 is unavailable");
     }
 }

@@ -171,7 +171,9 @@ async fn report_stored(client: &Client) {
     let report = reports.backup_stored(server::pb::keelsonpb::BackupStoredRequest {});
     let reason = match tokio::time::timeout(TIMEOUT, report).await {
         // Older releases have no such metric.
-        Ok(Err(status)) if status.code() != tonic::Code::Unimplemented => status.message().to_owned(),
+        Ok(Err(status)) if status.code() != tonic::Code::Unimplemented => {
+            server::client::ClientError::from(status).to_string()
+        }
         Ok(_) => return,
         Err(elapsed) => elapsed.to_string(),
     };

@@ -35,11 +35,19 @@ struct Flags {
 pub(super) fn run(words: &[OsString]) -> Result<String, Failure> {
     let flags: Flags = parse(words)?;
     let key = flags.list.key(&flags.key_name)?;
+    if key.is_empty() {
+        return Err(Failure::failed(&"KEY must not be empty"));
+    }
     let request =
         KeyHistoryRequest { key: key.clone(), limit: flags.list.limit, revision: flags.rev.unwrap_or(0) };
     let KeyHistoryResponse { header, compact_revision, versions, more } = super::block_on(async {
         let client = Client::connect(&flags.store.store()).await?;
-        client.space().key_history(request).await.map_err(|status| failure(&status))
+        client.space().key_history(request).await.map_err(|status| match flags.rev {
+            Some(rev) if status.message().contains("future revision") => Failure::failed(&format!(
+                "--rev {rev} is a future revision; omit it to list the newest versions"
+            )),
+            _ => failure(&status),
+        })
     })??
     .into_inner();
     if flags.list.json {

@@ -4,6 +4,7 @@ use std::ffi::OsStr;
 
 use bytes::Bytes;
 use raft::space::{ROWS_DEFAULT, ROWS_MAX};
+use server::client::ClientError;
 use server::space::unescape;
 use tonic::{Code, Status};
 
@@ -53,6 +54,6 @@ pub(super) fn failure(status: &Status) -> Failure {
         Code::PermissionDenied => {
             Failure::failed(&format!("{}; this command needs the root role", status.message()))
         }
-        _ => Failure::failed(&status.message()),
+        _ => ClientError::from(status.clone()).into(),
     }
 }

@@ -26,7 +26,7 @@ const TABLE: &[(&str, &str)] = &[
         "the log also stores the values and is always in the data directory; put --data-dir on the fast disk",
     ),
     ("snapshot-count", "the log is truncated by size, not by entry count"),
-    ("initial-election-tick-advance", "a single member elects itself immediately"),
+    ("initial-election-tick-advance", "election timers are never advanced at startup"),
     ("max-snapshots", ONLY_ETCD_FILES),
     ("max-wals", ONLY_ETCD_FILES),
     ("backend-bbolt-freelist-type", ONLY_BBOLT),

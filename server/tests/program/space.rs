@@ -98,8 +98,8 @@ SIZE     VERSION  LARGEST KEYS
             (&["du", "--limit=1001"][..], "1..=1000"),
             (&["du", "--escaped", r"\q"], "a backslash must begin"),
             (&["du", &"p".repeat(1025)], "the limit is 1024"),
-            (&["history", ""], "key is not provided"),
-            (&["history", "a", "--rev=99"], "future revision"),
+            (&["history", ""], "keelson: KEY must not be empty"),
+            (&["history", "a", "--rev=99"], "keelson: --rev 99 is a future revision; omit it"),
         ] {
             assert!(run(address, words).is_err_and(|text| text.contains(want)), "{want}");
         }

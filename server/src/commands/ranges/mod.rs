@@ -120,7 +120,10 @@ fn list(flags: &Flags) -> Result<String, Failure> {
             let listed = groups.range_list(RangeListRequest {}).await?;
             let reason = match status.code() {
                 Code::Unimplemented => OLD_MEMBER.to_owned(),
-                _ => format!("{}; keys that cannot be counted show as 0", status.message()),
+                _ => format!(
+                    "{}; keys that cannot be counted show as 0",
+                    server::client::ClientError::from(status.clone())
+                ),
             };
             output::report(&format!("keelson: warning: no sizes or load: {reason}"));
             Ok(listed.map(|listed| report::owners(&listed.ranges, flags.json)))

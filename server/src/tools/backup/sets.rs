@@ -61,7 +61,11 @@ pub(super) async fn open(
     let open = async |(set, member): &(SetId, Candidate)| {
         Source::open(&member.client, Some(*set)).await.map_err(|error| match error {
             BackupError::Store(ClientError::Refused(status)) => {
-                let text = format!("replica set {set} at {}: {}", member.client.endpoint(), status.message());
+                let text = format!(
+                    "replica set {set} at {}: {}",
+                    member.client.endpoint(),
+                    status.message().trim_start_matches("keelson: ")
+                );
                 ClientError::from(Status::new(status.code(), text)).into()
             }
             error => error,
