@@ -11,7 +11,7 @@
 //! control connection sends a PROBE while it is idle, and the others end when it does. One that is older than the control connection may
 //! lead to an earlier process of the member, so it sends one probe too.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -42,8 +42,6 @@ const TAKEN_MAX: usize = 256;
 const PAUSES: (Duration, Duration) = (Duration::from_millis(20), Duration::from_millis(500));
 /// The most that a long round trip adds to the allowed silence: etcd's read timeout on peer connections.
 const EXTRA_SILENCE_MAX: Duration = Duration::from_secs(5);
-/// Different reasons that are logged while a member cannot be reached.
-const REASONS_MAX: usize = 8;
 
 /// Why there is no answer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -274,7 +272,6 @@ impl Keeper {
     async fn run(self, mut waiting: Waiting, connected: watch::Sender<Option<Instant>>, refused: Refusal) {
         let mut random = SmallRng::seed_from_u64(self.seed);
         let mut pause = PAUSES.0;
-        let mut logged = BTreeSet::new();
         let (mut slow, mut ended_in_pause) = (SlowAttempt::default(), None);
         let counts = self.us.traffic.with(self.to);
         loop {
@@ -290,7 +287,7 @@ impl Keeper {
                     slow.0 = None;
                     tracing::info!(peer = %format_args!("{:x}", self.to), "connected to peer");
                     pause = PAUSES.0;
-                    logged.clear();
+                    counts.logged.lock().clear();
                     let asked = Asked::default();
                     connected.send_replace(Some(Instant::now()));
                     let ended = self.converse(connection, &mut waiting, &asked, &counts).await;
@@ -302,13 +299,14 @@ impl Keeper {
                     }
                     match ended {
                         Ok(()) => return,
-                        Err(error) => {
+                        Err(error) if counts.is_new_failure("lost connection".to_owned()) => {
                             tracing::warn!(peer = %format_args!("{:x}", self.to), %error, "lost connection to peer");
                         }
+                        Err(_) => {}
                     }
                 }
                 // Each reason once: the first is often only that the member has not started yet.
-                Err(error) if logged.len() < REASONS_MAX && logged.insert(error.to_string()) => {
+                Err(error) if counts.is_new_failure(error.to_string()) => {
                     tracing::warn!(peer = %format_args!("{:x}", self.to), %error, "failed to reach peer");
                 }
                 Err(_) => {}

@@ -1,6 +1,6 @@
 //! What passes between this member and each other one, counted for whoever watches over the cluster.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -11,6 +11,8 @@ use super::Lane;
 
 /// Classes of round trips, see [`PeerTraffic::round_trips`].
 const CLASSES: usize = 17;
+/// Different reasons that are logged while a member cannot be reached.
+const REASONS_MAX: usize = 8;
 
 /// What has passed since the start between this member and another one.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -64,6 +66,8 @@ pub(super) struct Counts {
     pub(super) responses: AtomicU64,
     round_trips: [AtomicU64; CLASSES],
     waited_micros: AtomicU64,
+    /// The failures that were logged since the last connection was made, for all lanes and groups.
+    pub(super) logged: Mutex<BTreeSet<String>>,
 }
 
 impl Traffic {
@@ -102,6 +106,12 @@ impl Traffic {
 }
 
 impl Counts {
+    /// Records a failure, and returns whether to log it.
+    pub(super) fn is_new_failure(&self, reason: String) -> bool {
+        let mut logged = self.logged.lock();
+        logged.len() < REASONS_MAX && logged.insert(reason)
+    }
+
     /// The count of requests sent on `lane`.
     pub(super) fn requests(&self, lane: Lane) -> &AtomicU64 {
         &self.requests[lane as usize]

@@ -21,7 +21,7 @@ async fn an_unreachable_peer_is_logged_once_and_found_at_its_listed_url() {
     cluster.network.listen(MOVED.to_owned(), 1, cluster.store(1).clone());
     let warnings = warnings_of(async { assert!(timeout(MINUTE, cluster.copy_to(id)).await.is_err()) }).await;
     let failures = warnings.iter().filter(|line| line.contains("failed to reach peer peer=1"));
-    assert_eq!(failures.count(), 2, "one for each lane: {warnings:?}");
+    assert_eq!(failures.count(), 1, "one for all lanes: {warnings:?}");
 
     let listed = [Member { name: "m1".to_owned(), peer_urls: vec![MOVED.to_owned()], ..Member::default() }];
     let (disk, identity) = (Arc::new(cluster.disks[1].clone()), cluster.identity(id));
