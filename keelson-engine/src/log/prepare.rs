@@ -108,6 +108,20 @@ impl Log {
         self.reserve.is_whole(is_small) && (is_small || self.pool.ready() >= READY)
     }
 
+    /// Whether `bytes` more fit into the free space, the reserve and the files written ahead. Other writers can still take the space.
+    ///
+    /// # Errors
+    /// [`Error::Io`].
+    pub fn has_room_for(&self, bytes: u64) -> Result<bool> {
+        let free = self.free_bytes()?;
+        if free >= bytes {
+            return Ok(true);
+        }
+        let unused = self.state.lock().unused_bytes();
+        let ahead = self.pool.ready() as u64 * u64::from(self.options.segment_bytes);
+        Ok(free + unused + ahead + self.reserve.bytes() >= bytes)
+    }
+
     /// Whether `free` bytes of the disk are enough for what is still to be written ahead or set aside.
     pub(crate) fn can_prepare(&self, free: u64) -> bool {
         let is_small = self.is_small();

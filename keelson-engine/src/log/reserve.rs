@@ -65,6 +65,11 @@ impl Reserve {
         self.taken.lock().len > 0
     }
 
+    /// Bytes that are set aside.
+    pub(super) fn bytes(&self) -> u64 {
+        self.taken.lock().len
+    }
+
     /// Whether all is set aside that should be.
     pub(super) fn is_whole(&self, is_small: bool) -> bool {
         self.taken.lock().len >= self.wanted(is_small)

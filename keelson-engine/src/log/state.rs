@@ -373,6 +373,12 @@ impl State {
         Some((filling.segment.clone(), filling.end))
     }
 
+    /// Bytes that the newest segment's file has behind its last frame.
+    pub(super) fn unused_bytes(&self) -> u64 {
+        let filling = self.filling.as_ref().filter(|filling| filling.segment.uid() == self.durable.uid);
+        filling.map_or(0, |filling| self.durable.file_len.saturating_sub(filling.end))
+    }
+
     pub(super) fn pool(&self) -> &Arc<Pool> {
         &self.pool
     }

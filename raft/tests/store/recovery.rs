@@ -303,6 +303,29 @@ async fn a_full_member_that_the_majority_needs_raises_the_alarm_and_commits_dele
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_needed_member_survives_a_backlog_beyond_its_reserve() {
+    for groups in [1, 3] {
+        let mut cluster = cluster_of(groups).await;
+        let (leader, full, other) = roles(&cluster).await;
+        write(&cluster, full, 1).await;
+        disk(&mut cluster, full).set_room(0);
+        timeout(DEADLINE, cluster.store(full).until_available(false)).await.expect("it withdraws");
+        sleep(Duration::from_secs(2)).await;
+        for key in KEYS.iter().cycle().take(30) {
+            cluster.server(leader).put(key, &"v".repeat(20_000)).await;
+        }
+        cluster.kill(other).await;
+        timeout(DEADLINE, cluster.store(full).until_available(true)).await.expect("it is needed");
+        sleep(Duration::from_secs(5)).await;
+        assert!(cluster.store(full).engine().log().poisoned().is_none(), "{groups} groups");
+        let revision = cluster.store(leader).revision();
+        assert!(cluster.store(full).revision() < revision, "the backlog does not fit");
+        disk(&mut cluster, full).set_room(1 << 30);
+        eventually("it catches up", || cluster.store(full).revision() == revision).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_member_is_left_behind_only_while_a_majority_serves_without_it() {
     const SOON: Duration = Duration::from_secs(5);
     for (groups, is_full) in [(1, true), (1, false), (3, true), (3, false)] {

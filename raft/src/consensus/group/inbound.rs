@@ -2,9 +2,10 @@
 
 use std::io;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
+use engine::Engine;
 use engine::log::{GroupId, Log};
 use openraft::async_runtime::WatchReceiver as _;
 use openraft::raft::{AppendEntriesRequest, StreamAppendError, StreamAppendResult};
@@ -22,11 +23,18 @@ use crate::local::identity::Division;
 use crate::replica::{AppliedState, Availability, CorruptFiles, Lifecycle, OtherGroups, Participation, Tail};
 use crate::types::{Error, FormatVersion};
 
-/// See the module's text.
+/// Entries from this size on are checked against the free space even before maintenance has found the disk full, as after a start.
+const LARGE_APPEND_BYTES: u64 = 128 << 10;
+/// Room that entries leave for headers and votes, bytes.
+const SPARE_BYTES: u64 = 8 << 10;
+
+/// Passes peers' messages to their groups.
 pub(crate) struct RaftService {
     pub(crate) groups: Arc<GroupSet>,
     pub(crate) other_groups: Arc<OtherGroups>,
-    pub(crate) log: Arc<Log>,
+    pub(crate) engine: Arc<Engine>,
+    /// Whether entries were rejected for lack of space since the disk became full.
+    pub(crate) has_rejected_entries: AtomicBool,
     pub(crate) availability: Arc<Availability>,
     pub(crate) corrupt: Arc<CorruptFiles>,
     pub(crate) lifecycle: Arc<Lifecycle>,
@@ -39,7 +47,7 @@ pub(crate) struct RaftService {
 }
 
 impl RaftService {
-    /// The response to a message. It is empty if the group has not started or has ended, or replication is suspended.
+    /// The response to a message. It is empty if the group has not started or has ended, replication is suspended, or entries do not fit.
     ///
     /// # Errors
     /// [`io::ErrorKind::InvalidData`] if the message is malformed.
@@ -57,7 +65,11 @@ impl RaftService {
             _ if participation == Participation::Suspended => None,
             wire::TRANSFER_LEADER if participation == Participation::Leaving => None,
             wire::APPEND => {
-                let result = append(&group, wire::decode_append(message)?).await;
+                let (bytes, request) = (message.len() as u64, wire::decode_append(message)?);
+                if !request.entries.is_empty() && !self.has_room_for(bytes) {
+                    return Ok(Bytes::new());
+                }
+                let result = append(&group, request).await;
                 result.map(|result| wire::encode_append_response(&result, self.is_idle()))
             }
             wire::VOTE => {
@@ -76,6 +88,22 @@ impl RaftService {
         Ok(response.unwrap_or_default())
     }
 
+    /// A failed write of the log ends the member. Rejected entries are like lost ones: the leader sends them again.
+    fn has_room_for(&self, bytes: u64) -> bool {
+        let is_short = self.engine.is_short_of_space();
+        let is_checked = is_short || bytes >= LARGE_APPEND_BYTES;
+        // If the disk fails, the write reports that.
+        let fits = !is_checked || self.engine.log().has_room_for(bytes + SPARE_BYTES).unwrap_or(true);
+        if fits && !is_short {
+            self.has_rejected_entries.store(false, Ordering::Relaxed);
+        } else if !fits && !self.has_rejected_entries.swap(true, Ordering::Relaxed) {
+            tracing::error!(
+                "the leader's entries do not fit into the reserved space; free space on this member's disk"
+            );
+        }
+        fits
+    }
+
     /// Whether commit notices to this member may wait. With several groups they may not: evaluators and readers wait for cuts.
     fn is_idle(&self) -> bool {
         !self.tail.is_wanted()
@@ -91,7 +119,7 @@ impl RaftService {
         purged: Option<LogIdOf<TypeConfig>>,
     ) -> Option<VoteOf<TypeConfig>> {
         if let Some((term, index)) = purged.map(|id| position(&id)) {
-            match lacks(&self.log, group.id(), (term, index)) {
+            match lacks(self.engine.log(), group.id(), (term, index)) {
                 Ok(false) => {}
                 Ok(true) if self.other_groups.is_empty() && !self.applied.is_divided() => {
                     self.lifecycle.fail(Error::Behind { term, index });
