@@ -400,6 +400,7 @@ impl Base {
 
     fn range_manager(&self, paths: &Paths) -> Arc<RangeManager> {
         Arc::new(RangeManager::new(RangeInputs {
+            availability: self.availability.clone(),
             engine: self.engine.clone(),
             applied: self.applied.clone(),
             load: self.load.clone(),

@@ -362,6 +362,19 @@ async fn a_sole_member_with_a_full_disk_is_not_left_behind() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_full_member_does_not_make_its_set_look_leaderless() {
+    let mut cluster = crate::sets::six().await;
+    disk(&mut cluster, 4).set_room(0);
+    timeout(DEADLINE, cluster.store(4).until_available(false)).await.expect("it withdraws");
+    sleep(Duration::from_secs(3)).await;
+    cluster.server(1).put("z", "v").await;
+    for member in 1..=3 {
+        let set = &cluster.store(member).sets().await.expect("listed").answer.sets[1];
+        assert!(set.responded && !set.lacks_leader, "member {member}: {set:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn the_stale_survivor_of_a_set_is_left_behind() {
     let mut cluster = crate::sets::six().await;
     cluster.kill(4).await;

@@ -32,7 +32,7 @@ use super::router::Router;
 use crate::consensus::GroupSet;
 use crate::remote::Remote;
 use crate::replica::OtherGroups;
-use crate::replica::{AppliedState, LoadSampler};
+use crate::replica::{AppliedState, Availability, LoadSampler};
 use crate::transport::Links;
 use crate::types::Error;
 use crate::types::ranges::{ActionCounts, PlannedAction, RangeAction, RangePlan, RangePolicy, RangeStats};
@@ -52,6 +52,7 @@ const REQUEST_MEASUREMENTS: usize = 64;
 pub(crate) struct RangeInputs {
     pub(crate) engine: Arc<Engine>,
     pub(crate) applied: Arc<AppliedState>,
+    pub(crate) availability: Arc<Availability>,
     pub(crate) load: Arc<LoadSampler>,
     pub(crate) other_groups: Arc<OtherGroups>,
     pub(crate) remote: Arc<Remote>,

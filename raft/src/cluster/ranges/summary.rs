@@ -55,8 +55,9 @@ pub(crate) struct GroupSummary {
 }
 
 impl RangeManager {
-    /// For a member of another set; `None` if the index cannot be read.
+    /// For a member of another set; `None` if the index cannot be read, or this member has stopped replicating.
     pub(crate) async fn serve_summary(&self, is_periodic: bool) -> Option<SetSummary> {
+        self.io.availability.check_replicating().ok()?;
         let report = self.report(if is_periodic { 0 } else { REQUEST_MEASUREMENTS }).await.ok()?;
         Some(self.summary(report.own))
     }
