@@ -32,7 +32,7 @@ use super::hello::Us;
 use super::port::{ALIVE, CONNECT_TIMEOUT, HELLO};
 use super::traffic::Counts;
 use super::{Lane, kinds};
-use crate::types::{Connection, Dialer};
+use crate::types::{Connection, Dialer, HOME};
 
 /// Bytes of requests that may wait to be written.
 pub(super) const QUEUED_BYTES_MAX: usize = 64 * 1024 * 1024;
@@ -40,6 +40,8 @@ pub(super) const QUEUED_BYTES_MAX: usize = 64 * 1024 * 1024;
 const TAKEN_MAX: usize = 256;
 /// First and longest pause before dialling again.
 const PAUSES: (Duration, Duration) = (Duration::from_millis(20), Duration::from_millis(500));
+/// Consecutive slow responses after which a connection logs a warning.
+const SLOW_RESPONSES: u32 = 5;
 /// The most that a long round trip adds to the allowed silence: etcd's read timeout on peer connections.
 const EXTRA_SILENCE_MAX: Duration = Duration::from_secs(5);
 
@@ -352,6 +354,22 @@ impl Keeper {
             .unwrap_or(Err(io::ErrorKind::TimedOut.into()))
     }
 
+    /// Raft ignores the response to a heartbeat after a fifth of the election timeout. `slow` counts consecutive responses as late as that,
+    /// up to the one warning of a connection.
+    fn note_round_trip(&self, took: Duration, slow: &mut u32) {
+        if *slow == SLOW_RESPONSES || self.group != HOME {
+            return;
+        }
+        *slow = if took > self.silence / 5 { *slow + 1 } else { 0 };
+        if *slow == SLOW_RESPONSES {
+            tracing::warn!(
+                peer = %format_args!("{:x}", self.to),
+                round_trip_ms = took.as_millis(),
+                "round trip to peer is too long for a quorum; set --election-timeout to ten times that on all members"
+            );
+        }
+    }
+
     /// The probes of a connection that was just made.
     fn probes(&self) -> Probes {
         match &self.control {
@@ -436,7 +454,7 @@ impl Keeper {
             let mut look = tokio::time::interval(self.silence / 4);
             // After a pause of this process what has arrived is read first.
             look.set_missed_tick_behavior(MissedTickBehavior::Delay);
-            let mut silent = 0;
+            let (mut silent, mut slow) = (0, 0);
             let extra = (2 * round_trip).min(EXTRA_SILENCE_MAX);
             let silent_max = 4 + extra.as_nanos() / look.period().as_nanos();
             let mut control_ended = std::pin::pin!(control_ended);
@@ -458,6 +476,7 @@ impl Keeper {
                         if self.lane == Lane::Control {
                             // On the other lane the time is that of the work.
                             counts.round_trip(since.elapsed());
+                            self.note_round_trip(since.elapsed(), &mut slow);
                         }
                         // Whoever asked may be gone.
                         let _ = answer.send(Ok(frame.body));

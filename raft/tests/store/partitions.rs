@@ -62,6 +62,32 @@ async fn a_write_that_raft_rejects_while_the_quorum_is_late_is_retried_and_appli
 }
 
 #[tokio::test(start_paused = true)]
+async fn long_round_trips_are_logged_with_the_flag_to_change() {
+    let warnings = crate::harness::logs::warnings_of(async {
+        let cluster = Cluster::start(3).await;
+        let leader = cluster.leader().await;
+        let follower = others(leader)[0];
+        for _ in 0..8 {
+            cluster.network.hold(leader, follower, true);
+            let release = async {
+                tokio::time::sleep(Duration::from_millis(300)).await;
+                cluster.network.hold(leader, follower, false);
+            };
+            tokio::join!(
+                cluster.store(follower).member_states(),
+                cluster.server(follower).get("a", 0),
+                release
+            );
+        }
+    });
+    let warnings = warnings.await;
+    assert!(
+        warnings.iter().any(|line| line.contains("--election-timeout") && line.contains("round_trip_ms=")),
+        "{warnings:?}"
+    );
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_leader_that_hears_nobody_is_replaced() {
     let cluster = Cluster::start(3).await;
     let leader = cluster.leader().await;
