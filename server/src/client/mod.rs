@@ -153,6 +153,14 @@ impl Client {
             Ok(answer) => self.connection.use_token(&answer.into_inner().token),
             // As etcdctl: a user is named where none is needed yet.
             Err(status) if status.message().contains("authentication is not enabled") => Ok(()),
+            Err(status) if status.message() == "etcdserver: request timed out" => {
+                let message = format!(
+                    "{}: a login needs a member that follows a quorum; use another endpoint or a client certificate, or if the quorum is \
+                     lost for good, `keelson backup --from-data-dir`",
+                    status.message()
+                );
+                Err(Status::new(status.code(), message).into())
+            }
             Err(status) => Err(status.into()),
         }
     }
