@@ -3,6 +3,7 @@
 //! A frame names its content size and its dictionary's own checksum, and zstd verifies both.
 
 use std::cell::RefCell;
+use std::io::Cursor;
 
 use bytes::Bytes;
 use zstd::zstd_safe::{CCtx, DCtx};
@@ -48,11 +49,29 @@ pub(super) fn compress(value: &[u8], dictionary: Option<&Dictionary>) -> Option<
 /// `None` unless `frame` yields exactly `len` bytes. It never allocates more for the result.
 pub(super) fn decompress(frame: &[u8], len: usize, dictionary: Option<&Dictionary>) -> Option<Bytes> {
     let mut value = Vec::with_capacity(len);
+    decompress_onto(frame, len, dictionary, &mut value).map(|()| value.into())
+}
+
+/// Appends what `frame` yields to `out`. Unless that is exactly `len` bytes, it returns `None` and appends nothing.
+pub(super) fn decompress_onto(
+    frame: &[u8],
+    len: usize,
+    dictionary: Option<&Dictionary>,
+    out: &mut Vec<u8>,
+) -> Option<()> {
+    let start = out.len();
+    out.reserve(len);
+    let mut end = Cursor::new(&mut *out);
+    end.set_position(start as u64);
     let written = DECOMPRESSION.with_borrow_mut(|context| match dictionary {
-        Some(dictionary) => context.decompress_using_ddict(&mut value, frame, dictionary.for_decompression()),
-        None => context.decompress(&mut value, frame),
+        Some(dictionary) => context.decompress_using_ddict(&mut end, frame, dictionary.for_decompression()),
+        None => context.decompress(&mut end, frame),
     });
-    (written == Ok(len)).then(|| value.into())
+    if written != Ok(len) {
+        out.truncate(start);
+        return None;
+    }
+    Some(())
 }
 
 #[cfg(test)]
@@ -80,6 +99,18 @@ mod tests {
         for len in [0, 100, value.len() - 1, value.len() + 1] {
             assert_eq!(decompress(&frame, len, None), None, "{len} bytes were recorded");
         }
+    }
+
+    #[test]
+    fn a_value_is_appended_whole_or_not_at_all() {
+        let value = vec![b'a'; 1000];
+        let frame = compress(&value, None).unwrap();
+        let mut out = Vec::with_capacity(10_000);
+        out.push(7);
+        for (len, want) in [(999, None), (1000, Some(())), (1001, None)] {
+            assert_eq!(decompress_onto(&frame, len, None, &mut out), want, "{len} bytes were recorded");
+        }
+        assert_eq!(out, [&[7][..], &value[..]].concat());
     }
 
     proptest! {

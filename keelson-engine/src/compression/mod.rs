@@ -8,6 +8,7 @@
 //! 2. `dictionary`, `codec`: a dictionary, and zstd's calls.
 //! 3. `training`: samples of recent values, and a dictionary made from them.
 //! 4. `compressor`: the write side. `registry`: the dictionaries that a store keeps for reading.
+//! 5. `stored`: a value between its read and its decompression.
 //!
 //! A DICTIONARY'S LIFE. The owner of the engine decides each step but the last.
 //! | stage | new values use it | starts with |
@@ -27,6 +28,7 @@ pub(crate) mod examples;
 mod options;
 mod prefix;
 mod registry;
+mod stored;
 mod training;
 
 pub use crate::types::Compression;
@@ -34,4 +36,5 @@ pub use compressor::{Compressor, CompressorStats, DICTIONARIES_MAX};
 pub use dictionary::{Dictionary, DictionaryId};
 pub use options::CompressionOptions;
 pub(crate) use registry::{DictionaryHold, Registry};
+pub use stored::StoredValue;
 pub use training::Trained;

@@ -8,6 +8,7 @@ use parking_lot::RwLock;
 
 use super::codec::decompress;
 use super::dictionary::{Dictionary, DictionaryId};
+use super::stored::StoredValue;
 use crate::error::{Error, Result};
 use crate::keep::{Hold, Keeper};
 use crate::types::Compression;
@@ -121,16 +122,42 @@ impl Registry {
         compression: Compression,
         last: &mut Option<Arc<Dictionary>>,
     ) -> Result<Bytes> {
+        let dictionary = self.dictionary_of(compression, last)?.map(Arc::as_ref);
+        decompress(stored, compression.original_len() as usize, dictionary)
+            .ok_or_else(|| wrong_length(compression))
+    }
+
+    /// As [`Registry::decompress`], but it only finds the dictionary.
+    pub(crate) fn stored(
+        &self,
+        bytes: Bytes,
+        compression: Compression,
+        last: &mut Option<Arc<Dictionary>>,
+    ) -> Result<StoredValue> {
+        let dictionary = self.dictionary_of(compression, last)?.cloned();
+        Ok(StoredValue { bytes, compression: Some(compression), dictionary })
+    }
+
+    fn dictionary_of<'a>(
+        &self,
+        compression: Compression,
+        last: &'a mut Option<Arc<Dictionary>>,
+    ) -> Result<Option<&'a Arc<Dictionary>>> {
         let id = compression.dictionary();
-        let corrupt =
-            |reason| Error::Corrupt { file: format!("{}{id}", Registry::NAME_PREFIX), offset: 0, reason };
         if id != 0 && last.as_ref().is_none_or(|last| last.id() != id) {
-            *last = Some(self.get(id).ok_or_else(|| corrupt("referenced dictionary is missing"))?);
+            *last = Some(self.get(id).ok_or_else(|| corrupt(id, "referenced dictionary is missing"))?);
         }
-        decompress(stored, compression.original_len() as usize, last.as_deref().filter(|_| id != 0))
-            .ok_or_else(|| corrupt("value does not decompress to its recorded length"))
+        Ok(last.as_ref().filter(|_| id != 0))
     }
 
     /// Errors name a dictionary by this and its id, in the place of a file.
     pub(crate) const NAME_PREFIX: &str = "dictionary ";
+}
+
+pub(super) fn wrong_length(compression: Compression) -> Error {
+    corrupt(compression.dictionary(), "value does not decompress to its recorded length")
+}
+
+fn corrupt(id: DictionaryId, reason: &'static str) -> Error {
+    Error::Corrupt { file: format!("{}{id}", Registry::NAME_PREFIX), offset: 0, reason }
 }

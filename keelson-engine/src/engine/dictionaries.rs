@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering;
 use bytes::Bytes;
 
 use super::Engine;
-use crate::compression::{Dictionary, DictionaryId};
+use crate::compression::{Dictionary, DictionaryId, StoredValue};
 use crate::error::{Error, Result};
 use crate::types::{Compression, Value};
 
@@ -49,6 +49,47 @@ impl Engine {
     /// As [`Engine::value`].
     pub fn stored_value(&self, value: &Value) -> Result<Bytes> {
         self.damages.noted(self.values.stored(value))
+    }
+
+    /// As [`Engine::values`], but decompression is left to [`Engine::append_value`].
+    ///
+    /// # Errors
+    /// As [`Engine::value`].
+    pub fn stored_values<'v>(
+        &self,
+        values: impl Iterator<Item = &'v Value> + Clone,
+    ) -> Result<Vec<StoredValue>> {
+        let count = values.clone().count();
+        let (mut pointers, mut read) = (Vec::with_capacity(count), Vec::with_capacity(count));
+        pointers.extend(values.clone().filter_map(|value| match value {
+            Value::Inline(_) => None,
+            Value::Pointer(pointer) => Some(*pointer),
+        }));
+        self.damages.noted(self.values.many(&pointers, &mut read))?;
+        let (mut read, mut dictionary, mut stored) = (read.into_iter(), None, Vec::with_capacity(count));
+        for value in values {
+            let bytes = match value {
+                Value::Inline(bytes) => bytes.clone(),
+                Value::Pointer(_) => read.next().expect("one for each pointer"),
+            };
+            stored.push(match value.compression() {
+                None => StoredValue::plain(bytes),
+                Some(compression) => self.damages.noted(self.values.dictionaries.stored(
+                    bytes,
+                    compression,
+                    &mut dictionary,
+                ))?,
+            });
+        }
+        Ok(stored)
+    }
+
+    /// Appends a value to `out` as it was written. It needs no [`crate::Pin`], and reads no file.
+    ///
+    /// # Errors
+    /// [`Error::Corrupt`] if it does not decompress to its recorded length.
+    pub fn append_value(&self, value: &StoredValue, out: &mut Vec<u8>) -> Result<()> {
+        self.damages.noted(value.append_to(out))
     }
 
     /// The original of a compressed value from the log, which was written at `revision`. It needs no [`crate::Pin`].
