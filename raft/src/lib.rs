@@ -59,7 +59,10 @@ pub use local::{
     Division, Identity, MemberRules, Origin, StoreConfig, has_same_flags, is_store_file, sealed_json,
     set_disagreement,
 };
-pub use read::{GrantedLease, HistoryRead, PastChange, Piece, RangePieces, RangeRead, RowSize, WholeRead};
+pub use read::{
+    GrantedLease, HistoryRead, PastChange, Piece, RangePieces, RangeRead, RowSize, StoredRow, StoredRows,
+    WholeRead,
+};
 #[allow(deprecated, reason = "exported for users of the first release")]
 pub use read::{RangeChunk, RangeStream};
 pub use store::{Metrics, Store};

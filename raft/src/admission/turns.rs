@@ -113,7 +113,6 @@ impl Pacer {
     }
 
     /// One that never waits.
-    #[cfg(test)]
     pub(crate) fn unlimited() -> Pacer {
         let turns =
             Turns { state: Mutex::new(State { is_closed: true, ..State::default() }), ..Turns::default() };

@@ -29,5 +29,5 @@ pub(crate) use overlay::{Layered, Overlay};
 pub(crate) use permit::Permit;
 pub(crate) use range::{RowFilter, comes_in_pieces, key_range, range, read_revision, rows_to_read};
 pub(crate) use touched::Touched;
-pub(crate) use view::{EngineView, Row, View, after};
+pub(crate) use view::{EngineView, Row, RowValue, View, after};
 pub(crate) use write::{Context, Outcome, deletes_many, evaluate, evaluate_read_only, lone_deletion};

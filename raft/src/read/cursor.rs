@@ -19,7 +19,7 @@ pub(super) struct Cursor {
     /// Keys not looked at yet.
     left: KeyRange,
     direction: Direction,
-    pub(super) revision: i64,
+    revision: i64,
     filter: RowFilter,
     /// Whether `left` has no more rows.
     ended: bool,
@@ -80,6 +80,7 @@ impl Cursor {
         if let Some(last) = found.last() {
             self.move_behind(&last.key.clone());
         }
+        out.reserve(found.len());
         out.extend(found.into_iter().map(Row::from).filter(|row| self.filter.passes(row)));
         Ok(())
     }

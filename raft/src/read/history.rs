@@ -6,10 +6,12 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use engine::{Engine, HistoryPages, PageStep, PastVersion, Pin, Revision};
+use engine::compression::StoredValue;
+use engine::{Engine, HistoryPages, KeyMeta, PageStep, PastVersion, Pin, Revision};
 
 use super::pieces::RowSize;
 use super::sets::{Histories, Merged};
+use super::stored::{StoredRow, StoredRows};
 use crate::admission::Pacer;
 use crate::eval::{EngineView, View};
 use crate::replica::AppliedState;
@@ -36,6 +38,7 @@ pub struct PastChange {
 
 /// A history opened for reading.
 pub struct HistoryRead {
+    engine: Arc<Engine>,
     revision: i64,
     newest: i64,
     compacted: i64,
@@ -77,7 +80,14 @@ impl HistoryRead {
         }
         let merged = Merged::open(histories, pacer, revision).await?;
         let Merged { revision, newest, compacted, has_keys, .. } = merged;
-        Ok(HistoryRead { revision, newest, compacted, live_keys: has_keys, changes: Changes::OfSets(merged) })
+        Ok(HistoryRead {
+            engine: Arc::clone(&remote.engine),
+            revision,
+            newest,
+            compacted,
+            live_keys: has_keys,
+            changes: Changes::OfSets(merged),
+        })
     }
 
     /// As [`HistoryRead::open`], without waiting. `None` if other sets have a part of it.
@@ -106,6 +116,7 @@ impl HistoryRead {
         let pin = engine.pin();
         drop(view);
         Ok(HistoryRead {
+            engine: Arc::clone(&engine),
             revision,
             newest,
             compacted: if compacted > 0 { compacted } else { never },
@@ -161,9 +172,28 @@ impl HistoryRead {
     pub async fn next(&mut self) -> Result<Option<Vec<PastChange>>> {
         match &mut self.changes {
             Changes::None => Ok(None),
-            Changes::Own(own) => own.next().await,
+            Changes::Own(own) => own.next(changes).await,
             Changes::OfSets(merged) => merged.next().await,
         }
+    }
+
+    /// As [`HistoryRead::next`], but the values stay compressed. Returns the rows, and for each its revision and whether it is a deletion.
+    ///
+    /// # Errors
+    /// As [`HistoryRead::measure`].
+    pub async fn next_stored(&mut self) -> Result<Option<(StoredRows, Vec<(Revision, bool)>)>> {
+        let read: Option<(Vec<_>, Vec<_>)> = if let Changes::Own(own) = &mut self.changes {
+            let read = |engine: &Engine, page: Vec<PastVersion>| {
+                let revisions = page.iter().map(|past| (past.meta.modified, past.meta.value.is_none()));
+                Ok((stored_rows(engine, &page)?, revisions.collect()))
+            };
+            own.next(read).await?
+        } else {
+            let split =
+                |change: PastChange| (StoredRow::plain(change.pair), (change.revision, change.deleted));
+            self.next().await?.map(|changes| changes.into_iter().map(split).unzip())
+        };
+        Ok(read.map(|(rows, revisions)| (StoredRows::new(&self.engine, rows), revisions)))
     }
 }
 
@@ -175,19 +205,8 @@ impl OwnChanges {
             match pages.step(STEP_VERSIONS)? {
                 PageStep::Sorting => {}
                 PageStep::Page(page) => {
-                    for past in page {
-                        let meta = past.meta;
-                        let size = RowSize {
-                            key: meta.key.len(),
-                            value: meta.value.as_ref().map_or(0, engine::Value::len),
-                            create_revision: meta.create,
-                            mod_revision: meta.modified.main,
-                            version: meta.version,
-                            lease: meta.lease,
-                        };
-                        let deleted = meta.value.is_none();
-                        let alone = RowSize { key: size.key, ..RowSize::default() };
-                        each(meta.modified, deleted, if deleted { &alone } else { &size });
+                    for PastVersion { meta, .. } in page {
+                        each(meta.modified, meta.value.is_none(), &row_size(&meta));
                     }
                 }
                 PageStep::End => return Ok(pages.restart()?),
@@ -197,13 +216,13 @@ impl OwnChanges {
         }
     }
 
-    async fn next(&mut self) -> Result<Option<Vec<PastChange>>> {
+    async fn next<T>(&mut self, read: fn(&Engine, Vec<PastVersion>) -> Result<T>) -> Result<Option<T>> {
         let pages = &mut self.pages;
         loop {
             let turn = self.pacer.turn().await;
             let read = match pages.step(if pages.is_sorted() { STEP_VALUES } else { STEP_VERSIONS })? {
                 PageStep::Sorting => None,
-                PageStep::Page(page) => Some(changes(&self.engine, page)?),
+                PageStep::Page(page) => Some(read(&self.engine, page)?),
                 PageStep::End => return Ok(None),
             };
             drop(turn);
@@ -232,25 +251,42 @@ pub(crate) fn past_changes(
     Ok(())
 }
 
-/// The changes that versions stand for. What was written together lies together, and is read so.
+/// The changes that versions stand for.
 fn changes(engine: &Engine, versions: Vec<PastVersion>) -> Result<Vec<PastChange>> {
-    let values = versions.iter().filter_map(|past| past.meta.value.as_ref());
-    let mut values = engine.values(values)?.into_iter();
-    let change = |PastVersion { meta, newest }| {
-        let deleted = meta.value.is_none();
-        let pair = if deleted {
-            KeyValue { key: meta.key, ..KeyValue::default() }
-        } else {
-            KeyValue {
-                create_revision: meta.create,
-                mod_revision: meta.modified.main,
-                version: meta.version,
-                value: values.next().expect("one for each that is not deleted"),
-                lease: meta.lease,
-                key: meta.key,
-            }
-        };
-        PastChange { revision: meta.modified, pair, deleted, newest }
+    let change = |(row, PastVersion { meta, newest }): (StoredRow, PastVersion)| {
+        Ok(PastChange {
+            revision: meta.modified,
+            pair: row.into_pair(engine)?,
+            deleted: meta.value.is_none(),
+            newest,
+        })
     };
-    Ok(versions.into_iter().map(change).collect())
+    stored_rows(engine, &versions)?.into_iter().zip(versions).map(change).collect()
+}
+
+/// Reads the values of versions. What was written together lies together, and is read so.
+fn stored_rows(engine: &Engine, versions: &[PastVersion]) -> Result<Vec<StoredRow>> {
+    let values = versions.iter().filter_map(|past| past.meta.value.as_ref());
+    let mut values = engine.stored_values(values)?.into_iter();
+    let row = |PastVersion { meta, .. }: &PastVersion| {
+        let value = match meta.value {
+            Some(_) => values.next().expect("one for each that is not deleted"),
+            None => StoredValue::default(),
+        };
+        StoredRow { key: meta.key.clone(), size: row_size(meta), value }
+    };
+    Ok(versions.iter().map(row).collect())
+}
+
+/// A deletion has only its key.
+fn row_size(meta: &KeyMeta) -> RowSize {
+    let key = meta.key.len();
+    meta.value.as_ref().map_or(RowSize { key, ..RowSize::default() }, |value| RowSize {
+        key,
+        value: value.len(),
+        create_revision: meta.create,
+        mod_revision: meta.modified.main,
+        version: meta.version,
+        lease: meta.lease,
+    })
 }

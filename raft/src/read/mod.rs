@@ -2,7 +2,8 @@
 //!
 //! * `cursor`: where a read of a range stands: the keys left, at one revision, in one direction.
 //! * `pieces`: a range as pieces of about so many bytes, whose total is known before the first is sent.
-//! * `chunks`: a range in chunks of rows, read without waiting; deprecated.
+//! * `chunks`: the first release's interface to `pieces`; deprecated.
+//! * `stored`: rows whose values are still compressed.
 //! * `history`: all changes that compaction has left, oldest first, for a hash or a copy of them.
 //! * `sets`: the same over several replica sets.
 //! * `space`: keys and bytes by prefix, from a sample of the index. `key_history`: the versions of one key, with their times.
@@ -18,6 +19,7 @@ mod key_history;
 mod pieces;
 mod sets;
 mod space;
+mod stored;
 mod whole;
 
 #[allow(deprecated, reason = "exported for users of the first release")]
@@ -30,4 +32,5 @@ pub use pieces::{Piece, RangePieces, RangeRead, RowSize};
 pub(crate) use sets::protocol as history_protocol;
 pub(crate) use sets::{Histories, HistorySessions};
 pub(crate) use space::SpaceReader;
+pub use stored::{StoredRow, StoredRows};
 pub use whole::{GrantedLease, WholeRead};

@@ -8,10 +8,13 @@ use std::sync::Arc;
 use std::vec;
 
 use engine::PinTime;
+use engine::compression::StoredValue;
+use futures_util::FutureExt as _;
 
 use super::cursor::Cursor;
+use super::stored::{StoredRow, StoredRows};
 use crate::admission::Pacer;
-use crate::eval::{EngineView, Row, View};
+use crate::eval::{EngineView, Row, RowValue};
 use crate::remote::{Page, Remote};
 use crate::types::request::{KeyValue, Range, RangeAnswer};
 use crate::types::{Budget, Held, Result};
@@ -139,29 +142,44 @@ impl RangePieces {
     /// [`crate::Error::Compacted`] if the revision was compacted meanwhile, once the rows that were looked at before are
     /// given; [`crate::Error::Storage`].
     pub async fn next(&mut self, bytes_max: usize) -> Result<Piece> {
-        let mut piece = Piece { kvs: Vec::new(), last: None };
+        let (rows, last) = self.next_stored(bytes_max).await?;
+        let kvs =
+            if rows.is_compressed() { self.paced(|| rows.into_pairs()).await } else { rows.into_pairs() }?;
+        Ok(Piece { kvs, last })
+    }
+
+    /// Runs `step` in a turn of this read, and charges its time to the read's admission class.
+    pub async fn paced<T>(&self, step: impl FnOnce() -> T) -> T {
+        let _turn = self.pacer.turn().await;
+        step()
+    }
+
+    /// As [`RangePieces::next`], but the values stay compressed. Returns the rows, and [`Piece::last`].
+    ///
+    /// # Errors
+    /// As [`RangePieces::next`].
+    pub async fn next_stored(&mut self, bytes_max: usize) -> Result<(StoredRows, Option<bool>)> {
+        let mut piece = StoredRows::new(&self.cursor.remote.engine, Vec::new());
         let mut bytes = 0;
         // What is looked at ahead is to take about as much memory as the piece, not more.
         let keys = (bytes_max / ROW_BYTES).clamp(1, STEP_KEYS);
         loop {
             let turn = self.pacer.turn().await;
             if self.cursor.is_local() {
-                bytes += self.step(keys, bytes_max.saturating_sub(bytes), &mut piece.kvs)?;
+                bytes += self.step(keys, bytes_max.saturating_sub(bytes), &mut piece.rows)?;
                 drop(turn);
             } else {
                 drop(turn);
-                bytes += Box::pin(self.fetch(bytes_max.saturating_sub(bytes), &mut piece.kvs)).await?;
+                bytes += Box::pin(self.fetch(bytes_max.saturating_sub(bytes), &mut piece.rows)).await?;
             }
             if self.wanted == 0 {
-                piece.last = Some(self.measure(|_| 0).await?.1);
-                return Ok(piece);
+                return Ok((piece, Some(self.measure(|_| 0).await?.1)));
             }
             if self.ahead.is_none() && self.cursor.has_ended() {
-                piece.last = Some(false);
-                return Ok(piece);
+                return Ok((piece, Some(false)));
             }
             if bytes >= bytes_max {
-                return Ok(piece);
+                return Ok((piece, None));
             }
         }
     }
@@ -206,8 +224,14 @@ impl RangePieces {
         Ok((sum, more))
     }
 
+    /// All rows up to the cut, without pacing. `None` if that would have to wait for another replica set.
+    pub(super) fn next_now(&mut self) -> Option<Result<Piece>> {
+        self.pacer = Pacer::unlimited();
+        if self.cursor.is_local() { self.next(usize::MAX).now_or_never() } else { None }
+    }
+
     /// Gives wanted rows until they have `bytes_max` bytes; looks at `keys` more keys if none is ahead. Returns the bytes read.
-    fn step(&mut self, keys: usize, bytes_max: usize, out: &mut Vec<KeyValue>) -> Result<usize> {
+    fn step(&mut self, keys: usize, bytes_max: usize, out: &mut Vec<StoredRow>) -> Result<usize> {
         let engine = Arc::clone(&self.cursor.remote.engine);
         let view = EngineView::latest(&engine);
         let ahead = match self.ahead.take().filter(|ahead| ahead.time == view.time()) {
@@ -221,22 +245,31 @@ impl RangePieces {
             bytes += size.key + size.value;
             taken += 1;
         }
-        let rows: Vec<Row> = ahead.rows.by_ref().take(taken).collect();
+        let values = ahead.rows.as_slice()[..taken].iter().map(|row| match &row.value {
+            RowValue::Stored(value) => value,
+            RowValue::Memory(_) | RowValue::Elsewhere { .. } => unreachable!("it is a row of the index"),
+        });
+        let values = if self.keys_only {
+            vec![StoredValue::default(); taken]
+        } else {
+            engine.stored_values(values)?
+        };
+        let rows = values.into_iter().zip(&mut ahead.rows);
+        out.extend(rows.map(|(value, row)| StoredRow { size: self.size_of(&row), key: row.key, value }));
         self.wanted -= taken;
         if ahead.rows.len() == 0 {
             self.cursor = ahead.cursor;
         } else {
-            if let Some(last) = rows.last() {
+            if let Some(last) = out.last().filter(|_| taken > 0) {
                 self.cursor.go_behind(&last.key);
             }
             self.ahead = Some(ahead);
         }
-        view.pairs(rows, self.keys_only, out)?;
         Ok(bytes)
     }
 
     /// As [`RangePieces::step`], with several replica sets: gives the wanted rows of one page from their holder.
-    async fn fetch(&mut self, bytes_max: usize, out: &mut Vec<KeyValue>) -> Result<usize> {
+    async fn fetch(&mut self, bytes_max: usize, out: &mut Vec<StoredRow>) -> Result<usize> {
         self.ahead = None;
         if self.wanted == 0 {
             return Ok(0);
@@ -257,7 +290,8 @@ impl RangePieces {
         let bytes = rows.iter().map(|row| row.key.len() + row.value.len()).sum();
         out.extend(
             rows.into_iter()
-                .map(|row| KeyValue { lease: if self.keys_only { 0 } else { row.lease }, ..row.into() }),
+                .map(|row| KeyValue { lease: if self.keys_only { 0 } else { row.lease }, ..row.into() })
+                .map(StoredRow::plain),
         );
         Ok(bytes)
     }

@@ -119,17 +119,8 @@ impl Store {
     #[deprecated(note = "use `Store::range_stream`")]
     #[allow(deprecated, reason = "it returns the deprecated type")]
     pub async fn range_chunks(&self, request: Range) -> Result<crate::read::RangeStream> {
-        check_range_stream(&request)?;
-        self.before_read(request.serializable).await?;
-        Counters::add(&self.parts.counters.ranges, 1);
-        let newest = self.parts.engine.revision();
-        self.check_read(&request.key, &request.range_end)?;
-        let revision = read_revision(request.revision, newest, self.parts.engine.compacted())?;
         Ok(crate::read::RangeStream::new(
-            Arc::clone(&self.parts.remote),
-            &request,
-            revision,
-            newest,
+            self.range_stream(request).await?,
             self.parts.config.max_request_bytes,
         ))
     }

@@ -18,7 +18,9 @@ const PIECE_BYTES: usize = 64 * 1024;
 const LARGE_PIECE_BYTES: usize = 256 * 1024;
 /// Hardly anything is this part of the budget.
 const HARDLY: usize = 128;
-/// The same while there is no room.
+/// Responses are prepared ahead while less than this part of the budget is held.
+const READ_AHEAD_PART: usize = 16;
+/// Keys and values of a piece while there is no room.
 const SMALL_PIECE_BYTES: usize = 4 * 1024;
 
 /// See the module's text. It is one for the whole member.
@@ -50,6 +52,12 @@ impl Budget {
         } else {
             self.piece_bytes()
         }
+    }
+
+    /// Whether so little is held that a response may prepare pieces before its connection has room for them.
+    #[must_use]
+    pub fn allows_read_ahead(&self) -> bool {
+        self.held.load(Ordering::Relaxed) < self.bytes / READ_AHEAD_PART
     }
 
     /// Counts `bytes` for as long as the value lives.

@@ -10,13 +10,14 @@
 //!   puts messages of any length on the wire piece by piece; `framing`: how such messages look there; `hash`, `snapshot`,
 //!   `downgrade`: what `maintenance` needs for these; `readers`: where the whole history is read; `apart`: answers that are made there.
 //! * `activity`: who loads the cluster; `accounted`: what it learns of each request.
+//! * `read_ahead`: prepares the next chunks of lists and snapshots on idle cores.
 //! * `recipes`: locks and elections, which are made of the others' calls.
 //! * `checkpoints`: a running member's files, for a backup; `stalled`: aborts a copy whose client does not read.
 //! * `space`: what takes the space; `backup_reports`: a client has stored a backup.
 //! * `groups`, `sets`, `backups`, `policies`: what etcd does not have: raft groups and their keys; replica sets; a member's files; admission control.
 //!
 //! A stream of answers is a state that makes the next answer when it is asked for one: the connection asks
-//! when it can send, so a slow client holds back the reading, and nothing is queued for it. No task is
+//! when it can send, so a slow client holds back the reading, and at most a few chunks are queued for it. No task is
 //! spawned for a call.
 
 mod accounted;
@@ -41,6 +42,7 @@ mod nested;
 mod policies;
 pub(crate) mod position;
 mod range;
+mod read_ahead;
 mod readers;
 mod recipes;
 mod reconciler;
@@ -69,6 +71,7 @@ pub(crate) use auth::permission_of;
 pub use hash::AskedHashes;
 pub(crate) use hash::Hasher;
 pub(crate) use nested::NestedTxn;
+pub(crate) use read_ahead::Workers;
 pub(crate) use readers::Readers;
 pub(crate) use snapshot::StoredLease;
 pub(crate) use translate::{delete_range, pair, put, txn};
@@ -91,6 +94,8 @@ pub struct Context {
     pub(crate) checkpoints: Checkpoints,
     /// Reads the whole history, apart from everything else.
     pub(crate) readers: Readers,
+    /// Decompress the next chunks of lists and snapshots.
+    pub(crate) workers: Workers,
     /// Hashes that clients were told.
     pub hashes: Arc<AskedHashes>,
     /// Limits and figures from the configuration.

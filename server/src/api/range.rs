@@ -19,7 +19,8 @@ use tonic::body::Body;
 use tonic::{Code, Status};
 
 use super::call::Call;
-use super::rows::{self, Begun, Form, Rest};
+use super::read_ahead::ReadAhead;
+use super::rows::{self, Begun, Failure, Form, Piece, Rest};
 use super::unary::{Answered, Asked, Received, Reply, Until, Whole};
 use super::{Context, framing, translate};
 use crate::metrics::grpc::Method;
@@ -110,8 +111,19 @@ async fn respond(
                 Ok((rows::whole(&answer, form)?, None))
             }
             RangeRead::Pieces(pieces) => {
-                let mut rows = Rows { pieces, revision, form, chunk_rows, rest: None, ended: false };
-                let first = rows.next(&context).await?.expect("there is always a message");
+                let ahead = ReadAhead::new(&context.workers, context.store.answers());
+                // Both are boxed, so that the future of a get stays small.
+                let mut rows = Box::new(Rows {
+                    pieces,
+                    revision,
+                    form,
+                    chunk_rows,
+                    rest: None,
+                    ended: false,
+                    ahead,
+                    failure: None,
+                });
+                let first = Box::pin(rows.next(&context)).await?.expect("there is always a message");
                 Ok::<_, Status>((first, (!rows.has_ended()).then_some(rows)))
             }
         }
@@ -124,6 +136,7 @@ async fn respond(
         }
         Ok((first, Some(rows))) => {
             call.sent(&first);
+            let first = context.store.answers().hold_piece(first);
             let first = stream::once(async { Ok(Frame::data(first)) });
             let rest = stream::unfold(Some((rows, context, call)), next_frame);
             Body::new(StreamBody::new(first.chain(rest).boxed()))
@@ -136,7 +149,7 @@ async fn respond(
     framing::response(body, compression)
 }
 
-type UnderWay = Option<(Rows, Arc<Context>, Call)>;
+type UnderWay = Option<(Box<Rows>, Arc<Context>, Call)>;
 
 /// The next frame of an answer, and what is left of it; the last has the status of the call.
 async fn next_frame(under_way: UnderWay) -> Option<(Result<Frame<Bytes>, Status>, UnderWay)> {
@@ -144,6 +157,7 @@ async fn next_frame(under_way: UnderWay) -> Option<(Result<Frame<Bytes>, Status>
     let ended = match rows.next(&context).await {
         Ok(Some(piece)) => {
             call.sent(&piece);
+            let piece = context.store.answers().hold_piece(piece);
             return Some((Ok(Frame::data(piece)), Some((rows, context, call))));
         }
         Ok(None) => Status::ok(""),
@@ -165,31 +179,65 @@ struct Rows {
     rest: Option<Rest>,
     /// The last message was begun.
     ended: bool,
+    /// Pieces that were read and are not yet sent.
+    ahead: ReadAhead<Result<Bytes, Failure>>,
+    /// It follows the pieces in `ahead`.
+    failure: Option<Failure>,
 }
 
 impl Rows {
     fn has_ended(&self) -> bool {
-        self.ended && self.rest.is_none()
+        !self.has_unread() && self.ahead.is_empty() && self.failure.is_none()
     }
 
-    /// The next piece of a message; `None` after the last.
+    fn has_unread(&self) -> bool {
+        self.failure.is_none() && (!self.ended || self.rest.is_some())
+    }
+
+    /// The next bytes of a message; `None` after the last.
     async fn next(&mut self, context: &Context) -> Result<Option<Bytes>, Status> {
-        if let Some(rest) = &mut self.rest {
-            if let Some(piece) = rest.next(&mut self.pieces, context.store.answers()).await? {
-                return Ok(Some(piece));
+        match self.next_encoded(context).await {
+            Some(Ok(bytes)) => return Ok(Some(bytes)),
+            Some(Err(failure)) => {
+                self.ahead.clear();
+                self.failure = Some(failure);
             }
-            self.rest = None;
+            None => {}
         }
-        if self.ended {
-            return Ok(None);
+        self.failure.as_mut().map(Failure::fill).transpose()
+    }
+
+    /// The next piece; `None` after the last that could be read.
+    async fn next_encoded(&mut self, context: &Context) -> Option<Result<Bytes, Failure>> {
+        while self.has_unread() && self.ahead.has_room() {
+            match self.read(context).await {
+                // A copy costs less than a handover to another core.
+                Ok(piece) if self.ahead.is_empty() && !piece.is_compressed() => return Some(piece.encode()),
+                Ok(piece) => self.ahead.push(piece.bytes(), move || piece.encode()),
+                Err(failure) => self.failure = Some(failure),
+            }
+        }
+        let mut encoded = self.ahead.pop_ready();
+        while encoded.is_none() && !self.ahead.is_empty() {
+            encoded = self.pieces.paced(|| self.ahead.step()).await;
+        }
+        encoded
+    }
+
+    /// Reads the next piece, of the current message or of a new one.
+    async fn read(&mut self, context: &Context) -> Result<Piece, Failure> {
+        let budget = context.store.answers();
+        if let Some(rest) = self.rest.take() {
+            let (piece, rest) = rest.next(&mut self.pieces, budget).await?;
+            self.rest = rest;
+            return Ok(piece);
         }
         self.pieces.cut(self.chunk_rows);
-        let (header, budget) = (context.header(self.revision), context.store.answers());
-        let begun = rows::begin(&mut self.pieces, header, self.form, budget);
-        let Begun { bytes, len, rest, is_last } = begun.await?;
+        let begun = rows::begin(&mut self.pieces, context.header(self.revision), self.form, budget).await;
+        let Begun { piece, len, rest, is_last } = begun.map_err(|status| Failure { missing: 0, status })?;
         self.chunk_rows = adjusted(self.chunk_rows, len, context.limits.max_request_bytes as u64);
         (self.rest, self.ended) = (rest, is_last);
-        Ok(Some(bytes))
+        Ok(piece)
     }
 }
 

@@ -1,8 +1,8 @@
 //! A message with rows, put on the wire piece by piece.
 //!
 //! gRPC tells the length of a message before it. It is known from the index: so the rows are measured first, and then
-//! read and sent one piece after the other, each when the connection has room. A client that does not read costs one
-//! piece and what the connection buffers, whatever it asked for. What fits into the first piece is not measured.
+//! read and sent one piece after the other, each when the connection has room. What fits into the first piece is not measured.
+//! A [`Piece`] is read first and encoded later, on any thread; its values are decompressed straight into its buffer.
 //!
 //! To a compressed request a message is compressed too if it fits into the first piece. Of a longer one nobody knows how
 //! long it would be; it goes as it is, which gRPC allows message by message.
@@ -10,17 +10,14 @@
 //! INVARIANT: a message has just the length that was told, even if a read fails. grpc-go would report a status within a message as
 //! `Internal: unexpected EOF`. So the rest is filled with `more = true`, which is right for the rows before it, and the status follows.
 
-use std::sync::Arc;
-
-use bytes::{BufMut as _, Bytes, BytesMut};
+use bytes::{Bytes, BytesMut};
 use prost::Message as _;
 use prost::encoding::{self, WireType};
-use raft::request::KeyValue;
-use raft::{Budget, Piece, RangePieces, RowSize};
+use raft::{Budget, RangePieces, RowSize, StoredRow, StoredRows};
 use tonic::Status;
 use tonic::codec::CompressionEncoding;
 
-use super::{framing, translate};
+use super::framing;
 use crate::protocol::error::{Refusal, status};
 use crate::protocol::pb::etcdserverpb::{RangeResponse, ResponseHeader};
 
@@ -32,8 +29,6 @@ const MORE_TAG: u8 = 3 << 3;
 const FILLER_BYTES_MAX: u64 = 16 * 1024;
 /// The field `range_response` of `RangeStreamResponse`.
 const RANGE_RESPONSE: u32 = 1;
-/// Bytes of a row beside its key and value at most: three lengths and four numbers, each with its tag.
-const ROW_FIELDS_MAX: usize = 3 * 6 + 4 * 11;
 
 /// What a message is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -46,7 +41,7 @@ pub(super) struct Form {
 
 /// The beginning of a message, mostly all of it.
 pub(super) struct Begun {
-    pub(super) bytes: Bytes,
+    pub(super) piece: Piece,
     /// Length of the whole message.
     pub(super) len: u64,
     /// What is to follow; it is asked for with the same rows.
@@ -63,37 +58,33 @@ pub(super) async fn begin(
     pieces: &mut RangePieces,
     header: Option<ResponseHeader>,
     form: Form,
-    budget: &Arc<Budget>,
+    budget: &Budget,
 ) -> Result<Begun, Status> {
     let failed = |error: raft::Error| status(&error);
-    let Piece { kvs, last } = pieces.next(budget.piece_bytes()).await.map_err(failed)?;
+    let (rows, last) = pieces.next_stored(budget.piece_bytes()).await.map_err(failed)?;
     let (to_come, more) = match last {
         Some(more) => (0, more),
         None => pieces.measure(row_len).await.map_err(failed)?,
     };
     let is_last = !more || !pieces.is_cut();
     // protobuf's fields may come in any order; etcd's come by number, with the rows between these two.
-    let mut begin = RangeResponse { kvs: translate::pairs(kvs), ..RangeResponse::default() };
+    let mut begin = RangeResponse::default();
     let mut end = Bytes::new();
     if is_last {
         begin.header = header;
         end =
             RangeResponse { more, count: pieces.count(), ..RangeResponse::default() }.encode_to_vec().into();
     }
-    let len = begin.encoded_len() as u64 + to_come + end.len() as u64;
-    let (mut message, len) = prefixed(len, begin.encoded_len() + end.len(), form.is_chunk)?;
-    begin.encode_raw(&mut message);
-    if last.is_some() {
-        message.put(end);
-        return Ok(Begun {
-            bytes: framing::packed(message.freeze(), form.compression),
-            len,
-            rest: None,
-            is_last,
-        });
-    }
-    let bytes = budget.hold_piece(message.freeze());
-    Ok(Begun { bytes, len, rest: Some(Rest { to_come, end: Some(end), failed: None }), is_last })
+    let rows_bytes = rows_len(&rows);
+    let len = (begin.encoded_len() + rows_bytes + end.len()) as u64 + to_come;
+    let (mut head, len) = prefixed(len, begin.encoded_len(), form.is_chunk)?;
+    begin.encode_raw(&mut head);
+    let (end, compression, rest) = match last {
+        Some(_) => (end, form.compression, None),
+        None => (Bytes::new(), None, Some(Rest { to_come, end })),
+    };
+    let piece = Piece { head: head.freeze(), rows, rows_bytes, end, compression, missing: 0 };
+    Ok(Begun { piece, len, rest, is_last })
 }
 
 /// A message that is there as a whole.
@@ -120,55 +111,97 @@ fn prefixed(len: u64, room: usize, is_chunk: bool) -> Result<(BytesMut, u64), Re
     Ok((message, all))
 }
 
+/// A part of a message that was read, but not yet encoded.
+pub(super) struct Piece {
+    head: Bytes,
+    rows: StoredRows,
+    rows_bytes: usize,
+    end: Bytes,
+    /// Only of a whole message.
+    compression: Option<CompressionEncoding>,
+    /// Bytes that the client still expects before this is sent; 0 if it begins a message.
+    missing: u64,
+}
+
+impl Piece {
+    /// Bytes of its encoding, without gzip.
+    pub(super) fn bytes(&self) -> usize {
+        self.head.len() + self.rows_bytes + self.end.len()
+    }
+
+    /// Whether [`Piece::encode`] has values to decompress.
+    pub(super) fn is_compressed(&self) -> bool {
+        self.rows.is_compressed()
+    }
+
+    /// Its bytes on the wire.
+    ///
+    /// # Errors
+    /// A value does not decompress.
+    pub(super) fn encode(&self) -> Result<Bytes, Failure> {
+        let mut out = Vec::with_capacity(self.bytes());
+        out.extend_from_slice(&self.head);
+        for row in self.rows.rows() {
+            put_field(KVS, WireType::LengthDelimited, pair_len(&row.size) as u64, &mut out);
+            put_row(&self.rows, row, &mut out)
+                .map_err(|error| Failure { missing: self.missing, status: status(&error) })?;
+        }
+        out.extend_from_slice(&self.end);
+        assert_eq!(out.len(), self.bytes(), "bytes that were encoded and announced");
+        Ok(framing::packed(out.into(), self.compression))
+    }
+}
+
 /// What follows the first piece of a message.
 pub(super) struct Rest {
     /// Bytes of the rows to come.
     to_come: u64,
-    /// What follows the rows; `None` once it was given.
-    end: Option<Bytes>,
-    /// Why no more rows can be read. `to_come` then counts filler.
-    failed: Option<Status>,
+    /// What follows the rows.
+    end: Bytes,
 }
 
 impl Rest {
-    /// The next piece; `None` after the last.
+    /// The next piece, and what follows it.
+    ///
+    /// # Errors
+    /// Those of [`RangePieces::next`].
     pub(super) async fn next(
-        &mut self,
+        self,
         pieces: &mut RangePieces,
-        budget: &Arc<Budget>,
-    ) -> Result<Option<Bytes>, Status> {
-        if self.failed.is_some() {
-            return self.fill();
-        }
-        if self.end.is_none() {
-            return Ok(None);
-        }
-        let bytes = budget.list_piece_bytes();
-        let Piece { kvs, last } = match pieces.next(bytes).await {
-            Ok(piece) => piece,
-            Err(error) => {
-                self.to_come += self.end.take().map_or(0, |end| end.len() as u64);
-                self.failed = Some(status(&error));
-                return self.fill();
-            }
+        budget: &Budget,
+    ) -> Result<(Piece, Option<Rest>), Failure> {
+        let missing = self.to_come + self.end.len() as u64;
+        let read = pieces.next_stored(budget.list_piece_bytes()).await;
+        let (rows, last) = read.map_err(|error| Failure { missing, status: status(&error) })?;
+        let rows_bytes = rows_len(&rows);
+        assert!(
+            rows_bytes as u64 <= self.to_come,
+            "{rows_bytes} bytes of rows where {} were told",
+            self.to_come
+        );
+        let to_come = self.to_come - rows_bytes as u64;
+        let (end, rest) = if last.is_some() {
+            assert_eq!(to_come, 0, "bytes of rows that were told and are not there");
+            (self.end, None)
+        } else {
+            (Bytes::new(), Some(Rest { to_come, ..self }))
         };
-        let rows: usize = kvs.iter().map(|pair| pair.key.len() + pair.value.len() + ROW_FIELDS_MAX).sum();
-        let mut piece = BytesMut::with_capacity(rows + self.end.as_ref().map_or(0, Bytes::len));
-        kvs.into_iter().for_each(|pair| put_row(pair, &mut piece));
-        let len = piece.len() as u64;
-        assert!(len <= self.to_come, "{len} bytes of rows where {} were told", self.to_come);
-        self.to_come -= len;
-        if last.is_some() {
-            assert_eq!(self.to_come, 0, "bytes of rows that were told and are not there");
-            piece.put(self.end.take().expect("not given yet"));
-        }
-        Ok(Some(budget.hold_piece(piece.freeze())))
+        Ok((Piece { head: Bytes::new(), rows, rows_bytes, end, compression: None, missing }, rest))
     }
+}
 
-    /// The next piece of filler, and after the last the failure. No field is shorter than two bytes, so neither is what is missing.
-    fn fill(&mut self) -> Result<Option<Bytes>, Status> {
-        let filler = match self.to_come {
-            0 => return Err(self.failed.take().expect("a read has failed")),
+/// Why a response cannot go on.
+pub(super) struct Failure {
+    /// Bytes that its last message lacks.
+    pub(super) missing: u64,
+    pub(super) status: Status,
+}
+
+impl Failure {
+    /// The next piece of filler, and after the last the status. No field is shorter than two bytes, so neither is what is missing.
+    pub(super) fn fill(&mut self) -> Result<Bytes, Status> {
+        let filler = match self.missing {
+            0 => return Err(self.status.clone()),
             1 => unreachable!("one byte of a message is missing"),
             // A varint may be longer than it has to be.
             odd if odd % 2 == 1 => vec![MORE_TAG, 0x81, 0],
@@ -176,17 +209,51 @@ impl Rest {
                 [MORE_TAG, 1].repeat(usize::try_from(even.min(FILLER_BYTES_MAX) / 2).expect("it is small"))
             }
         };
-        self.to_come -= filler.len() as u64;
-        Ok(Some(filler.into()))
+        self.missing -= filler.len() as u64;
+        Ok(filler.into())
     }
 }
 
-/// A row as an element of `kvs`.
-fn put_row(pair: KeyValue, buffer: &mut BytesMut) {
-    encoding::message::encode(KVS, &translate::pair(pair), buffer);
+/// Appends one of `rows` as an `mvccpb.KeyValue`.
+///
+/// # Errors
+/// Those of [`StoredRows::append_value`].
+pub(super) fn put_row(rows: &StoredRows, row: &StoredRow, out: &mut Vec<u8>) -> raft::Result<()> {
+    put_pair(&row.key, &row.size, |out| rows.append_value(row, out), out)
 }
 
-/// Bytes that [`put_row`] writes.
+/// Writes the same bytes as prost, which would need the value in a buffer of its own.
+fn put_pair(
+    key: &[u8],
+    size: &RowSize,
+    put_value: impl FnOnce(&mut Vec<u8>) -> raft::Result<()>,
+    out: &mut Vec<u8>,
+) -> raft::Result<()> {
+    put_field(1, WireType::LengthDelimited, key.len() as u64, out);
+    out.extend_from_slice(key);
+    put_field(2, WireType::Varint, size.create_revision.cast_unsigned(), out);
+    put_field(3, WireType::Varint, size.mod_revision.cast_unsigned(), out);
+    put_field(4, WireType::Varint, size.version.cast_unsigned(), out);
+    put_field(5, WireType::LengthDelimited, size.value as u64, out);
+    put_value(out)?;
+    put_field(6, WireType::Varint, size.lease.cast_unsigned(), out);
+    Ok(())
+}
+
+/// Appends a field's tag, and its number or length; nothing if that is 0.
+#[inline]
+fn put_field(field: u32, kind: WireType, number: u64, out: &mut Vec<u8>) {
+    if number != 0 {
+        encoding::encode_key(field, kind, out);
+        encoding::encode_varint(number, out);
+    }
+}
+
+fn rows_len(rows: &StoredRows) -> usize {
+    rows.rows().iter().map(|row| row_len(&row.size)).sum()
+}
+
+/// Bytes of a row as an element of `kvs`.
 fn row_len(row: &RowSize) -> usize {
     let pair = pair_len(row);
     1 + encoding::encoded_len_varint(pair as u64) + pair
@@ -205,12 +272,13 @@ pub(super) fn pair_len(row: &RowSize) -> usize {
 mod tests {
     use super::framing::MESSAGE_BYTES_MAX;
     use super::*;
+    use crate::protocol::pb::mvccpb::KeyValue;
     use proptest::prelude::*;
     use tonic::Code;
 
     proptest! {
         #[test]
-        fn a_row_is_as_long_as_told(
+        fn a_row_has_prosts_bytes_and_its_announced_length(
             key in 0usize..300, value in prop_oneof![Just(0), 0usize..20_000],
             create in 0..i64::MAX, modified in 0..300i64, version in 0..i64::MAX, lease in any::<i64>(),
         ) {
@@ -219,9 +287,14 @@ mod tests {
                 key: vec![1; key].into(), value: vec![2; value].into(),
                 create_revision: create, mod_revision: modified, version, lease,
             };
-            let mut buffer = BytesMut::new();
-            put_row(pair, &mut buffer);
-            prop_assert_eq!(row_len(&size), buffer.len());
+            let mut buffer = Vec::new();
+            let put_value = |out: &mut Vec<u8>| {
+                out.extend_from_slice(&pair.value);
+                Ok(())
+            };
+            put_pair(&pair.key, &size, put_value, &mut buffer).unwrap();
+            prop_assert_eq!(buffer, pair.encode_to_vec());
+            prop_assert_eq!(row_len(&size), encoding::message::encoded_len(KVS, &pair));
         }
     }
 
@@ -236,8 +309,8 @@ mod tests {
     #[test]
     fn filler_has_the_missing_length_and_says_only_that_there_is_more() {
         for len in [0, 2, 3, 5, FILLER_BYTES_MAX + 1, 3 * FILLER_BYTES_MAX] {
-            let mut rest = Rest { to_come: len, end: None, failed: Some(Status::out_of_range("")) };
-            let filler: Vec<u8> = std::iter::from_fn(|| rest.fill().ok()?).flatten().collect();
+            let mut failure = Failure { missing: len, status: Status::out_of_range("") };
+            let filler: Vec<u8> = std::iter::from_fn(|| failure.fill().ok()).flatten().collect();
             assert_eq!(filler.len() as u64, len);
             assert_eq!(
                 RangeResponse::decode(&filler[..]),

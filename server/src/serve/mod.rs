@@ -18,6 +18,7 @@
 //! * `keelson-maintain`: flushes, merges, frees space, one bounded step at a time.
 //! * `keelson-scrub`: reads everything again now and then (`scrubber`).
 //! * `keelson-history`: reads all of it, for snapshots and hashes, and makes answers that take long.
+//! * `keelson-unpack`, up to three: decompress the next chunks of lists and snapshots.
 //! * `keelson-backup`: copies files for backups, behind all others.
 //! * `keelson-hash`: hashes passwords, behind all others. `keelson-traces`: sends traces, if they are wanted; `keelson-profile`: writes a
 //!   profile; `keelson-resolve`: looks up the names of peers before a join.

@@ -12,6 +12,7 @@ mod backup;
 mod backup_names;
 mod calls;
 mod cluster;
+mod compressed;
 mod end_to_end;
 mod gateway;
 mod import_options;

@@ -2,17 +2,18 @@
 
 use std::collections::VecDeque;
 
-use bytes::BytesMut;
-use prost::Message as _;
-use raft::{HistoryRead, PastChange, WholeRead};
+use bytes::Bytes;
+use engine::Revision;
+use raft::{HistoryRead, StoredRow, StoredRows, WholeRead};
 use ring::digest::{self, SHA256};
 use tokio::sync::mpsc;
 
 use super::super::hash::put_stored_key;
-use super::super::{rows, translate};
+use super::super::read_ahead::ReadAhead;
+use super::super::rows;
 use super::buckets;
 use crate::api::stalled::send_unless_stalled;
-use crate::bolt::{Database, KEY_BYTES_MAX, PAGE_BYTES, Plan};
+use crate::bolt::{Database, KEY_BYTES_MAX, Plan};
 use crate::protocol::pb::etcdserverpb::SnapshotResponse;
 use crate::protocol::version;
 
@@ -22,10 +23,16 @@ const BLOB_BYTES: usize = 64 * 1024;
 /// The next message; `None` behind the last.
 pub(super) type Answer = raft::Result<Option<SnapshotResponse>>;
 
+/// A change as etcd stores it: key and value.
+type Item = (Vec<u8>, Vec<u8>);
+
+/// Changes that are being decompressed and encoded.
+type Ahead = ReadAhead<raft::Result<Vec<Item>>>;
+
 /// Makes a snapshot of `whole`, until the client has all, or has given up. No more is made than the channel takes.
-pub(super) async fn make(whole: WholeRead, answers: mpsc::Sender<Answer>) {
+pub(super) async fn make(whole: WholeRead, ahead: Ahead, answers: mpsc::Sender<Answer>) {
     let made = async {
-        let mut making = Making::new(whole).await?;
+        let mut making = Making::new(whole, ahead).await?;
         while let Some(answer) = making.next().await? {
             if !send_unless_stalled(&answers, Ok(Some(answer))).await {
                 return Err(raft::Error::Timeout);
@@ -43,12 +50,14 @@ pub(super) async fn make(whole: WholeRead, answers: mpsc::Sender<Answer>) {
 struct Making {
     file: Database,
     history: HistoryRead,
+    is_read: bool,
+    ahead: Ahead,
     /// Bytes of the file not yet sent.
     left: u64,
     /// The next of them.
-    ready: BytesMut,
+    ready: Bytes,
     /// Changes that were read and are not yet in a leaf, as items.
-    changes: VecDeque<(Vec<u8>, Vec<u8>)>,
+    changes: VecDeque<Item>,
     /// The next leaf, and its page.
     leaf: usize,
     page: u64,
@@ -58,7 +67,7 @@ struct Making {
 
 impl Making {
     /// Plans the file.
-    async fn new(mut whole: WholeRead) -> raft::Result<Making> {
+    async fn new(mut whole: WholeRead, ahead: Ahead) -> raft::Result<Making> {
         let mut plan = Plan::default();
         let mut key = Vec::new();
         let measured = whole.history.measure(|revision, deleted, size| {
@@ -79,11 +88,13 @@ impl Making {
         let file = Database::new("key", plan, buckets);
         Ok(Making {
             left: file.len,
-            ready: BytesMut::from(&file.head[..]),
+            ready: Bytes::copy_from_slice(&file.head),
             page: file.large.first(),
             leaf: 0,
             file,
             history: whole.history,
+            is_read: false,
+            ahead,
             changes: VecDeque::new(),
             sum: Some(digest::Context::new(&SHA256)),
         })
@@ -101,10 +112,16 @@ impl Making {
             // The sum comes by itself, after all that it is of.
             return Ok(self.sum.take().map(|sum| answer(0, sum.finish().as_ref().to_vec().into())));
         }
-        while self.ready.len() < BLOB_BYTES && (self.ready.len() as u64) < self.left {
-            self.prepare().await?;
+        if self.ready.len() < BLOB_BYTES {
+            // With room for the leaf that crosses the end of the blob.
+            let mut ready = Vec::with_capacity(BLOB_BYTES + BLOB_BYTES / 2);
+            ready.extend_from_slice(&self.ready);
+            while ready.len() < BLOB_BYTES && (ready.len() as u64) < self.left {
+                self.prepare(&mut ready).await?;
+            }
+            self.ready = ready.into();
         }
-        let blob = self.ready.split_to(BLOB_BYTES.min(self.ready.len())).freeze();
+        let blob = self.ready.split_to(BLOB_BYTES.min(self.ready.len()));
         self.left -= blob.len() as u64;
         if let Some(sum) = &mut self.sum {
             sum.update(&blob);
@@ -113,29 +130,43 @@ impl Making {
     }
 
     /// Makes more of the file: a leaf, or all that comes after the last.
-    async fn prepare(&mut self) -> raft::Result<()> {
-        let large = &self.file.large;
-        if self.leaf == large.leaves() {
-            self.ready.extend_from_slice(&std::mem::take(&mut self.file.tail));
+    async fn prepare(&mut self, out: &mut Vec<u8>) -> raft::Result<()> {
+        if self.leaf == self.file.large.leaves() {
+            out.extend_from_slice(&std::mem::take(&mut self.file.tail));
             return Ok(());
         }
-        let count = large.items(self.leaf);
+        let count = self.file.large.items(self.leaf);
         while self.changes.len() < count {
-            let changes = self.history.next().await?.expect("as many changes as were measured");
-            self.changes.extend(changes.into_iter().map(item));
+            self.read_changes().await?;
         }
         let items: Vec<_> = self.changes.drain(..count).collect();
-        let mut leaf = Vec::with_capacity(PAGE_BYTES);
-        self.page = large.write_leaf(self.leaf, self.page, &items, &mut leaf);
+        self.page = self.file.large.write_leaf(self.leaf, self.page, &items, out);
         self.leaf += 1;
-        self.ready.extend_from_slice(&leaf);
+        Ok(())
+    }
+
+    /// One step towards more `changes`.
+    async fn read_changes(&mut self) -> raft::Result<()> {
+        while !self.is_read && self.ahead.has_room() {
+            match self.history.next_stored().await? {
+                Some((stored, revisions)) => {
+                    let bytes = stored.rows().iter().map(|row| rows::pair_len(&row.size)).sum();
+                    self.ahead.push(bytes, move || items(&stored, &revisions));
+                }
+                None => self.is_read = true,
+            }
+        }
+        assert!(!self.ahead.is_empty(), "fewer changes than were measured");
+        self.changes.extend(self.ahead.step().transpose()?.into_iter().flatten());
         Ok(())
     }
 }
 
-/// A change as etcd stores it.
-fn item(change: PastChange) -> (Vec<u8>, Vec<u8>) {
-    let mut key = Vec::with_capacity(18);
-    put_stored_key(change.revision, change.deleted, &mut key);
-    (key, translate::pair(change.pair).encode_to_vec())
+fn items(stored: &StoredRows, revisions: &[(Revision, bool)]) -> raft::Result<Vec<Item>> {
+    let item = |(row, &(revision, deleted)): (&StoredRow, &(Revision, bool))| {
+        let (mut key, mut pair) = (Vec::with_capacity(18), Vec::with_capacity(rows::pair_len(&row.size)));
+        put_stored_key(revision, deleted, &mut key);
+        rows::put_row(stored, row, &mut pair).map(|()| (key, pair))
+    };
+    stored.rows().iter().zip(revisions).map(item).collect()
 }

@@ -22,6 +22,7 @@ use tonic::{Code, Status};
 
 use super::call::{Call, Endings};
 use super::hash::put_stored_key;
+use super::read_ahead::ReadAhead;
 use super::{Context, auth, maintenance};
 use crate::bolt::Bucket;
 use crate::protocol::error::snapshot_status;
@@ -47,7 +48,8 @@ pub(super) async fn begin(context: &Context, store: Store, call: Call) -> Result
         Err(error) => return Err((call, snapshot_status(&error))),
     };
     let (answers, answered) = mpsc::channel(WAITING_MAX);
-    context.readers.begin(Some(slot), make(whole, answers));
+    let ahead = ReadAhead::new(&context.workers, context.store.answers());
+    context.readers.begin(Some(slot), make(whole, ahead, answers));
     let sending = Sending {
         timer: context.metrics.snapshot_times.start_timer(),
         last_backup: context.metrics.last_backup.snapshot.clone(),

@@ -14,8 +14,8 @@ use engine::disk::Disk;
 
 use super::Member;
 use super::storage::{Host, Storage, Urgency};
-use crate::api::Readers;
 use crate::api::checkpoints::Checkpoints;
+use crate::api::{Readers, Workers};
 use crate::auth::Passwords;
 use crate::errors::ServeError;
 use crate::metrics::Metrics;
@@ -87,18 +87,21 @@ where
     let (passwords, hashing) = Passwords::new(settings.auth.bcrypt_cost);
     let (checkpoints, copying) = Checkpoints::new(settings.data_dir.clone());
     let (readers, reading) = Readers::new();
+    let (workers, decompressing) = Workers::new(host.spawners().len());
+    let run_worker = |worker| host.run("keelson-unpack", Urgency::Behind, Box::pin(worker));
     // They end with the member, and nobody waits for them.
     let behind = host
         .run("keelson-hash", Urgency::Behind, Box::pin(hashing))
         .and_then(|()| host.run("keelson-backup", Urgency::Behind, Box::pin(copying)))
-        .and_then(|()| host.run("keelson-history", Urgency::Behind, Box::pin(reading)));
+        .and_then(|()| host.run("keelson-history", Urgency::Behind, Box::pin(reading)))
+        .and_then(|()| decompressing.into_iter().try_for_each(run_worker));
     let stopping = FlagPole::new();
     let raises = stopping.clone();
     let relay = tokio::spawn(async move {
         asked_to_stop.raised().await;
         raises.set(true);
     });
-    let parts = (passwords, checkpoints, readers);
+    let parts = (passwords, checkpoints, readers, workers);
     let member = Member::begin(store.clone(), settings, parts, metrics, stopping.flag());
     let serving = match behind {
         Ok(()) => serve(member.clone()).await,

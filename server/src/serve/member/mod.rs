@@ -38,7 +38,7 @@ use super::request::front::{Front, Parts, Surface};
 use super::request::slow::{Remote, Slow};
 use super::startup::{first_start, sets};
 use crate::api::checkpoints::Checkpoints;
-use crate::api::{AskedHashes, Context, Limits, Readers, Services};
+use crate::api::{AskedHashes, Context, Limits, Readers, Services, Workers};
 use crate::auth::{Logins, Passwords};
 use crate::errors::ServeError;
 use crate::http::status::StatusPage;
@@ -218,6 +218,7 @@ pub struct Member {
     logins: Arc<Logins>,
     checkpoints: Checkpoints,
     readers: Readers,
+    workers: Workers,
     hashes: Arc<AskedHashes>,
     clients: Arc<Clients>,
     limits: Limits,
@@ -251,7 +252,7 @@ impl Member {
     pub(super) fn begin(
         store: Store,
         settings: &Settings,
-        (passwords, checkpoints, readers): (Passwords, Checkpoints, Readers),
+        (passwords, checkpoints, readers, workers): (Passwords, Checkpoints, Readers, Workers),
         metrics: Arc<Metrics>,
         stopping: Flag,
     ) -> Member {
@@ -266,6 +267,7 @@ impl Member {
             logins: Arc::new(Logins::new(&settings.auth, passwords)),
             checkpoints,
             readers,
+            workers,
             hashes: Arc::default(),
             clients: Arc::default(),
             limits: Limits {
@@ -404,6 +406,7 @@ impl Member {
             metrics: Arc::clone(&self.metrics),
             checkpoints: self.checkpoints.clone(),
             readers: self.readers.clone(),
+            workers: self.workers.clone(),
             hashes: Arc::clone(&self.hashes),
             limits: self.limits,
             stopping: self.stopping.clone(),

@@ -1,0 +1,87 @@
+//! Rows whose values were read but not yet decompressed.
+//!
+//! They pin no file. So the caller chooses the thread, the time and the buffer for the decompression, which is most of a read's cost.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use engine::Engine;
+use engine::compression::StoredValue;
+
+use super::pieces::RowSize;
+use crate::types::Result;
+use crate::types::request::KeyValue;
+
+/// Rows in order, with their values as they are stored.
+pub struct StoredRows {
+    /// Is notified of corruption.
+    engine: Arc<Engine>,
+    pub(super) rows: Vec<StoredRow>,
+}
+
+/// One of [`StoredRows`].
+#[derive(Debug)]
+pub struct StoredRow {
+    /// Its key.
+    pub key: Bytes,
+    /// Its revisions, its lease, and the length of its original value.
+    pub size: RowSize,
+    pub(super) value: StoredValue,
+}
+
+impl std::fmt::Debug for StoredRows {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("StoredRows").field("rows", &self.rows.len()).finish_non_exhaustive()
+    }
+}
+
+impl StoredRows {
+    pub(super) fn new(engine: &Arc<Engine>, rows: Vec<StoredRow>) -> Self {
+        StoredRows { engine: Arc::clone(engine), rows }
+    }
+
+    /// The rows.
+    #[must_use]
+    pub fn rows(&self) -> &[StoredRow] {
+        &self.rows
+    }
+
+    /// Whether any value is compressed.
+    #[must_use]
+    pub fn is_compressed(&self) -> bool {
+        self.rows.iter().any(|row| row.value.as_plain().is_none())
+    }
+
+    /// Appends the original value of one of the rows to `out`.
+    ///
+    /// # Errors
+    /// [`crate::Error::Storage`] if it does not decompress.
+    pub fn append_value(&self, row: &StoredRow, out: &mut Vec<u8>) -> Result<()> {
+        Ok(self.engine.append_value(&row.value, out)?)
+    }
+
+    pub(super) fn into_pairs(self) -> Result<Vec<KeyValue>> {
+        self.rows.into_iter().map(|row| row.into_pair(&self.engine)).collect()
+    }
+}
+
+impl StoredRow {
+    pub(super) fn plain(pair: KeyValue) -> Self {
+        let KeyValue { key, create_revision, mod_revision, version, value, lease } = pair;
+        let size =
+            RowSize { key: key.len(), value: value.len(), create_revision, mod_revision, version, lease };
+        StoredRow { key, size, value: StoredValue::plain(value) }
+    }
+
+    pub(super) fn into_pair(self, engine: &Engine) -> Result<KeyValue> {
+        let value = if let Some(value) = self.value.as_plain() {
+            value.clone()
+        } else {
+            let mut value = Vec::with_capacity(self.value.original_len());
+            engine.append_value(&self.value, &mut value)?;
+            value.into()
+        };
+        let RowSize { create_revision, mod_revision, version, lease, .. } = self.size;
+        Ok(KeyValue { key: self.key, create_revision, mod_revision, version, value, lease })
+    }
+}
