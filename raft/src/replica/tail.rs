@@ -97,11 +97,16 @@ pub(crate) struct Encodings {
     wanted: AtomicBool,
     /// All changes, one after the other: most watchers that are told of one are told of all.
     pub(crate) all: OnceLock<Bytes>,
+    /// The same if they take several responses: each response, at the place of its first change.
+    pub(crate) responses: OnceLock<Box<[OnceLock<EncodedResponse>]>>,
     /// Each by itself.
     slots: OnceLock<Box<[OnceLock<Bytes>]>>,
     /// Each by itself, for `SharedEncoding`, whose users need not encode as the API does.
     pub(crate) by_handle: OnceLock<Box<[OnceLock<Bytes>]>>,
 }
+
+/// A number of consecutive changes, and their encoding.
+type EncodedResponse = (usize, Bytes);
 
 impl Encodings {
     /// Some change of the batch has several receivers.

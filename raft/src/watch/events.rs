@@ -3,7 +3,7 @@
 //! Most changes are told to many watchers alike. Then an answer names them by their places in a batch that all shards
 //! share, and the API's encoding of each is kept there: nothing is counted, copied or encoded once more for a watcher.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 
@@ -105,6 +105,8 @@ impl Events {
 pub struct SharedEvents {
     pub(super) batch: Arc<Batch>,
     pub(super) places: Vec<u32>,
+    /// Whether the watcher receives all changes of the batch. `places` are then consecutive, and the same for most such watchers.
+    pub(super) wants_all: bool,
 }
 
 impl SharedEvents {
@@ -123,6 +125,17 @@ impl SharedEvents {
         let (changes, encodings) = (&self.batch.changes, &self.batch.encodings);
         if self.places.len() == changes.len() {
             return vec![encodings.all.get_or_init(|| encoded(changes))];
+        }
+        if self.wants_all
+            && let Some(first) = self.places.first().map(|first| *first as usize)
+        {
+            let own = &changes[first..first + self.places.len()];
+            let responses =
+                encodings.responses.get_or_init(|| changes.iter().map(|_| OnceLock::new()).collect());
+            let (count, bytes) = responses[first].get_or_init(|| (own.len(), encoded(own)));
+            if *count == own.len() {
+                return vec![bytes];
+            }
         }
         let slots = encodings.slots(changes.len());
         let places = self.places.iter().map(|place| *place as usize);

@@ -35,6 +35,7 @@ mod response_size;
 mod retire;
 mod reversions;
 mod sets;
+mod shared_events;
 mod space;
 mod threads;
 mod versions;

@@ -55,7 +55,7 @@ where
 {
     match begin(&context, request, largest, quota) {
         Ok((session, compression)) => {
-            let items = stream::unfold(Some(session), Session::answer).boxed();
+            let items = stream::unfold(Some(Box::new(session)), Session::answer).boxed();
             let frames = frames(items, compression, Arc::clone(context.store.answers()));
             framing::response(Body::new(StreamBody::new(frames)), compression)
         }
@@ -243,7 +243,7 @@ struct Session {
 
 impl Session {
     /// The next item, and what is left; nothing after an error.
-    async fn answer(session: Option<Session>) -> Option<(Result<Item, Status>, Option<Session>)> {
+    async fn answer(session: Option<Box<Session>>) -> Option<(Result<Item, Status>, Option<Box<Session>>)> {
         let mut session = session?;
         match session.item().await {
             Ok(item) => Some((Ok(item), Some(session))),

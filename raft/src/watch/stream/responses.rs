@@ -15,6 +15,8 @@ use crate::watch::sources::before;
 
 /// Keys and values of an answer, bytes, after which it ends with the revision that it is at.
 pub(super) const ANSWER_BYTES: usize = 32 * 1024;
+/// The same if watchers share the encoding of the whole response. With its framing it fits into one TCP segmentation offload.
+const SHARED_RESPONSE_BYTES: usize = 63 * 1024;
 /// Bytes of a response after which its further previous values are read as it is sent.
 const PREVIOUS_BYTES_MAX: usize = 4 << 20;
 /// What fragments may exceed the request limit by, bytes, as etcd's.
@@ -59,6 +61,8 @@ impl GivingLarge {
 struct Filling {
     count: usize,
     bytes: usize,
+    /// Bytes after which it ends with the revision that it is at.
+    bytes_max: usize,
     /// Revision of the last change.
     last: Option<i64>,
     /// Bytes after which a revision may be told in pieces, if the watcher takes them.
@@ -74,8 +78,8 @@ struct End {
 }
 
 impl Filling {
-    fn new(fragment_bytes: Option<usize>) -> Self {
-        Filling { count: 0, bytes: 0, last: None, fragment_bytes }
+    fn new(bytes_max: usize, fragment_bytes: Option<usize>) -> Self {
+        Filling { count: 0, bytes: 0, bytes_max, last: None, fragment_bytes }
     }
 
     /// Takes in a change of so many bytes, unless the answer is to end before it.
@@ -84,7 +88,7 @@ impl Filling {
         if let Some(last) = self.last {
             let is_next = revision != last;
             let fragment = !is_next && self.fragment_bytes.is_some_and(|most| bytes >= most);
-            if is_next && bytes > ANSWER_BYTES || fragment {
+            if is_next && bytes > self.bytes_max || fragment {
                 return Some(End { revision: last, fragment });
             }
         }
@@ -101,8 +105,10 @@ impl WatchStream {
     /// compaction was quicker than the watcher, it ends: clients take a change without that pair for a new key.
     pub(super) fn give(&mut self, mut changes: Changes) -> Result<Option<WatchAnswer>> {
         let (watch_id, manner, first) = (changes.watch_id, changes.manner, changes.told);
-        let mut filling = Filling::new(manner.fragment.then_some(self.fragment_bytes()));
         let is_shared = !manner.prev_kv && changes.batch.encodings.are_wanted();
+        let wants_all = changes.picks.len() == changes.batch.changes.len();
+        let bytes_max = if is_shared && wants_all { SHARED_RESPONSE_BYTES } else { ANSWER_BYTES };
+        let mut filling = Filling::new(bytes_max, manner.fragment.then_some(self.fragment_bytes()));
         let (mut own, mut bytes) = (Vec::new(), 0);
         let (mut end, mut deferred) = (None, VecDeque::new());
         for change in changes.to_tell() {
@@ -142,7 +148,7 @@ impl WatchStream {
             } else {
                 changes.picks[first..changes.told].to_vec()
             };
-            Events::Shared(SharedEvents { batch: Arc::clone(&changes.batch), places })
+            Events::Shared(SharedEvents { batch: Arc::clone(&changes.batch), places, wants_all })
         } else {
             Events::Own(own)
         };

@@ -53,11 +53,38 @@ impl<S: AsyncWrite + Unpin> Inner<S> {
                 sent => self.sent += sent,
             }
         }
+        self.release();
+        Pin::new(&mut self.stream).poll_flush(context)
+    }
+
+    /// Sends what waits and `parts` in one write, if the socket has room. Returns the bytes of `parts` that were sent.
+    fn poll_send_with(
+        &mut self,
+        context: &mut Context<'_>,
+        parts: &[io::IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        while self.sent < self.waiting.len() {
+            let all = [&[io::IoSlice::new(&self.waiting[self.sent..])], parts].concat();
+            match ready!(Pin::new(&mut self.stream).poll_write_vectored(context, &all))? {
+                0 => return Poll::Ready(Err(io::ErrorKind::WriteZero.into())),
+                sent => self.sent += sent,
+            }
+        }
+        let of_parts = self.sent - self.waiting.len();
+        self.release();
+        if of_parts > 0 {
+            Poll::Ready(Ok(of_parts))
+        } else {
+            Pin::new(&mut self.stream).poll_write_vectored(context, parts)
+        }
+    }
+
+    /// Returns the buffer to the shard, after all of it was sent.
+    fn release(&mut self) {
         if !self.waiting.is_empty() {
             self.sent = 0;
             *self.spare.lock() = std::mem::take(&mut self.waiting);
         }
-        Pin::new(&mut self.stream).poll_flush(context)
     }
 
     /// Gives the shard its buffer back, if the little that still waits needs none so large.
@@ -137,11 +164,9 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for Gathered<S> {
     ) -> Poll<io::Result<usize>> {
         let inner = &mut *self.0.lock();
         let len: usize = parts.iter().map(|part| part.len()).sum();
-        if inner.waiting.len() + len > GATHERED_BYTES_MAX {
-            ready!(inner.poll_send(context))?;
-        }
-        if len > GATHERED_BYTES_MAX {
-            return Pin::new(&mut inner.stream).poll_write_vectored(context, parts);
+        if inner.waiting.len() + 2 * len > GATHERED_BYTES_MAX {
+            // No second write of this size would fit, so copying it would save no system call.
+            return inner.poll_send_with(context, parts);
         }
         if inner.waiting.capacity() == 0 {
             inner.waiting = std::mem::take(&mut *inner.spare.lock());
@@ -190,6 +215,14 @@ mod tests {
             Poll::Ready(Ok(sent))
         }
 
+        fn poll_write_vectored(
+            self: Pin<&mut Self>,
+            context: &mut Context<'_>,
+            parts: &[io::IoSlice<'_>],
+        ) -> Poll<io::Result<usize>> {
+            self.poll_write(context, &parts.iter().flat_map(|part| part.to_vec()).collect::<Vec<u8>>())
+        }
+
         fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
             Pin::new(&mut self.stream).poll_flush(context)
         }
@@ -203,8 +236,9 @@ mod tests {
     async fn what_is_written_in_a_turn_leaves_at_its_end_in_order() {
         for (room, parts, want, why) in [
             (1 << 20, vec![9, 16_384, 9, 16_384, 9], vec![32_795], "one write for a turn"),
-            (1 << 20, vec![9, 65_536, 5], vec![9, 65_536, 5], "never more than may wait"),
-            (1 << 20, vec![7, 70_000, 7], vec![7, 70_000, 7], "what is too large goes by itself"),
+            (1 << 20, vec![20_000; 4], vec![60_000, 20_000], "never more than may wait"),
+            (1 << 20, vec![7, 70_000, 7], vec![70_007, 7], "a large write takes along what waits"),
+            (20_000, vec![30_000, 25_000], vec![20_000, 20_000, 15_000], "the socket fills within either"),
             (10_000, vec![9, 16_384], vec![10_000, 6_393], "a full socket gets the rest when it can"),
         ] {
             let (stream, mut other) = tokio::io::duplex(room);
