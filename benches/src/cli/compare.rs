@@ -5,11 +5,12 @@ use std::path::PathBuf;
 use clap::Args;
 
 use super::positive;
+use crate::values::Content;
 
 /// Options of `compare`.
 #[derive(Debug, Args)]
 pub(crate) struct CompareArgs {
-    /// Cases to run; `put*` matches by prefix [default: all except those that start with `long-` or `storm`].
+    /// Cases to run; `put*` matches by prefix [default: all except those that start with `long-`, `storm` or `summary-`].
     pub(crate) cases: Vec<String>,
     /// List all cases and exit.
     #[arg(long)]
@@ -35,9 +36,12 @@ pub(crate) struct CompareArgs {
     /// Duration of each load in seconds; a storm takes four times as long.
     #[arg(long, default_value_t = 5.0, value_parser = positive)]
     pub(crate) seconds: f64,
-    /// Number of keys for the count, page, list and storm cases; separate several sizes with commas. Values are 1 KiB.
+    /// Number of keys for the count, page, list, snapshot, storm and summary cases; separate several sizes with commas.
     #[arg(long, default_value = "200000", value_delimiter = ',')]
     pub(crate) keys: Vec<u64>,
+    /// What the values are: pods of about 6 KB, or 1 KiB of random bytes. Storms, and cases that state their values, keep their own.
+    #[arg(long, value_enum, default_value_t = Content::Random)]
+    pub(crate) values: Content,
     /// Directory for both servers' data. Its disk determines the results.
     #[arg(long, default_value = "target/compare")]
     pub(crate) directory: PathBuf,

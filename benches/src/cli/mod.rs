@@ -89,6 +89,8 @@ pub(crate) enum Command {
     Page(PageArgs),
     /// List all keys repeatedly with RangeStream; reports throughput, CPU and memory.
     RangeStream(StreamArgs),
+    /// Download snapshots repeatedly and discard them; reports time, CPU and memory.
+    Snapshot(LoadArgs),
     /// Run a weighted mix of requests.
     Mixed(MixedArgs),
     /// Compare put latency at a fixed rate with and without background work.

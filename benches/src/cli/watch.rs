@@ -5,6 +5,7 @@ use clap::Args;
 use super::positive;
 use crate::client::Endpoint;
 use crate::load::process::Processes;
+use crate::values::Content;
 use crate::watch::stamp::STAMP_BYTES;
 
 /// Options of `watch`.
@@ -46,7 +47,10 @@ pub(crate) struct WatchArgs {
     /// Key size in bytes.
     #[arg(long, default_value_t = 60)]
     pub(crate) key_size: usize,
-    /// Value size in bytes. A value is its send timestamp followed by random bytes.
+    /// What the values are. Realistic ones are pods of about 6 KB. The send timestamp replaces the first bytes of each.
+    #[arg(long, value_enum, default_value_t = Content::Random)]
+    pub(crate) values: Content,
+    /// Size of a random value in bytes.
     #[arg(long, default_value_t = 1024, value_parser = stamped_size)]
     pub(crate) value_size: usize,
     /// Number of distinct keys.

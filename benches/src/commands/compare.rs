@@ -74,16 +74,17 @@ pub(super) async fn compare(args: &CompareArgs) -> Result<bool, Failure> {
     }
     if args.render {
         let comparison = kept(args)?;
-        let groups =
-            cases::picked(&args.cases, comparison.seconds, &comparison.sizes).map_err(Failure::Usage)?;
+        let groups = cases::picked(&args.cases, comparison.seconds, &comparison.sizes, comparison.values)
+            .map_err(Failure::Usage)?;
         println!("{}", write(&args.out, &args.name, &comparison, &groups)?);
         return Ok(true);
     }
-    let groups = cases::picked(&args.cases, args.seconds, &args.keys).map_err(Failure::Usage)?;
+    let groups = cases::picked(&args.cases, args.seconds, &args.keys, args.values).map_err(Failure::Usage)?;
     let beside = || std::env::current_exe().unwrap_or_default().with_file_name("keelson");
     fs::create_dir_all(&args.directory)?;
+    let etcd = if args.without_etcd { PathBuf::new() } else { binary(args.etcd.as_ref(), etcd_default)? };
     let options = Options {
-        etcd: Program { binary: binary(args.etcd.as_ref(), etcd_default)?, flags: args.etcd_flag.clone() },
+        etcd: Program { binary: etcd, flags: args.etcd_flag.clone() },
         keelson: Program { binary: binary(args.keelson.as_ref(), beside)?, flags: args.keelson_flag.clone() },
         rounds: args.rounds,
         seconds: args.seconds,
@@ -96,7 +97,7 @@ pub(super) async fn compare(args: &CompareArgs) -> Result<bool, Failure> {
     };
     let keep = |comparison: &Comparison| write(&args.out, &args.name, comparison, &groups).map(drop);
     let begun = if args.resume { Some(kept(args)?) } else { None };
-    let comparison = runner::run(&options, &groups, begun, keep).await?;
+    let comparison = runner::run(&options, &groups, args.values, begun, keep).await?;
     println!("{}", write(&args.out, &args.name, &comparison, &groups)?);
     Ok(comparison.failures().next().is_none())
 }

@@ -16,7 +16,7 @@ use crate::load::known::KnownRevisions;
 use crate::load::mixture::{self, Mixture};
 use crate::load::pages::{Pages, Read};
 use crate::load::payload::{Keys, slot_random};
-use crate::load::work::{Count, Fill, Get, List, Login, Put, Update};
+use crate::load::work::{Count, Fill, Get, List, Login, Put, Snapshot, Update};
 use crate::rounds::server::head_revision;
 
 fn keys(args: &LoadArgs) -> Result<Keys, Failure> {
@@ -141,6 +141,10 @@ pub(super) async fn range_stream(args: &StreamArgs) -> Result<bool, Failure> {
     let name = if args.unary { "range-unary" } else { "range-stream" };
     let make = |_| List::new(request.clone(), path, None);
     measure(name, load, &load.plan(None), make, BTreeMap::new).await
+}
+
+pub(super) async fn snapshot(args: &LoadArgs) -> Result<bool, Failure> {
+    measure("snapshot", args, &args.plan(None), |_| Snapshot, BTreeMap::new).await
 }
 
 /// Rows of a page in a mixture.

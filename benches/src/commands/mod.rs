@@ -39,6 +39,7 @@ pub(crate) async fn run(command: Command) -> Result<bool, Failure> {
         Command::Load(args) => loads::fill(&args).await,
         Command::Page(args) => loads::page(&args).await,
         Command::RangeStream(args) => loads::range_stream(&args).await,
+        Command::Snapshot(args) => loads::snapshot(&args).await,
         Command::Mixed(args) => loads::mixed(&args).await,
         Command::Beside(args) => beside::beside(&args).await,
         Command::Watch(args) => watch::watch(&args).await,

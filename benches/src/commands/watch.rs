@@ -40,6 +40,7 @@ pub(super) async fn watch(args: &WatchArgs) -> Result<bool, Failure> {
         },
         progress: args.progress,
         key_bytes: args.key_size,
+        values: args.values,
         value_bytes: args.value_size,
         keys: args.keys,
         seed: args.seed,

@@ -2,6 +2,7 @@
 
 use super::figures::{self, Figure};
 use super::storm::{self, Storm};
+use crate::values::Content;
 
 /// What runs.
 #[derive(Debug, Clone, PartialEq)]
@@ -48,9 +49,9 @@ pub(crate) struct Case {
 }
 
 impl Case {
-    /// Whether it runs when no case is named. The others take minutes, or gigabytes of memory and disk.
+    /// Whether it runs when no case is named. The others repeat these, or take minutes, or gigabytes of memory and disk.
     fn is_default(&self) -> bool {
-        !self.name.starts_with(LONG) && !matches!(self.run, Run::Storm(_))
+        !self.name.starts_with(LONG) && !self.name.starts_with(SUMMARY) && !matches!(self.run, Run::Storm(_))
     }
 
     /// Its name with the store's size: what samples are kept under.
@@ -68,6 +69,21 @@ pub(crate) struct Group {
     pub(crate) cases: Vec<Case>,
 }
 
+impl Group {
+    /// Has its store and its loads use pods, apart from those that state their values.
+    fn use_realistic_values(&mut self) {
+        // A storm's quota is sized for its values.
+        self.store.is_realistic = !self.cases.iter().any(|case| matches!(case.run, Run::Storm(_)));
+        for case in &mut self.cases {
+            if let Run::Load(words) | Run::Cold(words) | Run::Churn(words) | Run::Kills(words) = &mut case.run
+                && !words.iter().any(|word| word == "--values" || word == "--value-size")
+            {
+                words.push(REALISTIC.to_owned());
+            }
+        }
+    }
+}
+
 /// A server as a group's first case finds it.
 #[derive(Clone, Default)]
 pub(crate) struct Store {
@@ -79,6 +95,8 @@ pub(crate) struct Store {
     pub(crate) quota_bytes: Option<u64>,
     /// Whether they were written in no order.
     pub(crate) is_scattered: bool,
+    /// Whether their values are pods.
+    pub(crate) is_realistic: bool,
     /// For work that etcd has nothing like: Keelson runs alone, with these flags.
     pub(crate) own_flags: Option<&'static [&'static str]>,
 }
@@ -105,6 +123,33 @@ const MILLION: u64 = 1_000_000;
 
 /// How the names of cases begin that take minutes: they run only where they are named.
 const LONG: &str = "long-";
+/// The same for the main loads, which share one store so that a round is short.
+const SUMMARY: &str = "summary-";
+/// The flag that makes a load write pods.
+pub(super) const REALISTIC: &str = "--values=realistic";
+
+/// Name, title, subcommand and figures. Reads come first: the faster server would have more history after the writes.
+const SUMMARY_CASES: &[(&str, &str, &str, &[Figure])] = &[
+    ("summary-get", "linearizable gets by 64 clients", "get --connections 8 --calls 8", figures::READS),
+    ("summary-count", "a count of all keys, one client", "count", figures::SMALL),
+    ("summary-page", "the first page of 500 keys", "page --pages first", figures::SMALL),
+    ("summary-list-stream", "a list of all keys with RangeStream", "range-stream", figures::LISTS),
+    ("summary-list-unary", "a list of all keys with one Range", "range-stream --unary", figures::LISTS),
+    ("summary-snapshot", "a snapshot, which the client discards", "snapshot", figures::SNAPSHOTS),
+    (
+        "summary-watch",
+        "1,000 puts per second to 100 watchers",
+        "watch --watchers 100 --connections 10 --rate 1000",
+        figures::FANOUT,
+    ),
+    ("summary-put", "puts by 300 clients", "put --connections 30 --calls 10", figures::KUBEBRAIN),
+    (
+        "summary-mixed",
+        "half gets, half puts by 300 clients",
+        "mixed --connections 30 --calls 10 --mix get=50,put=50",
+        figures::KUBEBRAIN,
+    ),
+];
 
 /// Names and titles of all cases.
 pub(crate) fn list() -> Vec<(&'static str, String)> {
@@ -116,7 +161,12 @@ pub(crate) fn list() -> Vec<(&'static str, String)> {
 ///
 /// # Errors
 /// The name that is none.
-pub(crate) fn picked(names: &[String], seconds: f64, sizes: &[u64]) -> Result<Vec<Group>, String> {
+pub(crate) fn picked(
+    names: &[String],
+    seconds: f64,
+    sizes: &[u64],
+    values: Content,
+) -> Result<Vec<Group>, String> {
     let is = |name: &str, case: &Case| match name.strip_suffix('*') {
         Some(start) => case.name.starts_with(start),
         None => case.name == name,
@@ -133,6 +183,9 @@ pub(crate) fn picked(names: &[String], seconds: f64, sizes: &[u64]) -> Result<Ve
             .retain(|case| names.iter().any(|name| is(name, case)) || names.is_empty() && case.is_default());
     }
     groups.retain(|group| !group.cases.is_empty());
+    if values == Content::Realistic {
+        groups.iter_mut().for_each(Group::use_realistic_values);
+    }
     Ok(groups)
 }
 
@@ -196,7 +249,7 @@ fn all(seconds: f64, sizes: &[u64]) -> Vec<Group> {
                 ),
                 case(
                     "mixed-300",
-                    "half gets, half puts by 300 clients",
+                    "half gets, half puts of 512-byte values by 300 clients",
                     "mixed --connections 30 --calls 10 --value-size 512 --mix get=50,put=50",
                     figures::KUBEBRAIN,
                 ),
@@ -208,6 +261,9 @@ fn all(seconds: f64, sizes: &[u64]) -> Vec<Group> {
             let line = format!("{line} --keys {keys}");
             Case { keys: Some(*keys), ..case(name, title, &line, figures) }
         };
+        let summary =
+            SUMMARY_CASES.iter().map(|&(name, title, line, figures)| sized(name, title, line, figures));
+        groups.push(Group { store: Store::of(*keys), cases: summary.collect() });
         let list = "--prefix /load/";
         groups.push(Group {
             store: Store::of(*keys),
@@ -243,6 +299,7 @@ fn all(seconds: f64, sizes: &[u64]) -> Vec<Group> {
                     &format!("range-stream --unary {list}"),
                     figures::LISTS,
                 ),
+                sized("snapshot", "a snapshot, which the client discards", "snapshot", figures::SNAPSHOTS),
                 Case { run: Run::Rest, ..sized("rest", "an idle server", "", figures::REST) },
                 Case {
                     run: Run::Restart,
@@ -466,7 +523,8 @@ mod tests {
 
     #[test]
     fn every_case_is_a_command_line_that_parses() {
-        for group in all(3.0, &[1000]) {
+        let all = |values| picked(&["*".to_owned()], 3.0, &[1000], values).expect("all cases");
+        for group in [Content::Random, Content::Realistic].into_iter().flat_map(all) {
             for case in group.cases {
                 let words = case.run.words();
                 if words.is_empty() {
@@ -479,10 +537,22 @@ mod tests {
     }
 
     #[test]
+    fn realistic_values_replace_only_the_default_ones() {
+        for (name, want) in
+            [("summary-put", (true, true)), ("mixed-300", (true, false)), ("storm", (false, false))]
+        {
+            let group = &picked(&[name.to_owned()], 1.0, &[1000], Content::Realistic).expect(name)[0];
+            let has_flag = group.cases[0].run.words().contains(&REALISTIC.to_owned());
+            assert_eq!((group.store.is_realistic, has_flag), want, "{name}");
+        }
+    }
+
+    #[test]
     fn cases_are_picked_by_name_or_by_how_they_begin() {
         let names = |picked: &[&str]| -> Vec<String> {
             let picked: Vec<String> = picked.iter().map(|name| (*name).to_owned()).collect();
-            let groups = super::picked(&picked, 1.0, &[1000, 2_500_000]).expect("known names");
+            let groups =
+                super::picked(&picked, 1.0, &[1000, 2_500_000], Content::Random).expect("known names");
             groups.iter().flat_map(|group| group.cases.iter().map(Case::id)).collect()
         };
         assert_eq!(names(&["put-1", "put-1000"]), ["put-1", "put-1000"]);
@@ -490,7 +560,7 @@ mod tests {
             names(&["page*"]),
             ["page-first, 1k keys", "page-any, 1k keys", "page-first, 2.5M keys", "page-any, 2.5M keys"]
         );
-        assert!(super::picked(&["got".to_owned()], 1.0, &[1000]).is_err());
+        assert!(super::picked(&["got".to_owned()], 1.0, &[1000], Content::Random).is_err());
         assert_eq!(names(&["long-o*"]), ["long-overwrites"]);
         let all = names(&[]);
         assert!(all.iter().all(|name| !name.starts_with(LONG)), "what takes minutes runs only when named");

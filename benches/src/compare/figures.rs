@@ -96,12 +96,24 @@ pub(crate) const SMALL: &[Figure] =
     &[plotted("p50 ms", Better::Less, |report| Some(at(report, "/latency_us/p50")? / 1e3)), P99, CPU];
 /// Big lists.
 pub(crate) const LISTS: &[Figure] = &[
+    P50,
     plotted("MiB/s", Better::More, |report| at(report, "/received_mib_per_second")),
     plotted("server CPU ms/list", Better::Less, |report| {
         Some(at(report, "/server/cpu_us_per_operation")? / 1e3)
     }),
     GROWTH,
     RESIDENT,
+];
+/// Snapshots. The two files differ in size, so their times are compared.
+pub(crate) const SNAPSHOTS: &[Figure] = &[
+    Figure { plotted: true, ..P50 },
+    figure("server CPU ms/snapshot", Better::Less, |report| {
+        Some(at(report, "/server/cpu_us_per_operation")? / 1e3)
+    }),
+    figure("MiB/snapshot", Better::Neither, |report| {
+        Some(mib(report, "/received_bytes")? / at(report, "/operations")?)
+    }),
+    GROWTH,
 ];
 /// The memory of a store that is read whole.
 pub(crate) const MEMORY: &[Figure] = &[

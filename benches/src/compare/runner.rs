@@ -7,12 +7,13 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use super::cases::Group;
+use super::cases::{Group, REALISTIC};
 use super::machine::{Machine, load_average};
 use super::members::Members;
 use super::samples::{Comparison, Sample, Side};
 use super::trial;
 use crate::client::Failure;
+use crate::values::Content;
 
 /// One of the two programs.
 #[derive(Debug, Clone)]
@@ -89,6 +90,7 @@ async fn started(options: &Options, side: Side, group: &Group) -> Result<Members
         let mut words: Vec<String> = words.map(str::to_owned).to_vec();
         words.push(format!("http://127.0.0.1:{}", members.leader().await?));
         words.extend(group.store.prefix.map(|prefix| format!("--prefix={prefix}")));
+        words.extend(group.store.is_realistic.then(|| REALISTIC.to_owned()));
         words.extend(group.store.is_scattered.then(|| "--scattered".to_owned()));
         if let Some(failure) = trial::failure(&trial::load(&options.directory, &words).await?) {
             return Err(Failure::Transport(format!("filling {}: {failure}", side.name())));
@@ -152,23 +154,27 @@ async fn run_group(options: &Options, group: &Group, round: u32) -> Result<Vec<S
 pub(crate) async fn run(
     options: &Options,
     groups: &[Group],
+    values: Content,
     begun: Option<Comparison>,
     mut keep: impl FnMut(&Comparison) -> Result<(), Failure>,
 ) -> Result<Comparison, Failure> {
-    let versions = Side::ALL.map(|side| Ok((side, version(options.program(side))?)));
+    let sides = Side::ALL.into_iter().filter(|side| *side == Side::Keelson || !options.without_etcd);
+    let versions = sides.map(|side| Ok((side, version(options.program(side))?)));
     let mut comparison = Comparison {
         machine: Machine::this(),
-        versions: versions.into_iter().collect::<Result<_, Failure>>()?,
+        versions: versions.collect::<Result<_, Failure>>()?,
         rounds: 0,
         seconds: options.seconds,
         sizes: options.sizes.clone(),
         members: options.members,
+        values,
         loads: Vec::new(),
         samples: Vec::new(),
     };
     if let Some(begun) = begun {
         if !begun.is_like(&comparison) {
-            let reason = "the samples are from a different machine, version, --seconds, --keys or --members";
+            let reason =
+                "the samples are from a different machine, version, --seconds, --keys, --values or --members";
             return Err(Failure::Usage(format!("cannot resume: {reason}")));
         }
         comparison = begun;

@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::figures::Better;
 use super::machine::Machine;
+use crate::values::Content;
 
 /// One of the two.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -63,6 +64,9 @@ pub(crate) struct Comparison {
     /// Members of either side.
     #[serde(default = "one")]
     pub(crate) members: u8,
+    /// What the values were.
+    #[serde(default = "random")]
+    pub(crate) values: Content,
     /// The load average after each round.
     pub(crate) loads: Vec<f64>,
     /// All samples.
@@ -98,6 +102,10 @@ impl Spread {
 
 fn one() -> u8 {
     1
+}
+
+fn random() -> Content {
+    Content::Random
 }
 
 impl Comparison {
@@ -150,8 +158,9 @@ impl Comparison {
 
     /// Whether samples of `other` can stand beside those here.
     pub(crate) fn is_like(&self, other: &Comparison) -> bool {
-        let conditions =
-            |all: &Comparison| (all.machine.clone(), all.versions.clone(), all.sizes.clone(), all.members);
+        let conditions = |all: &Comparison| {
+            (all.machine.clone(), all.versions.clone(), all.sizes.clone(), all.members, all.values)
+        };
         conditions(self) == conditions(other) && self.seconds.total_cmp(&other.seconds).is_eq()
     }
 
@@ -187,6 +196,7 @@ pub(crate) mod tests {
             seconds: 1.0,
             sizes: Vec::new(),
             members: 1,
+            values: Content::Random,
             loads: vec![0.5],
             samples: etcd.chain(keelson).collect(),
         }

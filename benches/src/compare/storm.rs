@@ -125,7 +125,7 @@ impl Storm {
         Ok(())
     }
 
-    fn storm_seconds(self) -> f64 {
+    pub(super) fn storm_seconds(self) -> f64 {
         4.0 * self.seconds
     }
 

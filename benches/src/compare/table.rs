@@ -1,10 +1,12 @@
 //! A comparison as a markdown page.
 
+use std::collections::BTreeSet;
 use std::fmt::Write;
 
-use super::cases::Group;
+use super::cases::{Group, Run};
 use super::figures::Better;
 use super::samples::{Comparison, Side, Spread};
+use crate::values::Content;
 
 /// A number with as many digits as it is worth.
 pub(crate) fn short(number: f64) -> String {
@@ -25,14 +27,16 @@ pub(crate) fn cell(spread: Option<Spread>) -> String {
 
 /// The page; `plots` are names of pictures beside it.
 pub(crate) fn page(comparison: &Comparison, groups: &[Group], plots: &[(String, &str)]) -> String {
-    let mut out = String::from("# Keelson compared with etcd\n\n");
+    let has_etcd = comparison.samples.iter().any(|sample| sample.side == Side::Etcd);
+    let mut out =
+        String::from(if has_etcd { "# Keelson compared with etcd\n\n" } else { "# Keelson alone\n\n" });
     let machine = &comparison.machine;
     let loads: Vec<String> = comparison.loads.iter().map(|load| format!("{load:.1}")).collect();
     let _ = writeln!(
         out,
-        "Rounds: {}, with loads of {} s. {} cores of {}, {:.0} GiB, Linux {}. Load average after each round: {}.\n",
+        "Rounds: {}, with {}. {} cores of {}, {:.0} GiB, Linux {}. Load average after each round: {}.\n",
         comparison.rounds,
-        comparison.seconds,
+        durations(comparison, groups),
         machine.cores,
         machine.processor,
         machine.memory_gib,
@@ -42,23 +46,33 @@ pub(crate) fn page(comparison: &Comparison, groups: &[Group], plots: &[(String, 
     if comparison.members > 1 {
         let _ = writeln!(
             out,
-            "Each side is a cluster of {} members on this machine; load goes to its leader. CPU and memory are summed unless a figure says otherwise.\n",
+            "{} is a cluster of {} members on this machine; load goes to its leader. CPU and memory are summed unless a figure says otherwise.\n",
+            if has_etcd { "Each side" } else { "Keelson" },
             comparison.members
         );
     }
-    for version in comparison.versions.values() {
+    if comparison.values == Content::Realistic {
+        out.push_str("Values are pods of about 6 KB, except in storms and where a case states its own.\n\n");
+    }
+    for (_, version) in comparison.versions.iter().filter(|(side, _)| has_etcd || **side == Side::Keelson) {
         let _ = writeln!(out, "* {version}");
     }
-    out.push_str(
-        "\nEach cell is the median over the rounds, with minimum and maximum. *Keelson / etcd* is the ratio of the medians. \
-         *Better by* is the median of the ratios within each round: above 1 means that Keelson is better, whether the \
-         figure should be high or low. *Others* is how many cores other processes kept busy during the case.\n\n",
-    );
+    out.push_str("\nEach cell is the median over the rounds, with minimum and maximum. ");
+    if has_etcd {
+        out.push_str(
+            "*Keelson / etcd* is the ratio of the medians. *Better by* is the median of the ratios within each round: \
+             above 1 means that Keelson is better, whether the figure should be high or low. ",
+        );
+    }
+    out.push_str("*Others* is how many cores other processes kept busy during the case.\n\n");
     for (name, alt) in plots {
         let _ = writeln!(out, "![{alt}]({name})\n");
     }
-    out.push_str("| case | figure | etcd | Keelson | Keelson / etcd | better by | others |\n");
-    out.push_str("| --- | --- | --- | --- | --- | --- | --- |\n");
+    out.push_str(&row(
+        ["case", "figure", "etcd", "Keelson", "Keelson / etcd", "better by", "others"],
+        has_etcd,
+    ));
+    out.push_str(&row(["---"; 7], has_etcd));
     for case in groups.iter().flat_map(|group| &group.cases) {
         let id = case.id();
         let others =
@@ -77,17 +91,12 @@ pub(crate) fn page(comparison: &Comparison, groups: &[Group], plots: &[(String, 
                 Better::Neither => String::new(),
                 better => cell(comparison.ratio(&id, figure.name, better)),
             };
-            let first = at == 0;
-            let _ = writeln!(
-                out,
-                "| {} | {} | {} | {} | {} | {ratio} | {} |",
-                if first { name.as_str() } else { "" },
-                figure.name,
-                cell(etcd),
-                cell(keelson),
-                part.map_or("–".to_owned(), |part| format!("{} %", short(part))),
-                if first { others.as_str() } else { "" },
-            );
+            let (name, others) = if at == 0 { (name.as_str(), others.as_str()) } else { ("", "") };
+            let part = part.map_or("–".to_owned(), |part| format!("{} %", short(part)));
+            out.push_str(&row(
+                [name, figure.name, &cell(etcd), &cell(keelson), &part, &ratio, others],
+                has_etcd,
+            ));
         }
     }
     out.push_str("\nCases:\n\n");
@@ -112,12 +121,31 @@ pub(crate) fn page(comparison: &Comparison, groups: &[Group], plots: &[(String, 
     out
 }
 
+/// A line of the table, without the columns that need etcd unless it ran.
+fn row(cells: [&str; 7], has_etcd: bool) -> String {
+    let [case, figure, _, keelson, _, _, others] = cells;
+    let cells = if has_etcd { cells.join(" | ") } else { [case, figure, keelson, others].join(" | ") };
+    format!("| {cells} |\n")
+}
+
+/// How long the cases ran.
+fn durations(comparison: &Comparison, groups: &[Group]) -> String {
+    let duration = |run: &Run| match run {
+        Run::Storm(storm) => format!("storms of {} s", storm.storm_seconds()),
+        _ => format!("loads of {} s", comparison.seconds),
+    };
+    let all: BTreeSet<String> =
+        groups.iter().flat_map(|group| &group.cases).map(|case| duration(&case.run)).collect();
+    Vec::from_iter(all).join(" and ")
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::compare::cases::{Case, Run};
+    use crate::compare::cases::Case;
     use crate::compare::figures::Figure;
     use crate::compare::samples::tests::comparison;
+    use crate::compare::storm::Storm;
 
     const F: &[Figure] = &[Figure { name: "f", better: Better::Less, plotted: true, read: |_| None }];
 
@@ -130,6 +158,16 @@ mod tests {
         let row = "| c | f | 12.0 (10.0–20.0) | 5.00 (4.00–10.0) | 41.7 % | 2.00 (2.00–3.00) | 0.25 |";
         assert!(page.contains(row), "{page}");
         assert!(page.contains("* c of etcd, round 1: 1 x status 14: gone"), "{page}");
+    }
+
+    #[test]
+    fn a_storm_without_etcd_states_its_own_duration_and_no_comparison() {
+        let run = Run::Storm(Storm { seconds: 1.0, fills_quota: true });
+        let case = Case { name: "c", title: "a case".to_owned(), keys: None, run, figures: F };
+        let page =
+            page(&comparison(&[], &[5.0]), &[Group { store: Default::default(), cases: vec![case] }], &[]);
+        assert!(page.contains("with storms of 4 s.") && page.contains("| f | 5.00 (5.00–5.00) |"), "{page}");
+        assert!(!page.contains("etcd"), "{page}");
     }
 
     #[test]

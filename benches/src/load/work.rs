@@ -158,6 +158,15 @@ impl Work for List {
     }
 }
 
+/// A snapshot. Its bytes are only counted.
+pub(crate) struct Snapshot;
+
+impl Work for Snapshot {
+    async fn call(&mut self, connection: &mut Connection) -> Result<u64, Failure> {
+        connection.drain(path::SNAPSHOT, frame(&wire::SnapshotRequest {})).await
+    }
+}
+
 /// A count of the keys of a range.
 pub(crate) struct Count {
     pub(crate) range: wire::RangeRequest,

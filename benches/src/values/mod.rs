@@ -34,7 +34,8 @@ pub(crate) const POD_READY: u32 = 4;
 pub(crate) const POD_VERSIONS: u32 = 7;
 
 /// What the values of a load are.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum, serde::Serialize, serde::Deserialize)]
+#[serde(rename_all = "lowercase")]
 pub(crate) enum Content {
     /// Kubernetes objects, whose updates change a few fields.
     Realistic,

@@ -17,6 +17,7 @@ use crate::load::driver::{self, Plan};
 use crate::load::payload::{Keys, Values, slot_random};
 use crate::load::process::{Meter, Processes};
 use crate::load::work::Work;
+use crate::values::Content;
 
 /// A put of a value that says when it was sent.
 struct StampedPut {
@@ -37,8 +38,9 @@ impl Work for StampedPut {
         let prefix = self.turn.get();
         self.turn.set((prefix + 1) % self.keys.len());
         let keys = &self.keys[prefix];
-        let key = keys.key(self.random.random_range(0..keys.count));
-        let value = stamped(&self.values.pick(&mut self.random), self.seen.nanos());
+        let index = self.random.random_range(0..keys.count);
+        let key = keys.key(index);
+        let value = stamped(&self.values.of_key(index, &mut self.random), self.seen.nanos());
         let answer = connection.unary(path::PUT, self.framer.frame(&PutRequest::new(key, value))).await?;
         self.written.borrow_mut()[prefix] += 1;
         Ok(answer.len() as u64)
@@ -56,7 +58,9 @@ pub(crate) struct Options {
     pub(crate) progress: Option<f64>,
     /// Bytes of a key.
     pub(crate) key_bytes: usize,
-    /// Bytes of a value.
+    /// What the values are.
+    pub(crate) values: Content,
+    /// Bytes of a random value.
     pub(crate) value_bytes: usize,
     /// Different keys over all prefixes.
     pub(crate) keys: u64,
@@ -84,7 +88,10 @@ pub(crate) async fn run(options: &Options) -> Result<Report, Failure> {
     let mut crowd = Crowd::gather(shape).await?;
     let setup_nanos = clock::nanos_between(begun, clock::now());
 
-    let values = Values::new(options.value_bytes, options.seed);
+    let values = match options.values {
+        Content::Realistic => Values::pods(options.seed),
+        Content::Random => Values::new(options.value_bytes, options.seed),
+    };
     let written = Rc::new(RefCell::new(vec![0; shape.prefixes.len()]));
     let turn = Rc::new(Cell::new(0));
     let seen = Rc::clone(&crowd.seen);

@@ -127,6 +127,7 @@ async fn ran(faults: Faults) -> Report {
         writer: Plan { endpoint, connections: 1, calls: 4, limit, rate: Some(1000.0) },
         progress: Some(200.0),
         key_bytes: 20,
+        values: crate::values::Content::Random,
         value_bytes: 32,
         keys: 10,
         seed: 1,
