@@ -23,7 +23,7 @@ mod member;
 mod node;
 
 use embedded::db_paths;
-use member::Puts;
+use member::Load;
 use node::Node;
 
 /// Keys of the index that is read.
@@ -150,14 +150,46 @@ fn count(node: Node) -> Node {
 
 // 512 puts from the connection's bytes to the response's: HTTP/2, gRPC, evaluator, raft, log and index.
 #[library_benchmark]
-#[bench::sequential(args = (512, 1), setup = Puts::prepare)]
-#[bench::concurrent_64(args = (512, 64), setup = Puts::prepare)]
-fn server_put_512(mut puts: Puts) -> Puts {
-    puts.send();
-    puts
+#[bench::sequential(args = (512, 1), setup = Load::puts)]
+#[bench::concurrent_64(args = (512, 64), setup = Load::puts)]
+fn server_put_512(mut load: Load) -> Load {
+    load.send();
+    load
+}
+
+#[library_benchmark]
+#[bench::sequential(args = (512, 1), setup = Load::gets)]
+#[bench::concurrent_64(args = (512, 64), setup = Load::gets)]
+fn server_get_512(mut load: Load) -> Load {
+    load.send();
+    load
+}
+
+#[library_benchmark]
+#[bench::first_500(args = (500), setup = Load::first_page)]
+fn server_page(mut load: Load) -> Load {
+    load.send();
+    load
+}
+
+// 1,024 compressed values of 6 KB. The member has no workers, so all decompression is counted.
+#[library_benchmark]
+#[bench::stream(args = ("KV/RangeStream"), setup = Load::compressed_list)]
+#[bench::unary(args = ("KV/Range"), setup = Load::compressed_list)]
+fn server_list(mut load: Load) -> Load {
+    load.send();
+    load
+}
+
+// 128 puts, 16 at a time, and their 12,800 events.
+#[library_benchmark]
+#[bench::watchers_100(args = (128, 16, 100), setup = Load::watched_puts)]
+fn server_watch(mut load: Load) -> Load {
+    load.send();
+    load
 }
 
 library_benchmark_group!(name = codec; benchmarks = encode, decode);
 library_benchmark_group!(name = engine_paths; benchmarks = put, get, scan_500, scan_50_old, count);
-library_benchmark_group!(name = server_paths; benchmarks = server_put_512);
+library_benchmark_group!(name = server_paths; benchmarks = server_put_512, server_get_512, server_page, server_list, server_watch);
 main!(library_benchmark_groups = codec, engine_paths, db_paths, server_paths);
