@@ -133,7 +133,13 @@ const SUMMARY_CASES: &[(&str, &str, &str, &[Figure])] = &[
     ("summary-get", "linearizable gets by 64 clients", "get --connections 8 --calls 8", figures::READS),
     ("summary-count", "a count of all keys, one client", "count", figures::SMALL),
     ("summary-page", "the first page of 500 keys", "page --pages first", figures::SMALL),
-    ("summary-list-stream", "a list of all keys with RangeStream", "range-stream", figures::LISTS),
+    // The first list of a new store can take several times as long as the later ones.
+    (
+        "summary-list-stream",
+        "a list of all keys with RangeStream",
+        "range-stream --warm-up 0.5",
+        figures::LISTS,
+    ),
     ("summary-list-unary", "a list of all keys with one Range", "range-stream --unary", figures::LISTS),
     ("summary-snapshot", "a snapshot, which the client discards", "snapshot", figures::SNAPSHOTS),
     (
