@@ -93,6 +93,8 @@ impl Noise {
     /// Runs in a member's process until it stops: reports its quota usage and what it has rejected.
     pub(super) async fn report(self: Arc<Self>, store: Store, host: Host, mut stop: Flag) {
         let (mut last_report, mut counted) = (now(), (0, 0));
+        // A count lasts until the next report. That is recorded in advance, since the member may be killed before it.
+        self.observed.lock().recounts.push(now()..now() + REPORT_PERIOD);
         let mut was_exact = false;
         while timeout(REPORT_PERIOD, stop.raised()).await.is_err() {
             let (usage, stats) = (store.quota_usage(), store.class_stats());
@@ -101,7 +103,7 @@ impl Noise {
             let is_exact = !usage.is_empty() && usage.iter().all(|usage| usage.is_exact);
             let mut observed = self.observed.lock();
             if !(was_exact && is_exact) {
-                observed.recounts.push(last_report..now());
+                observed.recounts.push(last_report..if is_exact { now() } else { now() + REPORT_PERIOD });
             }
             observed.usage.insert(host, usage);
             observed.coverage.count_many("shed", shed - counted.0);
