@@ -39,14 +39,9 @@ impl WatchStream {
     }
 
     /// How much of the history is read for the next answer, bytes: what does not go with that would stay in memory for as long as
-    /// nobody reads. It is several responses only while the budget is nearly unused.
+    /// nobody reads.
     fn history_bytes(&self) -> usize {
-        let budget = &self.hub.sources.config.answers;
-        if budget.allows_read_ahead() {
-            budget.list_piece_bytes()
-        } else {
-            budget.piece_bytes().min(ANSWER_BYTES)
-        }
+        self.hub.sources.config.answers.piece_bytes().min(ANSWER_BYTES)
     }
 
     /// One step of the lagging watchers; whether there was anything to do.
