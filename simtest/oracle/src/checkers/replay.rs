@@ -213,7 +213,14 @@ fn explain(
     for operation in revokes {
         let Request::Revoke { id } = operation.request else { continue };
         if ends_lease(model, view, id, events) {
-            return Some(Cause::Revoke(operation.invoked.order));
+            // A revoke that was sent after the revision was known found no keys, if a write may have deleted them.
+            let deleted_them = |write: &Operation| {
+                (write.invoked.order..operation.invoked.order).contains(&known)
+                    && !matches!(write.request, Request::Revoke { .. })
+                    && makes(model, view, write, events)
+            };
+            let write = pending.iter().position(deleted_them);
+            return Some(write.map_or(Cause::Revoke(operation.invoked.order), Cause::Pending));
         }
     }
     let pending_before = |moment| {
@@ -290,6 +297,32 @@ mod tests {
                 other => panic!("{other:?} is no put"),
             }
         });
+    }
+
+    #[test]
+    fn a_late_revoke_yields_its_revision_only_to_an_earlier_write() {
+        let after = |lost: Request| {
+            |history: &mut crate::history::History| {
+                let events = history.witness[0].messages.iter().flat_map(|(_, message)| &message.events);
+                let revision = events.map(|event| event.kv.mod_revision).max().expect("lease 7 ends");
+                let unknown = Outcome::Unknown(Refusal { code: 4, text: "no response".to_owned() });
+                let revoked = Outcome::Answered(Answer::Revoke { revision });
+                for (step, request, outcome) in
+                    [(12, lost, unknown), (40, Request::Revoke { id: 7 }, revoked)]
+                {
+                    history.operations.push(Operation {
+                        client: 1,
+                        invoked: at(step),
+                        completed: at(step + 1),
+                        request,
+                        outcome,
+                    });
+                }
+            }
+        };
+        let delete = Delete { key: Bytes::from_static(b"b"), ..Delete::default() };
+        held("real_time", "the lease had no key left", after(Request::Delete(delete)));
+        found("real_time", "the lease was revoked twice", after(Request::Revoke { id: 7 }));
     }
 
     #[test]
