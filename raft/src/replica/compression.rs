@@ -38,12 +38,18 @@ impl ValueCompression {
         }
     }
 
-    /// Appends a transaction to a batch. The rows of a move have no `caller`.
+    /// Appends a transaction to a batch. The rows of a move have no `caller`, and use no dictionary if users or roles have changed since
+    /// the writers were indexed.
     pub(crate) fn encode(&self, batch: &mut Encoder, ops: &[Op], auth: &Published, caller: Option<&Caller>) {
         let is_allowed = self.is_allowed.load(Ordering::Acquire);
         batch.compressed_txn(ops, |key, value| {
-            let may_read =
-                |prefix: &[u8]| !auth.is_enabled() || auth.read().writer_may_read(caller, key, prefix);
+            let may_read = |prefix: &[u8]| {
+                if !auth.is_enabled() {
+                    return true;
+                }
+                let auth = auth.read();
+                (caller.is_some() || auth.knows_writers()) && auth.writer_may_read(caller, key, prefix)
+            };
             is_allowed.then(|| self.compressor.compress_for(key, value, may_read))?
         });
     }

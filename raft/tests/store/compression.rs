@@ -341,3 +341,14 @@ async fn only_a_user_that_may_read_a_whole_prefix_uses_or_trains_its_dictionary(
         assert_eq!(["b/099", "b/t"].map(|key| dictionary_of(&restored.store, key)), [Some(1), Some(0)]);
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_moved_value_uses_a_dictionary_only_if_all_its_writers_may_read_the_prefix() {
+    let cluster = compressing(unstarted()).await;
+    enable_auth(cluster.store(1), "b").await;
+    write(cluster.server(1), "b").await;
+    cluster.server(1).put("b/t", &value(7)).await;
+    move_range(&cluster, "b", 2).await;
+    cluster.store(5).linearizable_barrier().await.unwrap();
+    assert_eq!(["b/099", "b/t"].map(|key| dictionary_of(cluster.store(5), key)), [Some(1), Some(0)]);
+}

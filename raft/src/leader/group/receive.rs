@@ -4,11 +4,25 @@ use engine::batch::{Change, Encoder, Op};
 
 use super::GroupEvaluator;
 use crate::leader::admission::{Demand, Fill};
+use crate::leader::inbox::Queued;
 use crate::state::{Note, SetNote};
 use crate::types::sets::SentRow;
-use crate::types::{Lock, Result, TxnId};
+use crate::types::{Command, Lock, Request, Result, TxnId};
 
 impl GroupEvaluator {
+    /// If `requests` include rows, indexes on another thread which keys may use a dictionary. That happens once per auth revision.
+    ///
+    /// # Errors
+    /// [`crate::Error::Storage`] if that thread has stopped.
+    pub(super) async fn prepare_to_receive(&mut self, requests: &[Queued]) -> Result<()> {
+        let has_rows = |(request, _): &Queued| matches!(request, Request::Command(Command::Receive(_, rows)) if !rows.is_empty());
+        if !requests.iter().any(has_rows) || self.io.applied.auth().read().knows_writers() {
+            return Ok(());
+        }
+        let auth = self.io.applied.auth().read().clone();
+        self.group.run_blocking(move || auth.index_writers()).await
+    }
+
     /// The batch with the rows; `None` if the log has them already, or their transaction has ended.
     ///
     /// # Errors

@@ -35,6 +35,7 @@ impl Default for GroupBatch {
 impl GroupEvaluator {
     /// Takes the requests that were set aside, then all of `requests`, and proposes their effects.
     pub(super) async fn turn(&mut self, requests: &mut Vec<Queued>) -> Result<()> {
+        self.prepare_to_receive(requests).await?;
         self.refresh().await;
         // Keys that are locked, or that an earlier request waits for.
         let mut held = Latches::default();

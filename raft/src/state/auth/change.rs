@@ -3,16 +3,13 @@
 //! The evaluator tries a change on its own copy of the state, and logs it if something came of it; every member then does
 //! the same.
 
-use std::collections::BTreeSet;
+use std::sync::Arc;
 
-use super::permissions::Reach;
+use super::permissions::{Epoch, Reach};
 use super::shared::Shared;
-use super::{Auth, ROOT, Session, Sessions, User};
-use crate::state::cow_map::CowMap;
+use super::{Auth, ROOT, Role, Session, User};
 use crate::types::auth::{AuthChange, Permission};
 use crate::types::{Error, Result};
-
-type Users = CowMap<String, Shared<User>>;
 
 impl Auth {
     /// Makes a change. `false`: all was so before, and there is nothing to log.
@@ -33,8 +30,8 @@ impl Auth {
                 if self.users.get(name).is_some() {
                     return Err(Error::UserExists);
                 }
-                let (roles, since) = (BTreeSet::new(), self.revision + 1);
-                let user = User { password: password.clone(), roles, since, reach: Reach::default() };
+                let (since, sessions_from) = (self.revision + 1, self.sessions.next_stamp());
+                let user = User { password: password.clone(), since, sessions_from, ..User::default() };
                 self.users.insert_cow(name.clone(), Shared::new(user));
             }
             AuthChange::DeleteUser { name } => {
@@ -43,35 +40,34 @@ impl Auth {
                 }
                 self.user(name)?;
                 self.users.remove_cow(name);
-                self.sessions.end_all_of(name);
             }
             AuthChange::ChangePassword { name, password } => {
                 let has_one = self.user(name)?.password.is_some();
-                let since = self.revision + 1;
-                let user = edit(&mut self.users, name);
+                let (since, sessions_from) = (self.revision + 1, self.sessions.next_stamp());
+                let user = self.edit_user(name);
                 // Who proves by a certificate who it is goes on doing so.
                 user.password = has_one.then(|| password.clone());
                 user.since = since;
-                self.sessions.end_all_of(name);
+                user.sessions_from = sessions_from;
             }
             AuthChange::GrantRole { user, role } => {
-                let has = self.user(user)?.roles.contains(role);
+                let has = self.holds(self.user(user)?, role);
                 if role != ROOT {
                     self.role(role)?;
                 }
                 if has {
                     return Ok(false);
                 }
-                edit(&mut self.users, user).roles.insert(role.clone());
+                self.edit_user(user).granted.insert(role.clone());
             }
             AuthChange::RevokeRole { user, role } => {
                 if self.enabled && user == ROOT && role == ROOT {
                     return Err(Error::InvalidAuthManagement);
                 }
-                if !self.user(user)?.roles.contains(role) {
+                if !self.holds(self.user(user)?, role) {
                     return Err(Error::RoleNotGranted);
                 }
-                edit(&mut self.users, user).roles.remove(role);
+                self.edit_user(user).granted.remove(role);
             }
             AuthChange::AddRole { name } => {
                 if name.is_empty() {
@@ -80,7 +76,8 @@ impl Auth {
                 if self.roles.get(name).is_some() {
                     return Err(Error::RoleExists);
                 }
-                self.roles.insert_cow(name.clone(), Vec::new());
+                self.roles
+                    .insert_cow(name.clone(), Role { permissions: Vec::new(), since: self.revision + 1 });
             }
             AuthChange::DeleteRole { name } => {
                 if self.enabled && name == ROOT {
@@ -88,31 +85,31 @@ impl Auth {
                 }
                 self.role(name)?;
                 self.roles.remove_cow(name);
-                for user in self.users_with(name) {
-                    edit(&mut self.users, &user).roles.remove(name);
+                if name == ROOT {
+                    self.root_deleted_at = self.revision + 1;
                 }
+                self.epoch = Epoch::default();
             }
             AuthChange::GrantPermission { role, permission } => {
                 if !is_interval(permission) {
                     return Err(Error::InvalidAuthManagement);
                 }
                 let found = self.role(role)?.binary_search_by(|held| held.place().cmp(&permission.place()));
-                let held = self.roles.get_mut_cow(role).expect("it is there");
+                let held = self.edit_role(role);
                 match found {
                     Ok(at) => held[at] = permission.clone(),
                     Err(at) => held.insert(at, permission.clone()),
                 }
-                self.forget_reach(role);
             }
             AuthChange::RevokePermission { role, key, range_end } => {
                 let place = (&key[..], &range_end[..]);
                 let found = self.role(role)?.binary_search_by(|held| held.place().cmp(&place));
                 let at = found.map_err(|_| Error::PermissionNotGranted)?;
-                self.roles.get_mut_cow(role).expect("it is there").remove(at);
-                self.forget_reach(role);
+                self.edit_role(role).remove(at);
             }
         }
         self.revision += 1;
+        self.writers = Arc::default();
         Ok(true)
     }
 
@@ -121,7 +118,7 @@ impl Auth {
             return Ok(false);
         }
         let root = self.users.get(ROOT).ok_or(Error::RootUserNotFound)?;
-        if !root.roles.contains(ROOT) {
+        if !self.holds(root, ROOT) {
             return Err(Error::RootRoleNotGranted);
         }
         self.enabled = true;
@@ -133,7 +130,7 @@ impl Auth {
             self.enabled = false;
             self.revision += 1;
             self.off_at = self.revision;
-            self.sessions = Sessions::default();
+            self.sessions.end_expired(u64::MAX);
             return true;
         }
         false
@@ -155,7 +152,7 @@ impl Auth {
                 Ok(true)
             }
             AuthChange::ExtendSession { id, until_ms } => {
-                let Some(session) = self.sessions.get(id).filter(|session| session.until_ms < *until_ms)
+                let Some(session) = self.live_session(id).filter(|session| session.until_ms < *until_ms)
                 else {
                     return Ok(false);
                 };
@@ -171,30 +168,22 @@ impl Auth {
     }
 
     fn role(&self, name: &str) -> Result<&[Permission]> {
-        self.roles.get(name).map(Vec::as_slice).ok_or(Error::RoleNotFound)
+        self.roles.get(name).map(|role| &role.permissions[..]).ok_or(Error::RoleNotFound)
     }
 
-    fn users_with(&self, role: &str) -> Vec<String> {
-        self.users
-            .into_iter()
-            .filter(|(_, user)| user.roles.contains(role))
-            .map(|(name, _)| name.clone())
-            .collect()
+    /// The permissions of a role that is there, for a change.
+    fn edit_role(&mut self, name: &str) -> &mut Vec<Permission> {
+        self.epoch = Epoch::default();
+        &mut self.roles.get_mut_cow(name).expect("it is there").permissions
     }
 
-    /// What `role` permits has changed.
-    fn forget_reach(&mut self, role: &str) {
-        for user in self.users_with(role) {
-            edit(&mut self.users, &user);
-        }
+    /// A user who is there, for a change, without its void grants; what it reaches is worked out anew after it.
+    fn edit_user(&mut self, name: &str) -> &mut User {
+        let held = self.held_roles(self.user(name).expect("it is there")).cloned().collect();
+        let user = self.users.get_mut_cow(name).expect("it is there").edit();
+        (user.granted, user.granted_at, user.reach) = (held, self.revision, Reach::default());
+        user
     }
-}
-
-/// A user who is there, for a change; what it reaches is worked out anew after it.
-fn edit<'a>(users: &'a mut Users, name: &str) -> &'a mut User {
-    let user = users.get_mut_cow(name).expect("it is there").edit();
-    user.reach = Reach::default();
-    user
 }
 
 fn is_interval(permission: &Permission) -> bool {
@@ -291,7 +280,8 @@ mod tests {
             assert_eq!(auth == before, want != Ok(true), "{change:?}: {why}");
             if want == Ok(true) {
                 let begins = matches!(change, AuthChange::BeginSession { .. });
-                assert_eq!(auth.sessions.len(), usize::from(begins), "{change:?}: {why}");
+                let live = auth.sessions.ids().filter_map(|id| auth.live_session(id));
+                assert_eq!(live.count(), usize::from(begins), "{change:?}: {why}");
             }
             let text = serde_json::to_string(&auth).expect("plain data");
             assert_eq!(serde_json::from_str::<Auth>(&text).expect("as it was written"), auth, "{why}");

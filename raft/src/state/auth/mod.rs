@@ -5,6 +5,7 @@
 //! 2. `change`: what each change does, and what etcd refuses.
 //! 3. `rules`: may this caller do that.
 //! 4. `shared`: parts of the state that copies of it have in common.
+//! 5. `writers`: what all writers of a key may read. `stored`: what is serialized.
 //!
 //! `Auth` is a pure function of the log, as all of `HomeState`. What a request as a whole needs is in
 //! `eval/permit`.
@@ -16,6 +17,10 @@
 //! made anew or got another password since; what the user may do is looked up each time. (In etcd any change of anybody
 //! voids them.)
 //!
+//! LAZY REMOVAL. No change visits all users or sessions. Grants of a deleted role and ended sessions stay in memory, where stamps mark
+//! them as void, so they are read only through [`Auth::holds`] and [`Auth::live_session`]. Neither they nor the stamps are serialized: in
+//! a loaded state all stamps are 0 and nothing is void.
+//!
 //! INVARIANTS
 //! * A role that a user has is there, but for `root`.
 //! * Sessions are those of users that are there, and there are none while authentication is off.
@@ -25,41 +30,74 @@ mod permissions;
 mod rules;
 mod sessions;
 mod shared;
+mod stored;
+#[cfg(test)]
+mod tests;
+mod writers;
 
 use std::collections::BTreeSet;
+use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
-use serde::{Deserialize, Serialize};
+use serde::Deserialize;
 
-use permissions::Reach;
-use sessions::{Session, Sessions};
+use permissions::{Epoch, Reach};
+use sessions::{Session, Sessions, Stamp};
 use shared::Shared;
+use writers::Writers;
 
 use super::cow_map::CowMap;
-use crate::types::auth::{Accounts, Permission, RoleRecord, UserRecord};
+use crate::types::auth::{Accounts, Permission, RoleRecord, SessionId, UserRecord};
 
 /// The user and the role that may do everything.
 const ROOT: &str = "root";
 
 /// See the module's text. Cheap to clone.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Deserialize)]
 pub(crate) struct Auth {
     enabled: bool,
     revision: u64,
     /// Credentials of an older revision are void: authentication was off since.
     off_at: u64,
     users: CowMap<String, Shared<User>>,
-    /// Permissions by key and end.
-    roles: CowMap<String, Vec<Permission>>,
+    roles: CowMap<String, Role>,
     sessions: Sessions,
+    /// Auth revision at which the role `root` was last deleted. It can be granted without being there.
+    #[serde(skip)]
+    root_deleted_at: u64,
+    /// Replaced whenever a role's permissions change.
+    #[serde(skip)]
+    epoch: Epoch,
+    /// Built on demand, and replaced whenever users or roles change.
+    #[serde(skip)]
+    writers: Arc<OnceLock<Writers>>,
+}
+
+/// A role.
+#[derive(Debug, Clone, Deserialize)]
+#[serde(transparent)]
+struct Role {
+    /// By key and end.
+    permissions: Vec<Permission>,
+    /// Auth revision at which it was created.
+    #[serde(skip)]
+    since: u64,
 }
 
 /// A user.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, Deserialize)]
 struct User {
     /// A bcrypt hash; `None`: a certificate alone proves who it is.
     password: Option<Bytes>,
-    roles: BTreeSet<String>,
+    /// The roles that it held at `granted_at`. Some may have been deleted since.
+    #[serde(rename = "roles")]
+    granted: BTreeSet<String>,
+    /// An auth revision.
+    #[serde(skip)]
+    granted_at: u64,
+    /// Its sessions with a lower stamp have ended.
+    #[serde(skip)]
+    sessions_from: Stamp,
     /// Auth revision at which it was made or got its password.
     since: u64,
     /// What its roles permit, once somebody wanted to know.
@@ -76,6 +114,9 @@ impl Default for Auth {
             users: CowMap::new(),
             roles: CowMap::new(),
             sessions: Sessions::default(),
+            root_deleted_at: 0,
+            epoch: Epoch::default(),
+            writers: Arc::default(),
         }
     }
 }
@@ -89,11 +130,11 @@ impl Auth {
         for RoleRecord { name, mut permissions } in roles {
             permissions.sort_by(|a, b| a.place().cmp(&b.place()));
             permissions.dedup_by(|later, first| later.place() == first.place());
-            auth.roles.insert_cow(name, permissions);
+            auth.roles.insert_cow(name, Role { permissions, since: 0 });
         }
         for UserRecord { name, password, roles } in users {
             let roles = roles.into_iter().filter(|role| role == ROOT || auth.roles.get(role).is_some());
-            let user = User { password, roles: roles.collect(), since: revision, reach: Reach::default() };
+            let user = User { password, granted: roles.collect(), since: revision, ..User::default() };
             auth.users.insert_cow(name, Shared::new(user));
         }
         auth
@@ -104,11 +145,11 @@ impl Auth {
         let users = self.users.into_iter().map(|(name, user)| UserRecord {
             name: name.clone(),
             password: user.password.clone(),
-            roles: user.roles.iter().cloned().collect(),
+            roles: self.held_roles(user).cloned().collect(),
         });
         let roles = self.roles.into_iter();
         let roles = roles
-            .map(|(name, permissions)| RoleRecord { name: name.clone(), permissions: permissions.clone() });
+            .map(|(name, role)| RoleRecord { name: name.clone(), permissions: role.permissions.clone() });
         Accounts {
             enabled: self.enabled,
             revision: self.revision,
@@ -119,5 +160,31 @@ impl Auth {
 
     pub(crate) fn is_enabled(&self) -> bool {
         self.enabled
+    }
+
+    /// Whether `role` was granted to `user`, and not deleted since.
+    fn holds(&self, user: &User, role: &str) -> bool {
+        user.granted.contains(role)
+            && match role {
+                ROOT => self.root_deleted_at <= user.granted_at,
+                _ => self.roles.get(role).is_some_and(|role| role.since <= user.granted_at),
+            }
+    }
+
+    fn held_roles<'a>(&'a self, user: &'a User) -> impl Iterator<Item = &'a String> {
+        user.granted.iter().filter(move |role| self.holds(user, role))
+    }
+
+    fn permissions<'a>(
+        &'a self,
+        roles: impl Iterator<Item = &'a String>,
+    ) -> impl Iterator<Item = &'a Permission> {
+        roles.filter_map(|role| self.roles.get(role)).flat_map(|role| &role.permissions)
+    }
+
+    /// A session that no change has ended.
+    fn live_session(&self, id: &SessionId) -> Option<&Session> {
+        let (session, stamp) = self.sessions.get(id)?;
+        (self.users.get(&session.user)?.sessions_from <= stamp).then_some(session)
     }
 }

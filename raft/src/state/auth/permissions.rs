@@ -2,20 +2,29 @@
 //!
 //! Intervals that overlap or touch are one, as in etcd: who may read `[a, c)` and `[c, e)` may read `[b, d)`.
 
-use std::sync::OnceLock;
+use std::sync::Arc;
 
 use engine::KeyRange;
+use parking_lot::RwLock;
 
 use crate::types::auth::{Access, Permission};
 
+/// Epochs for which a user's intervals are kept: the applied state and the leader's copy share users, but not epochs.
+const EPOCHS_MAX: usize = 2;
+
+/// Identifies the permissions of all roles, by its address. A revision would not: a leader's copy can have changes that never commit.
+#[derive(Debug, Clone, Default)]
+pub(super) struct Epoch(Arc<()>);
+
 /// What a user may read and write. Worked out when it is first asked for; a copy, which is made to be changed, forgets it.
 #[derive(Debug, Default)]
-pub(super) struct Reach(OnceLock<Intervals>);
+pub(super) struct Reach(RwLock<Vec<(Epoch, Intervals)>>);
 
+/// Merged permissions, in the order of keys.
 #[derive(Debug)]
-struct Intervals {
-    read: Vec<KeyRange>,
-    write: Vec<KeyRange>,
+pub(super) struct Intervals {
+    pub(super) read: Vec<KeyRange>,
+    pub(super) write: Vec<KeyRange>,
 }
 
 impl Clone for Reach {
@@ -24,44 +33,49 @@ impl Clone for Reach {
     }
 }
 
-impl PartialEq for Reach {
-    /// It follows from what is beside it.
-    fn eq(&self, _: &Self) -> bool {
-        true
-    }
-}
-
-impl Eq for Reach {}
-
 impl Reach {
-    /// Whether `permissions`, which are always the same for one value of this, allow `access` to all keys from `key` to
+    /// Whether `permissions`, which are always the same for one value of this and one `epoch`, allow `access` to all keys from `key` to
     /// `range_end`.
     pub(super) fn covers<'a, P: Iterator<Item = &'a Permission>>(
         &self,
+        epoch: &Epoch,
         permissions: impl FnOnce() -> P,
         access: Access,
         key: &[u8],
         range_end: &[u8],
     ) -> bool {
-        let intervals = self.0.get_or_init(|| {
-            let (mut read, mut write) = (Vec::new(), Vec::new());
-            for permission in permissions() {
-                let keys = interval(permission);
-                if permission.access.includes(Access::Read) {
-                    read.push(keys.clone());
-                }
-                if permission.access.includes(Access::Write) {
-                    write.push(keys);
-                }
+        if let Some((_, intervals)) = self.0.read().iter().find(|(of, _)| Arc::ptr_eq(&of.0, &epoch.0)) {
+            return intervals.covers(access, key, range_end);
+        }
+        let intervals = Intervals::new(permissions());
+        let covers = intervals.covers(access, key, range_end);
+        let mut cached = self.0.write();
+        cached.truncate(EPOCHS_MAX - 1);
+        cached.insert(0, (epoch.clone(), intervals));
+        covers
+    }
+}
+
+impl Intervals {
+    pub(super) fn new<'a>(permissions: impl Iterator<Item = &'a Permission>) -> Intervals {
+        let (mut read, mut write) = (Vec::new(), Vec::new());
+        for permission in permissions {
+            let keys = interval(permission);
+            if permission.access.includes(Access::Read) {
+                read.push(keys.clone());
             }
-            Intervals { read: merged(read), write: merged(write) }
-        });
+            if permission.access.includes(Access::Write) {
+                write.push(keys);
+            }
+        }
+        Intervals { read: merged(read), write: merged(write) }
+    }
+
+    pub(super) fn covers(&self, access: Access, key: &[u8], range_end: &[u8]) -> bool {
         match access {
-            Access::Read => has(&intervals.read, key, range_end),
-            Access::Write => has(&intervals.write, key, range_end),
-            Access::ReadWrite => {
-                has(&intervals.read, key, range_end) && has(&intervals.write, key, range_end)
-            }
+            Access::Read => has(&self.read, key, range_end),
+            Access::Write => has(&self.write, key, range_end),
+            Access::ReadWrite => has(&self.read, key, range_end) && has(&self.write, key, range_end),
         }
     }
 }
@@ -118,7 +132,7 @@ mod tests {
     }
 
     fn covers(permissions: &[Permission], access: Access, key: &str, range_end: &str) -> bool {
-        Reach::default().covers(|| permissions.iter(), access, key.as_bytes(), range_end.as_bytes())
+        Intervals::new(permissions.iter()).covers(access, key.as_bytes(), range_end.as_bytes())
     }
 
     #[test]

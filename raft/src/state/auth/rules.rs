@@ -2,15 +2,13 @@
 //!
 //! While authentication is off everybody may do everything.
 
+use std::collections::BTreeSet;
+
+use super::permissions::Intervals;
+use super::writers::Writers;
 use super::{Auth, ROOT, User};
 use crate::types::auth::{Access, AuthStatus, Caller, Permission, SessionId};
 use crate::types::{Error, Result};
-
-impl User {
-    fn is_root(&self) -> bool {
-        self.roles.contains(ROOT)
-    }
-}
 
 impl Auth {
     /// Whether `caller` has `access` to all keys from `key` to `range_end`.
@@ -35,7 +33,8 @@ impl Auth {
         if self.grants(user, access, key, range_end) { Ok(()) } else { Err(Error::PermissionDenied) }
     }
 
-    /// Whether the writer of `key` may read all keys under `prefix`. Without a `caller`, every user that may write `key` counts.
+    /// Whether the writer of `key` may read all keys under `prefix`. Without a `caller`, every user that may write `key` counts,
+    /// which visits all users unless [`Auth::knows_writers`]. `key` starts with `prefix`.
     pub(crate) fn writer_may_read(&self, caller: Option<&Caller>, key: &[u8], prefix: &[u8]) -> bool {
         if !self.is_enabled() {
             return true;
@@ -43,18 +42,37 @@ impl Auth {
         // No key is empty, and etcd spells "no end" as a zero byte.
         let start = if prefix.is_empty() { &[0] } else { prefix };
         let end = engine::KeyRange::prefix(prefix).end;
-        let end = end.as_deref().unwrap_or(&[0]);
         match caller {
-            Some(caller) => self.check_keys(caller, Access::Read, start, end).is_ok(),
-            None => self.users.into_iter().all(|(_, user)| {
-                !self.grants(user, Access::Write, key, b"") || self.grants(user, Access::Read, start, end)
-            }),
+            Some(caller) => {
+                self.check_keys(caller, Access::Read, start, end.as_deref().unwrap_or(&[0])).is_ok()
+            }
+            None => self.writers().may_read(key, start, end.as_deref()),
         }
     }
 
+    /// Whether [`Auth::writer_may_read`] costs at most one search without a caller too.
+    pub(crate) fn knows_writers(&self) -> bool {
+        !self.enabled || self.writers.get().is_some()
+    }
+
+    /// Visits all users, so that this state and its copies know the writers until users or roles change.
+    pub(crate) fn index_writers(&self) {
+        self.writers();
+    }
+
+    fn writers(&self) -> &Writers {
+        self.writers.get_or_init(|| {
+            let users = self.users.into_iter().filter(|(_, user)| !self.holds(user, ROOT));
+            let distinct: BTreeSet<Vec<_>> = users.map(|(_, user)| self.held_roles(user).collect()).collect();
+            let reaches =
+                distinct.into_iter().map(|roles| Intervals::new(self.permissions(roles.into_iter())));
+            Writers::new(&reaches.collect::<Vec<_>>())
+        })
+    }
+
     fn grants(&self, user: &User, access: Access, key: &[u8], range_end: &[u8]) -> bool {
-        let permissions = || user.roles.iter().filter_map(|role| self.roles.get(role)).flatten();
-        user.is_root() || user.reach.covers(permissions, access, key, range_end)
+        let permissions = || self.permissions(self.held_roles(user));
+        self.holds(user, ROOT) || user.reach.covers(&self.epoch, permissions, access, key, range_end)
     }
 
     /// Whether `caller` may do everything.
@@ -65,7 +83,7 @@ impl Auth {
         let Some((name, revision)) = self.proved(caller)? else { return Ok(()) };
         let user = self.users.get(name).ok_or(Error::UserNotFound)?;
         self.check_age(user, revision)?;
-        if user.is_root() { Ok(()) } else { Err(Error::PermissionDenied) }
+        if self.holds(user, ROOT) { Ok(()) } else { Err(Error::PermissionDenied) }
     }
 
     /// Whether `caller` has proved to be somebody.
@@ -96,7 +114,7 @@ impl Auth {
 
     /// Whose session this is, at `now_ms` of the calendar, and until when.
     pub(crate) fn session_of(&self, id: &SessionId, now_ms: u64) -> Option<(Caller, u64)> {
-        let session = self.sessions.get(id).filter(|session| session.until_ms > now_ms)?;
+        let session = self.live_session(id).filter(|session| session.until_ms > now_ms)?;
         Some((self.caller(session.user.clone()), session.until_ms))
     }
 
@@ -131,7 +149,7 @@ impl Auth {
         };
         self.check_root(caller).or_else(|error| if is_itself { Ok(()) } else { Err(error) })?;
         let user = self.users.get(name).ok_or(Error::UserNotFound)?;
-        Ok(user.roles.iter().cloned().collect())
+        Ok(self.held_roles(user).cloned().collect())
     }
 
     /// What a role permits, for root and for those who have it.
@@ -140,11 +158,11 @@ impl Auth {
     /// Those of [`Auth::check_root`], [`Error::RoleNotFound`].
     pub(crate) fn permissions_of(&self, caller: &Caller, role: &str) -> Result<Vec<Permission>> {
         let has_it = match caller {
-            Caller::User { name, .. } => self.users.get(name).is_some_and(|user| user.roles.contains(role)),
+            Caller::User { name, .. } => self.users.get(name).is_some_and(|user| self.holds(user, role)),
             _ => false,
         };
         self.check_root(caller).or_else(|error| if has_it { Ok(()) } else { Err(error) })?;
-        let permissions = self.roles.get(role).ok_or(Error::RoleNotFound)?;
+        let permissions = &self.roles.get(role).ok_or(Error::RoleNotFound)?.permissions;
         if role == ROOT {
             // Whatever it was granted.
             let (key, range_end) = (bytes::Bytes::new(), bytes::Bytes::from_static(&[0]));

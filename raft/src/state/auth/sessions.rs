@@ -1,9 +1,15 @@
-//! The sessions of simple tokens. Clients that log in for each request leave many, so a login does not visit them all.
+//! The sessions of simple tokens. Clients that log in for each request leave many, so no change visits them all.
 
 use serde::{Deserialize, Serialize};
 
 use crate::state::cow_map::{CowMap, first};
 use crate::types::auth::SessionId;
+
+/// Expired sessions that one change removes from memory, at most. A login adds only one.
+pub(super) const REMOVED_MAX: usize = 16;
+
+/// Orders sessions and the events that end them: an event affects only sessions with a lower stamp.
+pub(super) type Stamp = u64;
 
 /// A login.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -14,42 +20,58 @@ pub(super) struct Session {
 }
 
 /// Invariant: `by_end` has exactly the pairs (`until_ms`, id) of `by_id`.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(from = "CowMap<SessionId, Session>", into = "CowMap<SessionId, Session>")]
+#[derive(Debug, Clone, Default, Deserialize)]
+#[serde(from = "CowMap<SessionId, Session>")]
 pub(super) struct Sessions {
-    by_id: CowMap<SessionId, Session>,
+    by_id: CowMap<SessionId, (Session, Stamp)>,
     by_end: CowMap<(u64, SessionId), ()>,
+    /// That of the last event.
+    stamp: Stamp,
+    /// The calls of `end_expired` that no later one covers, with their `now_ms`. Stamps rise and times fall, so there are several only
+    /// after a time that was ahead, such as that of a member with a fast clock.
+    expiries: Vec<(Stamp, u64)>,
 }
 
 impl Sessions {
-    pub(super) fn get(&self, id: &SessionId) -> Option<&Session> {
-        self.by_id.get(id)
+    /// A session that [`Sessions::end_expired`] has not ended.
+    pub(super) fn get(&self, id: &SessionId) -> Option<(&Session, Stamp)> {
+        let (session, stamp) = self.by_id.get(id)?;
+        let has_ended = self.expiries.iter().any(|(at, now_ms)| stamp < at && session.until_ms <= *now_ms);
+        (!has_ended).then_some((session, *stamp))
     }
 
-    #[cfg(test)]
-    pub(super) fn len(&self) -> usize {
-        self.by_id.len()
+    /// Of all sessions in memory, including ended ones.
+    pub(super) fn ids(&self) -> impl Iterator<Item = &SessionId> {
+        self.by_id.into_iter().map(|(id, _)| id)
     }
 
     pub(super) fn set(&mut self, id: &SessionId, session: Session) {
-        self.end(id);
+        self.remove(id);
         self.by_end.insert_cow((session.until_ms, id.clone()), ());
-        self.by_id.insert_cow(id.clone(), session);
+        self.by_id.insert_cow(id.clone(), (session, self.stamp));
     }
 
+    /// A stamp above those of all sessions so far, and of no later one.
+    pub(super) fn next_stamp(&mut self) -> Stamp {
+        self.stamp += 1;
+        self.stamp
+    }
+
+    /// Ends all sessions that last until `now_ms` at most, and removes some.
     pub(super) fn end_expired(&mut self, now_ms: u64) {
-        while let Some((_, id)) = first(&self.by_end).filter(|(until_ms, _)| *until_ms <= now_ms).cloned() {
-            self.end(&id);
+        let stamp = self.next_stamp();
+        self.expiries.retain(|(_, earlier_ms)| *earlier_ms > now_ms);
+        self.expiries.push((stamp, now_ms));
+        for _ in 0..REMOVED_MAX {
+            let Some((_, id)) = first(&self.by_end).filter(|(_, id)| self.get(id).is_none()).cloned() else {
+                break;
+            };
+            self.remove(&id);
         }
     }
 
-    pub(super) fn end_all_of(&mut self, user: &str) {
-        let all = self.by_id.clone();
-        all.into_iter().filter(|(_, session)| session.user == user).for_each(|(id, _)| self.end(id));
-    }
-
-    fn end(&mut self, id: &SessionId) {
-        if let Some(session) = self.by_id.remove_cow(id) {
+    fn remove(&mut self, id: &SessionId) {
+        if let Some((session, _)) = self.by_id.remove_cow(id) {
             self.by_end.remove_cow(&(session.until_ms, id.clone()));
         }
     }
@@ -60,11 +82,5 @@ impl From<CowMap<SessionId, Session>> for Sessions {
         let mut sessions = Sessions::default();
         by_id.into_iter().for_each(|(id, session)| sessions.set(id, session.clone()));
         sessions
-    }
-}
-
-impl From<Sessions> for CowMap<SessionId, Session> {
-    fn from(sessions: Sessions) -> Self {
-        sessions.by_id
     }
 }
