@@ -52,7 +52,7 @@ impl Store {
     /// # Errors
     /// [`Error::PermissionDenied`] for all but root.
     pub async fn user_names(&self) -> Result<At<Vec<String>>> {
-        self.users(Auth::user_names).await
+        self.names(Auth::user_names).await
     }
 
     /// What a role permits.
@@ -68,7 +68,14 @@ impl Store {
     /// # Errors
     /// [`Error::PermissionDenied`] for all but root.
     pub async fn role_names(&self) -> Result<At<Vec<String>>> {
-        self.users(Auth::role_names).await
+        self.names(Auth::role_names).await
+    }
+
+    async fn names(&self, list: fn(&Auth, &Caller) -> Result<Vec<String>>) -> Result<At<Vec<String>>> {
+        let At { revision, answer: auth } =
+            self.users(|auth, caller| auth.check_root(caller).map(|()| auth.clone())).await?;
+        let answer = self.build_list(move |store| list(&auth, &store.caller)).await??;
+        Ok(At { revision, answer })
     }
 
     async fn users<T>(&self, look: impl FnOnce(&Auth, &Caller) -> Result<T>) -> Result<At<T>> {

@@ -13,23 +13,19 @@ use crate::types::{Command, Error, FormatVersion, HOME, Response, Result};
 
 /// How often to look whether a new group has a leader, or a retired one has stopped.
 const LOOK_EVERY: Duration = Duration::from_millis(10);
+/// Ranges whose keys are counted before other tasks get their turn.
+const STEP_RANGES: usize = 16;
 
 impl Store {
     /// Every range with its owner, in the order of keys, as this member has applied it. Counts the keys of each that this member's
-    /// replica set holds; see [`Store::all_ranges`].
+    /// replica set holds, without yielding; see [`Store::all_ranges`].
     ///
     /// # Errors
     /// [`Error::PermissionDenied`] for all but root; [`Error::Storage`].
     pub fn ranges(&self) -> Result<Vec<OwnedRange>> {
         self.check_root()?;
         let ranges: Vec<_> = self.parts.applied.ranges().all().collect();
-        ranges
-            .into_iter()
-            .map(|(keys, group)| {
-                let live = self.live_keys(&keys)?;
-                Ok(OwnedRange { start: keys.start, end: keys.end, group, keys: live })
-            })
-            .collect()
+        ranges.into_iter().map(|(keys, group)| self.counted(keys, group)).collect()
     }
 
     /// Changes who owns which keys; gives all ranges, as they are then. Clients go on without a break: at most, writes of keys
@@ -64,7 +60,16 @@ impl Store {
     }
 
     async fn ranges_and_groups(&self) -> Result<(Vec<OwnedRange>, Vec<GroupStatus>)> {
-        let (mut ranges, mut groups) = (self.ranges()?, self.groups()?);
+        self.check_root()?;
+        let owners: Vec<_> = self.parts.applied.ranges().all().collect();
+        let mut ranges = Vec::with_capacity(owners.len());
+        for (keys, group) in owners {
+            ranges.push(self.counted(keys, group)?);
+            if ranges.len() % STEP_RANGES == 0 {
+                tokio::task::yield_now().await;
+            }
+        }
+        let mut groups = self.groups_with(&ranges);
         if !self.parts.applied.is_divided() {
             return Ok((ranges, groups));
         }
@@ -98,7 +103,10 @@ impl Store {
     /// # Errors
     /// As [`Store::ranges`].
     pub fn groups(&self) -> Result<Vec<GroupStatus>> {
-        let ranges = self.ranges()?;
+        Ok(self.groups_with(&self.ranges()?))
+    }
+
+    fn groups_with(&self, ranges: &[OwnedRange]) -> Vec<GroupStatus> {
         let (home, others) = self.parts.applied.numbered();
         let status = |group: u32, raft: &Group, txns: u64, waiting: u64| {
             let (voters, raft) = (raft.configuration().voters, raft.status());
@@ -125,7 +133,7 @@ impl Store {
             let waiting = committed.saturating_sub(numbered.index);
             all.push(status(group, &raft, numbered.txns, waiting));
         }
-        Ok(all)
+        all
     }
 
     /// Has another group than home led by `member`, whenever that one can; 0: by the one that its number says. The home group has
@@ -207,8 +215,9 @@ impl Store {
         Ok(self.parts.applied.retirements())
     }
 
-    fn live_keys(&self, keys: &KeyRange) -> Result<u64> {
+    fn counted(&self, keys: KeyRange, group: u32) -> Result<OwnedRange> {
         let view = EngineView::latest(&self.parts.engine);
-        Ok(view.count(keys, view.revision())?.max(0).cast_unsigned())
+        let live = view.count(&keys, view.revision())?.max(0).cast_unsigned();
+        Ok(OwnedRange { start: keys.start, end: keys.end, group, keys: live })
     }
 }

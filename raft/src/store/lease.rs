@@ -5,6 +5,9 @@ use crate::types::auth::Access;
 use crate::types::request::{At, LeaseGrant, LeaseStatus};
 use crate::types::{Command, Response, Result};
 
+/// Leases whose keys are checked before other tasks get their turn.
+const STEP_LEASES: usize = 64;
+
 impl Store {
     /// Grants a lease.
     ///
@@ -60,12 +63,19 @@ impl Store {
     /// [`crate::Error::NoLeader`].
     pub async fn leases(&self) -> Result<At<Vec<i64>>> {
         self.confirm().await?;
-        let ids = self.parts.applied.lease_ids();
-        self.check_leases(&ids)?;
-        for id in ids.iter().filter(|_| self.parts.applied.is_divided()) {
-            self.parts.router.check_lease(&self.caller, Access::Read, *id).await?;
+        self.check_somebody()?;
+        let (ids, revision) =
+            self.build_list(|store| (store.parts.applied.lease_ids(), store.revision())).await?;
+        if self.check_root().is_err() {
+            for step in ids.chunks(STEP_LEASES) {
+                self.check_leases(step)?;
+                for id in step.iter().filter(|_| self.parts.applied.is_divided()) {
+                    self.parts.router.check_lease(&self.caller, Access::Read, *id).await?;
+                }
+                tokio::task::yield_now().await;
+            }
         }
-        Ok(At { revision: self.revision(), answer: ids })
+        Ok(At { revision, answer: ids })
     }
 
     /// The number of leases that this member has applied.

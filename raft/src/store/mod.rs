@@ -115,6 +115,8 @@ struct Parts {
     version_raiser: Arc<VersionRaiser>,
     range_manager: Arc<RangeManager>,
     peer_service: PeerService,
+    /// See [`Store::build_list`].
+    list_turn: Arc<tokio::sync::Mutex<()>>,
 }
 
 impl std::fmt::Debug for Store {
@@ -154,6 +156,20 @@ impl Store {
 
     fn sender(&self) -> Sender<'_> {
         Sender { caller: &self.caller, client: self.client }
+    }
+
+    /// Builds a long list on a thread that serves no requests. That thread also reads the log, so only one list is queued there at a time.
+    async fn build_list<T: Send + 'static>(
+        &self,
+        build: impl FnOnce(&Store) -> T + Send + Sync + 'static,
+    ) -> Result<T> {
+        let (turn, store) = (Arc::clone(&self.parts.list_turn).lock_owned().await, self.clone());
+        let work = move || {
+            // Held here, since the request may be canceled.
+            let _turn = turn;
+            build(&store)
+        };
+        self.home().run_blocking(work).await
     }
 
     /// The pacer for a long read that is never shed.

@@ -321,6 +321,7 @@ impl Base {
             router: paths.router,
             version_raiser: peer_service.version.clone(),
             range_manager: peer_service.ranges.clone(),
+            list_turn: Arc::default(),
             peer_service,
         }
     }

@@ -18,6 +18,7 @@ mod joiner;
 mod key_history;
 mod kv;
 mod lease;
+mod listings;
 mod members;
 mod messages;
 mod ordering;

@@ -75,10 +75,14 @@ pub(super) async fn hash_kv(mut history: HistoryRead) -> raft::Result<(u32, Hist
 /// # Errors
 /// As [`HistoryRead::next`] and [`Store::leases`].
 pub(super) async fn hash_all(store: &Store, readers: &Readers) -> raft::Result<(u32, i64)> {
-    let (mut crc, history) = readers.read(hash_kv(store.open_history(0).await?)).await?;
+    let history = store.open_history(0).await?;
     let mut leases = store.leases().await?.answer;
-    leases.sort_unstable();
-    leases.iter().for_each(|id| crc = crc32c::crc32c_append(crc, &id.to_be_bytes()));
+    let hash = async move {
+        let (crc, history) = hash_kv(history).await?;
+        leases.sort_unstable();
+        Ok((leases.iter().fold(crc, |crc, id| crc32c::crc32c_append(crc, &id.to_be_bytes())), history))
+    };
+    let (mut crc, history) = readers.read(hash).await?;
     for alarm in store.alarms() {
         crc = crc32c::crc32c_append(crc, &alarm.member.to_be_bytes());
         crc = crc32c::crc32c_append(crc, &[alarm.kind as u8]);
