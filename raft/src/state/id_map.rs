@@ -1,21 +1,24 @@
 //! A hash map by lease id whose copy costs O(1). Ids are scattered, so a lookup in an ordered map misses the cache at every level.
 //!
-//! Copies share their shards; a change copies the shard that it touches. The order of a shard is never visible.
+//! Copies share their shards; a change copies the shard that it touches. The order within a shard is random, and no result may
+//! depend on it.
 
 use std::collections::HashMap;
 use std::sync::Arc;
 
 /// With a million leases, a shard has about 200 KiB.
 const SHARD_BITS: u32 = 8;
+pub(super) const SHARDS: usize = 1 << SHARD_BITS;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct IdMap<V> {
     shards: Arc<[Arc<HashMap<i64, V>>]>,
+    len: usize,
 }
 
 impl<V> Default for IdMap<V> {
     fn default() -> Self {
-        IdMap { shards: std::iter::repeat_n(Arc::default(), 1 << SHARD_BITS).collect() }
+        IdMap { shards: std::iter::repeat_n(Arc::default(), SHARDS).collect(), len: 0 }
     }
 }
 
@@ -24,8 +27,18 @@ impl<V: Clone> IdMap<V> {
         self.shards[shard_of(id)].get(&id)
     }
 
+    pub(super) fn get_mut(&mut self, id: i64) -> Option<&mut V> {
+        self.shard_mut(id).get_mut(&id)
+    }
+
+    pub(super) fn len(&self) -> usize {
+        self.len
+    }
+
     pub(super) fn insert(&mut self, id: i64, value: V) -> Option<V> {
-        self.shard_mut(id).insert(id, value)
+        let replaced = self.shard_mut(id).insert(id, value);
+        self.len += usize::from(replaced.is_none());
+        replaced
     }
 
     pub(super) fn remove(&mut self, id: i64) -> Option<V> {
@@ -34,13 +47,18 @@ impl<V: Clone> IdMap<V> {
         if shard.len() < shard.capacity() / 8 {
             shard.shrink_to_fit();
         }
+        self.len -= usize::from(removed.is_some());
         removed
+    }
+
+    pub(super) fn shard(&self, shard: usize) -> impl ExactSizeIterator<Item = (i64, &V)> {
+        self.shards[shard].iter().map(|(id, value)| (*id, value))
     }
 
     /// All entries, by id.
     pub(super) fn sorted(&self) -> impl ExactSizeIterator<Item = (i64, &V)> {
-        let entries = self.shards.iter().flat_map(|shard| shard.iter());
-        let mut entries: Vec<_> = entries.map(|(id, value)| (*id, value)).collect();
+        let mut entries = Vec::with_capacity(self.len);
+        entries.extend((0..SHARDS).flat_map(|shard| self.shard(shard)));
         entries.sort_unstable_by_key(|(id, _)| *id);
         entries.into_iter()
     }
@@ -51,7 +69,7 @@ impl<V: Clone> IdMap<V> {
 }
 
 /// Fibonacci hashing, since clients may choose consecutive ids.
-fn shard_of(id: i64) -> usize {
+pub(super) fn shard_of(id: i64) -> usize {
     (id.cast_unsigned().wrapping_mul(0x9E37_79B9_7F4A_7C15) >> (u64::BITS - SHARD_BITS)) as usize
 }
 

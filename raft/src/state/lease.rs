@@ -6,19 +6,15 @@
 //!
 //! WHAT IS NOT HERE: which keys a lease holds; that is a keyspace of the engine ([`engine::Space::Lease`]).
 //!
-//! INVARIANT: `by_deadline` holds exactly the pairs (deadline, id) of `leases`.
+//! There is no index by deadline, which every member would update at every renewal. The leader finds expired leases with `expiry`.
 
 use serde::de::{MapAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use super::cow_map::{CowMap, first, from_pairs};
-use super::id_map::IdMap;
+use super::id_map::{IdMap, SHARDS};
 
 /// etcd's largest time to live, seconds.
 pub(crate) const TTL_SECONDS_MAX: i64 = 9_000_000_000;
-
-/// A deadline that no time to live reaches.
-const SUSPENDED: u64 = u64::MAX;
 
 /// One lease.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -29,11 +25,18 @@ pub(crate) struct Lease {
     pub(crate) deadline_ms: u64,
 }
 
-/// All leases, by id and by deadline. Serialized as a map in the order of ids.
+impl Lease {
+    /// A lease that is granted or renewed at `now_ms` of lease time.
+    pub(super) fn new(ttl_seconds: i64, now_ms: u64) -> Lease {
+        let ttl_ms = u64::try_from(ttl_seconds).unwrap_or(0).saturating_mul(1000);
+        Lease { ttl_seconds, deadline_ms: now_ms.saturating_add(ttl_ms) }
+    }
+}
+
+/// All leases. Serialized as a map in the order of ids.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Leases {
-    leases: IdMap<Lease>,
-    by_deadline: CowMap<(u64, i64), ()>,
+    pub(super) leases: IdMap<Lease>,
 }
 
 impl Leases {
@@ -42,59 +45,29 @@ impl Leases {
     }
 
     pub(crate) fn len(&self) -> usize {
-        self.by_deadline.len()
+        self.leases.len()
     }
 
     /// Begins or renews a lease at `now_ms` of lease time.
     pub(crate) fn start(&mut self, id: i64, ttl_seconds: i64, now_ms: u64) {
-        let ttl_ms = u64::try_from(ttl_seconds).unwrap_or(0).saturating_mul(1000);
-        self.set(id, Lease { ttl_seconds, deadline_ms: now_ms.saturating_add(ttl_ms) });
-    }
-
-    /// In a leader's copy: takes an expired lease out of the order of deadlines until it is resumed or renewed.
-    pub(crate) fn suspend(&mut self, id: i64) {
-        if let Some(&lease) = self.leases.get(id) {
-            self.set(id, Lease { deadline_ms: SUSPENDED, ..lease });
-        }
-    }
-
-    /// Makes a suspended lease due again. Returns whether it was suspended.
-    pub(crate) fn resume(&mut self, id: i64) -> bool {
-        let Some(&lease) = self.leases.get(id).filter(|lease| lease.deadline_ms == SUSPENDED) else {
-            return false;
-        };
-        self.set(id, Lease { deadline_ms: 0, ..lease });
-        true
+        self.leases.insert(id, Lease::new(ttl_seconds, now_ms));
     }
 
     /// Begins a lease with less time left than it was granted, at 0 of lease time.
     pub(crate) fn start_with(&mut self, id: i64, ttl_seconds: i64, left_seconds: i64) {
-        self.start(id, left_seconds, 0);
-        if let Some(&lease) = self.leases.get(id) {
-            self.leases.insert(id, Lease { ttl_seconds, ..lease });
-        }
+        self.leases.insert(id, Lease { ttl_seconds, ..Lease::new(left_seconds, 0) });
     }
 
     /// Renews a lease at `now_ms`; nothing happens to one that is not there.
     pub(crate) fn renew(&mut self, id: i64, now_ms: u64) {
-        if let Some(&Lease { ttl_seconds, .. }) = self.leases.get(id) {
-            self.start(id, ttl_seconds, now_ms);
+        if let Some(lease) = self.leases.get_mut(id) {
+            *lease = Lease::new(lease.ttl_seconds, now_ms);
         }
     }
 
     /// Ends a lease; whether it was there.
     pub(crate) fn end(&mut self, id: i64) -> bool {
-        let Some(lease) = self.leases.remove(id) else { return false };
-        assert!(
-            self.by_deadline.remove_cow(&(lease.deadline_ms, id)).is_some(),
-            "lease {id} without its deadline"
-        );
-        true
-    }
-
-    /// The lease that ends first, with its deadline.
-    pub(crate) fn next_deadline(&self) -> Option<(u64, i64)> {
-        first(&self.by_deadline).copied()
+        self.leases.remove(id).is_some()
     }
 
     /// All of them, by id. Sorts them first.
@@ -102,16 +75,12 @@ impl Leases {
         self.leases.sorted()
     }
 
-    /// Ids, soonest deadline first.
+    /// Ids, soonest deadline first. Sorts them.
     pub(crate) fn ids_by_deadline(&self) -> Vec<i64> {
-        self.by_deadline.into_iter().map(|((_, id), ())| *id).collect()
-    }
-
-    fn set(&mut self, id: i64, lease: Lease) {
-        if let Some(before) = self.leases.insert(id, lease) {
-            self.by_deadline.remove_cow(&(before.deadline_ms, id));
-        }
-        self.by_deadline.insert_cow((lease.deadline_ms, id), ());
+        let leases = (0..SHARDS).flat_map(|shard| self.leases.shard(shard));
+        let mut deadlines: Vec<_> = leases.map(|(id, lease)| (lease.deadline_ms, id)).collect();
+        deadlines.sort_unstable();
+        deadlines.into_iter().map(|(_, id)| id).collect()
     }
 }
 
@@ -137,22 +106,25 @@ impl<'de> Visitor<'de> for LeasesVisitor {
     }
 
     fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Leases, A::Error> {
-        let (mut leases, mut deadlines) = (IdMap::default(), Vec::new());
+        let mut leases = IdMap::default();
         while let Some((id, lease)) = map.next_entry::<i64, Lease>()? {
             if leases.insert(id, lease).is_some() {
                 return Err(serde::de::Error::custom(format!("lease {id} appears twice")));
             }
-            deadlines.push(((lease.deadline_ms, id), ()));
         }
-        // Sorted input fills one chunk after the other.
-        deadlines.sort_unstable();
-        Ok(Leases { leases, by_deadline: from_pairs(deadlines) })
+        Ok(Leases { leases })
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    impl Leases {
+        fn next_deadline(&self) -> Option<(u64, i64)> {
+            self.ids_by_deadline().first().map(|&id| (self.get(id).unwrap().deadline_ms, id))
+        }
+    }
 
     #[test]
     fn deadlines_follow_grants_renewals_and_ends() {
@@ -176,7 +148,7 @@ mod tests {
         let mut leases = Leases::default();
         (0..500).for_each(|id| leases.start(id * 7919 % 500, 10, 0));
         let copy = leases.clone();
-        assert_eq!(copy.by_deadline.strong_count(), 2);
+        assert!(std::ptr::eq(copy.get(7).unwrap(), leases.get(7).unwrap()));
         (1..500).for_each(|id| assert!(leases.end(id)));
         leases.renew(0, 5);
         assert_eq!(

@@ -2,6 +2,7 @@
 //!
 //! * `note`: the changes in a batch that are not keys. `order`: which batches are valid.
 //! * `lease`, `auth`, `groups`, `sets`, `history`: the parts of the state. `home`: all of them together.
+//! * `expiry`: the leader's copy of the leases, which finds the expired ones.
 //! * `apply`, `apply_note`, `apply_cut`: what an entry does to it. `retire`: the end of a group.
 //! * `effects`, `attachments`, `change`: what applying yields for the engine and for watches.
 
@@ -14,6 +15,7 @@ mod change;
 mod cow_map;
 mod dictionaries;
 mod effects;
+mod expiry;
 mod groups;
 mod history;
 mod home;
@@ -29,6 +31,7 @@ pub(crate) use auth::Auth;
 pub(crate) use change::{CHANGE_OVERHEAD, KeyChange, LargeChange, Previous, PutChange};
 pub(crate) use dictionaries::{Dictionaries, DictionaryNote};
 pub(crate) use effects::{BodyAt, Effects, Numbering, PartsEffect};
+pub(crate) use expiry::ExpiringLeases;
 pub(crate) use groups::{BEFORE, Cut, Latches, OpenLeases, Place, Placed, Ranges, meet, number};
 pub(crate) use history::HistoryPoint;
 pub(crate) use home::{GroupState, HomeState};

@@ -164,3 +164,21 @@ async fn a_burst_of_revocations_shares_log_entries() {
     assert_eq!((store.revision() - revision, server.get("a20", 0).await.unwrap().lease), (39, 40));
     assert!(store.applied_index() - index <= 3, "{} entries", store.applied_index() - index);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_lease_expires_while_a_write_is_always_waiting() {
+    let cluster = Cluster::start(3).await;
+    let leader = cluster.leader().await;
+    let server = cluster.server(leader);
+    attach(server, "lock", server.grant(0, 2).await).await;
+    cluster.network.delay(leader, Duration::from_millis(25));
+    let write = async |number: u64| {
+        tokio::time::sleep(Duration::from_millis(10 * number)).await;
+        server.put("busy", "v").await
+    };
+    let count = async {
+        tokio::time::sleep(Duration::from_millis(2_500)).await;
+        server.store.lease_count()
+    };
+    assert_eq!(tokio::join!(join_all((0..300).map(write)), count).1, 0);
+}

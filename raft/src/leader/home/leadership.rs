@@ -6,7 +6,7 @@ use tokio::time::Instant;
 
 use super::HomeEvaluator;
 use super::fetches::Fetches;
-use super::machines::{Coordinator, Layout, Mover, Retirements};
+use super::machines::{Coordinator, Layout, LeaseWork, Mover, Retirements};
 use crate::consensus::Group;
 use crate::leader::inbox::{Inbox, TURN_REQUESTS_MAX};
 use crate::leader::quotas::QuotaGuard;
@@ -73,7 +73,7 @@ impl Evaluator for HomeEvaluator {
                 self.across.start_waiting(&self.layout, Instant::now());
             }
             let has_room = self.batcher.has_room();
-            let lease_work = self.next_lease_work();
+            let LeaseWork { batch_at: lease_work, is_urgent, scan_at } = self.next_lease_work();
             let standing = self.standing;
             let decidable = if has_room { self.decidable() } else { Vec::new() };
             let lock_retry = self.across.retry_at();
@@ -106,6 +106,7 @@ impl Evaluator for HomeEvaluator {
                     self.batcher.note_commits(pause.is_some() && self.has_all_commits());
                     Ok(())
                 }
+                () = std::future::ready(()), if has_room && is_urgent => self.lease_work().await,
                 () = std::future::ready(()), if has_room && (self.is_batch_due(&requests) || is_cut_due) => {
                     self.inbox.take_ready(&mut requests);
                     self.turn(&mut requests).await
@@ -140,6 +141,7 @@ impl Evaluator for HomeEvaluator {
                 () = tokio::time::sleep_until(lease_work.unwrap_or(past)), if has_room && lease_work.is_some() => {
                     self.lease_work().await
                 }
+                () = tokio::time::sleep_until(scan_at.unwrap_or(past)), if scan_at.is_some() => Ok(()),
             };
             if let Err(error) = step {
                 return error;

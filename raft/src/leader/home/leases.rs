@@ -5,7 +5,7 @@ use tokio::time::Instant;
 
 use super::HomeEvaluator;
 use super::batch::Building;
-use super::machines::LargeDeletion;
+use super::machines::{LargeDeletion, LeaseWork};
 use crate::leader::terms::BATCH_BYTES;
 use crate::state::Note;
 use crate::types::auth::Caller;
@@ -75,10 +75,10 @@ impl HomeEvaluator {
         matches!(command, Command::LeaseRevoke(id) | Command::LeaseRenew(id) if self.across.is_revoking(*id))
     }
 
-    /// When the first lease expires, or lease time must be recorded.
-    pub(super) fn next_lease_work(&self) -> Option<Instant> {
-        let now = || (self.lease_time_ms(), Instant::now());
-        self.lessor.next_work(self.batcher.last_proposal(), self.is_expiry_paused(), now)
+    pub(super) fn next_lease_work(&mut self) -> LeaseWork {
+        let (io, is_paused) = (&self.io, self.is_expiry_paused());
+        let now = || (io.leadership.lease_time_ms(&io.applied), Instant::now());
+        self.lessor.next_work(self.batcher.last_proposal(), is_paused, now)
     }
 
     /// Revokes the leases that have expired; if there are none, records lease time.
@@ -87,6 +87,7 @@ impl HomeEvaluator {
         if self.is_expiry_paused() || self.lessor.expired(now).is_none() {
             return self.propose_even_if_empty(self.new_batch(0)).await;
         }
+        self.lessor.begin_expiries();
         // A leader that was cut off or paused must not revoke a lease that its successor keeps alive.
         if !self.io.leadership.leads_alone() {
             // Batches in flight may still commit.

@@ -1,6 +1,6 @@
-//! Connections between members, in memory: they can be cut, held up in one direction, and repeated.
+//! Connections between members, in memory: they can be cut, delayed, held up in one direction, and repeated.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -10,6 +10,7 @@ use parking_lot::Mutex;
 use raft::{Connection, Dialer, Store};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, DuplexStream};
 use tokio::sync::{Notify, watch};
+use tokio::time::Instant;
 
 /// Who hears whom.
 #[derive(Clone, Default)]
@@ -23,6 +24,8 @@ struct Wires {
     cuts: BTreeMap<u64, watch::Sender<bool>>,
     /// From whom to whom nothing gets through. What was sent arrives afterwards, unless the connection ends before.
     held: watch::Sender<BTreeSet<(u64, u64)>>,
+    /// One-way delay of the connections of a member.
+    delays: watch::Sender<BTreeMap<u64, Duration>>,
     /// What was said on each connection by who dialled it: from, to, bytes. Only if it is wanted.
     recorded: Option<Vec<(u64, u64, Said)>>,
 }
@@ -58,7 +61,8 @@ impl Network {
         if *near_cut.borrow() || *far_cut.borrow() {
             return Err(refused);
         }
-        let held = wires.held.subscribe();
+        let (held, delays) = (wires.held.subscribe(), wires.delays.subscribe());
+        let delay = move || [from, to].iter().filter_map(|member| delays.borrow().get(member).copied()).max();
         let said = wires.recorded.as_mut().map(|recorded| {
             let said = Said::default();
             recorded.push((from, to, Arc::clone(&said)));
@@ -72,8 +76,8 @@ impl Network {
         tokio::spawn(async move {
             tokio::select! {
                 () = store.serve_peer(far) => {}
-                () = carry(near_reader, far_writer, (from, to), held.clone(), said) => {}
-                () = carry(far_reader, near_writer, (to, from), held, None) => {}
+                () = carry(near_reader, far_writer, (from, to), held.clone(), &delay, said) => {}
+                () = carry(far_reader, near_writer, (to, from), held, &delay, None) => {}
                 _ = near_cut.wait_for(|cut| *cut) => {}
                 _ = far_cut.wait_for(|cut| *cut) => {}
             }
@@ -96,6 +100,11 @@ impl Network {
                 held.remove(&(from, to))
             };
         });
+    }
+
+    /// Delays all bytes to and from a member. Between two such members, the longer delay applies.
+    pub(crate) fn delay(&self, member: u64, one_way: Duration) {
+        self.0.lock().delays.send_modify(|delays| _ = delays.insert(member, one_way));
     }
 
     /// From now on connections are recorded from their beginning.
@@ -154,18 +163,34 @@ async fn carry(
     mut writer: impl AsyncWrite + Unpin,
     way: (u64, u64),
     mut held: watch::Receiver<BTreeSet<(u64, u64)>>,
+    delay: impl Fn() -> Option<Duration>,
     said: Option<Said>,
 ) {
     let mut buffer = vec![0; 64 * 1024];
+    let mut delayed = VecDeque::<(Instant, Vec<u8>)>::new();
     loop {
-        let Ok(read @ 1..) = reader.read(&mut buffer).await else { return };
+        let arrival = delayed.front().map(|(at, _)| *at);
+        let bytes = tokio::select! {
+            biased;
+            () = tokio::time::sleep_until(arrival.unwrap_or_else(Instant::now)), if arrival.is_some() => {
+                delayed.pop_front().expect("it has arrived").1
+            }
+            read = reader.read(&mut buffer) => {
+                let Ok(read @ 1..) = read else { return };
+                if let Some(delay) = delay() {
+                    delayed.push_back((Instant::now() + delay, buffer[..read].to_vec()));
+                    continue;
+                }
+                buffer[..read].to_vec()
+            }
+        };
         if held.wait_for(|held| !held.contains(&way)).await.is_err() {
             return;
         }
         if let Some(said) = &said {
-            said.lock().extend_from_slice(&buffer[..read]);
+            said.lock().extend_from_slice(&bytes);
         }
-        if writer.write_all(&buffer[..read]).await.is_err() {
+        if writer.write_all(&bytes).await.is_err() {
             return;
         }
     }

@@ -3,6 +3,8 @@
 //! The revocations of expired leases that wait for locks are bounded, so that a group without a leader delays only the leases that need it.
 //! Leases that need the same groups share a queue. Of each queue [`RUNNING_MAX`] are revoked at a time, and none while one of its
 //! groups is silent.
+//!
+//! Requests come before expiries. Under steady load a request is always waiting, so expiries get one batch after [`EXPIRY_DELAY_MAX`].
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
@@ -12,12 +14,14 @@ use rand::rngs::SmallRng;
 use rand::{Rng as _, SeedableRng as _};
 use tokio::time::Instant;
 
-use crate::state::{Leases, TTL_SECONDS_MAX};
+use crate::state::{ExpiringLeases, Leases, TTL_SECONDS_MAX};
 use crate::types::request::LeaseGrant;
 use crate::types::{Error, Result};
 
 /// While there are leases, lease time is recorded at least this often: a crash loses at most so much of it.
 const LEASE_TIME_EVERY: Duration = Duration::from_secs(1);
+/// How long requests may take every batch while a lease has expired.
+const EXPIRY_DELAY_MAX: Duration = Duration::from_millis(100);
 /// Each running revocation repeats its lock requests until it times out.
 const RUNNING_MAX: usize = 64;
 
@@ -27,12 +31,25 @@ pub(super) type Needed = BTreeSet<GroupId>;
 /// Grants, renews and expires leases. Times in milliseconds are lease time.
 pub(crate) struct Lessor {
     /// An expired lease is suspended here while its revocation waits.
-    leases: Leases,
+    leases: ExpiringLeases,
+    /// Since when an expired lease has waited for a batch.
+    due_since: Option<Instant>,
     ttl_seconds_min: i64,
     random: SmallRng,
     queues: BTreeMap<Needed, Queue>,
     running: BTreeMap<i64, Needed>,
     silent: BTreeSet<GroupId>,
+}
+
+/// What the lessor needs from the evaluator next.
+#[derive(Debug, Default)]
+pub(crate) struct LeaseWork {
+    /// When the first lease expires, or lease time must be recorded.
+    pub(crate) batch_at: Option<Instant>,
+    /// Whether that batch comes before waiting requests.
+    pub(crate) is_urgent: bool,
+    /// When [`Lessor::next_work`] must be called again, if that is within [`LEASE_TIME_EVERY`].
+    pub(crate) scan_at: Option<Instant>,
 }
 
 #[derive(Default)]
@@ -44,23 +61,24 @@ struct Queue {
 
 impl Lessor {
     pub(crate) fn new(ttl_seconds_min: i64, seed: u64) -> Lessor {
-        let (leases, queues, running, silent) = Default::default();
+        let (due_since, queues, running, silent) = Default::default();
+        let leases = ExpiringLeases::new(Leases::default());
         let random = SmallRng::seed_from_u64(seed ^ 0x6c65_6173_6573);
-        Lessor { leases, ttl_seconds_min, random, queues, running, silent }
+        Lessor { leases, due_since, ttl_seconds_min, random, queues, running, silent }
     }
 
     /// Takes over the applied leases. Revocations go on after a fence within a term.
     pub(crate) fn fence(&mut self, leases: Leases) {
-        self.leases = leases;
+        self.leases = ExpiringLeases::new(leases);
     }
 
     /// Leadership or a proposal is lost.
     pub(crate) fn reset(&mut self) {
-        (self.queues, self.running, self.silent) = Default::default();
+        (self.due_since, self.queues, self.running, self.silent) = Default::default();
     }
 
     pub(crate) fn exists(&self, id: i64) -> bool {
-        self.leases.get(id).is_some()
+        self.leases.contains(id)
     }
 
     /// Returns the ID and the time to live that are granted.
@@ -76,37 +94,46 @@ impl Lessor {
             return Err(Error::LeaseExists);
         }
         let ttl_seconds = grant.ttl_seconds.max(self.ttl_seconds_min);
-        self.leases.start(id, ttl_seconds, now_ms);
+        self.leases.grant(id, ttl_seconds, now_ms);
         Ok(LeaseGrant { id, ttl_seconds })
     }
 
     /// Returns the time to live in seconds; `None` if there is no such lease.
     pub(crate) fn renew(&mut self, id: i64, now_ms: u64) -> Option<i64> {
-        let ttl_seconds = self.leases.get(id)?.ttl_seconds;
-        self.leases.renew(id, now_ms);
-        Some(ttl_seconds)
+        self.leases.renew(id, now_ms)
     }
 
     pub(crate) fn end(&mut self, id: i64) {
         self.leases.end(id);
     }
 
-    /// When the first lease expires, or lease time must be recorded. `now` is called only if there are leases.
+    /// Takes a step of the scan for expiring leases, if one is due. `now` is called only if there are leases.
     pub(crate) fn next_work(
-        &self,
+        &mut self,
         last_proposal: Instant,
         is_expiry_paused: bool,
         now: impl FnOnce() -> (u64, Instant),
-    ) -> Option<Instant> {
-        let (deadline_ms, _) = self.leases.next_deadline()?;
-        let record = last_proposal + LEASE_TIME_EVERY;
-        if is_expiry_paused {
-            return Some(record);
+    ) -> LeaseWork {
+        if self.leases.is_empty() {
+            return LeaseWork::default();
         }
         let (now_ms, now) = now();
-        let left = Duration::from_millis(deadline_ms.saturating_sub(now_ms));
-        // A lease may outlive the range of `Instant`.
-        Some(now.checked_add(left).map_or(record, |expires| record.min(expires)))
+        self.leases.scan_step(now_ms);
+        let left = |until_ms: u64| Duration::from_millis(until_ms.saturating_sub(now_ms));
+        let deadline = self.leases.next_deadline().filter(|_| !is_expiry_paused);
+        let expires = deadline.map(|(deadline_ms, _)| now + left(deadline_ms));
+        self.due_since = (expires == Some(now)).then(|| self.due_since.unwrap_or(now));
+        let (record, scan) = (last_proposal + LEASE_TIME_EVERY, left(self.leases.next_scan_ms()));
+        LeaseWork {
+            batch_at: Some(self.due_since.or(expires).map_or(record, |expires| record.min(expires))),
+            is_urgent: self.due_since.is_some_and(|since| last_proposal >= since + EXPIRY_DELAY_MAX),
+            scan_at: (scan <= LEASE_TIME_EVERY).then(|| now + scan),
+        }
+    }
+
+    /// Expiries get a batch now.
+    pub(crate) fn begin_expiries(&mut self) {
+        self.due_since = None;
     }
 
     /// The next lease to revoke or suspend.
@@ -170,11 +197,11 @@ mod tests {
         let granted = lessor.grant(LeaseGrant::default(), 0).unwrap();
         assert_eq!(lessor.grant(granted, 0), Err(Error::LeaseExists));
         assert_eq!(lessor.renew(granted.id, 500), Some(2), "the shortest time to live");
-        assert_eq!((lessor.expired(2499), lessor.expired(2500)), (None, Some(granted.id)));
         for (now_ms, is_paused, wait_ms) in [(500, false, 1000), (2400, false, 100), (2400, true, 1000)] {
             let next = lessor.next_work(now, is_paused, || (now_ms, now));
-            assert_eq!(next, Some(now + Duration::from_millis(wait_ms)));
+            assert_eq!(next.batch_at, Some(now + Duration::from_millis(wait_ms)));
         }
+        assert_eq!((lessor.expired(2499), lessor.expired(2500)), (None, Some(granted.id)));
     }
 
     #[test]
@@ -191,7 +218,8 @@ mod tests {
         lessor.renew(first_queued, 5_000);
         lessor.finish(1);
         lessor.end(1);
-        let due = lessor.leases.ids_by_deadline();
-        assert_eq!(due[..3], [first_queued + 1, first_queued, 2], "one that was not renewed is due");
+        assert_eq!(lessor.expired(5_000), Some(first_queued + 1), "one that was not renewed is due");
+        lessor.end(first_queued + 1);
+        assert_eq!((lessor.expired(5_999), lessor.expired(6_000)), (None, Some(first_queued)));
     }
 }

@@ -20,6 +20,6 @@ pub(super) use batcher::{Batcher, InFlight, expected_bytes};
 pub(super) use coordinator::{Coordinator, Ended, Release};
 pub(super) use deletion::{DeletionStep, Keys, LargeDeletion, counted_deletion};
 pub(super) use layout::{Layout, Retirements};
-pub(super) use lessor::Lessor;
+pub(super) use lessor::{LeaseWork, Lessor};
 pub(super) use mover::{Misfit, MoveStep, Mover};
 pub(super) use transaction::{Rows, Supply, Transaction};
