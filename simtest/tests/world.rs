@@ -122,6 +122,15 @@ fn a_leader_keeps_its_quorum_at_a_round_trip_of_one_heartbeat_interval() {
 }
 
 #[test]
+fn two_members_elect_a_leader_and_serve_on_slow_disks_and_slow_links() {
+    for (delay_ms, sync_ms) in [(1, 300), (50, 150), (150, 2)] {
+        let phase = json!({ "burst": "writes", "fault": "down", "hits_leader": true });
+        let coverage = availability_world(3, delay_ms, sync_ms, phase);
+        assert!(coverage["timed_with_a_member_down"].as_u64() > Some(200), "{coverage}");
+    }
+}
+
+#[test]
 fn a_seed_is_one_world_and_a_member_restarts_with_its_dictionaries() {
     let run = || replay(&shortened(Plan { compresses: true, ..Plan::new(1, 1) }));
     let (first, again) = std::thread::scope(|scope| {

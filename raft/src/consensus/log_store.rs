@@ -23,6 +23,7 @@ use openraft::type_config::alias::{EntryOf, LogIdOf, VoteOf};
 use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot};
 
+use super::clock::while_saving_vote;
 use super::formats;
 use super::types::{TypeConfig, entry_of, founding, log_id, position, record_of};
 use crate::replica::{GroupProgress, OtherGroups};
@@ -340,7 +341,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
             Record { group: self.group, kind: Kind::Vote, term: vote.leader_id.term, index: 0, body };
         let (sender, durable) = oneshot::channel();
         self.committer.append([record], Waiter::Task(sender))?;
-        durable.await.map_err(|_| io::Error::other("log is closed"))?
+        while_saving_vote(durable).await.map_err(|_| io::Error::other("log is closed"))?
     }
 
     async fn append<I>(&mut self, entries: I, callback: IOFlushed<TypeConfig>) -> io::Result<()>

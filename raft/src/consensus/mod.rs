@@ -1,7 +1,7 @@
 //! Raft groups on the engine's log. Only this floor names openraft. It evaluates no request.
 //!
 //! * `types`: openraft's type parameters, and how entries look in the log. `formats`: our own types for what is sent or stored of openraft's.
-//! * `runtime`: starts openraft's tasks on their group's shard.
+//! * `runtime`: starts openraft's tasks on their group's shard. `clock`: their time, which slows on slow links and disks.
 //! * `log_store`: openraft's log on [`engine::log::Log`], with group commit ([`Committer`]) and disk reads outside the home shard
 //!   ([`LogReads`]).
 //! * `machine`: openraft's state machines. `snapshots`: the positions that stand for raft snapshots. `memberships`: raft's
@@ -14,6 +14,7 @@
 //! * `majority`: how far a majority has applied all groups. `discarded`: what a forced new cluster loses.
 
 mod births;
+mod clock;
 mod confirm;
 mod discarded;
 mod formats;

@@ -7,16 +7,19 @@
 //! COMMIT NOTICES are requests without entries. One is held until it is due (see `notices`), and dropped if another request comes first.
 //! At cluster version 3 it gets no response, and a group other than home sends none: its entries are applied by a cut, and the home
 //! leader gets a report. openraft matches responses by log id, not by count.
+//!
+//! HEARTBEATS. openraft sends the next one only after the response to the last. While that is late, the heartbeat is repeated, so that the
+//! follower starts no election.
 
 use std::collections::VecDeque;
 use std::future::Future;
 use std::io;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use engine::log::GroupId;
 use futures_util::{Stream, StreamExt as _};
-use openraft::EmptyNode;
 use openraft::base::{BoxFuture, BoxStream};
 use openraft::error::{NetworkError, RPCError, ReplicationClosed, StreamingError, Unreachable};
 use openraft::network::{RPCOption, RaftNetworkFactory, RaftNetworkV2};
@@ -25,7 +28,10 @@ use openraft::raft::{
     TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use openraft::type_config::alias::{SnapshotOf, VoteOf};
+use openraft::{EmptyNode, Vote};
+use tokio::time::Instant;
 
+use super::clock::Clock;
 use super::formats::Format;
 use super::notices::{Awaited, NoticeTimer};
 use super::reversions::{Reversions, Sent};
@@ -46,6 +52,7 @@ pub(super) struct Network {
     pub(super) reversions: Arc<Reversions>,
     pub(super) applied: Arc<AppliedState>,
     pub(super) awaited: Arc<Awaited>,
+    pub(super) clock: Arc<Clock>,
 }
 
 /// A member's response that it follows the vote of a heartbeat.
@@ -80,6 +87,8 @@ impl Network {
             reversions: Arc::clone(&self.reversions),
             applied: Arc::clone(&self.applied),
             awaited: Arc::clone(&self.awaited),
+            clock: Arc::clone(&self.clock),
+            is_for_heartbeats: false,
             appends,
             control: self.links.to(target, Lane::Control),
         }
@@ -93,6 +102,8 @@ pub(super) struct Peer {
     reversions: Arc<Reversions>,
     applied: Arc<AppliedState>,
     awaited: Arc<Awaited>,
+    clock: Arc<Clock>,
+    is_for_heartbeats: bool,
     /// For entries, and for heartbeats if it was made for them.
     appends: Link,
     control: Link,
@@ -106,14 +117,16 @@ impl RaftNetworkFactory<TypeConfig> for Network {
     }
 
     async fn new_heartbeat_client(&mut self, target: u64, _: &EmptyNode) -> Peer {
-        self.peer(target, self.links.to(target, Lane::Control))
+        Peer { is_for_heartbeats: true, ..self.peer(target, self.links.to(target, Lane::Control)) }
     }
 }
 
 impl Peer {
     async fn ask<T: Format>(&self, kind: u8, request: &impl Format) -> Result<T, RPCError<TypeConfig>> {
         let group = Bytes::copy_from_slice(&self.group.to_le_bytes());
+        let sent_at = Instant::now();
         let answer = self.control.call(kind, vec![group, wire::encode(request)]).await.map_err(unanswered)?;
+        self.clock.note_response(sent_at.elapsed());
         wire::decode(&answer).map_err(|error| NetworkError::new(&error).into())
     }
 }
@@ -135,8 +148,7 @@ struct Session<S> {
     link: Link,
     /// `None` at its end.
     input: Option<S>,
-    /// The last request, if it has no entries and awaits no response. If the input ends with it, it is a heartbeat or a probe, and
-    /// needs one.
+    /// The last request, if it has no entries and awaits no response. If the input ends with it, it is a probe, and needs one.
     held: Option<AppendEntriesRequest<TypeConfig>>,
     /// Whether `held` is yet to be sent as a notice.
     is_notice_pending: bool,
@@ -165,6 +177,21 @@ impl<S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Unpin> Session<S> {
             };
             if let Err(error) = sent {
                 return Some(Err(NetworkError::new(&error).into()));
+            }
+        }
+    }
+
+    /// Sends the one heartbeat of the input, and again at each `interval` until the first response.
+    async fn heartbeat(
+        mut self,
+        interval: Duration,
+        clock: &Clock,
+    ) -> Option<Result<StreamAppendResult<TypeConfig>, RPCError<TypeConfig>>> {
+        let (heartbeat, sent_at) = (self.input.take()?.next().await?, Instant::now());
+        loop {
+            self.send(heartbeat.clone()).expect("it has no entries to encode");
+            if let Ok(response) = tokio::time::timeout(interval, self.next()).await {
+                return response.map(|result| result.inspect(|_| clock.note_response(sent_at.elapsed())));
             }
         }
     }
@@ -260,7 +287,7 @@ impl RaftNetworkV2<TypeConfig> for Peer {
     fn stream_append<'s, S>(
         &'s mut self,
         input: S,
-        _: RPCOption,
+        option: RPCOption,
     ) -> BoxFuture<
         's,
         Result<
@@ -284,6 +311,10 @@ impl RaftNetworkV2<TypeConfig> for Peer {
             sent: VecDeque::new(),
             sent_bytes: 0,
         };
+        if self.is_for_heartbeats {
+            let response = session.heartbeat(option.hard_ttl(), &self.clock);
+            return Box::pin(async move { Ok(futures_util::stream::iter(response.await).boxed()) });
+        }
         let answers = futures_util::stream::unfold(Some(session), async |session| {
             let mut session = session?;
             let answer = session.next().await?;
@@ -299,7 +330,14 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         request: VoteRequest<TypeConfig>,
         _: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
-        self.ask(wire::VOTE, &request).await
+        let response: VoteResponse<TypeConfig> = self.ask(wire::VOTE, &request).await?;
+        // openraft itself delays a candidate whose log is shorter.
+        let is_rival = response.vote == Vote::new(request.vote.leader_id.term, self.target)
+            && response.last_log_id == request.last_log_id;
+        if is_rival && self.target < request.vote.leader_id.voted_for {
+            self.clock.yield_to_rival();
+        }
+        Ok(response)
     }
 
     async fn pre_vote(

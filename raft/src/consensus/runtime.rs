@@ -1,10 +1,11 @@
-//! openraft's runtime: tokio's, except that the tasks of a raft instance start on its group's shard.
+//! openraft's runtime: tokio's, except that the tasks of a raft instance start on its group's shard, and share its `clock`.
 //!
 //! openraft spawns through a function without a receiver, so the shard is a task-local value: set while the instance is created
 //! ([`on_shard`]), and inherited by every task that it starts. Without one, a task is a plain tokio task.
 
 use std::panic::AssertUnwindSafe;
 use std::pin::Pin;
+use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -13,6 +14,7 @@ use openraft_rt::AsyncRuntime;
 use openraft_rt_tokio::TokioRuntime;
 use tokio::sync::oneshot;
 
+use super::clock::{CLOCK, RaftInstant, SLOWDOWN_MAX};
 use crate::types::Spawner;
 
 tokio::task_local! {
@@ -65,7 +67,7 @@ impl AsyncRuntime for ShardRuntime {
     type JoinError = JoinError;
     type JoinHandle<T: Send + 'static> = JoinHandle<T>;
     type Sleep = <TokioRuntime as AsyncRuntime>::Sleep;
-    type Instant = <TokioRuntime as AsyncRuntime>::Instant;
+    type Instant = RaftInstant;
     type TimeoutError = <TokioRuntime as AsyncRuntime>::TimeoutError;
     type Timeout<R, T: Future<Output = R> + Send> = <TokioRuntime as AsyncRuntime>::Timeout<R, T>;
     type ThreadLocalRng = <TokioRuntime as AsyncRuntime>::ThreadLocalRng;
@@ -79,6 +81,10 @@ impl AsyncRuntime for ShardRuntime {
         T: Future + Send + 'static,
         T::Output: Send + 'static,
     {
+        let task = match CLOCK.try_with(Arc::clone) {
+            Ok(clock) => CLOCK.scope(clock, task).left_future(),
+            Err(_) => task.right_future(),
+        };
         let Ok(shard) = SHARD.try_with(Spawner::clone) else { return JoinHandle::Tokio(tokio::spawn(task)) };
         let (sender, output) = oneshot::channel();
         let task = AssertUnwindSafe(SHARD.scope(shard.clone(), task)).catch_unwind();
@@ -96,15 +102,16 @@ impl AsyncRuntime for ShardRuntime {
     }
 
     fn sleep_until(deadline: Self::Instant) -> Self::Sleep {
-        TokioRuntime::sleep_until(deadline)
+        tokio::time::sleep_until(deadline.due_at())
     }
 
     fn timeout<R, F: Future<Output = R> + Send>(duration: Duration, task: F) -> Self::Timeout<R, F> {
-        TokioRuntime::timeout(duration, task)
+        // These limit heartbeats and votes. The clock learns from their responses, so they get the time of the slowest clock.
+        TokioRuntime::timeout(duration * SLOWDOWN_MAX, task)
     }
 
     fn timeout_at<R, F: Future<Output = R> + Send>(deadline: Self::Instant, task: F) -> Self::Timeout<R, F> {
-        TokioRuntime::timeout_at(deadline, task)
+        tokio::time::timeout_at(deadline.due_at(), task)
     }
 
     fn thread_rng() -> Self::ThreadLocalRng {
@@ -122,7 +129,6 @@ impl AsyncRuntime for ShardRuntime {
 
 #[cfg(test)]
 mod tests {
-    use std::sync::Arc;
     use std::sync::atomic::{AtomicUsize, Ordering};
 
     use super::*;

@@ -354,8 +354,7 @@ impl Keeper {
             .unwrap_or(Err(io::ErrorKind::TimedOut.into()))
     }
 
-    /// Raft ignores the response to a heartbeat after a fifth of the election timeout. `slow` counts consecutive responses as late as that,
-    /// up to the one warning of a connection.
+    /// `slow` counts consecutive responses that took over a fifth of the election timeout, up to the one warning of a connection.
     fn note_round_trip(&self, took: Duration, slow: &mut u32) {
         if *slow == SLOW_RESPONSES || self.group != HOME {
             return;
@@ -365,7 +364,7 @@ impl Keeper {
             tracing::warn!(
                 peer = %format_args!("{:x}", self.to),
                 round_trip_ms = took.as_millis(),
-                "round trip to peer is too long for a quorum; set --election-timeout to ten times that on all members"
+                "peer responds slowly; check its disk and network, or set --election-timeout to ten round trips on all members"
             );
         }
     }

@@ -62,6 +62,47 @@ async fn a_write_that_raft_rejects_while_the_quorum_is_late_is_retried_and_appli
 }
 
 #[tokio::test(start_paused = true)]
+async fn members_elect_and_serve_at_round_trips_of_up_to_an_election_timeout() {
+    for one_way_ms in [150, 300, 450] {
+        let mut cluster = Cluster::start(3).await;
+        (1..=3).for_each(|id| cluster.network.delay(id, Duration::from_millis(one_way_ms)));
+        let first_term = cluster.store(cluster.leader().await).status().raft_term;
+        for survivors in [3, 2] {
+            let leader = cluster.leader().await;
+            let term = cluster.store(leader).status().raft_term;
+            assert!(term <= first_term + 2, "{one_way_ms} ms: more than one split vote up to term {term}");
+            for _ in 0..5 {
+                let revision = cluster.server(leader).put("k", "v").await;
+                let read = cluster.server(leader).get("k", 0).await.expect("it was written");
+                assert_eq!(read.mod_revision, revision);
+                tokio::time::sleep(Duration::from_millis(730)).await;
+            }
+            assert_eq!(
+                cluster.store(leader).status().raft_term,
+                term,
+                "{one_way_ms} ms, {survivors} members"
+            );
+            cluster.kill(leader).await;
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_distant_follower_completes_the_quorum_when_the_near_one_fails() {
+    let mut cluster = Cluster::start(3).await;
+    let leader = cluster.leader().await;
+    let [near, distant] = others(leader);
+    cluster.network.delay(distant, Duration::from_millis(200));
+    cluster.server(distant).put("k", "before").await;
+    cluster.kill(near).await;
+    for _ in 0..10 {
+        tokio::time::sleep(Duration::from_millis(330)).await;
+        let took = until_written(&cluster, leader).await;
+        assert!(took < Duration::from_millis(410), "{took:?} is more than one round trip");
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn long_round_trips_are_logged_with_the_flag_to_change() {
     let warnings = crate::harness::logs::warnings_of(async {
         let cluster = Cluster::start(3).await;

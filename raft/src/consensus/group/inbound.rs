@@ -171,6 +171,7 @@ async fn append(
     let response = group.raft.append_entries(request).await.ok()?.into_stream_result(previous, last);
     if !matches!(response, Err(StreamAppendError::HigherVote(_))) {
         *group.heard.lock() = Some(Instant::now());
+        group.clock.note_leader();
     }
     if response.is_ok() {
         group.matched_term.fetch_max(term, Ordering::SeqCst);

@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use openraft::Instant as _;
 use openraft::ServerState;
 use openraft::async_runtime::WatchReceiver as _;
 use tokio::time::Instant;
@@ -68,14 +67,19 @@ impl Group {
             // The votes that elected a new leader count as a quorum's response.
             self.quorum_age().or_else(|| Some(self.since_elected(term)))
         };
-        let is_alive = silence.is_some_and(|silence| silence <= self.election);
+        let is_alive = silence.is_some_and(|silence| silence <= self.silence_max());
         RaftStatus { leader: if is_alive { leader } else { 0 }, term, committed }
     }
 
     /// The age of the newest message of this leader that a quorum has acknowledged.
     pub(crate) fn quorum_age(&self) -> Option<Duration> {
         let acked = self.data.borrow_watched().last_quorum_acked?;
-        Some(acked.into_inner().elapsed())
+        Some(acked.into_inner().real.elapsed())
+    }
+
+    /// The silence after which a member counts as down. A response is dated by its request, so slow responses extend it.
+    pub(crate) fn silence_max(&self) -> Duration {
+        self.election + self.clock.response_time()
     }
 
     /// Waits until the known leader changes, for `time` at most.

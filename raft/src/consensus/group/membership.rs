@@ -2,7 +2,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use openraft::Instant as _;
 use openraft::async_runtime::WatchReceiver as _;
 use openraft::error::{ClientWriteError, RaftError};
 use openraft::{EmptyNode, EntryPayload, Membership, Precondition};
@@ -108,7 +107,7 @@ impl Group {
         Some(Progress {
             has,
             last: data.last_log.as_ref().map_or(0, |id| position(id).1),
-            is_active: responded.is_some_and(|at| at.into_inner().elapsed() <= self.election),
+            is_active: responded.is_some_and(|at| at.into_inner().real.elapsed() <= self.silence_max()),
         })
     }
 
@@ -121,7 +120,7 @@ impl Group {
             server.membership_config.voter_ids().filter(|voter| *voter != self.member && eligible(*voter));
         let active = others.filter(|voter| {
             let responded = heartbeats.get(voter).copied().flatten();
-            responded.is_some_and(|at| at.into_inner().elapsed() <= self.election)
+            responded.is_some_and(|at| at.into_inner().real.elapsed() <= self.silence_max())
         });
         active.max_by_key(|voter| logs.get(voter).cloned().flatten().map(|id| position(&id).1))
     }

@@ -36,6 +36,7 @@ use openraft::type_config::alias::WatchReceiverOf;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
+use super::clock::Clock;
 use super::log_store::LogView;
 use super::machine::Machine;
 use super::reversions::Reversions;
@@ -60,6 +61,7 @@ pub(crate) struct Group {
     elected: Arc<Mutex<(u64, Instant)>>,
     /// The election timeout. A member that is silent for longer counts as down.
     election: Duration,
+    clock: Arc<Clock>,
     quorum: Arc<quorum::Quorum>,
     reversions: Arc<Reversions>,
 }

@@ -17,6 +17,7 @@ use super::retention::purge;
 use super::tasks::{drive_clock, readmit, supervise};
 use super::{Group, Raft, fatal};
 use crate::consensus::births::Prepared;
+use crate::consensus::clock::{CLOCK, Clock};
 use crate::consensus::network::Network;
 use crate::consensus::notices::Awaited;
 use crate::consensus::reversions::Reversions;
@@ -55,7 +56,10 @@ impl Starter {
         let member = self.config.member.id;
         let (log, snapshots) = (store.view(), machine.snapshots().clone());
         let reversions = Arc::new(Reversions::default());
+        let election = Duration::from_millis(self.config.election_ms);
+        let clock = Arc::new(Clock::new(election));
         let network = Network {
+            clock: Arc::clone(&clock),
             links: Arc::clone(&self.links),
             group: id,
             reversions: Arc::clone(&reversions),
@@ -65,7 +69,8 @@ impl Starter {
         let heartbeat = Duration::from_millis(self.config.heartbeat_ms);
         let quorum = Arc::new(Quorum::new(network.clone(), heartbeat));
         let raft = Raft::new(member, Arc::new(raft_config(&self.config)?), network, store, machine);
-        let raft = on_shard(self.spawners.of(id), raft).await.map_err(fatal)?;
+        let raft =
+            on_shard(self.spawners.of(id), CLOCK.scope(Arc::clone(&clock), raft)).await.map_err(fatal)?;
         let group = Group {
             server: raft.server_metrics(),
             data: raft.data_metrics(),
@@ -75,7 +80,8 @@ impl Starter {
             heard: Arc::default(),
             matched_term: Arc::default(),
             elected: Arc::new(Mutex::new((0, Instant::now()))),
-            election: Duration::from_millis(self.config.election_ms),
+            election,
+            clock,
             quorum,
             reversions,
         };
@@ -139,8 +145,7 @@ async fn elect_if_alone(group: &Group) -> Result<()> {
 pub(in crate::consensus) fn raft_config(store: &StoreConfig) -> Result<Config> {
     let config = Config {
         cluster_name: format!("{:x}", store.identity.origin.cluster_id),
-        // `drive_clock` sends the heartbeats. openraft ignores a response that takes longer than this, and rejects writes once no quorum
-        // has responded for a leader lease. So this is the longest interval that the election timeout allows.
+        // `drive_clock` sends the heartbeats. This is the pause before one is repeated, and sets how long openraft waits for its response.
         heartbeat_interval: store.heartbeat_ms.max(store.election_ms / 5),
         // openraft waits for a leader lease first, then for the drawn timeout: so a member campaigns 0.75 to 1 election timeouts after
         // the last heartbeat.

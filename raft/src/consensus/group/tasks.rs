@@ -63,7 +63,8 @@ pub(super) async fn readmit(group: Group, lifecycle: Arc<Lifecycle>) {
                     break;
                 }
                 // It starts over now and then, since the term or the voters may change.
-                if tokio::time::timeout(group.election, group.until_safe_to_readmit(term)).await.is_ok() {
+                if tokio::time::timeout(group.silence_max(), group.until_safe_to_readmit(term)).await.is_ok()
+                {
                     group.reversions.readmit(term, &waiting);
                 }
             }

@@ -67,10 +67,7 @@ impl GroupEvaluator {
                 // A gateway checks that this group takes requests.
                 (_, Command::Mark) => {
                     let is_followed = self.group.standing().decides_alone
-                        || self
-                            .group
-                            .quorum_age()
-                            .is_some_and(|age| age.as_millis() < self.io.config.election_ms.into());
+                        || self.group.quorum_age().is_some_and(|age| age < self.group.silence_max());
                     self.acknowledge(reply, if is_followed { Ok(()) } else { Err(Error::NoLeader) });
                     continue;
                 }

@@ -1,0 +1,245 @@
+//! The clock of one raft instance. It slows down while peers respond slowly, which stretches openraft's timeouts.
+//!
+//! A follower detects a failed leader within one election timeout. For that, openraft's leader lease and its election rounds must be
+//! fractions of it, and they are fixed at the start. On a slow link or disk a candidate would give up before its votes arrive, and a leader
+//! would reject every write.
+//!
+//! So a slow response to a heartbeat or vote slows this clock for a while, and so does the sync of the member's own vote. A message from a
+//! leader restores its speed, so failures are detected as early as ever.
+//!
+//! On a slow link most elections split the vote, since a request takes about as long as the candidates' timers differ. One of two rivals
+//! therefore stops its clock for a round.
+//!
+//! INVARIANT: the clock never goes back, and never runs faster than real time. Only liveness depends on it: reads are confirmed by a
+//! quorum, and lease time follows [`RaftInstant::real`].
+
+use std::cmp::Ordering;
+use std::ops::{Add, AddAssign, Sub, SubAssign};
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tokio::time::Instant;
+
+/// The clock slows until a response takes this fraction of an election timeout. Since heartbeats are sent in turn, the leader lease, half
+/// an election timeout, must outlast two responses. This is also the largest slowdown.
+pub(super) const SLOWDOWN_MAX: u32 = 6;
+/// A slow response counts for this many times its duration.
+const HOLD: u32 = 8;
+
+tokio::task_local! {
+    /// Set in all tasks of a raft instance.
+    pub(super) static CLOCK: Arc<Clock>;
+}
+
+/// Shared by a group and the tasks of its raft instance.
+pub(super) struct Clock {
+    election: Duration,
+    state: Mutex<State>,
+}
+
+struct State {
+    /// The last reading.
+    read: RaftInstant,
+    /// The slowest recent response, an election timeout at most, and until when it counts.
+    slow: Option<(Duration, Instant)>,
+    /// Time of this clock that is yet to pass without counting.
+    pause: Duration,
+}
+
+/// A reading of the clock of the current task; outside a raft instance, of real time. Compared by the former alone.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct RaftInstant {
+    raft: Instant,
+    /// When the clock was read.
+    pub(super) real: Instant,
+}
+
+impl Clock {
+    pub(super) fn new(election: Duration) -> Clock {
+        let now = Instant::now();
+        Clock {
+            election,
+            state: Mutex::new(State {
+                read: RaftInstant { raft: now, real: now },
+                slow: None,
+                pause: Duration::ZERO,
+            }),
+        }
+    }
+
+    /// A peer has responded to a heartbeat or a request for its vote.
+    pub(super) fn note_response(&self, took: Duration) {
+        if took * SLOWDOWN_MAX <= self.election {
+            return;
+        }
+        let (mut state, took) = (self.state.lock(), took.min(self.election));
+        let until = self.advance(&mut state).real + took * HOLD;
+        if state.slow.is_none_or(|(slowest, held_until)| took >= slowest || until >= held_until) {
+            state.slow = Some((took, until));
+        }
+    }
+
+    /// A leader's message has arrived.
+    pub(super) fn note_leader(&self) {
+        let mut state = self.state.lock();
+        self.advance(&mut state);
+        (state.slow, state.pause) = (None, Duration::ZERO);
+    }
+
+    /// If responses are slow, delays this member's next election by openraft's longest timer, so that a rival's comes first.
+    pub(super) fn yield_to_rival(&self) {
+        if !self.response_time().is_zero() {
+            self.state.lock().pause = self.election / 2;
+        }
+    }
+
+    /// The slowest recent response; zero if none was slow.
+    pub(super) fn response_time(&self) -> Duration {
+        let mut state = self.state.lock();
+        self.advance(&mut state);
+        state.slow.map_or(Duration::ZERO, |(took, _)| took)
+    }
+
+    fn replace(&self, slow: Option<(Duration, Instant)>) -> Option<(Duration, Instant)> {
+        let mut state = self.state.lock();
+        self.advance(&mut state);
+        std::mem::replace(&mut state.slow, slow)
+    }
+
+    fn slowdown(&self, response_time: Duration) -> f64 {
+        (response_time * SLOWDOWN_MAX).div_duration_f64(self.election).max(1.0)
+    }
+
+    fn advance(&self, state: &mut State) -> RaftInstant {
+        let real = Instant::now();
+        let mut passed = real - state.read.real;
+        if let Some((took, until)) = state.slow {
+            let slowed = passed.min(until - state.read.real);
+            passed = passed - slowed + slowed.div_f64(self.slowdown(took));
+            state.slow.take_if(|_| until <= real);
+        }
+        (passed, state.pause) = (passed.saturating_sub(state.pause), state.pause.saturating_sub(passed));
+        state.read = RaftInstant { raft: state.read.raft + passed, real };
+        state.read
+    }
+}
+
+/// Awaits the sync of a vote with the clock at its slowest, since openraft has already started the timer for the next election.
+pub(super) async fn while_saving_vote<T>(sync: impl Future<Output = T>) -> T {
+    let Ok(clock) = CLOCK.try_with(Arc::clone) else { return sync.await };
+    let started = Instant::now();
+    let before = clock.replace(Some((clock.election, started + clock.election * HOLD)));
+    let result = sync.await;
+    clock.replace(before);
+    // A peer's response waits for a like sync, and perhaps for the one before it.
+    clock.note_response(2 * started.elapsed());
+    result
+}
+
+impl RaftInstant {
+    /// When the clock of the current task reaches this instant, if its speed stays. openraft checks its deadlines again at each tick and
+    /// each heartbeat, so a timer may fire early.
+    pub(super) fn due_at(self) -> Instant {
+        let now = <RaftInstant as openraft_rt::Instant>::now();
+        let slowdown = CLOCK.try_with(|clock| clock.slowdown(clock.response_time())).unwrap_or(1.0);
+        now.real + (self - now).mul_f64(slowdown)
+    }
+}
+
+impl openraft_rt::Instant for RaftInstant {
+    fn now() -> Self {
+        CLOCK.try_with(|clock| clock.advance(&mut clock.state.lock())).unwrap_or_else(|_| {
+            let real = Instant::now();
+            RaftInstant { raft: real, real }
+        })
+    }
+}
+
+impl Ord for RaftInstant {
+    fn cmp(&self, other: &Self) -> Ordering {
+        self.raft.cmp(&other.raft)
+    }
+}
+
+impl PartialOrd for RaftInstant {
+    fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
+        Some(self.cmp(other))
+    }
+}
+
+impl PartialEq for RaftInstant {
+    fn eq(&self, other: &Self) -> bool {
+        self.raft == other.raft
+    }
+}
+
+impl Eq for RaftInstant {}
+
+impl Add<Duration> for RaftInstant {
+    type Output = Self;
+
+    fn add(self, time: Duration) -> Self {
+        RaftInstant { raft: self.raft + time, real: self.real + time }
+    }
+}
+
+impl Sub<Duration> for RaftInstant {
+    type Output = Self;
+
+    fn sub(self, time: Duration) -> Self {
+        RaftInstant { raft: self.raft - time, real: self.real - time }
+    }
+}
+
+impl Sub for RaftInstant {
+    type Output = Duration;
+
+    fn sub(self, earlier: Self) -> Duration {
+        self.raft - earlier.raft
+    }
+}
+
+impl AddAssign<Duration> for RaftInstant {
+    fn add_assign(&mut self, time: Duration) {
+        *self = *self + time;
+    }
+}
+
+impl SubAssign<Duration> for RaftInstant {
+    fn sub_assign(&mut self, time: Duration) {
+        *self = *self - time;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use openraft_rt::Instant as _;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn the_clock_is_slow_only_for_a_while_after_a_slow_response() {
+        let ms = Duration::from_millis;
+        for (responses_ms, has_leader, real_ms, raft_ms, why) in [
+            (&[200][..], false, 600, 600, "not slow"),
+            (&[400], false, 600, 300, "twice as slow as the timeouts allow"),
+            (&[400, 1, 300], false, 600, 300, "the slowest peer counts"),
+            (&[400], false, 4_200, 2_600, "it counts for 3.2 s"),
+            (&[60_000], false, 600, 100, "the largest slowdown"),
+            (&[400], true, 600, 600, "a follower's clock keeps real time"),
+        ] {
+            let clock = Arc::new(Clock::new(ms(1_200)));
+            responses_ms.iter().for_each(|took| clock.note_response(ms(*took)));
+            if has_leader {
+                clock.note_leader();
+            }
+            let check = async {
+                let start = RaftInstant::now();
+                tokio::time::advance(ms(real_ms)).await;
+                assert_eq!((start.elapsed(), start.real.elapsed()), (ms(raft_ms), ms(real_ms)), "{why}");
+            };
+            CLOCK.scope(clock, check).await;
+        }
+    }
+}
