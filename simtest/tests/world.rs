@@ -131,6 +131,12 @@ fn two_members_elect_a_leader_and_serve_on_slow_disks_and_slow_links() {
 }
 
 #[test]
+fn a_full_disk_raises_no_alarm_on_a_slow_link() {
+    let coverage = availability_world(3, 250, 2, json!({ "burst": "writes", "fault": "full_disk" }));
+    assert!(coverage["timed_with_a_full_disk"].as_u64() > Some(200), "{coverage}");
+}
+
+#[test]
 fn a_seed_is_one_world_and_a_member_restarts_with_its_dictionaries() {
     let run = || replay(&shortened(Plan { compresses: true, ..Plan::new(1, 1) }));
     let (first, again) = std::thread::scope(|scope| {

@@ -173,7 +173,7 @@ impl DiskGuard {
                 return None;
             }
             let link = self.links.to(member, Lane::Control);
-            let response = tokio::time::timeout(self.election / 2, link.call(kinds::DISK, Vec::new())).await;
+            let response = tokio::time::timeout(self.election, link.call(kinds::DISK, Vec::new())).await;
             Some((member, codec::decode(&response.ok()?.ok()?)?))
         };
         join_all(others.into_iter().map(request)).await.into_iter().flatten().collect()
