@@ -3,16 +3,18 @@
 #
 #   scripts/bench/leases.sh [COUNT...]     default: 100000 1000000
 #
-# On a quiet machine. Prints a line for each step, and fails if a step causes an election.
+# On a quiet machine. Takes the counts in turn, ROUNDS times. Prints each measurement, then the medians and ranges.
+# Fails if a step causes an election.
 # env: PEERS (default ~/.cache/keelson-peers) has bin/etcdctl, SERVER (default target/release/keelson), LOAD
-# (target/release/keelson-load), PORT=24990, TMPDIR.
+# (target/release/keelson-load), ROUNDS=5, PORT=24990, TMPDIR.
 set -euo pipefail
 # shellcheck source=scripts/lib.sh
 . "$(dirname "$0")/../lib.sh"
 cd "$ROOT"
 [ $# -gt 0 ] || set -- 100000 1000000
 [[ $* =~ ^[0-9\ ]+$ ]] || usage
-: "${SERVER:=target/release/keelson}" "${LOAD:=target/release/keelson-load}" "${PORT:=24990}"
+: "${SERVER:=target/release/keelson}" "${LOAD:=target/release/keelson-load}" "${PORT:=24990}" "${ROUNDS:=5}"
+[[ $ROUNDS =~ ^[1-9][0-9]*$ ]] || usage
 need "scripts/peers/etcd.sh builds it" "$PEERS/bin/etcdctl"
 need "cargo build --release builds it" "$SERVER" "$LOAD"
 DIR=$(mktemp -d -t keelson-leases.XXXXXX)
@@ -26,6 +28,15 @@ new_cluster() {
   term=$(status_field "$PORT" raftTerm)
 }
 load() { "$LOAD" "$@" --endpoint "$(client_url "$leader")"; }
+names=()
+declare -A values
+# record NAME VALUE
+record() {
+  local name="$count leases, $1"
+  [ -n "${values[$name]:-}" ] || names+=("$name")
+  values[$name]+=$2$'\n'
+  echo "round $round, $name: $2" >&2
+}
 # measure NAME COMMAND...: sets took_ms.
 measure() {
   local start peak
@@ -33,7 +44,8 @@ measure() {
   "${@:2}" >/dev/null
   took_ms=$(($(now_ms) - start))
   peak=$(for n in 1 2 3; do memory_mib "$(pid_of $n)" VmHWM; done | sort -n | tail -1)
-  echo "$count leases, $1: $took_ms ms, peak memory of a member $peak MiB"
+  record "$1, ms" "$took_ms"
+  record "$1, peak MiB of a member" "$peak"
   [ "$(status_field "$PORT" raftTerm)" = "$term" ] || { echo "an election occurred" >&2; exit 1; }
 }
 compact_beside_puts() {
@@ -50,17 +62,25 @@ restart_follower() {
 }
 have_expired() { [ "$(metric_sum etcd_debugging_server_lease_expired_total '' "$leader")" -ge "$1" ]; }
 
-for count; do
+measure_all() {
   new_cluster
   measure grant load leases --leases "$count"
   lifetime=$((took_ms * 3 / 2000 + 3))
   measure renewal load leases --leases "$count" --renew
   measure "puts and a compaction" compact_beside_puts
-  echo "$count leases, slowest of those puts: $(($(sed 's/.*"max":\([0-9]*\).*/\1/' "$DIR/puts.json") / 1000)) ms"
+  record "slowest of those puts, ms" "$(($(sed 's/.*"max":\([0-9]*\).*/\1/' "$DIR/puts.json") / 1000))"
   measure restart restart_follower
 
   new_cluster
   load leases --leases "$count" --expire-after $lifetime >/dev/null
   await "$CLUSTER_PID" have_expired 1
   measure expiry await "$CLUSTER_PID" have_expired "$count"
+}
+
+for round in $(seq "$ROUNDS"); do
+  for count; do measure_all; done
+done
+for name in "${names[@]}"; do
+  printf %s "${values[$name]}" | sort -n |
+    awk -v name="$name" '{v[NR] = $1} END {printf "%s: %d (%d to %d)\n", name, v[int((NR + 1) / 2)], v[1], v[NR]}'
 done
