@@ -8,8 +8,9 @@
 //! With several replica sets it reads only the changes that this member's set held. The other revisions are empty.
 
 use std::collections::VecDeque;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
+use bytes::Bytes;
 use engine::batch::{Decoder, Item, Malformed};
 use engine::{KeyMeta, KeyRange, Space};
 
@@ -35,6 +36,10 @@ pub(super) struct Piece {
     pub(super) batches: Vec<Arc<Batch>>,
     /// Where to read on.
     pub(super) resume: HistoryPoint,
+    /// It ends where the applied log did, so a later read may return more.
+    is_partial: bool,
+    /// The keys of its changes, sorted; `None` if it has a large change.
+    keys: OnceLock<Option<Vec<Bytes>>>,
 }
 
 /// What a watcher is told next of a piece.
@@ -57,6 +62,21 @@ impl Piece {
     /// The last revision in it, if there is any.
     pub(super) fn last(&self) -> Option<i64> {
         self.batches.last().map(|batch| batch.last)
+    }
+
+    /// Whether it may have a change in `range`. The first call sorts its keys.
+    pub(super) fn may_concern(&self, range: &KeyRange) -> bool {
+        let keys = self.keys.get_or_init(|| {
+            if self.batches.iter().any(|batch| batch.large.is_some()) {
+                return None;
+            }
+            let changes = self.batches.iter().flat_map(|batch| &batch.changes);
+            let mut keys: Vec<Bytes> = changes.map(|change| change.key.clone()).collect();
+            keys.sort_unstable();
+            Some(keys)
+        });
+        let Some(keys) = keys else { return true };
+        keys.get(keys.partition_point(|key| *key < range.start)).is_some_and(|key| range.contains(key))
     }
 
     /// What a watcher wants that is at revision `next`: at least one revision, and whole ones up to `bytes` bytes.
@@ -100,10 +120,14 @@ pub(super) struct PieceCache {
 }
 
 impl PieceCache {
-    /// The piece that has revision `from`.
-    pub(super) fn find(&mut self, from: i64) -> Option<Arc<Piece>> {
-        let has = |piece: &Piece| piece.from <= from && piece.last().is_some_and(|last| from <= last);
-        let at = self.pieces.iter().position(|(_, piece)| has(piece))?;
+    /// The piece that has revision `from` and reaches furthest. A partial one must also have `upto`, which is at least `from`.
+    pub(super) fn find(&mut self, from: i64, upto: i64) -> Option<Arc<Piece>> {
+        let has = |piece: &Piece| {
+            let needed = if piece.is_partial { upto } else { from };
+            piece.from <= from && piece.last().is_some_and(|last| needed <= last)
+        };
+        let usable = self.pieces.iter().enumerate().filter(|(_, (_, piece))| has(piece));
+        let (at, _) = usable.max_by_key(|(_, (_, piece))| piece.last())?;
         let found = self.pieces.remove(at)?;
         self.pieces.push_back(found);
         self.pieces.back().map(|(_, piece)| Arc::clone(piece))
@@ -143,7 +167,14 @@ pub(super) fn read(
     let of_index = || match first.filter(|first| first.revision == from) {
         Some(first) => {
             let batches = vec![Arc::new(at_compaction(sources, from)?)];
-            Ok(Some(Piece { from, start: first, batches, resume: first }))
+            Ok(Some(Piece {
+                from,
+                start: first,
+                batches,
+                resume: first,
+                is_partial: false,
+                keys: OnceLock::new(),
+            }))
         }
         None => Ok::<_, Error>(None),
     };
@@ -238,7 +269,7 @@ pub(super) fn read(
             batches.push(Arc::new(Batch { after, last: at.revision, ..Batch::default() }));
         }
     }
-    Ok(Piece { from, start, batches, resume: at })
+    Ok(Piece { from, start, batches, resume: at, is_partial: at.index > applied, keys: OnceLock::new() })
 }
 
 /// Adds what a cut has given revisions to, from revision `from` on.

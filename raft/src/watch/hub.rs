@@ -22,6 +22,7 @@ use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
+use super::STEP_WATCHERS;
 use super::history::{self};
 use super::history::{Piece, PieceCache};
 use super::interest::Interest;
@@ -39,6 +40,12 @@ const READ_BYTES: usize = 1024 * 1024;
 /// The same for a watcher that catches up.
 const PIECE_BYTES: usize = 256 * 1024;
 
+/// Watchers that are served before the hub yields, at the end of a batch. Each yield costs their streams a write to a socket.
+const STEP_DELIVERIES: usize = 8 * STEP_WATCHERS;
+
+/// Watchers and queued responses that a stream frees as it is dropped. Few, since a connection drops all its streams at once.
+const DROP_WATCHERS: usize = 64;
+
 /// Rest after each event given. So a hub that gives fewer than 50,000 a second does not rest at all.
 const REST_PER_EVENT: Duration = Duration::from_micros(20);
 /// The longest rest: what an event may come later for it.
@@ -54,6 +61,8 @@ pub(crate) struct Hub {
     pub(super) sources: Arc<Sources>,
     port: Arc<HubPort>,
     inner: Mutex<Inner>,
+    /// A stream was added to `Inner::closing`.
+    closed: Notify,
 }
 
 pub(super) struct Inner {
@@ -67,6 +76,8 @@ pub(super) struct Inner {
     pub(super) cohorts: Cohorts,
     watchers: usize,
     next_stream: u64,
+    /// Dropped streams that are still to be freed. Until then they are like streams that nobody reads.
+    closing: BTreeSet<u64>,
     /// Streams that wait for a progress answer.
     pub(super) want_progress: BTreeSet<u64>,
     resume: Option<HistoryPoint>,
@@ -86,12 +97,13 @@ impl Hub {
             cohorts: Cohorts::default(),
             watchers: 0,
             next_stream: 0,
+            closing: BTreeSet::new(),
             want_progress: BTreeSet::new(),
             resume: None,
             cache: PieceCache::default(),
             look_after: 0,
         };
-        let hub = Arc::new(Hub { sources, port, inner: Mutex::new(inner) });
+        let hub = Arc::new(Hub { sources, port, inner: Mutex::new(inner), closed: Notify::new() });
         hub.sources.hubs.add(&hub);
         hub
     }
@@ -102,8 +114,12 @@ impl Hub {
 
     /// Offers changes to watchers for ever.
     pub(crate) async fn run(self: Arc<Self>) {
-        // Two tasks in one, each polled only when it is woken itself.
-        let tasks = [self.follow_tail().left_future(), self.run_cohorts().right_future()];
+        // Three tasks in one, each polled only when it is woken itself.
+        let tasks = [
+            self.follow_tail().left_future(),
+            self.run_cohorts().left_future().right_future(),
+            self.free_closed().right_future().right_future(),
+        ];
         FuturesUnordered::from_iter(tasks).next().await;
     }
 
@@ -114,15 +130,17 @@ impl Hub {
             if rested > Instant::now() {
                 tokio::time::sleep_until(rested).await;
             }
-            if let Some(rest) = rest_after(self.distribute()) {
+            if let Some(rest) = rest_after(self.distribute().await) {
                 rested = Instant::now() + rest;
             }
         }
     }
 
     /// Offers what is new; how many events watchers were given.
-    fn distribute(&self) -> usize {
-        let mut events = 0;
+    async fn distribute(&self) -> usize {
+        let (mut events, mut deliveries) = (0, 0);
+        // The newest revision at the first yield. Later ones wake the hub again, and must not postpone progress notifications.
+        let mut until = None;
         loop {
             let (position, resume) = {
                 let mut inner = self.lock();
@@ -132,6 +150,9 @@ impl Hub {
                 }
                 (inner.position, inner.resume)
             };
+            if until.is_some_and(|until| position >= until) {
+                break;
+            }
             let batches = match self.sources.tail.read(position) {
                 Recent::Batches(batches) if batches.is_empty() => break,
                 Recent::Batches(batches) => Batch::joined(batches),
@@ -157,10 +178,21 @@ impl Hub {
                     piece.batches
                 }
             };
-            let mut inner = self.lock();
-            inner.check_division(&self.sources);
+            let mut offered = position;
             for batch in batches {
-                events += inner.offer(&self.sources, &batch);
+                if deliveries >= STEP_DELIVERIES {
+                    deliveries = 0;
+                    until.get_or_insert_with(|| self.sources.tail.last());
+                    tokio::task::yield_now().await;
+                    if self.lock().position != offered {
+                        // A first watcher or a division has reset it.
+                        break;
+                    }
+                }
+                let mut inner = self.lock();
+                inner.check_division(&self.sources);
+                events += inner.offer(&self.sources, &batch, &mut deliveries);
+                offered = inner.position;
             }
         }
         let gone = self.sources.tail.after();
@@ -173,10 +205,11 @@ impl Hub {
         events
     }
 
-    /// The history from revision `from` on, as [`history::read`] gives it; out of memory if it was read just now.
-    pub(super) fn history(&self, from: i64, resume: Option<HistoryPoint>) -> Result<Arc<Piece>> {
+    /// The history from revision `from` on, as [`history::read`] gives it; out of memory if it was read just now, unless the
+    /// log ended below `upto` then.
+    pub(super) fn history(&self, from: i64, upto: i64, resume: Option<HistoryPoint>) -> Result<Arc<Piece>> {
         if from >= self.sources.applied.compacted()
-            && let Some(piece) = self.lock().cache.find(from)
+            && let Some(piece) = self.lock().cache.find(from, upto)
         {
             return Ok(piece);
         }
@@ -198,14 +231,40 @@ impl Hub {
     }
 
     pub(super) fn close_stream(&self, stream: u64) {
-        let ids: Vec<i64> = self.lock().streams[&stream].watchers.keys().copied().collect();
-        for id in ids {
-            self.remove(stream, id);
-        }
-        let mut inner = self.lock();
-        inner.streams.remove(&stream);
-        inner.want_progress.remove(&stream);
         self.sources.counters.watch_streams.fetch_sub(1, Ordering::Relaxed);
+        if !self.free(stream, DROP_WATCHERS) {
+            self.lock().closing.insert(stream);
+            self.closed.notify_one();
+        }
+    }
+
+    async fn free_closed(&self) {
+        loop {
+            let Some(stream) = self.lock().closing.pop_first() else {
+                self.closed.notified().await;
+                continue;
+            };
+            if !self.free(stream, STEP_WATCHERS) {
+                self.lock().closing.insert(stream);
+            }
+            tokio::task::yield_now().await;
+        }
+    }
+
+    /// Frees up to `count` watchers and queued responses of a dropped stream. Returns whether the stream is gone.
+    fn free(&self, stream: u64, count: usize) -> bool {
+        let mut inner = self.lock();
+        for _ in 0..count {
+            let state = inner.streams.get_mut(&stream).expect("a stream is freed once");
+            if let Some(id) = state.watchers.keys().next().copied() {
+                self.remove_from(&mut inner, stream, id);
+            } else if state.pop().is_none() {
+                inner.streams.remove(&stream);
+                inner.want_progress.remove(&stream);
+                return true;
+            }
+        }
+        false
     }
 
     /// Counts a new watcher; the hub runs while there is one. Gives the newest revision applied.
@@ -245,6 +304,7 @@ impl Hub {
     fn remove_from(&self, inner: &mut Inner, stream: u64, id: i64) -> bool {
         let Some(state) = inner.streams.get_mut(&stream) else { return false };
         let Some(watcher) = state.watchers.remove(&id) else { return false };
+        state.future_starts.remove(&(watcher.start, id));
         let was_lagging = state.lagging.remove(&id);
         if was_lagging {
             self.sources.counters.slow_watchers.fetch_sub(1, Ordering::Relaxed);
@@ -271,26 +331,28 @@ impl Inner {
         self.live.insert(range, id);
     }
 
-    /// Queues what live watchers want of `batch`; how many events that is.
-    fn offer(&mut self, sources: &Sources, batch: &Arc<Batch>) -> usize {
+    /// Queues what live watchers want of `batch`; how many events that is. Adds the watchers served to `deliveries`.
+    fn offer(&mut self, sources: &Sources, batch: &Arc<Batch>, deliveries: &mut usize) -> usize {
         if let Some(change) = batch.large.as_ref().filter(|change| change.revision > self.position) {
             for state in self.streams.values_mut().filter(|state| state.merged.is_none()) {
                 let live = state.watchers.keys().filter(|id| !state.lagging.contains(id)).copied();
                 for id in live.collect::<Vec<_>>() {
                     state.queue_large(id, change);
+                    *deliveries += 1;
                 }
             }
         }
         let mut events = 0;
         for ((stream, id), picks) in picks(&self.live, &self.streams, batch, self.position) {
             events += picks.len();
+            *deliveries += 1;
             let state = self.streams.get_mut(&stream).expect("a live watcher has a stream");
             Counters::add(&sources.counters.events, picks.len() as u64);
             if !state.queue(id, batch, picks) {
                 // Its reader is slow: from here on it keeps a cursor only.
                 let watcher = state.watchers.get_mut(&id).expect("a live watcher");
                 watcher.next = watcher.next.max(batch.after.max(self.position) + 1);
-                state.lagging.insert(id);
+                state.lagging.insert(id, watcher.next);
                 let range = watcher.range.clone();
                 self.live.remove(&range, (stream, id));
                 Counters::add(&sources.counters.slow_watchers, 1);
@@ -328,8 +390,9 @@ impl Inner {
         self.resume = None;
         for state in self.streams.values_mut().filter(|state| state.merged.is_none()) {
             for (id, watcher) in &mut state.watchers {
-                if state.lagging.insert(*id) {
+                if !state.lagging.contains(id) {
                     watcher.next = watcher.next.max(next);
+                    state.lagging.insert(*id, watcher.next);
                     Counters::add(&sources.counters.slow_watchers, 1);
                 }
             }

@@ -11,11 +11,10 @@ use std::sync::{Arc, Weak};
 use engine::KeyRange;
 use parking_lot::Mutex;
 
+use super::STEP_WATCHERS;
 use super::hub::Hub;
 use super::queue::StreamState;
 use crate::types::auth::Caller;
-
-const STEP_WATCHERS: usize = 1024;
 
 /// The hubs of all shards.
 #[derive(Default)]

@@ -7,6 +7,7 @@
 //! * `interest`: the index of live watchers by what they watch.
 //! * `events`: the changes that an answer tells, encoded once for all that are told the same.
 //! * `queue`: one gRPC stream's watchers, and what waits for its reader.
+//! * `lagging`: the index of a stream's lagging watchers by cursor.
 //! * `lag`: which watchers are furthest behind.
 //! * `quota`: how many watches a stream and a connection may have.
 //! * `stream`: its requests and answers: ids, answers in order, catching up, progress.
@@ -28,6 +29,7 @@ mod history;
 mod hub;
 mod interest;
 mod lag;
+mod lagging;
 mod large;
 mod merged;
 mod messages;
@@ -49,3 +51,6 @@ pub use messages::{WatchAnswer, WatchCreate};
 pub use quota::WatchQuota;
 pub(crate) use sources::Sources;
 pub use stream::WatchStream;
+
+/// Watchers that a pass visits before it yields to the other tasks of its shard.
+const STEP_WATCHERS: usize = 1024;

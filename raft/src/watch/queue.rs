@@ -16,6 +16,7 @@ use engine::KeyRange;
 use tokio::sync::{Notify, OwnedSemaphorePermit};
 
 use super::lag::Owner;
+use super::lagging::Lagging;
 use super::large::Large;
 use super::merged::MergedStream;
 use super::messages::WatchAnswer;
@@ -134,7 +135,9 @@ pub(super) struct StreamState {
     pub(super) owner: Arc<Owner>,
     pub(super) watchers: BTreeMap<i64, Watcher>,
     /// Watchers that read the log.
-    pub(super) lagging: BTreeSet<i64>,
+    pub(super) lagging: Lagging,
+    /// Start revision and id of the watchers whose start was in the future when they were created.
+    pub(super) future_starts: BTreeSet<(i64, i64)>,
     pub(super) changed: Arc<Notify>,
     queue: VecDeque<Queued>,
     pub(super) queued_bytes: usize,
@@ -152,7 +155,8 @@ impl StreamState {
         StreamState {
             owner: Arc::default(),
             watchers: BTreeMap::new(),
-            lagging: BTreeSet::new(),
+            lagging: Lagging::default(),
+            future_starts: BTreeSet::new(),
             changed,
             queue: VecDeque::new(),
             queued_bytes: 0,
@@ -160,6 +164,15 @@ impl StreamState {
             progress_at: None,
             highest: 0,
             merged: None,
+        }
+    }
+
+    /// Moves a watcher's cursor past `revision`.
+    pub(super) fn pass(&mut self, watch_id: i64, revision: i64) {
+        let watcher = self.watchers.get_mut(&watch_id).expect("a watcher of the stream");
+        watcher.next = watcher.next.max(revision + 1);
+        if self.lagging.contains(&watch_id) {
+            self.lagging.insert(watch_id, watcher.next);
         }
     }
 
@@ -301,11 +314,10 @@ impl StreamState {
         let mut lag = Vec::new();
         for (watch_id, revision) in missed {
             let Some(watcher) = self.watchers.get_mut(&watch_id) else { continue };
-            if self.lagging.insert(watch_id) {
-                watcher.next = revision;
+            watcher.next =
+                if self.lagging.contains(&watch_id) { watcher.next.min(revision) } else { revision };
+            if self.lagging.insert(watch_id, watcher.next) {
                 lag.push(watch_id);
-            } else {
-                watcher.next = watcher.next.min(revision);
             }
         }
         lag

@@ -41,3 +41,4 @@ mod space;
 mod threads;
 mod versions;
 mod watch;
+mod watch_steps;

@@ -407,6 +407,8 @@ async fn a_reader_that_stands_still_for_long_loses_nothing() {
             told += 1;
         }
     }
+    let progress = next(&mut stream).await;
+    assert_eq!((progress.watch_id, progress.revision), (-1, 601), "it follows the last event");
     server.put("b", "live").await;
     for _ in 0..2 {
         assert_eq!(events(&next(&mut stream).await), ["put b=live@602"]);

@@ -176,9 +176,7 @@ impl Inner {
 
     /// Moves a watcher's cursor past `revision`.
     pub(super) fn pass(&mut self, id: WatcherId, revision: i64) {
-        let state = self.streams.get_mut(&id.0).expect("an open stream");
-        let watcher = state.watchers.get_mut(&id.1).expect("a watcher of the stream");
-        watcher.next = watcher.next.max(revision + 1);
+        self.streams.get_mut(&id.0).expect("an open stream").pass(id.1, revision);
     }
 
     pub(super) fn merged_mut(&mut self, stream: u64) -> &mut MergedStream {
@@ -196,7 +194,8 @@ impl Inner {
 
         let state = self.streams.get_mut(&id.0).expect("an open stream");
         if to.stream.is_some() {
-            Counters::add(&sources.counters.slow_watchers, u64::from(state.lagging.insert(id.1)));
+            let is_new = state.lagging.insert(id.1, state.watchers[&id.1].next);
+            Counters::add(&sources.counters.slow_watchers, u64::from(is_new));
             state.changed.notify_one();
         } else if state.lagging.remove(&id.1) {
             sources.counters.slow_watchers.fetch_sub(1, Ordering::Relaxed);

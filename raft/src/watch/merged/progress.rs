@@ -84,7 +84,10 @@ impl Inner {
             }
         }
         for id in self.merged_mut(stream).cohorts.keys().cloned().collect::<Vec<_>>() {
-            self.notify_idle(&id);
+            // The others notify when their round ends.
+            if self.cohorts.all[&id].position >= revision {
+                self.notify_idle(&id);
+            }
         }
     }
 
@@ -112,8 +115,7 @@ impl Inner {
             }
             position = position.min(cohort.position);
         }
-        let mut lagging = state.lagging.iter().map(|watch_id| state.watchers[watch_id].next - 1);
-        let has_reached = |position: i64| (position >= at).then_some(position);
-        lagging.try_fold(has_reached(position)?, |lowest, position| has_reached(lowest.min(position)))
+        let lowest = state.lagging.first().map_or(position, |(next, _)| position.min(next - 1));
+        (lowest >= at).then_some(lowest)
     }
 }

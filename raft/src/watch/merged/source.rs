@@ -136,7 +136,7 @@ impl Sources {
             return Ok(batches);
         }
         if after + 1 >= self.applied.compacted()
-            && let Some(piece) = self.merged.cache.lock().find(after + 1)
+            && let Some(piece) = self.merged.cache.lock().find(after + 1, after + 1)
         {
             return Ok(piece.batches.iter().filter(|batch| batch.last > after).cloned().collect());
         }

@@ -1,12 +1,20 @@
 //! Reads history for the watchers of a stream that lag, until they are live.
+//!
+//! A step serves a bounded number of watchers, those furthest behind first. Writes go on between steps, so MANY watchers (more than
+//! [`STEP_SCANS`]) would never be up to date all at once. They read up to the hub's position, and each goes live in the step that gets it there.
 
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use super::WatchStream;
 use super::responses::ANSWER_BYTES;
 use crate::state::KeyChange;
 use crate::types::{Counters, Error, Result};
-use crate::watch::history;
+use crate::watch::hub::Inner;
+use crate::watch::{STEP_WATCHERS, history};
+
+/// Watchers for which one step scans a piece of history.
+const STEP_SCANS: usize = 64;
 
 impl WatchStream {
     /// Whether watchers lag, and have room to read on.
@@ -46,33 +54,24 @@ impl WatchStream {
 
     /// One step of the lagging watchers; whether there was anything to do.
     fn catch_up(&mut self) -> Result<bool> {
-        let (from, position) = {
-            let mut inner = self.hub.lock();
+        let (from, position, are_many) = {
+            let hub = Arc::clone(&self.hub);
+            let mut inner = hub.lock();
             if inner.streams[&self.id].merged.is_some() {
                 inner.catch_up(self.id);
                 return Ok(false);
             }
             let position = inner.position;
-            let id = self.id;
-            let state = inner.streams.get_mut(&id).expect("an open stream");
-            let cursor = |watch_id: &i64| state.watchers[watch_id].next;
-            let Some(from) = state.lagging.iter().map(cursor).min() else { return Ok(false) };
+            let lagging = &inner.streams[&self.id].lagging;
+            let Some((from, _)) = lagging.first() else { return Ok(false) };
             if from > position {
-                let caught_up: Vec<i64> = state.lagging.iter().copied().collect();
-                state.lagging.clear();
-                for watch_id in caught_up {
-                    let range = inner.streams[&id].watchers[&watch_id].range.clone();
-                    inner.go_live(&range, (id, watch_id));
-                    self.hub.sources.counters.slow_watchers.fetch_sub(1, Ordering::Relaxed);
-                }
-                self.resume = None;
-                inner.give_progress(&self.hub.sources);
+                self.promote(&mut inner);
                 return Ok(true);
             }
-            (from, position)
+            (from, position, lagging.len() > STEP_SCANS)
         };
-        match self.hub.history(from, self.resume) {
-            Ok(piece) => self.take_part(&piece, from, position),
+        match self.hub.history(from, if are_many { position } else { from }, self.resume) {
+            Ok(piece) => self.take_part(&piece, from, position, are_many),
             Err(Error::Compacted) => self.cancel_compacted(),
             Err(error) => return Err(error),
         }
@@ -80,11 +79,12 @@ impl WatchStream {
     }
 
     /// Queues the next of what lagging watchers want of a piece of history, and moves their cursors on.
-    fn take_part(&mut self, piece: &history::Piece, from: i64, position: i64) {
+    fn take_part(&mut self, piece: &history::Piece, from: i64, position: i64, are_many: bool) {
         let budget = &self.hub.sources.config.answers;
         let bytes = self.history_bytes();
         let reached = piece.last().unwrap_or(position).max(from);
-        let mut inner = self.hub.lock();
+        let hub = Arc::clone(&self.hub);
+        let mut inner = hub.lock();
         inner.check_division(&self.hub.sources);
         let state = inner.streams.get_mut(&self.id).expect("an open stream");
         if state.merged.is_some() {
@@ -92,16 +92,19 @@ impl WatchStream {
             return;
         }
         // Whoever is furthest behind comes first: there may not be room for all.
-        let cursors = state.lagging.iter().map(|watch_id| (state.watchers[watch_id].next, *watch_id));
-        let mut behind: Vec<(i64, i64)> = cursors.filter(|(next, _)| *next <= reached).collect();
-        behind.sort_unstable();
-        self.resume = Some(piece.resume);
-        for (next, watch_id) in behind {
-            if !state.has_room(bytes) {
-                self.resume = Some(piece.start);
+        let behind = state.lagging.iter().take_while(|(next, _)| *next <= reached);
+        let mut scans = 0;
+        for (next, watch_id) in behind.take(STEP_WATCHERS).collect::<Vec<_>>() {
+            if scans == STEP_SCANS || !state.has_room(bytes) {
                 break;
             }
             let watcher = &state.watchers[&watch_id];
+            assert_eq!(next, watcher.next, "indexed cursor of watcher {watch_id}");
+            if piece.batches.is_empty() || are_many && !piece.may_concern(&watcher.range) {
+                state.pass(watch_id, reached);
+                continue;
+            }
+            scans += 1;
             let wants = |change: &KeyChange| watcher.wants(change) && watcher.range.contains(&change.key);
             let part = piece.part(next, bytes, wants);
             for told in part.told {
@@ -113,21 +116,40 @@ impl WatchStream {
                     history::Told::Large(change) => state.queue_large(watch_id, &change),
                 }
             }
-            let next = if piece.batches.is_empty() { reached + 1 } else { part.next };
-            if next <= reached {
-                self.resume = Some(piece.start);
-            }
-            state.watchers.get_mut(&watch_id).expect("a lagging watcher").next = next;
+            state.pass(watch_id, part.next - 1);
+        }
+        let is_needed_again = state.lagging.first().is_some_and(|(next, _)| next <= reached);
+        self.resume = Some(if is_needed_again { piece.start } else { piece.resume });
+        if are_many || state.lagging.first().is_some_and(|(next, _)| next > position) {
+            self.promote(&mut inner);
         }
     }
 
-    /// Ends the lagging watchers whose history is gone.
+    /// Makes one step's worth of the watchers live that have caught up.
+    fn promote(&mut self, inner: &mut Inner) {
+        let ahead =
+            inner.streams[&self.id].lagging.iter().rev().take_while(|(next, _)| *next > inner.position);
+        for (_, watch_id) in ahead.take(STEP_WATCHERS).collect::<Vec<_>>() {
+            let state = inner.streams.get_mut(&self.id).expect("an open stream");
+            state.lagging.remove(&watch_id);
+            let range = state.watchers[&watch_id].range.clone();
+            inner.go_live(&range, (self.id, watch_id));
+            self.hub.sources.counters.slow_watchers.fetch_sub(1, Ordering::Relaxed);
+        }
+        if inner.streams[&self.id].lagging.is_empty() {
+            self.resume = None;
+            inner.give_progress(&self.hub.sources);
+        }
+    }
+
+    /// Ends one step's worth of the lagging watchers whose history is gone.
     fn cancel_compacted(&mut self) {
         let compacted = self.hub.sources.applied.compacted();
         let gone: Vec<i64> = {
             let inner = self.hub.lock();
             let state = &inner.streams[&self.id];
-            state.lagging.iter().copied().filter(|id| state.watchers[id].next < compacted).collect()
+            let gone = state.lagging.iter().take_while(|(next, _)| *next < compacted);
+            gone.take(STEP_WATCHERS).map(|(_, watch_id)| watch_id).collect()
         };
         for watch_id in gone {
             self.hub.cancel_compacted(&mut self.hub.lock(), (self.id, watch_id));

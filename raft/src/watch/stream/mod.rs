@@ -52,6 +52,8 @@ pub struct WatchStream {
     progress_asked: bool,
     /// When watchers that want it are told their progress.
     next_note: Instant,
+    /// The watch id at which that pass continues, if it has begun.
+    note_from: Option<i64>,
     random: SmallRng,
 }
 
@@ -85,6 +87,7 @@ impl WatchStream {
             resume: None,
             progress_asked: false,
             next_note,
+            note_from: None,
             random,
         }
     }
@@ -161,6 +164,9 @@ impl WatchStream {
             _permit: permit,
         };
         state.watchers.insert(watch_id, watcher);
+        if create.start_revision > revision {
+            state.future_starts.insert((create.start_revision, watch_id));
+        }
         state.answer(WatchAnswer { watch_id, revision, created: true, ..WatchAnswer::default() });
         if state.merged.is_some() {
             // A source may still have what is compacted, but only for watchers that were there before.
@@ -172,7 +178,7 @@ impl WatchStream {
         } else if next > position {
             inner.go_live(&range, (self.id, watch_id));
         } else {
-            state.lagging.insert(watch_id);
+            state.lagging.insert(watch_id, next);
             Counters::add(&self.hub.sources.counters.slow_watchers, 1);
         }
     }
@@ -230,6 +236,8 @@ impl WatchStream {
                     if let Some(answer) = self.give(changes)? {
                         return Ok(answer);
                     }
+                    // Ending the watcher took a pass over the queue.
+                    tokio::task::yield_now().await;
                     continue;
                 }
                 Some(Queued::Large { watch_id, manner, range, change }) => {
@@ -251,7 +259,12 @@ impl WatchStream {
                     self.confirming = None;
                     self.note_progress();
                 }
-                () = tokio::time::sleep_until(self.next_note) => self.note_idle(),
+                () = tokio::time::sleep_until(self.next_note) => {
+                    self.note_idle();
+                    if self.note_from.is_some() {
+                        tokio::task::yield_now().await;
+                    }
+                }
             }
         }
     }

@@ -8,6 +8,7 @@ use tokio::time::Instant;
 
 use super::WatchStream;
 use crate::consensus::Confirmation;
+use crate::watch::STEP_WATCHERS;
 use crate::watch::hub::Hub;
 use crate::watch::messages::WatchAnswer;
 
@@ -17,7 +18,7 @@ impl WatchStream {
         let revision = self.hub.sources.engine.revision();
         let mut inner = self.hub.lock();
         let state = inner.streams.get_mut(&self.id).expect("an open stream");
-        let waits_for_future = state.watchers.values().any(|watcher| revision < watcher.start);
+        let waits_for_future = state.future_starts.last().is_some_and(|(start, _)| revision < *start);
         if state.watchers.is_empty() || waits_for_future {
             return;
         }
@@ -26,19 +27,24 @@ impl WatchStream {
         inner.give_progress(&self.hub.sources);
     }
 
-    /// Tells watchers that want it how far they are, if they were told nothing since the last time.
+    /// Tells watchers that want it how far they are, if they were told nothing since the last time. One step: `next_note` stays due
+    /// until all were visited.
     pub(super) fn note_idle(&mut self) {
-        self.next_note = Instant::now() + note_interval(&self.hub, &mut self.random);
         let mut inner = self.hub.lock();
         let is_merged = inner.streams[&self.id].merged.is_some();
         let position = if is_merged { self.hub.sources.engine.revision() } else { inner.position };
         let state = inner.streams.get_mut(&self.id).expect("an open stream");
         let mut idle = Vec::new();
-        for (id, watcher) in &mut state.watchers {
+        let mut watchers = state.watchers.range_mut(self.note_from.unwrap_or(i64::MIN)..);
+        for (id, watcher) in watchers.by_ref().take(STEP_WATCHERS) {
             let Some(told) = &mut watcher.told else { continue };
             if !std::mem::take(told) && !state.lagging.contains(id) && position >= watcher.start {
                 idle.push(*id);
             }
+        }
+        self.note_from = watchers.next().map(|(id, _)| *id);
+        if self.note_from.is_none() {
+            self.next_note = Instant::now() + note_interval(&self.hub, &mut self.random);
         }
         if is_merged {
             return inner.notify_at(self.id, idle, position);
