@@ -146,6 +146,8 @@ pub(super) struct StreamState {
     pub(super) progress_at: Option<i64>,
     /// The highest revision in the header of a response that was queued, cancellations aside.
     pub(super) highest: i64,
+    /// The highest revision that its watchers have read from the log, which may be ahead of the hub.
+    pub(super) read_upto: i64,
     /// Set if its watchers are in cohorts.
     pub(super) merged: Option<Box<MergedStream>>,
 }
@@ -163,6 +165,7 @@ impl StreamState {
             next_id: 0,
             progress_at: None,
             highest: 0,
+            read_upto: 0,
             merged: None,
         }
     }
@@ -382,7 +385,8 @@ impl StreamState {
     /// Queues the progress answer if it is due at `position`; whether none is wanted any more.
     pub(super) fn give_progress(&mut self, position: i64) -> bool {
         let Some(at) = self.progress_at else { return true };
-        if position < at || !self.lagging.is_empty() {
+        // A client resumes after this revision, and would get any event above it twice.
+        if position < at.max(self.read_upto) || !self.lagging.is_empty() {
             return false;
         }
         self.progress_at = None;

@@ -200,3 +200,21 @@ async fn the_hub_yields_between_batches_for_many_watches() {
     let response = next(&mut stream).await;
     assert_eq!((response.watch_id, response.revision), (-1, 6));
 }
+
+#[tokio::test(start_paused = true)]
+async fn progress_is_not_below_an_event_that_was_read_ahead_of_the_hub() {
+    let server = Server::open(&MemoryDisk::new()).await;
+    // These make the hub rest after the first put.
+    let _busy = live(&server, STEP, |_| watch("a", 0)).await;
+    let start = server.put("a", "1").await;
+    sleep(Duration::from_millis(1)).await;
+    let mut stream = server.store.watch_stream();
+    stream.create(watch("a", start));
+    stream.progress();
+    server.put("a", "2").await;
+    assert!(next(&mut stream).await.created);
+    assert_eq!(events(&next(&mut stream).await), ["put a=1@2", "put a=2@3"]);
+    assert_eq!(server.store.metrics().events, STEP + 2, "the hub still rests");
+    let response = next(&mut stream).await;
+    assert_eq!((response.watch_id, response.revision), (-1, 3));
+}

@@ -91,6 +91,7 @@ impl WatchStream {
             // The piece may lack the changes of other sets.
             return;
         }
+        state.read_upto = state.read_upto.max(reached);
         // Whoever is furthest behind comes first: there may not be room for all.
         let behind = state.lagging.iter().take_while(|(next, _)| *next <= reached);
         let mut scans = 0;
