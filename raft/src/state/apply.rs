@@ -56,7 +56,7 @@ impl HomeState {
         self.history_bytes += bytes;
         self.lease_time_ms = self.lease_time_ms.max(header.lease_time_ms);
         self.wall_time_ms = self.wall_time_ms.max(header.wall_time_ms);
-        let (mut ops, mut slice) = (Vec::new(), None);
+        let (mut ops, mut slice, mut renewed) = (Vec::new(), None, Vec::new());
         while let Some(item) = decoder.next_stored(&mut ops)? {
             if effects.parts.is_some() || effects.numbering.is_some() {
                 return Err(Malformed("unexpected item after the final item of a batch"));
@@ -96,6 +96,7 @@ impl HomeState {
                         }
                         effects.auth = true;
                     }
+                    Note::LeaseRenew { id } => renewed.push(id),
                     Note::Cuts(cuts) => effects.numbering = Some(self.cut(cuts)?),
                     Note::Set(note) => slice = self.set_note(note, effects)?.or(slice),
                     Note::Dictionary(note) => self.change_dictionaries(&note, effects)?,
@@ -118,6 +119,8 @@ impl HomeState {
                 },
             }
         }
+        // In a loop of their own, their cache misses overlap. A batch has one lease time, so their place among its notes has no effect.
+        renewed.into_iter().for_each(|id| self.leases.renew(id, self.lease_time_ms));
         self.transfers.take_if(|first| first.revision < self.revision);
         if let Some(slice) = slice {
             self.slice(&slice, effects)?;

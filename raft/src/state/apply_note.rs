@@ -37,7 +37,7 @@ impl HomeState {
                 }
             }
             Note::LeaseGrant { id, ttl_seconds } => self.leases.start(id, ttl_seconds, self.lease_time_ms),
-            Note::LeaseRenew { id } => self.leases.renew(id, self.lease_time_ms),
+            Note::LeaseRenew { id } => unreachable!("lease {id} is renewed at the end of the batch"),
             Note::LeaseRevoke { id } => {
                 self.leases.end(id);
                 self.open_leases.close(id);
