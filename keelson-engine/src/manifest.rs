@@ -48,6 +48,8 @@ pub(crate) const CURRENT: &str = "CURRENT";
 pub(crate) const CURRENT_NEW: &str = "CURRENT.new";
 /// Length beyond which the manifest is written anew, bytes.
 const BYTES_MAX: u64 = 4 << 20;
+/// The most that one sync writes. The log's syncs queue behind it on the device, and the caller's state can have tens of megabytes.
+const SYNC_BYTES_MAX: usize = 2 << 20;
 
 /// What the manifest says.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -297,8 +299,7 @@ impl Manifest {
     }
 
     fn write_synced(&self, at: u64, bytes: &[u8]) -> Result<()> {
-        let written = self.file.write_at(at, &[IoSlice::new(bytes)]).and_then(|()| self.file.sync());
-        written.map_err(|source| Error::io(&self.name(), &source))
+        write_in_chunks(&*self.file, at, bytes).map_err(|source| Error::io(&self.name(), &source))
     }
 
     /// Writes `state` as a new file and makes that the one that counts.
@@ -368,13 +369,22 @@ fn write_whole(disk: &dyn Disk, number: u64, state: &State) -> Result<(u64, Arc<
 /// Writes and syncs a new file; removes it again if that fails.
 fn write_new(disk: &dyn Disk, name: &str, bytes: &[u8]) -> Result<Arc<dyn File>> {
     let file = disk.create(name).map_err(|source| Error::io(name, &source))?;
-    match file.write_at(0, &[IoSlice::new(bytes)]).and_then(|()| file.sync()) {
+    match write_in_chunks(&*file, 0, bytes) {
         Ok(()) => Ok(file),
         Err(source) => {
             let _ = disk.remove(name);
             Err(Error::io(name, &source))
         }
     }
+}
+
+/// Writes and syncs `bytes`, [`SYNC_BYTES_MAX`] at a time.
+fn write_in_chunks(file: &dyn File, at: u64, bytes: &[u8]) -> std::io::Result<()> {
+    for (chunk, at) in bytes.chunks(SYNC_BYTES_MAX).zip((at..).step_by(SYNC_BYTES_MAX)) {
+        file.write_at(at, &[IoSlice::new(chunk)])?;
+        file.sync()?;
+    }
+    Ok(())
 }
 
 #[cfg(test)]

@@ -197,3 +197,19 @@ proptest! {
         prop_assert!(reopen(&disk).is_err());
     }
 }
+
+#[test]
+fn a_large_edit_is_synced_in_chunks_and_a_crash_between_them_drops_it() {
+    let mut large = edit(2);
+    large.boundary.as_mut().unwrap().1 = Bytes::from(vec![7; 2 * SYNC_BYTES_MAX]);
+    let (disk, mut manifest) = created(1);
+    let (before, syncs) = (manifest.state().clone(), disk.syncs());
+    manifest.commit(&large).unwrap();
+    assert_eq!(disk.syncs() - syncs, 4, "three chunks and the seal");
+    assert!(reopen(&disk.crash(1)).unwrap().unwrap().state() == manifest.state());
+
+    let (disk, mut manifest) = created(1);
+    disk.fail_sync_after(1);
+    manifest.commit(&large).unwrap_err();
+    assert!(*reopen(&disk.crash(1)).unwrap().unwrap().state() == before);
+}
