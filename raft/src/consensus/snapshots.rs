@@ -2,12 +2,15 @@
 //!
 //! The engine holds exactly what was applied up to a flush, so a snapshot is that position, and carries no data. Logs up to it
 //! may be purged. What a member gets that joins goes another way (see `transfer::install`).
+//!
+//! The snapshot that is SENT is the last purged entry, not the last flush: a follower that lacks it discards its store. The leader keeps
+//! the log after a store that is being installed, but goes on flushing.
 
 use std::io;
 use std::sync::Arc;
 
 use openraft::storage::RaftSnapshotBuilder;
-use openraft::type_config::alias::{SnapshotMetaOf, SnapshotOf};
+use openraft::type_config::alias::{LogIdOf, SnapshotMetaOf, SnapshotOf};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
@@ -29,6 +32,8 @@ struct Positions {
     /// What a flush under way will have made durable.
     flushing: Option<SnapshotMetaOf<TypeConfig>>,
     flushed: Option<SnapshotMetaOf<TypeConfig>>,
+    /// The last entry that is purged or about to be. `None` while raft starts.
+    purged: Option<LogIdOf<TypeConfig>>,
 }
 
 /// The snapshot at `(term, index)`; none at the beginning.
@@ -47,7 +52,7 @@ impl Snapshots {
         at: (u64, u64),
         members: &StoredMembership,
     ) -> Self {
-        let positions = Positions { flushing: None, flushed: meta(at, members) };
+        let positions = Positions { flushing: None, flushed: meta(at, members), purged: None };
         Snapshots { durable, committed, positions: Arc::new(Mutex::new(positions)) }
     }
 
@@ -67,6 +72,19 @@ impl Snapshots {
             positions.flushed = positions.flushing.take();
         }
         positions.flushed.clone()
+    }
+
+    /// To be called before raft purges up to `last`.
+    pub(super) fn note_purge(&self, last: Option<LogIdOf<TypeConfig>>) {
+        let mut positions = self.positions.lock();
+        positions.purged = positions.purged.max(last);
+    }
+
+    /// The position that a follower must have reached. Its membership is that of the last flush, and is never sent.
+    pub(super) fn required(&self) -> Option<SnapshotMetaOf<TypeConfig>> {
+        let mut meta = self.newest()?;
+        meta.last_log_id = self.positions.lock().purged.min(meta.last_log_id).or(meta.last_log_id);
+        Some(meta)
     }
 
     pub(super) fn is_flushing(&self) -> bool {

@@ -122,6 +122,20 @@ async fn the_others_disks_stay_flat_while_a_member_is_absent_and_it_comes_back()
 }
 
 #[tokio::test(start_paused = true)]
+async fn an_installed_store_is_kept_although_the_leaders_have_flushed_since() {
+    let mut cluster = start([KEPT_BYTES; 3], FormatVersion::V3).await;
+    lose_third(&mut cluster, 1).await;
+    for _ in 0..4 {
+        load(&cluster, &["a", "b", "c"]).await;
+    }
+    cluster.open(3).await;
+    cluster.give_up(3).await;
+    cluster.copy_to(3).await;
+    load(&cluster, &["a", "b", "c"]).await;
+    comes_back(&mut cluster).await;
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_member_that_waits_at_a_cut_of_purged_entries_gets_a_new_store() {
     let mut cluster = start([UNLIMITED, KEPT_BYTES, KEPT_BYTES], FormatVersion::V3).await;
     let had = bounds(&cluster, 3);

@@ -112,6 +112,10 @@ pub(super) async fn purge(
     mut flushed: watch::Receiver<u64>,
     mut floor: watch::Receiver<u64>,
 ) {
+    let Ok(purged) = group.raft.with_raft_state(|state| state.log_ids.purged().copied()).await else {
+        return;
+    };
+    snapshots.note_purge(purged);
     loop {
         let changed = tokio::select! {
             changed = flushed.changed() => changed,
@@ -139,6 +143,8 @@ pub(super) async fn purge(
             }
             tokio::time::sleep(SNAPSHOT_RETRY).await;
         }
+        let Ok(last) = group.raft.with_raft_state(move |state| state.log_ids.get(upto)).await else { return };
+        snapshots.note_purge(last);
         if trigger.purge_log(upto).await.is_err() {
             return;
         }

@@ -100,6 +100,6 @@ impl RaftStateMachine<TypeConfig> for Machine {
     }
 
     async fn get_current_snapshot(&mut self) -> io::Result<Option<SnapshotOf<TypeConfig, ()>>> {
-        Ok(self.snapshots().newest().map(|meta| SnapshotOf::<TypeConfig, ()> { meta, snapshot: () }))
+        Ok(self.snapshots().required().map(|meta| SnapshotOf::<TypeConfig, ()> { meta, snapshot: () }))
     }
 }
