@@ -44,7 +44,8 @@ impl SpaceMonitor {
         // Held while space is freed early.
         let mut saving: Option<Saving> = None;
         let mut ended_at = 0;
-        let mut room_since: Option<Instant> = None;
+        // An alarm from before the start need not wait, or a member that keeps restarting would block all writes.
+        let mut clear_at = self.is_alarm_on().then(Instant::now);
         let mut inactive = BTreeMap::new();
         loop {
             tokio::time::sleep(CHECK_EVERY).await;
@@ -53,7 +54,7 @@ impl SpaceMonitor {
             }
             let (is_on, compacted) = (self.is_alarm_on(), self.applied.compacted());
             self.clear_for_inactive(&mut inactive).await;
-            room_since = (is_on && self.has_room()).then(|| room_since.unwrap_or_else(Instant::now));
+            clear_at = (is_on && self.has_room()).then(|| clear_at.unwrap_or(Instant::now() + CLEAR_AFTER));
             let is_set_full = self.is_set_full();
             if !is_on {
                 // The leader of the only group admits every write itself.
@@ -81,9 +82,9 @@ impl SpaceMonitor {
                     let _ = self.router.submit(Command::Mark, HOME_SHARD).await;
                 }
             }
-            if let Some(since) = room_since {
-                if since.elapsed() >= CLEAR_AFTER && self.clear_alarm().await {
-                    room_since = None;
+            if let Some(at) = clear_at {
+                if at <= Instant::now() && self.clear_alarm().await {
+                    clear_at = None;
                     tracing::info!("space is available again; cleared NOSPACE alarm");
                 }
                 if !is_set_full {

@@ -273,3 +273,17 @@ async fn one_compaction_ends_the_alarm_although_heartbeats_follow_it() {
     assert_eq!(server.store.alarms(), [], "{:?}", server.store.engine().stats());
     check(&server, last).await;
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_member_that_restarts_with_room_clears_its_alarm_at_the_first_check() {
+    let disk = MemoryDisk::new();
+    let open = |quota_bytes| Server::open_with(&disk, small(), StoreConfig { quota_bytes, ..config() });
+    let mut server = open(100_000).await;
+    fill(&server, 1).await;
+    for (quota_bytes, alarms) in [(100_000, 1), (1_000_000, 0)] {
+        server.kill().await;
+        server = open(quota_bytes).await;
+        tokio::time::sleep(Duration::from_millis(1_500)).await;
+        assert_eq!(server.store.alarms().len(), alarms, "quota {quota_bytes}");
+    }
+}
