@@ -76,7 +76,7 @@ pub(super) struct Inner {
     pub(super) cohorts: Cohorts,
     watchers: usize,
     next_stream: u64,
-    /// Dropped streams that are still to be freed. Until then they are like streams that nobody reads.
+    /// Dropped streams that are still to be freed. Until then they are like streams without a reader.
     closing: BTreeSet<u64>,
     /// Streams that wait for a progress answer.
     pub(super) want_progress: BTreeSet<u64>,

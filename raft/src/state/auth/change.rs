@@ -177,7 +177,7 @@ impl Auth {
         &mut self.roles.get_mut_cow(name).expect("it is there").permissions
     }
 
-    /// A user who is there, for a change, without its void grants; what it reaches is worked out anew after it.
+    /// An existing user, for a change. Drops its void grants and its cached permissions.
     fn edit_user(&mut self, name: &str) -> &mut User {
         let held = self.held_roles(self.user(name).expect("it is there")).cloned().collect();
         let user = self.users.get_mut_cow(name).expect("it is there").edit();
