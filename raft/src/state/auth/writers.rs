@@ -10,7 +10,7 @@ use engine::KeyRange;
 
 use super::permissions::Intervals;
 
-/// See the module's text. It has two allocations, since a thread that serves requests drops it.
+/// An index from keys to readable intervals. It uses only two allocations, so that dropping it is cheap for a serving thread.
 #[derive(Debug, Default)]
 pub(super) struct Writers {
     /// The first keys of all cells, concatenated.
