@@ -8,26 +8,26 @@ use std::path::{Path, PathBuf};
 
 use serde_json::Value;
 
-use crate::surface::listed;
+use crate::surface::listed_since;
 
 const CHARTS: [&str; 2] = ["keelson", "keelson-operator"];
 
 #[test]
-fn the_schemas_accept_the_values_of_26b16b3() {
+fn the_schemas_accept_the_values_of_the_releases() {
     let mut accepted = BTreeSet::new();
     for chart in CHARTS {
         let schema = std::fs::read(directory(chart).join("values.schema.json")).expect("a schema");
         let schema = serde_json::from_slice(&schema).expect("JSON");
         collect(&schema, &schema, chart, &mut accepted);
     }
-    let mut gone = listed("26b16b3", "chart-value");
+    let mut gone = listed_since("26b16b3", "chart-value");
     gone.retain(|line| !accepted.contains(line));
     assert!(gone.is_empty(), "no longer accepted: {gone:?}");
 }
 
 #[test]
-fn the_templates_name_the_values_of_26b16b3() {
-    let mut gone = listed("26b16b3", "chart-template");
+fn the_templates_name_the_values_of_the_releases() {
+    let mut gone = listed_since("26b16b3", "chart-template");
     for chart in CHARTS {
         for file in std::fs::read_dir(directory(chart).join("templates")).expect("templates") {
             let template = std::fs::read_to_string(file.expect("an entry").path()).expect("a template");

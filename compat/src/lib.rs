@@ -34,6 +34,11 @@ mod release_26b16b3 {
     include!("../releases/26b16b3/api.rs");
 }
 
+#[cfg(test)]
+mod release_26ac069 {
+    include!("../releases/26ac069/api.rs");
+}
+
 #[warn(unused, clippy::all)]
 pub mod surface;
 

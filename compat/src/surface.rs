@@ -5,7 +5,7 @@
 use std::path::{Path, PathBuf};
 
 /// The commits of all releases, oldest first.
-pub const RELEASES: &[&str] = &["c6e6d92", "1068678", "26b16b3"];
+pub const RELEASES: &[&str] = &["c6e6d92", "1068678", "26b16b3", "26ac069"];
 
 /// The path of a file that was recorded for `release`.
 pub fn release_file(release: &str, name: &str) -> PathBuf {
@@ -20,6 +20,12 @@ pub fn listed(release: &str, kind: &str) -> Vec<String> {
         text.lines().filter_map(|line| line.strip_prefix(&start)).map(str::to_owned).collect();
     assert!(!lines.is_empty(), "{release} lists no {kind}");
     lines
+}
+
+/// As [`listed`], for `first` and all later releases.
+pub fn listed_since(first: &str, kind: &str) -> Vec<String> {
+    let start = RELEASES.iter().position(|release| *release == first).expect("a recorded release");
+    RELEASES[start..].iter().flat_map(|release| listed(release, kind)).collect()
 }
 
 /// Panics unless `binary` has every subcommand and flag that it had in a release.

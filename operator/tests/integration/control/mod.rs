@@ -386,10 +386,10 @@ fn replica(cluster: &Cluster, name: &str) -> Replica {
 }
 
 #[tokio::test(start_paused = true)]
-async fn routes_of_26b16b3_exist() {
+async fn routes_of_the_releases_exist() {
     let replica = replica(&Cluster::new(7), "one");
     assert_eq!(replica.answer("/no-such-route").0, 404);
-    for path in compat::surface::listed("26b16b3", "operator-route") {
+    for path in compat::surface::listed_since("26b16b3", "operator-route") {
         assert_ne!(replica.answer(&path).0, 404, "{path}");
     }
 }

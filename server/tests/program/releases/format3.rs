@@ -1,4 +1,4 @@
-//! The fixtures of release 26b16b3, the first with format version 3: dictionaries, policies and replica sets.
+//! The fixtures of the releases with format version 3 or later: dictionaries, policies and replica sets.
 //!
 //! Beside the record, each data fixture has `state.json`: what the release's subcommands printed about that state.
 
@@ -8,54 +8,62 @@ use super::record::Client;
 use super::surface::wait_for_metrics;
 use super::{Fixture, Member};
 
-const RELEASE: &str = "26b16b3";
+const RELEASES: [&str; 2] = ["26b16b3", "26ac069"];
 
 #[tokio::test]
 async fn a_member_opens_with_all_its_data() {
-    let fixture = unpack("one-member", &[0]);
-    let [member] = fixture.start();
-    compare_state(&fixture, &member).await;
-    drop(member);
-    fixture.serves_and_continues(&[]).await;
+    for release in RELEASES {
+        let fixture = unpack(release, "one-member", &[0]);
+        let [member] = fixture.start();
+        compare_state(&fixture, &member).await;
+        drop(member);
+        fixture.serves_and_continues(&[]).await;
+    }
 }
 
 #[tokio::test]
 async fn three_groups_open_with_all_their_data() {
-    let fixture = unpack("three-groups", &[0, 1, 2]);
-    serves_and_continues::<3>(&fixture, "cluster-metric").await;
-    let members: [_; 3] = fixture.start_with("--metrics=extensive --peer-auto-tls");
-    Client::connect(members[0].address, true).await;
-    wait_for_metrics(RELEASE, "optional-metric", &members.each_ref().map(|member| member.address)).await;
+    for release in RELEASES {
+        let fixture = unpack(release, "three-groups", &[0, 1, 2]);
+        serves_and_continues::<3>(release, &fixture, "cluster-metric").await;
+        let members: [_; 3] = fixture.start_with("--metrics=extensive --peer-auto-tls");
+        Client::connect(members[0].address, true).await;
+        wait_for_metrics(release, "optional-metric", &members.each_ref().map(|member| member.address)).await;
+    }
 }
 
 #[tokio::test]
 async fn two_sets_open_with_all_their_data_after_a_move() {
-    // The last range was founded in group 1, of set 0.
-    let fixture = unpack("two-sets", &[1, 2, 2]);
-    let sets = &state(&fixture)["sets"];
-    assert_eq!(sets[1]["groups"][0], 2, "{sets}");
-    let before_move = format!("range {} ", sets[0]["history_until"].as_i64().unwrap() - 1);
-    assert!(
-        fixture.record.iter().any(|line| line.starts_with(&before_move)),
-        "no history in the source: {sets}"
-    );
-    serves_and_continues::<6>(&fixture, "sets-metric").await;
+    for release in RELEASES {
+        // The last range was founded in group 1, of set 0.
+        let fixture = unpack(release, "two-sets", &[1, 2, 2]);
+        let sets = &state(&fixture)["sets"];
+        assert_eq!(sets[1]["groups"][0], 2, "{sets}");
+        let before_move = format!("range {} ", sets[0]["history_until"].as_i64().unwrap() - 1);
+        assert!(
+            fixture.record.iter().any(|line| line.starts_with(&before_move)),
+            "no history in the source: {sets}"
+        );
+        serves_and_continues::<6>(release, &fixture, "sets-metric").await;
+    }
 }
 
 #[tokio::test]
 async fn backups_are_restored_with_all_their_data() {
-    for name in ["one-member-backup", "three-groups-backup", "two-sets-backup"] {
-        let fixture = Fixture::unpack(RELEASE, name);
-        fixture.restore();
-        let [member] = fixture.start();
-        // A restore founds a new cluster.
-        fixture.compare(&member, &["identity ", "member "]).await.write().await;
+    for release in RELEASES {
+        for name in ["one-member-backup", "three-groups-backup", "two-sets-backup"] {
+            let fixture = Fixture::unpack(release, name);
+            fixture.restore();
+            let [member] = fixture.start();
+            // A restore founds a new cluster.
+            fixture.compare(&member, &["identity ", "member "]).await.write().await;
+        }
     }
 }
 
 /// Unpacks data directories, and checks that they hold what they are meant to test. `groups` has the owner of each range.
-fn unpack(name: &str, groups: &[u64]) -> Fixture {
-    let fixture = Fixture::unpack(RELEASE, name);
+fn unpack(release: &str, name: &str, groups: &[u64]) -> Fixture {
+    let fixture = Fixture::unpack(release, name);
     for kind in ["auth ", "permission ", "lease ", "event delete "] {
         assert!(fixture.record.iter().any(|line| line.starts_with(kind)), "{name} has no {kind}");
     }
@@ -72,7 +80,7 @@ fn unpack(name: &str, groups: &[u64]) -> Fixture {
 }
 
 /// Every member serves the record; then the cluster accepts writes and exports the metrics of one kind.
-async fn serves_and_continues<const N: usize>(fixture: &Fixture, metrics: &str) {
+async fn serves_and_continues<const N: usize>(release: &str, fixture: &Fixture, metrics: &str) {
     let mut members = Vec::from(fixture.start::<N>());
     // A member is ready once its own set is, but it reads from all sets.
     for member in &members {
@@ -85,7 +93,7 @@ async fn serves_and_continues<const N: usize>(fixture: &Fixture, metrics: &str) 
     fixture.compare(&members[0], &[]).await.write().await;
     // Some metrics appear with the first failure.
     members.pop();
-    wait_for_metrics(RELEASE, metrics, &members.iter().map(|member| member.address).collect::<Vec<_>>())
+    wait_for_metrics(release, metrics, &members.iter().map(|member| member.address).collect::<Vec<_>>())
         .await;
 }
 

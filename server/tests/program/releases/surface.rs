@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use compat::surface::{RELEASES, assert_commands_exist, listed};
+use compat::surface::{RELEASES, assert_commands_exist, listed, listed_since};
 use tonic::{Code, Request};
 
 use super::Fixture;
@@ -40,12 +40,12 @@ fn subcommands_and_flags_of_the_releases_exist() {
 }
 
 #[tokio::test]
-async fn status_routes_of_26b16b3_exist() {
+async fn status_routes_of_the_releases_exist() {
     let (fixture, status) =
         (Fixture::unpack("26b16b3", "one-member"), SocketAddr::from(([127, 0, 0, 1], port())));
     let [_member] = fixture.start_with(&format!("--listen-status-urls=http://{status}"));
     assert_eq!(page(status, "HEAD", "/api/no-such-route").await.status, 404);
-    for path in listed("26b16b3", "status-route") {
+    for path in listed_since("26b16b3", "status-route") {
         assert_ne!(page(status, "HEAD", &path).await.status, 404, "{path}");
     }
 }
