@@ -678,6 +678,15 @@ impl Engine {
         self.log_and_table_bytes() + self.values.runs.bytes()
     }
 
+    /// Bytes of all files in the directory. Unlike [`Engine::db_size_bytes`], this includes the reserve, preallocated segments, and
+    /// files that only readers or other members need. Costs one `stat` per file, and takes none of the engine's locks.
+    ///
+    /// # Errors
+    /// [`Error::Io`] if the directory cannot be read.
+    pub fn directory_bytes(&self) -> Result<u64> {
+        self.disk.used_bytes().map_err(|source| Error::io("data directory", &source))
+    }
+
     /// [`Engine::db_size_bytes`] without the dead bytes that maintenance can free by moving values.
     #[must_use]
     pub fn retained_bytes(&self) -> u64 {

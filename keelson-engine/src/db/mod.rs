@@ -493,6 +493,15 @@ impl Db {
         self.sequencer().engine.stats()
     }
 
+    /// Bytes of all files in the store's directory, including the reserve, preallocated files and files that only snapshots need.
+    /// Costs one `stat` per file.
+    ///
+    /// # Errors
+    /// [`Error::Io`] if the directory cannot be read.
+    pub fn directory_bytes(&self) -> Result<u64> {
+        self.sequencer().engine.directory_bytes()
+    }
+
     /// What went wrong in the background since this was last asked: damage that was found, and why upkeep failed last. It is
     /// tried again; what can be read and written still can.
     #[must_use]

@@ -9,6 +9,7 @@ mod directories;
 mod histories;
 mod history;
 mod ranges;
+mod space;
 mod together;
 mod transactions;
 mod upkeep;

@@ -4,9 +4,10 @@
 
 #![allow(clippy::disallowed_methods, reason = "this is the real disk")]
 
+use super::descriptors::{Directory, Handle};
 use super::os::{NATIVE, Os};
 use super::permissions::{self, DIRECTORY_MODE, FILE_MODE, PermissionWarning};
-use super::{Disk, File, check_name};
+use super::{Disk, File, check_name, sum_lengths};
 use crate::error::Error;
 use std::fs::{DirBuilder, OpenOptions, TryLockError};
 use std::io::{self, IoSlice};
@@ -37,11 +38,13 @@ const PACED_BYTES: u64 = 256 << 10;
 const UNKNOWN_FREE_BYTES: u64 = 1 << 50;
 
 /// A directory of the operating system.
+///
+/// The files of all `DirDisk`s in a process share a quarter of its soft limit on descriptors, and at most 4,096. Beyond that, idle files
+/// are closed and reopened on demand, except those that have unsynced writes, or were removed or renamed.
 #[derive(Debug)]
 pub struct DirDisk {
     path: PathBuf,
-    /// The directory itself, for syncing names.
-    directory: std::fs::File,
+    directory: Arc<Directory>,
     /// Holds the exclusive lock as long as this value lives; the system drops it with the process. `None` if
     /// nothing is written here, and there is no such file.
     _lock: Option<std::fs::File>,
@@ -70,7 +73,13 @@ impl DirDisk {
             .open(path.join(LOCK))
             .map_err(|error| refused("cannot write to directory", path, &error))?;
         held(lock.try_lock(), path)?;
-        Ok(DirDisk { path: path.to_owned(), directory, _lock: Some(lock), read_only: false, os: NATIVE })
+        Ok(DirDisk {
+            path: path.to_owned(),
+            directory: Directory::new(directory),
+            _lock: Some(lock),
+            read_only: false,
+            os: NATIVE,
+        })
     }
 
     /// As [`DirDisk::open`]; makes the directory, and those above it, if it is not there.
@@ -109,7 +118,7 @@ impl DirDisk {
     }
 
     /// As [`DirDisk::open_read_only`], but keeps no writer out, and is kept out by none: for a directory whose files come whole and never
-    /// change. They may be removed; one that is open can be read on.
+    /// change. If another process removes one, reads of it may fail with `NotFound`.
     ///
     /// # Errors
     /// [`Error::Refused`] naming the directory if it is not there.
@@ -119,7 +128,13 @@ impl DirDisk {
         if !directory.metadata().is_ok_and(|metadata| metadata.is_dir()) {
             return Err(refused("cannot open directory", path, &"not a directory"));
         }
-        Ok(DirDisk { path: path.to_owned(), directory, _lock: None, read_only: true, os: NATIVE })
+        Ok(DirDisk {
+            path: path.to_owned(),
+            directory: Directory::new(directory),
+            _lock: None,
+            read_only: true,
+            os: NATIVE,
+        })
     }
 
     /// Removes group and other access from the files whose names `is_own` accepts, and from the directory unless it is shared: sticky,
@@ -128,7 +143,7 @@ impl DirDisk {
     /// Never fails: what cannot be changed, such as a volume root that another user owns, is returned for the caller to report.
     #[must_use]
     pub fn restrict_permissions(&self, is_own: &dyn Fn(&str) -> bool) -> Vec<PermissionWarning> {
-        permissions::restrict(&self.directory, &self.path, is_own)
+        permissions::restrict(&self.directory.file, &self.path, is_own)
     }
 
     /// A warning for the caller to report if the directory is on ZFS or btrfs. These write every change to new blocks and may compress
@@ -141,7 +156,7 @@ impl DirDisk {
                 "{path} is on a volume that reports no size: only a failed write will show that it is full"
             ));
         }
-        match self.os.copy_on_write_file_system(&self.directory) {
+        match self.os.copy_on_write_file_system(&self.directory.file) {
             Ok(name) => name.map(|name| {
                 format!(
                     "{path} is on {name}, a copy-on-write file system: if it fills up, deletes and compactions may fail too; \
@@ -166,16 +181,17 @@ impl DirDisk {
 
     /// `None` if the volume reports no size, as ramfs and some FUSE drivers do.
     fn sizes(&self) -> io::Result<Option<rustix::fs::StatVfs>> {
-        match rustix::fs::fstatvfs(&self.directory) {
+        match rustix::fs::fstatvfs(&self.directory.file) {
             Err(rustix::io::Errno::NOSYS | rustix::io::Errno::OPNOTSUPP) => Ok(None),
             stats => Ok(Some(stats?).filter(|stats| stats.f_blocks != 0)),
         }
     }
 
-    fn options(&self) -> OpenOptions {
-        let mut options = OpenOptions::new();
-        options.read(true).write(!self.read_only).mode(FILE_MODE);
-        options
+    fn open_file(&self, name: &str, is_new: bool) -> io::Result<Arc<dyn File>> {
+        let (path, mut options) = (self.path_of(name)?, OpenOptions::new());
+        options.read(true).write(!self.read_only).create_new(is_new).mode(FILE_MODE);
+        let handle = self.directory.handle(name, self.read_only, || options.open(&path))?;
+        Ok(Arc::new(DirFile { handle, os: self.os }))
     }
 }
 
@@ -198,14 +214,11 @@ fn held(taken: Result<(), TryLockError>, path: &Path) -> Result<(), Error> {
 
 impl Disk for DirDisk {
     fn create(&self, name: &str) -> io::Result<Arc<dyn File>> {
-        Ok(Arc::new(DirFile {
-            file: self.options().create_new(true).open(self.path_of(name)?)?,
-            os: self.os,
-        }))
+        self.open_file(name, true)
     }
 
     fn open(&self, name: &str) -> io::Result<Arc<dyn File>> {
-        Ok(Arc::new(DirFile { file: self.options().open(self.path_of(name)?)?, os: self.os }))
+        self.open_file(name, false)
     }
 
     fn open_uncached(&self, name: &str) -> io::Result<Arc<dyn File>> {
@@ -213,10 +226,13 @@ impl Disk for DirDisk {
     }
 
     fn rename(&self, from: &str, to: &str) -> io::Result<()> {
+        self.directory.pin(from)?;
+        self.directory.pin(to)?;
         std::fs::rename(self.path_of(from)?, self.path_of(to)?)
     }
 
     fn remove(&self, name: &str) -> io::Result<()> {
+        self.directory.pin(name)?;
         std::fs::remove_file(self.path_of(name)?)
     }
 
@@ -232,8 +248,13 @@ impl Disk for DirDisk {
         Ok(names)
     }
 
+    fn used_bytes(&self) -> io::Result<u64> {
+        let length = |metadata: std::fs::Metadata| if metadata.is_file() { metadata.len() } else { 0 };
+        sum_lengths(std::fs::read_dir(&self.path)?.map(|entry| entry?.metadata().map(length)))
+    }
+
     fn sync_dir(&self) -> io::Result<()> {
-        self.directory.sync_all()
+        self.directory.file.sync_all()
     }
 
     fn free_bytes(&self) -> io::Result<u64> {
@@ -262,7 +283,7 @@ impl Disk for DirDisk {
 
 #[derive(Debug)]
 struct DirFile {
-    file: std::fs::File,
+    handle: Handle,
     os: &'static dyn Os,
 }
 
@@ -280,39 +301,41 @@ fn calls<'p, 'b>(mut parts: &'p [IoSlice<'b>]) -> impl Iterator<Item = &'p [IoSl
 
 impl File for DirFile {
     fn read_at(&self, offset: u64, buf: &mut [u8]) -> io::Result<()> {
-        self.file.read_exact_at(buf, offset)
+        self.handle.read(|file| file.read_exact_at(buf, offset))
     }
 
     fn write_at(&self, mut offset: u64, parts: &[IoSlice<'_>]) -> io::Result<()> {
-        let start = offset;
-        for parts in calls(parts) {
-            self.os.write_parts(&self.file, offset, parts)?;
-            offset += parts.iter().map(|part| part.len() as u64).sum::<u64>();
-        }
-        if offset - start >= PACED_BYTES {
-            self.os.write_out(&self.file, start, offset - start)?;
-        }
-        Ok(())
+        self.handle.write(|file| {
+            let start = offset;
+            for parts in calls(parts) {
+                self.os.write_parts(file, offset, parts)?;
+                offset += parts.iter().map(|part| part.len() as u64).sum::<u64>();
+            }
+            if offset - start >= PACED_BYTES {
+                self.os.write_out(file, start, offset - start)?;
+            }
+            Ok(())
+        })
     }
 
     fn allocate(&self, offset: u64, len: u64) -> io::Result<()> {
-        self.os.allocate(&self.file, offset, len)
+        self.handle.write(|file| self.os.allocate(file, offset, len))
     }
 
     fn sync(&self) -> io::Result<()> {
-        self.file.sync_data()
+        self.handle.sync()
     }
 
     fn len(&self) -> io::Result<u64> {
-        Ok(self.file.metadata()?.len())
+        Ok(self.handle.read(std::fs::File::metadata)?.len())
     }
 
     fn links(&self) -> io::Result<u64> {
-        Ok(self.file.metadata()?.nlink())
+        Ok(self.handle.read(std::fs::File::metadata)?.nlink())
     }
 
     fn set_len(&self, len: u64) -> io::Result<()> {
-        self.file.set_len(len)
+        self.handle.write(|file| file.set_len(len))
     }
 }
 

@@ -16,6 +16,7 @@
 
 #[cfg(test)]
 pub(crate) mod cut;
+mod descriptors;
 mod dir;
 mod memory;
 mod name;
@@ -36,6 +37,8 @@ pub use permissions::PermissionWarning;
 pub use shadow::ShadowDisk;
 
 /// One flat directory of files, owned by this process alone.
+///
+/// A store keeps a [`File`] for each of its files, which can be thousands. [`DirDisk`] serves them from a bounded number of descriptors.
 pub trait Disk: Send + Sync + std::fmt::Debug + 'static {
     /// Creates an empty file, open for reading and writing; its name is durable only after [`Disk::sync_dir`].
     ///
@@ -75,6 +78,14 @@ pub trait Disk: Send + Sync + std::fmt::Debug + 'static {
     /// # Errors
     /// Whatever the system reports.
     fn list(&self) -> io::Result<Vec<String>>;
+
+    /// Sum of the lengths of the files in the directory, without its subdirectories.
+    ///
+    /// # Errors
+    /// Whatever the system reports. Files that are removed meanwhile are skipped.
+    fn used_bytes(&self) -> io::Result<u64> {
+        sum_lengths(self.list()?.iter().map(|name| self.open(name)?.len()))
+    }
 
     /// Makes all creations, renames and removals so far durable.
     ///
@@ -174,4 +185,11 @@ pub trait File: Send + Sync + std::fmt::Debug + 'static {
     /// # Errors
     /// Whatever the system reports.
     fn set_len(&self, len: u64) -> io::Result<()>;
+}
+
+/// Adds up file lengths, skipping subdirectories and files that no longer exist.
+fn sum_lengths(lengths: impl Iterator<Item = io::Result<u64>>) -> io::Result<u64> {
+    let is_no_file =
+        |error: &io::Error| matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::IsADirectory);
+    lengths.filter(|length| !length.as_ref().is_err_and(is_no_file)).sum()
 }

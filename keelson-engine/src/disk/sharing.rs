@@ -12,7 +12,7 @@ use super::{Disk, File};
 pub struct CheckpointFile {
     /// Its name there.
     pub name: String,
-    /// Bytes of it that count, from the beginning: a segment that was ended early is a longer file.
+    /// Bytes of it that count, from the beginning: a segment's file can be longer.
     pub bytes: u64,
     /// What is in it, named so that no other content of any file ever has this name: whoever has it from an earlier checkpoint needs no
     /// second copy. `None` if it was written for this checkpoint.

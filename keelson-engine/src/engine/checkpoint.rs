@@ -3,8 +3,9 @@
 //! Tables and runs never change, and full segments do not either. So both stores have the same files until one of them gives its
 //! name up. What each writes itself is its own: the manifest, the log's end, all that comes later.
 //!
-//! Without hard links, the shared files are kept open and away from reuse, and are read or copied while background work goes on.
+//! Without hard links, the shared files are kept from removal and reuse, and are read or copied while background work goes on.
 
+use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -14,6 +15,8 @@ use crate::disk::{Disk, File};
 use crate::error::{Error, Result};
 use crate::log::{HeldSegments, Log};
 use crate::manifest::{Manifest, State};
+use crate::run::Run;
+use crate::table::levels::Levels;
 
 /// A checkpoint whose files can be read for as long as this value lives; see [`Engine::hold_checkpoint`].
 #[derive(Debug)]
@@ -24,6 +27,8 @@ pub struct HeldCheckpoint {
     /// Those of `files` that are not in `directory`.
     unlinked: Unlinked,
     segments: HeldSegments,
+    /// Delays the removal of unlinked tables and runs: each removed file would take a descriptor.
+    retained: (Levels, Vec<Arc<Run>>),
 }
 
 impl HeldCheckpoint {
@@ -88,6 +93,7 @@ impl Engine {
             files: Vec::new(),
             unlinked: Unlinked::new(),
             segments: HeldSegments::default(),
+            retained: Default::default(),
         };
         let made = self.share(&mut held, path).and_then(|state| {
             before_manifest(&held)?;
@@ -116,7 +122,7 @@ impl Engine {
             .iter()
             .map(|table| (crate::table::writer::file_name(table.uid), table.len, table.crc));
         let runs = state.runs.iter().map(|run| (crate::run::file_name(run.uid), run.len, run.crc));
-        let HeldCheckpoint { directory, files, unlinked, segments } = held;
+        let HeldCheckpoint { directory, files, unlinked, segments, retained } = held;
         for (name, bytes, crc) in tables.chain(runs) {
             let failed = |error| Error::io(&name, &error);
             if !try_link(&*self.disk, &name, path).map_err(failed)? {
@@ -126,6 +132,9 @@ impl Engine {
             let content = Some(format!("{crc:08x}-{name}"));
             files.push(CheckpointFile { name, bytes, content });
         }
+        if !unlinked.is_empty() {
+            *retained = (self.view().tables.clone(), self.values.runs.live());
+        }
         let log = self.log.link(&**directory, path, files, unlinked, segments)?;
         Ok(State { log: Some(log.encode().into()), ..state.clone() })
     }
@@ -133,8 +142,9 @@ impl Engine {
     /// Adds what is not shared.
     fn add_own(directory: &dyn Disk, mut files: Vec<CheckpointFile>) -> Result<Vec<CheckpointFile>> {
         let failed = |name: &str, error| Error::io(name, &error);
+        let shared: BTreeSet<String> = files.iter().map(|file| file.name.clone()).collect();
         for name in directory.list().map_err(|error| failed("checkpoint", error))? {
-            if files.iter().all(|file| file.name != name) {
+            if !shared.contains(&name) {
                 let len = directory.open(&name).and_then(|file| file.len());
                 let bytes = len.map_err(|error| failed(&name, error))?;
                 files.push(CheckpointFile { name, bytes, content: None });

@@ -60,6 +60,7 @@ pub(super) struct Cut {
 impl LogCheckpoint {
     /// Takes segments out, before the checkpoint is written and [`super::Log::release`] is called for them.
     pub fn remove_segments(&mut self, uids: &[u32]) {
+        let uids = std::collections::BTreeSet::from_iter(uids);
         self.segments.retain(|segment| !uids.contains(&segment.uid));
     }
 
@@ -70,7 +71,8 @@ impl LogCheckpoint {
 
     /// The last frame of the segment `uid`; 0 if it was not full.
     pub(super) fn last_seq(&self, uid: u32) -> u64 {
-        self.segments.iter().find(|segment| segment.uid == uid).map_or(0, |segment| segment.last_seq)
+        let found = self.segments.binary_search_by_key(&uid, |segment| segment.uid);
+        found.map_or(0, |at| self.segments[at].last_seq)
     }
 
     /// The bytes that [`LogCheckpoint::decode`] reads.

@@ -195,10 +195,10 @@ impl Index {
         })
     }
 
-    /// Forgets the entries of a segment that is no more.
-    pub(super) fn forget_segment(&mut self, uid: u32) {
+    /// Forgets the entries of segments that were released.
+    pub(super) fn retain_segments(&mut self, is_live: impl Fn(u32) -> bool) {
         for group in self.groups.values_mut() {
-            group.runs.retain(|run| run.segment != uid);
+            group.runs.retain(|run| is_live(run.segment));
         }
     }
 }
@@ -322,7 +322,7 @@ mod tests {
         assert_eq!(index.bounds(7), Some(Bounds { purged: (5, 90), last: (5, 90) }), "never back");
         assert_eq!(index.bounds(8), None);
         assert!(index.run(7, 2).is_some(), "entries below the mark stay readable");
-        index.forget_segment(1);
+        index.retain_segments(|uid| uid != 1);
         assert!(index.run(7, 2).is_none());
     }
 }

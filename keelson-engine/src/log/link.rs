@@ -1,12 +1,13 @@
 //! A second log that begins as this one is now, without copying it: full segments get a second name, the newest one is copied.
 //!
-//! INVARIANT Nobody writes to a file that has two names, but bytes that are there already (`mend`). So footers are written before,
+//! INVARIANT Nobody writes to a file that has two names, but bytes that are there already (`mend`). So files get their footers and are trimmed first,
 //! and the pool (`pool`) takes no such file. A segment that cannot be linked is held instead, which keeps it from the pool too.
 
+use super::Log;
 use super::checkpoint::LogCheckpoint;
 use super::format::{FRAME_HEADER, FrameHeader, SEAL_AT, Seal};
+use super::prepare::Preparation;
 use super::segment::{Segment, Segments};
-use super::{Log, prepare};
 use crate::disk::Disk;
 use crate::disk::sharing::{CheckpointFile, Unlinked, copy, try_link};
 use crate::error::{Error, Result};
@@ -38,8 +39,9 @@ impl Log {
     ) -> Result<LogCheckpoint> {
         self.check_poison()?;
         // Held to the end: a footer in the copy would tell of a segment behind it.
-        let _preparation = self.preparation.lock();
-        let (checkpoint, segments) = self.with_all_footers()?;
+        let mut preparation = self.preparation.lock();
+        let (checkpoint, segments) = self.with_all_footers(&mut preparation)?;
+        while self.trim_step(&mut preparation, usize::MAX)? {}
         let uids: Vec<u32> = checkpoint.segments().collect();
         for (number, uid) in uids.iter().enumerate() {
             let segment = &segments[uid];
@@ -62,7 +64,7 @@ impl Log {
     }
 
     /// Writes the footers that are due; returns the log as it is at a moment when none is.
-    fn with_all_footers(&self) -> Result<(LogCheckpoint, Arc<Segments>)> {
+    fn with_all_footers(&self, preparation: &mut Preparation) -> Result<(LogCheckpoint, Arc<Segments>)> {
         loop {
             let footer = {
                 let mut state = self.state.lock();
@@ -71,7 +73,7 @@ impl Log {
                     None => return Ok((state.checkpoint(), Arc::clone(&state.segments))),
                 }
             };
-            prepare::write_footer(&footer)?;
+            preparation.finish_segment(&footer)?;
         }
     }
 }

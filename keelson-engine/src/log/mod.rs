@@ -9,6 +9,7 @@
 //! 4. `commit`, `prepare`: writing; `read`, `window`: reading; `survey`, `scan`, `recover`: opening.
 //! 5. `witness`: how far the log is known to reach, told by a file of its own. `reserve`: space for a full disk. `verify`:
 //!    reading all of it. `link`: a second log with the same segments. `erase`: deleting files instead of reusing them.
+//!    `trim`: truncating segments that ended early.
 //!
 //! HOW A RECORD TRAVELS. [`Log::append`] lays it out at its final place, in memory; it can be read at once.
 //! [`Log::commit_step`] writes and syncs the oldest frame while the next one fills; no lock that appending or
@@ -51,6 +52,7 @@ mod survey;
 mod tail;
 #[cfg(test)]
 mod tests;
+mod trim;
 pub(crate) mod verify;
 mod window;
 mod witness;

@@ -55,6 +55,7 @@ struct State {
     /// Whether files that may have old records are condemned.
     is_erasing: bool,
     next_slot: u32,
+    /// Size of the live log, in full segments.
     live_segments: usize,
 }
 
@@ -94,6 +95,8 @@ impl Pool {
             _ if state.is_erasing && !place.is_blank => state.condemned.push(place),
             Ok(len) if len <= self.segment_bytes && state.free.len() < room && !is_shared => {
                 place.len = len;
+                // It may have been trimmed.
+                place.synced_len = place.synced_len.min(len);
                 state.free.push(place);
             }
             // Too long, one too many, not ours alone, or not even its length can be read.
@@ -122,15 +125,16 @@ impl Pool {
         self.state.lock().is_erasing = false;
     }
 
-    /// How many segments are live: sets how many free files are kept.
-    pub(super) fn set_live_segments(&self, count: usize) {
-        self.state.lock().live_segments = count;
+    /// Sets the size of the live log, which determines how many free files are kept.
+    pub(super) fn set_live_bytes(&self, bytes: u64) {
+        self.state.lock().live_segments = (bytes / self.segment_bytes.max(1)) as usize;
     }
 
-    /// The free file of which most was written before.
-    pub(super) fn take_longest(&self) -> Option<PoolFile> {
+    /// The longest free file of at most `len_max` bytes.
+    pub(super) fn take_longest(&self, len_max: u64) -> Option<PoolFile> {
         let mut state = self.state.lock();
-        let (at, _) = state.free.iter().enumerate().max_by_key(|(_, file)| file.len)?;
+        let fitting = state.free.iter().enumerate().filter(|(_, file)| file.len <= len_max);
+        let (at, _) = fitting.max_by_key(|(_, file)| file.len)?;
         Some(state.free.swap_remove(at))
     }
 

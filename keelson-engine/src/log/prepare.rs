@@ -9,8 +9,11 @@ use super::format::{FOOTER, FRAME_HEADER, FrameHeader, MARK, SEAL_AT, Seal};
 use super::pool::{PoolFile, READY};
 use super::segment::Segment;
 use super::state::PendingFooter;
+use super::trim::FILES_PER_STEP;
 use crate::error::{Error, Result};
+use std::collections::VecDeque;
 use std::io::IoSlice;
+use std::sync::{Arc, Weak};
 
 /// Zeros written at once, bytes.
 pub(super) const AHEAD_BYTES: u64 = 256 << 10;
@@ -33,17 +36,26 @@ pub(super) struct Preparation {
     seen_seq: u64,
     /// Durable frame that the mark on disk tells of.
     marked_seq: u64,
+    /// Segments with a footer whose files may be too long; see `trim`.
+    pub(super) untrimmed: VecDeque<Weak<Segment>>,
 }
 
 impl Preparation {
     /// At opening, when recovery has left a mark for the frame `marked_seq`.
-    pub(super) fn new(marked_seq: u64) -> Self {
-        Preparation { marked_seq, ..Preparation::default() }
+    pub(super) fn new(marked_seq: u64, untrimmed: VecDeque<Weak<Segment>>) -> Self {
+        Preparation { marked_seq, untrimmed, ..Preparation::default() }
+    }
+
+    /// Writes a footer, and queues its segment for trimming.
+    pub(super) fn finish_segment(&mut self, footer: &PendingFooter) -> Result<()> {
+        write_footer(footer)?;
+        self.untrimmed.push_back(Arc::downgrade(&footer.segment));
+        Ok(())
     }
 }
 
 impl Log {
-    /// Background: does one piece of work (removes a file, writes a footer, marks the end, writes at most
+    /// Background: does one piece of work (removes or trims a file, writes a footer, marks the end, writes at most
     /// `budget` bytes of zeros into the next segments' files, or sets them aside); true while there is more to do.
     ///
     /// # Errors
@@ -55,12 +67,7 @@ impl Log {
             return Ok(false);
         }
         self.note_step()?;
-        if self.remove_condemned()? {
-            return Ok(true);
-        }
-        let footer = self.state.lock().take_footer();
-        if let Some(footer) = footer {
-            write_footer(&footer)?;
+        if self.clean_up_step(&mut preparation)? {
             return Ok(true);
         }
         self.mark_if_idle(&mut preparation)?;
@@ -68,8 +75,7 @@ impl Log {
         Ok(self.write_ahead(&mut preparation, budget)? || self.reserve.step(budget, is_small)?)
     }
 
-    /// Removes a file that waits for reuse, unless one of the next segments is to go there; `false` if there is none. For a full
-    /// disk: it takes no space.
+    /// Frees space without needing any: removes a spare file that no next segment needs, or trims one. `false` if there is none.
     ///
     /// # Errors
     /// [`Error::Io`].
@@ -85,7 +91,28 @@ impl Log {
             self.pool.put(file);
         }
         self.pool.condemn_free();
-        self.remove_condemned()
+        Ok(self.remove_condemned()? || self.trim_step(&mut preparation, FILES_PER_STEP)?)
+    }
+
+    /// Removes a file, writes a footer or trims a file; `false` if none of that is due.
+    pub(super) fn clean_up_step(&self, preparation: &mut Preparation) -> Result<bool> {
+        if self.remove_condemned()? {
+            return Ok(true);
+        }
+        let footer = self.state.lock().take_footer();
+        match footer {
+            Some(footer) => preparation.finish_segment(&footer).map(|()| true),
+            None => self.trim_step(preparation, FILES_PER_STEP),
+        }
+    }
+
+    /// Whether the next segment should start in a short file, because the last one ended nearly empty. Otherwise each checkpoint of
+    /// a quiet store would cost a segment of zeros. On a nearly full disk the preallocated files come first.
+    pub(super) fn prefers_short_file(&self) -> bool {
+        let newest = self.state.lock().newest_bytes();
+        newest.is_some_and(|bytes| bytes < u64::from(self.options.segment_bytes) / 64)
+            && self.is_prepared()
+            && self.free_bytes().is_ok_and(|free| self.has_room_ahead(free))
     }
 
     /// The disk is full, whatever it tells of free bytes: nothing is written ahead of what will free some.
@@ -219,7 +246,7 @@ pub(super) fn write_mark(segment: &Segment, offset: u64, seq: u64) -> Result<()>
 }
 
 /// Writes a footer and then, where it can be found from the segment's start, its place.
-pub(super) fn write_footer(footer: &PendingFooter) -> Result<()> {
+fn write_footer(footer: &PendingFooter) -> Result<()> {
     let PendingFooter { segment, offset, last_seq, bytes } = footer;
     let place = segment.place().expect("a durable segment has a file");
     let failed = |error| Error::io(&place.name, &error);

@@ -18,6 +18,7 @@ use super::scan::{self, Scanned};
 use super::segment::{Sealed, Segment, Segments};
 use super::state::{Filling, State, ranges};
 use super::survey::{FoundSegment, Survey, corrupt};
+use super::trim::is_oversized;
 use super::witness::{self, Facts, LOG_END, Witness};
 use super::{GroupId, Kind, Log, LogOptions};
 use crate::damages::Damages;
@@ -26,10 +27,10 @@ use crate::error::{Error, Result};
 use crate::keep::Keeper;
 use bytes::Bytes;
 use parking_lot::Mutex;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::io::IoSlice;
 use std::sync::atomic::AtomicU64;
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, OnceLock, Weak};
 
 /// What a start finds.
 pub(super) struct Judged {
@@ -99,7 +100,7 @@ pub(super) fn open(
     checkpoint: Option<&LogCheckpoint>,
 ) -> Result<Log> {
     let judged = judge(disk.as_ref(), &options, checkpoint)?;
-    let Judged { found, torn, free, next_uid, pool, replay } = judged;
+    let Judged { found, torn, free, next_uid, pool, mut replay } = judged;
     if let Some(end) = &replay.end {
         end.make_durable(replay.known_durable.max(found.facts.durable_seq))?;
     }
@@ -107,6 +108,7 @@ pub(super) fn open(
         erase(place)?;
     }
     disk.sync_dir().map_err(|error| Error::io("data directory", &error))?;
+    let untrimmed = std::mem::take(&mut replay.untrimmed);
     let state = replay.finish(next_uid);
     for mut place in torn.into_iter().chain(free) {
         place.name_durable = true;
@@ -120,7 +122,7 @@ pub(super) fn open(
         reserve,
         options,
         pool,
-        preparation: Mutex::new(Preparation::new(state.durable.seq)),
+        preparation: Mutex::new(Preparation::new(state.durable.seq, untrimmed)),
         state: Mutex::new(state),
         released: Keeper::default(),
         committing: Mutex::default(),
@@ -144,6 +146,8 @@ struct Replay {
     cuts: Vec<Cut>,
     votes: BTreeMap<GroupId, Bytes>,
     segments: Segments,
+    /// Segments whose files go on after their footers.
+    untrimmed: VecDeque<Weak<Segment>>,
     end: Option<LogEnd>,
 }
 
@@ -170,7 +174,17 @@ impl Replay {
         let known_durable = checkpoint.map_or(0, |checkpoint| checkpoint.durable_seq);
         state.durable.seq = known_durable;
         let (checkpoint, segments) = (checkpoint.cloned(), Segments::new());
-        Replay { state, checkpoint, known_durable, facts, cuts, votes, segments, end: None }
+        Replay {
+            state,
+            checkpoint,
+            known_durable,
+            facts,
+            cuts,
+            votes,
+            segments,
+            untrimmed: VecDeque::new(),
+            end: None,
+        }
     }
 
     /// Replays all segments, oldest first. `torn` is one behind them whose first write was torn, and the
@@ -238,9 +252,13 @@ impl Replay {
     }
 
     /// Takes in a footer; returns the segment's last seq.
-    fn footer(&mut self, segment: &Segment, (offset, last_seq, groups): Footer) -> u64 {
+    fn footer(&mut self, segment: &Arc<Segment>, (offset, last_seq, groups): Footer) -> u64 {
         segment.set_durable_end(offset);
-        segment.seal(Sealed { last_seq, groups: ranges(&groups) });
+        let len = offset + (FRAME_HEADER + footer::encode(&groups).len()) as u64;
+        if segment.place().is_some_and(|place| is_oversized(place.len, len)) {
+            self.untrimmed.push_back(Arc::downgrade(segment));
+        }
+        segment.seal(Sealed { last_seq, len, groups: ranges(&groups) });
         for FooterGroup { group, cut, vote, runs } in groups {
             if let Some(cut) = cut {
                 self.state.durable.cut(segment.uid(), group, cut);

@@ -43,6 +43,8 @@ pub struct SegmentInfo {
 pub(super) struct Sealed {
     /// Seq of its last frame.
     pub(super) last_seq: u64,
+    /// Offset after its footer. The file may be truncated there at any time.
+    pub(super) len: u64,
     pub(super) groups: Vec<(GroupId, u64, u64)>,
 }
 

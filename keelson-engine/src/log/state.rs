@@ -47,6 +47,8 @@ pub(super) struct State {
     next_seq: u64,
     ticket: u64,
     appended_bytes: u64,
+    /// Sum of the durable ends of `segments`.
+    live_bytes: u64,
     /// How often entries died for others in their place.
     cuts: u64,
     options: LogOptions,
@@ -108,6 +110,7 @@ impl State {
             next_seq: 1,
             ticket: 0,
             appended_bytes: 0,
+            live_bytes: 0,
             cuts: 0,
             options,
             pool,
@@ -116,7 +119,8 @@ impl State {
 
     /// Sets where appending goes on after recovery.
     pub(super) fn resume(&mut self, segments: Segments, next_uid: u32, filling: Option<Filling>) {
-        self.pool.set_live_segments(segments.len());
+        self.live_bytes = segments.values().map(|segment| segment.durable_end()).sum();
+        self.pool.set_live_bytes(self.live_bytes);
         self.segments = Arc::new(segments);
         self.next_uid = next_uid;
         self.next_seq = self.durable.seq + 1;
@@ -210,15 +214,16 @@ impl State {
         let needed = align_frame(HEADER_PAGE + FRAME_HEADER as u64 + len) + footer_len(&summary) + in_footer;
         let capacity = needed.max(u64::from(self.options.segment_bytes));
         Arc::make_mut(&mut self.segments).insert(uid, segment.clone());
-        self.pool.set_live_segments(self.segments.len());
+        self.pool.set_live_bytes(self.live_bytes);
         self.filling = Some(Filling { segment, end: HEADER_PAGE, summary, capacity, started: false });
     }
 
     /// Ends a segment: from now on it may be reclaimed, and its footer written.
     pub(super) fn seal(&mut self, segment: &Arc<Segment>, end: u64, last_seq: u64, summary: &Summary) {
         let groups = footer::gather(segment.uid(), &self.index, summary);
-        segment.seal(Sealed { last_seq, groups: ranges(&groups) });
         let bytes = footer::encode(&groups);
+        let len = end + (FRAME_HEADER + bytes.len()) as u64;
+        segment.seal(Sealed { last_seq, len, groups: ranges(&groups) });
         self.pending_footers.push_back(PendingFooter {
             segment: segment.clone(),
             offset: end,
@@ -253,6 +258,7 @@ impl State {
         for (group, index) in &frame.cuts {
             durable.cut(frame.segment.uid(), *group, *index);
         }
+        self.live_bytes += frame.end() - frame.segment.durable_end();
         frame.segment.set_durable_end(frame.end());
         let mut dropped = Vec::new();
         self.tail.evict(self.options.tail_bytes, self.durable.ticket, &mut dropped);
@@ -332,15 +338,16 @@ impl State {
             assert!(*uid < self.durable.uid, "segment {uid} is not sealed and durable");
             let Some(segment) = live.remove(uid) else { continue };
             segment.release();
-            self.index.forget_segment(*uid);
+            self.live_bytes -= segment.durable_end();
             self.pending_footers.retain(|footer| footer.segment.uid() != *uid);
             self.retired.insert(*uid, Arc::downgrade(&segment));
             released.push(segment);
         }
+        self.index.retain_segments(|uid| live.contains_key(&uid));
         let oldest = live.keys().next().copied().unwrap_or(0);
         self.durable.cuts.retain(|(uid, _), _| *uid > oldest);
         self.retired.retain(|_, segment| segment.strong_count() > 0);
-        self.pool.set_live_segments(live.len());
+        self.pool.set_live_bytes(self.live_bytes);
         released
     }
 
@@ -402,7 +409,12 @@ impl State {
 
     /// Bytes of all live segments up to their durable ends.
     pub(super) fn live_bytes(&self) -> u64 {
-        self.segments.values().map(|segment| segment.durable_end()).sum()
+        self.live_bytes
+    }
+
+    /// Bytes of the newest durable segment; `None` if there is none.
+    pub(super) fn newest_bytes(&self) -> Option<u64> {
+        self.segments.get(&self.durable.uid).map(|segment| segment.durable_end())
     }
 }
 

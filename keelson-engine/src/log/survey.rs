@@ -15,6 +15,7 @@ use super::scan;
 use super::witness::{self, Facts};
 use crate::disk::Disk;
 use crate::error::{Error, Result};
+use std::collections::BTreeMap;
 
 /// A file of the right name.
 #[derive(Debug)]
@@ -190,9 +191,9 @@ pub(super) fn segments(
     let listed = |header: &SegmentHeader| match checkpoint {
         None => true,
         Some(checkpoint) => {
-            let same = |(uid, incarnation)| (uid, incarnation) == (header.uid, header.incarnation);
+            let found = checkpoint.segments.binary_search_by_key(&header.uid, |segment| segment.uid);
             header.uid >= checkpoint.next_uid
-                || checkpoint.segments.iter().any(|it| same((it.uid, it.incarnation)))
+                || found.is_ok_and(|at| checkpoint.segments[at].incarnation == header.incarnation)
         }
     };
     let (mut live, mut others) = (Vec::new(), Vec::new());
@@ -208,13 +209,13 @@ pub(super) fn segments(
 
 /// Takes the segments out of `files` that the checkpoint lists.
 fn listed(files: &mut Vec<Candidate>, checkpoint: Option<&LogCheckpoint>) -> Result<Vec<FoundSegment>> {
+    let mut by_slot: BTreeMap<_, _> = files.drain(..).map(|file| (file.place.slot, file)).collect();
     let mut live = Vec::new();
     for segment in checkpoint.iter().flat_map(|checkpoint| &checkpoint.segments) {
-        let Some(at) = files.iter().position(|file| file.place.slot == segment.slot) else {
+        let Some(Candidate { place, page, header, .. }) = by_slot.remove(&segment.slot) else {
             let reason = "segment file is missing";
             return Err(Error::Corrupt { file: file_name(segment.slot), offset: 0, reason });
         };
-        let Candidate { place, page, header, .. } = files.remove(at);
         let same =
             |header: &SegmentHeader| (header.uid, header.incarnation) == (segment.uid, segment.incarnation);
         match header.filter(same) {
@@ -222,6 +223,7 @@ fn listed(files: &mut Vec<Candidate>, checkpoint: Option<&LogCheckpoint>) -> Res
             None => return Err(corrupt(&place, 0, "invalid segment header")),
         }
     }
+    files.extend(by_slot.into_values());
     Ok(live)
 }
 

@@ -288,6 +288,7 @@ impl Log {
         let place = segment.place().expect("a sealed segment has a file").clone();
         let opened = self.disk.open_uncached(&place.name).and_then(|file| Ok((file.len()?, file)));
         let scan = opened.map_err(|error| Error::io(&place.name, &error)).and_then(|(len, file)| {
+            let len = segment.sealed().map_or(len, |sealed| sealed.len.min(len));
             let found = survey::found(PoolFile { file, len, ..place })?;
             Ok(SegmentScan::new(&found, last_seq))
         });

@@ -25,9 +25,10 @@
 //! INVARIANTS
 //! * The record that was synced last is not overwritten by the next one: one of the two is always whole.
 //! * A length is told only if this process, or one whose record it read, has written and synced so much.
-//! * A file is not removed while a record that may be read again names it.
+//! * A file is not removed or truncated while a record that may be read again names it.
 
 use super::Log;
+use super::commit::GROWTH;
 use super::format::FORMAT;
 use super::pool::{PoolFile, file_name};
 use crate::disk::{Disk, File};
@@ -144,6 +145,8 @@ impl Facts {
 pub(super) struct Found {
     file: Arc<dyn File>,
     pub(super) facts: Facts,
+    /// The record that the next write leaves in place.
+    kept: Facts,
     /// The place to write to: not that of the record which was synced for sure.
     next: usize,
 }
@@ -177,14 +180,14 @@ pub(super) fn read(disk: &dyn Disk) -> Result<Option<Found>> {
         };
     }
     // Of two the older was synced, as the younger was not written over the last synced one.
-    let (facts, next) = match records {
+    let (facts, kept, next) = match records {
         [None, None] => return Ok(None),
-        [Some(first), None] => (first, 1),
-        [None, Some(second)] => (second, 0),
-        [Some(first), Some(second)] if first.generation > second.generation => (first, 0),
-        [Some(_), Some(second)] => (second, 1),
+        [Some(first), None] => (first.clone(), first, 1),
+        [None, Some(second)] => (second.clone(), second, 0),
+        [Some(first), Some(second)] if first.generation > second.generation => (first, second, 0),
+        [Some(first), Some(second)] => (second, first, 1),
     };
-    Ok(Some(Found { file, facts, next }))
+    Ok(Some(Found { file, facts, kept, next }))
 }
 
 /// Makes the file of a log without segments; durable with its name on return.
@@ -237,6 +240,8 @@ pub(super) struct Witness {
     written: Facts,
     /// The record that was synced last.
     synced: Facts,
+    /// The record that was synced before that. Recovery reads it if the other one is corrupt.
+    previous: Facts,
     /// Where the next one goes.
     next: usize,
     /// Where `written` is; `None` after a failed write or sync, when the file's content is unknown.
@@ -249,8 +254,15 @@ impl Witness {
     /// # Errors
     /// [`Error::Io`].
     pub(super) fn resume(found: Found, facts: Facts) -> Result<Self> {
-        let Found { file, facts: before, next } = found;
-        let mut witness = Witness { file, synced: before.clone(), written: before, next, written_at: None };
+        let Found { file, facts: before, kept, next } = found;
+        let mut witness = Witness {
+            file,
+            synced: kept,
+            previous: Facts::default(),
+            written: before,
+            next,
+            written_at: None,
+        };
         witness.write(facts, true)?;
         Ok(witness)
     }
@@ -271,7 +283,7 @@ impl Witness {
         self.written = facts;
         if sync {
             self.file.sync().map_err(failed)?;
-            self.synced = self.written.clone();
+            self.previous = std::mem::replace(&mut self.synced, self.written.clone());
             self.next = 1 - self.next;
         }
         self.written_at = Some(place);
@@ -290,7 +302,7 @@ impl Witness {
 
     /// Whether a record that may be read again names the file.
     fn names(&self, slot: u32) -> bool {
-        self.written.names(slot) || self.synced.names(slot)
+        self.written.names(slot) || self.synced.names(slot) || self.previous.names(slot)
     }
 }
 
@@ -362,15 +374,16 @@ impl Log {
 
     /// A file for a segment that is to be begun, named in a durable record.
     pub(super) fn file_for_segment(&self) -> Result<PoolFile> {
-        if let Some(file) = self.pool.take_planned() {
+        let is_short = self.prefers_short_file();
+        if !is_short && let Some(file) = self.pool.take_planned() {
             return Ok(file);
         }
         let mut witness = self.checked_witness()?;
         // It may have been planned while this waited.
-        if let Some(file) = self.pool.take_planned() {
+        if !is_short && let Some(file) = self.pool.take_planned() {
             return Ok(file);
         }
-        let mut file = match self.pool.take_longest() {
+        let mut file = match self.pool.take_longest(if is_short { GROWTH } else { u64::MAX }) {
             Some(file) => file,
             None => self.pool.create(self.disk.as_ref())?,
         };
@@ -394,8 +407,21 @@ impl Log {
         if !self.pool.has_condemned() {
             return Ok(None);
         }
-        let facts = self.facts();
-        witness.write(facts, true)?;
+        self.rewrite_records(&mut witness)?;
         Ok(self.pool.take_condemned(|slot| !witness.names(slot)))
+    }
+
+    /// Replaces the records that name a sealed segment's file; whether none names it now.
+    pub(super) fn forget_file(&self, slot: u32) -> Result<bool> {
+        let mut witness = self.checked_witness()?;
+        if witness.names(slot) {
+            self.rewrite_records(&mut witness)?;
+        }
+        Ok(!witness.names(slot))
+    }
+
+    /// Writes and syncs the current facts in both places.
+    fn rewrite_records(&self, witness: &mut Witness) -> Result<()> {
+        PLACES.iter().try_for_each(|_| witness.write(self.facts(), true))
     }
 }

@@ -6,9 +6,12 @@
 //!
 //! WHAT IT DOES NOT KNOW: who asks, what a key is, how values move. It counts and chooses.
 
+mod tables;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::types::FileId;
+pub(crate) use tables::small_tables;
 
 /// Space that may be taken, for each byte of live values, before files are emptied: five quarters.
 const TARGET: (u64, u64) = (5, 4);
@@ -38,7 +41,7 @@ pub(crate) struct Bounds {
     pub(crate) moved_max: u64,
     /// Length of a full run: many that are much shorter are put together.
     pub(crate) run_bytes: u64,
-    /// Tables that point into runs: as many runs may come of putting them together, since each table is written anew by itself.
+    /// Tables that point to values. Merging short files can yield as many runs, because each table is rewritten separately.
     pub(crate) tables: u64,
 }
 
@@ -66,19 +69,24 @@ pub(crate) fn victims(files: &[Occupied], bounds: Bounds) -> BTreeSet<FileId> {
         moved += file.live;
         taken -= file.bytes.saturating_sub(file.live);
     }
-    if chosen.is_empty() { short_runs(files, bounds) } else { chosen }
+    if !chosen.is_empty() {
+        return chosen;
+    }
+    let (runs, segments): (Vec<_>, Vec<_>) = files.iter().partition(|file| file.file.as_run().is_some());
+    let chosen = short_files(segments, bounds);
+    if chosen.is_empty() { short_files(runs, bounds) } else { chosen }
 }
 
-/// Runs that are to be put together, since there are more than twice as many as will be left.
-fn short_runs(files: &[Occupied], bounds: Bounds) -> BTreeSet<FileId> {
-    let runs = || files.iter().filter(|file| file.file.as_run().is_some());
-    let bytes: u64 = runs().map(|file| file.bytes).sum();
-    let enough = 2 * (bytes / bounds.run_bytes.max(1) + bounds.tables) + SHORT_RUNS_MAX;
-    if (runs().count() as u64) <= enough {
+/// Files that are less than half full, if there are more than twice as many files as merging them would leave.
+fn short_files(files: Vec<&Occupied>, bounds: Bounds) -> BTreeSet<FileId> {
+    let bytes: u64 = files.iter().map(|file| file.bytes).sum();
+    let enough = 2 * (bytes / bounds.run_bytes.max(1) + bounds.tables) + SHORT_FILES_MAX;
+    if files.len() as u64 <= enough {
         return BTreeSet::new();
     }
     let mut moved = 0;
-    let mut short: Vec<&Occupied> = runs().filter(|file| file.bytes * 2 < bounds.run_bytes).collect();
+    let mut short: Vec<&Occupied> =
+        files.into_iter().filter(|file| file.bytes * 2 < bounds.run_bytes).collect();
     short.sort_by_key(|file| (file.bytes, file.file));
     let fits = |file: &&Occupied| {
         moved += file.live;
@@ -87,8 +95,8 @@ fn short_runs(files: &[Occupied], bounds: Bounds) -> BTreeSet<FileId> {
     short.into_iter().take_while(fits).map(|file| file.file).collect()
 }
 
-/// Runs that there may be in any case.
-const SHORT_RUNS_MAX: u64 = 16;
+/// This many short runs, and as many short segments, are never worth a merge.
+const SHORT_FILES_MAX: u64 = 16;
 
 /// Adds up how many bytes of each file are pointed to.
 pub(crate) fn live_bytes<'a>(

@@ -12,7 +12,7 @@ use crate::error::{Error, Result};
 use crate::manifest::Edit;
 use crate::merge::moving::Mover;
 use crate::merge::{Input, Merge, MergePlan, Merged};
-use crate::space::{Bounds, victims};
+use crate::space::{Bounds, small_tables, victims};
 use crate::table::choice::{Job, choose};
 use crate::table::levels::Levels;
 use crate::table::reader::Table;
@@ -131,14 +131,16 @@ fn next_job(engine: &Engine, maintenance: &mut Maintenance) -> Result<Option<Job
     if let Some(job) = erase::next_job(engine, maintenance, &is_usable) {
         return Ok(Some(job));
     }
+    if let Some(job) = small_tables(&levels, engine.options.table_bytes, &is_usable) {
+        return Ok(Some(job));
+    }
     let free = engine.disk.free_bytes().map_err(|source| Error::io("data directory", &source))?;
     let segment_bytes = u64::from(engine.options.log.segment_bytes);
-    let has_runs = |table: &&Arc<Table>| table.footer().files.keys().any(|file| file.as_run().is_some());
     let bounds = Bounds {
         slack: (!engine.is_saving()).then_some(segment_bytes),
         moved_max: MOVED_BYTES_MAX.min(free / 2),
         run_bytes: segment_bytes,
-        tables: levels.iter().filter(has_runs).count() as u64,
+        tables: levels.iter().filter(|table| !table.footer().files.is_empty()).count() as u64,
     };
     let files = occupied(engine, maintenance, &levels);
     let mut chosen = victims(&files, bounds);

@@ -1,0 +1,45 @@
+//! Truncates the files of sealed segments after their footers. A segment that ended early, as at a checkpoint, would otherwise keep
+//! all the space that was preallocated for it.
+//!
+//! INVARIANTS
+//! * No record in `LOG-END` names a file that is truncated: recovery would report lost writes.
+//! * A file with another hard link is not truncated, because the other store's `LOG-END` may name it. It is tried again later.
+
+use super::Log;
+use super::prepare::Preparation;
+use crate::error::{Error, Result};
+
+/// A file keeps its length, for reuse, if the unused bytes are at most one in this many used ones.
+const UNUSED_SHARE: u64 = 16;
+/// Files that one step examines at most.
+pub(super) const FILES_PER_STEP: usize = 16;
+
+/// Whether a file of `len` bytes, of which `used` count, is worth truncating.
+pub(super) fn is_oversized(len: u64, used: u64) -> bool {
+    len > used + used / UNUSED_SHARE
+}
+
+impl Log {
+    /// Truncates one of the next `files_max` files that wait for it; whether it did.
+    pub(super) fn trim_step(&self, preparation: &mut Preparation, files_max: usize) -> Result<bool> {
+        let waiting = &mut preparation.untrimmed;
+        for _ in 0..waiting.len().min(files_max) {
+            // It stays in the queue if it is shared, or on an error.
+            waiting.rotate_left(1);
+            let segment = waiting.back().and_then(std::sync::Weak::upgrade);
+            let Some((place, sealed)) = segment.as_ref().and_then(|it| it.place().zip(it.sealed())) else {
+                waiting.pop_back();
+                continue;
+            };
+            let failed = |error| Error::io(&place.name, &error);
+            if !is_oversized(place.file.len().map_err(failed)?, sealed.len) {
+                waiting.pop_back();
+            } else if place.file.links().map_err(failed)? == 1 && self.forget_file(place.slot)? {
+                place.file.set_len(sealed.len).and_then(|()| place.file.sync()).map_err(failed)?;
+                waiting.pop_back();
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+}
