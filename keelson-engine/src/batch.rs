@@ -198,9 +198,7 @@ impl Encoder {
         ops: &[Op],
         mut compress: impl FnMut(&[u8], &[u8]) -> Option<(Vec<u8>, Compression)>,
     ) {
-        assert!(!ops.is_empty(), "a logged transaction changes something");
-        self.items += 1;
-        put_varint(&mut self.buffer, ops.len() as u64);
+        self.begin_txn(ops.len());
         for op in ops {
             let compressed = match &op.change {
                 Change::Delete => None,
@@ -210,8 +208,16 @@ impl Encoder {
         }
     }
 
+    /// Starts a transaction; `ops` calls of [`Encoder::op`] follow.
+    #[inline]
+    pub(crate) fn begin_txn(&mut self, ops: usize) {
+        assert!(ops > 0, "a logged transaction changes something");
+        self.items += 1;
+        put_varint(&mut self.buffer, ops as u64);
+    }
+
     #[inline(always)] // `txn` then has no branches for compression.
-    fn op(&mut self, op: &Op, compressed: Option<&(Vec<u8>, Compression)>) {
+    pub(crate) fn op(&mut self, op: &Op, compressed: Option<&(Vec<u8>, Compression)>) {
         let buffer = &mut self.buffer;
         let flags = match &op.change {
             Change::Delete => TOMBSTONE,
@@ -332,6 +338,14 @@ impl Decoder {
     /// [`Malformed`] if the bytes end early, are left over, or a field is out of range.
     pub fn next_stored(&mut self, ops: &mut Vec<StoredOp>) -> Result<Option<Item>, Malformed> {
         self.next_with(ops, Ok)
+    }
+
+    /// The ops of a batch that consists of one transaction, decoded one by one.
+    pub(crate) fn into_ops(mut self) -> Result<impl Iterator<Item = Result<StoredOp, Malformed>>, Malformed> {
+        match (self.items_left, self.varint()?) {
+            (1, ops @ 1..) => Ok((0..ops).map(move |_| self.op())),
+            _ => Err(Malformed("expected exactly one transaction")),
+        }
     }
 
     fn next_with<T>(

@@ -27,6 +27,7 @@ mod mend;
 mod open;
 mod scrub;
 mod survey;
+mod tombstones;
 mod transfer;
 mod value_cache;
 
@@ -40,6 +41,8 @@ use crate::damages::Damages;
 use crate::disk::Disk;
 use crate::error::{Error, Result};
 use crate::log::{GroupId, Log, LogOptions};
+use crate::manifest::Edit;
+use crate::mvcc::live::LiveKeys;
 use crate::mvcc::sort::{self, Scratch};
 use crate::mvcc::view::View;
 use crate::mvcc::{Digest, Direction, HistoryPages, KeyMeta, KeyRange, Write};
@@ -47,6 +50,7 @@ use crate::table::Applied;
 use crate::table::choice::NEWEST_MAX;
 use crate::table::memtable::Memtable;
 use crate::table::reader::BlockCache;
+use crate::table::visible::Question;
 use crate::types::{FileId, Space, Value};
 use crate::values::{Pin, Values};
 pub use checkpoint::HeldCheckpoint;
@@ -58,6 +62,7 @@ pub use mend::{LostValue, LostValues, Place};
 use scrub::Scrub;
 pub use scrub::ScrubStep;
 pub use survey::{BlockId, BlockSummary, KeptVersion, MemtableCursor, Survey};
+pub(crate) use tombstones::TombstoneHold;
 
 /// Memtables that wait for their flush, at most: every read looks into each.
 const WAITING_MAX: usize = 8;
@@ -172,7 +177,6 @@ pub struct Stats {
 pub struct Saving(#[expect(dead_code, reason = "counted")] Arc<()>);
 
 /// A store of one node.
-#[derive(Debug)]
 pub struct Engine {
     disk: Arc<dyn Disk>,
     options: Options,
@@ -197,6 +201,7 @@ pub struct Engine {
     /// Compaction revision when the memtable was last frozen.
     compacted_at_freeze: AtomicI64,
     history: Mutex<History>,
+    tombstone_holds: tombstones::Holds,
     maintenance: Mutex<Maintenance>,
     /// Where the scrub is.
     scrub: Mutex<Scrub>,
@@ -223,6 +228,15 @@ pub struct Engine {
     /// Whether a scrub found weights that do not add up: counts go through the keys then.
     sums_wrong: AtomicBool,
     counters: Counters,
+}
+
+impl std::fmt::Debug for Engine {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Engine")
+            .field("disk", &self.disk)
+            .field("revision", &self.revision)
+            .finish_non_exhaustive()
+    }
 }
 
 /// What was done since the start.
@@ -413,6 +427,19 @@ impl Engine {
         true
     }
 
+    /// Durably replaces the caller's state of the last flush, and that of a pending one. Waits for a step of maintenance.
+    pub(crate) fn replace_state(&self, state: &'static [u8]) -> Result<()> {
+        let manifest = &mut self.maintenance.lock().manifest;
+        if let Some(frozen) = &mut *self.frozen.lock() {
+            frozen.state = Arc::new(LazyLock::new(Box::new(move || state.into())));
+        }
+        if manifest.state().state.as_deref() == Some(state) {
+            return manifest.settle();
+        }
+        let boundary = Some((manifest.state().applied.clone(), state.into()));
+        manifest.commit(&Edit { boundary, ..Edit::default() })
+    }
+
     /// Ends the log's segment and the memtable before they are full, so that what is dead in them can go: the next entry
     /// begins a new segment, and [`Engine::wants_flush`] is true.
     pub fn end_early(&self) {
@@ -552,7 +579,9 @@ impl Engine {
         let (mut rest, mut count, mut keys) = (range.clone(), 0, Vec::new());
         loop {
             keys.clear();
-            self.damages.noted(view.scan(space, &rest, revision, Direction::Forward, 1000, &mut keys))?;
+            let question =
+                Question { space, range: rest.clone(), main: revision, direction: Direction::Forward };
+            self.damages.noted(view.scan(question, 1000, false, &mut keys))?;
             let Some(last) = keys.last() else { return Ok(count) };
             count += keys.len() as u64;
             rest = rest.after(&last.key, Direction::Forward);
@@ -573,7 +602,14 @@ impl Engine {
         limit: usize,
         out: &mut Vec<KeyMeta>,
     ) -> Result<()> {
-        self.damages.noted(self.view_at(revision)?.scan(space, range, revision, direction, limit, out))
+        let question = Question { space, range: range.clone(), main: revision, direction };
+        let trusts_counts = !self.sums_wrong.load(Ordering::Acquire);
+        self.damages.noted(self.view_at(revision)?.scan(question, limit, trusts_counts, out))
+    }
+
+    /// Starts a scan of unknown length in `view`.
+    pub(crate) fn live_keys(&self, view: &View, question: Question) -> Result<LiveKeys> {
+        self.damages.noted(LiveKeys::new(view, question, 1, !self.sums_wrong.load(Ordering::Acquire)))
     }
 
     /// All versions in `range` with `from <= main revision <= to`, tombstones too, sorted by revision. Those

@@ -13,8 +13,18 @@
 //! # Ok::<_, Box<dyn std::error::Error>>(())
 //! ```
 //!
-//! The module [`db`] is the guide: transactions, past revisions, the change feed, compression and durability. [`disk`] has an in-memory
-//! disk for tests, and [`check`] verifies a closed store.
+//! The module [`db`] is the guide.
+//!
+//! | To | Use |
+//! | --- | --- |
+//! | Change several keys atomically | [`Db::transact`], [`db::Transaction`] |
+//! | Keep separate sets of keys | [`Keyspace`] |
+//! | Read consistently, now or in the past | [`db::Snapshot`] |
+//! | Follow changes | [`db::Feed`] |
+//! | Discard history, which is kept by default | [`Db::compact`], [`DbOptions::keep_revisions`] |
+//! | Open read-only, or without creating | [`OpenOptions`] |
+//! | Test in memory | [`Db::open_on`], [`disk::MemoryDisk`] |
+//! | Verify a closed store | [`check`] |
 
 // The hidden items are the engine below `Db`, which Keelson's server drives itself: one log that is raft log, write-ahead log, value
 // store and watch history at once, and an index from `(key, revision)` to metadata and a pointer into that log.
@@ -63,7 +73,7 @@ mod values;
 #[doc(inline)]
 pub use self::{
     compression::CompressionOptions,
-    db::{Db, DbOptions},
+    db::{Db, DbOptions, Keyspace, OpenOptions},
     engine::{Options, Stats, Work},
     error::{Error, Result},
     log::LogOptions,

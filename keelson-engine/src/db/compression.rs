@@ -6,11 +6,11 @@ use std::sync::atomic::AtomicU64;
 
 use parking_lot::Mutex;
 
+use super::scope::{self, Scope};
 use crate::compression::{CompressionOptions, Compressor, Dictionary};
 use crate::engine::Engine;
 use crate::error::Result;
 use crate::mvcc::KeyRange;
-use crate::types::Space;
 
 /// See the module's text.
 #[derive(Debug)]
@@ -64,13 +64,21 @@ impl Dictionaries {
             engine.add_dictionary(Arc::clone(upkeep.saving.insert(Arc::new(dictionary))));
             return Ok(None);
         }
-        if std::mem::replace(&mut upkeep.checked_at, engine.compacted()) == upkeep.checked_at {
+        if std::mem::replace(&mut upkeep.checked_at, engine.compacted()) == upkeep.checked_at
+            || current.is_empty()
+        {
             return Ok(None);
         }
         let (view, mut used) = (engine.view(), Vec::new());
+        // A dictionary serves its prefix in all keyspaces.
+        let named = scope::prefixes(engine, &view, i64::MAX)?;
         for dictionary in &current {
-            if engine.count_in(&view, Space::Kv, &KeyRange::prefix(dictionary.prefix()), i64::MAX)? > 0 {
-                used.push(Arc::clone(dictionary));
+            for scope in [Scope::DEFAULT].into_iter().chain(named.iter().map(|prefix| Scope { prefix })) {
+                let range = scope.range(KeyRange::prefix(dictionary.prefix()));
+                if engine.count_in(&view, scope.space(), &range, i64::MAX)? > 0 {
+                    used.push(Arc::clone(dictionary));
+                    break;
+                }
             }
         }
         Ok((used.len() < current.len()).then_some(used))

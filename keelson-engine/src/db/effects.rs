@@ -10,7 +10,8 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 
-use crate::batch::{Change, Decoder, Encoder, HEADER_LEN, Header, Item, Malformed, Op, StoredOp};
+use super::scope::{NAMED, PerSpace, prefix_len};
+use crate::batch::{Change, Decoder, Encoder, HEADER_LEN, Header, Malformed, Op, StoredOp};
 use crate::compression::Compressor;
 use crate::error::{Error, Result};
 use crate::log::{BODY_BYTES_MAX, Entry, GroupId, Kind, Log, Record};
@@ -22,23 +23,60 @@ pub(super) const GROUP: GroupId = 0;
 /// Nobody else ever writes here, so there is one term.
 pub(super) const TERM: u64 = 1;
 
-/// What becomes of keys: their new values; `None` deletes.
-pub(super) type Writes = BTreeMap<Bytes, Option<Bytes>>;
+/// The `old_lease` of an op on a key of a named keyspace. An embedded store has no leases.
+const IN_NAMED: i64 = 1;
+
+/// New values by key; `None` deletes.
+pub(super) type SpaceWrites = BTreeMap<Bytes, Option<Bytes>>;
+/// All writes of a transaction, by the index's keys.
+pub(super) type Writes = PerSpace<SpaceWrites>;
+
+impl Writes {
+    pub(super) fn len(&self) -> usize {
+        self[Space::Kv].len() + self[NAMED].len()
+    }
+
+    /// In the order of the index.
+    pub(super) fn iter(&self) -> impl Iterator<Item = (Space, &Bytes, &Option<Bytes>)> {
+        let of = |space| self[space].iter().map(move |(key, value)| (space, key, value));
+        of(Space::Kv).chain(of(NAMED))
+    }
+
+    pub(super) fn keys(&self) -> impl Iterator<Item = (Space, &Bytes)> {
+        self.iter().map(|(space, key, _)| (space, key))
+    }
+
+    pub(super) fn values(&self) -> impl Iterator<Item = &Option<Bytes>> {
+        self.iter().map(|(_, _, value)| value)
+    }
+}
 
 /// What is known of a key before it is changed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(super) struct Latest {
     /// Revision of its last change; 0 if there was none, or none that compaction has left.
     pub(super) modified: i64,
-    /// Revision that created it, and its version; `None` if it does not exist.
-    pub(super) alive: Option<(i64, i64)>,
+    /// Revision that created it; 0 if it does not exist.
+    pub(super) create: i64,
+    /// Number of puts since then; 0 if it does not exist.
+    pub(super) version: i64,
 }
 
 impl Latest {
-    /// What is known once the key was changed at `revision`: given a value if `puts`, else deleted.
+    /// The state after a change at `revision`: a put if `puts`, else a deletion.
     pub(super) fn after(self, revision: i64, puts: bool) -> Self {
-        let (create, version) = self.alive.unwrap_or((revision, 0));
-        Latest { modified: revision, alive: puts.then_some((create, version + 1)) }
+        let create = if self.exists() { self.create } else { revision };
+        let (create, version) = if puts { (create, self.version + 1) } else { (0, 0) };
+        Latest { modified: revision, create, version }
+    }
+
+    /// Every write is a change, except the deletion of a missing key.
+    pub(super) fn is_changed_by(self, value: &Option<Bytes>) -> bool {
+        value.is_some() || self.exists()
+    }
+
+    fn exists(self) -> bool {
+        self.version > 0
     }
 }
 
@@ -46,7 +84,7 @@ impl Latest {
 ///
 /// # Errors
 /// The first error of `keys`; [`Error::TooLarge`] as soon as the keys alone exceed an entry.
-pub(super) fn deletions(keys: impl Iterator<Item = Result<Bytes>>) -> Result<Writes> {
+pub(super) fn deletions(keys: impl Iterator<Item = Result<Bytes>>) -> Result<SpaceWrites> {
     let (mut bytes, bytes_max) = (0, BODY_BYTES_MAX as u64);
     keys.map(|key| {
         let key = key?;
@@ -56,21 +94,28 @@ pub(super) fn deletions(keys: impl Iterator<Item = Result<Bytes>>) -> Result<Wri
     .collect()
 }
 
-/// The body of the entry that stands for `writes`; `latest` tells of each key in turn. `None` if they change nothing.
+/// The body of the log entry for `writes`; `None` if they change nothing. `latest` has the state of each key, in order.
 ///
 /// # Errors
 /// [`Error::TooLarge`], whether or not it would fit compressed.
 pub(super) fn encode(writes: &Writes, latest: &[Latest], compressor: &Compressor) -> Result<Option<Bytes>> {
-    let mut ops = Vec::with_capacity(writes.len());
-    ops.extend(writes.iter().zip(latest).filter_map(|((key, value), latest)| op(key, value, latest)));
-    if ops.is_empty() {
+    const OVERHEAD: usize = 32;
+    let changes = || writes.iter().zip(latest).filter(|((_, _, value), latest)| latest.is_changed_by(value));
+    let (mut ops, mut len) = (0, HEADER_LEN);
+    for ((_, key, value), _) in changes() {
+        ops += 1;
+        len += OVERHEAD + key.len() + value.as_ref().map_or(0, Bytes::len);
+    }
+    if ops == 0 {
         return Ok(None);
     }
-    const OVERHEAD: usize = 32;
-    let len =
-        |(key, value): (&Bytes, &Option<Bytes>)| OVERHEAD + key.len() + value.as_ref().map_or(0, Bytes::len);
-    let mut encoder = Encoder::new(HEADER_LEN + writes.iter().map(len).sum::<usize>());
-    encoder.compressed_txn(&ops, |key, value| compressor.compress(key, value));
+    let mut encoder = Encoder::new(len);
+    encoder.begin_txn(ops);
+    for ((space, key, value), latest) in changes() {
+        let compressed =
+            value.as_ref().and_then(|value| compressor.compress(&key[prefix_len(space, key)..], value));
+        encoder.op(&op(space, key, value, latest), compressed.as_ref());
+    }
     let (bytes, bytes_max) = (encoder.original_len() as u64, BODY_BYTES_MAX as u64);
     if bytes > bytes_max {
         return Err(Error::TooLarge { bytes, bytes_max });
@@ -78,20 +123,19 @@ pub(super) fn encode(writes: &Writes, latest: &[Latest], compressor: &Compressor
     Ok(Some(encoder.finish(&Header::default())))
 }
 
-fn op(key: &Bytes, value: &Option<Bytes>, latest: &Latest) -> Option<Op> {
+fn op(space: Space, key: &Bytes, value: &Option<Bytes>, latest: &Latest) -> Op {
     let change = match value {
-        // To delete what is not there changes nothing.
-        None => latest.alive.map(|_| Change::Delete)?,
+        None => Change::Delete,
         Some(value) => Change::Put {
-            create: latest.alive.map(|(create, _)| create),
-            version: latest.alive.map_or(1, |(_, version)| version + 1),
+            create: latest.exists().then_some(latest.create),
+            version: latest.version + 1,
             lease: 0,
             value: value.clone(),
             value_crc: crc32fast::hash(value),
             value_at: 0,
         },
     };
-    Some(Op { key: key.clone(), old_lease: 0, change })
+    Op { key: key.clone(), old_lease: if space == NAMED { IN_NAMED } else { 0 }, change }
 }
 
 /// The record of the transaction with this revision.
@@ -121,35 +165,35 @@ pub(super) fn revision(entry: &Entry) -> i64 {
     entry.index.cast_signed()
 }
 
-/// What the transaction in `entry` changed.
+/// The ops of the transaction in `entry`, each with the space of its key.
 ///
 /// # Errors
-/// [`Error::Corrupt`] if it is none.
-pub(super) fn ops(entry: &Entry) -> Result<Vec<StoredOp>> {
-    let decode = || {
-        let mut decoder = Decoder::new(entry.body.clone())?;
-        let mut ops = Vec::new();
-        match decoder.next_stored(&mut ops)? {
-            Some(Item::Txn) if decoder.items_left() == 0 => Ok(ops),
-            _ => Err(Malformed("expected exactly one transaction")),
-        }
-    };
-    decode().map_err(|Malformed(reason)| Error::Corrupt {
+/// [`Error::Corrupt`] if it does not decode.
+pub(super) fn ops(entry: &Entry) -> Result<impl Iterator<Item = Result<(Space, StoredOp)>>> {
+    let corrupt = |Malformed(reason)| Error::Corrupt {
         file: format!("segment {}", entry.segment),
         offset: entry.body_offset.into(),
         reason,
-    })
+    };
+    let ops = Decoder::new(entry.body.clone()).and_then(Decoder::into_ops).map_err(corrupt)?;
+    Ok(ops.map(move |stored| {
+        let stored = stored.map_err(corrupt)?;
+        match stored.op.old_lease {
+            0 => Ok((Space::Kv, stored)),
+            IN_NAMED => Ok((NAMED, stored)),
+            _ => Err(corrupt(Malformed("unknown kind of keyspace"))),
+        }
+    }))
 }
 
-/// Adds what the index is to take in of the transaction in `entry`.
+/// Calls `add` with each write to the index that the transaction in `entry` makes.
 ///
 /// # Errors
 /// As [`ops`].
-pub(super) fn add_writes(entry: &Entry, writes: &mut Vec<Write>) -> Result<()> {
+pub(super) fn for_each_write(entry: &Entry, mut add: impl FnMut(Write)) -> Result<()> {
     let main = revision(entry);
-    let ops = ops(entry)?;
-    writes.reserve(ops.len());
-    for (sub, stored) in (0..).zip(ops) {
+    for (sub, stored) in (0..).zip(ops(entry)?) {
+        let (space, stored) = stored?;
         let (value, op) = (stored.index_value(entry.segment, entry.body_offset), stored.op);
         let weight = op.change.weight();
         let (create, version) = match op.change {
@@ -157,16 +201,7 @@ pub(super) fn add_writes(entry: &Entry, writes: &mut Vec<Write>) -> Result<()> {
             Change::Put { create, version, .. } => (create.unwrap_or(main), version),
         };
         let revision = Revision { main, sub };
-        writes.push(Write {
-            space: Space::Kv,
-            key: op.key,
-            revision,
-            create,
-            version,
-            lease: 0,
-            weight,
-            value,
-        });
+        add(Write { space, key: op.key, revision, create, version, lease: 0, weight, value });
     }
     Ok(())
 }

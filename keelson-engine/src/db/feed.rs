@@ -1,6 +1,4 @@
-//! What changed, revision by revision, read from the log: the past first, then whatever comes.
-//!
-//! A feed is a cursor. One that nobody reads costs nothing, and keeps nothing.
+//! The change feed: a cursor in the log. An idle feed costs nothing and keeps no history.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -9,33 +7,61 @@ use bytes::Bytes;
 
 use super::Db;
 use super::effects::{self, GROUP};
+use super::scope::{Scope, prefix_len};
+use super::threads::now;
 use crate::batch::{self, StoredOp};
 use crate::error::{Error, Result};
 use crate::log::Entry;
+use crate::table::KeyRange;
+use crate::types::Space;
 
 /// Bytes of the log that are read at once, but for a single longer transaction.
 const READ_BYTES: usize = 256 << 10;
 
-/// See [`Db::changes_after`].
-#[derive(Debug)]
+/// The changes to a keyspace or to one range of it, in revision order.
+///
+/// A feed reads the log, so it can start at any retained revision, and a slow one delays no writer. It does not hold back compaction.
+///
+/// ```
+/// # use keelson_engine::{Db, DbOptions, Error, KeyRange, disk::MemoryDisk};
+/// # let db = Db::open_on(std::sync::Arc::new(MemoryDisk::new()), DbOptions::default())?;
+/// use std::time::Duration;
+///
+/// let mut feed = db.range_changes_after(KeyRange::prefix("jobs/"), db.revision())?;
+/// db.put("users/ann", "admin")?;
+/// db.put("jobs/1", "ready")?;
+/// let changes = feed.next_within(Duration::from_secs(1))?.unwrap();
+/// assert_eq!(changes.keys[0].key, "jobs/1");
+/// assert_eq!(feed.next_within(Duration::ZERO)?, None);
+/// # Ok::<_, Error>(())
+/// ```
 pub struct Feed {
     db: Db,
-    /// The last revision that was told.
+    space: Space,
+    /// In the index's keys.
+    range: KeyRange,
+    /// The last revision that was returned or skipped.
     revision: i64,
-    /// What was read of those that follow.
+    /// The next entries of the log.
     ahead: VecDeque<Entry>,
 }
 
-/// All that one revision changed.
+impl std::fmt::Debug for Feed {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Feed").field("revision", &self.revision).finish_non_exhaustive()
+    }
+}
+
+/// The changes that one commit made to the keys of a [`Feed`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Changes {
     /// The revision.
     pub revision: i64,
-    /// Its changes, one of each key, in the order of the keys.
+    /// One change per key, in key order.
     pub keys: Vec<Change>,
 }
 
-/// What became of a key.
+/// A put or deletion of one key.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Change {
     /// The key.
@@ -49,7 +75,7 @@ pub struct Change {
 impl Feed {
     /// # Errors
     /// [`Error::Compacted`] and [`Error::Future`].
-    pub(super) fn new(db: &Db, revision: i64) -> Result<Self> {
+    pub(super) fn new(db: &Db, scope: Scope<'_>, range: KeyRange, revision: i64) -> Result<Self> {
         let latest = db.revision();
         if revision > latest {
             return Err(Error::Future { asked: revision, latest });
@@ -58,44 +84,72 @@ impl Feed {
         if revision < oldest {
             return Err(Error::Compacted { oldest });
         }
-        Ok(Feed { db: db.clone(), revision, ahead: VecDeque::new() })
+        Ok(Feed {
+            db: db.clone(),
+            space: scope.space(),
+            range: scope.range(range),
+            revision,
+            ahead: VecDeque::new(),
+        })
     }
 
-    /// The last revision that was told: another feed goes on from there.
+    /// Returns the last revision that the feed has returned or skipped. A new feed can resume after it.
     #[must_use]
     pub fn revision(&self) -> i64 {
         self.revision
     }
 
-    /// The changes of the next revision; waits for them for `most` at most, and returns `None` if there are none by then.
+    /// Returns the next revision that changed one of the feed's keys. Waits for up to `most`, and returns `None` if there is none by then.
+    /// Revisions that were committed before the call are searched even if that takes longer.
     ///
     /// # Errors
-    /// [`Error::Compacted`] if they were given up: take a snapshot, and a new feed from its revision. [`Error::Corrupt`] and
-    /// [`Error::Io`] from the log.
+    /// [`Error::Compacted`] if compaction has overtaken the feed: take a snapshot, and start a new feed after its revision.
+    /// [`Error::Corrupt`] and [`Error::Io`] from the log.
     pub fn next_within(&mut self, most: Duration) -> Result<Option<Changes>> {
-        let next = self.revision + 1;
-        if self.ahead.is_empty() {
-            if !self.db.wait_for(next, most)? {
+        let (began, committed) = (now(), self.db.revision());
+        let mut left = most;
+        loop {
+            let next = self.revision + 1;
+            if self.ahead.is_empty() {
+                if !self.db.wait_for(next, left)? {
+                    return Ok(None);
+                }
+                self.read_ahead()?;
+            }
+            let entry = self.ahead.front().expect("a revision that can be read is in the log");
+            assert_eq!(effects::revision(entry), next, "the log has a gap");
+            let keys = self.changes_in(entry)?;
+            self.ahead.pop_front();
+            self.revision = next;
+            if !keys.is_empty() {
+                return Ok(Some(Changes { revision: next, keys }));
+            }
+            left = most.saturating_sub(now() - began);
+            if left.is_zero() && next >= committed {
                 return Ok(None);
             }
-            self.read_ahead()?;
         }
-        let entry = self.ahead.front().expect("a revision that can be read is in the log");
-        assert!(effects::revision(entry) == next, "revision {next} is told as {}", effects::revision(entry));
-        let engine = &self.db.sequencer().engine;
-        let change = |StoredOp { op, compression }| match op.change {
-            batch::Change::Delete => Ok(Change { key: op.key, value: None, version: 0 }),
-            batch::Change::Put { mut value, version, .. } => {
-                if let Some(compression) = compression {
-                    value = engine.decompress(next, &value, compression)?;
-                }
-                Ok(Change { key: op.key, value: Some(value), version })
+    }
+
+    fn changes_in(&self, entry: &Entry) -> Result<Vec<Change>> {
+        let (engine, mut changes) = (&self.db.sequencer().engine, Vec::new());
+        for stored in effects::ops(entry)? {
+            let (space, StoredOp { op, compression }) = stored?;
+            if space != self.space || !self.range.contains(&op.key) {
+                continue;
             }
-        };
-        let keys = effects::ops(entry)?.into_iter().map(change).collect::<Result<_>>()?;
-        self.ahead.pop_front();
-        self.revision = next;
-        Ok(Some(Changes { revision: next, keys }))
+            let key = op.key.slice(prefix_len(space, &op.key)..);
+            changes.push(match op.change {
+                batch::Change::Delete => Change { key, value: None, version: 0 },
+                batch::Change::Put { mut value, version, .. } => {
+                    if let Some(compression) = compression {
+                        value = engine.decompress(effects::revision(entry), &value, compression)?;
+                    }
+                    Change { key, value: Some(value), version }
+                }
+            });
+        }
+        Ok(changes)
     }
 
     fn read_ahead(&mut self) -> Result<()> {

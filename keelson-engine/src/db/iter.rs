@@ -6,15 +6,18 @@
 use std::cmp::Ordering;
 use std::collections::{VecDeque, btree_map};
 
-use bytes::Bytes;
+use bytes::{Buf, Bytes};
 use parking_lot::Mutex;
 
-use super::effects::Writes;
-use super::reads::Reads;
+use super::effects::{SpaceWrites, Writes};
+use super::key_set::KeySet;
+use super::scope::Scope;
 use super::snapshot::Snapshot;
 use crate::engine::Engine;
 use crate::error::Result;
-use crate::table::visible::{MergedVisible, Question};
+use crate::mvcc::live::LiveKeys;
+use crate::mvcc::view::View;
+use crate::table::visible::Question;
 use crate::table::{Direction, KeyRange};
 use crate::types::{Space, Value};
 
@@ -24,22 +27,54 @@ const BATCH_KEYS_MAX: usize = 1024;
 /// A batch ends once its keys and values have this many bytes.
 const BATCH_BYTES: usize = 1 << 20;
 
-/// Keys of a range with their values, in order; [`Iterator::rev`] walks down. Ends after an error.
-#[derive(Debug)]
+/// An iterator over the keys and values of a range, in key order, at one revision. It is double-ended, and ends after an error.
+///
+/// ```
+/// # use keelson_engine::{Db, DbOptions, Error, KeyRange, disk::MemoryDisk};
+/// # let db = Db::open_on(std::sync::Arc::new(MemoryDisk::new()), DbOptions::default())?;
+/// db.put("a", "1")?;
+/// db.put("b", "2")?;
+/// for pair in db.range("a".."z") {
+///     let (key, value) = pair?;
+///     println!("{key:?} = {value:?}");
+/// }
+/// let last = db.range(..).next_back().transpose()?;
+/// assert_eq!(last, Some(("b".into(), "2".into())));
+/// # Ok::<_, Error>(())
+/// ```
 pub struct Iter<'t> {
     snapshot: Snapshot,
+    space: Space,
+    /// In the index's keys.
     range: KeyRange,
+    /// Bytes to strip from each returned key.
+    prefix_len: usize,
     /// The transaction's own changes.
-    writes: Option<&'t Writes>,
+    writes: Option<&'t SpaceWrites>,
     /// Where a serializable transaction records what it has read.
-    reads: Option<&'t Mutex<Reads>>,
+    reads: Option<&'t Mutex<KeySet>>,
     front: Option<Box<End<'t>>>,
     back: Option<Box<End<'t>>>,
     is_keys_only: bool,
     is_finished: bool,
 }
 
-/// Keys of a range, in order; [`Iterator::rev`] walks down. Reads only the index. Ends after an error.
+impl std::fmt::Debug for Iter<'_> {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Iter").field("revision", &self.snapshot.revision).finish_non_exhaustive()
+    }
+}
+
+/// An iterator like [`Iter`] that returns only the keys, and reads no values.
+///
+/// ```
+/// # use keelson_engine::{Db, DbOptions, Error, KeyRange, disk::MemoryDisk};
+/// # let db = Db::open_on(std::sync::Arc::new(MemoryDisk::new()), DbOptions::default())?;
+/// db.put("user/ann", "1")?;
+/// let keys = db.keys(KeyRange::prefix("user/")).collect::<Result<Vec<_>, _>>()?;
+/// assert_eq!(keys, ["user/ann"]);
+/// # Ok::<_, Error>(())
+/// ```
 #[derive(Debug)]
 pub struct Keys<'t>(Iter<'t>);
 
@@ -47,7 +82,7 @@ pub struct Keys<'t>(Iter<'t>);
 #[derive(Debug)]
 struct End<'t> {
     direction: Direction,
-    stored: MergedVisible,
+    stored: LiveKeys,
     /// Taken from `stored`, and waiting behind one of the transaction's own changes.
     deferred: Option<(Bytes, Option<Value>)>,
     own: btree_map::Range<'t, Bytes, Option<Bytes>>,
@@ -63,49 +98,68 @@ struct End<'t> {
 impl<'t> Iter<'t> {
     pub(super) fn new(
         snapshot: Snapshot,
+        scope: Scope<'_>,
         range: KeyRange,
         writes: Option<&'t Writes>,
-        reads: Option<&'t Mutex<Reads>>,
+        reads: Option<&'t Mutex<KeySet>>,
     ) -> Self {
         let is_finished = range.is_empty();
-        Iter { snapshot, range, writes, reads, front: None, back: None, is_keys_only: false, is_finished }
+        let space = scope.space();
+        Iter {
+            snapshot,
+            space,
+            range: scope.range(range),
+            prefix_len: scope.prefix.len(),
+            writes: writes.map(|writes| &writes[space]),
+            reads,
+            front: None,
+            back: None,
+            is_keys_only: false,
+            is_finished,
+        }
     }
 
     pub(super) fn keys(self) -> Keys<'t> {
         Keys(Iter { is_keys_only: true, ..self })
     }
 
+    /// As [`Iter::keys`], but with their keyspace's prefix.
+    pub(super) fn index_keys(self) -> Keys<'t> {
+        Iter { prefix_len: 0, ..self }.keys()
+    }
+
     fn step(&mut self, direction: Direction) -> Option<Result<(Bytes, Bytes)>> {
         if self.is_finished {
             return None;
         }
-        let next = self.advance(direction).transpose();
+        let mut next = self.advance(direction).transpose();
         self.is_finished = !matches!(next, Some(Ok(_)));
         if let Some(reads) = self.reads {
-            reads.lock().add(match &next {
+            reads.lock()[self.space].add(match &next {
                 Some(Ok((key, _))) => self.range.up_to(key, direction),
                 _ => self.range.clone(),
             });
+        }
+        if let Some(Ok((key, _))) = &mut next {
+            key.advance(self.prefix_len);
         }
         next
     }
 
     fn advance(&mut self, direction: Direction) -> Result<Option<(Bytes, Bytes)>> {
-        let engine = &self.snapshot.db.sequencer().engine;
+        let (engine, view) = (&self.snapshot.db.sequencer().engine, self.snapshot.view());
         let (near, far) = match direction {
             Direction::Forward => (&mut self.front, &self.back),
             Direction::Backward => (&mut self.back, &self.front),
         };
         let near = match near {
             Some(near) => near,
-            None => {
-                near.insert(engine.noted(End::seek(&self.snapshot, &self.range, self.writes, direction))?)
-            }
+            None => near.insert(End::seek(&self.snapshot, self.space, &self.range, self.writes, direction)?),
         };
         let next = if self.is_keys_only {
-            near.next_entry(engine)?.map(|(key, _)| (key, Bytes::new()))
+            near.next_entry(engine, view)?.map(|(key, _)| (key, Bytes::new()))
         } else {
-            near.next_pair(engine)?
+            near.next_pair(engine, view)?
         };
         let Some((key, _)) = &next else { return Ok(None) };
         if far.as_ref().is_some_and(|far| near.order(key, &far.last_key).is_ge()) {
@@ -120,15 +174,15 @@ impl<'t> Iter<'t> {
 impl<'t> End<'t> {
     fn seek(
         snapshot: &Snapshot,
+        space: Space,
         range: &KeyRange,
-        writes: Option<&'t Writes>,
+        writes: Option<&'t SpaceWrites>,
         direction: Direction,
     ) -> Result<Box<Self>> {
-        let question =
-            Question { space: Space::Kv, range: range.clone(), main: snapshot.revision, direction };
+        let question = Question { space, range: range.clone(), main: snapshot.revision, direction };
         let mut end = Box::new(End {
             direction,
-            stored: snapshot.view().visible(&question, 1)?,
+            stored: snapshot.db.sequencer().engine.live_keys(snapshot.view(), question)?,
             deferred: None,
             own: writes.map(|writes| range.within(writes)).unwrap_or_default(),
             next_own: None,
@@ -140,22 +194,22 @@ impl<'t> End<'t> {
         Ok(end)
     }
 
-    fn next_pair(&mut self, engine: &Engine) -> Result<Option<(Bytes, Bytes)>> {
+    fn next_pair(&mut self, engine: &Engine, view: &View) -> Result<Option<(Bytes, Bytes)>> {
         if self.count < UNBATCHED_KEYS {
-            let Some((key, value)) = self.next_entry(engine)? else { return Ok(None) };
+            let Some((key, value)) = self.next_entry(engine, view)? else { return Ok(None) };
             return Ok(Some((key, engine.cached_value(value)?)));
         }
         if self.batch.is_empty() {
-            self.read_batch(engine)?;
+            self.read_batch(engine, view)?;
         }
         Ok(self.batch.pop_front())
     }
 
-    fn read_batch(&mut self, engine: &Engine) -> Result<()> {
+    fn read_batch(&mut self, engine: &Engine, view: &View) -> Result<()> {
         let (mut bytes, mut uncached) = (0, Vec::new());
         while self.batch.len() < (self.count / 2).min(BATCH_KEYS_MAX)
             && bytes < BATCH_BYTES
-            && let Some((key, value)) = self.next_entry(engine)?
+            && let Some((key, value)) = self.next_entry(engine, view)?
         {
             bytes += key.len() + value.len();
             let value = match value {
@@ -174,10 +228,10 @@ impl<'t> End<'t> {
     }
 
     /// The next key that exists. The transaction's own values come as inline ones.
-    fn next_entry(&mut self, engine: &Engine) -> Result<Option<(Bytes, Value)>> {
+    fn next_entry(&mut self, engine: &Engine, view: &View) -> Result<Option<(Bytes, Value)>> {
         loop {
             let mut next = match self.deferred.take() {
-                None => match self.stored.next() {
+                None => match self.stored.next(view) {
                     Ok(found) => found.map(|found| (found.key, found.version.value)),
                     Err(error) => return engine.noted(Err(error)),
                 },

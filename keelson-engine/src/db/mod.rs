@@ -1,6 +1,6 @@
-//! The engine as a library: a store that a program has for itself, without raft, a server or an async runtime.
+//! The embedded store: [`Db`] and its handles. Keys and values are bytes, and keys are sorted bytewise.
 //!
-//! # A first program
+//! # Getting started
 //!
 //! ```
 //! use keelson_engine::{Db, DbOptions};
@@ -14,12 +14,12 @@
 //! db.put("hello", "moon")?;
 //! assert_eq!(db.get("hello")?.as_deref(), Some(&b"moon"[..]));
 //!
-//! // Nothing is overwritten: each change is a revision, and earlier ones can be read.
+//! // Each commit gets a revision, and earlier revisions stay readable.
 //! let past = db.snapshot_at(before)?;
 //! assert_eq!(past.get("hello")?.as_deref(), Some(&b"world"[..]));
 //! drop((past, db));
 //!
-//! // Another start finds all of it.
+//! // The data is there after reopening.
 //! let db = Db::open(&path, DbOptions::default())?;
 //! assert_eq!(db.revision(), 2);
 //! # Ok(())
@@ -28,15 +28,15 @@
 //!
 //! # Transactions
 //!
-//! A transaction reads a snapshot, sees its own changes, and makes all of them at once. Nothing is locked: if another one got in its
-//! way, its commit is an [`Error::Conflict`], and it begins again. [`Db::transact`] does that by itself.
+//! A [`Transaction`] reads a snapshot and commits all its writes atomically, also across [keyspaces](Keyspace). If it conflicts with a
+//! concurrent commit, it fails with [`Error::Conflict`]. [`Db::transact`] retries until it succeeds.
 //!
 //! ```
 //! # use keelson_engine::{Db, DbOptions, Error, disk::MemoryDisk};
 //! # fn main() -> Result<(), Box<dyn std::error::Error>> {
 //! # let db = Db::open_on(std::sync::Arc::new(MemoryDisk::new()), DbOptions::default())?;
 //! db.put("stock/apples", "3")?;
-//! // Two take an apple at the same time.
+//! // Two concurrent transactions write the same key.
 //! let (mut one, mut other) = (db.begin(), db.begin());
 //! one.put("stock/apples", "2");
 //! other.put("stock/apples", "2");
@@ -54,10 +54,10 @@
 //! # }
 //! ```
 //!
-//! # Time travel, and its price
+//! # History and compaction
 //!
-//! Every revision stays readable until it is given up, with [`Db::compact`] or by [`DbOptions::keep_revisions`]. Until then every value
-//! that a key ever had takes space. Then upkeep takes it back, in the background.
+//! Every revision stays readable, and every old value takes disk space, until it is compacted. Call [`Db::compact`], or set
+//! [`DbOptions::keep_revisions`]. The space is then reclaimed in the background.
 //!
 //! ```
 //! # use keelson_engine::{Db, DbOptions, Error, disk::MemoryDisk};
@@ -74,10 +74,9 @@
 //! # }
 //! ```
 //!
-//! # Being told of changes
+//! # Change feeds
 //!
-//! A [`Feed`] tells of all changes after a revision, all of one revision together. It is a cursor in the log: it can begin in the past,
-//! and one that is slow costs nothing.
+//! A [`Feed`] returns the changes after a revision, grouped by commit. It can start in the past, and can be limited to a range.
 //!
 //! ```
 //! # use keelson_engine::{Db, DbOptions, disk::MemoryDisk};
@@ -97,7 +96,7 @@
 //!
 //! # Compression
 //!
-//! [`Db::open_compressed`] compresses new values with zstd. Upkeep trains a dictionary for each busy key prefix, such as `jobs/ready/`, so
+//! [`Db::open_compressed`] compresses new values with zstd. The store trains a dictionary for each busy key prefix, such as `jobs/ready/`, so
 //! similar values shrink even if they are short. Reads return the original bytes, also after a [`Db::open`] without compression.
 //!
 //! ```
@@ -117,44 +116,45 @@
 //!
 //! # Durability
 //!
-//! What [`Db::put`] and [`Db::delete`] return for is on the disk, synced, and every later start finds it, after a power cut
-//! too. What they did not return for is there or is not, whole in any case. Readers see nothing that a power cut can take back.
+//! A write is synced before it returns, so it survives a crash or power loss. An interrupted commit is applied completely or not at all.
+//! Reads see only durable data.
 //!
-//! Many writers share a sync: what comes in while one frame of the log is being synced makes the next one. So a program that
-//! writes much does it from many threads.
+//! Concurrent commits share a sync. For throughput, write from several threads, batch writes in a transaction, or use
+//! [`Transaction::submit`].
 //!
-//! Every block and value has a checksum. Damage is an [`Error::Corrupt`], never a false answer.
-//!
-//! [`Db::checkpoint`] makes a second store of this one in milliseconds: to copy it elsewhere, or to try something.
+//! Every block and value has a checksum, and a mismatch returns [`Error::Corrupt`]. [`Db::checkpoint`] makes an online backup.
 //!
 //! # Threads
 //!
-//! All of it blocks, and can be called from any thread; a [`Db`] is a handle, and cheap to clone. An open store has two threads
-//! of its own: one writes the log when many write, one does the upkeep. They end with the last handle. With
-//! [`DbOptions::threads`] off there is none: a test or a simulation calls [`Db::upkeep_step`] itself, and everything happens in
-//! an order that it decides.
+//! Calls block, and any thread can make them. A store has two background threads: one writes the log under load, and one does maintenance.
+//! They stop when the store is closed. A test or simulation can turn [`DbOptions::threads`] off and call [`Db::upkeep_step`] itself.
 //!
-//! # Larger programs
+//! # Examples
 //!
-//! `keelson-engine/examples` has a queue of jobs (`jobs`), a bank (`bank`), and settings that services follow (`settings`).
+//! The crate's `examples` directory has a job queue (`jobs`), a bank (`bank`) and live configuration (`settings`).
 
 // READING ORDER
-// 1. `effects`: what a transaction is in the log and in the index.
-// 2. `recent`, `order`, `turn`, `sequencer`: how transactions get their revisions, become durable and can be read. `compression`: when
-//    dictionaries change.
-// 3. `snapshot`, `iter`: reading. `transaction`, `reads`: changing much at once, on the ground of what was read.
-// 4. `feed`: being told of changes.
-// 5. `threads`: who does the work that nobody waits for.
+// 1. `scope`, `effects`, `format`: keys and transactions in the log and in the index.
+// 2. `recent`, `key_set`, `reservations`, `order`, `turn`, `sequencer`: how commits are checked, ordered, synced and applied.
+//    `compression`: when dictionaries change.
+// 3. `snapshot`, `iter`, `feed`: reads. `transaction`, `retry`, `write`: writes. `keyspace`: both, by name.
+// 4. `threads`, `open`: background threads, and opening a store.
 //
 // WHAT IT DOES NOT KNOW: raft, whose store has groups and leases that this one does not; neither opens the other's.
 
 mod compression;
 mod effects;
 mod feed;
+mod format;
 mod iter;
+mod key_set;
+mod keyspace;
+mod open;
 mod order;
-mod reads;
 mod recent;
+mod reservations;
+mod retry;
+mod scope;
 mod sequencer;
 mod snapshot;
 #[cfg(test)]
@@ -162,36 +162,43 @@ mod tests;
 mod threads;
 mod transaction;
 mod turn;
+mod write;
 
-use std::hash::{BuildHasher, RandomState};
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 
-use self::effects::Writes;
+use self::scope::Scope;
 use self::sequencer::Sequencer;
 use self::threads::Threads;
 use crate::compression::CompressionOptions;
-use crate::disk::{DirDisk, Disk};
+use crate::disk::Disk;
 use crate::engine::{Options, Stats, Work};
 use crate::error::{Error, Result};
 use crate::table::KeyRange;
 pub use feed::{Change, Changes, Feed};
 pub use iter::{Iter, Keys};
+pub use keyspace::Keyspace;
+pub use open::OpenOptions;
 pub use snapshot::Snapshot;
 pub use transaction::{Commit, Transaction};
 
-/// How a store is opened.
+/// Sizes, threads and retention of a store. They can differ each time it is opened. See also [`OpenOptions`].
+///
+/// ```
+/// let mut options = keelson_engine::DbOptions::default();
+/// options.keep_revisions = Some(0); // Keep no history.
+/// options.engine.block_cache_bytes = 16 << 20;
+/// ```
 #[derive(Debug, Clone)]
 pub struct DbOptions {
-    /// Sizes of the log and of the index. With threads, a seed of 0 stands for one drawn by chance.
+    /// Sizes of the log, index and cache. With threads, a seed of 0 is replaced by a random one.
     pub engine: Options,
-    /// Whether the store has threads of its own.
+    /// Whether to start background threads. Without them, call [`Db::upkeep_step`] regularly.
     pub threads: bool,
-    /// Changes that are kept in memory, by key, to tell whether transactions got in each other's way. One during which there were
-    /// more has to look into the index.
+    /// How many changed keys are kept in memory for conflict checks. Older transactions are checked against the index, which is slower.
     pub recent_changes_max: usize,
     /// How many revisions before the newest stay readable at least: upkeep gives up older ones, once they are a thousand, or a
     /// quarter of this. `None`: all stay, but for those given up with [`Db::compact`].
@@ -218,30 +225,57 @@ pub struct Mismatch {
     pub current: Option<Bytes>,
 }
 
-/// An open store; clones are the same one. The [guide](self) has examples.
-#[derive(Debug, Clone)]
+/// A handle of an open store. Clones are cheap, share the store, and can be used from any thread. See the [guide](self).
+///
+/// Methods that take keys act on the default keyspace; [`Db::keyspace`] gives others.
+///
+/// ```
+/// use keelson_engine::{Db, DbOptions};
+///
+/// # let path = tempfile::tempdir()?;
+/// let db = Db::open(&path, DbOptions::default())?;
+/// db.put("hello", "world")?;
+/// assert_eq!(db.get("hello")?.unwrap(), "world");
+/// db.close()?;
+/// # Ok::<_, Box<dyn std::error::Error>>(())
+/// ```
+#[derive(Clone)]
 pub struct Db {
     shared: Arc<Shared>,
+}
+
+impl std::fmt::Debug for Db {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Db")
+            .field("revision", &self.revision())
+            .field("compacted", &self.compacted())
+            .field("read_only", &self.sequencer().is_read_only)
+            .finish_non_exhaustive()
+    }
 }
 
 #[derive(Debug)]
 struct Shared {
     threads: Option<Threads>,
     sequencer: Arc<Sequencer>,
+    is_closed: bool,
+    /// Holds the directory's lock. The engine of a read-only store has only the files.
+    _disk: Arc<dyn Disk>,
 }
 
 impl Db {
-    /// Opens the store in the directory `path`, or makes both. The directory is for this store alone, and for one process at a
-    /// time.
+    /// Opens the store in the directory `path`, and creates both if they are missing. The directory is locked until the store is closed.
+    /// [`OpenOptions`] has other modes.
     ///
-    /// It takes as long as reading the log behind the last flush: 256 MiB at most, unless the options say otherwise.
+    /// Opening replays the log since the last flush: at most 256 MiB by default.
     ///
     /// The store's files get mode 0600 and the directory 0700, also if they exist. A directory that is shared or that another user owns
-    /// keeps its mode, with a warning through the `log` crate. A directory on ZFS or btrfs gets one too: see [`DirDisk::reserve_warning`].
+    /// keeps its mode, with a warning through the `log` crate. A directory on ZFS or btrfs gets one too: see
+    /// [`DirDisk::reserve_warning`](crate::disk::DirDisk::reserve_warning).
     ///
     /// # Errors
-    /// [`Error::Refused`] if another process has it, or if it holds anything else; [`Error::Corrupt`] if durable bytes are
-    /// damaged or gone: nothing was changed then. [`Error::Full`] and [`Error::Io`] from the disk.
+    /// [`Error::Refused`] if the directory is locked or has another kind of store, and [`Error::Corrupt`] if synced data is corrupt or missing.
+    /// [`Error::Full`] and [`Error::Io`] from the disk.
     pub fn open(path: impl AsRef<Path>, options: DbOptions) -> Result<Self> {
         Db::open_compressed(path, options, CompressionOptions::default())
     }
@@ -255,18 +289,10 @@ impl Db {
         options: DbOptions,
         compression: CompressionOptions,
     ) -> Result<Self> {
-        let disk = Arc::new(DirDisk::open_or_create(path.as_ref())?);
-        let db = Db::open_compressed_on(Arc::clone(&disk) as Arc<dyn Disk>, options, compression)?;
-        for warning in disk.restrict_permissions(&crate::file_names::is_store_file) {
-            ::log::warn!("{warning}");
-        }
-        if let Some(warning) = disk.reserve_warning() {
-            ::log::warn!("{warning}");
-        }
-        Ok(db)
+        OpenOptions::new().options(options).compression(compression).open(path)
     }
 
-    /// As [`Db::open`], on any disk: on a [`MemoryDisk`](crate::disk::MemoryDisk) a store in memory.
+    /// As [`Db::open`], on any disk, such as a [`MemoryDisk`](crate::disk::MemoryDisk). If [the disk is read-only](Disk::is_read_only), so is the store.
     ///
     /// # Errors
     /// As [`Db::open`].
@@ -280,19 +306,13 @@ impl Db {
     /// As [`Db::open`].
     pub fn open_compressed_on(
         disk: Arc<dyn Disk>,
-        mut options: DbOptions,
+        options: DbOptions,
         compression: CompressionOptions,
     ) -> Result<Self> {
-        if options.threads && options.engine.log.seed == 0 {
-            options.engine.log.seed = RandomState::new().hash_one(());
-        }
-        let has_threads = options.threads;
-        let sequencer = Arc::new(Sequencer::open(disk, options, compression)?);
-        let threads = has_threads.then(|| Threads::start(&sequencer)).transpose()?;
-        Ok(Db { shared: Arc::new(Shared { threads, sequencer }) })
+        OpenOptions::new().options(options).compression(compression).open_on(disk)
     }
 
-    /// The newest value of a key; `None` if it does not exist. For more than one key take a [`Db::snapshot`].
+    /// Returns the value of a key, or `None` if it does not exist. To read several keys consistently, use a [`Db::snapshot`].
     ///
     /// # Errors
     /// [`Error::Corrupt`] and [`Error::Io`].
@@ -300,35 +320,43 @@ impl Db {
         self.snapshot().get(key)
     }
 
-    /// Gives a key a value. Returns the revision that this made, once it is durable.
-    ///
-    /// # Errors
-    /// [`Error::Full`] if the disk has hardly any room left; [`Error::Io`] if it failed: then the store takes nothing more, and
-    /// whether it has this is told by the next start.
-    pub fn put(&self, key: impl AsRef<[u8]>, value: impl AsRef<[u8]>) -> Result<i64> {
-        self.change(key.as_ref(), Some(Bytes::copy_from_slice(value.as_ref())))
+    /// Iterates over the keys and values in `range`, in a new snapshot.
+    #[must_use]
+    pub fn range(&self, range: impl Into<KeyRange>) -> Iter<'static> {
+        Iter::new(self.snapshot(), Scope::DEFAULT, range.into(), None, None)
     }
 
-    /// Removes a key. Returns the revision that this made, once it is durable; one that was there already if the key did not exist.
+    /// As [`Db::range`], without reading the values.
+    #[must_use]
+    pub fn keys(&self, range: impl Into<KeyRange>) -> Keys<'static> {
+        self.range(range).keys()
+    }
+
+    /// Sets the value of a key. Returns the new revision once it is durable.
     ///
     /// # Errors
-    /// As [`Db::put`], but that a full disk takes deletions.
+    /// [`Error::Full`] if the disk is nearly full, [`Error::TooLarge`] above 1 GiB, and [`Error::Refused`] if the store is read-only.
+    /// [`Error::Io`] if the disk fails. After a failure of the log, all writes fail: reopen the store to see whether it has this one.
+    pub fn put(&self, key: impl AsRef<[u8]>, value: impl AsRef<[u8]>) -> Result<i64> {
+        write::one(self, Scope::DEFAULT, key.as_ref(), Some(value.as_ref()))
+    }
+
+    /// Removes a key. Returns the new revision once it is durable, or the current one if the key did not exist.
+    ///
+    /// # Errors
+    /// As [`Db::put`], except that deletions are accepted on a full disk.
     pub fn delete(&self, key: impl AsRef<[u8]>) -> Result<i64> {
-        self.change(key.as_ref(), None)
+        write::one(self, Scope::DEFAULT, key.as_ref(), None)
     }
 
     /// Removes all keys of `range` atomically. Returns the revision as [`Db::delete`] does.
     ///
-    /// Time and memory grow with the number of keys, and other writers wait meanwhile. Readers do not wait for the scan.
+    /// Time and memory grow with the number of keys, and writers to the range wait meanwhile.
     ///
     /// # Errors
     /// As [`Db::delete`]; [`Error::TooLarge`] from about 1 GiB of keys on: delete smaller ranges.
     pub fn delete_range(&self, range: impl Into<KeyRange>) -> Result<i64> {
-        let range = range.into();
-        let submitted =
-            self.sequencer().submit_exclusively(|| effects::deletions(self.snapshot().keys(range)))?;
-        self.sequencer().settle(submitted.ticket)?;
-        Ok(submitted.revision)
+        write::delete_range(self, Scope::DEFAULT, range.into())
     }
 
     /// Sets a key to `new` if its value is `expected`, atomically. In both, `None` means that the key does not exist.
@@ -352,40 +380,37 @@ impl Db {
         expected: Option<&[u8]>,
         new: Option<&[u8]>,
     ) -> Result<std::result::Result<i64, Mismatch>> {
-        loop {
-            let mut transaction = self.begin();
-            let current = transaction.get(&key)?;
-            if current.as_deref() != expected {
-                return Ok(Err(Mismatch { current }));
-            }
-            match new {
-                Some(value) => transaction.put(&key, value),
-                None => transaction.delete(&key),
-            }
-            match transaction.commit() {
-                Err(Error::Conflict) => {}
-                committed => return committed.map(Ok),
-            }
-        }
+        write::compare_and_swap(self, Scope::DEFAULT, key.as_ref(), expected, new)
     }
 
-    fn change(&self, key: &[u8], value: Option<Bytes>) -> Result<i64> {
-        let submitted =
-            self.sequencer().submit(&Writes::from([(Bytes::copy_from_slice(key), value)]), None)?;
-        self.sequencer().settle(submitted.ticket)?;
-        Ok(submitted.revision)
+    /// Returns a handle of the keyspace `name`, without reading or writing anything.
+    ///
+    /// The first put into a named keyspace raises the store to format 5, which release 26ac069 and earlier ones cannot open.
+    ///
+    /// # Errors
+    /// [`Error::Refused`] unless the name has 1 to 255 bytes.
+    pub fn keyspace(&self, name: &str) -> Result<Keyspace> {
+        Keyspace::new(self, name)
     }
 
-    /// The newest revision that can be read: how many transactions have changed something since the store was made.
+    /// Returns the sorted names of the keyspaces that have keys.
+    ///
+    /// # Errors
+    /// [`Error::Corrupt`] and [`Error::Io`].
+    pub fn keyspace_names(&self) -> Result<Vec<String>> {
+        self.snapshot().keyspace_names()
+    }
+
+    /// Returns the latest revision: the number of commits that have changed the store.
     #[must_use]
     pub fn revision(&self) -> i64 {
         self.sequencer().engine.revision()
     }
 
-    /// Waits until `revision` can be read, for `most` at most; whether it can.
+    /// Waits for up to `most` until `revision` is readable, and returns whether it is.
     ///
     /// # Errors
-    /// [`Error::Io`] and [`Error::Full`] if the log failed: it will never come.
+    /// [`Error::Io`] or [`Error::Full`] if writing the log failed.
     pub fn wait_for(&self, revision: i64, most: Duration) -> Result<bool> {
         let sequencer = self.sequencer();
         if sequencer.submitted() >= revision {
@@ -398,7 +423,7 @@ impl Db {
         if is_there() { Ok(true) } else { poisoned().map_or(Ok(false), Err) }
     }
 
-    /// Everything that there is now.
+    /// Returns a snapshot of the latest revision.
     #[must_use]
     pub fn snapshot(&self) -> Snapshot {
         loop {
@@ -409,85 +434,89 @@ impl Db {
         }
     }
 
-    /// Everything that there was at `revision`.
+    /// Returns a snapshot of `revision`.
     ///
     /// # Errors
-    /// [`Error::Compacted`] if it was given up, [`Error::Future`] if it is still to come.
+    /// [`Error::Compacted`] if it was compacted, and [`Error::Future`] if it does not exist yet.
     pub fn snapshot_at(&self, revision: i64) -> Result<Snapshot> {
         Snapshot::take(self, revision)
     }
 
-    /// Begins a transaction that reads what there is now, and is committed unless another one changed the same keys meanwhile: the
-    /// first committer wins (snapshot isolation).
+    /// Starts a transaction with snapshot isolation. It conflicts only if another commit changes a key that it writes.
     ///
-    /// Two such transactions that each read what the other one writes can both be committed. If that is wrong, take
-    /// [`Db::begin_serializable`].
+    /// This allows write skew: two transactions can both commit although each read what the other wrote. [`Db::begin_serializable`] does not.
     pub fn begin(&self) -> Transaction {
         Transaction::begin(self, false)
     }
 
-    /// As [`Db::begin`]; but what the transaction has read, keys that were not there too, must not have changed either. All that
-    /// are committed did what they would have done one after the other, in the order of their revisions.
+    /// Starts a serializable transaction. It also conflicts if another commit changes what it has read, including missing keys and scanned ranges.
+    ///
+    /// More than 65,536 separate reads count as one scan from the lowest key to the highest.
     pub fn begin_serializable(&self) -> Transaction {
         Transaction::begin(self, true)
     }
 
-    /// Runs `run` in a serializable transaction and commits it; again from the beginning if another one got in the way. Each time
-    /// that happens, another one was committed.
+    /// Calls `run` with a serializable transaction and commits it. After a conflict, it calls `run` again with a new one.
+    ///
+    /// From the fourth attempt on, the keys that `run` has used are reserved, or all keys if that is not enough. Other threads that write them
+    /// wait for the commit, in order of arrival. They stop waiting for `run` after 100 ms plus twice its longest earlier call. Reads never wait.
+    ///
+    /// `run` may use the `Db`, also through other threads. Such writes are not part of the transaction, and are repeated with each attempt.
     ///
     /// # Errors
-    /// What `run` returns, and then nothing is changed; those of [`Transaction::commit`], but [`Error::Conflict`].
+    /// The error of `run`, which discards the transaction. Those of [`Transaction::commit`], except [`Error::Conflict`].
+    ///
+    /// [`Error::Refused`] if `run` keeps invalidating its own reads: after 32 attempts, or 4 in which writers stopped waiting for it.
     pub fn transact<T, E: From<Error>>(
         &self,
-        mut run: impl FnMut(&mut Transaction) -> std::result::Result<T, E>,
+        run: impl FnMut(&mut Transaction) -> std::result::Result<T, E>,
     ) -> std::result::Result<T, E> {
-        loop {
-            let mut transaction = self.begin_serializable();
-            let result = run(&mut transaction)?;
-            match transaction.commit() {
-                Err(Error::Conflict) => {}
-                committed => return committed.map(|_| result).map_err(E::from),
-            }
-        }
+        retry::transact(self, run).map(|(result, _)| result)
     }
 
-    /// Gives up revisions below `revision`: they cannot be read any more, and what only they had gives its space back, by and by.
-    /// `revision` itself stays readable, and snapshots and transactions that are there go on. Durable on return.
+    /// Durably discards the revisions below `revision`. Their space is reclaimed in the background. Open snapshots and transactions are not
+    /// affected.
     ///
     /// # Errors
-    /// [`Error::Future`] if `revision` is still to come; [`Error::Io`] and [`Error::Full`] if the log failed.
+    /// [`Error::Future`] if `revision` does not exist yet. Otherwise as [`Db::delete`].
     pub fn compact(&self, revision: i64) -> Result<()> {
         self.sequencer().compact(revision)
     }
 
-    /// The oldest revision that can be read.
+    /// Returns the oldest readable revision.
     #[must_use]
     pub fn compacted(&self) -> i64 {
         self.sequencer().engine.compacted()
     }
 
-    /// Tells of every change after `revision`, in order: those that were, then those to come. With a [`Db::snapshot`] and a feed
-    /// after its revision nothing is missed, and nothing told twice.
+    /// Returns a feed of all past and future changes to the default keyspace after `revision`. A snapshot and a feed after its revision
+    /// together show every change exactly once.
     ///
     /// # Errors
-    /// [`Error::Compacted`] if changes after `revision` were given up; [`Error::Future`] if it is still to come.
+    /// As [`Db::snapshot_at`].
     pub fn changes_after(&self, revision: i64) -> Result<Feed> {
-        Feed::new(self, revision)
+        self.range_changes_after(.., revision)
     }
 
-    /// Makes a store in the new directory `path`, with everything that was acknowledged before the call and
-    /// perhaps some that came later. It takes milliseconds, whatever the size: files get a second name. It can be opened at once,
-    /// or copied elsewhere, and this store goes on; what the two have in common takes its space once, until one gives it up.
-    /// On another file system, or one without hard links, the files are copied.
+    /// As [`Db::changes_after`], for the keys in `range`. The feed skips revisions that change none of them.
     ///
     /// # Errors
-    /// [`Error::Io`], also if there is something at `path`; [`Error::Full`]. There is no store at
-    /// `path` then.
+    /// As [`Db::changes_after`].
+    pub fn range_changes_after(&self, range: impl Into<KeyRange>, revision: i64) -> Result<Feed> {
+        Feed::new(self, Scope::DEFAULT, range.into(), revision)
+    }
+
+    /// Makes an independent copy of the store in the new directory `path`, with at least the commits acknowledged before the call.
+    ///
+    /// Files are hard-linked, so this takes milliseconds and little space. Where that is not possible, they are copied.
+    ///
+    /// # Errors
+    /// [`Error::Io`], also if `path` is not empty; [`Error::Full`]; [`Error::Refused`] if the store is read-only. No partial store is left.
     pub fn checkpoint(&self, path: impl AsRef<Path>) -> Result<()> {
         self.sequencer().checkpoint(path.as_ref())
     }
 
-    /// What the store holds, and what it did since it was opened.
+    /// Returns current sizes, and counters since the store was opened.
     #[must_use]
     pub fn stats(&self) -> Stats {
         self.sequencer().engine.stats()
@@ -502,19 +531,36 @@ impl Db {
         self.sequencer().engine.directory_bytes()
     }
 
-    /// What went wrong in the background since this was last asked: damage that was found, and why upkeep failed last. It is
-    /// tried again; what can be read and written still can.
+    /// Returns and clears the background errors: corruption that was found, and the last failure of maintenance, which is retried.
     #[must_use]
     pub fn take_troubles(&self) -> Vec<Error> {
         self.sequencer().take_troubles()
     }
 
-    /// Does one bounded step of upkeep, of about `budget_bytes`: flushes, merges, gives space back. For a store without threads.
+    /// Does about `budget_bytes` of maintenance: flushing, merging or reclaiming space. Only a store without threads needs this.
     ///
     /// # Errors
-    /// [`Error::Full`] and [`Error::Io`] if something could not be written: nothing is lost, and a later step tries again.
+    /// [`Error::Full`] or [`Error::Io`] if a write failed. No data is lost, and a later step retries.
     pub fn upkeep_step(&self, budget_bytes: u64) -> Result<Work> {
         self.sequencer().upkeep_step(budget_bytes)
+    }
+
+    /// Syncs all submitted commits, stops the background threads and unlocks the directory. Dropping the last handle does the same, but
+    /// can only log an error.
+    ///
+    /// # Errors
+    /// [`Error::Io`] or [`Error::Full`] if writing the log failed, now or earlier. Acknowledged commits are safe regardless.
+    ///
+    /// [`Error::Refused`] if other handles exist: clones, keyspaces, snapshots, iterators, transactions, commits or feeds. Submitted commits
+    /// are synced, and the store stays open until the last handle is closed or dropped.
+    pub fn close(self) -> Result<()> {
+        self.sequencer().sync()?;
+        match Arc::into_inner(self.shared) {
+            Some(mut shared) => shared.close(),
+            None => Err(Error::Refused(
+                "the store stays open: drop its other handles, keyspaces, snapshots, iterators, transactions and feeds first".to_owned(),
+            )),
+        }
     }
 
     fn sequencer(&self) -> &Sequencer {
@@ -522,12 +568,23 @@ impl Db {
     }
 }
 
+impl Shared {
+    fn close(&mut self) -> Result<()> {
+        self.threads = None;
+        if std::mem::replace(&mut self.is_closed, true) || self.sequencer.is_read_only {
+            return Ok(());
+        }
+        if self.sequencer.turns.is_broken() {
+            return Err(Error::Refused("a thread panicked while it wrote to the store".to_owned()));
+        }
+        self.sequencer.end()
+    }
+}
+
 impl Drop for Shared {
     fn drop(&mut self) {
-        self.threads = None;
-        if !self.sequencer.turns.is_broken() {
-            // What was acknowledged is safe already, and nobody is left to be told.
-            let _ = self.sequencer.end();
+        if let Err(error) = self.close() {
+            ::log::warn!("failed to close the store: {error}");
         }
     }
 }

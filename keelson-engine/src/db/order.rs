@@ -66,9 +66,9 @@ impl Order {
         (self.ticket, self.revision) = (ticket, revision);
         self.in_flight_bytes += entry.body.len();
         self.in_flight.push_back((self.ticket, Step::Entry(entry)));
-        for ((key, value), latest) in writes.iter().zip(latest) {
-            if value.is_some() || latest.alive.is_some() {
-                self.recent.add(key, latest.after(revision, value.is_some()));
+        for ((space, key, value), latest) in writes.iter().zip(latest) {
+            if latest.is_changed_by(value) {
+                self.recent.add(space, key, latest.after(revision, value.is_some()));
             }
         }
         Ok(())

@@ -1,5 +1,4 @@
-//! What was changed lately, by key: what a new transaction has to know that the index does not tell yet, and whether
-//! somebody else got in its way.
+//! The latest changes, by key. A commit checks them for conflicts, and for versions that are not in the index yet.
 //!
 //! INVARIANT Every change after the revision [`Recent::since`] is here.
 
@@ -8,6 +7,9 @@ use std::collections::{HashMap, VecDeque};
 use bytes::Bytes;
 
 use super::effects::{Latest, Writes};
+use super::key_set::KeySet;
+use super::scope::PerSpace;
+use crate::types::Space;
 
 /// Bytes of keys that are kept once the index has them.
 const BYTES_MAX: usize = 16 << 20;
@@ -19,12 +21,14 @@ pub(super) struct Recent {
     /// Changes that are kept once the index has them.
     changes_max: usize,
     /// The newest of the first `hashed` changes, by key. Filled on demand: a lone writer never needs it.
-    keys: HashMap<Bytes, Latest>,
+    keys: PerSpace<HashMap<Bytes, Latest>>,
     hashed: usize,
     /// Oldest first.
-    changes: VecDeque<(Bytes, Latest)>,
+    changes: VecDeque<(Space, Bytes, Latest)>,
     /// Bytes of the keys in `changes`.
     bytes: usize,
+    /// For each commit being evaluated, the revision after which it needs all changes. They are kept beyond the bounds.
+    pins: Vec<i64>,
 }
 
 impl Recent {
@@ -33,10 +37,11 @@ impl Recent {
         Recent {
             since: revision,
             changes_max,
-            keys: HashMap::new(),
+            keys: PerSpace::default(),
             hashed: 0,
             changes: VecDeque::new(),
             bytes: 0,
+            pins: Vec::new(),
         }
     }
 
@@ -44,17 +49,29 @@ impl Recent {
         self.since
     }
 
-    /// Puts what is newer here in the place of what the index knew of each key; whether there was anything.
-    /// Changes up to revision `checked` are known to the caller.
+    /// Keeps all changes after `revision` until [`Recent::unpin`].
+    pub(super) fn pin(&mut self, revision: i64) {
+        assert!(self.since <= revision, "pin at {revision}, but changes up to {} are gone", self.since);
+        self.pins.push(revision);
+    }
+
+    pub(super) fn unpin(&mut self, revision: i64) {
+        let at = self.pins.iter().position(|pin| *pin == revision).expect("it was pinned");
+        self.pins.swap_remove(at);
+    }
+
+    /// Brings `latest`, the state of each written key as of revision `checked` or later, up to date. Returns whether it changed.
     pub(super) fn update(&mut self, checked: i64, writes: &Writes, latest: &mut [Latest]) -> bool {
-        if self.changes.back().is_none_or(|(_, newest)| newest.modified <= checked) {
+        if self.changes.back().is_none_or(|(_, _, newest)| newest.modified <= checked) {
             return false;
         }
-        self.keys.extend(self.changes.range(self.hashed..).cloned());
+        for (space, key, change) in self.changes.range(self.hashed..) {
+            self.keys[*space].insert(key.clone(), *change);
+        }
         self.hashed = self.changes.len();
         let mut is_outdated = false;
-        for (key, latest) in writes.keys().zip(latest) {
-            if let Some(newer) = self.keys.get(key).filter(|newer| newer.modified > latest.modified) {
+        for ((space, key), latest) in writes.keys().zip(latest) {
+            if let Some(newer) = self.keys[space].get(key).filter(|newer| newer.modified > latest.modified) {
                 *latest = *newer;
                 is_outdated = true;
             }
@@ -62,29 +79,36 @@ impl Recent {
         is_outdated
     }
 
-    /// Whether a key that `is_of_interest` was changed after `revision`, which is not before [`Recent::since`].
-    pub(super) fn has_changed(&self, revision: i64, is_of_interest: impl Fn(&[u8]) -> bool) -> bool {
-        let later = self.changes.iter().rev().take_while(|(_, change)| change.modified > revision);
-        { later }.any(|(key, _)| is_of_interest(key))
+    /// Whether one of `keys` changed after `revision`, which is not before [`Recent::since`].
+    pub(super) fn has_changed(&self, revision: i64, keys: &KeySet) -> bool {
+        let mut later = self.changes.iter().rev().take_while(|(_, _, change)| change.modified > revision);
+        later.any(|(space, key, _)| keys[*space].contains(key))
     }
 
-    /// Takes in the newest change.
-    pub(super) fn add(&mut self, key: &Bytes, latest: Latest) {
+    /// Adds the newest change.
+    pub(super) fn add(&mut self, space: Space, key: &Bytes, latest: Latest) {
         self.bytes += key.len();
-        self.changes.push_back((key.clone(), latest));
+        self.changes.push_back((space, key.clone(), latest));
     }
 
-    /// Forgets the oldest changes, if there are too many, of those that the index has: it reaches up to `applied`.
+    /// Drops the oldest changes while there are too many, except pinned ones and those after `applied`, the index's revision.
     pub(super) fn forget(&mut self, applied: i64) {
+        let upto = self.pins.iter().copied().fold(applied, i64::min);
         while (self.changes.len() > self.changes_max || self.bytes > BYTES_MAX)
-            && let Some((key, change)) = self.changes.pop_front_if(|(_, change)| change.modified <= applied)
+            && let Some((space, key, change)) =
+                self.changes.pop_front_if(|(_, _, change)| change.modified <= upto)
         {
             self.since = change.modified;
             self.bytes -= key.len();
-            if self.hashed > 0 && self.keys.get(&key) == Some(&change) {
-                self.keys.remove(&key);
+            if self.hashed > 0 && self.keys[space].get(&key) == Some(&change) {
+                self.keys[space].remove(&key);
             }
             self.hashed = self.hashed.saturating_sub(1);
+        }
+        // Frees the memory of a large commit.
+        if self.changes.capacity() / 8 > self.changes.len().max(self.changes_max) {
+            self.changes.shrink_to_fit();
+            (self.keys, self.hashed) = (PerSpace::default(), 0);
         }
     }
 }

@@ -10,31 +10,31 @@
 //! * Readers see only what is durable.
 //! * The compaction revision, like all the rest, is what the log says: a restart finds it again.
 //!
-//! LOCKS, in the order in which they nest: `submitting`, the turn, `order`, the log's.
+//! LOCKS, in the order in which they nest: the turn, `order`, the reservations' or the log's.
 
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use bytes::Bytes;
-use parking_lot::{Mutex, RwLock};
+use parking_lot::Mutex;
 
 use super::DbOptions;
 use super::compression::Dictionaries;
 use super::effects::{self, GROUP, Latest, TERM, Writes};
+use super::format::Format;
+use super::key_set::KeySet;
 use super::order::{Order, Step};
-use super::reads::Reads;
+use super::reservations::{Reservation, Reservations};
+use super::scope::{NAMED, SPACES};
 use super::turn::{Turn, Turns};
 use crate::compression::CompressionOptions;
 use crate::disk::Disk;
 use crate::engine::{Engine, Opened, Work};
 use crate::error::{Error, Result};
 use crate::log::{Entry, Ticket};
-use crate::table::Applied;
-use crate::types::Space;
 
-/// The state in the manifest of a store that this writes: nobody else is to take it for its own.
-const MARK: &[u8] = b"keelson library 1";
+/// Writes that are decoded and added to the memtable at once.
+const APPLY_WRITES: usize = 1024;
 /// Bytes of entries read at once when a store is opened.
 const REPLAY_BYTES: usize = 4 << 20;
 /// Bytes that wait to be written, at most; who submits more waits.
@@ -51,8 +51,9 @@ pub(super) const STEP_BYTES: u64 = 4 << 20;
 pub(super) struct Sequencer {
     pub(super) engine: Engine,
     pub(super) turns: Turns,
-    /// Shared by those who submit, except in [`Sequencer::submit_exclusively`].
-    submitting: RwLock<()>,
+    pub(super) reservations: Reservations,
+    pub(super) is_read_only: bool,
+    format: Format,
     order: Mutex<Order>,
     dictionaries: Dictionaries,
     memtable_bytes_max: u64,
@@ -62,13 +63,13 @@ pub(super) struct Sequencer {
     trouble: Mutex<Option<Error>>,
 }
 
-/// What a transaction relies on.
+/// What a commit is checked against. Its owner has called [`Engine::hold_tombstones`] before taking the snapshot.
 #[derive(Debug)]
-pub(super) struct Basis {
-    /// The revision that it has read: nobody is to have changed the same keys since.
+pub(super) struct Basis<'a> {
+    /// The snapshot's revision. A later change to a written key is a conflict.
     pub(super) revision: i64,
-    /// What nobody is to have changed either.
-    pub(super) reads: Reads,
+    /// So is a later change to one of these.
+    pub(super) reads: Option<&'a KeySet>,
 }
 
 /// A transaction that has its revision, and is not durable yet.
@@ -87,17 +88,13 @@ impl Sequencer {
         disk: Arc<dyn Disk>,
         options: DbOptions,
         compression: CompressionOptions,
+        is_read_only: bool,
     ) -> Result<Self> {
         let memtable_bytes_max = options.engine.memtable_bytes_max;
         let Opened { engine, state, applied } = Engine::open(disk, options.engine)?;
-        match state {
-            Some(state) if state == MARK => {}
-            None if engine.log().groups().is_empty() => claim(&engine)?,
-            _ => {
-                return Err(Error::Refused(
-                    "the store in this directory was not created by the embedded library".to_owned(),
-                ));
-            }
+        let format = Format::of(&engine, state.as_deref())?;
+        if state.is_none() && !is_read_only {
+            claim(&engine, &format)?;
         }
         let flushed = applied.groups.get(&GROUP).copied().unwrap_or(0);
         replay(&engine, flushed)?;
@@ -107,7 +104,9 @@ impl Sequencer {
             dictionaries: Dictionaries::open(&engine, compression),
             engine,
             turns: Turns::default(),
-            submitting: RwLock::default(),
+            reservations: Reservations::default(),
+            is_read_only,
+            format,
             order: Mutex::new(order),
             memtable_bytes_max,
             keep_revisions: options.keep_revisions,
@@ -115,56 +114,93 @@ impl Sequencer {
         })
     }
 
-    /// Gives a transaction its place in the order. It is written by whoever next has the turn.
+    /// Gives a transaction its revision and appends it to the log, without writing it. Waits while its keys are reserved.
     ///
     /// # Errors
-    /// [`Error::Conflict`] if somebody changed what `basis` relies on; [`Error::TooLarge`]; [`Error::Full`] if the disk has no
-    /// room left for more than deletions; [`Error::Corrupt`] and [`Error::Io`] if the index cannot be read; what poisoned the
-    /// log, if it is.
-    pub(super) fn submit(&self, writes: &Writes, basis: Option<&Basis>) -> Result<Submitted> {
+    /// [`Error::Conflict`], once a new snapshot would show the conflicting commit; [`Error::TooLarge`]; [`Error::Full`] if the disk has
+    /// room only for deletions; [`Error::Corrupt`] and [`Error::Io`] from the index; the error that poisoned the log.
+    pub(super) fn submit(&self, writes: &Writes, basis: Option<&Basis<'_>>) -> Result<Submitted> {
+        self.check_writable()?;
         self.make_room(writes)?;
+        if writes[NAMED].values().any(Option::is_some) {
+            self.format.allow_keyspaces(&self.engine)?;
+        }
+        let mut reservation = None;
         let submitted = loop {
-            let _shared = self.submitting.read();
-            if let Some(submitted) = self.try_submit(writes, basis)? {
+            if let Some(submitted) = self.try_submit(writes, basis).transpose() {
                 break submitted;
             }
+            let mut keys = KeySet::default();
+            keys.add_writes(writes);
+            reservation = Some(self.reservations.reserve(&Arc::new(keys)));
         };
-        if self.order.lock().in_flight_bytes > IN_FLIGHT_BYTES_MAX {
-            self.settle(submitted.ticket)?;
+        drop(reservation);
+        if matches!(submitted, Err(Error::Conflict)) {
+            self.sync()?;
         }
-        Ok(submitted)
+        submitted
     }
 
-    /// Submits what `evaluate` returns. It can read all earlier transactions, and later ones wait, so it never has to retry.
+    /// Has the log written up to `ticket` in the background. Waits for that only if too much is in flight.
     ///
     /// # Errors
-    /// Those of `evaluate`, and of [`Sequencer::submit`] except [`Error::Conflict`].
-    pub(super) fn submit_exclusively(&self, evaluate: impl FnOnce() -> Result<Writes>) -> Result<Submitted> {
-        let _exclusive = self.submitting.write();
-        self.sync()?;
-        let writes = evaluate()?;
-        self.make_room(&writes)?;
-        Ok(self.try_submit(&writes, None)?.expect("nothing was submitted meanwhile"))
+    /// As [`Sequencer::settle`].
+    pub(super) fn settle_later(&self, ticket: Ticket) -> Result<()> {
+        if self.order.lock().in_flight_bytes > IN_FLIGHT_BYTES_MAX {
+            return self.settle(ticket);
+        }
+        self.turns.ring(ticket);
+        Ok(())
     }
 
-    /// `None` if so much was changed meanwhile that the recent changes do not reach back to what was looked up.
-    fn try_submit(&self, writes: &Writes, basis: Option<&Basis>) -> Result<Option<Submitted>> {
-        let at = self.engine.revision();
-        let mut latest = self.look_up(writes)?;
+    /// Reserves `keys`, and waits until all earlier commits can be read.
+    ///
+    /// # Errors
+    /// As [`Sequencer::settle`].
+    pub(super) fn reserve(&self, keys: &Arc<KeySet>) -> Result<Reservation<'_>> {
+        let reservation = self.reservations.reserve(keys);
+        self.sync()?;
+        Ok(reservation)
+    }
+
+    /// Rejects a change to a read-only store.
+    pub(super) fn check_writable(&self) -> Result<()> {
+        if self.is_read_only {
+            let text = "the store was opened read-only; reopen it for writing";
+            return Err(Error::refused(text, std::io::ErrorKind::ReadOnlyFilesystem));
+        }
+        Ok(())
+    }
+
+    /// `None` if another thread has reserved one of the keys.
+    fn try_submit(&self, writes: &Writes, basis: Option<&Basis<'_>>) -> Result<Option<Submitted>> {
+        // Changes up to this revision are looked up in the index, later ones among the recent changes.
+        let checked = {
+            let recent = &mut self.order.lock().recent;
+            let revision = basis.map(|basis| basis.revision).filter(|revision| recent.since() <= *revision);
+            let checked = revision.unwrap_or_else(|| self.engine.revision());
+            recent.pin(checked);
+            checked
+        };
         let Dictionaries { compressor, changes, .. } = &self.dictionaries;
         let changes_before = changes.load(Ordering::Acquire);
-        let mut body = effects::encode(writes, &latest, compressor)?;
-        let checked = basis.map_or(Ok(at), |basis| self.check_index(basis, at))?;
+        let evaluated = self.check_index(basis, checked).and_then(|()| {
+            let latest = self.look_up(writes)?;
+            Ok((effects::encode(writes, &latest, compressor)?, latest))
+        });
         let mut order = self.order.lock();
-        if order.recent.since() > checked {
-            return Ok(None);
-        }
+        order.recent.unpin(checked);
+        let (mut body, mut latest) = evaluated?;
         let is_outdated = order.recent.update(checked, writes, &mut latest);
         if let Some(Basis { revision, reads }) = basis
             && (latest.iter().any(|latest| latest.modified > *revision)
-                || !reads.is_empty() && order.recent.has_changed(checked, |key| reads.contains(key)))
+                || reads.is_some_and(|reads| order.recent.has_changed(checked, reads)))
         {
             return Err(Error::Conflict);
+        }
+        // Under the lock, so that the sync in `reserve` covers every commit that passes.
+        if self.reservations.blocks(writes) {
+            return Ok(None);
         }
         if is_outdated || changes.load(Ordering::Acquire) != changes_before {
             body = effects::encode(writes, &latest, compressor)?;
@@ -176,32 +212,35 @@ impl Sequencer {
         Ok(Some(Submitted { revision: order.revision, ticket: order.ticket }))
     }
 
-    /// What the index knows of the keys.
+    /// The state of each written key in the index.
     fn look_up(&self, writes: &Writes) -> Result<Vec<Latest>> {
-        let view = self.engine.view();
-        let newest = |key: &Bytes| {
-            let newest = self.engine.noted(view.newest_version(Space::Kv, key, i64::MAX))?;
-            Ok(newest.map_or(Latest::default(), |meta| Latest {
-                modified: meta.modified().main,
-                alive: meta.value.is_some().then_some((meta.create, meta.version)),
-            }))
-        };
-        writes.keys().map(newest).collect()
+        let (view, mut latest) = (self.engine.view(), Vec::with_capacity(writes.len()));
+        for (space, key) in writes.keys() {
+            let newest = self.engine.noted(view.newest_version(space, key, i64::MAX))?;
+            latest.push(newest.map_or(Latest::default(), |newest| Latest {
+                modified: newest.main,
+                create: newest.create,
+                version: newest.version,
+            }));
+        }
+        Ok(latest)
     }
 
-    /// Looks in the index for changes of what `basis` relies on, if it is so old that the recent ones do not tell. Returns the
-    /// revision up to which there were none; `at` is in the index.
-    fn check_index(&self, basis: &Basis, at: i64) -> Result<i64> {
-        if self.order.lock().recent.since() <= basis.revision {
-            return Ok(basis.revision);
-        }
+    /// Checks the reads of a transaction that is older than `checked` for conflicts in the index.
+    fn check_index(&self, basis: Option<&Basis<'_>>, checked: i64) -> Result<()> {
+        let Some(&Basis { revision, reads: Some(reads) }) = basis.filter(|basis| basis.revision < checked)
+        else {
+            return Ok(());
+        };
         let view = self.engine.view();
-        // Taken after the view. What was deleted may have left no trace in it.
-        let mut is_void = self.engine.compacted() > basis.revision;
-        for range in basis.reads.ranges() {
-            is_void = is_void || self.engine.noted(view.has_changed(Space::Kv, &range, basis.revision))?;
+        for space in SPACES {
+            for range in reads[space].ranges() {
+                if self.engine.noted(view.has_changed(space, &range, revision))? {
+                    return Err(Error::Conflict);
+                }
+            }
         }
-        if is_void { Err(Error::Conflict) } else { Ok(at) }
+        Ok(())
     }
 
     /// Sees to it that what is written now has room, in memory and on the disk.
@@ -235,6 +274,7 @@ impl Sequencer {
     /// # Errors
     /// [`Error::Future`]; as [`Sequencer::settle`].
     pub(super) fn compact(&self, revision: i64) -> Result<()> {
+        self.check_writable()?;
         let latest = self.engine.revision();
         if revision > latest {
             return Err(Error::Future { asked: revision, latest });
@@ -252,6 +292,7 @@ impl Sequencer {
     /// # Errors
     /// As [`Engine::checkpoint`].
     pub(super) fn checkpoint(&self, path: &Path) -> Result<()> {
+        self.check_writable()?;
         let ticket = {
             let mut order = self.order.lock();
             order.end_segment(self.engine.log())?;
@@ -332,7 +373,7 @@ impl Sequencer {
     /// Ends the memtable if it is to be flushed. Only between two frames: its end is an exact revision.
     fn freeze_if_due(&self, _turn: &Turn<'_>) {
         if self.engine.wants_flush() {
-            self.engine.freeze(boundary(self.engine.revision()), Bytes::from_static(MARK));
+            self.format.freeze(&self.engine);
         }
     }
 
@@ -341,6 +382,9 @@ impl Sequencer {
     /// # Errors
     /// As [`Engine::maintain_step`].
     pub(super) fn upkeep_step(&self, budget_bytes: u64) -> Result<Work> {
+        if self.is_read_only {
+            return Ok(Work::Idle);
+        }
         self.compact_if_due()?;
         self.change_dictionaries_if_due()?;
         // Whoever has the turn now looks itself whether a flush is due.
@@ -362,24 +406,20 @@ impl Sequencer {
         troubles
     }
 
-    /// Ends the store cleanly, as far as it can: writes what waits, and how far the log reaches.
+    /// Writes the pending commits, and records the end of the log.
     ///
     /// # Errors
-    /// As [`Sequencer::settle`], and [`Error::Io`].
+    /// [`Error::Io`], and the error that poisoned the log.
     pub(super) fn end(&self) -> Result<()> {
         self.sync()?;
-        self.engine.note_end()
+        self.engine.note_end()?;
+        self.engine.log().poisoned().map_or(Ok(()), Err)
     }
 }
 
-/// The exact boundary of a store at `revision`.
-fn boundary(revision: i64) -> Applied {
-    Applied { revision, groups: [(GROUP, revision.cast_unsigned())].into() }
-}
-
-/// Writes into a new store whose it is.
-fn claim(engine: &Engine) -> Result<()> {
-    assert!(engine.freeze(boundary(0), Bytes::from_static(MARK)), "nothing else is being flushed");
+/// Writes the marker of a new store.
+fn claim(engine: &Engine, format: &Format) -> Result<()> {
+    assert!(format.freeze(engine), "nothing else is being flushed");
     while !matches!(engine.maintain_step(STEP_BYTES)?, Work::Flushed(_)) {}
     Ok(())
 }
@@ -415,7 +455,14 @@ fn apply(engine: &Engine, entries: &[Entry]) -> Result<()> {
     let Some(last) = entries.last() else { return Ok(()) };
     let mut writes = Vec::new();
     for entry in entries {
-        effects::add_writes(entry, &mut writes)?;
+        effects::for_each_write(entry, |write| {
+            if writes.len() == APPLY_WRITES {
+                // Readers do not see them before the revision rises.
+                engine.apply(&writes, engine.revision());
+                writes.clear();
+            }
+            writes.push(write);
+        })?;
     }
     engine.apply(&writes, effects::revision(last));
     Ok(())

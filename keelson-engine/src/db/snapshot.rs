@@ -4,24 +4,39 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::Db;
 use super::iter::{Iter, Keys};
+use super::scope::{self, Scope};
+use super::{Db, Keyspace};
 use crate::error::{Error, Result};
 use crate::mvcc::view::View;
 use crate::table::{KeyMeta, KeyRange};
-use crate::types::Space;
 use crate::values::Pin;
 
-/// Everything that there was at one revision; cheap to take and to clone.
+/// A consistent view of all keyspaces at one revision. It is cheap to take and to clone.
 ///
-/// It stays as it is, whatever is written or compacted meanwhile. What it costs is space: files that only it needs stay, and
-/// so does a memtable, so one that lives for hours should be a revision that is kept instead, and be taken again with
-/// [`Db::snapshot_at`].
-#[derive(Debug, Clone)]
+/// Later writes and compactions do not affect it. It keeps its files on disk and its memtables in memory until it is dropped.
+///
+/// ```
+/// # use keelson_engine::{Db, DbOptions, Error, KeyRange, disk::MemoryDisk};
+/// # let db = Db::open_on(std::sync::Arc::new(MemoryDisk::new()), DbOptions::default())?;
+/// db.put("color", "red")?;
+/// let snapshot = db.snapshot();
+/// db.delete("color")?;
+/// assert_eq!(snapshot.get("color")?.unwrap(), "red");
+/// assert_eq!(snapshot.count(..)?, 1);
+/// # Ok::<_, Error>(())
+/// ```
+#[derive(Clone)]
 pub struct Snapshot {
     pub(super) db: Db,
     pub(super) revision: i64,
     moment: Arc<Moment>,
+}
+
+impl std::fmt::Debug for Snapshot {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Snapshot").field("revision", &self.revision).finish_non_exhaustive()
+    }
 }
 
 /// What keeps a snapshot readable.
@@ -46,49 +61,110 @@ impl Snapshot {
         Ok(Snapshot { db: db.clone(), revision, moment: Arc::new(moment) })
     }
 
-    /// The revision.
+    /// Returns the revision that the snapshot reads.
     #[must_use]
     pub fn revision(&self) -> i64 {
         self.revision
     }
 
-    /// The value of a key; `None` if it does not exist. Two reads of the disk at most, if it was not used lately.
+    /// Returns the value of a key, or `None` if it does not exist.
     ///
     /// # Errors
     /// [`Error::Corrupt`] and [`Error::Io`].
     pub fn get(&self, key: impl AsRef<[u8]>) -> Result<Option<Bytes>> {
-        let engine = &self.db.sequencer().engine;
-        let version = engine.noted(self.view().newest_version(Space::Kv, key.as_ref(), self.revision))?;
-        version.and_then(|version| version.value).map(|value| engine.cached_value(value)).transpose()
+        self.scoped_get(Scope::DEFAULT, key.as_ref())
     }
 
-    /// When the key was created and changed, and how often; `None` if it does not exist. Its value is not read.
+    /// Returns a key's revisions and version without reading its value, or `None` if it does not exist.
     ///
     /// # Errors
     /// [`Error::Corrupt`] and [`Error::Io`].
     pub fn meta(&self, key: impl AsRef<[u8]>) -> Result<Option<KeyMeta>> {
-        let found = self.view().get(Space::Kv, key.as_ref(), self.revision);
-        self.db.sequencer().engine.noted(found)
+        self.scoped_meta(Scope::DEFAULT, key.as_ref())
     }
 
-    /// How many keys there are in `range`. It costs no more for many keys than for few.
+    /// Counts the keys in `range`. The cost does not depend on their number.
     ///
     /// # Errors
     /// [`Error::Corrupt`] and [`Error::Io`].
     pub fn count(&self, range: impl Into<KeyRange>) -> Result<u64> {
-        self.db.sequencer().engine.count_in(self.view(), Space::Kv, &range.into(), self.revision)
+        self.scoped_count(Scope::DEFAULT, range.into())
     }
 
-    /// The keys of `range` with their values.
+    /// Iterates over the keys and values in `range`.
     #[must_use]
     pub fn range(&self, range: impl Into<KeyRange>) -> Iter<'static> {
-        Iter::new(self.clone(), range.into(), None, None)
+        Iter::new(self.clone(), Scope::DEFAULT, range.into(), None, None)
     }
 
-    /// The keys of `range`, without reading their values.
+    /// Iterates over the keys in `range`, without reading their values.
     #[must_use]
     pub fn keys(&self, range: impl Into<KeyRange>) -> Keys<'static> {
         self.range(range).keys()
+    }
+
+    /// As [`Snapshot::get`], in a named keyspace.
+    ///
+    /// # Errors
+    /// As [`Snapshot::get`].
+    pub fn get_in(&self, keyspace: &Keyspace, key: impl AsRef<[u8]>) -> Result<Option<Bytes>> {
+        self.scoped_get(keyspace.scope(), key.as_ref())
+    }
+
+    /// As [`Snapshot::meta`], in a named keyspace.
+    ///
+    /// # Errors
+    /// As [`Snapshot::meta`].
+    pub fn meta_in(&self, keyspace: &Keyspace, key: impl AsRef<[u8]>) -> Result<Option<KeyMeta>> {
+        self.scoped_meta(keyspace.scope(), key.as_ref())
+    }
+
+    /// As [`Snapshot::count`], in a named keyspace.
+    ///
+    /// # Errors
+    /// As [`Snapshot::count`].
+    pub fn count_in(&self, keyspace: &Keyspace, range: impl Into<KeyRange>) -> Result<u64> {
+        self.scoped_count(keyspace.scope(), range.into())
+    }
+
+    /// As [`Snapshot::range`], in a named keyspace.
+    #[must_use]
+    pub fn range_in(&self, keyspace: &Keyspace, range: impl Into<KeyRange>) -> Iter<'static> {
+        Iter::new(self.clone(), keyspace.scope(), range.into(), None, None)
+    }
+
+    /// As [`Snapshot::keys`], in a named keyspace.
+    #[must_use]
+    pub fn keys_in(&self, keyspace: &Keyspace, range: impl Into<KeyRange>) -> Keys<'static> {
+        self.range_in(keyspace, range).keys()
+    }
+
+    /// Returns the sorted names of the keyspaces that have keys.
+    ///
+    /// # Errors
+    /// [`Error::Corrupt`] and [`Error::Io`].
+    pub fn keyspace_names(&self) -> Result<Vec<String>> {
+        let prefixes = scope::prefixes(&self.db.sequencer().engine, self.view(), self.revision)?;
+        let mut names: Vec<_> = prefixes.iter().map(|prefix| scope::name(prefix).to_owned()).collect();
+        names.sort_unstable();
+        Ok(names)
+    }
+
+    pub(super) fn scoped_get(&self, scope: Scope<'_>, key: &[u8]) -> Result<Option<Bytes>> {
+        let engine = &self.db.sequencer().engine;
+        let version =
+            engine.noted(self.view().newest_version(scope.space(), &scope.key(key), self.revision))?;
+        version.and_then(|version| version.value).map(|value| engine.cached_value(value)).transpose()
+    }
+
+    fn scoped_meta(&self, scope: Scope<'_>, key: &[u8]) -> Result<Option<KeyMeta>> {
+        let found = self.view().get(scope.space(), &scope.key(key), self.revision);
+        let found = self.db.sequencer().engine.noted(found)?;
+        Ok(found.map(|meta| KeyMeta { key: meta.key.slice(scope.prefix.len()..), ..meta }))
+    }
+
+    fn scoped_count(&self, scope: Scope<'_>, range: KeyRange) -> Result<u64> {
+        self.db.sequencer().engine.count_in(self.view(), scope.space(), &scope.range(range), self.revision)
     }
 
     pub(super) fn view(&self) -> &View {

@@ -6,11 +6,15 @@ mod commits;
 mod compression;
 mod damage;
 mod directories;
+mod handles;
 mod histories;
 mod history;
+mod keyspaces;
+mod progress;
 mod ranges;
 mod space;
 mod together;
+mod tombstones;
 mod transactions;
 mod upkeep;
 

@@ -103,3 +103,8 @@ fn keep_up(sequencer: &Sequencer, end: &End) {
         }
     }
 }
+
+/// The time, for the limits on waiting for another thread. No result of a program with one thread depends on it.
+pub(super) fn now() -> Instant {
+    Instant::now()
+}

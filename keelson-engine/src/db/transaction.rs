@@ -1,18 +1,19 @@
-//! Transactions: everything or nothing, as if nobody else were there.
-//!
-//! Nothing is locked. A transaction reads a snapshot and keeps its changes to itself; at the commit it is decided whether somebody
-//! got in its way.
+//! Optimistic transactions: each reads a snapshot, buffers its writes, and is checked for conflicts when it commits.
 
 use bytes::{Bytes, BytesMut};
 use parking_lot::Mutex;
 
-use super::Db;
 use super::effects::{Writes, deletions};
 use super::iter::{Iter, Keys};
-use super::reads::Reads;
+use super::key_set::KeySet;
+use super::scope::{SPACES, Scope};
 use super::sequencer::{Basis, Submitted};
 use super::snapshot::Snapshot;
-use crate::error::{Error, Result};
+use super::{Db, Keyspace};
+use crate::engine::TombstoneHold;
+#[cfg(doc)]
+use crate::error::Error;
+use crate::error::Result;
 use crate::log::Ticket;
 use crate::table::KeyRange;
 
@@ -22,8 +23,22 @@ const CHUNKED_WRITES_MIN: usize = 256;
 const KEY_CHUNK_BYTES: usize = 1 << 10;
 const VALUE_CHUNK_BYTES: usize = 8 << 10;
 
-/// A transaction under way; dropped, it never was. See [`Db::begin`].
-#[derive(Debug)]
+/// Reads and writes that commit atomically, in any number of keyspaces.
+///
+/// A transaction reads a snapshot plus its own writes, which stay in memory until it commits. Dropping it discards them. Start one with
+/// [`Db::begin`] or [`Db::begin_serializable`], or use [`Db::transact`], which retries after conflicts.
+///
+/// ```
+/// # use keelson_engine::{Db, DbOptions, Error, KeyRange, disk::MemoryDisk};
+/// # let db = Db::open_on(std::sync::Arc::new(MemoryDisk::new()), DbOptions::default())?;
+/// let mut transaction = db.begin();
+/// transaction.put("color", "red");
+/// assert_eq!(transaction.get("color")?.unwrap(), "red");
+/// assert_eq!(db.get("color")?, None);
+/// transaction.commit()?;
+/// assert_eq!(db.get("color")?.unwrap(), "red");
+/// # Ok::<_, Error>(())
+/// ```
 #[must_use = "nothing happens before the commit"]
 pub struct Transaction {
     snapshot: Snapshot,
@@ -31,54 +46,76 @@ pub struct Transaction {
     /// The unused rest of the current chunks.
     key_chunk: BytesMut,
     value_chunk: BytesMut,
-    /// What it has read, if that is to hold until the commit.
-    reads: Option<Mutex<Reads>>,
+    /// What it has read, if it is serializable.
+    reads: Option<Mutex<KeySet>>,
+    _tombstones: TombstoneHold,
 }
 
-/// A committed transaction that may not be durable yet. Dropped, it becomes so all the same, soon.
-#[derive(Debug)]
+impl std::fmt::Debug for Transaction {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Transaction")
+            .field("revision", &self.revision())
+            .field("serializable", &self.reads.is_some())
+            .field("writes", &self.writes.len())
+            .finish_non_exhaustive()
+    }
+}
+
+/// A commit that has its revision but may not be durable yet. Dropping it does not cancel the commit.
+///
+/// ```
+/// # use keelson_engine::{Db, DbOptions, Error, KeyRange, disk::MemoryDisk};
+/// # let db = Db::open_on(std::sync::Arc::new(MemoryDisk::new()), DbOptions::default())?;
+/// let (mut first, mut second) = (db.begin(), db.begin());
+/// first.put("a", "1");
+/// second.put("b", "2");
+/// first.submit()?;
+/// assert_eq!(second.submit()?.wait()?, 2); // Both are durable now.
+/// # Ok::<_, Error>(())
+/// ```
 pub struct Commit {
     db: Db,
     submitted: Submitted,
+}
+
+impl std::fmt::Debug for Commit {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Commit").field("revision", &self.revision()).finish_non_exhaustive()
+    }
 }
 
 impl Transaction {
     pub(super) fn begin(db: &Db, is_serializable: bool) -> Self {
         let reads = is_serializable.then(Mutex::default);
         Transaction {
+            // Before the snapshot, so that it covers every later change.
+            _tombstones: db.sequencer().engine.hold_tombstones(),
             snapshot: db.snapshot(),
-            writes: Writes::new(),
+            writes: Writes::default(),
             key_chunk: BytesMut::new(),
             value_chunk: BytesMut::new(),
             reads,
         }
     }
 
-    /// The revision that it reads.
+    /// Returns the revision of the transaction's snapshot.
     #[must_use]
     pub fn revision(&self) -> i64 {
         self.snapshot.revision()
     }
 
-    /// The value of a key, as this transaction has left it; `None` if it does not exist.
+    /// Returns the value of a key, or `None` if it does not exist. It sees the transaction's own writes.
     ///
     /// # Errors
-    /// [`Error::Corrupt`](Error::Corrupt) and [`Error::Io`](Error::Io).
+    /// [`Error::Corrupt`] and [`Error::Io`].
     pub fn get(&self, key: impl AsRef<[u8]>) -> Result<Option<Bytes>> {
-        let key = key.as_ref();
-        if let Some(value) = self.writes.get(key) {
-            return Ok(value.clone());
-        }
-        if let Some(reads) = &self.reads {
-            reads.lock().add(KeyRange::single(key));
-        }
-        self.snapshot.get(key)
+        self.scoped_get(Scope::DEFAULT, key.as_ref())
     }
 
-    /// The keys of `range` with their values, as this transaction has left them.
+    /// Iterates over the keys and values in `range`, including the transaction's own writes.
     #[must_use]
     pub fn range(&self, range: impl Into<KeyRange>) -> Iter<'_> {
-        Iter::new(self.snapshot.clone(), range.into(), Some(&self.writes), self.reads.as_ref())
+        self.scoped_range(Scope::DEFAULT, range.into())
     }
 
     /// As [`Transaction::range`], without reading the values.
@@ -87,20 +124,14 @@ impl Transaction {
         self.range(range).keys()
     }
 
-    /// Gives a key a value.
+    /// Sets the value of a key.
     pub fn put(&mut self, key: impl AsRef<[u8]>, value: impl AsRef<[u8]>) {
-        let (key, value) = (key.as_ref(), value.as_ref());
-        if self.writes.len() < CHUNKED_WRITES_MIN {
-            self.writes.insert(Bytes::copy_from_slice(key), Some(Bytes::copy_from_slice(value)));
-        } else {
-            let value = copy_to_chunk(&mut self.value_chunk, VALUE_CHUNK_BYTES, value);
-            self.writes.insert(copy_to_chunk(&mut self.key_chunk, KEY_CHUNK_BYTES, key), Some(value));
-        }
+        self.write(Scope::DEFAULT, key.as_ref(), Some(value.as_ref()));
     }
 
     /// Removes a key, if it exists.
     pub fn delete(&mut self, key: impl AsRef<[u8]>) {
-        self.writes.insert(Bytes::copy_from_slice(key.as_ref()), None);
+        self.write(Scope::DEFAULT, key.as_ref(), None);
     }
 
     /// Removes the keys of `range` that this transaction sees, and returns their number.
@@ -110,66 +141,137 @@ impl Transaction {
     /// # Errors
     /// [`Error::Corrupt`], [`Error::Io`], and [`Error::TooLarge`] above 1 GiB of keys. Nothing is removed then.
     pub fn delete_range(&mut self, range: impl Into<KeyRange>) -> Result<u64> {
-        let deletions = deletions(self.keys(range))?;
-        let count = deletions.len() as u64;
-        self.writes.extend(deletions);
-        Ok(count)
+        self.scoped_delete_range(Scope::DEFAULT, range.into())
     }
 
-    /// Makes all changes at once, in one revision, and returns that once it is durable. If there are none, it returns the
-    /// revision that was read.
+    /// As [`Transaction::get`], in a named keyspace.
     ///
     /// # Errors
-    /// [`Error::Conflict`](Error::Conflict) if another transaction got in the way: nothing has changed, begin again.
-    /// [`Error::TooLarge`](Error::TooLarge) from 1 GiB on; the others are those of [`Db::put`].
+    /// As [`Transaction::get`].
+    pub fn get_in(&self, keyspace: &Keyspace, key: impl AsRef<[u8]>) -> Result<Option<Bytes>> {
+        self.scoped_get(keyspace.scope(), key.as_ref())
+    }
+
+    /// As [`Transaction::range`], in a named keyspace.
+    #[must_use]
+    pub fn range_in(&self, keyspace: &Keyspace, range: impl Into<KeyRange>) -> Iter<'_> {
+        self.scoped_range(keyspace.scope(), range.into())
+    }
+
+    /// As [`Transaction::keys`], in a named keyspace.
+    #[must_use]
+    pub fn keys_in(&self, keyspace: &Keyspace, range: impl Into<KeyRange>) -> Keys<'_> {
+        self.range_in(keyspace, range).keys()
+    }
+
+    /// As [`Transaction::put`], in a named keyspace.
+    pub fn put_in(&mut self, keyspace: &Keyspace, key: impl AsRef<[u8]>, value: impl AsRef<[u8]>) {
+        self.write(keyspace.scope(), key.as_ref(), Some(value.as_ref()));
+    }
+
+    /// As [`Transaction::delete`], in a named keyspace.
+    pub fn delete_in(&mut self, keyspace: &Keyspace, key: impl AsRef<[u8]>) {
+        self.write(keyspace.scope(), key.as_ref(), None);
+    }
+
+    /// As [`Transaction::delete_range`], in a named keyspace.
+    ///
+    /// # Errors
+    /// As [`Transaction::delete_range`].
+    pub fn delete_range_in(&mut self, keyspace: &Keyspace, range: impl Into<KeyRange>) -> Result<u64> {
+        self.scoped_delete_range(keyspace.scope(), range.into())
+    }
+
+    /// Applies all writes in one revision, and returns it once it is durable. Without writes, it returns the snapshot's revision.
+    ///
+    /// # Errors
+    /// [`Error::Conflict`] if a concurrent commit conflicts with this one: nothing was written, so retry with a new transaction.
+    /// [`Error::TooLarge`] above 1 GiB. Otherwise as [`Db::put`].
     pub fn commit(self) -> Result<i64> {
-        self.place()?.wait()
+        self.into_commit()?.wait()
     }
 
-    /// As [`Transaction::commit`], but does not wait for the disk: a thread can commit many transactions and wait for the last.
-    /// They become durable in the order in which they were submitted, and are seen by readers, and by transactions that begin,
-    /// once they are.
+    /// As [`Transaction::commit`], but waits for the sync only if 64 MiB are pending. Commits become durable in the order of submission, so it
+    /// is enough to wait for the last. Reads and new transactions see a commit once it is durable.
     ///
     /// # Errors
-    /// As there.
+    /// As [`Transaction::commit`].
     pub fn submit(self) -> Result<Commit> {
-        let commit = self.place()?;
-        commit.db.sequencer().turns.ring(commit.submitted.ticket);
+        let commit = self.into_commit()?;
+        commit.db.sequencer().settle_later(commit.submitted.ticket)?;
         Ok(commit)
     }
 
-    /// Gives the transaction its place in the order.
-    fn place(self) -> Result<Commit> {
-        let Transaction { snapshot, writes, reads, .. } = self;
-        let (db, revision) = (snapshot.db.clone(), snapshot.revision());
-        if writes.is_empty() {
-            return Ok(Commit { db, submitted: Submitted { revision, ticket: Ticket::default() } });
+    /// Checks for conflicts and takes a revision. The transaction must not be used again after a success.
+    pub(super) fn place(&mut self) -> Result<Commit> {
+        let (db, revision) = (self.snapshot.db.clone(), self.revision());
+        let reads = self.reads.as_mut().map(|reads| &*reads.get_mut());
+        let submitted = match self.writes.len() {
+            0 => Submitted { revision, ticket: Ticket::default() },
+            _ => db.sequencer().submit(&self.writes, Some(&Basis { revision, reads }))?,
+        };
+        Ok(Commit { db, submitted })
+    }
+
+    /// As [`Transaction::place`], and frees the buffered writes before the index grows by them.
+    fn into_commit(mut self) -> Result<Commit> {
+        self.place()
+    }
+
+    /// Adds the keys that the transaction has read or written to `keys`.
+    pub(super) fn add_used_keys(self, keys: &mut KeySet) {
+        let reads = self.reads.map(Mutex::into_inner).unwrap_or_default();
+        for space in SPACES {
+            reads[space].ranges().for_each(|range| keys[space].add(range));
         }
-        let reads = reads.map(Mutex::into_inner).unwrap_or_default();
-        match db.sequencer().submit(&writes, Some(&Basis { revision, reads })) {
-            Ok(submitted) => Ok(Commit { db, submitted }),
-            Err(Error::Conflict) => {
-                // Whoever begins again is to see what got in the way.
-                db.sequencer().sync()?;
-                Err(Error::Conflict)
-            }
-            Err(error) => Err(error),
+        keys.add_writes(&self.writes);
+    }
+
+    pub(super) fn scoped_get(&self, scope: Scope<'_>, key: &[u8]) -> Result<Option<Bytes>> {
+        let index_key = scope.key(key);
+        if let Some(value) = self.writes[scope.space()].get(&*index_key) {
+            return Ok(value.clone());
         }
+        if let Some(reads) = &self.reads {
+            reads.lock()[scope.space()].add(KeyRange::single(&index_key));
+        }
+        self.snapshot.scoped_get(scope, key)
+    }
+
+    fn scoped_range(&self, scope: Scope<'_>, range: KeyRange) -> Iter<'_> {
+        Iter::new(self.snapshot.clone(), scope, range, Some(&self.writes), self.reads.as_ref())
+    }
+
+    /// Buffers a put, or with `None` a deletion.
+    pub(super) fn write(&mut self, scope: Scope<'_>, key: &[u8], value: Option<&[u8]>) {
+        let (writes, key) = (&mut self.writes[scope.space()], scope.key(key));
+        if writes.len() < CHUNKED_WRITES_MIN {
+            writes.insert(key.into_owned().into(), value.map(Bytes::copy_from_slice));
+        } else {
+            let value = value.map(|value| copy_to_chunk(&mut self.value_chunk, VALUE_CHUNK_BYTES, value));
+            writes.insert(copy_to_chunk(&mut self.key_chunk, KEY_CHUNK_BYTES, &key), value);
+        }
+    }
+
+    fn scoped_delete_range(&mut self, scope: Scope<'_>, range: KeyRange) -> Result<u64> {
+        let deletions = deletions(self.scoped_range(scope, range).index_keys())?;
+        let count = deletions.len() as u64;
+        self.writes[scope.space()].extend(deletions);
+        Ok(count)
     }
 }
 
 impl Commit {
-    /// The revision that the transaction made.
+    /// Returns the commit's revision.
     #[must_use]
     pub fn revision(&self) -> i64 {
         self.submitted.revision
     }
 
-    /// Waits until the transaction is durable and can be read; returns its revision.
+    /// Waits until the commit is durable and visible, and returns its revision.
     ///
     /// # Errors
-    /// [`Error::Io`](Error::Io) and [`Error::Full`](Error::Full) if the log failed: whether it is there is told by
-    /// the next start.
+    /// [`Error::Io`] or [`Error::Full`] if writing the log failed. Reopen the store to see whether it has the commit.
     pub fn wait(self) -> Result<i64> {
         self.db.sequencer().settle(self.submitted.ticket)?;
         Ok(self.submitted.revision)

@@ -257,6 +257,10 @@ impl Disk for DirDisk {
         self.directory.file.sync_all()
     }
 
+    fn is_read_only(&self) -> bool {
+        self.read_only
+    }
+
     fn free_bytes(&self) -> io::Result<u64> {
         Ok(self.sizes()?.map_or(UNKNOWN_FREE_BYTES, |stats| stats.f_bavail.saturating_mul(stats.f_frsize)))
     }

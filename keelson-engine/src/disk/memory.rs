@@ -23,9 +23,15 @@ use std::sync::Arc;
 const SECTOR: u64 = 512;
 
 /// A directory in memory; clones share it.
-#[derive(Debug, Clone, Default)]
+#[derive(Clone, Default)]
 pub struct MemoryDisk {
     shared: Arc<Mutex<Shared>>,
+}
+
+impl std::fmt::Debug for MemoryDisk {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("MemoryDisk").finish_non_exhaustive()
+    }
 }
 
 #[derive(Debug, Default)]
@@ -420,10 +426,15 @@ impl Disk for MemoryDisk {
     }
 }
 
-#[derive(Debug)]
 struct MemoryFile {
     node: Arc<Mutex<Node>>,
     shared: Arc<Mutex<Shared>>,
+}
+
+impl std::fmt::Debug for MemoryFile {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("MemoryFile").finish_non_exhaustive()
+    }
 }
 
 impl File for MemoryFile {

@@ -93,6 +93,11 @@ pub trait Disk: Send + Sync + std::fmt::Debug + 'static {
     /// Whatever the system reports; they are then in doubt.
     fn sync_dir(&self) -> io::Result<()>;
 
+    /// Whether the disk rejects writes. A store on it is then opened read-only.
+    fn is_read_only(&self) -> bool {
+        false
+    }
+
     /// Bytes that this process may still write to the file system.
     ///
     /// # Errors

@@ -84,11 +84,17 @@ impl Disk for ShadowDisk {
 }
 
 /// A file as it was, with what was written over it.
-#[derive(Debug, Default)]
+#[derive(Default)]
 struct ShadowFile {
     /// `None`: it is new.
     below: Option<Arc<dyn File>>,
     written: Mutex<Written>,
+}
+
+impl std::fmt::Debug for ShadowFile {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("ShadowFile").finish_non_exhaustive()
+    }
 }
 
 #[derive(Debug, Default)]

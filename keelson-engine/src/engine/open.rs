@@ -101,6 +101,7 @@ pub(super) fn open(disk: Arc<dyn Disk>, mut options: Options) -> Result<Opened> 
         flush_due_at: AtomicU64::new(flush_due_at),
         compacted_at_freeze: AtomicI64::new(state.compacted),
         history: Mutex::default(),
+        tombstone_holds: Arc::default(),
         maintenance: Mutex::new(Maintenance::new(manifest)),
         scrub: Mutex::default(),
         pointed_to: AtomicU64::new(pointed_to),

@@ -219,7 +219,6 @@ struct Counters {
 }
 
 /// The log of one node. Appended to by one or more threads, committed by one, read by any.
-#[derive(Debug)]
 pub struct Log {
     disk: Arc<dyn Disk>,
     options: LogOptions,
@@ -240,6 +239,15 @@ pub struct Log {
     counters: Counters,
     /// Damage that readers have met.
     damages: Damages,
+}
+
+impl std::fmt::Debug for Log {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Log")
+            .field("durable", &self.durable)
+            .field("poison", &self.poison.get())
+            .finish_non_exhaustive()
+    }
 }
 
 impl Log {

@@ -44,6 +44,8 @@ pub(crate) struct MergePlan {
     pub(crate) older: Vec<Vec<Arc<Table>>>,
     /// Compaction revision whose rule is applied.
     pub(crate) compacted: i64,
+    /// A key that was deleted after this revision keeps its tombstone, whatever the rule says.
+    pub(crate) tombstones_held_above: i64,
     /// Bytes after which a table ends, below level 0.
     pub(crate) table_bytes_max: u64,
     /// What becomes of values.
@@ -81,6 +83,7 @@ impl Output<'_> {
 pub(crate) struct Merge {
     inputs: Vec<Input>,
     compacted: i64,
+    tombstones_held_above: i64,
     /// With each row the first table that may still hold a key to come.
     older: Vec<(Vec<Arc<Table>>, usize)>,
     mover: Mover,
@@ -99,12 +102,22 @@ impl Merge {
     /// # Errors
     /// From reading the first blocks.
     pub(crate) fn start(plan: MergePlan) -> Result<Self> {
-        let MergePlan { inputs, level, older, compacted, table_bytes_max, mover, applied } = plan;
+        let MergePlan {
+            inputs,
+            level,
+            older,
+            compacted,
+            tombstones_held_above,
+            table_bytes_max,
+            mover,
+            applied,
+        } = plan;
         let keys_max = inputs.iter().map(Input::keys).sum();
         Ok(Merge {
             versions: versions_of(&inputs, Space::Kv)?,
             inputs,
             compacted,
+            tombstones_held_above,
             older: older.into_iter().map(|row| (row, 0)).collect(),
             mover,
             rule: Rule::new(compacted),
@@ -169,7 +182,7 @@ impl Merge {
 
     /// Returns the bytes that will move.
     fn end_key(&mut self, output: &mut Output<'_>) -> Result<u64> {
-        let complete = self.rule.is_deleted() && !self.may_be_older();
+        let complete = self.rule.is_deleted_by(self.tombstones_held_above) && !self.may_be_older();
         self.rule.end_key(complete).map_or(Ok(0), |kept| self.keep(kept, output))
     }
 

@@ -38,9 +38,9 @@ impl Rule {
         None
     }
 
-    /// Whether the newest version at or below the compaction revision, of those given so far, is a tombstone.
-    pub(crate) fn is_deleted(&self) -> bool {
-        self.base.as_ref().is_some_and(Version::is_tombstone)
+    /// Whether the newest version at or below the compaction revision, of those given so far, is a tombstone at or below `main`.
+    pub(crate) fn is_deleted_by(&self, main: i64) -> bool {
+        self.base.as_ref().is_some_and(|base| base.is_tombstone() && base.main <= main)
     }
 
     /// Ends the key; gives its newest version at or below the compaction revision if that stays. `complete`: no older

@@ -7,6 +7,7 @@
 
 use std::sync::Arc;
 
+use super::live::LiveKeys;
 use super::rule::Rule;
 use crate::error::Result;
 use crate::table::levels::Levels;
@@ -84,30 +85,21 @@ impl View {
         Ok(sum)
     }
 
-    /// Appends to `out` the first `limit` keys of `range`, in `direction`, that exist as of revision `main`.
+    /// Appends to `out` the first `limit` keys of a [`LiveKeys`] scan.
     pub(crate) fn scan(
         &self,
-        space: Space,
-        range: &KeyRange,
-        main: i64,
-        direction: Direction,
+        question: Question,
         limit: usize,
+        trusts_counts: bool,
         out: &mut Vec<KeyMeta>,
     ) -> Result<()> {
-        if limit == 0 || range.is_empty() {
+        if limit == 0 || question.range.is_empty() {
             return Ok(());
         }
-        let mut merged = self.visible(&Question { space, range: range.clone(), main, direction }, limit)?;
-        let mut found = 0;
-        while let Some(next) = merged.next()? {
-            if next.version.is_tombstone() {
-                continue;
-            }
+        let mut keys = LiveKeys::new(self, question, limit, trusts_counts)?;
+        for _ in 0..limit {
+            let Some(next) = keys.next(self)? else { break };
             out.push(next.into_meta());
-            found += 1;
-            if found == limit {
-                break;
-            }
         }
         Ok(())
     }

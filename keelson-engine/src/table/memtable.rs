@@ -32,13 +32,19 @@ const CHUNK: usize = 256;
 const PREFETCHED_MAX: usize = 16;
 
 /// A sorted set of versions.
-#[derive(Debug, Default)]
+#[derive(Default)]
 pub(crate) struct Memtable {
     content: RwLock<Content>,
     /// Bytes held, approximately.
     bytes: AtomicU64,
     /// What the main revisions in `content` count from: 0, but for the memtable of one transaction.
     origin: AtomicI64,
+}
+
+impl std::fmt::Debug for Memtable {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Memtable").field("bytes", &self.bytes).finish_non_exhaustive()
+    }
 }
 
 #[derive(Debug, Default)]
@@ -147,6 +153,11 @@ impl Memtable {
         let Some(main) = self.inside(main).filter(|_| !range.is_empty()) else { return 0 };
         let content = self.content.read();
         content.leaves(space).weight(range, main)
+    }
+
+    /// A key that splits the keys of `range` about evenly; `None` if they are in one leaf.
+    pub(crate) fn middle(&self, space: Space, range: &KeyRange) -> Option<Bytes> {
+        self.content.read().leaves(space).middle(range)
     }
 
     /// Appends to `out`, for each key of `range` in order, the newest version at or below `main`, tombstones

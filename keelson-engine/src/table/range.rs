@@ -5,7 +5,16 @@ use std::ops::{Bound, Range, RangeFrom, RangeFull, RangeInclusive, RangeTo, Rang
 
 use bytes::{BufMut, Bytes, BytesMut};
 
-/// Keys `k` with `start <= k`, and `k < end` if there is an end.
+/// A half-open range of keys, in byte order. Rust's ranges and pairs of [`Bound`]s convert to it.
+///
+/// ```
+/// use keelson_engine::KeyRange;
+/// use std::ops::Bound::{Excluded, Unbounded};
+///
+/// assert!(KeyRange::from("a"..="c").contains(b"c"));
+/// assert!(KeyRange::prefix("user/").contains(b"user/7"));
+/// assert!(!KeyRange::from((Excluded("a"), Unbounded)).contains(b"a"));
+/// ```
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct KeyRange {
     /// First key of the range.
@@ -87,6 +96,13 @@ impl KeyRange {
         map.range::<Bytes, _>((Bound::Included(&self.start), end))
     }
 
+    /// The median of those keys of the sorted `items` that split the range into two nonempty ones.
+    pub(crate) fn middle<T>(&self, items: &[T], key: impl Fn(&T) -> &Bytes) -> Option<Bytes> {
+        let from = items.partition_point(|item| *key(item) <= self.start);
+        let to = items.partition_point(|item| !self.is_past(key(item)));
+        (from < to).then(|| key(&items[from.midpoint(to)]).clone())
+    }
+
     /// Whether `key` lies behind the end.
     pub(crate) fn is_past(&self, key: &[u8]) -> bool {
         self.end.as_ref().is_some_and(|end| key >= &end[..])
@@ -127,6 +143,22 @@ impl<K: AsRef<[u8]>> From<RangeTo<K>> for KeyRange {
 impl<K: AsRef<[u8]>> From<RangeToInclusive<K>> for KeyRange {
     fn from(range: RangeToInclusive<K>) -> Self {
         KeyRange { start: Bytes::new(), end: Some(successor(range.end.as_ref())) }
+    }
+}
+
+impl<K: AsRef<[u8]>> From<(Bound<K>, Bound<K>)> for KeyRange {
+    fn from((start, end): (Bound<K>, Bound<K>)) -> Self {
+        let start = match start {
+            Bound::Included(key) => Bytes::copy_from_slice(key.as_ref()),
+            Bound::Excluded(key) => successor(key.as_ref()),
+            Bound::Unbounded => Bytes::new(),
+        };
+        let end = match end {
+            Bound::Included(key) => Some(successor(key.as_ref())),
+            Bound::Excluded(key) => Some(Bytes::copy_from_slice(key.as_ref())),
+            Bound::Unbounded => None,
+        };
+        KeyRange { start, end }
     }
 }
 

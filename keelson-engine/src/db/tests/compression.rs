@@ -12,12 +12,12 @@ use crate::disk::cut::CutDisk;
 use crate::disk::{Disk, MemoryDisk};
 use crate::error::Error;
 
-fn open_compressed(disk: impl Disk + 'static) -> Db {
+pub(super) fn open_compressed(disk: impl Disk + 'static) -> Db {
     let compression = CompressionOptions { training_bytes: 16 << 10, ..CompressionOptions::enabled() };
     Db::open_compressed_on(Arc::new(disk), small(), compression).unwrap()
 }
 
-fn dictionary_ids(db: &Db) -> Vec<u32> {
+pub(super) fn dictionary_ids(db: &Db) -> Vec<u32> {
     db.sequencer().engine.dictionaries().iter().map(|kept| kept.id()).collect()
 }
 
@@ -31,13 +31,13 @@ fn write(db: &Db, kind: u64, count: u64) {
 }
 
 /// Compacts until every version but the newest is gone.
-fn compact_all(db: &Db) {
+pub(super) fn compact_all(db: &Db) {
     let _saving = db.sequencer().engine.save_space();
     db.compact(db.put("marker", "").unwrap()).unwrap();
     settle(db);
 }
 
-fn damages(disk: &MemoryDisk) -> Vec<String> {
+pub(super) fn damages(disk: &MemoryDisk) -> Vec<String> {
     let disk: Arc<dyn Disk> = Arc::new(disk.clone());
     crate::check::check(&disk, &mut |_| {}).unwrap().damages.iter().map(ToString::to_string).collect()
 }

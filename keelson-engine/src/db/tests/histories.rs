@@ -127,8 +127,7 @@ impl Open {
     }
 
     /// Commits; the outcome must be the right one.
-    fn commit(self, db: &Db, model: &mut Model, coverage: &mut Coverage) -> Option<Commit> {
-        let is_old = self.transaction.revision() < db.compacted();
+    fn commit(self, model: &mut Model, coverage: &mut Coverage) -> Option<Commit> {
         let mut relies_on: BTreeSet<String> = self.writes.keys().cloned().collect();
         if self.is_serializable && !relies_on.is_empty() {
             relies_on.extend(self.relies_on.iter().cloned());
@@ -137,8 +136,7 @@ impl Open {
         let is_void = later.iter().any(|changed| !changed.is_disjoint(&relies_on));
         let commit = match self.transaction.submit() {
             Err(Error::Conflict) => {
-                // Of what was compacted nobody knows any more whether it is in the way.
-                assert!(is_void || is_old, "nobody got in its way");
+                assert!(is_void, "nobody got in its way");
                 coverage.conflicts += 1;
                 return None;
             }
@@ -194,7 +192,7 @@ fn history(seed: u64, coverage: &mut Coverage) {
             0 if under_way.len() < 6 => under_way.push(Open::begin(&db, &mut dice)),
             0 | 1 if !under_way.is_empty() => {
                 let at = dice.below(under_way.len() as u64) as usize;
-                unsettled.extend(under_way.swap_remove(at).commit(&db, &mut model, coverage));
+                unsettled.extend(under_way.swap_remove(at).commit(&mut model, coverage));
             }
             2 => {
                 for commit in unsettled.drain(..) {

@@ -90,6 +90,7 @@ fn plan(engine: &Engine, frozen: &Frozen) -> MergePlan {
         level: 0,
         older: rows(&levels, levels.level(0), 1),
         compacted: engine.compacted(),
+        tombstones_held_above: engine.tombstones_held_above(),
         table_bytes_max: engine.options.table_bytes,
         // Values in the log that was just written have their segment's life before them.
         mover: Mover::new(engine.values.clone(), Arc::default(), 0),

@@ -186,6 +186,7 @@ fn plan(engine: &Engine, maintenance: &Maintenance, job: Job) -> MergePlan {
         // What is left of level 0 is older only than what stays there.
         older: rows(&levels, if job.level == 0 { &newest[behind..] } else { &[] }, job.level + 1),
         compacted: engine.compacted(),
+        tombstones_held_above: engine.tombstones_held_above(),
         table_bytes_max: engine.options.table_bytes,
         mover: Mover::new(
             engine.values.clone(),

@@ -117,6 +117,14 @@ impl Leaves {
         whole - before_start + before_end
     }
 
+    /// The first key of the middle branch of `range`, or within one branch, of the middle leaf.
+    pub(super) fn middle(&self, range: &KeyRange) -> Option<Bytes> {
+        range.middle(&self.branches, |branch| branch.leaves.first()).or_else(|| {
+            let branch = self.branches.get(self.branch_of(&range.start))?;
+            range.middle(branch.leaves.items(), Leaf::key)
+        })
+    }
+
     /// Slots with a key at or above `start`, ascending.
     pub(super) fn slots_from(&self, start: &[u8]) -> impl Iterator<Item = &Slot> + Clone {
         let mut leaves = self.leaves_from(start);

@@ -1,29 +1,46 @@
-//! What a serializable transaction has read: if anything of it changes before the commit, the transaction is void.
+//! Sets of keys, existing or not: what a transaction has read, and what a thread has reserved.
 //!
-//! Ranges that meet are one, so a scan of a million keys is one range, and it covers the keys that it did not find.
+//! Adjacent ranges are joined, so a scan of a million keys is one range, and it covers the keys that it did not find.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
 
 use bytes::Bytes;
 
+use super::effects::Writes;
+use super::scope::{PerSpace, SPACES};
 use crate::table::KeyRange;
 
-/// Ranges that are told apart; beyond that they count as one, with all that is between them.
+/// More ranges than this are replaced by one that spans them all.
 const RANGES_MAX: usize = 1 << 16;
 
-/// A set of keys, there or not.
-#[derive(Debug, Default)]
-pub(super) struct Reads {
+/// A set of the index's keys.
+pub(super) type KeySet = PerSpace<Ranges>;
+
+impl KeySet {
+    pub(super) fn all() -> Self {
+        let mut all = KeySet::default();
+        SPACES.into_iter().for_each(|space| all[space].add(KeyRange::all()));
+        all
+    }
+
+    pub(super) fn add_writes(&mut self, writes: &Writes) {
+        writes.keys().for_each(|(space, key)| self[space].add(KeyRange::single(key)));
+    }
+
+    pub(super) fn overlaps(&self, other: &KeySet) -> bool {
+        SPACES.into_iter().any(|space| self[space].overlaps(&other[space]))
+    }
+}
+
+/// A set of keys of one space.
+#[derive(Debug, Clone, Default)]
+pub(super) struct Ranges {
     /// Start and end of each range; they neither meet nor touch.
     ranges: BTreeMap<Bytes, Option<Bytes>>,
 }
 
-impl Reads {
-    pub(super) fn is_empty(&self) -> bool {
-        self.ranges.is_empty()
-    }
-
+impl Ranges {
     pub(super) fn contains(&self, key: &[u8]) -> bool {
         let before = self.ranges.range::<[u8], _>((Bound::Unbounded, Bound::Included(key))).next_back();
         before.is_some_and(|(_, end)| end.as_ref().is_none_or(|end| key < end))
@@ -56,6 +73,11 @@ impl Reads {
         self.ranges.iter().map(|(start, end)| KeyRange { start: start.clone(), end: end.clone() })
     }
 
+    fn overlaps(&self, other: &Ranges) -> bool {
+        let (few, many) = if self.ranges.len() < other.ranges.len() { (self, other) } else { (other, self) };
+        few.ranges().any(|range| many.contains(&range.start) || range.within(&many.ranges).next().is_some())
+    }
+
     fn join(&mut self) {
         let (start, _) = self.ranges.pop_first().expect("there are too many");
         let end = self.ranges.pop_last().and_then(|(_, end)| end);
@@ -75,15 +97,15 @@ mod tests {
 
     #[test]
     fn too_many_ranges_become_one_that_has_them_all() {
-        let mut reads = Reads::default();
+        let mut set = Ranges::default();
         for number in 0..=RANGES_MAX as u32 {
-            reads.add(KeyRange::single(&(2 * number).to_be_bytes()));
+            set.add(KeyRange::single(&(2 * number).to_be_bytes()));
         }
-        assert_eq!(reads.ranges().count(), 1);
+        assert_eq!(set.ranges().count(), 1);
         for (number, want) in
             [(0, true), (7, true), (2 * RANGES_MAX as u32, true), (2 * RANGES_MAX as u32 + 1, false)]
         {
-            assert_eq!(reads.contains(&number.to_be_bytes()), want, "{number}");
+            assert_eq!(set.contains(&number.to_be_bytes()), want, "{number}");
         }
     }
 
@@ -92,16 +114,16 @@ mod tests {
         fn a_key_is_in_the_set_if_a_range_has_it(
             ranges in proptest::collection::vec((0u8..30, proptest::option::of(0u8..30)), 0..12),
         ) {
-            let mut reads = Reads::default();
+            let mut set = Ranges::default();
             let ranges: Vec<KeyRange> = ranges.iter().map(|(start, end)| KeyRange {
                 start: Bytes::copy_from_slice(&[*start]),
                 end: end.map(|end| Bytes::copy_from_slice(&[end])),
             }).collect();
-            ranges.iter().for_each(|range| reads.add(range.clone()));
+            ranges.iter().for_each(|range| set.add(range.clone()));
             for key in 0..32u8 {
-                prop_assert_eq!(reads.contains(&[key]), ranges.iter().any(|range| range.contains(&[key])), "{}", key);
+                prop_assert_eq!(set.contains(&[key]), ranges.iter().any(|range| range.contains(&[key])), "{}", key);
             }
-            let found: Vec<KeyRange> = reads.ranges().collect();
+            let found: Vec<KeyRange> = set.ranges().collect();
             let is_apart = |pair: &[KeyRange]| pair[0].end.as_ref().is_some_and(|end| *end < pair[1].start);
             prop_assert!(found.windows(2).all(is_apart), "{:?}", found);
         }

@@ -1,0 +1,124 @@
+//! Reservations: a queue of threads that each want some keys to themselves.
+//!
+//! A reservation is granted once no earlier one of another thread overlaps it. From then on, later threads cannot commit to its keys.
+//! A writer that is stopped joins the queue, so it waits only for those that are already in it.
+//!
+//! Reservations only ensure progress. Every commit is still checked for conflicts.
+//!
+//! INVARIANTS, which rule out deadlocks
+//! * A thread's reservations are adjacent in the queue, and it waits only for those before them.
+//! * While its holder runs a user's code, a reservation has a deadline. After that, the first thread that waits for it revokes it.
+
+use std::sync::Arc;
+use std::thread::{self, ThreadId};
+use std::time::{Duration, Instant};
+
+use parking_lot::{Condvar, Mutex};
+
+use super::effects::Writes;
+use super::key_set::KeySet;
+use super::threads::now;
+
+/// The reservations of a store.
+#[derive(Debug, Default)]
+pub(super) struct Reservations {
+    queue: Mutex<Queue>,
+    /// A reservation has ended, or has got a deadline.
+    changed: Condvar,
+}
+
+#[derive(Debug, Default)]
+struct Queue {
+    entries: Vec<Entry>,
+    next_id: u64,
+}
+
+#[derive(Debug)]
+struct Entry {
+    id: u64,
+    thread: ThreadId,
+    keys: Arc<KeySet>,
+    is_granted: bool,
+    deadline: Option<Instant>,
+}
+
+/// A granted reservation; it ends when dropped.
+#[derive(Debug)]
+pub(super) struct Reservation<'a> {
+    reservations: &'a Reservations,
+    id: u64,
+}
+
+impl Reservations {
+    /// Joins the queue, and waits until `keys` are granted.
+    pub(super) fn reserve(&self, keys: &Arc<KeySet>) -> Reservation<'_> {
+        let mut queue = self.queue.lock();
+        let (id, thread, at) = (queue.next_id, thread::current().id(), queue.earlier().count());
+        queue.next_id += 1;
+        queue
+            .entries
+            .insert(at, Entry { id, thread, keys: Arc::clone(keys), is_granted: false, deadline: None });
+        loop {
+            let Some(at) = queue.earlier().position(|entry| entry.keys.overlaps(keys)) else { break };
+            match queue.entries[at].deadline {
+                None => self.changed.wait(&mut queue),
+                Some(deadline) if now() < deadline => _ = self.changed.wait_until(&mut queue, deadline),
+                Some(_) => {
+                    queue.entries.remove(at);
+                    self.changed.notify_all();
+                }
+            }
+        }
+        queue.entry(id).expect("it has no deadline").is_granted = true;
+        Reservation { reservations: self, id }
+    }
+
+    /// Whether this thread must wait before it commits `writes`.
+    pub(super) fn blocks(&self, writes: &Writes) -> bool {
+        let queue = self.queue.lock();
+        let blocks = |entry: &Entry| {
+            entry.is_granted && writes.keys().any(|(space, key)| entry.keys[space].contains(key))
+        };
+        !queue.entries.is_empty() && queue.earlier().any(blocks)
+    }
+
+    /// Number of reservations that are not granted yet.
+    #[cfg(test)]
+    pub(super) fn waiting(&self) -> usize {
+        self.queue.lock().entries.iter().filter(|entry| !entry.is_granted).count()
+    }
+}
+
+impl Queue {
+    /// The entries before those of this thread; all if it has none.
+    fn earlier(&self) -> impl Iterator<Item = &Entry> {
+        let thread = thread::current().id();
+        self.entries.iter().take_while(move |entry| entry.thread != thread)
+    }
+
+    fn entry(&mut self, id: u64) -> Option<&mut Entry> {
+        self.entries.iter_mut().find(|entry| entry.id == id)
+    }
+}
+
+impl Reservation<'_> {
+    /// Lets other threads revoke it once `time` has passed.
+    pub(super) fn set_deadline(&self, time: Duration) {
+        if let Some(entry) = self.reservations.queue.lock().entry(self.id) {
+            entry.deadline = Some(now() + time);
+        }
+        self.reservations.changed.notify_all();
+    }
+
+    /// Removes the deadline; `false` if the reservation was revoked.
+    pub(super) fn clear_deadline(&self) -> bool {
+        self.reservations.queue.lock().entry(self.id).and_then(|entry| entry.deadline.take()).is_some()
+    }
+}
+
+impl Drop for Reservation<'_> {
+    fn drop(&mut self) {
+        self.reservations.queue.lock().entries.retain(|entry| entry.id != self.id);
+        self.reservations.changed.notify_all();
+    }
+}

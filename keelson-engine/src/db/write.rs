@@ -1,0 +1,64 @@
+//! The writes that [`Db`] and [`Keyspace`](super::Keyspace) offer outside a transaction. Each returns its revision once it is durable.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use super::effects::{Writes, deletions};
+use super::key_set::KeySet;
+use super::scope::Scope;
+use super::sequencer::Basis;
+use super::{Db, Iter, Mismatch, retry};
+use crate::error::{Error, Result};
+use crate::table::KeyRange;
+
+/// Puts a key, or with `None` deletes it.
+pub(super) fn one(db: &Db, scope: Scope<'_>, key: &[u8], value: Option<&[u8]>) -> Result<i64> {
+    let mut writes = Writes::default();
+    writes[scope.space()].insert(scope.key(key).into_owned().into(), value.map(Bytes::copy_from_slice));
+    let submitted = db.sequencer().submit(&writes, None)?;
+    drop(writes);
+    db.sequencer().settle(submitted.ticket)?;
+    Ok(submitted.revision)
+}
+
+/// Reserves the range first, so only a thread with an earlier reservation can cause a retry.
+pub(super) fn delete_range(db: &Db, scope: Scope<'_>, range: KeyRange) -> Result<i64> {
+    let (sequencer, mut keys) = (db.sequencer(), KeySet::default());
+    sequencer.check_writable()?;
+    keys[scope.space()].add(scope.range(range.clone()));
+    let keys = Arc::new(keys);
+    let reservation = sequencer.reserve(&keys)?;
+    let submitted = loop {
+        let _tombstones = sequencer.engine.hold_tombstones();
+        let (snapshot, mut writes) = (db.snapshot(), Writes::default());
+        let basis = Basis { revision: snapshot.revision(), reads: Some(&keys) };
+        writes[scope.space()] =
+            deletions(Iter::new(snapshot, scope, range.clone(), None, None).index_keys())?;
+        match sequencer.submit(&writes, Some(&basis)) {
+            Err(Error::Conflict) => {}
+            submitted => break submitted?,
+        }
+    };
+    drop(reservation);
+    sequencer.settle(submitted.ticket)?;
+    Ok(submitted.revision)
+}
+
+pub(super) fn compare_and_swap(
+    db: &Db,
+    scope: Scope<'_>,
+    key: &[u8],
+    expected: Option<&[u8]>,
+    new: Option<&[u8]>,
+) -> Result<std::result::Result<i64, Mismatch>> {
+    let (mismatch, revision) = retry::transact(db, |transaction| {
+        let current = transaction.scoped_get(scope, key)?;
+        if current.as_deref() != expected {
+            return Ok(Some(Mismatch { current }));
+        }
+        transaction.write(scope, key, new);
+        Ok::<_, Error>(None)
+    })?;
+    Ok(mismatch.map_or(Ok(revision), Err))
+}

@@ -1,0 +1,109 @@
+//! The keys of a range that exist at a revision.
+//!
+//! A scan walks over short rows of tombstones. In a long one, such as the consumed part of a queue, it finds the next live key by
+//! bisection with counts, and seeks there. At most a block or leaf of each source then remains to be walked.
+
+use bytes::Bytes;
+
+use super::view::View;
+use crate::error::Result;
+use crate::table::visible::{MergedVisible, Question};
+use crate::table::{Direction, Found, KeyRange};
+
+/// Tombstones in a row after which a scan bisects. Walking them costs about as much as the bisection.
+const TOMBSTONES_WALKED: u64 = 256;
+
+/// A scan without tombstones.
+#[derive(Debug)]
+pub(crate) struct LiveKeys {
+    question: Question,
+    merged: MergedVisible,
+    /// `false` once a scrub has found wrong weights.
+    trusts_counts: bool,
+    /// Tombstones walked so far.
+    pub(crate) tombstones: u64,
+}
+
+impl LiveKeys {
+    /// Starts a scan that expects to take `expected_keys`, and may take any number.
+    pub(crate) fn new(
+        view: &View,
+        question: Question,
+        expected_keys: usize,
+        trusts_counts: bool,
+    ) -> Result<Self> {
+        Ok(LiveKeys {
+            merged: view.visible(&question, expected_keys)?,
+            question,
+            trusts_counts,
+            tombstones: 0,
+        })
+    }
+
+    /// The next key. `view` is the one that the scan started in.
+    #[inline(always)] // Spares a scan one copy of each version.
+    pub(crate) fn next(&mut self, view: &View) -> Result<Option<Found>> {
+        let skip_at = self.tombstones + TOMBSTONES_WALKED;
+        loop {
+            match self.merged.next()? {
+                Some(found) if found.version.is_tombstone() => {
+                    self.tombstones += 1;
+                    if self.tombstones == skip_at && self.trusts_counts {
+                        self.skip(view, &found.key)?;
+                    }
+                }
+                next => return Ok(next),
+            }
+        }
+    }
+
+    /// Seeks to shortly before the first live key after `last`.
+    #[cold]
+    fn skip(&mut self, view: &View, last: &[u8]) -> Result<()> {
+        let Question { space, direction, .. } = self.question;
+        let rest = self.question.range.after(last, direction);
+        let mut search = Bisection { view, question: &self.question, window: rest.clone() };
+        for row in view.tables.meeting(space, &rest) {
+            // Only the first table can start in another space.
+            search.narrow(|window| window.middle(&row[1..], |table| &table.footer().first.1))?;
+            for index in row.iter().map(|table| table.index()) {
+                search.narrow(|window| {
+                    window.middle(&index.blocks[index.of(space)], |block| &block.first_key)
+                })?;
+            }
+        }
+        for memtable in view.memtables() {
+            search.narrow(|window| memtable.middle(space, window))?;
+        }
+        self.question.range = match direction {
+            Direction::Forward => KeyRange { start: search.window.start, ..rest },
+            Direction::Backward => KeyRange { end: search.window.end, ..rest },
+        };
+        self.merged = view.visible(&self.question, usize::MAX)?;
+        Ok(())
+    }
+}
+
+struct Bisection<'a> {
+    view: &'a View,
+    question: &'a Question,
+    /// Contains the next live key, if there is one.
+    window: KeyRange,
+}
+
+impl Bisection<'_> {
+    /// Halves the window for as long as `middle` finds a key to split it at.
+    fn narrow(&mut self, middle: impl Fn(&KeyRange) -> Option<Bytes>) -> Result<()> {
+        let Question { space, main, direction, .. } = *self.question;
+        while let Some(middle) = middle(&self.window) {
+            let lower = KeyRange { start: self.window.start.clone(), end: Some(middle.clone()) };
+            let upper = KeyRange { start: middle, end: self.window.end.clone() };
+            let (near, far) = match direction {
+                Direction::Forward => (lower, upper),
+                Direction::Backward => (upper, lower),
+            };
+            self.window = if self.view.count(space, &near, main)? == 0 { far } else { near };
+        }
+        Ok(())
+    }
+}
