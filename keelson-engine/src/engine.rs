@@ -639,7 +639,7 @@ impl Engine {
         let number = self.counters.sorts.fetch_add(1, Ordering::Relaxed);
         let scratch = Scratch {
             disk: Arc::clone(&self.disk),
-            name: format!("{number}{}", sort::FILE_END),
+            name: format!("{number:08}{}", sort::FILE_END),
             memory_bytes: self.options.sort_bytes,
             free_bytes_min: 2 * self.options.log.reserve_bytes,
         };

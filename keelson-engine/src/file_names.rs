@@ -1,4 +1,4 @@
-//! Which files of a directory belong to the engine.
+//! Which files of a directory belong to the engine. It never changes or removes any other.
 
 use crate::manifest::{self, CURRENT, CURRENT_NEW};
 use crate::mvcc::sort;
@@ -6,10 +6,24 @@ use crate::mvcc::sort;
 /// Whether the engine gives this name to one of its files, permanent or temporary.
 #[must_use]
 pub fn is_store_file(name: &str) -> bool {
-    let is_number = |text: &str| !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit());
     [CURRENT, CURRENT_NEW, crate::log::LOG_END, crate::log::RESERVE].contains(&name)
         || manifest::is_file_name(name)
-        || [".seg", ".tab", ".run", sort::FILE_END]
-            .iter()
-            .any(|suffix| name.strip_suffix(suffix).is_some_and(is_number))
+        || is_data_file(name)
+        || number_of(name, sort::FILE_END).is_some()
+}
+
+/// Whether this is the name of a log segment, a table or a value run.
+pub(crate) fn is_data_file(name: &str) -> bool {
+    number_of(name, ".seg").or_else(|| table_or_run_uid(name)).is_some()
+}
+
+/// The number in the name of a table or a value run.
+pub(crate) fn table_or_run_uid(name: &str) -> Option<u64> {
+    number_of(name, ".tab").or_else(|| number_of(name, ".run"))
+}
+
+/// The number before `suffix`, if it is written as the engine writes it: padded with zeros to eight digits.
+pub(crate) fn number_of(name: &str, suffix: &str) -> Option<u64> {
+    let digits = name.strip_suffix(suffix)?;
+    digits.parse().ok().filter(|number| format!("{number:08}") == digits)
 }

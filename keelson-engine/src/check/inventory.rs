@@ -5,9 +5,9 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::Damage;
-use super::whole::is_ours;
 use crate::disk::Disk;
 use crate::error::{Error, Result};
+use crate::file_names::is_data_file;
 use crate::log::{LogCheckpoint, LogContent};
 use crate::manifest::{self, DictionaryRecord, Manifest};
 use crate::run::{Run, RunRecord, Runs};
@@ -150,7 +150,7 @@ pub fn inspect(disk: &Arc<dyn Disk>) -> Result<Inventory> {
             || name.ends_with(".seg")
     };
     let orphan = |name: &&String| {
-        !known(name) && (is_ours(name) || manifest::is_file_name(name) || *name == manifest::CURRENT_NEW)
+        !known(name) && (is_data_file(name) || manifest::is_file_name(name) || *name == manifest::CURRENT_NEW)
     };
     inventory.others = names.iter().filter(orphan).cloned().collect();
     Ok(inventory)

@@ -6,6 +6,7 @@ use super::sums::SumsWalk;
 use super::{Damage, Progress};
 use crate::disk::Disk;
 use crate::error::{Error, Result};
+use crate::file_names::is_data_file;
 use crate::log::verify::{self, SegmentFiles};
 use crate::log::{LogCheckpoint, LogContent};
 use crate::manifest::{CURRENT, Manifest, State};
@@ -61,7 +62,7 @@ pub fn check(disk: &Arc<dyn Disk>, progress: &mut dyn FnMut(Progress<'_>)) -> Re
     let mut report = Report::default();
     let manifest = match Manifest::open(Arc::clone(disk), &names) {
         Ok(Some(manifest)) => Some(manifest),
-        Ok(None) if names.iter().any(|name| is_ours(name)) => {
+        Ok(None) if names.iter().any(|name| is_data_file(name)) => {
             let reason = "file is missing, but tables or segments exist".to_owned();
             report.damages.push(Damage { file: CURRENT.to_owned(), offset: 0, reason });
             None
@@ -102,10 +103,6 @@ pub fn check(disk: &Arc<dyn Disk>, progress: &mut dyn FnMut(Progress<'_>)) -> Re
         check_tables(&**disk, state, &(files, runs), &mut report, progress)?;
     }
     Ok(report)
-}
-
-pub(super) fn is_ours(name: &str) -> bool {
-    [".tab", ".run", ".seg"].iter().any(|end| name.ends_with(end))
 }
 
 fn check_log(

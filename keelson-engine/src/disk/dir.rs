@@ -1,17 +1,20 @@
 //! Real files in one directory of the operating system, locked against a second process.
 //!
 //! Files are created 0600 and directories 0700. Every operation rejects a name that fails [`check_name`].
+//!
+//! Files are addressed through the directory's descriptor, so neither a change of the working directory nor a rename affects an open store.
 
 #![allow(clippy::disallowed_methods, reason = "this is the real disk")]
 
 use super::descriptors::{Directory, Handle};
-use super::os::{NATIVE, Os};
-use super::permissions::{self, DIRECTORY_MODE, FILE_MODE, PermissionWarning};
+use super::os::{NATIVE, Os, open_at};
+use super::permissions::{self, DIRECTORY_MODE, PermissionWarning};
 use super::{Disk, File, check_name, sum_lengths};
 use crate::error::Error;
+use rustix::fs::{AtFlags, FileType, OFlags};
 use std::fs::{DirBuilder, OpenOptions, TryLockError};
 use std::io::{self, IoSlice};
-use std::os::unix::fs::{DirBuilderExt, FileExt, MetadataExt, OpenOptionsExt};
+use std::os::unix::fs::{DirBuilderExt, FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -43,11 +46,11 @@ const UNKNOWN_FREE_BYTES: u64 = 1 << 50;
 /// are closed and reopened on demand, except those that have unsynced writes, or were removed or renamed.
 #[derive(Debug)]
 pub struct DirDisk {
+    /// The absolute path at the time of opening.
     path: PathBuf,
     directory: Arc<Directory>,
-    /// Holds the exclusive lock as long as this value lives; the system drops it with the process. `None` if
-    /// nothing is written here, and there is no such file.
-    _lock: Option<std::fs::File>,
+    /// `None` for a reader that takes no lock, or found no lock file.
+    _lock: Option<Lock>,
     /// Whether files are opened for reading alone.
     read_only: bool,
     os: &'static dyn Os,
@@ -60,39 +63,28 @@ impl DirDisk {
     /// [`Error::Refused`] naming the directory if it is not there, cannot be written, or is in use by
     /// another process.
     pub fn open(path: &Path) -> Result<Self, Error> {
-        let directory = OpenOptions::new()
-            .read(true)
-            .open(path)
-            .map_err(|error| refused("cannot open directory", path, &error))?;
-        let lock = OpenOptions::new()
-            .read(true)
-            .write(true)
-            .create(true)
-            .truncate(false)
-            .mode(FILE_MODE)
-            .open(path.join(LOCK))
+        let disk = DirDisk::open_unlocked(path)?;
+        let file = open_at(&disk.directory.file, LOCK, OFlags::RDWR | OFlags::CREATE)
             .map_err(|error| refused("cannot write to directory", path, &error))?;
-        held(lock.try_lock(), path)?;
-        Ok(DirDisk {
-            path: path.to_owned(),
-            directory: Directory::new(directory),
-            _lock: Some(lock),
-            read_only: false,
-            os: NATIVE,
-        })
+        let lock = Lock::take(file, std::fs::File::try_lock, path)?;
+        Ok(DirDisk { _lock: Some(lock), read_only: false, ..disk })
     }
 
-    /// As [`DirDisk::open`]; makes the directory, and those above it, if it is not there.
+    /// As [`DirDisk::open`], but first creates the directory and its parents if they are missing.
     ///
     /// # Errors
     /// As there, and if it cannot be made.
     pub fn open_or_create(path: &Path) -> Result<Self, Error> {
         let failed = |error| Error::io(&path.display().to_string(), &error);
+        let path = &absolute(path)?;
         let missing: Vec<&Path> = path.ancestors().take_while(|path| !path.exists()).collect();
-        for path in missing.into_iter().rev().filter(|path| !path.as_os_str().is_empty()) {
-            DirBuilder::new().mode(DIRECTORY_MODE).create(path).map_err(failed)?;
-            // Its name is in the directory above.
-            let above = path.parent().filter(|above| !above.as_os_str().is_empty()).unwrap_or(Path::new("."));
+        for path in missing.into_iter().rev() {
+            match DirBuilder::new().mode(DIRECTORY_MODE).create(path) {
+                // Another thread or process was faster, but may not have synced it yet.
+                Err(error) if error.kind() == io::ErrorKind::AlreadyExists && path.is_dir() => {}
+                created => created.map_err(failed)?,
+            }
+            let above = path.parent().unwrap_or(path);
             OpenOptions::new().read(true).open(above).and_then(|above| above.sync_all()).map_err(failed)?;
         }
         DirDisk::open(path)
@@ -106,11 +98,8 @@ impl DirDisk {
     /// [`Error::Refused`] naming the directory if it is not there, or is in use by another process.
     pub fn open_read_only(path: &Path) -> Result<Self, Error> {
         let mut disk = DirDisk::open_unlocked(path)?;
-        match OpenOptions::new().read(true).open(path.join(LOCK)) {
-            Ok(lock) => {
-                held(lock.try_lock_shared(), path)?;
-                disk._lock = Some(lock);
-            }
+        match open_at(&disk.directory.file, LOCK, OFlags::RDONLY) {
+            Ok(file) => disk._lock = Some(Lock::take(file, std::fs::File::try_lock_shared, path)?),
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}
             Err(error) => return Err(refused("cannot lock directory", path, &error)),
         }
@@ -123,13 +112,14 @@ impl DirDisk {
     /// # Errors
     /// [`Error::Refused`] naming the directory if it is not there.
     pub fn open_unlocked(path: &Path) -> Result<Self, Error> {
-        let opened = OpenOptions::new().read(true).open(path);
+        let resolved = absolute(path)?;
+        let opened = OpenOptions::new().read(true).open(&resolved);
         let directory = opened.map_err(|error| refused("cannot open directory", path, &error))?;
         if !directory.metadata().is_ok_and(|metadata| metadata.is_dir()) {
             return Err(refused("cannot open directory", path, &"not a directory"));
         }
         Ok(DirDisk {
-            path: path.to_owned(),
+            path: resolved,
             directory: Directory::new(directory),
             _lock: None,
             read_only: true,
@@ -173,12 +163,6 @@ impl DirDisk {
         DirDisk { os, ..self }
     }
 
-    /// The only place where a name becomes a path.
-    fn path_of(&self, name: &str) -> io::Result<PathBuf> {
-        check_name(name)?;
-        Ok(self.path.join(name))
-    }
-
     /// `None` if the volume reports no size, as ramfs and some FUSE drivers do.
     fn sizes(&self) -> io::Result<Option<rustix::fs::StatVfs>> {
         match rustix::fs::fstatvfs(&self.directory.file) {
@@ -187,60 +171,93 @@ impl DirDisk {
         }
     }
 
-    fn open_file(&self, name: &str, is_new: bool) -> io::Result<Arc<dyn File>> {
-        let (path, mut options) = (self.path_of(name)?, OpenOptions::new());
-        options.read(true).write(!self.read_only).create_new(is_new).mode(FILE_MODE);
-        let handle = self.directory.handle(name, self.read_only, || options.open(&path))?;
+    fn open_file(&self, name: &str, flags: OFlags) -> io::Result<Arc<dyn File>> {
+        let open = || open_at(&self.directory.file, name, flags);
+        let handle = self.directory.handle(checked(name)?, self.read_only, open)?;
         Ok(Arc::new(DirFile { handle, os: self.os }))
     }
+}
+
+fn checked(name: &str) -> io::Result<&str> {
+    check_name(name).map(|()| name)
+}
+
+fn absolute(path: &Path) -> Result<PathBuf, Error> {
+    std::path::absolute(path).map_err(|error| refused("cannot open directory", path, &error))
 }
 
 fn refused(what: &str, path: &Path, why: &dyn std::fmt::Display) -> Error {
     Error::Refused(format!("{what} {}: {why}", path.display()))
 }
 
-/// Whether the lock of the directory at `path` was taken.
-fn held(taken: Result<(), TryLockError>, path: &Path) -> Result<(), Error> {
-    match taken {
-        Ok(()) => Ok(()),
-        Err(TryLockError::WouldBlock) => {
-            Err(Error::Refused(format!("directory {} is in use by another process", path.display())))
+/// The lock of a directory, released on drop.
+#[derive(Debug)]
+struct Lock {
+    file: std::fs::File,
+    /// The process that took it.
+    process_id: u32,
+}
+
+impl Lock {
+    fn take(
+        file: std::fs::File,
+        try_lock: fn(&std::fs::File) -> Result<(), TryLockError>,
+        path: &Path,
+    ) -> Result<Lock, Error> {
+        match try_lock(&file) {
+            Ok(()) => Ok(Lock { file, process_id: std::process::id() }),
+            Err(TryLockError::WouldBlock) => Err(Error::Refused(format!(
+                "directory {} is in use by another process, or already open in this one",
+                path.display()
+            ))),
+            Err(TryLockError::Error(error)) => Err(refused("cannot lock directory", path, &error)),
         }
-        Err(TryLockError::Error(error)) => {
-            Err(Error::Refused(format!("cannot lock directory {}: {error}", path.display())))
+    }
+}
+
+impl Drop for Lock {
+    fn drop(&mut self) {
+        // A forked child shares the lock until it calls exec. So closing the file would not release it, and the child must not.
+        if self.process_id == std::process::id()
+            && let Err(error) = self.file.unlock()
+        {
+            ::log::warn!("failed to unlock a store's directory: {error}");
         }
     }
 }
 
 impl Disk for DirDisk {
     fn create(&self, name: &str) -> io::Result<Arc<dyn File>> {
-        self.open_file(name, true)
+        if self.read_only {
+            return Err(io::Error::new(io::ErrorKind::InvalidInput, "the directory was opened read-only"));
+        }
+        self.open_file(name, OFlags::RDWR | OFlags::CREATE | OFlags::EXCL)
     }
 
     fn open(&self, name: &str) -> io::Result<Arc<dyn File>> {
-        self.open_file(name, false)
+        self.open_file(name, if self.read_only { OFlags::RDONLY } else { OFlags::RDWR })
     }
 
     fn open_uncached(&self, name: &str) -> io::Result<Arc<dyn File>> {
-        self.os.open_uncached(&self.path_of(name)?)
+        self.os.open_uncached(&self.directory.file, checked(name)?)
     }
 
     fn rename(&self, from: &str, to: &str) -> io::Result<()> {
         self.directory.pin(from)?;
         self.directory.pin(to)?;
-        std::fs::rename(self.path_of(from)?, self.path_of(to)?)
+        Ok(rustix::fs::renameat(&self.directory.file, checked(from)?, &self.directory.file, checked(to)?)?)
     }
 
     fn remove(&self, name: &str) -> io::Result<()> {
         self.directory.pin(name)?;
-        std::fs::remove_file(self.path_of(name)?)
+        Ok(rustix::fs::unlinkat(&self.directory.file, checked(name)?, AtFlags::empty())?)
     }
 
     fn list(&self) -> io::Result<Vec<String>> {
         let mut names = Vec::new();
-        for entry in std::fs::read_dir(&self.path)? {
+        for entry in rustix::fs::Dir::read_from(&self.directory.file)? {
             let name = entry?.file_name().to_string_lossy().into_owned();
-            if name != LOCK {
+            if ![LOCK, ".", ".."].contains(&name.as_str()) {
                 names.push(name);
             }
         }
@@ -249,8 +266,10 @@ impl Disk for DirDisk {
     }
 
     fn used_bytes(&self) -> io::Result<u64> {
-        let length = |metadata: std::fs::Metadata| if metadata.is_file() { metadata.len() } else { 0 };
-        sum_lengths(std::fs::read_dir(&self.path)?.map(|entry| entry?.metadata().map(length)))
+        sum_lengths(self.list()?.iter().map(|name| {
+            let stat = rustix::fs::statat(&self.directory.file, name, AtFlags::SYMLINK_NOFOLLOW)?;
+            Ok(if FileType::from_raw_mode(stat.st_mode).is_file() { stat.st_size as u64 } else { 0 })
+        }))
     }
 
     fn sync_dir(&self) -> io::Result<()> {
@@ -269,6 +288,10 @@ impl Disk for DirDisk {
         Ok(self.sizes()?.map_or(u64::MAX, |stats| stats.f_blocks.saturating_mul(stats.f_frsize)))
     }
 
+    fn resolve_path(&self, path: &Path) -> io::Result<PathBuf> {
+        std::path::absolute(path)
+    }
+
     fn make_directory(&self, path: &Path) -> io::Result<Arc<dyn Disk>> {
         let directory = DirDisk::open_or_create(path).map_err(io::Error::other)?;
         if !directory.list()?.is_empty() {
@@ -281,7 +304,13 @@ impl Disk for DirDisk {
     }
 
     fn link(&self, name: &str, path: &Path) -> io::Result<()> {
-        std::fs::hard_link(self.path_of(name)?, path.join(name))
+        Ok(rustix::fs::linkat(
+            &self.directory.file,
+            checked(name)?,
+            rustix::fs::CWD,
+            path.join(name),
+            AtFlags::empty(),
+        )?)
     }
 }
 
@@ -420,6 +449,45 @@ mod tests {
             let error = DirDisk::open(&path).expect_err(why);
             assert!(matches!(error, Error::Refused(_)), "{why}: {error:?}");
             assert!(error.to_string().contains(path.to_str().unwrap()), "{why}: {error}");
+        }
+    }
+
+    #[test]
+    fn a_child_that_inherits_the_lock_does_not_keep_it() {
+        use std::process::{Command, Stdio};
+        let directory = tempfile::tempdir().unwrap();
+        for open in [DirDisk::open, DirDisk::open_read_only] {
+            let disk = open(directory.path()).unwrap();
+            let inherited = disk._lock.as_ref().unwrap().file.try_clone().unwrap();
+            let mut child = Command::new("cat").stdin(Stdio::piped()).stdout(inherited).spawn().unwrap();
+            drop(disk);
+            DirDisk::open(directory.path()).unwrap();
+            child.wait().unwrap();
+        }
+    }
+
+    #[test]
+    fn a_forked_copy_of_the_lock_does_not_release_it() {
+        let directory = tempfile::tempdir().unwrap();
+        let disk = DirDisk::open(directory.path()).unwrap();
+        let lock = disk._lock.as_ref().unwrap();
+        drop(Lock { file: lock.file.try_clone().unwrap(), process_id: lock.process_id + 1 });
+        DirDisk::open(directory.path()).unwrap_err();
+    }
+
+    #[test]
+    fn threads_create_directories_under_the_same_new_parent() {
+        let (root, start) = (tempfile::tempdir().unwrap(), &std::sync::Barrier::new(8));
+        for round in 0..10 {
+            std::thread::scope(|scope| {
+                for thread in 0..8 {
+                    let path = root.path().join(format!("{round}/a/b/{thread}"));
+                    scope.spawn(move || {
+                        start.wait();
+                        DirDisk::open_or_create(&path).unwrap();
+                    });
+                }
+            });
         }
     }
 

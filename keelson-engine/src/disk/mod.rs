@@ -27,7 +27,7 @@ mod shadow;
 pub(crate) mod sharing;
 
 use std::io::{self, IoSlice};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 pub use dir::DirDisk;
@@ -110,6 +110,14 @@ pub trait Disk: Send + Sync + std::fmt::Debug + 'static {
     /// Whatever the system reports.
     fn total_bytes(&self) -> io::Result<u64> {
         Ok(u64::MAX)
+    }
+
+    /// A form of `path` for [`Disk::make_directory`] and [`Disk::link`] that does not depend on the working directory.
+    ///
+    /// # Errors
+    /// Whatever the system reports.
+    fn resolve_path(&self, path: &Path) -> io::Result<PathBuf> {
+        Ok(path.to_owned())
     }
 
     /// Makes the directory `path`, on the same file system, and takes it for this process alone; or takes one that is there

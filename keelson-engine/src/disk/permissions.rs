@@ -17,8 +17,6 @@ use std::path::{Path, PathBuf};
 
 use super::dir::LOCK;
 
-/// Mode of new files.
-pub(super) const FILE_MODE: u32 = 0o600;
 /// Mode of new directories.
 pub(super) const DIRECTORY_MODE: u32 = 0o700;
 const GROUP_AND_OTHER: u32 = 0o077;

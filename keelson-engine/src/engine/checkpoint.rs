@@ -13,6 +13,7 @@ use super::Engine;
 use crate::disk::sharing::{CheckpointFile, Unlinked, copy, try_link};
 use crate::disk::{Disk, File};
 use crate::error::{Error, Result};
+use crate::file_names::is_store_file;
 use crate::log::{HeldSegments, Log};
 use crate::manifest::{Manifest, State};
 use crate::run::Run;
@@ -87,6 +88,7 @@ impl Engine {
         before_manifest: fn(&HeldCheckpoint) -> Result<()>,
     ) -> Result<HeldCheckpoint> {
         let failed = |error| Error::io(&path.display().to_string(), &error);
+        let path = &self.disk.resolve_path(path).map_err(failed)?;
         let directory = self.disk.make_directory(path).map_err(failed)?;
         let mut held = HeldCheckpoint {
             directory: Arc::clone(&directory),
@@ -103,9 +105,9 @@ impl Engine {
             Ok(HeldCheckpoint { files: Self::add_own(&*directory, held.files)?, ..held })
         });
         if made.is_err() {
-            for name in directory.list().map_err(failed)? {
+            for name in directory.list().map_err(failed)?.iter().filter(|name| is_store_file(name)) {
                 // Whatever stays, there is no store without its manifest.
-                let _ = directory.remove(&name);
+                let _ = directory.remove(name);
             }
         }
         made

@@ -12,6 +12,7 @@ use crate::compression::Registry;
 use crate::damages::Damages;
 use crate::disk::Disk;
 use crate::error::{Error, Result};
+use crate::file_names::{is_data_file, number_of, table_or_run_uid};
 use crate::log::{GroupId, Log, LogCheckpoint, SegmentInfo};
 use crate::manifest::{self, CURRENT, CURRENT_NEW, Manifest};
 use crate::mvcc::sort;
@@ -168,8 +169,7 @@ fn refuse_foreign(names: &[String]) -> Result<()> {
              import a snapshot of it"
         )));
     }
-    let ours = |name: &&String| [".tab", ".run", ".seg"].iter().any(|end| name.ends_with(end));
-    match names.iter().find(ours) {
+    match names.iter().find(|name| is_data_file(name)) {
         Some(name) if !names.iter().any(|name| name == CURRENT) => Err(Error::Corrupt {
             file: CURRENT.to_owned(),
             offset: 0,
@@ -183,13 +183,11 @@ fn refuse_foreign(names: &[String]) -> Result<()> {
     }
 }
 
-/// Removes tables and runs with numbers from `next_uid` on: no edit that counts has named them, and the next ones to be
-/// written take their names. So do files that histories are sorted in.
+/// Removes sort files, and the tables and runs numbered from `next_uid` on: the manifest never listed them, and new files need their names.
 fn remove_unborn(disk: &dyn Disk, next_uid: u64) -> Result<()> {
     for name in disk.list().map_err(|source| Error::io("data directory", &source))? {
-        let number = name.strip_suffix(".tab").or(name.strip_suffix(".run"));
-        let is_unborn = number.and_then(|number| number.parse().ok()).is_some_and(|uid: u64| uid >= next_uid);
-        if is_unborn || name.ends_with(sort::FILE_END) {
+        let is_unborn = table_or_run_uid(&name).is_some_and(|uid| uid >= next_uid);
+        if is_unborn || number_of(&name, sort::FILE_END).is_some() {
             disk.remove(&name).map_err(|source| Error::io(&name, &source))?;
         }
     }
@@ -204,7 +202,7 @@ fn remove_orphans(disk: &dyn Disk, manifest: &Manifest) -> Result<()> {
         tables.chain(state.runs.iter().map(|run| crate::run::file_name(run.uid))).collect();
     let current = manifest.name();
     for name in disk.list().map_err(|source| Error::io("data directory", &source))? {
-        let orphan = (name.ends_with(".tab") || name.ends_with(".run")) && !known.contains(&name)
+        let orphan = table_or_run_uid(&name).is_some() && !known.contains(&name)
             || manifest::is_file_name(&name) && name != current
             || name == CURRENT_NEW;
         if orphan {

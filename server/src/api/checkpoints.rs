@@ -21,7 +21,7 @@ use tokio::sync::mpsc;
 use tonic::{Status, Streaming};
 
 use crate::api::stalled::{PAUSE_MAX, send_unless_stalled};
-use crate::data_dir::CHECKPOINT;
+use crate::data_dir::{CHECKPOINT, remove_checkpoint};
 use crate::protocol::error::{Refusal, status};
 use crate::protocol::pb::etcdserverpb::ResponseHeader;
 use crate::protocol::pb::keelsonpb as pb;
@@ -95,12 +95,7 @@ impl Checkpoints {
         let keeper = async move {
             while let Some(mut job) = waiting.recv().await {
                 let served = serve(&mut job, &folder).await;
-                // It has second names alone.
-                if let Err(error) = std::fs::remove_dir_all(&folder)
-                    && error.kind() != std::io::ErrorKind::NotFound
-                {
-                    tracing::warn!(%error, "failed to remove a checkpoint; it will be removed at the next start");
-                }
+                remove_checkpoint(&folder);
                 if let Err(status) = served {
                     // Who is gone does not want to know, and who takes nothing more keeps nobody else waiting for ever.
                     send_unless_stalled(&job.answers, Err(status)).await;

@@ -9,7 +9,7 @@
 pub(crate) mod permissions;
 
 use std::os::unix::fs::DirBuilderExt as _;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use engine::disk::{DirDisk, Disk as _};
 
@@ -49,6 +49,11 @@ pub(crate) fn other_copies(data_dir: &Path) -> Vec<&'static str> {
         has_etcd.then_some("etcd's files are still in the data directory; delete its subdirectory `member`"),
     ];
     reasons.into_iter().flatten().collect()
+}
+
+/// Resolves `path` against the working directory.
+pub(crate) fn absolute(path: &Path) -> Result<PathBuf, ServeError> {
+    std::path::absolute(path).map_err(|error| failed(path, &error))
 }
 
 /// Whether a member was started on the directory before.
@@ -163,6 +168,8 @@ pub(crate) async fn released(path: &Path) {
     while is_held() {
         tokio::time::sleep(std::time::Duration::from_millis(50)).await;
     }
+    // Closing would leave the lock to a child that was forked meanwhile.
+    let _ = lock.unlock();
 }
 
 /// Takes a directory that was used before for this process alone; `None` if it never was.
@@ -244,6 +251,32 @@ pub(crate) fn clear(path: &Path) -> std::io::Result<()> {
     }
 }
 
+/// Removes the checkpoint of a backup, if there is one. Logs a warning, and changes nothing, if anything else has its name.
+pub(crate) fn remove_checkpoint(path: &Path) {
+    let is_generated = |entry: &std::fs::DirEntry| {
+        entry.file_name().to_str().is_some_and(|name| name == LOCK || engine::is_store_file(name))
+    };
+    let remove = || {
+        if !path.symlink_metadata()?.is_dir() {
+            return Err(std::io::ErrorKind::NotADirectory.into());
+        }
+        let entries = std::fs::read_dir(path)?.collect::<std::io::Result<Vec<_>>>()?;
+        if let Some(entry) = entries.iter().find(|entry| !is_generated(entry)) {
+            return Err(std::io::Error::other(format!(
+                "{:?} is not part of a checkpoint",
+                entry.file_name()
+            )));
+        }
+        entries.iter().try_for_each(|entry| std::fs::remove_file(entry.path()))?;
+        std::fs::remove_dir(path)
+    };
+    if let Err(error) = remove()
+        && error.kind() != std::io::ErrorKind::NotFound
+    {
+        tracing::warn!(path = %path.display(), %error, "failed to remove the checkpoint directory; move it away, or backups will fail");
+    }
+}
+
 fn failed(path: &Path, error: &std::io::Error) -> ServeError {
     ServeError::DataDir { path: path.display().to_string(), reason: error.to_string() }
 }
@@ -258,7 +291,7 @@ mod tests {
             ("", None, "empty"),
             ("lost+found", None, "a file system's root"),
             ("LOCK", None, "a start was refused once"),
-            ("LOCK MANIFEST-000001 CURRENT.new LOG-END", None, "a first start was cut off"),
+            ("LOCK MANIFEST-00000001 CURRENT.new LOG-END", None, "a first start was cut off"),
             (
                 "LOCK UNFINISHED",
                 Some("holds the files of an interrupted import"),
@@ -279,7 +312,7 @@ mod tests {
             ("config name new_member_envs", None, "a launcher's files"),
             ("LOCK LOCKFILE member_id snap", None, "the same, with similar names"),
             ("checkpoint", Some("has no store, but contains checkpoint"), "a start would remove it"),
-            ("words.sort", Some("has no store, but contains words.sort"), "the engine would remove it"),
+            ("export.tab installer.run names.sort", None, "the user's, with the engine's suffixes"),
             ("PEERS", Some("has no store, but contains PEERS"), "the remains of a member"),
             ("keelson-store", Some("has the subdirectory"), "never an empty store beside imported data"),
             ("00000001.seg", Some("has data (00000001.seg) but no CURRENT"), "ours, without its head"),

@@ -130,8 +130,7 @@ async fn serve(
         tracing::warn!(%warning, "disk space cannot be reserved");
     }
     let disk: Arc<dyn Disk> = Arc::new(restrict_for_server(disk));
-    // Second names of files, which a killed process left.
-    let _ = std::fs::remove_dir_all(settings.data_dir.join(data_dir::CHECKPOINT));
+    data_dir::remove_checkpoint(&settings.data_dir.join(data_dir::CHECKPOINT));
     let has_member = answer_probes(&listeners, &settings.listen);
     if conversion::run(&settings, &disk, stop.flag()).await? == raft::format1::Outcome::Stopped {
         return Ok(End::Over);

@@ -64,6 +64,8 @@ impl Server {
     /// # Errors
     /// Any of [`ServeError`]; nothing runs on then.
     pub fn start(settings: Settings) -> Result<Server, ServeError> {
+        // The calling program may change its working directory later.
+        let settings = Settings { data_dir: data_dir::absolute(&settings.data_dir)?, ..settings };
         notify::while_starting(|| Server::start_with(settings, Vec::new(), None, None))
     }
 

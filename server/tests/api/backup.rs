@@ -501,7 +501,7 @@ fn what_was_lost_in_the_folder_is_copied_anew() {
 #[test]
 fn what_a_backup_that_was_cut_off_cannot_pass_on_goes_with_the_next() {
     let folder = tempfile::tempdir().expect("a directory");
-    let left = ["20200101T000000.000Z-MANIFEST-000001", "20200101T000000.000Z-00000009.seg.part"];
+    let left = ["20200101T000000.000Z-MANIFEST-00000001", "20200101T000000.000Z-00000009.seg.part"];
     for name in left.into_iter().chain(["0badcafe-00000099.tab", "notes.part"]) {
         std::fs::write(folder.path().join(name), "left").expect("written");
     }

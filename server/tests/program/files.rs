@@ -110,3 +110,22 @@ fn a_shared_directory_keeps_its_mode_with_a_warning() {
         }
     }
 }
+
+#[test]
+fn a_start_removes_only_what_the_server_wrote() {
+    let root = tempfile::tempdir().expect("a directory");
+    let (data, args) = (root.path().join("data"), member(root.path(), port(), port()));
+    for (names, are_kept) in [
+        ("names.sort export.tab installer.run video.seg", true),
+        ("checkpoint/LOCK checkpoint/00000001.seg 00000000.sort", false),
+        ("names.sort export.tab 2024.run checkpoint/CURRENT checkpoint/model.bin", true),
+    ] {
+        let paths = || names.split(' ').map(|name| data.join(name));
+        for path in paths() {
+            std::fs::create_dir_all(path.parent().expect("a parent")).expect("created");
+            std::fs::write(path, "content").expect("written");
+        }
+        Running::ready(&mut keelson(&args)).0.end("TERM");
+        paths().for_each(|path| assert_eq!(path.exists(), are_kept, "{path:?}"));
+    }
+}

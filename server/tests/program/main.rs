@@ -1,6 +1,4 @@
 //! The program `keelson`, started as a process and seen from outside.
-//!
-//! Apart from `api`: for a moment a child has all files of its parent open, and with them the locks of data directories.
 
 #[path = "../common/mod.rs"]
 mod common;

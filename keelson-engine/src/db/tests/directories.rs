@@ -19,6 +19,22 @@ fn assert_private(path: &Path) {
 }
 
 #[test]
+fn only_generated_names_are_removed() {
+    let foreign = "names.sort export.tab installer.run video.seg 2024.sort 2024.tab 7.run 1.seg +0000099.tab 000000099.run .tab MANIFEST-1";
+    let leftovers = ["00000000.sort", "00000099.tab", "00000099.run"];
+    let root = tempfile::tempdir().unwrap();
+    let write = |name| std::fs::write(root.path().join(name), name).unwrap();
+    foreign.split(' ').for_each(write);
+    Db::open(&root, super::small()).unwrap().put("key", "value").unwrap();
+    leftovers.into_iter().for_each(write);
+    assert_eq!(Db::open(&root, super::small()).unwrap().get("key").unwrap().unwrap(), "value");
+    for name in foreign.split(' ') {
+        assert_eq!(std::fs::read_to_string(root.path().join(name)).expect(name), name);
+    }
+    assert_eq!(leftovers.map(|name| root.path().join(name).exists()), [false; 3]);
+}
+
+#[test]
 fn the_library_keeps_stores_and_checkpoints_private() {
     let root = tempfile::tempdir().unwrap();
     let [store, new, existing] = ["parent/store", "new", "existing"].map(|name| root.path().join(name));

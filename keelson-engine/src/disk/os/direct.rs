@@ -6,11 +6,9 @@
 
 #![allow(clippy::disallowed_methods, reason = "this is the real disk")]
 
-use super::{File, ReadOnly};
-use std::fs::OpenOptions;
+use super::{File, ReadOnly, open_at};
 use std::io;
-use std::os::unix::fs::{FileExt, OpenOptionsExt};
-use std::path::Path;
+use std::os::unix::fs::FileExt;
 use std::sync::Arc;
 
 use rustix::fs::{Advice, OFlags, fadvise};
@@ -19,12 +17,11 @@ use rustix::fs::{Advice, OFlags, fadvise};
 const ALIGN: usize = 4096;
 
 /// Opens a file for reading past the cache.
-pub(super) fn open(path: &Path) -> io::Result<Arc<dyn File>> {
-    let flags = OFlags::DIRECT.bits().cast_signed();
-    match OpenOptions::new().read(true).custom_flags(flags).open(path) {
+pub(super) fn open(directory: &std::fs::File, name: &str) -> io::Result<Arc<dyn File>> {
+    match open_at(directory, name, OFlags::RDONLY | OFlags::DIRECT) {
         Ok(file) => Ok(Arc::new(ReadOnly { file, read_at: read_direct })),
         Err(error) if error.kind() == io::ErrorKind::InvalidInput => {
-            Ok(Arc::new(ReadOnly { file: std::fs::File::open(path)?, read_at: read_dropping }))
+            Ok(Arc::new(ReadOnly { file: open_at(directory, name, OFlags::RDONLY)?, read_at: read_dropping }))
         }
         Err(error) => Err(error),
     }
@@ -73,7 +70,8 @@ mod tests {
         let bytes: Vec<u8> = (0..10_000u32).map(|n| (n * 31) as u8).collect();
         std::fs::write(&path, &bytes).unwrap();
         let dropping = ReadOnly { file: std::fs::File::open(&path).unwrap(), read_at: read_dropping };
-        for file in [&*open(&path).unwrap(), &dropping as &dyn File] {
+        let parent = std::fs::File::open(path.parent().unwrap()).unwrap();
+        for file in [&*open(&parent, "a").unwrap(), &dropping as &dyn File] {
             let mut back = vec![0; 5001];
             file.read_at(4999, &mut back).unwrap();
             assert_eq!(back, bytes[4999..]);

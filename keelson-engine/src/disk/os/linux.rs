@@ -2,7 +2,6 @@
 
 use std::io::{self, IoSlice};
 use std::os::fd::AsRawFd as _;
-use std::path::Path;
 use std::sync::Arc;
 
 use rustix::fs::FallocateFlags;
@@ -44,8 +43,8 @@ impl Os for Linux {
         Ok(retry_on_intr(|| rustix::fs::fallocate(file, FallocateFlags::empty(), offset, len))?)
     }
 
-    fn open_uncached(&self, path: &Path) -> io::Result<Arc<dyn File>> {
-        direct::open(path)
+    fn open_uncached(&self, directory: &std::fs::File, name: &str) -> io::Result<Arc<dyn File>> {
+        direct::open(directory, name)
     }
 
     fn copy_on_write_file_system(&self, file: &std::fs::File) -> io::Result<Option<&'static str>> {

@@ -15,8 +15,9 @@ mod portable;
 mod tests;
 
 use std::io::{self, IoSlice};
-use std::path::Path;
 use std::sync::Arc;
+
+use rustix::fs::{Mode, OFlags};
 
 use super::File;
 use portable::Portable;
@@ -45,10 +46,16 @@ pub(crate) trait Os: Send + Sync + std::panic::RefUnwindSafe + std::fmt::Debug {
     fn allocate(&self, file: &std::fs::File, offset: u64, len: u64) -> io::Result<()>;
 
     /// See [`Disk::open_uncached`](super::Disk::open_uncached).
-    fn open_uncached(&self, path: &Path) -> io::Result<Arc<dyn File>>;
+    fn open_uncached(&self, directory: &std::fs::File, name: &str) -> io::Result<Arc<dyn File>>;
 
     /// The name of the file system that `file` is on, if it is ZFS or btrfs.
     fn copy_on_write_file_system(&self, file: &std::fs::File) -> io::Result<Option<&'static str>>;
+}
+
+/// Opens the file `name` in `directory`. A new file gets mode 0600.
+pub(super) fn open_at(directory: &std::fs::File, name: &str, flags: OFlags) -> io::Result<std::fs::File> {
+    let open = || rustix::fs::openat(directory, name, flags | OFlags::CLOEXEC, Mode::RUSR | Mode::WUSR);
+    Ok(rustix::io::retry_on_intr(open)?.into())
 }
 
 /// Fills a buffer from an offset of a file.

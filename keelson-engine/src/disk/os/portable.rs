@@ -4,7 +4,6 @@
 
 use std::io::{self, IoSlice};
 use std::os::unix::fs::FileExt as _;
-use std::path::Path;
 use std::sync::Arc;
 
 use super::{File, Os, ReadOnly};
@@ -32,8 +31,8 @@ impl Os for Portable {
         Err(io::ErrorKind::Unsupported.into())
     }
 
-    fn open_uncached(&self, path: &Path) -> io::Result<Arc<dyn File>> {
-        let file = std::fs::File::open(path)?;
+    fn open_uncached(&self, directory: &std::fs::File, name: &str) -> io::Result<Arc<dyn File>> {
+        let file = super::open_at(directory, name, rustix::fs::OFlags::RDONLY)?;
         // Keeps these reads out of the cache; pages that are already cached are still read from it. It is advice, so it may fail.
         #[cfg(target_vendor = "apple")]
         let _ = rustix::fs::fcntl_nocache(&file, true);

@@ -47,8 +47,8 @@ impl Os for OnZfs {
         Portable.allocate(file, offset, len)
     }
 
-    fn open_uncached(&self, path: &Path) -> io::Result<Arc<dyn File>> {
-        Portable.open_uncached(path)
+    fn open_uncached(&self, directory: &std::fs::File, name: &str) -> io::Result<Arc<dyn File>> {
+        Portable.open_uncached(directory, name)
     }
 
     fn copy_on_write_file_system(&self, _: &std::fs::File) -> io::Result<Option<&'static str>> {
@@ -61,5 +61,5 @@ fn a_copy_on_write_file_system_gets_a_warning_and_no_other_does() {
     let directory = tempfile::tempdir().unwrap();
     let warning = DirDisk::open(directory.path()).unwrap().with_os(&OnZfs).reserve_warning().unwrap();
     assert!(warning.starts_with(&format!("{} is on ZFS", directory.path().display())), "{warning}");
-    assert_eq!(DirDisk::open_unlocked(Path::new("/dev")).unwrap().reserve_warning(), None);
+    assert_eq!(DirDisk::open_unlocked("/dev".as_ref()).unwrap().reserve_warning(), None);
 }

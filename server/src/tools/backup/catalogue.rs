@@ -17,7 +17,7 @@ use raft::Archive;
 use raft::sets::SetId;
 
 use super::entry::{Backup, Stored, prefix};
-use super::names::{ENDING, PART, is_data_directory, is_entry, is_ours, is_own};
+use super::names::{ENDING, PART, is_data_directory, is_entry, is_ours, is_own, is_removable};
 use super::storage::{Decrypt, Files, Storage, UNAVAILABLE, Upload};
 use super::{BackupError, Result};
 
@@ -329,13 +329,13 @@ impl Catalogue {
     /// [`BackupError::Folder`].
     pub fn prune(&mut self, keep: usize) -> Result<usize> {
         let gone = self.thin(keep)?;
-        self.remove_unknown(|name| is_ours(name) && !name.ends_with(ENDING))?;
+        self.remove_unknown(is_removable)?;
         Ok(gone)
     }
 
     /// Removes what interrupted backups have left and no other one can use.
     pub(super) fn tidy(&self) -> Result<()> {
-        self.remove_unknown(|name| name.ends_with(PART) && is_ours(name) || is_own(name))
+        self.remove_unknown(|name| is_removable(name) && (name.ends_with(PART) || is_own(name)))
     }
 
     /// Removes the files that `may_go` admits and no backup has.
@@ -426,11 +426,13 @@ mod tests {
             ("20270101T010352.123Z-CURRENT.part", true, "one that was interrupted"),
             ("0badcafe-00000012.tab", true, "a file of several"),
             ("0badcafe0badcafe-00000012.seg.part", true, "one of several that was interrupted"),
+            ("20270101T010352.123Z-set1-CURRENT.age.part", true, "the same, encrypted and of a replica set"),
+            ("20270101T010352.123Z-notes.txt", false, "the user's notes on a backup"),
             ("notes-of-mine", false, "somebody's"),
             ("household.tab", false, "somebody's"),
             ("README", false, "somebody's"),
         ] {
-            assert_eq!(is_ours(name), is, "{name}: {why}");
+            assert_eq!(is_removable(name), is, "{name}: {why}");
         }
     }
 }

@@ -76,6 +76,16 @@ pub(super) fn is_ours(name: &str) -> bool {
     is_content(whole) || is_own(whole) || content_id(whole).is_some() || parse_receipt(whole).is_some()
 }
 
+/// Whether a file that no backup lists may be removed. Unlike [`is_ours`], it rejects a backup's time followed by an unknown name.
+pub(super) fn is_removable(name: &str) -> bool {
+    let Some(file) = own_suffix(name.strip_suffix(PART).unwrap_or(name)) else { return is_ours(name) };
+    let file = file.strip_suffix(AGE).unwrap_or(file);
+    match file.strip_prefix("set").and_then(|rest| rest.split_once('-')) {
+        Some((set, file)) => set.parse::<u32>().is_ok() && raft::is_store_file(file),
+        None => raft::is_store_file(file),
+    }
+}
+
 /// Whether an entry or a file of backups belongs to an encrypted one.
 pub(super) fn is_encrypted(name: &str) -> bool {
     name.starts_with(ENCRYPTED) || name.contains(AGE)
