@@ -1,8 +1,7 @@
-//! What a commit asks of the store. Pure.
+//! Builds the `Txn` request of a commit. Does no I/O.
 //!
-//! A key is the same as it was read if its modification revision is; 0 stands for one that is not there. A key that was written, but
-//! never read, must not have changed since the transaction began: whoever wrote it since won. (That it was deleted since cannot be told, and
-//! does not matter to who has not looked.) In a range that was read, nothing newer may have come; what has gone is missed key by key.
+//! A key is unchanged if its modification revision is; that of a missing key is 0. A range is unchanged if each key that it had is
+//! unchanged, and it has no key newer than the transaction's revision.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,7 +10,33 @@ use keelson_proto::etcdserverpb::compare::{CompareResult, CompareTarget, TargetU
 use keelson_proto::etcdserverpb::request_op::Request;
 use keelson_proto::etcdserverpb::{Compare, DeleteRangeRequest, PutRequest, RequestOp, TxnRequest};
 
-use crate::Isolation;
+/// Which changes after a transaction's revision make its commit fail with [`Error::Conflict`](crate::Error::Conflict).
+///
+/// Puts and deletions both count, with one exception: a key that is created and deleted again in the meantime is unchanged. A transaction
+/// that writes nothing never conflicts, nor does one without a [revision](crate::Transaction::revision).
+///
+/// ```no_run
+/// # use keelson_client::{Client, Error, Isolation};
+/// # async fn example(client: Client) -> Result<(), Error> {
+/// // One doctor must stay on call. With `Snapshot`, Alice and Bob could leave at the same time.
+/// let mut transaction = client.begin(Isolation::Serializable);
+/// if transaction.get("on-call/bob").await?.is_some() {
+///     transaction.delete("on-call/alice");
+/// }
+/// transaction.commit().await?;
+/// # Ok(())
+/// # }
+/// ```
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Isolation {
+    /// Changes to keys that it writes. No update is lost, but two transactions that each read what the other writes can both commit
+    /// (write skew).
+    Snapshot,
+    /// Also changes to keys and prefixes that it has read. Transactions behave as if they ran one at a time.
+    ///
+    /// Each key and each prefix takes one comparison, and the server limits these (`--max-txn-ops`, 128 by default).
+    Serializable,
+}
 
 /// What a transaction wants to write: values; `None` deletes.
 pub(crate) type Writes = BTreeMap<Bytes, Option<Bytes>>;
@@ -27,14 +52,14 @@ pub(crate) struct Reads {
 
 impl Reads {
     /// The modification revision of a key, if it was read; 0: it was not there.
-    fn revision_of(&self, key: &Bytes) -> Option<i64> {
+    pub(crate) fn revision_of(&self, key: &Bytes) -> Option<i64> {
         let is_inside = |(start, end): &(Bytes, Bytes)| start <= key && (key < end || end[..] == [0]);
         let known = self.keys.get(key).copied();
         known.or_else(|| self.ranges.iter().any(is_inside).then_some(0))
     }
 }
 
-/// The request that commits `writes`, on the ground of what was read at `revision`; 0: nothing was.
+/// The request that commits `writes`. Unless `revision` is 0, `reads` must cover every written key.
 pub(crate) fn request(isolation: Isolation, revision: i64, reads: &Reads, writes: &Writes) -> TxnRequest {
     let compare = |key: &Bytes, range_end: Bytes, result: CompareResult, revision: i64| Compare {
         result: result as i32,
@@ -47,11 +72,9 @@ pub(crate) fn request(isolation: Isolation, revision: i64, reads: &Reads, writes
     let older = |key: &Bytes, end| compare(key, end, CompareResult::Less, revision + 1);
     let mut compares = Vec::new();
     for key in writes.keys() {
-        match reads.revision_of(key) {
-            Some(revision) => compares.push(same(key, revision)),
-            None if revision > 0 => compares.push(older(key, Bytes::new())),
-            None => {}
-        }
+        let read = reads.revision_of(key);
+        assert!(read.is_some() || revision == 0, "a written key was not read at revision {revision}");
+        compares.extend(read.map(|revision| same(key, revision)));
     }
     if isolation == Isolation::Serializable {
         let others = reads.keys.iter().filter(|(key, _)| !writes.contains_key(*key));
@@ -91,7 +114,6 @@ mod tests {
         for (isolation, revision, keys, want, why) in [
             (Isolation::Snapshot, 9, &["a"][..], &[("a", same, 3)][..], "it was read"),
             (Isolation::Snapshot, 9, &["b"], &[("b", same, 0)], "it was not there"),
-            (Isolation::Snapshot, 9, &["c"], &[("c", older, 10)], "nobody looked"),
             (
                 Isolation::Snapshot,
                 9,

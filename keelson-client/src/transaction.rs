@@ -1,24 +1,41 @@
-//! A transaction while it runs.
+//! A transaction's reads, buffered writes and commit.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
 
 use bytes::Bytes;
-use keelson_proto::etcdserverpb::{RangeRequest, RangeResponse};
+use keelson_proto::etcdserverpb::request_op::Request;
+use keelson_proto::etcdserverpb::response_op::Response;
+use keelson_proto::etcdserverpb::{RangeRequest, RangeResponse, RequestOp, TxnRequest};
+use tonic::Status;
 
+use crate::cluster::Kind;
 use crate::commit::{Reads, Writes, request};
-use crate::{Client, Error, Isolation, is_unknown};
+use crate::{Client, Error, Isolation};
 
-/// Keys asked for at once.
+/// Keys per range request.
 const PAGE_KEYS: i64 = 1000;
 
-/// A transaction under way; dropped, it never was. See [`Client::begin`].
+/// Reads at one revision, and buffers writes until [`commit`](Transaction::commit). Dropping it discards them.
+///
+/// ```no_run
+/// # use keelson_client::{Client, Error, Isolation};
+/// # async fn example(client: Client) -> Result<(), Error> {
+/// let mut transaction = client.begin(Isolation::Snapshot);
+/// if let Some((key, job)) = transaction.prefix("queue/").await?.pop_first() {
+///     transaction.delete(key);
+///     transaction.put("workers/1/job", job);
+/// }
+/// let revision = transaction.commit().await?;
+/// # Ok(())
+/// # }
+/// ```
 #[derive(Debug)]
 #[must_use = "nothing happens before the commit"]
 pub struct Transaction {
     client: Client,
     isolation: Isolation,
-    /// What it reads; 0 before the first read.
+    /// The revision of all reads; 0 until it is fixed.
     revision: i64,
     reads: Reads,
     writes: Writes,
@@ -26,12 +43,12 @@ pub struct Transaction {
 }
 
 impl Transaction {
-    pub(crate) fn new(client: Client, isolation: Isolation) -> Self {
+    pub(crate) fn new(client: Client, isolation: Isolation, revision: i64) -> Self {
         let (reads, writes) = (Reads::default(), Writes::new());
-        Transaction { client, isolation, revision: 0, reads, writes, is_expired: false }
+        Transaction { client, isolation, revision, reads, writes, is_expired: false }
     }
 
-    /// The revision that it reads, once it has read something.
+    /// Returns the revision that it reads. After [`Client::begin`], this is `None` until the first read from the cluster.
     #[must_use]
     pub fn revision(&self) -> Option<i64> {
         (self.revision > 0).then_some(self.revision)
@@ -41,10 +58,10 @@ impl Transaction {
         self.is_expired
     }
 
-    /// The value of a key, as this transaction has left it; `None` if it does not exist.
+    /// Returns the value of a key, or `None` if it does not exist. Sees this transaction's writes.
     ///
     /// # Errors
-    /// [`Error::Expired`], [`Error::Refused`].
+    /// [`Error::Expired`] if the revision was compacted; [`Error::Refused`] if the request fails.
     pub async fn get(&mut self, key: impl Into<Bytes>) -> Result<Option<Bytes>, Error> {
         let key = key.into();
         if let Some(value) = self.writes.get(&key) {
@@ -56,7 +73,7 @@ impl Transaction {
         Ok(found.map(|pair| pair.value))
     }
 
-    /// All keys that begin with `prefix`, with their values, as this transaction has left them.
+    /// Returns all keys that begin with `prefix`, with their values. Sees this transaction's writes. Takes one request per 1,000 keys.
     ///
     /// # Errors
     /// As [`Transaction::get`].
@@ -91,56 +108,78 @@ impl Transaction {
         Ok(all)
     }
 
-    /// Gives a key a value.
+    /// Sets the value of a key at the commit.
     pub fn put(&mut self, key: impl Into<Bytes>, value: impl Into<Bytes>) {
         self.writes.insert(key.into(), Some(value.into()));
     }
 
-    /// Removes a key, if it exists.
+    /// Deletes a key at the commit, if it exists.
     pub fn delete(&mut self, key: impl Into<Bytes>) {
         self.writes.insert(key.into(), None);
     }
 
-    /// Makes all changes at once, and returns the revision at which they are there. If there are none, it is the one that was read, 0 if
-    /// nothing was.
+    /// Applies all writes atomically, and returns the revision of the commit. Without writes it returns the transaction's revision, or 0
+    /// if it has none.
+    ///
+    /// If it has a revision and writes keys that it has not read, it first looks them up in one more request.
     ///
     /// # Errors
-    /// [`Error::Conflict`], [`Error::Refused`] (too many operations: see [`Isolation::Serializable`]), and nothing was written;
-    /// [`Error::Unknown`].
-    pub async fn commit(self) -> Result<i64, Error> {
-        let Transaction { client, isolation, revision, reads, writes, .. } = self;
-        if writes.is_empty() {
-            return Ok(revision);
+    /// After [`Error::Unknown`] the writes may have been applied. After the others they were not: [`Error::Conflict`];
+    /// [`Error::Expired`] from that lookup; [`Error::Refused`], for example for more writes or comparisons than the server allows
+    /// (`--max-txn-ops`, 128 by default).
+    pub async fn commit(mut self) -> Result<i64, Error> {
+        if self.writes.is_empty() {
+            return Ok(self.revision);
         }
-        let asked = client.request(request(isolation, revision, &reads, &writes));
-        let answer = client.kv.clone().txn(asked).await;
-        let answer = answer
-            .map_err(
-                |status| if is_unknown(&status) { Error::Unknown(status) } else { Error::Refused(status) },
-            )?
-            .into_inner();
-        if answer.succeeded {
-            Ok(answer.header.map_or(0, |header| header.revision))
+        if self.revision > 0 {
+            self.read_written_keys().await?;
+        }
+        let request = request(self.isolation, self.revision, &self.reads, &self.writes);
+        let response = self.client.send(Kind::Write, request).await?;
+        if response.succeeded {
+            Ok(response.header.map_or(0, |header| header.revision))
         } else {
             Err(Error::Conflict)
         }
     }
 
-    /// Asks at the transaction's revision; the first answer tells which that is.
-    async fn read(&mut self, range: RangeRequest) -> Result<RangeResponse, Error> {
-        let asked = self.client.request(RangeRequest { revision: self.revision, ..range });
-        let answer = match self.client.kv.range(asked).await {
-            Ok(answer) => answer.into_inner(),
-            Err(status) if status.message().contains("required revision has been compacted") => {
-                self.is_expired = true;
-                return Err(Error::Expired);
-            }
-            Err(status) => return Err(Error::Refused(status)),
-        };
-        if self.revision == 0 {
-            self.revision = answer.header.as_ref().map_or(0, |header| header.revision);
+    /// Reads the modification revisions of the keys that were only written. No comparison could otherwise distinguish a key that was
+    /// deleted concurrently from one that never existed.
+    async fn read_written_keys(&mut self) -> Result<(), Error> {
+        let keys: Vec<_> =
+            self.writes.keys().filter(|key| self.reads.revision_of(key).is_none()).cloned().collect();
+        if keys.is_empty() {
+            return Ok(());
         }
-        Ok(answer)
+        let lookup = |key: &Bytes| {
+            let range = RangeRequest {
+                key: key.clone(),
+                revision: self.revision,
+                keys_only: true,
+                ..RangeRequest::default()
+            };
+            RequestOp { request: Some(Request::RequestRange(range)) }
+        };
+        let request = TxnRequest { success: keys.iter().map(lookup).collect(), ..TxnRequest::default() };
+        let mut responses = self.client.send(Kind::Read, request).await?.responses.into_iter();
+        for key in keys {
+            let Some(Response::ResponseRange(range)) = responses.next().and_then(|op| op.response) else {
+                return Err(Status::internal("the response lacks the result of a read").into());
+            };
+            self.reads.keys.insert(key, range.kvs.first().map_or(0, |pair| pair.mod_revision));
+        }
+        Ok(())
+    }
+
+    /// Reads at the transaction's revision. If it has none, the response fixes it.
+    async fn read(&mut self, range: RangeRequest) -> Result<RangeResponse, Error> {
+        let result = self.client.send(Kind::Read, RangeRequest { revision: self.revision, ..range }).await;
+        self.is_expired |= matches!(result, Err(Error::Expired));
+        let response = result?;
+        if self.revision == 0 {
+            self.revision = response.header.as_ref().map_or(0, |header| header.revision);
+        }
+        Ok(response)
     }
 }
 

@@ -11,6 +11,7 @@ mod auth;
 mod backup;
 mod backup_names;
 mod calls;
+mod client_failover;
 mod cluster;
 mod compressed;
 mod end_to_end;

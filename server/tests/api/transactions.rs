@@ -7,15 +7,21 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use client::{Client, Error, Isolation};
 use raft::Division;
+use server::pb::etcdserverpb::CompactionRequest;
 use tonic::transport::Channel;
 
+use crate::common::clients::etcdserverpb::kv_client::KvClient;
 use crate::common::{served_with, settings};
 
 /// Runs `test` against each kind of store.
 fn everywhere(test: impl AsyncFn(Client)) {
+    at_every_url(async |url| test(empty(url).await).await);
+}
+
+fn at_every_url(test: impl AsyncFn(String)) {
     if let Ok(url) = std::env::var("ENDPOINT") {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
-        return runtime.block_on(async { test(empty(url).await).await });
+        return runtime.block_on(test(url));
     }
     for groups in [1, 3] {
         let dir = tempfile::tempdir().expect("a directory");
@@ -25,9 +31,7 @@ fn everywhere(test: impl AsyncFn(Client)) {
             1 => Division::default(),
             _ => Division { groups, boundaries: ["b", "c", "d"].map(str::to_owned).into() },
         };
-        served_with(settings, dir, async |running| {
-            test(empty(format!("http://{}", running.client)).await).await
-        });
+        served_with(settings, dir, async |running| test(format!("http://{}", running.client)).await);
     }
 }
 
@@ -189,5 +193,74 @@ fn no_update_is_lost_and_the_sum_stays() {
             let sum: i64 = ACCOUNTS.iter().map(|account| number(all.get(account.as_bytes()).cloned())).sum();
             assert_eq!(sum, 400, "{isolation:?}");
         }
+    });
+}
+
+#[test]
+fn the_deletion_of_a_key_that_is_written_but_not_read_conflicts() {
+    everywhere(async |client| {
+        for isolation in [Isolation::Snapshot, Isolation::Serializable] {
+            for existed in [true, false] {
+                if existed {
+                    put(&client, &[("b1", "0")]).await;
+                }
+                let mut transaction = client.begin(isolation);
+                transaction.get("a1").await.expect("read");
+                transaction.put("b1", "late");
+                transaction.put("c1", "late");
+                if !existed {
+                    put(&client, &[("b1", "created and deleted again, which counts as unchanged")]).await;
+                }
+                let mut other = client.begin(isolation);
+                other.delete("b1");
+                other.commit().await.expect("committed");
+                let late = transaction.commit().await;
+                assert!(
+                    matches!((existed, &late), (true, Err(Error::Conflict)) | (false, Ok(_))),
+                    "{isolation:?}, {existed}: {late:?}"
+                );
+            }
+        }
+    });
+}
+
+#[test]
+fn it_reads_at_a_given_revision() {
+    at_every_url(async |url| {
+        let client = empty(url.clone()).await;
+        let first = client.revision().await.expect("a revision");
+        for (key, revision) in ["a1", "b1", "c1", "d1"].into_iter().zip(first + 1..) {
+            put(&client, &[(key, "0")]).await;
+            assert_eq!(client.revision().await.expect("a revision"), revision);
+        }
+        let at = |offset| client.begin_at(Isolation::Snapshot, first + offset).expect("a valid revision");
+        let write = async |offset, key: &'static str| {
+            let mut transaction = at(offset);
+            transaction.put(key, "1");
+            transaction.commit().await
+        };
+        assert_eq!(at(2).prefix("").await.expect("read"), pairs(&[("a1", "0"), ("b1", "0")]));
+        assert!(matches!(write(2, "c1").await, Err(Error::Conflict)));
+        write(2, "b1").await.expect("unchanged since then");
+        assert!(matches!(at(100).get("a1").await, Err(Error::Refused(_))));
+        assert!(matches!(write(100, "a1").await, Err(Error::Refused(_))));
+        client.begin_at(Isolation::Snapshot, 0).expect_err("etcd would read the newest revision");
+
+        let mut kv = KvClient::new(Channel::from_shared(url).expect("a URL").connect_lazy());
+        kv.compact(CompactionRequest { revision: first + 3, physical: false }).await.expect("compacted");
+        assert!(matches!(at(2).get("a1").await, Err(Error::Expired)));
+        assert!(matches!(write(2, "a1").await, Err(Error::Expired)));
+    });
+}
+
+#[test]
+fn a_guard_that_outlives_its_closure_commits_nothing() {
+    everywhere(async |client| {
+        let kept = client.transact_send(Isolation::Snapshot, async |mut transaction| {
+            transaction.put("a1", "0");
+            Ok(transaction)
+        });
+        assert!(matches!(kept.await, Err(Error::Refused(_))));
+        assert_eq!(all(&client).await, pairs(&[]));
     });
 }

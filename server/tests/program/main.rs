@@ -8,6 +8,7 @@ mod auto_join;
 mod backup_of_follower;
 mod backup_of_sets;
 mod backups;
+mod bank;
 mod commands;
 mod connections;
 mod discovery;

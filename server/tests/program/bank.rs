@@ -1,0 +1,215 @@
+//! `keelson-client` against members with TLS and authentication.
+//!
+//! With SERVER_BINARY=PATH the members run that binary, which may be etcd.
+
+use std::process::{Command, Stdio};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+
+use client::{Client, ClientBuilder, Error, Isolation};
+use server::pb::authpb::Permission;
+use server::pb::etcdserverpb as pb;
+
+use crate::common::authority::Authority;
+use crate::common::clients::etcdserverpb::auth_client::AuthClient;
+use crate::common::program::{Lines, Running, port};
+use crate::common::{Connection, soon, until};
+
+const ACCOUNTS: usize = 8;
+const PASSWORD: &str = "correct horse";
+const READY: &str = "ready to serve client requests";
+
+struct Cluster {
+    running: Vec<Option<(Running, Lines)>>,
+    /// For clients and for peers.
+    ports: Vec<[u16; 2]>,
+    ca: Authority,
+    dir: tempfile::TempDir,
+}
+
+impl Cluster {
+    fn new(count: usize) -> Cluster {
+        let (dir, ca) = (tempfile::tempdir().expect("a directory"), Authority::new("ca"));
+        let pair = ca.issue("member", "127.0.0.1", |_| ());
+        for (name, pem) in [("ca.crt", &ca.pem), ("member.crt", &pair.certificate), ("member.key", &pair.key)]
+        {
+            std::fs::write(dir.path().join(name), pem).expect("written");
+        }
+        let mut cluster =
+            Cluster { running: Vec::new(), ports: (0..count).map(|_| [port(), port()]).collect(), ca, dir };
+        cluster.running = (0..count).map(|n| Some(cluster.start(n))).collect();
+        cluster.running.iter().flatten().for_each(|(_, lines)| _ = lines.find(READY));
+        cluster
+    }
+
+    fn start(&self, n: usize) -> (Running, Lines) {
+        let peers: Vec<_> = self
+            .ports
+            .iter()
+            .enumerate()
+            .map(|(n, [_, peer])| format!("m{n}=http://127.0.0.1:{peer}"))
+            .collect();
+        let ([client, peer], peers) = (self.ports[n], peers.join(","));
+        let flags = format!(
+            "--name=m{n} --data-dir=m{n} --initial-cluster={peers} --bcrypt-cost=4 \
+             --listen-client-urls=https://127.0.0.1:{client} --advertise-client-urls=https://127.0.0.1:{client} \
+             --listen-peer-urls=http://127.0.0.1:{peer} --initial-advertise-peer-urls=http://127.0.0.1:{peer} \
+             --cert-file=member.crt --key-file=member.key --trusted-ca-file=ca.crt --client-cert-auth"
+        );
+        let mut command =
+            Command::new(std::env::var_os("SERVER_BINARY").unwrap_or(env!("CARGO_BIN_EXE_keelson").into()));
+        Running::begin(
+            command.args(flags.split(' ')).current_dir(&self.dir).env_clear().stderr(Stdio::piped()),
+        )
+    }
+
+    /// Begins with member `first`. Its certificate names no existing user.
+    fn client(&self, first: usize) -> ClientBuilder {
+        let ports = self.ports.iter().cycle().skip(first).take(self.ports.len());
+        let pair = self.ca.issue("nobody", "127.0.0.1", |_| ());
+        Client::builder(ports.map(|[port, _]| format!("https://127.0.0.1:{port}")))
+            .ca_certificate(&*self.ca.pem)
+            .client_certificate(pair.certificate, pair.key)
+            .login("teller", PASSWORD)
+    }
+
+    /// Gives the user `teller` access to `bank/` alone. Returns root's client.
+    async fn enable_auth(&self) -> AuthClient<Connection> {
+        let tls = self.ca.client(Some(&self.ca.issue("root", "127.0.0.1", |_| ())));
+        let mut auth = AuthClient::new(
+            Connection::over(tls.connect(self.ports[0][0], "h2").await.expect("connected")).await,
+        );
+        for name in ["root", "teller"] {
+            let user =
+                pb::AuthUserAddRequest { name: name.into(), password: PASSWORD.into(), ..Default::default() };
+            auth.user_add(user).await.expect("added");
+            auth.role_add(pb::AuthRoleAddRequest { name: name.into() }).await.expect("added");
+            auth.user_grant_role(pb::AuthUserGrantRoleRequest { user: name.into(), role: name.into() })
+                .await
+                .expect("granted");
+        }
+        let perm_type = server::pb::authpb::permission::Type::Readwrite.into();
+        let perm = Some(Permission { perm_type, key: "bank/".into(), range_end: "bank0".into() });
+        auth.role_grant_permission(pb::AuthRoleGrantPermissionRequest { name: "teller".into(), perm })
+            .await
+            .expect("granted");
+        auth.auth_enable(pb::AuthEnableRequest {}).await.expect("enabled");
+        auth
+    }
+}
+
+fn number(value: &[u8]) -> i64 {
+    str::from_utf8(value).expect("text").parse().expect("a number")
+}
+
+/// Checks the sum at every step, and that each transfer is applied exactly once.
+async fn transfer_until(stop: Arc<AtomicBool>, client: Client, teller: usize, done: Arc<[AtomicUsize; 3]>) {
+    let isolation = [Isolation::Snapshot, Isolation::Serializable][teller % 2];
+    let counter = format!("bank/transfers/{teller}");
+    let mut may_be_applied = false;
+    while may_be_applied || !stop.load(Ordering::Relaxed) {
+        let turn = done[teller].load(Ordering::Relaxed);
+        let transfer = client.transact_send(isolation, async |mut transaction| {
+            let accounts = Vec::from_iter(transaction.prefix("bank/accounts/").await?);
+            assert_eq!(accounts.iter().map(|(_, value)| number(value)).sum::<i64>(), 100 * ACCOUNTS as i64);
+            let applied = transaction.get(counter.clone()).await?.map_or(0, |value| number(&value) as usize);
+            if may_be_applied && applied == turn + 1 {
+                return Ok(());
+            }
+            assert_eq!(applied, turn, "transfers of teller {teller}");
+            for (offset, amount) in [(0, -7), (1 + teller, 7)] {
+                let (key, value) = &accounts[(turn + offset) % ACCOUNTS];
+                transaction.put(key.clone(), (number(value) + amount).to_string());
+            }
+            transaction.put(counter.clone(), (turn + 1).to_string());
+            Ok(())
+        });
+        may_be_applied = match transfer.await {
+            Ok(()) => false,
+            Err(Error::Unknown(_)) => true,
+            Err(error) => panic!("teller {teller}: {error:?}"),
+        };
+        done[teller].fetch_add(usize::from(!may_be_applied), Ordering::Relaxed);
+    }
+}
+
+#[tokio::test]
+async fn transfers_keep_their_sum_while_members_are_killed() {
+    let mut cluster = Cluster::new(3);
+    soon(cluster.enable_auth()).await;
+    let client = cluster.client(0).connect().await.expect("connected");
+    let mut transaction = client.begin(Isolation::Snapshot);
+    (0..ACCOUNTS).for_each(|n| transaction.put(format!("bank/accounts/{n}"), "100"));
+    let opened = transaction.commit().await.expect("committed");
+
+    let (stop, done) = (Arc::<AtomicBool>::default(), Arc::<[AtomicUsize; 3]>::default());
+    let mut tellers = tokio::task::JoinSet::new();
+    for teller in 0..3 {
+        let client = cluster.client(teller).connect().await.expect("connected");
+        tellers.spawn(transfer_until(Arc::clone(&stop), client, teller, Arc::clone(&done)));
+    }
+    let progress = async || {
+        for count in done.iter() {
+            let goal = count.load(Ordering::Relaxed) + 3;
+            until(async || count.load(Ordering::Relaxed) >= goal).await;
+        }
+    };
+    // Each member once, so the leader is among them.
+    for n in 0..3 {
+        progress().await;
+        cluster.running[n] = None;
+        progress().await;
+        let restarted = cluster.start(n);
+        restarted.1.find(READY);
+        cluster.running[n] = Some(restarted);
+    }
+    progress().await;
+    stop.store(true, Ordering::Relaxed);
+    soon(tellers.join_all()).await;
+    let transfers: usize = done.iter().map(|count| count.load(Ordering::Relaxed)).sum();
+    assert_eq!(client.revision().await.expect("a revision"), opened + transfers as i64);
+}
+
+#[tokio::test]
+async fn the_client_renews_its_token_and_reports_bad_credentials() {
+    let cluster = Cluster::new(1);
+    let pasted = format!("\u{feff}  {}", cluster.ca.pem.replace('\n', "\r\n  "));
+    let client =
+        cluster.client(0).ca_certificate(pasted).connect().await.expect("authentication is still disabled");
+    let put = async |key: &'static str| {
+        let mut transaction = client.begin(Isolation::Snapshot);
+        transaction.put(key, "value");
+        soon(transaction.commit()).await
+    };
+    let mut auth = soon(cluster.enable_auth()).await;
+    put("bank/key").await.expect("it logs in now");
+    assert!(
+        matches!(put("other").await, Err(Error::Refused(status)) if status.code() == tonic::Code::PermissionDenied)
+    );
+    assert!(!format!("{client:?} {:?}", cluster.client(0)).contains(PASSWORD));
+
+    let stranger = Authority::new("stranger");
+    for (builder, want) in [
+        (cluster.client(0).login("teller", "wrong"), "authentication failed"),
+        (cluster.client(0).ca_certificate(&*stranger.pem), "invalid peer certificate"),
+        (cluster.client(0).client_certificate(&*stranger.pem, ""), "client key"),
+    ] {
+        let error = soon(builder.connect()).await.expect_err(want).to_string();
+        assert!(error.contains(want), "{error}");
+    }
+
+    // Setting a password revokes the user's tokens.
+    for (password, works) in [(PASSWORD, true), ("another", false), (PASSWORD, true)] {
+        let change = pb::AuthUserChangePasswordRequest {
+            name: "teller".into(),
+            password: password.into(),
+            ..Default::default()
+        };
+        soon(auth.user_change_password(change)).await.expect("changed");
+        let result = put("bank/key").await;
+        assert!(
+            matches!((works, &result), (true, Ok(_)) | (false, Err(Error::Refused(_)))),
+            "{password}: {result:?}"
+        );
+    }
+}
