@@ -31,7 +31,10 @@ impl Tls {
     }
 
     pub(crate) fn connector(&self) -> Result<TlsConnector, String> {
-        #[allow(deprecated, reason = "it lacks post-quantum key exchange, for which rustls would need aws-lc")]
+        #[allow(
+            deprecated,
+            reason = "it lacks post-quantum key exchange, for which rustls would need aws-lc"
+        )]
         let builder = ClientConfig::builder_with_provider(Arc::new(crypto::ring::default_provider()))
             .with_safe_default_protocol_versions()
             .expect("ring supports the default versions")

@@ -123,8 +123,7 @@ impl OpenOptions {
 
 /// Data files without `CURRENT` count as a store, so that opening reports the corruption.
 fn check_exists(disk: &dyn Disk, directory: &str) -> Result<()> {
-    let is_data = |name: &str| [".seg", ".tab", ".run"].iter().any(|suffix| name.ends_with(suffix));
-    if store_files(disk)?.any(|name| name == CURRENT || is_data(&name)) {
+    if store_files(disk)?.any(|name| name == CURRENT || crate::file_names::is_data_file(&name)) {
         return Ok(());
     }
     Err(Error::refused(&format!("there is no store in {directory}"), io::ErrorKind::NotFound))

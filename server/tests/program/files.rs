@@ -5,9 +5,9 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-use crate::common::Connection;
 use crate::common::bolt::saved;
 use crate::common::program::{Running, member, port};
+use crate::common::{Connection, served_with, settings};
 
 /// The binary under a umask that hides nothing.
 fn keelson(args: &[String]) -> Command {
@@ -128,4 +128,23 @@ fn a_start_removes_only_what_the_server_wrote() {
         Running::ready(&mut keelson(&args)).0.end("TERM");
         paths().for_each(|path| assert_eq!(path.exists(), are_kept, "{path:?}"));
     }
+}
+
+#[test]
+fn an_embedded_server_ignores_a_change_of_the_working_directory() {
+    const CHILD: &str = "OWNS_WORKING_DIRECTORY";
+    // All threads share the working directory, so the test runs itself in a process of its own.
+    if std::env::var_os(CHILD).is_none() {
+        let mut child = Command::new(std::env::current_exe().expect("a path"));
+        let output = child.arg("an_embedded_server_ignores").env(CHILD, "1").output().expect("it runs");
+        return assert!(String::from_utf8_lossy(&output.stdout).contains("ok. 1 passed"), "{output:?}");
+    }
+    let [first, second] = [(); 2].map(|()| tempfile::tempdir().expect("a directory"));
+    std::env::set_current_dir(&first).expect("changed");
+    served_with(settings(Path::new("data")), first, async |running| {
+        std::env::set_current_dir(&second).expect("changed");
+        let backups = second.path().join("backups");
+        run(&["backup", "--to"], &backups, &[format!("--endpoints={}", running.client)]);
+        assert_eq!(files(second.path()), [backups]);
+    });
 }
