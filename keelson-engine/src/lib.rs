@@ -23,6 +23,7 @@
 //! | Follow changes | [`db::Feed`] |
 //! | Discard history, which is kept by default | [`Db::compact`], [`DbOptions::keep_revisions`] |
 //! | Open read-only, or without creating | [`OpenOptions`] |
+//! | Call it from tokio | [`spawn_blocking`](db#async-code) |
 //! | Test in memory | [`Db::open_on`], [`disk::MemoryDisk`] |
 //! | Verify a closed store | [`check`] |
 

@@ -6,6 +6,8 @@ mod bank;
 mod jobs;
 #[path = "../examples/settings.rs"]
 mod settings;
+#[path = "../examples/tokio.rs"]
+mod tokio;
 
 #[test]
 fn a_bank_loses_no_money() {
@@ -20,4 +22,9 @@ fn every_job_is_done_once() {
 #[test]
 fn services_follow_their_settings() {
     settings::main().expect("the store works");
+}
+
+#[test]
+fn async_tasks_count_and_see_every_visit() {
+    tokio::main().expect("the store works");
 }

@@ -129,9 +129,27 @@
 //! Calls block, and any thread can make them. A store has two background threads: one writes the log under load, and one does maintenance.
 //! They stop when the store is closed. A test or simulation can turn [`DbOptions::threads`] off and call [`Db::upkeep_step`] itself.
 //!
+//! # Async code
+//!
+//! Move a clone of the handle to the runtime's blocking pool. That applies to reads, opening and closing too. Concurrent tasks share syncs
+//! like threads. A call that has started completes even if its future is dropped.
+//!
+//! ```
+//! # use keelson_engine::{Db, DbOptions, disk::MemoryDisk};
+//! # #[tokio::main(flavor = "current_thread")]
+//! # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+//! # let db = Db::open_on(std::sync::Arc::new(MemoryDisk::new()), DbOptions::default())?;
+//! let handle = db.clone();
+//! let revision = tokio::task::spawn_blocking(move || handle.put("hello", "world")).await??;
+//! assert_eq!(revision, 1);
+//! # Ok(())
+//! # }
+//! ```
+//!
 //! # Examples
 //!
-//! The crate's `examples` directory has a job queue (`jobs`), a bank (`bank`) and live configuration (`settings`).
+//! The crate's `examples` directory has a job queue (`jobs`), a bank (`bank`), live configuration (`settings`), and async tasks with a
+//! change feed (`tokio`).
 
 // READING ORDER
 // 1. `scope`, `effects`, `format`: keys and transactions in the log and in the index.
