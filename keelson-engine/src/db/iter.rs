@@ -140,7 +140,9 @@ impl<'t> Iter<'t> {
                 _ => self.range.clone(),
             });
         }
-        if let Some(Ok((key, _))) = &mut next {
+        if self.prefix_len > 0
+            && let Some(Ok((key, _))) = &mut next
+        {
             key.advance(self.prefix_len);
         }
         next

@@ -476,8 +476,9 @@ impl Db {
 
     /// Calls `run` with a serializable transaction and commits it. After a conflict, it calls `run` again with a new one.
     ///
-    /// From the fourth attempt on, the keys that `run` has used are reserved, or all keys if that is not enough. Other threads that write them
-    /// wait for the commit, in order of arrival. They stop waiting for `run` after 100 ms plus twice its longest earlier call. Reads never wait.
+    /// After 3 conflicts, or 16 if an attempt takes under 20 ms, the keys that `run` has used are reserved, or all keys if that is not enough.
+    /// Other threads that write them wait for the commit, in order of arrival. They stop waiting for `run` after 100 ms plus twice its longest
+    /// earlier call. Reads never wait.
     ///
     /// `run` may use the `Db`, also through other threads. Such writes are not part of the transaction, and are repeated with each attempt.
     ///

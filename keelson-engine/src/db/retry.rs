@@ -11,7 +11,11 @@ use super::threads::now;
 use super::{Db, Transaction};
 use crate::error::Error;
 
+/// Attempts without a reservation. Short transactions get more: retrying costs them less than queueing.
 const OPTIMISTIC_ATTEMPTS: u32 = 3;
+const OPTIMISTIC_ATTEMPTS_IF_SHORT: u32 = 16;
+/// The longest attempt of a short transaction, with its wait for the conflicting commit.
+const SHORT: Duration = Duration::from_millis(20);
 /// Conflicts in a row in spite of a reservation, after which all keys are reserved.
 const MISSES_MAX: u32 = 2;
 const ATTEMPTS_MAX: u32 = 32;
@@ -48,7 +52,9 @@ pub(super) fn transact<T, E: From<Error>>(
             return Ok((result, placed?.wait()?));
         }
         attempts += 1;
-        if attempts >= OPTIMISTIC_ATTEMPTS {
+        let optimistic =
+            if now() - began < SHORT { OPTIMISTIC_ATTEMPTS_IF_SHORT } else { OPTIMISTIC_ATTEMPTS };
+        if attempts >= optimistic || used.is_some() {
             transaction.add_used_keys(Arc::make_mut(used.get_or_insert_default()));
         }
     }
