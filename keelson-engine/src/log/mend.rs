@@ -18,6 +18,12 @@ impl Log {
         self.state.lock().segment_in(name)
     }
 
+    /// Drops all durable entries from memory, so that reading them shows what the disk has.
+    pub fn evict_tail(&self) {
+        let (mut dropped, durable) = (Vec::new(), self.durable().0);
+        self.state.lock().tail.evict(0, durable, &mut dropped);
+    }
+
     /// Writes the body of an entry in a sealed segment again; `false` if it is not the one that was there, or there is none to be
     /// told from it. Durable on return.
     ///

@@ -116,6 +116,8 @@ impl Repairer {
             file.as_segment().and_then(|uid| engine.log().sealed().into_iter().find(|it| it.uid == uid));
         let mut repaired = Repaired::Intact;
         if let Some(segment) = segment {
+            // Its intact copy in memory would hide the corruption.
+            engine.log().evict_tail();
             repaired = self.repair_entries(&segment).await?;
         }
         let mut after = None;
