@@ -4,22 +4,29 @@
 //! 1. `sums`: the weights of all versions of all tables, key by key; the scrub uses it too.
 //! 2. `whole`: [`check`], which reads every byte that counts and tells all damage it finds, not the first alone.
 //! 3. `inventory`: [`inspect`], which reads what a start reads.
+//! 4. `files`: one file at a time, for backups.
 //!
 //! WHAT IS CHECKED: `CURRENT` and the manifest; `LOG-END`; every frame of every live segment, and that none is
 //! missing; footers against frames; every block of every run of values; every block of every table against index and footer; that each key's
 //! weights sum to its existence at every revision that can be read; every value that a version points to; and
 //! that the log goes on where the tables end.
 
+mod files;
 mod inventory;
 pub(crate) mod sums;
 mod whole;
 
+#[doc(hidden)]
+pub use files::FileVerifier;
 pub use inventory::{DictionaryContent, Inventory, RunContent, TableContent, dictionaries, inspect};
 pub use whole::{Report, check};
 
 use crate::error::Error;
 
-/// Something that is not as it was written.
+/// Precedes the reason of a [`Damage`] that is a failed read.
+const IO_ERROR: &str = "I/O error: ";
+
+/// Data that is corrupt, or [could not be read](Damage::is_io_error).
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Damage {
     /// Name of the file within the data directory.
@@ -43,11 +50,29 @@ pub struct Progress<'a> {
     pub total: u64,
 }
 
+impl Damage {
+    /// Whether a read has failed, so that the data may be intact.
+    #[must_use]
+    pub fn is_io_error(&self) -> bool {
+        self.reason.starts_with(IO_ERROR)
+    }
+
+    /// Whether the process lacked descriptors, memory or permission. Unlike a bad sector, that needs no repair of the file.
+    #[must_use]
+    pub fn is_process_error(&self) -> bool {
+        let codes = [libc::EMFILE, libc::ENFILE, libc::ENOMEM, libc::EACCES, libc::EPERM];
+        self.is_io_error()
+            && codes
+                .iter()
+                .any(|code| self.reason.contains(&std::io::Error::from_raw_os_error(*code).to_string()))
+    }
+}
+
 impl From<Error> for Damage {
     fn from(error: Error) -> Self {
         match error {
             Error::Corrupt { file, offset, reason } => Damage { file, offset, reason: reason.to_owned() },
-            Error::Io { file, reason } => Damage { file, offset: 0, reason },
+            Error::Io { file, reason } => Damage { file, offset: 0, reason: format!("{IO_ERROR}{reason}") },
             other => Damage { file: String::new(), offset: 0, reason: other.to_string() },
         }
     }
@@ -56,5 +81,17 @@ impl From<Error> for Damage {
 impl std::fmt::Display for Damage {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "{} at offset {}: {}", self.file, self.offset, self.reason)
+    }
+}
+
+#[test]
+fn a_failed_read_is_no_corruption() {
+    let io = |code| Error::io("a", &std::io::Error::from_raw_os_error(code));
+    let corrupt = Error::Corrupt { file: "a".to_owned(), offset: 0, reason: "value" };
+    for (error, want) in
+        [(corrupt, (false, false)), (io(libc::EIO), (true, false)), (io(libc::EMFILE), (true, true))]
+    {
+        let damage = Damage::from(error);
+        assert_eq!((damage.is_io_error(), damage.is_process_error()), want, "{damage}");
     }
 }

@@ -55,8 +55,8 @@ pub struct Report {
 /// the tables.
 ///
 /// # Errors
-/// [`Error::Refused`] if there is no store, or one of another format; [`Error::Io`] if not even the directory
-/// can be read. What is damaged is in the report.
+/// [`Error::Refused`] if there is no store, or one of another format; [`Error::Io`] if the directory or the
+/// manifest cannot be read. Corruption and other failed reads are in the report.
 pub fn check(disk: &Arc<dyn Disk>, progress: &mut dyn FnMut(Progress<'_>)) -> Result<Report> {
     let names = disk.list().map_err(|source| Error::io("data directory", &source))?;
     let mut report = Report::default();
@@ -68,7 +68,7 @@ pub fn check(disk: &Arc<dyn Disk>, progress: &mut dyn FnMut(Progress<'_>)) -> Re
             None
         }
         Ok(None) => return Err(Error::Refused("no store in this directory: CURRENT is missing".to_owned())),
-        Err(Error::Refused(text)) => return Err(Error::Refused(text)),
+        Err(error @ (Error::Refused(_) | Error::Io { .. })) => return Err(error),
         Err(error) => {
             report.damages.push(error.into());
             None
@@ -268,7 +268,12 @@ fn check_versions(
             let (mut in_log, in_runs): (Vec<_>, Vec<_>) =
                 pointers.drain(..).partition(|pointer: &Pointer| pointer.file.as_run().is_none());
             files.0.verify_values(&mut in_log, &mut found);
-            found.extend(in_runs.iter().filter_map(|pointer| files.1.value(pointer).err()));
+            // A run that cannot be read is reported already.
+            let is_unreadable = |uid| {
+                report.damages.iter().any(|it| it.is_io_error() && it.file == crate::run::file_name(uid))
+            };
+            let in_runs = in_runs.iter().filter(|pointer| !pointer.file.as_run().is_some_and(is_unreadable));
+            found.extend(in_runs.filter_map(|pointer| files.1.value(pointer).err()));
             report.damages.extend(found.into_iter().map(Damage::from));
         }
         let done = walk.versions_seen;

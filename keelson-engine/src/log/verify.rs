@@ -4,7 +4,7 @@
 //! read, and behind a bad one the next good one is looked for, so that all damage is told and not only the
 //! first. Whether a start would succeed is told by the same judgement that a start makes.
 
-use super::checkpoint::LogCheckpoint;
+use super::checkpoint::{CheckpointSegment, LogCheckpoint};
 use super::footer;
 use super::format::{HEADER_PAGE, SegmentHeader};
 use super::index::{Index, Place, Run, Summary};
@@ -121,7 +121,10 @@ pub(crate) fn verify(
             }
         }
         done += segment.place.len;
-        let end = scan.content.used_bytes;
+        // After a failed read, the end of the frames is unknown.
+        let is_unreadable =
+            matches!(found.last(), Some(Error::Io { file, .. }) if *file == segment.place.name);
+        let end = if is_unreadable { segment.place.len } else { scan.content.used_bytes };
         files.0.insert(uid, (segment.place.file.clone(), segment.place.name.clone(), end));
         content.segments.push(scan.content);
     }
@@ -167,6 +170,42 @@ impl SegmentFiles {
         let mut bytes = vec![0; pointer.len as usize];
         file.read_at(offset, &mut bytes).map_err(|error| Error::io(name, &error))?;
         if crc32fast::hash(&bytes) == pointer.crc { Ok(()) } else { Err(bad("value")) }
+    }
+}
+
+/// A segment as a checkpoint lists it.
+#[derive(Debug)]
+pub(crate) struct ListedSegment {
+    listed: CheckpointSegment,
+    /// The frame that it reaches to at least.
+    known: u64,
+}
+
+impl ListedSegment {
+    pub(crate) fn all(checkpoint: &LogCheckpoint) -> impl Iterator<Item = ListedSegment> {
+        checkpoint.segments.iter().map(|listed| {
+            let is_newest = listed.uid + 1 == checkpoint.next_uid;
+            let known = if is_newest { checkpoint.durable_seq } else { listed.last_seq };
+            ListedSegment { listed: listed.clone(), known }
+        })
+    }
+
+    pub(crate) fn name(&self) -> String {
+        super::pool::file_name(self.listed.slot)
+    }
+
+    /// Reads the frames of `file` up to the first corruption, which goes to `found`.
+    pub(crate) fn verify(&self, file: Arc<dyn File>, found: &mut Vec<Error>) -> Result<()> {
+        let (name, CheckpointSegment { uid, slot, incarnation, .. }) = (self.name(), self.listed.clone());
+        let len = file.len().map_err(|error| Error::io(&name, &error))?;
+        let place = PoolFile { slot, name, file, len, synced_len: 0, name_durable: false, is_blank: false };
+        let segment = survey::found(place)?;
+        if (segment.header.uid, segment.header.incarnation) != (uid, incarnation) {
+            return Err(corrupt(&segment.place, 0, "file holds another segment"));
+        }
+        let mut scan = SegmentScan::new(&segment, self.known);
+        while !scan.step(len, found)? && found.is_empty() {}
+        Ok(())
     }
 }
 

@@ -61,10 +61,13 @@ impl Store {
         self.parts.compression.compressor.stats()
     }
 
-    /// Reports corruption. It is repaired in the background, if other members have the data.
+    /// Reports corruption or a bad sector. It is repaired in the background, if other members have the data.
     pub fn heal(&self, damage: &Damage) {
-        if self.parts.corrupt.add(&damage.file) {
-            tracing::error!(%damage, "detected data corruption");
+        if damage.is_process_error() {
+            tracing::warn!(%damage, "failed to read a file; check the process's limits and permissions");
+        } else if self.parts.corrupt.add(&damage.file) {
+            let found = if damage.is_io_error() { "unreadable data" } else { "data corruption" };
+            tracing::error!(%damage, "detected {found}");
         }
     }
 }

@@ -31,7 +31,14 @@ pub(super) fn run(directory: &Path, json: bool) -> engine::Result<(String, bool)
         Ok(None) => report
             .damages
             .push(identity("the file is missing; it holds the member and cluster IDs".to_owned())),
-        Err(error) => report.damages.push(identity(error.to_string())),
+        Err(error) => {
+            report.damages.push(match disk.open("IDENTITY").and_then(|file| file.read_at(0, &mut [0])) {
+                Err(cause) if cause.kind() != std::io::ErrorKind::UnexpectedEof => {
+                    engine::Error::io("IDENTITY", &cause).into()
+                }
+                _ => identity(error.to_string()),
+            })
+        }
     }
     let whole = report.damages.is_empty();
     Ok((
@@ -79,7 +86,7 @@ fn for_people(report: &Report) -> String {
     let mut text = String::new();
     for damage in &report.damages {
         // Writing to a String cannot fail; as below.
-        let _ = writeln!(text, "corrupt: {damage}");
+        let _ = writeln!(text, "{}: {damage}", if damage.is_io_error() { "unreadable" } else { "corrupt" });
     }
     let Report { segments, frames, records, tables, versions, keys, values, revision, compacted, .. } =
         report;
@@ -90,7 +97,10 @@ fn for_people(report: &Report) -> String {
          tables hold revision {revision}, compacted at {compacted}; {} read",
         super::bytes(report.bytes)
     );
-    let _ = match report.damages.len() {
+    let _ = match report.damages.iter().filter(|damage| !damage.is_io_error()).count() {
+        0 if !report.damages.is_empty() => {
+            writeln!(text, "the check is incomplete: some files could not be read")
+        }
         0 => writeln!(text, "no corruption found"),
         1 => writeln!(text, "corruption found in 1 location"),
         count => writeln!(text, "corruption found in {count} locations"),
@@ -102,7 +112,7 @@ fn as_json(report: &Report, set: Option<SetId>) -> String {
     let damages: Vec<_> = report
         .damages
         .iter()
-        .map(|damage| json!({"file": damage.file, "offset": damage.offset, "reason": damage.reason}))
+        .map(|damage| json!({"file": damage.file, "offset": damage.offset, "reason": damage.reason, "io_error": damage.is_io_error()}))
         .collect();
     let mut value = json!({
         "whole": damages.is_empty(),
@@ -132,6 +142,14 @@ mod tests {
     fn a_report_names_what_is_damaged() {
         let mut report = Report { segments: 2, bytes: 4096, ..Report::default() };
         assert!(for_people(&report).ends_with("4.0 KiB read\nno corruption found\n"));
+        report
+            .damages
+            .push(engine::Error::io("00000002.tab", &std::io::ErrorKind::PermissionDenied.into()).into());
+        assert!(
+            for_people(&report).starts_with("unreadable: 00000002.tab")
+                && !for_people(&report).contains("corrupt")
+        );
+        report.damages.clear();
         report.damages.push(Damage {
             file: "00000001.seg".to_owned(),
             offset: 77,

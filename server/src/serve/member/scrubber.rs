@@ -50,10 +50,13 @@ async fn round(bell: &Bell, store: &Store, every: Duration, metrics: &DiskMetric
             }
         };
         bytes += step.bytes;
-        damages += step.damages.len();
         for damage in &step.damages {
-            metrics.damages.inc();
-            tracing::error!(%damage, "scrub detected data corruption");
+            if !damage.is_process_error() {
+                damages += 1;
+                metrics.damages.inc();
+                let found = if damage.is_io_error() { "unreadable data" } else { "data corruption" };
+                tracing::error!(%damage, "scrub detected {found}");
+            }
             store.heal(damage);
         }
         if step.round_ended {
