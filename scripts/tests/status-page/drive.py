@@ -78,7 +78,7 @@ def check_charts(page: Page, screenshot: Path) -> None:
     expect(chart.locator("circle")).to_have_count(1)
     drawing.hover(position={"x": float(chart.locator("circle").get_attribute("cx") or ""), "y": 50})
     expect(values).to_have_text(["31 ms", "900 ms"])
-    expect(page.locator(".plot", has_text="Database size").locator(".value")).to_have_text(["30 GiB", "–"])
+    expect(page.locator(".plot", has_text="Database size").locator(".value")).to_have_text(["30 GiB", "–", "–"])
     expect(page.locator(".plot .cursor")).to_have_count(6)
     page.screenshot(path=screenshot)
 

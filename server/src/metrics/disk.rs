@@ -7,9 +7,9 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 
-use prometheus::{Histogram, IntCounter, Registry, exponential_buckets};
+use prometheus::{Histogram, IntCounter, IntGauge, Registry, exponential_buckets};
 
-use super::{counter, histogram, register};
+use super::{counter, gauge, histogram, register};
 
 /// Histograms that the threads of the log and of upkeep observe.
 #[derive(Debug)]
@@ -18,6 +18,8 @@ pub struct DiskMetrics {
     backend_commit: Histogram,
     /// Damage that the scrub found.
     pub damages: IntCounter,
+    /// As last measured.
+    pub(crate) directory_bytes: IntGauge,
     /// When the log's step under way began.
     writing_since: Mutex<Option<Instant>>,
 }
@@ -39,9 +41,14 @@ impl DiskMetrics {
                 "keelson_scrub_damages_total",
                 "Total number of corrupt locations found by the scrub. The log names the file and offset of each.",
             ),
+            directory_bytes: gauge(
+                "keelson_data_directory_bytes",
+                "Size of all files in the data directory in bytes, with reserved space, spare segments and retained log. Measured every 2 s.",
+            ),
             writing_since: Mutex::default(),
         };
         register(registry, &metrics.damages);
+        register(registry, &metrics.directory_bytes);
         register(registry, &metrics.wal_fsync);
         register(registry, &metrics.backend_commit);
         metrics

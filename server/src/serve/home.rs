@@ -151,6 +151,10 @@ async fn serve(
         stop: stop.flag(),
     };
     life::live(start, |mut member| {
+        tokio::spawn(super::directory_size::keep_measuring(
+            Arc::clone(&disk),
+            member.metrics.disk.directory_bytes.clone(),
+        ));
         let routes = switch::router(member.store(), &*disk);
         member = member.with_peer_routes(routes);
         if let Some(auto_join) = auto_join {

@@ -24,6 +24,7 @@
 //!   profile; `keelson-resolve`: looks up the names of peers before a join.
 
 mod connection;
+mod directory_size;
 mod home;
 mod member;
 mod request;

@@ -46,6 +46,7 @@ pub(super) struct Sample {
     sync_p99_ms: Option<f32>,
     db_bytes: u64,
     db_in_use_bytes: u64,
+    directory_bytes: i64,
 }
 
 #[derive(Deserialize)]
@@ -72,6 +73,7 @@ impl Samples {
                 time_ms: store.wall_time_ms(),
                 db_bytes: stats.db_size_bytes,
                 db_in_use_bytes: stats.db_size_in_use_bytes,
+                directory_bytes: metrics.disk.directory_bytes.get(),
                 ..now.since(&before)
             });
             before = now;

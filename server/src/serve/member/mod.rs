@@ -223,7 +223,7 @@ pub struct Member {
     clients: Arc<Clients>,
     limits: Limits,
     request_timeout: Duration,
-    metrics: Arc<Metrics>,
+    pub(super) metrics: Arc<Metrics>,
     slow: Arc<Slow>,
     traces: Option<Arc<Traces>>,
     stopping: Flag,

@@ -11,7 +11,7 @@ const CHARTS = [
   ["Read latency", milliseconds, { read_p50_ms: "p50", read_p99_ms: "p99" }],
   ["Client traffic per second", bytes, { received_bytes: "received", sent_bytes: "sent" }],
   ["Log sync latency", milliseconds, { sync_p50_ms: "p50", sync_p99_ms: "p99" }],
-  ["Database size", bytes, { db_bytes: "total", db_in_use_bytes: "in use" }],
+  ["Database size", bytes, { db_bytes: "total", db_in_use_bytes: "in use", directory_bytes: "directory" }],
 ];
 // These often coincide with another line.
 const DASHED = ["revisions", "db_in_use_bytes"];
