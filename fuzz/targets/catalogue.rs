@@ -14,8 +14,10 @@ mod tools {
 #[path = "../../server/src/tools/backup"]
 mod backup {
     mod catalogue;
+    mod checkpoints;
     mod entry;
     mod names;
+    mod spool;
     mod storage;
 
     pub use catalogue::Catalogue;

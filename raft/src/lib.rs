@@ -65,10 +65,11 @@ pub use read::{
 };
 #[allow(deprecated, reason = "exported for users of the first release")]
 pub use read::{RangeChunk, RangeStream};
+pub use state::is_fork_id;
 pub use store::{Metrics, Store};
 pub use transfer::{
-    Archive, Asker, Import, ImportTail, ImportedChange, LoggedRequest, Recovered, RevisionAt, Survivors,
-    Unstarted, format1, join, join_with_urls, partial_set, renew_damaged, unfinished,
+    Archive, Asker, Clocks, Import, ImportTail, ImportedChange, LoggedRequest, Recovered, RevisionAt,
+    Survivors, Unstarted, format1, join, join_with_urls, partial_set, renew_damaged, unfinished,
 };
 pub use transport::{PeerMessages, PeerTraffic};
 pub use types::{

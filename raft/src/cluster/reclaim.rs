@@ -21,6 +21,10 @@ const FLUSH_WAIT: Duration = Duration::from_millis(200);
 const FLOOR_WAIT: Duration = Duration::from_secs(2);
 /// Idle steps of the engine's maintenance after which all space is freed that can be.
 const IDLE_STEPS: u64 = 4;
+/// Below this number of segments, a backup ends the newest one whatever its length.
+const SHORT_SEGMENTS_MAX: usize = 32;
+/// From then on, it must have this many bytes for each older one.
+const BYTES_PER_SEGMENT: u64 = 1024;
 
 /// See the module's text.
 pub(crate) struct Reclaimer<'a> {
@@ -43,7 +47,7 @@ impl Reclaimer<'_> {
     /// As [`Reclaimer::flush`].
     pub(crate) async fn defragment(&self, erased: &mut i64, other_reasons: &[&str]) -> Result<()> {
         // A follower may not have applied the compaction yet.
-        self.mark().await;
+        self.append(Command::Mark).await;
         let compacted = self.engine.compacted();
         if compacted == 0 {
             return self.free_space(|| Some(BTreeSet::new())).await.map(drop);
@@ -132,10 +136,19 @@ impl Reclaimer<'_> {
         Some(humantime::format_rfc3339_seconds(time).to_string())
     }
 
+    /// Whether a backup should end the newest segment. Each backup lists all ended segments, and copies the newest again. Without
+    /// compaction, this rule lets both costs grow only with the square root of the log's length.
+    pub(crate) fn is_segment_worth_ending(&self) -> bool {
+        let log = self.engine.log();
+        let sealed = log.sealed();
+        let newest_bytes = log.live_bytes().saturating_sub(sealed.iter().map(|segment| segment.bytes).sum());
+        sealed.len() < SHORT_SEGMENTS_MAX || newest_bytes >= sealed.len() as u64 * BYTES_PER_SEGMENT
+    }
+
     /// Appends an entry and waits until it is applied here, if there is a leader.
-    async fn mark(&self) {
+    pub(crate) async fn append(&self, command: Command) {
         if self.home.status().leader != 0
-            && let Err(error) = self.router.submit(Command::Mark, self.shard).await
+            && let Err(error) = self.router.submit(command, self.shard).await
         {
             tracing::debug!(%error, "failed to append a log entry before a flush");
         }
@@ -149,7 +162,7 @@ impl Reclaimer<'_> {
     pub(crate) async fn flush(&self) -> Result<u64> {
         self.engine.end_early();
         // The next segment starts with an entry.
-        self.mark().await;
+        self.append(Command::Mark).await;
         self.flush_applied().await
     }
 

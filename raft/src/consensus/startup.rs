@@ -39,7 +39,7 @@ pub(crate) async fn start_groups(
     let log = Arc::clone(outputs.publisher.engine.log());
     let availability = Arc::clone(&outputs.publisher.availability);
     let committer = Committer::new(Arc::clone(&log), wake);
-    let (store, reads) = LogStore::new(log, Arc::clone(&committer));
+    let (store, reads) = LogStore::new(Arc::clone(&log), Arc::clone(&committer));
     keep(Arc::clone(&committer), reads);
     let (announce, created) = mpsc::unbounded_channel();
     let mut births =
@@ -56,6 +56,7 @@ pub(crate) async fn start_groups(
         // What is committed tells, and applying that changes nothing.
         recover(&starter, &mut home, Known::UpTo(committed)).await?;
         check_undivided(&starter)?;
+        starter.applied.forced_after.get_or_init(|| starter.applied.snapshot().revision);
     }
     let known = if is_forced { Known::All } else { Known::UpTo(committed) };
     let Replayed { applied, unconfirmed, is_blocked } = recover(&starter, &mut home, known).await?;
@@ -83,6 +84,8 @@ pub(crate) async fn start_groups(
         let logs: Vec<_> =
             prepared.iter().zip(&ends).map(|(group, end)| (group.store.view(), end.1)).collect();
         discarded::report(&starter.applied.snapshot(), &home.store.view(), &logs).await;
+        // The directory may be an older copy, and backups may hold another continuation of this segment under the same name.
+        log.end_segment();
         // Each log ends where it was replayed to, with this member as the only voter. The home group's is the last: a member that is
         // alone there after a crash is alone in all groups.
         for (group, end) in prepared.iter().zip(ends).chain([(&home, applied)]) {

@@ -44,6 +44,8 @@ pub(crate) struct AppliedState {
     pub(super) member: u64,
     /// The members as of this member's first start.
     initial_members: Vec<Member>,
+    /// After a start that forces a new cluster: the last revision that was known to be committed.
+    pub(crate) forced_after: std::sync::OnceLock<i64>,
 }
 
 /// The write side.
@@ -374,6 +376,7 @@ impl StateWriter {
             index: watch::Sender::new(state.index),
             log_floor: watch::Sender::new(state.log_floor),
             members_changed: watch::Sender::new(()),
+            forced_after: std::sync::OnceLock::new(),
             is_learner: AtomicBool::new(false),
             state: Mutex::new(state),
             member,

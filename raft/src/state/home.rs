@@ -84,7 +84,7 @@ pub(crate) struct HomeState {
     /// Members that were removed, and where their peers reached them. Their ids are never used again.
     #[serde(default)]
     pub(crate) removed: BTreeMap<u64, Vec<String>>,
-    /// The store of each member that has told it, by the member's id. A member with another one lost its data.
+    /// The store of each member that has told it, by the member's id. A member with another one lost its data. Also see `forks`.
     pub(crate) stores: BTreeMap<u64, u64>,
     /// Every voter has the log up to this raft index, durably: nobody will ask for it.
     pub(crate) log_floor: u64,

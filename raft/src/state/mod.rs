@@ -1,7 +1,7 @@
 //! The replicated state, a pure function of the log. It knows no I/O, no clock and no raft.
 //!
 //! * `note`: the changes in a batch that are not keys. `order`: which batches are valid.
-//! * `lease`, `auth`, `groups`, `sets`, `history`: the parts of the state. `home`: all of them together.
+//! * `lease`, `auth`, `groups`, `sets`, `history`, `forks`: the parts of the state. `home`: all of them together.
 //! * `expiry`: the leader's copy of the leases, which finds the expired ones.
 //! * `apply`, `apply_note`, `apply_cut`: what an entry does to it. `retire`: the end of a group.
 //! * `effects`, `attachments`, `change`: what applying yields for the engine and for watches.
@@ -16,6 +16,7 @@ mod cow_map;
 mod dictionaries;
 mod effects;
 mod expiry;
+mod forks;
 mod groups;
 mod history;
 mod home;
@@ -32,6 +33,7 @@ pub(crate) use change::{CHANGE_OVERHEAD, KeyChange, LargeChange, Previous, PutCh
 pub(crate) use dictionaries::{Dictionaries, DictionaryNote};
 pub(crate) use effects::{BodyAt, Effects, Numbering, PartsEffect};
 pub(crate) use expiry::ExpiringLeases;
+pub use forks::is_fork_id;
 pub(crate) use groups::{BEFORE, Cut, Latches, OpenLeases, Place, Placed, Ranges, meet, number};
 pub(crate) use history::HistoryPoint;
 pub(crate) use home::{GroupState, HomeState};

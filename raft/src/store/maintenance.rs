@@ -53,16 +53,30 @@ impl Store {
         task.await.ok().flatten().unwrap_or(Err(crate::types::Error::Stopped))
     }
 
-    /// Writes all that this member has applied to its tables, and ends the log's segment. A checkpoint of the engine then has all of it,
-    /// and shares most files with the next one. Without a leader the segment stays open. It first catches up, as [`Store::whole_read`] does.
+    /// Catches up, as [`Store::whole_read`] does, and writes all applied entries to the tables, so that a checkpoint of the engine has
+    /// them. With a leader it also ends the log's segment, unless that is too short, so that the next checkpoint shares it.
     ///
     /// # Errors
     /// [`crate::Error::Storage`] if the store has ended; [`crate::Error::SetChange`] if a large deletion lacks a quorum; else as
     /// [`Store::whole_read`].
     pub async fn flush(&self) -> Result<()> {
+        self.flush_for_backup().await.map(drop)
+    }
+
+    /// As [`Store::flush`]. Returns whether a quorum confirmed that this member has every acknowledged write.
+    ///
+    /// # Errors
+    /// As there.
+    pub async fn flush_for_backup(&self) -> Result<bool> {
         let reclaimer = self.reclaimer();
-        if self.before_copy().await? {
+        let is_confirmed = self.before_copy().await?;
+        // Only a segment that has ended can be repaired.
+        if is_confirmed && (reclaimer.is_segment_worth_ending() || !self.parts.corrupt.is_empty()) {
             reclaimer.flush().await?;
+        } else if is_confirmed {
+            // It changes nothing, but logs the leader's time. Unlike a mark, it adds no point to the history's index.
+            reclaimer.append(Command::LogFloor(0)).await;
+            reclaimer.flush_applied().await?;
         } else if self.parts.applied.first_part().is_some() {
             return Err(crate::types::Error::SetChange(
                 "a large deletion is in progress, and cannot end without a quorum; stop this member and use `keelson backup \
@@ -72,7 +86,7 @@ impl Store {
         } else {
             reclaimer.flush_applied().await?;
         }
-        Ok(())
+        Ok(is_confirmed)
     }
 
     /// Opens the history up to `revision` (0: this member's newest), for a hash of it. The keys of this member's replica set are read from

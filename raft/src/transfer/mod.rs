@@ -14,7 +14,7 @@ mod install;
 mod loader;
 mod repair;
 
-pub use archive::{Archive, Recovered, RevisionAt, Survivors, partial_set};
+pub use archive::{Archive, Clocks, Recovered, RevisionAt, Survivors, partial_set};
 pub(crate) use digest::digest;
 pub use import::{Asker, Import, ImportTail, ImportedChange, LoggedRequest, Unstarted};
 pub(crate) use install::{ImageSource, Piece, Want, fetch, give_up, give_up_keeping, renew};

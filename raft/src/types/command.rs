@@ -99,6 +99,8 @@ pub(crate) enum Internal {
     CreateInitialSets,
     /// Records a founding member.
     AddFounder(Member),
+    /// Records that a forced new cluster starts a new history after this revision.
+    Fork(i64),
     /// Removes a member that a forced new cluster leaves behind.
     RemoveLost(u64),
     /// Creates the groups that the cluster is founded with, and assigns their ranges.

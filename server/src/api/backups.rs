@@ -8,7 +8,7 @@ use tonic::{Code, Request, Response, Status, Streaming};
 
 use super::Context;
 use super::call::{Call, Endings};
-use crate::api::checkpoints::{SERVES_RANGES, WANTED_SET};
+use crate::api::checkpoints::{SERVES_RANGES, VERIFIES, WANTED_SET};
 use crate::metrics::grpc::Method;
 use crate::protocol::pb::keelsonpb as pb;
 
@@ -29,17 +29,18 @@ impl BackupsApi {
             return call
                 .answer(Err(Status::invalid_argument(format!("keelson: {WANTED_SET} must be a number"))));
         }
-        match self.0.checkpoints.begin(
-            self.0.store.clone(),
-            wanted_set.flatten(),
-            request.into_inner(),
-            header,
-        ) {
+        match self
+            .0
+            .checkpoints
+            .begin(self.0.store.clone(), wanted_set.flatten(), request.into_inner(), header)
+            .await
+        {
             Ok(answers) => {
                 let sending =
                     Sending { endings: self.0.endings(call.needs_leader).for_copy(), call, answers };
                 let mut response = Response::new(stream::unfold(Some(sending), Sending::send).boxed());
                 response.metadata_mut().insert(SERVES_RANGES, 1.into());
+                response.metadata_mut().insert(VERIFIES, 1.into());
                 Ok(response)
             }
             Err(refusal) => call.answer(Err(refusal)),

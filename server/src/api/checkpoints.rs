@@ -12,12 +12,14 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
-use engine::CheckpointFile;
+use engine::check::FileVerifier;
+use engine::disk::ShadowDisk;
+use engine::{CheckpointFile, HeldCheckpoint, Place};
 use raft::Store;
 use raft::sets::{FIRST_SET, SetId, SetStatus};
-use tokio::sync::mpsc;
+use tokio::sync::{Mutex, OwnedMutexGuard, mpsc};
 use tonic::{Status, Streaming};
 
 use crate::api::stalled::{PAUSE_MAX, send_unless_stalled};
@@ -32,6 +34,14 @@ pub(crate) const WANTED_SET: &str = "keelson-replica-set";
 pub(crate) const SETS: &str = "keelson-replica-sets";
 /// Metadata of a response: the member also serves a part of a file, requested as `NAME/OFFSET/LENGTH`.
 pub(crate) const SERVES_RANGES: &str = "keelson-checkpoint-ranges";
+/// Metadata of a response: the member serves [`IS_CONFIRMED`] and [`IS_INTACT`], each as a file of one byte, 0 or 1.
+pub(crate) const VERIFIES: &str = "keelson-checkpoint-verifies";
+/// Whether a quorum confirmed that the checkpoint has every acknowledged write.
+pub(crate) const IS_CONFIRMED: &str = "/confirmed";
+/// After a file's name: whether it passes the store's own checksums.
+pub(crate) const IS_INTACT: &str = "/intact";
+/// How long a request waits for the previous checkpoint, which is removed at low priority after its client has left.
+const TURN_WAIT: Duration = Duration::from_secs(30);
 /// Bytes of a part.
 const PART_BYTES: u64 = 256 * 1024;
 /// Parts that wait for the client.
@@ -50,7 +60,8 @@ struct Job {
     requests: Streaming<pb::CheckpointRequest>,
     header: Option<ResponseHeader>,
     answers: mpsc::Sender<Answer>,
-    _turn: Turn,
+    /// Held by the only client that is served.
+    _turn: OwnedMutexGuard<()>,
 }
 
 impl Job {
@@ -64,20 +75,11 @@ impl Job {
     }
 }
 
-/// Held by the only client that is served.
-struct Turn(Arc<AtomicBool>);
-
-impl Drop for Turn {
-    fn drop(&mut self) {
-        self.0.store(false, Ordering::Release);
-    }
-}
-
 /// The queue of the task that makes and sends checkpoints. Cheap to clone.
 #[derive(Clone)]
 pub(crate) struct Checkpoints {
     jobs: mpsc::Sender<Job>,
-    is_busy: Arc<AtomicBool>,
+    turn: Arc<Mutex<()>>,
     pub(crate) data_dir: Arc<Path>,
 }
 
@@ -102,14 +104,14 @@ impl Checkpoints {
                 }
             }
         };
-        (Checkpoints { jobs, is_busy: Arc::default(), data_dir: data_dir.into() }, keeper)
+        (Checkpoints { jobs, turn: Arc::default(), data_dir: data_dir.into() }, keeper)
     }
 
-    /// Serves a client with the files of `store`; gives what it is answered.
+    /// Serves a client with the files of `store`; returns its responses.
     ///
     /// # Errors
-    /// [`Refusal::CheckpointUnderWay`] if another one is served; as [`check_set`].
-    pub(crate) fn begin(
+    /// [`Refusal::CheckpointUnderWay`] if another one is still served after [`TURN_WAIT`]; as [`check_set`].
+    pub(crate) async fn begin(
         &self,
         store: Store,
         wanted_set: Option<SetId>,
@@ -117,10 +119,8 @@ impl Checkpoints {
         header: Option<ResponseHeader>,
     ) -> Result<mpsc::Receiver<Answer>, Status> {
         check_set(&store, wanted_set)?;
-        if self.is_busy.swap(true, Ordering::AcqRel) {
-            return Err(Refusal::CheckpointUnderWay.into());
-        }
-        let turn = Turn(Arc::clone(&self.is_busy));
+        let turn = tokio::time::timeout(TURN_WAIT, Arc::clone(&self.turn).lock_owned());
+        let turn = turn.await.map_err(|_| Refusal::CheckpointUnderWay)?;
         let (answers, answered) = mpsc::channel(WAITING_MAX);
         let job = Job { store, wanted_set, requests, header, answers, _turn: turn };
         self.jobs.try_send(job).map_err(|_| Refusal::CheckpointUnderWay)?;
@@ -157,12 +157,11 @@ async fn serve(job: &mut Job, folder: &Path) -> Result<(), Status> {
     if job.asked().await?.is_none() {
         return Ok(());
     }
-    tokio::select! {
+    let is_confirmed = tokio::select! {
         biased;
-        flushed = job.store.flush() => flushed.map_err(|error| status(&error))?,
+        flushed = job.store.flush_for_backup() => flushed.map_err(|error| status(&error))?,
         () = job.answers.closed() => return Ok(()),
-    }
-    let failed = |error: &dyn std::fmt::Display| Status::internal(format!("keelson: checkpoint: {error}"));
+    };
     let checkpoint = job.store.engine().hold_checkpoint(folder).map_err(|error| failed(&error))?;
     let files = checkpoint.files();
     // The cluster may have been divided meanwhile.
@@ -180,8 +179,25 @@ async fn serve(job: &mut Job, folder: &Path) -> Result<(), Status> {
     if !send_unless_stalled(&job.answers, Ok(first)).await {
         return Ok(());
     }
+    let mut verification = Verification::new(&checkpoint).map_err(|error| failed(&error))?;
     loop {
         let Some(pb::CheckpointRequest { file: wanted }) = job.asked().await? else { return Ok(()) };
+        let flag = match wanted.strip_suffix(IS_INTACT).and_then(|name| find(files, name)) {
+            Some((file, _)) => Some(verification.is_intact(file, &job.store).await?),
+            None => (wanted == IS_CONFIRMED).then_some(is_confirmed),
+        };
+        if let Some(data) = flag.map(|flag| vec![u8::from(flag)]) {
+            let response = pb::CheckpointResponse {
+                ends: true,
+                crc: crc32fast::hash(&data),
+                data: data.into(),
+                ..Default::default()
+            };
+            if !send_unless_stalled(&job.answers, Ok(response)).await {
+                return Ok(());
+            }
+            continue;
+        }
         let (file, range) = find(files, &wanted)
             .ok_or_else(|| Status::not_found(format!("keelson: checkpoint has no file {wanted:?}")))?;
         let source = checkpoint.open(&file.name).map_err(|error| failed(&error))?;
@@ -193,7 +209,11 @@ async fn serve(job: &mut Job, folder: &Path) -> Result<(), Status> {
             at += len;
             crc.update(&data);
             let ends = at == range.end;
-            let crc = if ends { crc.clone().finalize() } else { 0 };
+            let crc = if ends {
+                verification.crcs.get(&wanted).copied().unwrap_or(crc.clone().finalize())
+            } else {
+                0
+            };
             let part = pb::CheckpointResponse { data: data.into(), ends, crc, ..Default::default() };
             if !send_unless_stalled(&job.answers, Ok(part)).await {
                 return Ok(());
@@ -203,6 +223,56 @@ async fn serve(job: &mut Job, folder: &Path) -> Result<(), Status> {
             }
         }
     }
+}
+
+/// Verifies the files of one checkpoint.
+struct Verification<'a> {
+    checkpoint: &'a HeldCheckpoint,
+    verifier: FileVerifier,
+    /// The checksum of each file that was found intact. It is sent with the file, so that the client notices a change since.
+    crcs: BTreeMap<String, u32>,
+}
+
+impl<'a> Verification<'a> {
+    fn new(checkpoint: &'a HeldCheckpoint) -> engine::Result<Self> {
+        let manifest = checkpoint.files().iter().filter(|file| FileVerifier::needs(&file.name));
+        let manifest = manifest.map(|file| Ok((file.name.clone(), checkpoint.open(&file.name)?)));
+        let disk = ShadowDisk::new(manifest.collect::<engine::Result<Vec<_>>>()?);
+        let verifier =
+            FileVerifier::open(Arc::new(disk.map_err(|error| engine::Error::io("the manifest", &error))?))?;
+        Ok(Verification { checkpoint, verifier, crcs: BTreeMap::new() })
+    }
+
+    /// Reads a file, and has `store` repair it if it is corrupt or on a bad sector.
+    async fn is_intact(&mut self, file: &CheckpointFile, store: &Store) -> Result<bool, Status> {
+        let Err(error) = self.verify(file) else { return Ok(true) };
+        store.heal(&error.clone().into());
+        if !matches!(error, engine::Error::Corrupt { .. }) {
+            return Err(failed(&error));
+        }
+        if store.engine().place_of(&file.name) == Place::Filling {
+            // Ends the segment, which its repair waits for.
+            store.flush().await.map_err(|error| status(&error))?;
+        }
+        Ok(false)
+    }
+
+    fn verify(&mut self, CheckpointFile { name, bytes, .. }: &CheckpointFile) -> engine::Result<()> {
+        let (file, mut crc) = (self.checkpoint.open(name)?, crc32fast::Hasher::new());
+        let mut buffer = vec![0; PART_BYTES.min(*bytes) as usize];
+        for at in (0..*bytes).step_by(PART_BYTES as usize) {
+            let chunk = &mut buffer[..PART_BYTES.min(bytes - at) as usize];
+            file.read_at(at, chunk).map_err(|error| engine::Error::io(name, &error))?;
+            crc.update(chunk);
+        }
+        self.verifier.verify(name, file)?;
+        self.crcs.insert(name.clone(), crc.finalize());
+        Ok(())
+    }
+}
+
+fn failed(error: &dyn std::fmt::Display) -> Status {
+    Status::internal(format!("keelson: checkpoint: {error}"))
 }
 
 /// The file that a request names, and the bytes of it; see [`SERVES_RANGES`].

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use clap::Parser;
 use serde_json::json;
 use server::backup::{
-    self, Backup, BackupError, Catalogue, DataDirs, OfflineMode, Recipients, SaveOptions, Saved,
+    self, Backup, BackupError, Catalogue, DataDirs, Identities, OfflineMode, Recipients, SaveOptions, Saved,
 };
 use server::client::Client;
 
@@ -43,7 +43,7 @@ struct Flags {
     /// Maximum transfer rate per second: a size like 50MiB, or a bare number of MB
     #[arg(long, value_name = "SIZE", value_parser = super::flags::rate)]
     rate: Option<u64>,
-    /// Keep only the newest N backups
+    /// Keep only the N backups with the newest data, and this one
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
     keep: Option<u32>,
     /// Encrypt to this age public key (age1...); repeatable
@@ -108,8 +108,11 @@ pub(super) fn run(words: &[OsString]) -> Result<String, Failure> {
         }
         let saved = loop {
             match backup::save_cluster_with(&client, &options, &mut catalogue, &how, &mut told).await {
-                // A member that lags rejects the request, and another may not.
-                Err(BackupError::Store(error)) if error.is_transient() => {
+                // A member may lag or have corrupt data, and another not.
+                Err(error)
+                    if error.is_corrupt_member()
+                        || matches!(&error, BackupError::Store(error) if error.is_transient()) =>
+                {
                     let reason = format!("backup from {} failed: {error}", client.endpoint());
                     options.endpoints.retain(|endpoint| endpoint != client.endpoint());
                     if options.endpoints.is_empty() {
@@ -123,7 +126,10 @@ pub(super) fn run(words: &[OsString]) -> Result<String, Failure> {
                 result => break result.map_err(failed)?,
             }
         };
-        report_stored(&client).await;
+        // A stale backup must not silence the alert on missing ones.
+        if catalogue.stale_last().is_none() {
+            report_stored(&client).await;
+        }
         Ok::<_, Failure>(saved)
     })??;
     drop(progress);
@@ -135,6 +141,12 @@ pub(super) fn run(words: &[OsString]) -> Result<String, Failure> {
             backup.revision
         );
     }
+    if backup.lacked_quorum() {
+        eprintln!(
+            "keelson: warning: a member had no quorum, so the backup may lack writes that other members acknowledged"
+        );
+    }
+    warn_if_stale(&catalogue);
     let mut text = format!("{}, {} copied\n", line(&backup), bytes(copied_bytes));
     if let Some(keep) = flags.keep {
         gone += catalogue.prune(keep as usize).map_err(failed)?;
@@ -154,14 +166,20 @@ fn save_offline(flags: &Flags, how: &SaveOptions) -> Result<String, Failure> {
     let (Saved { backup, .. }, recovered) =
         super::block_on(dirs.save(mode, &mut catalogue, how, &mut told))?.map_err(failed)?;
     drop(progress);
-    let present = &catalogue.backups()[catalogue.abandoned()..];
-    if let Some(later) = present.iter().rfind(|other| other.revision > backup.revision) {
+    warn_if_stale(&catalogue);
+    Ok(format!("{}\n{}", line(&backup), super::backup_offline::report(&recovered)))
+}
+
+/// Warns if the backup that was just taken has older data than an earlier one.
+fn warn_if_stale(catalogue: &Catalogue) {
+    if let Some((last, newest)) = catalogue.stale_last() {
         eprintln!(
-            "keelson: warning: an earlier backup has later revisions, which a restore uses only with --at: {}",
-            line(later)
+            "keelson: warning: this backup is stale: an earlier backup has newer data, and stays the default of a restore: {}. Only \
+             `--at {}` restores this one. To go on from this member's data, start it with --force-new-cluster",
+            line(newest),
+            last.restore_point(last.revision)
         );
     }
-    Ok(format!("{}\n{}", line(&backup), super::backup_offline::report(&recovered)))
 }
 
 /// Notifies the member, for its metric. The backup is good even if that fails.
@@ -188,15 +206,29 @@ fn warn(catalogue: &Catalogue) {
         eprintln!("keelson: warning: {warning}");
     }
     for error in catalogue.unreadable() {
-        eprintln!(
-            "keelson: {error}. Delete it if it cannot be recovered; until then, files that it may reference are not pruned"
-        );
+        let remedy = if let BackupError::Damaged { .. } = error {
+            "Delete it if it cannot be recovered"
+        } else {
+            "Make it readable"
+        };
+        eprintln!("keelson: {error}. {remedy}; until then, files that it may reference are not pruned");
     }
 }
 
 /// `keelson check` on backups: reads all of them. Returns the report, and whether all are intact.
-pub(super) fn check_all(path: &Path, json: bool) -> Result<(String, bool), BackupError> {
-    let catalogue = Catalogue::open_read_only(path)?;
+pub(super) fn check_all(
+    path: &Path,
+    identities: &[PathBuf],
+    json: bool,
+) -> Result<(String, bool), BackupError> {
+    let mut catalogue = Catalogue::open_read_only(path)?;
+    if !identities.is_empty() {
+        catalogue = catalogue.with_identities(Identities::load(identities)?);
+    } else if catalogue.backups().iter().any(|backup| backup.is_encrypted() && !backup.was_verified()) {
+        eprintln!(
+            "keelson: warning: an older release encrypted some backups without verifying their data; pass --identity to verify it"
+        );
+    }
     let (mut progress, mut read) = (Progress::new(), 0);
     let corrupt = catalogue.check_all(&mut |done, total| {
         read = done;
@@ -227,9 +259,13 @@ pub(super) fn check_all(path: &Path, json: bool) -> Result<(String, bool), Backu
 }
 
 fn list(catalogue: &Catalogue) -> String {
-    let (abandoned, present) = catalogue.backups().split_at(catalogue.abandoned());
-    let abandoned = abandoned.iter().map(|backup| line(backup) + ", predates a restore\n");
-    abandoned.chain(present.iter().map(|backup| line(backup) + "\n")).collect()
+    let lines = catalogue.standings().into_iter().map(|(backup, standing)| {
+        let stale = if standing.is_stale { ", stale" } else { "" };
+        let abandoned =
+            if standing.is_abandoned { ", predates a restore or a forced new cluster" } else { "" };
+        format!("{}{stale}{abandoned}\n", line(backup))
+    });
+    lines.collect()
 }
 
 fn line(backup: &Backup) -> String {

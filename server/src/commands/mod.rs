@@ -53,7 +53,8 @@ Usage: keelson check DIR [--json]     check an offline data directory, or all ba
        keelson help                   list all commands
 
 Options:
-      --json  Print the report as JSON
+      --json             Print the report as JSON
+      --identity <FILE>  For check: also verify the data in encrypted backups, with this private key; repeatable
 
 DIR is not modified. Exit codes: 0 intact, 1 corrupt, unreadable or in use, 2 usage error.";
 
@@ -63,6 +64,7 @@ struct Command {
     what: What,
     directory: PathBuf,
     json: bool,
+    identities: Vec<PathBuf>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -101,11 +103,12 @@ pub(crate) fn run(args: &[OsString]) -> Option<ExitCode> {
             return Some(ExitCode::from(2));
         }
     };
-    let Command { what, directory, json } = &command;
+    let Command { what, directory, json, identities } = &command;
     let found = match (what, server::backup::holds_backups(directory)) {
+        (_, false) if !identities.is_empty() => Err("--identity is for encrypted backups, and the directory has none".to_owned()),
         (What::Check, false) => check::run(directory, *json).map_err(|error| error.to_string()),
         (What::Inspect, false) => inspect::run(directory, *json).map_err(|error| error.to_string()),
-        (What::Check, true) => backup::check_all(directory, *json).map_err(|error| error.to_string()),
+        (What::Check, true) => backup::check_all(directory, identities, *json).map_err(|error| error.to_string()),
         (What::Inspect, true) => {
             Err("the directory contains backups, not member data; list them with `keelson backup --list --to DIR`"
                 .to_owned())
@@ -159,10 +162,17 @@ fn block_on<T>(command: impl Future<Output = T>) -> Result<T, Failure> {
 /// Reads the words after the command; `None` if help is wanted.
 fn parse(what: What, words: &[OsString]) -> Result<Option<Command>, String> {
     let (mut directory, mut json) = (None, false);
-    for word in words {
+    let (mut words, mut identities) = (words.iter(), Vec::new());
+    while let Some(word) = words.next() {
         match word.to_str() {
             Some("--help" | "-help" | "-h") => return Ok(None),
             Some("--json" | "-json") => json = true,
+            Some("--identity") if what == What::Check => {
+                identities.push(words.next().ok_or("--identity needs a file")?.into())
+            }
+            Some(flag) if what == What::Check && flag.starts_with("--identity=") => {
+                identities.push(flag["--identity=".len()..].into())
+            }
             Some(flag) if flag.starts_with('-') => return Err(format!("{flag:?} is not a valid flag")),
             _ if directory.is_some() => {
                 return Err(format!("unexpected argument {}: expected one directory", word.display()));
@@ -171,7 +181,7 @@ fn parse(what: What, words: &[OsString]) -> Result<Option<Command>, String> {
         }
     }
     let directory = directory.ok_or("missing argument DIR, the data directory")?;
-    Ok(Some(Command { what, directory, json }))
+    Ok(Some(Command { what, directory, json, identities }))
 }
 
 /// Takes the directory for reading; refuses etcd's.
@@ -207,7 +217,12 @@ mod tests {
     #[test]
     fn words_are_read_or_refused() {
         let command = |directory: &str, json| {
-            Ok(Some(Command { what: What::Check, directory: PathBuf::from(directory), json }))
+            Ok(Some(Command {
+                what: What::Check,
+                directory: PathBuf::from(directory),
+                json,
+                identities: Vec::new(),
+            }))
         };
         for (words, want) in [
             (&["d"][..], command("d", false)),

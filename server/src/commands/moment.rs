@@ -1,13 +1,29 @@
-//! The value of `--at`: a revision, a time with its zone, or a duration before now.
+//! The value of `--at`: a revision, also of one backup; a time with its zone; or a duration before now.
 
 use jiff::civil::DateTime;
 use jiff::tz::TimeZone;
 use jiff::{Span, Timestamp, Zoned};
 use server::backup::At;
 
+/// A restore point.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(super) struct Moment {
+    pub(super) at: At,
+    /// The time of the backup to take it from.
+    pub(super) backup_ms: Option<u64>,
+}
+
 /// Reads the value; the error says which forms there are.
-pub(super) fn parse(text: &str) -> Result<At, String> {
-    parse_at(text.trim(), Timestamp::now())
+pub(super) fn parse(text: &str) -> Result<Moment, String> {
+    let parse = |text: &str| parse_at(text.trim(), Timestamp::now());
+    match text.split_once('@').map(|(revision, backup)| (parse(revision), parse(backup))) {
+        None => Ok(Moment { at: parse(text)?, backup_ms: None }),
+        Some((Ok(at @ At::Revision(_)), Ok(At::Time(ms)))) => Ok(Moment { at, backup_ms: Some(ms) }),
+        Some(_) => {
+            Err("expected REVISION@BACKUP, with the backup's time as `keelson backup --list` prints it"
+                .to_owned())
+        }
+    }
 }
 
 fn parse_at(text: &str, now: Timestamp) -> Result<At, String> {

@@ -4,7 +4,7 @@ use std::ffi::OsString;
 use std::path::PathBuf;
 
 use clap::Parser;
-use server::backup::{self, At, Back, ExpiredKeys, PutBack, Restored};
+use server::backup::{self, Back, Catalogue, ExpiredKeys, PutBack, Restored};
 use server::client::Client;
 use server::config::{self, Invocation};
 use server::diff::{Change, Counts};
@@ -13,6 +13,7 @@ use server::serve::Settings;
 use super::bump::BumpFlags;
 use super::flags::{StoreFlags, parse_own};
 use super::identity::IdentityFlags;
+use super::moment::Moment;
 use super::progress::{Progress, Unit};
 use super::{Failure, diff};
 
@@ -24,9 +25,10 @@ Without --prefix, all other flags are server flags; start the member with the sa
   keelson restore --from /backups/main --at 2026-12-20T09:30:00Z --data-dir /var/lib/keelson
   keelson --data-dir /var/lib/keelson
 
-To restore a multi-member cluster, restore every member from the same backups with the same --at, each with its own --name,
---initial-cluster and --initial-advertise-peer-urls. Restart clients that have seen later revisions, or use --bump-revision and
---mark-compacted to make them list again. With --replication-factor, each member gets only the keys of its replica set, and no history.
+To restore a multi-member cluster, restore every member from the same backups with the --at that the first restore prints, each
+with its own --name, --initial-cluster and --initial-advertise-peer-urls. Restart clients that have seen later revisions, or use
+--bump-revision and --mark-compacted to make them list again.
+With --replication-factor, each member gets only the keys of its replica set, and no history.
 
 A backup made with --from-data-dir implies --bump-revision 1000000000 --mark-compacted; --bump-revision 0 turns that off.
 
@@ -47,10 +49,10 @@ struct Flags {
     /// Directory or s3://BUCKET/PREFIX written by `keelson backup`
     #[arg(long, value_name = "DIR")]
     from: PathBuf,
-    /// Revision or time to restore, such as 2026-12-20T09:30:00Z, "2026-12-20 09:30:00 UTC" or "5m ago"; defaults to the newest
-    /// backup
+    /// Revision or time to restore, such as 2026-12-20T09:30:00Z, "2026-12-20 09:30:00 UTC" or "5m ago"; or REVISION@BACKUP,
+    /// with a time from `keelson backup --list`. Defaults to the newest data
     #[arg(long, value_name = "REVISION|TIME", value_parser = super::moment::parse)]
-    at: Option<At>,
+    at: Option<Moment>,
     #[command(flatten)]
     bump: BumpFlags,
     /// Restore the keys with this prefix into a running cluster instead of creating a data directory. Keys that are modified
@@ -81,8 +83,7 @@ pub(super) fn run(words: &[OsString]) -> Result<String, Failure> {
             None => put_back(&flags, prefix),
         };
     }
-    let Flags { from, at, bump, identity, .. } = flags;
-    let bump = bump.given()?;
+    let bump = flags.bump.given()?;
     let config = match config::load_offline(others.into_iter(), std::env::vars_os())? {
         Invocation::Serve(config) => config,
         Invocation::Version(text) | Invocation::Help(text) => return Ok(text),
@@ -91,19 +92,41 @@ pub(super) fn run(words: &[OsString]) -> Result<String, Failure> {
     let mut progress = Progress::new();
     let mut told = |changes: u64| progress.tell("writing changes", changes, Unit::Count(0));
     let restored =
-        backup::restore_from(&identity.open(&from)?, at.unwrap_or_default(), bump, &settings, &mut told);
+        backup::restore_member(&open(&flags)?, flags.at.unwrap_or_default().at, bump, &settings, &mut told);
     drop(progress);
-    let Restored { revision, changes, from } = restored.map_err(|error| Failure::failed(&error))?;
+    let (Restored { revision, changes, from }, point) = restored.map_err(|error| Failure::failed(&error))?;
     let directory = settings.data_dir.display();
     Ok(format!(
-        "restored {changes} changes up to revision {revision} into {directory}, from the backup of {from}\n"
+        "restored {changes} changes up to revision {revision} into {directory}, from the backup of {from}\n\
+         restore any other members of this cluster with --at {point}\n"
     ))
+}
+
+/// Opens the backups, and warns of those that the choice of a restore point passes over.
+fn open(flags: &Flags) -> Result<Catalogue, Failure> {
+    let catalogue = flags.identity.open(&flags.from)?;
+    if flags.at.is_some() {
+        catalogue.unreadable().for_each(|error| eprintln!("keelson: warning: {error}; skipping that backup"));
+    } else if let Some((last, newest)) = catalogue.stale_last() {
+        eprintln!(
+            "keelson: warning: the last backup, of {}, is stale; using the newer data in that of {}",
+            last.time(),
+            newest.time()
+        );
+    }
+    Ok(match flags.at.and_then(|moment| moment.backup_ms) {
+        Some(made_ms) => catalogue.with_backup(made_ms),
+        None => catalogue,
+    })
 }
 
 /// Puts keys back into a store that serves.
 fn put_back(flags: &Flags, prefix: &str) -> Result<String, Failure> {
-    let how =
-        PutBack { at: flags.at.unwrap_or_default(), deletes: flags.delete_new, is_rehearsal: flags.dry_run };
+    let how = PutBack {
+        at: flags.at.unwrap_or_default().at,
+        deletes: flags.delete_new,
+        is_rehearsal: flags.dry_run,
+    };
     let mut each = |change: &Change| {
         // The restore must not stop halfway. If stdout stays unwritable, printing the summary fails the command.
         let _ = super::output::print(&format!("{}\n", diff::for_people(change)));
@@ -115,7 +138,7 @@ fn put_back(flags: &Flags, prefix: &str) -> Result<String, Failure> {
     };
     let (back, expired) = super::block_on(async {
         let client = Client::connect(&flags.store.store()).await?;
-        let catalogue = flags.identity.open(&flags.from)?;
+        let catalogue = open(flags)?;
         let back =
             backup::put_back_from(&client, &catalogue, prefix.as_bytes(), how, expired_keys, &mut each).await;
         back.map_err(|error| Failure::failed(&error))

@@ -7,13 +7,16 @@
 //! * `location`: a directory or a URL; `storage`: its files; `s3`: the same in a bucket.
 //! * `catalogue`: the folder and what is in it; `entry`: one backup there; `names`: which file names are valid there.
 //! * `save`: one more backup; `source`: a member's checkpoint; `sets`: one of each replica set; `meter`: progress and rate.
-//! * `keys`, `encryption`: age; `remote`: validation on the member; `clean`: only retained data; `staging`: temporary files.
+//! * `sharing`: the files that need no copy; `copy`: the others; `checkpoints`: opening and verifying them.
+//! * `keys`, `encryption`: age; `remote`: validation on the member; `clean`: only retained data; `staging`, `spool`: temporary files.
 //! * `offline`: a backup from data directories.
-//! * `restore`: a data directory from one; `put_back`: some keys of a store that serves; `compare`: two revisions.
+//! * `restore`: a data directory from one; `times`: the revision of a time; `put_back`: some keys of a store that serves; `compare`: two revisions.
 
 mod catalogue;
+mod checkpoints;
 mod clean;
 mod compare;
+mod copy;
 mod encryption;
 mod entry;
 #[cfg(test)]
@@ -29,20 +32,23 @@ mod restore;
 mod s3;
 mod save;
 mod sets;
+mod sharing;
 mod source;
+mod spool;
 mod staging;
 mod storage;
+mod times;
 
 use crate::client::ClientError;
 use crate::errors::ServeError;
-pub use catalogue::Catalogue;
+pub use catalogue::{Catalogue, Standing};
 pub use entry::{Backup, OfflineMode};
 pub use keys::{Identities, Recipients};
 pub use location::holds_backups;
 pub use meter::Progress;
 pub use offline::DataDirs;
 pub use put_back::{Back, ExpiredKeys, PutBack, put_back, put_back_from, put_back_with};
-pub use restore::{At, OFFLINE_BUMP, Restored, restore, restore_bumped, restore_from};
+pub use restore::{At, OFFLINE_BUMP, Restored, restore, restore_bumped, restore_from, restore_member};
 pub use save::{SaveOptions, Saved, save, save_cluster, save_cluster_with};
 
 /// Why there is no backup, or nothing is made from one.

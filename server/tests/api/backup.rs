@@ -47,16 +47,7 @@ async fn client(running: &Running) -> Client {
 async fn backup(running: &Running, folder: &Path) -> Saved {
     let mut catalogue = Catalogue::open(folder).expect("a folder");
     let client = client(running).await;
-    let deadline = tokio::time::Instant::now() + Duration::from_secs(60);
-    loop {
-        assert!(tokio::time::Instant::now() < deadline, "the previous backup does not end");
-        match soon(save(&client, &mut catalogue, None, &mut |_| ())).await {
-            Ok(saved) => return saved,
-            // The member hears a little later that the one before has ended.
-            Err(error) => assert!(error.to_string().contains("another backup"), "{error}"),
-        }
-        tokio::time::sleep(Duration::from_millis(10)).await;
-    }
+    soon(save(&client, &mut catalogue, None, &mut |_| ())).await.expect("saved")
 }
 
 /// Puts `count` values of 3 KB on 200 keys, every seventh on lease 7; gives the last revision.

@@ -13,7 +13,7 @@ use crate::backups::expect;
 use crate::commands::run;
 use crate::common::program::{Lines, Running, port};
 use crate::common::{soon, until};
-use crate::encrypted_backups::{keygen, when_free};
+use crate::encrypted_backups::keygen;
 use crate::founding::member;
 
 const READY: &str = "ready to serve client requests";
@@ -21,7 +21,7 @@ const ORDER: [usize; 6] = [0, 1, 2, 3, 4, 5];
 const SETS: &str = "--replication-factor=3 --raft-boundaries=m";
 
 fn keelson(args: &str) -> (bool, String) {
-    when_free(|| run(&args.split_whitespace().collect::<Vec<_>>(), &[]))
+    run(&args.split_whitespace().collect::<Vec<_>>(), &[])
 }
 
 /// Six members with their directories in `dir`.

@@ -17,7 +17,7 @@ use server::pb::etcdserverpb as pb;
 use crate::commands::{mock, run};
 use crate::common::clients::etcdserverpb::kv_client::KvClient;
 use crate::common::{Connection, served, soon};
-use crate::encrypted_backups::{contains, keygen, when_free};
+use crate::encrypted_backups::{contains, keygen};
 
 type Objects = Arc<Mutex<BTreeMap<String, Vec<u8>>>>;
 
@@ -100,7 +100,7 @@ fn backups_go_to_s3_and_come_back() {
         ];
         run(&args.split(' ').collect::<Vec<_>>(), &variables)
     };
-    let keelson = |args: &str| when_free(|| with_key("good", args));
+    let keelson = |args: &str| with_key("good", args);
     let named =
         |part: &str| objects.lock().keys().filter(|key| key.contains(part)).cloned().collect::<Vec<_>>();
     objects.lock().insert("main/notes.txt".to_owned(), Vec::new());

@@ -6,13 +6,11 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::time::Duration;
 
 use age::secrecy::ExposeSecret as _;
 use server::backup::{Catalogue, Recipients, SaveOptions, save_cluster_with};
 use server::client::{Client, ClientOptions};
 use server::pb::etcdserverpb as pb;
-use tokio::time::Instant;
 
 use crate::backups::expect;
 use crate::common::program::{Running, keelson, member, port};
@@ -34,45 +32,32 @@ pub(crate) fn contains(bytes: &[u8], text: &str) -> bool {
     String::from_utf8_lossy(bytes).contains(text)
 }
 
-/// Repeats a command while the member is still removing its previous checkpoint, which it does at low priority.
-pub(crate) fn when_free(run: impl Fn() -> (bool, String)) -> (bool, String) {
-    let deadline = Instant::now() + Duration::from_secs(60);
-    loop {
-        let result = run();
-        if !result.1.contains("another backup of this member") || Instant::now() > deadline {
-            return result;
-        }
-    }
-}
-
 /// A working directory with the keys `a` and `b`. `TMPDIR` is its missing subdirectory `tmp`, so staging fails unless a test creates it.
-struct Place(tempfile::TempDir);
+pub(crate) struct Place(tempfile::TempDir);
 
 impl Place {
-    fn new() -> Place {
+    pub(crate) fn new() -> Place {
         let dir = tempfile::tempdir().unwrap();
         keygen(dir.path(), "a");
         keygen(dir.path(), "b");
         Place(dir)
     }
 
-    fn path(&self, name: &str) -> PathBuf {
+    pub(crate) fn path(&self, name: &str) -> PathBuf {
         self.0.path().join(name)
     }
 
-    fn run(&self, args: &str) -> (bool, String) {
-        when_free(|| {
-            let output = keelson(&[])
-                .args(args.split_whitespace())
-                .current_dir(&self.0)
-                .env("TMPDIR", "tmp")
-                .output()
-                .unwrap();
-            (output.status.success(), String::from_utf8([output.stdout, output.stderr].concat()).unwrap())
-        })
+    pub(crate) fn run(&self, args: &str) -> (bool, String) {
+        let output = keelson(&[])
+            .args(args.split_whitespace())
+            .current_dir(&self.0)
+            .env("TMPDIR", "tmp")
+            .output()
+            .unwrap();
+        (output.status.success(), String::from_utf8([output.stdout, output.stderr].concat()).unwrap())
     }
 
-    fn files(&self, directory: &str) -> BTreeMap<String, Vec<u8>> {
+    pub(crate) fn files(&self, directory: &str) -> BTreeMap<String, Vec<u8>> {
         let entries = std::fs::read_dir(self.path(directory)).unwrap().map(Result::unwrap);
         entries.map(|it| (it.file_name().into_string().unwrap(), std::fs::read(it.path()).unwrap())).collect()
     }
@@ -86,7 +71,7 @@ impl Place {
         self.files("enc").into_keys().filter(|name| name.ends_with("Z.age")).collect()
     }
 
-    fn assert_restores(&self, flags: &str, want: (u32, i64)) {
+    pub(crate) fn assert_restores(&self, flags: &str, want: (u32, i64)) {
         let dir = tempfile::tempdir().unwrap();
         expect(self.run(&format!("restore {flags} --data-dir {}", dir.path().display())), Ok("restored"));
         served_with(settings(dir.path()), dir, async |running| {
@@ -95,13 +80,13 @@ impl Place {
     }
 }
 
-async fn connect(address: SocketAddr) -> Client {
+pub(crate) async fn connect(address: SocketAddr) -> Client {
     soon(Client::connect(&ClientOptions { endpoints: vec![address.to_string()], ..Default::default() }))
         .await
         .unwrap()
 }
 
-async fn put(client: &Client, key: &str, value: String) {
+pub(crate) async fn put(client: &Client, key: &str, value: String) {
     soon(client.kv().put(pb::PutRequest {
         key: key.to_owned().into(),
         value: value.into(),
@@ -112,7 +97,7 @@ async fn put(client: &Client, key: &str, value: String) {
 }
 
 /// The hash, and its revision.
-async fn hash(client: &Client) -> (u32, i64) {
+pub(crate) async fn hash(client: &Client) -> (u32, i64) {
     let response =
         soon(client.maintenance().hash_kv(pb::HashKvRequest { revision: 0 })).await.unwrap().into_inner();
     (response.hash, response.header.unwrap().revision)

@@ -5,6 +5,7 @@ mod common;
 
 mod audit;
 mod auto_join;
+mod backup_faults;
 mod backup_of_follower;
 mod backup_of_sets;
 mod backups;

@@ -20,6 +20,7 @@ impl HomeEvaluator {
             requests.extend(self.io.config.identity.origin.members.iter().cloned().map(Internal::AddFounder));
         }
         if std::mem::take(&mut self.forces_new_cluster) {
+            requests.extend(self.io.applied.forced_after.get().copied().map(Internal::Fork));
             requests.extend(members.keys().copied().filter(|member| *member != me).map(Internal::RemoveLost));
             if let Some(learner) = members.get(&me).filter(|member| member.is_learner) {
                 requests.push(Internal::AddFounder(Member { is_learner: false, ..learner.clone() }));

@@ -184,6 +184,7 @@ impl HomeEvaluator {
             }
             Internal::CreateInitialSets => Ok(self.create_initial_sets(&mut notes)),
             Internal::AddFounder(member) => Ok(only_note(Note::MemberUpdate(member), &mut notes)),
+            Internal::Fork(revision) => Ok(only_note(Note::fork(self.io.config.seed, revision), &mut notes)),
             Internal::RemoveLost(member) => Ok(self.remove_lost_member(member, &mut notes)),
             Internal::CreateInitialGroups => Ok(self.create_initial_groups(&mut notes)),
             Internal::RaiseVersion { version, prepared } => {

@@ -9,6 +9,7 @@
 mod offline;
 mod sets;
 mod times;
+mod verify;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -22,14 +23,14 @@ use super::import::Import;
 use crate::consensus::StoredState;
 use crate::local::identity::Identity;
 use crate::read::GrantedLease;
-use crate::state::{Cut, Note, attachments, holder};
+use crate::state::{Cut, Note, attachments, holder, is_fork_id};
 use crate::types::request::KeyValue;
 use crate::types::{Error, HOME, Result};
 
 pub use offline::{Recovered, Survivors};
 pub use sets::partial_set;
-pub use times::RevisionAt;
 use times::Timeline;
+pub use times::{Clocks, RevisionAt};
 
 /// Bytes of the log read at once.
 const READ_BYTES: usize = 4 * 1024 * 1024;
@@ -56,6 +57,10 @@ impl std::fmt::Debug for Archive {
 
 /// What a batch of the log has done.
 struct Step {
+    /// Its raft term.
+    term: u64,
+    /// Whether it records a forced new cluster.
+    forks: bool,
     /// When it was proposed, milliseconds since 1970.
     wall_time_ms: u64,
     lease_time_ms: u64,
@@ -137,7 +142,31 @@ impl Archive {
     /// cluster has none of them.
     #[must_use]
     pub fn stores(&self) -> BTreeMap<u64, u64> {
-        self.stored.home.stores.clone()
+        self.stored.home.member_stores()
+    }
+
+    /// Each `--force-new-cluster` since the cluster was founded or restored: a random ID, and the last revision that is certainly that of
+    /// the history before. Releases up to 26ac069 record none.
+    #[must_use]
+    pub fn forks(&self) -> BTreeMap<u64, i64> {
+        self.stored.home.forks()
+    }
+
+    /// The leader's clocks at the last batch; if the log no longer has that, their highest readings.
+    ///
+    /// # Errors
+    /// [`Error::Storage`].
+    pub fn clocks(&self) -> Result<Clocks> {
+        let (home, log) = (&self.stored.home, self.engine.log());
+        let mut clocks = Clocks { wall_ms: home.wall_time_ms, lease_ms: home.lease_time_ms };
+        for index in (1..=home.index).rev() {
+            let Some(entry) = log.entries(HOME, index, index + 1, READ_BYTES)?.pop() else { break };
+            if let Ok(batch) = Decoder::new(entry.body) {
+                clocks.wall_ms = batch.header().wall_time_ms;
+                break;
+            }
+        }
+        Ok(clocks)
     }
 
     /// The revision that was the newest at a time, in milliseconds since 1970; `None` if the log does not go back so far. Reads the log.
@@ -146,7 +175,9 @@ impl Archive {
     /// [`Error::Storage`]; [`Error::Malformed`] with the candidates if the time is [ambiguous](RevisionAt::Ambiguous).
     pub fn revision_at(&self, wall_time_ms: u64) -> Result<Option<i64>> {
         match self.find_time(wall_time_ms, u64::MAX)? {
-            RevisionAt::Exactly(revision) => Ok(Some(revision)),
+            RevisionAt::Exactly(revision)
+            | RevisionAt::BeforeFork(revision)
+            | RevisionAt::AfterLog(revision) => Ok(Some(revision)),
             RevisionAt::TooEarly | RevisionAt::TooLate => Ok(None),
             RevisionAt::Ambiguous { first, last, .. } => Err(Error::Malformed(format!(
                 "a clock was set back, so that time may be any revision from {first} to {last}"
@@ -159,9 +190,49 @@ impl Archive {
     /// # Errors
     /// [`Error::Storage`].
     pub fn find_time(&self, wall_time_ms: u64, copied_ms: u64) -> Result<RevisionAt> {
-        let mut timeline = Timeline::default();
-        self.walk(|step| timeline.add(step.wall_time_ms, step.lease_time_ms, step.revision))?;
-        Ok(timeline.find(wall_time_ms, copied_ms, self.oldest()))
+        Ok(match self.find_time_after(None, wall_time_ms, copied_ms)? {
+            RevisionAt::BeforeFork(revision) | RevisionAt::AfterLog(revision) => {
+                RevisionAt::Exactly(revision)
+            }
+            at => at,
+        })
+    }
+
+    /// As [`Archive::find_time`], given the revision and clocks of an `earlier` copy of the same history. The log of a compacted store is
+    /// dropped until its next write, so only that copy shows how long the revision had been the newest. Only this method returns
+    /// [`RevisionAt::BeforeFork`] and [`RevisionAt::AfterLog`].
+    ///
+    /// # Errors
+    /// [`Error::Storage`].
+    pub fn find_time_after(
+        &self,
+        earlier: Option<(i64, Clocks)>,
+        wall_time_ms: u64,
+        copied_ms: u64,
+    ) -> Result<RevisionAt> {
+        let start = self.stored.home.history.front().map(|start| start.point.revision);
+        let (mut timeline, mut term) = (Timeline::default(), 0);
+        self.walk(|step| {
+            if std::mem::replace(&mut term, step.term) != step.term {
+                timeline.begin_term();
+            }
+            timeline.add(step.wall_time_ms, step.lease_time_ms, step.revision);
+            if step.forks {
+                timeline.fork();
+            }
+        })?;
+        if term == 0 {
+            let last = self.clocks()?;
+            timeline.add(last.wall_ms, last.lease_ms, self.revision());
+        }
+        if let Some((revision, clocks)) = earlier.filter(|(revision, _)| Some(*revision) == start) {
+            timeline.extend_back(clocks, revision);
+        }
+        let is_in_log = timeline.passes(wall_time_ms);
+        Ok(match timeline.find(wall_time_ms, copied_ms, self.oldest()) {
+            RevisionAt::Exactly(revision) if !is_in_log => RevisionAt::AfterLog(revision),
+            at => at,
+        })
     }
 
     /// Makes a new store in the empty `disk` that is this one at `revision`. `told` hears of each change. The same archive and revision
@@ -290,13 +361,16 @@ impl Archive {
                 }
                 let damaged =
                     |error: Malformed| Error::Storage(format!("log entry {}: {error}", entry.index));
-                let granted = count(decoder, &mut at.revision).map_err(damaged)?;
-                let step = Step {
+                let mut step = Step {
+                    term: entry.term,
+                    forks: false,
                     wall_time_ms: header.wall_time_ms,
                     lease_time_ms: header.lease_time_ms,
                     revision: at.revision,
-                    granted,
+                    granted: Vec::new(),
                 };
+                count(decoder, &mut step).map_err(damaged)?;
+                at.revision = step.revision;
                 each(step);
             }
         }
@@ -304,9 +378,9 @@ impl Archive {
     }
 }
 
-/// Counts the revisions of a batch that counts; gives the leases that it begins, with their seconds.
-fn count(mut batch: Decoder, revision: &mut i64) -> std::result::Result<Vec<(i64, i64)>, Malformed> {
-    let (mut ops, mut granted) = (Vec::new(), Vec::new());
+/// Adds the effects of a valid batch to `step`.
+fn count(mut batch: Decoder, step: &mut Step) -> std::result::Result<(), Malformed> {
+    let (mut ops, Step { revision, granted, forks, .. }) = (Vec::new(), step);
     while let Some(item) = batch.next_stored(&mut ops)? {
         let Item::Note(bytes) = item else {
             *revision += 1;
@@ -318,10 +392,11 @@ fn count(mut batch: Decoder, revision: &mut i64) -> std::result::Result<Vec<(i64
             Note::PartsEnd { .. } => *revision += 1,
             Note::Cuts(cuts) => *revision += cuts.iter().map(Cut::revisions).sum::<i64>(),
             Note::LeaseGrant { id, ttl_seconds } => granted.push((id, ttl_seconds)),
+            Note::MemberStore { member, .. } => *forks |= is_fork_id(member),
             _ => {}
         }
     }
-    Ok(granted)
+    Ok(())
 }
 
 #[cfg(test)]

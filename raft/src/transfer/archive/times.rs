@@ -6,6 +6,8 @@
 //!
 //! Releases up to 26b16b3 repeat the highest wall time after a clock was set back. The lease time reveals that as well.
 
+use serde::{Deserialize, Serialize};
+
 /// A smaller step back is ordinary skew between leaders.
 const SKEW_MS: i64 = 1000;
 /// How much later than the copy's own time a change in it may be: the members catch up first, and the time is another host's.
@@ -14,6 +16,16 @@ const COPY_SKEW_MS: i64 = 60_000;
 const TIME_MS_MAX: u64 = 1 << 60;
 /// Limit of `likely` in [`RevisionAt::Ambiguous`]; the newest are kept.
 const LIKELY_MAX: usize = 10;
+
+/// Simultaneous readings of a leader's two clocks.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Clocks {
+    /// Milliseconds since 1970.
+    pub wall_ms: u64,
+    /// Lease time: it is never set, and stands still without a leader.
+    pub lease_ms: u64,
+}
 
 /// Which revision was the newest at some time.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -34,6 +46,10 @@ pub enum RevisionAt {
         /// The revisions at which the clock passed that time, ascending, each with its last time before, in milliseconds since 1970.
         likely: Vec<(i64, u64)>,
     },
+    /// This one on the survivor, which was later forced to form a new cluster. The lost members may have had later ones.
+    BeforeFork(i64),
+    /// The last one, provided that nothing was written between the end of the log and the copy.
+    AfterLog(i64),
 }
 
 /// Consecutive batches with the same wall time.
@@ -52,9 +68,32 @@ pub(super) struct Timeline {
     points: Vec<Point>,
     /// The highest so far: the fence of a new leader may have an older one.
     lease_ms: i64,
+    /// Points before the current term.
+    term_start: usize,
+    /// For each forced new cluster, the points before it.
+    forks: Vec<usize>,
 }
 
 impl Timeline {
+    /// Notes that the next batch is the first of a raft term.
+    pub(super) fn begin_term(&mut self) {
+        self.term_start = self.points.len();
+    }
+
+    /// Notes that the current term is the first of a forced new cluster.
+    pub(super) fn fork(&mut self) {
+        self.forks.push(self.term_start);
+    }
+
+    /// Adds a moment before the first batch, unless the batches go back that far.
+    pub(super) fn extend_back(&mut self, clocks: Clocks, revision: i64) {
+        let point = Point { wall_ms: signed(clocks.wall_ms), lease_ms: signed(clocks.lease_ms), revision };
+        if point.wall_ms > 0 && self.points.first().is_some_and(|first| point.lease_ms < first.lease_ms) {
+            self.points.insert(0, point);
+            self.forks.iter_mut().for_each(|before| *before += 1);
+        }
+    }
+
     /// Adds the next batch.
     pub(super) fn add(&mut self, wall_ms: u64, lease_ms: u64, revision: i64) {
         let wall_ms = signed(wall_ms);
@@ -67,11 +106,18 @@ impl Timeline {
         }
     }
 
+    /// Whether the leader's clock may have shown a later time than `time_ms` before the log ends.
+    pub(super) fn passes(&self, time_ms: u64) -> bool {
+        let mut before_steps = self.points.windows(2).filter_map(|pair| set_back_from(pair[0], pair[1]));
+        self.points.iter().any(|point| point.wall_ms > signed(time_ms))
+            || before_steps.any(|it| it > signed(time_ms))
+    }
+
     /// Finds `time_ms` in a log that was copied at `copied_ms`, and whose revisions from `oldest` on can be restored.
     pub(super) fn find(mut self, time_ms: u64, copied_ms: u64, oldest: i64) -> RevisionAt {
         let (time_ms, copied_ms) = (signed(time_ms), signed(copied_ms));
         let Some(&newest) = self.points.last() else { return RevisionAt::TooEarly };
-        if time_ms > copied_ms && time_ms >= newest.wall_ms {
+        if time_ms > copied_ms && !self.passes(time_ms.cast_unsigned()) {
             return RevisionAt::TooLate;
         }
         let end = Point { lease_ms: self.lease_ms, ..newest };
@@ -82,8 +128,10 @@ impl Timeline {
         ]);
         let revision = |count: usize| Some(self.points[..count].last()?.revision).filter(|it| *it >= oldest);
         let (certain, possible) = self.count_until(time_ms);
+        let is_before_fork = self.forks.iter().any(|before| (certain..=possible).contains(before));
         match (revision(certain), revision(possible)) {
             (_, None) => RevisionAt::TooEarly,
+            (Some(first), Some(last)) if first == last && is_before_fork => RevisionAt::BeforeFork(last),
             (Some(first), Some(last)) if first == last => RevisionAt::Exactly(last),
             (first, Some(last)) => {
                 let passes = |pair: &&[Point]| {
@@ -107,6 +155,9 @@ impl Timeline {
         let mut possible = certain;
         for back in (1..len).filter(|at| jump(*at) < -SKEW_MS) {
             let back_ms = -jump(back);
+            if set_back_from(points[back - 1], points[back]).is_some_and(|it| it > time_ms) {
+                certain = certain.min(back);
+            }
             let matches = |at: &usize| jump(*at) >= back_ms - back_ms / 10;
             // Without a matching jump, the clock drifted, or was ahead before the log begins. The copy gives no limit for that.
             let unmatched_ms = if back + 1 == len { signed(u64::MAX) } else { back_ms };
@@ -127,6 +178,12 @@ impl Timeline {
         }
         (certain, possible)
     }
+}
+
+/// If the clock was set back between two points: the latest time that it may have shown before.
+fn set_back_from(before: Point, after: Point) -> Option<i64> {
+    let expected_ms = before.wall_ms + after.lease_ms - before.lease_ms;
+    (after.wall_ms < expected_ms - SKEW_MS).then_some(expected_ms + SKEW_MS)
 }
 
 fn signed(time_ms: u64) -> i64 {

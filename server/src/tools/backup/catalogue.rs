@@ -6,23 +6,23 @@
 //! INVARIANT: a `.backup` is written last and removed first. So whatever was interrupted, each one that is there is whole.
 
 mod encrypted;
+mod histories;
+mod read;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
-use engine::disk::{DirDisk, Disk, File, PermissionWarning, ShadowDisk};
-use raft::Archive;
-use raft::sets::SetId;
+use engine::disk::{DirDisk, PermissionWarning};
 
-use super::entry::{Backup, Stored, prefix};
-use super::names::{ENDING, PART, is_data_directory, is_entry, is_ours, is_own, is_removable};
-use super::storage::{Decrypt, Files, Storage, UNAVAILABLE, Upload};
+use super::entry::{Backup, Stored};
+use super::names::{
+    ENDING, PART, content_id, is_data_directory, is_entry, is_ours, is_own, is_removable, parse_receipt,
+};
+use super::storage::{Decrypt, Storage, Upload, corrupt};
 use super::{BackupError, Result};
-
-/// Bytes read at once.
-const READ_BYTES: u64 = 1024 * 1024;
+pub use histories::Standing;
 
 /// See the module's text.
 #[derive(Debug)]
@@ -32,10 +32,12 @@ pub struct Catalogue {
     /// Oldest first.
     backups: Vec<Backup>,
     /// Names of `.backup` files that cannot be read, and why.
-    unreadable: Vec<(String, String)>,
+    unreadable: Vec<(String, io::Error)>,
     permission_warnings: Vec<PermissionWarning>,
     /// For reading encrypted backups.
     pub(super) identities: Option<Box<dyn Decrypt>>,
+    /// The time of the backup that revisions are restored from, if the operator has named one.
+    pub(super) chosen_ms: Option<u64>,
 }
 
 impl Catalogue {
@@ -67,10 +69,8 @@ impl Catalogue {
         for (name, entry) in names.into_iter().zip(entries) {
             match entry {
                 Ok(Some(backup)) => match backup.validate() {
-                    Ok(()) => {
-                        backups.push(Backup { renamed: (name != backup.name()).then_some(name), ..backup })
-                    }
-                    Err(reason) => unreadable.push((name, reason)),
+                    Ok(()) => backups.push(backup.read_from(name)),
+                    Err(reason) => unreadable.push((name, corrupt(reason))),
                 },
                 Ok(None) => {}
                 Err(error) => unreadable.push((name, error)),
@@ -84,6 +84,7 @@ impl Catalogue {
             unreadable,
             permission_warnings: Vec::new(),
             identities: None,
+            chosen_ms: None,
         })
     }
 
@@ -104,175 +105,53 @@ impl Catalogue {
         &self.backups
     }
 
-    /// What cannot be read of the catalogue: each is a backup that nobody can use. The others can be used.
+    /// The error of each entry that is corrupt or cannot be read. The other backups can be used.
     pub fn unreadable(&self) -> impl Iterator<Item = BackupError> {
-        self.unreadable.iter().map(|(name, reason)| BackupError::Damaged {
-            file: format!("{}/{name}", self.path),
-            reason: reason.clone(),
-        })
+        self.unreadable.iter().map(|(name, error)| self.unread(name, error))
     }
 
-    /// The newest backup.
-    ///
-    /// # Errors
-    /// [`BackupError::NotThere`] if there is none; [`BackupError::Damaged`] if perhaps one that cannot be read is newer.
-    pub fn newest(&self) -> Result<&Backup> {
-        let newest = self.backups.last();
-        let name = newest.map(Backup::name).unwrap_or_default();
-        if let Some((newer, reason)) = self.unreadable.iter().rfind(|(other, _)| *other > name) {
-            let instead = newest.map_or_else(String::new, |newest| {
-                format!(
-                    "; the newest readable backup was created {}: specify a revision or a time that it \
-                     covers",
-                    newest.time()
-                )
-            });
-            let (file, reason) = (format!("{}/{newer}", self.path), format!("{reason}{instead}"));
-            return Err(BackupError::Damaged { file, reason });
-        }
-        newest.ok_or_else(|| BackupError::NotThere("no backup found".to_owned()))
+    /// Each listed file by its stored name, as its last backup lists it, and whether that backup has verified it.
+    pub(super) fn copies(&self) -> HashMap<&str, (&Stored, bool)> {
+        let all =
+            self.backups.iter().flat_map(|backup| backup.files.iter().map(|file| (file, backup.verified)));
+        all.map(|(file, is_verified)| (&*file.stored, (file, is_verified))).collect()
     }
 
-    /// How many of them, the oldest ones, are of a past that ended with a restore: what came after gave their revisions out again.
-    #[must_use]
-    pub fn abandoned(&self) -> usize {
-        let ends = |pair: &[Backup]| !pair[1].goes_on_from(&pair[0]);
-        self.backups.windows(2).rposition(ends).map_or(0, |last| last + 1)
-    }
-
-    /// What is in a plain backup, opened for reading; nothing in the folder is changed.
-    ///
-    /// # Errors
-    /// [`BackupError::Damaged`]. The inner error is the reason why its checkpoints are not one whole store.
-    pub(super) fn archive(&self, backup: &Backup) -> Result<std::result::Result<Archive, String>> {
-        match open_archive(backup.sets(), &self.opened(&backup.files)?) {
-            Err(raft::Error::SetChange(reason)) => Ok(Err(reason)),
-            opened => opened.map(Ok).map_err(|error| self.unopened(&error)),
-        }
-    }
-
-    /// As [`Catalogue::archive`], for reading all of it: remote files are first downloaded to `scratch`.
-    pub(super) fn fetch_archive(&self, backup: &Backup, scratch: &Path) -> Result<Archive> {
-        self.check_readable(backup)?;
-        let fetch = |file: &Stored| {
-            Ok((file.name.clone(), self.with_length(file, self.storage.fetch(&file.stored, scratch))?))
-        };
-        let fetched: Vec<_> = backup.files.iter().map(fetch).collect::<Result<_>>()?;
-        open_archive(backup.sets(), &self.decrypted(backup, fetched)?).map_err(|error| self.unopened(&error))
-    }
-
-    /// All these files, by what the member calls them: from now on they can be read, even if the backup is removed.
-    fn opened(&self, files: &[Stored]) -> Result<Files> {
-        files.iter().map(|file| Ok((file.name.clone(), self.file(file)?))).collect()
-    }
-
-    fn unopened(&self, error: &raft::Error) -> BackupError {
-        BackupError::Damaged { file: self.path.clone(), reason: error.to_string() }
-    }
-
-    /// Reads every file of a backup; `told` hears how many bytes were read.
-    ///
-    /// # Errors
-    /// [`BackupError::Damaged`] with the first that is not as it was written.
-    pub fn check(&self, backup: &Backup, told: &mut dyn FnMut(u64)) -> Result<()> {
-        self.check_readable(backup)?;
-        let opened = self.opened(&backup.files)?;
-        for (stored, (_, file)) in backup.files.iter().zip(&opened) {
-            if self.crc(stored, &**file, told)? != stored.crc {
-                return Err(self.damaged(stored, "checksum mismatch"));
-            }
-        }
-        open_archive(backup.sets(), &self.decrypted(backup, opened)?)
-            .map(drop)
-            .map_err(|error| self.unopened(&error))
-    }
-
-    /// Reads every file of every backup once, and returns the name of each corrupt one with the reason. `progress` gets the bytes that
-    /// were read, and their total.
-    ///
-    /// # Errors
-    /// [`BackupError::Folder`] if the storage service fails.
-    pub fn check_all(&self, progress: &mut dyn FnMut(u64, u64)) -> Result<Vec<(String, String)>> {
-        let mut files: Vec<&Stored> = self.backups.iter().flat_map(|backup| &backup.files).collect();
-        files.sort_by_key(|file| (&file.stored, file.bytes, file.crc));
-        files.dedup_by_key(|file| (file.stored.clone(), file.bytes, file.crc));
-        let (mut done, total) = (0, files.iter().fold(0u64, |total, file| total.saturating_add(file.bytes)));
-        let mut count = |bytes| {
-            done += bytes;
-            progress(done, total);
-        };
-        let mut corrupt = self.unreadable.clone();
-        for stored in files {
-            match self.file(stored).and_then(|file| self.crc(stored, &*file, &mut count)) {
-                Ok(crc) if crc == stored.crc => {}
-                Ok(_) => corrupt.push((stored.stored.clone(), "checksum mismatch".to_owned())),
-                Err(BackupError::Damaged { reason, .. }) => corrupt.push((stored.stored.clone(), reason)),
-                Err(error) => return Err(error),
-            }
-        }
-        Ok(corrupt)
-    }
-
-    /// Reads a file for its checksum.
-    fn crc(&self, stored: &Stored, file: &dyn File, told: &mut dyn FnMut(u64)) -> Result<u32> {
-        let (mut at, mut crc) = (0, crc32fast::Hasher::new());
-        while at < stored.bytes {
-            let len = READ_BYTES.min(stored.bytes - at);
-            let mut part = vec![0; usize::try_from(len).expect("1 MiB at most")];
-            file.read_at(at, &mut part).map_err(|error| self.unread(stored, &error))?;
-            crc.update(&part);
-            at += len;
-            told(len);
-        }
-        Ok(crc.finalize())
-    }
-
-    /// Opens a file that is as long as it was.
-    fn file(&self, stored: &Stored) -> Result<Arc<dyn File>> {
-        self.with_length(stored, self.storage.open(&stored.stored))
-    }
-
-    fn with_length(&self, stored: &Stored, opened: io::Result<Arc<dyn File>>) -> Result<Arc<dyn File>> {
-        let file = opened.map_err(|error| self.unread(stored, &error))?;
-        match file.len() {
-            Ok(len) if len == stored.bytes => Ok(file),
-            Ok(len) => Err(self.damaged(stored, &format!("size is {len} bytes, expected {}", stored.bytes))),
-            Err(error) => Err(self.unread(stored, &error)),
-        }
-    }
-
-    /// A failed read means corruption, unless the storage service has failed.
-    fn unread(&self, stored: &Stored, error: &io::Error) -> BackupError {
-        if error.kind() == UNAVAILABLE {
-            self.unwritten(&stored.stored, error)
+    /// Checks a file before it is shared. Of an object only the length is compared: it would have to be downloaded.
+    pub(super) fn check_shared(&self, stored: &Stored) -> Result<()> {
+        if self.storage.is_local() {
+            self.check_crc(stored, &mut |_| ())
         } else {
-            self.damaged(stored, &error.to_string())
+            self.file(stored).map(drop)
         }
     }
 
-    fn damaged(&self, stored: &Stored, reason: &str) -> BackupError {
-        BackupError::Damaged { file: format!("{}/{}", self.path, stored.stored), reason: reason.to_owned() }
-    }
-
-    /// A file that is here already, for what the member calls `name`: some backup has it, or an interrupted one has left it whole.
-    pub(super) fn find(&self, name: &str, content: &str, bytes: u64) -> Option<Stored> {
-        let mut all = self.backups.iter().flat_map(|backup| &backup.files);
-        if let Some(known) = all.find(|file| file.stored == content && file.bytes == bytes) {
-            // What was lost since then is copied anew, for all that need it.
-            return self.file(known).is_ok().then(|| Stored { name: name.to_owned(), ..known.clone() });
+    /// Gives older backups the files that the last one had to copy again, and removes the receipts.
+    pub(super) fn finish_sharing(&mut self) -> Result<()> {
+        fn content(file: &Stored) -> &str {
+            content_id(&file.stored).unwrap_or(&file.stored)
         }
-        let left = Stored { name: name.to_owned(), stored: content.to_owned(), bytes, crc: 0 };
-        if content.is_empty() {
-            return None;
+        let Some((last, older)) = self.backups.split_last_mut() else { return Ok(()) };
+        let current: BTreeMap<_, _> = last.files.iter().map(|file| (content(file), file)).collect();
+        for backup in older {
+            let mut is_changed = false;
+            for file in &mut backup.files {
+                if let Some(&new) = current.get(content(file))
+                    && (&new.stored, new.crc) != (&file.stored, file.crc)
+                {
+                    *file = Stored { name: file.name.clone(), ..new.clone() };
+                    is_changed = true;
+                }
+            }
+            if is_changed {
+                backup.verified &= last.verified;
+                let name = backup.entry_name();
+                self.storage
+                    .store(&name, backup)
+                    .map_err(|error| BackupError::Folder(format!("{}/{name}: {error}", self.path)))?;
+            }
         }
-        let crc = self.file(&left).and_then(|file| self.crc(&left, &*file, &mut |_| ())).ok()?;
-        Some(Stored { crc, ..left })
-    }
-
-    /// Whether a backup has a file of this name with another length. Replacing that file would corrupt the backup.
-    pub(super) fn conflicts(&self, stored: &str, bytes: u64) -> bool {
-        let mut all = self.backups.iter().flat_map(|backup| &backup.files);
-        all.any(|file| file.stored == stored && file.bytes != bytes)
+        if last.is_encrypted() { self.remove_unknown(|name| parse_receipt(name).is_some()) } else { Ok(()) }
     }
 
     /// Begins a file of the next backup.
@@ -297,30 +176,38 @@ impl Catalogue {
         Ok(())
     }
 
-    /// Removes all backups but the newest `keep`, and their files that no other one has; gives how many backups went.
+    /// Removes all backups but the `keep` with the newest data, and the files that only they have; returns how many it removed.
+    /// [Stale](Standing::is_stale) ones go first. The last backup stays in any case, as one more if it is stale.
     ///
     /// # Errors
     /// [`BackupError::Folder`].
     pub fn thin(&mut self, keep: usize) -> Result<usize> {
-        let gone = self.backups.len().saturating_sub(keep);
-        if gone == 0 {
+        let mut ranks: Vec<_> =
+            self.standings().iter().enumerate().map(|(at, (_, it))| (!it.is_stale, at)).collect();
+        ranks.sort_unstable();
+        ranks.truncate(ranks.len().saturating_sub(keep));
+        let excess: BTreeSet<_> =
+            ranks.iter().map(|(_, at)| *at).filter(|at| keep == 0 || at + 1 < self.backups.len()).collect();
+        if excess.is_empty() {
             return Ok(0);
         }
-        let old: Vec<Backup> = self.backups.drain(..gone).collect();
-        let mut names: Vec<String> =
-            old.iter().map(|backup| backup.renamed.clone().unwrap_or_else(|| backup.name())).collect();
-        if let Some(oldest) = self.backups.first().map(Backup::name) {
-            let too_old = |(name, _): &mut (String, String)| *name < oldest;
-            names.extend(self.unreadable.extract_if(.., too_old).map(|(name, _)| name));
+        let old: Vec<Backup> = excess.into_iter().rev().map(|at| self.backups.remove(at)).collect();
+        let mut names: Vec<String> = old.iter().rev().map(Backup::entry_name).collect();
+        if let Some(oldest) = self.backups.iter().map(Backup::name).min() {
+            // An entry that merely could not be read may be intact, and have the newest data.
+            let is_expired = |(name, error): &mut (String, io::Error)| {
+                *name < oldest && error.kind() == io::ErrorKind::InvalidData
+            };
+            names.extend(self.unreadable.extract_if(.., is_expired).map(|(name, _)| name));
         }
         for name in names {
             self.storage.remove(&name).map_err(|error| self.unwritten(&name, &error))?;
         }
         self.storage.sync().map_err(|error| self.unwritten("", &error))?;
-        self.remove_unknown(|name| {
-            old.iter().flat_map(|backup| &backup.files).any(|file| file.stored == name)
-        })?;
-        Ok(gone)
+        let theirs: HashSet<&str> =
+            old.iter().flat_map(|backup| &backup.files).map(|file| &*file.stored).collect();
+        self.remove_unknown(|name| theirs.contains(name))?;
+        Ok(old.len())
     }
 
     /// Does the same, and removes what interrupted backups have left.
@@ -335,7 +222,10 @@ impl Catalogue {
 
     /// Removes what interrupted backups have left and no other one can use.
     pub(super) fn tidy(&self) -> Result<()> {
-        self.remove_unknown(|name| is_removable(name) && (name.ends_with(PART) || is_own(name)))
+        self.remove_unknown(|name| {
+            is_removable(name) && (name.ends_with(PART) || is_own(name))
+                || is_entry(name) && !name.ends_with(ENDING)
+        })
     }
 
     /// Removes the files that `may_go` admits and no backup has.
@@ -346,7 +236,7 @@ impl Catalogue {
         }
         let failed = |error: io::Error| BackupError::Folder(format!("{}: {error}", self.path));
         let all = self.backups.iter().flat_map(|backup| &backup.files);
-        let known: BTreeSet<&str> = all.map(|file| &*file.stored).collect();
+        let known: HashSet<&str> = all.map(|file| &*file.stored).collect();
         for name in self.storage.list().map_err(failed)? {
             if !known.contains(&*name) && may_go(&name) {
                 self.storage.remove(&name).map_err(failed)?;
@@ -355,26 +245,14 @@ impl Catalogue {
         Ok(())
     }
 
+    /// All names in the location.
+    pub(super) fn names(&self) -> Result<Vec<String>> {
+        self.storage.list().map_err(|error| self.unwritten("", &error))
+    }
+
     pub(super) fn unwritten(&self, name: &str, error: &io::Error) -> BackupError {
         BackupError::Folder(format!("{}/{name}: {error}", self.path))
     }
-}
-
-/// Opens the checkpoints of a backup from its files.
-pub(super) fn open_archive(sets: &[SetId], files: &[(String, Arc<dyn File>)]) -> raft::Result<Archive> {
-    let disk = |set| -> raft::Result<Arc<dyn Disk>> {
-        let prefix = prefix(set);
-        let own = files
-            .iter()
-            .filter_map(|(name, file)| Some((name.strip_prefix(&prefix)?.to_owned(), Arc::clone(file))));
-        Ok(Arc::new(ShadowDisk::new(own).map_err(|error| raft::Error::Storage(error.to_string()))?))
-    };
-    let options = engine::Options::default();
-    if sets.is_empty() {
-        return Archive::open(disk(None)?, options);
-    }
-    let disks = sets.iter().map(|set| Ok((*set, disk(Some(*set))?)));
-    Archive::open_sets(disks.collect::<raft::Result<_>>()?, &options)
 }
 
 /// A file on its way.

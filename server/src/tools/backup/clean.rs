@@ -10,7 +10,8 @@ use engine::disk::Disk;
 use raft::request::Member;
 use raft::{Archive, Identity, Origin};
 
-use super::catalogue::{Catalogue, open_archive};
+use super::catalogue::Catalogue;
+use super::checkpoints::Checkpoints;
 use super::encryption::Output;
 use super::entry::Backup;
 use super::meter::{Meter, Progress};
@@ -102,7 +103,9 @@ fn rewrite<T>(
     let (expected, result) = fill((Arc::clone(staging) as Arc<dyn Disk>, temporary_options(), identity))?;
     let mut files = staging.files();
     files.retain(|(name, _)| name != "IDENTITY");
-    let copy = open_archive(&[], &files)?;
+    let names = files.iter().map(|(name, _)| name.clone()).collect();
+    let verified = Checkpoints::new(&[], files.clone()).verify(&names);
+    let copy = verified.map_err(|error| raft::Error::Storage(error.to_string()))?.archive;
     let found = copy.oldest()..=copy.revision();
     if found != expected {
         return Err(raft::Error::Storage(format!("the copy has revisions {found:?}, not {expected:?}")));

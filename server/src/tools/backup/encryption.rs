@@ -16,7 +16,7 @@ use super::Result;
 use super::catalogue::{Catalogue, Part};
 use super::entry::{Backup, Stored};
 use super::keys::{Identities, Recipients};
-use super::storage::Decrypt;
+use super::storage::{Decrypt, corrupt};
 
 impl Catalogue {
     /// Makes it read encrypted backups with these keys, and reject plain ones.
@@ -107,7 +107,7 @@ impl Decrypt for Identities {
             Ok(stream) => stream,
             Err(DecryptError::NoMatchingKeys) => return Ok(None),
             Err(DecryptError::Io(error)) => return Err(error),
-            Err(_) => return Err(io::Error::other("invalid age header")),
+            Err(_) => return Err(corrupt("invalid age header")),
         };
         let len = io::copy(&mut stream, &mut io::sink())?;
         Ok(Some(Arc::new(Plaintext { len, stream: Mutex::new(stream) })))

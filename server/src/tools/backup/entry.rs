@@ -33,7 +33,7 @@ pub struct Backup {
     /// Higher than that of all that were there when it was made: clocks go back. Backups that have none came before.
     #[serde(default)]
     pub(super) number: u64,
-    /// When it was made: milliseconds since 1970.
+    /// When it was begun: milliseconds since 1970.
     pub made_ms: u64,
     /// The latest time of a change so far, by the clock of the member that led: milliseconds since 1970.
     pub changed_ms: u64,
@@ -47,6 +47,18 @@ pub struct Backup {
     /// The members, each with the number of its store, which no other store has.
     #[serde(default)]
     pub(super) stores: BTreeMap<u64, u64>,
+    /// See [`raft::Archive::forks`].
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub(super) forks: BTreeMap<u64, i64>,
+    /// Whether a quorum confirmed that it has every write from before `made_ms`; `None` if a member did not say.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) confirmed: Option<bool>,
+    /// The leader's clocks at the last change.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) clocks: Option<raft::Clocks>,
+    /// Whether all files that it may share have passed the store's own checksums.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) verified: bool,
     /// The replica sets that it has a checkpoint of, ascending; none if one checkpoint has all keys.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(super) sets: Vec<SetId>,
@@ -114,6 +126,24 @@ impl Backup {
         self.offline
     }
 
+    /// Whether it was taken without a quorum, so that it may lack acknowledged writes.
+    #[must_use]
+    pub fn lacked_quorum(&self) -> bool {
+        self.confirmed == Some(false) || self.offline.is_some()
+    }
+
+    /// Whether its data was verified when it was taken. Releases up to 26ac069 verified only the transfer, unless it is clean.
+    #[must_use]
+    pub fn was_verified(&self) -> bool {
+        self.verified || self.clean
+    }
+
+    /// The value of `--at` that restores `revision` from this backup.
+    #[must_use]
+    pub fn restore_point(&self, revision: i64) -> String {
+        format!("{revision}@{}", self.time())
+    }
+
     /// Makes it a backup of these sets, if there are any.
     pub(super) fn with_format(self, sets: Vec<SetId>, is_encrypted: bool) -> Backup {
         let older = if sets.is_empty() { FORMAT } else { FORMAT_OF_SETS };
@@ -123,7 +153,8 @@ impl Backup {
     }
 
     /// Records what its checkpoints contain.
-    pub(super) fn describe(&mut self, archive: &raft::Archive) {
+    pub(super) fn describe(&mut self, archive: &raft::Archive, clocks: raft::Clocks) {
+        (self.forks, self.clocks) = (archive.forks(), Some(clocks));
         (self.revision, self.oldest) = (archive.revision(), archive.oldest());
         (self.changed_ms, self.stores) = (archive.wall_time_ms(), archive.stores());
     }
@@ -154,15 +185,19 @@ impl Backup {
         if self.is_encrypted() { names::validate_encrypted(files) } else { names::validate(files) }
     }
 
-    /// Whether nothing was restored between an older backup and this one, as far as they tell.
-    pub(super) fn goes_on_from(&self, older: &Backup) -> bool {
-        // Who restores the same moment twice has the same id again, but members with new stores.
-        let is_other = |(member, store)| self.stores.get(member).is_some_and(|now| now != store);
-        // Half an id shows no restore. But a cluster remembers its former members, and a restored one does not.
-        let is_unrelated = self.is_encrypted()
-            && !older.stores.is_empty()
-            && !older.stores.keys().any(|member| self.stores.contains_key(member));
-        self.cluster_id == older.cluster_id && !is_unrelated && !older.stores.iter().any(is_other)
+    /// Completes an entry that was read from the file `name`.
+    pub(super) fn read_from(mut self, name: String) -> Backup {
+        // `keelson backup` up to release 26ac069 takes a fork for a store, and conceals its revision.
+        let is_concealed = self.is_encrypted();
+        let forks = self.stores.extract_if(.., |id, _| raft::is_fork_id(*id));
+        self.forks
+            .extend(forks.map(|(id, revision)| (id, if is_concealed { 0 } else { revision.cast_signed() })));
+        Backup { renamed: (name != self.name()).then_some(name), ..self }
+    }
+
+    /// The name of the file that its entry is in.
+    pub(super) fn entry_name(&self) -> String {
+        self.renamed.clone().unwrap_or_else(|| self.name())
     }
 
     fn made(&self) -> Timestamp {
@@ -210,6 +245,10 @@ pub(super) fn empty(number: u64, made_ms: u64, cluster_id: u64) -> Backup {
         revision: 0,
         oldest: 0,
         stores: BTreeMap::new(),
+        forks: BTreeMap::new(),
+        confirmed: None,
+        clocks: None,
+        verified: false,
         sets: Vec::new(),
         clean: false,
         offline: None,

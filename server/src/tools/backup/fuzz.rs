@@ -67,7 +67,8 @@ pub(crate) fn check(input: &[u8]) -> bool {
     if prunes {
         Catalogue::open(dir.path()).and_then(|mut catalogue| catalogue.prune(1)).expect("it is pruned");
         let pruned = Catalogue::open_read_only(dir.path()).expect("it opens again");
-        assert_eq!(pruned.backups(), std::slice::from_ref(newest));
+        let stale = catalogue.stale_last().map(|(last, _)| last);
+        assert!(pruned.backups().iter().eq([newest].into_iter().chain(stale)), "{pruned:?}");
         assert!(!is_intact || pruned.check(newest, &mut |_| ()).is_ok(), "a file of it was removed");
     }
     is_intact == verifies && catalogue.backups().len() == entries

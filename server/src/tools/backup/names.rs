@@ -13,6 +13,8 @@ pub(super) const ENDING: &str = ".backup";
 pub(super) const PART: &str = ".part";
 /// Suffix of an encrypted file.
 pub(super) const AGE: &str = ".age";
+/// Suffix of a [`receipt`] for a verified file.
+pub(super) const RECEIPT: &str = ".verified";
 /// Prefix of an encrypted backup's entry. Release 26b16b3 prunes an entry that it cannot read only if its name sorts before a time.
 pub(super) const ENCRYPTED: &str = "encrypted-";
 /// How a time stands in names.
@@ -99,12 +101,12 @@ pub(super) fn content_id(name: &str) -> Option<&str> {
 
 /// The name of an empty file that records the length and checksum of a shared encrypted file, until an entry does.
 pub(super) fn receipt(stored: &str, bytes: u64, crc: u32) -> String {
-    format!("{stored}.{bytes}.{crc:08x}.sum")
+    format!("{stored}.{bytes}.{crc:08x}{RECEIPT}")
 }
 
-/// The inverse of [`receipt`].
+/// The inverse of [`receipt`]. It also accepts the receipts of release 26ac069.
 pub(super) fn parse_receipt(name: &str) -> Option<(&str, u64, u32)> {
-    let (rest, crc) = name.strip_suffix(".sum")?.rsplit_once('.')?;
+    let (rest, crc) = name.strip_suffix(RECEIPT).or(name.strip_suffix(".sum"))?.rsplit_once('.')?;
     let (stored, bytes) = rest.rsplit_once('.')?;
     content_id(stored)?;
     Some((stored, bytes.parse().ok()?, u32::from_str_radix(crc, 16).ok()?))

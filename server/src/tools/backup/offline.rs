@@ -15,7 +15,6 @@ use super::meter::Progress;
 use super::save::next_backup;
 use super::{BackupError, Result, SaveOptions, Saved, clean};
 use crate::data_dir::{IMPORTED_STORE, JOINING, has_member};
-use crate::util::clock;
 
 /// The data directories of stopped members, one of each replica set.
 #[derive(Debug)]
@@ -55,7 +54,7 @@ impl DataDirs {
     ) -> Result<(Saved, Recovered)> {
         let DataDirs { survivors, locks: _locks } = self;
         let encrypts = how.recipients.is_some();
-        let backup = next_backup(catalogue, survivors.cluster_id(), clock::wall_time_ms(), encrypts)?;
+        let backup = next_backup(catalogue, survivors.cluster_id(), how.now_ms(), encrypts)?;
         let mut backup =
             Backup { clean: true, offline: Some(mode), ..backup }.with_format(Vec::new(), encrypts);
         catalogue.tidy()?;
@@ -69,6 +68,7 @@ impl DataDirs {
         let (copied_bytes, recovered) = clean::write_with(fill, &mut backup, catalogue, how, told).await?;
         (backup.oldest, backup.revision) = (recovered.oldest, recovered.revision);
         (backup.changed_ms, backup.stores) = (recovered.wall_time_ms, recovered.stores.clone());
+        backup.forks = recovered.forks.clone();
         if encrypts {
             conceal(&mut backup);
         }

@@ -1,22 +1,32 @@
-//! Opens checkpoints where they are, on their members. That validates a backup before any of it is written, and transfers only metadata.
+//! Opens checkpoints where they are, on their members. That validates a backup before any of it is written, and transfers only metadata
+//! and the files to verify.
 //!
 //! The engine is synchronous, so it runs on another thread, whose reads this task turns into requests.
 
+use std::collections::BTreeSet;
 use std::io::{self, IoSlice};
 use std::sync::Arc;
 
 use engine::disk::File;
-use raft::Archive;
 use tokio::sync::{mpsc, oneshot};
 
 use super::Result;
-use super::catalogue::open_archive;
+use super::checkpoints::{Checkpoints, Unusable, Verified};
 use super::entry::prefix;
-use super::source::Source;
+use super::meter::Meter;
+use super::source::{Source, keep_alive};
 use super::storage::Files;
 
-/// The archive describes itself, but cannot read keys afterwards. The outer error is that of a connection.
-pub(super) async fn open(sources: &mut [Source]) -> Result<raft::Result<Archive>> {
+/// As [`Checkpoints::verify`], at no more than `rate` bytes a second. The archive describes itself, but cannot read keys afterwards. The
+/// outer error is that of a connection.
+pub(super) async fn verify(
+    sources: &mut [Source],
+    names: BTreeSet<String>,
+    rate: Option<u64>,
+) -> Result<std::result::Result<Verified, Unusable>> {
+    let mut ignore = |_| ();
+    // Metadata alone is not limited.
+    let meter = Meter::new(std::iter::empty(), rate.filter(|_| !names.is_empty()), &mut ignore);
     let (reads, mut requested) = mpsc::channel(1);
     let mut files = Files::new();
     for (number, source) in sources.iter().enumerate() {
@@ -27,12 +37,14 @@ pub(super) async fn open(sources: &mut [Source]) -> Result<raft::Result<Archive>
         }
     }
     let sets: Vec<_> = sources.iter().filter_map(|source| source.set).collect();
-    let mut opening = std::pin::pin!(blocking(move || open_archive(&sets, &files)));
+    let mut opening = std::pin::pin!(blocking(move || Checkpoints::new(&sets, files).verify(&names)));
     loop {
         tokio::select! {
             opened = &mut opening => return Ok(opened),
             Some(Read { source, name, offset, len, response }) = requested.recv() => {
                 _ = response.send(sources[source].read(&name, offset, len).await?);
+                meter.add(len as u64).await;
+                keep_alive(sources).await?;
             }
         }
     }

@@ -3,10 +3,10 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use raft::{Archive, RevisionAt};
+use raft::Archive;
 
 use super::catalogue::Catalogue;
-use super::entry::{Backup, timestamp};
+use super::entry::Backup;
 use super::{BackupError, Result};
 use crate::data_dir::{clear, finish_new, make_new as new_data_dir};
 use crate::errors::ServeError;
@@ -17,16 +17,14 @@ use crate::util::clock;
 pub const OFFLINE_BUMP: u64 = 1_000_000_000;
 /// Changes between two reports of how far it is.
 const TOLD_EVERY: u64 = 10_000;
-/// A backup that was made this long before a time is not searched for it, whatever times its changes have.
-const SKEW_MS: u64 = 60_000;
 
 /// The moment that is wanted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum At {
-    /// That of the newest backup.
+    /// That of the backup with the newest data.
     #[default]
     Newest,
-    /// This revision, since the last restore.
+    /// This revision of the current history, or of [one backup](Catalogue::with_backup).
     Revision(i64),
     /// What was the newest revision at this time, by the calendar of the member that led: milliseconds since 1970.
     Time(u64),
@@ -78,8 +76,35 @@ pub fn restore_from(
     settings: &Settings,
     told: &mut dyn FnMut(u64),
 ) -> Result<Restored> {
-    let (backup, archive, revision) = catalogue.find_moment(at, &scratch(&settings.data_dir))?;
-    let bump = bump.unwrap_or(if backup.offline.is_some() { OFFLINE_BUMP } else { 0 });
+    Ok(restore_member(catalogue, at, bump, settings, told)?.0)
+}
+
+/// As [`restore_from`]. Also returns the value of `--at` that gives the other members of a cluster the same data.
+///
+/// # Errors
+/// As [`restore`].
+pub fn restore_member(
+    catalogue: &Catalogue,
+    at: At,
+    bump: Option<u64>,
+    settings: &Settings,
+    told: &mut dyn FnMut(u64),
+) -> Result<(Restored, String)> {
+    let scratch = scratch(&settings.data_dir);
+    let (mut backup, mut archive, revision) = catalogue.find_moment(at, &scratch)?;
+    // Members form a cluster only from the same backup. So a time takes the one that its revision does, if that is as good.
+    let by_revision = catalogue.find_revision(revision);
+    if let (At::Time(_), Some(other)) = (at, by_revision)
+        && other != backup
+        && catalogue.default_bump(other) == catalogue.default_bump(backup)
+        && let Ok(opened) = catalogue.fetch_archive(other, &scratch)
+        && opened.agrees_with(&archive, revision) == Ok(true)
+    {
+        (backup, archive) = (other, opened);
+    }
+    let point =
+        if by_revision == Some(backup) { revision.to_string() } else { backup.restore_point(revision) };
+    let bump = bump.unwrap_or_else(|| catalogue.default_bump(backup));
     let from = backup.time();
     let origin = settings.bootstrap.clone().map_err(ServeError::Config)?;
     let identity = settings.new_identity(origin, clock::seed())?;
@@ -100,7 +125,7 @@ pub fn restore_from(
         Ok(revision)
     });
     match restored {
-        Ok(revision) => Ok(Restored { revision, changes, from }),
+        Ok(revision) => Ok((Restored { revision, changes, from }, point)),
         Err(error) => {
             // What is left is marked, and refused by name.
             _ = clear(&settings.data_dir);
@@ -118,58 +143,65 @@ fn scratch(data_dir: &Path) -> PathBuf {
 }
 
 impl Catalogue {
+    /// Makes [`At::Revision`] refer to the backup of this time, whichever history that belongs to.
+    #[must_use]
+    pub fn with_backup(mut self, made_ms: u64) -> Catalogue {
+        self.chosen_ms = Some(made_ms);
+        self
+    }
+
     /// A backup that has the moment, opened, and the revision that was the newest then. Remote files are downloaded to `scratch`.
     pub(super) fn find_moment(&self, at: At, scratch: &Path) -> Result<(&Backup, Archive, i64)> {
-        let backups = self.backups();
-        match at {
-            At::Newest => {
-                let newest = self.newest()?;
-                Ok((newest, self.fetch_archive(newest, scratch)?, newest.revision))
-            }
-            At::Revision(revision) => {
-                let has = |backup: &&Backup| (backup.oldest..=backup.revision).contains(&revision);
-                let (abandoned, present) = backups.split_at(self.abandoned());
-                if let Some(backup) = present.iter().rfind(has) {
-                    return Ok((backup, self.fetch_archive(backup, scratch)?, revision));
-                }
-                if abandoned.iter().any(|backup| has(&backup)) {
-                    return Err(BackupError::NotThere(format!(
-                        "revision {revision} exists only in backups taken before a restore, and its \
-                         number may have been reused since; specify a time instead"
-                    )));
-                }
-                Err(self.no_moment("revision"))
-            }
-            At::Time(time_ms) => self.find_time(time_ms, scratch),
-        }
+        let (backup, revision) = match at {
+            At::Newest => self.newest().map(|newest| (newest, newest.revision))?,
+            At::Revision(revision) => (self.backup_with(revision)?, revision),
+            At::Time(time_ms) => return self.find_time(time_ms, scratch),
+        };
+        Ok((backup, self.fetch_archive(backup, scratch)?, revision))
     }
 
-    fn find_time(&self, time_ms: u64, scratch: &Path) -> Result<(&Backup, Archive, i64)> {
-        // A clean backup has no times.
-        let backups: Vec<&Backup> = self.backups().iter().filter(|backup| !backup.clean).collect();
-        for (at, &backup) in backups.iter().enumerate() {
-            // Its own time may be from a clock that was ahead.
-            let made_ms = backups[at..].iter().map(|later| later.made_ms).fold(u64::MAX, u64::min);
-            // The first with a later change has all that was there by then. So has the newest one until it was made.
-            let has_later = backup.changed_ms > time_ms && made_ms.saturating_add(SKEW_MS) >= time_ms;
-            if !(has_later || at + 1 == backups.len() && made_ms >= time_ms) {
-                continue;
-            }
-            let archive = self.fetch_archive(backup, scratch)?;
-            let failed = |error: raft::Error| BackupError::NotThere(error.to_string());
-            match archive.find_time(time_ms, made_ms).map_err(failed)? {
-                RevisionAt::Exactly(revision) => return Ok((backup, archive, revision)),
-                RevisionAt::Ambiguous { first, last, likely } => {
-                    return Err(ambiguous(backup, first, last, &likely));
-                }
-                RevisionAt::TooLate => {}
-                _ => break,
-            }
+    fn backup_with(&self, revision: i64) -> Result<&Backup> {
+        let mut all =
+            self.backups().iter().filter(|backup| (backup.oldest..=backup.revision).contains(&revision));
+        if let Some(made_ms) = self.chosen_ms {
+            return all
+                .find(|backup| backup.made_ms == made_ms)
+                .ok_or_else(|| self.no_moment("revision and was created at that time"));
         }
-        Err(self.no_moment("time"))
+        self.find_revision(revision).ok_or_else(|| match all.next_back() {
+            None => self.no_moment("revision"),
+            Some(abandoned) => BackupError::NotThere(format!(
+                "revision {revision} exists only in backups taken before a restore or a forced new cluster, and its number may have \
+                 been reused since; specify a time instead, or --at {}",
+                abandoned.restore_point(revision)
+            )),
+        })
     }
 
-    fn no_moment(&self, what: &str) -> BackupError {
+    /// The backup that a revision of the current history is restored from: the first that has a later one, else the last.
+    fn find_revision(&self, revision: i64) -> Option<&Backup> {
+        let (newest, mut all) = (self.newest_readable()?, self.standings());
+        all.retain(|(backup, standing)| {
+            (backup.oldest..=backup.revision).contains(&revision)
+                && (!standing.is_abandoned
+                    || newest.forked_from(backup).is_some_and(|shared| revision <= shared))
+        });
+        let (last, _) = all.iter().max_by_key(|(_, standing)| !standing.is_stale)?;
+        // Only members that confirm a backup also record forks. After any other, the revision may have been issued again.
+        let confirmed =
+            all.iter().rev().filter(|(_, standing)| !standing.is_stale).map(|(backup, _)| *backup);
+        let confirmed = confirmed.take_while(|backup| backup.confirmed.is_some());
+        confirmed.filter(|backup| backup.revision > revision).last().or(Some(last))
+    }
+
+    /// An offline backup implies a bump. So does the backup that is restored in place of a stale offline one.
+    fn default_bump(&self, backup: &Backup) -> u64 {
+        let replaces_offline =
+            self.stale_last().is_some_and(|(last, newest)| last.offline.is_some() && newest == backup);
+        if backup.offline.is_some() || replaces_offline { OFFLINE_BUMP } else { 0 }
+    }
+
+    pub(super) fn no_moment(&self, what: &str) -> BackupError {
         if self.backups().is_empty() {
             return BackupError::NotThere("no backup found".to_owned());
         }
@@ -188,19 +220,4 @@ impl Catalogue {
             each.collect::<String>()
         ))
     }
-}
-
-fn ambiguous(backup: &Backup, first: i64, last: i64, likely: &[(i64, u64)]) -> BackupError {
-    let each = likely.iter().map(|(revision, time_ms)| {
-        format!(
-            "\n  revision {revision} was the newest when the leader's clock passed that time, coming from {}",
-            timestamp(*time_ms)
-        )
-    });
-    BackupError::NotThere(format!(
-        "that time is ambiguous, because a clock was wrong or was set back; the candidates are revisions {first} to {last} in the \
-         backup of {}: choose one with --at REVISION{}",
-        backup.time(),
-        each.collect::<String>()
-    ))
 }

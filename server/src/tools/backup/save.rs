@@ -1,28 +1,22 @@
-//! One more backup: the files of its checkpoints that no other one has.
-//!
-//! The checkpoints of several replica sets are made at once and copied side by side, so no member waits for another's files.
-//!
-//! INVARIANT: a backup gets its entry only after it was opened as a store. A plain one is opened at the destination; an encrypted or clean
-//! one before any of it is written.
+//! Takes one more backup: opens a checkpoint of each replica set at once, has `copy` store and verify them, and adds the entry.
 
-use std::collections::BTreeSet;
 use std::time::Duration;
 
 use futures_util::future::try_join_all;
-use raft::{Archive, has_same_flags};
+use raft::has_same_flags;
 use tonic::Code;
 
-use super::catalogue::{Catalogue, open_archive};
-use super::encryption::{Output, conceal, content_id};
-use super::entry::{Backup, Stored, empty, prefix};
+use super::catalogue::Catalogue;
+use super::checkpoints::Unusable;
+use super::copy::{Copier, CopyError};
+use super::encryption::conceal;
+use super::entry::{Backup, empty};
 use super::keys::Recipients;
-use super::meter::{Meter, Progress};
-use super::names::{self, Listed};
-use super::source::{Source, invalid};
-use super::staging::Staging;
-use super::{BackupError, Result, clean, remote, sets};
+use super::meter::Progress;
+use super::sharing::with_stored_names;
+use super::source::{Source, unusable};
+use super::{BackupError, Result, sets};
 use crate::client::{Client, ClientError, ClientOptions};
-use crate::protocol::pb::keelsonpb as pb;
 use crate::util::clock;
 
 /// How often checkpoints are taken before they must fit together.
@@ -40,6 +34,14 @@ pub struct SaveOptions {
     pub recipients: Option<Recipients>,
     /// Leaves out all remains of compacted data. Such a backup is staged in `TMPDIR`, shares no file, and has no times of changes.
     pub is_clean: bool,
+    /// Replaces this host's clock: milliseconds since 1970.
+    pub wall_clock: Option<fn() -> u64>,
+}
+
+impl SaveOptions {
+    pub(super) fn now_ms(&self) -> u64 {
+        self.wall_clock.unwrap_or(clock::wall_time_ms)()
+    }
 }
 
 /// A backup that was made.
@@ -62,16 +64,11 @@ pub async fn save(
     rate: Option<u64>,
     told: &mut dyn FnMut(Progress),
 ) -> Result<Saved> {
-    let source = Source::open(client, None).await?;
-    store(
-        vec![source],
-        clock::wall_time_ms(),
-        catalogue,
-        &SaveOptions { rate, ..SaveOptions::default() },
-        told,
-    )
-    .await?
-    .map_err(|reason| incomplete(&reason))
+    let how = SaveOptions { rate, ..SaveOptions::default() };
+    let made_ms = how.now_ms();
+    store(vec![Source::open(client, None).await?], made_ms, catalogue, &how, told)
+        .await?
+        .map_err(|reason| incomplete(&reason))
 }
 
 /// As [`save`], but of several replica sets it saves one member each. It takes them from the endpoints of `options`, or else by their
@@ -106,13 +103,14 @@ pub async fn save_cluster_with(
     let (mut client, mut attempts) = (client.clone(), 0);
     loop {
         attempts += 1;
+        let made_ms = how.now_ms();
         match open_sources(&client, options).await {
             // A member that falls behind ends its connections, but serves checkpoints on new ones.
             Err(BackupError::Store(ClientError::Refused(status)))
                 if attempts == 1
                     && matches!(status.code(), Code::Unknown | Code::Cancelled | Code::Internal) => {}
             Err(error) => return Err(error),
-            Ok((sources, made_ms, reached)) => match store(sources, made_ms, catalogue, how, told).await? {
+            Ok((sources, reached)) => match store(sources, made_ms, catalogue, how, told).await? {
                 Ok(saved) => return Ok((saved, reached)),
                 Err(reason) if attempts == ATTEMPTS_MAX => return Err(incomplete(&reason)),
                 Err(_) => {}
@@ -127,15 +125,13 @@ pub async fn save_cluster_with(
     }
 }
 
-/// Opens the checkpoints of one backup. Also returns its time, and the revision that [`save_cluster`] does.
-async fn open_sources(client: &Client, options: &ClientOptions) -> Result<(Vec<Source>, u64, i64)> {
-    let begun_ms = clock::wall_time_ms();
+/// Opens the checkpoints of one backup. Also returns the revision that [`save_cluster`] does.
+async fn open_sources(client: &Client, options: &ClientOptions) -> Result<(Vec<Source>, i64)> {
     match Source::open(client, None).await {
-        Ok(source) => Ok((vec![source], clock::wall_time_ms(), 0)),
+        Ok(source) => Ok((vec![source], 0)),
         Err(error) => {
             let Some(needed) = sets::needed(&error) else { return Err(error) };
-            let (sources, reached) = sets::open(client, options, &needed).await?;
-            Ok((sources, begun_ms, reached))
+            sets::open(client, options, &needed).await
         }
     }
 }
@@ -156,42 +152,24 @@ async fn store(
         sources.iter().map(|source| with_stored_names(source, &backup)).collect::<Result<_>>()?;
     let mut backup = backup.with_format(sets, encrypts);
     catalogue.tidy()?;
-    let copied_bytes;
-    if encrypts || how.is_clean {
-        let archive = match open_checkpoints(&mut sources, catalogue, how, told).await? {
-            Ok(archive) => archive,
-            Err(raft::Error::SetChange(reason)) => return Ok(Err(reason)),
-            Err(error) => {
-                return Err(BackupError::Damaged {
-                    file: "the member's checkpoint".to_owned(),
-                    reason: error.to_string(),
-                });
-            }
-        };
-        backup.describe(&archive);
-        if let Some(recipients) = how.recipients.as_ref().filter(|_| !how.is_clean) {
-            drop(archive);
-            let wanted = share_encrypted(listed, &mut sources, &mut backup, catalogue, recipients).await?;
-            copied_bytes = copy(sources, wanted, &mut backup, catalogue, how, told).await?;
-        } else {
-            drop(sources);
-            copied_bytes = clean::write(archive, &mut backup, catalogue, how, told).await?;
-        }
+    let confirmations = try_join_all(sources.iter_mut().map(Source::is_confirmed)).await?;
+    backup.confirmed = if confirmations.contains(&Some(false)) {
+        Some(false)
     } else {
-        let wanted = share_plain(listed, &mut backup, catalogue);
-        copied_bytes = copy(sources, wanted, &mut backup, catalogue, how, told).await?;
-        match catalogue.archive(&backup)? {
-            Ok(archive) => backup.describe(&archive),
-            Err(reason) => return Ok(Err(reason)),
-        }
-    }
+        confirmations.into_iter().min().flatten()
+    };
+    let copied_bytes = match (Copier { sources, backup: &mut backup, catalogue, how, told }).run(listed).await
+    {
+        Ok(copied_bytes) => copied_bytes,
+        Err(CopyError::Checkpoints(Unusable::Incomplete(reason))) => return Ok(Err(reason)),
+        Err(CopyError::Checkpoints(error)) => return Err(unusable(error)),
+        Err(CopyError::Backup(error)) => return Err(error),
+    };
     if encrypts {
         conceal(&mut backup);
     }
     catalogue.add(backup.clone())?;
-    if encrypts {
-        catalogue.finish_sharing()?;
-    }
+    catalogue.finish_sharing()?;
     Ok(Ok(Saved { backup, copied_bytes }))
 }
 
@@ -199,7 +177,7 @@ async fn store(
 pub(super) fn next_backup(
     catalogue: &Catalogue,
     cluster_id: u64,
-    made_ms: u64,
+    mut made_ms: u64,
     encrypts: bool,
 ) -> Result<Backup> {
     catalogue.check_kind(encrypts)?;
@@ -211,142 +189,11 @@ pub(super) fn next_backup(
         )));
     }
     let number = catalogue.backups().last().map_or(0, |newest| newest.number).saturating_add(1);
+    // The time names its files, and a clock may show it twice.
+    while catalogue.backups().iter().any(|backup| backup.made_ms == made_ms) {
+        made_ms += 1;
+    }
     Ok(empty(number, made_ms, cluster_id))
-}
-
-/// Opens checkpoints without writing to the destination: on their members if that suffices, else from a temporary copy.
-async fn open_checkpoints(
-    sources: &mut [Source],
-    catalogue: &Catalogue,
-    how: &SaveOptions,
-    told: &mut dyn FnMut(Progress),
-) -> Result<raft::Result<Archive>> {
-    // A directory without it could open as a new store.
-    if sources.iter().any(|source| source.files.iter().all(|file| file.name != "CURRENT")) {
-        return Err(invalid("it lists no file CURRENT"));
-    }
-    if !how.is_clean && sources.iter().all(|source| source.serves_ranges) {
-        return remote::open(sources).await;
-    }
-    let meter =
-        Meter::new(sources.iter().flat_map(|source| &source.files).map(|file| file.bytes), how.rate, told);
-    let files = Staging::new(catalogue.directory())?.download(sources, &meter).await?;
-    let sets: Vec<_> = sources.iter().filter_map(|source| source.set).collect();
-    Ok(open_archive(&sets, &files))
-}
-
-/// Adds the files that the destination has already to `backup`, and returns the others.
-fn share_plain(listed: Vec<Vec<Named>>, backup: &mut Backup, catalogue: &Catalogue) -> Vec<Vec<Named>> {
-    let (mut wanted, mut taken) = (Vec::new(), BTreeSet::new());
-    for files in listed {
-        let mut missing = Vec::new();
-        for mut file in files {
-            // Two sets may have a file with the same content name.
-            let is_first = taken.insert(file.stored.clone());
-            if is_first
-                && let Some(known) = catalogue.find(&file.name, &file.remote.content, file.remote.bytes)
-            {
-                backup.files.push(known);
-                continue;
-            }
-            if !is_first || catalogue.conflicts(&file.stored, file.remote.bytes) {
-                file.stored = backup.own_name(&file.name);
-            }
-            missing.push(file);
-        }
-        wanted.push(missing);
-    }
-    wanted
-}
-
-/// As [`share_plain`], for files that are encrypted to the same recipients.
-async fn share_encrypted(
-    listed: Vec<Vec<Named>>,
-    sources: &mut [Source],
-    backup: &mut Backup,
-    catalogue: &Catalogue,
-    recipients: &Recipients,
-) -> Result<Vec<Vec<Named>>> {
-    let (mut shareable, mut wanted) = (catalogue.shareable()?, Vec::new());
-    for (number, files) in listed.into_iter().enumerate() {
-        // A member records its store just after its first start. Until then there is no salt, and so no sharing.
-        let (store, mut missing) = (backup.stores.get(&sources[number].member_id).copied(), Vec::new());
-        for file in files {
-            let pb::CheckpointFile { content, bytes, .. } = &file.remote;
-            let Some(store) = store.filter(|_| !content.is_empty()) else {
-                missing.push(Named { stored: backup.own_name(&file.name), ..file });
-                continue;
-            };
-            let id = content_id(recipients, store, content, *bytes);
-            if let Some(known) = shareable.remove(&id) {
-                try_join_all(sources.iter_mut().map(Source::keep_alive)).await?;
-                match catalogue.check_shared(&known) {
-                    Ok(()) => {
-                        backup.files.push(Stored { name: file.name, ..known });
-                        continue;
-                    }
-                    Err(error @ BackupError::Damaged { .. }) => {
-                        eprintln!("keelson: warning: {error}; copying it again")
-                    }
-                    Err(error) => return Err(error),
-                }
-            }
-            missing.push(Named { stored: backup.shared_name(&id), ..file });
-        }
-        wanted.push(missing);
-    }
-    Ok(wanted)
-}
-
-/// A file of a checkpoint.
-struct Named {
-    remote: pb::CheckpointFile,
-    /// Its name in the backup.
-    name: String,
-    /// Its name in the backup directory.
-    stored: String,
-}
-
-/// Copies the `wanted` files of each source into `backup`, and ends the checkpoints. Returns the bytes that were copied.
-async fn copy(
-    sources: Vec<Source>,
-    wanted: Vec<Vec<Named>>,
-    backup: &mut Backup,
-    catalogue: &Catalogue,
-    how: &SaveOptions,
-    told: &mut dyn FnMut(Progress),
-) -> Result<u64> {
-    let meter = Meter::new(wanted.iter().flatten().map(|file| file.remote.bytes), how.rate, told);
-    let copy = async |(mut source, files): (Source, Vec<Named>)| -> Result<Vec<Stored>> {
-        let mut done = Vec::new();
-        for Named { remote, name, stored } in files {
-            let mut output = Output::create(catalogue, &stored, how.recipients.as_ref())?;
-            source.download(&remote.name, remote.bytes, Some(&meter), |data| output.write(data)).await?;
-            done.push(output.finish(&name)?);
-        }
-        Ok(done)
-    };
-    backup.files.extend(try_join_all(sources.into_iter().zip(wanted).map(copy)).await?.into_iter().flatten());
-    // What cannot be listed is no backup.
-    backup.validate().map_err(|reason| invalid(&reason))?;
-    Ok(meter.total)
-}
-
-/// Validates the endpoint's file list, and names each file.
-fn with_stored_names(source: &Source, backup: &Backup) -> Result<Vec<Named>> {
-    let name = |remote: &pb::CheckpointFile| {
-        let name = prefix(source.set) + &remote.name;
-        let stored = if remote.content.is_empty() { backup.own_name(&name) } else { remote.content.clone() };
-        Named { remote: remote.clone(), name, stored }
-    };
-    let named: Vec<_> = source.files.iter().map(name).collect();
-    let listed =
-        named.iter().map(|file| Listed { name: &file.name, stored: &file.stored, bytes: file.remote.bytes });
-    names::validate(listed).map_err(|reason| invalid(&reason))?;
-    if let Some(Named { stored, .. }) = named.iter().find(|file| names::is_own(&file.remote.content)) {
-        return Err(invalid(&format!("invalid file name {stored:?}: it belongs to another backup")));
-    }
-    Ok(named)
 }
 
 fn incomplete(reason: &str) -> BackupError {

@@ -1,15 +1,26 @@
 //! A checkpoint of a running member, from the client's side.
 
+use std::time::Duration;
+
 use futures_util::stream;
 use raft::sets::SetId;
 use tokio::sync::mpsc;
+use tokio::time::Instant;
 use tonic::{Request, Streaming};
 
+use super::checkpoints::Unusable;
 use super::meter::Meter;
 use super::{BackupError, Result};
-use crate::api::checkpoints::{SERVES_RANGES, WANTED_SET};
+use crate::api::checkpoints::{IS_CONFIRMED, IS_INTACT, SERVES_RANGES, VERIFIES, WANTED_SET};
 use crate::client::{Client, ClientError};
 use crate::protocol::pb::keelsonpb as pb;
+
+/// Stands for the file in an error about corruption on the member.
+const ON_MEMBER: &str = "the member's checkpoint";
+/// A checkpoint that is still needed gets a request at least this often.
+const KEEP_ALIVE: Duration = Duration::from_secs(60);
+/// How long to wait until a member has removed its checkpoint.
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A checkpoint of the member, for as long as this lives.
 pub(super) struct Source {
@@ -21,6 +32,9 @@ pub(super) struct Source {
     pub(super) member_id: u64,
     /// Whether [`Source::read`] works. Members up to release 26b16b3 serve only whole files.
     pub(super) serves_ranges: bool,
+    /// Whether the member verifies files and reports its quorum. Members up to release 26ac069 do not.
+    pub(super) verifies: bool,
+    last_request: Instant,
     pub(super) files: Vec<pb::CheckpointFile>,
 }
 
@@ -40,6 +54,7 @@ impl Source {
         let answers = client.backups().checkpoint(request).await;
         let answers = answers.map_err(|status| ClientError::from(client.explain(status)))?;
         let serves_ranges = answers.metadata().contains_key(SERVES_RANGES);
+        let verifies = answers.metadata().contains_key(VERIFIES);
         let mut answers = answers.into_inner();
         let pb::CheckpointResponse { header, files, .. } = match answers.message().await {
             Ok(first) => first.ok_or_else(gone)?,
@@ -54,6 +69,8 @@ impl Source {
             cluster_id: header.cluster_id,
             member_id: header.member_id,
             serves_ranges,
+            verifies,
+            last_request: Instant::now(),
             files,
         })
     }
@@ -69,10 +86,26 @@ impl Source {
         Ok(bytes)
     }
 
-    /// Shows the member that the checkpoint is still in use.
-    pub(super) async fn keep_alive(&mut self) -> Result<()> {
-        let Some(file) = self.files.iter().min_by_key(|file| file.bytes).cloned() else { return Ok(()) };
-        self.download(&file.name, file.bytes, None, |_| Ok(())).await
+    /// Whether the member finds a file intact. If it finds corruption, it starts a repair.
+    pub(super) async fn vouches_for(&mut self, name: &str) -> Result<bool> {
+        Ok(self.query(&format!("{name}{IS_INTACT}")).await? == Some(true))
+    }
+
+    /// Whether a quorum confirmed that the checkpoint is up to date; `None` if the member cannot say.
+    pub(super) async fn is_confirmed(&mut self) -> Result<Option<bool>> {
+        self.query(IS_CONFIRMED).await
+    }
+
+    async fn query(&mut self, query: &str) -> Result<Option<bool>> {
+        let mut response = None;
+        if self.verifies {
+            let read = |data: &[u8]| {
+                response = Some(data == [1]);
+                Ok(())
+            };
+            self.download(query, 1, None, read).await?;
+        }
+        Ok(response)
     }
 
     /// Passes a file to `write`, and verifies its length and checksum.
@@ -84,6 +117,7 @@ impl Source {
         mut write: impl FnMut(&[u8]) -> Result<()>,
     ) -> Result<()> {
         self.asks.send(pb::CheckpointRequest { file: name.to_owned() }).map_err(|_| gone())?;
+        self.last_request = Instant::now();
         let (mut copied, mut found) = (0, crc32fast::Hasher::new());
         let crc = loop {
             let response = self.answers.message().await.map_err(ClientError::from)?;
@@ -102,10 +136,45 @@ impl Source {
             }
         };
         if found.finalize() != crc {
-            let reason = "checksum mismatch after the transfer".to_owned();
-            return Err(BackupError::Damaged { file: name.to_owned(), reason });
+            let reason = format!("checksum mismatch in {name} after the transfer");
+            return Err(unusable(Unusable::Corrupt { name: None, reason }));
         }
         Ok(())
+    }
+}
+
+/// Shows the members that their checkpoints are still in use, if that is due.
+pub(super) async fn keep_alive(sources: &mut [Source]) -> Result<()> {
+    for source in sources.iter_mut().filter(|source| source.last_request.elapsed() >= KEEP_ALIVE) {
+        if let Some(file) = source.files.iter().min_by_key(|file| file.bytes).cloned() {
+            source.download(&file.name, file.bytes, None, |_| Ok(())).await?;
+        }
+    }
+    Ok(())
+}
+
+/// Ends checkpoints, and waits until their members can serve the next backup.
+pub(super) async fn close(sources: impl IntoIterator<Item = Source>) {
+    for Source { asks, mut answers, .. } in sources {
+        drop(asks);
+        // All files have arrived, so a failure here is not the backup's.
+        _ = tokio::time::timeout(CLOSE_TIMEOUT, answers.message()).await;
+    }
+}
+
+/// The error for members' checkpoints that cannot be restored.
+pub(super) fn unusable(error: Unusable) -> BackupError {
+    match error {
+        Unusable::Corrupt { reason, .. } => BackupError::Damaged { file: ON_MEMBER.to_owned(), reason },
+        error => BackupError::Folder(format!("no backup was added: {error}")),
+    }
+}
+
+impl BackupError {
+    /// Whether the member that was backed up has corrupt data. Another member may not.
+    #[must_use]
+    pub fn is_corrupt_member(&self) -> bool {
+        matches!(self, BackupError::Damaged { file, .. } if file == ON_MEMBER)
     }
 }
 

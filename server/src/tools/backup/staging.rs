@@ -15,6 +15,7 @@ use parking_lot::Mutex;
 use super::entry::prefix;
 use super::meter::Meter;
 use super::source::Source;
+use super::spool::Spool;
 use super::storage::Files;
 use super::{BackupError, Result};
 
@@ -41,15 +42,17 @@ impl Staging {
     /// Copies all files of the checkpoints.
     pub(super) async fn download(self, sources: &mut [Source], meter: &Meter<'_>) -> Result<Files> {
         let failed = |error: io::Error| self.failed(&error);
+        let spool = Spool::new(&self.path);
         let download = async |source: &mut Source| -> Result<()> {
             for remote in source.files.clone() {
-                let (file, mut at) = (self.create(&(prefix(source.set) + &remote.name)).map_err(failed)?, 0);
+                let (file, mut at) = (spool.reserve(remote.bytes).map_err(failed)?, 0);
                 let write = |data: &[u8]| {
                     file.write_at(at, &[IoSlice::new(data)]).map_err(failed)?;
                     at += data.len() as u64;
                     Ok(())
                 };
                 source.download(&remote.name, remote.bytes, Some(meter), write).await?;
+                self.files.lock().insert(prefix(source.set) + &remote.name, file);
             }
             Ok(())
         };

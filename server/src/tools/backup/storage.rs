@@ -3,7 +3,6 @@
 //! The catalogue sees a flat set of named files through [`Storage`]. A file appears under its name only when it is complete.
 
 use std::io::{self, IoSlice};
-use std::path::Path;
 use std::sync::Arc;
 
 use engine::disk::{DirDisk, Disk as _, File};
@@ -11,12 +10,18 @@ use raft::sealed_json;
 
 use super::entry::Backup;
 use super::names::PART;
+use super::spool::Spool;
 
 /// The kind of error that says nothing about a file: the storage service failed, or rejected the request.
 pub(super) const UNAVAILABLE: io::ErrorKind = io::ErrorKind::NetworkDown;
 
-/// A catalogue entry as it was read: `None` if it has just been removed, an error with the reason if it is corrupt.
-pub(super) type Entry = Result<Option<Backup>, String>;
+/// A catalogue entry as it was read: `None` if it has just been removed, `InvalidData` if it is corrupt.
+pub(super) type Entry = io::Result<Option<Backup>>;
+
+/// The error for a file with wrong bytes.
+pub(super) fn corrupt(reason: impl Into<String>) -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidData, reason.into())
+}
 
 /// Open files, by their names in a backup.
 pub(super) type Files = Vec<(String, Arc<dyn File>)>;
@@ -44,8 +49,8 @@ pub(super) trait Storage: Send + Sync + std::fmt::Debug {
     /// Opens a file for few or sequential reads.
     fn open(&self, name: &str) -> io::Result<Arc<dyn File>>;
 
-    /// Opens a file for many reads in any order. A remote file is copied to an unnamed file in `scratch`.
-    fn fetch(&self, name: &str, scratch: &Path) -> io::Result<Arc<dyn File>>;
+    /// Opens a file for many reads in any order. A remote file is copied to `spool`.
+    fn fetch(&self, name: &str, spool: &Spool) -> io::Result<Arc<dyn File>>;
 
     /// Begins a file, which replaces any other of that name when it is finished.
     fn create(&self, name: &str) -> io::Result<Box<dyn Upload>>;
@@ -76,7 +81,15 @@ impl Storage for Arc<DirDisk> {
     }
 
     fn load(&self, names: &[String]) -> io::Result<Vec<Entry>> {
-        let load = |name: &String| sealed_json::load(&**self, name).map_err(|error| error.to_string());
+        let load = |name: &String| {
+            let file = match Storage::open(self, name) {
+                Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
+                opened => opened?,
+            };
+            let mut bytes = vec![0; file.len()?.min(sealed_json::BYTES_MAX) as usize];
+            file.read_at(0, &mut bytes)?;
+            sealed_json::decode(&bytes).map(Some).map_err(corrupt)
+        };
         Ok(names.iter().map(load).collect())
     }
 
@@ -89,15 +102,16 @@ impl Storage for Arc<DirDisk> {
         engine::disk::Disk::open(&**self, name)
     }
 
-    fn fetch(&self, name: &str, _: &Path) -> io::Result<Arc<dyn File>> {
+    fn fetch(&self, name: &str, _: &Spool) -> io::Result<Arc<dyn File>> {
         engine::disk::Disk::open(&**self, name)
     }
 
     fn create(&self, name: &str) -> io::Result<Box<dyn Upload>> {
         let partial = format!("{name}{PART}");
         // Left by an interrupted backup.
-        if DirDisk::list(self)?.contains(&partial) {
-            DirDisk::remove(self, &partial)?;
+        match DirDisk::remove(self, &partial) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+            removed => removed?,
         }
         let file = DirDisk::create(self, &partial)?;
         Ok(Box::new(LocalUpload { disk: Arc::clone(self), partial, name: name.to_owned(), file, bytes: 0 }))

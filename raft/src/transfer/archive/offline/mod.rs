@@ -45,6 +45,8 @@ pub struct Recovered {
     pub wall_time_ms: u64,
     /// As [`Archive::stores`].
     pub stores: BTreeMap<u64, u64>,
+    /// As [`Archive::forks`].
+    pub forks: BTreeMap<u64, i64>,
     /// For each set, the revision up to which its survivor has every write; `None` without a survivor.
     pub sets: BTreeMap<SetId, Option<i64>>,
     /// Transactions in the logs of the survivors' groups beyond those revisions. They are left out.
@@ -196,7 +198,8 @@ impl Survivors {
             oldest: end.revision,
             highest: end.revision,
             wall_time_ms: end.wall_time_ms,
-            stores: end.stores.clone(),
+            stores: end.member_stores(),
+            forks: end.forks(),
             sets,
             unapplied: self
                 .all

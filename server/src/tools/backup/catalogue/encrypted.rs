@@ -6,10 +6,12 @@
 //! * A shared file is never overwritten. Its replacement has another name, which the entries then get.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use engine::disk::File;
 
 use super::super::entry::{Backup, Stored};
-use super::super::names::{content_id, is_encrypted, is_entry, is_ours, parse_receipt, receipt};
-use super::super::storage::Files;
+use super::super::names::{RECEIPT, content_id, is_encrypted, is_entry, is_ours, parse_receipt, receipt};
 use super::super::{BackupError, Result};
 use super::Catalogue;
 
@@ -46,43 +48,47 @@ impl Catalogue {
         Err(BackupError::Folder(format!("{} holds {problem}", self.path)))
     }
 
-    /// The plaintext of a backup's files. Encrypted ones are read in full, so that corruption is found before anything is restored.
-    pub(super) fn decrypted(&self, backup: &Backup, files: Files) -> Result<Files> {
-        let Some(identities) = &self.identities else { return Ok(files) };
-        let mut plain = Files::new();
-        for (stored, (name, file)) in backup.files.iter().zip(files) {
-            let Some(file) = identities.decrypt(file).map_err(|error| self.unread(stored, &error))? else {
-                // A changed header looks the same.
-                self.verify(stored)?;
-                return Err(BackupError::Folder(format!(
-                    "cannot decrypt the backup of {}: no identity matches; pass the private key of one of its recipients as --identity",
-                    backup.time()
-                )));
-            };
-            plain.push((name, file));
+    /// The plaintext of a backup's file. An encrypted one is read in full, so that corruption is found before anything is restored.
+    pub(super) fn decrypted(
+        &self,
+        backup: &Backup,
+        stored: &Stored,
+        file: Arc<dyn File>,
+    ) -> Result<Arc<dyn File>> {
+        let Some(identities) = self.identities.as_ref().filter(|_| backup.is_encrypted()) else {
+            return Ok(file);
+        };
+        if let Some(plain) = identities.decrypt(file).map_err(|error| self.unread(&stored.stored, &error))? {
+            return Ok(plain);
         }
-        Ok(plain)
+        // A changed header looks the same.
+        self.check_crc(stored, &mut |_| ())?;
+        Err(BackupError::Folder(format!(
+            "cannot decrypt the backup of {}: no identity matches; pass the private key of one of its recipients as --identity",
+            backup.time()
+        )))
     }
 
-    /// The files that a new backup may share, by content ID; of several copies the newest.
+    /// The verified files that a new backup may share, by content ID; of several copies the newest.
     pub(in super::super) fn shareable(&self) -> Result<BTreeMap<String, Stored>> {
         let names = self.names()?;
-        let left = names.iter().filter_map(|name| parse_receipt(name));
+        let left = names.iter().filter(|name| name.ends_with(RECEIPT)).filter_map(|name| parse_receipt(name));
         let left = left.map(|(stored, bytes, crc)| Stored {
             name: String::new(),
             stored: stored.to_owned(),
             bytes,
             crc,
         });
-        let all = self.backups.iter().flat_map(|backup| &backup.files).cloned().chain(left);
+        let all = self
+            .backups
+            .iter()
+            .filter(|backup| backup.verified)
+            .flat_map(|backup| &backup.files)
+            .cloned()
+            .chain(left);
         let mut shareable = BTreeMap::new();
         shareable.extend(all.filter_map(|file| Some((content_id(&file.stored)?.to_owned(), file))));
         Ok(shareable)
-    }
-
-    /// Checks a file before it is shared. Of an object only the length is compared: it would have to be downloaded.
-    pub(in super::super) fn check_shared(&self, stored: &Stored) -> Result<()> {
-        if self.storage.is_local() { self.verify(stored) } else { self.file(stored).map(drop) }
     }
 
     /// Lets the next backup share a new file, even if this one is interrupted.
@@ -91,39 +97,5 @@ impl Catalogue {
             self.end(self.create(&receipt(&file.stored, file.bytes, file.crc))?, "")?;
         }
         Ok(())
-    }
-
-    /// Gives older backups the files that the newest one had to copy again, and removes the receipts.
-    pub(in super::super) fn finish_sharing(&mut self) -> Result<()> {
-        let Some((newest, older)) = self.backups.split_last_mut() else { return Ok(()) };
-        let current: BTreeMap<_, _> =
-            newest.files.iter().filter_map(|file| Some((content_id(&file.stored)?, file))).collect();
-        for backup in older {
-            let mut is_changed = false;
-            for file in &mut backup.files {
-                if let Some(&new) = content_id(&file.stored).and_then(|id| current.get(id))
-                    && new.stored != file.stored
-                {
-                    *file = Stored { name: file.name.clone(), ..new.clone() };
-                    is_changed = true;
-                }
-            }
-            if is_changed {
-                let name = backup.renamed.clone().unwrap_or_else(|| backup.name());
-                self.storage
-                    .store(&name, backup)
-                    .map_err(|error| BackupError::Folder(format!("{}/{name}: {error}", self.path)))?;
-            }
-        }
-        self.remove_unknown(|name| parse_receipt(name).is_some())
-    }
-
-    fn verify(&self, stored: &Stored) -> Result<()> {
-        let crc = self.crc(stored, &*self.file(stored)?, &mut |_| ())?;
-        if crc == stored.crc { Ok(()) } else { Err(self.damaged(stored, "checksum mismatch")) }
-    }
-
-    fn names(&self) -> Result<Vec<String>> {
-        self.storage.list().map_err(|error| self.unwritten("", &error))
     }
 }

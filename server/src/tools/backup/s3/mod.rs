@@ -17,7 +17,6 @@ mod transport;
 mod variables;
 
 use std::io;
-use std::path::Path;
 use std::sync::Arc;
 
 use engine::disk::File;
@@ -29,7 +28,8 @@ use object_store::path::Path as Key;
 use raft::sealed_json;
 
 use super::entry::Backup;
-use super::storage::{Entry, Storage, Upload};
+use super::spool::Spool;
+use super::storage::{Entry, Storage, Upload, corrupt};
 use client::Client;
 use lock::Lock;
 use settings::NO_CHECKSUMS;
@@ -113,9 +113,9 @@ impl Storage for Bucket {
             async move {
                 match store.get(&key).await {
                     Ok(found) if found.meta.size > sealed_json::BYTES_MAX => {
-                        Ok(Err("object is too large".to_owned()))
+                        Ok(Err(corrupt("object is too large")))
                     }
-                    Ok(found) => Ok(sealed_json::decode(&found.bytes().await?).map(Some)),
+                    Ok(found) => Ok(sealed_json::decode(&found.bytes().await?).map(Some).map_err(corrupt)),
                     Err(object_store::Error::NotFound { .. }) => Ok(Ok(None)),
                     Err(error) => Err(error),
                 }
@@ -133,8 +133,8 @@ impl Storage for Bucket {
         object::open(&self.client, name)
     }
 
-    fn fetch(&self, name: &str, scratch: &Path) -> io::Result<Arc<dyn File>> {
-        object::download(&self.client, name, scratch)
+    fn fetch(&self, name: &str, spool: &Spool) -> io::Result<Arc<dyn File>> {
+        object::download(&self.client, name, spool)
     }
 
     fn create(&self, name: &str) -> io::Result<Box<dyn Upload>> {

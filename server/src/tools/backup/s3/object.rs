@@ -1,9 +1,7 @@
 //! One object as a file: read by ranges, downloaded whole, or uploaded in parts.
 
-use std::io::{self, IoSlice, Write as _};
+use std::io::{self, IoSlice};
 use std::ops::Range;
-use std::os::unix::fs::FileExt as _;
-use std::path::Path;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -15,6 +13,7 @@ use parking_lot::Mutex;
 use tokio::io::AsyncWriteExt as _;
 
 use super::client::Client;
+use crate::tools::backup::spool::Spool;
 use crate::tools::backup::storage::{UNAVAILABLE, Upload};
 
 /// Bytes of one request of an upload or download. S3 allows 10,000 parts, so a file may have 78 GiB.
@@ -27,24 +26,25 @@ const READ_AHEAD_BYTES: u64 = 256 << 10;
 /// Opens an object; each read is a request, unless the previous one has covered it.
 pub(super) fn open(client: &Client, name: &str) -> io::Result<Arc<dyn File>> {
     let object = Object::find(client, name)?;
-    Ok(Arc::new(ReadOnly { len: object.len, source: Source::Remote(object, Mutex::default()) }))
+    Ok(Arc::new(ReadOnly { object, ahead: Mutex::default() }))
 }
 
-/// Copies an object to an unnamed file in the directory `scratch`.
-pub(super) fn download(client: &Client, name: &str, scratch: &Path) -> io::Result<Arc<dyn File>> {
+/// Copies an object to `spool`.
+pub(super) fn download(client: &Client, name: &str, spool: &Spool) -> io::Result<Arc<dyn File>> {
     let object = Object::find(client, name)?;
     let failed = |error: io::Error| {
-        let scratch = scratch.display();
+        let scratch = spool.directory.display();
         let text = format!(
             "cannot download it to {scratch}: {error}; set TMPDIR to a directory with room for the backup"
         );
         io::Error::new(UNAVAILABLE, text)
     };
-    let mut file = tempfile::tempfile_in(scratch).map_err(failed)?;
+    let file = spool.reserve(object.len).map_err(failed)?;
     for start in (0..object.len).step_by(PART_BYTES) {
-        file.write_all(&object.read(start..object.len.min(start + PART_BYTES as u64))?).map_err(failed)?;
+        let bytes = object.read(start..object.len.min(start + PART_BYTES as u64))?;
+        file.write_at(start, &[IoSlice::new(&bytes)]).map_err(failed)?;
     }
-    Ok(Arc::new(ReadOnly { len: object.len, source: Source::Local(file) }))
+    Ok(file)
 }
 
 /// Begins an object.
@@ -74,36 +74,25 @@ impl Object {
 
 #[derive(Debug)]
 struct ReadOnly {
-    len: u64,
-    source: Source,
-}
-
-#[derive(Debug)]
-enum Source {
-    /// With the offset and the bytes of the last read-ahead.
-    Remote(Object, Mutex<(u64, Bytes)>),
-    Local(std::fs::File),
+    object: Object,
+    /// The offset and the bytes of the last read-ahead.
+    ahead: Mutex<(u64, Bytes)>,
 }
 
 impl File for ReadOnly {
     fn read_at(&self, offset: u64, buf: &mut [u8]) -> io::Result<()> {
-        let end = offset.checked_add(buf.len() as u64).filter(|end| *end <= self.len);
+        let (object, len) = (&self.object, buf.len());
+        let end = offset.checked_add(len as u64).filter(|end| *end <= object.len);
         let end = end.ok_or(io::ErrorKind::UnexpectedEof)?;
-        match &self.source {
-            _ if buf.is_empty() => {}
-            Source::Local(file) => file.read_exact_at(buf, offset)?,
-            Source::Remote(object, _) if end - offset >= READ_AHEAD_BYTES => {
-                buf.copy_from_slice(&object.read(offset..end)?);
+        if end - offset >= READ_AHEAD_BYTES {
+            buf.copy_from_slice(&object.read(offset..end)?);
+        } else if len > 0 {
+            let (start, bytes) = &mut *self.ahead.lock();
+            if offset < *start || end > *start + bytes.len() as u64 {
+                *bytes = object.read(offset..object.len.min(offset + READ_AHEAD_BYTES))?;
+                *start = offset;
             }
-            Source::Remote(object, ahead) => {
-                let (start, bytes) = &mut *ahead.lock();
-                if offset < *start || end > *start + bytes.len() as u64 {
-                    *bytes = object.read(offset..self.len.min(offset + READ_AHEAD_BYTES))?;
-                    *start = offset;
-                }
-                let len = buf.len();
-                buf.copy_from_slice(&bytes[(offset - *start) as usize..][..len]);
-            }
+            buf.copy_from_slice(&bytes[(offset - *start) as usize..][..len]);
         }
         Ok(())
     }
@@ -117,7 +106,7 @@ impl File for ReadOnly {
     }
 
     fn len(&self) -> io::Result<u64> {
-        Ok(self.len)
+        Ok(self.object.len)
     }
 
     fn set_len(&self, _: u64) -> io::Result<()> {
@@ -177,6 +166,7 @@ mod tests {
     fn an_object_appears_when_it_is_finished_and_reads_back() {
         let client = Client::new(Arc::new(InMemory::new()), Key::default()).unwrap();
         let scratch = tempfile::tempdir().unwrap();
+        let spool = Spool::new(scratch.path());
         for len in [0, 1000, PART_BYTES + 12_345] {
             let name = len.to_string();
             let bytes: Vec<u8> = (0..=250).cycle().take(len).collect();
@@ -184,7 +174,7 @@ mod tests {
             bytes.chunks(1 << 20).for_each(|chunk| upload.write(chunk).unwrap());
             assert_eq!(open(&client, &name).unwrap_err().kind(), io::ErrorKind::NotFound);
             upload.finish().unwrap();
-            for file in [open(&client, &name).unwrap(), download(&client, &name, scratch.path()).unwrap()] {
+            for file in [open(&client, &name).unwrap(), download(&client, &name, &spool).unwrap()] {
                 let tail = len.saturating_sub(7);
                 for range in [len / 2..len / 2 + len / 100, len / 2..len, 0..len / 200, tail..len, 0..len] {
                     let mut read = vec![0; range.len()];

@@ -1,0 +1,37 @@
+//! The record of each `--force-new-cluster`. A forced cluster keeps its IDs but may issue revisions again, so backups need it to tell
+//! the two histories apart.
+//!
+//! A fork is an entry of [`HomeState::stores`] under a reserved ID, which every release replicates and otherwise ignores.
+
+use std::collections::BTreeMap;
+
+use super::{HomeState, Note};
+
+/// The IDs from here on name forks. A member's ID is a hash, and lies in this range with a probability of 2^-40.
+const FIRST_ID: u64 = u64::MAX << 24;
+
+/// Whether an ID in the map of members' stores records a forced new cluster instead.
+#[must_use]
+pub fn is_fork_id(id: u64) -> bool {
+    id >= FIRST_ID
+}
+
+impl Note {
+    /// Records a fork whose history is that of the old cluster up to `revision`. `seed` differs for each forced start.
+    pub(crate) fn fork(seed: u64, revision: i64) -> Note {
+        let member = FIRST_ID | u64::from(crc32fast::hash(&seed.to_le_bytes()));
+        Note::MemberStore { member, store: revision.cast_unsigned() }
+    }
+}
+
+impl HomeState {
+    /// The store of each member that has ever started.
+    pub(crate) fn member_stores(&self) -> BTreeMap<u64, u64> {
+        self.stores.range(..FIRST_ID).map(|(member, store)| (*member, *store)).collect()
+    }
+
+    /// Each fork, with the last revision that it shares with the history before it.
+    pub(crate) fn forks(&self) -> BTreeMap<u64, i64> {
+        self.stores.range(FIRST_ID..).map(|(id, revision)| (*id, revision.cast_signed())).collect()
+    }
+}

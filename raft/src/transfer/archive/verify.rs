@@ -1,0 +1,56 @@
+//! Checks of an archive that write no store: whether corruption reaches a restore, and whether two archives restore the same data.
+
+use engine::{Engine, KeyRange, LostValues, Place};
+
+use super::Archive;
+use crate::read::STEP_VERSIONS;
+use crate::types::{Error, Result};
+
+/// Keys whose values are in memory at once.
+const PAGE_KEYS: usize = 64;
+
+impl Archive {
+    /// Checks that no restore reads the corrupt part of the file `name`. A segment or run also holds compacted values and purged entries,
+    /// which members do not repair. `store` is the position of the file's replica set among the archive's.
+    ///
+    /// # Errors
+    /// [`Error::Storage`] if a restore would fail.
+    pub fn check_unaffected(&self, store: usize, name: &str) -> Result<()> {
+        let needed = || Error::Storage(format!("a restore needs the corrupt data in {name}"));
+        let engine: &Engine = self.engines().nth(store).ok_or_else(needed)?;
+        let Place::Values(file) = engine.place_of(name) else { return Err(needed()) };
+        let mut after = None;
+        loop {
+            let LostValues { values, next } = engine.lost_values(file, after.as_deref(), STEP_VERSIONS)?;
+            for lost in values {
+                if engine.value_at(&lost.key, lost.revision)?.is_some() {
+                    return Err(needed());
+                }
+            }
+            if next.is_none() {
+                break;
+            }
+            after = next;
+        }
+        if store == 0 && file.as_segment().is_some() { self.walk(drop) } else { Ok(()) }
+    }
+
+    /// Whether both have the same users and roles, and the same keys and values at `revision`.
+    ///
+    /// # Errors
+    /// As [`Archive::keys`].
+    pub fn agrees_with(&self, other: &Archive, revision: i64) -> Result<bool> {
+        if self.stored.home.auth.accounts() != other.stored.home.auth.accounts() {
+            return Ok(false);
+        }
+        let mut rest = KeyRange::all();
+        loop {
+            let page = self.keys(&rest, revision, PAGE_KEYS)?;
+            if page != other.keys(&rest, revision, PAGE_KEYS)? {
+                return Ok(false);
+            }
+            let Some(last) = page.last() else { return Ok(true) };
+            rest.start = [&last.key[..], b"\0"].concat().into();
+        }
+    }
+}

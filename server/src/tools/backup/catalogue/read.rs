@@ -1,0 +1,228 @@
+//! Reads and verifies the files of a location's backups.
+//!
+//! INVARIANT: only a file that is missing or has wrong bytes is called corrupt, since operators delete those. Any other failed read is
+//! [`BackupError::Folder`].
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io::{self, ErrorKind};
+use std::path::Path;
+use std::sync::Arc;
+
+use engine::disk::File;
+use raft::Archive;
+
+use super::super::checkpoints::{Checkpoints, Unusable};
+use super::super::entry::{Backup, Stored};
+use super::super::spool::Spool;
+use super::super::{BackupError, Result};
+use super::Catalogue;
+
+/// Bytes read at once.
+const READ_BYTES: u64 = 1024 * 1024;
+
+/// The results of a check so far, so that a shared file is read once.
+#[derive(Default)]
+struct Findings<'a> {
+    /// Whether a file matches its entry's checksum, by stored name and that checksum.
+    matches: BTreeMap<(&'a str, u32), bool>,
+    /// Stored names of the files that pass the store's own checksums.
+    intact: BTreeSet<&'a str>,
+    /// The reason for each corrupt file, by stored name.
+    corrupt: BTreeMap<String, String>,
+}
+
+impl Catalogue {
+    /// Reads every file of a backup, and verifies that it can be restored. `told` gets the length of each read.
+    ///
+    /// # Errors
+    /// [`BackupError::Damaged`] with the first corrupt file; [`BackupError::Folder`] if one cannot be read.
+    pub fn check(&self, backup: &Backup, told: &mut dyn FnMut(u64)) -> Result<()> {
+        self.check_readable(backup)?;
+        backup.files.iter().try_for_each(|stored| self.check_crc(stored, told))?;
+        let names = backup.files.iter().filter(|_| self.reads_twice(backup)).map(|file| file.name.clone());
+        let verified = self.checkpoints(backup, |_| true)?.verify(&names.collect());
+        verified.map(drop).map_err(|error| self.unusable(backup, error))
+    }
+
+    /// As [`Catalogue::check`] for every backup; returns the name of each corrupt file with the reason. Without identities, only the
+    /// ciphertext of encrypted backups is verified. `progress` gets the bytes that were read, and their total.
+    ///
+    /// # Errors
+    /// [`BackupError::Folder`] if a file cannot be read.
+    pub fn check_all(&self, progress: &mut dyn FnMut(u64, u64)) -> Result<Vec<(String, String)>> {
+        let all = self.backups.iter().flat_map(|backup| &backup.files);
+        let sizes: BTreeMap<_, _> = all.map(|file| ((&file.stored, file.crc), file.bytes)).collect();
+        let (mut done, total) = (0, sizes.into_values().fold(0, u64::saturating_add));
+        let mut count = |bytes| {
+            done += bytes;
+            progress(done, total);
+        };
+        let mut findings = Findings::default();
+        for error in self.unreadable() {
+            self.record(Err(error), &mut findings)?;
+        }
+        for backup in &self.backups {
+            let checked = self.check_next(backup, &mut findings, &mut count);
+            self.record(checked, &mut findings)?;
+        }
+        Ok(findings.corrupt.into_iter().collect())
+    }
+
+    fn check_next<'a>(
+        &self,
+        backup: &'a Backup,
+        findings: &mut Findings<'a>,
+        told: &mut dyn FnMut(u64),
+    ) -> Result<()> {
+        let mut all_match = true;
+        for file in &backup.files {
+            let key = (&*file.stored, file.crc);
+            if !findings.matches.contains_key(&key) {
+                let checked = self.check_crc(file, told);
+                findings.matches.insert(key, checked.is_ok());
+                self.record(checked, findings)?;
+            }
+            all_match &= findings.matches[&key];
+        }
+        if self.identities.is_some() {
+            self.check_readable(backup)?;
+        } else if backup.is_encrypted() || !self.reads_twice(backup) {
+            return Ok(());
+        }
+        if !all_match {
+            return Ok(());
+        }
+        let new = backup.files.iter().filter(|file| !findings.intact.contains(&*file.stored));
+        let new: BTreeSet<_> = new.map(|file| file.name.clone()).collect();
+        let is_needed = |name: &str| new.contains(name) || Checkpoints::is_manifest(backup.sets(), name);
+        let failed = |error| self.unusable(backup, error);
+        let corrupt = self.checkpoints(backup, is_needed)?.find_corrupt(&new).map_err(failed)?;
+        let intact = backup.files.iter().filter(|file| !corrupt.contains_key(&file.name));
+        findings.intact.extend(intact.map(|file| &*file.stored));
+        if !corrupt.is_empty() {
+            let whole = self.checkpoints(backup, |_| true)?;
+            for name in corrupt.into_keys() {
+                self.record(whole.verify(&[name].into()).map(drop).map_err(failed), findings)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Adds corruption to `findings`, and passes on other errors.
+    fn record(&self, result: Result<()>, findings: &mut Findings<'_>) -> Result<()> {
+        match result {
+            Err(BackupError::Damaged { file, reason }) => {
+                let name = file.rsplit('/').next().unwrap_or_default();
+                findings.corrupt.entry(name.to_owned()).or_insert(reason);
+                Ok(())
+            }
+            // The backup was pruned during the check.
+            Err(BackupError::NotThere(_)) => Ok(()),
+            result => result,
+        }
+    }
+
+    /// Whether a check reads the files again, for the store's own checksums. From S3 it does not if the backup has verified these bytes.
+    fn reads_twice(&self, backup: &Backup) -> bool {
+        self.storage.is_local() || !backup.verified
+    }
+
+    /// Opens those files of a backup whose names are `wanted`, for few or sequential reads.
+    pub(in super::super) fn checkpoints(
+        &self,
+        backup: &Backup,
+        wanted: impl Fn(&str) -> bool,
+    ) -> Result<Checkpoints> {
+        let open = |file: &Stored| Ok((file.name.clone(), self.decrypted(backup, file, self.file(file)?)?));
+        let files = backup.files.iter().filter(|file| wanted(&file.name)).map(open);
+        Ok(Checkpoints::new(backup.sets(), files.collect::<Result<_>>()?))
+    }
+
+    /// Opens a backup for reading all of it. Remote files are first downloaded to `scratch`.
+    pub(in super::super) fn fetch_archive(&self, backup: &Backup, scratch: &Path) -> Result<Archive> {
+        self.check_readable(backup)?;
+        let spool = Spool::new(scratch);
+        let fetch = |file: &Stored| {
+            let fetched = self.with_length(file, self.storage.fetch(&file.stored, &spool))?;
+            Ok((file.name.clone(), self.decrypted(backup, file, fetched)?))
+        };
+        let files = backup.files.iter().map(fetch).collect::<Result<_>>()?;
+        Checkpoints::new(backup.sets(), files).open().map_err(|error| self.unusable(backup, error))
+    }
+
+    /// Names the file in the location that `error` is about.
+    pub(in super::super) fn unusable(&self, backup: &Backup, error: Unusable) -> BackupError {
+        let stored = |name: &str| {
+            let file = backup.files.iter().find(|file| file.name == name);
+            file.map_or_else(|| backup.entry_name(), |file| file.stored.clone())
+        };
+        match error {
+            Unusable::Unreadable { name, error } => self.unread(&stored(&name), &error),
+            Unusable::Corrupt { name: Some(name), reason } => self.damaged(&stored(&name), &reason),
+            error => self.damaged(&backup.entry_name(), &error.to_string()),
+        }
+    }
+
+    /// Compares a file with its entry's checksum.
+    pub(super) fn check_crc(&self, stored: &Stored, told: &mut dyn FnMut(u64)) -> Result<()> {
+        if self.crc(stored, told)? == stored.crc {
+            Ok(())
+        } else {
+            Err(self.damaged(&stored.stored, "checksum mismatch"))
+        }
+    }
+
+    /// Reads a file for its checksum.
+    pub(in super::super) fn crc(&self, stored: &Stored, told: &mut dyn FnMut(u64)) -> Result<u32> {
+        let (file, mut crc) = (self.file(stored)?, crc32fast::Hasher::new());
+        let mut buffer = vec![0; READ_BYTES.min(stored.bytes) as usize];
+        for at in (0..stored.bytes).step_by(READ_BYTES as usize) {
+            let chunk = &mut buffer[..READ_BYTES.min(stored.bytes - at) as usize];
+            file.read_at(at, chunk).map_err(|error| self.unread(&stored.stored, &error))?;
+            crc.update(chunk);
+            told(chunk.len() as u64);
+        }
+        Ok(crc.finalize())
+    }
+
+    /// Opens a file, and checks its length.
+    pub(in super::super) fn file(&self, stored: &Stored) -> Result<Arc<dyn File>> {
+        self.with_length(stored, self.storage.open(&stored.stored))
+    }
+
+    fn with_length(&self, stored: &Stored, opened: io::Result<Arc<dyn File>>) -> Result<Arc<dyn File>> {
+        let Stored { stored, bytes, .. } = stored;
+        match opened.and_then(|file| Ok((file.len()?, file))) {
+            Ok((len, file)) if len == *bytes => Ok(file),
+            Ok((len, _)) => Err(self.damaged(stored, &format!("size is {len} bytes, expected {bytes}"))),
+            Err(error) => Err(self.unread(stored, &error)),
+        }
+    }
+
+    /// Classifies a failed read of the file `stored`.
+    pub(super) fn unread(&self, stored: &str, error: &io::Error) -> BackupError {
+        match error.kind() {
+            ErrorKind::NotFound if self.was_pruned(stored) => BackupError::NotThere(format!(
+                "{}/{stored} was pruned while it was being read; pause the backups with --keep, or choose a later backup",
+                self.path
+            )),
+            ErrorKind::NotFound | ErrorKind::UnexpectedEof | ErrorKind::InvalidData => {
+                self.damaged(stored, &error.to_string())
+            }
+            _ => BackupError::Folder(format!("cannot read {}/{stored}: {error}", self.path)),
+        }
+    }
+
+    /// Whether the entries that listed a file have all been removed since they were read.
+    fn was_pruned(&self, stored: &str) -> bool {
+        let users =
+            self.backups.iter().filter(|backup| backup.files.iter().any(|file| file.stored == stored));
+        let entries: BTreeSet<_> = users.map(Backup::entry_name).collect();
+        !entries.is_empty()
+            && self.names().is_ok_and(|names| !names.iter().any(|name| entries.contains(name)))
+    }
+
+    pub(super) fn damaged(&self, stored: &str, reason: &str) -> BackupError {
+        BackupError::Damaged { file: format!("{}/{stored}", self.path), reason: reason.to_owned() }
+    }
+}

@@ -1,0 +1,178 @@
+//! Opens the checkpoints of one backup as a store, and verifies their files against the store's own checksums. It does not know where
+//! the files are.
+//!
+//! INVARIANT: a read that fails is reported as [`Unusable::Unreadable`], however the engine describes its consequences.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io::{self, IoSlice};
+use std::sync::Arc;
+
+use engine::check::FileVerifier;
+use engine::disk::{Disk, File, ShadowDisk};
+use parking_lot::Mutex;
+use raft::sets::SetId;
+use raft::{Archive, Clocks};
+
+use super::entry::prefix;
+use super::storage::Files;
+
+/// Why checkpoints cannot be restored. Names are those in the backup.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum Unusable {
+    /// Each is intact, but they do not form one store.
+    #[error("{0}")]
+    Incomplete(String),
+    #[error("{reason}")]
+    Corrupt { name: Option<String>, reason: String },
+    #[error("cannot read {name}: {error}")]
+    Unreadable { name: String, error: io::Error },
+}
+
+/// Checkpoints that can be restored.
+pub(super) struct Verified {
+    pub(super) archive: Archive,
+    pub(super) clocks: Clocks,
+    /// Files whose corruption no restore reads, each with the reason.
+    pub(super) tainted: BTreeMap<String, String>,
+}
+
+/// The first read that failed, with its file's name.
+type FailedRead = Arc<Mutex<Option<(String, io::Error)>>>;
+
+/// The files of a backup's checkpoints.
+pub(super) struct Checkpoints {
+    sets: Vec<SetId>,
+    files: BTreeMap<String, Arc<dyn File>>,
+    failed_read: FailedRead,
+}
+
+impl Checkpoints {
+    /// `sets` is empty for one checkpoint with all keys.
+    pub(super) fn new(sets: &[SetId], files: Files) -> Checkpoints {
+        let failed_read = FailedRead::default();
+        let observe = |(name, file): (String, _)| {
+            (name.clone(), Arc::new(Observed { name, file, failed_read: Arc::clone(&failed_read) }) as _)
+        };
+        Checkpoints { sets: sets.to_vec(), files: files.into_iter().map(observe).collect(), failed_read }
+    }
+
+    /// Whether [`Checkpoints::find_corrupt`] needs this file to verify others.
+    pub(super) fn is_manifest(sets: &[SetId], name: &str) -> bool {
+        prefixes(sets).iter().any(|prefix| name.strip_prefix(prefix).is_some_and(FileVerifier::needs))
+    }
+
+    /// Opens them as a store, which reads only metadata.
+    pub(super) fn open(&self) -> Result<Archive, Unusable> {
+        let mut disks: Vec<_> =
+            prefixes(&self.sets).iter().map(|prefix| self.disk(prefix)).collect::<Result<_, _>>()?;
+        let options = engine::Options::default();
+        let opened = if self.sets.is_empty() {
+            Archive::open(disks.remove(0), options)
+        } else {
+            Archive::open_sets(self.sets.iter().copied().zip(disks).collect(), &options)
+        };
+        opened.map_err(|error| match error {
+            raft::Error::SetChange(reason) => Unusable::Incomplete(reason),
+            error => self.failed(None, &error),
+        })
+    }
+
+    /// Opens them, and checks that the files in `names` cannot fail a restore.
+    pub(super) fn verify(&self, names: &BTreeSet<String>) -> Result<Verified, Unusable> {
+        let tainted = self.find_corrupt(names)?;
+        let archive = self.open().map_err(|error| match (error, tainted.first_key_value()) {
+            (Unusable::Corrupt { .. }, Some((name, reason))) => self.failed(Some(name), reason),
+            (error, _) => error,
+        })?;
+        for (store, prefix) in prefixes(&self.sets).iter().enumerate() {
+            for (name, reason) in &tainted {
+                if let Some(own) = name.strip_prefix(prefix) {
+                    archive.check_unaffected(store, own).map_err(|_| self.failed(Some(name), reason))?;
+                }
+            }
+        }
+        let clocks = archive.clocks().map_err(|error| self.failed(None, &error))?;
+        Ok(Verified { archive, clocks, tainted })
+    }
+
+    /// Reads the files in `names` in full, and returns the corrupt ones with the reason.
+    pub(super) fn find_corrupt(
+        &self,
+        names: &BTreeSet<String>,
+    ) -> Result<BTreeMap<String, String>, Unusable> {
+        let mut corrupt = BTreeMap::new();
+        for prefix in prefixes(&self.sets).iter().filter(|_| !names.is_empty()) {
+            let verifier =
+                FileVerifier::open(self.disk(prefix)?).map_err(|error| self.failed(None, &error))?;
+            for name in names {
+                let Some((own, file)) = name.strip_prefix(prefix).zip(self.files.get(name)) else { continue };
+                match verifier.verify(own, Arc::clone(file)) {
+                    Ok(()) => {}
+                    Err(error @ engine::Error::Corrupt { .. }) => {
+                        _ = corrupt.insert(name.clone(), error.to_string())
+                    }
+                    Err(error) => return Err(self.failed(Some(name), &error)),
+                }
+            }
+        }
+        Ok(corrupt)
+    }
+
+    fn disk(&self, prefix: &str) -> Result<Arc<dyn Disk>, Unusable> {
+        let own = self
+            .files
+            .iter()
+            .filter_map(|(name, file)| Some((name.strip_prefix(prefix)?.to_owned(), Arc::clone(file))));
+        Ok(Arc::new(ShadowDisk::new(own).map_err(|error| self.failed(None, &error))?))
+    }
+
+    fn failed(&self, name: Option<&String>, reason: &dyn std::fmt::Display) -> Unusable {
+        match self.failed_read.lock().take() {
+            Some((name, error)) => Unusable::Unreadable { name, error },
+            None => Unusable::Corrupt { name: name.cloned(), reason: reason.to_string() },
+        }
+    }
+}
+
+/// The prefix of each checkpoint's file names.
+fn prefixes(sets: &[SetId]) -> Vec<String> {
+    if sets.is_empty() { vec![prefix(None)] } else { sets.iter().copied().map(Some).map(prefix).collect() }
+}
+
+/// A read-only file that records a failure.
+#[derive(Debug)]
+struct Observed {
+    name: String,
+    file: Arc<dyn File>,
+    failed_read: FailedRead,
+}
+
+impl Observed {
+    fn record(&self, error: &io::Error) {
+        self.failed_read
+            .lock()
+            .get_or_insert_with(|| (self.name.clone(), io::Error::new(error.kind(), error.to_string())));
+    }
+}
+
+impl File for Observed {
+    fn read_at(&self, offset: u64, buf: &mut [u8]) -> io::Result<()> {
+        self.file.read_at(offset, buf).inspect_err(|error| self.record(error))
+    }
+
+    fn len(&self) -> io::Result<u64> {
+        self.file.len().inspect_err(|error| self.record(error))
+    }
+
+    fn write_at(&self, _: u64, _: &[IoSlice<'_>]) -> io::Result<()> {
+        Err(io::ErrorKind::ReadOnlyFilesystem.into())
+    }
+
+    fn set_len(&self, _: u64) -> io::Result<()> {
+        Err(io::ErrorKind::ReadOnlyFilesystem.into())
+    }
+
+    fn sync(&self) -> io::Result<()> {
+        Ok(())
+    }
+}

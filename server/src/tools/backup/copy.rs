@@ -1,0 +1,193 @@
+//! Copies open checkpoints into a location, as the files of one backup. Those of several replica sets are copied side by side.
+//!
+//! INVARIANT: the result was opened as a store, and each file has passed the store's own checksums, or is corrupt only where no restore
+//! reads. Members verify their files before they send them. The files that a member cannot vouch for are verified here: those of a plain
+//! backup at the destination, and those of an encrypted one before any is written.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use futures_util::future::try_join_all;
+
+use super::catalogue::Catalogue;
+use super::checkpoints::{Checkpoints, Unusable, Verified};
+use super::encryption::Output;
+use super::entry::{Backup, Stored};
+use super::keys::Recipients;
+use super::meter::{Meter, Progress};
+use super::names::is_own;
+use super::sharing::{Lists, Named, share_encrypted, share_plain};
+use super::source::{Source, close, invalid};
+use super::staging::Staging;
+use super::{BackupError, Result, SaveOptions, clean, remote};
+
+/// Why a copy has failed.
+pub(super) enum CopyError {
+    Checkpoints(Unusable),
+    Backup(BackupError),
+}
+
+/// One copy.
+pub(super) struct Copier<'a> {
+    pub(super) sources: Vec<Source>,
+    /// Gets the files, and the description of their content.
+    pub(super) backup: &'a mut Backup,
+    pub(super) catalogue: &'a Catalogue,
+    pub(super) how: &'a SaveOptions,
+    pub(super) told: &'a mut dyn FnMut(Progress),
+}
+
+impl Copier<'_> {
+    /// Copies the `listed` files that the location lacks, and ends the checkpoints. Returns the bytes that were copied.
+    pub(super) async fn run(self, listed: Lists) -> std::result::Result<u64, CopyError> {
+        match &self.how.recipients {
+            _ if self.how.is_clean => self.clean(listed).await,
+            Some(recipients) => self.encrypted(listed, recipients).await,
+            None => self.plain(listed).await,
+        }
+    }
+
+    async fn plain(mut self, listed: Lists) -> std::result::Result<u64, CopyError> {
+        let mut wanted = share_plain(listed, &mut self.sources, self.backup, self.catalogue).await?;
+        let unverified = self.verify_on_members(&wanted).await?;
+        for (files, _) in wanted.iter_mut().zip(&self.sources).filter(|(_, source)| source.verifies) {
+            self.keep_apart(files, |name| unverified.contains(name));
+        }
+        let copied_bytes = self.transfer(wanted).await?;
+        let Verified { archive, clocks, tainted } =
+            self.catalogue.checkpoints(self.backup, |_| true)?.verify(&unverified)?;
+        self.backup.describe(&archive, clocks);
+        self.backup.verified =
+            self.backup.files.iter().all(|file| is_own(&file.stored) || !tainted.contains_key(&file.name));
+        warn_tainted(&tainted);
+        Ok(copied_bytes)
+    }
+
+    async fn encrypted(
+        mut self,
+        listed: Lists,
+        recipients: &Recipients,
+    ) -> std::result::Result<u64, CopyError> {
+        self.check_current()?;
+        let serves_ranges = self.sources.iter().all(|source| source.serves_ranges);
+        let staged = if serves_ranges { None } else { Some(self.stage().await?) };
+        let opened = self.verify_before_copy(staged.as_ref(), BTreeSet::new()).await?;
+        if let Err(Unusable::Corrupt { .. }) = opened {
+            // So that the member finds the corruption too, and repairs it.
+            self.verify_on_members(&listed).await?;
+        }
+        opened.map(|opened| self.backup.describe(&opened.archive, opened.clocks))?;
+        let mut wanted =
+            share_encrypted(listed, &mut self.sources, self.backup, self.catalogue, recipients).await?;
+        let unverified = self.verify_on_members(&wanted).await?;
+        if !unverified.is_empty() {
+            let tainted = self.verify_before_copy(staged.as_ref(), unverified).await??.tainted;
+            wanted.iter_mut().for_each(|files| self.keep_apart(files, |name| tainted.contains_key(name)));
+            warn_tainted(&tainted);
+        }
+        drop(staged);
+        self.backup.verified = true;
+        Ok(self.transfer(wanted).await?)
+    }
+
+    async fn clean(mut self, listed: Lists) -> std::result::Result<u64, CopyError> {
+        self.check_current()?;
+        let unverified = self.verify_on_members(&listed).await?;
+        let staged = self.stage().await?;
+        close(self.sources).await;
+        let Verified { archive, clocks, .. } = remote::blocking(move || staged.verify(&unverified)).await?;
+        self.backup.describe(&archive, clocks);
+        Ok(clean::write(archive, self.backup, self.catalogue, self.how, self.told).await?)
+    }
+
+    /// A directory without `CURRENT` could open as a new store.
+    fn check_current(&self) -> Result<()> {
+        let has_it = |source: &Source| source.files.iter().any(|file| file.name == "CURRENT");
+        if self.sources.iter().all(has_it) { Ok(()) } else { Err(invalid("it lists no file CURRENT")) }
+    }
+
+    /// Has the members verify files, and returns the names of those that they do not vouch for.
+    async fn verify_on_members(&mut self, lists: &Lists) -> Result<BTreeSet<String>> {
+        let verify = async |(source, files): (&mut Source, &Vec<Named>)| -> Result<Vec<String>> {
+            let mut unverified = Vec::new();
+            for file in files {
+                if !source.vouches_for(&file.remote.name).await? {
+                    unverified.push(file.name.clone());
+                }
+            }
+            Ok(unverified)
+        };
+        Ok(try_join_all(self.sources.iter_mut().zip(lists).map(verify))
+            .await?
+            .into_iter()
+            .flatten()
+            .collect())
+    }
+
+    /// As [`Checkpoints::verify`], on a staged copy or else on the members. The outer error is that of a connection.
+    async fn verify_before_copy(
+        &mut self,
+        staged: Option<&Checkpoints>,
+        names: BTreeSet<String>,
+    ) -> Result<std::result::Result<Verified, Unusable>> {
+        match staged {
+            Some(staged) => Ok(staged.verify(&names)),
+            None => remote::verify(&mut self.sources, names, self.how.rate).await,
+        }
+    }
+
+    /// Downloads all files to `TMPDIR`.
+    async fn stage(&mut self) -> Result<Checkpoints> {
+        let sizes = self.sources.iter().flat_map(|source| &source.files).map(|file| file.bytes);
+        let meter = Meter::new(sizes, self.how.rate, self.told);
+        let files = Staging::new(self.catalogue.directory())?.download(&mut self.sources, &meter).await?;
+        Ok(Checkpoints::new(&Vec::from_iter(self.sources.iter().filter_map(|source| source.set)), files))
+    }
+
+    /// Gives corrupt files names that no other backup shares.
+    fn keep_apart(&self, files: &mut [Named], is_corrupt: impl Fn(&str) -> bool) {
+        for file in files.iter_mut().filter(|file| is_corrupt(&file.name)) {
+            file.stored = self.backup.own_name(&file.name);
+        }
+    }
+
+    /// Adds the `wanted` files to the backup, and ends the checkpoints. Returns the bytes that were copied.
+    async fn transfer(&mut self, wanted: Lists) -> Result<u64> {
+        let (catalogue, how) = (self.catalogue, self.how);
+        let meter = Meter::new(wanted.iter().flatten().map(|file| file.remote.bytes), how.rate, self.told);
+        let copy = async |(mut source, files): (Source, Vec<Named>)| -> Result<Vec<Stored>> {
+            let mut done = Vec::new();
+            for Named { remote, name, stored } in files {
+                let mut output = Output::create(catalogue, &stored, how.recipients.as_ref())?;
+                source.download(&remote.name, remote.bytes, Some(&meter), |data| output.write(data)).await?;
+                done.push(output.finish(&name)?);
+            }
+            close([source]).await;
+            Ok(done)
+        };
+        let copied = try_join_all(self.sources.drain(..).zip(wanted).map(copy)).await?;
+        self.backup.files.extend(copied.into_iter().flatten());
+        // An entry that fails this could not be read again.
+        self.backup.validate().map_err(|reason| invalid(&reason))?;
+        Ok(meter.total)
+    }
+}
+
+impl From<Unusable> for CopyError {
+    fn from(error: Unusable) -> Self {
+        CopyError::Checkpoints(error)
+    }
+}
+
+impl From<BackupError> for CopyError {
+    fn from(error: BackupError) -> Self {
+        CopyError::Backup(error)
+    }
+}
+
+fn warn_tainted(tainted: &BTreeMap<String, String>) {
+    for reason in tainted.values() {
+        eprintln!(
+            "keelson: warning: the member has {reason}. No restore needs that data, so the backup is usable; check the member's disk"
+        );
+    }
+}

@@ -1,0 +1,78 @@
+//! Local copies of any number of files in one unnamed temporary file, so that they take one descriptor.
+
+use std::io::{self, IoSlice};
+use std::os::unix::fs::FileExt as _;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use engine::disk::File;
+use parking_lot::Mutex;
+
+/// The temporary file, which is created on first use and lives as long as any copy.
+#[derive(Debug)]
+pub(super) struct Spool {
+    pub(super) directory: PathBuf,
+    /// The file, and the bytes of it that are assigned.
+    state: Mutex<Option<(Arc<std::fs::File>, u64)>>,
+}
+
+impl Spool {
+    pub(super) fn new(directory: &Path) -> Spool {
+        Spool { directory: directory.to_owned(), state: Mutex::default() }
+    }
+
+    /// A file of fixed length, which must be written before it is read.
+    pub(super) fn reserve(&self, len: u64) -> io::Result<Arc<dyn File>> {
+        let mut state = self.state.lock();
+        let (file, end) = match &mut *state {
+            Some(state) => state,
+            // Created with mode 0600, and unlinked while it is still empty.
+            none => none.insert((Arc::new(tempfile::NamedTempFile::new_in(&self.directory)?.into_file()), 0)),
+        };
+        let start = *end;
+        *end = start.checked_add(len).ok_or(io::ErrorKind::FileTooLarge)?;
+        Ok(Arc::new(Extent { file: Arc::clone(file), start, len }))
+    }
+}
+
+#[derive(Debug)]
+struct Extent {
+    file: Arc<std::fs::File>,
+    start: u64,
+    len: u64,
+}
+
+impl Extent {
+    /// The position in the spool of `len` bytes at `offset`.
+    fn locate(&self, offset: u64, len: usize) -> io::Result<u64> {
+        let fits = offset.checked_add(len as u64).is_some_and(|end| end <= self.len);
+        if fits { Ok(self.start + offset) } else { Err(io::ErrorKind::UnexpectedEof.into()) }
+    }
+}
+
+impl File for Extent {
+    fn read_at(&self, offset: u64, buf: &mut [u8]) -> io::Result<()> {
+        self.file.read_exact_at(buf, self.locate(offset, buf.len())?)
+    }
+
+    fn write_at(&self, mut offset: u64, parts: &[IoSlice<'_>]) -> io::Result<()> {
+        for part in parts {
+            self.file.write_all_at(part, self.locate(offset, part.len())?)?;
+            offset += part.len() as u64;
+        }
+        Ok(())
+    }
+
+    /// Nothing here outlives a crash.
+    fn sync(&self) -> io::Result<()> {
+        Ok(())
+    }
+
+    fn len(&self) -> io::Result<u64> {
+        Ok(self.len)
+    }
+
+    fn set_len(&self, _: u64) -> io::Result<()> {
+        Err(io::ErrorKind::Unsupported.into())
+    }
+}

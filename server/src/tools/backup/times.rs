@@ -1,0 +1,230 @@
+//! Maps a time to a backup and a revision, although the clocks of the leader and of the backup host may have been set.
+//!
+//! Each entry records both clocks and the lease time, which is never set. From those, this module selects the backups since whose
+//! predecessors a clock may have shown the time. Their logs decide: the time has a revision only if they all agree.
+
+use std::fmt::Write as _;
+use std::ops::RangeInclusive;
+use std::path::Path;
+
+use raft::{Archive, RevisionAt};
+
+use super::catalogue::{Catalogue, Standing};
+use super::entry::{Backup, timestamp};
+use super::{BackupError, Result};
+
+/// Clocks that advance alike within this were not set.
+const STEP_MS: u64 = 1000;
+/// A leader's clock agrees with the backup host's within this.
+const SKEW_MS: u64 = 60_000;
+/// Lease time stands still without a leader. This much of that time is allowed for, beside a clock step.
+const DOWNTIME_MS: u64 = 600_000;
+
+/// The time between a backup and its predecessor.
+struct Interval<'a> {
+    backup: &'a Backup,
+    standing: Standing,
+    /// The last earlier backup of its history that has times and is not stale.
+    earlier: Option<&'a Backup>,
+}
+
+/// Revisions of one backup that may have been the newest at the time.
+struct Candidates<'a> {
+    backup: &'a Backup,
+    revisions: RangeInclusive<i64>,
+    /// Further text for the operator.
+    remark: String,
+}
+
+impl Catalogue {
+    /// The earliest backup that covers a time, opened, and the revision that was the newest then.
+    pub(super) fn find_time(&self, time_ms: u64, scratch: &Path) -> Result<(&Backup, Archive, i64)> {
+        let intervals = self.intervals();
+        let near = intervals.iter().filter(|it| it.is_near(time_ms));
+        let far = intervals.iter().filter(|it| !it.is_near(time_ms) && it.may_reach(time_ms));
+        // `guesses` are of backups whose logs cannot show what happened at that time.
+        let (mut found, mut guesses) = (Vec::new(), Vec::new());
+        let (mut exact, mut is_ambiguous, mut is_settled) =
+            (None::<(&Interval<'_>, Archive, i64)>, false, false);
+        for interval in near.chain(far) {
+            if is_settled && !interval.is_near(time_ms) {
+                break;
+            }
+            let backup = interval.backup;
+            let candidates =
+                |revisions, remark: &str| Candidates { backup, revisions, remark: remark.to_owned() };
+            let (archive, at) = match self.search(interval, time_ms, scratch) {
+                Ok(searched) => searched,
+                Err(error) if found.is_empty() => return Err(error),
+                Err(error) => {
+                    return Err(ambiguous(
+                        &format!("another backup that may cover it is unusable ({error})"),
+                        &found,
+                    ));
+                }
+            };
+            match at {
+                RevisionAt::AfterLog(revision) if !found.is_empty() || !self.covers_until_made(backup) => {
+                    let first = interval.earlier.map_or(0, |it| it.revision).max(backup.oldest).min(revision);
+                    guesses.push(if backup.lacked_quorum() {
+                        candidates(
+                            revision..=revision,
+                            ", whose member had no quorum and may lack later writes",
+                        )
+                    } else {
+                        candidates(
+                            first..=revision,
+                            ", at which the leader's clock was behind the backup host's",
+                        )
+                    });
+                }
+                RevisionAt::Exactly(revision) | RevisionAt::AfterLog(revision) => {
+                    found.push(candidates(revision..=revision, ""));
+                    is_settled |= interval.is_trusted();
+                    let (first, _, chosen) = exact.get_or_insert((interval, archive, revision));
+                    is_ambiguous |= *chosen != revision || !interval.is_related_to(first);
+                }
+                RevisionAt::Ambiguous { first, last, likely } => {
+                    found.push(candidates(first..=last, &passes(&likely)));
+                    is_ambiguous = true;
+                }
+                RevisionAt::BeforeFork(revision) => {
+                    guesses.push(candidates(
+                        revision..=revision,
+                        ", which lacks the writes that --force-new-cluster discarded",
+                    ));
+                }
+                _ => {}
+            }
+        }
+        match exact {
+            _ if is_ambiguous => Err(ambiguous("a clock was wrong or was set back", &found)),
+            Some((interval, archive, revision)) => Ok((interval.backup, archive, revision)),
+            None if guesses.is_empty() => Err(self.no_moment("time")),
+            None => Err(ambiguous("no backup covers that time for certain", &guesses)),
+        }
+    }
+
+    fn search(&self, interval: &Interval<'_>, time_ms: u64, scratch: &Path) -> Result<(Archive, RevisionAt)> {
+        let archive = self.fetch_archive(interval.backup, scratch)?;
+        let earlier = interval.earlier.and_then(|it| Some((it.revision, it.clocks?)));
+        let at = archive.find_time_after(earlier, time_ms, interval.backup.made_ms);
+        Ok((archive, at.map_err(|error| BackupError::NotThere(error.to_string()))?))
+    }
+
+    /// Whether nothing was written between a backup's last change and its own time.
+    fn covers_until_made(&self, backup: &Backup) -> bool {
+        self.newest_readable() == Some(backup)
+            && !backup.lacked_quorum()
+            && backup.clocks.is_none_or(|clocks| backup.made_ms.saturating_sub(clocks.wall_ms) <= STEP_MS)
+    }
+
+    fn intervals(&self) -> Vec<Interval<'_>> {
+        let mut intervals: Vec<Interval<'_>> = Vec::new();
+        // A clean backup has no times.
+        for (backup, standing) in self.standings().into_iter().filter(|(backup, _)| !backup.clean) {
+            let earlier =
+                intervals.iter().rfind(|it| it.standing.history == standing.history && !it.standing.is_stale);
+            let earlier = earlier.filter(|_| !standing.is_stale).map(|it| it.backup);
+            intervals.push(Interval { backup, standing, earlier });
+        }
+        intervals
+    }
+}
+
+impl Interval<'_> {
+    /// Whether the host's clock, or a leader's that agrees with it, may have shown the time in this interval.
+    fn is_near(&self, time_ms: u64) -> bool {
+        let Some(earlier) = self.earlier else { return false };
+        let (start, end) = (readings(earlier), readings(self.backup));
+        if self.is_steady() {
+            return (start.0..=end.1).contains(&time_ms);
+        }
+        let elapsed_ms = self.lease_ms().unwrap_or(0);
+        let from = start.0.min(end.0.saturating_sub(elapsed_ms)).saturating_sub(DOWNTIME_MS);
+        let to = end.1.max(start.1.saturating_add(elapsed_ms)).saturating_add(DOWNTIME_MS);
+        (from..=to).contains(&time_ms)
+    }
+
+    /// Whether its log may have the time at all.
+    fn may_reach(&self, time_ms: u64) -> bool {
+        let Backup { made_ms, changed_ms, clocks, .. } = *self.backup;
+        let is_reached = time_ms <= made_ms.max(changed_ms).saturating_add(DOWNTIME_MS);
+        match self.earlier {
+            None => is_reached,
+            Some(earlier) if self.is_steady() => {
+                (leader_ms(earlier)..=leader_ms(self.backup)).contains(&time_ms)
+            }
+            Some(earlier) => {
+                let from = leader_ms(earlier).min(leader_ms(self.backup)).min(made_ms);
+                is_reached && time_ms >= from && (clocks.is_some() || changed_ms > earlier.changed_ms)
+            }
+        }
+    }
+
+    /// Whether the entries show no sign of a wrong clock.
+    fn is_trusted(&self) -> bool {
+        let Backup { made_ms, clocks, .. } = *self.backup;
+        self.earlier.is_some()
+            && clocks.is_none_or(|clocks| self.is_steady() && clocks.wall_ms.abs_diff(made_ms) <= SKEW_MS)
+    }
+
+    /// Whether all three clocks have advanced alike.
+    fn is_steady(&self) -> bool {
+        self.earlier.zip(self.lease_ms()).is_some_and(|(earlier, elapsed_ms)| {
+            [(earlier.made_ms, self.backup.made_ms), (leader_ms(earlier), leader_ms(self.backup))]
+                .iter()
+                .all(|(start, end)| start.saturating_add(elapsed_ms).abs_diff(*end) <= STEP_MS)
+        })
+    }
+
+    fn lease_ms(&self) -> Option<u64> {
+        self.backup.clocks?.lease_ms.checked_sub(self.earlier?.clocks?.lease_ms)
+    }
+
+    /// Whether a revision that both have at the same time is the same data.
+    fn is_related_to(&self, other: &Interval<'_>) -> bool {
+        self.standing.history == other.standing.history
+            || self.backup.forked_from(other.backup).or(other.backup.forked_from(self.backup)).is_some()
+    }
+}
+
+/// The leader's clock at a backup's last change.
+fn leader_ms(backup: &Backup) -> u64 {
+    backup.clocks.map_or(backup.changed_ms, |clocks| clocks.wall_ms)
+}
+
+/// The lower and the higher of the two clocks at a backup. Without a quorum, the last change may be long ago.
+fn readings(backup: &Backup) -> (u64, u64) {
+    let (host_ms, leader_ms) = (backup.made_ms, leader_ms(backup));
+    let lowest_ms = if backup.confirmed == Some(true) { host_ms.saturating_sub(SKEW_MS) } else { 0 };
+    (leader_ms.clamp(lowest_ms, host_ms), leader_ms.clamp(host_ms, host_ms.saturating_add(SKEW_MS)))
+}
+
+fn passes(likely: &[(i64, u64)]) -> String {
+    let each = likely.iter().map(|(revision, time_ms)| {
+        format!("\n    revision {revision} was the newest when the leader's clock passed that time, coming from {}", timestamp(*time_ms))
+    });
+    each.collect()
+}
+
+fn ambiguous(reason: &str, all: &[Candidates<'_>]) -> BackupError {
+    let first = all.iter().map(|it| *it.revisions.start()).min().unwrap_or(0);
+    let last = all.iter().map(|it| *it.revisions.end()).max().unwrap_or(0);
+    let mut text = format!(
+        "that time is ambiguous, because {reason}; the candidates are revisions {first} to {last}: choose one with --at REVISION, or \
+         --at REVISION@BACKUP with the time of its backup"
+    );
+    let mut all: Vec<_> = all.iter().collect();
+    all.sort_by_key(|it| it.backup.number);
+    for Candidates { backup, revisions, remark } in all {
+        _ = write!(
+            text,
+            "\n  revisions {} to {} in the backup of {}{remark}",
+            revisions.start(),
+            revisions.end(),
+            backup.time()
+        );
+    }
+    BackupError::NotThere(text)
+}

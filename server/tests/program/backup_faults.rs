@@ -1,0 +1,278 @@
+//! The backup commands after corruption, a lost quorum, many backups, and I/O errors. `backup_life` in the API tests combines these at random.
+
+#![expect(clippy::unwrap_used, reason = "helpers of tests")]
+
+use std::net::SocketAddr;
+use std::os::unix::fs::FileExt as _;
+use std::process::Command;
+
+use server::pb::etcdserverpb as pb;
+
+use crate::backups::expect;
+use crate::common::program::{Running, keelson, member, port};
+use crate::common::surroundings::with_open_files;
+use crate::common::{page, served_with, settings, soon, until};
+use crate::encrypted_backups::{Place, connect, hash, put};
+
+/// Starts a single member on `data` in `place`.
+fn start(place: &Place, flags: &[&str]) -> (Running, SocketAddr) {
+    let address = SocketAddr::from(([127, 0, 0, 1], port()));
+    (Running::ready(keelson(&member(&place.path("."), address.port(), port())).args(flags)).0, address)
+}
+
+/// Corrupts the value that starts with `marker`.
+fn rot(place: &Place, marker: &str) {
+    let find =
+        |(name, bytes): (String, Vec<u8>)| Some((name, memchr::memmem::find(&bytes, marker.as_bytes())?));
+    let (name, offset) = place.files("data").into_iter().find_map(find).unwrap();
+    let file = std::fs::File::options().write(true).open(place.path("data").join(name)).unwrap();
+    file.write_all_at(b"?", offset as u64).unwrap();
+}
+
+fn now() -> String {
+    let now = jiff::Timestamp::now();
+    while jiff::Timestamp::now().as_millisecond() == now.as_millisecond() {}
+    now.to_string()
+}
+
+#[tokio::test]
+async fn corruption_fails_a_backup_exactly_if_a_restore_needs_the_data() {
+    let place = Place::new();
+    std::fs::create_dir(place.path("tmp")).unwrap();
+    let (_member, address) = start(&place, &[]);
+    let client = connect(address).await;
+    for marker in ["COMPACTED", "RETAINED"] {
+        put(&client, "/secrets/k", marker.to_owned() + &"v".repeat(marker.len() * 20)).await;
+    }
+    put(&client, "/secrets/other", "v".repeat(100_000)).await;
+    soon(client.kv().compact(pb::CompactionRequest { revision: 4, physical: false })).await.unwrap();
+    let kinds = [("plain", "", ""), ("enc", "--recipients-file a.pub", "--identity a")];
+    rot(&place, "COMPACTED");
+    for (to, public, private) in kinds {
+        expect(
+            place.run(&format!("backup --endpoints {address} --to {to} {public}")),
+            Ok("No restore needs that data"),
+        );
+        expect(place.run(&format!("check {to} {private}")), Ok("all intact"));
+    }
+    rot(&place, "RETAINED");
+    for (to, public, private) in kinds {
+        for clean in ["", "--clean"] {
+            let backup = format!("backup --endpoints {address} --to {to} --keep 1 {public} {clean}");
+            expect(
+                place.run(&backup),
+                Err("the member's checkpoint is corrupt: corrupt data in 00000001.seg"),
+            );
+        }
+        expect(place.run(&format!("restore --from {to} {private} --data-dir {to}.data")), Ok("revision 4"));
+    }
+}
+
+#[test]
+fn a_corrupt_copy_by_26ac069_is_named_and_replaced() {
+    let (place, archive) = (Place::new(), compat::surface::release_file("26ac069", "corrupt-backups.tar.gz"));
+    assert!(
+        Command::new("tar").arg("-xzf").arg(archive).current_dir(place.path(".")).status().unwrap().success()
+    );
+    expect(place.run("check encrypted"), Ok("pass --identity to verify"));
+    let (_member, address) = start(&place, &[]);
+    for (to, public, private, suffix) in [
+        ("plain", "", "", "-00000001.seg"),
+        ("encrypted", "--recipients-file recipient", "--identity identity", "Z.age"),
+    ] {
+        expect(
+            place.run(&format!("backup --to {to} --check {private}")),
+            Err(&format!("{suffix} is corrupt")),
+        );
+        expect(
+            place.run(&format!("check {to} {private}")),
+            Err(&format!("{suffix}: corrupt data in 00000001.seg")),
+        );
+        expect(place.run(&format!("backup --endpoints {address} --to {to} {public}")), Ok("copied"));
+        expect(place.run(&format!("restore --from {to} {private} --data-dir {to}.data")), Ok("revision 2"));
+        // The older backup is repaired too.
+        expect(place.run(&format!("check {to} {private}")), Ok("all intact"));
+    }
+}
+
+#[tokio::test]
+async fn older_data_replaces_newer_only_in_a_forced_cluster() {
+    let place = Place::new();
+    let (member, address) = start(&place, &[]);
+    put(&connect(address).await, "k", "old".into()).await;
+    member.end("TERM");
+    assert!(
+        Command::new("cp")
+            .args(["-a", "data", "old"])
+            .current_dir(place.path("."))
+            .status()
+            .unwrap()
+            .success()
+    );
+    let backup = |address| place.run(&format!("backup --endpoints {address} --to bk --keep 1"));
+    let (member, address) = start(&place, &[]);
+    put(&connect(address).await, "k", "new".into()).await;
+    expect(backup(address), Ok("to 3,"));
+    member.end("TERM");
+    std::fs::remove_dir_all(place.path("data")).unwrap();
+    std::fs::rename(place.path("old"), place.path("data")).unwrap();
+
+    let (member, address) = start(&place, &[]);
+    for _ in 0..3 {
+        expect(backup(address), Ok("warning: this backup is stale"));
+    }
+    let (_, list) = place.run("backup --to bk --list");
+    assert!(list.lines().count() == 2 && list.ends_with("stale\n"), "{list}");
+    expect(place.run("restore --from bk --data-dir newer"), Ok("up to revision 3"));
+    let point = format!("--at 2@{}", list.lines().last().unwrap().split(' ').next().unwrap());
+    expect(place.run(&format!("restore --from bk --data-dir older {point}")), Ok(&point));
+    member.end("TERM");
+
+    let (_member, address) = start(&place, &["--force-new-cluster"]);
+    let (_, text) = backup(address);
+    assert!(text.contains("removed: 2") && !text.contains("warning"), "{text}");
+    expect(place.run("restore --from bk --data-dir forced"), Ok("up to revision 2"));
+}
+
+#[tokio::test]
+async fn the_printed_restore_point_gives_other_members_the_same_cluster() {
+    let place = Place::new();
+    let (_member, address) = start(&place, &[]);
+    let client = connect(address).await;
+    let backup = || expect(place.run(&format!("backup --endpoints {address} --to bk")), Ok("copied"));
+    put(&client, "k", "first".into()).await;
+    put(&client, "k", "good".into()).await;
+    let before_role = now();
+    backup();
+    soon(client.auth().role_add(pb::AuthRoleAddRequest { name: "new".into() })).await.unwrap();
+    let while_quiet = now();
+    backup();
+    let before_accident = now();
+    put(&client, "k", "accident".into()).await;
+    backup();
+    soon(client.kv().compact(pb::CompactionRequest { revision: 2, physical: false })).await.unwrap();
+    backup();
+    for (time, names_backup) in [(before_role, true), (while_quiet, false), (before_accident, false)] {
+        for bump in ["", "--bump-revision 1000 --mark-compacted"] {
+            let restore = |at: &str| {
+                let (is_restored, text) =
+                    place.run(&format!("restore --from bk --data-dir new --at {at} {bump}"));
+                assert!(is_restored, "{text}");
+                let identity =
+                    raft::Identity::load(&engine::disk::DirDisk::open(&place.path("new")).unwrap());
+                std::fs::remove_dir_all(place.path("new")).unwrap();
+                (
+                    text.rsplit("--at ").next().unwrap().trim().to_owned(),
+                    identity.unwrap().unwrap().origin.cluster_id,
+                )
+            };
+            let first = restore(&time);
+            assert!(if names_backup { first.0.starts_with("3@") } else { first.0 == "3" }, "{first:?}");
+            assert_eq!(restore(&first.0), first, "{time} {bump}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn backups_cover_the_time_after_a_compaction_at_the_newest_revision() {
+    let place = Place::new();
+    let (_member, address) = start(&place, &[]);
+    let client = connect(address).await;
+    let backup = || expect(place.run(&format!("backup --endpoints {address} --to bk")), Ok("copied"));
+    put(&client, "k", "good".into()).await;
+    soon(client.kv().compact(pb::CompactionRequest { revision: 2, physical: false })).await.unwrap();
+    backup();
+    let while_quiet = now();
+    backup();
+    let before_accident = now();
+    put(&client, "k", "accident".into()).await;
+    backup();
+    for (dir, time) in [("x", while_quiet), ("y", before_accident)] {
+        expect(
+            place.run(&format!("restore --from bk --data-dir {dir} --at {time}")),
+            Ok("up to revision 2 "),
+        );
+    }
+}
+
+#[test]
+fn the_tools_read_more_files_than_they_may_open() {
+    let (place, dir, mut want) = (Place::new(), tempfile::tempdir().unwrap(), (0, 0));
+    let limited = |args: &str| {
+        let command = keelson(&Vec::from_iter(args.split(' ').map(str::to_owned)));
+        let output = with_open_files(&command, 64).current_dir(place.path(".")).output().unwrap();
+        assert!(output.status.success(), "{args}: {}", String::from_utf8_lossy(&output.stderr));
+    };
+    let (mut small, data) = (settings(dir.path()), dir.path().display().to_string());
+    small.engine.log.segment_bytes = 8 << 10;
+    served_with(small, dir, async |running| {
+        let client = connect(running.client).await;
+        for n in 0..80 {
+            put(&client, &format!("k{n}"), "v".repeat(3000)).await;
+        }
+        for to in ["plain", "plain", "clean --clean", "enc --recipients-file a.pub"] {
+            limited(&format!("backup --endpoints {} --to {to}", running.client));
+        }
+        want = hash(&client).await;
+        running.end().await;
+        limited(&format!("check {data}"));
+        limited(&format!("backup --from-data-dir {data} --to offline"));
+    });
+    assert!(place.files("plain").len() > 80);
+    for from in ["plain", "enc --identity a"] {
+        limited(&format!("check {from}"));
+        limited(&format!("backup --check --to {from}"));
+        limited(&format!("restore --data-dir new{} --from {from}", from.len()));
+    }
+    place.assert_restores("--from clean", want);
+}
+
+#[tokio::test]
+async fn backups_do_not_grow_the_directory_whose_size_is_reported() {
+    let (place, status) = (Place::new(), SocketAddr::from(([127, 0, 0, 1], port())));
+    let (_member, address) = start(&place, &[&format!("--listen-status-urls=http://{status}")]);
+    let client = connect(address).await;
+    for n in 0..60 {
+        put(&client, &format!("k{n}"), "v".into()).await;
+        expect(place.run(&format!("backup --endpoints {address} --to bk --keep 1")), Ok("copied"));
+    }
+    let files =
+        || std::fs::read_dir(place.path("data")).unwrap().filter_map(|entry| entry.ok()?.metadata().ok());
+    let bytes = || files().map(|file| file.len()).sum::<u64>();
+    assert!(bytes() < 16 << 20 && files().count() < 60, "{} bytes in {} files", bytes(), files().count());
+    until(async || {
+        page(address, "GET", "/metrics")
+            .await
+            .text
+            .contains(&format!("keelson_data_directory_bytes {}\n", bytes()))
+    })
+    .await;
+    until(async || {
+        page(status, "GET", "/api/samples").await.text.contains(&format!("\"directory_bytes\":{}", bytes()))
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn an_unreadable_file_is_neither_called_corrupt_nor_pruned() {
+    let place = Place::new();
+    let (_member, address) = start(&place, &[]);
+    let backup = || place.run(&format!("backup --endpoints {address} --to bk --keep 1"));
+    expect(backup(), Ok("copied"));
+    let names = Vec::from_iter(place.files("bk").into_keys());
+    for suffix in ["-CURRENT", ".backup"] {
+        let name = names.iter().find(|name| name.ends_with(suffix)).unwrap();
+        // A loop of links fails for root too.
+        let path = place.path("bk").join(name);
+        std::fs::remove_file(&path).unwrap();
+        std::os::unix::fs::symlink(name, &path).unwrap();
+        for command in ["check bk", "backup --to bk --check", "restore --from bk --data-dir new"] {
+            let result = place.run(command);
+            assert!(!result.1.contains("corrupt") && !result.1.contains("Delete"), "{command}: {}", result.1);
+            expect(result, Err(&format!("cannot read bk/{name}")));
+        }
+    }
+    expect(backup(), Ok("removed: 0"));
+    expect(backup(), Ok("removed: 1"));
+    assert!(names.iter().all(|name| place.path("bk").join(name).symlink_metadata().is_ok()));
+}
