@@ -6,6 +6,9 @@ loaded="$member keelson-load"
 kube="$member openssl etcd kubernetes"
 containers="$kube root ip setpriv pyyaml"
 
+define backup/manual "$member etcd age-keygen" 'The examples of backup.md, and the recovery from a lost quorum in cluster.md'
+define backup/many "$member" '2,000 backups with and without compaction, within 1,024 descriptors'
+
 # define_client NAME NEEDS
 define_client() {
   define "clients/$1" "$member openssl etcd $2" "The $1 client, with authentication" \

@@ -9,6 +9,7 @@ mod etcd;
 
 mod auth;
 mod backup;
+mod backup_life;
 mod backup_names;
 mod calls;
 mod client_failover;

@@ -1,0 +1,85 @@
+#!/usr/bin/env bash
+# Runs the local examples of docs/operate/backup.md, and cluster.md's recovery from a lost quorum, as those pages have them.
+#
+#   scripts/tests/backup/manual.sh
+#
+# env: BIN (default target/release) has keelson; PEERS (default ~/.cache/keelson-peers) has bin/etcdctl. Needs age-keygen, curl and jq, and
+# the manual's ports on loopback: 23791 to 23793 and 23801 to 23803.
+set -euo pipefail
+# shellcheck source=scripts/lib.sh
+. "$(dirname "$0")/../../lib.sh"
+[ $# = 0 ] || usage
+cd "$ROOT"
+PATH=$(realpath "${BIN:-target/release}"):$PEERS/bin:$PATH
+# The manual uses this name for the binary itself.
+unset BIN
+need "see the top of this script" keelson etcdctl age-keygen curl jq
+fail() { echo "FAILED: $*" >&2; exit 1; }
+for port in 2379{1,2,3} 2380{1,2,3}; do
+  if grep -qE "^ *[0-9]+: [0-9A-F]+:$(printf %04X "$port") [0-9A-F:]+ 0A" /proc/net/tcp*; then fail "port $port is in use"; fi
+done
+TMPDIR=$(mktemp -d)
+export TMPDIR
+finish() {
+  mapfile -t members < <(jobs -p)
+  stop_processes KILL "${members[@]}"
+  rm -rf "$TMPDIR"
+}
+trap finish EXIT
+
+# examples PAGE FIRST END [SED]: runs the page's shell blocks from the heading FIRST up to the heading END, edited by SED.
+examples() {
+  local code
+  code=$(awk -v first="## $2" -v end="## $3" '
+    $0 == first { is_wanted = 1 }
+    $0 == end { has_ended = 1; exit }
+    /^ *```/ { is_code = $1 == "```sh"; next }
+    is_wanted && is_code
+    END { exit !has_ended }' "$ROOT/docs/operate/$1" | sed "${4:-}")
+  [ -n "$code" ] || fail "$1 has no example under \"$2\""
+  echo "== $1: $2"
+  eval "$code"
+}
+# expect_colour VALUE: on each of three members.
+expect_colour() {
+  local n
+  for n in 1 2 3; do
+    [ "$(ETCDCTL_ENDPOINTS=127.0.0.1:2379$n etcdctl get /app/colour --print-value-only)" = "$1" ] || fail "member $n does not serve $1"
+  done
+  [ "$(etcdctl member list | grep -c started)" = 3 ] || fail "the cluster does not have three members"
+}
+revision() { etcdctl get / -w json | jq .header.revision; }
+accident() {
+  etcdctl put /app/colour red
+  keelson backup --to backups
+  etcdctl compact $(($(revision) - 1))
+  keelson backup --to backups
+}
+
+examples cluster.md 'Start a local cluster' 'Stop and restart'
+examples backup.md 'Take a backup' 'Restore a cluster'
+expect_colour green
+accident
+examples backup.md 'Restore a cluster' 'Use S3'
+expect_colour green
+[ "$(revision)" -gt 1000000000 ] || fail "the revision was not bumped"
+
+# The same without a bump: to a time in the current history, and then to that time in what has become an older one.
+examples backup.md 'Take a backup' 'Restore a cluster'
+for _ in 1 2; do
+  accident
+  rm -r m?.old
+  before=$(revision)
+  examples backup.md 'Restore a cluster' 'Encrypt backups' 's/--bump-revision [0-9]* --mark-compacted//'
+  expect_colour green
+  [ "$(revision)" -lt "$before" ] || fail "the revision has not gone back"
+done
+
+keelson backup --to backups
+examples cluster.md 'Recover from quorum loss' 'Bootstrap automatically'
+expect_colour green
+keelson restore --from survivor-backup --data-dir from-survivor
+keelson backup --to backups
+[ "$(keelson backup --to backups --list | grep -vc predates)" = 1 ] || fail "the forced cluster has not started a new history"
+keelson check backups
+echo "all examples work"

@@ -1,0 +1,187 @@
+//! Members in this process, and the clocks of the members and of the backup host.
+
+use std::fmt::Display;
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicI64, Ordering};
+use std::time::{Duration, Instant, SystemTime};
+
+use server::client::{Client, ClientError, ClientOptions};
+use server::config::{Invocation, load};
+use server::pb::etcdserverpb as pb;
+use server::serve::{Server, Settings};
+use tokio::sync::oneshot;
+
+use crate::common::Connection;
+use crate::common::clients::etcdserverpb::cluster_client::ClusterClient;
+use crate::common::program::port;
+
+/// Segment files that a member keeps for reuse.
+pub(super) const SPARE_SEGMENTS: usize = 2;
+/// How long anything may take.
+const DEADLINE: Duration = Duration::from_secs(90);
+
+/// The error of the members' clocks.
+pub(super) static MEMBER_SKEW_MS: AtomicI64 = AtomicI64::new(0);
+/// The error of the backup host's clock.
+pub(super) static HOST_SKEW_MS: AtomicI64 = AtomicI64::new(0);
+
+pub(super) fn now_ms(skew_ms: &AtomicI64) -> u64 {
+    (SystemTime::UNIX_EPOCH.elapsed().unwrap().as_millis() as u64)
+        .strict_add_signed(skew_ms.load(Ordering::Relaxed))
+}
+
+/// Retries through elections and repairs.
+pub(super) async fn eventually<T, E: Display>(
+    what: &str,
+    mut attempt: impl AsyncFnMut() -> Result<T, E>,
+) -> T {
+    let deadline = Instant::now() + DEADLINE;
+    loop {
+        match tokio::time::timeout(DEADLINE, attempt()).await.expect(what) {
+            Ok(result) => return result,
+            Err(error) => assert!(Instant::now() < deadline, "{what}: {error}"),
+        }
+        tokio::time::sleep(Duration::from_millis(100)).await;
+    }
+}
+
+enum State {
+    Stopped,
+    /// It serves, but has not seen a quorum yet.
+    Starting(oneshot::Receiver<Server>),
+    Ready(Server),
+}
+
+pub(super) struct Cluster {
+    root: PathBuf,
+    groups: usize,
+    pub(super) segment_bytes: u32,
+    /// For clients and for peers.
+    ports: Vec<[u16; 2]>,
+    states: Vec<State>,
+}
+
+impl Cluster {
+    pub(super) fn new(root: &Path, size: usize, groups: usize, segment_bytes: u32) -> Cluster {
+        let (ports, states) = (0..size).map(|_| ([port(), port()], State::Stopped)).unzip();
+        Cluster { root: root.to_owned(), groups, segment_bytes, ports, states }
+    }
+
+    pub(super) fn all(&self) -> Vec<usize> {
+        (0..self.ports.len()).collect()
+    }
+
+    pub(super) fn ready(&self) -> Vec<usize> {
+        self.all().into_iter().filter(|n| matches!(self.states[*n], State::Ready(_))).collect()
+    }
+
+    pub(super) fn dir(&self, n: usize) -> PathBuf {
+        self.root.join(format!("m{n}"))
+    }
+
+    /// For member `n` of `members`.
+    pub(super) fn settings(&self, n: usize, members: &[usize], flags: &str) -> Settings {
+        let cluster: Vec<_> = members.iter().map(|n| format!("m{n}={}", self.peer_url(*n))).collect();
+        let (client, peer) = (format!("http://127.0.0.1:{}", self.ports[n][0]), self.peer_url(n));
+        let groups = if self.groups > 1 { "--raft-groups=3 --raft-boundaries=k2,k5" } else { "" };
+        let args = format!(
+            "--name=m{n} --listen-client-urls={client} --advertise-client-urls={client} --listen-peer-urls={peer} \
+             --initial-advertise-peer-urls={peer} --initial-cluster={} --heartbeat-interval=100 --election-timeout=500 \
+             --strict-reconfig-check=false {groups} {flags}",
+            cluster.join(",")
+        );
+        let Invocation::Serve(config) =
+            load(args.split_whitespace().map(Into::into), std::iter::empty()).unwrap()
+        else {
+            panic!("{args}");
+        };
+        let mut settings = Settings::from_config(&config).unwrap();
+        (settings.data_dir, settings.signals, settings.shards_max) = (self.dir(n), false, 1);
+        settings.wall_clock = || now_ms(&MEMBER_SKEW_MS);
+        let log = &mut settings.engine.log;
+        (log.segment_bytes, log.prepare_after_bytes, log.reserve_bytes) = (self.segment_bytes, 0, 0);
+        log.pool_files = SPARE_SEGMENTS;
+        settings
+    }
+
+    pub(super) fn begin(&mut self, n: usize, members: &[usize], flags: &str) {
+        let (settings, (started, starting)) = (self.settings(n, members, flags), oneshot::channel());
+        std::thread::spawn(move || started.send(Server::start(settings).unwrap()));
+        self.states[n] = State::Starting(starting);
+    }
+
+    pub(super) async fn until_ready(&mut self) {
+        for state in &mut self.states {
+            if let State::Starting(starting) = state {
+                *state = State::Ready(
+                    tokio::time::timeout(DEADLINE, starting).await.expect("it gets ready").unwrap(),
+                );
+            }
+        }
+    }
+
+    pub(super) async fn start_all(&mut self) {
+        for n in self.all() {
+            if let State::Stopped = self.states[n] {
+                self.begin(n, &self.all(), "");
+            }
+        }
+        self.until_ready().await;
+    }
+
+    pub(super) async fn stop(&mut self, n: usize) {
+        if let State::Ready(server) = std::mem::replace(&mut self.states[n], State::Stopped) {
+            server.stop();
+            tokio::task::spawn_blocking(|| server.wait()).await.unwrap().unwrap();
+        }
+    }
+
+    pub(super) async fn stop_all(&mut self) {
+        for n in self.all() {
+            self.stop(n).await;
+        }
+    }
+
+    /// Replaces the stopped member `n` by an empty one.
+    pub(super) async fn replace(&mut self, n: usize) {
+        std::fs::remove_dir_all(self.dir(n)).unwrap();
+        let (mut members, peer_ur_ls) = (self.ready(), vec![self.peer_url(n)]);
+        eventually("replace a member", async || {
+            let mut client =
+                ClusterClient::new(Connection::new(([127, 0, 0, 1], self.ports[members[0]][0]).into()).await);
+            let listed = client.member_list(pb::MemberListRequest { linearizable: true }).await?.into_inner();
+            match listed.members.iter().find(|member| member.peer_ur_ls == peer_ur_ls) {
+                Some(added) if added.name.is_empty() => return Ok(()),
+                Some(old) => _ = client.member_remove(pb::MemberRemoveRequest { id: old.id }).await?,
+                None => {}
+            }
+            client
+                .member_add(pb::MemberAddRequest { peer_ur_ls: peer_ur_ls.clone(), is_learner: false })
+                .await
+                .map(drop)
+        })
+        .await;
+        members.push(n);
+        self.begin(n, &members, "--initial-cluster-state=existing");
+        self.until_ready().await;
+    }
+
+    pub(super) async fn connect(&self, n: usize) -> Result<Client, ClientError> {
+        let endpoints = vec![format!("127.0.0.1:{}", self.ports[n][0])];
+        Client::connect(&ClientOptions { endpoints, ..ClientOptions::default() }).await
+    }
+
+    /// Sends an idempotent request to member `n`, until it succeeds.
+    pub(super) async fn call<T>(
+        &self,
+        n: usize,
+        request: impl AsyncFn(Client) -> tonic::Result<tonic::Response<T>>,
+    ) -> T {
+        let attempt = async || Ok::<_, ClientError>(request(self.connect(n).await?).await?.into_inner());
+        eventually(std::any::type_name::<T>(), attempt).await
+    }
+
+    fn peer_url(&self, n: usize) -> String {
+        format!("http://127.0.0.1:{}", self.ports[n][1])
+    }
+}
