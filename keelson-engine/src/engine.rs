@@ -21,10 +21,12 @@
 mod checkpoint;
 mod dictionaries;
 mod fit;
+mod idle;
 mod image;
 mod maintenance;
 mod mend;
 mod open;
+mod readers;
 mod scrub;
 mod survey;
 mod tombstones;
@@ -59,6 +61,7 @@ pub use image::Image;
 pub use maintenance::{Erasure, Holder};
 use maintenance::{ErasureProgress, Frozen, Maintenance};
 pub use mend::{LostValue, LostValues, Place};
+pub(crate) use readers::Reader;
 use scrub::Scrub;
 pub use scrub::ScrubStep;
 pub use survey::{BlockId, BlockSummary, KeptVersion, MemtableCursor, Survey};
@@ -202,7 +205,11 @@ pub struct Engine {
     compacted_at_freeze: AtomicI64,
     history: Mutex<History>,
     tombstone_holds: tombstones::Holds,
+    /// Whether tombstones exactly at the compaction revision stay. etcd's watches and hashes need them; the library does not.
+    pub(crate) keeps_last_tombstones: bool,
     maintenance: Mutex<Maintenance>,
+    idle: Mutex<idle::Idle>,
+    readers: readers::Readers,
     /// Where the scrub is.
     scrub: Mutex<Scrub>,
     /// Whether a flush is to begin whatever there is.

@@ -58,7 +58,7 @@ impl Keyspace {
     /// # Errors
     /// As [`Db::get`].
     pub fn get(&self, key: impl AsRef<[u8]>) -> Result<Option<Bytes>> {
-        self.db.snapshot().get_in(self, key)
+        self.db.scoped_get(self.scope(), key.as_ref())
     }
 
     /// As [`Db::range`], in this keyspace.

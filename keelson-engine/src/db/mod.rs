@@ -156,7 +156,7 @@
 // 2. `recent`, `key_set`, `reservations`, `order`, `turn`, `sequencer`: how commits are checked, ordered, synced and applied.
 //    `compression`: when dictionaries change.
 // 3. `snapshot`, `iter`, `feed`: reads. `transaction`, `retry`, `write`: writes. `keyspace`: both, by name.
-// 4. `threads`, `open`: background threads, and opening a store.
+// 4. `threads`, `open`: background threads, and opening a store. `space`: automatic compaction, and shrinking when idle.
 //
 // WHAT IT DOES NOT KNOW: raft, whose store has groups and leases that this one does not; neither opens the other's.
 
@@ -175,6 +175,7 @@ mod retry;
 mod scope;
 mod sequencer;
 mod snapshot;
+mod space;
 #[cfg(test)]
 mod tests;
 mod threads;
@@ -218,15 +219,15 @@ pub struct DbOptions {
     pub threads: bool,
     /// How many changed keys are kept in memory for conflict checks. Older transactions are checked against the index, which is slower.
     pub recent_changes_max: usize,
-    /// How many revisions before the newest stay readable at least: upkeep gives up older ones, once they are a thousand, or a
-    /// quarter of this. `None`: all stay, but for those given up with [`Db::compact`].
+    /// How many revisions before the newest stay readable at least. Older ones are compacted in batches of 1,000 revisions or four log
+    /// segments, or a quarter of what is kept if that is more; sooner when the store is idle. `None`: only [`Db::compact`] compacts.
     pub keep_revisions: Option<u64>,
 }
 
 impl Default for DbOptions {
     fn default() -> Self {
         DbOptions {
-            engine: Options::default(),
+            engine: space::default_options(),
             threads: true,
             recent_changes_max: 1 << 16,
             keep_revisions: None,
@@ -335,7 +336,7 @@ impl Db {
     /// # Errors
     /// [`Error::Corrupt`] and [`Error::Io`].
     pub fn get(&self, key: impl AsRef<[u8]>) -> Result<Option<Bytes>> {
-        self.snapshot().get(key)
+        self.scoped_get(scope::Scope::DEFAULT, key.as_ref())
     }
 
     /// Iterates over the keys and values in `range`, in a new snapshot.

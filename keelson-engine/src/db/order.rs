@@ -53,7 +53,7 @@ impl Order {
     /// of each key before it.
     ///
     /// # Errors
-    /// What poisoned the log, if it is.
+    /// [`crate::Error::Full`] if it does not fit on the disk, and then nothing changes; what poisoned the log, if it is.
     pub(super) fn append(
         &mut self,
         log: &Log,
@@ -61,6 +61,7 @@ impl Order {
         writes: &Writes,
         latest: &[Latest],
     ) -> Result<()> {
+        log.admit(body.len(), writes.values().all(Option::is_none))?;
         let revision = self.revision + 1;
         let (ticket, entry) = log.append_entry(effects::record(revision, body))?;
         (self.ticket, self.revision) = (ticket, revision);

@@ -41,8 +41,6 @@ const REPLAY_BYTES: usize = 4 << 20;
 const IN_FLIGHT_BYTES_MAX: usize = 64 << 20;
 /// Full memtables that there are at most, about; who writes more does upkeep first.
 const MEMTABLES_MAX: u64 = 3;
-/// Revisions that upkeep gives up at once, at least.
-const GIVE_UP_MIN: i64 = 1000;
 /// Bytes that a step of upkeep moves, about.
 pub(super) const STEP_BYTES: u64 = 4 << 20;
 
@@ -58,7 +56,7 @@ pub(super) struct Sequencer {
     dictionaries: Dictionaries,
     memtable_bytes_max: u64,
     /// See [`DbOptions::keep_revisions`].
-    keep_revisions: Option<u64>,
+    pub(super) keep_revisions: Option<u64>,
     /// Why upkeep failed last, until somebody asks.
     trouble: Mutex<Option<Error>>,
 }
@@ -91,7 +89,8 @@ impl Sequencer {
         is_read_only: bool,
     ) -> Result<Self> {
         let memtable_bytes_max = options.engine.memtable_bytes_max;
-        let Opened { engine, state, applied } = Engine::open(disk, options.engine)?;
+        let Opened { mut engine, state, applied } = Engine::open(disk, options.engine)?;
+        engine.keeps_last_tombstones = false;
         let format = Format::of(&engine, state.as_deref())?;
         if state.is_none() && !is_read_only {
             claim(&engine, &format)?;
@@ -99,6 +98,7 @@ impl Sequencer {
         let flushed = applied.groups.get(&GROUP).copied().unwrap_or(0);
         replay(&engine, flushed)?;
         compact(&engine, effects::compacted(engine.log())?);
+        engine.pause_preallocation();
         let order = Order::new(engine.revision(), engine.compacted(), options.recent_changes_max);
         Ok(Sequencer {
             dictionaries: Dictionaries::open(&engine, compression),
@@ -293,25 +293,18 @@ impl Sequencer {
     /// As [`Engine::checkpoint`].
     pub(super) fn checkpoint(&self, path: &Path) -> Result<()> {
         self.check_writable()?;
+        self.end_segment()?;
+        self.engine.checkpoint(path).map(drop)
+    }
+
+    /// Seals the newest segment, and makes the start of the next one durable.
+    pub(super) fn end_segment(&self) -> Result<()> {
         let ticket = {
             let mut order = self.order.lock();
             order.end_segment(self.engine.log())?;
             order.ticket
         };
-        self.settle(ticket)?;
-        self.engine.checkpoint(path).map(drop)
-    }
-
-    /// Gives up what need not be kept, once there is enough of it: each time costs a flush.
-    fn compact_if_due(&self) -> Result<()> {
-        let Some(kept) = self.keep_revisions else { return Ok(()) };
-        let kept = i64::try_from(kept).unwrap_or(i64::MAX);
-        let oldest = self.engine.revision().saturating_sub(kept);
-        if oldest - self.engine.compacted() >= GIVE_UP_MIN.max(kept / 4) {
-            self.compact(oldest)
-        } else {
-            Ok(())
-        }
+        self.settle(ticket)
     }
 
     /// Trains, replaces and retires dictionaries, unless another thread is doing so.
@@ -406,14 +399,15 @@ impl Sequencer {
         troubles
     }
 
-    /// Writes the pending commits, and records the end of the log.
+    /// Writes the pending commits, releases preallocated space, and records the end of the log.
     ///
     /// # Errors
     /// [`Error::Io`], and the error that poisoned the log.
     pub(super) fn end(&self) -> Result<()> {
         self.sync()?;
+        let released = if self.is_read_only { Ok(()) } else { self.release_preallocated() };
         self.engine.note_end()?;
-        self.engine.log().poisoned().map_or(Ok(()), Err)
+        self.engine.log().poisoned().map_or(released, Err)
     }
 }
 

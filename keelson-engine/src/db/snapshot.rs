@@ -7,10 +7,10 @@ use bytes::Bytes;
 use super::iter::{Iter, Keys};
 use super::scope::{self, Scope};
 use super::{Db, Keyspace};
+use crate::engine::{Engine, Reader};
 use crate::error::{Error, Result};
 use crate::mvcc::view::View;
 use crate::table::{KeyMeta, KeyRange};
-use crate::values::Pin;
 
 /// A consistent view of all keyspaces at one revision. It is cheap to take and to clone.
 ///
@@ -30,20 +30,13 @@ use crate::values::Pin;
 pub struct Snapshot {
     pub(super) db: Db,
     pub(super) revision: i64,
-    moment: Arc<Moment>,
+    reader: Arc<Reader>,
 }
 
 impl std::fmt::Debug for Snapshot {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Snapshot").field("revision", &self.revision).finish_non_exhaustive()
     }
-}
-
-/// What keeps a snapshot readable.
-#[derive(Debug)]
-struct Moment {
-    view: Arc<View>,
-    _values: Pin,
 }
 
 impl Snapshot {
@@ -55,10 +48,7 @@ impl Snapshot {
         if revision > latest {
             return Err(Error::Future { asked: revision, latest });
         }
-        // Before the view: its pointers lead to files that are there by then.
-        let values = engine.pin();
-        let moment = Moment { view: engine.view_at(revision)?, _values: values };
-        Ok(Snapshot { db: db.clone(), revision, moment: Arc::new(moment) })
+        Ok(Snapshot { db: db.clone(), revision, reader: engine.reader(revision)? })
     }
 
     /// Returns the revision that the snapshot reads.
@@ -151,10 +141,7 @@ impl Snapshot {
     }
 
     pub(super) fn scoped_get(&self, scope: Scope<'_>, key: &[u8]) -> Result<Option<Bytes>> {
-        let engine = &self.db.sequencer().engine;
-        let version =
-            engine.noted(self.view().newest_version(scope.space(), &scope.key(key), self.revision))?;
-        version.and_then(|version| version.value).map(|value| engine.cached_value(value)).transpose()
+        get(&self.db.sequencer().engine, self.view(), self.revision, scope, key)
     }
 
     fn scoped_meta(&self, scope: Scope<'_>, key: &[u8]) -> Result<Option<KeyMeta>> {
@@ -168,6 +155,26 @@ impl Snapshot {
     }
 
     pub(super) fn view(&self) -> &View {
-        &self.moment.view
+        &self.reader.view
     }
+}
+
+impl Db {
+    /// Reads the newest value under a pin, which is cheaper to take than a snapshot.
+    pub(super) fn scoped_get(&self, scope: Scope<'_>, key: &[u8]) -> Result<Option<Bytes>> {
+        let engine = &self.sequencer().engine;
+        let _pin = engine.pin();
+        loop {
+            let revision = engine.revision();
+            // It is compacted only if there is a newer one.
+            if let Ok(view) = engine.view_at(revision) {
+                return get(engine, &view, revision, scope, key);
+            }
+        }
+    }
+}
+
+fn get(engine: &Engine, view: &View, revision: i64, scope: Scope<'_>, key: &[u8]) -> Result<Option<Bytes>> {
+    let version = engine.noted(view.newest_version(scope.space(), &scope.key(key), revision))?;
+    version.and_then(|version| version.value).map(|value| engine.cached_value(value)).transpose()
 }

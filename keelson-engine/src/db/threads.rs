@@ -16,6 +16,8 @@ use crate::error::{Error, Result};
 const IDLE_PAUSE: Duration = Duration::from_millis(100);
 /// Pause of the upkeep when the disk is full, or fails.
 const FAILED_PAUSE: Duration = Duration::from_secs(1);
+/// Interval of [`Sequencer::tick`].
+const TICK: Duration = Duration::from_secs(1);
 
 /// The running threads; they end when this is dropped.
 #[derive(Debug)]
@@ -90,8 +92,14 @@ fn keep_log(sequencer: &Sequencer) {
 
 /// Does the upkeep, leaving time to others.
 fn keep_up(sequencer: &Sequencer, end: &End) {
-    let mut pause = Duration::ZERO;
+    let (mut pause, mut ticked_at) = (Duration::ZERO, Instant::now());
     while !end.within(pause) {
+        if ticked_at.elapsed() >= TICK {
+            ticked_at = Instant::now();
+            if let Err(error) = sequencer.tick() {
+                sequencer.note_trouble(error);
+            }
+        }
         let began = Instant::now();
         pause = match sequencer.upkeep_step(STEP_BYTES) {
             Ok(Work::Idle) => IDLE_PAUSE,

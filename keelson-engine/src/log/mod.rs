@@ -9,7 +9,7 @@
 //! 4. `commit`, `prepare`: writing; `read`, `window`: reading; `survey`, `scan`, `recover`: opening.
 //! 5. `witness`: how far the log is known to reach, told by a file of its own. `reserve`: space for a full disk. `verify`:
 //!    reading all of it. `link`: a second log with the same segments. `erase`: deleting files instead of reusing them.
-//!    `trim`: truncating segments that ended early.
+//!    `trim`: truncating segments that ended early. `shrink`: an idle log. `admission`: whether a record fits on the disk.
 //!
 //! HOW A RECORD TRAVELS. [`Log::append`] lays it out at its final place, in memory; it can be read at once.
 //! [`Log::commit_step`] writes and syncs the oldest frame while the next one fills; no lock that appending or
@@ -31,6 +31,7 @@
 //! LOCKS, in the order in which they nest: `preparation`, `committing`, `witness`, `state`, the pool's. Only
 //! the first three are held over I/O; append and reads take only `state`.
 
+mod admission;
 mod checkpoint;
 mod commit;
 mod erase;
@@ -47,6 +48,7 @@ mod recover;
 mod reserve;
 mod scan;
 mod segment;
+mod shrink;
 mod state;
 mod survey;
 mod tail;
@@ -432,6 +434,25 @@ impl Log {
         let is_behind =
             |segment: &SegmentInfo| segment.groups.iter().any(|(of, _, last)| *of == group && *last > index);
         self.sealed().iter().filter(|segment| is_behind(segment)).map(|segment| segment.bytes).sum()
+    }
+
+    /// Durable bytes of the log from the entry `index` on, with up to 64 KiB before it; 0 if there is no such entry.
+    pub(crate) fn bytes_from(&self, group: GroupId, index: u64) -> u64 {
+        let state = self.state.lock();
+        let Some(run) = state.index.run(group, index) else { return 0 };
+        let bytes: u64 = state.segments.range(run.segment..).map(|(_, segment)| segment.durable_end()).sum();
+        bytes.saturating_sub(run.point(index).offset.into())
+    }
+
+    pub(crate) fn segment_bytes(&self) -> u64 {
+        self.options.segment_bytes.into()
+    }
+
+    /// A reference that keeps a segment's values readable after its release, and the segment's bytes.
+    pub(crate) fn hold_segment(&self, uid: u32) -> Result<(Arc<dyn std::fmt::Debug + Send + Sync>, u64)> {
+        let segment = self.state.lock().segment(uid, 0)?;
+        let bytes = segment.durable_end();
+        Ok((segment, bytes))
     }
 
     /// Uid of the youngest of [`Log::sealed`]; cheap.

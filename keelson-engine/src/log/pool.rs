@@ -111,6 +111,12 @@ impl Pool {
         state.condemned.extend(free);
     }
 
+    /// Condemns the files for the next segments.
+    pub(super) fn condemn_planned(&self) {
+        let state = &mut *self.state.lock();
+        state.condemned.extend(state.planned.drain(..));
+    }
+
     /// Condemns all files that may have old records, now and until [`Pool::resume_reuse`].
     pub(super) fn stop_reuse(&self) {
         let state = &mut *self.state.lock();

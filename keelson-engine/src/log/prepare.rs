@@ -109,7 +109,7 @@ impl Log {
     /// Whether the next segment should start in a short file, because the last one ended nearly empty. Otherwise each checkpoint of
     /// a quiet store would cost a segment of zeros. On a nearly full disk the preallocated files come first.
     pub(super) fn prefers_short_file(&self) -> bool {
-        let newest = self.state.lock().newest_bytes();
+        let newest = self.state.lock().newest_segment().map(|segment| segment.durable_end());
         newest.is_some_and(|bytes| bytes < u64::from(self.options.segment_bytes) / 64)
             && self.is_prepared()
             && self.free_bytes().is_ok_and(|free| self.has_room_ahead(free))
@@ -159,7 +159,9 @@ impl Log {
 
     fn is_small(&self) -> bool {
         let state = self.state.lock();
-        state.live_bytes().max(state.appended_bytes()) < self.options.prepare_after_bytes
+        let appended = state.appended_bytes();
+        state.paused_at.map_or(state.live_bytes().max(appended), |at| appended - at)
+            < self.options.prepare_after_bytes
     }
 
     fn mark_if_idle(&self, preparation: &mut Preparation) -> Result<()> {
@@ -187,7 +189,7 @@ impl Log {
         free >= 2 * self.options.low_bytes() + u64::from(self.options.segment_bytes)
     }
 
-    fn free_bytes(&self) -> Result<u64> {
+    pub(super) fn free_bytes(&self) -> Result<u64> {
         self.disk.free_bytes().map_err(|source| Error::io("data directory", &source))
     }
 

@@ -7,18 +7,19 @@
 //! Whoever else fills the disk can take what is given up, too. So merges get the most of it and no more, and the log, without
 //! which nothing can be freed, gets the rest piece by piece.
 
-use std::io::ErrorKind;
+use std::io::{self, ErrorKind};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use parking_lot::Mutex;
 
 use super::prepare::{AHEAD_BYTES, zeros};
 use crate::disk::{Disk, File};
-use crate::error::{Error, Result};
+use crate::error::{Error, Result, is_full};
 
 /// Name of the file.
 pub const RESERVE: &str = "RESERVE";
-/// Bytes set aside for a store that is still small.
+/// Bytes set aside for a store that is small or idle, at least.
 const SMALL_BYTES: u64 = 1 << 20;
 /// Pieces in which it is given up to the log.
 const PIECES: u64 = 16;
@@ -31,7 +32,16 @@ pub(super) struct Reserve {
     disk: Arc<dyn Disk>,
     /// Its length once the store is not small any more.
     bytes_max: u64,
+    /// Its length until then, and while preallocation is paused.
+    small_bytes: AtomicU64,
     taken: Mutex<Taken>,
+}
+
+/// Whether a write may use up the reserve.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Priority {
+    Normal,
+    FreesSpace,
 }
 
 #[derive(Debug, Default)]
@@ -53,11 +63,51 @@ impl Reserve {
             taken.len = file.len().map_err(failed)?;
             taken.file = Some(file);
         }
-        Ok(Reserve { disk, bytes_max, taken: Mutex::new(taken) })
+        Ok(Reserve { disk, bytes_max, small_bytes: SMALL_BYTES.into(), taken: Mutex::new(taken) })
     }
 
     fn wanted(&self, is_small: bool) -> u64 {
-        if is_small { SMALL_BYTES.min(self.bytes_max) } else { self.bytes_max }
+        if is_small { self.small_bytes.load(Ordering::Relaxed).min(self.bytes_max) } else { self.bytes_max }
+    }
+
+    /// Rounds down, so that the file is not resized for each small change.
+    pub(super) fn set_small_bytes(&self, bytes: u64) {
+        self.small_bytes.store((bytes / SMALL_BYTES).max(1) * SMALL_BYTES, Ordering::Relaxed);
+    }
+
+    /// Truncates the file to its small size.
+    pub(super) fn shrink(&self) -> Result<()> {
+        self.taken.lock().truncate(self.wanted(true)).map_err(|source| Error::io(RESERVE, &source))
+    }
+
+    /// Whether the log can write `bytes` more to a disk that reports `free` bytes; see `admission`.
+    pub(super) fn has_space(&self, bytes: u64, free: u64, priority: Priority) -> Result<bool> {
+        let mut taken = self.taken.lock();
+        // Merges can take the rest at any time.
+        let of_log = taken.len.min(PIECES_OF_LOG * self.piece_bytes(&taken));
+        let missing = match priority {
+            // A quarter stays for the compaction that follows.
+            Priority::FreesSpace => bytes.saturating_sub(of_log - of_log / 4),
+            Priority::Normal if bytes <= of_log.min(taken.len - of_log) / 2 => return Ok(bytes <= free),
+            Priority::Normal => bytes,
+        };
+        // A trial that takes most of the free space would make other programs' writes fail.
+        if missing == 0 || missing > free / 2 {
+            return Ok(missing <= free);
+        }
+        let len = taken.len;
+        let trial = taken.file(&*self.disk).and_then(|file| {
+            let extended = extend(&*file, len, missing);
+            file.set_len(len).and(extended)
+        });
+        match trial {
+            Err(source) if !is_full(&source) => Err(Error::io(RESERVE, &source)),
+            trial => Ok(trial.is_ok()),
+        }
+    }
+
+    fn piece_bytes(&self, taken: &Taken) -> u64 {
+        self.wanted(taken.len <= self.wanted(true)).div_ceil(PIECES)
     }
 
     /// Whether there is anything to give up.
@@ -86,30 +136,18 @@ impl Reserve {
     /// [`Error::Full`] and [`Error::Io`].
     pub(super) fn step(&self, budget: u64, is_small: bool) -> Result<bool> {
         let failed = |source| Error::io(RESERVE, &source);
+        // A crash during a trial allocation leaves the file too long.
+        self.taken.lock().truncate(self.bytes_max).map_err(failed)?;
         if self.is_whole(is_small) || !self.has_room(is_small, self.disk.free_bytes().map_err(failed)?) {
             return Ok(false);
         }
         let wanted = self.wanted(is_small);
         let mut taken = self.taken.lock();
-        let file = match &taken.file {
-            Some(file) => Arc::clone(file),
-            None => {
-                let file = self.disk.create(RESERVE).map_err(failed)?;
-                taken.file = Some(Arc::clone(&file));
-                file
-            }
-        };
-        let mut left = budget.max(1).min(wanted - taken.len);
+        let file = taken.file(&*self.disk).map_err(failed)?;
+        let mut left = budget.max(1).min(wanted.saturating_sub(taken.len));
         while left > 0 {
             let len = left.min(AHEAD_BYTES);
-            // Zeros that are written would stand before the log's syncs, and fill the system's cache.
-            match file.allocate(taken.len, len) {
-                Err(error) if error.kind() == ErrorKind::Unsupported => {
-                    file.write_at(taken.len, &zeros(len).collect::<Vec<_>>())
-                }
-                allocated => allocated,
-            }
-            .map_err(failed)?;
+            extend(&*file, taken.len, len).map_err(failed)?;
             taken.len += len;
             left -= len;
         }
@@ -131,14 +169,33 @@ impl Reserve {
     /// Leaves what `left` says, given the length and that of a piece.
     fn shorten(&self, left: impl Fn(u64, u64) -> u64) -> bool {
         let mut taken = self.taken.lock();
-        let whole = self.wanted(taken.len <= SMALL_BYTES);
-        let left = left(taken.len, whole.div_ceil(PIECES));
-        let Taken { file: Some(file), len } = &mut *taken else { return false };
-        if *len <= left || file.set_len(left).is_err() {
-            return false;
+        let left = left(taken.len, self.piece_bytes(&taken));
+        taken.len > left && taken.truncate(left).is_ok()
+    }
+}
+
+impl Taken {
+    fn file(&mut self, disk: &dyn Disk) -> io::Result<Arc<dyn File>> {
+        let file = self.file.take().map_or_else(|| disk.create(RESERVE), Ok)?;
+        Ok(Arc::clone(self.file.insert(file)))
+    }
+
+    fn truncate(&mut self, len_max: u64) -> io::Result<()> {
+        if let Some(file) = self.file.as_ref().filter(|_| self.len > len_max) {
+            file.set_len(len_max)?;
+            self.len = len_max;
         }
-        *len = left;
-        true
+        Ok(())
+    }
+}
+
+/// Allocates `len` bytes at the end of a file. Zeros are written only where that is unsupported: they delay the log's syncs.
+fn extend(file: &dyn File, offset: u64, len: u64) -> io::Result<()> {
+    match file.allocate(offset, len) {
+        Err(error) if error.kind() == ErrorKind::Unsupported => {
+            file.write_at(offset, &zeros(len).collect::<Vec<_>>())
+        }
+        allocated => allocated,
     }
 }
 

@@ -47,6 +47,12 @@ pub(super) struct State {
     next_seq: u64,
     ticket: u64,
     appended_bytes: u64,
+    /// Those of `appended_bytes` that are not durable yet.
+    pending_bytes: u64,
+    /// `appended_bytes` up to which the disk was found to have room. Reset by each frame that becomes durable.
+    pub(super) admitted_bytes: u64,
+    /// `appended_bytes` when preallocation was last paused; see `shrink`.
+    pub(super) paused_at: Option<u64>,
     /// Sum of the durable ends of `segments`.
     live_bytes: u64,
     /// How often entries died for others in their place.
@@ -110,6 +116,9 @@ impl State {
             next_seq: 1,
             ticket: 0,
             appended_bytes: 0,
+            pending_bytes: 0,
+            admitted_bytes: 0,
+            paused_at: None,
             live_bytes: 0,
             cuts: 0,
             options,
@@ -141,6 +150,7 @@ impl State {
         let offset = frame.push(&record);
         frame.ticket = self.ticket;
         self.appended_bytes += record_len(record.body.len());
+        self.pending_bytes += record_len(record.body.len());
         let segment = filling.segment.uid();
         let place = Place { segment, seq: frame.seq, offset };
         let Record { group, kind, term, index, body } = record;
@@ -258,6 +268,8 @@ impl State {
         for (group, index) in &frame.cuts {
             durable.cut(frame.segment.uid(), *group, *index);
         }
+        self.pending_bytes -= frame.len();
+        self.admitted_bytes = 0;
         self.live_bytes += frame.end() - frame.segment.durable_end();
         frame.segment.set_durable_end(frame.end());
         let mut dropped = Vec::new();
@@ -412,9 +424,28 @@ impl State {
         self.live_bytes
     }
 
-    /// Bytes of the newest durable segment; `None` if there is none.
-    pub(super) fn newest_bytes(&self) -> Option<u64> {
-        self.segments.get(&self.durable.uid).map(|segment| segment.durable_end())
+    /// The newest segment with a durable frame.
+    pub(super) fn newest_segment(&self) -> Option<&Arc<Segment>> {
+        self.segments.get(&self.durable.uid)
+    }
+
+    pub(super) fn pending_bytes(&self) -> u64 {
+        self.pending_bytes
+    }
+
+    /// Whether the newest segment's file has its full length.
+    pub(super) fn is_preallocated(&self) -> bool {
+        self.durable.file_len >= u64::from(self.options.segment_bytes)
+    }
+
+    /// Whether an entry of `len` bytes goes into the newest segment's file without extending it, even in a frame of its own.
+    pub(super) fn fits_in_file(&self, len: u64) -> bool {
+        self.filling.as_ref().is_some_and(|filling| {
+            let start = align_frame(self.open.as_ref().map_or(filling.end, Frame::end)) + FRAME_HEADER as u64;
+            let end =
+                align_frame(start + len) + footer_len(&filling.summary) + Summary::STEP + footer::GROUP_LEN;
+            filling.segment.uid() == self.durable.uid && end <= filling.capacity.min(self.durable.file_len)
+        })
     }
 }
 

@@ -46,6 +46,8 @@ pub(crate) struct MergePlan {
     pub(crate) compacted: i64,
     /// A key that was deleted after this revision keeps its tombstone, whatever the rule says.
     pub(crate) tombstones_held_above: i64,
+    /// Whether tombstones exactly at `compacted` stay, as in etcd.
+    pub(crate) keeps_last_tombstones: bool,
     /// Bytes after which a table ends, below level 0.
     pub(crate) table_bytes_max: u64,
     /// What becomes of values.
@@ -84,6 +86,7 @@ pub(crate) struct Merge {
     inputs: Vec<Input>,
     compacted: i64,
     tombstones_held_above: i64,
+    keeps_last_tombstones: bool,
     /// With each row the first table that may still hold a key to come.
     older: Vec<(Vec<Arc<Table>>, usize)>,
     mover: Mover,
@@ -108,6 +111,7 @@ impl Merge {
             older,
             compacted,
             tombstones_held_above,
+            keeps_last_tombstones,
             table_bytes_max,
             mover,
             applied,
@@ -118,6 +122,7 @@ impl Merge {
             inputs,
             compacted,
             tombstones_held_above,
+            keeps_last_tombstones,
             older: older.into_iter().map(|row| (row, 0)).collect(),
             mover,
             rule: Rule::new(compacted),
@@ -183,7 +188,9 @@ impl Merge {
     /// Returns the bytes that will move.
     fn end_key(&mut self, output: &mut Output<'_>) -> Result<u64> {
         let complete = self.rule.is_deleted_by(self.tombstones_held_above) && !self.may_be_older();
-        self.rule.end_key(complete).map_or(Ok(0), |kept| self.keep(kept, output))
+        let may_drop = complete && !self.keeps_last_tombstones;
+        let kept = self.rule.end_key(complete).filter(|kept| !may_drop || kept.weight != 0);
+        kept.map_or(Ok(0), |kept| self.keep(kept, output))
     }
 
     /// Whether a table that is not merged may hold older versions of the key. Asked of ascending keys.

@@ -6,11 +6,13 @@
 //!
 //! WHAT IT DOES NOT KNOW: who asks, what a key is, how values move. It counts and chooses.
 
+mod estimate;
 mod tables;
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::types::FileId;
+pub(crate) use estimate::dead_percent;
 pub(crate) use tables::small_tables;
 
 /// Space that may be taken, for each byte of live values, before files are emptied: five quarters.
@@ -43,6 +45,8 @@ pub(crate) struct Bounds {
     pub(crate) run_bytes: u64,
     /// Tables that point to values. Merging short files can yield as many runs, because each table is rewritten separately.
     pub(crate) tables: u64,
+    /// Whether runs are emptied as readily as segments.
+    pub(crate) is_idle: bool,
 }
 
 /// The files to empty now; none if there is no need. By cost and benefit, as log-structured file systems choose
@@ -52,7 +56,8 @@ pub(crate) fn victims(files: &[Occupied], bounds: Bounds) -> BTreeSet<FileId> {
     let mut taken: u64 = files.iter().map(|file| file.bytes).sum();
     let target = bounds.slack.map_or(0, |slack| live / TARGET.1 * TARGET.0 + slack);
     let is_worth_it = |file: &&Occupied| {
-        let (share, of) = if file.file.as_run().is_some() { RUN_LIVE_MAX } else { SEGMENT_LIVE_MAX };
+        let (share, of) =
+            if file.file.as_run().is_some() && !bounds.is_idle { RUN_LIVE_MAX } else { SEGMENT_LIVE_MAX };
         file.live * of <= file.bytes * share
     };
     let mut candidates: Vec<&Occupied> = files.iter().filter(is_worth_it).collect();
@@ -113,7 +118,8 @@ pub(crate) fn live_bytes<'a>(
 mod tests {
     use super::*;
 
-    const BOUNDS: Bounds = Bounds { slack: Some(10), moved_max: 1000, run_bytes: 100, tables: 1 };
+    const BOUNDS: Bounds =
+        Bounds { slack: Some(10), moved_max: 1000, run_bytes: 100, tables: 1, is_idle: false };
 
     fn segment(uid: u32, live: u64) -> Occupied {
         Occupied { file: FileId::segment(uid), bytes: 100, live, age: 0 }

@@ -49,6 +49,7 @@ impl SpaceMonitor {
         let mut inactive = BTreeMap::new();
         loop {
             tokio::time::sleep(CHECK_EVERY).await;
+            self.engine.tick();
             if self.availability.participation().is_withdrawn() {
                 continue;
             }

@@ -287,3 +287,21 @@ async fn a_member_that_restarts_with_room_clears_its_alarm_at_the_first_check() 
         assert_eq!(server.store.alarms().len(), alarms, "quota {quota_bytes}");
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_quiet_member_merges_the_segments_that_its_backups_end() {
+    use crate::harness::{cluster::Cluster, division::three};
+    use raft::Division;
+
+    for (members, division) in [(1, Division::default()), (3, Division::default()), (3, three())] {
+        let cluster = crate::sets::start(Cluster::divided(members, &division)).await;
+        let store = cluster.store(members);
+        for number in 0..80 {
+            let revision = cluster.server(1).put(&format!("b{number:03}"), &"v".repeat(100)).await;
+            store.flush().await.expect("it flushes");
+            store.compact(revision).await.expect("the revision is new");
+        }
+        let has_many = || store.engine().stats().sealed_segments > 40;
+        crate::harness::wait_while(std::time::Duration::from_secs(10), has_many).await;
+    }
+}

@@ -4,9 +4,10 @@ use std::path::Path;
 use std::sync::Arc;
 
 use super::{open, open_on, settle, small};
-use crate::db::Db;
+use crate::db::{Db, DbOptions};
 use crate::disk::cut::CutDisk;
 use crate::disk::{Disk, MemoryDisk};
+use crate::error::Error;
 
 fn segments(disk: &MemoryDisk) -> Vec<String> {
     disk.list().unwrap().into_iter().filter(|name| name.ends_with(".seg")).collect()
@@ -108,4 +109,167 @@ fn small_segments_runs_and_tables_are_merged() {
         assert!(disk.list().unwrap().len() <= 100, "{:?}", disk.list());
     }
     assert_eq!(db.snapshot().range(..).filter(|row| row.as_ref().unwrap().1 == [7; 100][..]).count(), 600);
+}
+
+/// The tests below divide the default sizes and their data by this.
+const SCALE: u64 = 16;
+/// A mebibyte at that scale.
+const MIB: usize = (1 << 20) / SCALE as usize;
+
+fn open_scaled(disk: &MemoryDisk, keep_revisions: Option<u64>) -> Db {
+    let mut options = DbOptions { threads: false, keep_revisions, ..DbOptions::default() };
+    let engine = &mut options.engine;
+    engine.log.segment_bytes /= SCALE as u32;
+    engine.log.tail_bytes = 0;
+    engine.log.prepare_after_bytes /= SCALE;
+    engine.log.reserve_bytes /= SCALE;
+    engine.log_bytes_max_since_flush /= SCALE;
+    Db::open_on(Arc::new(disk.clone()), options).unwrap()
+}
+
+/// Puts a scaled mebibyte under each key.
+fn fill(db: &Db, keys: impl IntoIterator<Item = u32>) {
+    for key in keys {
+        db.put(key.to_be_bytes(), vec![key as u8; MIB]).unwrap();
+        settle(db);
+    }
+}
+
+/// Checks the size after 30 idle seconds. The log's growth step and the smallest reserve, 1 MiB each, do not scale.
+#[track_caller]
+fn assert_shrinks_to(db: &Db, retained_mib: usize) {
+    for _ in 0..30 {
+        db.sequencer().tick().unwrap();
+        settle(db);
+    }
+    let (bytes, bound) = (db.directory_bytes().unwrap() as usize, (2 * retained_mib + 30) * MIB + (2 << 20));
+    assert!(bytes <= bound, "{bytes} > {bound}: {:?}", db.stats());
+}
+
+#[test]
+fn an_idle_store_takes_at_most_twice_its_data() {
+    let disk = MemoryDisk::new();
+    let db = open_scaled(&disk, None);
+    fill(&db, 0..40);
+    assert_shrinks_to(&db, 40);
+    (0..24).for_each(|_| back_up(&db, &disk));
+    assert_shrinks_to(&db, 40);
+    fill(&db, 40..300);
+    assert_eq!(disk.open("RESERVE").unwrap().len().unwrap(), 128 * MIB as u64, "it is busy again");
+    (0..300u32).filter(|key| key % 3 > 0).for_each(|key| _ = db.delete(key.to_be_bytes()).unwrap());
+    db.compact(db.revision()).unwrap();
+    assert_shrinks_to(&db, 100);
+    db.compact(db.delete_range(..).unwrap()).unwrap();
+    fill(&db, [0]);
+    assert_shrinks_to(&db, 1);
+    assert_eq!(open_scaled(&disk.crash(1), None).revision(), db.revision());
+}
+
+#[test]
+fn closing_releases_preallocated_space_and_opening_takes_none() {
+    let disk = MemoryDisk::new();
+    fill(&open_scaled(&disk, None), 0..40);
+    let db = open_scaled(&disk, None);
+    settle(&db);
+    assert!(db.directory_bytes().unwrap() <= 80 * MIB as u64);
+}
+
+#[test]
+fn automatic_compaction_counts_bytes() {
+    for kept in [0, 10] {
+        let db = open_scaled(&MemoryDisk::new(), Some(kept));
+        fill(&db, [0; 250]);
+        assert!(db.stats().db_size_bytes < 120 * MIB as u64, "{:?}", db.stats());
+        assert_shrinks_to(&db, kept as usize + 1);
+        db.snapshot_at(250 - kept.cast_signed()).unwrap();
+    }
+}
+
+#[test]
+fn a_few_large_values_among_many_small_ones_are_reclaimed() {
+    let db = open_scaled(&MemoryDisk::new(), Some(0));
+    let mut transaction = db.begin();
+    (0..20_000u32).for_each(|key| transaction.put(key.to_be_bytes(), "v"));
+    (0..4u32).for_each(|key| transaction.put((key * 5000).to_be_bytes(), vec![1; 25 * MIB]));
+    transaction.commit().unwrap();
+    assert_shrinks_to(&db, 102);
+    (0..4u32).for_each(|key| _ = db.delete((key * 5000).to_be_bytes()).unwrap());
+    assert_shrinks_to(&db, 2);
+    db.delete_range(..).unwrap();
+    assert_shrinks_to(&db, 0);
+    assert_eq!(db.stats().table_versions, 0, "no tombstone stays at the compaction revision");
+}
+
+#[test]
+fn a_snapshot_keeps_only_the_files_that_it_needs() {
+    let db = open_scaled(&MemoryDisk::new(), None);
+    fill(&db, [1].into_iter().chain([2; 40]));
+    db.compact(db.revision()).unwrap();
+    assert_shrinks_to(&db, 2);
+    assert!(db.stats().runs > 0);
+    fill(&db, [2; 70]);
+    // Its values are in a run and a segment, with dead versions before and after them.
+    let snapshot = db.snapshot();
+    for _ in 0..3 {
+        fill(&db, [1, 2].repeat(35));
+        db.compact(db.delete_range(..).unwrap()).unwrap();
+    }
+    assert_shrinks_to(&db, 2);
+    for key in [1u32, 2] {
+        assert!(snapshot.get(key.to_be_bytes()).unwrap().unwrap() == vec![key as u8; MIB]);
+    }
+    let held = db.directory_bytes().unwrap();
+    drop(snapshot);
+    assert_shrinks_to(&db, 0);
+    assert!(db.directory_bytes().unwrap() < held);
+}
+
+#[test]
+fn a_shrunk_store_can_delete_and_compact_on_a_full_disk() {
+    let disk = MemoryDisk::new();
+    let db = open_scaled(&disk, None);
+    fill(&db, 0..100);
+    assert_shrinks_to(&db, 100);
+    disk.set_room(0);
+    settle(&db);
+    assert!(matches!(db.put("more", ""), Err(Error::Full(_))));
+    (0..100u32).step_by(2).for_each(|key| _ = db.delete(key.to_be_bytes()).unwrap());
+    db.compact(db.revision()).unwrap();
+    assert_shrinks_to(&db, 50);
+    assert!(db.stats().db_size_bytes < 60 * MIB as u64, "{:?}", db.stats());
+}
+
+#[test]
+fn a_commit_larger_than_the_free_space_fails_alone() {
+    for limit in [MemoryDisk::set_room, MemoryDisk::set_quota] {
+        let disk = MemoryDisk::new();
+        let db = open(&disk);
+        db.put("a", "1").unwrap();
+        settle(&db);
+        limit(&disk, 1 << 20);
+        assert!(matches!(db.put("large", vec![1; 1100 << 10]), Err(Error::Full(_))));
+        assert_eq!(db.put("fits", vec![1; 700 << 10]).unwrap(), 2);
+        assert_eq!(db.delete("a").unwrap(), 3);
+        let recovered = open(&disk.crash(1));
+        assert_eq!((recovered.revision(), recovered.get("large").unwrap()), (3, None));
+        disk.fail_next_sync();
+        for _ in 0..2 {
+            assert!(matches!(db.put("a", "2"), Err(Error::Io { .. })), "a failed sync stops the log");
+        }
+    }
+}
+
+#[test]
+fn a_tick_alone_keeps_the_reserve_and_the_next_segments() {
+    let disk = MemoryDisk::new();
+    let db = open_scaled(&disk, None);
+    fill(&db, [0; 150]);
+    db.compact(db.revision()).unwrap();
+    settle(&db);
+    assert!(segments(&disk).len() > 8);
+    let engine = &db.sequencer().engine;
+    assert_eq!((0..10).position(|_| engine.tick()), Some(5));
+    settle(&db);
+    assert_eq!(segments(&disk).len(), 3);
+    assert_eq!(disk.open("RESERVE").unwrap().len().unwrap(), 128 * MIB as u64);
 }

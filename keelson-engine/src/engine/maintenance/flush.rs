@@ -91,6 +91,7 @@ fn plan(engine: &Engine, frozen: &Frozen) -> MergePlan {
         older: rows(&levels, levels.level(0), 1),
         compacted: engine.compacted(),
         tombstones_held_above: engine.tombstones_held_above(),
+        keeps_last_tombstones: engine.keeps_last_tombstones,
         table_bytes_max: engine.options.table_bytes,
         // Values in the log that was just written have their segment's life before them.
         mover: Mover::new(engine.values.clone(), Arc::default(), 0),

@@ -13,7 +13,7 @@ use crate::manifest::Edit;
 use crate::merge::moving::Mover;
 use crate::merge::{Input, Merge, MergePlan, Merged};
 use crate::space::{Bounds, small_tables, victims};
-use crate::table::choice::{Job, choose};
+use crate::table::choice::{Job, choose, exhaustive};
 use crate::table::levels::Levels;
 use crate::table::reader::Table;
 use crate::table::writer::{TableRecord, file_name};
@@ -131,13 +131,19 @@ fn next_job(engine: &Engine, maintenance: &mut Maintenance) -> Result<Option<Job
     if let Some(job) = erase::next_job(engine, maintenance, &is_usable) {
         return Ok(Some(job));
     }
+    if let Some(job) = idle_job(engine, maintenance, &levels, &is_usable) {
+        return Ok(Some(job));
+    }
     if let Some(job) = small_tables(&levels, engine.options.table_bytes, &is_usable) {
         return Ok(Some(job));
     }
     let free = engine.disk.free_bytes().map_err(|source| Error::io("data directory", &source))?;
     let segment_bytes = u64::from(engine.options.log.segment_bytes);
+    let is_idle = engine.shrinking().is_some();
+    let slack = if is_idle { engine.idle_slack_bytes() } else { segment_bytes };
     let bounds = Bounds {
-        slack: (!engine.is_saving()).then_some(segment_bytes),
+        is_idle,
+        slack: (!engine.is_saving()).then_some(slack),
         moved_max: MOVED_BYTES_MAX.min(free / 2),
         run_bytes: segment_bytes,
         tables: levels.iter().filter(|table| !table.footer().files.is_empty()).count() as u64,
@@ -153,6 +159,23 @@ fn next_job(engine: &Engine, maintenance: &mut Maintenance) -> Result<Option<Job
         maintenance.contented = Some(marks);
     }
     Ok(job)
+}
+
+/// The next merge that [`Engine::merge_compacted`] asks for, once its revision is flushed.
+fn idle_job(
+    engine: &Engine,
+    maintenance: &Maintenance,
+    levels: &Levels,
+    is_usable: &dyn Fn(&Job) -> bool,
+) -> Option<Job> {
+    let mut idle = engine.idle.lock();
+    let upto = &mut idle.shrinking.as_mut()?.merge_upto;
+    let revision = upto.filter(|upto| *upto <= maintenance.manifest.state().applied.revision)?;
+    let job = exhaustive(levels, revision, engine.options.table_bytes, is_usable);
+    if job.is_none() {
+        *upto = None;
+    }
+    job
 }
 
 /// Writes a table anew that points into one of `files`.
@@ -187,6 +210,7 @@ fn plan(engine: &Engine, maintenance: &Maintenance, job: Job) -> MergePlan {
         older: rows(&levels, if job.level == 0 { &newest[behind..] } else { &[] }, job.level + 1),
         compacted: engine.compacted(),
         tombstones_held_above: engine.tombstones_held_above(),
+        keeps_last_tombstones: engine.keeps_last_tombstones,
         table_bytes_max: engine.options.table_bytes,
         mover: Mover::new(
             engine.values.clone(),

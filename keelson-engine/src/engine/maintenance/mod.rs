@@ -164,7 +164,7 @@ fn work(engine: &Engine, maintenance: &mut Maintenance, budget: u64) -> Result<W
         maintenance.is_turn_of_log = true;
         return work;
     }
-    if engine.log.prepare_step(budget)? {
+    if engine.scan_readers_step()? || engine.log.prepare_step(budget)? {
         return Ok(Work::More);
     }
     if engine.frozen.lock().is_none() {

@@ -9,6 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering;
 
 use super::super::Engine;
+use super::super::idle::Shrinking;
 use super::Maintenance;
 use super::dictionaries::is_needed;
 use crate::error::Result;
@@ -26,6 +27,7 @@ pub(super) struct Marks {
     compacted: i64,
     /// Whether every byte is wanted back.
     is_saving: bool,
+    shrinking: Option<Shrinking>,
     /// The youngest sealed segment.
     sealed: Option<u32>,
     groups: BTreeMap<GroupId, GroupMarks>,
@@ -59,6 +61,7 @@ impl Marks {
             tables: state.tables.iter().map(|table| (table.uid, table.level)).collect(),
             compacted: engine.compacted(),
             is_saving: engine.is_saving(),
+            shrinking: engine.shrinking(),
             sealed: engine.log.last_sealed(),
             groups: running.chain(engine.log.ended_groups().into_iter().map(of_ended)).collect(),
         }
@@ -162,6 +165,7 @@ pub(super) fn step(engine: &Engine, maintenance: &mut Maintenance) -> Result<boo
         maintenance.reclaimed = Some(marks);
         return Ok(false);
     }
+    engine.keep_for_readers(&segments, &runs)?;
     let mut checkpoint = engine.log.checkpoint();
     checkpoint.remove_segments(&segments);
     let edit = Edit {

@@ -1,0 +1,104 @@
+//! What an engine gives back while little is written. It has no clock: its owner calls [`Engine::tick`] every second.
+//!
+//! Every idle engine removes its surplus segment files. The library also *shrinks*: it drops all preallocated files, scales the reserve
+//! to its data, and reclaims dead space that would not be worth the work under load.
+
+use std::sync::atomic::Ordering;
+
+use super::Engine;
+use crate::error::{Error, Result};
+use crate::space::dead_percent;
+
+/// Quiet ticks in a row after which the engine is idle.
+const IDLE_TICKS: u64 = 5;
+/// A tick is quiet if at most this fraction of a segment was appended since the last one.
+const QUIET_SHARE: u64 = 512;
+/// Replaced versions that are worth rewriting the whole index, in percent of the data.
+const DEAD_PERCENT_MAX: u64 = 10;
+/// The reserve of a shrunk store, in percent of its data.
+const RESERVE_PERCENT: u64 = 40;
+
+/// See the module's text.
+#[derive(Debug, Default)]
+pub(super) struct Idle {
+    /// The log's appended bytes at the last tick.
+    appended_bytes: u64,
+    quiet_ticks: u64,
+    pub(super) shrinking: Option<Shrinking>,
+    /// The revision and the number of flushes at the last estimate of dead versions since the engine was busy.
+    estimated_at: Option<(i64, u64)>,
+}
+
+/// What maintenance does in addition until the engine is busy again.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(super) struct Shrinking {
+    /// All versions that this compaction revision hides are to be merged away.
+    pub(super) merge_upto: Option<i64>,
+}
+
+impl Engine {
+    /// Call this once a second; it does no I/O. After every five calls with hardly any writes it returns `true`, and maintenance removes
+    /// the spare segment files, except those for the next two segments.
+    pub fn tick(&self) -> bool {
+        let appended = self.log.appended_bytes();
+        let mut idle = self.idle.lock();
+        let before = std::mem::replace(&mut idle.appended_bytes, appended);
+        if appended.saturating_sub(before) > u64::from(self.options.log.segment_bytes) / QUIET_SHARE {
+            (idle.quiet_ticks, idle.shrinking, idle.estimated_at) = (0, None, None);
+            return false;
+        }
+        idle.quiet_ticks += 1;
+        let is_due = idle.quiet_ticks.is_multiple_of(IDLE_TICKS);
+        if is_due {
+            self.log.discard_surplus_files();
+        }
+        is_due
+    }
+
+    /// Preallocates nothing until the engine is busy, and scales the reserve to the data until then. No I/O.
+    pub(crate) fn pause_preallocation(&self) {
+        self.log.pause_preallocation(self.stats().db_size_in_use_bytes / 100 * RESERVE_PERCENT);
+    }
+
+    /// Starts to shrink. Returns whether the owner should end the newest segment, whose file is mostly unused or all compacted.
+    pub(crate) fn shrink(&self) -> Result<bool> {
+        self.idle.lock().shrinking.get_or_insert_default();
+        let free = self.disk.free_bytes().map_err(|source| Error::io("data directory", &source))?;
+        if free < self.options.log.low_bytes() {
+            // Whoever fills the disk would take the space that deletes and merges need.
+            return Ok(false);
+        }
+        self.pause_preallocation();
+        self.log.discard_preallocated()?;
+        let (bytes, is_oversized) = self.log.newest_usage()?;
+        Ok(is_oversized || bytes > self.idle_slack_bytes() && self.compacted() == self.revision())
+    }
+
+    /// Dead bytes that are not worth any work, even when idle. More than an empty segment takes.
+    pub(crate) fn idle_slack_bytes(&self) -> u64 {
+        (u64::from(self.options.log.segment_bytes) / 16).max(8 << 10)
+    }
+
+    /// Whether a compaction at `revision` hides enough for [`Engine::merge_compacted`], and that is not running. Samples the index.
+    pub(crate) fn has_dead_versions(&self, revision: i64) -> Result<bool> {
+        let now = Some((revision, self.counters.flushes.load(Ordering::Relaxed)));
+        let is_merging = self.shrinking().is_some_and(|it| it.merge_upto.is_some());
+        if revision <= 0 || is_merging || self.idle.lock().estimated_at == now {
+            return Ok(false);
+        }
+        let view = self.view();
+        let percent = self.noted(dead_percent(&view, revision))?;
+        let bytes = (view.table_bytes() + view.tables.pointed_to()) / 100 * percent;
+        self.idle.lock().estimated_at = now;
+        Ok(percent >= DEAD_PERCENT_MAX && bytes > self.idle_slack_bytes())
+    }
+
+    /// Has maintenance drop all compacted versions from the index, unless the engine gets busy first.
+    pub(crate) fn merge_compacted(&self) {
+        self.idle.lock().shrinking = Some(Shrinking { merge_upto: Some(self.compacted()) });
+    }
+
+    pub(super) fn shrinking(&self) -> Option<Shrinking> {
+        self.idle.lock().shrinking
+    }
+}

@@ -1,0 +1,172 @@
+//! Long-lived readers of one revision, which keep only the files that they need. A [`crate::Pin`] keeps every later file too.
+//!
+//! Before maintenance releases a segment or run, it hands a reference to each reader whose view points into it. A view also has versions
+//! that are invisible at the reader's revision. So if a reader keeps much, maintenance scans its keys once, and takes the rest back.
+//!
+//! INVARIANT: a view is taken and registered under one lock. A reader that maintenance does not find therefore has a view at least as
+//! new as the one in which the files were unreferenced.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Weak};
+
+use parking_lot::Mutex;
+
+use super::Engine;
+use crate::compression::DictionaryHold;
+use crate::error::Result;
+use crate::mvcc::view::View;
+use crate::mvcc::{Direction, KeyRange};
+use crate::table::visible::Question;
+use crate::types::{FileId, Space, Value};
+
+/// Keys that one step of a scan visits.
+const STEP_KEYS: usize = 4096;
+/// Under load, a reader is scanned once it keeps this many times the bytes of its index.
+const KEPT_FACTOR: u64 = 4;
+
+/// A view whose values at one revision stay readable.
+#[derive(Debug)]
+pub(crate) struct Reader {
+    pub(crate) view: Arc<View>,
+    revision: i64,
+    _dictionaries: DictionaryHold,
+    /// Only maintenance locks it.
+    kept: Mutex<Option<Box<Kept>>>,
+}
+
+#[derive(Debug)]
+struct Kept {
+    files: BTreeMap<FileId, KeptFile>,
+    scan: Scan,
+    /// Files of the values that the scan has visited.
+    needed: BTreeSet<FileId>,
+}
+
+#[derive(Debug, Clone)]
+struct KeptFile {
+    bytes: u64,
+    /// A segment or a run.
+    _file: Arc<dyn std::fmt::Debug + Send + Sync>,
+}
+
+#[derive(Debug)]
+enum Scan {
+    /// These keys and all later spaces remain.
+    At(Space, KeyRange),
+    Complete,
+    /// The index could not be read, so all files stay.
+    Failed,
+}
+
+/// All readers, and some that were dropped.
+#[derive(Debug, Default)]
+pub(super) struct Readers(Mutex<Vec<Weak<Reader>>>);
+
+impl Readers {
+    fn live(&self) -> Vec<Arc<Reader>> {
+        self.0.lock().iter().filter_map(Weak::upgrade).collect()
+    }
+}
+
+impl Engine {
+    /// A reader of `revision`. Errors and panics as [`Engine::view_at`].
+    pub(crate) fn reader(&self, revision: i64) -> Result<Arc<Reader>> {
+        let dictionaries = self.values.dictionaries.hold();
+        let mut readers = self.readers.0.lock();
+        readers.pop_if(|last| last.strong_count() == 0);
+        if readers.len() == readers.capacity() {
+            readers.retain(|reader| reader.strong_count() > 0);
+            let live = readers.len();
+            readers.reserve(live);
+        }
+        let view = self.view_at(revision)?;
+        let reader = Arc::new(Reader { view, revision, _dictionaries: dictionaries, kept: Mutex::default() });
+        readers.push(Arc::downgrade(&reader));
+        Ok(reader)
+    }
+
+    /// Hands live segments and runs that are about to be released to the readers that may need them.
+    pub(super) fn keep_for_readers(&self, segments: &[u32], runs: &[u32]) -> Result<()> {
+        let mut files = Vec::new();
+        for uid in segments {
+            let (segment, bytes) = self.log.hold_segment(*uid)?;
+            files.push((FileId::segment(*uid), KeptFile { bytes, _file: segment }));
+        }
+        for uid in runs {
+            let run = self.values.runs.get(*uid)?;
+            files.push((FileId::run(*uid), KeptFile { bytes: run.record().len, _file: run }));
+        }
+        self.readers.live().iter().for_each(|reader| reader.keep(&files));
+        Ok(())
+    }
+
+    /// One step of finding the files that a reader needs; `false` if no scan is due.
+    pub(super) fn scan_readers_step(&self) -> Result<bool> {
+        let is_eager = self.shrinking().is_some() || self.is_saving();
+        for reader in self.readers.live() {
+            if self.noted(reader.scan_step(is_eager))? {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+}
+
+impl Reader {
+    fn keep(&self, files: &[(FileId, KeptFile)]) {
+        let mut in_memtables = BTreeSet::new();
+        self.view.memtables().for_each(|memtable| memtable.add_files(&mut in_memtables));
+        let mut kept = self.kept.lock();
+        let kept = kept.get_or_insert_with(|| {
+            Box::new(Kept {
+                files: BTreeMap::new(),
+                scan: Scan::At(Space::Kv, KeyRange::all()),
+                needed: BTreeSet::new(),
+            })
+        });
+        let may_need = |file: &FileId| match kept.scan {
+            Scan::Complete => kept.needed.contains(file),
+            Scan::At(..) | Scan::Failed => {
+                in_memtables.contains(file)
+                    || self.view.tables.iter().any(|table| table.footer().files.contains_key(file))
+            }
+        };
+        kept.files.extend(files.iter().filter(|(file, _)| may_need(file)).cloned());
+    }
+
+    fn scan_step(&self, is_eager: bool) -> Result<bool> {
+        let mut kept = self.kept.lock();
+        let Some(Kept { files, scan, needed }) = kept.as_deref_mut() else { return Ok(false) };
+        let Scan::At(space, rest) = scan else { return Ok(false) };
+        let index_bytes = self.view.table_bytes() + self.view.memtables().map(|it| it.bytes()).sum::<u64>();
+        let doubtful = files.iter().filter(|(file, _)| !needed.contains(file));
+        let doubtful_bytes: u64 = doubtful.map(|(_, file)| file.bytes).sum();
+        if doubtful_bytes <= if is_eager { 0 } else { KEPT_FACTOR * index_bytes } {
+            return Ok(false);
+        }
+        let mut keys = Vec::new();
+        let question = Question {
+            space: *space,
+            range: rest.clone(),
+            main: self.revision,
+            direction: Direction::Forward,
+        };
+        if let Err(error) = self.view.scan(question, STEP_KEYS, false, &mut keys) {
+            *scan = Scan::Failed;
+            return Err(error);
+        }
+        needed.extend(keys.iter().filter_map(|key| match &key.value {
+            Some(Value::Pointer(pointer)) => Some(pointer.file),
+            _ => None,
+        }));
+        *scan = match (keys.last(), *space) {
+            (Some(last), space) => Scan::At(space, rest.after(&last.key, Direction::Forward)),
+            (None, Space::Kv) => Scan::At(Space::Lease, KeyRange::all()),
+            (None, Space::Lease) => {
+                files.retain(|file, _| needed.contains(file));
+                Scan::Complete
+            }
+        };
+        Ok(true)
+    }
+}

@@ -1,0 +1,53 @@
+//! Checks that a record fits on the disk before it is appended. Afterwards its place is final, and a failed write stops the log.
+//!
+//! Most records fit into preallocated files, which takes no system call. For the others the free space decides. A quota does not show
+//! there, so an amount that the reserve could not cover is also allocated on trial.
+//!
+//! Another process can still take the space between the check and the write.
+
+use super::Log;
+use super::format::{HEADER_PAGE, record_len};
+use super::reserve::Priority;
+use crate::error::{Error, Result};
+
+/// Allowance for a new segment's header, frame headers and alignment.
+const OVERHEAD_BYTES: u64 = HEADER_PAGE + 512;
+
+impl Log {
+    /// Checks that the disk has room for a record with this body, after those that wait to be written. The caller lets nobody else
+    /// append in between. Only a record that `frees_space` may count on the reserve.
+    ///
+    /// # Errors
+    /// [`Error::Full`] if there is no room, [`Error::Io`] if that is unknown. The log goes on.
+    pub(crate) fn admit(&self, body_bytes: usize, frees_space: bool) -> Result<()> {
+        let len = record_len(body_bytes);
+        let (pending, is_admitted, is_preallocated) = {
+            let state = self.state.lock();
+            if state.fits_in_file(len) {
+                return Ok(());
+            }
+            let is_admitted = state.appended_bytes() + len <= state.admitted_bytes;
+            (state.pending_bytes(), is_admitted, state.is_preallocated())
+        };
+        let needed = pending + len + OVERHEAD_BYTES;
+        let fits_in_next = is_preallocated && needed <= self.options.segment_bytes.into();
+        if is_admitted || fits_in_next && self.pool.ready() > 0 {
+            return Ok(());
+        }
+        self.check_poison()?;
+        let free = self.free_bytes()?;
+        // Room for as much again spares the records that follow their own checks.
+        if pending > 0 && self.reserve.has_space(needed + pending, free, Priority::Normal)? {
+            let mut state = self.state.lock();
+            state.admitted_bytes = state.appended_bytes() + len + pending;
+            return Ok(());
+        }
+        let priority = if frees_space { Priority::FreesSpace } else { Priority::Normal };
+        if self.reserve.has_space(needed, free, priority)? {
+            return Ok(());
+        }
+        Err(Error::Full(format!(
+            "a commit of {body_bytes} bytes does not fit; nothing was written; commit less at once, or free space"
+        )))
+    }
+}

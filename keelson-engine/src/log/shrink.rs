@@ -1,0 +1,44 @@
+//! Gives back what an idle log has preallocated. Until `prepare_after_bytes` more are appended, it then behaves like a new log: its
+//! newest file grows in steps, and it keeps only the small reserve.
+
+use super::Log;
+use super::commit::GROWTH;
+use crate::error::{Error, Result};
+
+impl Log {
+    /// Stops preallocating until the log is busy again, and sets the size of the reserve until then. No I/O.
+    pub(crate) fn pause_preallocation(&self, reserve_bytes: u64) {
+        self.reserve.set_small_bytes(reserve_bytes);
+        let mut state = self.state.lock();
+        state.paused_at = Some(state.appended_bytes());
+    }
+
+    /// Marks spare files for removal, except those for the next segments. No I/O.
+    pub(crate) fn discard_surplus_files(&self) {
+        self.pool.condemn_free();
+    }
+
+    /// Marks all spare files for removal, and truncates the reserve to its small size.
+    pub(crate) fn discard_preallocated(&self) -> Result<()> {
+        self.stop_filling();
+        self.pool.condemn_free();
+        self.pool.condemn_planned();
+        self.reserve.shrink()
+    }
+
+    /// Bytes of the newest segment, and whether its file is more than one growth step longer.
+    pub(crate) fn newest_usage(&self) -> Result<(u64, bool)> {
+        let Some(segment) = self.state.lock().newest_segment().cloned() else { return Ok((0, false)) };
+        let (file, name) = segment.readable()?;
+        let len = file.len().map_err(|error| Error::io(name, &error))?;
+        Ok((segment.durable_end(), len > segment.durable_end() + GROWTH))
+    }
+
+    /// Removes and trims the files that wait for it.
+    pub(crate) fn clean_up(&self) -> Result<()> {
+        self.check_poison()?;
+        let mut preparation = self.preparation.lock();
+        while self.clean_up_step(&mut preparation)? {}
+        Ok(())
+    }
+}

@@ -1,0 +1,50 @@
+//! Estimates the bytes of replaced versions by sampling the index. Ordinary merges go by the number of such versions, and so overlook
+//! a few large values among many small ones.
+
+use crate::error::Result;
+use crate::mvcc::view::View;
+use crate::table::block::Interval;
+use crate::table::reader::Table;
+use crate::types::Value;
+
+/// Blocks that an estimate reads at most.
+const SAMPLES: u64 = 64;
+
+/// The percentage of the tables' bytes, with their values, that a compaction at `revision` hides.
+pub(crate) fn dead_percent(view: &View, revision: i64) -> Result<u64> {
+    let blocks = view.tables.iter().flat_map(|table| {
+        let index = table.index();
+        (0..index.blocks.len())
+            .map(move |at| (table, at, index.own(at).value_bytes + u64::from(index.blocks[at].len)))
+    });
+    let stride = blocks.clone().map(|(_, _, bytes)| bytes).sum::<u64>().div_ceil(SAMPLES).max(1);
+    let (mut position, mut sum) = (stride / 2, 0);
+    for (table, at, bytes) in blocks {
+        let samples = (position + bytes) / stride - position / stride;
+        position += bytes;
+        if samples > 0 {
+            sum += samples * dead_percent_of_block(view, table, at, revision)?;
+        }
+    }
+    Ok(sum / SAMPLES)
+}
+
+fn dead_percent_of_block(view: &View, table: &Table, number: usize, revision: i64) -> Result<u64> {
+    let (block, space) = (table.read_block(number)?, table.index().blocks[number].space);
+    let (mut interval, mut total, mut dead) = (Interval::default(), 0, 0);
+    for at in 0..block.n_intervals() {
+        block.interval(at, &mut interval).map_err(|reason| table.corrupt(number, reason))?;
+        for (key, version) in (0..interval.len()).map(|at| interval.entry(at)) {
+            let bytes = (key.len() + version.value.as_ref().map_or(0, Value::len)) as u64;
+            total += bytes;
+            if version.main <= revision
+                && view
+                    .newest_version(space, key, revision)?
+                    .is_some_and(|newest| newest.main > version.main || newest.is_tombstone())
+            {
+                dead += bytes;
+            }
+        }
+    }
+    Ok(100 * dead / total.max(1))
+}
