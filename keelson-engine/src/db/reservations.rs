@@ -23,8 +23,6 @@ use super::threads::now;
 #[derive(Debug, Default)]
 pub(super) struct Reservations {
     queue: Mutex<Queue>,
-    /// A reservation has ended, or has got a deadline.
-    changed: Condvar,
 }
 
 #[derive(Debug, Default)]
@@ -40,6 +38,8 @@ struct Entry {
     keys: Arc<KeySet>,
     is_granted: bool,
     deadline: Option<Instant>,
+    /// Notified when it ends or gets a deadline.
+    changed: Arc<Condvar>,
 }
 
 /// A granted reservation; it ends when dropped.
@@ -55,18 +55,26 @@ impl Reservations {
         let mut queue = self.queue.lock();
         let (id, thread, at) = (queue.next_id, thread::current().id(), queue.earlier().count());
         queue.next_id += 1;
-        queue
-            .entries
-            .insert(at, Entry { id, thread, keys: Arc::clone(keys), is_granted: false, deadline: None });
+        queue.entries.insert(
+            at,
+            Entry {
+                id,
+                thread,
+                keys: Arc::clone(keys),
+                is_granted: false,
+                deadline: None,
+                changed: Arc::default(),
+            },
+        );
         loop {
-            let Some(at) = queue.earlier().position(|entry| entry.keys.overlaps(keys)) else { break };
-            match queue.entries[at].deadline {
-                None => self.changed.wait(&mut queue),
-                Some(deadline) if now() < deadline => _ = self.changed.wait_until(&mut queue, deadline),
-                Some(_) => {
-                    queue.entries.remove(at);
-                    self.changed.notify_all();
-                }
+            // Each waits for the nearest, so that the end of one does not wake the whole queue.
+            let earlier = &queue.entries[..queue.earlier().count()];
+            let Some(blocker) = earlier.iter().rfind(|entry| entry.keys.overlaps(keys)) else { break };
+            let (blocker_id, changed) = (blocker.id, Arc::clone(&blocker.changed));
+            match blocker.deadline {
+                None => changed.wait(&mut queue),
+                Some(deadline) if now() < deadline => _ = changed.wait_until(&mut queue, deadline),
+                Some(_) => queue.remove(blocker_id),
             }
         }
         queue.entry(id).expect("it has no deadline").is_granted = true;
@@ -96,6 +104,12 @@ impl Queue {
         self.entries.iter().take_while(move |entry| entry.thread != thread)
     }
 
+    fn remove(&mut self, id: u64) {
+        for entry in self.entries.extract_if(.., |entry| entry.id == id) {
+            entry.changed.notify_all();
+        }
+    }
+
     fn entry(&mut self, id: u64) -> Option<&mut Entry> {
         self.entries.iter_mut().find(|entry| entry.id == id)
     }
@@ -106,8 +120,8 @@ impl Reservation<'_> {
     pub(super) fn set_deadline(&self, time: Duration) {
         if let Some(entry) = self.reservations.queue.lock().entry(self.id) {
             entry.deadline = Some(now() + time);
+            entry.changed.notify_all();
         }
-        self.reservations.changed.notify_all();
     }
 
     /// Removes the deadline; `false` if the reservation was revoked.
@@ -118,7 +132,6 @@ impl Reservation<'_> {
 
 impl Drop for Reservation<'_> {
     fn drop(&mut self) {
-        self.reservations.queue.lock().entries.retain(|entry| entry.id != self.id);
-        self.reservations.changed.notify_all();
+        self.reservations.queue.lock().remove(self.id);
     }
 }
