@@ -477,7 +477,7 @@ impl Db {
 
     /// Calls `run` with a serializable transaction and commits it. After a conflict, it calls `run` again with a new one.
     ///
-    /// After 3 conflicts, or 16 if an attempt takes under 20 ms, the keys that `run` has used are reserved, or all keys if that is not enough.
+    /// After 100 ms of conflicts (3 to 256 attempts), the keys that `run` has used are reserved, or all keys if that is not enough.
     /// Other threads that write them wait for the commit, in order of arrival. They stop waiting for `run` after 100 ms plus twice its longest
     /// earlier call. Reads never wait.
     ///
@@ -486,7 +486,7 @@ impl Db {
     /// # Errors
     /// The error of `run`, which discards the transaction. Those of [`Transaction::commit`], except [`Error::Conflict`].
     ///
-    /// [`Error::Refused`] if `run` keeps invalidating its own reads: after 32 attempts, or 4 in which writers stopped waiting for it.
+    /// [`Error::Refused`] if `run` keeps invalidating its own reads: after 32 attempts with a reservation, or 4 in which writers stopped waiting for it.
     pub fn transact<T, E: From<Error>>(
         &self,
         run: impl FnMut(&mut Transaction) -> std::result::Result<T, E>,

@@ -11,14 +11,13 @@ use super::threads::now;
 use super::{Db, Transaction};
 use crate::error::Error;
 
-/// Attempts without a reservation. Short transactions get more: retrying costs them less than queueing.
-const OPTIMISTIC_ATTEMPTS: u32 = 3;
-const OPTIMISTIC_ATTEMPTS_IF_SHORT: u32 = 16;
-/// The longest attempt of a short transaction, with its wait for the conflicting commit.
-const SHORT: Duration = Duration::from_millis(20);
+/// How long a transaction retries without a reservation. For a short one, that is cheaper than queueing.
+const OPTIMISTIC_TIME: Duration = Duration::from_millis(100);
+const OPTIMISTIC_ATTEMPTS_MIN: u32 = 3;
+const OPTIMISTIC_ATTEMPTS_MAX: u32 = 256;
 /// Conflicts in a row in spite of a reservation, after which all keys are reserved.
 const MISSES_MAX: u32 = 2;
-const ATTEMPTS_MAX: u32 = 32;
+const RESERVED_ATTEMPTS_MAX: u32 = 32;
 /// Each revocation at least doubles the next deadline.
 const REVOCATIONS_MAX: u32 = 4;
 /// A reservation's deadline is this plus twice the closure's longest run.
@@ -29,13 +28,15 @@ pub(super) fn transact<T, E: From<Error>>(
     db: &Db,
     mut run: impl FnMut(&mut Transaction) -> Result<T, E>,
 ) -> Result<(T, i64), E> {
-    let (mut attempts, mut misses, mut revocations) = (0, 0, 0);
+    let (mut attempts, mut reserved_attempts, mut misses, mut revocations) = (0, 0, 0, 0);
+    let optimistic_until = now() + OPTIMISTIC_TIME;
     let (mut used, mut longest) = (None::<Arc<KeySet>>, Duration::ZERO);
-    while attempts < ATTEMPTS_MAX && revocations < REVOCATIONS_MAX {
+    while reserved_attempts < RESERVED_ATTEMPTS_MAX && revocations < REVOCATIONS_MAX {
         let keys = if misses < MISSES_MAX { used.clone() } else { Some(Arc::new(KeySet::all())) };
         let reservation = keys.map(|keys| db.sequencer().reserve(&keys)).transpose()?;
         let (mut transaction, began) = (db.begin_serializable(), now());
         if let Some(reservation) = &reservation {
+            reserved_attempts += 1;
             reservation.set_deadline(GRACE + 2 * longest);
         }
         let result = run(&mut transaction)?;
@@ -52,9 +53,9 @@ pub(super) fn transact<T, E: From<Error>>(
             return Ok((result, placed?.wait()?));
         }
         attempts += 1;
-        let optimistic =
-            if now() - began < SHORT { OPTIMISTIC_ATTEMPTS_IF_SHORT } else { OPTIMISTIC_ATTEMPTS };
-        if attempts >= optimistic || used.is_some() {
+        if attempts >= OPTIMISTIC_ATTEMPTS_MAX
+            || attempts >= OPTIMISTIC_ATTEMPTS_MIN && now() >= optimistic_until
+        {
             transaction.add_used_keys(Arc::make_mut(used.get_or_insert_default()));
         }
     }

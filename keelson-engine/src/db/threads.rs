@@ -112,7 +112,7 @@ fn keep_up(sequencer: &Sequencer, end: &End) {
     }
 }
 
-/// The time, for the limits on waiting for another thread. No result of a program with one thread depends on it.
+/// The time, for the limits on retrying and on waiting for another thread.
 pub(super) fn now() -> Instant {
     Instant::now()
 }
