@@ -3,7 +3,7 @@
 //! A body is written only if it hashes to what its record's head or its pointer says: it is then what was there, whoever brought
 //! it. Heads and frames have no such witness, and stay as they are.
 
-use super::format::RECORD_HEAD;
+use super::format::{Decoded, FRAME_HEADER, FrameHeader, HEADER_PAGE, RECORD_HEAD, SEAL_AT, SegmentHeader};
 use super::read::Records;
 use super::segment::Segment;
 use super::{GroupId, Log};
@@ -22,6 +22,28 @@ impl Log {
     pub fn evict_tail(&self) {
         let (mut dropped, durable) = (Vec::new(), self.durable().0);
         self.state.lock().tail.evict(0, durable, &mut dropped);
+    }
+
+    /// Rebuilds a sealed segment's header from its first frame, if it is corrupt; `false` if that frame is too. Durable on return.
+    ///
+    /// # Errors
+    /// [`Error::Corrupt`] if the segment is gone; [`Error::Io`] and [`Error::Full`].
+    pub fn repair_header(&self, uid: u32) -> Result<bool> {
+        let segment = self.state.lock().segment(uid, 0)?;
+        let ((file, name), incarnation) = (segment.readable()?, segment.incarnation());
+        let mut page = [0; HEADER_PAGE as usize + FRAME_HEADER];
+        file.read_at(0, &mut page).map_err(|source| Error::io(name, &source))?;
+        if matches!(SegmentHeader::decode(&page), Decoded::Header(it) if (it.uid, it.incarnation) == (uid, incarnation))
+        {
+            return Ok(true);
+        }
+        let frame = FrameHeader::decode(&page[HEADER_PAGE as usize..]);
+        let Some(frame) = frame.filter(|it| it.belongs(uid, incarnation, HEADER_PAGE)) else {
+            return Ok(false);
+        };
+        // The rest of the page has the seal.
+        let header = SegmentHeader { uid, incarnation, first_seq: frame.seq }.encode();
+        write(&segment, 0, &header[..SEAL_AT as usize]).map(|()| true)
     }
 
     /// Writes the body of an entry in a sealed segment again; `false` if it is not the one that was there, or there is none to be

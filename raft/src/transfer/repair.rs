@@ -3,7 +3,7 @@
 //! IN PLACE. Log entries are requested by their index, values by key and revision. The engine accepts only bytes that match its own
 //! checksums, so any member may provide them. A dictionary is rewritten from memory.
 //!
-//! A NEW STORE. A corrupt table, or a corrupt header in the log, has no such checksum to check against: the member discards its store and
+//! A NEW STORE. A corrupt table, or a corrupt header of a log record, has no such checksum to check against: the member discards its store and
 //! installs a copy, like one that was down for too long (see `install`). That needs the consent of every other member: each has all that
 //! this one has, knows of no corruption of its own, and lets no other member do the same meanwhile. So a majority always has intact
 //! stores, and the discarded store is never the last copy.
@@ -14,6 +14,7 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
 
+use engine::check::Damage;
 use engine::log::{GroupId, SegmentInfo};
 use engine::{Engine, LostValue, LostValues, Place};
 
@@ -116,6 +117,17 @@ impl Repairer {
             file.as_segment().and_then(|uid| engine.log().sealed().into_iter().find(|it| it.uid == uid));
         let mut repaired = Repaired::Intact;
         if let Some(segment) = segment {
+            // Reads never look at the header, but the next start does. An unreadable one is as bad as a corrupt one.
+            match engine.log().repair_header(segment.uid) {
+                Ok(true) => {}
+                Err(error)
+                    if !matches!(error, engine::Error::Io { .. })
+                        || Damage::from(error.clone()).is_process_error() =>
+                {
+                    return Err(error.into());
+                }
+                _ => return Ok(Repaired::Never),
+            }
             // Its intact copy in memory would hide the corruption.
             engine.log().evict_tail();
             repaired = self.repair_entries(&segment).await?;
