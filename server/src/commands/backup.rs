@@ -147,6 +147,16 @@ pub(super) fn run(words: &[OsString]) -> Result<String, Failure> {
         );
     }
     warn_if_stale(&catalogue);
+    let histories: Vec<_> =
+        catalogue.standings().iter().filter(|(_, it)| !it.is_stale).map(|(_, it)| it.history).collect();
+    if let [earlier @ .., previous, last] = &histories[..]
+        && previous != last
+        && earlier.contains(last)
+    {
+        eprintln!(
+            "keelson: warning: the cluster has gone back to its history from before a restore, which is the default of restores again"
+        );
+    }
     let mut text = format!("{}, {} copied\n", line(&backup), bytes(copied_bytes));
     if let Some(keep) = flags.keep {
         gone += catalogue.prune(keep as usize).map_err(failed)?;
@@ -175,7 +185,7 @@ fn warn_if_stale(catalogue: &Catalogue) {
     if let Some((last, newest)) = catalogue.stale_last() {
         eprintln!(
             "keelson: warning: this backup is stale: an earlier backup has newer data, and stays the default of a restore: {}. Only \
-             `--at {}` restores this one. To go on from this member's data, start it with --force-new-cluster",
+             `--at {}` restores this one. Check the source; if its data is the one to keep, back it up to a new location",
             line(newest),
             last.restore_point(last.revision)
         );

@@ -33,7 +33,7 @@ fn parse_at(text: &str, now: Timestamp) -> Result<At, String> {
     let time = if text.ends_with(" ago") { before(text, now) } else { absolute(text) };
     let time = time.ok_or_else(|| match text.parse::<DateTime>() {
         Ok(_) => "the time has no zone: add UTC, an offset like +01:00, or a name like Europe/Berlin",
-        Err(_) => "expected a revision, a time like \"2026-12-20 09:30:00 UTC\" or 2026-12-20T10:30:00+01:00, or \"5m ago\". Zone abbreviations other than UTC are ambiguous: use an offset",
+        Err(_) => "expected a revision, a time like \"2026-12-20 09:30:00 UTC\" or 2026-12-20T10:30:00+01:00, or \"5m ago\". Zone abbreviations other than UTC, and the hour in which daylight saving time changes, are ambiguous: use an offset",
     })?;
     u64::try_from(time.as_millisecond()).map(At::Time).map_err(|_| "the time is before 1970".to_owned())
 }

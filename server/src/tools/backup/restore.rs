@@ -129,7 +129,13 @@ pub fn restore_member(
         Err(error) => {
             // What is left is marked, and refused by name.
             _ = clear(&settings.data_dir);
-            Err(BackupError::Interrupted(error))
+            Err(BackupError::Interrupted(match error {
+                raft::Error::NoSpace => raft::Error::Storage(format!(
+                    "no space left on the disk of {}",
+                    settings.data_dir.display()
+                )),
+                error => error,
+            }))
         }
     }
 }
@@ -168,7 +174,7 @@ impl Catalogue {
                 .find(|backup| backup.made_ms == made_ms)
                 .ok_or_else(|| self.no_moment("revision and was created at that time"));
         }
-        self.find_revision(revision).ok_or_else(|| match all.next_back() {
+        self.find_revision(revision).ok_or_else(|| match all.max_by_key(|backup| !backup.lacked_quorum()) {
             None => self.no_moment("revision"),
             Some(abandoned) => BackupError::NotThere(format!(
                 "revision {revision} exists only in backups taken before a restore or a forced new cluster, and its number may have \

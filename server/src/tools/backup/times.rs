@@ -101,7 +101,20 @@ impl Catalogue {
             _ if is_ambiguous => Err(ambiguous("a clock was wrong or was set back", &found)),
             Some((interval, archive, revision)) => Ok((interval.backup, archive, revision)),
             None if guesses.is_empty() => Err(self.no_moment("time")),
-            None => Err(ambiguous("no backup covers that time for certain", &guesses)),
+            None => {
+                // Lost members may have got further than the survivor.
+                let before = self
+                    .standings()
+                    .into_iter()
+                    .rfind(|(backup, it)| !it.is_stale && backup.made_ms <= time_ms);
+                if let Some((backup, _)) = before
+                    .filter(|(backup, _)| guesses.iter().all(|it| *it.revisions.end() < backup.revision))
+                {
+                    let remark = ", the newest data that was backed up before that time".to_owned();
+                    guesses.push(Candidates { backup, revisions: backup.revision..=backup.revision, remark });
+                }
+                Err(ambiguous("the backups may lack writes before it", &guesses))
+            }
         }
     }
 

@@ -111,6 +111,18 @@ impl Life {
         false
     }
 
+    /// A time that only a stale backup follows is rejected, or its candidates include the newest data.
+    pub(super) fn check_time_without_quorum(&self, time_ms: u64) {
+        if !self.has_clock_steps {
+            let text = self.restore(&self.reader(), At::Time(time_ms)).map(drop).unwrap_err().to_string();
+            assert!(
+                text.starts_with("no backup covers")
+                    || text.contains(&format!("to {}: choose", self.model.newest().1)),
+                "{text}"
+            );
+        }
+    }
+
     /// Prunes. The newest data stays, and nothing but the kept backups' files.
     pub(super) fn prune(&mut self, keep: usize) {
         println!("keep {keep}");
@@ -165,11 +177,17 @@ impl Life {
             self.backup(0).await;
             self.prune(1);
         }
-        self.check_descriptors();
         let written: usize = self.model.histories[self.model.history()].len() * 8000;
         let bytes: u64 = files(&self.cluster.dir(0)).iter().map(|(_, len)| len).sum();
         let spare = (SPARE_SEGMENTS as u64 + 3) * u64::from(self.cluster.segment_bytes);
         assert!(bytes <= 2 * written as u64 + spare, "the directory has {bytes} bytes");
+        if self.cluster.segment_bytes < 64 << 10 {
+            // More segments than descriptors for them.
+            for _ in 0..DESCRIPTORS_MAX / 3 / self.cluster.all().len() {
+                self.write_key("large".into(), Some(self.cluster.segment_bytes as usize / 2)).await;
+            }
+        }
+        self.check_descriptors();
         self.compact(self.model.revision()).await;
         self.backup(0).await;
         eventually("merge small files", async || {

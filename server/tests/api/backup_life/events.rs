@@ -256,9 +256,11 @@ impl Life {
             self.backup_offline(n).await;
         } else {
             self.cluster.begin(n, &self.cluster.all(), "");
+            let time_ms = now_ms(&HOST_SKEW_MS);
             for _ in 0..self.random.u32(1..3) {
                 self.backup(n).await;
             }
+            self.check_time_without_quorum(time_ms);
         }
         let keep = self.random.usize(1..4);
         self.prune(keep);
@@ -348,7 +350,7 @@ impl Life {
         }
     }
 
-    /// A value rots on member `n`, which is backed up before and after the repair. The value may be old, or compacted.
+    /// A value, or the header of its segment, rots on member `n`, which is backed up before and after the repair. The value may be old, or compacted.
     async fn rot_member(&mut self, n: usize) {
         let key = Bytes::from_static(b"rot");
         if self.random.u32(..4) > 0 || !self.model.keys().contains_key(&key) {
@@ -363,7 +365,13 @@ impl Life {
         for n in self.cluster.all() {
             self.check_member(n).await;
         }
-        let find = |(path, _): (PathBuf, u64)| Rot::new(&path, |bytes| memchr::memmem::find(bytes, &value));
+        let is_in_header = self.random.u32(..5) == 0;
+        let find = |(path, _): (PathBuf, u64)| {
+            Rot::new(&path, |bytes| {
+                memchr::memmem::find(bytes, &value)
+                    .map(|at| if is_in_header && bytes.starts_with(b"KLSG") { 10 } else { at })
+            })
+        };
         let mut rots: Vec<_> = files(&self.cluster.dir(n)).into_iter().filter_map(find).collect();
         let how = self.options();
         if let Err(error) = self.try_backup(n, &how).await {

@@ -33,13 +33,14 @@ impl Catalogue {
             let is_stale = match known {
                 Some(history) if backup.is_behind(tips[history]) => true,
                 Some(history) => {
+                    // A restore can be undone by going back to the old directories. New writes show that.
+                    let is_in_use = !backup.lacked_quorum()
+                        && (backup.confirmed.is_none() || backup.revision > tips[history].revision);
                     tips[history] = backup;
-                    // Only a quorum revives an abandoned history.
-                    history != current && backup.lacked_quorum()
+                    history != current && (!is_in_use || tips[current].forked_from(backup).is_some())
                 }
                 None => {
-                    let is_stale =
-                        tips.get(current).is_some_and(|tip| backup.lacked_quorum() && backup.predates(tip));
+                    let is_stale = tips.get(current).is_some_and(|tip| backup.predates(tip));
                     tips.push(backup);
                     is_stale
                 }
@@ -134,7 +135,8 @@ impl Backup {
 
     /// Whether its history, of which there is no other backup, came before that of `tip`.
     fn predates(&self, tip: &Backup) -> bool {
-        tip.forked_from(self).is_some() || self.forked_from(tip).is_none() && self.changed_ms < tip.changed_ms
+        tip.forked_from(self).is_some()
+            || self.lacked_quorum() && self.forked_from(tip).is_none() && self.changed_ms < tip.changed_ms
     }
 }
 
@@ -171,6 +173,9 @@ mod tests {
             ("2f 9q", 1, 1, &[1, 2], "also after its history was pruned"),
             ("3r 9ql", 1, 1, &[1, 2], "a member from before the restore"),
             ("7 3r 8", 1, 3, &[3], "the restore was undone"),
+            ("7 3r 7", 1, 2, &[2, 3], "the old directories were only started"),
+            ("7 2f 9", 1, 2, &[2, 3], "the lost majority reappears"),
+            ("2f 9", 1, 1, &[1, 2], "likewise"),
             ("7o 2ol", 1, 1, &[1, 2], "a lagging survivor of an old release"),
             ("7o 2o", 1, 2, &[2], "a cluster that an old release has forced"),
         ] {
