@@ -1,5 +1,6 @@
 //! The index: writes into the memtable; point reads, scans and counts in a memtable and in tables, on a memory disk.
 
+use std::cell::LazyCell;
 use std::hint::black_box;
 use std::sync::Arc;
 use std::time::Duration;
@@ -7,7 +8,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use criterion::{BatchSize, BenchmarkGroup, Criterion, Throughput, measurement::WallTime};
 use engine::disk::MemoryDisk;
-use engine::{Direction, KeyRange, Revision, Space, Value, Write};
+use engine::{Db, DbOptions, Direction, KeyRange, Revision, Space, Value, Work, Write};
 
 #[path = "support/data.rs"]
 mod data;
@@ -25,6 +26,10 @@ const KEYS: u64 = 50_000;
 const BATCH: u64 = 64;
 /// Rows of a scan.
 const ROWS: usize = 500;
+/// Deleted keys before the first live key of a queue.
+const QUEUE_DELETED: u64 = 1_000_000;
+/// Keys that a commit adds to the queue or deletes from it.
+const QUEUE_BATCH: u64 = 10_000;
 
 fn filled() -> Node {
     let mut node = Node::new(Arc::new(MemoryDisk::new()));
@@ -105,6 +110,37 @@ fn reads(group: &mut BenchmarkGroup<'_, WallTime>, place: &str, node: &Node) {
     });
 }
 
+/// A queue of which only the last batch remains. Nothing is compacted.
+fn drained_queue() -> Db {
+    let options = DbOptions { threads: false, ..DbOptions::default() };
+    let db = Db::open_on(Arc::new(MemoryDisk::new()), options).expect("the disk is empty");
+    for first in (0..=QUEUE_DELETED).step_by(QUEUE_BATCH as usize) {
+        let mut transaction = db.begin();
+        (first..first + QUEUE_BATCH).for_each(|number| transaction.put(data::key(number), "job"));
+        transaction.commit().expect("no other writer");
+    }
+    for first in (0..QUEUE_DELETED).step_by(QUEUE_BATCH as usize) {
+        let mut transaction = db.begin();
+        (first..first + QUEUE_BATCH).for_each(|number| transaction.delete(data::key(number)));
+        transaction.commit().expect("no other writer");
+    }
+    while !matches!(db.upkeep_step(4 << 20).expect("the disk has room"), Work::Idle) {}
+    db
+}
+
+fn queue(group: &mut BenchmarkGroup<'_, WallTime>) {
+    // Built only if the case is selected, and once for all samples.
+    let db = LazyCell::new(drained_queue);
+    group.throughput(Throughput::Elements(1));
+    group.bench_function("queue, first key after a million deletions", |bencher| {
+        let (db, first) = (&*db, data::key(QUEUE_DELETED));
+        bencher.iter(|| {
+            let (key, _) = db.range(..).next().expect("a batch remains").expect("no corruption");
+            assert_eq!(key, first);
+        });
+    });
+}
+
 fn main() {
     let mut criterion = Criterion::default()
         .sample_size(20)
@@ -117,6 +153,7 @@ fn main() {
     reads(&mut group, "memtable", &node);
     node.flush();
     reads(&mut group, "tables", &node);
+    queue(&mut group);
     group.finish();
     criterion.final_summary();
 }
