@@ -287,13 +287,18 @@ impl Sequencer {
         self.settle(ticket)
     }
 
-    /// Makes a store in the new directory `path` that is this one as it is now.
+    /// Makes a copy of the store in the new directory `path`.
     ///
     /// # Errors
     /// As [`Engine::checkpoint`].
     pub(super) fn checkpoint(&self, path: &Path) -> Result<()> {
         self.check_writable()?;
-        self.end_segment()?;
+        // Sealing only avoids a copy of the newest segment, which is not worth the reserve that deletes need.
+        if self.engine.log().has_room_for_segment()? {
+            self.end_segment()?;
+        } else {
+            self.sync()?;
+        }
         self.engine.checkpoint(path).map(drop)
     }
 

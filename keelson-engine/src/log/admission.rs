@@ -6,6 +6,7 @@
 //! Another process can still take the space between the check and the write.
 
 use super::Log;
+use super::commit::GROWTH;
 use super::format::{HEADER_PAGE, record_len};
 use super::reserve::Priority;
 use crate::error::{Error, Result};
@@ -14,6 +15,11 @@ use crate::error::{Error, Result};
 const OVERHEAD_BYTES: u64 = HEADER_PAGE + 512;
 
 impl Log {
+    /// Whether the free space covers the first growth step of a new segment, without the reserve.
+    pub(crate) fn has_room_for_segment(&self) -> Result<bool> {
+        Ok(self.free_bytes()? >= GROWTH.min(self.options.segment_bytes.into()))
+    }
+
     /// Checks that the disk has room for a record with this body, after those that wait to be written. The caller lets nobody else
     /// append in between. Only a record that `frees_space` may count on the reserve.
     ///

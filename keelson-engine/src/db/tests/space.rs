@@ -240,6 +240,24 @@ fn a_shrunk_store_can_delete_and_compact_on_a_full_disk() {
 }
 
 #[test]
+fn checkpoints_on_a_full_disk_leave_the_reserve_to_deletes() {
+    let disk = MemoryDisk::new();
+    let db = open(&disk);
+    db.put("key", "value").unwrap();
+    settle(&db);
+    disk.set_room(0);
+    let reserve_bytes = || disk.open("RESERVE").unwrap().len().unwrap();
+    let before = reserve_bytes();
+    for number in 0..20 {
+        let path = format!("/backup{number}");
+        db.checkpoint(&path).unwrap();
+        assert_eq!(reserve_bytes(), before);
+        assert_eq!(open(&disk.directory(Path::new(&path)).unwrap()).get("key").unwrap().unwrap(), "value");
+    }
+    db.compact(db.delete("key").unwrap()).unwrap();
+}
+
+#[test]
 fn a_commit_larger_than_the_free_space_fails_alone() {
     for limit in [MemoryDisk::set_room, MemoryDisk::set_quota] {
         let disk = MemoryDisk::new();
