@@ -57,21 +57,26 @@ impl Engine {
 
     /// Preallocates nothing until the engine is busy, and scales the reserve to the data until then. No I/O.
     pub(crate) fn pause_preallocation(&self) {
-        self.log.pause_preallocation(self.stats().db_size_in_use_bytes / 100 * RESERVE_PERCENT);
+        let stats = self.stats();
+        // Before deleted keys free anything, they are written to the log, to a flushed table and to a merged one.
+        let for_deletes =
+            (3 * (stats.table_bytes + stats.memtable_bytes)).min(self.options.log.reserve_bytes / 8);
+        self.log.pause_preallocation(stats.db_size_in_use_bytes / 100 * RESERVE_PERCENT + for_deletes);
     }
 
     /// Starts to shrink. Returns whether the owner should end the newest segment, whose file is mostly unused or all compacted.
     pub(crate) fn shrink(&self) -> Result<bool> {
         self.idle.lock().shrinking.get_or_insert_default();
         let free = self.disk.free_bytes().map_err(|source| Error::io("data directory", &source))?;
+        let (bytes, is_oversized) = self.log.newest_usage()?;
+        let is_compacted = bytes > self.idle_slack_bytes() && self.compacted() == self.revision();
         if free < self.options.log.low_bytes() {
-            // Whoever fills the disk would take the space that deletes and merges need.
-            return Ok(false);
+            // The program that fills the disk would take the preallocated space, which deletes and merges need.
+            return Ok(is_compacted);
         }
         self.pause_preallocation();
         self.log.discard_preallocated()?;
-        let (bytes, is_oversized) = self.log.newest_usage()?;
-        Ok(is_oversized || bytes > self.idle_slack_bytes() && self.compacted() == self.revision())
+        Ok(is_oversized || is_compacted)
     }
 
     /// Dead bytes that are not worth any work, even when idle. More than an empty segment takes.

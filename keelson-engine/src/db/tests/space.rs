@@ -240,6 +240,32 @@ fn a_shrunk_store_can_delete_and_compact_on_a_full_disk() {
 }
 
 #[test]
+fn deleting_many_small_rows_frees_a_full_disk() {
+    let disk = MemoryDisk::new();
+    let open = || Db::open_on(Arc::new(disk.clone()), DbOptions { threads: false, ..DbOptions::default() });
+    let keys = Vec::from_iter((0..60_000u64).map(|n| n.wrapping_mul(0x9e37_79b9_7f4a_7c15).to_be_bytes()));
+    let db = open().unwrap();
+    db.transact(|all| {
+        keys.iter().for_each(|key| all.put(key, [1; 20]));
+        Ok::<_, Error>(())
+    })
+    .unwrap();
+    db.close().unwrap();
+    let db = open().unwrap();
+    settle(&db);
+    disk.set_room(0);
+    for some in keys.chunks(6000) {
+        let mut deletion = db.begin();
+        some.iter().for_each(|key| deletion.delete(key));
+        db.compact(deletion.commit().unwrap()).unwrap();
+        settle(&db);
+    }
+    (0..10).for_each(|_| db.sequencer().tick().unwrap());
+    settle(&db);
+    assert!(db.stats().db_size_bytes < 1 << 20, "{:?}", db.stats());
+}
+
+#[test]
 fn checkpoints_on_a_full_disk_leave_the_reserve_to_deletes() {
     let disk = MemoryDisk::new();
     let db = open(&disk);
