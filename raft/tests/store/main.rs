@@ -5,6 +5,7 @@
 mod harness;
 
 mod absent;
+mod availability;
 mod catch_up;
 mod cluster;
 mod compression;

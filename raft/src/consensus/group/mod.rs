@@ -2,9 +2,11 @@
 //!
 //! * `start`: starts raft, and `tasks` beside it. `elections`: logs and counts changes of leader.
 //! * `leadership`: which member leads. `membership`: voters, learners and their progress.
+//! * `check_quorum`: a leader that has lost its quorum.
 //! * `proposal`: appending a batch. `read_index`: confirming leadership, by a round of heartbeats to a `quorum`.
 //! * `inbound`: other members' messages. `retention`: how much of the log is kept.
 
+mod check_quorum;
 mod elections;
 mod inbound;
 mod leadership;
@@ -57,6 +59,8 @@ pub(crate) struct Group {
     heard: Arc<Mutex<Option<Instant>>>,
     /// The highest term in which an append request has matched this member's log since it started; 0 if none has.
     matched_term: Arc<AtomicU64>,
+    /// The term whose heartbeats are paused; 0 if none.
+    paused_term: Arc<AtomicU64>,
     /// The term in which this member was last seen to lead, and since when.
     elected: Arc<Mutex<(u64, Instant)>>,
     /// The election timeout. A member that is silent for longer counts as down.

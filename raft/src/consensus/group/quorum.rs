@@ -85,6 +85,9 @@ impl Group {
 
     async fn until_accepted(&self, voter: u64, term: u64) -> Acceptance {
         loop {
+            while self.are_heartbeats_paused(term) {
+                tokio::time::sleep(self.quorum.heartbeat).await;
+            }
             match self.quorum.network.send_heartbeat(voter, self.heartbeat_for(voter, term)).await {
                 Some(acceptance) => return acceptance,
                 None => tokio::time::sleep(self.quorum.heartbeat).await,

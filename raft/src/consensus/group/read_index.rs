@@ -28,6 +28,9 @@ impl Group {
     }
 
     async fn confirm_term(&self, term: u64) -> Result<()> {
+        if self.are_heartbeats_paused(term) {
+            return Err(Error::NoLeader);
+        }
         // openraft gives the read index at once while its lease lasts, and none during a leadership transfer. The lease proves nothing
         // here, since it rests on clocks: the round below does.
         let read = match self.raft.get_read_linearizer(LinearizerOption::new(None, true)).await {

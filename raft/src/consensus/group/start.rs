@@ -79,6 +79,7 @@ impl Starter {
             member,
             heard: Arc::default(),
             matched_term: Arc::default(),
+            paused_term: Arc::default(),
             elected: Arc::new(Mutex::new((0, Instant::now()))),
             election,
             clock,

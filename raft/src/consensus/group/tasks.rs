@@ -7,6 +7,7 @@ use openraft::async_runtime::WatchReceiver as _;
 use tokio::time::MissedTickBehavior;
 
 use super::Group;
+use super::check_quorum::CheckQuorum;
 use crate::replica::Lifecycle;
 use crate::types::Error;
 
@@ -19,6 +20,7 @@ pub(super) async fn drive_clock(mut group: Group, heartbeat: Duration) {
         group.raft.runtime_config().tick(false);
         let mut beat = tokio::time::interval(heartbeat);
         beat.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut check_quorum = CheckQuorum::default();
         loop {
             let standing = group.standing();
             tokio::select! {
@@ -29,7 +31,8 @@ pub(super) async fn drive_clock(mut group: Group, heartbeat: Duration) {
                     None => {}
                 },
                 _ = beat.tick(), if !standing.is_alone => {
-                    if group.raft.trigger().heartbeat().await.is_err() {
+                    check_quorum.tick(&group, term, heartbeat);
+                    if !group.are_heartbeats_paused(term) && group.raft.trigger().heartbeat().await.is_err() {
                         return;
                     }
                 }

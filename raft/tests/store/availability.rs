@@ -1,0 +1,75 @@
+//! A connected majority serves while other members, links or disks only half work.
+
+use std::time::Duration;
+
+use raft::request::Range;
+use tokio::time::{sleep, timeout};
+
+use crate::harness::cluster::Cluster;
+use crate::harness::{bytes, division, put};
+
+const ELECTION: Duration = Duration::from_secs(1);
+
+fn cut_link(cluster: &Cluster, a: u64, b: u64, is_cut: bool) {
+    cluster.network.hold(a, b, is_cut);
+    cluster.network.hold(b, a, is_cut);
+}
+
+/// The other four of five members.
+fn followers(leader: u64) -> [u64; 4] {
+    [0, 1, 2, 3].map(|n| (leader + n) % 5 + 1)
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_majority_replaces_a_leader_that_reaches_only_one_of_them() {
+    for (group, key) in [(0, "a"), (1, "b")] {
+        let mut cluster = Cluster::divided(5, &division::three());
+        for id in 1..=5 {
+            cluster.open(id).await;
+        }
+        for id in 1..=5 {
+            cluster.joined(id).await;
+        }
+        division::spread(&cluster).await;
+        let leader = group + 1;
+        cluster.server(leader).put(key, "before").await;
+        let [down, near, a, b] = followers(leader);
+        cluster.kill(down).await;
+        for far in [a, b] {
+            cut_link(&cluster, leader, far, true);
+        }
+        // Reads cause heartbeats too.
+        let store = cluster.store(leader).clone();
+        let reads = tokio::spawn(async move {
+            loop {
+                _ = store.range(Range { key: bytes(key), ..Range::default() }).await;
+                sleep(ELECTION / 10).await;
+            }
+        });
+        sleep(4 * ELECTION).await;
+        for id in [near, a, b] {
+            let written = timeout(ELECTION, cluster.store(id).put(put(key, "after"))).await;
+            assert!(matches!(written, Ok(Ok(_))), "group {group}, member {id}: {written:?}");
+        }
+        reads.abort();
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_leader_of_five_stays_with_a_bare_late_or_slow_quorum() {
+    let cluster = Cluster::start(5).await;
+    let leader = cluster.leader().await;
+    let ([a, b, c, _], term) = (followers(leader), cluster.store(leader).raft_term());
+    for far in [a, b] {
+        cut_link(&cluster, leader, far, true);
+    }
+    sleep(5 * ELECTION).await;
+    cluster.network.hold(c, leader, true);
+    sleep(ELECTION * 6 / 10).await;
+    cluster.network.hold(c, leader, false);
+    sleep(2 * ELECTION).await;
+    cluster.network.delay(leader, ELECTION * 3 / 10);
+    sleep(5 * ELECTION).await;
+    cluster.server(c).put("k", "v").await;
+    assert_eq!(cluster.store(c).raft_term(), term);
+}
