@@ -117,7 +117,8 @@ impl Store {
         self.parts.applied.is_learner()
     }
 
-    /// Transfers leadership to another voter, if this member leads. Returns once that one does.
+    /// Transfers leadership to another voter, if this member leads. Returns once that one does. No transfer starts while `to` is down
+    /// or still joining.
     ///
     /// # Errors
     /// [`Error::Timeout`] if it does not lead within an election timeout. Some member soon will. [`Error::SetChange`] if it is outside
@@ -134,13 +135,18 @@ impl Store {
         if home.leader() == Some(to) {
             return Ok(());
         }
-        self.parts.router.transfer_leader(to)?;
         let moved = async {
+            // A transfer interrupts writes even if it fails. To raft, a new member is a learner until it has caught up.
+            while home.leads_in().is_some() && home.successor(|voter| voter == to).is_none() {
+                home.leader_changed_within(Duration::from_millis(self.parts.config.heartbeat_ms)).await;
+            }
+            self.parts.router.transfer_leader(to)?;
             while home.leader() != Some(to) {
                 home.leader_changed_within(LEADER_CHECK_EVERY).await;
             }
+            Ok(())
         };
-        tokio::time::timeout(self.election_timeout(), moved).await.map_err(|_| Error::Timeout)
+        tokio::time::timeout(self.election_timeout(), moved).await.unwrap_or(Err(Error::Timeout))
     }
 
     /// To be called before a clean stop: transfers leadership if this member leads and another one can, which spares clients an election.

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use raft::Error;
 use raft::request::Range;
 use tokio::time::{sleep, timeout};
 
@@ -72,4 +73,40 @@ async fn a_leader_of_five_stays_with_a_bare_late_or_slow_quorum() {
     sleep(5 * ELECTION).await;
     cluster.server(c).put("k", "v").await;
     assert_eq!(cluster.store(c).raft_term(), term);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_transfer_to_a_member_that_has_not_started_changes_nothing() {
+    let mut cluster = Cluster::start(1).await;
+    let (new, term) = (cluster.add(false).await.unwrap(), cluster.store(1).raft_term());
+    assert_eq!(cluster.store(1).move_leader(new).await, Err(Error::Timeout));
+    cluster.join(new).await;
+    cluster.decided_by(&[1, new]).await;
+    cluster.server(1).put("k", "v").await;
+    assert_eq!(cluster.store(1).raft_term(), term);
+    cluster.store(1).move_leader(new).await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_leader_returns_after_a_failed_transfer_if_no_other_member_can_win() {
+    for restarts in [false, true] {
+        let mut cluster = Cluster::start(5).await;
+        let leader = cluster.leader().await;
+        let ([target, a, b, c], term) = (followers(leader), cluster.store(leader).raft_term());
+        for (from, to) in [(a, b), (b, c), (c, a)] {
+            cut_link(&cluster, from, to, true);
+        }
+        cluster.network.cut(target, true);
+        assert_eq!(cluster.store(leader).move_leader(target).await, Err(Error::Timeout));
+        sleep(ELECTION * 11 / 10).await;
+        assert_eq!(cluster.store(leader).raft_term(), term + 1, "it has stepped down");
+        if restarts {
+            cluster.kill(leader).await;
+            cluster.open(leader).await;
+            sleep(ELECTION / 100).await;
+            assert!(cluster.store(leader).raft_term() > term, "the term is durable");
+        }
+        sleep(2 * ELECTION).await;
+        timeout(ELECTION, cluster.server(a).put("k", "v")).await.expect("writes continue");
+    }
 }

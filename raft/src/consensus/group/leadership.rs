@@ -142,12 +142,6 @@ impl Group {
         self.raft.runtime_config().elect(allow);
     }
 
-    /// Transfers leadership to `to`. This leader accepts no further proposals.
-    pub(crate) async fn transfer_leader(&self, to: u64) {
-        // If raft has ended, the others elect a leader anyway.
-        let _ = self.raft.trigger().transfer_leader(to).await;
-    }
-
     /// How long this member is known to have led in `term`, which it does.
     fn since_elected(&self, term: u64) -> Duration {
         let mut elected = self.elected.lock();

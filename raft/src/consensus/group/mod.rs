@@ -2,12 +2,13 @@
 //!
 //! * `start`: starts raft, and `tasks` beside it. `elections`: logs and counts changes of leader.
 //! * `leadership`: which member leads. `membership`: voters, learners and their progress.
-//! * `check_quorum`: a leader that has lost its quorum.
+//! * `check_quorum`: a leader that has lost its quorum. `handover`: leadership transfers.
 //! * `proposal`: appending a batch. `read_index`: confirming leadership, by a round of heartbeats to a `quorum`.
 //! * `inbound`: other members' messages. `retention`: how much of the log is kept.
 
 mod check_quorum;
 mod elections;
+mod handover;
 mod inbound;
 mod leadership;
 mod membership;
@@ -36,6 +37,7 @@ use openraft::async_runtime::WatchReceiver as _;
 use openraft::metrics::{RaftDataMetrics, RaftServerMetrics};
 use openraft::type_config::alias::WatchReceiverOf;
 use parking_lot::Mutex;
+use tokio::sync::watch;
 use tokio::time::Instant;
 
 use super::clock::Clock;
@@ -61,6 +63,8 @@ pub(crate) struct Group {
     matched_term: Arc<AtomicU64>,
     /// The term whose heartbeats are paused; 0 if none.
     paused_term: Arc<AtomicU64>,
+    /// The last term in which this member started a leadership transfer; 0 if none.
+    transfer_term: watch::Sender<u64>,
     /// The term in which this member was last seen to lead, and since when.
     elected: Arc<Mutex<(u64, Instant)>>,
     /// The election timeout. A member that is silent for longer counts as down.

@@ -12,6 +12,7 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::elections::report_elections;
+use super::handover::abort_failed_transfers;
 use super::quorum::Quorum;
 use super::retention::purge;
 use super::tasks::{drive_clock, readmit, supervise};
@@ -80,6 +81,7 @@ impl Starter {
             heard: Arc::default(),
             matched_term: Arc::default(),
             paused_term: Arc::default(),
+            transfer_term: Default::default(),
             elected: Arc::new(Mutex::new((0, Instant::now()))),
             election,
             clock,
@@ -100,6 +102,8 @@ impl Starter {
             id,
             unless_retired(progress.clone(), supervise(group.clone(), Arc::clone(&self.lifecycle))),
         );
+        let aborting = abort_failed_transfers(group.clone(), Arc::clone(&self.lifecycle));
+        self.spawners.spawn(id, unless_retired(progress.clone(), aborting));
         let readmitting = readmit(group.clone(), Arc::clone(&self.lifecycle));
         self.spawners.spawn(id, unless_retired(progress, readmitting));
         self.spawners.spawn(id, report_elections(group.clone(), Arc::clone(&self.counters)));

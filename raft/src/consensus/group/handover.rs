@@ -1,0 +1,52 @@
+//! Leadership transfers, and the end of one that fails.
+//!
+//! Once a transfer starts, openraft's leader accepts no proposal and sends no heartbeat for the rest of its term. If no other member can win an
+//! election, that term never ends. So the leader steps down after a while, and can be elected again.
+
+use std::sync::Arc;
+
+use openraft::Vote;
+use openraft::async_runtime::WatchReceiver as _;
+use openraft::raft::VoteRequest;
+
+use super::Group;
+use crate::replica::Lifecycle;
+
+/// An ID that no member has.
+const NO_MEMBER: u64 = 0;
+
+impl Group {
+    /// Transfers leadership to `to`, if this member leads. It accepts no further proposals in its term.
+    pub(crate) async fn transfer_leader(&self, to: u64) {
+        let Some(term) = self.leads_in() else { return };
+        self.transfer_term.send_replace(term);
+        // If raft has ended, the others elect a leader anyway.
+        let _ = self.raft.trigger().transfer_leader(to).await;
+    }
+
+    /// Becomes a follower in the term after `term`. openraft has no call for that, so this member votes for a candidate that does not exist.
+    /// The usual rules apply: the vote is durable, and is rejected if the member has already voted in that term or a later one.
+    async fn step_down(&self, term: u64) {
+        let last_log_id = self.data.borrow_watched().last_log;
+        let request =
+            VoteRequest { vote: Vote::new(term + 1, NO_MEMBER), last_log_id, leadership_transfer: true };
+        // The caller checks whether this member still leads.
+        let _ = self.raft.vote(request).await;
+    }
+}
+
+/// Steps down whenever a transfer has had time to complete, and the followers to elect another leader instead.
+pub(super) async fn abort_failed_transfers(mut group: Group, lifecycle: Arc<Lifecycle>) {
+    let mut started = group.transfer_term.subscribe();
+    started.mark_changed();
+    let aborting = async {
+        while started.changed().await.is_ok() {
+            let term = *started.borrow_and_update();
+            while tokio::time::timeout(2 * group.silence_max(), group.until_not_leader(term)).await.is_err() {
+                tracing::warn!(group = group.id(), term, "leadership transfer timed out; stepping down");
+                group.step_down(term).await;
+            }
+        }
+    };
+    lifecycle.run(aborting).await;
+}
