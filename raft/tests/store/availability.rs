@@ -110,3 +110,19 @@ async fn a_leader_returns_after_a_failed_transfer_if_no_other_member_can_win() {
         timeout(ELECTION, cluster.server(a).put("k", "v")).await.expect("writes continue");
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_follower_with_a_stalled_disk_has_a_leader_until_it_is_isolated() {
+    let cluster = Cluster::start(3).await;
+    let leader = cluster.leader().await;
+    let stalled = leader % 3 + 1;
+    cluster.server(stalled).syncs.send_replace(false);
+    for second in 0..30 {
+        cluster.server(leader).put("k", "v").await;
+        sleep(ELECTION).await;
+        assert_eq!(cluster.store(stalled).leader(), Some(leader), "second {second}");
+    }
+    cluster.network.cut(stalled, true);
+    sleep(2 * ELECTION).await;
+    assert_eq!(cluster.store(stalled).leader(), None);
+}

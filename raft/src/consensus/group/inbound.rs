@@ -168,6 +168,10 @@ async fn append(
 ) -> Option<StreamAppendResult<TypeConfig>> {
     let (term, previous) = (request.vote.leader_id.term, request.prev_log_id);
     let last = request.entries.last().map(|entry| entry.log_id).or(previous);
+    if term >= group.known_term() {
+        // The response waits for this member's disk, which says nothing about the leader.
+        *group.heard.lock() = Some(Instant::now());
+    }
     let response = group.raft.append_entries(request).await.ok()?.into_stream_result(previous, last);
     if !matches!(response, Err(StreamAppendError::HigherVote(_))) {
         *group.heard.lock() = Some(Instant::now());
