@@ -107,7 +107,8 @@ impl Rounds {
             return self.group.confirm().await;
         }
         let term = codec::encode(&self.group.confirmed_term().await?);
-        let answer = self.links.to(leader, Lane::Control).call(kinds::CONFIRM, vec![term]).await;
+        let link = self.links.to(leader, Lane::Control);
+        let answer = self.group.unless_deposed(leader, link.call(kinds::CONFIRM, vec![term])).await?;
         let answer = answer.map_err(|_| Error::NoLeader)?;
         let confirmed: Result<(u64, u64)> = codec::decode(&answer).ok_or(Error::NoLeader)?;
         // Also if it is about to end: this member is not.

@@ -40,7 +40,8 @@ mod wire;
 
 pub(crate) use confirm::{Confirmation, Confirmer};
 pub(crate) use group::{
-    Configuration, Group, Progress, Proposed, RaftService, Retention, Standing, Starter, lacks, with_seed,
+    Configuration, Group, Progress, Proposed, RaftService, Retention, Standing, Starter, lacks,
+    unless_deposed, with_seed,
 };
 pub(crate) use group_set::GroupSet;
 pub(crate) use log_store::vote_record;

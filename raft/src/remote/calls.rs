@@ -13,6 +13,7 @@ use serde::de::DeserializeOwned;
 use tokio::time::Instant;
 
 use super::Remote;
+use crate::consensus::unless_deposed;
 use crate::state::Placement;
 use crate::transport::{CallError, Lane, Link, kinds};
 use crate::types::request::At;
@@ -88,7 +89,13 @@ impl Remote {
             let next = after(placement.members(set), member);
             let mut attempt =
                 Attempt { remote: self, group, known, next, slow_from: Some(Instant::now() + self.election) };
-            let response = send(link, kinds::ASK_SET, vec![request.clone()]).await;
+            let response = send(link, kinds::ASK_SET, vec![request.clone()]);
+            // A slow request causes a probe of the group, which finds a new leader.
+            let is_deposed = || {
+                let current = self.leaders.lock().get(&group).copied();
+                current != known && current != Some(member)
+            };
+            let response = unless_deposed(self.election, is_deposed, response).await?;
             attempt.slow_from = None;
             match decode::<(Result<At<Response>>, u64, Option<u64>)>(response) {
                 Ok((Err(Error::NoLeader), _, leader)) => {

@@ -126,3 +126,26 @@ async fn a_follower_with_a_stalled_disk_has_a_leader_until_it_is_isolated() {
     sleep(2 * ELECTION).await;
     assert_eq!(cluster.store(stalled).leader(), None);
 }
+
+#[tokio::test(start_paused = true)]
+async fn requests_at_a_follower_do_not_wait_for_a_stalled_former_leader() {
+    for (leader, key) in [(1, "a"), (2, "b")] {
+        let cluster = division::settled().await;
+        let follower = cluster.server(3);
+        follower.put(key, "before").await;
+        sleep(ELECTION).await;
+        cluster.server(leader).syncs.send_replace(false);
+        let reads = async {
+            for _ in 0..25 {
+                follower.get(key, 0).await;
+                sleep(ELECTION / 10).await;
+            }
+        };
+        let (written, ()) =
+            tokio::join!(timeout(4 * ELECTION, follower.store.put(put(key, "during"))), reads);
+        assert!(matches!(written, Ok(Err(Error::LeaderChanged))), "{key}: {written:?}");
+        cluster.server(leader).syncs.send_replace(true);
+        sleep(2 * ELECTION).await;
+        assert_eq!(follower.get(key, 0).await.unwrap().version, 2, "{key} is written once");
+    }
+}

@@ -232,7 +232,8 @@ impl Router {
         request: &impl Serialize,
     ) -> Result<At<T>> {
         let link = self.io.links.to(leader, Lane::Requests);
-        let (result, index) = forwarded_result(link.call(kind, vec![codec::encode(request)]).await)?;
+        let response = link.call(kind, vec![codec::encode(request)]);
+        let (result, index) = forwarded_result(self.home().unless_deposed(leader, response).await?)?;
         self.io.applied.until_index(index).await;
         result
     }

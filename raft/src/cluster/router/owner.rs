@@ -98,8 +98,8 @@ impl Router {
                 // The link, the state machine and this request may be on three threads.
                 let (link, relay) =
                     (self.io.links.for_group(leader, Lane::Requests, id), self.io.relays.of(shard));
-                let response = relay.call(link, kinds::ASK_GROUP, vec![codec::encode(&(id, command))]).await;
-                let (result, index) = forwarded_result(response)?;
+                let response = relay.call(link, kinds::ASK_GROUP, vec![codec::encode(&(id, command))]);
+                let (result, index) = forwarded_result(group.unless_deposed(leader, response).await?)?;
                 relay.wait(self.io.applied.until_index(index)).await;
                 result
             }

@@ -98,6 +98,19 @@ impl Group {
         let _ = tokio::time::timeout(time, changed).await;
     }
 
+    /// [`unless_deposed`] for a request to the `leader` of this group.
+    pub(crate) fn unless_deposed<T>(
+        &self,
+        leader: u64,
+        response: impl Future<Output = T>,
+    ) -> impl Future<Output = Result<T, Error>> {
+        unless_deposed(
+            self.election,
+            move || self.leader().is_some_and(|current| current != leader),
+            response,
+        )
+    }
+
     /// Waits until this member leads; returns the term.
     pub(crate) async fn until_leader(&mut self) -> u64 {
         loop {
@@ -149,5 +162,29 @@ impl Group {
             *elected = (term, Instant::now());
         }
         elected.1.elapsed()
+    }
+}
+
+/// Awaits a leader's `response`. A former leader with a stalled disk keeps its connections and never responds. A healthy one still reports
+/// the outcome, so it gets an `election` timeout for that. `is_deposed` is polled, so that fast requests share no channel.
+///
+/// # Errors
+/// [`Error::LeaderChanged`] once `is_deposed` has held for that long. The request may have taken effect.
+pub(crate) async fn unless_deposed<T>(
+    election: Duration,
+    is_deposed: impl Fn() -> bool,
+    response: impl Future<Output = T>,
+) -> Result<T, Error> {
+    let mut response = std::pin::pin!(response);
+    let mut deposed_at = None;
+    loop {
+        if let Ok(response) = tokio::time::timeout(election / 4, &mut response).await {
+            return Ok(response);
+        }
+        if !is_deposed() {
+            deposed_at = None;
+        } else if deposed_at.get_or_insert_with(Instant::now).elapsed() >= election {
+            return Err(Error::LeaderChanged);
+        }
     }
 }

@@ -20,7 +20,7 @@ mod start;
 mod tasks;
 
 pub(crate) use inbound::{RaftService, lacks};
-pub(crate) use leadership::Standing;
+pub(crate) use leadership::{Standing, unless_deposed};
 pub(crate) use membership::{Configuration, Progress};
 pub(crate) use proposal::Proposed;
 pub(crate) use retention::Retention;

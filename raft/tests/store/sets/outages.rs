@@ -219,3 +219,18 @@ async fn members_of_a_set_without_a_quorum_do_not_change() {
     sleep(Duration::from_secs(2)).await;
     assert_eq!(store.member_change(MemberChange::Remove(dead[0])).await.unwrap().len(), 5);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_write_does_not_wait_for_the_stalled_former_leader_of_another_set() {
+    let cluster = six().await;
+    sleep(Duration::from_secs(3)).await;
+    let gateway = cluster.server(cluster.leader().await % 3 + 1);
+    gateway.put("z", "before").await;
+    let leader = cluster.store(4).groups().unwrap().last().unwrap().leader;
+    assert!(leader >= 4, "it leads the group of set 1");
+    sleep(PROMPT).await;
+    cluster.server(leader).syncs.send_replace(false);
+    assert_eq!(gateway.store.put(put("z", "during")).await.map(drop), Err(Error::LeaderChanged));
+    cluster.server(leader).syncs.send_replace(true);
+    assert_eq!(gateway.get("z", 0).await.unwrap().version, 2, "it is written once");
+}
