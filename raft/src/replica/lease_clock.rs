@@ -1,9 +1,8 @@
-//! Lease time as the leader's clock adds to it.
+//! The leader's clock for lease time. It runs only while leases can be renewed:
 //!
-//! Leases end only by what others could have known: time counts while a quorum follows this leader. It is
-//! taken to follow for one election timeout after the last message that it answered, as nobody else can lead
-//! before. Beyond that lease time stands still: a leader that was cut off, or paused, and comes back has aged no
-//! lease by the time it was away.
+//! * for one election timeout after the last message that a quorum has acknowledged, since no other member can lead before;
+//! * while batches are in flight, for one election timeout without any being applied. Renewals queue behind them, in bounded buffers and
+//!   then in the clients' sockets.
 //!
 //! INVARIANT: lease time never goes back, and never runs faster than the clock.
 
@@ -19,16 +18,18 @@ pub(crate) struct LeaseClock {
     since: Instant,
     /// Time counts up to here; `None`: this member is a quorum by itself.
     until: Option<Instant>,
+    /// Nor does it count beyond this; `None`: no batch is in flight.
+    stalls_at: Option<Instant>,
 }
 
 impl LeaseClock {
     /// A clock that shows `base_ms` at `now`, and runs up to `until`; `None`: for ever.
     pub(crate) fn new(base_ms: u64, now: Instant, until: Option<Instant>) -> Self {
-        LeaseClock { base: Duration::from_millis(base_ms), since: now, until }
+        LeaseClock { base: Duration::from_millis(base_ms), since: now, until, stalls_at: None }
     }
 
     fn time(&self, now: Instant) -> Duration {
-        let counted = self.until.map_or(now, |until| until.min(now));
+        let counted = [self.until, self.stalls_at].into_iter().flatten().fold(now, Instant::min);
         self.base + counted.saturating_duration_since(self.since)
     }
 
@@ -39,14 +40,26 @@ impl LeaseClock {
 
     /// From `now` on time counts up to `until`; `None`: for ever.
     pub(crate) fn bound(&mut self, now: Instant, until: Option<Instant>) {
-        *self = LeaseClock { base: self.time(now), since: now, until };
+        self.advance(now);
+        self.until = until;
     }
 
     /// A quorum follows until `until`, as is known at `now`. What lay between the last such time and `now` does
     /// not count.
     pub(crate) fn extend(&mut self, now: Instant, until: Instant) {
         let later = self.until.map_or(until, |known| known.max(until));
-        *self = LeaseClock { base: self.time(now), since: now, until: Some(later) };
+        self.bound(now, Some(later));
+    }
+
+    /// From `now` on, time stops at `stalls_at` at the latest. Time that it has stood still does not count.
+    pub(crate) fn set_stall_deadline(&mut self, now: Instant, stalls_at: Option<Instant>) {
+        self.advance(now);
+        self.stalls_at = stalls_at;
+    }
+
+    /// `now` is before `since` if it comes from a timer that was polled late.
+    fn advance(&mut self, now: Instant) {
+        (self.base, self.since) = (self.time(now), self.since.max(now));
     }
 }
 

@@ -149,3 +149,32 @@ async fn requests_at_a_follower_do_not_wait_for_a_stalled_former_leader() {
         assert_eq!(follower.get(key, 0).await.unwrap().version, 2, "{key} is written once");
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn leases_outlast_a_disk_stall_and_then_expire_unless_renewed() {
+    let cluster = Cluster::start(1).await;
+    let server = cluster.server(1);
+    let (renewed, _abandoned) = (server.grant(1, 10).await, server.grant(2, 10).await);
+    sleep(3 * ELECTION).await;
+    server.syncs.send_replace(false);
+    sleep(20 * ELECTION).await;
+    server.syncs.send_replace(true);
+    // A renewal that has waited in its client's socket.
+    sleep(ELECTION).await;
+    assert_eq!(server.store.lease_keep_alive(renewed).await.unwrap().answer, 10);
+    sleep(6 * ELECTION).await;
+    assert_eq!(server.store.leases().await.unwrap().answer, [renewed]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn leases_expire_while_every_sync_is_slow() {
+    let cluster = Cluster::start(1).await;
+    let server = cluster.server(1);
+    server.grant(1, 10).await;
+    server.syncs.send_replace(false);
+    for _ in 0..13 {
+        sleep(ELECTION * 3 / 2).await;
+        server.sync_once();
+    }
+    assert_eq!(server.store.lease_count(), 0);
+}

@@ -91,7 +91,11 @@ impl HomeEvaluator {
         self.io.proposals.push(Pending { order, revision, replies: batch.replies });
         let proposed = self.group.propose(order.term, body).await?;
         let (is_cut, attaches) = (batch.cut.is_some(), batch.attaches);
-        self.batcher.proposed(InFlight { proposed, is_cut, requests, revision, attaches }, Instant::now());
+        let now = Instant::now();
+        self.batcher.proposed(InFlight { proposed, is_cut, requests, revision, attaches }, now);
+        if self.batcher.in_flight() == 1 {
+            self.reset_stall_deadline(now);
+        }
         Ok(())
     }
 
@@ -126,6 +130,7 @@ impl HomeEvaluator {
         let now = Instant::now();
         let (revision, may_pause) = self.batcher.applied(self.standing.decides_alone, now);
         self.overlay.settle(revision);
+        self.reset_stall_deadline(now);
         if may_pause && !self.layout.groups.is_empty() && !self.has_all_commits() {
             self.batcher.start_pause(self.io.applied.member_count(), self.layout.sets.is_divided(), now);
         }

@@ -1,5 +1,7 @@
 //! Adds the lessor's grants, renewals, revocations and expiries to batches.
 
+use std::time::Duration;
+
 use engine::batch::{Change, Op};
 use tokio::time::Instant;
 
@@ -18,6 +20,13 @@ const EXPIRED_MAX: usize = 1000;
 impl HomeEvaluator {
     pub(super) fn lease_time_ms(&self) -> u64 {
         self.io.leadership.lease_time_ms(&self.io.applied)
+    }
+
+    /// Stops lease time unless the oldest batch in flight, if any, is applied within an election timeout from `now`.
+    pub(super) fn reset_stall_deadline(&self, now: Instant) {
+        let stalls_at =
+            (self.batcher.in_flight() > 0).then(|| now + Duration::from_millis(self.io.config.election_ms));
+        self.io.leadership.update_lease_clock(|clock| clock.set_stall_deadline(now, stalls_at));
     }
 
     pub(super) fn grant_lease(
