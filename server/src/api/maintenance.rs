@@ -23,9 +23,6 @@ use crate::protocol::version;
 /// etcd's quota where none is configured, bytes.
 const DEFAULT_QUOTA_BYTES: i64 = 2 * 1024 * 1024 * 1024;
 
-/// Bytes of the log held for others from which on a status speaks of them: less is behind in every busy cluster.
-const HELD_BYTES_TOLD: u64 = 256 * 1024 * 1024;
-
 /// The service.
 #[derive(Debug, Clone)]
 pub(crate) struct MaintenanceApi(pub(super) Arc<Context>);
@@ -64,9 +61,6 @@ impl MaintenanceApi {
         let status = self.0.store.status();
         let mut errors = errors(&status);
         errors.extend(self.0.store.check_available().err().map(|error| answer(&error).1.into_owned()));
-        errors.extend(self.0.store.unavailable_sets().into_iter().map(|set| {
-            format!("keelson: replica set {set} is unavailable; log is retained for it without limit")
-        }));
         let quota = self.0.limits.quota_bytes;
         StatusResponse {
             header: self.0.header(status.revision),
@@ -206,17 +200,13 @@ impl MaintenanceApi {
     }
 }
 
-/// What is wrong, in etcd's words where it has any.
+/// The errors that etcd reports. No advisory belongs here: Cluster API and kubeadm take any entry for an unhealthy member.
 fn errors(status: &State) -> Vec<String> {
     let mut errors = Vec::new();
     if status.leader == 0 {
         errors.push("etcdserver: no leader".to_owned());
     }
     errors.extend(status.alarms.iter().map(|alarm| alarm_text(*alarm)));
-    if status.log_held_bytes >= HELD_BYTES_TOLD {
-        let held = status.log_held_bytes;
-        errors.push(format!("keelson: {held} bytes of log are retained for a lagging member"));
-    }
     errors
 }
 
@@ -248,15 +238,12 @@ mod tests {
     #[test]
     fn a_status_says_what_is_wrong() {
         let alarm = Alarm { member: 7, kind: AlarmKind::NoSpace };
-        let fine = State { leader: 1, log_held_bytes: HELD_BYTES_TOLD - 1, ..State::default() };
+        let fine = State { leader: 1, ..State::default() };
         for (status, want) in [
             (fine.clone(), None),
             (State { leader: 0, ..fine.clone() }, Some("etcdserver: no leader")),
             (State { alarms: vec![alarm], ..fine.clone() }, Some("memberID:7 alarm:NOSPACE")),
-            (
-                State { log_held_bytes: HELD_BYTES_TOLD, ..fine },
-                Some("keelson: 268435456 bytes of log are retained for a lagging member"),
-            ),
+            (State { log_held_bytes: u64::MAX, ..fine }, None),
         ] {
             assert_eq!(errors(&status), Vec::from_iter(want));
         }

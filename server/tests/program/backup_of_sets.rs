@@ -12,7 +12,7 @@ use server::pb::mvccpb::KeyValue;
 use crate::backups::expect;
 use crate::commands::run;
 use crate::common::program::{Lines, Running, port};
-use crate::common::{soon, until};
+use crate::common::{page, soon, until};
 use crate::encrypted_backups::keygen;
 use crate::founding::member;
 
@@ -117,8 +117,12 @@ async fn two_sets_are_backed_up_as_one_and_restored() {
     assert_eq!(error.code(), tonic::Code::FailedPrecondition, "etcdctl must not retry it: {error}");
     assert!(error.message().contains("replica set 1 is unavailable"), "{error}");
     until(async || {
-        let status = survivor.maintenance().status(pb::StatusRequest {}).await.unwrap().into_inner();
-        status.errors.iter().any(|error| error.contains("replica set 1 is unavailable"))
+        let metrics = page(six.endpoint(0).parse().unwrap(), "GET", "/metrics").await;
+        metrics.text.contains("keelson_set_unavailable{set=\"1\"} 1")
+    })
+    .await;
+    until(async || {
+        survivor.maintenance().status(pb::StatusRequest {}).await.unwrap().into_inner().errors.is_empty()
     })
     .await;
     drop(running);
