@@ -164,6 +164,19 @@ fn the_newest_log_of_a_majority_is_served_and_a_late_member_does_not_override_it
 }
 
 #[test]
+fn a_majority_votes_before_the_request_to_a_silent_peer_times_out() {
+    let etcd = Etcd::new(3, &["a|", "a|b", "a|"]);
+    let _silent = std::net::TcpListener::bind(("127.0.0.1", etcd.ports[2][1])).unwrap();
+    let second = etcd.start(2);
+    second.1.find("a majority of etcd's voters must start");
+    let first = etcd.start(1);
+    for line in std::iter::repeat_with(|| first.1.find("")).take_while(|line| !line.contains(VOTED)) {
+        assert!(!line.contains("member 3: "), "{line}");
+    }
+    etcd.serves(1, &first, "ab");
+}
+
+#[test]
 fn the_choice_survives_the_crash_of_every_member() {
     let etcd = Etcd::new(3, &["a|", "a|b", "a|bc"]);
     etcd.interrupt();

@@ -4,7 +4,7 @@
 //! election rule. A vote for a member that has voted passes on to that one's candidate, so votes cannot split. A member votes for itself
 //! only to complete a majority, and is then chosen. `simtest/models/src/switch.rs` checks the rule exhaustively.
 //!
-//! READING ORDER: `protocol`: what members report; `decision`: what follows from it; here: the files, and the loop.
+//! READING ORDER: `protocol`: what members report; `peers`: polling it; `decision`: what follows from it; here: the files, and the loop.
 //!
 //! INVARIANTS
 //! * A vote is durable before any peer sees it, and holds only for the log that it was cast with.
@@ -12,17 +12,15 @@
 //! * etcd's files are only read, and stay locked until the member has a store.
 
 mod decision;
+mod peers;
 mod protocol;
 
-use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
 
 use engine::disk::{DirDisk, Disk};
-use futures_util::future::join_all;
 use parking_lot::Mutex;
-use raft::request::Member;
-use raft::{Identity, Origin, Store, has_same_flags, sealed_json};
+use raft::{Identity, Origin, Store, sealed_json};
 use serde::{Deserialize, Serialize};
 use tokio::sync::oneshot;
 
@@ -36,7 +34,8 @@ use crate::settings::Settings;
 use crate::tools::import::in_place::{self, EntryId, EtcdMember};
 use crate::util::clock;
 use decision::{Decision, START_OVER, decide};
-use protocol::{Ballot, ROUTE, Responder, Status, Switched};
+use peers::Peers;
+use protocol::{Ballot, Responder, Switched};
 
 /// The term of what `etcdutl snapshot restore` writes. Every leader's is higher.
 const RESTORED_TERM: u64 = 1;
@@ -167,48 +166,6 @@ pub(in crate::serve) fn router(store: &Store, disk: &dyn Disk) -> axum::Router {
             tracing::warn!(%error, "cannot report the chosen etcd log to members that have yet to switch");
             axum::Router::new()
         }
-    }
-}
-
-/// The members that any log names, by id: a log that is behind may lack some.
-#[derive(Default)]
-struct Peers(BTreeMap<u64, (Vec<String>, WaitLog)>);
-
-impl Peers {
-    fn learn(&mut self, members: &[Member]) {
-        for member in members {
-            let (urls, _) = self.0.entry(member.id).or_default();
-            urls.extend_from_slice(&member.peer_urls);
-            urls.sort();
-            urls.dedup();
-        }
-    }
-
-    /// The statuses of the other members of this cluster. Logs why any is missing.
-    async fn poll(&mut self, own: &Ballot, settings: &Settings) -> (Vec<Ballot>, Vec<Switched>) {
-        self.0.remove(&own.member_id);
-        let tls = settings.listen.peer_tls.as_ref();
-        let responses = join_all(self.0.values().map(|(urls, _)| ROUTE.get(urls, tls))).await;
-        let (mut voting, mut switched) = (Vec::new(), Vec::new());
-        for ((id, (urls, log)), response) in self.0.iter_mut().zip(responses) {
-            match response {
-                Ok(Status::Voting(peer)) if peer.cluster_id == own.cluster_id => voting.push(peer),
-                Ok(Status::Switched(peer)) if has_same_flags(peer.cluster_id, own.cluster_id) => {
-                    switched.push(peer)
-                }
-                other => {
-                    let reason = other
-                        .err()
-                        .unwrap_or_else(|| format!("{} belongs to another cluster", urls.join(",")));
-                    log.waiting(
-                        "peer takes no part in the switch from etcd",
-                        format!("member {id:x}: {reason}"),
-                    );
-                }
-            }
-        }
-        voting.iter().for_each(|peer| self.learn(&peer.members));
-        (voting, switched)
     }
 }
 
