@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 
 /// From the bottom. A module belongs to the first one that contains it.
-const LAYERS: &str = "util errors values logging runtime net descriptors data_dir tls protocol bolt auth client discovery config peers \
+const LAYERS: &str = "util errors values runtime logging net descriptors data_dir tls protocol bolt auth client discovery config peers \
     metrics api gateway http settings tools \
     serve::startup serve::request serve::connection serve::member serve::shard serve::home serve commands";
 

@@ -2,7 +2,7 @@
 //!
 //! READING ORDER (each imports only those before it, which the test in `layers` checks)
 //! 1. `util`: wall time, a shutdown signal, redaction; `errors`: why the binary exits; `values`: parsers of flag values.
-//! 2. [`logging`]: log lines and traces; `runtime`: threads and executors.
+//! 2. `runtime`: threads and executors; [`logging`]: log lines and traces.
 //! 3. `net`: outgoing connections; `descriptors`: the budget of accepted ones; `data_dir`: checks, creates and locks the data directory.
 //! 4. [`tls`]: certificates; `protocol`: messages, status codes and limits; `bolt`: etcd's database format.
 //! 5. [`auth`]: authentication; [`client`]: a client of etcd's API; [`discovery`]: finds the initial members.

@@ -24,10 +24,11 @@ fn main() -> ExitCode {
         }
         Err(error) => return refuse(&error),
     };
-    let _log = match server::logging::init(&config.log) {
+    let log = match server::logging::init(&config.log) {
         Ok(guard) => guard,
         Err(error) => return refuse(&error),
     };
+    log.report_panics();
     tracing::info!(
         version = config::KEELSON_VERSION,
         commit = config::KEELSON_COMMIT,
@@ -41,7 +42,7 @@ fn main() -> ExitCode {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             tracing::error!(%error, "exiting after a fatal error");
-            commands::output::report(&format!("keelson: {error}"));
+            log.finish_with(&format!("keelson: {error}"));
             ExitCode::FAILURE
         }
     }

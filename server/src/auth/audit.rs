@@ -11,11 +11,8 @@ pub(crate) fn log(user: &str, remote: &str, method: &str, request: &str, code: C
     macro_rules! line {
         ($level:ident) => {
             tracing::$level!(
-                "user-name" = user,
-                "remote-addr" = remote,
-                method,
-                request,
-                ?code,
+                target: crate::logging::AUDIT,
+                { "user-name" = user, "remote-addr" = remote, method, request, ?code },
                 "administrative request"
             )
         };

@@ -14,10 +14,18 @@ use tracing_subscriber::fmt::time::FormatTime;
 use super::Format;
 use crate::util::redact;
 
-/// The text of `event`, with the newline.
-pub(super) fn line(format: Format, clock: &impl FormatTime, event: &Event<'_>) -> String {
+/// The text of `event`, with the newline. Each of `counts` that is not zero becomes a field.
+pub(super) fn line(
+    format: Format,
+    clock: &impl FormatTime,
+    event: &Event<'_>,
+    counts: &[(&str, u64)],
+) -> String {
     let mut fields = Fields::new(format);
     event.record(&mut fields);
+    for &(name, count) in counts.iter().filter(|(_, count)| *count > 0) {
+        fields.push_named(name, &count.into());
+    }
     let level = match *event.metadata().level() {
         tracing::Level::ERROR => "error",
         tracing::Level::WARN => "warn",
@@ -111,10 +119,14 @@ impl Fields {
             };
             return;
         }
+        self.push_named(field.name(), &value);
+    }
+
+    fn push_named(&mut self, name: &str, value: &serde_json::Value) {
         if !self.json.is_empty() {
             self.json.push_str(self.comma);
         }
-        push_text(&mut self.json, field.name());
+        push_text(&mut self.json, name);
         self.json.push_str(self.colon);
         self.json.push_str(&value.to_string());
     }

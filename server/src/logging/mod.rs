@@ -1,27 +1,30 @@
 //! The log: one line per event, in the form of etcd's zap logger, so that what reads etcd's logs reads these.
 //!
 //! READING ORDER: `line` (an event as text), `time` (and its time), `rotation` (files that are put aside), `journal` (systemd's),
-//! then levels, forms and outputs here. `traces` exports spans.
+//! `queue` (one per output), `rate_limit`, then levels, formats and outputs here. `traces` exports spans.
 //!
-//! Does not know: who logs, or what. Lines are written where they arise and in one piece; nothing is buffered, so the last
-//! line before a crash is there.
+//! A line is formatted where it arises, and written by its output's thread. An exit or a panic waits briefly for the queues.
 //!
 //! INVARIANTS
 //! * An event below the level costs one relaxed load: callsites are filtered when they are first seen.
 //! * Other people's crates are heard from `warn` up only; at `info` they would drown ours.
-//! * A failing output never stops the member: its lines are lost.
+//! * An output that fails or blocks never stops the member or another output: its lines are dropped and counted.
 
 mod journal;
 mod line;
+mod queue;
+mod rate_limit;
 mod rotation;
 mod time;
 pub(crate) mod traces;
 
+use std::backtrace::{Backtrace, BacktraceStatus};
 use std::fs::OpenOptions;
 use std::io::{self, Write};
+use std::panic::{AssertUnwindSafe, PanicHookInfo};
 use std::path::Path;
 use std::str::FromStr;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use tracing::level_filters::LevelFilter;
 use tracing::{Event, Subscriber};
@@ -30,13 +33,20 @@ use tracing_subscriber::fmt::time::{FormatTime, SystemTime};
 use tracing_subscriber::layer::{Context, Layer, SubscriberExt};
 
 use crate::errors::ConfigError;
-use crate::util::clock;
+use crate::util::{clock, redact};
 use crate::values::ValueError;
 
 use journal::Journal;
+pub(crate) use queue::DROPPED_LINES;
+use queue::{Priority, Queue};
+use rate_limit::RateLimit;
+pub(crate) use rate_limit::SUPPRESSED_LINES;
 use rotation::RotatingFile;
 pub use rotation::Rotation;
 pub(crate) use time::time_text;
+
+/// The target of audit events, which are never rate-limited.
+pub(crate) const AUDIT: &str = "server::auth::audit";
 
 /// The least severe level that is written.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -129,45 +139,58 @@ pub struct LogConfig {
     pub rotation: Option<Rotation>,
 }
 
-/// Keeps the log open; flushes the outputs when dropped.
+/// Flushes the outputs when dropped, for two seconds each at most.
 pub struct Guard {
-    sinks: Sinks,
+    /// The first is that of stderr, even if the log does not go there. No code panics while it holds a queue's lock.
+    queues: AssertUnwindSafe<Vec<Arc<Queue>>>,
+}
+
+impl Guard {
+    /// Replaces the panic hook with one that writes through the queue of stderr. The default hook blocks on a full pipe.
+    pub fn report_panics(&self) {
+        let queues = self.queues.to_vec();
+        std::panic::set_hook(Box::new(move |panic| {
+            queues[0].push(Priority::Fatal, |_| panic_text(panic));
+            queues.iter().for_each(|queue| _ = queue.flush());
+        }));
+    }
+
+    /// Writes a last line to stderr, whatever the level and the outputs, and flushes. Unlike `eprintln!`, it cannot block for ever.
+    pub fn finish_with(self, message: &str) {
+        self.queues[0].push(Priority::Fatal, |_| format!("{}\n", redact::credentials(message)));
+    }
 }
 
 impl Drop for Guard {
     fn drop(&mut self) {
-        for sink in self.sinks.lock().unwrap_or_else(PoisonError::into_inner).iter_mut() {
-            // The process is ending; there is nobody left to tell.
-            let _ = sink.flush();
-        }
+        self.queues.iter().for_each(|queue| queue.finish());
     }
 }
-
-type Sinks = Arc<Mutex<Vec<Box<dyn Write + Send>>>>;
 
 /// Opens the outputs and makes them the log of the whole process.
 ///
 /// # Errors
-/// [`ConfigError::Log`] if a file cannot be opened, or a log was set up before.
+/// [`ConfigError::Log`] if a file cannot be opened, a thread cannot be started, or a log was set up before.
 pub fn init(config: &LogConfig) -> Result<Guard, ConfigError> {
-    let mut sinks: Vec<Box<dyn Write + Send>> = Vec::with_capacity(config.outputs.len());
+    let failed = |output: &str, source| ConfigError::Log { output: output.to_owned(), source };
+    let has_stderr = config.outputs.contains(&Output::Stderr);
+    let mut queues = vec![Queue::start(io::stderr()).map_err(|source| failed("stderr", source))?];
     for output in &config.outputs {
-        sinks.push(match output {
-            Output::Stderr => Box::new(io::stderr()),
-            Output::Stdout => Box::new(io::stdout()),
+        let (name, queue) = match output {
+            Output::Stderr => continue,
+            Output::Stdout => ("stdout", Queue::start(io::stdout())),
             Output::File(name) if output.is_journal() => {
-                let has_stderr = config.outputs.contains(&Output::Stderr);
                 let fallback: Box<dyn Write + Send> =
                     if has_stderr { Box::new(io::sink()) } else { Box::new(io::stderr()) };
-                let journal = Journal::open(Path::new(journal::SOCKET), fallback);
-                Box::new(journal.map_err(|source| ConfigError::Log { output: name.clone(), source })?)
+                (name.as_str(), Journal::open(Path::new(journal::SOCKET), fallback).and_then(Queue::start))
             }
-            Output::File(path) => open(path, config.rotation.as_ref())
-                .map_err(|source| ConfigError::Log { output: path.clone(), source })?,
-        });
+            Output::File(path) => {
+                (path.as_str(), open(path, config.rotation.as_ref()).and_then(Queue::start))
+            }
+        };
+        queues.push(queue.map_err(|source| failed(name, source))?);
     }
-    let sinks: Sinks = Arc::new(Mutex::new(sinks));
-    let subscriber = subscriber(config, Arc::clone(&sinks), SystemTime);
+    let subscriber = subscriber(config, queues[usize::from(!has_stderr)..].to_vec(), SystemTime);
     tracing::subscriber::set_global_default(subscriber).map_err(|error| ConfigError::Log {
         output: "the process".to_owned(),
         source: io::Error::new(io::ErrorKind::AlreadyExists, error),
@@ -177,7 +200,13 @@ pub fn init(config: &LogConfig) -> Result<Guard, ConfigError> {
     {
         tracing::warn!(%error, socket = journal::SOCKET, "the systemd journal is unavailable; logging to stderr");
     }
-    Ok(Guard { sinks })
+    Ok(Guard { queues: AssertUnwindSafe(queues) })
+}
+
+fn panic_text(panic: &PanicHookInfo<'_>) -> String {
+    let (thread, backtrace) = (std::thread::current(), Backtrace::capture());
+    let text = format!("thread '{}' {panic}\n", thread.name().unwrap_or("<unnamed>"));
+    if backtrace.status() == BacktraceStatus::Captured { format!("{text}{backtrace}") } else { text }
 }
 
 #[allow(clippy::disallowed_methods, reason = "logs are no part of the store, and a simulation writes none")]
@@ -195,7 +224,7 @@ const OWN_CRATES: [&str; 4] = ["keelson", "server", "raft", "engine"];
 
 fn subscriber(
     config: &LogConfig,
-    sinks: Sinks,
+    queues: Vec<Arc<Queue>>,
     clock: impl FormatTime + Send + Sync + 'static,
 ) -> impl Subscriber + Send + Sync {
     let level = match config.level {
@@ -213,22 +242,41 @@ fn subscriber(
             if config.level == Level::Debug { LevelFilter::WARN } else { LevelFilter::OFF },
         )
         .with_targets(OWN_CRATES.map(|own| (own, level)));
-    tracing_subscriber::registry().with(filter).with(Lines { format: config.format, sinks, clock })
+    tracing_subscriber::registry().with(filter).with(Lines {
+        format: config.format,
+        queues,
+        rate_limit: RateLimit::default(),
+        clock,
+    })
 }
 
-/// Writes each event as a line.
+/// Queues each event as a line.
 struct Lines<C> {
     format: Format,
-    sinks: Sinks,
+    queues: Vec<Arc<Queue>>,
+    rate_limit: RateLimit,
     clock: C,
 }
 
 impl<S: Subscriber, C: FormatTime + Send + Sync + 'static> Layer<S> for Lines<C> {
     fn on_event(&self, event: &Event<'_>, _context: Context<'_, S>) {
-        let line = line::line(self.format, &self.clock, event);
-        for sink in self.sinks.lock().unwrap_or_else(PoisonError::into_inner).iter_mut() {
-            // A log that cannot be written must not stop the member, and there is nowhere to say so.
-            let _ = sink.write_all(line.as_bytes());
+        let metadata = event.metadata();
+        let (priority, is_limited) = match (*metadata.level(), metadata.target() == AUDIT) {
+            (tracing::Level::ERROR, is_audit) => (Priority::High, !is_audit),
+            // Any client can cause denials, so they must not displace the other audit lines.
+            (tracing::Level::WARN, is_audit) => (Priority::Normal, !is_audit),
+            (_, true) => (Priority::High, false),
+            (_, false) => (Priority::Normal, false),
+        };
+        let admitted = if is_limited { self.rate_limit.admit(metadata.callsite()) } else { Some(0) };
+        let Some(suppressed) = admitted else { return };
+        let line = |dropped| {
+            let counts = [("suppressed-lines", suppressed), ("dropped-lines", dropped)];
+            line::line(self.format, &self.clock, event, &counts)
+        };
+        let common = line(0);
+        for queue in &self.queues {
+            queue.push(priority, |dropped| if dropped == 0 { common.clone() } else { line(dropped) });
         }
     }
 }
@@ -236,6 +284,8 @@ impl<S: Subscriber, C: FormatTime + Send + Sync + 'static> Layer<S> for Lines<C>
 #[cfg(test)]
 mod tests {
     use std::fmt;
+    use std::sync::Mutex;
+    use std::time::Duration;
 
     use tracing_subscriber::fmt::format::Writer;
 
@@ -266,9 +316,10 @@ mod tests {
 
     fn logged(level: Level, format: Format, act: impl FnOnce()) -> String {
         let shared = Shared::default();
-        let sinks: Sinks = Arc::new(Mutex::new(vec![Box::new(shared.clone())]));
+        let queue = Queue::start(shared.clone()).expect("a thread");
         let config = LogConfig { level, format, outputs: vec![Output::Stderr], rotation: None };
-        tracing::subscriber::with_default(subscriber(&config, sinks, Noon), act);
+        tracing::subscriber::with_default(subscriber(&config, vec![Arc::clone(&queue)], Noon), act);
+        assert!((0..60).any(|_| queue.flush()));
         let bytes = shared.0.lock().expect("no test panics here").clone();
         String::from_utf8(bytes).expect("lines are text")
     }
@@ -292,6 +343,25 @@ mod tests {
         let (file, line) = caller.split_once(':').expect("file and line");
         assert!(file.ends_with("src/logging/mod.rs") && line.parse::<u32>().is_ok(), "{caller}");
         assert_eq!(text.lines().count(), 1, "a line break in a message is escaped");
+    }
+
+    #[test]
+    fn repeated_warnings_are_limited_and_counted_but_audit_lines_are_not() {
+        let runtime =
+            tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build().unwrap();
+        let text = logged(Level::Info, Format::Json, || {
+            runtime.block_on(async {
+                for repeats in [250, 1] {
+                    for _ in 0..repeats {
+                        tracing::warn!(target: AUDIT, "denied");
+                        tracing::warn!(target: "server", "slow");
+                    }
+                    tokio::time::advance(Duration::from_secs(10)).await;
+                }
+            });
+        });
+        assert_eq!((text.matches("denied").count(), text.matches("slow").count()), (251, 101));
+        assert_eq!(parsed(text.lines().last().unwrap())["suppressed-lines"], 150);
     }
 
     #[test]

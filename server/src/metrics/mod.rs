@@ -4,7 +4,7 @@
 //! * [`clients`]: requests by the version of the client.
 //! * [`disk`]: how long syncs and flushes take, observed by the threads that do them.
 //! * [`store`]: what the store knows of itself, read when somebody asks; `peers`: what passes between members.
-//! * `admission`: requests by class, and quotas by prefix. `writes`: writes by Kubernetes resource.
+//! * `admission`: requests by class, and quotas by prefix. `writes`: writes by Kubernetes resource. `logging`: lost log lines.
 //! * `groups`: the work of raft groups; `ranges`: the size and load of ranges, and the reconciler's actions.
 //! * `sets`: replica sets and the moves between them.
 //! * `space`: keys and bytes by Kubernetes resource; `backups`: the time of the last one; `certificates`: when they expire.
@@ -23,6 +23,7 @@ mod engine;
 pub mod family;
 mod groups;
 pub mod grpc;
+mod logging;
 mod peers;
 pub mod process;
 mod ranges;
@@ -53,6 +54,7 @@ use disk::DiskMetrics;
 use engine::EngineCollector;
 use groups::GroupCollector;
 use grpc::GrpcMetrics;
+use logging::LoggingCollector;
 use peers::PeerCollector;
 use process::ProcessCollector;
 use ranges::RangeCollector;
@@ -196,6 +198,7 @@ impl Metrics {
         cluster.with_label_values(&[version::CLUSTER_SHORT]).set(1);
         register(&metrics.registry, &cluster);
         register(&metrics.registry, &ProcessCollector::new());
+        register(&metrics.registry, &LoggingCollector::new());
         Arc::new(metrics)
     }
 

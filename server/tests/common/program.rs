@@ -48,9 +48,14 @@ impl Running {
 
     /// Starts it; gives all its lines as they come.
     pub fn begin(command: &mut Command) -> (Running, Lines) {
-        let mut running = Running(command.spawn().expect("it runs"));
+        let mut running = Running::spawn(command);
         let stderr = running.0.stderr.take().expect("piped");
         (running, Lines::follow(stderr))
+    }
+
+    /// Starts it without reading its log.
+    pub fn spawn(command: &mut Command) -> Running {
+        Running(command.spawn().expect("it runs"))
     }
 
     /// The number that the system has for it.

@@ -10,9 +10,10 @@ use bytes::Bytes;
 use serde_json::Value;
 use server::pb::etcdserverpb::{PutRequest, RangeRequest, RequestOp, TxnRequest, request_op};
 
-use crate::common::Connection;
 use crate::common::clients::etcdserverpb::kv_client::KvClient;
 use crate::common::program::{Running, keelson, member, port};
+use crate::common::{Connection, page, soon, until};
+use crate::restore::block_on;
 
 /// Runs `test` with a client of the member that listens at `client`.
 fn with_client(client: u16, test: impl AsyncFnOnce(KvClient<Connection>)) {
@@ -233,5 +234,29 @@ fn lines_for_people_have_columns() {
         "{line}"
     );
     assert!(columns[4].starts_with(r#"{"name": "default", "#), "{line}");
+    running.end("TERM");
+}
+
+#[test]
+fn a_member_serves_and_stops_while_its_log_is_not_read() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let (client, args) = started(dir.path(), &["--log-level=debug"]);
+    let running = Running::spawn(&mut keelson(&args));
+    let address = std::net::SocketAddr::from(([127, 0, 0, 1], client));
+    block_on(async {
+        until(async || std::net::TcpStream::connect(address).is_ok()).await;
+        until(async || page(address, "GET", "/readyz").await.status == 200).await;
+        let mut kv = KvClient::new(Connection::new(address).await);
+        until(async || {
+            for _ in 0..100 {
+                let range = RangeRequest { key: vec![b'k'; 8192].into(), ..RangeRequest::default() };
+                soon(kv.range(range)).await.expect("a read");
+            }
+            !page(address, "GET", "/metrics").await.text.contains("keelson_log_lines_dropped_total 0\n")
+        })
+        .await;
+        soon(kv.put(put("k", 1))).await.expect("a write");
+        assert_eq!(page(address, "GET", "/livez").await.status, 200);
+    });
     running.end("TERM");
 }
