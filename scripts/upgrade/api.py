@@ -67,7 +67,7 @@ def attributes(node: Node) -> str:
 
 
 def is_shipped(node: Node) -> bool:
-    return not re.search(r"cfg\((any\()?test|doc\(hidden\)", attributes(node))
+    return not re.search(r"cfg\((any\()?test", attributes(node))
 
 
 def imports(node: Node, prefix: RustPath = ()) -> Iterator[tuple[str, RustPath]]:
