@@ -36,6 +36,9 @@ use crate::settings::{ListenSettings, Settings};
 use crate::util::clock;
 use crate::util::flag::{Flag, FlagPole};
 
+/// How long a member that has ended waits for its background threads.
+const THREADS_WAIT: std::time::Duration = std::time::Duration::from_secs(30);
+
 /// Pause after a connection could not be accepted, most likely for want of files.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
@@ -61,9 +64,26 @@ pub(super) fn run(
     loop {
         let runtime = shard_threads::runtime()?;
         let threads = ShardThreads::start(runtime.handle(), settings.shards_max)?;
-        let served =
-            serve(settings.clone(), status_urls, &threads, auto_join, switch.take(), stop.clone(), ready);
-        if runtime.block_on(served)? != End::Behind {
+        let (running, ended) = crossbeam_channel::bounded(0);
+        let host = Threads { spawners: threads.for_groups(), running };
+        let served = serve(
+            settings.clone(),
+            status_urls,
+            (&threads, host),
+            auto_join,
+            switch.take(),
+            stop.clone(),
+            ready,
+        );
+        let end = runtime.block_on(served)?;
+        drop((threads, runtime));
+        // A backup or a long read keeps the directory locked until its thread ends. An exit after a signal need not wait for that.
+        if (end == End::Behind || !settings.signals)
+            && ended.recv_timeout(THREADS_WAIT).is_err_and(|it| it.is_timeout())
+        {
+            tracing::warn!("background threads are still running; the data directory may stay locked");
+        }
+        if end != End::Behind {
             return Ok(());
         }
     }
@@ -72,7 +92,7 @@ pub(super) fn run(
 async fn serve(
     mut settings: Settings,
     status_urls: &[ListenUrl],
-    threads: &ShardThreads,
+    (threads, host): (&ShardThreads, Threads),
     auto_join: Option<&AutoJoin>,
     switch: Option<Switch>,
     stop: FlagPole,
@@ -147,7 +167,7 @@ async fn serve(
         disk: Arc::clone(&disk),
         // What is drawn must differ from one start to the next.
         seed: clock::seed(),
-        host: Arc::new(Threads { spawners: threads.for_groups() }),
+        host: Arc::new(host),
         stop: stop.flag(),
     };
     life::live(start, |mut member| {

@@ -89,7 +89,7 @@ where
     let (readers, reading) = Readers::new();
     let (workers, decompressing) = Workers::new(host.spawners().len());
     let run_worker = |worker| host.run("keelson-unpack", Urgency::Behind, Box::pin(worker));
-    // They end with the member, and nobody waits for them.
+    // They end with the member, and only the host may wait for them.
     let behind = host
         .run("keelson-hash", Urgency::Behind, Box::pin(hashing))
         .and_then(|()| host.run("keelson-backup", Urgency::Behind, Box::pin(copying)))

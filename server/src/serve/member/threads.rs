@@ -40,12 +40,15 @@ fn be_prompt() -> io::Result<()> {
 pub(crate) struct Threads {
     /// Those of the shards other than home.
     pub(crate) spawners: Vec<Spawner>,
+    /// Each thread holds a clone until it ends. Nothing is sent.
+    pub(crate) running: crossbeam_channel::Sender<()>,
 }
 
 impl Host for Threads {
     fn run(&self, name: &'static str, urgency: Urgency, keeper: Keeper) -> Result<(), ServeError> {
         let built = Builder::new_current_thread().enable_time().build();
         let runtime = built.map_err(|source| ServeError::Thread { what: name.to_owned(), source })?;
+        let running = self.running.clone();
         let run = move || {
             // Linux takes either for the calling thread alone.
             let heard = match urgency {
@@ -57,8 +60,8 @@ impl Host for Threads {
                 tracing::warn!(name, ?urgency, %error, "failed to set thread priority");
             }
             runtime.block_on(keeper);
+            drop((runtime, running));
         };
-        // Whoever waits for the keeper's end is told by the keeper; nobody joins it.
         start(name, run).map(drop)
     }
 
