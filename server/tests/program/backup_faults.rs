@@ -21,6 +21,7 @@ fn start(place: &Place, flags: &[&str]) -> (Running, SocketAddr) {
 }
 
 /// Corrupts the value that starts with `marker`.
+#[expect(clippy::disallowed_methods, reason = "corrupts a real file")]
 fn rot(place: &Place, marker: &str) {
     let find =
         |(name, bytes): (String, Vec<u8>)| Some((name, memchr::memmem::find(&bytes, marker.as_bytes())?));

@@ -3,6 +3,7 @@
 //! INVARIANT: only a file that is missing or has wrong bytes is called corrupt, since operators delete those. Any other failed read is
 //! [`BackupError::Folder`].
 
+use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, ErrorKind};
 use std::path::Path;
@@ -77,9 +78,9 @@ impl Catalogue {
         let mut all_match = true;
         for file in &backup.files {
             let key = (&*file.stored, file.crc);
-            if !findings.matches.contains_key(&key) {
+            if let Entry::Vacant(unread) = findings.matches.entry(key) {
                 let checked = self.check_crc(file, told);
-                findings.matches.insert(key, checked.is_ok());
+                unread.insert(checked.is_ok());
                 self.record(checked, findings)?;
             }
             all_match &= findings.matches[&key];
