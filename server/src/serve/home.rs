@@ -37,7 +37,7 @@ use crate::util::clock;
 use crate::util::flag::{Flag, FlagPole};
 
 /// How long a member that has ended waits for its background threads.
-const THREADS_WAIT: std::time::Duration = std::time::Duration::from_secs(30);
+const THREADS_WAIT: Duration = Duration::from_secs(30);
 
 /// Pause after a connection could not be accepted, most likely for want of files.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);

@@ -170,6 +170,9 @@ impl Catalogue {
 
     /// Adds a backup whose files are all there.
     pub(super) fn add(&mut self, backup: Backup) -> Result<()> {
+        self.backups.push(backup);
+        let stale = self.stale_last().is_some();
+        let backup = Backup { stale, ..self.backups.pop().expect("it was just added") };
         let name = backup.name();
         self.storage.store(&name, &backup).map_err(|error| self.unwritten(&name, &error))?;
         self.backups.push(backup);

@@ -59,6 +59,9 @@ pub struct Backup {
     /// Whether all files that it may share have passed the store's own checksums.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(super) verified: bool,
+    /// Whether it was stale when it was added. The backups that showed that may be pruned since.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) stale: bool,
     /// The replica sets that it has a checkpoint of, ascending; none if one checkpoint has all keys.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(super) sets: Vec<SetId>,
@@ -249,6 +252,7 @@ pub(super) fn empty(number: u64, made_ms: u64, cluster_id: u64) -> Backup {
         confirmed: None,
         clocks: None,
         verified: false,
+        stale: false,
         sets: Vec::new(),
         clean: false,
         offline: None,

@@ -40,7 +40,7 @@ impl Catalogue {
                     history != current && (!is_in_use || tips[current].forked_from(backup).is_some())
                 }
                 None => {
-                    let is_stale = tips.get(current).is_some_and(|tip| backup.predates(tip));
+                    let is_stale = tips.get(current).is_some_and(|tip| backup.stale || backup.predates(tip));
                     tips.push(backup);
                     is_stale
                 }
