@@ -18,7 +18,7 @@ const DEAD_PERCENT_MAX: u64 = 10;
 /// The reserve of a shrunk store, in percent of its data.
 const RESERVE_PERCENT: u64 = 40;
 
-/// See the module's text.
+/// Tracks how long the engine has been idle, and the progress of shrinking.
 #[derive(Debug, Default)]
 pub(super) struct Idle {
     /// The log's appended bytes at the last tick.

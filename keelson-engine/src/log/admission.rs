@@ -20,8 +20,8 @@ impl Log {
         Ok(self.free_bytes()? >= GROWTH.min(self.options.segment_bytes.into()))
     }
 
-    /// Checks that the disk has room for a record with this body, after those that wait to be written. The caller lets nobody else
-    /// append in between. Only a record that `frees_space` may count on the reserve.
+    /// Checks that the disk has room for a record with this body, after those that wait to be written. The caller must prevent
+    /// other appends in between. Only a record that `frees_space` may count on the reserve.
     ///
     /// # Errors
     /// [`Error::Full`] if there is no room, [`Error::Io`] if that is unknown. The log goes on.

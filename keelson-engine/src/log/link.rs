@@ -1,7 +1,7 @@
 //! A second log that begins as this one is now, without copying it: full segments get a second name, the newest one is copied.
 //!
-//! INVARIANT Nobody writes to a file that has two names, but bytes that are there already (`mend`). So files get their footers and are trimmed first,
-//! and the pool (`pool`) takes no such file. A segment that cannot be linked is held instead, which keeps it from the pool too.
+//! INVARIANT: only a repair writes to a hard-linked file, and it restores the original bytes. So a file gets its footer and is trimmed
+//! before it is linked, and the pool never reuses it. A segment that cannot be linked is held instead, which also keeps it from the pool.
 
 use super::Log;
 use super::checkpoint::LogCheckpoint;

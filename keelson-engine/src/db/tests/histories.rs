@@ -136,7 +136,7 @@ impl Open {
         let is_void = later.iter().any(|changed| !changed.is_disjoint(&relies_on));
         let commit = match self.transaction.submit() {
             Err(Error::Conflict) => {
-                assert!(is_void, "nobody got in its way");
+                assert!(is_void, "conflict without a concurrent change");
                 coverage.conflicts += 1;
                 return None;
             }
