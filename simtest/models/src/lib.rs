@@ -12,8 +12,8 @@
 //! 4. `plain`, `checker`: what must hold. `world`: the cluster. `run`, `mix`: what happens next.
 //! 5. `planted`: rules that a run can leave out, to show that a promise needs them. `probe`, `tally`: the record of a run.
 //!
-//! [`sets`] is a model of replica sets, on top of these rules. Five separate models are exhaustive: `founding`, of `--auto-join`;
-//! `switch`, of choosing the etcd log that `--import-etcd-data` imports;
+//! [`sets`] is a model of replica sets, on top of these rules. Six separate models are exhaustive: `founding`, of `--auto-join`;
+//! `switch`, of choosing the etcd log that `--import-etcd-data` imports; `placement`, of leaders in a partial partition;
 //! `versions`, of raising the cluster version; `dictionaries`, of retiring a compression dictionary; and `read_index`, of linearizable reads.
 
 mod across;
@@ -29,6 +29,8 @@ mod home;
 mod log;
 mod member;
 mod mix;
+#[cfg(test)]
+mod placement;
 mod plain;
 mod planted;
 mod probe;
