@@ -1,11 +1,8 @@
-//! Keeps one member's disk from stopping the cluster.
+//! Keeps one member's full disk from stopping the cluster.
 //!
-//! A FULL DISK. The member asks the other voters of its replica set whether they have space. If a majority has, it hands over its leadership and ignores
+//! The member asks the other voters of its replica set whether they have space. If a majority has, it hands over its leadership and ignores
 //! raft until it has space again; it then catches up like a member that was down. Otherwise the cluster needs it: it goes on from its
 //! reserve, and `space` raises the NOSPACE alarm, so that deletions and compactions can still be committed.
-//!
-//! A STALLED DISK. A member applies only entries that it has synced. A leader whose sync takes longer than an election timeout, while
-//! its followers' do not, hands over its leadership.
 //!
 //! INVARIANT: to raft a suspended member is a crashed one, so no decision here can affect safety.
 
@@ -108,9 +105,6 @@ impl DiskGuard {
             } else {
                 full = FullDisk::default();
                 self.take_part(Participation::Normal);
-            }
-            if self.availability.is_stalled(self.election) {
-                self.leave_stalled_disk().await;
             }
             let pause = if is_full { self.election / 2 } else { self.election };
             // Either is a reason to check again.
@@ -226,20 +220,6 @@ impl DiskGuard {
         let _ = tokio::time::timeout(self.election, finished).await;
         if !leads() {
             self.availability.set_participation(Participation::Suspended);
-        }
-    }
-
-    /// Hands over each group at once: what is in flight cannot finish here.
-    async fn leave_stalled_disk(&self) {
-        for group in self.groups.all().iter().filter(|group| group.leads_in().is_some()) {
-            if let Some(to) = group.successor(|_| true) {
-                tracing::warn!(
-                    group = group.id(),
-                    to = %format_args!("{to:x}"),
-                    "log sync is slower than the election timeout; transferring leadership"
-                );
-                group.transfer_leader(to).await;
-            }
         }
     }
 }

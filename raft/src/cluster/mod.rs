@@ -5,7 +5,8 @@
 //! * `peers`: what the transport needs to know of other members. `router`: takes a request to the leader that evaluates it.
 //!   `peer_service`: serves the connections of other members.
 //! * `members`: keeps raft's membership in step with the members. `version`: raises the cluster version.
-//! * `space`: the NOSPACE alarm. `reclaim`: flushing and freeing space on request. `disk_guard`: full and stalled disks.
+//! * `space`: the NOSPACE alarm. `reclaim`: flushing and freeing space on request. `disk_guard`: full disks.
+//! * `fitness`: moves leadership away from slow or stalled disks and missing links.
 //! * `compare`: checks that all members have the same data. `ranges`: splits, merges and moves ranges by the range policy.
 //! * `retirement`: stops a retired group.
 //! * `catch_up`: brings this member up to date before a snapshot or a backup. `lag`: detects that the cluster goes on without it.
@@ -19,6 +20,7 @@ mod compare;
 mod dictionaries;
 mod disk_guard;
 mod events;
+mod fitness;
 mod lag;
 mod members;
 mod outages;
@@ -41,6 +43,7 @@ pub(crate) use disk_guard::DiskGuard;
 #[cfg(test)]
 pub(crate) use disk_guard::DiskReport;
 pub(crate) use events::EventLog;
+pub(crate) use fitness::FitnessMonitor;
 pub(crate) use lag::LagMonitor;
 pub(crate) use members::{Reconciler, until_left, until_voting};
 pub(crate) use outages::OutageMonitor;

@@ -105,10 +105,12 @@ impl PeerService {
                 let (group, command) = decode_request(&request)?;
                 codec::encode(&router.serve_other_set(group, command, shard).await)
             }
-            kinds::QUERY => codec::encode(&self.remote.serve(decode_request(&request)?).await),
+            kinds::QUERY => codec::encode(&self.remote.serve(decode_request(&request)?, self.lags()).await),
             kinds::QUOTA_SHARES => codec::encode(&self.remote.serve_shares(decode_request(&request)?).await),
             kinds::SET_SUMMARY => codec::encode(&self.ranges.serve_summary(decode_request(&request)?).await),
-            kinds::WATCH => codec::encode(&self.watch_sources.serve(from, decode_request(&request)?).await),
+            kinds::WATCH => {
+                codec::encode(&self.watch_sources.serve(from, decode_request(&request)?, self.lags()).await)
+            }
             kinds::TIME_TO_LIVE => {
                 let (id, with_keys) = decode_request(&request)?;
                 self.respond_at(from, router.serve_time_to_live(id, with_keys).await)
@@ -120,7 +122,7 @@ impl PeerService {
                 }
                 codec::encode(&confirmed)
             }
-            kinds::REACH => codec::encode(&self.probe.local()),
+            kinds::REACH => self.probe.respond(),
             kinds::APPLIED => codec::encode(&self.raft.applied.position_in_all_groups()),
             kinds::VOTERS => codec::encode(&agreed_voters(
                 &self.raft.applied,
@@ -138,6 +140,10 @@ impl PeerService {
             kinds::IMAGE => codec::encode(&self.images.give(from, decode_request(&request)?).await),
             _ => return Err(io::Error::new(io::ErrorKind::InvalidData, "unknown request type")),
         })
+    }
+
+    fn lags(&self) -> bool {
+        self.probe.fitness.lock().lags
     }
 
     /// Encodes a response that `member` may use once it has applied the home log up to the index in it.

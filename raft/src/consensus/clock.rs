@@ -4,8 +4,8 @@
 //! fractions of it, and they are fixed at the start. On a slow link or disk a candidate would give up before its votes arrive, and a leader
 //! would reject every write.
 //!
-//! So a slow response to a heartbeat or vote slows this clock for a while, and so does the sync of the member's own vote. A message from a
-//! leader restores its speed, so failures are detected as early as ever.
+//! So a slow response to a heartbeat or vote slows this clock for a while if a quorum needed it, and so does the sync of the member's own
+//! vote. A message from a leader restores its speed, so failures are detected as early as ever.
 //!
 //! On a slow link most elections split the vote, since a request takes about as long as the candidates' timers differ. One of two rivals
 //! therefore stops its clock for a round.
@@ -20,6 +20,8 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::time::Instant;
+
+use super::response_times::ResponseTimes;
 
 /// The clock slows until a response takes this fraction of an election timeout. Since heartbeats are sent in turn, the leader lease, half
 /// an election timeout, must outlast two responses. This is also the largest slowdown.
@@ -36,13 +38,25 @@ tokio::task_local! {
 pub(super) struct Clock {
     election: Duration,
     state: Mutex<State>,
+    pub(super) peers: Mutex<ResponseTimes>,
+    pub(super) disk: Mutex<OwnDisk>,
+}
+
+/// This member's disk, as of its last assessment.
+#[derive(Default)]
+pub(super) struct OwnDisk {
+    pub(super) sync_time: Duration,
+    /// Whether it is much slower than its peers'.
+    pub(super) is_slow: bool,
 }
 
 struct State {
     /// The last reading.
     read: RaftInstant,
-    /// The slowest recent response, an election timeout at most, and until when it counts.
+    /// The slowest recent response that a quorum needed, an election timeout at most, and until when it counts.
     slow: Option<(Duration, Instant)>,
+    /// The same of any peer.
+    slowest: Option<(Duration, Instant)>,
     /// Time of this clock that is yet to pass without counting.
     pause: Duration,
 }
@@ -60,31 +74,55 @@ impl Clock {
         let now = Instant::now();
         Clock {
             election,
+            peers: Mutex::default(),
+            disk: Mutex::default(),
             state: Mutex::new(State {
                 read: RaftInstant { raft: now, real: now },
                 slow: None,
+                slowest: None,
                 pause: Duration::ZERO,
             }),
         }
     }
 
-    /// A peer has responded to a heartbeat or a request for its vote.
-    pub(super) fn note_response(&self, took: Duration) {
+    /// A peer has responded to a heartbeat or a request for its vote. `counts` is whether such a response can complete a quorum.
+    pub(super) fn note_peer(&self, peer: u64, sent_at: Instant, counts: bool) {
+        let took = sent_at.elapsed();
+        if self.slowdown(took) > 1.0 {
+            let is_needed = self.peers.lock().note_slow(peer, sent_at);
+            self.note_response(took, is_needed);
+        } else if counts {
+            self.peers.lock().note_prompt(peer, sent_at + took);
+        }
+    }
+
+    fn note_response(&self, took: Duration, is_needed: bool) {
         if took * SLOWDOWN_MAX <= self.election {
             return;
         }
         let (mut state, took) = (self.state.lock(), took.min(self.election));
         let until = self.advance(&mut state).real + took * HOLD;
-        if state.slow.is_none_or(|(slowest, held_until)| took >= slowest || until >= held_until) {
-            state.slow = Some((took, until));
+        let hold = |held: &mut Option<(Duration, Instant)>| {
+            if held.is_none_or(|(slowest, held_until)| took >= slowest || until >= held_until) {
+                *held = Some((took, until));
+            }
+        };
+        hold(&mut state.slowest);
+        if is_needed {
+            hold(&mut state.slow);
         }
+    }
+
+    /// The delay of this member's pre-votes if its disk is slow: more than the election timers differ, so that a faster member wins.
+    pub(super) fn campaign_delay(&self) -> Option<Duration> {
+        self.disk.lock().is_slow.then_some(self.election / 2)
     }
 
     /// A leader's message has arrived.
     pub(super) fn note_leader(&self) {
         let mut state = self.state.lock();
         self.advance(&mut state);
-        (state.slow, state.pause) = (None, Duration::ZERO);
+        (state.slow, state.slowest, state.pause) = (None, None, Duration::ZERO);
     }
 
     /// If responses are slow, delays this member's next election by openraft's longest timer, so that a rival's comes first.
@@ -94,7 +132,18 @@ impl Clock {
         }
     }
 
-    /// The slowest recent response; zero if none was slow.
+    /// The slowest recent response of any peer; zero if none was slow.
+    pub(super) fn slowest_response_time(&self) -> Duration {
+        let mut state = self.state.lock();
+        let now = self.advance(&mut state).real;
+        state
+            .slowest
+            .filter(|(_, until)| now < *until)
+            .max(state.slow)
+            .map_or(Duration::ZERO, |(took, _)| took)
+    }
+
+    /// The same among the responses that a quorum needed.
     pub(super) fn response_time(&self) -> Duration {
         let mut state = self.state.lock();
         self.advance(&mut state);
@@ -133,7 +182,7 @@ pub(super) async fn while_saving_vote<T>(sync: impl Future<Output = T>) -> T {
     let result = sync.await;
     clock.replace(before);
     // A peer's response waits for a like sync, and perhaps for the one before it.
-    clock.note_response(2 * started.elapsed());
+    clock.note_response(2 * started.elapsed(), true);
     result
 }
 
@@ -230,7 +279,7 @@ mod tests {
             (&[400], true, 600, 600, "a follower's clock keeps real time"),
         ] {
             let clock = Arc::new(Clock::new(ms(1_200)));
-            responses_ms.iter().for_each(|took| clock.note_response(ms(*took)));
+            responses_ms.iter().for_each(|took| clock.note_response(ms(*took), true));
             if has_leader {
                 clock.note_leader();
             }
@@ -240,6 +289,25 @@ mod tests {
                 assert_eq!((start.elapsed(), start.real.elapsed()), (ms(raft_ms), ms(real_ms)), "{why}");
             };
             CLOCK.scope(clock, check).await;
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_slow_response_slows_the_clock_only_if_a_quorum_needs_it() {
+        let took = Duration::from_millis(400);
+        for (prompt, slow, is_needed, why) in [
+            (&[2, 3][..], 5, false, "three of five are prompt"),
+            (&[2], 5, true, "two are"),
+            (&[2, 9], 5, true, "a prompt learner"),
+            (&[], 9, false, "a slow learner"),
+        ] {
+            let (clock, sent_at) = (Clock::new(3 * took), Instant::now());
+            clock.peers.lock().set_voters([2, 3, 4, 5].into());
+            prompt.iter().for_each(|peer| clock.note_peer(*peer, sent_at, true));
+            tokio::time::advance(took).await;
+            clock.note_peer(slow, sent_at, true);
+            assert_eq!(clock.response_time(), took * u32::from(is_needed), "{why}");
+            assert_eq!(clock.slowest_response_time(), took, "{why}");
         }
     }
 }

@@ -22,11 +22,12 @@ use openraft::storage::{IOFlushed, LogState, RaftLogReader, RaftLogStorage};
 use openraft::type_config::alias::{EntryOf, LogIdOf, VoteOf};
 use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot};
+use tokio::time::Instant;
 
 use super::clock::while_saving_vote;
 use super::formats;
 use super::types::{TypeConfig, entry_of, founding, log_id, position, record_of};
-use crate::replica::{GroupProgress, OtherGroups};
+use crate::replica::{Availability, GroupProgress, OtherGroups};
 use crate::types::{Error, HOME, Result};
 
 /// Bodies read from the log in one go, bytes.
@@ -58,6 +59,7 @@ pub struct Committer {
     log: Arc<Log>,
     waiters: Mutex<VecDeque<(Ticket, Waiter)>>,
     wake: Wake,
+    availability: Arc<Availability>,
 }
 
 impl Debug for Committer {
@@ -67,8 +69,8 @@ impl Debug for Committer {
 }
 
 impl Committer {
-    pub(super) fn new(log: Arc<Log>, wake: Wake) -> Arc<Self> {
-        Arc::new(Committer { log, waiters: Mutex::new(VecDeque::new()), wake })
+    pub(super) fn new(log: Arc<Log>, wake: Wake, availability: Arc<Availability>) -> Arc<Self> {
+        Arc::new(Committer { log, waiters: Mutex::new(VecDeque::new()), wake, availability })
     }
 
     /// Writes and syncs one frame of what was appended, and tells whoever waited. Whether there was any.
@@ -115,9 +117,15 @@ impl Committer {
         Some(synced)
     }
 
+    /// Removes the waiters of the sync that has just returned, and records its time.
     fn take(&self, done: impl Fn(Ticket) -> bool) -> Vec<Waiter> {
         let mut waiters = self.waiters.lock();
         let n = waiters.iter().take_while(|(ticket, _)| done(*ticket)).count();
+        let (mut syncs, now) = (self.availability.syncs.lock(), Instant::now());
+        syncs.finish(now);
+        if n < waiters.len() {
+            syncs.start(now);
+        }
         waiters.drain(..n).map(|(_, waiter)| waiter).collect()
     }
 
@@ -126,6 +134,9 @@ impl Committer {
             // Under one lock, so that waiters stand in the order of their tickets.
             let mut waiters = self.waiters.lock();
             let ticket = self.log.append(records).map_err(into_io)?;
+            if waiters.is_empty() {
+                self.availability.syncs.lock().start(Instant::now());
+            }
             waiters.push_back((ticket, waiter));
         }
         (self.wake)();

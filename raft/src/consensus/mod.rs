@@ -2,6 +2,7 @@
 //!
 //! * `types`: openraft's type parameters, and how entries look in the log. `formats`: our own types for what is sent or stored of openraft's.
 //! * `runtime`: starts openraft's tasks on their group's shard. `clock`: their time, which slows on slow links and disks.
+//!   `response_times`: which peers are slow.
 //! * `log_store`: openraft's log on [`engine::log::Log`], with group commit ([`Committer`]) and disk reads outside the home shard
 //!   ([`LogReads`]).
 //! * `machine`: openraft's state machines. `snapshots`: the positions that stand for raft snapshots. `memberships`: raft's
@@ -31,6 +32,7 @@ mod memberships;
 mod network;
 mod notices;
 mod replay;
+mod response_times;
 mod reversions;
 mod runtime;
 mod snapshots;

@@ -124,9 +124,7 @@ impl RaftNetworkFactory<TypeConfig> for Network {
 impl Peer {
     async fn ask<T: Format>(&self, kind: u8, request: &impl Format) -> Result<T, RPCError<TypeConfig>> {
         let group = Bytes::copy_from_slice(&self.group.to_le_bytes());
-        let sent_at = Instant::now();
         let answer = self.control.call(kind, vec![group, wire::encode(request)]).await.map_err(unanswered)?;
-        self.clock.note_response(sent_at.elapsed());
         wire::decode(&answer).map_err(|error| NetworkError::new(&error).into())
     }
 }
@@ -145,6 +143,7 @@ struct Session<S> {
     target: u64,
     reversions: Arc<Reversions>,
     applied: Arc<AppliedState>,
+    clock: Arc<Clock>,
     link: Link,
     /// `None` at its end.
     input: Option<S>,
@@ -153,7 +152,8 @@ struct Session<S> {
     /// Whether `held` is yet to be sent as a notice.
     is_notice_pending: bool,
     notices: NoticeTimer,
-    sent: VecDeque<(usize, Sent, Answer)>,
+    /// With their bytes, and the time of those that have entries.
+    sent: VecDeque<(usize, Option<Instant>, Sent, Answer)>,
     sent_bytes: usize,
 }
 
@@ -165,9 +165,13 @@ impl<S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Unpin> Session<S> {
             let sent = tokio::select! {
                 biased;
                 answer = front(&mut self.sent), if !self.sent.is_empty() => {
-                    let (bytes, sent, _) = self.sent.pop_front().expect("it was waited for");
+                    let (bytes, sent_at, sent, _) = self.sent.pop_front().expect("it was waited for");
                     self.sent_bytes -= bytes;
-                    return Some(answer.map_err(unanswered).and_then(|answer| self.response(sent, &answer)));
+                    let response = answer.map_err(unanswered).and_then(|answer| self.response(sent, &answer));
+                    if let (Some(sent_at), Ok(Ok(_))) = (sent_at, &response) {
+                        self.clock.peers.lock().note_append(self.target, sent_at.elapsed());
+                    }
+                    return Some(response);
                 }
                 request = input(&mut self.input), if has_room && self.input.is_some() => {
                     self.take_request(request)
@@ -185,13 +189,13 @@ impl<S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Unpin> Session<S> {
     async fn heartbeat(
         mut self,
         interval: Duration,
-        clock: &Clock,
     ) -> Option<Result<StreamAppendResult<TypeConfig>, RPCError<TypeConfig>>> {
         let (heartbeat, sent_at) = (self.input.take()?.next().await?, Instant::now());
         loop {
             self.send(heartbeat.clone()).expect("it has no entries to encode");
             if let Ok(response) = tokio::time::timeout(interval, self.next()).await {
-                return response.map(|result| result.inspect(|_| clock.note_response(sent_at.elapsed())));
+                return response
+                    .map(|result| result.inspect(|_| self.clock.note_peer(self.target, sent_at, true)));
             }
         }
     }
@@ -217,9 +221,10 @@ impl<S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Unpin> Session<S> {
     fn send(&mut self, request: AppendEntriesRequest<TypeConfig>) -> io::Result<()> {
         self.notices.sending(&request);
         let sent = self.reversions.sending(self.target, &request);
+        let sent_at = (!request.entries.is_empty()).then(Instant::now);
         let pieces = wire::encode_append(self.group, request)?;
         let bytes = pieces.iter().map(Bytes::len).sum();
-        self.sent.push_back((bytes, sent, self.link.send(wire::APPEND, pieces)));
+        self.sent.push_back((bytes, sent_at, sent, self.link.send(wire::APPEND, pieces)));
         self.sent_bytes += bytes;
         Ok(())
     }
@@ -261,7 +266,7 @@ impl<S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Unpin> Session<S> {
     }
 }
 
-async fn front(sent: &mut VecDeque<(usize, Sent, Answer)>) -> Result<Bytes, CallError> {
+async fn front(sent: &mut VecDeque<(usize, Option<Instant>, Sent, Answer)>) -> Result<Bytes, CallError> {
     let (.., answer) = sent.front_mut().expect("something was sent");
     answer.await.unwrap_or(Err(CallError::Unanswered))
 }
@@ -303,6 +308,7 @@ impl RaftNetworkV2<TypeConfig> for Peer {
             target: self.target,
             reversions: Arc::clone(&self.reversions),
             applied: Arc::clone(&self.applied),
+            clock: Arc::clone(&self.clock),
             link: self.appends.clone(),
             input: Some(input),
             held: None,
@@ -312,7 +318,7 @@ impl RaftNetworkV2<TypeConfig> for Peer {
             sent_bytes: 0,
         };
         if self.is_for_heartbeats {
-            let response = session.heartbeat(option.hard_ttl(), &self.clock);
+            let response = session.heartbeat(option.hard_ttl());
             return Box::pin(async move { Ok(futures_util::stream::iter(response.await).boxed()) });
         }
         let answers = futures_util::stream::unfold(Some(session), async |session| {
@@ -330,7 +336,10 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         request: VoteRequest<TypeConfig>,
         _: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
+        let sent_at = Instant::now();
         let response: VoteResponse<TypeConfig> = self.ask(wire::VOTE, &request).await?;
+        let could_grant = response.last_log_id <= request.last_log_id && !response.vote.committed;
+        self.clock.note_peer(self.target, sent_at, could_grant);
         // openraft itself delays a candidate whose log is shorter.
         let is_rival = response.vote == Vote::new(request.vote.leader_id.term, self.target)
             && response.last_log_id == request.last_log_id;
@@ -345,7 +354,14 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         request: VoteRequest<TypeConfig>,
         _: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
-        self.ask(wire::PRE_VOTE, &request).await
+        if let Some(delay) = self.clock.campaign_delay() {
+            tokio::time::sleep(delay).await;
+        }
+        let sent_at = Instant::now();
+        // A pre-vote needs no sync, so a prompt one says nothing of the vote.
+        self.ask(wire::PRE_VOTE, &request)
+            .await
+            .inspect(|_| self.clock.note_peer(self.target, sent_at, false))
     }
 
     async fn transfer_leader(

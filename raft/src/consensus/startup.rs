@@ -38,7 +38,7 @@ pub(crate) async fn start_groups(
     raft_config(&starter.config)?;
     let log = Arc::clone(outputs.publisher.engine.log());
     let availability = Arc::clone(&outputs.publisher.availability);
-    let committer = Committer::new(Arc::clone(&log), wake);
+    let committer = Committer::new(Arc::clone(&log), wake, Arc::clone(&availability));
     let (store, reads) = LogStore::new(Arc::clone(&log), Arc::clone(&committer));
     keep(Arc::clone(&committer), reads);
     let (announce, created) = mpsc::unbounded_channel();

@@ -26,4 +26,4 @@ pub(crate) use member_rules::set_without_quorum;
 pub(crate) use messages::{ToGroups, ToHome};
 #[cfg(test)]
 pub(crate) use reachability::Reachability;
-pub(crate) use reachability::ReachabilityProbe;
+pub(crate) use reachability::{Details, Fitness, Handicap, Probed, ReachabilityProbe};

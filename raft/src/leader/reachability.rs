@@ -1,13 +1,18 @@
-//! How well a member could lead a group other than home. Such a leader must reach the home leader, or its writes get no revisions; and
-//! it must have applied the home log, or it cannot respond.
+//! How well a member could lead, as it reports to its peers. `cluster::fitness` assesses that.
+//!
+//! A response is a [`Reachability`] followed by [`Details`]. Earlier releases send and read only the former. Every [`Handicap`] is therefore
+//! part of its one penalty: all members rank candidates alike, and never pass a group back and forth.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
+use tokio::time::Instant;
 
-use crate::replica::{AppliedState, Availability};
+use crate::replica::{AppliedState, Availability, SyncTimes};
 use crate::transport::{Lane, Links, kinds};
 use crate::types::codec;
 use crate::types::sets::FIRST_SET;
@@ -18,10 +23,55 @@ const APPLIED_SLACK: u64 = 100;
 /// The response to [`kinds::REACH`].
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
 pub(crate) struct Reachability {
-    /// Members of its own set and of the first one that it is not connected to.
-    missed: usize,
+    /// The lowest byte counts the members of its own set and of the first one that it is not connected to. The rest is its [`Handicap`].
+    penalty: u64,
     /// Raft index up to which it has applied the home log.
     pub(crate) applied: u64,
+}
+
+/// The facts that a member's peers need to assess themselves.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Details {
+    /// The members that it is not connected to.
+    pub(crate) unreached: BTreeSet<u64>,
+    pub(crate) syncs: SyncTimes,
+    /// See [`Fitness::lost_sets`].
+    pub(crate) lost_sets: usize,
+}
+
+/// The reasons against a member as a leader, the gravest first.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) struct Handicap {
+    /// Its disk is stalled, or it reaches no majority of its set.
+    pub(crate) cannot_lead: bool,
+    /// It does not hear the home leader, so its group's writes would get no revisions.
+    pub(crate) lacks_home: bool,
+    /// The members of its set that the home leader reaches and it does not. They could apply no cut of its group.
+    pub(crate) stranded_peers: usize,
+    /// The same in all sets. They could not write to its group.
+    pub(crate) stranded: usize,
+    /// Its disk is much slower than those of a majority, or recently was while it led.
+    pub(crate) is_slow: bool,
+}
+
+/// The result of a member's last assessment.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct Fitness {
+    pub(crate) handicap: Handicap,
+    /// The replica sets of which it reaches no connected majority.
+    pub(crate) lost_sets: usize,
+    /// Whether its disk or a missing link makes it apply entries later than its peers.
+    pub(crate) lags: bool,
+}
+
+/// A peer's response.
+#[derive(Debug, Clone)]
+pub(crate) struct Probed {
+    pub(crate) theirs: Reachability,
+    /// This member's, when the response arrived.
+    pub(crate) ours: Reachability,
+    /// `None` from an earlier release.
+    pub(crate) details: Option<Details>,
 }
 
 /// Measures this member's [`Reachability`], and requests that of others.
@@ -30,39 +80,138 @@ pub(crate) struct ReachabilityProbe {
     pub(crate) applied: Arc<AppliedState>,
     pub(crate) availability: Arc<Availability>,
     pub(crate) links: Arc<Links>,
+    pub(crate) fitness: Arc<Mutex<Fitness>>,
+    polls: Arc<Mutex<BTreeMap<u64, Poll>>>,
+}
+
+/// The state of [`ReachabilityProbe::recent`] for one peer.
+#[derive(Default)]
+struct Poll {
+    is_running: bool,
+    last: Option<(Instant, Probed)>,
+}
+
+impl Handicap {
+    fn penalty(self, missed: usize) -> u64 {
+        let Handicap { cannot_lead, lacks_home, stranded_peers, stranded, is_slow } = self;
+        let digits =
+            [cannot_lead.into(), lacks_home.into(), stranded_peers, stranded, is_slow.into(), missed];
+        digits.into_iter().fold(0, |penalty, digit: usize| penalty << 8 | digit.min(0xff) as u64)
+    }
 }
 
 impl Reachability {
     pub(crate) fn is_withdrawn(&self) -> bool {
-        self.missed == usize::MAX
+        self.penalty == u64::MAX
     }
 
-    pub(super) fn reaches_all(&self) -> bool {
-        self.missed == 0
+    pub(crate) fn can_lead(&self) -> bool {
+        self.penalty < Handicap { cannot_lead: true, ..Handicap::default() }.penalty(0)
+    }
+
+    pub(crate) fn has_handicap(&self) -> bool {
+        self.penalty > Handicap::default().penalty(usize::MAX)
+    }
+
+    /// Lower is better, and 0 is the best.
+    pub(super) fn penalty(&self) -> u64 {
+        self.penalty
     }
 
     pub(super) fn is_better_than(&self, other: &Reachability) -> bool {
-        self.missed < other.missed
-            || self.missed == other.missed && self.applied > other.applied + APPLIED_SLACK
+        self.penalty < other.penalty
+            || self.penalty == other.penalty && self.applied > other.applied.saturating_add(APPLIED_SLACK)
     }
 }
 
 impl ReachabilityProbe {
+    pub(crate) fn new(
+        applied: Arc<AppliedState>,
+        availability: Arc<Availability>,
+        links: Arc<Links>,
+    ) -> Self {
+        ReachabilityProbe { applied, availability, links, fitness: Arc::default(), polls: Arc::default() }
+    }
+
     pub(crate) fn local(&self) -> Reachability {
         let placement = self.applied.placement();
         let sets = [FIRST_SET, placement.own_set].map(|set| placement.members(set));
-        let mut others: BTreeSet<u64> = sets.into_iter().flatten().copied().collect();
-        others.remove(&self.links.us.member_id);
-        let missed = others.iter().filter(|member| self.links.connected_since(**member).is_none()).count();
+        let missed = self.unreached(sets.into_iter().flatten().copied().collect()).len();
         // A member that is about to stop replicating is the worst choice.
-        let missed = if self.availability.participation().is_withdrawn() { usize::MAX } else { missed };
-        Reachability { missed, applied: self.applied.index() }
+        let is_withdrawn = self.availability.participation().is_withdrawn();
+        let penalty = if is_withdrawn { u64::MAX } else { self.fitness.lock().handicap.penalty(missed) };
+        Reachability { penalty, applied: self.applied.index() }
+    }
+
+    pub(crate) fn local_details(&self) -> Details {
+        let unreached = self.unreached(self.applied.member_ids());
+        let syncs = self.availability.syncs.lock().times(Instant::now());
+        Details { unreached, syncs, lost_sets: self.fitness.lock().lost_sets }
+    }
+
+    /// The response to a peer.
+    pub(crate) fn respond(&self) -> Bytes {
+        codec::encode(&(self.local(), self.local_details()))
     }
 
     /// `None` if the member does not respond within `timeout`.
     pub(crate) async fn remote(&self, member: u64, timeout: Duration) -> Option<Reachability> {
+        Some(self.request(member, timeout).await?.theirs)
+    }
+
+    /// The member's response of the last election timeout, if there is one. Requests the next one without waiting for it.
+    pub(crate) fn recent(&self, member: u64) -> Option<Probed> {
+        let (mut polls, election) = (self.polls.lock(), self.links.silence);
+        let poll = polls.entry(member).or_default();
+        let within = |age| poll.last.as_ref().filter(|(at, _)| at.elapsed() <= age);
+        // The checks of all groups share one request.
+        if !poll.is_running && within(election / 8).is_none() {
+            poll.is_running = true;
+            let probe = self.clone();
+            tokio::spawn(async move {
+                let last = probe.request(member, election).await.map(|probed| (Instant::now(), probed));
+                probe.polls.lock().insert(member, Poll { is_running: false, last });
+            });
+        }
+        within(election).map(|(_, probed)| probed.clone())
+    }
+
+    async fn request(&self, member: u64, timeout: Duration) -> Option<Probed> {
         let link = self.links.to(member, Lane::Control);
         let response = tokio::time::timeout(timeout, link.call(kinds::REACH, Vec::new())).await;
-        codec::decode(&response.ok()?.ok()?)
+        let (theirs, details) = decode(&response.ok()?.ok()?)?;
+        Some(Probed { theirs, ours: self.local(), details })
+    }
+
+    fn unreached(&self, mut members: BTreeSet<u64>) -> BTreeSet<u64> {
+        members.retain(|member| {
+            *member != self.links.us.member_id && self.links.connected_since(*member).is_none()
+        });
+        members
+    }
+}
+
+fn decode(response: &[u8]) -> Option<(Reachability, Option<Details>)> {
+    let (reachability, rest) = postcard::take_from_bytes(response).ok()?;
+    Some((reachability, codec::decode(rest)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn details_follow_the_response_of_earlier_releases() {
+        let [sustained, typical, last, pending] = [1, 2, 3, 4].map(Duration::from_secs);
+        let details = Details {
+            unreached: [7].into(),
+            syncs: SyncTimes { sustained, typical, last, pending },
+            lost_sets: 5,
+        };
+        let response = codec::encode(&(Reachability { penalty: 1, applied: 9 }, &details));
+        assert_eq!(response[..], [1, 9, 1, 7, 1, 0, 2, 0, 3, 0, 4, 0, 5]);
+        assert_eq!(codec::decode::<(usize, u64)>(&response), Some((1, 9)), "as they read it");
+        assert_eq!(decode(&response).unwrap().1, Some(details));
+        assert_eq!(decode(&response[..2]).unwrap().1, None, "as they send it");
     }
 }

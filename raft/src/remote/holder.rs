@@ -2,6 +2,8 @@
 //!
 //! ORDER: it waits for the revision and the epoch, reads, and only then checks for later moves. The state has a move before the index does.
 
+use std::time::Duration;
+
 use engine::{Direction, KeyMeta, Space};
 
 use super::Remote;
@@ -14,10 +16,11 @@ use crate::types::{Error, Result};
 const KEYS_BYTES: usize = 1024 * 1024;
 
 impl Remote {
-    /// For a peer. `None` if another member is to be asked: this one is behind, or its copy is corrupt.
-    pub(crate) async fn serve(&self, query: Query) -> Option<Found> {
+    /// For a peer. `None` if another member is to be asked: this one is behind, or its copy is corrupt. A member that `lags` does
+    /// not wait to catch up.
+    pub(crate) async fn serve(&self, query: Query, lags: bool) -> Option<Found> {
         tokio::time::timeout(
-            self.election / 2,
+            if lags { Duration::ZERO } else { self.election / 2 },
             self.applied.until_at(&self.engine, query.revision, query.epoch),
         )
         .await

@@ -14,6 +14,7 @@ use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 
+use super::sync_times::SyncTimer;
 use crate::types::{Error, Result};
 
 /// How a member takes part in its groups, given its disk.
@@ -49,8 +50,7 @@ pub(crate) struct Availability {
     pub(crate) is_left_behind: AtomicBool,
     /// A [`Participation`].
     participation: AtomicU8,
-    /// Since when a committed entry has been waiting for this member's sync.
-    syncing_since: Mutex<Option<Instant>>,
+    pub(crate) syncs: Mutex<SyncTimer>,
     /// When a peer last asked for the state of this disk, which it does while its own is full.
     peer_disk_full_at: Mutex<Option<Instant>>,
     /// Signalled when the disk becomes full, or has space again.
@@ -129,16 +129,6 @@ impl Availability {
     /// Whether a peer has had a full disk within the last `time`.
     pub(crate) fn was_peer_disk_full(&self, time: Duration) -> bool {
         self.peer_disk_full_at.lock().is_some_and(|at| at.elapsed() <= time)
-    }
-
-    /// Notes that applying waits for a sync from now on, or no longer does.
-    pub(crate) fn set_syncing(&self, is_syncing: bool) {
-        *self.syncing_since.lock() = is_syncing.then(Instant::now);
-    }
-
-    /// Whether a committed entry has been waiting for this member's sync for longer than `time`.
-    pub(crate) fn is_stalled(&self, time: Duration) -> bool {
-        self.syncing_since.lock().is_some_and(|since| since.elapsed() > time)
     }
 }
 

@@ -15,6 +15,7 @@
 //! | `leadership`, `lease_clock` | whether reads need a quorum; lease time | the home evaluator |
 //! | `shards` | the way to each shard | the store |
 //! | `flushes` | the progress of the engine's maintenance | the store |
+//! | `sync_times` | how long the log's syncs take | the log thread |
 //! | `holds` | what members that install a store still need | their requests |
 //! | `corruption` | files to be repaired | readers, repair |
 //! | `availability`, `lifecycle` | whether the member serves; whether it stops | several |
@@ -41,6 +42,7 @@ mod registry;
 mod reported;
 mod reports;
 mod shards;
+mod sync_times;
 mod tail;
 mod usage;
 
@@ -62,5 +64,6 @@ pub(crate) use quota::size_for_quota;
 pub(crate) use registry::Registry;
 pub(crate) use reports::Report;
 pub(crate) use shards::{HOME_SHARD, HubPort, Shards};
+pub(crate) use sync_times::{SyncTimes, is_much_slower};
 pub(crate) use tail::{Batch, Recent, Tail};
 pub(crate) use usage::{Share, Shares, Size, Usage, keys_under};

@@ -16,6 +16,8 @@ use crate::types::{Command, Error, Response, Result};
 
 /// Interval of the checks whether leadership has moved, beside those at each change.
 const LEADER_CHECK_EVERY: Duration = Duration::from_millis(100);
+/// Interval of the checks whether the target of a transfer has caught up.
+const TARGET_CHECK_EVERY: Duration = Duration::from_millis(5);
 
 impl Store {
     /// The members of the cluster, by id.
@@ -117,8 +119,8 @@ impl Store {
         self.parts.applied.is_learner()
     }
 
-    /// Transfers leadership to another voter, if this member leads. Returns once that one does. No transfer starts while `to` is down
-    /// or still joining.
+    /// Transfers leadership to another voter, if this member leads. Returns once that one does. No transfer starts while `to` is down,
+    /// behind or still joining.
     ///
     /// # Errors
     /// [`Error::Timeout`] if it does not lead within an election timeout. Some member soon will. [`Error::SetChange`] if it is outside
@@ -137,8 +139,12 @@ impl Store {
         }
         let moved = async {
             // A transfer interrupts writes even if it fails. To raft, a new member is a learner until it has caught up.
-            while home.leads_in().is_some() && home.successor(|voter| voter == to).is_none() {
-                home.leader_changed_within(Duration::from_millis(self.parts.config.heartbeat_ms)).await;
+            // openraft's target gives up if it lacks entries for a quarter of an election timeout.
+            let last = home.progress(to).map_or(0, |progress| progress.last);
+            let is_ready =
+                |voter| voter == to && home.progress(to).is_some_and(|progress| progress.has >= last);
+            while home.leads_in().is_some() && home.successor(is_ready).is_none() {
+                home.leader_changed_within(TARGET_CHECK_EVERY).await;
             }
             self.parts.router.transfer_leader(to)?;
             while home.leader() != Some(to) {

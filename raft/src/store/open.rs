@@ -365,11 +365,11 @@ impl Base {
             ranges: self.range_manager(paths),
             remote: paths.remote.clone(),
             watch_sources: paths.watch_sources.clone(),
-            probe: ReachabilityProbe {
-                applied: self.applied.clone(),
-                availability: self.availability.clone(),
-                links: self.links.clone(),
-            },
+            probe: ReachabilityProbe::new(
+                self.applied.clone(),
+                self.availability.clone(),
+                self.links.clone(),
+            ),
             disk_guard: self.disk_guard(paths),
             version: self.version_raiser(paths),
             images: ImageSource {

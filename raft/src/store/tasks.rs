@@ -8,7 +8,7 @@ use futures_util::future;
 use tokio::sync::mpsc;
 
 use super::Parts;
-use crate::cluster::{Comparer, DictionaryKeeper, GroupRetirer, OutageMonitor, Reconciler};
+use crate::cluster::{Comparer, DictionaryKeeper, FitnessMonitor, GroupRetirer, OutageMonitor, Reconciler};
 use crate::consensus::{Group, Retention};
 use crate::leader::{
     Admission, GroupInputs, HomeInputs, Inbox, Queue, Queued, ToHome, run_group_evaluator, run_home_evaluator,
@@ -114,6 +114,12 @@ pub(super) fn start_cluster_tasks(parts: &Parts) {
     let space = disk.space.clone();
     spawn_until_stopped(parts, async move { space.run().await });
     spawn_until_stopped(parts, async move { disk.run().await });
+    let (election, probe) =
+        (Duration::from_millis(parts.config.election_ms), parts.peer_service.probe.clone());
+    spawn_until_stopped(
+        parts,
+        FitnessMonitor::new(election, parts.groups.clone(), probe, parts.router.clone()).run(),
+    );
     let reconciler = reconciler(parts);
     spawn_until_stopped(parts, async move {
         future::join3(

@@ -12,7 +12,7 @@ pub(crate) const TIME_TO_LIVE: u8 = 18;
 pub(crate) const IMAGE: u8 = 19;
 /// As [`ASK`], of the leader of another group than home: `(group, ask)`.
 pub(crate) const ASK_GROUP: u8 = 20;
-/// Whom do you hear, and how much of the home group's log have you applied? The answer is a `Reachability`.
+/// How well could you lead, and how much of the home log have you applied? The response is a `Reachability`, and optional `Details`.
 /// It is also the probe of an idle connection.
 pub(crate) const REACH: u8 = 21;
 /// Does your disk have free space? The response is a `DiskReport`; only for peers that know version 3.

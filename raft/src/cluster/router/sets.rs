@@ -63,7 +63,9 @@ impl Router {
     /// Whether this member leads a group of a divided cluster, and its quorum has been silent for an election timeout. A write that it
     /// took would time out with an unknown outcome; one that it rejects ends in [`Error::SetUnavailable`].
     pub(super) fn is_cut_off_in(&self, group: GroupId) -> bool {
-        let is_cut_off = |group: Arc<Group>| group.leads_in().is_some() && group.status().leader == 0;
+        let is_cut_off = |group: Arc<Group>| {
+            group.is_handing_over() || group.leads_in().is_some() && group.status().leader == 0
+        };
         self.io.applied.is_divided() && self.io.groups.others.get(group).is_some_and(is_cut_off)
     }
 

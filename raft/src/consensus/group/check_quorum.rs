@@ -1,11 +1,13 @@
-//! Pauses the heartbeats of a leader that has lost its quorum.
+//! Pauses the heartbeats of a leader that has lost its quorum, and then ends its term.
 //!
 //! openraft's leader does not step down, and a follower that hears it votes for no other member. A majority that needs this follower could
 //! never elect a leader. openraft's own `quorum_loss_probe_interval` pauses as soon as the leader lease ends, after half an election
 //! timeout, so one late response would cause an election.
 //!
-//! Only liveness depends on this: a heartbeat that is not sent is like one that is lost.
+//! The pause comes first because a late response can still end it. Only liveness depends on it: a heartbeat that is not sent is like one
+//! that is lost.
 
+use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
@@ -14,31 +16,60 @@ use tokio::time::Instant;
 
 use super::Group;
 
-/// The length of a pause, in election timeouts. It allows for several rounds of an election.
-const PAUSE_TIMEOUTS: u32 = 4;
+/// The length of the pause, in election timeouts. It allows for several rounds of an election.
+const PAUSE_TIMEOUTS: u32 = 2;
+/// The longest sync that the check allows for, in election timeouts.
+const SYNC_TIMEOUTS_MAX: u32 = 2;
 /// With fewer voters, the leader and any follower that it reaches are a quorum.
 const VOTERS_MIN: usize = 4;
 
-/// The state of the check in one term.
+/// The state of the check in one term. Its times add up heartbeat intervals, so that time in which the leader did not run is left out.
 #[derive(Default)]
 pub(super) struct CheckQuorum {
-    /// When the newest message that a quorum has acknowledged was sent.
+    followers: BTreeMap<u64, Follower>,
+    paused: Duration,
+}
+
+#[derive(Default)]
+struct Follower {
+    /// When the newest message that it has acknowledged was sent.
     acked: Option<Instant>,
-    /// Time since `acked` changed or a pause ended. It adds up heartbeat intervals, so that time in which the leader did not run is left out.
+    /// How long that response took.
+    response_time: Duration,
+    /// Time since it arrived.
     silence: Duration,
 }
 
 impl CheckQuorum {
-    /// Starts or ends a pause. To be called once per heartbeat `interval` while this member leads in `term`.
-    pub(super) fn tick(&mut self, group: &Group, term: u64, interval: Duration) {
-        let acked = group.data.borrow_watched().last_quorum_acked.map(|at| at.into_inner().real);
-        let limit = group.silence_max();
-        self.silence += interval;
-        if acked != self.acked || self.silence > limit + group.election * PAUSE_TIMEOUTS {
-            *self = CheckQuorum { acked, silence: Duration::ZERO };
-        }
-        let is_paused = self.silence > limit && group.possible_voters().len() >= VOTERS_MIN;
+    /// Starts or ends the pause, or steps down. To be called once per heartbeat `interval` while this member leads in `term`.
+    pub(super) async fn tick(&mut self, group: &Group, term: u64, interval: Duration) {
+        let is_paused = group.possible_voters().len() >= VOTERS_MIN && !self.has_quorum(group, interval);
         group.paused_term.store(if is_paused { term } else { 0 }, Ordering::Relaxed);
+        self.paused = if is_paused { self.paused + interval } else { Duration::ZERO };
+        if self.paused > group.election * PAUSE_TIMEOUTS {
+            tracing::warn!(group = group.id(), term, "no quorum responds; stepping down");
+            group.step_down(term).await;
+        }
+    }
+
+    fn has_quorum(&mut self, group: &Group, interval: Duration) -> bool {
+        let voters = group.configuration().voters;
+        // If all disks are slow, a response waits for a sync like this member's, and perhaps for the one before it.
+        let limit =
+            group.election + 2 * group.clock.disk.lock().sync_time.min(group.election * SYNC_TIMEOUTS_MAX);
+        let data = group.data.borrow_watched();
+        let responds = |voter: &&u64| {
+            let acked =
+                data.heartbeat.as_ref().and_then(|all| *all.get(voter)?).map(|at| at.into_inner().real);
+            let follower = self.followers.entry(**voter).or_default();
+            follower.silence += interval;
+            if let Some(sent_at) = acked.filter(|_| acked != follower.acked) {
+                let response_time = sent_at.elapsed().saturating_sub(interval).min(group.election);
+                *follower = Follower { acked, response_time, silence: Duration::ZERO };
+            }
+            **voter == group.member || follower.silence <= limit + follower.response_time
+        };
+        2 * voters.iter().filter(responds).count() > voters.len()
     }
 }
 

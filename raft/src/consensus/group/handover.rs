@@ -24,9 +24,14 @@ impl Group {
         let _ = self.raft.trigger().transfer_leader(to).await;
     }
 
+    /// Whether this member has started a transfer and still leads. With a stalled disk that lasts: it cannot record its vote.
+    pub(crate) fn is_handing_over(&self) -> bool {
+        self.leads_in().is_some_and(|term| term == *self.transfer_term.borrow())
+    }
+
     /// Becomes a follower in the term after `term`. openraft has no call for that, so this member votes for a candidate that does not exist.
     /// The usual rules apply: the vote is durable, and is rejected if the member has already voted in that term or a later one.
-    async fn step_down(&self, term: u64) {
+    pub(super) async fn step_down(&self, term: u64) {
         let last_log_id = self.data.borrow_watched().last_log;
         let request =
             VoteRequest { vote: Vote::new(term + 1, NO_MEMBER), last_log_id, leadership_transfer: true };
@@ -42,7 +47,13 @@ pub(super) async fn abort_failed_transfers(mut group: Group, lifecycle: Arc<Life
     let aborting = async {
         while started.changed().await.is_ok() {
             let term = *started.borrow_and_update();
-            while tokio::time::timeout(2 * group.silence_max(), group.until_not_leader(term)).await.is_err() {
+            while tokio::time::timeout(
+                2 * (group.election + group.clock.response_time()),
+                group.until_not_leader(term),
+            )
+            .await
+            .is_err()
+            {
                 tracing::warn!(group = group.id(), term, "leadership transfer timed out; stepping down");
                 group.step_down(term).await;
             }

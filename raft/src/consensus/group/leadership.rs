@@ -7,6 +7,7 @@ use openraft::async_runtime::WatchReceiver as _;
 use tokio::time::Instant;
 
 use super::Group;
+use crate::consensus::clock::OwnDisk;
 use crate::consensus::types::position;
 use crate::types::Error;
 
@@ -79,7 +80,7 @@ impl Group {
 
     /// The silence after which a member counts as down. A response is dated by its request, so slow responses extend it.
     pub(crate) fn silence_max(&self) -> Duration {
-        self.election + self.clock.response_time()
+        self.election + self.clock.slowest_response_time()
     }
 
     /// Waits until the known leader changes, for `time` at most.
@@ -153,6 +154,11 @@ impl Group {
     /// Sets whether this member starts an election when it hears no leader.
     pub(crate) fn allow_campaigns(&self, allow: bool) {
         self.raft.runtime_config().elect(allow);
+    }
+
+    /// Records how long this member's syncs take, and whether that is much longer than on its peers.
+    pub(crate) fn note_disk(&self, sync_time: Duration, is_slow: bool) {
+        *self.clock.disk.lock() = OwnDisk { sync_time, is_slow };
     }
 
     /// How long this member is known to have led in `term`, which it does.

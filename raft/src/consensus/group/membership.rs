@@ -111,17 +111,17 @@ impl Group {
         })
     }
 
-    /// The best voter to take over from this leader: the one with the longest log among those that are active and `eligible`.
+    /// The best voter to take over from this leader, among those that are active and `eligible`: one that is not slow, and of those the one
+    /// with the longest log. `None` if this member does not lead.
     pub(crate) fn successor(&self, eligible: impl Fn(u64) -> bool) -> Option<u64> {
-        let data = self.data.borrow_watched();
-        let (logs, heartbeats) = (data.replication.as_ref()?, data.heartbeat.as_ref()?);
-        let server = self.server.borrow_watched();
-        let others =
-            server.membership_config.voter_ids().filter(|voter| *voter != self.member && eligible(*voter));
-        let active = others.filter(|voter| {
-            let responded = heartbeats.get(voter).copied().flatten();
-            responded.is_some_and(|at| at.into_inner().real.elapsed() <= self.silence_max())
-        });
-        active.max_by_key(|voter| logs.get(voter).cloned().flatten().map(|id| position(&id).1))
+        let ranked =
+            self.configuration().voters.into_iter().filter(|voter| *voter != self.member).filter_map(
+                |voter| {
+                    let progress =
+                        self.progress(voter).filter(|progress| progress.is_active && eligible(voter))?;
+                    Some((!self.clock.peers.lock().appends_slowly(voter), progress.has, voter))
+                },
+            );
+        ranked.max().map(|(.., voter)| voter)
     }
 }

@@ -38,7 +38,7 @@ impl Group {
             Ok(_) | Err(RaftError::APIError(_)) => return Err(Error::NoLeader),
             Err(RaftError::Fatal(_)) => return Err(Error::Stopped),
         };
-        let limit = self.election / 2 + self.clock.response_time();
+        let limit = self.election / 2 + self.clock.slowest_response_time();
         let round = tokio::time::timeout(limit, self.until_quorum_confirms(term));
         round.await.map_err(|_| Error::NoLeader)?;
         read.await_ready(&self.raft).await.map(drop).map_err(|_| Error::Stopped)

@@ -15,7 +15,7 @@ use super::elections::report_elections;
 use super::handover::abort_failed_transfers;
 use super::quorum::Quorum;
 use super::retention::purge;
-use super::tasks::{drive_clock, readmit, supervise};
+use super::tasks::{drive_clock, follow_voters, readmit, supervise};
 use super::{Group, Raft, fatal};
 use crate::consensus::births::Prepared;
 use crate::consensus::clock::{CLOCK, Clock};
@@ -106,6 +106,7 @@ impl Starter {
         self.spawners.spawn(id, unless_retired(progress.clone(), aborting));
         let readmitting = readmit(group.clone(), Arc::clone(&self.lifecycle));
         self.spawners.spawn(id, unless_retired(progress, readmitting));
+        self.spawners.spawn(id, follow_voters(group.clone()));
         self.spawners.spawn(id, report_elections(group.clone(), Arc::clone(&self.counters)));
         Ok(group)
     }

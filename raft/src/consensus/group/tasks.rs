@@ -31,12 +31,24 @@ pub(super) async fn drive_clock(mut group: Group, heartbeat: Duration) {
                     None => {}
                 },
                 _ = beat.tick(), if !standing.is_alone => {
-                    check_quorum.tick(&group, term, heartbeat);
+                    check_quorum.tick(&group, term, heartbeat).await;
                     if !group.are_heartbeats_paused(term) && group.raft.trigger().heartbeat().await.is_err() {
                         return;
                     }
                 }
             }
+        }
+    }
+}
+
+/// Keeps the clock informed of the other voters, until raft ends.
+pub(super) async fn follow_voters(mut group: Group) {
+    loop {
+        let mut others = group.configuration().voters;
+        others.remove(&group.member);
+        group.clock.peers.lock().set_voters(others);
+        if group.server.changed().await.is_err() {
+            return;
         }
     }
 }

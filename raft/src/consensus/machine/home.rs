@@ -219,14 +219,11 @@ impl Home {
         if gathered.entries > 0 {
             self.publish_so_far(gathered);
         }
-        let availability = &self.out.publisher.availability;
-        availability.set_syncing(true);
         let synced = tokio::select! {
             biased;
             synced = sync => synced.ok(),
             () = self.lifecycle.until_stopped() => None,
         };
-        availability.set_syncing(false);
         synced.unwrap_or_else(|| Err(io::Error::other("store is closed")))
     }
 

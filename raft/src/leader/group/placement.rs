@@ -1,10 +1,10 @@
 //! Which member should lead a group other than home. Its leader checks periodically, and transfers leadership.
 //!
-//! A member that is connected to more of the cluster comes first. Otherwise the preferred leader does: the one that an operator has set,
+//! A member with a lower penalty comes first (see `reachability`). Otherwise the preferred leader does: the one that an operator has set,
 //! or else the one that the group's id selects, which spreads the groups over the voters. With several sets the home leader is the busiest
 //! member, and is left out.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::GroupEvaluator;
@@ -14,7 +14,7 @@ use crate::types::{Error, FormatVersion, Result};
 
 /// Entries that the preferred leader may lag by when it takes over.
 const LAG_ENTRIES_MAX: u64 = 64;
-/// Consecutive checks that must find a better connected member: one election timeout.
+/// Consecutive checks that must find a fitter member: one election timeout.
 const OUTDONE_CHECKS: u32 = 4;
 
 impl GroupEvaluator {
@@ -23,11 +23,7 @@ impl GroupEvaluator {
     pub(super) async fn yield_leadership_if_due(&mut self) -> Result<()> {
         let timeout = Duration::from_millis(self.io.config.election_ms / 4);
         let probe = &self.io.probe;
-        let better = if probe.local().reaches_all() {
-            None
-        } else {
-            better_connected(&self.group, probe, timeout).await
-        };
+        let better = if probe.local().penalty() == 0 { None } else { fitter_voter(&self.group, probe) };
         self.outdone_checks = if better.is_some() { self.outdone_checks + 1 } else { 0 };
         let better = better.filter(|_| self.outdone_checks >= OUTDONE_CHECKS);
         let Some(to) = (if better.is_some() { better } else { self.preferred_leader(timeout).await }) else {
@@ -36,7 +32,10 @@ impl GroupEvaluator {
         // Batches in flight finish first, so that no outcome is unknown; unless this member may never learn of them.
         let (order, mut numbered) = (self.order, self.io.progress.numbered.subscribe());
         let finished = numbered.wait_for(|(place, _)| place.order >= order);
-        if tokio::time::timeout(timeout, finished).await.is_err() && better.is_none() {
+        let gets_cuts = better.is_some() && !probe.fitness.lock().handicap.lacks_home;
+        if tokio::time::timeout(if gets_cuts { 4 * timeout } else { timeout }, finished).await.is_err()
+            && better.is_none()
+        {
             return Ok(());
         }
         self.group.transfer_leader(to).await;
@@ -63,30 +62,38 @@ impl GroupEvaluator {
         if !self.group.progress(preferred).is_some_and(|progress| progress.is_within(LAG_ENTRIES_MAX)) {
             return None;
         }
+        // The evaluator waits for a response only if a transfer is likely.
+        if self.io.probe.recent(preferred).is_some_and(|probed| probed.ours.is_better_than(&probed.theirs)) {
+            return None;
+        }
         let theirs = self.io.probe.remote(preferred, timeout).await?;
         (!self.io.probe.local().is_better_than(&theirs)).then_some(preferred)
     }
 }
 
-/// Checks once an election timeout until there is a better connected voter than this leader, and returns it.
+/// Waits until there has been a fitter voter than this leader for an election timeout, and returns it.
 pub(super) async fn until_outdone(group: &Group, probe: &ReachabilityProbe, election: Duration) -> u64 {
+    let mut checks = 0;
     loop {
-        tokio::time::sleep(election).await;
-        if let Some(voter) = better_connected(group, probe, election / 4).await {
+        tokio::time::sleep(election / OUTDONE_CHECKS).await;
+        let fitter = fitter_voter(group, probe);
+        checks = fitter.map_or(0, |_| checks + 1);
+        if let Some(voter) = fitter.filter(|_| checks >= OUTDONE_CHECKS) {
             return voter;
         }
     }
 }
 
-async fn better_connected(group: &Group, probe: &ReachabilityProbe, timeout: Duration) -> Option<u64> {
-    let mut probed = BTreeSet::new();
-    while let Some(voter) =
-        group.successor(|voter| !probed.contains(&voter) && probe.applied.member(voter).is_some())
-    {
-        if probe.remote(voter, timeout).await.is_some_and(|theirs| theirs.is_better_than(&probe.local())) {
-            return Some(voter);
-        }
-        probed.insert(voter);
-    }
-    None
+/// The fittest active voter, if it is fitter than this leader.
+fn fitter_voter(group: &Group, probe: &ReachabilityProbe) -> Option<u64> {
+    let penalty = |voter: u64| {
+        group.progress(voter).filter(|progress| progress.is_active && voter != group.member())?;
+        let probed = probe.recent(voter)?;
+        (probed.theirs.can_lead() && probed.theirs.is_better_than(&probed.ours))
+            .then(|| (voter, probed.theirs.penalty()))
+    };
+    let voters = &group.configuration().voters & &probe.applied.member_ids();
+    let fitter: BTreeMap<u64, u64> = voters.into_iter().filter_map(penalty).collect();
+    let lowest = fitter.values().min()?;
+    group.successor(|voter| fitter.get(&voter) == Some(lowest))
 }

@@ -60,14 +60,16 @@ impl Sources {
         self.merged.parked.run(&self.tail).await;
     }
 
-    /// For a peer. `None` if another member is to be asked: this one is behind, or cannot read its log.
-    pub(crate) async fn serve(&self, from: u64, request: WatchRequest) -> Option<WatchResponse> {
+    /// For a peer. `None` if another member is to be asked: this one is behind, or cannot read its log. A member that `lags` does
+    /// not wait to catch up.
+    pub(crate) async fn serve(&self, from: u64, request: WatchRequest, lags: bool) -> Option<WatchResponse> {
         if request.revision < 1 || !request.wants.keys.is_valid() || !request.wants.previous.is_valid() {
             tracing::warn!(member = format_args!("{from:x}"), "rejected malformed watch request");
             return None;
         }
         let deadline = Instant::now() + self.poll_time();
-        tokio::time::timeout_at(deadline, self.tail.until(request.revision)).await.ok()?;
+        let patience = if lags { Duration::ZERO } else { self.poll_time() };
+        tokio::time::timeout(patience, self.tail.until(request.revision)).await.ok()?;
         let response = self.respond(from, &request, deadline).await;
         response.inspect_err(|error| tracing::warn!(%error, "failed to read events for a peer")).ok()
     }

@@ -69,6 +69,7 @@ pub(crate) struct Server {
     pub(crate) reads: Arc<AtomicU64>,
     /// Whether the log is written.
     pub(crate) syncs: watch::Sender<bool>,
+    pub(crate) sync_time: watch::Sender<Duration>,
     /// Whether flushes and merges go on.
     pub(crate) upkeep: watch::Sender<bool>,
     committer: Arc<std::sync::OnceLock<Arc<Committer>>>,
@@ -106,10 +107,15 @@ impl Server {
         let committer = Arc::new(std::sync::OnceLock::new());
         let shared = Arc::clone(&committer);
         let (syncs, mut may_sync) = watch::channel(true);
+        let (sync_time, delay) = watch::channel(Duration::ZERO);
         tasks.push(tokio::spawn(async move {
             let committer = committers.recv().await.expect("a committer");
             let committer = shared.get_or_init(|| committer);
             while may_sync.wait_for(|may_sync| *may_sync).await.is_ok() {
+                let delay = *delay.borrow();
+                if !delay.is_zero() {
+                    tokio::time::sleep(delay).await;
+                }
                 while committer.step().expect("the disk works") {}
                 work.notified().await;
             }
@@ -142,7 +148,7 @@ impl Server {
                 tokio::time::sleep(Duration::from_millis(5)).await;
             }
         }));
-        Server { store, disk_reads, reads, syncs, upkeep, committer, tasks }
+        Server { store, disk_reads, reads, syncs, sync_time, upkeep, committer, tasks }
     }
 
     /// Writes and syncs the log once, while `syncs` is off.

@@ -1,0 +1,53 @@
+//! How fast each peer of one raft instance responds, so that a slow minority neither stretches its timeouts nor becomes its leader.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use crate::replica::is_much_slower;
+
+/// The last responses of the other voters.
+#[derive(Default)]
+pub(super) struct ResponseTimes {
+    voters: BTreeMap<u64, Voter>,
+}
+
+#[derive(Default)]
+struct Voter {
+    /// When its last response to a heartbeat or vote arrived, if that was prompt.
+    prompt_at: Option<Instant>,
+    /// The time of its last response to entries, which includes a sync.
+    append: Option<Duration>,
+}
+
+impl ResponseTimes {
+    /// `voters` does not include this member.
+    pub(super) fn set_voters(&mut self, voters: BTreeSet<u64>) {
+        self.voters =
+            voters.into_iter().map(|id| (id, self.voters.remove(&id).unwrap_or_default())).collect();
+    }
+
+    pub(super) fn note_prompt(&mut self, peer: u64, now: Instant) {
+        self.voters.entry(peer).and_modify(|voter| voter.prompt_at = Some(now));
+    }
+
+    /// Records a slow response to a request of `sent_at`. Returns whether a quorum had to wait for it.
+    pub(super) fn note_slow(&mut self, peer: u64, sent_at: Instant) -> bool {
+        let Some(voter) = self.voters.get_mut(&peer) else { return false };
+        voter.prompt_at = None;
+        let prompt = self.voters.values().filter(|voter| voter.prompt_at >= Some(sent_at)).count();
+        2 * (prompt + 1) <= self.voters.len() + 1
+    }
+
+    pub(super) fn note_append(&mut self, peer: u64, took: Duration) {
+        self.voters.entry(peer).and_modify(|voter| voter.append = Some(took));
+    }
+
+    /// Whether a voter has acknowledged no entries, or much later than another.
+    pub(super) fn appends_slowly(&self, peer: u64) -> bool {
+        let fastest = self.voters.values().filter_map(|voter| voter.append).min();
+        let own = self.voters.get(&peer).and_then(|voter| voter.append);
+        own.zip(fastest).is_none_or(|(own, fastest)| is_much_slower(own, fastest))
+    }
+}

@@ -1,0 +1,109 @@
+//! How long this member's log syncs take. Members compare these times to decide which of them leads (see `cluster::fitness`).
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+use tokio::time::Instant;
+
+/// Syncs are averaged over periods of at least this length. One long sync falls into one period.
+const PERIOD: Duration = Duration::from_secs(1);
+const PERIODS: usize = 5;
+/// A time is much longer than another if it exceeds this multiple of it, and the margin.
+const FACTOR: u32 = 3;
+const MARGIN: Duration = Duration::from_millis(20);
+
+/// Whether the difference between two syncs, or two responses that wait for one, justifies another leader.
+pub(crate) fn is_much_slower(time: Duration, other: Duration) -> bool {
+    time.saturating_sub(MARGIN) / FACTOR > other
+}
+
+/// A summary of the recent syncs.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct SyncTimes {
+    /// The lowest mean of the last [`PERIODS`]; zero before there are that many.
+    pub(crate) sustained: Duration,
+    /// Their median.
+    pub(crate) typical: Duration,
+    /// The last sync that has returned.
+    pub(crate) last: Duration,
+    /// The age of the sync in progress.
+    pub(crate) pending: Duration,
+}
+
+impl SyncTimes {
+    /// The best estimate for a sync that starts now.
+    pub(crate) fn current(&self) -> Duration {
+        self.last.max(self.pending)
+    }
+}
+
+/// Measures [`SyncTimes`].
+#[derive(Debug, Default)]
+pub(crate) struct SyncTimer {
+    pending_since: Option<Instant>,
+    last: Duration,
+    /// The start of the open period, and the sum and number of its syncs.
+    period: Option<(Instant, Duration, u32)>,
+    means: VecDeque<Duration>,
+}
+
+impl SyncTimer {
+    /// Records are waiting for a sync from `now` on.
+    pub(crate) fn start(&mut self, now: Instant) {
+        self.pending_since = Some(now);
+    }
+
+    /// That sync has returned.
+    pub(crate) fn finish(&mut self, now: Instant) {
+        let Some(since) = self.pending_since.take() else { return };
+        self.last = now - since;
+        let (start, sum, count) = self.period.get_or_insert((since, Duration::ZERO, 0));
+        (*sum, *count) = (*sum + self.last, *count + 1);
+        if now - *start >= PERIOD {
+            self.means.truncate(PERIODS - 1);
+            self.means.push_front(*sum / *count);
+            self.period = None;
+        }
+    }
+
+    pub(crate) fn times(&self, now: Instant) -> SyncTimes {
+        let mut means = Vec::from(self.means.clone());
+        means.sort_unstable();
+        SyncTimes {
+            sustained: if means.len() == PERIODS { means[0] } else { Duration::ZERO },
+            typical: means.get(means.len() / 2).copied().unwrap_or(self.last),
+            last: self.last,
+            pending: self.pending_since.map_or(Duration::ZERO, |since| now - since),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn only_lasting_slowness_is_sustained() {
+        for (runs, sustained_ms, typical_ms, why) in [
+            (&[(100, 49)][..], 0, 100, "too few periods"),
+            (&[(2, 2_500), (100, 50)], 100, 100, "slow for five seconds"),
+            (&[(2, 2_500), (60_000, 1)], 2, 2, "one stall"),
+            (&[(2, 2_500), (100, 30)], 2, 100, "a peer's typical time rises before a leader's sustained one"),
+            (&[(100, 50), (2, 500)], 2, 100, "and falls after it"),
+        ] {
+            let (mut timer, mut now) = (SyncTimer::default(), Instant::now());
+            for ms in runs.iter().flat_map(|(ms, count)| std::iter::repeat_n(*ms, *count)) {
+                timer.start(now);
+                now += Duration::from_millis(ms);
+                timer.finish(now);
+            }
+            let times = timer.times(now);
+            assert_eq!(
+                (times.sustained.as_millis(), times.typical.as_millis()),
+                (sustained_ms, typical_ms),
+                "{why}"
+            );
+        }
+    }
+}

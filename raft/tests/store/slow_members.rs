@@ -1,0 +1,133 @@
+//! A slow minority does not set the pace.
+
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep, timeout};
+
+use crate::harness::cluster::Cluster;
+use crate::harness::{division, put};
+
+const SECOND: Duration = Duration::from_secs(1);
+const SLOW: Duration = Duration::from_millis(100);
+
+/// Writes to all groups through member `id` for so many seconds. Every write must succeed. Returns the time of the last round.
+async fn write_for(cluster: &Cluster, id: u64, seconds: u32) -> Duration {
+    let (end, mut took) = (Instant::now() + seconds * SECOND, Duration::MAX);
+    while Instant::now() < end {
+        let start = Instant::now();
+        for key in ["a", "b", "c"] {
+            cluster.server(id).put(key, "v").await;
+        }
+        took = start.elapsed();
+        sleep(SECOND / 4).await;
+    }
+    took
+}
+
+fn terms(cluster: &Cluster) -> Vec<u64> {
+    cluster.store(3).groups().expect("they are known").iter().map(|group| group.term).collect()
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_slow_leader_hands_over_once() {
+    for slow in [1, 2] {
+        let cluster = division::settled().await;
+        let mut want = terms(&cluster);
+        want[slow as usize - 1] += 1;
+        cluster.server(slow).sync_time.send_replace(SLOW);
+        assert!(write_for(&cluster, 3, 3).await >= SLOW);
+        assert!(write_for(&cluster, 3, 10).await < SLOW / 4, "member {slow} sets the pace");
+        cluster.server(slow).sync_time.send_replace(Duration::ZERO);
+        write_for(&cluster, 3, 8).await;
+        assert_eq!(terms(&cluster), want, "member {slow}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn leadership_stays_unless_a_majority_is_much_faster() {
+    for (sync_ms, why) in [
+        (&[100, 100, 100][..], "all are slow"),
+        (&[1_500, 1_500, 1_500], "all are slower than the election timeout"),
+        (&[1_500; 5], "the same with a check of the quorum"),
+        (&[100, 100, 0], "every majority is slow"),
+        (&[100, 40, 40], "a small factor"),
+        (&[15, 0, 0], "a small difference"),
+    ] {
+        let members = sync_ms.len() as u64;
+        let cluster = Cluster::start(members).await;
+        let leader = cluster.leader().await;
+        write_for(&cluster, leader, 2).await;
+        let before = terms(&cluster);
+        for (rank, ms) in (0..).zip(sync_ms) {
+            cluster
+                .server((leader - 1 + rank) % members + 1)
+                .sync_time
+                .send_replace(Duration::from_millis(*ms));
+        }
+        write_for(&cluster, leader % members + 1, 15).await;
+        assert_eq!(terms(&cluster), before, "{why}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn leadership_stays_after_a_hiccup() {
+    let cluster = division::settled().await;
+    let before = terms(&cluster);
+    for sync_time in [9 * SLOW, SLOW] {
+        write_for(&cluster, 3, 5).await;
+        cluster.server(1).sync_time.send_replace(sync_time);
+        write_for(&cluster, 3, 1).await;
+        cluster.server(1).sync_time.send_replace(Duration::ZERO);
+    }
+    write_for(&cluster, 3, 5).await;
+    assert_eq!(terms(&cluster), before);
+}
+
+#[tokio::test(start_paused = true)]
+async fn leadership_does_not_return_if_leading_makes_a_disk_slow() {
+    let cluster = Cluster::start(3).await;
+    let mut leaders = Vec::new();
+    for _ in 0..45 {
+        let leader = cluster.leader().await;
+        leaders.push(leader);
+        (1..=3).for_each(|id| _ = cluster.server(id).sync_time.send_replace(SLOW * u32::from(id == leader)));
+        write_for(&cluster, 1, 1).await;
+    }
+    leaders.dedup();
+    leaders.sort_unstable();
+    assert_eq!(leaders, [1, 2, 3], "each member has led once");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_slow_follower_delays_no_failover_or_transfer() {
+    for (rank, is_killed) in (0..4).flat_map(|rank| [(rank, true), (rank, false)]) {
+        let mut cluster = Cluster::start(5).await;
+        let leader = cluster.leader().await;
+        let [slow, other] = [rank, (rank + 1) % 4].map(|rank| (leader + rank) % 5 + 1);
+        cluster.server(slow).sync_time.send_replace(4 * SLOW);
+        write_for(&cluster, leader, 7).await;
+        // It catches up, so that its log is as long as any.
+        sleep(SECOND).await;
+        let limit = if is_killed { SECOND + SLOW } else { SLOW };
+        let failover = async {
+            if is_killed {
+                cluster.kill(leader).await;
+            } else {
+                cluster.store(leader).hand_over().await;
+            }
+            while cluster.store(other).put(put("k", "v")).await.is_err() {}
+        };
+        assert!(timeout(limit, failover).await.is_ok(), "follower {rank}, killed: {is_killed}");
+        assert_ne!(cluster.leader().await, slow);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_stalled_leader_hands_over_though_its_quorum_needs_its_disk() {
+    let cluster = division::settled().await;
+    cluster.network.hold(1, 3, true);
+    cluster.server(1).syncs.send_replace(false);
+    _ = cluster.store(2).put(put("a", "v")).await;
+    sleep(4 * SECOND).await;
+    assert!(write_for(&cluster, 3, 1).await < SLOW);
+}

@@ -1,0 +1,130 @@
+//! Leadership transfers and elections that coincide with other changes, in a cluster with three groups.
+
+use std::time::Duration;
+
+use raft::request::MemberChange;
+use tokio::time::{sleep, timeout};
+
+use crate::harness::cluster::Cluster;
+use crate::harness::{division, put};
+
+const ELECTION: Duration = Duration::from_secs(1);
+
+/// Members 1, 2 and 3 lead one group each, and have been connected long enough for a change of members.
+async fn healthy() -> Cluster {
+    let cluster = division::settled().await;
+    sleep(6 * ELECTION).await;
+    cluster
+}
+
+/// Each of `members` writes to every group within so many election timeouts.
+async fn assert_serves(cluster: &Cluster, members: &[u64], elections: u32) {
+    sleep(elections * ELECTION).await;
+    for (id, key) in members.iter().flat_map(|id| ["a", "b", "c"].map(|key| (*id, key))) {
+        let written = timeout(ELECTION / 2, cluster.store(id).put(put(key, "v"))).await;
+        assert!(
+            matches!(written, Ok(Ok(_))),
+            "{key} at member {id}: {written:?}; {:?}",
+            cluster.store(id).groups()
+        );
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_transfer_to_the_leader_a_learner_or_no_member_changes_nothing() {
+    let mut cluster = healthy().await;
+    let (learner, term) = (cluster.add(true).await.unwrap(), cluster.store(1).raft_term());
+    cluster.join(learner).await;
+    for (to, succeeds) in [(1, true), (learner, false), (77, false)] {
+        let (moved, ()) = tokio::join!(cluster.store(1).move_leader(to), assert_serves(&cluster, &[2], 0));
+        assert_eq!((moved.is_ok(), cluster.store(1).raft_term()), (succeeds, term), "to {to}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn two_transfers_at_once_leave_one_leader() {
+    for second in [1, 2, 3] {
+        let cluster = division::settled().await;
+        let moved = tokio::join!(cluster.store(1).move_leader(2), cluster.store(1).move_leader(second));
+        assert_eq!(moved.0, Ok(()), "then to {second}");
+        assert_serves(&cluster, &[1, 2, 3], 0).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_transfer_waits_for_a_target_that_is_behind() {
+    for behind in [ELECTION / 10, ELECTION * 6 / 10] {
+        let cluster = division::settled().await;
+        cluster.server(3).syncs.send_replace(false);
+        cluster.server(1).put("a", "v").await;
+        let resume = async {
+            sleep(behind).await;
+            cluster.server(3).syncs.send_replace(true);
+        };
+        assert_eq!(tokio::join!(cluster.store(1).move_leader(3), resume).0, Ok(()), "{behind:?}");
+        assert_serves(&cluster, &[1, 2, 3], 0).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_source_or_target_of_a_transfer_can_be_removed_meanwhile() {
+    for (removed, rest) in [(1, [2, 3]), (2, [1, 3])] {
+        let cluster = healthy().await;
+        let removal = cluster.store(1).member_change(MemberChange::Remove(removed));
+        let (removal, _) = tokio::join!(removal, cluster.store(1).move_leader(2));
+        assert_eq!(removal.map(|members| members.len()), Ok(2), "member {removed}");
+        assert_serves(&cluster, &rest, 2).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_member_that_returns_deposes_no_leader_even_if_it_was_removed() {
+    for is_removed in [false, true] {
+        let cluster = healthy().await;
+        let terms = || Vec::from_iter(cluster.store(1).groups().unwrap()[..2].iter().map(|group| group.term));
+        let before = terms();
+        cluster.network.cut(3, true);
+        assert_serves(&cluster, &[1, 2], 5).await;
+        if is_removed {
+            cluster.store(1).member_change(MemberChange::Remove(3)).await.unwrap();
+        }
+        cluster.network.cut(3, false);
+        assert_serves(&cluster, &[1, 2], 4).await;
+        assert_eq!(terms(), before, "removed: {is_removed}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_learner_that_has_missed_its_promotion_still_votes() {
+    let mut cluster = healthy().await;
+    let learner = cluster.add(true).await.unwrap();
+    cluster.join(learner).await;
+    sleep(ELECTION).await;
+    cluster.network.cut(learner, true);
+    cluster.store(1).member_change(MemberChange::Promote(learner)).await.unwrap();
+    sleep(2 * ELECTION).await;
+    assert!(cluster.store(2).voters().contains(&learner) && cluster.store(learner).is_learner());
+    cluster.kill(1).await;
+    cluster.network.cut(learner, false);
+    assert_serves(&cluster, &[2, 3, learner], 5).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_leader_that_stepped_down_returns_without_an_election() {
+    let cluster = Cluster::start(5).await;
+    let old = cluster.leader().await;
+    let (near, far) = (old % 5 + 1, [1, 2, 3].map(|n| (old + n) % 5 + 1));
+    let hold = |is_held| {
+        far.iter().for_each(|far| [old, near].iter().for_each(|id| cluster.network.hold(*id, *far, is_held)))
+    };
+    hold(true);
+    assert_serves(&cluster, &far, 3).await;
+    for _ in 0..20 {
+        sleep(ELECTION / 2).await;
+        assert_eq!(cluster.store(near).leader(), None, "its watches must end");
+    }
+    let term = cluster.store(far[0]).raft_term();
+    hold(false);
+    assert_serves(&cluster, &[old, near], 3).await;
+    assert_eq!(cluster.store(old).raft_term(), term);
+}
