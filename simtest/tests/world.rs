@@ -75,14 +75,22 @@ fn short_noisy_world(members: usize, groups: u32, quota_bytes: Option<u64>) -> V
 }
 
 /// Runs a world that has next to nothing but its availability phase, with a fixed one-way delay and disk step. Returns its coverage.
-fn availability_world(members: usize, delay_ms: u64, sync_ms: u64, mut phase: Value) -> Value {
+fn availability_world(members: usize, delay_ms: u64, sync_ms: u64, phase: Value) -> Value {
+    availability_world_of(Plan::calm(1, members), delay_ms, sync_ms, phase)
+}
+
+/// The same with the members, groups and sets of `shape`.
+fn availability_world_of(shape: Plan, delay_ms: u64, sync_ms: u64, mut phase: Value) -> Value {
     let plan = Plan {
+        joiners: 0,
+        grows_at_ms: None,
+        shrinks_at_ms: None,
         clients: Vec::new(),
         watchers: 0,
         keepers: 0,
         duration_ms: 0,
         quota_bytes: None,
-        ..Plan::calm(1, members)
+        ..shape
     };
     phase["network"] = json!({ "min_ms": delay_ms, "max_ms": delay_ms, "lost_one_in": 0 });
     phase["disk"] = json!({ "min_ms": sync_ms, "max_ms": sync_ms });
@@ -128,6 +136,26 @@ fn two_members_elect_a_leader_and_serve_on_slow_disks_and_slow_links() {
         let coverage = availability_world(3, delay_ms, sync_ms, phase);
         assert!(coverage["timed_with_a_member_down"].as_u64() > Some(200), "{coverage}");
     }
+}
+
+#[test]
+fn all_groups_follow_the_home_leader_in_a_partial_partition() {
+    let ring = json!({ "burst": "writes", "cuts": [[0, 2], [1, 3], [2, 4], [3, 0], [4, 1]] });
+    let coverage = availability_world_of(Plan::calm(1, 5).with_groups(3), 1, 2, ring);
+    assert!(coverage["timed_with_cut_links"].as_u64() > Some(200), "{coverage}");
+}
+
+#[test]
+fn a_home_leader_that_is_cut_off_from_a_set_hands_over() {
+    let phase = json!({ "burst": "writes", "cuts": [[0, 3], [0, 4], [0, 5]] });
+    let coverage = availability_world_of(Plan { groups: 3, ..Plan::calm(1, 6).with_sets(2) }, 1, 2, phase);
+    assert!(coverage["timed_across_sets"].as_u64() > Some(200), "{coverage}");
+}
+
+#[test]
+fn a_member_serves_after_a_transfer_to_one_that_never_starts() {
+    let phase = json!({ "burst": "writes", "actions": [[0, { "add": { "is_learner": false } }]] });
+    assert_eq!(availability_world(1, 1, 2, phase)["member_changes_before_timing"], 1);
 }
 
 #[test]

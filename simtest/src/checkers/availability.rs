@@ -1,4 +1,5 @@
-//! Once faults have been unchanged for some election timeouts, every request succeeds and every watch delivers within a bound.
+//! Once faults have been unchanged for some election timeouts, every request succeeds and every watch delivers within a bound. A healthy
+//! leader with a quorum stays.
 //!
 //! [`Bounds`] counts the protocol's round trips and syncs; `docs/develop/testing.md` derives them. No term is fitted to a measurement, and
 //! none grows with the number of requests, except through their bytes. All times are milliseconds of the world.
@@ -147,21 +148,41 @@ pub(crate) struct Observed {
     pub(crate) watches: Vec<Watch>,
     /// Leases that were still there after [`Bounds::expiry_ms`].
     pub(crate) overdue_leases: usize,
-    /// A member that clients reach, but no majority. As in etcd, requests to it may fail; its watches must end.
-    pub(crate) isolated: Option<usize>,
+    pub(crate) excused: Excused,
+    /// The home leader and its term, at moments between which they must not change.
+    pub(crate) leaders: Vec<Option<(usize, u64)>>,
+}
+
+/// Members that clients reach, but whose requests may fail or be late, as in etcd.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Excused {
+    /// They do not reach the home leader, so their watches must end.
+    pub(crate) leaderless: Vec<usize>,
+    /// They hear it, so their watches may lag.
+    pub(crate) lagging: Vec<usize>,
+}
+
+impl Excused {
+    pub(crate) fn contains(&self, member: usize) -> bool {
+        self.leaderless.contains(&member) || self.lagging.contains(&member)
+    }
 }
 
 impl Observed {
     /// The requests that must succeed.
     pub(crate) fn due(&self) -> impl Iterator<Item = &Call> {
-        self.calls.iter().filter(|call| self.isolated.is_none_or(|member| !call.members.contains(&member)))
+        self.calls.iter().filter(|call| !call.members.iter().any(|member| self.excused.contains(*member)))
+    }
+
+    fn due_watches(&self) -> impl Iterator<Item = &Watch> {
+        self.watches.iter().filter(|watch| !self.excused.lagging.contains(&watch.member))
     }
 
     /// Whether nothing is outstanding that [`check`] expects.
     pub(crate) fn is_complete(&self) -> bool {
         let newest = self.watched_writes.iter().map(|(_, revision)| revision).max();
         self.due().all(|call| call.outcome.is_some())
-            && self.watches.iter().all(|watch| watch.events.last().map(|(_, revision)| revision) >= newest)
+            && self.due_watches().all(|watch| watch.events.last().map(|(_, revision)| revision) >= newest)
     }
 
     /// Bytes that may be ahead of something between two times: all that is outstanding for a request of the burst, and for anything
@@ -197,7 +218,11 @@ pub(crate) fn check(observed: &Observed, bounds: Bounds, judged: &mut Judged) ->
     if observed.overdue_leases > 0 {
         requests.push(Some(format!("{} leases did not expire in time", observed.overdue_leases)));
     }
-    let events = observed.watches.iter().flat_map(|watch| {
+    if observed.leaders.iter().any(|leader| leader.is_none() || *leader != observed.leaders[0]) {
+        requests
+            .push(Some(format!("the home leader did not stay; member and term were {:?}", observed.leaders)));
+    }
+    let events = observed.due_watches().flat_map(|watch| {
         observed.watched_writes.iter().map(move |write| check_event(watch, *write, observed, bounds))
     });
     let mut violations = Vec::new();
@@ -291,7 +316,19 @@ mod tests {
             ([burst(12_100), vec![after(2_260)]].concat(), true, "behind the windows"),
             ([burst(12_100), vec![after(2_261)]].concat(), false, "behind another client's queue"),
         ] {
-            assert_eq!(holds(&Observed { calls, isolated: Some(2), ..Observed::default() }), want, "{why}");
+            let excused = Excused { leaderless: vec![2], lagging: Vec::new() };
+            assert_eq!(holds(&Observed { calls, excused, ..Observed::default() }), want, "{why}");
+        }
+    }
+
+    #[test]
+    fn the_leader_stays() {
+        for (last, want) in [(Some((0, 4)), true), (Some((0, 6)), false), (None, false)] {
+            assert_eq!(
+                holds(&Observed { leaders: vec![Some((0, 4)), last], ..Observed::default() }),
+                want,
+                "{last:?}"
+            );
         }
     }
 

@@ -13,7 +13,7 @@ use std::time::Duration;
 use hyper_util::rt::TokioIo;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::sync::watch;
-use tokio::task::JoinSet;
+use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::sleep;
 use tonic::Code;
 use tonic::transport::{Channel, Endpoint};
@@ -41,6 +41,7 @@ pub(crate) struct Balancer {
     token: Token,
     /// One task for each endpoint.
     connections: JoinSet<()>,
+    handles: Vec<(usize, AbortHandle)>,
 }
 
 impl Balancer {
@@ -55,10 +56,10 @@ impl Balancer {
         F: Future<Output = io::Result<S>> + Send,
     {
         let ready = watch::Sender::new(BTreeMap::new());
-        let mut connections = JoinSet::new();
+        let (mut connections, mut handles) = (JoinSet::new(), Vec::new());
         for &endpoint in endpoints {
             let (ready, dial) = (ready.clone(), dial.clone());
-            connections.spawn(async move {
+            let handle = connections.spawn(async move {
                 let mut pause = RECONNECT_PAUSE;
                 loop {
                     if let Ok(stream) = dial(endpoint).await
@@ -75,14 +76,27 @@ impl Balancer {
                     }
                 }
             });
+            handles.push((endpoint, handle));
         }
-        Balancer { ready, picks: AtomicUsize::new(0), token, connections }
+        Balancer { ready, picks: AtomicUsize::new(0), token, connections, handles }
     }
 
     /// Waits until every endpoint is ready.
     pub(crate) async fn connected(&self) {
         // The sender is in `self`.
         let _ = self.ready.subscribe().wait_for(|ready| ready.len() == self.connections.len()).await;
+    }
+
+    pub(crate) fn ready_count(&self) -> usize {
+        self.ready.borrow().len()
+    }
+
+    /// Drops the endpoints that `keep` rejects.
+    pub(crate) fn retain(&self, keep: impl Fn(usize) -> bool) {
+        for (endpoint, handle) in self.handles.iter().filter(|(endpoint, _)| !keep(*endpoint)) {
+            handle.abort();
+            self.ready.send_modify(|ready| drop(ready.remove(endpoint)));
+        }
     }
 
     /// The next endpoint that is ready, and a client of it.

@@ -190,6 +190,10 @@ impl Client {
         })
     }
 
+    pub(crate) async fn move_leader(&mut self, target_id: u64) -> Result<(), Status> {
+        self.maintenance.move_leader(pb::MoveLeaderRequest { target_id }).await.map(drop)
+    }
+
     async fn call_cluster(
         &mut self,
         request: &MemberRequest,

@@ -377,6 +377,13 @@ impl Computer {
         }
     }
 
+    /// Stops all work of its process on the disk, or resumes it.
+    pub(super) fn set_disk_stalled(&self, is_stalled: bool) {
+        if let Some(running) = &self.running {
+            running.wire.is_disk_stalled.send_replace(is_stalled);
+        }
+    }
+
     /// Lets bits of a file change by themselves.
     pub(super) fn rot(&mut self, bits: u64, coverage: &mut Coverage) {
         let rots = self.disk.rot(bits, &mut self.dice);

@@ -123,7 +123,12 @@ const AVAILABILITY_FLOORS: [(&str, u64); 8] = [
 ];
 
 /// The same in clusters that can lose a member, beside the others.
-const LASTING_FAULT_FLOORS: [(&str, u64); 4] = [
+const LASTING_FAULT_FLOORS: [(&str, u64); 9] = [
+    ("timed_with_cut_links", 10_000),
+    ("timed_with_a_stalled_disk", 1_000),
+    ("timed_after_a_stall", 1_000),
+    ("transfers_before_timing", 20),
+    ("member_changes_before_timing", 20),
     ("timed_with_a_member_down", 10_000),
     ("timed_with_a_member_isolated", 10_000),
     ("timed_with_a_full_disk", 10_000),

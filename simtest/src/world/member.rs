@@ -16,6 +16,7 @@ use server::serve::{
     End, Host as Hardware, Keeper, Member, Port as Served, ServeError, Settings, Start as Life, Urgency,
     dialer_over, live,
 };
+use tokio::sync::watch;
 use tokio::task::JoinSet;
 
 use super::availability;
@@ -36,6 +37,9 @@ pub(super) const TELL_MS: u64 = 50;
 /// What a member says of itself.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(super) struct Told {
+    pub(super) id: u64,
+    /// Whether it leads any raft group. Only reported in the availability phase of a world with replica sets.
+    pub(super) leads_a_group: bool,
     /// The term in which it leads, if it does.
     pub(super) leads_in: Option<u64>,
     /// How often it gave up entries for others in their place.
@@ -57,12 +61,15 @@ pub(super) struct Told {
 pub(super) struct Wire {
     /// How long the disk takes for a step now.
     pub(super) disk_times: Mutex<Times>,
+    pub(super) is_disk_stalled: watch::Sender<bool>,
     /// Raised to stop the process cleanly.
     pub(super) stop: FlagPole,
     /// Whether it has come to take connections.
     pub(super) served: Mutex<bool>,
     /// Its engine, while that is open.
     pub(super) engine: Mutex<Weak<Engine>>,
+    /// Whether [`Told::leads_a_group`] is reported, which reads the index.
+    reports_groups: Mutex<bool>,
     /// How it is.
     pub(super) told: Mutex<Told>,
     /// How it ended by itself, or as it was told to.
@@ -73,9 +80,11 @@ impl Wire {
     pub(super) fn new(disk_times: Times) -> Arc<Wire> {
         Arc::new(Wire {
             disk_times: Mutex::new(disk_times),
+            is_disk_stalled: watch::Sender::new(false),
             stop: FlagPole::new(),
             served: Mutex::default(),
             engine: Mutex::default(),
+            reports_groups: Mutex::default(),
             told: Mutex::default(),
             ended: Mutex::default(),
         })
@@ -104,8 +113,19 @@ struct Tasks {
 }
 
 impl Hardware for Tasks {
-    fn run(&self, _name: &'static str, _urgency: Urgency, keeper: Keeper) -> Result<(), ServeError> {
-        tokio::spawn(keeper);
+    fn run(&self, _name: &'static str, _urgency: Urgency, mut keeper: Keeper) -> Result<(), ServeError> {
+        let wire = Arc::clone(&self.wire);
+        tokio::spawn(async move {
+            let mut stalls = wire.is_disk_stalled.subscribe();
+            loop {
+                let is_stalled = *stalls.borrow_and_update();
+                tokio::select! {
+                    biased;
+                    _ = stalls.changed() => {}
+                    () = &mut keeper, if !is_stalled => return,
+                }
+            }
+        });
         Ok(())
     }
 
@@ -135,6 +155,7 @@ pub(super) async fn run(start: Start) {
     let life = Life { settings: &settings, disk, seed, host: Arc::new(tasks), stop: wire.stop.flag() };
     let ended = live(life, |member| {
         if let Some(layout) = layout {
+            *wire.reports_groups.lock() = true;
             tokio::spawn(layout.run(member.store().clone(), member.stopping()));
         }
         if let Some(sets) = sets.as_ref().filter(|_| !resets_policies) {
@@ -190,6 +211,11 @@ async fn tell(store: Store, wire: Arc<Wire>) {
         let (mended, differ) = store.damages();
         let (leads_in, across) = (leads.then_some(status.raft_term), store.across_groups());
         *wire.told.lock() = Told {
+            id: store.member_id(),
+            leads_a_group: *wire.reports_groups.lock()
+                && store
+                    .groups()
+                    .is_ok_and(|groups| groups.iter().any(|group| group.leader == store.member_id())),
             leads_in,
             cuts,
             mended,

@@ -156,10 +156,10 @@ pub fn run(plan: &Plan, trace: &Trace) -> Report {
 /// The same with the availability phase, if `scenario` has one and all was well until then.
 #[must_use]
 pub fn run_scenario(scenario: &Scenario, trace: &Trace) -> Report {
-    run_phases(&scenario.plan, scenario.availability, trace)
+    run_phases(&scenario.plan, scenario.availability.as_ref(), trace)
 }
 
-fn run_phases(plan: &Plan, availability: Option<Phase>, trace: &Trace) -> Report {
+fn run_phases(plan: &Plan, availability: Option<&Phase>, trace: &Trace) -> Report {
     system::begin(plan.seed);
     panics::watch();
     let mut world = World::new(plan, trace.clone());

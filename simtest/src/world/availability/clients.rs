@@ -2,6 +2,7 @@
 //! the burst. Both balance and retry as clientv3 does. If a replica set is lost, the first also keeps sending requests that need it.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -11,8 +12,8 @@ use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
 use super::layout::{HEARTBEATS, LOST, PREFIXES};
-use super::plan::{Burst, LastingFault, Phase};
-use crate::checkers::availability::{Bounds, Call, Kind, Observed, Watch};
+use super::plan::{Burst, Phase};
+use crate::checkers::availability::{Bounds, Call, Excused, Kind, Observed, Watch};
 use crate::client::balancer::{Balancer, RETRY_PAUSE, is_repeatable};
 use crate::client::{self, AuthRequest, Client, Token};
 use crate::model::refuse;
@@ -24,8 +25,7 @@ use crate::world::{Access, CLIENTS};
 /// Pause between two probes while a fault settles, and once they are timed.
 const SETTLING_PAUSE: Duration = Duration::from_millis(200);
 const PROBE_PAUSE: Duration = Duration::from_millis(40);
-/// How long probes are timed before the burst: each of the five kinds goes to each of three members.
-const BEFORE_BURST: Duration = Duration::from_millis(800);
+const PROBE_KINDS: usize = 5;
 /// How long a client waits for a response or an event: longer than a member's queue and request timeouts together.
 const PATIENCE: Duration = Duration::from_secs(15);
 
@@ -58,8 +58,8 @@ pub(super) struct Clients {
     access: Access,
     phase: Phase,
     bounds: Bounds,
-    /// The member that the fault hits, counted from 0.
-    victim: usize,
+    /// The member that gets a burst of large writes, counted from 0.
+    target: AtomicUsize,
     stage: watch::Sender<Stage>,
     observed: Mutex<Observed>,
 }
@@ -73,17 +73,16 @@ struct Sender {
 }
 
 impl Clients {
-    pub(super) fn new(access: Access, phase: Phase, bounds: Bounds, victim: usize) -> Arc<Clients> {
+    pub(super) fn new(access: Access, phase: Phase, bounds: Bounds) -> Arc<Clients> {
         let observed = Mutex::new(Observed {
             watches: vec![Watch::default(); bounds.members as usize],
-            isolated: (phase.fault == Some(LastingFault::Isolated)).then_some(victim),
             ..Observed::default()
         });
         Arc::new(Clients {
             access,
             phase,
             bounds,
-            victim,
+            target: AtomicUsize::new(0),
             stage: watch::Sender::new(Stage::Connecting),
             observed,
         })
@@ -93,7 +92,13 @@ impl Clients {
         *self.stage.borrow() >= stage
     }
 
-    pub(super) fn advance(&self, stage: Stage) {
+    pub(super) fn start_timing(&self, target: usize, excused: Excused) {
+        self.target.store(target, Ordering::Relaxed);
+        self.observed.lock().excused = excused;
+        self.advance(Stage::Timed);
+    }
+
+    fn advance(&self, stage: Stage) {
         self.stage.send_replace(stage);
     }
 
@@ -104,14 +109,7 @@ impl Clients {
     /// Runs until [`Stage::Over`]. The world advances to [`Stage::Timed`].
     pub(super) async fn run(self: Arc<Self>) {
         let all: Vec<usize> = (0..self.bounds.members as usize).collect();
-        let isolated = self.observed.lock().isolated;
-        let of_burst: Vec<usize> = match self.phase.burst {
-            Burst::LargeWrites if self.phase.loses_set() => vec![0],
-            Burst::LargeWrites => vec![(self.victim + 1) % all.len()],
-            // Requests to an isolated member would not be timed.
-            _ => all.iter().copied().filter(|member| Some(*member) != isolated).collect(),
-        };
-        let (prober, burster) = (self.sender(&all, false), self.sender(&of_burst, true));
+        let (prober, burster) = (self.sender(&all, false), self.sender(&all, true));
         prober.balancer.connected().await;
         burster.balancer.connected().await;
         let revision = prober.prepare().await;
@@ -124,7 +122,13 @@ impl Clients {
         self.advance(Stage::Settling);
         // The sender is in `self`.
         let _ = self.stage.subscribe().wait_for(|stage| *stage == Stage::Timed).await;
-        sleep(BEFORE_BURST).await;
+        burster.balancer.retain(|member| match self.phase.burst {
+            Burst::LargeWrites => member == self.target.load(Ordering::Relaxed),
+            // Requests to the others would not be timed.
+            _ => !self.observed.lock().excused.contains(member),
+        });
+        // Each kind of probe goes to each member first.
+        sleep(PROBE_PAUSE * PROBE_KINDS as u32 * (1 + self.bounds.members.max(3) as u32)).await;
         burster.burst().await;
         probes.abort();
         let complete = async {
@@ -224,6 +228,10 @@ impl Sender {
                 tokio::spawn(self.clone().request_lost_set(number));
             }
             let is_heartbeat = number % 5 == 0;
+            if is_heartbeat && self.balancer.ready_count() == PROBE_KINDS {
+                // Otherwise each kind would always go to the same member.
+                self.balancer.pick().await;
+            }
             let (kind, request) = match number % 5 {
                 0 => (Kind::Put, Request::Put(put(format!("{}{number}", HEARTBEATS[0]).into()))),
                 1 => (Kind::Put, Request::Put(put(key("probe", number)))),

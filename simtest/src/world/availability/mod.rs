@@ -1,12 +1,16 @@
 //! The last phase of a world: ordinary load under conditions that last, timed by `checkers::availability`.
 //!
 //! The members restart on what the faults have left, with default limits and policies: the tiny ones of the plan reject and serialize
-//! requests on purpose. Once all serve, one gets a lasting fault. When that has settled, the `clients` are timed.
+//! requests on purpose. Once all serve, the `faults` begin, and an `administrator` may act. The `topology` says which members must still
+//! serve. When all that has settled, the `clients` are timed.
 //! With replica sets, the `layout` decides which set has which of their keys.
 
+mod administrator;
 mod clients;
+mod faults;
 mod layout;
 mod plan;
+mod topology;
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -22,10 +26,11 @@ use super::member::TELL_MS;
 use super::process::Process;
 use super::sets::SET_SIZE;
 use super::{END_MS, Plan, World};
-use crate::checkers::availability::{self, Bounds};
+use crate::checkers::availability::{self, Bounds, Observed};
 use crate::checkers::{Judged, Violation};
 use crate::settings;
 use clients::{Clients, Stage};
+use faults::Faults;
 pub(super) use layout::Layout;
 pub(super) use plan::Phase;
 pub use plan::Scenario;
@@ -33,6 +38,9 @@ use plan::{Burst, LastingFault};
 
 /// Election timeouts until a fault has settled: one to notice it, three until streams without a leader end, and one for their check.
 const SETTLE_ELECTIONS: u64 = 5;
+/// The same with partial faults: three to notice an idle link's cut, three for an election, three for the home group's transfer to a better
+/// member, and three for two transfers of another group. A slow disk takes six to measure, instead of the first two.
+const PARTIAL_ELECTIONS: u64 = 12;
 /// The same after the start alone, in which groups move to their preferred leaders.
 const START_ELECTIONS: u64 = 1;
 /// Large enough for a write window. Those of the default size would take most of a world's CPU time to fill with zeros.
@@ -43,7 +51,7 @@ impl World {
     pub(super) fn check_availability(
         &mut self,
         plan: &Plan,
-        phase: Phase,
+        phase: &Phase,
         judged: &mut Judged,
     ) -> Result<Vec<Violation>, String> {
         self.trace.event("world", format_args!("availability: {phase:?}"));
@@ -76,45 +84,44 @@ impl World {
             world.members.iter().position(|member| is_ready && member.told().leads_in.is_some())
         })?;
         let set_size = if has_sets { SET_SIZE } else { members };
-        let last_set = members - set_size..members;
-        let victim = (leader + usize::from(!phase.hits_leader)) % set_size
-            + if phase.hits_last_set || phase.loses_set() { last_set.start } else { 0 };
-        let clients = Clients::new(self.access.clone(), phase, bounds, victim);
+        let faults = Faults::new(phase, members, set_size, leader);
+        let clients = Clients::new(self.access.clone(), phase.clone(), bounds);
         self.clients = Process::start(self.now_ms, Arc::clone(&clients).run());
         self.until("the restarted members serve", |_| clients.has_reached(Stage::Settling).then_some(()))?;
 
-        if let Some(fault) = phase.fault {
-            self.trace.event("fault", format_args!("member {victim}: {fault:?} from now on"));
-        }
-        match phase.fault {
-            Some(LastingFault::Down) => self.members[victim].dismantle(),
-            Some(LastingFault::Isolated) => self.set_apart(self.members[victim].host, true, true),
-            Some(LastingFault::SetDown) => last_set.for_each(|member| self.members[member].dismantle()),
-            Some(LastingFault::SetWithoutQuorum) => {
-                last_set
-                    .filter(|member| *member != victim)
-                    .for_each(|member| self.members[member].dismantle());
-            }
-            Some(LastingFault::FullDisk) | None => {}
-        }
+        let first_leader = self.home_leader();
+        self.begin_faults(&faults)?;
         if let Some(layout) = layout {
             layout.has_lost_set.store(layout.loses_set, Ordering::Relaxed);
         }
-        let elections = if phase.fault.is_some() { SETTLE_ELECTIONS } else { START_ELECTIONS };
-        let settled_ms = self.now_ms + elections * defaults.election_ms + bounds.dial_ms();
+        // Each new leader opens connections.
+        let (elections, dials) = match phase.fault {
+            _ if phase.is_partial() => (PARTIAL_ELECTIONS, 4),
+            Some(_) => (SETTLE_ELECTIONS, 1),
+            None => (START_ELECTIONS, 1),
+        };
+        let settled_ms = self.now_ms + elections * defaults.election_ms + dials * bounds.dial_ms();
+        let mut leaders = Vec::from_iter(first_leader.filter(|(leader, _)| faults.spares(*leader)).map(Some));
         self.until("the timed clients end", |world| {
             if phase.fault == Some(LastingFault::FullDisk) {
                 // Whatever fills the disk also takes what the member frees.
-                world.members[victim].disk.set_room(Some(0));
+                world.members[faults.victim].disk.set_room(Some(0));
             }
             if world.now_ms == settled_ms {
-                world.trace.event("world", format_args!("requests are timed from now on"));
-                clients.advance(Stage::Timed);
+                let leader = world.home_leader();
+                let excused = leader.map(|(leader, _)| world.excused(&faults, leader)).unwrap_or_default();
+                world.trace.event(
+                    "world",
+                    format_args!("requests are timed from now on; leader {leader:?}, {excused:?}"),
+                );
+                leaders.push(leader);
+                clients.start_timing(faults.healthy_member(&excused), excused);
             }
             clients.has_reached(Stage::Over).then_some(())
         })?;
 
-        let observed = clients.take_observed();
+        leaders.push(self.home_leader());
+        let observed = Observed { leaders, ..clients.take_observed() };
         for call in &observed.calls {
             self.trace.line("client", format_args!("{call:?}"));
         }
@@ -124,6 +131,13 @@ impl World {
             ("timed_with_a_member_down", phase.fault == Some(LastingFault::Down)),
             ("timed_with_a_member_isolated", phase.fault == Some(LastingFault::Isolated)),
             ("timed_with_a_full_disk", phase.fault == Some(LastingFault::FullDisk)),
+            ("timed_with_cut_links", !phase.cuts.is_empty()),
+            ("timed_with_one_slow_disk", phase.fault == Some(LastingFault::SlowDisk)),
+            ("timed_with_a_stalled_disk", phase.fault == Some(LastingFault::StalledDisk)),
+            (
+                "timed_after_a_stall",
+                matches!(phase.fault, Some(LastingFault::DiskStall | LastingFault::DiskHiccup)),
+            ),
             ("timed_with_a_set_down", phase.fault == Some(LastingFault::SetDown)),
             ("timed_with_a_set_without_quorum", phase.fault == Some(LastingFault::SetWithoutQuorum)),
             ("timed_across_sets", has_sets && !phase.loses_set()),
@@ -178,4 +192,6 @@ fn reset_limits(settings: &mut Settings, defaults: &Settings) {
     settings.compare_ms = defaults.compare_ms;
     settings.scrub_interval = defaults.scrub_interval;
     settings.part_keys = defaults.part_keys;
+    // It would reject every change of members in the first seconds after the restart, and most during a fault.
+    settings.member_rules.strict = false;
 }

@@ -2,8 +2,10 @@
 
 use serde::{Deserialize, Serialize};
 
+use super::topology::Topology;
 use crate::world::dice::Dice;
 use crate::world::plan::Times;
+use crate::world::sets::SET_SIZE;
 use crate::world::{Delays, Plan};
 
 /// A [`Plan`] and the availability phase after it: the contents of a plan file.
@@ -44,6 +46,8 @@ impl Scenario {
             .any(|ms| *ms > DELAY_MS_MAX)
         {
             &format!("no delay may exceed {DELAY_MS_MAX} ms")
+        } else if let Some(problem) = phase.partial_fault_problem(&self.plan) {
+            problem
         } else {
             return Ok(());
         };
@@ -52,9 +56,13 @@ impl Scenario {
 }
 
 const DELAY_MS_MAX: u64 = 10_000;
+/// When the fault and the cuts begin, in the time of the actions.
+pub(super) const FAULT_AT_MS: u64 = 300;
 
 /// Conditions that hold for the whole phase, and its load.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+///
+/// Members are named by RANK: the home leader is 0, the members after it in its set follow, and then the other sets in the same order.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(in crate::world) struct Phase {
     pub(super) network: Delays,
@@ -70,9 +78,36 @@ pub(in crate::world) struct Phase {
     #[serde(default)]
     pub(super) hits_last_set: bool,
     pub(super) burst: Burst,
+    /// Links that lose all packets from the first rank to the second.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(super) cuts: Vec<[usize; 2]>,
+    /// With their times in milliseconds; see [`FAULT_AT_MS`].
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(super) actions: Vec<(u64, Action)>,
 }
 
-/// A fault that does not end: of one member, or of the last replica set.
+/// An administrator's request around the start of the fault.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case", deny_unknown_fields)]
+pub(super) enum Action {
+    MoveLeader {
+        to: usize,
+    },
+    /// Adds a member that never starts, and tries to make it the leader.
+    Add {
+        is_learner: bool,
+    },
+    Remove {
+        member: usize,
+    },
+    /// Removes a member, and adds and starts a new one on its host.
+    Replace {
+        member: usize,
+        as_learner: bool,
+    },
+}
+
+/// A fault of one member, or of the last replica set. All but two last to the end.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(super) enum LastingFault {
@@ -80,6 +115,13 @@ pub(super) enum LastingFault {
     /// Cut off from the other members, but not from the clients.
     Isolated,
     FullDisk,
+    /// Its steps take over four times as long as the others'.
+    SlowDisk,
+    StalledDisk,
+    /// It resumes after three election timeouts.
+    DiskStall,
+    /// It resumes within half an election timeout.
+    DiskHiccup,
     SetDown,
     /// One member survives.
     SetWithoutQuorum,
@@ -119,7 +161,7 @@ impl Phase {
         } else {
             dice.pick(&[None, Some(Down), Some(Isolated), Some(FullDisk)])
         };
-        Phase {
+        let phase = Phase {
             network: Delays { min_ms: dice.pick(&[1, delay_ms]), max_ms: delay_ms, lost_one_in: 0 },
             disk: Times { min_ms: dice.pick(&[sync_ms / 2, sync_ms]), max_ms: sync_ms },
             connect_ms: dice.pick(&[0, 0, 300, 1_300]),
@@ -127,11 +169,135 @@ impl Phase {
             hits_leader: dice.one_in(2),
             hits_last_set: ends_with_sets(plan) && dice.one_in(2),
             burst,
+            cuts: Vec::new(),
+            actions: Vec::new(),
+        };
+        if phase.loses_set() || plan.faults.is_empty() || dice.one_in(2) {
+            return phase;
         }
+        let mut partial = std::iter::repeat_with(|| phase.with_partial_faults(plan, &mut dice));
+        partial
+            .find(|phase| phase.is_partial() && phase.partial_fault_problem(plan).is_none())
+            .expect("it is endless")
+    }
+
+    /// The same conditions with another fault, cuts and actions. They may leave no majority.
+    fn with_partial_faults(&self, plan: &Plan, dice: &mut Dice) -> Phase {
+        use LastingFault::{DiskHiccup, DiskStall, Down, SlowDisk, StalledDisk};
+        let (members, set_size) = final_size(plan);
+        let (fault, mut cuts) = if dice.one_in(4) {
+            (
+                dice.pick(&[
+                    None,
+                    Some(SlowDisk),
+                    Some(SlowDisk),
+                    Some(StalledDisk),
+                    Some(DiskStall),
+                    Some(DiskHiccup),
+                ]),
+                Vec::new(),
+            )
+        } else {
+            let links = (0..members).flat_map(|a| (a + 1..members).map(move |b| [a, b]));
+            (dice.pick(&[None, None, None, Some(Down), Some(StalledDisk), Some(DiskStall)]), links.collect())
+        };
+        // The leader's links matter most.
+        let rarity = dice.pick(&[2, 4, 8]);
+        cuts.retain(|[a, _]| dice.one_in(if *a == 0 { 2 } else { rarity }));
+        let directed =
+            |[a, b]: [usize; 2]| dice.pick(&[&[[a, b]][..], &[[b, a]], &[[a, b], [b, a]]]).to_vec();
+        let cuts = cuts.into_iter().flat_map(directed).collect();
+        let count = dice.pick(&[0, 0, 1, 2, 3]);
+        let action = || {
+            let (member, is_learner) = (dice.between(0, members as u64 - 1) as usize, dice.one_in(3));
+            let change = dice.pick(&[
+                Action::Add { is_learner },
+                Action::Remove { member },
+                Action::Replace { member, as_learner: is_learner },
+            ]);
+            let (from_ms, to_ms) =
+                dice.pick(&[(0, 10 * FAULT_AT_MS), (FAULT_AT_MS - 4 * self.network.max_ms, FAULT_AT_MS)]);
+            (dice.between(from_ms, to_ms), dice.pick(&[Action::MoveLeader { to: member % set_size }, change]))
+        };
+        let actions = std::iter::repeat_with(action).take(count).collect();
+        Phase { fault: fault.filter(|_| members >= 3), cuts, actions, ..self.clone() }
+    }
+
+    /// Why the cluster need not serve within the bounds under these cuts and actions, if so.
+    fn partial_fault_problem(&self, plan: &Plan) -> Option<&'static str> {
+        let (members, set_size) = final_size(plan);
+        let named = self.actions.iter().filter_map(|(_, action)| match action {
+            Action::MoveLeader { to: member }
+            | Action::Remove { member }
+            | Action::Replace { member, .. } => Some(member),
+            Action::Add { .. } => None,
+        });
+        let count =
+            |holds: fn(&Action) -> bool| self.actions.iter().filter(|(_, action)| holds(action)).count();
+        let replaces = count(|action| matches!(action, Action::Replace { .. })) > 0;
+        Some(if !self.is_partial() {
+            return None;
+        } else if named.chain(self.cuts.iter().flatten()).any(|rank| *rank >= members) {
+            "`cuts` and `actions` must name ranks below the number of members"
+        } else if self.actions.iter().any(|(at_ms, _)| *at_ms > DELAY_MS_MAX) {
+            "`actions` must start within 10 s"
+        } else if count(|action| !matches!(action, Action::MoveLeader { .. })) > 1 {
+            "only one of the `actions` may change the members"
+        } else if replaces && (members < 3 || plan.sets > 1 || !self.topology(members, set_size).is_intact())
+        {
+            "`replace` needs one set of three or more members, without a lasting fault or `cuts`"
+        } else if self.loses_set() || !self.topology(members, set_size).must_serve() {
+            "`fault`, `cuts` and `actions` must leave a connected majority"
+        } else {
+            return None;
+        })
+    }
+
+    /// Whether members or links half work, or an administrator acts.
+    pub(super) fn is_partial(&self) -> bool {
+        use LastingFault::{DiskHiccup, DiskStall, SlowDisk, StalledDisk};
+        matches!(self.fault, Some(SlowDisk | StalledDisk | DiskStall | DiskHiccup))
+            || !self.cuts.is_empty()
+            || !self.actions.is_empty()
+    }
+
+    /// The rank that the fault hits.
+    pub(super) fn victim(&self, members: usize, set_size: usize) -> usize {
+        usize::from(!self.hits_leader) % set_size
+            + if self.hits_last_set || self.loses_set() { members - set_size } else { 0 }
+    }
+
+    /// The lasting state, by rank. A lost set is left out.
+    pub(super) fn topology(&self, members: usize, set_size: usize) -> Topology {
+        use LastingFault::{Down, FullDisk, Isolated, SlowDisk, StalledDisk};
+        let (victim, mut cuts) = (self.victim(members, set_size), self.cuts.clone());
+        if self.fault == Some(Isolated) {
+            cuts.extend(
+                (0..members)
+                    .filter(|other| *other != victim)
+                    .flat_map(|other| [[victim, other], [other, victim]]),
+            );
+        }
+        let removed = self.actions.iter().filter_map(|(_, action)| {
+            if let Action::Remove { member } = action { Some(*member) } else { None }
+        });
+        let faulty = removed
+            .chain(matches!(self.fault, Some(Down | FullDisk | SlowDisk | StalledDisk)).then_some(victim))
+            .collect();
+        Topology { members, set_size, faulty, cuts }
     }
 
     pub(super) fn loses_set(&self) -> bool {
         matches!(self.fault, Some(LastingFault::SetDown | LastingFault::SetWithoutQuorum))
+    }
+}
+
+/// The number of members at the end of a plan, and of those in each set.
+fn final_size(plan: &Plan) -> (usize, usize) {
+    if plan.sets > 1 {
+        (plan.members - SET_SIZE * usize::from(plan.shrinks_at_ms.is_some()), SET_SIZE)
+    } else {
+        (plan.members, plan.members)
     }
 }
 
