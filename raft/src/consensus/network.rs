@@ -41,8 +41,9 @@ use crate::replica::AppliedState;
 use crate::transport::{Answer, CallError, Lane, Link, Links};
 use crate::types::{FormatVersion, HOME};
 
-/// Requests to append, and bytes of them, that may wait for their answers.
-const IN_FLIGHT: (usize, usize) = (16, 8 * 1024 * 1024);
+/// Requests to append, and bytes of them, that may wait for their answers. The number exceeds the depth of an evaluator's pipeline, with a
+/// notice for each batch.
+const IN_FLIGHT: (usize, usize) = (256, 8 * 1024 * 1024);
 
 /// Makes connections to peers, for one group.
 #[derive(Clone)]

@@ -1,7 +1,7 @@
 //! What a leader does with requests: it evaluates them in sequence, and proposes their effects in batches.
 //!
 //! * `inbox`: an evaluator's queue. `terms`: the loop over the terms in which this member leads. `admission`: alarms, quota and
-//!   back-pressure. `quotas`: hard limits by prefix. Both evaluators use these four.
+//!   back-pressure. `quotas`: hard limits by prefix. `pipeline`: how many batches are in flight. Both evaluators use these five.
 //! * `home`: the home group's evaluator. `member_rules`: which changes of members it rejects.
 //! * `group`: the evaluator of any other group. `reachability`: how well a member could lead one.
 //! * `messages`: one-way commands between the two kinds of evaluator.
@@ -14,6 +14,7 @@ mod home;
 mod inbox;
 mod member_rules;
 mod messages;
+mod pipeline;
 mod quotas;
 mod reachability;
 mod terms;

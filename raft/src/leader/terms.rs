@@ -4,12 +4,13 @@
 //! A failed proposal voids every batch that was evaluated on top of it. The next fence makes that final, and evaluation restarts from the
 //! applied state.
 
+use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use engine::batch::{Encoder, Header};
-use tokio::time::{Interval, MissedTickBehavior};
+use tokio::time::{Instant, Sleep};
 
 use super::inbox::Inbox;
 use crate::consensus::{Group, Proposed};
@@ -18,8 +19,6 @@ use crate::replica::Lifecycle;
 use crate::state::Note;
 use crate::types::{Error, Result};
 
-/// Batches in flight at most: one that is being synced, and one behind it.
-pub(super) const IN_FLIGHT_MAX: usize = 2;
 /// A batch is proposed once it has this many bytes.
 pub(super) const BATCH_BYTES: usize = 1024 * 1024;
 /// Pause between a loss and the next fence.
@@ -74,11 +73,18 @@ pub(super) async fn oldest_applied(oldest: Option<&mut Proposed>) -> Result<()> 
     }
 }
 
-/// The timer of a leader's periodic checks: four to an election timeout.
-pub(super) fn check_timer(config: &StoreConfig) -> Interval {
-    let mut timer = tokio::time::interval(Duration::from_millis(config.election_ms / 4));
-    timer.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    timer
+/// The time between a leader's periodic checks: four to an election timeout.
+pub(super) fn check_interval(config: &StoreConfig) -> Duration {
+    Duration::from_millis(config.election_ms / 4)
+}
+
+/// Waits until `deadline`; for ever if there is none. Moving one `timer` is cheaper than setting a new one for each wait.
+pub(super) async fn until(mut timer: Pin<&mut Sleep>, deadline: Option<Instant>) {
+    let Some(deadline) = deadline else { return std::future::pending().await };
+    if timer.deadline() != deadline {
+        timer.as_mut().reset(deadline);
+    }
+    timer.await;
 }
 
 /// Returns the term once this member leads; `None` if the queue is closed.

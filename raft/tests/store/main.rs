@@ -11,6 +11,7 @@ mod cluster;
 mod compression;
 mod cuts;
 mod deprecated;
+mod distance;
 mod erasure;
 mod group_leases;
 mod groups;

@@ -1,18 +1,23 @@
 //! One term of a group's evaluator: waiting for the fence to get its place in the order, the event loop, and the reset at the end.
 
+use std::pin::pin;
 use std::time::Duration;
+
+use futures_util::future::OptionFuture;
+use tokio::time::Instant;
 
 use super::GroupEvaluator;
 use super::placement::until_outdone;
 use crate::consensus::Group;
-use crate::leader::inbox::{Inbox, TURN_REQUESTS_MAX};
+use crate::leader::inbox::{Inbox, Queued, TURN_REQUESTS_MAX};
+use crate::leader::pipeline::DEPTH_MIN;
 use crate::leader::quotas::QuotaGuard;
-use crate::leader::terms::{Evaluator, IN_FLIGHT_MAX, check_timer, fence_batch, oldest_applied};
+use crate::leader::terms::{Evaluator, check_interval, fence_batch, oldest_applied, until};
 use crate::state::Order;
 use crate::types::{Command, Error, Result, Settled};
 
 /// The fewest requests that are worth a batch while the last one is not cut yet. Fewer wait: each batch costs every member a sync, and would
-/// mostly end up in the same cut as the next.
+/// mostly end up in the same cut as the next. An early batch (see `pipeline`) may have any size.
 const REQUESTS_WORTH_A_BATCH: usize = 32;
 
 impl Evaluator for GroupEvaluator {
@@ -61,10 +66,22 @@ impl Evaluator for GroupEvaluator {
         let mut requests = Vec::with_capacity(TURN_REQUESTS_MAX);
         let mut numbered = self.io.progress.numbered.subscribe();
         let mut group = self.group.clone();
-        let mut checks = check_timer(&self.io.config);
+        let mut check_at = Instant::now();
+        let mut timer = pin!(tokio::time::sleep_until(check_at));
+        // Both stay due until there is room. Neither starves requests: maintenance is periodic, and a retry takes them along.
+        let (mut is_maintenance_due, mut is_retry_due) = (false, false);
+        let mut search = None;
         loop {
-            let has_room = self.in_flight.len() < IN_FLIGHT_MAX;
-            let takes_requests = has_room && self.is_batch_due();
+            let now = Instant::now();
+            if check_at <= now {
+                (check_at, is_maintenance_due) = (now + check_interval(&self.io.config), true);
+                self.inbox.drop_abandoned();
+            }
+            let is_early = self.pipeline.allows_early(now);
+            let has_room = is_early || self.in_flight.len() < DEPTH_MIN;
+            let takes_requests = is_early || has_room && self.is_batch_due();
+            let early_at = self.pipeline.early_at(now).filter(|_| !takes_requests);
+            let wake_at = early_at.map_or(check_at, |at| at.min(check_at));
             let step = tokio::select! {
                 biased;
                 lost = group.until_not_leader(term) => return lost,
@@ -76,7 +93,7 @@ impl Evaluator for GroupEvaluator {
                     self.in_flight.pop_front();
                     applied
                 }
-                changed = numbered.changed(), if has_room => {
+                changed = numbered.changed() => {
                     if changed.is_err() {
                         return Error::Stopped;
                     }
@@ -86,32 +103,34 @@ impl Evaluator for GroupEvaluator {
                         return Error::LeaderChanged;
                     }
                     self.settle(order);
-                    if self.blocked.is_empty() {
-                        Ok(())
-                    } else {
-                        self.inbox.take_ready(&mut requests);
-                        self.turn(&mut requests).await
-                    }
+                    is_retry_due = !self.blocked.is_empty();
+                    Ok(())
+                }
+                () = std::future::ready(()), if has_room && is_maintenance_due => {
+                    is_maintenance_due = false;
+                    search.get_or_insert_with(|| self.find_successors());
+                    self.maintain().await
+                }
+                Some(successors) = OptionFuture::from(search.as_mut()) => {
+                    search = None;
+                    let began = Instant::now();
+                    let kept = self.yield_leadership_if_due(successors).await;
+                    // A handover that times out takes a whole interval, which must not count as the requests' time.
+                    check_at += began.elapsed();
+                    kept
+                }
+                () = std::future::ready(()), if has_room && is_retry_due => {
+                    is_retry_due = false;
+                    self.inbox.take_ready(&mut requests);
+                    self.measured_turn(&mut requests).await
                 }
                 taken = self.inbox.take(&mut requests), if takes_requests => {
                     if taken == 0 {
                         return Error::Stopped;
                     }
-                    self.turn(&mut requests).await
+                    self.measured_turn(&mut requests).await
                 }
-                _ = checks.tick() => {
-                    self.inbox.drop_abandoned();
-                    if has_room {
-                        self.report_log_floor();
-                        self.report_drain();
-                        match self.confirm_dictionaries().await {
-                            Ok(()) => self.yield_leadership_if_due().await,
-                            failed => failed,
-                        }
-                    } else {
-                        Ok(())
-                    }
-                }
+                () = until(timer.as_mut(), Some(wake_at)) => Ok(()),
             };
             if let Err(error) = step {
                 return error;
@@ -128,6 +147,7 @@ impl Evaluator for GroupEvaluator {
         self.in_flight.clear();
         self.quotas = QuotaGuard::default();
         self.backlog.clear();
+        self.pipeline.reset();
         self.backlog_bytes = 0;
         self.pending.clear();
         self.blocked.clear();
@@ -136,6 +156,19 @@ impl Evaluator for GroupEvaluator {
 }
 
 impl GroupEvaluator {
+    async fn measured_turn(&mut self, requests: &mut Vec<Queued>) -> Result<()> {
+        let began = Instant::now();
+        self.turn(requests).await?;
+        self.pipeline.end_turn(began).await;
+        Ok(())
+    }
+
+    async fn maintain(&mut self) -> Result<()> {
+        self.report_log_floor();
+        self.report_drain();
+        self.confirm_dictionaries().await
+    }
+
     /// Responds with `error` to the requests of the newest `batches` that have no revisions yet.
     fn fail_newest(&self, batches: usize, error: &Error) {
         let mut pending = self.io.progress.pending.lock();
@@ -150,6 +183,7 @@ impl GroupEvaluator {
     fn settle(&mut self, upto: Order) {
         while let Some(batch) = self.backlog.pop_front_if(|batch| batch.seq <= upto.seq) {
             self.backlog_bytes -= batch.bytes;
+            self.pipeline.applied(Instant::now());
         }
         self.pending.settle(upto.seq);
     }

@@ -30,6 +30,7 @@ use tokio::time::Instant;
 use super::admission::Admission;
 use super::inbox::{Inbox, Queued};
 use super::messages::ToHome;
+use super::pipeline::Pipeline;
 use super::quotas::QuotaGuard;
 use super::reachability::ReachabilityProbe;
 use super::terms::run_terms;
@@ -69,6 +70,8 @@ struct GroupEvaluator {
     /// Batches without revisions, oldest first.
     backlog: VecDeque<Backlogged>,
     backlog_bytes: usize,
+    /// Has the same batches as `backlog`, so its latency includes the cut.
+    pipeline: Pipeline,
     /// The rows of the backlog, and of the batch being built.
     pending: PendingRows,
     locks: BTreeMap<TxnId, Lock>,
@@ -116,6 +119,7 @@ pub(crate) async fn run_group_evaluator(
         in_flight: VecDeque::new(),
         backlog: VecDeque::new(),
         backlog_bytes: 0,
+        pipeline: Pipeline::new(Instant::now()),
         pending: PendingRows::default(),
         locks: BTreeMap::new(),
         locked_leases: BTreeMap::new(),

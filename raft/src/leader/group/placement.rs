@@ -7,9 +7,12 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
+
 use super::GroupEvaluator;
 use crate::consensus::Group;
 use crate::leader::reachability::ReachabilityProbe;
+use crate::leader::terms::check_interval;
 use crate::types::{Error, FormatVersion, Result};
 
 /// Entries that the preferred leader may lag by when it takes over.
@@ -17,22 +20,46 @@ const LAG_ENTRIES_MAX: u64 = 64;
 /// Consecutive checks that must find a fitter member: one election timeout.
 const OUTDONE_CHECKS: u32 = 4;
 
+/// The members that could take over.
+pub(super) struct Successors {
+    fitter: Option<u64>,
+    preferred: Option<u64>,
+}
+
 impl GroupEvaluator {
+    /// Probes other members if need be. Requests are evaluated meanwhile.
+    pub(super) fn find_successors(&self) -> BoxFuture<'static, Successors> {
+        let (group, probe, timeout) =
+            (self.group.clone(), self.io.probe.clone(), check_interval(&self.io.config));
+        let mut preferred = self.preferred_leader();
+        let is_removed = self.is_removed();
+        Box::pin(async move {
+            let fitter = if probe.local().penalty() == 0 { None } else { fitter_voter(&group, &probe) };
+            if let Some(member) = preferred.filter(|_| !is_removed)
+                && probe
+                    .remote(member, timeout)
+                    .await
+                    .is_none_or(|theirs| probe.local().is_better_than(&theirs))
+            {
+                preferred = None;
+            }
+            Successors { fitter, preferred }
+        })
+    }
+
     /// # Errors
     /// [`Error::LeaderChanged`] if it has transferred leadership.
-    pub(super) async fn yield_leadership_if_due(&mut self) -> Result<()> {
-        let timeout = Duration::from_millis(self.io.config.election_ms / 4);
-        let probe = &self.io.probe;
-        let better = if probe.local().penalty() == 0 { None } else { fitter_voter(&self.group, probe) };
+    pub(super) async fn yield_leadership_if_due(&mut self, successors: Successors) -> Result<()> {
+        let (better, timeout) = (successors.fitter, check_interval(&self.io.config));
         self.outdone_checks = if better.is_some() { self.outdone_checks + 1 } else { 0 };
         let better = better.filter(|_| self.outdone_checks >= OUTDONE_CHECKS);
-        let Some(to) = (if better.is_some() { better } else { self.preferred_leader(timeout).await }) else {
+        let Some(to) = better.or(successors.preferred) else {
             return Ok(());
         };
         // Batches in flight finish first, so that no outcome is unknown; unless this member may never learn of them.
         let (order, mut numbered) = (self.order, self.io.progress.numbered.subscribe());
         let finished = numbered.wait_for(|(place, _)| place.order >= order);
-        let gets_cuts = better.is_some() && !probe.fitness.lock().handicap.lacks_home;
+        let gets_cuts = better.is_some() && !self.io.probe.fitness.lock().handicap.lacks_home;
         if tokio::time::timeout(if gets_cuts { 4 * timeout } else { timeout }, finished).await.is_err()
             && better.is_none()
         {
@@ -42,11 +69,11 @@ impl GroupEvaluator {
         Err(Error::LeaderChanged)
     }
 
-    /// The preferred leader, if that is another member and it is ready. Never a member that was removed.
-    async fn preferred_leader(&self, timeout: Duration) -> Option<u64> {
+    /// The preferred leader, if that is another member and it has the log. Never a member that was removed.
+    fn preferred_leader(&self) -> Option<u64> {
         let (id, me) = (self.group.id(), self.group.member());
         let voters = &self.group.configuration().voters & &self.io.applied.member_ids();
-        if !voters.contains(&me) {
+        if self.is_removed() {
             // A removed member need not wait for the preferred one.
             return self.group.successor(|voter| voters.contains(&voter));
         }
@@ -59,15 +86,12 @@ impl GroupEvaluator {
         let home_leader = if is_apart { Some(self.io.to_home.group.leader()?) } else { None };
         let by_id = || voters.iter().filter(|voter| Some(**voter) != home_leader).cycle().nth(number);
         let preferred = voters.get(&chosen).or_else(by_id).copied().filter(|preferred| *preferred != me)?;
-        if !self.group.progress(preferred).is_some_and(|progress| progress.is_within(LAG_ENTRIES_MAX)) {
-            return None;
-        }
-        // The evaluator waits for a response only if a transfer is likely.
-        if self.io.probe.recent(preferred).is_some_and(|probed| probed.ours.is_better_than(&probed.theirs)) {
-            return None;
-        }
-        let theirs = self.io.probe.remote(preferred, timeout).await?;
-        (!self.io.probe.local().is_better_than(&theirs)).then_some(preferred)
+        self.group.progress(preferred)?.is_within(LAG_ENTRIES_MAX).then_some(preferred)
+    }
+
+    fn is_removed(&self) -> bool {
+        let me = self.group.member();
+        !self.group.configuration().voters.contains(&me) || !self.io.applied.member_ids().contains(&me)
     }
 }
 

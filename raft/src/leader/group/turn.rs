@@ -5,6 +5,7 @@
 //! locked lease.
 
 use engine::batch::{Encoder, Header};
+use tokio::time::Instant;
 
 use super::pending::Dependence;
 use super::writes::Verdict;
@@ -167,6 +168,7 @@ impl GroupEvaluator {
         self.io.progress.pending.lock().push_back(Unnumbered { order: self.order, replies: batch.replies });
         self.backlog_bytes += bytes;
         self.backlog.push_back(Backlogged { seq: self.order.seq, bytes });
+        self.pipeline.proposed(Instant::now());
         self.in_flight.push_back(self.group.propose(self.order.term, body).await?);
         Ok(())
     }

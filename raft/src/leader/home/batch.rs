@@ -10,7 +10,7 @@ use engine::batch::{Encoder, Header};
 use tokio::time::Instant;
 
 use super::HomeEvaluator;
-use super::machines::InFlight;
+use super::machines::{Gathering, InFlight};
 use crate::leader::inbox::Queued;
 use crate::replica::Pending;
 use crate::state::{Note, Order};
@@ -35,10 +35,15 @@ pub(super) type Evaluated = Result<(Response, bool)>;
 
 impl HomeEvaluator {
     /// Whether `requests` are to be evaluated now, and not together with those that arrive until the batch in flight is applied.
-    pub(super) fn is_batch_due(&self, requests: &[Queued]) -> bool {
-        // Parts follow each other without a pause, so waiting for their end could take for ever.
-        let gathers = (self.standing.decides_alone || !self.layout.groups.is_empty()) && self.large.is_none();
-        self.batcher.is_batch_due(requests, gathers)
+    pub(super) fn is_batch_due(&self, requests: &[Queued], now: Instant) -> bool {
+        let gathering = match (self.layout.groups.is_empty(), self.standing.decides_alone) {
+            // Parts follow each other without a pause, so waiting for their end could take for ever.
+            _ if self.large.is_some() => Gathering::Never,
+            (false, _) => Gathering::ForCut,
+            (true, true) => Gathering::ForSync,
+            (true, false) => Gathering::Never,
+        };
+        self.batcher.is_batch_due(requests, gathering, now)
     }
 
     /// An empty batch with room for `bytes`.
@@ -128,7 +133,7 @@ impl HomeEvaluator {
     /// The oldest batch in flight has been applied.
     pub(super) fn settle_oldest(&mut self) {
         let now = Instant::now();
-        let (revision, may_pause) = self.batcher.applied(self.standing.decides_alone, now);
+        let (revision, may_pause) = self.batcher.applied(now);
         self.overlay.settle(revision);
         self.reset_stall_deadline(now);
         if may_pause && !self.layout.groups.is_empty() && !self.has_all_commits() {

@@ -3,6 +3,7 @@
 //! INVARIANT: a cut names only entries that are committed, and that this member's log has if the group is of its set.
 
 use engine::log::GroupId;
+use tokio::time::Instant;
 
 use super::HomeEvaluator;
 use super::batch::Building;
@@ -18,7 +19,7 @@ impl HomeEvaluator {
         }
         if batch.encoder.is_empty() || self.io.applied.cluster_version() < FormatVersion::V3 {
             // Up to version 2, a cut is the only item of its batch.
-            let is_due = self.batcher.is_cut_due();
+            let is_due = self.batcher.is_cut_due(Instant::now());
             self.propose(batch).await?;
             if !is_due {
                 return Ok(());

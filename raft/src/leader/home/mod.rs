@@ -7,7 +7,7 @@
 //! `machines` has the state and the rules of batching, leases, transactions over several groups, moves and large deletions. The other
 //! modules evaluate requests, pass events to the machines, and carry out what they return:
 //!
-//! * `leadership`: the start and end of a term, and the event loop in between.
+//! * `leadership`: the start and end of a term. `event_loop`: the events and the work in between.
 //! * `turn`: dispatches each request. `admit`: permissions and admission. `batch`: building and proposing batches.
 //! * `writes`, `leases`, `admin`, `members`, `groups`, `range_steps`, `retire`, `dictionaries`: the requests, by subject.
 //! * `large`: deletions that take several batches. `across`, `decide`: transactions over several groups. `cuts`: revisions for other groups.
@@ -24,6 +24,7 @@ mod batch;
 mod cuts;
 mod decide;
 mod dictionaries;
+mod event_loop;
 mod fetches;
 mod groups;
 mod large;
@@ -64,6 +65,7 @@ use crate::state::Auth;
 use crate::types::Counters;
 use crate::types::request::Alarm;
 use fetches::Fetches;
+use leases::Expiry;
 use machines::{Batcher, Coordinator, LargeDeletion, Layout, Lessor, Mover};
 
 /// What the home evaluator reads and writes.
@@ -101,6 +103,7 @@ struct HomeEvaluator {
     layout: Layout,
     batcher: Batcher<Proposed>,
     lessor: Lessor,
+    expiry: Expiry,
     across: Coordinator,
     fetches: Fetches,
     mover: Mover,
@@ -134,6 +137,7 @@ pub(crate) async fn run_home_evaluator(
         layout: Layout::default(),
         batcher: Batcher::new(Instant::now()),
         lessor: Lessor::new(io.config.min_lease_ttl_seconds(), io.config.seed),
+        expiry: Expiry::default(),
         across: Coordinator::default(),
         fetches: Fetches::default(),
         mover: Mover::new(io.remote.election),

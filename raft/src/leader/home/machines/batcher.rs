@@ -4,11 +4,11 @@
 //! third. In a cluster a second batch always pays, since it travels while the first is synced. With several groups the leader gathers
 //! too: the requests then share an entry with the next cut.
 //!
-//! ON A SLOW DISK the only voter holds no request behind two batches: the log starts the next sync the moment that one ends, so the request
-//! would miss it. Further batches share that sync, and cost no messages.
-//!
 //! Every entry costs each member a sync and some messages, whatever it holds. So a cut is the last item of the next batch of requests
 //! or decisions, and gets an entry of its own only if no other cut is in flight.
+//!
+//! AN EARLY BATCH (see `pipeline`) is exempt from these rules. The only voter still gathers behind a single batch: behind two, the log
+//! starts the next sync the moment that one ends, and a request that was held would miss it.
 //!
 //! PACING. Once a busy batch is applied, the groups in its cut propose what they have gathered. The home leader pauses until they have
 //! committed that, so that one entry serves them all and its own requests. A group that misses a pause is not waited for until its next cut.
@@ -21,7 +21,7 @@ use tokio::time::Instant;
 
 use crate::leader::admission::Demand;
 use crate::leader::inbox::Queued;
-use crate::leader::terms::IN_FLIGHT_MAX;
+use crate::leader::pipeline::{DEPTH_MIN, Pipeline};
 use crate::state::{Cut, Order};
 use crate::types::Request;
 
@@ -29,10 +29,6 @@ use crate::types::Request;
 const BUSY_REQUESTS: usize = 8;
 /// This many requests, or bytes of them, are worth a batch behind a busy one: evaluating them takes about as long as a fast sync.
 const WORTH_A_BATCH: (usize, usize) = (32, 64 * 1024);
-/// The only voter's disk is slow if its last batch took this long.
-const SLOW_COMMIT: Duration = Duration::from_millis(40);
-/// Batches in flight at most on a slow disk.
-const SLOW_IN_FLIGHT_MAX: usize = 64;
 /// The longest pause, for each member, since each pays for an entry. A group needs about one sync and one round trip.
 const PAUSE_PER_MEMBER: Duration = Duration::from_millis(1);
 /// With several sets, a pause may last as long as the last commit took, which grows with the members' load; but no longer than this.
@@ -42,15 +38,25 @@ const LOADED_PAUSE_MAX: Duration = Duration::from_millis(40);
 pub(crate) struct Batcher<P> {
     /// `seq` is the number of the last batch proposed after the fence.
     order: Order,
-    /// With the time of each proposal.
-    in_flight: VecDeque<(InFlight<P>, Instant)>,
-    has_slow_disk: bool,
+    in_flight: VecDeque<InFlight<P>>,
+    /// Has the same batches as `in_flight`.
+    pub(in crate::leader) pipeline: Pipeline,
     last_proposal: Instant,
     /// Some group may have committed entries since the last cut.
     is_cut_wanted: bool,
     paused_until: Option<Instant>,
     /// The groups that a pause waits for.
     active: BTreeSet<GroupId>,
+}
+
+/// Why a leader holds a few requests behind a busy batch.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Gathering {
+    Never,
+    /// It is the only voter.
+    ForSync,
+    /// There are several groups.
+    ForCut,
 }
 
 /// A batch that is proposed and not applied yet.
@@ -78,7 +84,7 @@ impl<P> Batcher<P> {
         Batcher {
             order,
             in_flight,
-            has_slow_disk: false,
+            pipeline: Pipeline::new(now),
             last_proposal: now,
             is_cut_wanted: false,
             paused_until: None,
@@ -100,23 +106,25 @@ impl<P> Batcher<P> {
     pub(crate) fn proposed(&mut self, batch: InFlight<P>, now: Instant) {
         self.last_proposal = now;
         self.paused_until = None;
-        self.in_flight.push_back((batch, now));
+        self.in_flight.push_back(batch);
+        self.pipeline.proposed(now);
     }
 
     pub(crate) fn oldest(&mut self) -> Option<&mut P> {
-        self.in_flight.front_mut().map(|(batch, _)| &mut batch.proposed)
+        self.in_flight.front_mut().map(|batch| &mut batch.proposed)
     }
 
     /// The oldest batch has been applied. Returns its revision, and whether a pause may follow.
-    pub(crate) fn applied(&mut self, is_only_voter: bool, now: Instant) -> (i64, bool) {
-        let (applied, proposed_at) = self.in_flight.pop_front().expect("it was awaited");
-        self.has_slow_disk = is_only_voter && now - proposed_at >= SLOW_COMMIT;
+    pub(crate) fn applied(&mut self, now: Instant) -> (i64, bool) {
+        let applied = self.in_flight.pop_front().expect("it was awaited");
+        self.pipeline.applied(now);
         (applied.revision, applied.is_busy() && self.in_flight.is_empty())
     }
 
     /// Leadership or a proposal is lost.
     pub(crate) fn reset(&mut self) {
         self.in_flight.clear();
+        self.pipeline.reset();
     }
 
     pub(crate) fn start_pause(&mut self, members: usize, has_sets: bool, now: Instant) {
@@ -127,10 +135,11 @@ impl<P> Batcher<P> {
         self.paused_until = Some(now + pause);
     }
 
-    /// The pause has lasted its full time. The next cut tells which groups are active.
-    pub(crate) fn end_pause(&mut self) {
-        self.paused_until = None;
-        self.active.clear();
+    /// Ends a pause that has lasted its full time. The next cut tells which groups are active.
+    pub(crate) fn end_pause_if_over(&mut self, now: Instant) {
+        if self.paused_until.take_if(|until| *until <= now).is_some() {
+            self.active.clear();
+        }
     }
 
     /// Some group may have committed entries. A pause ends once all [active](Self::active) groups have.
@@ -149,33 +158,35 @@ impl<P> Batcher<P> {
         self.active.extend(cuts.iter().filter(|cut| cut.revisions() > 0).map(|cut| cut.group));
     }
 
-    /// Whether `requests` are to be evaluated now. A leader that `gathers` may wait for more until the batch in flight is applied.
-    pub(crate) fn is_batch_due(&self, requests: &[Queued], gathers: bool) -> bool {
+    /// Whether `requests` are to be evaluated now.
+    pub(crate) fn is_batch_due(&self, requests: &[Queued], gathering: Gathering, now: Instant) -> bool {
         let is_busy =
-            self.in_flight.front().is_some_and(|(batch, _)| batch.is_busy()) || self.paused_until.is_some();
+            self.in_flight.front().is_some_and(|batch| batch.is_busy()) || self.paused_until.is_some();
         let is_worth_it = || requests.len() >= WORTH_A_BATCH.0 || expected_bytes(requests) >= WORTH_A_BATCH.1;
-        let shares_a_sync = self.has_slow_disk && self.in_flight.len() >= IN_FLIGHT_MAX;
-        !requests.is_empty() && (!gathers || !is_busy || shares_a_sync || is_worth_it())
+        let may_be_early = gathering == Gathering::ForCut || self.in_flight.len() >= DEPTH_MIN;
+        let is_early = || may_be_early && self.pipeline.allows_early(now);
+        !requests.is_empty() && (gathering == Gathering::Never || !is_busy || is_early() || is_worth_it())
     }
 
     /// Whether a cut is to be proposed now, even if no request is waiting.
-    pub(crate) fn is_cut_due(&self) -> bool {
+    pub(crate) fn is_cut_due(&self, now: Instant) -> bool {
         self.is_cut_wanted
             && self.paused_until.is_none()
-            && !self.in_flight.iter().any(|(batch, _)| batch.is_cut || batch.is_busy())
+            && (self.pipeline.allows_early(now)
+                || !self.in_flight.iter().any(|batch| batch.is_cut || batch.is_busy()))
     }
 
     pub(crate) fn is_cut_wanted(&self) -> bool {
         self.is_cut_wanted
     }
 
-    pub(crate) fn has_room(&self) -> bool {
-        self.in_flight.len() < if self.has_slow_disk { SLOW_IN_FLIGHT_MAX } else { IN_FLIGHT_MAX }
+    pub(crate) fn has_room(&self, now: Instant) -> bool {
+        self.in_flight.len() < DEPTH_MIN || self.pipeline.allows_early(now)
     }
 
     /// Whether a batch in flight changes the attachments of a lease.
     pub(crate) fn attaches(&self, lease: i64) -> bool {
-        self.in_flight.iter().any(|(batch, _)| batch.attaches.contains(&lease))
+        self.in_flight.iter().any(|batch| batch.attaches.contains(&lease))
     }
 
     pub(crate) fn in_flight(&self) -> u64 {
@@ -210,6 +221,7 @@ pub(crate) fn expected_bytes(requests: &[Queued]) -> usize {
 
 #[cfg(test)]
 mod tests {
+    use super::Gathering::{ForCut, ForSync, Never};
     use super::*;
     use crate::types::Command;
 
@@ -221,26 +233,36 @@ mod tests {
 
     #[test]
     fn only_a_few_requests_wait_behind_a_busy_batch() {
-        for (ahead, waiting, gathers, is_due) in
-            [(8, 31, true, false), (8, 32, true, true), (7, 1, true, true), (8, 1, false, true)]
+        for (ahead, waiting, gathering, is_due) in
+            [(8, 31, ForSync, false), (8, 32, ForSync, true), (7, 1, ForSync, true), (8, 1, Never, true)]
         {
             let requests: Vec<Queued> = (0..waiting).map(|_| (Command::Mark.into(), None)).collect();
             let batcher = behind(ahead, Instant::now());
-            assert_eq!(batcher.is_batch_due(&requests, gathers), is_due, "{waiting} behind {ahead}");
+            assert_eq!(
+                batcher.is_batch_due(&requests, gathering, Instant::now()),
+                is_due,
+                "{waiting} behind {ahead}"
+            );
         }
     }
 
     #[test]
-    fn on_a_slow_disk_a_request_joins_the_sync_of_the_second_batch() {
-        for (is_only_voter, took_ms, want) in [(true, 100, true), (true, 5, false), (false, 100, false)] {
+    fn with_slow_commits_a_request_does_not_wait_for_the_batches_ahead() {
+        for (gathering, took_ms, ahead, want, why) in [
+            (ForSync, 100, 2, true, "it joins the sync of the second batch"),
+            (ForSync, 100, 1, false, "no sync follows that it could miss"),
+            (ForSync, 1, 2, false, "a fast disk"),
+            (Never, 100, 2, true, "it travels behind the others"),
+            (ForCut, 100, 1, true, "also with several groups"),
+        ] {
             let start = Instant::now();
             let (mut batcher, now) = (behind(1, start), start + Duration::from_millis(took_ms));
-            batcher.applied(is_only_voter, now);
-            for requests in [8, 1] {
-                batcher.proposed(InFlight { requests, ..InFlight::default() }, now);
+            batcher.applied(now);
+            for _ in 0..ahead {
+                batcher.proposed(InFlight { requests: 8, ..InFlight::default() }, now);
             }
-            let is_taken = batcher.has_room() && batcher.is_batch_due(&[(Command::Mark.into(), None)], true);
-            assert_eq!(is_taken, want, "only voter: {is_only_voter}, {took_ms} ms");
+            let is_due = batcher.is_batch_due(&[(Command::Mark.into(), None)], gathering, now);
+            assert_eq!(batcher.has_room(now) && is_due, want, "{why}");
         }
     }
 
@@ -248,12 +270,12 @@ mod tests {
     fn a_pause_is_bounded_and_holds_the_cut_until_all_groups_have_committed() {
         let start = Instant::now();
         let (mut batcher, now) = (behind(8, start), start + Duration::from_secs(1));
-        assert_eq!(batcher.applied(false, now), (7, true));
+        assert_eq!(batcher.applied(now), (7, true));
         batcher.start_pause(3, true, now);
         assert_eq!(batcher.paused_until(), Some(now + LOADED_PAUSE_MAX));
         for has_all in [false, true] {
             batcher.note_commits(has_all);
-            assert_eq!(batcher.is_cut_due(), has_all);
+            assert_eq!(batcher.is_cut_due(now), has_all);
         }
     }
 }

@@ -1,5 +1,6 @@
 //! The home evaluator's state machines. Each owns its state, takes events with their time, and returns what is to be done.
 //!
+//! * `scheduler`: which kind of work is next.
 //! * `batcher`: the batches in flight, and when the next batch or cut is due.
 //! * `lessor`: leases and their expiry.
 //! * `coordinator`, `transaction`: transactions over several groups.
@@ -14,12 +15,14 @@ mod deletion;
 mod layout;
 mod lessor;
 mod mover;
+mod scheduler;
 mod transaction;
 
-pub(super) use batcher::{Batcher, InFlight, expected_bytes};
+pub(super) use batcher::{Batcher, Gathering, InFlight, expected_bytes};
 pub(super) use coordinator::{Coordinator, Ended, Release};
 pub(super) use deletion::{DeletionStep, Keys, LargeDeletion, counted_deletion};
 pub(super) use layout::{Layout, Retirements};
 pub(super) use lessor::{LeaseWork, Lessor};
 pub(super) use mover::{Misfit, MoveStep, Mover};
+pub(super) use scheduler::{Agenda, Scheduler, Work};
 pub(super) use transaction::{Rows, Supply, Transaction};

@@ -1,0 +1,148 @@
+//! The depth of an evaluator's pipeline: when a batch may be proposed without waiting for those ahead of it.
+//!
+//! An entry costs every member CPU time, however little it holds, so evaluators gather requests behind the batches in flight. Where a
+//! commit waits for a network or a disk, that adds the commits of others to a write's own. An EARLY batch is exempt from gathering.
+//! A token bucket allows it, and every batch takes a token. The interval between tokens follows two measurements:
+//!
+//! * The latency of batches. [`BATCHES_PER_LATENCY`] fit into it, so the pipeline does not fill up and then stand still.
+//! * The duration of a turn, until the thread has sent the batch and run its other ready tasks. It grows as CPU gets scarce. The gathered
+//!   batches of a saturated leader then take all tokens, and none is early.
+//!
+//! Safety does not depend on the depth: the fence rule voids any number of batches behind a lost one.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+/// Batches that may always be in flight: one that is being synced, and one behind it.
+pub(super) const DEPTH_MIN: usize = 2;
+/// No batch is early behind this many.
+const DEPTH_MAX: usize = 64;
+/// Half of [`DEPTH_MAX`], since latencies vary.
+const BATCHES_PER_LATENCY: u32 = 32;
+/// Below this latency no batch is early. Timers count milliseconds, so a wait for a token would be no shorter than one for a commit.
+const LATENCY_MIN: Duration = Duration::from_millis(2);
+/// Tokens are this many turns apart.
+const TURNS_PER_TOKEN: u32 = 8;
+/// Longer turns count as this. A hundred entries a second are cheap even for a busy leader.
+const TURN_MAX: Duration = Duration::from_micros(1250);
+/// Tokens that the bucket holds.
+const BURST: u32 = 3;
+/// A batch that takes this many latencies suggests a lost quorum. Requests then stay in the inbox, where they can be dropped or retried.
+const STALL_LATENCIES: u32 = 4;
+
+/// See the module's text.
+pub(super) struct Pipeline {
+    /// When each batch that is not applied yet was proposed, oldest first.
+    proposals: VecDeque<Instant>,
+    /// Moving average of the time from proposal to apply.
+    latency: Duration,
+    /// Moving average.
+    turn: Duration,
+    /// From when the bucket has a token.
+    token_at: Instant,
+}
+
+impl Pipeline {
+    pub(super) fn new(now: Instant) -> Self {
+        Pipeline { proposals: VecDeque::new(), latency: Duration::ZERO, turn: Duration::ZERO, token_at: now }
+    }
+
+    pub(super) fn proposed(&mut self, now: Instant) {
+        self.proposals.push_back(now);
+        if self.is_slow() {
+            let interval = (self.latency / BATCHES_PER_LATENCY).max(self.turn * TURNS_PER_TOKEN);
+            let saved = now.saturating_duration_since(self.token_at).min(interval * (BURST - 1));
+            self.token_at = now + interval - saved;
+        }
+    }
+
+    /// The oldest batch has been applied.
+    pub(super) fn applied(&mut self, now: Instant) {
+        let proposed_at = self.proposals.pop_front().expect("it was proposed");
+        self.latency = (self.latency * 3 + (now - proposed_at)) / 4;
+    }
+
+    /// Leadership or a proposal is lost.
+    pub(super) fn reset(&mut self) {
+        self.proposals.clear();
+    }
+
+    /// From when a batch may be early; `None` if not before another is applied.
+    pub(super) fn early_at(&self, now: Instant) -> Option<Instant> {
+        let is_moving = |oldest: &Instant| now - *oldest <= self.latency * STALL_LATENCIES;
+        (self.is_slow() && self.proposals.len() < DEPTH_MAX && self.proposals.front().is_some_and(is_moving))
+            .then_some(self.token_at)
+    }
+
+    pub(super) fn allows_early(&self, now: Instant) -> bool {
+        self.early_at(now).is_some_and(|at| at <= now)
+    }
+
+    /// Measures the turn that `began` then, if it proposed a batch, by yielding to the thread's other tasks.
+    pub(super) async fn end_turn(&mut self, began: Instant) {
+        if self.is_slow() && self.proposals.back().is_some_and(|at| *at >= began) {
+            tokio::task::yield_now().await;
+            self.note_turn(began.elapsed());
+        }
+    }
+
+    fn note_turn(&mut self, took: Duration) {
+        self.turn = (self.turn * 7 + took.min(TURN_MAX)) / 8;
+    }
+
+    fn is_slow(&self) -> bool {
+        self.latency >= LATENCY_MIN
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const STEP: Duration = Duration::from_micros(50);
+
+    /// The pipeline after a second in which a request was always waiting, and the time then.
+    fn loaded(latency_us: u64, turn_us: u64) -> (Pipeline, Instant) {
+        let mut now = Instant::now();
+        let mut pipeline = Pipeline::new(now);
+        for _ in 0..20_000 {
+            now += STEP;
+            if pipeline.proposals.front().is_some_and(|at| now - *at >= Duration::from_micros(latency_us)) {
+                pipeline.applied(now);
+            }
+            if pipeline.proposals.len() < DEPTH_MIN || pipeline.allows_early(now) {
+                pipeline.proposed(now);
+                pipeline.note_turn(Duration::from_micros(turn_us));
+            }
+        }
+        (pipeline, now)
+    }
+
+    #[test]
+    fn the_depth_follows_latency_and_spare_cpu() {
+        for (latency_us, turn_us, want, why) in [
+            (1_000, 10, 2, "a fast commit"),
+            (5_000, 125, 5, "across zones"),
+            (5_000, 1_000, 2, "the same latency for lack of CPU"),
+            (32_000, 50, 32, "across regions"),
+            (40_000, 5_000, 4, "a busy leader across regions"),
+        ] {
+            assert_eq!(loaded(latency_us, turn_us).0.proposals.len(), want, "{why}");
+        }
+    }
+
+    #[test]
+    fn a_stalled_pipeline_stops_growing() {
+        for (latency_us, turn_us, most) in [(5_000, 125, 21), (32_000, 50, DEPTH_MAX)] {
+            let (mut pipeline, start) = loaded(latency_us, turn_us);
+            for now in (0..20_000).map(|step| start + STEP * step) {
+                if pipeline.allows_early(now) {
+                    pipeline.proposed(now);
+                }
+            }
+            assert!(pipeline.proposals.len() <= most, "{} at {latency_us} µs", pipeline.proposals.len());
+        }
+    }
+}
