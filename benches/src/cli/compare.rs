@@ -5,12 +5,13 @@ use std::path::PathBuf;
 use clap::Args;
 
 use super::positive;
+use crate::compare::conditions::Conditions;
 use crate::values::Content;
 
 /// Options of `compare`.
 #[derive(Debug, Args)]
 pub(crate) struct CompareArgs {
-    /// Cases to run; `put*` matches by prefix [default: all except those that start with `long-`, `storm` or `summary-`].
+    /// Cases to run; `put*` matches by prefix [default: all except those that start with `distance-`, `long-`, `storm` or `summary-`].
     pub(crate) cases: Vec<String>,
     /// List all cases and exit.
     #[arg(long)]
@@ -49,8 +50,10 @@ pub(crate) struct CompareArgs {
     /// are summed, and `restart` is the time from kill -9 of the leader to the first read on another member.
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u8).range(1..=7))]
     pub(crate) members: u8,
-    /// First port to use; each member of either cluster takes two consecutive ports.
-    #[arg(long, default_value_t = 24890)]
+    #[command(flatten)]
+    pub(crate) conditions: Conditions,
+    /// First port to use; each member of either cluster takes two ports, or four with TLS or a round trip.
+    #[arg(long, default_value_t = 24890, value_parser = clap::value_parser!(u16).range(1..=65_480))]
     pub(crate) port: u16,
     /// Output directory for the table, plots and samples.
     #[arg(long, default_value = "docs/benchmarks")]

@@ -55,6 +55,7 @@ Examples:
   Is every promise kept on a running store that nobody else writes to?
     keelson-load verify --seconds 10
 
+--endpoint takes the URLs of several members, separated by commas; connections go to them in turn.
 https:// endpoints are reached as etcdctl reaches them, with the files that ETCDCTL_CACERT, ETCDCTL_CERT and ETCDCTL_KEY name.
 
 Exit status: 0 if all went well, 1 if any call failed or any promise was broken, 2 for a wrong command line.";

@@ -35,7 +35,7 @@ pub(crate) struct WatchArgs {
     /// Puts per second, open loop.
     #[arg(long, default_value_t = 2000.0, value_parser = positive)]
     pub(crate) rate: f64,
-    /// Maximum number of concurrent puts.
+    /// Maximum number of concurrent puts per member.
     #[arg(long, default_value_t = 64, value_parser = clap::value_parser!(u16).range(1..))]
     pub(crate) calls: u16,
     /// Write duration in seconds.

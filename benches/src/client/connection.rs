@@ -5,6 +5,8 @@
 
 use std::future::{Future, poll_fn};
 use std::pin::Pin;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::task::Poll;
 
 use bytes::{Buf, Bytes, BytesMut};
@@ -18,31 +20,58 @@ use super::tls;
 /// Receive window of a stream and of a connection: large, so that lists are limited by the server and not by windows.
 const WINDOW_BYTES: u32 = 16 << 20;
 
-/// Where a server listens.
-#[derive(Debug, Clone, PartialEq, Eq)]
+/// Where a server listens, or several members of a cluster. Connections go to them in turn.
+#[derive(Debug, Clone)]
 pub(crate) struct Endpoint {
-    /// `host:port`.
-    pub(crate) authority: String,
+    /// `host:port` of each; at least one.
+    authorities: Vec<String>,
     /// Whether it is to be TLS.
-    pub(crate) is_secure: bool,
+    is_secure: bool,
+    /// Connections so far, also by clones.
+    opened: Arc<AtomicUsize>,
+}
+
+impl Endpoint {
+    pub(crate) fn new(authorities: Vec<String>, is_secure: bool) -> Self {
+        Endpoint { authorities, is_secure, opened: Arc::default() }
+    }
+
+    pub(crate) fn members(&self) -> usize {
+        self.authorities.len()
+    }
+
+    fn next_authority(&self) -> &str {
+        &self.authorities[self.opened.fetch_add(1, Ordering::Relaxed) % self.members()]
+    }
+}
+
+impl std::fmt::Display for Endpoint {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let scheme = if self.is_secure { "https" } else { "http" };
+        f.write_str(&Vec::from_iter(self.authorities.iter().map(|at| format!("{scheme}://{at}"))).join(","))
+    }
 }
 
 impl std::str::FromStr for Endpoint {
     type Err = String;
 
-    /// Reads `http://host:port`, `https://host:port` or `host:port`.
+    /// Reads `http://host:port`, `https://host:port` or `host:port`, or several with commas between them.
     fn from_str(text: &str) -> Result<Self, String> {
-        let (is_secure, rest) = match text.strip_prefix("https://") {
-            Some(rest) => (true, rest),
-            None => (false, text.strip_prefix("http://").unwrap_or(text)),
-        };
-        let authority = rest.trim_end_matches('/');
-        match authority.rsplit_once(':') {
-            Some((host, port)) if !host.is_empty() && port.parse::<u16>().is_ok() => {
-                Ok(Endpoint { authority: authority.to_owned(), is_secure })
+        let is_secure = text.starts_with("https://");
+        let authority = |url: &str| {
+            if url.starts_with("https://") != is_secure {
+                return Err(format!("`{text}` mixes http and https; use one of them"));
             }
-            _ => Err(format!("`{text}` is not http://HOST:PORT")),
-        }
+            let rest = url.strip_prefix(if is_secure { "https://" } else { "http://" }).unwrap_or(url);
+            let authority = rest.trim_end_matches('/');
+            match authority.rsplit_once(':') {
+                Some((host, port)) if !host.is_empty() && port.parse::<u16>().is_ok() => {
+                    Ok(authority.to_owned())
+                }
+                _ => Err(format!("`{url}` is not http://HOST:PORT")),
+            }
+        };
+        Ok(Endpoint::new(text.split(',').map(authority).collect::<Result<_, _>>()?, is_secure))
     }
 }
 
@@ -71,10 +100,11 @@ impl Connection {
     /// # Errors
     /// As [`Connection::open`].
     pub(crate) async fn with_window(endpoint: &Endpoint, stream_bytes: u32) -> Result<Self, Failure> {
-        let stream = TcpStream::connect(&endpoint.authority).await?;
+        let authority = endpoint.next_authority();
+        let stream = TcpStream::connect(authority).await?;
         stream.set_nodelay(true)?;
         let gathered = Gathered::new(match endpoint.is_secure {
-            true => Box::new(tls::wrap(stream, &endpoint.authority).await?),
+            true => Box::new(tls::wrap(stream, authority).await?),
             false => Box::new(stream) as Box<dyn Transport>,
         });
         let (sender, mut driver) = h2::client::Builder::new()
@@ -98,7 +128,7 @@ impl Connection {
         let mut headers = HeaderMap::with_capacity(2);
         headers.insert(http::header::CONTENT_TYPE, HeaderValue::from_static("application/grpc"));
         headers.insert(http::header::TE, HeaderValue::from_static("trailers"));
-        Ok(Connection { sender, authority: endpoint.authority.clone(), headers, target: None })
+        Ok(Connection { sender, authority: authority.to_owned(), headers, target: None })
     }
 
     /// A clone that is to call `path` mostly: its clones know the address too.
@@ -257,10 +287,15 @@ mod tests {
             ("localhost:1/", Some("localhost:1"), "scheme left out, slash at the end"),
             ("http://[::1]:2379", Some("[::1]:2379"), "IPv6"),
             ("https://127.0.0.1:2379", Some("127.0.0.1:2379"), "TLS"),
+            ("https://a:1,https://b:2", Some("a:1 b:2"), "several members"),
+            ("http://a:1,https://b:2", None, "two schemes"),
+            ("a:1,", None, "an empty URL"),
             ("http://127.0.0.1", None, "no port"),
             ("127.0.0.1:x", None, "no number"),
         ] {
-            assert_eq!(text.parse::<Endpoint>().ok().map(|e| e.authority).as_deref(), want, "{why}");
+            let in_turn =
+                |all: Endpoint| Vec::from_iter((0..all.members()).map(|_| all.next_authority())).join(" ");
+            assert_eq!(text.parse::<Endpoint>().ok().map(in_turn).as_deref(), want, "{why}");
         }
     }
 

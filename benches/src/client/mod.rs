@@ -13,7 +13,7 @@ pub(crate) mod fields;
 #[cfg(test)]
 pub(crate) mod scripted;
 pub(crate) mod stream;
-mod tls;
+pub(crate) mod tls;
 pub(crate) mod wire;
 
 pub(crate) use connection::{Connection, Endpoint};

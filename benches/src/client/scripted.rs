@@ -68,5 +68,5 @@ pub(crate) async fn serve(mut script: impl FnMut(u64, usize) -> Answer + 'static
             let _ = sender.send_trailers(trailers);
         }
     });
-    Endpoint { authority, is_secure: false }
+    Endpoint::new(vec![authority], false)
 }

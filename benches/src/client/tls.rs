@@ -2,7 +2,7 @@
 //! `ETCDCTL_KEY` for who is asked for a certificate.
 
 use std::env::var_os;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 
 use tokio::net::TcpStream;
@@ -14,6 +14,21 @@ use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName}
 use tokio_rustls::rustls::{ClientConfig, RootCertStore};
 
 use super::failure::Failure;
+
+const VARIABLES: [&str; 3] = ["ETCDCTL_CACERT", "ETCDCTL_CERT", "ETCDCTL_KEY"];
+
+/// Files that take the place of [`VARIABLES`].
+static FILES: OnceLock<[PathBuf; 3]> = OnceLock::new();
+
+/// Overrides the CA, the certificate and the key. To be called once, before the first connection.
+pub(crate) fn set_files(files: [PathBuf; 3]) {
+    FILES.set(files).expect("the files are set once");
+}
+
+/// The variables that pass the files of [`set_files`] to a child process.
+pub(crate) fn environment() -> impl Iterator<Item = (&'static str, &'static PathBuf)> {
+    VARIABLES.into_iter().zip(FILES.get().into_iter().flatten())
+}
 
 /// Speaks TLS on a connection to `authority`.
 ///
@@ -29,8 +44,11 @@ pub(super) async fn wrap(stream: TcpStream, authority: &str) -> Result<TlsStream
 }
 
 fn config() -> Result<ClientConfig, String> {
-    let authorities =
-        var_os("ETCDCTL_CACERT").ok_or("https:// needs ETCDCTL_CACERT, the authority's file")?;
+    let [authorities, own, key] = match FILES.get() {
+        Some(files) => files.clone().map(Some),
+        None => VARIABLES.map(|name| var_os(name).map(PathBuf::from)),
+    };
+    let authorities = authorities.ok_or("https:// needs ETCDCTL_CACERT, the authority's file")?;
     let mut roots = RootCertStore::empty();
     for certificate in certificates(authorities.as_ref())? {
         roots.add(certificate).map_err(|error| error.to_string())?;
@@ -40,7 +58,7 @@ fn config() -> Result<ClientConfig, String> {
     let builder = ClientConfig::builder_with_provider(Arc::new(provider));
     let builder = builder.with_safe_default_protocol_versions().map_err(|error| error.to_string())?;
     let builder = builder.with_root_certificates(roots);
-    let mut config = match (var_os("ETCDCTL_CERT"), var_os("ETCDCTL_KEY")) {
+    let mut config = match (own, key) {
         (Some(own), Some(key)) => {
             let own = certificates(own.as_ref())?;
             let key = PrivateKeyDer::from_pem_file(&key).map_err(|error| named(key.as_ref(), error))?;

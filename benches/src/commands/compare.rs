@@ -7,6 +7,7 @@ use super::json;
 use crate::cli::CompareArgs;
 use crate::client::Failure;
 use crate::compare::cases::{self, Group};
+use crate::compare::conditions::certificates;
 use crate::compare::runner::{self, Options, Program};
 use crate::compare::samples::Comparison;
 use crate::compare::{plot, table};
@@ -80,6 +81,13 @@ pub(super) async fn compare(args: &CompareArgs) -> Result<bool, Failure> {
         return Ok(true);
     }
     let groups = cases::picked(&args.cases, args.seconds, &args.keys, args.values).map_err(Failure::Usage)?;
+    let has_distance =
+        args.conditions.peer_round_trip_ms > 0 || groups.iter().any(|group| group.store.distance.is_some());
+    if has_distance && args.members == 1 {
+        return Err(Failure::Usage(
+            "a round trip between members needs a cluster; add --members 3".to_owned(),
+        ));
+    }
     let beside = || std::env::current_exe().unwrap_or_default().with_file_name("keelson");
     fs::create_dir_all(&args.directory)?;
     let etcd = if args.without_etcd { PathBuf::new() } else { binary(args.etcd.as_ref(), etcd_default)? };
@@ -94,7 +102,11 @@ pub(super) async fn compare(args: &CompareArgs) -> Result<bool, Failure> {
         members: args.members,
         without_etcd: args.without_etcd,
         quota_bytes: None,
+        conditions: args.conditions,
     };
+    if args.conditions.tls {
+        certificates::install(&options.directory)?;
+    }
     let keep = |comparison: &Comparison| write(&args.out, &args.name, comparison, &groups).map(drop);
     let begun = if args.resume { Some(kept(args)?) } else { None };
     let comparison = runner::run(&options, &groups, args.values, begun, keep).await?;

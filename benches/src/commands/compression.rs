@@ -36,6 +36,7 @@ pub(super) async fn compression(args: &CompressionArgs) -> Result<bool, Failure>
             members: 1,
             without_etcd: args.without_etcd,
             quota_bytes: None,
+            conditions: Default::default(),
         },
         off_flag: args.off_flag.clone(),
         pods: args.pods,

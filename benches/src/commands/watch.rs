@@ -33,7 +33,7 @@ pub(super) async fn watch(args: &WatchArgs) -> Result<bool, Failure> {
         },
         writer: Plan {
             endpoint: args.endpoint.clone(),
-            connections: 1,
+            connections: args.endpoint.members(),
             calls: args.calls.into(),
             limit: Limit::Time(Duration::from_secs_f64(args.seconds)),
             rate: Some(args.rate),

@@ -1,5 +1,6 @@
 //! The cases: which load runs on which store, and what of its report is compared.
 
+use super::distance::{self, Distance};
 use super::figures::{self, Figure};
 use super::storm::{self, Storm};
 use crate::values::Content;
@@ -21,6 +22,8 @@ pub(crate) enum Run {
     Kills(Vec<String>),
     /// Heartbeats during an overload, and the recovery from it.
     Storm(Storm),
+    /// Writes, gets and watches at fixed rates.
+    Distance,
 }
 
 impl Run {
@@ -28,7 +31,7 @@ impl Run {
     fn words(&self) -> Vec<String> {
         match self {
             Run::Load(words) | Run::Cold(words) | Run::Churn(words) | Run::Kills(words) => words.clone(),
-            Run::Rest | Run::Restart | Run::Storm(_) => Vec::new(),
+            Run::Rest | Run::Restart | Run::Storm(_) | Run::Distance => Vec::new(),
         }
     }
 }
@@ -51,7 +54,9 @@ pub(crate) struct Case {
 impl Case {
     /// Whether it runs when no case is named. The others repeat these, or take minutes, or gigabytes of memory and disk.
     fn is_default(&self) -> bool {
-        !self.name.starts_with(LONG) && !self.name.starts_with(SUMMARY) && !matches!(self.run, Run::Storm(_))
+        !self.name.starts_with(LONG)
+            && !self.name.starts_with(SUMMARY)
+            && !matches!(self.run, Run::Storm(_) | Run::Distance)
     }
 
     /// Its name with the store's size: what samples are kept under.
@@ -72,8 +77,9 @@ pub(crate) struct Group {
 impl Group {
     /// Has its store and its loads use pods, apart from those that state their values.
     fn use_realistic_values(&mut self) {
-        // A storm's quota is sized for its values.
-        self.store.is_realistic = !self.cases.iter().any(|case| matches!(case.run, Run::Storm(_)));
+        // A storm's quota is sized for its values, and the distance cases state theirs.
+        self.store.is_realistic =
+            !self.cases.iter().any(|case| matches!(case.run, Run::Storm(_) | Run::Distance));
         for case in &mut self.cases {
             if let Run::Load(words) | Run::Cold(words) | Run::Churn(words) | Run::Kills(words) = &mut case.run
                 && !words.iter().any(|word| word == "--values" || word == "--value-size")
@@ -99,6 +105,8 @@ pub(crate) struct Store {
     pub(crate) is_realistic: bool,
     /// For work that etcd has nothing like: Keelson runs alone, with these flags.
     pub(crate) own_flags: Option<&'static [&'static str]>,
+    /// The delays and raft groups, if the cases set them.
+    pub(crate) distance: Option<Distance>,
 }
 
 impl Store {
@@ -517,6 +525,10 @@ fn all(seconds: f64, sizes: &[u64]) -> Vec<Group> {
             ],
         },
     ]);
+    groups.extend(distance::CASES.map(|(name, distance)| Group {
+        store: Store { distance: Some(distance), ..Store::of(distance::KEYS) },
+        cases: vec![Case { run: Run::Distance, ..case(name, &distance.title(), "", figures::DISTANCE) }],
+    }));
     groups
 }
 

@@ -151,6 +151,16 @@ pub(crate) const FANOUT: &[Figure] = &[
     plotted("put to event p99 ms", Better::Less, |report| Some(at(report, "/latency_us/p99")? / 1e3)),
     figure("client CPU µs/event", Better::Neither, |report| at(report, "/client_cpu_us_per_operation")),
 ];
+/// Writes, gets and watches between distant members.
+pub(crate) const DISTANCE: &[Figure] = &[
+    plotted("write p50 ms", Better::Less, |report| Some(at(report, "/puts/latency_us/p50")? / 1e3)),
+    plotted("write p99 ms", Better::Less, |report| Some(at(report, "/puts/latency_us/p99")? / 1e3)),
+    figure("get p50 ms", Better::Less, |report| Some(at(report, "/gets/latency_us/p50")? / 1e3)),
+    figure("put to event p50 ms", Better::Less, |report| Some(at(report, "/latency_us/p50")? / 1e3)),
+    figure("server cores", Better::Less, |report| {
+        Some(at(report, "/server/cpu_seconds")? / at(report, "/seconds")?)
+    }),
+];
 /// Progress requests.
 pub(crate) const PROGRESS: &[Figure] = &[
     figure("response p50 ms", Better::Less, |report| Some(at(report, "/progress/latency_us/p50")? / 1e3)),

@@ -1,11 +1,14 @@
 //! A server under comparison: one process, or the members of a cluster on this machine.
 //!
-//! Loads go to the leader, of either side: where a request enters is not what is compared.
+//! Loads go to the leader, of either side, or to all members starting with the leader.
 
 use std::time::Duration;
 
 use prost::Message as _;
+use tokio::net::TcpListener;
+use tokio::task::JoinSet;
 
+use super::conditions::{Conditions, certificates, proxy, syncs};
 use super::runner::Options;
 use super::samples::Side;
 use crate::client::wire::{StatusRequest, StatusResponse, frame, path};
@@ -23,11 +26,16 @@ const QUOTA_BYTES: u64 = 64 << 30;
 pub(super) struct Members {
     /// With their ports.
     servers: Vec<(u16, Server)>,
+    conditions: Conditions,
 }
 
-/// Where a member on this machine serves its clients.
+/// Where a member on this machine serves its clients without TLS.
 pub(crate) fn endpoint(port: u16) -> Endpoint {
-    Endpoint { authority: format!("127.0.0.1:{port}"), is_secure: false }
+    loopback(&[port], false)
+}
+
+fn loopback(ports: &[u16], is_secure: bool) -> Endpoint {
+    Endpoint::new(ports.iter().map(|port| format!("127.0.0.1:{port}")).collect(), is_secure)
 }
 
 impl Options {
@@ -38,12 +46,47 @@ impl Options {
         (0..members).map(move |member| first + 2 * member)
     }
 
+    /// The port that corresponds to `port` in a second block, behind those of both sides.
+    fn second_port(&self, port: u16) -> u16 {
+        port + 4 * u16::from(self.members)
+    }
+
+    /// Where the member with this client port serves its metrics without TLS.
+    pub(super) fn metrics_port(&self, port: u16) -> u16 {
+        if self.conditions.tls { self.second_port(port) } else { port }
+    }
+
+    /// Where the peers of the member with this client port reach its proxy, if it has one.
+    fn proxy_port(&self, port: u16) -> Option<u16> {
+        (self.conditions.peer_round_trip_ms > 0).then(|| self.second_port(port + 1))
+    }
+
+    /// Starts the proxies that add the round trip. They outlast restarts of the members.
+    ///
+    /// # Errors
+    /// [`Failure::Usage`] if a port is taken.
+    pub(super) async fn start_proxies(&self, sides: &[Side]) -> Result<JoinSet<()>, Failure> {
+        let (mut proxies, round_trip) =
+            (JoinSet::new(), Duration::from_millis(self.conditions.peer_round_trip_ms.into()));
+        for port in sides.iter().flat_map(|side| self.ports(*side)) {
+            let Some(front) = self.proxy_port(port) else { continue };
+            let taken = |error| {
+                Failure::Usage(format!("cannot listen on port {front}: {error}; choose another --port"))
+            };
+            let listener = TcpListener::bind(("127.0.0.1", front)).await.map_err(taken)?;
+            proxies.spawn(proxy::serve(listener, port + 1, round_trip));
+        }
+        Ok(proxies)
+    }
+
     /// The shell command that starts a member.
     pub(super) fn command(&self, side: Side, port: u16) -> String {
         let program = self.program(side);
-        let (client, peer) = (format!("http://127.0.0.1:{port}"), format!("http://127.0.0.1:{}", port + 1));
+        let url = |port| loopback(&[port], self.conditions.tls).to_string();
+        let advertised = |port| url(self.proxy_port(port).unwrap_or(port + 1));
+        let (client, peer) = (url(port), url(port + 1));
         let cluster: Vec<String> =
-            self.ports(side).map(|port| format!("at-{port}=http://127.0.0.1:{}", port + 1)).collect();
+            self.ports(side).map(|port| format!("at-{port}={}", advertised(port))).collect();
         let name = format!("at-{port}");
         let mut words = vec![program.binary.display().to_string()];
         for (flag, value) in [
@@ -52,12 +95,16 @@ impl Options {
             ("--listen-client-urls", &client),
             ("--advertise-client-urls", &client),
             ("--listen-peer-urls", &peer),
-            ("--initial-advertise-peer-urls", &peer),
+            ("--initial-advertise-peer-urls", &advertised(port)),
             ("--initial-cluster", &cluster.join(",")),
             ("--quota-backend-bytes", &self.quota_bytes.unwrap_or(QUOTA_BYTES).to_string()),
             ("--log-level", "error"),
         ] {
             words.extend([flag.to_owned(), value.to_owned()]);
+        }
+        if self.conditions.tls {
+            words.extend(certificates::flags(&self.directory));
+            words.push(format!("--listen-metrics-urls={}", endpoint(self.metrics_port(port))));
         }
         words.extend(program.flags.iter().cloned());
         words.iter().map(|word| quoted(word)).collect::<Vec<_>>().join(" ")
@@ -76,12 +123,32 @@ impl Members {
     /// [`Failure`] with the end of a member's log if it does not.
     pub(super) async fn start(options: &Options, side: Side) -> Result<Members, Failure> {
         std::fs::create_dir_all(options.data(side))?;
-        let start = |port| Ok((port, Server::start(&options.command(side, port), &options.log(side))?));
+        let conditions = options.conditions;
+        let start = |port| {
+            let spawn = || Server::start(&options.command(side, port), &options.log(side));
+            Ok((port, syncs::delayed(conditions.sync_delay(), spawn)?))
+        };
         let mut servers = options.ports(side).map(start).collect::<Result<Vec<_>, Failure>>()?;
         for (port, server) in &mut servers {
-            server.ready(&endpoint(*port), READY_PATIENCE).await?;
+            server.ready(&loopback(&[*port], conditions.tls), READY_PATIENCE).await?;
         }
-        Ok(Members { servers })
+        Ok(Members { servers, conditions })
+    }
+
+    /// The member with this client port.
+    pub(super) fn endpoint(&self, port: u16) -> Endpoint {
+        loopback(&[port], self.conditions.tls)
+    }
+
+    /// Where loads go.
+    ///
+    /// # Errors
+    /// As [`Members::leader`].
+    pub(super) async fn load_endpoint(&self) -> Result<Endpoint, Failure> {
+        let leader = self.leader().await?;
+        let mut ports = vec![leader];
+        ports.extend(self.ports().filter(|port| self.conditions.all_members && *port != leader));
+        Ok(loopback(&ports, self.conditions.tls))
     }
 
     pub(super) fn processes(&self) -> Processes {
@@ -99,7 +166,7 @@ impl Members {
     /// [`Failure`] if a member does not answer, or none leads.
     pub(super) async fn leader(&self) -> Result<u16, Failure> {
         for (port, _) in &self.servers {
-            let mut connection = Connection::open(&endpoint(*port)).await?;
+            let mut connection = Connection::open(&self.endpoint(*port)).await?;
             let answer = connection.unary(path::STATUS, frame(&StatusRequest {})).await?;
             let status = StatusResponse::decode(answer)?;
             if status.header.is_some_and(|header| header.member_id == status.leader) {
@@ -122,7 +189,7 @@ impl Members {
         }
         let (port, survivor) =
             self.servers.iter_mut().find(|(port, _)| *port != leader).expect("it had others");
-        survivor.ready(&endpoint(*port), READY_PATIENCE).await?;
+        survivor.ready(&loopback(&[*port], self.conditions.tls), READY_PATIENCE).await?;
         Ok(())
     }
 

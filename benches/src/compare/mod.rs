@@ -8,11 +8,14 @@
 //!
 //! Loads run as processes of their own, by this same program: what one leaves behind does not touch the next.
 //!
-//! Reading order: [`figures`] (what is read from a report), [`cases`], [`machine`], [`members`], [`upkeep`], [`trial`] (one case on one
-//! server), [`storm`], [`runner`], [`samples`] (medians and ratios), [`table`], [`plot`], [`compression`] (a comparison of its own).
+//! Reading order: [`figures`] (what is read from a report), [`cases`], [`machine`], [`conditions`], [`members`], [`upkeep`], [`trial`] (one
+//! case on one server), [`storm`], [`distance`], [`runner`], [`samples`] (medians and ratios), [`table`], [`plot`],
+//! [`compression`] (a comparison of its own).
 
 pub(crate) mod cases;
 pub(crate) mod compression;
+pub(crate) mod conditions;
+mod distance;
 pub(crate) mod figures;
 pub(crate) mod machine;
 pub(crate) mod members;

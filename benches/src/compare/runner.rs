@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use super::cases::{Group, REALISTIC};
+use super::conditions::Conditions;
 use super::machine::{Machine, load_average};
 use super::members::Members;
 use super::samples::{Comparison, Sample, Side};
@@ -47,6 +48,8 @@ pub(crate) struct Options {
     pub(crate) without_etcd: bool,
     /// The servers' quota, if the running group sets one.
     pub(crate) quota_bytes: Option<u64>,
+    /// With the delays of the running group, if it sets them.
+    pub(crate) conditions: Conditions,
 }
 
 impl Options {
@@ -88,7 +91,7 @@ async fn started(options: &Options, side: Side, group: &Group) -> Result<Members
         let keys = keys.to_string();
         let words = ["load", "--keys", &keys, "--connections", "4", "--calls", "2", "--json", "--endpoint"];
         let mut words: Vec<String> = words.map(str::to_owned).to_vec();
-        words.push(format!("http://127.0.0.1:{}", members.leader().await?));
+        words.push(members.endpoint(members.leader().await?).to_string());
         words.extend(group.store.prefix.map(|prefix| format!("--prefix={prefix}")));
         words.extend(group.store.is_realistic.then(|| REALISTIC.to_owned()));
         words.extend(group.store.is_scattered.then(|| "--scattered".to_owned()));
@@ -110,6 +113,10 @@ async fn run_group(options: &Options, group: &Group, round: u32) -> Result<Vec<S
     let options = &mut options.clone();
     options.quota_bytes = group.store.quota_bytes;
     options.keelson.flags.extend(group.store.own_flags.into_iter().flatten().map(|flag| (*flag).to_owned()));
+    if let Some(distance) = group.store.distance {
+        distance.configure(options);
+    }
+    let mut proxies = options.start_proxies(options.sides(group)).await?;
     for &side in options.sides(group) {
         remove(&options.data(side))?;
         servers.insert(side, started(options, side, group).await?);
@@ -144,6 +151,7 @@ async fn run_group(options: &Options, group: &Group, round: u32) -> Result<Vec<S
         members.kill()?;
         remove(&options.data(side))?;
     }
+    proxies.shutdown().await;
     Ok(samples)
 }
 
@@ -168,13 +176,13 @@ pub(crate) async fn run(
         sizes: options.sizes.clone(),
         members: options.members,
         values,
+        conditions: options.conditions,
         loads: Vec::new(),
         samples: Vec::new(),
     };
     if let Some(begun) = begun {
         if !begun.is_like(&comparison) {
-            let reason =
-                "the samples are from a different machine, version, --seconds, --keys, --values or --members";
+            let reason = "the samples are from a different machine, version, --seconds, --keys, --values, --members, --all-members, --tls or delay";
             return Err(Failure::Usage(format!("cannot resume: {reason}")));
         }
         comparison = begun;

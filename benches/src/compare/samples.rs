@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
+use super::conditions::Conditions;
 use super::figures::Better;
 use super::machine::Machine;
 use crate::values::Content;
@@ -67,6 +68,9 @@ pub(crate) struct Comparison {
     /// What the values were.
     #[serde(default = "random")]
     pub(crate) values: Content,
+    /// TLS, delays, and where the load went.
+    #[serde(default)]
+    pub(crate) conditions: Conditions,
     /// The load average after each round.
     pub(crate) loads: Vec<f64>,
     /// All samples.
@@ -159,7 +163,14 @@ impl Comparison {
     /// Whether samples of `other` can stand beside those here.
     pub(crate) fn is_like(&self, other: &Comparison) -> bool {
         let conditions = |all: &Comparison| {
-            (all.machine.clone(), all.versions.clone(), all.sizes.clone(), all.members, all.values)
+            (
+                all.machine.clone(),
+                all.versions.clone(),
+                all.sizes.clone(),
+                all.members,
+                all.values,
+                all.conditions,
+            )
         };
         conditions(self) == conditions(other) && self.seconds.total_cmp(&other.seconds).is_eq()
     }
@@ -197,6 +208,7 @@ pub(crate) mod tests {
             sizes: Vec::new(),
             members: 1,
             values: Content::Random,
+            conditions: Conditions::default(),
             loads: vec![0.5],
             samples: etcd.chain(keelson).collect(),
         }

@@ -10,13 +10,13 @@ use std::time::{Duration, Instant};
 use prost::Message as _;
 use serde_json::{Value, json};
 
-use super::members::{Members, endpoint};
+use super::members::Members;
 use super::runner::Options;
 use super::samples::Side;
 use super::trial;
 use crate::beside::background::space_is_back;
 use crate::client::wire::{self, frame, path, prefix_end};
-use crate::client::{Connection, Failure};
+use crate::client::{Connection, Endpoint, Failure};
 use crate::clock;
 use crate::load::process::{Meter, Processes};
 use crate::rounds::server::head_revision;
@@ -65,8 +65,8 @@ impl Storm {
         side: Side,
         members: &Members,
     ) -> Result<Value, Failure> {
-        let port = members.leader().await?;
-        let before = self.load(options, port, "before", &self.small_puts(1)).await?;
+        let endpoint = &members.load_endpoint().await?;
+        let before = self.load(options, endpoint, "before", &self.small_puts(1)).await?;
         if let Some(failure) = trial::failure(&before) {
             return Err(Failure::Transport(format!("puts before the storm: {failure}")));
         }
@@ -80,9 +80,9 @@ impl Storm {
         let [lists, puts, heartbeats] = self.loads();
         let start = clock::now();
         let (lists, puts, heartbeats) = tokio::try_join!(
-            self.load(options, port, "lists", &lists),
-            self.load(options, port, "puts", &puts),
-            self.load(options, port, "heartbeats", &heartbeats),
+            self.load(options, endpoint, "lists", &lists),
+            self.load(options, endpoint, "puts", &puts),
+            self.load(options, endpoint, "heartbeats", &heartbeats),
         )?;
         let overrun_seconds = (seconds_since(start) - self.storm_seconds()).max(0.0);
         let mut peak_bytes = 0;
@@ -113,15 +113,15 @@ impl Storm {
         members: &Members,
         report: &mut Value,
     ) -> Result<(), Failure> {
-        let port = retry("finding the leader", async || members.leader().await).await?;
+        let endpoint = &retry("finding the leader", async || members.load_endpoint().await).await?;
         if self.fills_quota {
-            let raised = retry("listing alarms", async || alarms(port).await).await?;
+            let raised = retry("listing alarms", async || alarms(endpoint).await).await?;
             report["alarm_raised"] = json!(u8::from(!raised.is_empty()));
             let start = clock::now();
-            clean_up(side, members, port).await?;
+            clean_up(side, members, endpoint).await?;
             report["cleanup_seconds"] = json!(seconds_since(start));
         }
-        report["after"] = self.load(options, port, "after", &self.small_puts(4)).await?;
+        report["after"] = self.load(options, endpoint, "after", &self.small_puts(4)).await?;
         Ok(())
     }
 
@@ -152,9 +152,15 @@ impl Storm {
         )
     }
 
-    /// Runs a command line against the member at `port`, and returns its report.
-    async fn load(self, options: &Options, port: u16, name: &str, line: &str) -> Result<Value, Failure> {
-        let line = format!("{line} --json --endpoint http://127.0.0.1:{port}");
+    /// Runs a command line against `endpoint`, and returns its report.
+    async fn load(
+        self,
+        options: &Options,
+        endpoint: &Endpoint,
+        name: &str,
+        line: &str,
+    ) -> Result<Value, Failure> {
+        let line = format!("{line} --json --endpoint {endpoint}");
         let words: Vec<String> = line.split_whitespace().map(str::to_owned).collect();
         let timeout = Duration::from_secs_f64(self.storm_seconds()) + TIMEOUT;
         tokio::time::timeout(timeout, trial::named_load(&options.directory, name, &words))
@@ -164,13 +170,13 @@ impl Storm {
 }
 
 /// Deletes the storm's keys, compacts, and waits until no alarm is active.
-async fn clean_up(side: Side, members: &Members, port: u16) -> Result<(), Failure> {
+async fn clean_up(side: Side, members: &Members, endpoint: &Endpoint) -> Result<(), Failure> {
     let range_end = prefix_end(CONFIG_MAPS.as_bytes());
     let delete = wire::DeleteRangeRequest { key: CONFIG_MAPS.into(), range_end };
-    retry("deleting the storm's keys", async || call(port, path::DELETE_RANGE, &delete).await).await?;
+    retry("deleting the storm's keys", async || call(endpoint, path::DELETE_RANGE, &delete).await).await?;
     let compact = async || {
-        let revision = head_revision(&endpoint(port)).await?;
-        match call(port, path::COMPACT, &wire::CompactionRequest { revision, physical: true }).await {
+        let revision = head_revision(endpoint).await?;
+        match call(endpoint, path::COMPACT, &wire::CompactionRequest { revision, physical: true }).await {
             // An earlier attempt timed out, but took effect.
             Ok(_) | Err(Failure::Status { code: OUT_OF_RANGE, .. }) => Ok(()),
             Err(failure) => Err(failure),
@@ -180,22 +186,23 @@ async fn clean_up(side: Side, members: &Members, port: u16) -> Result<(), Failur
     // etcd neither shrinks its file nor clears the alarm by itself.
     if side == Side::Etcd {
         for port in members.ports() {
+            let endpoint = &members.endpoint(port);
             let defragment = async || {
-                space_is_back(&mut Connection::open(&endpoint(port)).await?).await?;
-                call(port, path::DEFRAGMENT, &wire::DefragmentRequest {}).await
+                space_is_back(&mut Connection::open(endpoint).await?).await?;
+                call(endpoint, path::DEFRAGMENT, &wire::DefragmentRequest {}).await
             };
             retry("defragmenting", defragment).await?;
         }
         let disarm = async || {
-            for wire::AlarmMember { member_id, alarm } in alarms(port).await? {
+            for wire::AlarmMember { member_id, alarm } in alarms(endpoint).await? {
                 let request = wire::AlarmRequest { action: wire::ALARM_DEACTIVATE, member_id, alarm };
-                call(port, path::ALARM, &request).await?;
+                call(endpoint, path::ALARM, &request).await?;
             }
             Ok(())
         };
         retry("disarming the alarm", disarm).await?;
     }
-    let cleared = async || match alarms(port).await?.len() {
+    let cleared = async || match alarms(endpoint).await?.len() {
         0 => Ok(()),
         active => Err(Failure::Transport(format!("active alarms: {active}"))),
     };
@@ -203,14 +210,18 @@ async fn clean_up(side: Side, members: &Members, port: u16) -> Result<(), Failur
 }
 
 /// The cluster's active alarms.
-async fn alarms(port: u16) -> Result<Vec<wire::AlarmMember>, Failure> {
-    let response = call(port, path::ALARM, &wire::AlarmRequest::default()).await?;
+async fn alarms(endpoint: &Endpoint) -> Result<Vec<wire::AlarmMember>, Failure> {
+    let response = call(endpoint, path::ALARM, &wire::AlarmRequest::default()).await?;
     Ok(wire::AlarmResponse::decode(response)?.alarms)
 }
 
 /// Sends one request on a new connection.
-async fn call(port: u16, path: &'static str, request: &impl prost::Message) -> Result<bytes::Bytes, Failure> {
-    Connection::open(&endpoint(port)).await?.unary(path, frame(request)).await
+async fn call(
+    endpoint: &Endpoint,
+    path: &'static str,
+    request: &impl prost::Message,
+) -> Result<bytes::Bytes, Failure> {
+    Connection::open(endpoint).await?.unary(path, frame(request)).await
 }
 
 /// Repeats a step until it succeeds, for at most [`TIMEOUT`]: a server may still time out or elect a leader after the storm.

@@ -46,11 +46,13 @@ pub(crate) fn page(comparison: &Comparison, groups: &[Group], plots: &[(String, 
     if comparison.members > 1 {
         let _ = writeln!(
             out,
-            "{} is a cluster of {} members on this machine; load goes to its leader. CPU and memory are summed unless a figure says otherwise.\n",
+            "{} is a cluster of {} members on this machine; load goes to {}. CPU and memory are summed unless a figure says otherwise.\n",
             if has_etcd { "Each side" } else { "Keelson" },
-            comparison.members
+            comparison.members,
+            if comparison.conditions.all_members { "all members" } else { "its leader" }
         );
     }
+    out.push_str(&comparison.conditions.paragraph());
     if comparison.values == Content::Realistic {
         out.push_str("Values are pods of about 6 KB, except in storms and where a case states its own.\n\n");
     }

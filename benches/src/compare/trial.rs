@@ -13,14 +13,15 @@ use rand::Rng as _;
 use serde_json::{Value, json};
 
 use super::cases::{Case, Run};
+use super::distance;
 use super::machine::Others;
-use super::members::{Members, endpoint};
+use super::members::Members;
 use super::runner::Options;
 use super::samples::Side;
 use super::upkeep::Upkeep;
 use crate::beside::background::space_is_back;
 use crate::client::wire::{CompactionRequest, frame, path};
-use crate::client::{Connection, Failure};
+use crate::client::{Connection, Endpoint, Failure, tls};
 use crate::clock;
 use crate::load::payload::slot_random;
 use crate::load::process::{Processes, device_written_bytes};
@@ -88,6 +89,7 @@ pub(super) async fn named_load(directory: &Path, name: &str, words: &[String]) -
     let mut child = Load(
         Command::new(std::env::current_exe()?)
             .args(words)
+            .envs(tls::environment())
             .stdin(Stdio::null())
             .stdout(create(&report)?)
             .stderr(create(&complaint)?)
@@ -141,7 +143,7 @@ pub(super) async fn run(
         Run::Churn(words) => {
             let device = device_written_bytes();
             let (mut report, others) = loaded(options, members, words).await?;
-            compact(members.leader().await?).await?;
+            compact(&members.endpoint(members.leader().await?)).await?;
             idle(&[members.processes()]).await;
             let written = device.zip(device_written_bytes()).map(|(before, after)| after - before);
             report["device_written_bytes"] = json!(written);
@@ -152,6 +154,10 @@ pub(super) async fn run(
         Run::Storm(storm) => {
             let others = Others::begin(Some(members.processes()));
             Ok((storm.run(options, side, members).await?, others.cores()))
+        }
+        Run::Distance => {
+            let others = Others::begin(Some(members.processes()));
+            Ok((distance::run(options, members).await?, others.cores()))
         }
         Run::Rest => {
             let (processes, others) = (members.processes(), Others::begin(Some(members.processes())));
@@ -180,9 +186,9 @@ async fn loaded(
     members: &Members,
     words: &[String],
 ) -> Result<(Value, Option<f64>), Failure> {
-    let (port, processes) = (members.leader().await?, members.processes());
+    let (port, processes) = (options.metrics_port(members.leader().await?), members.processes());
     let mut words = words.to_vec();
-    let endpoint = format!("http://127.0.0.1:{port}");
+    let endpoint = members.load_endpoint().await?.to_string();
     for word in ["--json", "--endpoint", &endpoint, "--server-pid", &processes.to_string()] {
         words.push(word.to_owned());
     }
@@ -202,19 +208,10 @@ async fn restart(options: &Options, side: Side, members: &mut Members) -> Result
         members.lose_leader().await?;
         return Ok(json!({"start_ms": [clock::nanos_between(begun, clock::now()) as f64 / 1e6]}));
     }
-    let port = members.leader().await?;
     members.kill()?;
-    let words = [
-        "start-time",
-        "--json",
-        "--endpoint",
-        &format!("http://127.0.0.1:{port}"),
-        "--server-log",
-        &options.log(side).display().to_string(),
-        "--server-cmd",
-        &options.command(side, port),
-    ];
-    load(&options.directory, &words.map(str::to_owned)).await
+    let begun = clock::now();
+    *members = Members::start(options, side).await?;
+    Ok(json!({"start_ms": [clock::nanos_between(begun, clock::now()) as f64 / 1e6]}))
 }
 
 /// Kills all members in the middle of a load, again and again; the milliseconds until they answered, sorted.
@@ -226,7 +223,7 @@ async fn kills(
 ) -> Result<Vec<f64>, Failure> {
     let mut times = Vec::new();
     for kill in 0..KILLS {
-        let endpoint = format!("--endpoint=http://127.0.0.1:{}", members.leader().await?);
+        let endpoint = format!("--endpoint={}", members.load_endpoint().await?);
         let words = [words, &[endpoint, format!("--seed={kill}"), "--json".to_owned()]].concat();
         let moment = Duration::from_secs_f64(slot_random(1, kill).random_range(KILL_AFTER));
         let mut load = Box::pin(load(&options.directory, &words));
@@ -244,10 +241,9 @@ async fn kills(
 }
 
 /// Compacts all history away, and waits until its space is back.
-pub(super) async fn compact(port: u16) -> Result<(), Failure> {
-    let endpoint = endpoint(port);
-    let mut connection = Connection::open(&endpoint).await?;
-    let request = CompactionRequest { revision: head_revision(&endpoint).await?, physical: true };
+pub(super) async fn compact(endpoint: &Endpoint) -> Result<(), Failure> {
+    let mut connection = Connection::open(endpoint).await?;
+    let request = CompactionRequest { revision: head_revision(endpoint).await?, physical: true };
     connection.unary(path::COMPACT, frame(&request)).await?;
     space_is_back(&mut connection).await
 }

@@ -52,7 +52,7 @@ impl Work for StampedPut {
 pub(crate) struct Options {
     /// The watchers.
     pub(crate) shape: Shape,
-    /// The writer: one connection, a rate.
+    /// The writer: one connection per member, a rate.
     pub(crate) writer: Plan,
     /// Progress requests a second.
     pub(crate) progress: Option<f64>,

@@ -8,6 +8,7 @@ use super::server::{CALLERS_64, Server, TRAINING_PAUSE, drive};
 use super::{Figures, STORED};
 use crate::client::Failure;
 use crate::client::wire::{Framer, RangeRequest, path, prefix_end};
+use crate::compare::members::endpoint;
 use crate::compare::trial;
 use crate::load::driver::{self, Limit, Tally};
 use crate::load::pages::{Choice, Pages};
@@ -106,7 +107,7 @@ async fn overwrite(server: &Server, keys: &Keys, values: &Values) -> Result<Figu
     figures.extend(server.traffic(PUTS, [before, after], user_bytes));
     figures.push((PUTS, "MiB on disk", mib(server.disk_bytes())));
 
-    trial::compact(server.port).await?;
+    trial::compact(&endpoint(server.port)).await?;
     figures.extend(server.traffic(COMPACTED, [before, server.settled().await?], user_bytes).first());
     figures.push((COMPACTED, "db size MiB", mib(server.status().await?.db_size.cast_unsigned())));
     figures.push((COMPACTED, "MiB on disk", mib(server.disk_bytes())));

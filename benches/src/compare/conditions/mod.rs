@@ -1,0 +1,50 @@
+//! The conditions of a production cluster, on one machine and alike for both servers.
+//!
+//! * [`certificates`]: mutual TLS. [`proxy`]: a round trip between members. [`syncs`]: a slower disk.
+//! * [`delay_line`]: the precise delay of the last two.
+
+pub(crate) mod certificates;
+mod delay_line;
+pub(super) mod proxy;
+pub(super) mod syncs;
+
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+/// The conditions of a comparison; by default, plain loopback.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, clap::Args)]
+pub(crate) struct Conditions {
+    /// Use mutual TLS for clients and between members, with generated certificates.
+    #[arg(long)]
+    pub(crate) tls: bool,
+    /// Spread the connections of each load over all members, starting at the leader.
+    #[arg(long)]
+    pub(crate) all_members: bool,
+    /// Milliseconds to add to each round trip between members. The `distance-` cases set their own.
+    #[arg(long, default_value_t = 0, value_name = "MS")]
+    pub(crate) peer_round_trip_ms: u16,
+    /// Milliseconds to add to each fsync and fdatasync; needs Linux 5.19. The `distance-` cases set their own.
+    #[arg(long, default_value_t = 0, value_name = "MS")]
+    pub(crate) sync_delay_ms: u16,
+}
+
+impl Conditions {
+    pub(super) fn sync_delay(self) -> Duration {
+        Duration::from_millis(self.sync_delay_ms.into())
+    }
+
+    /// A paragraph on TLS and the delays; empty without them.
+    pub(super) fn paragraph(self) -> String {
+        let added = |ms, to| {
+            (ms > 0).then(|| format!("{ms} ms are added to each {to}, unless a case states its own delay."))
+        };
+        let sentences = [
+            self.tls.then(|| "Clients and members use mutual TLS.".to_owned()),
+            added(self.peer_round_trip_ms, "round trip between members"),
+            added(self.sync_delay_ms, "sync"),
+        ];
+        let text = Vec::from_iter(sentences.into_iter().flatten()).join(" ");
+        if text.is_empty() { text } else { text + "\n\n" }
+    }
+}
