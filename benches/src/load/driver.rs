@@ -21,8 +21,6 @@ use crate::clock;
 
 /// Different error texts kept; further ones are counted together.
 const ERROR_KINDS_MAX: usize = 16;
-/// The longest latency told apart, in nanoseconds: two minutes.
-const LATENCY_NANOS_MAX: u64 = 120_000_000_000;
 
 /// When to stop.
 #[derive(Debug, Clone, Copy, PartialEq)]
@@ -71,9 +69,9 @@ pub(crate) struct Tally {
     pub(crate) elapsed: Duration,
 }
 
-/// An empty histogram of latencies in nanoseconds.
+/// An empty histogram of latencies in nanoseconds. It has room for any, so none is clamped.
 pub(crate) fn latencies() -> Histogram<u64> {
-    Histogram::new_with_bounds(1_000, LATENCY_NANOS_MAX, 3).expect("constant bounds that are in order")
+    Histogram::new_with_bounds(1_000, u64::MAX, 3).expect("constant bounds that are in order")
 }
 
 impl Tally {
@@ -268,5 +266,14 @@ mod tests {
         assert_eq!((tally.latency.len(), tally.received_bytes, tally.failed()), (2, 7, 40));
         assert_eq!(tally.by_kind.values().map(Histogram::len).collect::<Vec<_>>(), [1, 1], "by kind");
         assert_eq!(tally.errors.len(), ERROR_KINDS_MAX + 1, "a flood of texts is bounded");
+    }
+
+    #[test]
+    fn long_latencies_are_not_clamped() {
+        for seconds in [200, 86_400] {
+            let mut histogram = latencies();
+            histogram.saturating_record(seconds * 1_000_000_000);
+            assert_eq!(histogram.max() / seconds / 10_000_000, 100, "percent of {seconds} s");
+        }
     }
 }
