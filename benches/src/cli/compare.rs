@@ -67,4 +67,7 @@ pub(crate) struct CompareArgs {
     /// Regenerate the table and plots from NAME.json without running anything.
     #[arg(long)]
     pub(crate) render: bool,
+    /// Instead of the cases, measure a start and a list with an empty page cache, on a volume of 500 IOPS and 100 MiB/s. Needs root.
+    #[arg(long, conflicts_with_all = ["cases", "members", "keys", "values", "seconds", "resume", "render", "name", "out"])]
+    pub(crate) cold: bool,
 }

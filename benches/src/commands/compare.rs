@@ -10,7 +10,7 @@ use crate::compare::cases::{self, Group};
 use crate::compare::conditions::certificates;
 use crate::compare::runner::{self, Options, Program};
 use crate::compare::samples::Comparison;
-use crate::compare::{plot, table};
+use crate::compare::{cold, plot, table};
 
 /// Figures plotted by the size of the store: case, figure.
 const BY_SIZE: &[(&str, &str)] = &[
@@ -108,6 +108,10 @@ pub(super) async fn compare(args: &CompareArgs) -> Result<bool, Failure> {
         certificates::install(&options.directory)?;
     }
     let keep = |comparison: &Comparison| write(&args.out, &args.name, comparison, &groups).map(drop);
+    if args.cold {
+        println!("{}", cold::run(&options).await?);
+        return Ok(true);
+    }
     let begun = if args.resume { Some(kept(args)?) } else { None };
     let comparison = runner::run(&options, &groups, args.values, begun, keep).await?;
     println!("{}", write(&args.out, &args.name, &comparison, &groups)?);

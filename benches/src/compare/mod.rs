@@ -13,6 +13,7 @@
 //! [`compression`] (a comparison of its own).
 
 pub(crate) mod cases;
+pub(crate) mod cold;
 pub(crate) mod compression;
 pub(crate) mod conditions;
 mod distance;

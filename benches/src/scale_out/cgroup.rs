@@ -8,6 +8,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use crate::client::Failure;
+use crate::load::cgroup::own;
 use crate::load::process::Processes;
 
 /// Short, so that a throttled member does not miss heartbeats.
@@ -22,7 +23,7 @@ impl Cgroups {
         let read = |path| fs::read_to_string(path).unwrap_or_default();
         let parent = parent
             .map(Path::to_owned)
-            .or_else(|| own(&read("/proc/self/cgroup"), &read("/proc/self/mounts")));
+            .or_else(|| own("cpu", &read("/proc/self/cgroup"), &read("/proc/self/mounts")));
         let parent = parent.ok_or("no cgroup file system with the cpu controller is mounted")?;
         let (mut cgroups, quota) = (Cgroups(Vec::new()), PERIOD_MICROS / 100 * percent);
         for member in 0..count {
@@ -65,38 +66,6 @@ impl Drop for Cgroups {
             if let Err(error) = fs::remove_dir(directory) {
                 eprintln!("keelson-load: cannot remove the cgroup {}: {error}", directory.display());
             }
-        }
-    }
-}
-
-/// This process's directory in the hierarchy that has the cpu controller, from /proc/self/cgroup and /proc/self/mounts.
-fn own(cgroups: &str, mounts: &str) -> Option<PathBuf> {
-    let has_cpu = |list: &str| list.split(',').any(|name| name == "cpu");
-    let find = |kind: &str, is_wanted: &dyn Fn(&str) -> bool| {
-        let mut entries = cgroups.lines().filter_map(|line| line.split_once(':')?.1.split_once(':'));
-        let (_, path) = entries.find(|(controllers, _)| is_wanted(controllers))?;
-        let mut mounts = mounts.lines().map(|line| line.split(' ').collect::<Vec<_>>());
-        let mount = mounts.find(|fields| {
-            fields.len() > 3 && fields[2] == kind && (kind == "cgroup2" || has_cpu(fields[3]))
-        })?;
-        Some(Path::new(mount[1]).join(path.trim_start_matches('/')))
-    };
-    find("cgroup", &has_cpu).or_else(|| find("cgroup2", &str::is_empty))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_own_cgroup_is_found_in_both_versions() {
-        let mounts = "cgroup /c/set cgroup rw,cpuset 0 0\ncgroup /c/cpu cgroup rw,cpu,cpuacct 0 0\ncgroup2 /c/two cgroup2 rw 0 0\n";
-        for (cgroups, want) in [
-            ("3:cpuset:/x\n1:cpu,cpuacct:/a\n0::/b\n", Some("/c/cpu/a")),
-            ("0::/b\n", Some("/c/two/b")),
-            ("3:cpuset:/x\n", None),
-        ] {
-            assert_eq!(own(cgroups, mounts), want.map(PathBuf::from), "{cgroups}");
         }
     }
 }
