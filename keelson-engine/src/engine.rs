@@ -20,6 +20,7 @@
 
 mod checkpoint;
 mod dictionaries;
+mod extents;
 mod fit;
 mod idle;
 mod image;
@@ -56,6 +57,7 @@ use crate::table::visible::Question;
 use crate::types::{FileId, Space, Value};
 use crate::values::{Pin, Values};
 pub use checkpoint::HeldCheckpoint;
+pub use extents::Extent;
 use image::History;
 pub use image::Image;
 pub use maintenance::{Erasure, Holder};

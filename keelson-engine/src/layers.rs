@@ -3,12 +3,13 @@
 use std::path::{Path, PathBuf};
 
 /// From the bottom up.
-const LAYERS: [&str; 21] = [
+const LAYERS: [&str; 22] = [
     "error",
     "types",
-    "damages",
     "keep",
     "disk",
+    "cached",
+    "damages",
     "log",
     "batch",
     "encoding",

@@ -44,6 +44,7 @@
 
 #[doc(hidden)]
 pub mod batch;
+mod cached;
 pub mod check;
 #[doc(hidden)]
 pub mod compression;
@@ -71,6 +72,20 @@ pub mod table;
 mod types;
 mod values;
 
+#[doc(hidden)]
+pub use self::{
+    cached::cached_only,
+    disk::sharing::CheckpointFile,
+    engine::{
+        BlockId, BlockSummary, Engine, Erasure, Extent, HeldCheckpoint, Holder, Image, KeptVersion,
+        LostValue, LostValues, MemtableCursor, Opened, Place, Remains, Saving, ScrubStep, Survey,
+    },
+    file_names::is_store_file,
+    mvcc::{Digest, HistoryPages, PageStep, PastVersion},
+    table::{Applied, Direction, Write},
+    types::{FileId, Pointer, Space},
+    values::{Pin, PinTime},
+};
 #[doc(inline)]
 pub use self::{
     compression::CompressionOptions,
@@ -80,19 +95,6 @@ pub use self::{
     log::LogOptions,
     table::{KeyMeta, KeyRange},
     types::{Revision, Value},
-};
-#[doc(hidden)]
-pub use self::{
-    disk::sharing::CheckpointFile,
-    engine::{
-        BlockId, BlockSummary, Engine, Erasure, HeldCheckpoint, Holder, Image, KeptVersion, LostValue,
-        LostValues, MemtableCursor, Opened, Place, Remains, Saving, ScrubStep, Survey,
-    },
-    file_names::is_store_file,
-    mvcc::{Digest, HistoryPages, PageStep, PastVersion},
-    table::{Applied, Direction, Write},
-    types::{FileId, Pointer, Space},
-    values::{Pin, PinTime},
 };
 
 #[cfg(doctest)]

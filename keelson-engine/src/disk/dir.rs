@@ -17,6 +17,7 @@ use std::io::{self, IoSlice};
 use std::os::unix::fs::{DirBuilderExt, FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 /// Name of the file whose lock says that a process uses the directory.
 pub(super) const LOCK: &str = "LOCK";
@@ -174,7 +175,7 @@ impl DirDisk {
     fn open_file(&self, name: &str, flags: OFlags) -> io::Result<Arc<dyn File>> {
         let open = || open_at(&self.directory.file, name, flags);
         let handle = self.directory.handle(checked(name)?, self.read_only, open)?;
-        Ok(Arc::new(DirFile { handle, os: self.os }))
+        Ok(Arc::new(DirFile { handle, os: self.os, has_cached_reads: AtomicBool::new(true) }))
     }
 }
 
@@ -317,6 +318,8 @@ impl Disk for DirDisk {
 #[derive(Debug)]
 struct DirFile {
     handle: Handle,
+    /// Cleared once the file system has rejected [`Os::read_cached`].
+    has_cached_reads: AtomicBool,
     os: &'static dyn Os,
 }
 
@@ -335,6 +338,16 @@ fn calls<'p, 'b>(mut parts: &'p [IoSlice<'b>]) -> impl Iterator<Item = &'p [IoSl
 impl File for DirFile {
     fn read_at(&self, offset: u64, buf: &mut [u8]) -> io::Result<()> {
         self.handle.read(|file| file.read_exact_at(buf, offset))
+    }
+
+    fn read_cached_at(&self, offset: u64, buf: &mut [u8]) -> io::Result<bool> {
+        if self.has_cached_reads.load(Ordering::Relaxed) {
+            match self.handle.read(|file| Ok(self.os.read_cached(file, offset, buf)))? {
+                Some(is_cached) => return Ok(is_cached),
+                None => self.has_cached_reads.store(false, Ordering::Relaxed),
+            }
+        }
+        self.read_at(offset, buf).map(|()| true)
     }
 
     fn write_at(&self, mut offset: u64, parts: &[IoSlice<'_>]) -> io::Result<()> {

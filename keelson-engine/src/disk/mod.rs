@@ -149,6 +149,15 @@ pub trait File: Send + Sync + std::fmt::Debug + 'static {
     /// `UnexpectedEof` if the file ends before; whatever the system reports.
     fn read_at(&self, offset: u64, buf: &mut [u8]) -> io::Result<()>;
 
+    /// As [`File::read_at`], unless that would wait for the disk: then it returns `false`, and `buf` may hold anything. A file that cannot
+    /// know this waits.
+    ///
+    /// # Errors
+    /// As [`File::read_at`].
+    fn read_cached_at(&self, offset: u64, buf: &mut [u8]) -> io::Result<bool> {
+        self.read_at(offset, buf).map(|()| true)
+    }
+
     /// Writes all `parts` one after the other from `offset` on, in one system call where that can be;
     /// extends the file.
     ///

@@ -11,6 +11,7 @@ use super::state::State;
 use super::tail::Tail;
 use super::window::Window;
 use super::{Entry, GroupId};
+use crate::cached;
 use crate::disk::File;
 use crate::disk::near::together;
 use crate::error::{Error, Result};
@@ -311,7 +312,7 @@ fn read_part(segment: &Segment, offset: u64, len: usize) -> Result<Bytes> {
         return Err(Error::Corrupt { file: name.to_owned(), offset, reason });
     }
     let mut bytes = vec![0; len];
-    file.read_at(offset, &mut bytes).map_err(|error| match error.kind() {
+    cached::read_at(file, offset, &mut bytes).map_err(|error| match error.kind() {
         std::io::ErrorKind::UnexpectedEof => {
             Error::Corrupt { file: name.to_owned(), offset, reason: "file is shorter than its synced length" }
         }

@@ -1,5 +1,6 @@
 //! Reading a file forwards through one buffer.
 
+use crate::cached;
 use crate::disk::File;
 use std::io;
 
@@ -35,7 +36,7 @@ impl<'a> Window<'a> {
             let want = (self.step as u64).min(left).max(len as u64);
             self.bytes.resize(usize::try_from(want).map_err(io::Error::other)?, 0);
             self.start = at;
-            if let Err(error) = self.file.read_at(at, &mut self.bytes) {
+            if let Err(error) = cached::read_at(self.file, at, &mut self.bytes) {
                 self.bytes.clear();
                 return Err(error);
             }

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::format::{Block, FORMAT, MAGIC, RunRecord, decode_footer, file_name};
+use crate::cached;
 use crate::disk::{Disk, File};
 use crate::encoding::envelope::{HEADER_LEN, Section, TRAILER_LEN, decode_header, decode_trailer};
 use crate::error::{Error, Result};
@@ -126,7 +127,7 @@ impl Run {
             return Err(Error::Corrupt { file: self.name.clone(), offset, reason });
         }
         let mut bytes = vec![0; len];
-        self.file.read_at(offset, &mut bytes).map_err(|source| Error::io(&self.name, &source))?;
+        cached::read_at(&*self.file, offset, &mut bytes).map_err(|source| Error::io(&self.name, &source))?;
         Ok(Bytes::from(bytes))
     }
 }

@@ -15,6 +15,7 @@ use super::footer::{FORMAT, FORMAT_EXTENDED, Footer, MAGIC};
 use super::index::BlockIndex;
 use super::verify::Verification;
 use super::writer::{TableRecord, file_name};
+use crate::cached;
 use crate::disk::{Disk, File};
 use crate::encoding::envelope::{HEADER_LEN, Section, TRAILER_LEN, decode_header, decode_trailer};
 use crate::error::{Error, Result};
@@ -287,7 +288,7 @@ pub(crate) fn detached(version: &Version) -> Version {
 
 fn read(file: &dyn File, name: &str, offset: u64, len: usize) -> Result<Vec<u8>> {
     let mut bytes = vec![0; len];
-    file.read_at(offset, &mut bytes).map_err(|source| Error::io(name, &source))?;
+    cached::read_at(file, offset, &mut bytes).map_err(|source| Error::io(name, &source))?;
     Ok(bytes)
 }
 

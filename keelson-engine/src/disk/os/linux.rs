@@ -1,19 +1,28 @@
 //! The calls that only Linux has.
 
-use std::io::{self, IoSlice};
+use std::io::{self, IoSlice, IoSliceMut};
 use std::os::fd::AsRawFd as _;
 use std::sync::Arc;
 
 use rustix::fs::FallocateFlags;
-use rustix::io::retry_on_intr;
+use rustix::io::{Errno, ReadWriteFlags, preadv2, retry_on_intr};
 
 use super::{File, Os, Portable, direct};
 
-/// Uses `pwritev`, `sync_file_range`, `fallocate`, `O_DIRECT` and `fstatfs`.
+/// Uses `RWF_NOWAIT`, `pwritev`, `sync_file_range`, `fallocate`, `O_DIRECT` and `fstatfs`.
 #[derive(Debug)]
 pub(super) struct Linux;
 
 impl Os for Linux {
+    fn read_cached(&self, file: &std::fs::File, offset: u64, buf: &mut [u8]) -> Option<bool> {
+        match preadv2(file, &mut [IoSliceMut::new(buf)], offset, ReadWriteFlags::NOWAIT) {
+            // The last two come from seccomp filters.
+            Err(Errno::OPNOTSUPP | Errno::INVAL | Errno::NOSYS | Errno::PERM | Errno::ACCESS) => None,
+            // The blocking read that follows reports a failure, or the end of the file.
+            read => Some(read == Ok(buf.len())),
+        }
+    }
+
     fn write_parts(&self, file: &std::fs::File, offset: u64, parts: &[IoSlice<'_>]) -> io::Result<()> {
         let written = retry_on_intr(|| rustix::io::pwritev(file, parts, offset))?;
         write_rest(file, offset, parts, written)

@@ -35,6 +35,11 @@ pub(crate) const BOTH: [&dyn Os; 2] = [NATIVE, &Portable];
 
 /// What a [`DirDisk`](super::DirDisk) needs beyond the standard library. Every error is the system's.
 pub(crate) trait Os: Send + Sync + std::panic::RefUnwindSafe + std::fmt::Debug {
+    /// Fills `buf` from the page cache, and returns whether all of it was there. `None` if the system or the file system has no such read.
+    fn read_cached(&self, _file: &std::fs::File, _offset: u64, _buf: &mut [u8]) -> Option<bool> {
+        None
+    }
+
     /// Writes all of `parts`, at most 1,024, one after the other from `offset` on.
     fn write_parts(&self, file: &std::fs::File, offset: u64, parts: &[IoSlice<'_>]) -> io::Result<()>;
 

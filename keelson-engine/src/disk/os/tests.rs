@@ -23,6 +23,12 @@ fn every_shape_of_write_is_read_back_with_and_without_the_cache() {
                 let mut back = vec![0; len];
                 file.read_at(5, &mut back).unwrap();
                 assert!(back == bytes[..len], "{os:?}: {why}");
+                back.fill(0);
+                assert!(!file.read_cached_at(5, &mut back).unwrap() || back == bytes[..len], "{os:?}: {why}");
+                assert!(
+                    !matches!(file.read_cached_at(6, &mut back), Ok(true)),
+                    "{os:?}: a short read is no hit"
+                );
                 assert_eq!(file.len().unwrap(), 5 + len as u64, "{os:?}: {why}");
                 assert_eq!(file.read_at(6, &mut back).unwrap_err().kind(), io::ErrorKind::UnexpectedEof);
             }

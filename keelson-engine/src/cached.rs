@@ -1,0 +1,52 @@
+//! Reads that give up instead of waiting for the disk, for threads that serve requests.
+//!
+//! The mode belongs to the thread, so that it reaches every table, segment and run without a parameter on each lookup.
+
+use std::cell::Cell;
+use std::io;
+
+use crate::disk::File;
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Mode {
+    Blocking,
+    CachedOnly,
+    Missed,
+}
+
+thread_local! {
+    static MODE: Cell<Mode> = const { Cell::new(Mode::Blocking) };
+}
+
+/// Restores a mode, also after a panic.
+struct Restore(Mode);
+
+impl Drop for Restore {
+    fn drop(&mut self) {
+        MODE.set(self.0);
+    }
+}
+
+/// Runs `read`, in which reads of the index, the log and values fail if they miss the page cache. Returns `None` if it failed after such
+/// a miss: repeat it on a thread that may block.
+pub fn cached_only<T, E>(read: impl FnOnce() -> Result<T, E>) -> Option<Result<T, E>> {
+    let _restore = Restore(MODE.replace(Mode::CachedOnly));
+    Some(read()).filter(|result| result.is_ok() || !has_missed())
+}
+
+/// Whether this thread's errors stem from a miss in [`cached_only`], and so say nothing about the file.
+pub(crate) fn has_missed() -> bool {
+    MODE.get() == Mode::Missed
+}
+
+/// [`File::read_at`] in this thread's mode.
+pub(crate) fn read_at(file: &dyn File, offset: u64, buf: &mut [u8]) -> io::Result<()> {
+    if MODE.get() == Mode::Blocking {
+        return file.read_at(offset, buf);
+    }
+    if file.read_cached_at(offset, buf)? {
+        return Ok(());
+    }
+    MODE.set(Mode::Missed);
+    Err(io::ErrorKind::WouldBlock.into())
+}
