@@ -65,6 +65,7 @@ pub use read::{
 };
 #[allow(deprecated, reason = "exported for users of the first release")]
 pub use read::{RangeChunk, RangeStream};
+pub use replica::DiskReader;
 pub use state::is_fork_id;
 pub use store::{Metrics, Store};
 pub use transfer::{

@@ -4,10 +4,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::fair_queue::Flow;
+use super::pressure::Pressure;
 use super::profile::{Profile, user_of};
 use super::rate::Buckets;
 use super::stats::Stats;
-use super::turns::{Pacer, Turns};
+use super::turns::{Lanes, Pacer, Turns};
 use super::window::{Permit, Sizes, Window};
 use crate::replica::AppliedState;
 use crate::types::auth::{Access, Caller};
@@ -76,7 +77,7 @@ impl Gate {
         Ok(permit)
     }
 
-    /// Admits a read. Returns the pacer for its steps on the shard of `turns`, unless it is a point read.
+    /// Admits a read. Returns the pacer for its steps on the shard of `lanes`, unless it is a point read.
     ///
     /// # Errors
     /// [`Error::TooManyRequests`] if it is shed.
@@ -84,26 +85,44 @@ impl Gate {
         &self,
         profile: &Profile<'_>,
         sender: Sender<'_>,
-        turns: &Arc<Turns>,
+        lanes: &Lanes,
     ) -> Result<Option<Pacer>> {
         let flow = self.flow(&self.applied.policy(), profile, sender)?;
         let is_long = profile.method != Method::Get;
-        if is_long && turns.is_full(flow.class) {
+        if is_long && lanes.long_reads.is_full(flow.class) {
             return Err(self.shed(flow.class));
         }
         Counters::add(&self.stats.of(flow.class).served, 1);
-        Ok(is_long.then(|| Pacer::new(Arc::clone(turns), Arc::clone(&self.stats), flow)))
+        Ok(is_long.then(|| self.pacer_in(&lanes.long_reads, flow)))
     }
 
     /// The pacer for a long read that is never shed.
-    pub(crate) fn pacer(&self, method: Method, sender: Sender<'_>, turns: &Arc<Turns>) -> Pacer {
+    pub(crate) fn pacer(&self, method: Method, sender: Sender<'_>, lanes: &Lanes) -> Pacer {
         let flow = flow_of(&self.applied.policy(), &Profile::without_keys(method), sender);
         Counters::add(&self.stats.of(flow.class).served, 1);
-        Pacer::new(Arc::clone(turns), Arc::clone(&self.stats), flow)
+        self.pacer_in(&lanes.long_reads, flow)
+    }
+
+    /// The pacer for live watchers that have fallen behind. No rule applies to a live watch, so its class is the default one.
+    pub(crate) fn live_pacer(&self, sender: Sender<'_>, lanes: &Lanes) -> Pacer {
+        let flow = flow_of(&self.applied.policy(), &Profile::without_keys(Method::Watch), sender);
+        let weight = self.applied.policy().weights.of(Class::Default);
+        Counters::add(&self.stats.of(Class::Default).served, 1);
+        self.pacer_in(&lanes.live_watches, Flow { class: Class::Default, weight, ..flow })
+    }
+
+    pub(crate) fn pressure(&self) -> &Arc<Pressure> {
+        &self.window.pressure
     }
 
     pub(crate) fn stats(&self) -> Vec<ClassStats> {
         self.stats.read()
+    }
+
+    fn pacer_in(&self, turns: &Arc<Turns>, flow: Flow) -> Pacer {
+        let writes = self.applied.policy().weights.of(Class::Default);
+        let share = f64::from(flow.weight) / f64::from(flow.weight + writes);
+        Pacer::new(Arc::clone(turns), Arc::clone(&self.stats), flow, share)
     }
 
     /// Classifies a request, and applies the rate limits.

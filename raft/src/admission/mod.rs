@@ -6,6 +6,7 @@
 //! * `profile`: the method, keys and cost of a request. `gate`: classifies it, and applies the following.
 //! * `fair_queue`: weighted fairness among classes, sources and connections.
 //! * `window`: bytes of writes in flight; `window_size`: how many. `turns`: a shard's time for long reads. `rate`: token buckets.
+//! * `pressure`: whether writes and live watches are late for lack of CPU, which the window and the turns react to.
 //! * `stats`: counters by class. `count`: counts the keys under a quota, which the evaluators enforce.
 //!
 //! INVARIANT: a request is shed only before it is sent to an evaluator, so a shed request has no effect.
@@ -13,6 +14,7 @@
 mod count;
 mod fair_queue;
 mod gate;
+mod pressure;
 mod profile;
 mod rate;
 mod stats;
@@ -22,6 +24,7 @@ mod window_size;
 
 pub(crate) use count::{keep_counted, measure};
 pub(crate) use gate::{Gate, Sender};
+pub(crate) use pressure::Pressure;
 pub(crate) use profile::{Profile, is_first_class};
-pub(crate) use turns::{Pacer, Turn, Turns};
+pub(crate) use turns::{Lanes, Pacer};
 pub(crate) use window::Permit;

@@ -4,37 +4,60 @@
 //! reads there are, a short request therefore waits about one slice at each hop. Steps that do not fit into the round wait in the fair
 //! queue, at the cost of their reader's last step, and are charged what they really took afterwards.
 //!
+//! Under [`Pressure`], a slice per round is too much where rounds are short, and too little where they are long. The steps then get a SHARE
+//! of the time that passes, by their class's weight against that of writes: they leave the rest, also to other threads, and still finish.
+//!
 //! A turn is never handed back, so a reader that is not polled (its client has stopped reading) blocks no other.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
 
+use futures_util::stream::FuturesUnordered;
+use futures_util::{FutureExt as _, StreamExt as _};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, oneshot};
 use tokio::time::Instant;
 
 use super::fair_queue::{FairQueue, Flow};
+use super::pressure::Pressure;
 use super::stats::Stats;
 use crate::types::policy::Class;
 
 /// Time for steps in one round, microseconds.
 const SLICE_US: i64 = 500;
+/// The most unused time that steps keep under pressure, microseconds.
+const CREDIT_US_MAX: i64 = 4_000;
+/// The most excess time that they make up for, microseconds.
+const DEBT_US_MAX: i64 = 4_000;
+/// Pause between rounds while the steps have used up their share.
+const REST: Duration = Duration::from_millis(1);
 /// The least that a step is charged, and the estimate for a reader's first, microseconds.
 const STEP_US_MIN: u64 = 50;
 /// Steps of one class that may wait on a shard before new lists are shed.
 const WAITING_MAX: usize = 16_384;
 
-/// The rounds of one shard.
+/// The turns of one shard.
 #[derive(Default)]
-pub(crate) struct Turns {
+pub(crate) struct Lanes {
+    pub(super) long_reads: Arc<Turns>,
+    /// For live watchers that have fallen behind. They must outrun the writes, so they never queue behind lists.
+    pub(super) live_watches: Arc<Turns>,
+}
+
+/// The rounds of one lane.
+#[derive(Default)]
+pub(super) struct Turns {
     state: Mutex<State>,
     queued: Notify,
 }
 
 #[derive(Default)]
 struct State {
-    /// Microseconds of this round's slice that are used or promised.
+    /// Microseconds of this round's slice that are used or promised. Negative if the round has more than a slice.
     used_us: i64,
+    /// The largest share of the steps since the queue was empty.
+    share: f64,
     queue: FairQueue<oneshot::Sender<()>>,
     /// The shard has ended; readers on other threads go on unpaced.
     is_closed: bool,
@@ -48,6 +71,8 @@ struct Reader {
     turns: Arc<Turns>,
     stats: Arc<Stats>,
     flow: Flow,
+    /// Its lane's part of the time under pressure, above 0 and up to 1.
+    share: f64,
     estimate_us: AtomicU64,
 }
 
@@ -59,22 +84,44 @@ pub(crate) struct Turn {
     prepaid_us: Option<u64>,
 }
 
+enum Round {
+    /// No step waits any more.
+    Last,
+    Full,
+    /// The steps have used up their share.
+    Skipped,
+}
+
 /// Closes the turns when their task ends.
 struct Closer(Arc<Turns>);
 
+impl Lanes {
+    /// The task that the shard must run.
+    pub(crate) fn run(&self, pressure: Arc<Pressure>) -> impl Future<Output = ()> + Send + use<> {
+        let [reads, watches] =
+            [&self.long_reads, &self.live_watches].map(|lane| lane.rounds(Arc::clone(&pressure)));
+        let probe = async move { pressure.probe().await };
+        // In this set, each is polled only when it is woken itself. Any other poll would end its yield early.
+        FuturesUnordered::from_iter([watches.boxed(), reads.boxed(), probe.boxed()]).collect()
+    }
+}
+
 impl Turns {
     /// The task that starts each round. It sleeps while no step waits.
-    pub(crate) fn rounds(self: &Arc<Self>) -> impl Future<Output = ()> + Send + use<> {
+    fn rounds(self: &Arc<Self>, pressure: Arc<Pressure>) -> impl Future<Output = ()> + Send + use<> {
         let closer = Closer(Arc::clone(self));
         async move {
-            let closer = closer;
+            let (closer, mut started) = (closer, Instant::now());
             loop {
                 closer.0.queued.notified().await;
                 loop {
                     // The runtime polls its sockets and runs all other ready tasks before this returns.
                     tokio::task::yield_now().await;
-                    if !closer.0.start_round() {
-                        break;
+                    let previous = std::mem::replace(&mut started, Instant::now());
+                    match closer.0.start_round(pressure.is_high().then(|| started - previous)) {
+                        Round::Last => break,
+                        Round::Full => {}
+                        Round::Skipped => tokio::time::sleep(REST).await,
                     }
                 }
             }
@@ -86,10 +133,16 @@ impl Turns {
         self.state.lock().queue.load(class).0 >= WAITING_MAX
     }
 
-    /// Grants turns for one slice. Returns whether steps still wait.
-    fn start_round(&self) -> bool {
+    /// Grants turns for one slice, or for the steps' share of the time that has `passed` under pressure.
+    fn start_round(&self, passed: Option<Duration>) -> Round {
         let mut state = self.state.lock();
-        state.used_us = 0;
+        state.used_us = passed.map_or(0, |passed| {
+            let earned_us = (passed.as_micros() as f64 * state.share).ceil() as i64;
+            (state.used_us.min(DEBT_US_MAX) - earned_us).max(-CREDIT_US_MAX)
+        });
+        if state.used_us >= SLICE_US {
+            return Round::Skipped;
+        }
         while state.used_us < SLICE_US
             && let Some((estimate_us, grant)) = state.queue.pop()
         {
@@ -97,7 +150,7 @@ impl Turns {
                 state.used_us += estimate_us.cast_signed();
             }
         }
-        !state.queue.is_empty()
+        if state.queue.is_empty() { Round::Last } else { Round::Full }
     }
 }
 
@@ -108,8 +161,8 @@ impl Drop for Closer {
 }
 
 impl Pacer {
-    pub(super) fn new(turns: Arc<Turns>, stats: Arc<Stats>, flow: Flow) -> Pacer {
-        Pacer(Arc::new(Reader { turns, stats, flow, estimate_us: AtomicU64::new(STEP_US_MIN) }))
+    pub(super) fn new(turns: Arc<Turns>, stats: Arc<Stats>, flow: Flow, share: f64) -> Pacer {
+        Pacer(Arc::new(Reader { turns, stats, flow, share, estimate_us: AtomicU64::new(STEP_US_MIN) }))
     }
 
     /// One that never waits.
@@ -120,18 +173,20 @@ impl Pacer {
             Arc::new(turns),
             Arc::default(),
             Flow { class: Class::Bulk, weight: 1, source: 0, connection: 0 },
+            1.0,
         )
     }
 
     /// Waits until the next step may run. Cancel safe.
     pub(crate) async fn turn(&self) -> Turn {
-        let Reader { turns, stats, flow, estimate_us } = &*self.0;
+        let Reader { turns, stats, flow, share, estimate_us } = &*self.0;
         let estimate_us = estimate_us.load(Ordering::Relaxed);
         let granted = {
             let mut state = turns.state.lock();
             let must_wait = !state.is_closed && (state.used_us >= SLICE_US || !state.queue.is_empty());
             must_wait.then(|| {
                 let (grant, granted) = oneshot::channel();
+                state.share = if state.queue.is_empty() { *share } else { share.max(state.share) };
                 state.queue.push(flow, estimate_us, grant);
                 granted
             })
@@ -165,20 +220,18 @@ impl Drop for Turn {
 
 #[cfg(test)]
 mod tests {
-    use futures_util::FutureExt as _;
-
     use super::*;
 
     const STEPS_A_ROUND: u64 = SLICE_US.cast_unsigned() / STEP_US_MIN;
 
     fn pacer(turns: &Arc<Turns>, class: Class, weight: u32, connection: u64) -> Pacer {
-        Pacer::new(Arc::clone(turns), Arc::default(), Flow { class, weight, source: 0, connection })
+        Pacer::new(Arc::clone(turns), Arc::default(), Flow { class, weight, source: 0, connection }, 0.2)
     }
 
     #[tokio::test(start_paused = true)]
     async fn many_readers_get_one_slice_a_round_and_share_it_by_weight() {
         let turns = Arc::new(Turns::default());
-        tokio::spawn(turns.rounds());
+        tokio::spawn(turns.rounds(Arc::default()));
         let steps = Arc::new([AtomicU64::new(0), AtomicU64::new(0)]);
         for connection in 0..100 {
             let (class, weight) = [(Class::Lists, 4), (Class::Bulk, 1)][connection as usize % 2];
@@ -211,7 +264,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_stalled_reader_blocks_no_other_and_none_outlives_its_shard() {
         let turns = Arc::new(Turns::default());
-        let rounds = tokio::spawn(turns.rounds());
+        let rounds = tokio::spawn(turns.rounds(Arc::default()));
         let (stalled, other) = (pacer(&turns, Class::Lists, 1, 1), pacer(&turns, Class::Lists, 1, 2));
         while other.turn().now_or_never().is_some() {}
         let mut never_polled_again = Box::pin(stalled.turn());
@@ -224,5 +277,33 @@ mod tests {
             other.turn().await;
         }
         assert!(turns.state.lock().is_closed);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn under_pressure_lists_get_their_share_of_an_idle_or_a_busy_shard() {
+        for is_busy in [false, true] {
+            let (turns, pressure) = (Arc::new(Turns::default()), Arc::new(Pressure::default()));
+            let (pacer, steps) = (pacer(&turns, Class::Lists, 4, 1), Arc::new(AtomicU64::new(0)));
+            tokio::spawn(turns.rounds(Arc::clone(&pressure)));
+            let counted = Arc::clone(&steps);
+            let list = tokio::spawn(async move {
+                while counted.fetch_add(1, Ordering::Relaxed) < 20_000 {
+                    pacer.turn().await;
+                }
+            });
+            for _ in 0..200 {
+                pressure.note_late();
+                pressure.note_delayed();
+                if is_busy {
+                    tokio::time::advance(Duration::from_millis(5)).await;
+                } else {
+                    tokio::time::sleep(Duration::from_millis(5)).await;
+                }
+            }
+            let percent = steps.load(Ordering::Relaxed) * STEP_US_MIN / 10_000;
+            assert!((18..=22).contains(&percent), "{percent} % of a second; busy: {is_busy}");
+            let rest = tokio::time::timeout(Duration::from_millis(200), list).await;
+            rest.expect("full speed once the pressure ends").expect("no panic");
+        }
     }
 }

@@ -7,6 +7,7 @@
 //!
 //! INVARIANT: while writes wait, at least one is in flight, whose end admits the next.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -14,6 +15,7 @@ use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use super::fair_queue::{FairQueue, Flow};
+use super::pressure::Pressure;
 use super::stats::ClassCounters;
 use super::window_size::WindowSize;
 use crate::types::policy::Class;
@@ -22,6 +24,8 @@ use crate::types::policy::Class;
 const WAITING_MAX: usize = 32_768;
 /// The first class's own window is this fraction of the common one.
 const FIRST_CLASS_DIVISOR: u64 = 8;
+/// Writes below this cost take less CPU time each in larger batches. Larger ones gain nothing, and only delay heartbeats.
+const SMALL_WRITE_BYTES: u64 = 32 << 10;
 
 /// The policy's sizes, bytes.
 #[derive(Debug, Clone, Copy)]
@@ -32,7 +36,10 @@ pub(super) struct Sizes {
 
 /// See the module's text.
 #[derive(Default)]
-pub(super) struct Window(Mutex<State>);
+pub(super) struct Window {
+    state: Mutex<State>,
+    pub(super) pressure: Arc<Pressure>,
+}
 
 #[derive(Default)]
 struct State {
@@ -68,7 +75,7 @@ enum Place {
 impl Window {
     /// Admits a write at once, or queues it: see [`Permit::is_queued`].
     pub(super) fn enter(&self, flow: Flow, cost: u64, sizes: Sizes) -> Permit<'_> {
-        let mut state = self.0.lock();
+        let mut state = self.state.lock();
         state.size.configure(sizes.window, sizes.queue);
         let place = if flow.class == Class::System
             && state.first_class_in_flight < sizes.window / FIRST_CLASS_DIVISOR
@@ -114,7 +121,7 @@ impl Permit<'_> {
             if let Ok(admitted) = tokio::time::timeout_at(since + timeout, &mut *admitted).await {
                 break admitted.is_ok();
             }
-            match self.window.0.lock().advanced_at {
+            match self.window.state.lock().advanced_at {
                 Some(at) if at > since => since = at,
                 _ => break false,
             }
@@ -142,14 +149,21 @@ impl Drop for Permit<'_> {
         }
         // A rejection, or a write that changes nothing, is quicker than any commit, so it says nothing about the window.
         let latency = self.is_committed.then(|| self.admitted_at.elapsed());
-        let mut state = self.window.0.lock();
+        let mut state = self.window.state.lock();
         match self.place {
             Place::FirstClass => state.first_class_in_flight -= self.cost,
             Place::Common | Place::Queued(_) => state.in_flight -= self.cost,
         }
         let is_congested = !state.queue.is_empty();
         if let Some(latency) = latency {
-            state.size.observe(self.cost, latency, is_congested);
+            if is_congested || state.size.is_late(latency) {
+                self.window.pressure.note_late();
+            }
+            if is_congested && self.cost < SMALL_WRITE_BYTES && self.window.pressure.is_high() {
+                state.size.restore(self.cost);
+            } else {
+                state.size.observe(self.cost, latency, is_congested);
+            }
         }
         if !is_congested {
             return;
@@ -200,7 +214,7 @@ mod tests {
             [true, false, true]
         );
         drop((heartbeat, old, new, modest));
-        let state = window.0.lock();
+        let state = window.state.lock();
         assert_eq!((state.in_flight, state.first_class_in_flight), (0, 0));
     }
 
@@ -216,6 +230,26 @@ mod tests {
         // Admitted, but dropped before it learns of that.
         drop(unaware);
         assert!(is_admitted(&mut next).await);
-        assert_eq!(window.0.lock().in_flight, 100);
+        assert_eq!(window.state.lock().in_flight, 100);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn small_writes_that_lack_cpu_keep_the_whole_window() {
+        const SIZES: Sizes = Sizes { window: 2 << 20, queue: 1 << 30 };
+        for (cost, lacks_cpu, shrinks) in [(4_000, true, false), (4_000, false, true), (100_000, true, true)]
+        {
+            let window = Window::default();
+            let flow = Flow { class: Class::Default, weight: 1, source: 0, connection: 0 };
+            window.enter(flow, cost, SIZES).charge(0, true);
+            let (admitted, _queued): (Vec<_>, Vec<_>) =
+                (0..2_000).map(|_| window.enter(flow, cost, SIZES)).partition(|permit| !permit.is_queued());
+            tokio::time::sleep(Duration::from_millis(50)).await;
+            if lacks_cpu {
+                window.pressure.note_delayed();
+            }
+            admitted.into_iter().for_each(|mut permit| permit.charge(0, true));
+            assert_eq!(window.state.lock().size.bytes() < SIZES.window, shrinks, "{cost} bytes, {lacks_cpu}");
+            assert_eq!(window.pressure.is_high(), lacks_cpu, "lists yield to the queued writes");
+        }
     }
 }

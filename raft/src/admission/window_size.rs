@@ -3,6 +3,9 @@
 //! A heartbeat is committed behind the writes in flight, so its latency is theirs. While writes queue, the window therefore shrinks until
 //! they take [`TARGET`], or twice the base latency if that is more: a slow network needs a large window, and shrinking it would gain nothing.
 //!
+//! LACK OF CPU. A smaller window makes smaller batches, which cost more per write, so the queue would only grow. Small writes that are slow
+//! for this reason restore the configured size instead.
+//!
 //! SLOW COMMITS. A member writes one window per commit, so on a slow disk or network a burst would wait for the window rather than for the
 //! hardware. There the window doubles with each commit, also beyond its configured size, for as long as that adds little latency.
 
@@ -10,6 +13,8 @@ use std::time::Duration;
 
 /// The latency below which the window is never reduced.
 const TARGET: Duration = Duration::from_millis(10);
+/// A write is late if it takes this much more than twice the base latency.
+const LATE: Duration = Duration::from_millis(20);
 /// The window stays above this fraction of its configured size.
 const FLOOR_DIVISOR: u64 = 8;
 /// It also stays above this many bytes, the least that a policy may configure.
@@ -45,6 +50,15 @@ impl WindowSize {
         if (window_bytes, slow_max) != (self.configured, self.slow_max) {
             (self.configured, self.slow_max, self.bytes) = (window_bytes, slow_max, window_bytes);
         }
+    }
+
+    pub(super) fn is_late(&self, latency: Duration) -> bool {
+        latency > LATE && self.base.is_some_and(|base| latency > base * 2 + LATE)
+    }
+
+    /// Grows a reduced window, after a committed write whose latency says nothing about the disk or the network.
+    pub(super) fn restore(&mut self, cost: u64) {
+        self.bytes = self.configured.clamp(self.bytes, self.bytes + cost);
     }
 
     /// Takes note of a committed write. `is_congested`: other writes are waiting for the window.

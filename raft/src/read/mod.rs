@@ -2,6 +2,7 @@
 //!
 //! * `cursor`: where a read of a range stands: the keys left, at one revision, in one direction.
 //! * `pieces`: a range as pieces of about so many bytes, whose total is known before the first is sent.
+//! * `cold`: loads the next rows of a range that missed the page cache.
 //! * `chunks`: the first release's interface to `pieces`; deprecated.
 //! * `stored`: rows whose values are still compressed.
 //! * `history`: all changes that compaction has left, oldest first, for a hash or a copy of them.
@@ -13,6 +14,7 @@
 //! revision was compacted meanwhile ends with [`crate::Error::Compacted`].
 
 mod chunks;
+mod cold;
 mod cursor;
 mod history;
 mod key_history;

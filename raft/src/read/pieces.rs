@@ -11,11 +11,13 @@ use engine::PinTime;
 use engine::compression::StoredValue;
 use futures_util::FutureExt as _;
 
+use super::cold::{self, Limits, Loaded, value_of};
 use super::cursor::Cursor;
 use super::stored::{StoredRow, StoredRows};
 use crate::admission::Pacer;
-use crate::eval::{EngineView, Row, RowValue};
+use crate::eval::{EngineView, Row};
 use crate::remote::{Page, Remote};
+use crate::replica::DiskReads;
 use crate::types::request::{KeyValue, Range, RangeAnswer};
 use crate::types::{Budget, Held, Result};
 
@@ -23,6 +25,8 @@ use crate::types::{Budget, Held, Result};
 const STEP_KEYS: usize = 512;
 /// What a row that was looked at takes in memory until it is given, bytes, without its key.
 const ROW_BYTES: usize = size_of::<Row>();
+/// A load looks at one key for so many bytes that it may hold.
+const LOAD_BYTES_PER_KEY: usize = 4096;
 
 /// A range opened for reading.
 #[derive(Debug)]
@@ -57,6 +61,7 @@ pub struct RangePieces {
     /// Pays for the rows that are read ahead.
     budget: Arc<Budget>,
     pacer: Pacer,
+    disk: DiskReads,
     /// Rows that were looked at and not given yet.
     ahead: Option<Ahead>,
     keys_only: bool,
@@ -67,15 +72,20 @@ pub struct RangePieces {
     count: i64,
 }
 
-/// Rows whose values are still to be read: at least one. They keep no file: who waits for his client may wait for long. If
-/// one was given up meanwhile, they are looked up again.
+/// The next rows: at least one. They keep no file, since their client may stall.
 struct Ahead {
     rows: vec::IntoIter<Row>,
     /// Behind them.
     cursor: Cursor,
-    /// Since when their values lie where they say.
-    time: PinTime,
+    values: Values,
     _held: Held,
+}
+
+enum Values {
+    /// Where the rows point, as of this time. If a file has been released since, the rows are looked up again.
+    InFiles(PinTime),
+    /// One for each row.
+    Loaded(vec::IntoIter<StoredValue>),
 }
 
 /// Rows in order.
@@ -104,6 +114,7 @@ impl RangePieces {
         count: i64,
     ) -> Self {
         RangePieces {
+            disk: remote.disk.clone(),
             cursor: Cursor::new(remote, request, revision),
             budget,
             pacer,
@@ -166,8 +177,13 @@ impl RangePieces {
         loop {
             let turn = self.pacer.turn().await;
             if self.cursor.is_local() {
-                bytes += self.step(keys, bytes_max.saturating_sub(bytes), &mut piece.rows)?;
+                let room = bytes_max.saturating_sub(bytes);
+                let read = self.disk.clone().try_cached(|| self.step(keys, room, &mut piece.rows));
                 drop(turn);
+                match read {
+                    Some(read) => bytes += read?,
+                    None => Box::pin(self.load(keys)).await?,
+                }
             } else {
                 drop(turn);
                 bytes += Box::pin(self.fetch(bytes_max.saturating_sub(bytes), &mut piece.rows)).await?;
@@ -205,13 +221,17 @@ impl RangePieces {
         let ahead = self.ahead.as_ref();
         let mut more = ahead.is_some_and(|ahead| add(ahead.rows.as_slice()));
         let mut cursor = ahead.map_or(&self.cursor, |ahead| &ahead.cursor).clone();
-        let engine = Arc::clone(&cursor.remote.engine);
         let mut rows = Vec::new();
         while !more && !cursor.has_ended() {
             let turn = self.pacer.turn().await;
             rows.clear();
             if cursor.is_local() {
-                cursor.step(&EngineView::latest(&engine), STEP_KEYS, &mut rows)?;
+                let step = move || {
+                    let (mut next, mut rows) = (cursor.clone(), Vec::new());
+                    next.step(&EngineView::latest(&cursor.remote.engine), STEP_KEYS, &mut rows)?;
+                    Ok((next, rows))
+                };
+                (cursor, rows) = self.disk.step(turn, step).await?;
             } else {
                 drop(turn);
                 let keys = if cursor.is_filtered() { STEP_KEYS } else { self.wanted.saturating_add(1) };
@@ -224,9 +244,9 @@ impl RangePieces {
         Ok((sum, more))
     }
 
-    /// All rows up to the cut, without pacing. `None` if that would have to wait for another replica set.
+    /// All rows up to the cut, without pacing, on this thread. `None` if that would have to wait for another replica set.
     pub(super) fn next_now(&mut self) -> Option<Result<Piece>> {
-        self.pacer = Pacer::unlimited();
+        (self.pacer, self.disk) = (Pacer::unlimited(), DiskReads::default());
         if self.cursor.is_local() { self.next(usize::MAX).now_or_never() } else { None }
     }
 
@@ -234,7 +254,8 @@ impl RangePieces {
     fn step(&mut self, keys: usize, bytes_max: usize, out: &mut Vec<StoredRow>) -> Result<usize> {
         let engine = Arc::clone(&self.cursor.remote.engine);
         let view = EngineView::latest(&engine);
-        let ahead = match self.ahead.take().filter(|ahead| ahead.time == view.time()) {
+        let is_valid = |ahead: &Ahead| !matches!(ahead.values, Values::InFiles(time) if time != view.time());
+        let ahead = match self.ahead.take().filter(is_valid) {
             None => self.look_ahead(&view, keys)?,
             ahead => ahead,
         };
@@ -245,14 +266,12 @@ impl RangePieces {
             bytes += size.key + size.value;
             taken += 1;
         }
-        let values = ahead.rows.as_slice()[..taken].iter().map(|row| match &row.value {
-            RowValue::Stored(value) => value,
-            RowValue::Memory(_) | RowValue::Elsewhere { .. } => unreachable!("it is a row of the index"),
-        });
-        let values = if self.keys_only {
-            vec![StoredValue::default(); taken]
-        } else {
-            engine.stored_values(values)?
+        let values = match &mut ahead.values {
+            Values::Loaded(values) => values.take(taken).collect(),
+            Values::InFiles(_) if self.keys_only => vec![StoredValue::default(); taken],
+            Values::InFiles(_) => {
+                engine.stored_values(ahead.rows.as_slice()[..taken].iter().map(value_of))?
+            }
         };
         let rows = values.into_iter().zip(&mut ahead.rows);
         out.extend(rows.map(|(value, row)| StoredRow { size: self.size_of(&row), key: row.key, value }));
@@ -299,18 +318,39 @@ impl RangePieces {
     /// Looks at `keys` more keys, or fewer if fewer are wanted. If none of them is a row, the cursor goes behind them.
     fn look_ahead(&mut self, view: &EngineView<'_>, keys: usize) -> Result<Option<Ahead>> {
         let mut cursor = self.cursor.clone();
-        // One more tells whether there are more.
-        let wanted = self.wanted.saturating_add(self.behind).saturating_add(1);
-        let keys = if cursor.is_filtered() { keys } else { keys.min(wanted) };
         let mut rows = Vec::new();
-        cursor.step(view, keys, &mut rows)?;
+        cursor.step(view, self.keys_needed(keys), &mut rows)?;
         if rows.is_empty() {
             self.cursor = cursor;
             return Ok(None);
         }
         let bytes = rows.iter().map(|row| ROW_BYTES + row.key.len()).sum();
         let held = self.budget.hold(bytes);
-        Ok(Some(Ahead { rows: rows.into_iter(), cursor, time: view.time(), _held: held }))
+        Ok(Some(Ahead { rows: rows.into_iter(), cursor, values: Values::InFiles(view.time()), _held: held }))
+    }
+
+    /// As [`RangePieces::look_ahead`], from the disk and with the values. It looks further if the budget allows.
+    async fn load(&mut self, keys: usize) -> Result<()> {
+        let bytes = self.budget.load_bytes();
+        let _reserved = self.budget.hold(bytes);
+        let keys = self.keys_needed(keys.max(bytes / LOAD_BYTES_PER_KEY));
+        let limits = Limits { keys, bytes, keys_only: self.keys_only };
+        let Loaded { rows, values, cursor, bytes } = cold::load(self.cursor.clone(), limits).await?;
+        if rows.is_empty() {
+            self.cursor = cursor;
+        } else {
+            let values = Values::Loaded(values.into_iter());
+            self.ahead =
+                Some(Ahead { rows: rows.into_iter(), cursor, values, _held: self.budget.hold(bytes) });
+        }
+        Ok(())
+    }
+
+    /// How many of the next `keys` keys may be needed.
+    fn keys_needed(&self, keys: usize) -> usize {
+        // One more tells whether there are more.
+        let wanted = self.wanted.saturating_add(self.behind).saturating_add(1);
+        if self.cursor.is_filtered() { keys } else { keys.min(wanted) }
     }
 
     fn size_of(&self, row: &Row) -> RowSize {

@@ -2,9 +2,10 @@
 //!
 //! ORDER: it waits for the revision and the epoch, reads, and only then checks for later moves. The state has a move before the index does.
 
+use std::sync::Arc;
 use std::time::Duration;
 
-use engine::{Direction, KeyMeta, Space};
+use engine::{Direction, Engine, KeyMeta, Space};
 
 use super::Remote;
 use super::query::{Found, Page, Query, Subject};
@@ -25,29 +26,32 @@ impl Remote {
         )
         .await
         .ok()?;
-        self.read(&query).ok()
+        self.read(query).await.ok()
     }
 
     /// This member must have applied the query's revision and epoch.
     ///
     /// # Errors
     /// [`Error::Storage`].
-    pub(super) fn read(&self, query: &Query) -> Result<Found> {
-        let found = match self.look_up(query.revision, &query.subject) {
+    pub(super) async fn read(&self, Query { revision, epoch, subject }: Query) -> Result<Found> {
+        let engine = Arc::clone(&self.engine);
+        let found = match self.disk.step((), move || Self::look_up(&engine, revision, &subject)).await {
             Err(Error::Compacted) => return Ok(Found::Compacted),
             found => found?,
         };
-        Ok(self.applied.moved_since(query.revision, query.epoch).map_or(found, Found::Moved))
+        Ok(self.applied.moved_since(revision, epoch).map_or(found, Found::Moved))
     }
 
-    fn look_up(&self, revision: i64, subject: &Subject) -> Result<Found> {
-        let (engine, _pin) = (&self.engine, self.engine.pin());
+    fn look_up(engine: &Engine, revision: i64, subject: &Subject) -> Result<Found> {
+        let _pin = engine.pin();
         let mut metas = Vec::new();
         Ok(match subject {
             Subject::Keys(keys) => {
                 let (mut rows, mut bytes) = (Vec::new(), 0);
                 for key in keys.iter().take(Page::KEYS_MAX) {
-                    let row = self.rows(Vec::from_iter(engine.get(Space::Kv, key, revision)?), true)?.pop();
+                    let row =
+                        Self::rows(engine, Vec::from_iter(engine.get(Space::Kv, key, revision)?), true)?
+                            .pop();
                     bytes += row.as_ref().map_or(0, SentRow::size);
                     rows.push(row);
                     if bytes >= KEYS_BYTES {
@@ -71,7 +75,7 @@ impl Remote {
                 });
                 metas.truncate(fit.count());
                 let may_go_on = found == keys_max || metas.len() < found;
-                Found::Rows(self.rows(metas, page.has_values)?, may_go_on)
+                Found::Rows(Self::rows(engine, metas, page.has_values)?, may_go_on)
             }
             Subject::Attached { lease, from } => {
                 let keys = engine::KeyRange { start: attachment_key(*lease, from), ..attachments(*lease) };
@@ -82,9 +86,9 @@ impl Remote {
         })
     }
 
-    fn rows(&self, metas: Vec<KeyMeta>, has_values: bool) -> Result<Vec<SentRow>> {
+    fn rows(engine: &Engine, metas: Vec<KeyMeta>, has_values: bool) -> Result<Vec<SentRow>> {
         let stored = metas.iter().filter_map(|meta| meta.value.as_ref());
-        let mut values = if has_values { self.engine.values(stored)? } else { Vec::new() }.into_iter();
+        let mut values = if has_values { engine.values(stored)? } else { Vec::new() }.into_iter();
         let row = |meta: KeyMeta| SentRow {
             value_bytes: u32::try_from(meta.value.as_ref().map_or(0, engine::Value::len))
                 .expect("a value lies in one batch"),

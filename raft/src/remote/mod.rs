@@ -36,7 +36,7 @@ pub(crate) use room::Room;
 pub(crate) use shares::SharesRequest;
 
 use crate::local::StoreConfig;
-use crate::replica::{AppliedState, Usage};
+use crate::replica::{AppliedState, DiskReads, Usage};
 use crate::transport::Links;
 use crate::types::sets::SetId;
 
@@ -44,6 +44,7 @@ use crate::types::sets::SetId;
 pub(crate) struct Remote {
     pub(crate) engine: Arc<Engine>,
     pub(crate) applied: Arc<AppliedState>,
+    pub(crate) disk: DiskReads,
     usage: Arc<Usage>,
     links: Arc<Links>,
     member: u64,
@@ -73,6 +74,7 @@ impl Remote {
         Remote {
             engine,
             applied,
+            disk: DiskReads::default(),
             usage,
             links,
             member: config.member.id,

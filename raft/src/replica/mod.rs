@@ -14,6 +14,7 @@
 //! | `quota` | the size that counts against the quota | the engine |
 //! | `leadership`, `lease_clock` | whether reads need a quorum; lease time | the home evaluator |
 //! | `shards` | the way to each shard | the store |
+//! | `disk_reads` | the queue of reads that missed the page cache | long reads |
 //! | `flushes` | the progress of the engine's maintenance | the store |
 //! | `sync_times` | how long the log's syncs take | the log thread |
 //! | `holds` | what members that install a store still need | their requests |
@@ -27,6 +28,7 @@ mod auth;
 mod availability;
 mod compression;
 mod corruption;
+mod disk_reads;
 mod event_holders;
 mod flushes;
 mod groups;
@@ -50,6 +52,8 @@ pub(crate) use applied::{AppliedState, StateWriter};
 pub(crate) use availability::{Availability, Participation};
 pub(crate) use compression::ValueCompression;
 pub(crate) use corruption::{CorruptFiles, WHOLE_STORE};
+pub use disk_reads::DiskReader;
+pub(crate) use disk_reads::DiskReads;
 pub(crate) use event_holders::EventHolders;
 pub(crate) use flushes::Flushes;
 pub(crate) use groups::{GroupProgress, OtherGroups, Position, Unnumbered, position_of, unless_retired};

@@ -7,6 +7,7 @@ use engine::compression::CompressorStats;
 use engine::{Engine, Work};
 
 use super::{Parts, Store};
+use crate::replica::DiskReader;
 use crate::types::HOME;
 
 impl Store {
@@ -14,6 +15,13 @@ impl Store {
     #[must_use]
     pub fn engine(&self) -> &Arc<Engine> {
         &self.parts.engine
+    }
+
+    /// The queue of long reads that missed the page cache; `None` after the first call. From then on, the owner must run its jobs, best on
+    /// several threads. Without this call, such reads block the thread that serves them.
+    #[must_use]
+    pub fn disk_reader(&self) -> Option<DiskReader> {
+        self.parts.remote.disk.reader()
     }
 
     /// One bounded step of the engine's maintenance, of about `budget_bytes` of I/O. One thread calls it repeatedly.

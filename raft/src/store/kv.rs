@@ -5,7 +5,7 @@ use std::sync::Arc;
 use engine::{Engine, Space};
 
 use super::Store;
-use crate::admission::{Pacer, Profile, Turn};
+use crate::admission::{Pacer, Profile};
 use crate::eval::{
     Allowance, EngineView, View, check_delete_range, check_put, check_range, check_range_stream, check_txn,
     comes_in_pieces, evaluate_read_only, key_range, range, read_revision, rows_to_read,
@@ -30,19 +30,17 @@ impl Store {
         check_range(&request)?;
         let pacer = self.admit_read(&Profile::of_range(&request))?;
         self.before_read(request.serializable).await?;
-        let turn = turn(pacer).await;
         Counters::add(&self.parts.counters.ranges, 1);
-        let (engine, check) = (&self.parts.engine, || self.check_read(&request.key, &request.range_end));
-        let allowance = || Allowance::new(self.parts.remote.response_bytes_max);
-        let own = || {
-            read_newest(engine, |view| {
-                check().and_then(|()| range(view, &request, engine.compacted(), &mut allowance()))
-            })
+        let own = |store: &Store, request: &Range, view: &EngineView<'_>| {
+            store.check_read(&request.key, &request.range_end)?;
+            let mut allowance = Allowance::new(store.parts.remote.response_bytes_max);
+            range(view, request, view.engine().compacted(), &mut allowance)
         };
-        if let Some(result) = self.parts.applied.read_undivided(own) {
-            return result.map_err(oversized);
+        if let Some(response) = self.read_own(pacer.as_ref(), &request, own).await.map_err(oversized)? {
+            return Ok(response);
         }
-        drop(turn);
+        let check = || self.check_read(&request.key, &request.range_end);
+        let allowance = || Allowance::new(self.parts.remote.response_bytes_max);
         let read =
             |view: &_, compacted| check().and_then(|()| range(view, &request, compacted, &mut allowance()));
         // Boxed, so that the future of a read on the fast path stays small.
@@ -61,22 +59,16 @@ impl Store {
         check_range(&request)?;
         let pacer = self.admit_read(&Profile::of_range(&request))?.expect("only a list comes in pieces");
         self.before_read(request.serializable).await?;
-        let turn = pacer.turn().await;
         Counters::add(&self.parts.counters.ranges, 1);
         let (engine, remote) = (&self.parts.engine, &self.parts.remote);
         let keys = key_range(&request.key, &request.range_end);
-        let revision_of = |newest| {
-            self.check_read(&request.key, &request.range_end)?;
-            read_revision(request.revision, newest, engine.compacted())
+        let revision_of = |newest| self.list_revision(&request, newest);
+        let own = |store: &Store, request: &Range, view: &EngineView<'_>| {
+            let revision = store.list_revision(request, view.revision())?;
+            Ok((revision, view.count(&key_range(&request.key, &request.range_end), revision)?))
         };
-        let own = self.parts.applied.read_undivided(|| {
-            let view = EngineView::latest(engine);
-            let revision = revision_of(view.revision())?;
-            Ok::<_, Error>((view.revision(), revision, view.count(&keys, revision)?))
-        });
-        drop(turn);
-        let (newest, revision, count) = match own {
-            Some(own) => own?,
+        let (newest, revision, count) = match self.read_own(Some(&pacer), &request, own).await? {
+            Some(At { revision: newest, answer: (revision, count) }) => (newest, revision, count),
             None if request.revision > 0 => {
                 let newest = engine.revision();
                 let revision = revision_of(newest)?;
@@ -204,19 +196,16 @@ impl Store {
         }
         let pacer = self.admit_read(&Profile::of_txn(&txn))?;
         self.before_read(txn.is_serializable()).await?;
-        let turn = turn(pacer).await;
-        // Not the engine's, which is 0 also if there was no compaction. The engine itself reports a later one.
-        let compacted = self.parts.applied.compacted();
-        let (check, bytes_max) = (|| self.check_txn_read(&txn), self.parts.remote.response_bytes_max);
-        let own = || {
-            read_newest(&self.parts.engine, |view| {
-                check().and_then(|()| evaluate_read_only(view, &txn, compacted, bytes_max))
-            })
+        let own = |store: &Store, txn: &Txn, view: &EngineView<'_>| {
+            store.check_txn_read(txn)?;
+            // Not the engine's, which is 0 also if there was no compaction. The engine itself reports a later one.
+            let compacted = store.parts.applied.compacted().min(view.revision());
+            evaluate_read_only(view, txn, compacted, store.parts.remote.response_bytes_max)
         };
-        if let Some(result) = self.parts.applied.read_undivided(own) {
-            return result.map_err(oversized);
+        if let Some(response) = self.read_own(pacer.as_ref(), &txn, own).await.map_err(oversized)? {
+            return Ok(response);
         }
-        drop(turn);
+        let (check, bytes_max) = (|| self.check_txn_read(&txn), self.parts.remote.response_bytes_max);
         let read =
             |view: &_, compacted| check().and_then(|()| evaluate_read_only(view, &txn, compacted, bytes_max));
         Box::pin(self.parts.remote.evaluate(read)).await.map_err(oversized)
@@ -243,7 +232,32 @@ impl Store {
 
     /// Returns the pacer of a read that is no point read.
     fn admit_read(&self, profile: &Profile<'_>) -> Result<Option<Pacer>> {
-        self.parts.gate.admit_read(profile, self.sender(), &self.shard.turns)
+        self.parts.gate.admit_read(profile, self.sender(), &self.shard.lanes)
+    }
+
+    /// Evaluates a read in one step at the newest revision; `None` if other replica sets have keys too. With a pacer, it waits for its turn
+    /// and does not block on the disk.
+    async fn read_own<R: Clone + Send + Sync + 'static, T: Send + 'static>(
+        &self,
+        pacer: Option<&Pacer>,
+        request: &R,
+        read: impl Fn(&Store, &R, &EngineView<'_>) -> Result<T> + Send + 'static,
+    ) -> Result<Option<At<T>>> {
+        let own = move |store: &Store, request: &R| {
+            let newest = || read_newest(&store.parts.engine, |view| read(store, request, view));
+            store.parts.applied.read_undivided(newest).transpose()
+        };
+        let Some(pacer) = pacer else { return own(self, request) };
+        let turn = pacer.turn().await;
+        let (store, request) = (self.clone(), request.clone());
+        // Boxed, so that the future of a get stays small.
+        Box::pin(self.parts.remote.disk.step(turn, move || own(&store, &request))).await
+    }
+
+    /// The revision that a list reads, if its caller is permitted to.
+    fn list_revision(&self, request: &Range, newest: i64) -> Result<i64> {
+        self.check_read(&request.key, &request.range_end)?;
+        read_revision(request.revision, newest, self.parts.engine.compacted())
     }
 
     /// Waits until the applied state is new enough for a read.
@@ -262,11 +276,6 @@ impl Store {
 /// For a request that is no writing transaction: only its response can be too large.
 fn oversized(error: Error) -> Error {
     if error == Error::TxnTooLarge { Error::ResponseTooLarge } else { error }
-}
-
-/// Waits for the turn of a read that runs in one step, unless it is a point read.
-async fn turn(pacer: Option<Pacer>) -> Option<Turn> {
-    Some(pacer?.turn().await)
 }
 
 /// Reads at the newest revision, and retries if that is compacted meanwhile.
@@ -289,7 +298,8 @@ fn rows_read(engine: &Engine, range: &Range) -> usize {
         return 1;
     }
     let keys = key_range(&range.key, &range.range_end);
-    // If counting fails, so will the read.
-    let count = engine.count(Space::Kv, &keys, engine.revision()).unwrap_or(0);
+    // If counting fails, so will the read. If it needs the disk, the read is taken to be long.
+    let count = engine::cached_only(|| engine.count(Space::Kv, &keys, engine.revision()))
+        .map_or(LONG_ROWS as u64 + 1, |count| count.unwrap_or(0));
     usize::try_from(count).unwrap_or(usize::MAX).min(rows_to_read(range))
 }

@@ -45,7 +45,7 @@ use futures_util::FutureExt as _;
 use futures_util::future;
 
 use crate::accounting::{Dice, Phase, Recorder, Trace};
-use crate::admission::{Gate, Pacer, Profile, Sender, Turns};
+use crate::admission::{Gate, Lanes, Pacer, Profile, Sender};
 use crate::cluster::{PeerService, RangeManager, Router, VersionRaiser};
 use crate::consensus::{Confirmer, Group, GroupSet, Memberships};
 use crate::local::{CommitFile, StoreConfig, Versions};
@@ -78,7 +78,7 @@ pub struct Store {
 struct Shard {
     number: usize,
     hub: Arc<Hub>,
-    turns: Arc<Turns>,
+    lanes: Arc<Lanes>,
     dice: Dice,
 }
 
@@ -146,10 +146,17 @@ impl Store {
     /// A stream for watchers, to be used by one task of this shard.
     #[must_use]
     pub fn watch_stream(&self) -> WatchStream {
-        let (gate, turns) = (Arc::clone(&self.parts.gate), Arc::clone(&self.shard.turns));
+        let (gate, lanes) = (Arc::clone(&self.parts.gate), Arc::clone(&self.shard.lanes));
         let (caller, client) = (self.caller.clone(), self.client);
         let owner = Owner { connection: client.connection, caller: caller.clone() };
-        let new_pacer = move || gate.pacer(Method::Watch, Sender { caller: &caller, client }, &turns);
+        let new_pacer = move |is_replay| {
+            let sender = Sender { caller: &caller, client };
+            if is_replay {
+                gate.pacer(Method::Watch, sender, &lanes)
+            } else {
+                gate.live_pacer(sender, &lanes)
+            }
+        };
         WatchStream::new(Arc::clone(&self.shard.hub), self.parts.confirmer.clone(), Box::new(new_pacer))
             .with_owner(owner)
     }
@@ -174,7 +181,7 @@ impl Store {
 
     /// The pacer for a long read that is never shed.
     fn pacer(&self, method: Method) -> Pacer {
-        self.parts.gate.pacer(method, self.sender(), &self.shard.turns)
+        self.parts.gate.pacer(method, self.sender(), &self.shard.lanes)
     }
 
     fn home(&self) -> &Group {
@@ -222,11 +229,11 @@ fn add_shard(
     sources: Arc<Sources>,
 ) -> (Arc<Shard>, impl Future<Output = ()> + Send + use<>) {
     let port = Arc::new(HubPort::default());
-    let seed = sources.config.seed;
+    let (seed, pressure) = (sources.config.seed, Arc::clone(&sources.pressure));
     let hub = Hub::new(sources, Arc::clone(&port));
     let (number, deliveries) = shards.add(port);
-    let turns = Arc::new(Turns::default());
+    let lanes = Arc::new(Lanes::default());
     let task =
-        future::join4(deliveries, relays.add(number), Arc::clone(&hub).run(), turns.rounds()).map(drop);
-    (Arc::new(Shard { number, hub, turns, dice: Dice::new(seed ^ number as u64) }), task)
+        future::join4(deliveries, relays.add(number), Arc::clone(&hub).run(), lanes.run(pressure)).map(drop);
+    (Arc::new(Shard { number, hub, lanes, dice: Dice::new(seed ^ number as u64) }), task)
 }

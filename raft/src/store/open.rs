@@ -256,6 +256,8 @@ impl Base {
             engine: self.engine.clone(),
             applied: self.applied.clone(),
             tail: self.tail.clone(),
+            disk: remote.disk.clone(),
+            pressure: self.gate.pressure().clone(),
             hubs: Default::default(),
             counters: self.counters.clone(),
             config: self.config.clone(),
@@ -328,12 +330,12 @@ impl Base {
 
     fn peer_service(&self, paths: &Paths) -> PeerService {
         let new_pacer = {
-            let (gate, turns) = (self.gate.clone(), paths.shard.turns.clone());
+            let (gate, lanes) = (self.gate.clone(), paths.shard.lanes.clone());
             move || {
                 gate.pacer(
                     Method::Snapshot,
                     Sender { caller: &Caller::Member, client: Client::default() },
-                    &turns,
+                    &lanes,
                 )
             }
         };

@@ -20,6 +20,8 @@ const LARGE_PIECE_BYTES: usize = 256 * 1024;
 const HARDLY: usize = 128;
 /// Responses are prepared ahead while less than this part of the budget is held.
 const READ_AHEAD_PART: usize = 16;
+/// Values that one list loads from the disk at a time, at most.
+const LOAD_BYTES_MAX: usize = 16 << 20;
 /// Keys and values of a piece while there is no room.
 const SMALL_PIECE_BYTES: usize = 4 * 1024;
 
@@ -58,6 +60,12 @@ impl Budget {
     #[must_use]
     pub fn allows_read_ahead(&self) -> bool {
         self.held.load(Ordering::Relaxed) < self.bytes / READ_AHEAD_PART
+    }
+
+    /// Bytes of values that a list may load from the disk ahead of its client. Beyond a piece each, all lists get half of the budget.
+    pub(crate) fn load_bytes(&self) -> usize {
+        let free = (self.bytes / 2).saturating_sub(self.held.load(Ordering::Relaxed));
+        (free / 8).clamp(self.piece_bytes(), LOAD_BYTES_MAX)
     }
 
     /// Counts `bytes` for as long as the value lives.
@@ -102,6 +110,14 @@ impl AsRef<[u8]> for Piece {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn stalled_cold_lists_stay_within_the_budget() {
+        let budget = Budget::new(256 << 20);
+        let held: Vec<Held> = (0..1000).map(|_| budget.hold(budget.load_bytes())).collect();
+        assert_eq!((held[0].bytes, held[999].bytes), (LOAD_BYTES_MAX, PIECE_BYTES));
+        assert!(budget.held.load(Ordering::Relaxed) < budget.bytes);
+    }
 
     #[test]
     fn only_the_first_few_lists_have_large_pieces() {

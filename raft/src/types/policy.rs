@@ -27,7 +27,7 @@ pub enum Class {
     Default,
     /// Kubernetes' events.
     Events,
-    /// Lists, and watches that catch up.
+    /// Lists, and watches that start in the past.
     Lists,
     /// Snapshots and hashes.
     Bulk,
@@ -48,7 +48,7 @@ pub enum Method {
     Lease,
     /// A compaction.
     Compact,
-    /// A watch that reads history to catch up.
+    /// A watch that starts in the past, until it has caught up.
     Watch,
     /// A snapshot or a hash.
     Snapshot,

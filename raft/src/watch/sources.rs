@@ -6,9 +6,10 @@ use engine::{Engine, Space};
 
 use super::lag::Hubs;
 use super::merged::SourceState;
+use crate::admission::Pressure;
 use crate::eval::{EngineView, View};
 use crate::local::StoreConfig;
-use crate::replica::{AppliedState, Tail};
+use crate::replica::{AppliedState, DiskReads, Tail};
 use crate::state::{KeyChange, Previous};
 use crate::types::request::KeyValue;
 use crate::types::{Counters, Error, Result};
@@ -21,6 +22,9 @@ pub(crate) struct Sources {
     pub(crate) applied: Arc<AppliedState>,
     /// Recent changes.
     pub(crate) tail: Arc<Tail>,
+    pub(crate) disk: DiskReads,
+    /// Is notified of live watchers that fall behind.
+    pub(crate) pressure: Arc<Pressure>,
     pub(crate) counters: Arc<Counters>,
     pub(crate) config: Arc<StoreConfig>,
     /// The changes of other replica sets.

@@ -8,6 +8,7 @@ mod absent;
 mod availability;
 mod catch_up;
 mod cluster;
+mod cold;
 mod compression;
 mod cuts;
 mod deprecated;

@@ -9,7 +9,7 @@ use raft::{Error, RangePieces, RangeRead, RowSize};
 
 use crate::harness::{Server, bytes, delete};
 
-async fn open(server: &Server, request: Range) -> RangePieces {
+pub(crate) async fn open(server: &Server, request: Range) -> RangePieces {
     match server.store.range_read(request).await.expect("range").answer {
         RangeRead::Pieces(pieces) => *pieces,
         RangeRead::Whole(answer) => panic!("a range in key order comes in pieces, not as {answer:?}"),
@@ -17,7 +17,7 @@ async fn open(server: &Server, request: Range) -> RangePieces {
 }
 
 /// Reads to the end; gives the answer and how many pieces it had.
-async fn read(mut pieces: RangePieces, bytes_max: usize) -> (RangeAnswer, usize) {
+pub(crate) async fn read(mut pieces: RangePieces, bytes_max: usize) -> (RangeAnswer, usize) {
     let mut answer = RangeAnswer { kvs: Vec::new(), more: false, count: pieces.count() };
     for n in 1.. {
         let piece = pieces.next(bytes_max).await.expect("a piece");

@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use engine::disk::MemoryDisk;
 use futures_util::FutureExt as _;
-use raft::request::TxnOp;
+use raft::policy::Class;
+use raft::request::{Range, TxnOp};
 use raft::{WatchCreate, WatchStream};
 use tokio::task::yield_now;
 use tokio::time::sleep;
@@ -217,4 +218,34 @@ async fn progress_is_not_below_an_event_that_was_read_ahead_of_the_hub() {
     assert_eq!(server.store.metrics().events, STEP + 2, "the hub still rests");
     let response = next(&mut stream).await;
     assert_eq!((response.watch_id, response.revision), (-1, 3));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_live_watcher_that_falls_behind_does_not_queue_with_lists() {
+    const PUTS: usize = 200;
+    let server = Server::open(&MemoryDisk::new()).await;
+    let mut slipped = live(&server, 1, |_| watch("a", 0)).await;
+    for _ in 0..PUTS {
+        server.put("a", &"v".repeat(30_000)).await;
+    }
+    assert_eq!(server.store.metrics().slow_watchers, 1);
+    let mut lists = tokio::task::JoinSet::new();
+    for _ in 0..100 {
+        let all = Range { key: bytes("a"), range_end: bytes("b"), ..Range::default() };
+        let list = crate::read::open(&server, all).await;
+        lists.spawn(async move { while list.paced(|| true).await {} });
+    }
+    let served = || server.store.class_stats()[Class::Lists as usize].served;
+    let before = served();
+    let catch_up = async {
+        let mut received = 0;
+        while received < PUTS {
+            received += next(&mut slipped).await.events.len();
+        }
+    };
+    let ((), waits) = with_yields(catch_up).await;
+    assert!(waits < 15, "{waits} waits for about 60 steps");
+    assert_eq!(served(), before);
+    live(&server, 1, |_| watch("a", 2)).await;
+    assert_eq!(served(), before + 1, "a watch that starts in the past is a list");
 }

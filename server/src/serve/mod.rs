@@ -15,6 +15,7 @@
 //!   to spare, its thread runs the others too. The raft groups other than home run on the other shards.
 //! * `keelson-log`: writes and syncs what the log has gathered, one frame for all that waits.
 //! * `keelson-reads`: reads the log where it is no longer in memory, for members that catch up and for a start.
+//! * `keelson-disk`: several; they read for lists and watches that miss the page cache.
 //! * `keelson-maintain`: flushes, merges, frees space, one bounded step at a time.
 //! * `keelson-scrub`: reads everything again now and then (`scrubber`).
 //! * `keelson-history`: reads all of it, for snapshots and hashes, and makes answers that take long.

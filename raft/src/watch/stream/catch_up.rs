@@ -7,10 +7,11 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use super::WatchStream;
+use super::prefetch::Prefetch;
 use super::responses::ANSWER_BYTES;
 use crate::state::KeyChange;
 use crate::types::{Counters, Error, Result};
-use crate::watch::hub::Inner;
+use crate::watch::hub::{Inner, PIECE_BYTES};
 use crate::watch::{STEP_WATCHERS, history};
 
 /// Watchers for which one step scans a piece of history.
@@ -22,7 +23,7 @@ impl WatchStream {
         let inner = self.hub.lock();
         let state = &inner.streams[&self.id];
         if state.lagging.is_empty() {
-            self.pacer = None;
+            (self.pacer, self.is_replay) = (None, false);
             return false;
         }
         state.has_room(self.history_bytes()) && (state.merged.is_none() || inner.can_catch_up(self.id))
@@ -42,8 +43,19 @@ impl WatchStream {
     }
 
     pub(super) async fn catch_up_in_turn(&mut self) -> Result<bool> {
-        let _turn = self.pacer.get_or_insert_with(&self.new_pacer).turn().await;
-        self.catch_up()
+        self.history_prefetch.wait().await;
+        if !self.is_replay {
+            self.hub.sources.pressure.note_late();
+        }
+        let turn = self.pacer.get_or_insert_with(|| (self.new_pacer)(self.is_replay)).turn().await;
+        let are_many = self.hub.lock().streams[&self.id].lagging.len() > STEP_SCANS;
+        let has_stepped = self.catch_up()?;
+        drop(turn);
+        // A few watchers go on until their slice ends: with one step per round, they would never catch up on a busy shard.
+        if has_stepped && are_many {
+            tokio::task::yield_now().await;
+        }
+        Ok(has_stepped)
     }
 
     /// How much of the history is read for the next answer, bytes: what does not go with that would stay in memory for as long as
@@ -70,7 +82,15 @@ impl WatchStream {
             }
             (from, position, lagging.len() > STEP_SCANS)
         };
-        match self.hub.history(from, if are_many { position } else { from }, self.resume) {
+        let (disk, resume) = (&self.hub.sources.disk, self.resume);
+        let read = || self.hub.history(from, if are_many { position } else { from }, resume);
+        let Some(piece) = std::mem::take(&mut self.history_prefetch).attempt(disk, read) else {
+            let sources = Arc::clone(&self.hub.sources);
+            let read = move || drop(history::read(&sources, from, resume, PIECE_BYTES));
+            self.history_prefetch = Prefetch::Running(disk.start(read));
+            return Ok(true);
+        };
+        match piece {
             Ok(piece) => self.take_part(&piece, from, position, are_many),
             Err(Error::Compacted) => self.cancel_compacted(),
             Err(error) => return Err(error),

@@ -4,6 +4,7 @@
 //! queued comes in order; lagging watchers of the stream read the log together, in turn with the queue.
 
 mod catch_up;
+mod prefetch;
 mod progress;
 mod responses;
 
@@ -15,6 +16,7 @@ use rand::rngs::SmallRng;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
+use self::prefetch::Prefetch;
 use self::progress::{confirmed, note_interval};
 use self::responses::GivingLarge;
 use super::hub::Hub;
@@ -29,14 +31,21 @@ use crate::eval::key_range;
 use crate::state::HistoryPoint;
 use crate::types::{Counters, Result};
 
+/// Queued changes from which a stream counts as late, bytes.
+const LATE_BYTES: usize = 1 << 20;
+
 /// The watchers of one gRPC stream. It is used by one task, on the shard whose store opened it.
 pub struct WatchStream {
     hub: Arc<Hub>,
     confirmer: Confirmer,
-    /// Classifies a catch-up by the policy of the moment.
-    new_pacer: Box<dyn Fn() -> Pacer + Send + Sync>,
+    /// Classifies a catch-up by `is_replay` and the policy of the moment.
+    new_pacer: Box<dyn Fn(bool) -> Pacer + Send + Sync>,
     /// While watchers lag.
     pacer: Option<Pacer>,
+    /// A watcher has started in the past since none lagged. Otherwise those that lag were live, and have fallen behind.
+    is_replay: bool,
+    history_prefetch: Prefetch,
+    previous_prefetch: Prefetch,
     /// The quorum's word that is waited for before progress is told.
     confirming: Option<Confirmation>,
     id: u64,
@@ -67,7 +76,7 @@ impl WatchStream {
     pub(crate) fn new(
         hub: Arc<Hub>,
         confirmer: Confirmer,
-        new_pacer: Box<dyn Fn() -> Pacer + Send + Sync>,
+        new_pacer: Box<dyn Fn(bool) -> Pacer + Send + Sync>,
     ) -> Self {
         let changed = Arc::new(Notify::new());
         let id = hub.open_stream(Arc::clone(&changed));
@@ -78,6 +87,9 @@ impl WatchStream {
             confirmer,
             new_pacer,
             pacer: None,
+            is_replay: false,
+            history_prefetch: Prefetch::Idle,
+            previous_prefetch: Prefetch::Idle,
             confirming: None,
             id,
             quota: WatchQuota::default(),
@@ -164,6 +176,9 @@ impl WatchStream {
             _permit: permit,
         };
         state.watchers.insert(watch_id, watcher);
+        if next <= revision && !self.is_replay {
+            (self.is_replay, self.pacer) = (true, None);
+        }
         if create.start_revision > revision {
             state.future_starts.insert((create.start_revision, watch_id));
         }
@@ -225,18 +240,16 @@ impl WatchStream {
             }
             self.catch_up_next = !self.catch_up_next;
             if self.catch_up_next && self.may_catch_up() && self.catch_up_in_turn().await? {
-                // A piece of history is a good deal of work, and others wait for this shard.
-                tokio::task::yield_now().await;
                 continue;
             }
-            let queued = self.hub.lock().streams.get_mut(&self.id).expect("an open stream").pop();
-            match queued {
+            self.previous_prefetch.wait().await;
+            match self.pop() {
                 Some(Queued::Answer(answer)) => return Ok(answer),
                 Some(Queued::Changes(changes)) => {
                     if let Some(answer) = self.give(changes)? {
                         return Ok(answer);
                     }
-                    // Ending the watcher took a pass over the queue.
+                    // Ending a watcher takes a pass over the queue.
                     tokio::task::yield_now().await;
                     continue;
                 }
@@ -267,6 +280,16 @@ impl WatchStream {
                 }
             }
         }
+    }
+
+    fn pop(&self) -> Option<Queued> {
+        let mut inner = self.hub.lock();
+        let state = inner.streams.get_mut(&self.id).expect("an open stream");
+        let queued = state.pop();
+        if state.queued_bytes > LATE_BYTES {
+            self.hub.sources.pressure.note_late();
+        }
+        queued
     }
 }
 

@@ -4,6 +4,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use super::WatchStream;
+use super::prefetch::Prefetch;
 use crate::state::KeyChange;
 use crate::types::request::KeyValue;
 use crate::types::{Counters, Error, Result};
@@ -99,7 +100,8 @@ impl Filling {
 }
 
 impl WatchStream {
-    /// The next answer, with all changes of a revision unless the watcher takes fragments; `None` if it ended the watcher.
+    /// The next answer, with all changes of a revision unless the watcher takes fragments; `None` if it ended the watcher, or
+    /// started a prefetch.
     ///
     /// A pair as it was before the compaction that there was when the watch began is left out, as in etcd. If a later
     /// compaction was quicker than the watcher, it ends: clients take a change without that pair for a new key.
@@ -111,6 +113,7 @@ impl WatchStream {
         let mut filling = Filling::new(bytes_max, manner.fragment.then_some(self.fragment_bytes()));
         let (mut own, mut bytes) = (Vec::new(), 0);
         let (mut end, mut deferred) = (None, VecDeque::new());
+        let (prefetch, mut is_cold) = (std::mem::take(&mut self.previous_prefetch), false);
         for change in changes.to_tell() {
             let mut size = change.event_size();
             if manner.prev_kv
@@ -122,12 +125,16 @@ impl WatchStream {
                 deferred.push_back(change.clone());
             } else if !is_shared {
                 // A change that is told with the next answer is read again for it.
-                let previous = match self.previous(change, manner) {
-                    Err(Error::Compacted) => {
+                let previous = match self.previous(change, manner, &prefetch) {
+                    None => {
+                        is_cold = true;
+                        break;
+                    }
+                    Some(Err(Error::Compacted)) => {
                         self.end_compacted(watch_id);
                         return Ok(None);
                     }
-                    previous => previous?,
+                    Some(previous) => previous?,
                 };
                 size += previous.as_ref().map_or(0, encoded_pair_max);
                 own.push(Event { prev_kv: previous, ..Event::of(change) });
@@ -138,6 +145,10 @@ impl WatchStream {
                 break;
             }
             bytes += change.size();
+        }
+        if is_cold {
+            self.prefetch_previous(changes);
+            return Ok(None);
         }
         changes.told += filling.count;
         changes.bytes -= bytes;
@@ -219,9 +230,28 @@ impl WatchStream {
         }
     }
 
-    /// The pair as it was before a change, if the watcher wants it.
-    fn previous(&self, change: &KeyChange, manner: Manner) -> Result<Option<KeyValue>> {
+    /// The pair as it was before a change, if the watcher wants it. `None` if it needs a prefetch.
+    fn previous(
+        &self,
+        change: &KeyChange,
+        manner: Manner,
+        prefetch: &Prefetch,
+    ) -> Option<Result<Option<KeyValue>>> {
+        let sources = &self.hub.sources;
         let is_wanted = manner.prev_kv && change.revision > manner.compacted && !change.is_creation();
-        if is_wanted { before(&self.hub.sources, change) } else { Ok(None) }
+        if is_wanted { prefetch.attempt(&sources.disk, || before(sources, change)) } else { Some(Ok(None)) }
+    }
+
+    /// Puts changes back, and prefetches the previous values for their next response.
+    fn prefetch_previous(&mut self, changes: Changes) {
+        let mut filling = Filling::new(ANSWER_BYTES, None);
+        let next = changes
+            .to_tell()
+            .take_while(|change| filling.add(change.revision, change.event_size()).is_none());
+        let next: Vec<KeyChange> = next.filter(|change| !change.is_creation()).cloned().collect();
+        let sources = Arc::clone(&self.hub.sources);
+        let read = move || next.iter().for_each(|change| drop(before(&sources, change)));
+        self.previous_prefetch = Prefetch::Running(self.hub.sources.disk.start(read));
+        self.hub.lock().streams.get_mut(&self.id).expect("an open stream").put_back(changes);
     }
 }

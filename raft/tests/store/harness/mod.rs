@@ -1,6 +1,7 @@
 //! A store on a memory disk, its log written by a task.
 
 pub(crate) mod cluster;
+pub(crate) mod cold_disk;
 pub(crate) mod division;
 pub(crate) mod logs;
 pub(crate) mod network;
@@ -10,7 +11,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use engine::disk::MemoryDisk;
+use engine::disk::{Disk, MemoryDisk};
 use engine::log::LogOptions;
 use engine::{Engine, Options};
 use raft::request::{
@@ -94,7 +95,7 @@ impl Server {
 
     /// The same, with shards for the groups other than home.
     pub(crate) async fn begin_on(
-        disk: &MemoryDisk,
+        disk: &(impl Disk + Clone),
         options: Options,
         config: StoreConfig,
         spawners: Vec<Spawner>,

@@ -1,14 +1,15 @@
 //! The keepers that drive the storage's steps: one writes and syncs the log, one reads what of it is no longer in memory,
-//! one does upkeep; another is in `scrubber`.
+//! several read for lists and watches, one does upkeep; another is in `scrubber`.
 //!
 //! They are the same in the process and in a simulation; [`Host`] says what differs.
 
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use engine::Work;
-use raft::{Committer, LogReads, Store};
+use raft::{Committer, DiskReader, LogReads, Store};
 use tokio::sync::Notify;
 
 use super::storage::Host;
@@ -120,6 +121,20 @@ pub(super) async fn keep_reads(
         };
         take_time(&*host).await;
         read.run();
+    }
+}
+
+/// Runs the steps of long reads that missed the page cache, until `bell` ends.
+pub(super) async fn keep_disk_reads(bell: Arc<Bell>, reader: DiskReader, host: Arc<dyn Host>) {
+    loop {
+        let read = tokio::select! {
+            biased;
+            () = bell.rung() => return,
+            Some(read) = reader.next() => read,
+        };
+        take_time(&*host).await;
+        // The panic hook has reported a panic. It fails only its request, as it would on a shard.
+        drop(catch_unwind(AssertUnwindSafe(read)));
     }
 }
 

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use engine::disk::Disk;
+use futures_util::FutureExt as _;
 use raft::{Committer, LogReads, Spawner, Store};
 use tokio::sync::oneshot;
 
@@ -16,6 +17,9 @@ use super::scrubber;
 use crate::errors::ServeError;
 use crate::metrics::Metrics;
 use crate::settings::Settings;
+
+/// Threads for reads that miss the page cache. One list occupies half of them at most.
+const DISK_READERS: usize = 8;
 
 /// How soon a keeper's work is to be done, where others want the same cores.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -63,6 +67,7 @@ pub(super) struct Storage {
     upkeep: Option<Ended>,
     scrub: Option<Ended>,
     reads: Option<Ended>,
+    disk_readers: Vec<(Arc<Bell>, Ended)>,
 }
 
 impl Storage {
@@ -77,6 +82,7 @@ impl Storage {
             upkeep: None,
             scrub: None,
             reads: None,
+            disk_readers: Vec::new(),
         }
     }
 
@@ -117,6 +123,13 @@ impl Storage {
             keeper.await;
             Ok(())
         })?);
+        let reader = store.disk_reader().expect("the store is new");
+        for _ in 0..DISK_READERS {
+            let bell = Arc::<Bell>::default();
+            let keeper = keepers::keep_disk_reads(Arc::clone(&bell), reader.clone(), Arc::clone(&self.host));
+            let ended = self.start("keelson-disk", Urgency::Usual, keeper.map(Ok))?;
+            self.disk_readers.push((bell, ended));
+        }
         Ok(store)
     }
 
@@ -153,11 +166,16 @@ impl Storage {
         self.upkeep_bell.end();
         self.scrub_bell.end();
         self.reads_bell.end();
+        self.disk_readers.iter().for_each(|(bell, _)| bell.end());
         let log = if self.log.is_some() { ended(&mut self.log).await } else { Ok(()) };
         let upkeep = if self.upkeep.is_some() { ended(&mut self.upkeep).await } else { Ok(()) };
         let scrub = if self.scrub.is_some() { ended(&mut self.scrub).await } else { Ok(()) };
         let reads = if self.reads.is_some() { ended(&mut self.reads).await } else { Ok(()) };
-        log.and(upkeep).and(scrub).and(reads)
+        let mut result = log.and(upkeep).and(scrub).and(reads);
+        for (_, reader) in self.disk_readers.drain(..) {
+            result = result.and(ended(&mut Some(reader)).await);
+        }
+        result
     }
 
     fn start(

@@ -1,0 +1,104 @@
+//! Loads the next rows of a list that has missed the page cache, on the disk readers' threads.
+//!
+//! Values lie in the order of their writes, so a list in key order would take one request to the disk for each. A load looks thousands of
+//! keys ahead, and reads their values in file order. It keeps them in memory: the page cache may be too small for the gaps between them.
+//!
+//! INVARIANT: a load is a task of its own, so it releases its files even if the list is never polled again.
+
+use std::sync::Arc;
+
+use engine::compression::StoredValue;
+use engine::{Extent, Value};
+use futures_util::{StreamExt as _, stream};
+use tokio::task::JoinSet;
+
+use super::cursor::Cursor;
+use crate::eval::{EngineView, Row, RowValue};
+use crate::types::{Error, Result};
+
+/// Reads of one load that are queued or running at once.
+const READS_MAX: usize = 4;
+
+/// How much to load.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Limits {
+    pub(super) keys: usize,
+    /// Of memory. The last row may exceed it.
+    pub(super) bytes: usize,
+    pub(super) keys_only: bool,
+}
+
+/// The result of [`load`].
+pub(super) struct Loaded {
+    pub(super) rows: Vec<Row>,
+    /// One for each row.
+    pub(super) values: Vec<StoredValue>,
+    /// Behind the rows.
+    pub(super) cursor: Cursor,
+    /// Memory of the rows and values.
+    pub(super) bytes: usize,
+}
+
+/// Loads the rows at `cursor`. Dropping the future cancels the reads that have not started.
+///
+/// # Errors
+/// [`Error::Compacted`], [`Error::Storage`], [`Error::Stopped`].
+pub(super) async fn load(cursor: Cursor, limits: Limits) -> Result<Loaded> {
+    let mut task = JoinSet::from_iter([read(cursor, limits)]);
+    task.join_next().await.expect("it has a task").unwrap_or(Err(Error::Stopped))
+}
+
+/// The value of a row that [`Cursor::step`] returned.
+pub(super) fn value_of(row: &Row) -> &Value {
+    match &row.value {
+        RowValue::Stored(value) => value,
+        RowValue::Memory(_) | RowValue::Elsewhere { .. } => unreachable!("it is a row of the index"),
+    }
+}
+
+async fn read(cursor: Cursor, limits: Limits) -> Result<Loaded> {
+    let (engine, disk) = (Arc::clone(&cursor.remote.engine), cursor.remote.disk.clone());
+    let pin = Arc::new(engine.pin());
+    let (mut loaded, extents) = disk.run(move || plan(cursor, limits)).await?;
+    let start = move |extent: Extent| {
+        let (engine, pin) = (Arc::clone(&engine), Arc::clone(&pin));
+        disk.start(move || {
+            // A read may outlast a canceled load.
+            let _pin = pin;
+            engine.read_extent(&extent)
+        })
+    };
+    let mut reads = stream::iter(extents).map(start).buffer_unordered(READS_MAX);
+    while let Some(values) = reads.next().await {
+        for (number, value) in values.map_err(|_| Error::Stopped)?? {
+            loaded.values[number] = value;
+        }
+    }
+    Ok(loaded)
+}
+
+/// Reads the index. The values in the returned extents are left empty.
+fn plan(mut cursor: Cursor, limits: Limits) -> Result<(Loaded, Vec<Extent>)> {
+    let engine = Arc::clone(&cursor.remote.engine);
+    let (mut rows, mut values, mut pointers, mut bytes) = (Vec::new(), Vec::new(), Vec::new(), 0);
+    cursor.step(&EngineView::latest(&engine), limits.keys, &mut rows)?;
+    for (number, row) in rows.iter().enumerate() {
+        let (value, len) = match value_of(row) {
+            _ if limits.keys_only => (StoredValue::default(), 0),
+            Value::Inline(value) => (StoredValue::plain(value.clone()), value.len()),
+            Value::Pointer(pointer) => {
+                pointers.push((number, *pointer));
+                (StoredValue::default(), pointer.len as usize)
+            }
+        };
+        values.push(value);
+        bytes += size_of::<(Row, StoredValue)>() + row.key.len() + len;
+        if bytes >= limits.bytes {
+            cursor.go_behind(&row.key);
+            break;
+        }
+    }
+    rows.truncate(values.len());
+    rows.shrink_to_fit();
+    Ok((Loaded { rows, values, cursor, bytes }, Extent::plan(pointers)))
+}

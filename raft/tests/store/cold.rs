@@ -1,0 +1,160 @@
+//! Long reads that miss the page cache wait for the disk readers, take few reads, and return what warm ones do.
+
+use std::pin::pin;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use bytes::Bytes;
+use engine::disk::Disk as _;
+use raft::request::{Put, Range, SortOrder};
+use raft::{Budget, DiskReader, Error, StoreConfig, WatchCreate};
+use rand::rngs::SmallRng;
+use rand::{RngCore as _, SeedableRng as _};
+
+use crate::harness::cold_disk::ColdDisk;
+use crate::harness::{Server, bytes, config, next, silent, small};
+use crate::read::{open, read};
+
+const KEYS: u64 = 600;
+
+struct Cold {
+    server: Server,
+    disk: ColdDisk,
+    reader: DiskReader,
+}
+
+/// Inline, compressible or random.
+fn value(key: u64) -> Bytes {
+    let mut value = vec![0; if key.is_multiple_of(10) { 8 } else { 2_000 }];
+    SmallRng::seed_from_u64(key).fill_bytes(if key % 10 == 1 { &mut value[..8] } else { &mut value });
+    value.into()
+}
+
+fn all() -> Range {
+    Range { key: bytes("k"), range_end: bytes("l"), ..Range::default() }
+}
+
+impl Cold {
+    /// Has keys that were written in scattered order. Its maintenance is stopped.
+    async fn new(budget_bytes: usize) -> Cold {
+        let (disk, mut options) = (ColdDisk::default(), small());
+        (options.log.segment_bytes, options.block_cache_bytes) = (1 << 20, 0);
+        let config = StoreConfig { answers: Budget::new(budget_bytes), ..config() };
+        let server = Server::begin_on(&disk, options, config, Vec::new()).await;
+        server.store.joined().await.expect("it serves");
+        server.until_version_3().await;
+        for key in (0..KEYS).map(|n| n * 247 % KEYS) {
+            let put = Put { key: format!("k{key:03}").into(), value: value(key), ..Put::default() };
+            server.store.put(put).await.expect("put");
+        }
+        tokio::time::sleep(Duration::from_secs(1)).await;
+        server.upkeep.send_replace(false);
+        let reader = server.store.disk_reader().expect("the first call");
+        Cold { server, disk, reader }
+    }
+
+    fn take_reads(&self) -> u64 {
+        self.disk.reads.swap(0, Ordering::Relaxed)
+    }
+
+    /// Runs a request and the reader's jobs. Returns its output, the jobs' reads, and its own blocking reads.
+    async fn serve<T>(&self, request: impl Future<Output = T>) -> (T, u64, u64) {
+        self.take_reads();
+        let (mut request, mut of_jobs, mut own) = (pin!(request), 0, 0);
+        loop {
+            tokio::select! {
+                biased;
+                output = &mut request => return (output, of_jobs, own + self.take_reads()),
+                Some(job) = self.reader.next() => {
+                    own += self.take_reads();
+                    job();
+                    of_jobs += self.take_reads();
+                }
+            }
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_list_never_blocks_and_reads_ahead_as_far_as_its_budget_allows() {
+    for (budget_bytes, want_reads) in [(256 << 20, 3..KEYS / 20), (1 << 20, KEYS / 10..KEYS)] {
+        let cold = Cold::new(budget_bytes).await;
+        let ((list, _), reads, _) =
+            cold.serve(async { read(open(&cold.server, all()).await, 20_000).await }).await;
+        assert!(list.kvs.into_iter().map(|pair| pair.value).eq((0..KEYS).map(value)));
+        assert!(want_reads.contains(&reads), "{reads} reads with a budget of {budget_bytes}");
+        for request in [
+            all(),
+            Range { limit: 100, ..all() },
+            Range { revision: 300, sort_order: SortOrder::Descend, ..all() },
+            Range { keys_only: true, ..all() },
+            Range { min_mod_revision: 500, limit: 50, ..all() },
+            Range { max_mod_revision: 1, ..all() },
+        ] {
+            let compare = async {
+                let whole = cold.server.store.range(request.clone()).await.expect("range").answer;
+                let pieces = open(&cold.server, request.clone()).await;
+                assert_eq!(pieces.measure(|_| 1).await, Ok((whole.kvs.len() as u64, whole.more)));
+                assert!(read(pieces, 20_000).await.0 == whole, "{request:?}");
+            };
+            let ((), reads, blocking) = cold.serve(compare).await;
+            assert!(reads > 0 && blocking == 0, "{reads} and {blocking} reads for {request:?}");
+        }
+        assert!(cold.server.store.engine().take_damages().is_empty(), "a miss is no corruption");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_list_has_several_reads_in_flight_and_cancels_them() {
+    let cold = Cold::new(256 << 20).await;
+    let (mut pieces, ..) = cold.serve(open(&cold.server, all())).await;
+    let three_reads = async {
+        cold.reader.next().await.expect("the index is read first")();
+        [cold.reader.next().await, cold.reader.next().await, cold.reader.next().await]
+    };
+    let jobs = tokio::select! {
+        _ = pieces.next(20_000) => panic!("no value was read"),
+        jobs = tokio::time::timeout(Duration::from_secs(1), three_reads) => jobs.expect("queued at once"),
+    };
+    cold.server.put("heartbeat", "1").await;
+    cold.take_reads();
+    jobs.into_iter().flatten().for_each(|job| job());
+    assert_eq!(cold.take_reads(), 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_list_reports_a_corrupt_value() {
+    let (cold, wanted) = (Cold::new(256 << 20).await, value(247));
+    for name in cold.disk.list().expect("names") {
+        let file = cold.disk.open(&name).expect("a file");
+        let mut content = vec![0; file.len().expect("a length") as usize];
+        file.read_at(0, &mut content).expect("read");
+        if let Some(offset) = content.windows(16).position(|window| *window == wanted[..16]) {
+            cold.disk.memory.flip_bit(&name, offset as u64, 0);
+        }
+    }
+    let (piece, ..) = cold.serve(async { open(&cold.server, all()).await.next(usize::MAX).await }).await;
+    assert!(matches!(piece, Err(Error::Storage(text)) if text.contains("corrupt")));
+    assert!(!cold.server.store.engine().take_damages().is_empty(), "it is reported for repair");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_watch_waits_for_history_and_previous_values_without_blocking() {
+    let cold = Cold::new(256 << 20).await;
+    for (key, start_revision) in [(247, 2), (494, 0)] {
+        let (mut stream, name) = (cold.server.store.watch_stream(), format!("k{key}"));
+        stream.create(WatchCreate {
+            key: bytes(&name),
+            start_revision,
+            prev_kv: true,
+            ..WatchCreate::default()
+        });
+        assert!(next(&mut stream).await.created);
+        cold.server.put(&name, "new").await;
+        cold.take_reads();
+        silent(&mut stream).await;
+        assert_eq!(cold.take_reads(), 0, "from revision {start_revision}");
+        let event = cold.serve(next(&mut stream)).await.0.events.iter().next().expect("an event");
+        assert_eq!(event.prev_kv.unwrap_or(event.kv).value, value(key));
+    }
+}

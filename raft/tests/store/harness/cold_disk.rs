@@ -1,0 +1,73 @@
+//! A memory disk whose page cache keeps nothing, and which counts its blocking reads.
+
+use std::io::{IoSlice, Result};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use engine::disk::{Disk, File, MemoryDisk};
+
+#[derive(Debug, Clone, Default)]
+pub(crate) struct ColdDisk {
+    pub(crate) memory: MemoryDisk,
+    pub(crate) reads: Arc<AtomicU64>,
+}
+
+#[derive(Debug)]
+struct ColdFile(Arc<dyn File>, Arc<AtomicU64>);
+
+impl Disk for ColdDisk {
+    fn create(&self, name: &str) -> Result<Arc<dyn File>> {
+        Ok(Arc::new(ColdFile(self.memory.create(name)?, Arc::clone(&self.reads))))
+    }
+
+    fn open(&self, name: &str) -> Result<Arc<dyn File>> {
+        Ok(Arc::new(ColdFile(self.memory.open(name)?, Arc::clone(&self.reads))))
+    }
+
+    fn rename(&self, from: &str, to: &str) -> Result<()> {
+        self.memory.rename(from, to)
+    }
+
+    fn remove(&self, name: &str) -> Result<()> {
+        self.memory.remove(name)
+    }
+
+    fn list(&self) -> Result<Vec<String>> {
+        self.memory.list()
+    }
+
+    fn sync_dir(&self) -> Result<()> {
+        self.memory.sync_dir()
+    }
+
+    fn free_bytes(&self) -> Result<u64> {
+        self.memory.free_bytes()
+    }
+}
+
+impl File for ColdFile {
+    fn read_at(&self, offset: u64, buf: &mut [u8]) -> Result<()> {
+        self.1.fetch_add(1, Ordering::Relaxed);
+        self.0.read_at(offset, buf)
+    }
+
+    fn read_cached_at(&self, _: u64, _: &mut [u8]) -> Result<bool> {
+        Ok(false)
+    }
+
+    fn write_at(&self, offset: u64, parts: &[IoSlice<'_>]) -> Result<()> {
+        self.0.write_at(offset, parts)
+    }
+
+    fn sync(&self) -> Result<()> {
+        self.0.sync()
+    }
+
+    fn len(&self) -> Result<u64> {
+        self.0.len()
+    }
+
+    fn set_len(&self, len: u64) -> Result<()> {
+        self.0.set_len(len)
+    }
+}
