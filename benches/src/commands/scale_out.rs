@@ -31,9 +31,9 @@ pub(super) async fn scale_out(args: &ScaleOutArgs) -> Result<bool, Failure> {
     let page = page::page(&results, plot.is_some(), &fs::read_to_string(&markdown).unwrap_or_default());
     fs::write(markdown, &page)?;
     println!("{page}");
-    let missed = results.checks().into_iter().filter(|check| check.is_required && !check.is_met());
-    let missed =
-        missed.map(|check| format!("{}: {:.2}, but must be {}", check.name, check.ratio, check.bound));
+    let missed = results.checks().into_iter().filter_map(|check| {
+        Some(format!("{}: {:.2}, but must be {}", check.name, check.ratio, check.missed_bound()?))
+    });
     let failures: Vec<String> = results.failures.iter().cloned().chain(missed).collect();
     failures.iter().for_each(|failure| eprintln!("keelson-load: {failure}"));
     Ok(failures.is_empty())

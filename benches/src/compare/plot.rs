@@ -8,8 +8,8 @@ use super::svg::{begin, line, text};
 use super::table::short;
 
 const ROW: f64 = 20.0;
-const LABELS: f64 = 330.0;
-const WIDTH: f64 = 420.0;
+const LABELS: f64 = 250.0;
+const WIDTH: f64 = 500.0;
 const MARGIN: f64 = 40.0;
 pub(crate) const BETTER: &str = "#2f7d5b";
 const WORSE: &str = "#b5483a";
@@ -17,16 +17,21 @@ pub(crate) const ETCD: &str = "#5b6b8c";
 
 /// The ratios of all plotted figures as bars from 1 on a logarithmic scale; `None` if there is none.
 pub(crate) fn ratios(comparison: &Comparison, groups: &[Group]) -> Option<String> {
-    let mut rows: Vec<(String, Spread)> = Vec::new();
+    // A row without a ratio is the heading of a case.
+    let mut rows: Vec<(String, Option<Spread>)> = Vec::new();
     for case in groups.iter().flat_map(|group| &group.cases) {
+        let size = case.keys.map(|keys| format!(" ({keys} keys stored)")).unwrap_or_default();
+        let mut heading = Some((format!("{}{size}", case.title), None));
         for figure in case.figures.iter().filter(|figure| figure.plotted) {
             if let Some(ratio) = comparison.ratio(&case.id(), figure.name, figure.better) {
-                rows.push((format!("{}: {}", case.id(), figure.name), ratio));
+                rows.extend(heading.take());
+                rows.push((figure.name.to_owned(), Some(ratio)));
             }
         }
     }
-    let low = rows.iter().map(|(_, ratio)| ratio.min).fold(0.5, f64::min).log2().floor();
-    let high = rows.iter().map(|(_, ratio)| ratio.max).fold(2.0, f64::max).log2().ceil();
+    let spreads = || rows.iter().filter_map(|(_, ratio)| *ratio);
+    let low = spreads().map(|ratio| ratio.min).fold(0.5, f64::min).log2().floor();
+    let high = spreads().map(|ratio| ratio.max).fold(2.0, f64::max).log2().ceil();
     if rows.is_empty() {
         return None;
     }
@@ -34,15 +39,22 @@ pub(crate) fn ratios(comparison: &Comparison, groups: &[Group]) -> Option<String
     let height = MARGIN + ROW * rows.len() as f64 + 10.0;
     let mut out = begin(LABELS + WIDTH + 2.0 * MARGIN, height);
     text(&mut out, x(1.0), 14.0, "middle", "times better than etcd");
-    let mut power = low;
+    // Ticks are at multiples of the step, so that one is at 1x.
+    let step: f64 = if high - low > 8.0 { 2.0 } else { 1.0 };
+    let mut power = (low / step).ceil() * step;
     while power <= high {
         let at = x(power.exp2());
         line(&mut out, (at, MARGIN - 6.0), (at, height - 8.0), if power == 0.0 { "#444" } else { "#ddd" });
         text(&mut out, at, MARGIN - 10.0, "middle", &short_power(power));
-        power += if high - low > 8.0 { 2.0 } else { 1.0 };
+        power += step;
     }
     for (at, (label, ratio)) in rows.iter().enumerate() {
         let top = MARGIN + ROW * at as f64;
+        let Some(ratio) = ratio else {
+            let _ = writeln!(out, "<rect y=\"{top:.1}\" width=\"100%\" height=\"{ROW}\" fill=\"#f0f0f0\"/>");
+            text(&mut out, 8.0, top + 14.0, "start", label);
+            continue;
+        };
         let (from, to) = (x(ratio.median.min(1.0)), x(ratio.median.max(1.0)));
         let colour = if ratio.median >= 1.0 { BETTER } else { WORSE };
         text(&mut out, LABELS - 8.0, top + 14.0, "end", label);
@@ -147,6 +159,14 @@ mod tests {
         let worse = ratios(&comparison(&[2.0], &[8.0]), &group(&[None])).expect("one ratio");
         assert!(worse.contains(WORSE) && worse.contains("0.25x"), "{worse}");
         assert_eq!(ratios(&comparison(&[], &[]), &group(&[None])), None, "nothing to plot");
+    }
+
+    #[test]
+    fn every_scale_has_a_tick_at_one_and_cases_have_their_titles() {
+        for etcd in [0.002, 4.0, 500.0] {
+            let svg = ratios(&comparison(&[etcd], &[1.0]), &group(&[None])).expect("one ratio");
+            assert!(svg.contains(">1x<") && svg.contains(">a &lt; case<"), "{svg}");
+        }
     }
 
     #[test]

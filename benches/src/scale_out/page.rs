@@ -30,18 +30,14 @@ pub(crate) fn page(results: &Results, has_plot: bool, previous: &str) -> String 
         out += &format!("\nMembers ran with `{}`.\n", results.flags.join(" "));
     }
     let check = |check: &Check| {
-        let kind = if check.is_required { "required" } else { "aim" };
-        let verdict = if check.is_met() { "met" } else { "missed" };
-        vec![
-            check.name.to_owned(),
-            short(check.ratio),
-            format!("{kind}: {}", check.bound),
-            verdict.to_owned(),
-        ]
+        let missed = if check.missed_bound().is_some() { " (missed)" } else { "" };
+        let bound = check.bound.map_or("–".to_owned(), |bound| format!("{bound}{missed}"));
+        vec![check.name.to_owned(), short(check.ratio), bound]
     };
     let checks: Vec<_> = results.checks().iter().map(check).collect();
     if !checks.is_empty() {
-        out += &table(&["nine members in three sets, against three", "ratio", "bound", "result"], checks);
+        out +=
+            &table(&["nine members in three sets, against three", "ratio", "the benchmark requires"], checks);
     }
     if has_plot {
         out += "\n![the busiest member's cost per write, by cluster size](scale-out.svg)\n";
@@ -147,7 +143,7 @@ mod tests {
     fn a_new_page_keeps_the_section_on_bounds() {
         let edited = page(&results(40.0, 300), false, "") + "The home thread.\n";
         let new = page(&results(50.0, 300), false, &edited);
-        assert!(new.contains("| 0.50 | required: at most 0.45 | missed |"), "{new}");
+        assert!(new.contains("| 0.50 | at most 0.45 (missed) |"), "{new}");
         assert!(new.ends_with("more sets.\nThe home thread.\n") && new.matches(BOUNDS).count() == 1, "{new}");
     }
 }

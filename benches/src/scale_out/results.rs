@@ -134,9 +134,8 @@ pub(crate) struct Results {
 pub(crate) struct Check {
     pub(crate) name: &'static str,
     pub(crate) ratio: f64,
-    pub(crate) bound: Bound,
-    /// The others depend on the machine, and are only aims.
-    pub(crate) is_required: bool,
+    /// `None` if the ratio depends on the machine, and is only reported.
+    pub(crate) bound: Option<Bound>,
 }
 
 #[derive(Clone, Copy)]
@@ -156,12 +155,12 @@ impl fmt::Display for Bound {
 
 impl Check {
     /// A ratio to zero meets no bound.
-    pub(crate) fn is_met(&self) -> bool {
-        self.ratio.is_finite()
-            && match self.bound {
-                Bound::AtMost(bound) => self.ratio <= bound,
-                Bound::AtLeast(bound) => self.ratio >= bound,
-            }
+    pub(crate) fn missed_bound(&self) -> Option<Bound> {
+        let is_within = |bound: Bound| match bound {
+            Bound::AtMost(bound) => self.ratio <= bound,
+            Bound::AtLeast(bound) => self.ratio >= bound,
+        };
+        self.bound.filter(|bound| !self.ratio.is_finite() || !is_within(*bound))
     }
 }
 
@@ -184,15 +183,13 @@ impl Results {
         let rate = |shape| self.rates.iter().find(|(of, _)| *of == shape)?.1.sustained;
         let ratio = |of: &dyn Fn(Shape) -> Option<f64>| Some(of(Shape::NINE)? / of(Shape::THREE)?);
         let checks = [
-            ("stored bytes per write, fullest member", cost(Resource::Stored), Bound::AtMost(0.45), true),
-            ("log bytes per write, busiest member", cost(Resource::Log), Bound::AtMost(0.45), true),
-            ("data held with equal quotas", ratio(&capacity), Bound::AtLeast(2.5), true),
-            ("CPU per write, busiest member", cost(Resource::Cpu), Bound::AtMost(0.6), false),
-            ("sustained rate with equal CPU limits", ratio(&rate), Bound::AtLeast(2.0), false),
+            ("stored bytes per write, fullest member", cost(Resource::Stored), Some(Bound::AtMost(0.45))),
+            ("log bytes per write, busiest member", cost(Resource::Log), Some(Bound::AtMost(0.45))),
+            ("data held with equal quotas", ratio(&capacity), Some(Bound::AtLeast(2.5))),
+            ("CPU per write, busiest member", cost(Resource::Cpu), None),
+            ("sustained rate with equal CPU limits", ratio(&rate), None),
         ];
-        let check = |(name, ratio, bound, is_required): (_, Option<f64>, _, _)| {
-            Some(Check { name, ratio: ratio?, bound, is_required })
-        };
+        let check = |(name, ratio, bound): (_, Option<f64>, _)| Some(Check { name, ratio: ratio?, bound });
         checks.into_iter().filter_map(check).collect()
     }
 }
@@ -237,15 +234,11 @@ pub(super) mod tests {
         for (busiest, held, missed, why) in [
             (45.0, 250, 0, "at the bounds"),
             (46.0, 250, 2, "stores and logs too much"),
-            (70.0, 250, 2, "CPU is only an aim"),
+            (70.0, 250, 2, "CPU has no bound"),
             (40.0, 249, 1, "holds too little"),
         ] {
             let checks = results(busiest, held).checks();
-            assert_eq!(
-                checks.iter().filter(|check| check.is_required && !check.is_met()).count(),
-                missed,
-                "{why}"
-            );
+            assert_eq!(checks.iter().filter_map(Check::missed_bound).count(), missed, "{why}");
         }
     }
 }
