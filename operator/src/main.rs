@@ -28,6 +28,10 @@ use tokio::net::TcpListener;
 use cli::{Cli, Command, Look, Output};
 
 fn main() -> ExitCode {
+    if cfg!(target_feature = "crt-static") {
+        // SAFETY: no other thread exists yet.
+        unsafe { platform::disable_nss_modules() };
+    }
     for name in ["NO_PROXY", "no_proxy"] {
         if let Some(valid) = std::env::var(name).ok().as_deref().and_then(without_invalid_entries) {
             // SAFETY: no other thread exists yet.

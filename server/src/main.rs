@@ -13,6 +13,12 @@ use server::config::{self, Invocation};
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> ExitCode {
+    if cfg!(target_feature = "crt-static") {
+        // SAFETY: no other thread exists yet.
+        unsafe { platform::disable_nss_modules() };
+    }
+    // mimalloc's `no_thp` only refrains from requesting them.
+    let huge_pages = platform::disable_huge_pages();
     let args: Vec<OsString> = std::env::args_os().skip(1).collect();
     if let Some(code) = commands::run(&args) {
         return code;
@@ -35,6 +41,9 @@ fn main() -> ExitCode {
         max_cluster_version = config.max_cluster_version.number(),
         "starting keelson"
     );
+    if let Err(error) = huge_pages {
+        tracing::warn!(%error, "failed to disable transparent huge pages; memory usage may be higher");
+    }
     for notice in &config.notices {
         notice.log();
     }

@@ -338,7 +338,7 @@ fn stop_on_signals(stop: FlagPole) -> Result<(), ServeError> {
     let listen =
         |kind| signal(kind).map_err(|source| ServeError::Thread { what: "signals".to_owned(), source });
     // A Go program survives these, and log rotation scripts send the first two. tokio never removes a handler.
-    for ignored in [
+    let signals = [
         libc::SIGUSR1,
         libc::SIGUSR2,
         libc::SIGALRM,
@@ -346,8 +346,8 @@ fn stop_on_signals(stop: FlagPole) -> Result<(), ServeError> {
         libc::SIGXCPU,
         libc::SIGXFSZ,
         libc::SIGIO,
-        libc::SIGPWR,
-    ] {
+    ];
+    for ignored in signals.into_iter().chain(platform::POWER_SIGNAL) {
         drop(listen(SignalKind::from_raw(ignored))?);
     }
     let mut terminate = listen(SignalKind::terminate())?;

@@ -238,6 +238,15 @@ fn web_sockets_need_room_too() {
 }
 
 #[test]
+fn transparent_huge_pages_are_disabled() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let (running, _lines) = Running::ready(&mut keelson(&member(dir.path(), port(), port())));
+    let status = std::fs::read_to_string(format!("/proc/{}/status", running.id())).expect("Linux has it");
+    assert!(status.contains("THP_enabled:\t0"), "{status}");
+    running.end("TERM");
+}
+
+#[test]
 fn memory_is_locked_or_the_log_says_what_is_missing() {
     let dir = tempfile::tempdir().expect("a directory");
     let client = port();

@@ -2,7 +2,6 @@
 
 use std::ffi::OsStr;
 use std::io;
-use std::os::linux::net::SocketAddrExt as _;
 use std::os::unix::ffi::OsStrExt as _;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
 use std::time::Duration;
@@ -45,7 +44,7 @@ fn tell(state: &str) {
 
 fn send(path: &OsStr, state: &str) -> io::Result<()> {
     let address = match path.as_bytes().strip_prefix(b"@") {
-        Some(name) => SocketAddr::from_abstract_name(name)?,
+        Some(name) => platform::abstract_socket(name)?,
         None => SocketAddr::from_pathname(path)?,
     };
     UnixDatagram::unbound()?.send_to_addr(state.as_bytes(), &address).map(drop)
@@ -61,7 +60,7 @@ mod tests {
         let path = dir.path().join("notify");
         let by_path = UnixDatagram::bind(&path).expect("a socket");
         let name = format!("keelson-test-{}", std::process::id());
-        let address = SocketAddr::from_abstract_name(&name).expect("a name");
+        let address = platform::abstract_socket(name.as_bytes()).expect("a name");
         let by_name = UnixDatagram::bind_addr(&address).expect("a socket");
         for (socket, address, why) in [
             (by_path, path.into_os_string(), "a path"),

@@ -1,0 +1,23 @@
+//! The Linux-only calls of the server and the operator, with fallbacks for other Unix systems. The engine has its own, for files.
+//!
+//! `linux` and `portable` have the same items. `cgroup` reads the memory limit, and `nss` restricts glibc's name lookups.
+
+mod cgroup;
+#[cfg(target_os = "linux")]
+mod linux;
+mod nss;
+#[cfg_attr(
+    target_os = "linux",
+    allow(dead_code, unreachable_pub, reason = "compiled so that it stays valid")
+)]
+mod portable;
+
+pub use cgroup::memory_limit_bytes;
+#[cfg(target_os = "linux")]
+use linux as os;
+pub use nss::disable_nss_modules;
+pub use os::{
+    POWER_SIGNAL, abstract_socket, disable_huge_pages, lock_memory, set_thread_nice, set_thread_slice,
+};
+#[cfg(not(target_os = "linux"))]
+use portable as os;

@@ -1,0 +1,33 @@
+//! The fallbacks for other Unix systems: tuning is skipped, and a feature that the user requested fails.
+
+use std::ffi::c_int;
+use std::io;
+use std::os::unix::net::SocketAddr;
+
+/// The signal for a power failure, if the system has one.
+pub const POWER_SIGNAL: Option<c_int> = None;
+
+/// Keeps the default time slice.
+pub fn set_thread_slice(_nanos: u64) -> io::Result<()> {
+    Ok(())
+}
+
+/// Keeps the default priority: here `setpriority` would change that of the whole process.
+pub fn set_thread_nice(_nice: i32) -> io::Result<()> {
+    Ok(())
+}
+
+/// Fails: only Linux can lock pages at their first use.
+pub fn lock_memory() -> io::Result<()> {
+    Err(io::Error::new(io::ErrorKind::Unsupported, "locking memory requires Linux"))
+}
+
+/// Keeps the system's page size.
+pub fn disable_huge_pages() -> io::Result<()> {
+    Ok(())
+}
+
+/// Fails: only Linux has the abstract namespace.
+pub fn abstract_socket(_name: &[u8]) -> io::Result<SocketAddr> {
+    Err(io::Error::new(io::ErrorKind::Unsupported, "abstract sockets require Linux; use a path"))
+}
