@@ -34,6 +34,7 @@ use routes::Route;
 
 use crate::api::Readers;
 use crate::api::deadline::duration as timeout_of_header;
+use crate::protocol::memory::Account;
 use crate::runtime::executor::Executor;
 
 /// What the metadata of a call is called in the headers of a request.
@@ -53,6 +54,8 @@ const PREFIX_BYTES: usize = 5;
 pub(crate) struct Calls {
     /// Bytes that a message may have.
     pub(crate) message_bytes_max: usize,
+    /// The connection's use of the memory budget, if there is one.
+    pub(crate) memory: Option<Arc<Account>>,
     /// Who makes JSON of long messages.
     pub(crate) readers: Readers,
     /// The client's certificate has a name, on which users depend, and which calls made here do not say.
@@ -105,11 +108,12 @@ async fn call(
     route: &'static Route,
     calls: Calls,
     headers: HeaderMap,
-    mut values: Values,
+    values: Values,
 ) -> Result<Messages, Status> {
     let body = if route.method.has_one_request() {
         // No value is an empty message.
-        let message = values.next().await.transpose()?.unwrap_or_else(|| requests::framed(&[]));
+        let charge = calls.memory.as_ref().map(Account::charge);
+        let message = values.into_first(charge).await.transpose()?.unwrap_or_else(|| requests::framed(&[]));
         Body::new(http_body_util::Full::new(message))
     } else {
         values.into_body()

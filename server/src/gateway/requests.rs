@@ -10,6 +10,7 @@ use tonic::Status;
 use tonic::body::Body;
 
 use super::{PREFIX_BYTES, Piece, json};
+use crate::protocol::memory::Charge;
 
 /// See the module's text.
 pub(super) struct Values {
@@ -34,6 +35,17 @@ impl Values {
         let bytes_max = message_bytes_max.saturating_mul(2);
         let pieces = pieces.fuse().boxed();
         Values { pieces, kind, bytes_max, come: BytesMut::new(), may_be_whole: false }
+    }
+
+    /// The first message. Its text counts towards `charge` until it is converted.
+    pub(super) async fn into_first(mut self, charge: Option<Charge>) -> Option<Result<Bytes, Status>> {
+        if let Some(charge) = charge {
+            // The buffer grows by doubling.
+            let charged =
+                move |piece: Piece| piece.and_then(|piece| charge.add(2 * piece.len()).map(|()| piece));
+            self.pieces = self.pieces.map(charged).boxed();
+        }
+        self.next().await
     }
 
     /// The next message with its prefix; `None` after the last.
@@ -105,6 +117,16 @@ pub(super) fn framed(message: &[u8]) -> Bytes {
 mod tests {
     use super::*;
     use crate::metrics::grpc::Method;
+
+    #[tokio::test]
+    async fn text_is_charged_to_the_memory_budget() {
+        let account = crate::protocol::memory::RequestMemory::new(100).account();
+        for (spaces, fits) in [(48, true), (49, false), (48, true)] {
+            let pieces = stream::iter([Ok(" ".repeat(spaces).into()), Ok("{}".into())]).boxed();
+            let values = Values::new(pieces, json::method(Method::KvPut).input(), 1000);
+            assert_eq!(values.into_first(Some(account.charge())).await.unwrap().is_ok(), fits, "{spaces}");
+        }
+    }
 
     #[tokio::test]
     async fn values_come_however_they_are_cut() {

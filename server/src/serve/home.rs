@@ -175,6 +175,7 @@ async fn serve(
             Arc::clone(&disk),
             member.metrics.disk.directory_bytes.clone(),
         ));
+        member.request_memory = super::startup::memory::request_budget();
         let routes = switch::router(member.store(), &*disk);
         member = member.with_peer_routes(routes);
         if let Some(auto_join) = auto_join {

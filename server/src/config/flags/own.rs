@@ -8,15 +8,19 @@ use crate::values::{GoDuration, Switch, Whole32, Words};
 #[command(next_help_heading = super::OWN_SECTION)]
 pub(crate) struct OwnFlags {
     /// Size of the cache for table blocks.
+    /// The default is at most 1/16 of the cgroup's memory limit.
     #[arg(long, default_value = "67108864")]
     pub(crate) block_cache_bytes: Size,
     /// Size at which the memtable is flushed to a table.
+    /// The default is at most 1/16 of the cgroup's memory limit.
     #[arg(long, default_value = "67108864")]
     pub(crate) memtable_bytes: Size,
     /// Size of the in-memory cache of the newest log entries, which serves watches and reads.
+    /// The default is at most 1/32 of the cgroup's memory limit.
     #[arg(long, default_value = "33554432")]
     pub(crate) log_tail_bytes: Size,
     /// Memory budget for responses that clients have not read yet. Above it, responses are sent in small chunks.
+    /// The default is at most 1/8 of the cgroup's memory limit.
     #[arg(long, default_value = "268435456")]
     pub(crate) answer_memory_bytes: Size,
     /// Size of a log segment, the unit in which disk space is reused. From 1 MiB to 1 GiB. It is lowered to a sixteenth of

@@ -46,6 +46,7 @@ use crate::http::{self, Access, Pages, View};
 use crate::logging::traces::Traces;
 use crate::metrics::Metrics;
 use crate::metrics::store::Facts;
+use crate::protocol::memory::RequestMemory;
 use crate::runtime::executor::Executor;
 use crate::settings::{ListenSettings, Settings};
 use crate::util::flag::{Flag, FlagPole};
@@ -222,6 +223,8 @@ pub struct Member {
     hashes: Arc<AskedHashes>,
     clients: Arc<Clients>,
     limits: Limits,
+    /// Set by the process if it has a memory limit.
+    pub(super) request_memory: Option<Arc<RequestMemory>>,
     request_timeout: Duration,
     pub(super) metrics: Arc<Metrics>,
     slow: Arc<Slow>,
@@ -274,6 +277,7 @@ impl Member {
                 max_request_bytes: settings.max_request_bytes,
                 quota_bytes: settings.quota_bytes,
             },
+            request_memory: None,
             request_timeout: settings.request_timeout(),
             slow: Arc::new(Slow {
                 limits: settings.observation.slow,
@@ -374,6 +378,7 @@ impl Member {
                 session: None,
                 registration: Arc::default(),
                 watches: crate::protocol::limits::watch_quota(),
+                memory: None,
                 in_use: None,
             },
             stopping: self.stopping.clone(),
@@ -420,6 +425,7 @@ impl Member {
             metrics_of_calls: Arc::clone(&self.metrics),
             slow: Arc::clone(&self.slow),
             traces: self.traces.clone(),
+            memory: self.request_memory.clone(),
             services: Services::new(context),
             health: HealthServer::new(HealthService::from_health_reporter(self.health.clone()))
                 .accept_compressed(CompressionEncoding::Gzip)

@@ -26,6 +26,7 @@ use tonic_health::server::HealthService;
 use tower::Service;
 
 use super::audit::Audit;
+use super::charged::Charged;
 use super::clients::Clients;
 use super::linger::Lingering;
 use super::metadata;
@@ -44,6 +45,7 @@ use crate::metrics::Metrics;
 use crate::metrics::grpc::Method;
 use crate::peers;
 use crate::protocol::error::{Refusal, left_behind, status, worded_by_tonic};
+use crate::protocol::memory::{Account, Charge, RequestMemory};
 use crate::runtime::executor::Executor;
 use crate::tls::Session;
 use crate::util::flag::Flag;
@@ -98,6 +100,8 @@ pub(crate) struct Parts {
     pub(crate) store: Store,
     pub(crate) logins: Arc<Logins>,
     pub(crate) clients: Arc<Clients>,
+    /// `None` without a memory limit.
+    pub(crate) memory: Option<Arc<RequestMemory>>,
     /// Raised while the member sheds its clients.
     pub(crate) shedding: Flag,
 }
@@ -131,6 +135,8 @@ pub(crate) struct Front {
     pub(crate) registration: Arc<OnceLock<Registration>>,
     /// Shared by all watch streams of the connection.
     pub(crate) watches: WatchQuota,
+    /// The connection's use of [`Parts::memory`].
+    pub(crate) memory: Option<Arc<Account>>,
     /// Dropped with the last clone: the connection is then no longer in use, nor a WebSocket that it became.
     #[expect(dead_code, reason = "only its end is of interest")]
     pub(crate) in_use: Option<Arc<oneshot::Sender<Infallible>>>,
@@ -217,6 +223,12 @@ impl Front {
             traced.asks(kept.as_ref());
         }
         let audit = method.and_then(|method| Audit::begin(method, self.remote, kept.as_ref()));
+        let account = self.memory.as_ref().filter(|_| method.is_none_or(|method| method.has_one_request()));
+        let charge = account.map(|account| Arc::new(account.charge()));
+        if let Some(charge) = &charge {
+            let bytes_max = self.parts.services.message_bytes_max();
+            request = request.map(|body| Charged::wrap(body, Arc::clone(charge), bytes_max));
+        }
         let request = request.map(|body| Noted::new(body, kept, received));
         let answering = match method {
             Some(method) if self.parts.store.has_auth() || !method.has_one_request() || audit.is_some() => {
@@ -225,7 +237,7 @@ impl Front {
             Some(method) => self.grpc(method, request),
             None => self.unlisted(request),
         };
-        Answering { call, sent, traced, deadline, ..answering }
+        Answering { call, sent, traced, deadline, charge, ..answering }
     }
 
     /// Why the member cannot serve a method now, if it cannot.
@@ -356,6 +368,7 @@ impl Front {
         let certified = Credentials::of(&HeaderMap::new(), self.session.as_ref());
         gateway::Calls {
             message_bytes_max: self.parts.services.message_bytes_max(),
+            memory: self.memory.clone(),
             readers: self.parts.services.readers(),
             loses_name: certified.certified().is_some() && self.parts.store.has_auth(),
             executor: self.parts.executor.clone(),
@@ -381,11 +394,13 @@ pub(crate) struct Answering {
     /// Its span, if it is traced.
     traced: Option<Traced>,
     deadline: Option<Deadline>,
+    /// The request's memory, held until the response begins.
+    charge: Option<Arc<Charge>>,
 }
 
 impl Answering {
     fn new(answer: Boxed, service: Option<&'static str>) -> Answering {
-        Answering { answer, service, call: None, sent: None, traced: None, deadline: None }
+        Answering { answer, service, call: None, sent: None, traced: None, deadline: None, charge: None }
     }
 }
 
@@ -400,6 +415,7 @@ impl Future for Answering {
             let Poll::Ready(Ok(response)) = self.answer.as_mut().poll(context) else { return Poll::Pending };
             response
         };
+        self.charge = None;
         if let Some(service) = self.service {
             response = in_etcds_words(response, service);
         }

@@ -3,11 +3,12 @@
 //! READING ORDER
 //! 1. `front`: routes the request to a gRPC service or an HTTP handler; `needs`: who may call each method.
 //! 2. `clients`: identifies the sender for fair queueing; `metadata`: which headers are kept; `unread` and `linger`: drain the
-//!    rest of a body before and after an early response.
+//!    rest of a body before and after an early response; `charged`: applies the memory budget.
 //! 3. `tap`: observes bodies as they pass; `rows`: counts the keys of a range response; `describe`: requests and responses as log text.
 //! 4. `slow`: logs slow requests; `traced`: tracing spans; `audit`: logs administrative requests.
 
 mod audit;
+mod charged;
 pub(super) mod clients;
 mod describe;
 pub(super) mod front;

@@ -81,6 +81,25 @@ pub(super) enum Source {
     Boxed(tonic::body::Body),
 }
 
+impl Source {
+    pub(super) fn poll_frame(
+        &mut self,
+        context: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, BoxError>>> {
+        match self {
+            Source::Wire(body) => Pin::new(body).poll_frame(context).map_err(BoxError::from),
+            Source::Boxed(body) => Pin::new(body).poll_frame(context).map_err(BoxError::from),
+        }
+    }
+
+    pub(super) fn is_end_stream(&self) -> bool {
+        match self {
+            Source::Wire(body) => body.is_end_stream(),
+            Source::Boxed(body) => body.is_end_stream(),
+        }
+    }
+}
+
 /// The body of a request, whose first message is kept for whoever holds the other end.
 #[derive(Debug)]
 pub(super) struct Noted {
@@ -103,10 +122,7 @@ impl Body for Noted {
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, BoxError>>> {
-        let polled = match &mut self.body {
-            Source::Wire(body) => Pin::new(body).poll_frame(context).map_err(BoxError::from),
-            Source::Boxed(body) => Pin::new(body).poll_frame(context).map_err(BoxError::from),
-        };
+        let polled = self.body.poll_frame(context);
         if let Poll::Ready(Some(Ok(frame))) = &polled
             && let Some(data) = frame.data_ref()
         {
@@ -121,10 +137,7 @@ impl Body for Noted {
     }
 
     fn is_end_stream(&self) -> bool {
-        match &self.body {
-            Source::Wire(body) => body.is_end_stream(),
-            Source::Boxed(body) => body.is_end_stream(),
-        }
+        self.body.is_end_stream()
     }
 
     fn size_hint(&self) -> SizeHint {
