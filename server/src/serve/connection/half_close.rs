@@ -3,7 +3,7 @@
 //! hyper drops an HTTP/1 request when the input ends. Its option `half_close` would also keep the watches and lock requests of
 //! clients that are gone. So the end of input is withheld only for a request that completes by itself, until its response is flushed.
 
-use std::io::{self, IoSlice};
+use std::io;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU8;
@@ -11,7 +11,9 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::task::{Context, Poll, Waker, ready};
 
 use http::{Request, Version};
-use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::io::{AsyncRead, ReadBuf};
+
+use super::filtered::ReadFilter;
 
 const IDLE: u8 = 0;
 const REQUESTED: u8 = 1;
@@ -38,69 +40,41 @@ impl Exchange {
     }
 }
 
-/// A stream whose input does not end during an [`Exchange`].
-pub(super) struct HalfClose<S> {
-    stream: S,
+/// Withholds the end of input during an [`Exchange`].
+pub(super) struct HalfClose {
     exchange: Exchange,
     /// The reader from which the end was withheld.
     reader: Option<Waker>,
 }
 
-impl<S> HalfClose<S> {
-    pub(super) fn new(stream: S, exchange: Exchange) -> Self {
-        HalfClose { stream, exchange, reader: None }
+impl HalfClose {
+    pub(super) fn new(exchange: Exchange) -> Self {
+        HalfClose { exchange, reader: None }
     }
 }
 
-impl<S: AsyncRead + Unpin> AsyncRead for HalfClose<S> {
+impl ReadFilter for HalfClose {
     fn poll_read(
-        mut self: Pin<&mut Self>,
+        &mut self,
+        stream: Pin<&mut impl AsyncRead>,
         context: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         let before = buffer.filled().len();
-        ready!(Pin::new(&mut self.stream).poll_read(context, buffer))?;
+        ready!(stream.poll_read(context, buffer))?;
         if buffer.filled().len() == before && self.exchange.0.load(Relaxed) != IDLE {
             self.reader = Some(context.waker().clone());
             return Poll::Pending;
         }
         Poll::Ready(Ok(()))
     }
-}
 
-impl<S: AsyncWrite + Unpin> AsyncWrite for HalfClose<S> {
-    fn poll_write(
-        mut self: Pin<&mut Self>,
-        context: &mut Context<'_>,
-        bytes: &[u8],
-    ) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.stream).poll_write(context, bytes)
-    }
-
-    fn poll_write_vectored(
-        mut self: Pin<&mut Self>,
-        context: &mut Context<'_>,
-        parts: &[IoSlice<'_>],
-    ) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.stream).poll_write_vectored(context, parts)
-    }
-
-    fn is_write_vectored(&self) -> bool {
-        self.stream.is_write_vectored()
-    }
-
-    fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        ready!(Pin::new(&mut self.stream).poll_flush(context))?;
+    fn flushed(&mut self) {
         if self.exchange.0.load(Relaxed) == RESPONDED {
             self.exchange.0.store(IDLE, Relaxed);
             if let Some(reader) = self.reader.take() {
                 reader.wake();
             }
         }
-        Poll::Ready(Ok(()))
-    }
-
-    fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.stream).poll_shutdown(context)
     }
 }

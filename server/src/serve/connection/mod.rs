@@ -5,9 +5,11 @@
 //! 2. This file: serves one connection.
 //! 3. `gather`: coalesces writes; `pings`: enforces the keepalive policy; `probe`: delays responses to bandwidth probes.
 //! 4. `intake` and `streams`: limit a connection's share of its thread.
-//! 5. `authority`: repairs requests that h2 would reject; `half_close`: keeps those that hyper would drop.
+//! 5. `authority`: repairs requests that h2 would reject; `half_close`: keeps those that hyper would drop; `shed`: sends clients
+//!    to other members. All three read through `filtered`.
 
 mod authority;
+mod filtered;
 #[cfg(test)]
 mod fuzz;
 mod gather;
@@ -44,6 +46,7 @@ use crate::settings::ListenSettings;
 use crate::tls::Session;
 use crate::util::flag::Flag;
 use authority::Repaired;
+use filtered::ReadFilter as _;
 use gather::{Gathered, Spare};
 use intake::Intake;
 use listener::Security;
@@ -197,8 +200,8 @@ impl Connections {
         let written = Gathered::new(stream, self.spare);
         let guarded = Guarded::new(written.clone(), self.ping_min_time, intake.clone());
         let exchange = half_close::Exchange::default();
-        let stream = half_close::HalfClose::new(Repaired::new(guarded, intake.clone()), exchange.clone());
-        let stream = TokioIo::new(stream);
+        let stream = Repaired::new(intake.clone()).wrap(guarded);
+        let stream = TokioIo::new(half_close::HalfClose::new(exchange.clone()).wrap(stream));
         let queue = intake.clone();
         let closing = shed.clone().until_closing(&mut stopping);
         let service = service_fn(move |request: Request<Incoming>| {

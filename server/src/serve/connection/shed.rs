@@ -9,16 +9,17 @@
 //!
 //! Does not know: why the member sheds. `request::front` rejects calls, and the services end their streams.
 
-use std::io::{self, IoSlice};
+use std::io;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
 use bytes::{Buf as _, Bytes};
-use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, ReadBuf};
+use tokio::io::{AsyncRead, AsyncReadExt as _, ReadBuf};
 use tokio::sync::Notify;
 
+use super::filtered::{Filtered, ReadFilter};
 use super::pings::{HEADER_BYTES, HEADERS, PREFACE};
 use crate::serve::request::front::is_shed;
 use crate::util::flag::Flag;
@@ -37,10 +38,9 @@ pub(super) struct Shed {
     rejected: Option<Arc<Notify>>,
 }
 
-/// A stream whose first bytes were read already.
-pub(super) struct Replayed<S> {
+/// Replays the first bytes of a stream, which were read already.
+pub(super) struct Replayed {
     first: Bytes,
-    stream: S,
 }
 
 impl Shed {
@@ -48,7 +48,7 @@ impl Shed {
     pub(super) async fn admit<S: AsyncRead + Unpin>(
         mut stream: S,
         mut shedding: Option<Flag>,
-    ) -> Option<(Replayed<S>, Shed)> {
+    ) -> Option<(Filtered<S, Replayed>, Shed)> {
         let (mut first, mut rejected) = (Vec::new(), None);
         if let Some(shedding) = shedding.as_mut().filter(|shedding| shedding.is_raised()) {
             let request = async {
@@ -67,7 +67,7 @@ impl Shed {
                 }
             }
         }
-        Some((Replayed { first: first.into(), stream }, Shed { shedding, rejected }))
+        Some((Replayed { first: first.into() }.wrap(stream), Shed { shedding, rejected }))
     }
 
     /// Takes note of a request on the connection.
@@ -111,48 +111,19 @@ fn has_request(first: &[u8]) -> bool {
     false
 }
 
-impl<S: AsyncRead + Unpin> AsyncRead for Replayed<S> {
+impl ReadFilter for Replayed {
     fn poll_read(
-        mut self: Pin<&mut Self>,
+        &mut self,
+        stream: Pin<&mut impl AsyncRead>,
         context: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         if self.first.is_empty() {
-            return Pin::new(&mut self.stream).poll_read(context, buffer);
+            return stream.poll_read(context, buffer);
         }
         let len = self.first.len().min(buffer.remaining());
         buffer.put_slice(&self.first[..len]);
         self.first.advance(len);
         Poll::Ready(Ok(()))
-    }
-}
-
-impl<S: AsyncWrite + Unpin> AsyncWrite for Replayed<S> {
-    fn poll_write(
-        mut self: Pin<&mut Self>,
-        context: &mut Context<'_>,
-        bytes: &[u8],
-    ) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.stream).poll_write(context, bytes)
-    }
-
-    fn poll_write_vectored(
-        mut self: Pin<&mut Self>,
-        context: &mut Context<'_>,
-        slices: &[IoSlice<'_>],
-    ) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.stream).poll_write_vectored(context, slices)
-    }
-
-    fn is_write_vectored(&self) -> bool {
-        self.stream.is_write_vectored()
-    }
-
-    fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.stream).poll_flush(context)
-    }
-
-    fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.stream).poll_shutdown(context)
     }
 }

@@ -18,9 +18,10 @@ use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
 use bytes::{Bytes, BytesMut};
-use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::io::{AsyncRead, ReadBuf};
 
 use super::HEADER_LIST_BYTES;
+use super::filtered::ReadFilter;
 use super::intake::Intake;
 use super::pings::{CONTINUATION, END_HEADERS, END_STREAM, HEADER_BYTES, HEADERS, PREFACE};
 use block::Transcoder;
@@ -32,9 +33,8 @@ const PADDED: u8 = 0x8;
 const PRIORITY: u8 = 0x20;
 const PRIORITY_BYTES: usize = 5;
 
-/// A stream whose requests have a valid authority.
-pub(super) struct Repaired<S> {
-    stream: S,
+/// Gives the requests of a stream a valid authority.
+pub(super) struct Repaired {
     /// `None` once the connection is known to need no repair.
     filter: Option<Box<Filter>>,
     /// Ready for h2.
@@ -61,12 +61,12 @@ enum Step {
     NeedsNoRepair,
 }
 
-impl<S> Repaired<S> {
-    pub(super) fn new(stream: S, intake: Intake) -> Self {
+impl Repaired {
+    pub(super) fn new(intake: Intake) -> Self {
         let (input, block) = Default::default();
         let filter =
             Filter { input, preface: PREFACE, passing: 0, block, scanned: 0, transcoder: None, intake };
-        Repaired { stream, filter: Some(Box::new(filter)), output: Bytes::new() }
+        Repaired { filter: Some(Box::new(filter)), output: Bytes::new() }
     }
 }
 
@@ -175,29 +175,29 @@ fn invalid(reason: &str) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, reason)
 }
 
-impl<S: AsyncRead + Unpin> AsyncRead for Repaired<S> {
+impl ReadFilter for Repaired {
     fn poll_read(
-        self: Pin<&mut Self>,
+        &mut self,
+        mut stream: Pin<&mut impl AsyncRead>,
         context: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        let this = self.get_mut();
-        while this.output.is_empty() {
-            let Some(filter) = &mut this.filter else {
-                return Pin::new(&mut this.stream).poll_read(context, buffer);
+        while self.output.is_empty() {
+            let Some(filter) = &mut self.filter else {
+                return stream.as_mut().poll_read(context, buffer);
             };
             if filter.transcoder.is_some() {
                 ready!(filter.intake.poll_ready(context));
             }
             match filter.step()? {
-                Step::Output(bytes) => this.output = bytes,
+                Step::Output(bytes) => self.output = bytes,
                 Step::NeedsNoRepair => {
-                    this.output = std::mem::take(&mut filter.input).freeze();
-                    this.filter = None;
+                    self.output = std::mem::take(&mut filter.input).freeze();
+                    self.filter = None;
                 }
                 Step::NeedsInput => {
                     let before = buffer.filled().len();
-                    ready!(Pin::new(&mut this.stream).poll_read(context, buffer))?;
+                    ready!(stream.as_mut().poll_read(context, buffer))?;
                     if buffer.filled().len() == before {
                         return Poll::Ready(Ok(()));
                     }
@@ -206,37 +206,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for Repaired<S> {
                 }
             }
         }
-        buffer.put_slice(&this.output.split_to(this.output.len().min(buffer.remaining())));
+        buffer.put_slice(&self.output.split_to(self.output.len().min(buffer.remaining())));
         Poll::Ready(Ok(()))
-    }
-}
-
-impl<S: AsyncWrite + Unpin> AsyncWrite for Repaired<S> {
-    fn poll_write(
-        mut self: Pin<&mut Self>,
-        context: &mut Context<'_>,
-        bytes: &[u8],
-    ) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.stream).poll_write(context, bytes)
-    }
-
-    fn poll_write_vectored(
-        mut self: Pin<&mut Self>,
-        context: &mut Context<'_>,
-        parts: &[io::IoSlice<'_>],
-    ) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.stream).poll_write_vectored(context, parts)
-    }
-
-    fn is_write_vectored(&self) -> bool {
-        self.stream.is_write_vectored()
-    }
-
-    fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.stream).poll_flush(context)
-    }
-
-    fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.stream).poll_shutdown(context)
     }
 }

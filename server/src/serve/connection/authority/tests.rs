@@ -19,7 +19,7 @@ fn authority(value: &str) -> Vec<u8> {
 
 /// What h2 gets after the preface if `frames` arrive in chunks, and whether the filter is still in place. `None` for an error.
 fn filtered(frames: &[u8], chunk_bytes: usize) -> Option<(Vec<u8>, bool)> {
-    let mut filter = Repaired::new((), Intake::default()).filter.expect("it is new");
+    let mut filter = Repaired::new(Intake::default()).filter.expect("it is new");
     let (input, mut output) = ([PREFACE, frames].concat(), Vec::new());
     let mut chunks = input.chunks(chunk_bytes);
     loop {
