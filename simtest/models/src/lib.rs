@@ -9,7 +9,7 @@
 //! 1. `set`, `request`, `entry`: what clients send, and what logs hold. `state`: what follows from the logs.
 //! 2. `log`, `member`: one member. `raft`: elections and replication. `retention`: purges and installs.
 //! 3. `group`, `home`: the evaluators. `across`: cross-group transactions. `retire`: the end of a group. `client`: routing and reads.
-//! 4. `plain`, `checker`: what must hold. `world`: the cluster. `run`, `mix`: what happens next.
+//! 4. `plain`, `checker`: what must hold. `world`: the cluster. `run`, `mix`: what happens next. `runner`: the loop, also of [`sets`].
 //! 5. `planted`: rules that a run can leave out, to show that a promise needs them. `probe`, `tally`: the record of a run.
 //!
 //! [`sets`] is a model of replica sets, on top of these rules. Six separate models are exhaustive: `founding`, of `--auto-join`;
@@ -41,6 +41,7 @@ mod request;
 mod retention;
 mod retire;
 mod run;
+mod runner;
 mod set;
 pub mod sets;
 mod state;

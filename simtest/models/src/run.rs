@@ -9,55 +9,51 @@ use crate::mix::Mix;
 use crate::planted::Bug;
 use crate::probe::Probe;
 use crate::request::{Action, Command, Write};
+use crate::runner::{self, Model};
 use crate::set::Set;
 use crate::tally::{Event, Tally};
 use crate::world::World;
 
-/// Steps without faults within which the cluster must come to rest.
-const SETTLE_STEPS_MAX: u32 = 20_000;
-
-/// What a run is made from.
-#[derive(Clone, Copy, Debug)]
-pub struct Plan {
-    /// Decides everything: the same seed gives the same run.
-    pub seed: u64,
-    /// Things that happen before faults end.
-    pub steps: u32,
-    /// A rule left out on purpose.
-    pub bug: Option<Bug>,
-    /// Keeps a line for each thing that matters.
-    pub traced: bool,
-}
-
-/// How a run went.
-#[derive(Debug)]
-pub struct Outcome {
-    /// The first promise that was broken, if any.
-    pub broken: Option<String>,
-    /// What happened how often.
-    pub tally: Tally,
-    /// Empty unless it was wanted.
-    pub trace: String,
-}
+/// The inputs of a run.
+pub type Plan = runner::Plan<Bug>;
+/// The result of a run.
+pub type Outcome = runner::Outcome<Tally>;
 
 /// Runs a plan.
 pub fn run(plan: Plan) -> Outcome {
-    let mut rng = fastrand::Rng::with_seed(plan.seed);
-    let drawn = Mix::ALL[rng.usize(..Mix::ALL.len())];
-    let trace = plan.traced.then(String::new);
-    let probe = Probe { rng, bug: plan.bug, tally: Tally::default(), broken: None, trace };
-    let mut world = World::new(probe, plan.bug.map_or(drawn, Bug::mix));
-    for _ in 0..plan.steps {
-        if world.probe.broken.is_some() {
-            break;
-        }
-        world.step();
-        world.disturb();
+    runner::run::<World>(plan)
+}
+
+impl Model for World {
+    type Bug = Bug;
+    type Tally = Tally;
+    const SETTLE_STEPS_MAX: u32 = 20_000;
+    const SETTLE_CHECK_STEPS: u32 = 16;
+
+    fn start(mut probe: Probe) -> World {
+        let drawn = Mix::ALL[probe.rng.usize(..Mix::ALL.len())];
+        let mix = probe.bug.map_or(drawn, Bug::mix);
+        World::new(probe, mix)
     }
-    world.finish();
-    world.probe.tally.add_to(Event::Revision, u64::from(world.checker.latest().revision) - 1);
-    let Probe { broken, tally, trace, .. } = world.probe;
-    Outcome { broken, tally, trace: trace.unwrap_or_default() }
+
+    fn probe(&mut self) -> &mut Probe {
+        &mut self.probe
+    }
+
+    fn step_with_faults(&mut self, _is_second_half: bool) {
+        self.step();
+        self.disturb();
+    }
+
+    fn step_without_faults(&mut self) {
+        self.step();
+    }
+
+    fn end(mut self) -> Probe {
+        self.finish();
+        self.probe.tally.add_to(Event::Revision, u64::from(self.checker.latest().revision) - 1);
+        self.probe
+    }
 }
 
 impl World {
@@ -162,11 +158,11 @@ impl World {
     fn finish(&mut self) {
         (self.has_faults, self.away, self.slow) = (false, Set::EMPTY, [Set::EMPTY; GROUPS]);
         self.probe.note(format_args!("faults end"));
-        self.settle("requests do not finish", World::is_at_rest);
+        self.settle("requests", World::is_at_rest);
 
         self.stuck = self.probe.pick(self.checker.latest().groups() - Set::of(HOME)).into_iter().collect();
         (0..LEASES).for_each(|lease| self.submit(Command::Revoke(lease)));
-        self.settle("a stuck revoke holds up another", World::has_only_stuck_revokes);
+        self.settle("a revoke beside a stuck one", World::has_only_stuck_revokes);
         self.probe.tally.add_to(Event::StuckRevoke, self.under_way() as u64);
         self.stuck = Set::EMPTY;
 
@@ -176,20 +172,10 @@ impl World {
                 Write { keys: Set::of(key), if_modified: None, action: Action::Put(None), by_user: false };
             self.submit(Command::Write(write));
         }
-        self.settle("not every key can be written", |world| {
+        self.settle("a write of every key", |world| {
             let rows = &world.checker.latest().rows;
             rows.iter().all(|row| row.is_some_and(|row| row.value >= first)) && world.is_at_rest()
         });
-    }
-
-    fn settle(&mut self, violation: &str, is_done: impl Fn(&World) -> bool) {
-        for step in 0..SETTLE_STEPS_MAX {
-            if self.probe.broken.is_some() || step % 16 == 0 && is_done(self) {
-                return;
-            }
-            self.step();
-        }
-        self.probe.require(false, format_args!("progress: {violation}"));
     }
 
     fn is_at_rest(&self) -> bool {

@@ -14,59 +14,52 @@ use super::read::Read;
 use super::{Bug, Event, Probe, Tally};
 use crate::entry::{LEASES, MemberId};
 use crate::request::{Action, Command, Write};
+use crate::runner::{self, Model};
 use crate::set::Set;
 
-/// Steps without faults within which the cluster must come to rest.
-const SETTLE_STEPS_MAX: u32 = 60_000;
-/// What a run is made from.
-#[derive(Clone, Copy, Debug)]
-pub struct Plan {
-    /// Decides everything: the same seed gives the same run.
-    pub seed: u64,
-    /// Things that happen before faults end.
-    pub steps: u32,
-    /// A rule left out on purpose.
-    pub bug: Option<Bug>,
-    /// Keeps a line for each commit and fault.
-    pub traced: bool,
-}
-
-/// How a run went.
-#[derive(Debug)]
-pub struct Outcome {
-    /// The first promise that was broken, if any.
-    pub broken: Option<String>,
-    /// What happened how often.
-    pub tally: Tally,
-    /// Empty unless it was wanted.
-    pub trace: String,
-}
+/// The inputs of a run.
+pub type Plan = runner::Plan<Bug>;
+/// The result of a run.
+pub type Outcome = runner::Outcome<Tally>;
 
 /// Runs a plan.
 pub fn run(plan: Plan) -> Outcome {
-    let mut rng = fastrand::Rng::with_seed(plan.seed);
-    let (mix, founded) = (Mix::draw(&mut rng), rng.usize(1..=SETS));
-    let trace = plan.traced.then(String::new);
-    let cluster =
-        Cluster::new(Probe { rng, bug: plan.bug, tally: Tally::default(), broken: None, trace }, founded);
-    let home = HomeLeader::new(0, cluster.checker.state.clone());
-    let mut world = World { cluster, home, groups: Groups::default(), clients: Clients::default() };
-    for step in 0..plan.steps {
-        if world.cluster.probe.broken.is_some() {
-            break;
-        }
-        world.step(&mix);
-        world.clients.send_requests(
-            &mut world.cluster,
-            &mut world.home,
-            &mix,
-            mix.shrinks && step > plan.steps / 2,
-        );
-        world.disturb(&mix);
+    runner::run::<World>(plan)
+}
+
+impl Model for World {
+    type Bug = Bug;
+    type Tally = Tally;
+    const SETTLE_STEPS_MAX: u32 = 60_000;
+    const SETTLE_CHECK_STEPS: u32 = 1;
+
+    fn start(mut probe: Probe) -> World {
+        let (mix, founded) = (Mix::draw(&mut probe.rng), probe.rng.usize(1..=SETS));
+        let cluster = Cluster::new(probe, founded);
+        let home = HomeLeader::new(0, cluster.checker.state.clone());
+        World { cluster, home, groups: Groups::default(), clients: Clients::default(), mix }
     }
-    world.finish();
-    let Probe { broken, tally, trace, .. } = world.cluster.probe;
-    Outcome { broken, tally, trace: trace.unwrap_or_default() }
+
+    fn probe(&mut self) -> &mut Probe {
+        &mut self.cluster.probe
+    }
+
+    fn step_with_faults(&mut self, is_second_half: bool) {
+        self.step();
+        let shrinks = self.mix.shrinks && is_second_half;
+        self.clients.send_requests(&mut self.cluster, &mut self.home, &self.mix, shrinks);
+        self.disturb();
+    }
+
+    fn step_without_faults(&mut self) {
+        self.step();
+    }
+
+    fn end(mut self) -> Probe {
+        self.mix = Mix::default();
+        self.finish();
+        self.cluster.probe
+    }
 }
 
 /// Connects the parts, and draws which of them acts next.
@@ -75,12 +68,13 @@ struct World {
     home: HomeLeader,
     groups: Groups,
     clients: Clients,
+    mix: Mix,
 }
 
 impl World {
     /// One thing that a healthy cluster does.
-    fn step(&mut self, mix: &Mix) {
-        let World { cluster, home, groups, clients } = self;
+    fn step(&mut self) {
+        let World { cluster, home, groups, clients, mix } = self;
         let (id, group) =
             (cluster.probe.rng.usize(..cluster.members.len()), cluster.probe.rng.usize(..GROUPS));
         let is_led = home.is_leading && cluster.is_up(home.member);
@@ -147,7 +141,7 @@ impl World {
         }
     }
 
-    fn disturb(&mut self, mix: &Mix) {
+    fn disturb(&mut self) {
         let id = self.cluster.probe.rng.usize(..self.cluster.members.len());
         if self.cluster.happens(100) {
             (self.cluster.members[id].is_unavailable, self.cluster.members[id].is_old) = (false, false);
@@ -155,7 +149,7 @@ impl World {
         if self.cluster.happens(50) && self.home.is_leading {
             self.cluster.raise_floor(self.home.member);
         }
-        if !self.cluster.happens(mix.faults) {
+        if !self.cluster.happens(self.mix.faults) {
             return;
         }
         match self.cluster.probe.rng.u32(..16) {
@@ -212,7 +206,7 @@ impl World {
 
     /// Kills a set, sends requests that need it, and requires that the others finish.
     fn outlive(&mut self, set: SetId) {
-        let World { cluster, home, groups, clients } = self;
+        let World { cluster, home, groups, clients, .. } = self;
         // One of these is under way when the set dies.
         let healthy = Cluster::all_keys() - cluster.checker.state.keys_of(groups_of(set));
         if let Some(target) = groups_of(set).first().filter(|_| !healthy.is_empty()) {
@@ -243,17 +237,6 @@ impl World {
             world.has_no_requests()
                 && world.home.across.iter().all(|txn| sets_of(world.home.needed_by(txn)).has(set))
         });
-    }
-
-    fn settle(&mut self, what: &str, is_done: impl Fn(&World) -> bool) {
-        let mix = Mix::default();
-        for _ in 0..SETTLE_STEPS_MAX {
-            if self.cluster.probe.broken.is_some() || is_done(self) {
-                return;
-            }
-            self.step(&mix);
-        }
-        self.cluster.probe.require(false, format_args!("progress: {what} did not finish"));
     }
 
     fn has_no_requests(&self) -> bool {
