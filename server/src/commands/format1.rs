@@ -7,7 +7,7 @@ use engine::disk::Disk;
 use raft::format1::{self, Stage, Summary};
 use serde_json::json;
 
-const HEADING: &str = "format 1 (release c6e6d92): the server converts this directory when it starts";
+const HEADING: &str = "format 1: the server converts this directory when it starts";
 
 /// What to print and whether the directory is intact; `None` if it is not of format 1.
 ///

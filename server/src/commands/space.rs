@@ -49,7 +49,7 @@ pub(super) fn key(argument: &OsStr, is_escaped: bool) -> Result<Bytes, Failure> 
 pub(super) fn failure(status: &Status) -> Failure {
     match status.code() {
         Code::Unimplemented => Failure::failed(
-            &"the endpoint does not support this command: it is an etcd, or runs Keelson 1068678 or older; use an upgraded member",
+            &"the endpoint does not support this command: it is an etcd, or a Keelson without support for cluster version 3; use an upgraded member",
         ),
         Code::PermissionDenied => {
             Failure::failed(&format!("{}; this command needs the root role", status.message()))

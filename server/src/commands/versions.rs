@@ -39,7 +39,7 @@ async fn list(flags: &Flags) -> Result<VersionListResponse, Failure> {
     match client.versions().version_list(VersionListRequest {}).await {
         Ok(response) => Ok(response.into_inner()),
         Err(status) if status.code() == tonic::Code::Unimplemented => Err(Failure::failed(
-            &"the endpoint reports no versions: it is an etcd, or runs Keelson 1068678 or older; use an upgraded member",
+            &"the endpoint reports no versions: it is an etcd, or a Keelson without support for cluster version 3; use an upgraded member",
         )),
         Err(status) => Err(Failure::failed(&status.message())),
     }

@@ -196,7 +196,7 @@ fn call<T>(
         match request(&client).await {
             Ok(response) => Ok(response.into_inner()),
             Err(status) if status.code() == Code::Unimplemented => Err(Failure::failed(
-                &"the endpoint has no policy: it is an etcd, or runs Keelson 1068678 or older; use an upgraded member",
+                &"the endpoint has no policy: it is an etcd, or a Keelson without support for cluster version 3; use an upgraded member",
             )),
             Err(status) => Err(ClientError::from(status).into()),
         }

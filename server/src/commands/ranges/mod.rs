@@ -20,7 +20,7 @@ use tonic::{Code, Response, Status};
 use super::flags::{StoreFlags, parse};
 use super::{Failure, block_on, output};
 
-const OLD_MEMBER: &str = "the endpoint runs Keelson 1068678 or older; use an upgraded member";
+const OLD_MEMBER: &str = "the endpoint does not support cluster version 3; use an upgraded member";
 
 /// Show the ranges with their raft group, size and load; change them online, or the policy that manages them
 #[derive(Debug, Parser)]

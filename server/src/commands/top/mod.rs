@@ -136,7 +136,7 @@ impl Source {
         };
         let response = match tokio::time::timeout(TIMEOUT, client.activity().top(request)).await {
             Ok(Err(status)) if status.code() == Code::Unimplemented => Err(Status::unimplemented(
-                "the endpoint reports no activity: it is an etcd, or runs Keelson 1068678 or older; use an upgraded member",
+                "the endpoint reports no activity: it is an etcd, or a Keelson without support for cluster version 3; use an upgraded member",
             )),
             Ok(response) => response,
             Err(_) => Err(Status::deadline_exceeded(format!("no response within {} s", TIMEOUT.as_secs()))),
