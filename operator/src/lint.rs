@@ -4,7 +4,7 @@
 use jiff::Timestamp;
 use serde::Serialize;
 
-use crate::cluster::{Cluster, Needs, Workload};
+use crate::cluster::{Cluster, Needs, Pdb, Workload};
 use crate::eviction::Evictions;
 use crate::pdb::{Judged, Standing};
 
@@ -76,6 +76,9 @@ fn pdb(judged: &Judged<'_>) -> Option<Finding> {
                 Needs::MaxUnavailable(_) => "set maxUnavailable: 1",
             },
         ),
+        Standing::Misconfigured if judged.pdb.sync_failed.as_deref() == Some(Pdb::UNSET) => {
+            finding(Severity::Blocks, &judged.reason, "set maxUnavailable: 1")
+        }
         Standing::Misconfigured => finding(
             Severity::Blocks,
             &judged.reason,

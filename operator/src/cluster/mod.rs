@@ -170,6 +170,11 @@ pub struct Pdb {
     pub sync_failed: Option<String>,
 }
 
+impl Pdb {
+    /// The `sync_failed` of a budget without a number.
+    pub(crate) const UNSET: &str = "it sets neither minAvailable nor maxUnavailable";
+}
+
 /// What a PDB asks for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Needs {

@@ -137,11 +137,12 @@ impl From<PodDisruptionBudget> for Pdb {
     fn from(mut pdb: PodDisruptionBudget) -> Self {
         let namespace = namespace(&mut pdb.metadata);
         let spec = pdb.spec.unwrap_or_default();
+        let is_unset = spec.max_unavailable.is_none() && spec.min_available.is_none();
         let needs = match (spec.max_unavailable, spec.min_available) {
             (Some(given), _) => Needs::MaxUnavailable(share(given, Share::Count(0))),
             (None, Some(given)) => Needs::MinAvailable(share(given, Share::Percent(100))),
-            // So it is defined.
-            (None, None) => Needs::MinAvailable(Share::Count(1)),
+            // The disruption controller then expects no pods, and allows no eviction.
+            (None, None) => Needs::MaxUnavailable(Share::Count(0)),
         };
         let generation = pdb.metadata.generation;
         // Before that its numbers are those of an older budget, or zeros.
@@ -153,7 +154,11 @@ impl From<PodDisruptionBudget> for Pdb {
             selector: spec.selector.map(Into::into),
             needs,
             unready_may_go: spec.unhealthy_pod_eviction_policy.as_deref() == Some("AlwaysAllow"),
-            sync_failed: status.as_ref().and_then(sync_failed),
+            sync_failed: if is_unset {
+                Some(Self::UNSET.to_owned())
+            } else {
+                status.as_ref().and_then(sync_failed)
+            },
             counted: status.as_ref().map(sums),
         }
     }

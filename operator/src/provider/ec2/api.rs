@@ -60,10 +60,9 @@ impl Api {
         let endpoint = endpoint.map(|url| parse(&call::origin(url)?)).transpose()?;
         let credentials = Credentials::new(environment, &http, region, endpoint.as_ref())?;
         let service = |name: &str, version| {
-            let suffix = if region.starts_with("cn-") { ".cn" } else { "" };
             let url = match &endpoint {
                 Some(url) => url.clone(),
-                None => parse(&format!("https://{name}.{region}.amazonaws.com{suffix}"))?,
+                None => parse(&regional_origin(name, region))?,
             };
             Ok::<_, String>(Service { url, version, signer: credentials.signer(name, region) })
         };
@@ -223,4 +222,36 @@ struct Error {
     code: String,
     #[serde(default)]
     message: String,
+}
+
+/// The regions outside `amazonaws.com` by prefix, with their domains. The server's S3 client has the same list.
+const PARTITIONS: [(&str, &str); 6] = [
+    ("cn-", "amazonaws.com.cn"),
+    ("eusc-", "amazonaws.eu"),
+    ("us-iso-", "c2s.ic.gov"),
+    ("us-isob-", "sc2s.sgov.gov"),
+    ("us-isof-", "csp.hci.ic.gov"),
+    ("eu-isoe-", "cloud.adc-e.uk"),
+];
+
+fn regional_origin(service: &str, region: &str) -> String {
+    let partition = PARTITIONS.iter().find(|(prefix, _)| region.starts_with(prefix));
+    format!("https://{service}.{region}.{}", partition.map_or("amazonaws.com", |(_, domain)| domain))
+}
+
+#[test]
+fn the_region_selects_the_partition() {
+    for host in [
+        "eu-west-1.amazonaws.com",
+        "us-gov-west-1.amazonaws.com",
+        "cn-north-1.amazonaws.com.cn",
+        "eusc-de-east-1.amazonaws.eu",
+        "us-iso-east-1.c2s.ic.gov",
+        "us-isob-east-1.sc2s.sgov.gov",
+        "us-isof-south-1.csp.hci.ic.gov",
+        "eu-isoe-west-1.cloud.adc-e.uk",
+    ] {
+        let (region, _) = host.split_once('.').unwrap();
+        assert_eq!(regional_origin("ec2", region), format!("https://ec2.{host}"));
+    }
 }
