@@ -67,32 +67,28 @@ impl Default for Metrics {
             drain_seconds: counter(
                 "drain_seconds_total",
                 &["cause", "result"],
-                "Time that they took, from their turn to their end.",
+                "Total duration of the drains that ended.",
             ),
-            evictions: counter("evictions_total", &["result"], "Evictions asked for, by what came of them."),
+            evictions: counter("evictions_total", &["result"], "Eviction requests, by result."),
             forced_deletions: counter(
                 "forced_deletions_total",
                 &["result"],
-                "Pods deleted at a deadline, whatever disruption budgets said.",
+                "Pods deleted at a deadline, regardless of disruption budgets.",
             ),
-            leader: register(&registry, IntGauge::with_opts(opts("leader", "1 on the replica that works."))),
+            leader: register(&registry, IntGauge::with_opts(opts("leader", "1 on the active replica."))),
             plan: PlanGauges {
-                pods_blocked: gauge(
-                    "pods_blocked",
-                    &["class"],
-                    "Pods that keep a node from going, by reason.",
-                ),
-                due: pool("nodes_due", "Nodes that are to go and wait for their turn."),
-                blocked: pool("nodes_blocked", "Nodes that are to go and whose pods never would."),
-                draining: pool("nodes_draining", "Nodes that go."),
+                pods_blocked: gauge("pods_blocked", &["class"], "Pods that block a drain, by reason."),
+                due: pool("nodes_due", "Nodes that are due and wait to be drained."),
+                blocked: pool("nodes_blocked", "Nodes that are due and cannot be drained."),
+                draining: pool("nodes_draining", "Nodes that are being drained."),
                 expiring: pool("nodes_expiring", "Nodes that are due within an hour."),
                 recycled: pool("nodes_recycled", "Nodes that were replaced within the last hour."),
                 next_deadline: gauge(
                     "next_deadline_seconds",
                     &[],
-                    "Time until the next machine is taken away that has not been drained.",
+                    "Time until the next undrained machine is reclaimed.",
                 ),
-                planned_at: gauge("last_plan_timestamp_seconds", &[], "When the cluster was looked at last."),
+                planned_at: gauge("last_plan_timestamp_seconds", &[], "Time of the last plan."),
             },
             recycled: RefCell::default(),
             registry,
@@ -117,7 +113,7 @@ fn encode(registry: &Registry) -> String {
 /// What each scope has left, and its name.
 pub(crate) fn error_budgets(left: impl Iterator<Item = (String, u32)>) -> String {
     let registry = Registry::new();
-    let opts = opts("error_budget", "Errors in a row that are still forgiven; at 0 it is asked seldom.");
+    let opts = opts("error_budget", "Consecutive errors that are still tolerated; at 0, retries slow down.");
     let gauge = register(&registry, IntGaugeVec::new(opts, &["scope"]));
     for (scope, left) in left {
         gauge.with_label_values(&[scope]).set(left.into());
@@ -260,6 +256,25 @@ mod tests {
             r#"error_budget{scope="provider \"a\"\n"} 3"#,
         ];
         assert_eq!(series, want);
+    }
+
+    #[test]
+    fn docs_list_all_metrics() {
+        let mut page = "# Metrics of keelson-operator\n\n\
+                        Generated from `/metrics`, which `keelson-operator run` serves at `--listen`. See also the [guide](guide.md).\n\n\
+                        | Name | Type | Labels | Description |\n| --- | --- | --- | --- |\n".to_owned();
+        for family in all_series().split("# HELP ").skip(1) {
+            let [help, kind, series] = family.lines().collect::<Vec<_>>()[..] else { panic!("{family}") };
+            let ((name, help), (_, kind)) = (help.split_once(' ').unwrap(), kind.rsplit_once(' ').unwrap());
+            let labels = series.split(['{', ',']).filter_map(|pair| pair.split_once('='));
+            let labels: Vec<String> = labels.map(|(label, _)| format!("`{label}`")).collect();
+            page += &format!("| `{name}` | {kind} | {} | {help} |\n", labels.join(", "));
+        }
+        let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/node-operator/metrics.md");
+        if std::env::var_os("UPDATE_GOLDENFILES").is_some() {
+            std::fs::write(path, &page).unwrap();
+        }
+        assert_eq!(std::fs::read_to_string(path).unwrap(), page, "run with UPDATE_GOLDENFILES=1");
     }
 
     #[test]

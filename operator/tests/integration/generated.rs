@@ -1,4 +1,4 @@
-//! Files that are made of the types: the definitions in the Helm chart, and the list of all fields in docs/. After a change of the types
+//! Files that are made of the types: the definitions in the Helm chart, and the lists of fields and flags in docs/. After a change of the types
 //! `UPDATE_GOLDENFILES=1 cargo test --test integration generated` regenerates them.
 
 use std::fmt::Write as _;
@@ -159,4 +159,25 @@ fn docs_list_all_fields() {
         rows(&mut text, "", &schema["properties"]["spec"]);
     }
     compare("docs/node-operator/fields.md", &text);
+}
+
+#[test]
+fn docs_list_all_flags() {
+    let help = |subcommand: Option<&str>| {
+        let mut command = std::process::Command::new(env!("CARGO_BIN_EXE_keelson-operator"));
+        let output = command.args(subcommand).arg("--help").env_clear().output().expect("it runs");
+        assert!(output.status.success(), "{output:?}");
+        format!("```text\n{}```\n", String::from_utf8(output.stdout).expect("UTF-8"))
+    };
+    let overview = help(None);
+    let mut text = format!(
+        "# Flags of keelson-operator\n\nGenerated from `--help`. See also the [guide](guide.md).\n\n{overview}"
+    );
+    let (_, commands) = overview.split_once("Commands:\n").expect("a list of subcommands");
+    for name in
+        commands.lines().map_while(|line| line.split_whitespace().next()).filter(|name| *name != "help")
+    {
+        write!(text, "\n## {name}\n\n{}", help(Some(name))).expect("a string takes it");
+    }
+    compare("docs/node-operator/flags.md", &text);
 }
