@@ -63,3 +63,13 @@ fn a_mention_does_not_declare_a_flag() {
     let help = "Use --a\n  -b, --bb <N>  Like --c\n      --d[=<X>]\n          --e is the opposite\n";
     assert_eq!(declared_flags(help), ["-b", "--bb", "--d"]);
 }
+
+#[test]
+fn the_documented_paths_of_the_releases_exist() {
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
+    for release in RELEASES {
+        let paths = std::fs::read_to_string(release_file(release, "paths.txt")).expect("a recorded release");
+        let gone: Vec<&str> = paths.lines().filter(|path| !root.join(path).exists()).collect();
+        assert!(gone.is_empty(), "the manual of {release} names {gone:?}");
+    }
+}
