@@ -39,6 +39,7 @@ esac
 [ -d "$(rustc --print target-libdir --target "$TARGET")" ] || reject "no standard library for $TARGET: rustup target add $TARGET"
 need "install it" jq
 [[ " ${NAMES[*]} " != *" keelson "* ]] || need "install dpkg-dev and binutils" dpkg-deb dpkg-shlibdeps readelf
+scripts/release/version.sh --check
 VERSION=$(workspace_version)
 SOURCE_DATE_EPOCH=${SOURCE_DATE_EPOCH:-$(git log -1 --format=%ct)}
 export SOURCE_DATE_EPOCH LC_ALL=C TZ=UTC
