@@ -34,6 +34,8 @@ now_ms() { date +%s%3N; }
 # Below the ports that Linux gives to outgoing connections.
 random_port() { echo $((20000 + RANDOM % 10000)); }
 workspace_version() { sed -n '/^\[workspace.package\]/,/^\[/s/^version = "\(.*\)"/\1/p' "$ROOT/Cargo.toml"; }
+# The directory of the static binaries that scripts/release.sh builds for this machine.
+static_directory() { echo "${STATIC:-${CARGO_TARGET_DIR:-$ROOT/target}/$(uname -m)-unknown-linux-gnu/dist}"; }
 
 # Processes
 

@@ -52,6 +52,15 @@ define faults/planted 'build cargo' 'Simulations catch the planted bugs'
 define groups/absent-member "$loaded" 'Disk usage stays flat while a member of three raft groups is down, and it returns'
 define groups/ranges "$loaded" 'Ranges split, merge and even out under load, and then stay put'
 
+for kind in ext4 xfs btrfs; do
+  define "hosts/$kind" "$loaded root mkfs.$kind" "Power cuts and a full disk on $kind" scripts/tests/hosts/file-system.sh "$kind"
+done
+define hosts/arm64 'build cargo jq aarch64-unknown-linux-gnu' 'The binaries type-check for aarch64 Linux' \
+  scripts/tests/hosts/cross-check.sh aarch64-unknown-linux-gnu
+define hosts/macos 'build cargo jq aarch64-apple-darwin' 'The same for macOS' scripts/tests/hosts/cross-check.sh aarch64-apple-darwin
+define hosts/memory-limit "$loaded root memory-cgroup" 'A member limited to 512 MiB survives bursts of large puts'
+define hosts/name-lookups 'static-binaries myhostname root ip curl jq readelf' "The released binaries survive the host's NSS modules"
+
 define kube/alerts promtool "The charts' alerts under promtool"
 define kube/blackout "$kube" 'Kubernetes on three members that are all killed'
 define kube/chart-scenarios "$containers helm" "The Helm chart's procedures under Kubernetes' controllers, as local processes"

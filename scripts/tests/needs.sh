@@ -17,6 +17,10 @@ has() {
   # The test itself compiles or installs something.
   build) [ -z "$NO_BUILD" ] ;;
   last-release) [ -n "${OLD:-}" ] || { has build && has cargo; } ;;
+  static-binaries) [[ -x $(static_directory)/keelson && -x $(static_directory)/keelson-operator ]] ;;
+  myhostname) getent -s myhostname hosts localhost ;;
+  memory-cgroup) [[ -n ${CGROUP:-} || -w /sys/fs/cgroup/memory ]] ;;
+  aarch64-*) [ -d "$(rustc --print target-libdir --target "$1")" ] ;;
   nightly) rustup toolchain list | grep ^nightly ;;
   playwright) "${PYTHON:-python3}" -c 'import playwright' ;;
   pyyaml) python3 -c 'import yaml' ;;
