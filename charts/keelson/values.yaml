@@ -108,6 +108,7 @@ spread: DoNotSchedule
 topologySpreadConstraints: []
 affinity: {}
 
+# Enough for a small store. In production set limits.memory, 1Gi or more: a member bounds its queues and caches by it.
 resources:
   requests: {cpu: 100m, memory: 512Mi}
 priorityClassName: ""
