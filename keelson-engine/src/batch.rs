@@ -22,6 +22,8 @@
 
 use bytes::{BufMut, Bytes, BytesMut};
 
+use crate::encoding::fields::Fields;
+pub use crate::encoding::varint::{put_varint, unzigzag, zigzag};
 use crate::types::{Compression, FileId, Pointer, Value};
 
 /// Bytes of the header of a batch.
@@ -424,44 +426,11 @@ impl Decoder {
     }
 
     fn varint(&mut self) -> Result<u64, Malformed> {
-        let mut value = 0u64;
-        for shift in (0..64).step_by(7) {
-            let Some(&byte) = self.bytes.get(self.at) else {
-                return Err(Malformed("truncated varint"));
-            };
-            self.at += 1;
-            let bits = u64::from(byte & 0x7f);
-            if shift == 63 && bits > 1 {
-                return Err(Malformed("number out of range"));
-            }
-            value |= bits << shift;
-            if byte & 0x80 == 0 {
-                return Ok(value);
-            }
-        }
-        Err(Malformed("varint too long"))
+        let mut fields = Fields::new(&self.bytes, self.at);
+        let value = fields.varint().map_err(Malformed)?;
+        self.at = self.bytes.len() - fields.left();
+        Ok(value)
     }
-}
-
-/// Appends `value` as LEB128.
-pub fn put_varint(buffer: &mut impl BufMut, mut value: u64) {
-    while value >= 0x80 {
-        buffer.put_u8((value & 0x7f) as u8 | 0x80);
-        value >>= 7;
-    }
-    buffer.put_u8(value as u8);
-}
-
-/// Maps small negative numbers to small unsigned ones.
-#[must_use]
-pub fn zigzag(value: i64) -> u64 {
-    ((value << 1) ^ (value >> 63)).cast_unsigned()
-}
-
-/// The inverse of [`zigzag`].
-#[must_use]
-pub fn unzigzag(value: u64) -> i64 {
-    (value >> 1).cast_signed() ^ -((value & 1).cast_signed())
 }
 
 #[cfg(test)]

@@ -3,7 +3,7 @@
 use bytes::BufMut;
 
 use super::fields::{Fields, Reason};
-use crate::batch::put_varint;
+use super::varint::put_varint;
 
 /// Length of the header: magic u32, format u16, zero u16, uid u64, crc u32.
 pub(crate) const HEADER_LEN: usize = 20;

@@ -5,7 +5,7 @@
 
 use bytes::Bytes;
 
-use crate::batch::unzigzag;
+use super::varint::unzigzag;
 use crate::types::Compression;
 
 /// Why bytes do not decode.
@@ -138,7 +138,7 @@ impl<'a> Fields<'a> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::batch::{put_varint, zigzag};
+    use crate::encoding::varint::{put_varint, zigzag};
     use proptest::prelude::*;
 
     proptest! {
