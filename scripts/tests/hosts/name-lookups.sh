@@ -34,13 +34,17 @@ expect() {
 start_member "$PORT" "$STATIC/keelson" --data-dir "$DIR/data" --log-outputs "$DIR/log"
 expect 0 default keelson versions --endpoints "http://known.test:$PORT"
 expect 1 'lookup address' keelson versions --endpoints "http://unknown.test:$PORT"
+# Only the module knows these names.
+expect 1 'lookup address' keelson versions --endpoints "http://any.localhost:$PORT"
+expect 1 'lookup address' keelson versions --endpoints "http://_gateway:$PORT"
 
-jq -n --arg port "$PORT" '["known", "unknown"] | {
-  clusters: map({name: ., cluster: {server: "http://\(.).test:\($port)"}}), contexts: map({name: ., context: {cluster: .}})
+jq -n --arg port "$PORT" '["known.test", "unknown.test", "_gateway"] | {
+  clusters: map({name: ., cluster: {server: "http://\(.):\($port)"}}), contexts: map({name: ., context: {cluster: .}})
 }' >"$DIR/kubeconfig"
 # The member stands in for an API server.
-expect 1 404 keelson-operator lint --context known
-expect 1 'lookup address' keelson-operator lint --context unknown
+expect 1 404 keelson-operator lint --context known.test
+expect 1 'lookup address' keelson-operator lint --context unknown.test
+expect 1 'lookup address' keelson-operator lint --context _gateway
 
 gateway 1 cluster/member/add '{"peerURLs":["http://unknown.test:2380"],"isLearner":true}' >/dev/null || finding "no learner was added"
 await "$MEMBER_PID" grep 'lookup address' "$DIR/log" || finding "the member ended in the lookup of a peer"
