@@ -572,6 +572,11 @@ impl File for Handle {
         self.file.read_at(offset, buf)
     }
 
+    /// Every fourth page is never in the page cache.
+    fn read_cached_at(&self, offset: u64, buf: &mut [u8]) -> io::Result<bool> {
+        if offset / 4096 % 4 == 1 { Ok(false) } else { self.read_at(offset, buf).map(|()| true) }
+    }
+
     fn write_at(&self, offset: u64, parts: &[IoSlice<'_>]) -> io::Result<()> {
         self.seat.control.lock().is_log_open |= self.name == LOG_END;
         let mut crc = crc32fast::Hasher::new();
