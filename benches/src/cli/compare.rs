@@ -69,5 +69,6 @@ pub(crate) struct CompareArgs {
     pub(crate) render: bool,
     /// Instead of the cases, measure a start and a list with an empty page cache, on a volume of 500 IOPS and 100 MiB/s. Needs root.
     #[arg(long, conflicts_with_all = ["cases", "members", "keys", "values", "seconds", "resume", "render", "name", "out"])]
+    #[arg(conflicts_with_all = ["tls", "all_members", "peer_round_trip_ms", "sync_delay_ms"])]
     pub(crate) cold: bool,
 }
