@@ -153,6 +153,13 @@ fn a_home_leader_that_is_cut_off_from_a_set_hands_over() {
 }
 
 #[test]
+fn other_sets_leave_a_former_leader_whose_disk_is_stalled() {
+    let phase = json!({ "burst": "writes", "fault": "stalled_disk", "hits_last_set": true });
+    let coverage = availability_world_of(Plan { groups: 3, ..Plan::calm(1, 6).with_sets(2) }, 1, 2, phase);
+    assert!(coverage["timed_with_a_stalled_disk"].as_u64() > Some(200), "{coverage}");
+}
+
+#[test]
 fn a_member_serves_after_a_transfer_to_one_that_never_starts() {
     let phase = json!({ "burst": "writes", "actions": [[0, { "add": { "is_learner": false } }]] });
     assert_eq!(availability_world(1, 1, 2, phase)["member_changes_before_timing"], 1);

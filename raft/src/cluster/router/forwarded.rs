@@ -34,7 +34,9 @@ impl Router {
         shard: usize,
     ) -> (Result<At<Response>>, u64, Option<u64>) {
         let (result, index) = self.serve_command(Some(group), command, shard).await;
-        (result, index, self.io.groups.others.get(group).and_then(|group| group.leader()))
+        // A former leader that named itself would get every retry.
+        let replica = self.io.groups.others.get(group).filter(|_| !self.is_cut_off_in(group));
+        (result, index, replica.and_then(|group| group.leader()))
     }
 
     pub(in crate::cluster) async fn serve_time_to_live(

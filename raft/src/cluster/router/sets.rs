@@ -60,8 +60,8 @@ impl Router {
         self.check_keys(caller, access, &keys)
     }
 
-    /// Whether this member leads a group of a divided cluster, and its quorum has been silent for an election timeout. A write that it
-    /// took would time out with an unknown outcome; one that it rejects ends in [`Error::SetUnavailable`].
+    /// Whether this member leads a group of a divided cluster, but hands over or has heard no quorum for an election timeout. A write
+    /// that it took would time out with an unknown outcome; one that it rejects ends in [`Error::SetUnavailable`].
     pub(super) fn is_cut_off_in(&self, group: GroupId) -> bool {
         let is_cut_off = |group: Arc<Group>| {
             group.is_handing_over() || group.leads_in().is_some() && group.status().leader == 0
