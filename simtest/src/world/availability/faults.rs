@@ -180,7 +180,8 @@ impl World {
                     .for_each(|member| self.members[member].dismantle());
             }
             Some(LastingFault::SlowDisk) => {
-                let step_ms = 100 + 4 * phase.disk.max_ms;
+                // An append that arrives during an idle step waits only for its rest: half a step on average.
+                let step_ms = 100 + 8 * phase.disk.max_ms;
                 self.members[*victim].set_disk_times(Times { min_ms: step_ms, max_ms: step_ms });
             }
             Some(LastingFault::StalledDisk | LastingFault::DiskStall | LastingFault::DiskHiccup) => {

@@ -115,7 +115,7 @@ pub(super) enum LastingFault {
     /// Cut off from the other members, but not from the clients.
     Isolated,
     FullDisk,
-    /// Its steps take over four times as long as the others'.
+    /// Its syncs take over four times as long as the others'.
     SlowDisk,
     StalledDisk,
     /// It resumes after three election timeouts.
