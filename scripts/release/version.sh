@@ -2,7 +2,7 @@
 # The version is the workspace's, in Cargo.toml. Crates, images and the Debian package read it there; charts and examples have copies.
 #
 #   scripts/release/version.sh X.Y.Z        sets it, and rewrites the copies
-#   scripts/release/version.sh --check      fails if a copy differs
+#   scripts/release/version.sh --check      fails if a copy differs, or if a recorded release has this version
 set -euo pipefail
 # shellcheck source=scripts/lib.sh
 . "$(dirname "$0")/../lib.sh"
@@ -20,3 +20,9 @@ version=$(workspace_version)
 if grep -noE "($BEFORE)$NUMBER" "${FILES[@]}" | grep -v "[^0-9]$version\$" >&2; then
   reject "these differ from Cargo.toml: run scripts/release/version.sh $version"
 fi
+if released=$(grep -lFx "$version" compat/releases/*/version.txt); then
+  reject "version $version is released (${released##*$'\n'}): set the next one with scripts/release/version.sh X.Y.Z"
+fi
+for release in compat/releases/*/; do
+  [ -s "${release}version.txt" ] || reject "write that release's version to ${release}version.txt"
+done

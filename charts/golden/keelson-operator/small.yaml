@@ -8,9 +8,9 @@ metadata:
   labels:
     app.kubernetes.io/name: keelson-operator
     app.kubernetes.io/instance: keelson-operator
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.1.1"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: keelson-operator-0.1.0
+    helm.sh/chart: keelson-operator-0.1.1
 spec:
   maxUnavailable: 1
   selector:
@@ -28,9 +28,9 @@ metadata:
   labels:
     app.kubernetes.io/name: keelson-operator
     app.kubernetes.io/instance: keelson-operator
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.1.1"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: keelson-operator-0.1.0
+    helm.sh/chart: keelson-operator-0.1.1
 ---
 # Source: keelson-operator/templates/config.yaml
 apiVersion: v1
@@ -41,9 +41,9 @@ metadata:
   labels:
     app.kubernetes.io/name: keelson-operator
     app.kubernetes.io/instance: keelson-operator
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.1.1"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: keelson-operator-0.1.0
+    helm.sh/chart: keelson-operator-0.1.1
 data:
   config.yaml: |
     maxUnavailable: 10%
@@ -60,9 +60,9 @@ metadata:
   labels:
     app.kubernetes.io/name: keelson-operator
     app.kubernetes.io/instance: keelson-operator
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.1.1"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: keelson-operator-0.1.0
+    helm.sh/chart: keelson-operator-0.1.1
 rules:
 - apiGroups: [""]
   resources: [nodes]
@@ -100,9 +100,9 @@ metadata:
   labels:
     app.kubernetes.io/name: keelson-operator
     app.kubernetes.io/instance: keelson-operator
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.1.1"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: keelson-operator-0.1.0
+    helm.sh/chart: keelson-operator-0.1.1
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: keelson-operator}
 subjects:
 - {kind: ServiceAccount, name: keelson-operator, namespace: ops}
@@ -117,9 +117,9 @@ metadata:
   labels:
     app.kubernetes.io/name: keelson-operator
     app.kubernetes.io/instance: keelson-operator
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.1.1"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: keelson-operator-0.1.0
+    helm.sh/chart: keelson-operator-0.1.1
 rules:
 - apiGroups: [coordination.k8s.io]
   resources: [leases]
@@ -138,9 +138,9 @@ metadata:
   labels:
     app.kubernetes.io/name: keelson-operator
     app.kubernetes.io/instance: keelson-operator
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.1.1"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: keelson-operator-0.1.0
+    helm.sh/chart: keelson-operator-0.1.1
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: keelson-operator}
 subjects:
 - {kind: ServiceAccount, name: keelson-operator, namespace: ops}
@@ -155,9 +155,9 @@ metadata:
   labels:
     app.kubernetes.io/name: keelson-operator
     app.kubernetes.io/instance: keelson-operator
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.1.1"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: keelson-operator-0.1.0
+    helm.sh/chart: keelson-operator-0.1.1
 spec:
   replicas: 2
   selector:
@@ -169,12 +169,12 @@ spec:
       labels:
         app.kubernetes.io/name: keelson-operator
         app.kubernetes.io/instance: keelson-operator
-        app.kubernetes.io/version: "0.1.0"
+        app.kubernetes.io/version: "0.1.1"
         app.kubernetes.io/managed-by: Helm
-        helm.sh/chart: keelson-operator-0.1.0
+        helm.sh/chart: keelson-operator-0.1.1
       annotations:
         # A change of its configuration starts it anew.
-        checksum/config: 7f67922e3a89be25a27f845c6f4a72f29dc040af1ba260cb5f0811d2d77cc5f5
+        checksum/config: 69fd63ffb3561e4f4e4b26f3ee257ecd340613120afe00396f88bda17e243366
     spec:
       serviceAccountName: keelson-operator
       securityContext:
@@ -196,7 +196,7 @@ spec:
                   app.kubernetes.io/instance: keelson-operator
       containers:
       - name: keelson-operator
-        image: "keelson-operator:0.1.0"
+        image: "keelson-operator:0.1.1"
         imagePullPolicy: IfNotPresent
         args:
         - run
