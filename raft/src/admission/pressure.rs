@@ -18,7 +18,7 @@ const TIMER_SLACK: Duration = Duration::from_millis(2);
 /// The average delay, beyond the slack, from which a shard is short of CPU.
 const DELAY_MAX: Duration = Duration::from_micros(500);
 
-/// See the module's text. One for the whole member.
+/// The last signs of late work and of a busy shard. One for the whole member.
 #[derive(Default)]
 pub(crate) struct Pressure {
     late_at: Mutex<Option<Instant>>,

@@ -32,7 +32,7 @@ const BURST: u32 = 3;
 /// A batch that takes this many latencies suggests a lost quorum. Requests then stay in the inbox, where they can be dropped or retried.
 const STALL_LATENCIES: u32 = 4;
 
-/// See the module's text.
+/// The batches in flight, and the token bucket for early ones.
 pub(super) struct Pipeline {
     /// When each batch that is not applied yet was proposed, oldest first.
     proposals: VecDeque<Instant>,

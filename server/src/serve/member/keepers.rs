@@ -1,5 +1,5 @@
 //! The keepers that drive the storage's steps: one writes and syncs the log, one reads what of it is no longer in memory,
-//! several read for lists and watches, one does upkeep; another is in `scrubber`.
+//! several read for lists and watches, one does maintenance; another is in `scrubber`.
 //!
 //! They are the same in the process and in a simulation; [`Host`] says what differs.
 
