@@ -6,6 +6,7 @@ mod compression;
 mod kube;
 mod leases;
 mod loads;
+mod nodes;
 mod scale_out;
 mod servers;
 mod unread;
@@ -22,6 +23,7 @@ pub(crate) use loads::{
     CountArgs, FillArgs, GetArgs, ListArgs, LoadArgs, LoginArgs, MixedArgs, PageArgs, PutArgs, StreamArgs,
     check_slots,
 };
+pub(crate) use nodes::NodesArgs;
 pub(crate) use scale_out::{ScaleOutArgs, ScaleOutCase};
 pub(crate) use servers::{KillRoundsArgs, StartTimeArgs, VerifyArgs};
 pub(crate) use unread::UnreadArgs;
@@ -106,6 +108,8 @@ pub(crate) enum Command {
     Kubemix(KubeArgs),
     /// Benchmark etcd and Keelson in alternating rounds; writes medians, spreads and ratios as a table and plots.
     Compare(CompareArgs),
+    /// Run kubemix on etcd or Keelson at growing sizes, until one exceeds the latency bounds; writes a table and a plot.
+    Nodes(NodesArgs),
     /// Measure bytes written, sent and stored, CPU and latency: of etcd, and of Keelson with value compression on and off.
     Compression(CompressionArgs),
     /// Print how well the realistic values compress by resource, and those of a real control plane.

@@ -9,6 +9,7 @@ mod compression;
 mod kube;
 mod leases;
 mod loads;
+mod nodes;
 mod scale_out;
 mod servers;
 mod unread;
@@ -47,6 +48,7 @@ pub(crate) async fn run(command: Command) -> Result<bool, Failure> {
         Command::Unread(args) => unread::unread(&args).await,
         Command::Kubemix(args) => kube::kubemix(&args).await,
         Command::Compare(args) => compare::compare(&args).await,
+        Command::Nodes(args) => nodes::nodes(&args).await,
         Command::Compression(args) => compression::compression(&args).await,
         Command::Ratios(args) => compression::ratios(&args),
         Command::ScaleOut(args) => scale_out::scale_out(&args).await,

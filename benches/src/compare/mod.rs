@@ -10,7 +10,7 @@
 //!
 //! Reading order: [`figures`] (what is read from a report), [`cases`], [`machine`], [`conditions`], [`members`], [`upkeep`], [`trial`] (one
 //! case on one server), [`storm`], [`distance`], [`runner`], [`samples`] (medians and ratios), [`table`], [`plot`],
-//! [`compression`] (a comparison of its own).
+//! and the comparisons of their own: [`cold`], [`compression`], [`nodes`].
 
 pub(crate) mod cases;
 pub(crate) mod cold;
@@ -20,6 +20,7 @@ mod distance;
 pub(crate) mod figures;
 pub(crate) mod machine;
 pub(crate) mod members;
+pub(crate) mod nodes;
 pub(crate) mod plot;
 pub(crate) mod runner;
 pub(crate) mod samples;

@@ -12,7 +12,7 @@ const LABELS: f64 = 250.0;
 const WIDTH: f64 = 500.0;
 const MARGIN: f64 = 40.0;
 pub(crate) const BETTER: &str = "#2f7d5b";
-const WORSE: &str = "#b5483a";
+pub(super) const WORSE: &str = "#b5483a";
 pub(crate) const ETCD: &str = "#5b6b8c";
 
 /// The ratios of all plotted figures as bars from 1 on a logarithmic scale; `None` if there is none.

@@ -29,7 +29,7 @@ use crate::rounds::server::head_revision;
 
 /// For how long a server's CPU is looked at to tell whether it still does something.
 const REST: Duration = Duration::from_millis(500);
-/// What an idle server may use, cores.
+/// Cores that an idle member may use.
 const REST_CORES: f64 = 0.04;
 /// How long it may take until it is idle.
 const REST_PATIENCE: Duration = Duration::from_secs(60);
@@ -42,11 +42,13 @@ const KILLS: usize = 10;
 /// Seconds of load before each: long enough to fall anywhere between two flushes.
 const KILL_AFTER: std::ops::Range<f64> = 0.5..5.0;
 
-/// Waits until servers do nothing any more, but not for ever. One that was killed does nothing.
+/// Waits until all servers are idle or killed, for at most [`REST_PATIENCE`].
 pub(super) async fn idle(servers: &[Processes]) {
     let begun = clock::now();
     let used = || -> Vec<u64> {
-        servers.iter().map(|server| server.sample().map_or(0, |sample| sample.cpu_nanos)).collect()
+        let per_member =
+            |server: &Processes| server.sample().map_or(0, |sample| sample.cpu_nanos / server.0.len() as u64);
+        servers.iter().map(per_member).collect()
     };
     let mut before = used();
     while clock::now().saturating_duration_since(begun) < REST_PATIENCE {

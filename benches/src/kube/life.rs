@@ -10,6 +10,7 @@ use rand::Rng;
 use super::calls::Callers;
 use super::objects::{Object, RESOURCES, Resource};
 use super::rates::{Action, CUSTOM_ONE_IN};
+use super::tally::HEARTBEAT;
 
 /// Seconds that the address of an API server lives.
 const MASTER_TTL_SECONDS: i64 = 15;
@@ -33,7 +34,7 @@ impl Callers {
         match action {
             Action::Renew(place) => {
                 let lease = self.of(Resource::Leases).at(place);
-                self.update("lease renew", &lease).await;
+                self.update(HEARTBEAT, &lease).await;
             }
             Action::Master(apiserver) => {
                 if let Some(lease) = self.grant(Resource::Masters, MASTER_TTL_SECONDS).await {

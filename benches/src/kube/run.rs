@@ -14,7 +14,7 @@ use super::objects::{Contents, Names, Object, Objects, RESOURCES, Resource, pref
 use super::rates::{Action, Arrivals, CUSTOM_ONE_IN, Cluster, EVENTS_BY_POD, OTHERS_BY_NODE};
 use super::report::Report;
 use super::stretch::Stretches;
-use super::tally::Tally;
+use super::tally::{API_SERVER_START, Tally};
 use crate::client::wire::{self, PutRequest, RequestOp, TxnRequest, frame, path, prefix_end};
 use crate::client::{Connection, Endpoint, Failure};
 use crate::clock;
@@ -229,7 +229,7 @@ async fn restart(endpoint: Endpoint, callers: Rc<Callers>) -> Result<Crowd, Fail
     for list in lists {
         list.await.map_err(|error| Failure::Transport(format!("a list ended: {error}")))?;
     }
-    callers.tally.call("api server start", false, clock::nanos_between(begun, clock::now()));
+    callers.tally.call(API_SERVER_START, false, clock::nanos_between(begun, clock::now()));
     Ok(crowd)
 }
 
@@ -264,7 +264,7 @@ async fn arrive(
         && due < end
     {
         tokio::time::sleep_until((begun + due).into()).await;
-        stretches.look(&callers.tally, due).await;
+        stretches.look(&callers.tally, &callers.seen.delivery, due).await;
         if storm_due && due > end / 2 {
             storm_due = false;
             if options.storm == Storm::NotReady {
@@ -292,7 +292,7 @@ async fn arrive(
             callers.tally.in_flight.set(callers.tally.in_flight.get() - 1);
         });
     }
-    stretches.look(&callers.tally, end).await;
+    stretches.look(&callers.tally, &callers.seen.delivery, end).await;
     callers.stop.set(true);
     match storm?.await {
         Ok(Ok(crowd)) => Some(crowd),

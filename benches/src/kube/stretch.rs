@@ -1,12 +1,13 @@
 //! Whether a long run stays as it began: its figures by stretches of time.
 
+use std::cell::RefCell;
 use std::time::{Duration, Instant};
 
 use hdrhistogram::Histogram;
 use prost::Message;
 use serde::Serialize;
 
-use super::tally::Tally;
+use super::tally::{HEARTBEAT, Tally};
 use crate::client::wire::{StatusRequest, StatusResponse, frame, path};
 use crate::client::{Connection, Failure};
 use crate::clock;
@@ -25,6 +26,12 @@ pub(crate) struct Stretch {
     pub(crate) reads_per_second: f64,
     /// All writes, in microseconds.
     pub(crate) write_latency_us: Latency,
+    /// Node heartbeats, in microseconds.
+    pub(crate) heartbeat_latency_us: Latency,
+    /// From sending a put to receiving its event, in microseconds.
+    pub(crate) watch_latency_us: Latency,
+    /// Rows of lists a second.
+    pub(crate) rows_per_second: f64,
     /// Cores that the server has used, if its process id was given.
     pub(crate) server_cores: Option<f64>,
     /// The server's resident memory at the end.
@@ -40,13 +47,17 @@ impl Stretch {
             format!("  server {cores:.2} cores, RSS {:.0} MiB", mib(resident))
         });
         format!(
-            "  to {:>6.0} s  {:.0} writes/s, {:.0} reads/s; writes ms p50 {:.3}  p99 {:.3}{server}, store {:.0} MiB",
+            "  to {:>6.0} s  {:.0} writes/s, {:.0} reads/s; writes ms p50 {:.3}  p99 {:.3}{server}, store {:.0} MiB; \
+             p99 ms of heartbeats {:.1}, of events {:.1}; {:.0} rows/s listed",
             self.end_seconds,
             self.writes_per_second,
             self.reads_per_second,
             self.write_latency_us.p50 / 1e3,
             self.write_latency_us.p99 / 1e3,
             self.store_bytes as f64 / f64::from(1 << 20),
+            self.heartbeat_latency_us.p99 / 1e3,
+            self.watch_latency_us.p99 / 1e3,
+            self.rows_per_second,
         )
     }
 }
@@ -55,7 +66,10 @@ impl Stretch {
 struct Mark {
     at: Instant,
     writes: Histogram<u64>,
+    heartbeats: Histogram<u64>,
+    events: Histogram<u64>,
     calls: u64,
+    rows: u64,
     cpu_nanos: Option<u64>,
 }
 
@@ -80,15 +94,24 @@ impl Stretches {
             due: length.unwrap_or(Duration::MAX),
             connection,
             server,
-            begun: Mark { at: clock::now(), writes: latencies(), calls: 0, cpu_nanos },
+            begun: Mark {
+                at: clock::now(),
+                writes: latencies(),
+                heartbeats: latencies(),
+                events: latencies(),
+                calls: 0,
+                rows: 0,
+                cpu_nanos,
+            },
             ended: Vec::new(),
         }
     }
 
-    /// Ends the current stretch if `now`, from the run's beginning, is its end; says on stderr how it was.
-    pub(crate) async fn look(&mut self, tally: &Tally, now: Duration) {
+    /// Ends the current stretch if `now`, from the run's beginning, is its end, and prints it to stderr. `events` has the
+    /// latencies of all events so far.
+    pub(crate) async fn look(&mut self, tally: &Tally, events: &RefCell<Histogram<u64>>, now: Duration) {
         let Some(length) = self.length.filter(|_| now >= self.due) else { return };
-        match self.end(tally).await {
+        match self.end(tally, events).await {
             Ok(stretch) => {
                 eprintln!("{}", stretch.text());
                 self.ended.push(stretch);
@@ -98,7 +121,7 @@ impl Stretches {
         self.due += length;
     }
 
-    async fn end(&mut self, tally: &Tally) -> Result<Stretch, Failure> {
+    async fn end(&mut self, tally: &Tally, events: &RefCell<Histogram<u64>>) -> Result<Stretch, Failure> {
         let status = self.connection.unary(path::STATUS, frame(&StatusRequest {})).await?;
         let store_bytes = StatusResponse::decode(status)?.db_size;
         let sample = self.server.as_ref().and_then(|server| server.sample().ok());
@@ -106,13 +129,15 @@ impl Stretches {
         let next = Mark {
             at: clock::now(),
             writes: tally.writes.borrow().clone(),
+            heartbeats: tally.kinds.borrow().get(HEARTBEAT).cloned().unwrap_or_else(latencies),
+            events: events.borrow().clone(),
             calls,
+            rows: tally.rows.get(),
             cpu_nanos: sample.map(|sample| sample.cpu_nanos),
         };
         let begun = std::mem::replace(&mut self.begun, next);
         let now = &self.begun;
-        let mut writes = now.writes.clone();
-        writes.subtract(&begun.writes).expect("what was counted stays counted");
+        let writes = difference(&now.writes, &begun.writes);
         let nanos = clock::nanos_between(begun.at, now.at) as f64;
         let per_second = |count: u64| count as f64 * 1e9 / nanos;
         let cpu = begun.cpu_nanos.zip(now.cpu_nanos);
@@ -121,11 +146,20 @@ impl Stretches {
             writes_per_second: per_second(writes.len()),
             reads_per_second: per_second(now.calls - begun.calls - writes.len()),
             write_latency_us: Latency::of(&writes),
+            heartbeat_latency_us: Latency::of(&difference(&now.heartbeats, &begun.heartbeats)),
+            watch_latency_us: Latency::of(&difference(&now.events, &begun.events)),
+            rows_per_second: per_second(now.rows - begun.rows),
             server_cores: cpu.map(|(before, after)| after.saturating_sub(before) as f64 / nanos),
             resident_bytes: sample.map(|sample| sample.resident_bytes),
             store_bytes,
         })
     }
+}
+
+fn difference(now: &Histogram<u64>, before: &Histogram<u64>) -> Histogram<u64> {
+    let mut added = now.clone();
+    added.subtract(before).expect("a histogram only grows");
+    added
 }
 
 #[cfg(test)]
@@ -144,7 +178,7 @@ mod tests {
         for (now, writes, reads) in [(second / 2, 3, 1), (second, 2, 0), (2 * second, 4, 2)] {
             (0..writes).for_each(|_| tally.call("put", true, 1000));
             (0..reads).for_each(|_| tally.call("get", false, 1000));
-            stretches.look(&tally, now).await;
+            stretches.look(&tally, &RefCell::new(latencies()), now).await;
         }
         let ended = stretches.ended;
         assert_eq!(ended.iter().map(|stretch| stretch.end_seconds).collect::<Vec<_>>(), [1.0, 2.0]);

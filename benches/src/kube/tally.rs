@@ -8,6 +8,11 @@ use hdrhistogram::Histogram;
 use crate::client::Failure;
 use crate::load::driver::latencies;
 
+/// The kind of a node's heartbeat.
+pub(crate) const HEARTBEAT: &str = "lease renew";
+/// The kind that spans all lists of a restarted API server.
+pub(crate) const API_SERVER_START: &str = "api server start";
+
 /// What is counted.
 pub(crate) struct Tally {
     /// Latencies by kind of call, in nanoseconds.

@@ -145,7 +145,7 @@ pub(crate) async fn run(options: &Options) -> Result<Summary, Failure> {
         summary: Summary::default(),
     };
     if options.server_command.is_some() && Connection::open(&options.endpoint).await.is_ok() {
-        let reason = format!("somebody listens at {} already", options.endpoint);
+        let reason = format!("another process already listens at {}", options.endpoint);
         return Err(Failure::Usage(reason));
     }
     run.restart().await?;

@@ -16,7 +16,7 @@ use crate::load::cgroup;
 const IOPS: u64 = 500;
 const BYTES_PER_SECOND: u64 = 100 << 20;
 
-/// See the module's text. Its processes must have ended before it is dropped.
+/// A mounted loop device and the cgroup that limits it. Its processes must have ended before it is dropped.
 pub(super) struct Volume {
     pub(super) mount_point: PathBuf,
     /// Such as `loop0`.
