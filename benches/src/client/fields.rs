@@ -18,7 +18,7 @@ pub(crate) enum Field<'a> {
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Fields<'a>(pub(crate) &'a [u8]);
 
-fn malformed() -> Failure {
+pub(super) fn malformed() -> Failure {
     Failure::Transport("an answer is not a protobuf message".to_owned())
 }
 

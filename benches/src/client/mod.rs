@@ -4,7 +4,7 @@
 //! reconnect, retry or time out: whoever measures wants to see each failure.
 //!
 //! Reading order: [`wire`] (messages), [`failure`], [`coalesce`] (one write system call for a batch of frames),
-//! `tls`, [`connection`] (unary calls), [`stream`] (watch), [`fields`] (answers read in place).
+//! `tls`, [`connection`] (unary calls), [`stream`] (watch), [`fields`] (answers read in place), [`skim`] (long lists).
 
 pub(crate) mod coalesce;
 pub(crate) mod connection;
@@ -12,6 +12,7 @@ pub(crate) mod failure;
 pub(crate) mod fields;
 #[cfg(test)]
 pub(crate) mod scripted;
+pub(crate) mod skim;
 pub(crate) mod stream;
 pub(crate) mod tls;
 pub(crate) mod wire;

@@ -9,12 +9,14 @@ use super::wire::{WatchCreateRequest, WatchProgressRequest, WatchRequest, WatchR
 
 /// Takes the next whole gRPC message off `received`; `None` if it has not come yet.
 fn next_message(received: &mut BytesMut) -> Option<Bytes> {
-    let len = u32::from_be_bytes(received.get(1..5)?.try_into().ok()?) as usize;
-    if received.len() < 5 + len {
-        return None;
-    }
+    let len = framed_len(received).filter(|len| *len <= received.len())?;
     received.advance(5);
-    Some(received.split_to(len).freeze())
+    Some(received.split_to(len - 5).freeze())
+}
+
+/// The length of the first gRPC message with its prefix; `None` if the prefix is incomplete.
+fn framed_len(received: &[u8]) -> Option<usize> {
+    Some(5 + u32::from_be_bytes(received.get(1..5)?.try_into().ok()?) as usize)
 }
 
 /// The asking half of a watch stream. Dropping it resets the stream.
@@ -56,15 +58,23 @@ impl Answers {
             if let Some(message) = next_message(&mut self.received) {
                 return Ok(Some(message));
             }
-            let Some(chunk) = self.stream.data().await else {
-                let trailers = self.stream.trailers().await?.unwrap_or_default();
-                check_status(&trailers, None)?;
-                return Ok(None);
-            };
-            let chunk = chunk?;
-            self.stream.flow_control().release_capacity(chunk.len())?;
-            self.received.extend_from_slice(&chunk);
+            let Some(data) = self.next_data().await? else { return Ok(None) };
+            if self.received.is_empty() && framed_len(&data) == Some(data.len()) {
+                return Ok(Some(data.slice(5..)));
+            }
+            self.received.extend_from_slice(&data);
         }
+    }
+
+    /// The next HTTP/2 data frame, regardless of message boundaries; otherwise as [`Answers::next_bytes`].
+    pub(super) async fn next_data(&mut self) -> Result<Option<Bytes>, Failure> {
+        let Some(data) = self.stream.data().await.transpose()? else {
+            let trailers = self.stream.trailers().await?.unwrap_or_default();
+            check_status(&trailers, None)?;
+            return Ok(None);
+        };
+        self.stream.flow_control().release_capacity(data.len())?;
+        Ok(Some(data))
     }
 
     /// The next answer; otherwise as [`Answers::next_bytes`].

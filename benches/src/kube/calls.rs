@@ -6,10 +6,12 @@ use std::rc::Rc;
 use bytes::Bytes;
 use prost::Message;
 use rand::rngs::StdRng;
+use tokio::sync::SetOnce;
 
 use super::objects::{Contents, Names, Object, Objects, RESOURCES, Resource};
 use super::tally::{Tally, add};
-use crate::client::fields::{Fields, range_answer};
+use crate::client::fields::range_answer;
+use crate::client::skim::Skimmer;
 use crate::client::stream::answers;
 use crate::client::wire::{self, RangeRequest, RequestOp, frame, path, prefix_end};
 use crate::client::{Connection, Failure};
@@ -49,7 +51,7 @@ pub(crate) struct Callers {
     /// The revision at the last compaction.
     pub(crate) compact_next: Cell<i64>,
     /// Set once nothing more shall begin.
-    pub(crate) stop: Cell<bool>,
+    pub(crate) stop: SetOnce<()>,
 }
 
 impl Callers {
@@ -197,20 +199,14 @@ impl Callers {
         connection: &mut Connection,
         request: &RangeRequest,
     ) -> Result<Option<(Bytes, i64)>, Failure> {
-        const RANGE_RESPONSE: u64 = 1;
-        let mut chunks = answers(connection, path::RANGE_STREAM, frame(request)).await?;
-        let (mut behind, mut revision, mut more) = (Vec::new(), 0, false);
-        while let Some(chunk) = chunks.next_bytes().await? {
-            add(&self.tally.listed_bytes, chunk.len() as u64);
-            let page = range_answer(Fields(&chunk).bytes(RANGE_RESPONSE)?)?;
-            add(&self.tally.rows, page.rows);
-            if page.rows > 0 {
-                behind = page.last_key.to_vec();
-            }
-            (revision, more) = (revision.max(page.revision), page.more);
+        let mut chunks = Skimmer::new(answers(connection, path::RANGE_STREAM, frame(request)).await?);
+        let (mut revision, mut more) = (0, false);
+        while let Some(chunk) = chunks.next().await? {
+            add(&self.tally.listed_bytes, chunk.bytes);
+            add(&self.tally.rows, chunk.rows);
+            (revision, more) = (revision.max(chunk.revision), chunk.more);
         }
-        behind.push(0);
-        Ok(more.then(|| (behind.into(), revision)))
+        Ok(more.then(|| ([chunks.last_key(), &[0]].concat().into(), revision)))
     }
 
     /// The connection of an API server for a resource.

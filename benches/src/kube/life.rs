@@ -15,9 +15,6 @@ use super::tally::HEARTBEAT;
 /// Seconds that the address of an API server lives.
 const MASTER_TTL_SECONDS: i64 = 15;
 
-/// How often somebody who waits looks whether the run is over.
-const GLANCE: Duration = Duration::from_millis(100);
-
 /// What actions remember from one arrival to the next.
 pub(crate) struct Places {
     /// The resource that each API server lists next.
@@ -118,13 +115,7 @@ impl Callers {
     /// Waits a random time; whether the run still goes on.
     async fn wait(&self, from_ms: u64, to_ms: u64) -> bool {
         let millis = self.random.borrow_mut().random_range(from_ms..=to_ms);
-        let mut left = Duration::from_millis(millis);
-        while !left.is_zero() && !self.stop.get() {
-            let slice = left.min(GLANCE);
-            tokio::time::sleep(slice).await;
-            left -= slice;
-        }
-        !self.stop.get()
+        tokio::time::timeout(Duration::from_millis(millis), self.stop.wait()).await.is_err()
     }
 
     async fn event(&self) {

@@ -7,6 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use prost::Message;
 use rand::rngs::StdRng;
+use tokio::sync::SetOnce;
 
 use super::calls::{Callers, REGISTRY};
 use super::life::Places;
@@ -293,7 +294,7 @@ async fn arrive(
         });
     }
     stretches.look(&callers.tally, &callers.seen.delivery, end).await;
-    callers.stop.set(true);
+    callers.stop.set(()).expect("a run ends once");
     match storm?.await {
         Ok(Ok(crowd)) => Some(crowd),
         Ok(Err(failure)) => {
@@ -337,7 +338,7 @@ pub(crate) async fn run_filled(options: &Options, filled: Filled) -> Result<Repo
         event_lease: Cell::new(0),
         head: Cell::new(0),
         compact_next: Cell::new(0),
-        stop: Cell::new(false),
+        stop: SetOnce::new(),
     });
     let lease = callers.grant(Resource::Events, cluster.event_ttl_seconds.into()).await;
     callers.event_lease.set(lease.ok_or(Failure::Transport("no lease for events".to_owned()))?);

@@ -7,6 +7,8 @@
 /// Wire types.
 const VARINT: u64 = 0;
 const DELIMITED: u64 = 2;
+/// Initial capacity, which saves most messages from growing.
+const USUAL_BYTES: usize = 1024;
 
 /// The fields of a message.
 #[derive(Debug, Default, Clone)]
@@ -18,7 +20,8 @@ pub(super) struct Message {
 
 impl Message {
     pub(super) fn of(fill: impl FnOnce(&mut Message)) -> Self {
-        let mut message = Message::default();
+        let mut message =
+            Message { proto: Vec::with_capacity(USUAL_BYTES), managed: String::with_capacity(USUAL_BYTES) };
         fill(&mut message);
         message
     }

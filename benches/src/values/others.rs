@@ -162,29 +162,36 @@ pub(super) fn application(
         "sync": {"comparedTo": spec, "revision": hex(&mut fresh, 40), "status": "Synced"},
     });
 
-    let entry = |manager: &str, time: String, fields: Value| {
-        json!({
-            "apiVersion": "example.com/v1", "fieldsType": "FieldsV1", "fieldsV1": fields,
-            "manager": manager, "operation": "Update", "time": time,
-        })
+    // As text, since `json!` copies each value that it nests. No name or time needs escaping.
+    let entry = |manager: &str, time: String, field: &str, value: &Value| {
+        let mut fields = String::new();
+        put_managed(value, &mut fields);
+        format!(
+            r#"{{"apiVersion":"example.com/v1","fieldsType":"FieldsV1","fieldsV1":{{"f:{field}":{fields}}},"manager":"{manager}","operation":"Update","time":"{time}"}}"#
+        )
     };
-    let metadata = json!({
-        "creationTimestamp": at(0), "generation": 1, "name": name, "namespace": namespace, "uid": uid(&mut fixed),
-        "managedFields": [
-            entry("helm", at(0), json!({"f:spec": managed(&spec)})),
-            entry("application-controller", at(updates + 6), json!({"f:status": managed(&status)})),
-        ],
-    });
-    let object = json!({
-        "apiVersion": "example.com/v1", "kind": "Application", "metadata": metadata, "spec": spec, "status": status,
-    });
-    format!("{object}\n").into_bytes()
+    let metadata = format!(
+        r#"{{"creationTimestamp":"{}","generation":1,"managedFields":[{},{}],"name":"{name}","namespace":"{namespace}","uid":"{}"}}"#,
+        at(0),
+        entry("helm", at(0), "spec", &spec),
+        entry("application-controller", at(updates + 6), "status", &status),
+        uid(&mut fixed),
+    );
+    let [spec, status] = [spec, status].map(|value| serde_json::to_string(&value).expect("it is JSON"));
+    let object = format!(
+        r#"{{"apiVersion":"example.com/v1","kind":"Application","metadata":{metadata},"spec":{spec},"status":{status}}}"#
+    );
+    (object + "\n").into_bytes()
 }
 
-/// The managedFields of a JSON value.
-fn managed(value: &Value) -> Value {
-    let fields = value.as_object().into_iter().flatten();
-    Value::Object(fields.map(|(name, value)| (format!("f:{name}"), managed(value))).collect())
+/// Appends the managedFields of a JSON value.
+fn put_managed(value: &Value, out: &mut String) {
+    out.push('{');
+    for (at, (name, value)) in value.as_object().into_iter().flatten().enumerate() {
+        out.extend([if at > 0 { "," } else { "" }, "\"f:", name, "\":"]);
+        put_managed(value, out);
+    }
+    out.push('}');
 }
 
 /// An RFC 3339 time that grows with `seconds`, in a calendar whose months have 28 days.
