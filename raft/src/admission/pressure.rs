@@ -2,6 +2,9 @@
 //!
 //! Late work alone does not show that: it may wait for the disk, the network or a client, and then holding lists back gains nothing. So
 //! while work is late, each shard measures its SCHEDULING DELAY: how long a task that is due waits for other tasks, and for a core.
+//!
+//! A step of a list costs more than its own time: sending, reads on other threads, and evicted CPU caches. So no fixed share leaves the
+//! writes enough, and the share of long reads follows how late the work is.
 
 use std::time::Duration;
 
@@ -17,20 +20,48 @@ const PROBE_INTERVAL: Duration = Duration::from_millis(5);
 const TIMER_SLACK: Duration = Duration::from_millis(2);
 /// The average delay, beyond the slack, from which a shard is short of CPU.
 const DELAY_MAX: Duration = Duration::from_micros(500);
+/// The lateness up to which long reads keep their whole share. Beyond it, the share falls with the square of the lateness.
+const LATENESS_TOLERATED: Duration = Duration::from_millis(25);
+/// The least part of their share that long reads keep, so that they finish.
+const SHARE_FACTOR_MIN: f64 = 0.125;
 
 /// The last signs of late work and of a busy shard. One for the whole member.
 #[derive(Default)]
 pub(crate) struct Pressure {
     late_at: Mutex<Option<Instant>>,
+    /// The highest recent lateness, and when it was reported.
+    peak: Mutex<(Duration, Option<Instant>)>,
     delayed_at: Mutex<Option<Instant>>,
     became_late: Notify,
 }
 
 impl Pressure {
-    /// Reports a late write, or a live watcher that is behind.
-    pub(crate) fn note_late(&self) {
-        if !is_recent(self.late_at.lock().replace(Instant::now())) {
+    /// Reports a live watcher that is behind. Catching up from the log costs far more than staying live, so long reads yield all they can.
+    pub(crate) fn note_late_watcher(&self) {
+        self.note_late(Duration::MAX);
+    }
+
+    /// Reports late work, and by how much it was late.
+    pub(super) fn note_late(&self, lateness: Duration) {
+        let now = Instant::now();
+        if lateness > LATENESS_TOLERATED {
+            let mut peak = self.peak.lock();
+            if lateness >= peak.0 || !is_recent(peak.1) {
+                *peak = (lateness, Some(now));
+            }
+        }
+        if !is_recent(self.late_at.lock().replace(now)) {
             self.became_late.notify_waiters();
+        }
+    }
+
+    /// The part of their share that long reads keep while the pressure is high.
+    pub(super) fn share_factor(&self) -> f64 {
+        let (lateness, at) = *self.peak.lock();
+        if is_recent(at) {
+            LATENESS_TOLERATED.div_duration_f64(lateness).powi(2).max(SHARE_FACTOR_MIN)
+        } else {
+            1.0
         }
     }
 
@@ -85,7 +116,7 @@ mod tests {
             tokio::spawn(async move { probed.probe().await });
             for _ in 0..20 {
                 if is_late {
-                    pressure.note_late();
+                    pressure.note_late(Duration::ZERO);
                 }
                 if is_busy {
                     tokio::time::advance(2 * PROBE_INTERVAL).await;

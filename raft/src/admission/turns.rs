@@ -6,6 +6,7 @@
 //!
 //! Under [`Pressure`], a slice per round is too much where rounds are short, and too little where they are long. The steps then get a SHARE
 //! of the time that passes, by their class's weight against that of writes: they leave the rest, also to other threads, and still finish.
+//! The share of long reads shrinks further as the writes get later.
 //!
 //! A turn is never handed back, so a reader that is not polled (its client has stopped reading) blocks no other.
 
@@ -98,8 +99,8 @@ struct Closer(Arc<Turns>);
 impl Lanes {
     /// The task that the shard must run.
     pub(crate) fn run(&self, pressure: Arc<Pressure>) -> impl Future<Output = ()> + Send + use<> {
-        let [reads, watches] =
-            [&self.long_reads, &self.live_watches].map(|lane| lane.rounds(Arc::clone(&pressure)));
+        let reads = self.long_reads.rounds(Arc::clone(&pressure), Pressure::share_factor);
+        let watches = self.live_watches.rounds(Arc::clone(&pressure), |_| 1.0);
         let probe = async move { pressure.probe().await };
         // In this set, each is polled only when it is woken itself. Any other poll would end its yield early.
         FuturesUnordered::from_iter([watches.boxed(), reads.boxed(), probe.boxed()]).collect()
@@ -108,7 +109,11 @@ impl Lanes {
 
 impl Turns {
     /// The task that starts each round. It sleeps while no step waits.
-    fn rounds(self: &Arc<Self>, pressure: Arc<Pressure>) -> impl Future<Output = ()> + Send + use<> {
+    fn rounds(
+        self: &Arc<Self>,
+        pressure: Arc<Pressure>,
+        share_factor: fn(&Pressure) -> f64,
+    ) -> impl Future<Output = ()> + Send + use<> {
         let closer = Closer(Arc::clone(self));
         async move {
             let (closer, mut started) = (closer, Instant::now());
@@ -118,7 +123,9 @@ impl Turns {
                     // The runtime polls its sockets and runs all other ready tasks before this returns.
                     tokio::task::yield_now().await;
                     let previous = std::mem::replace(&mut started, Instant::now());
-                    match closer.0.start_round(pressure.is_high().then(|| started - previous)) {
+                    let passed =
+                        pressure.is_high().then(|| (started - previous).mul_f64(share_factor(&pressure)));
+                    match closer.0.start_round(passed) {
                         Round::Last => break,
                         Round::Full => {}
                         Round::Skipped => tokio::time::sleep(REST).await,
@@ -231,7 +238,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn many_readers_get_one_slice_a_round_and_share_it_by_weight() {
         let turns = Arc::new(Turns::default());
-        tokio::spawn(turns.rounds(Arc::default()));
+        tokio::spawn(turns.rounds(Arc::default(), Pressure::share_factor));
         let steps = Arc::new([AtomicU64::new(0), AtomicU64::new(0)]);
         for connection in 0..100 {
             let (class, weight) = [(Class::Lists, 4), (Class::Bulk, 1)][connection as usize % 2];
@@ -264,7 +271,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_stalled_reader_blocks_no_other_and_none_outlives_its_shard() {
         let turns = Arc::new(Turns::default());
-        let rounds = tokio::spawn(turns.rounds(Arc::default()));
+        let rounds = tokio::spawn(turns.rounds(Arc::default(), Pressure::share_factor));
         let (stalled, other) = (pacer(&turns, Class::Lists, 1, 1), pacer(&turns, Class::Lists, 1, 2));
         while other.turn().now_or_never().is_some() {}
         let mut never_polled_again = Box::pin(stalled.turn());
@@ -281,10 +288,12 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn under_pressure_lists_get_their_share_of_an_idle_or_a_busy_shard() {
-        for is_busy in [false, true] {
+        for (is_busy, late_ms, want) in
+            [(false, 0, 18..=22), (true, 25, 18..=22), (true, 50, 4..=6), (false, 9_000, 2..=3)]
+        {
             let (turns, pressure) = (Arc::new(Turns::default()), Arc::new(Pressure::default()));
             let (pacer, steps) = (pacer(&turns, Class::Lists, 4, 1), Arc::new(AtomicU64::new(0)));
-            tokio::spawn(turns.rounds(Arc::clone(&pressure)));
+            tokio::spawn(turns.rounds(Arc::clone(&pressure), Pressure::share_factor));
             let counted = Arc::clone(&steps);
             let list = tokio::spawn(async move {
                 while counted.fetch_add(1, Ordering::Relaxed) < 20_000 {
@@ -292,7 +301,7 @@ mod tests {
                 }
             });
             for _ in 0..200 {
-                pressure.note_late();
+                pressure.note_late(Duration::from_millis(late_ms));
                 pressure.note_delayed();
                 if is_busy {
                     tokio::time::advance(Duration::from_millis(5)).await;
@@ -301,7 +310,7 @@ mod tests {
                 }
             }
             let percent = steps.load(Ordering::Relaxed) * STEP_US_MIN / 10_000;
-            assert!((18..=22).contains(&percent), "{percent} % of a second; busy: {is_busy}");
+            assert!(want.contains(&percent), "{percent} % of a second; busy: {is_busy}, {late_ms} ms late");
             let rest = tokio::time::timeout(Duration::from_millis(200), list).await;
             rest.expect("full speed once the pressure ends").expect("no panic");
         }

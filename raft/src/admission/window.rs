@@ -59,6 +59,8 @@ pub(crate) struct Permit<'a> {
     flow: Flow,
     cost: u64,
     admitted_at: Instant,
+    /// Its time in the queue.
+    waited: Duration,
     /// Once the write has succeeded, what it cost beyond its estimate.
     extra_cost: Option<u64>,
     /// Whether it has succeeded, and needed a commit for that.
@@ -100,6 +102,7 @@ impl Window {
             flow,
             cost,
             admitted_at: Instant::now(),
+            waited: Duration::ZERO,
             extra_cost: None,
             is_committed: false,
             place,
@@ -127,7 +130,8 @@ impl Permit<'_> {
             }
         };
         if is_admitted {
-            (self.place, self.admitted_at) = (Place::Common, Instant::now());
+            let now = Instant::now();
+            (self.place, self.waited, self.admitted_at) = (Place::Common, now - self.admitted_at, now);
         }
         is_admitted
     }
@@ -156,10 +160,14 @@ impl Drop for Permit<'_> {
         }
         let is_congested = !state.queue.is_empty();
         if let Some(latency) = latency {
+            let is_small = self.cost < SMALL_WRITE_BYTES;
             if is_congested || state.size.is_late(latency) {
-                self.window.pressure.note_late();
+                // A flood of large writes always queues, and must not take the lists' share.
+                let lateness =
+                    if is_small { state.size.lateness(self.waited + latency) } else { Duration::ZERO };
+                self.window.pressure.note_late(lateness);
             }
-            if is_congested && self.cost < SMALL_WRITE_BYTES && self.window.pressure.is_high() {
+            if is_congested && is_small && self.window.pressure.is_high() {
                 state.size.restore(self.cost);
             } else {
                 state.size.observe(self.cost, latency, is_congested);
@@ -231,6 +239,23 @@ mod tests {
         drop(unaware);
         assert!(is_admitted(&mut next).await);
         assert_eq!(window.state.lock().in_flight, 100);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn only_small_writes_that_have_queued_reduce_the_share_of_lists() {
+        const SIZES: Sizes = Sizes { window: 1, queue: 1 << 30 };
+        for (cost, reduces) in [(4_000, true), (100_000, false)] {
+            let window = Window::default();
+            let flow = Flow { class: Class::Default, weight: 1, source: 0, connection: 0 };
+            window.enter(flow, cost, SIZES).charge(0, true);
+            let [first, mut second, _third] = [(); 3].map(|()| window.enter(flow, cost, SIZES));
+            tokio::time::sleep(Duration::from_secs(1)).await;
+            drop(first);
+            assert!(is_admitted(&mut second).await);
+            second.charge(0, true);
+            drop(second);
+            assert_eq!(window.pressure.share_factor() < 1.0, reduces, "{cost} bytes");
+        }
     }
 
     #[tokio::test(start_paused = true)]

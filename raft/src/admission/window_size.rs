@@ -53,7 +53,12 @@ impl WindowSize {
     }
 
     pub(super) fn is_late(&self, latency: Duration) -> bool {
-        latency > LATE && self.base.is_some_and(|base| latency > base * 2 + LATE)
+        self.lateness(latency) > LATE
+    }
+
+    /// The part of `latency` that the disk and the network do not explain.
+    pub(super) fn lateness(&self, latency: Duration) -> Duration {
+        self.base.map_or(Duration::ZERO, |base| latency.saturating_sub(base * 2))
     }
 
     /// Grows a reduced window, after a committed write whose latency says nothing about the disk or the network.

@@ -3,6 +3,9 @@
 //! Values lie in the order of their writes, so a list in key order would take one request to the disk for each. A load looks thousands of
 //! keys ahead, and reads their values in file order. It keeps them in memory: the page cache may be too small for the gaps between them.
 //!
+//! An extent is far longer than a value, so values that are cached are read by themselves. A try that misses costs a request to the disk,
+//! so a load stops trying once misses are frequent.
+//!
 //! INVARIANT: a load is a task of its own, so it releases its files even if the list is never polled again.
 
 use std::sync::Arc;
@@ -18,6 +21,9 @@ use crate::types::{Error, Result};
 
 /// Reads of one load that are queued or running at once.
 const READS_MAX: usize = 4;
+/// Misses after which a load stops trying the page cache, and the hits that allow one more.
+const MISSES_MAX: usize = 2;
+const HITS_PER_MISS: usize = 4;
 
 /// How much to load.
 #[derive(Debug, Clone, Copy)]
@@ -77,18 +83,26 @@ async fn read(cursor: Cursor, limits: Limits) -> Result<Loaded> {
     Ok(loaded)
 }
 
-/// Reads the index. The values in the returned extents are left empty.
+/// Reads the index, and cached values. The values in the returned extents are left empty.
 fn plan(mut cursor: Cursor, limits: Limits) -> Result<(Loaded, Vec<Extent>)> {
     let engine = Arc::clone(&cursor.remote.engine);
     let (mut rows, mut values, mut pointers, mut bytes) = (Vec::new(), Vec::new(), Vec::new(), 0);
     cursor.step(&EngineView::latest(&engine), limits.keys, &mut rows)?;
+    let mut hits = 0;
     for (number, row) in rows.iter().enumerate() {
         let (value, len) = match value_of(row) {
             _ if limits.keys_only => (StoredValue::default(), 0),
             Value::Inline(value) => (StoredValue::plain(value.clone()), value.len()),
-            Value::Pointer(pointer) => {
-                pointers.push((number, *pointer));
-                (StoredValue::default(), pointer.len as usize)
+            value @ Value::Pointer(pointer) => {
+                let tries = pointers.len() < MISSES_MAX + hits / HITS_PER_MISS;
+                let cached =
+                    tries.then(|| engine::cached_only(|| engine.stored_values(std::iter::once(value))));
+                let cached = cached.flatten().transpose()?.and_then(|mut values| values.pop());
+                match cached {
+                    Some(_) => hits += 1,
+                    None => pointers.push((number, *pointer)),
+                }
+                (cached.unwrap_or_default(), pointer.len as usize)
             }
         };
         values.push(value);

@@ -259,6 +259,7 @@ impl Base {
             disk: remote.disk.clone(),
             pressure: self.gate.pressure().clone(),
             hubs: Default::default(),
+            previous: Default::default(),
             counters: self.counters.clone(),
             config: self.config.clone(),
             merged: SourceState::new(&remote),

@@ -320,6 +320,9 @@ impl Hub {
             self.port.set_active(false);
             self.sources.tail.unwant();
             inner.cache = PieceCache::default();
+            if !self.sources.tail.is_wanted() {
+                self.sources.previous.clear();
+            }
         }
         true
     }

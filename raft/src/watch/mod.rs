@@ -1,6 +1,7 @@
 //! From applied entries to watchers.
 //!
 //! * `sources`: what watches read from. The newest changes are in memory, in [`crate::replica::Tail`].
+//! * `previous`: the previous pairs of recent changes.
 //! * `history`: older changes, read from the log itself.
 //! * `large`: a large deletion, which is read piece by piece.
 //! * `hub`: one a shard: which watcher wants which change; one wake-up per applied batch.
@@ -33,6 +34,7 @@ mod lagging;
 mod large;
 mod merged;
 mod messages;
+mod previous;
 mod queue;
 mod quota;
 mod sources;

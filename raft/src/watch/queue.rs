@@ -366,6 +366,13 @@ impl StreamState {
         end.is_none()
     }
 
+    /// The queued changes, in order.
+    pub(super) fn changes(&self) -> impl Iterator<Item = &Changes> {
+        self.queue
+            .iter()
+            .filter_map(|queued| if let Queued::Changes(changes) = queued { Some(changes) } else { None })
+    }
+
     /// Watch id, first revision and bytes of the changes in the queue, in order.
     pub(super) fn backlog(&self) -> impl Iterator<Item = (i64, i64, usize)> {
         self.queue.iter().filter_map(|queued| match queued {

@@ -2,10 +2,12 @@
 
 use std::sync::Arc;
 
-use engine::{Engine, Space};
+use bytes::Bytes;
+use engine::{Engine, Space, Value};
 
 use super::lag::Hubs;
 use super::merged::SourceState;
+use super::previous::PreviousPairs;
 use crate::admission::Pressure;
 use crate::eval::{EngineView, View};
 use crate::local::StoreConfig;
@@ -22,6 +24,7 @@ pub(crate) struct Sources {
     pub(crate) applied: Arc<AppliedState>,
     /// Recent changes.
     pub(crate) tail: Arc<Tail>,
+    pub(crate) previous: PreviousPairs,
     pub(crate) disk: DiskReads,
     /// Is notified of live watchers that fall behind.
     pub(crate) pressure: Arc<Pressure>,
@@ -43,10 +46,22 @@ pub(super) fn before(sources: &Sources, change: &KeyChange) -> Result<Option<Key
         Some(Previous::Compacted) => return Err(Error::Compacted),
         None => {}
     }
-    let view = EngineView::latest(&sources.engine);
-    match sources.engine.get(Space::Kv, &change.key, change.revision - 1) {
-        Ok(None) => Ok(None),
-        Ok(Some(meta)) => view.pair(&meta.into()).map(Some),
-        Err(error) => Err(error.into()),
+    if change.revision > sources.engine.compacted()
+        && let Some(pair) = sources.previous.get(change.revision, &change.key)
+    {
+        return Ok(Some(pair));
     }
+    let view = EngineView::latest(&sources.engine);
+    let Some(meta) = sources.engine.get(Space::Kv, &change.key, change.revision - 1)? else {
+        return Ok(None);
+    };
+    let is_compressed =
+        matches!(&meta.value, Some(Value::Pointer(pointer)) if pointer.compression().is_some());
+    let mut pair = view.pair(&meta.into())?;
+    if !is_compressed {
+        // It may be a part of a frame or a block.
+        pair.value = Bytes::copy_from_slice(&pair.value);
+    }
+    sources.previous.insert(change.revision, pair.clone());
+    Ok(Some(pair))
 }

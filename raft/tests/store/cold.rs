@@ -158,3 +158,36 @@ async fn a_watch_waits_for_history_and_previous_values_without_blocking() {
         assert_eq!(event.prev_kv.unwrap_or(event.kv).value, value(key));
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_mostly_cached_list_reads_extents_only_for_its_misses() {
+    let (cold, mut reads) = (Cold::new(1 << 20).await, Vec::new());
+    for hits_per_miss in [0, 100] {
+        cold.disk.hits_per_miss.store(hits_per_miss, Ordering::Relaxed);
+        let ((list, _), of_jobs, blocking) =
+            cold.serve(async { read(open(&cold.server, all()).await, 20_000).await }).await;
+        assert!(list.kvs.into_iter().map(|pair| pair.value).eq((0..KEYS).map(value)));
+        assert!(of_jobs > 0 && blocking == 0, "{of_jobs} and {blocking} reads");
+        reads.push(of_jobs);
+    }
+    assert!(reads[1] * 3 < reads[0], "{reads:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn one_prefetch_of_previous_values_serves_many_responses() {
+    let cold = Cold::new(256 << 20).await;
+    let (mut stream, Range { key, range_end, .. }) = (cold.server.store.watch_stream(), all());
+    stream.create(WatchCreate { key, range_end, prev_kv: true, ..WatchCreate::default() });
+    assert!(next(&mut stream).await.created);
+    for key in 0..KEYS {
+        cold.server.put(&format!("k{key:03}"), "new").await;
+    }
+    let (mut previous, mut waits) = (Vec::new(), 0);
+    while previous.len() < KEYS as usize {
+        let (response, of_jobs, _) = cold.serve(next(&mut stream)).await;
+        waits += u32::from(of_jobs > 0);
+        previous.extend(response.events.iter().map(|event| event.prev_kv.expect("it existed").value));
+    }
+    assert!(previous.into_iter().eq((0..KEYS).map(value)));
+    assert!((1..=3).contains(&waits), "{waits} responses waited for the disk readers");
+}

@@ -16,6 +16,8 @@ use crate::watch::{STEP_WATCHERS, history};
 
 /// Watchers for which one step scans a piece of history.
 const STEP_SCANS: usize = 64;
+/// History that is queued while previous values miss the page cache, so that one prefetch covers many of them.
+const COLD_HISTORY_BYTES: usize = 1 << 20;
 
 impl WatchStream {
     /// Whether watchers lag, and have room to read on.
@@ -45,7 +47,7 @@ impl WatchStream {
     pub(super) async fn catch_up_in_turn(&mut self) -> Result<bool> {
         self.history_prefetch.wait().await;
         if !self.is_replay {
-            self.hub.sources.pressure.note_late();
+            self.hub.sources.pressure.note_late_watcher();
         }
         let turn = self.pacer.get_or_insert_with(|| (self.new_pacer)(self.is_replay)).turn().await;
         let are_many = self.hub.lock().streams[&self.id].lagging.len() > STEP_SCANS;
@@ -58,10 +60,14 @@ impl WatchStream {
         Ok(has_stepped)
     }
 
-    /// How much of the history is read for the next answer, bytes: what does not go with that would stay in memory for as long as
-    /// nobody reads.
+    /// Bytes of history to queue. Usually one response's worth: any more stays in memory while the client does not read.
     fn history_bytes(&self) -> usize {
-        self.hub.sources.config.answers.piece_bytes().min(ANSWER_BYTES)
+        let budget = &self.hub.sources.config.answers;
+        if self.previous_prefetch.covered > 0 && budget.allows_read_ahead() {
+            COLD_HISTORY_BYTES
+        } else {
+            budget.piece_bytes().min(ANSWER_BYTES)
+        }
     }
 
     /// One step of the lagging watchers; whether there was anything to do.

@@ -16,7 +16,7 @@ use rand::rngs::SmallRng;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
-use self::prefetch::Prefetch;
+use self::prefetch::{Prefetch, PreviousPrefetch};
 use self::progress::{confirmed, note_interval};
 use self::responses::GivingLarge;
 use super::hub::Hub;
@@ -45,7 +45,7 @@ pub struct WatchStream {
     /// A watcher has started in the past since none lagged. Otherwise those that lag were live, and have fallen behind.
     is_replay: bool,
     history_prefetch: Prefetch,
-    previous_prefetch: Prefetch,
+    previous_prefetch: PreviousPrefetch,
     /// The quorum's word that is waited for before progress is told.
     confirming: Option<Confirmation>,
     id: u64,
@@ -89,7 +89,7 @@ impl WatchStream {
             pacer: None,
             is_replay: false,
             history_prefetch: Prefetch::Idle,
-            previous_prefetch: Prefetch::Idle,
+            previous_prefetch: PreviousPrefetch::default(),
             confirming: None,
             id,
             quota: WatchQuota::default(),
@@ -286,8 +286,8 @@ impl WatchStream {
         let mut inner = self.hub.lock();
         let state = inner.streams.get_mut(&self.id).expect("an open stream");
         let queued = state.pop();
-        if state.queued_bytes > LATE_BYTES {
-            self.hub.sources.pressure.note_late();
+        if state.queued_bytes > LATE_BYTES && !self.is_replay {
+            self.hub.sources.pressure.note_late_watcher();
         }
         queued
     }

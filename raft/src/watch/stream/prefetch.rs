@@ -2,13 +2,28 @@
 //!
 //! After a miss, a disk reader does the same read and discards the result. The stream then repeats it, and sees any error itself. That
 //! second attempt may block, so the stream advances even if the cache keeps nothing.
+//!
+//! Each prefetch costs the stream a round of its shard, which takes tens of milliseconds under load. So previous values are prefetched for
+//! many responses at once.
 
+use std::sync::Arc;
+
+use engine::Space;
 use tokio::sync::oneshot;
 
 use crate::replica::DiskReads;
+use crate::state::KeyChange;
 use crate::types::Result;
+use crate::watch::sources::Sources;
 
-/// The state of one kind of read.
+/// Changes from a miss on whose previous values are prefetched, and then up to the end of a revision.
+const CHANGES_AHEAD: usize = 256;
+/// Disk readers that one stream uses at once.
+const READERS_MAX: usize = 4;
+/// The fewest values that are worth another reader.
+const VALUES_PER_READER_MIN: usize = 16;
+
+/// The prefetch of history.
 #[derive(Default)]
 pub(super) enum Prefetch {
     #[default]
@@ -30,5 +45,55 @@ impl Prefetch {
     /// Runs `read`. `None` if it needs a prefetch.
     pub(super) fn attempt<T>(&self, disk: &DiskReads, read: impl FnOnce() -> Result<T>) -> Option<Result<T>> {
         if matches!(self, Prefetch::Done) { Some(read()) } else { disk.try_cached(read) }
+    }
+}
+
+/// The prefetch of previous values.
+#[derive(Default)]
+pub(super) struct PreviousPrefetch {
+    running: Vec<oneshot::Receiver<()>>,
+    /// How many of the stream's next changes it covers.
+    pub(super) covered: usize,
+}
+
+impl PreviousPrefetch {
+    /// `queued` are the stream's next changes, each with whether its previous value is wanted. The one at position `missed` has missed.
+    pub(super) fn start<'a>(
+        sources: &Sources,
+        queued: impl Iterator<Item = (&'a KeyChange, bool)>,
+        missed: usize,
+    ) -> Self {
+        let (mut wanted, mut covered, mut revision) = (Vec::new(), 0, 0);
+        for (change, is_wanted) in queued {
+            if covered >= missed + CHANGES_AHEAD && change.revision != revision {
+                break;
+            }
+            if covered >= missed && is_wanted && change.previous.is_none() {
+                wanted.push((change.key.clone(), change.revision - 1));
+            }
+            (covered, revision) = (covered + 1, change.revision);
+        }
+        let parts = wanted.chunks(wanted.len().div_ceil(READERS_MAX).max(VALUES_PER_READER_MIN));
+        let running = parts.map(<[_]>::to_vec).map(|part| {
+            let engine = Arc::clone(&sources.engine);
+            sources.disk.start(move || {
+                let _pin = engine.pin();
+                for (key, revision) in part {
+                    if let Ok(Some(meta)) = engine.get(Space::Kv, &key, revision) {
+                        drop(engine.stored_values(meta.value.iter()));
+                    }
+                }
+            })
+        });
+        PreviousPrefetch { running: running.collect(), covered }
+    }
+
+    /// Waits for the running reads. Cancel safe.
+    pub(super) async fn wait(&mut self) {
+        while let Some(done) = self.running.last_mut() {
+            // An error means that the readers have ended.
+            let _ = done.await;
+            self.running.pop();
+        }
     }
 }

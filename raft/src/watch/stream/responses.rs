@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use super::WatchStream;
-use super::prefetch::Prefetch;
+use super::prefetch::PreviousPrefetch;
 use crate::state::KeyChange;
 use crate::types::request::KeyValue;
 use crate::types::{Counters, Error, Result};
@@ -113,7 +113,7 @@ impl WatchStream {
         let mut filling = Filling::new(bytes_max, manner.fragment.then_some(self.fragment_bytes()));
         let (mut own, mut bytes) = (Vec::new(), 0);
         let (mut end, mut deferred) = (None, VecDeque::new());
-        let (prefetch, mut is_cold) = (std::mem::take(&mut self.previous_prefetch), false);
+        let mut is_cold = false;
         for change in changes.to_tell() {
             let mut size = change.event_size();
             if manner.prev_kv
@@ -125,7 +125,7 @@ impl WatchStream {
                 deferred.push_back(change.clone());
             } else if !is_shared {
                 // A change that is told with the next answer is read again for it.
-                let previous = match self.previous(change, manner, &prefetch) {
+                let previous = match self.previous(change, manner, filling.count) {
                     None => {
                         is_cold = true;
                         break;
@@ -147,10 +147,11 @@ impl WatchStream {
             bytes += change.size();
         }
         if is_cold {
-            self.prefetch_previous(changes);
+            self.prefetch_previous(changes, filling.count);
             return Ok(None);
         }
         changes.told += filling.count;
+        self.previous_prefetch.covered = self.previous_prefetch.covered.saturating_sub(filling.count);
         changes.bytes -= bytes;
         let (revision, fragment) = end.map_or((changes.revision, false), |end| (end.revision, end.fragment));
         let events = if is_shared {
@@ -230,28 +231,35 @@ impl WatchStream {
         }
     }
 
-    /// The pair as it was before a change, if the watcher wants it. `None` if it needs a prefetch.
+    /// The previous pair of the change at `position` in the next response, if the watcher wants it. `None` if it needs a prefetch.
     fn previous(
         &self,
         change: &KeyChange,
         manner: Manner,
-        prefetch: &Prefetch,
+        position: usize,
     ) -> Option<Result<Option<KeyValue>>> {
         let sources = &self.hub.sources;
-        let is_wanted = manner.prev_kv && change.revision > manner.compacted && !change.is_creation();
-        if is_wanted { prefetch.attempt(&sources.disk, || before(sources, change)) } else { Some(Ok(None)) }
+        if !wants_previous(change, manner) {
+            Some(Ok(None))
+        } else if position < self.previous_prefetch.covered {
+            Some(before(sources, change))
+        } else {
+            sources.disk.try_cached(|| before(sources, change))
+        }
     }
 
-    /// Puts changes back, and prefetches the previous values for their next response.
-    fn prefetch_previous(&mut self, changes: Changes) {
-        let mut filling = Filling::new(ANSWER_BYTES, None);
-        let next = changes
-            .to_tell()
-            .take_while(|change| filling.add(change.revision, change.event_size()).is_none());
-        let next: Vec<KeyChange> = next.filter(|change| !change.is_creation()).cloned().collect();
-        let sources = Arc::clone(&self.hub.sources);
-        let read = move || next.iter().for_each(|change| drop(before(&sources, change)));
-        self.previous_prefetch = Prefetch::Running(self.hub.sources.disk.start(read));
-        self.hub.lock().streams.get_mut(&self.id).expect("an open stream").put_back(changes);
+    /// Puts changes back, and prefetches previous values from the one at position `missed` on.
+    fn prefetch_previous(&mut self, changes: Changes, missed: usize) {
+        let mut inner = self.hub.lock();
+        let state = inner.streams.get_mut(&self.id).expect("an open stream");
+        state.put_back(changes);
+        let queued = state.changes().flat_map(|changes| {
+            changes.to_tell().map(|change| (change, wants_previous(change, changes.manner)))
+        });
+        self.previous_prefetch = PreviousPrefetch::start(&self.hub.sources, queued, missed);
     }
+}
+
+fn wants_previous(change: &KeyChange, manner: Manner) -> bool {
+    manner.prev_kv && change.revision > manner.compacted && !change.is_creation()
 }

@@ -1,4 +1,4 @@
-//! A memory disk whose page cache keeps nothing, and which counts its blocking reads.
+//! A memory disk whose page cache keeps nothing or misses now and then, and which counts its blocking reads.
 
 use std::io::{IoSlice, Result};
 use std::sync::Arc;
@@ -10,18 +10,21 @@ use engine::disk::{Disk, File, MemoryDisk};
 pub(crate) struct ColdDisk {
     pub(crate) memory: MemoryDisk,
     pub(crate) reads: Arc<AtomicU64>,
+    /// Reads that hit the page cache between two that miss it.
+    pub(crate) hits_per_miss: Arc<AtomicU64>,
+    tries: Arc<AtomicU64>,
 }
 
 #[derive(Debug)]
-struct ColdFile(Arc<dyn File>, Arc<AtomicU64>);
+struct ColdFile(Arc<dyn File>, ColdDisk);
 
 impl Disk for ColdDisk {
     fn create(&self, name: &str) -> Result<Arc<dyn File>> {
-        Ok(Arc::new(ColdFile(self.memory.create(name)?, Arc::clone(&self.reads))))
+        Ok(Arc::new(ColdFile(self.memory.create(name)?, self.clone())))
     }
 
     fn open(&self, name: &str) -> Result<Arc<dyn File>> {
-        Ok(Arc::new(ColdFile(self.memory.open(name)?, Arc::clone(&self.reads))))
+        Ok(Arc::new(ColdFile(self.memory.open(name)?, self.clone())))
     }
 
     fn rename(&self, from: &str, to: &str) -> Result<()> {
@@ -47,12 +50,17 @@ impl Disk for ColdDisk {
 
 impl File for ColdFile {
     fn read_at(&self, offset: u64, buf: &mut [u8]) -> Result<()> {
-        self.1.fetch_add(1, Ordering::Relaxed);
+        self.1.reads.fetch_add(1, Ordering::Relaxed);
         self.0.read_at(offset, buf)
     }
 
-    fn read_cached_at(&self, _: u64, _: &mut [u8]) -> Result<bool> {
-        Ok(false)
+    fn read_cached_at(&self, offset: u64, buf: &mut [u8]) -> Result<bool> {
+        let period = self.1.hits_per_miss.load(Ordering::Relaxed) + 1;
+        if self.1.tries.fetch_add(1, Ordering::Relaxed).is_multiple_of(period) {
+            Ok(false)
+        } else {
+            self.0.read_at(offset, buf).map(|()| true)
+        }
     }
 
     fn write_at(&self, offset: u64, parts: &[IoSlice<'_>]) -> Result<()> {

@@ -1,0 +1,73 @@
+//! The previous pairs of recent changes, shared by all watchers of a member.
+//!
+//! Every API server watches with `prev_kv`, and a previous pair takes an index lookup, a read and a decompression. The pair before a
+//! revision never changes, so nothing is invalidated.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use parking_lot::Mutex;
+
+use crate::types::request::KeyValue;
+
+/// Memory of all pairs. Beyond it, the lowest revisions are evicted, so a replay displaces nothing that live watchers need.
+const BYTES_MAX: usize = 8 << 20;
+/// Memory of an entry without its key and value, in a node that is half full.
+const ENTRY_BYTES: usize = 2 * size_of::<(i64, Bytes, KeyValue)>();
+
+/// A cache by the revision and the key of a change.
+#[derive(Default)]
+pub(crate) struct PreviousPairs(Mutex<Cached>);
+
+#[derive(Default)]
+struct Cached {
+    pairs: BTreeMap<(i64, Bytes), KeyValue>,
+    bytes: usize,
+}
+
+impl PreviousPairs {
+    pub(super) fn get(&self, revision: i64, key: &Bytes) -> Option<KeyValue> {
+        let wanted = (revision, key.clone());
+        self.0.lock().pairs.get(&wanted).cloned()
+    }
+
+    /// `pair` must not be a part of a larger buffer.
+    pub(super) fn insert(&self, revision: i64, pair: KeyValue) {
+        let (key, bytes) = (pair.key.clone(), size(&pair));
+        let mut cached = self.0.lock();
+        if cached.pairs.insert((revision, key), pair).is_none() {
+            cached.bytes += bytes;
+        }
+        while cached.bytes > BYTES_MAX {
+            let (_, oldest) = cached.pairs.pop_first().expect("it has bytes");
+            cached.bytes -= size(&oldest);
+        }
+    }
+
+    pub(super) fn clear(&self) {
+        *self.0.lock() = Cached::default();
+    }
+}
+
+fn size(pair: &KeyValue) -> usize {
+    ENTRY_BYTES + pair.key.len() + pair.value.len()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_highest_revisions_stay_within_the_limit() {
+        let cache = PreviousPairs::default();
+        let pair = KeyValue { key: "a".into(), value: vec![0; BYTES_MAX / 3].into(), ..KeyValue::default() };
+        for revision in [5, 6, 7, 7, 2] {
+            cache.insert(revision, pair.clone());
+        }
+        assert_eq!(
+            Vec::from_iter((0..9).filter(|revision| cache.get(*revision, &pair.key).is_some())),
+            [6, 7]
+        );
+        assert!(cache.get(7, &"b".into()).is_none(), "another key of the transaction");
+    }
+}
