@@ -25,6 +25,8 @@ const BATCHES_PER_LATENCY: u32 = 32;
 const LATENCY_MIN: Duration = Duration::from_millis(2);
 /// Tokens are this many turns apart.
 const TURNS_PER_TOKEN: u32 = 8;
+/// The same after an urgent batch.
+const URGENT_TURNS_PER_TOKEN: u32 = 2;
 /// Longer turns count as this. A hundred entries a second are cheap even for a busy leader.
 const TURN_MAX: Duration = Duration::from_micros(1250);
 /// Tokens that the bucket holds.
@@ -50,9 +52,18 @@ impl Pipeline {
     }
 
     pub(super) fn proposed(&mut self, now: Instant) {
+        self.take_token(now, TURNS_PER_TOKEN);
+    }
+
+    /// As [`Pipeline::proposed`], but the next batch may follow sooner, since the writes of other groups will wait for it.
+    pub(super) fn proposed_urgent(&mut self, now: Instant) {
+        self.take_token(now, URGENT_TURNS_PER_TOKEN);
+    }
+
+    fn take_token(&mut self, now: Instant, turns: u32) {
         self.proposals.push_back(now);
         if self.is_slow() {
-            let interval = (self.latency / BATCHES_PER_LATENCY).max(self.turn * TURNS_PER_TOKEN);
+            let interval = (self.latency / BATCHES_PER_LATENCY).max(self.turn * turns);
             let saved = now.saturating_duration_since(self.token_at).min(interval * (BURST - 1));
             self.token_at = now + interval - saved;
         }
@@ -131,6 +142,16 @@ mod tests {
         ] {
             assert_eq!(loaded(latency_us, turn_us).0.proposals.len(), want, "{why}");
         }
+    }
+
+    #[test]
+    fn an_urgent_batch_is_followed_sooner() {
+        let [usual, urgent] = [Pipeline::proposed, Pipeline::proposed_urgent].map(|propose| {
+            let (mut pipeline, now) = loaded(5_000, 1_000);
+            propose(&mut pipeline, now);
+            (pipeline.early_at(now).unwrap() - now).as_micros().div_ceil(1_000)
+        });
+        assert_eq!((usual, urgent), (8, 2));
     }
 
     #[test]

@@ -106,8 +106,13 @@ impl<P> Batcher<P> {
     pub(crate) fn proposed(&mut self, batch: InFlight<P>, now: Instant) {
         self.last_proposal = now;
         self.paused_until = None;
+        if batch.is_busy() || self.active.is_empty() {
+            self.pipeline.proposed(now);
+        } else {
+            // The groups have paced their own batches, and their writes should not wait a second time.
+            self.pipeline.proposed_urgent(now);
+        }
         self.in_flight.push_back(batch);
-        self.pipeline.proposed(now);
     }
 
     pub(crate) fn oldest(&mut self) -> Option<&mut P> {
