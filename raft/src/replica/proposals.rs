@@ -4,6 +4,8 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use bytes::Bytes;
+use engine::Revision;
 use parking_lot::Mutex;
 
 use crate::state::Order;
@@ -15,6 +17,8 @@ pub(crate) struct Pending {
     /// The revision that its last transaction will have.
     pub(crate) revision: i64,
     pub(crate) replies: Vec<(Reply, Settled)>,
+    /// The values of its puts before compression, in order.
+    pub(crate) originals: Vec<(Revision, Bytes)>,
 }
 
 /// See the module's text.

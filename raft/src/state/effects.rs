@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use crate::types::TxnId;
+use bytes::Bytes;
 use engine::batch::{Change, StoredOp};
 use engine::compression::{Compression, Dictionary};
 use engine::log::GroupId;
@@ -144,6 +145,26 @@ impl Effects {
 
     pub(crate) fn add_dictionaries_to(&mut self, engine: &Engine) {
         self.added_dictionaries.drain(..).for_each(|added| engine.add_dictionary(added));
+    }
+
+    /// Saves the leader from decompressing the values that it has just compressed. `originals` ascend by revision.
+    pub(crate) fn use_originals(&mut self, originals: &[(Revision, Bytes)]) {
+        self.compressed_events.retain(|(at, compression)| {
+            let event = &mut self.events[*at];
+            let revision = Revision { main: event.revision, sub: event.sub };
+            let Ok(found) = originals.binary_search_by_key(&revision, |(revision, _)| *revision) else {
+                return true;
+            };
+            let value = &originals[found].1;
+            assert_eq!(
+                value.len(),
+                compression.original_len() as usize,
+                "length of the value at {revision:?}"
+            );
+            // The original is a part of its connection's buffer, which an event must not keep in memory.
+            event.put.as_mut().expect("it has a compressed value").value = Bytes::copy_from_slice(value);
+            false
+        });
     }
 
     /// The changes for watches, with their values as they were written. The engine has the dictionaries.

@@ -246,6 +246,7 @@ impl Home {
                 "the revision after batch {order:?} was predicted otherwise"
             );
             gathered.replies.extend(proposed.replies);
+            gathered.effects.use_originals(&proposed.originals);
         }
         Ok(())
     }

@@ -6,6 +6,8 @@
 
 use std::collections::BTreeSet;
 
+use bytes::Bytes;
+use engine::Revision;
 use engine::batch::{Encoder, Header};
 use tokio::time::Instant;
 
@@ -27,6 +29,8 @@ pub(super) struct Building {
     pub(super) attaches: BTreeSet<i64>,
     /// The number of transactions in the cut at its end, if it has one.
     pub(super) cut: Option<usize>,
+    /// The values of its puts before compression, in order.
+    pub(super) originals: Vec<(Revision, Bytes)>,
     replies: Vec<(Reply, Settled)>,
 }
 
@@ -54,6 +58,7 @@ impl HomeEvaluator {
             keys: 0,
             attaches: BTreeSet::new(),
             cut: None,
+            originals: Vec::new(),
             replies: Vec::new(),
         }
     }
@@ -93,7 +98,12 @@ impl HomeEvaluator {
         let order = self.batcher.next_order();
         let body = batch.encoder.finish(&self.header(order.seq, batch.lease_time_ms));
         let (revision, requests) = (self.revision, batch.replies.len() + batch.cut.unwrap_or(0));
-        self.io.proposals.push(Pending { order, revision, replies: batch.replies });
+        self.io.proposals.push(Pending {
+            order,
+            revision,
+            replies: batch.replies,
+            originals: batch.originals,
+        });
         let proposed = self.group.propose(order.term, body).await?;
         let (is_cut, attaches) = (batch.cut.is_some(), batch.attaches);
         let now = Instant::now();

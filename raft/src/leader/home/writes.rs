@@ -1,6 +1,7 @@
 //! Puts, deletions and transactions that fit into one batch.
 
-use engine::batch::Op;
+use engine::Revision;
+use engine::batch::{Change, Op};
 
 use super::HomeEvaluator;
 use super::batch::Building;
@@ -70,13 +71,16 @@ impl HomeEvaluator {
         }
         self.revision += 1;
         self.io.compression.encode(&mut batch.encoder, &ops, self.io.applied.auth(), Some(caller));
-        for (op, row) in ops.into_iter().zip(rows) {
+        for ((op, row), sub) in ops.into_iter().zip(rows).zip(0..) {
             let lease = row.as_ref().map_or(0, |row| row.lease);
             if lease != op.old_lease {
                 batch.attaches.extend([lease, op.old_lease]);
             }
             self.overlay.put(&op.key, self.revision, row);
             batch.keys += 1;
+            if let Change::Put { value, .. } = op.change {
+                batch.originals.push((Revision { main: self.revision, sub }, value));
+            }
         }
         Ok((Response::Op(response), true))
     }
