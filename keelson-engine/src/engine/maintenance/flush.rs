@@ -74,6 +74,7 @@ pub(super) fn step(
     };
     commit(engine, maintenance, &edit, &frozen.memtables)?;
     *engine.frozen.lock() = None;
+    maintenance.retired_memtables.extend(frozen.memtables.iter().cloned());
     if edit.dictionaries.is_some() {
         maintenance.reclaimed = None;
     }

@@ -61,6 +61,8 @@ pub(super) struct Maintenance {
     retired: Vec<Arc<Table>>,
     /// Runs that nothing points to any more; likewise.
     retired_runs: Vec<Arc<Run>>,
+    /// Flushed memtables, until no reader holds them. Freeing one takes tens of milliseconds, which a serving thread must not spend.
+    retired_memtables: Vec<Arc<Memtable>>,
     /// Files of tables and runs that nobody reads, but an edit in doubt may name; they go once the manifest is settled.
     doubtful: Vec<String>,
     /// Whether the log's files have their turn before the tables.
@@ -88,6 +90,7 @@ impl Maintenance {
             victims: Arc::default(),
             retired: Vec::new(),
             retired_runs: Vec::new(),
+            retired_memtables: Vec::new(),
             doubtful: Vec::new(),
             is_turn_of_log: false,
             is_full: false,
@@ -107,6 +110,7 @@ impl Maintenance {
 pub(super) fn step(engine: &Engine, budget: u64) -> Result<Work> {
     let mut guard = engine.maintenance.lock();
     let maintenance = &mut *guard;
+    maintenance.retired_memtables.retain(|memtable| Arc::strong_count(memtable) > 1);
     watch_space(engine)?;
     // First, for all else takes space before it frees any.
     if engine.is_short_of_space() && engine.log.give_up_file()? {
