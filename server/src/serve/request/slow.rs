@@ -6,6 +6,7 @@
 //!
 //! Does not know: streams, whose length says nothing.
 
+use std::fmt::{self, Display};
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
@@ -56,8 +57,8 @@ impl Remote {
     }
 }
 
-impl std::fmt::Display for Remote {
-    fn fmt(&self, out: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+impl Display for Remote {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Remote::Tcp(address) => address.fmt(out),
             Remote::Unix => out.write_str("@"),
@@ -169,7 +170,7 @@ impl Drop for Report {
             Some(asked) => asked.stats(request.len().unwrap_or(0), &answered),
             None => Stats::NONE,
         };
-        let content = asked.as_ref().map(Asked::content).unwrap_or_default();
+        let content = lazy(|| asked.as_ref().map(Asked::content).unwrap_or_default());
         // As in etcd, whoever asked for everything is told of a slow one as of any other.
         if is_curious {
             self.tell_of_any(stats, &content);
@@ -182,26 +183,26 @@ impl Drop for Report {
 impl Report {
     fn tell_of_apply(&self, asked: Option<&Asked>, answered: &Answered) {
         let request =
-            asked.map_or_else(|| format!("{} (too large to be shown)", self.call.path), Asked::text);
-        let response = match (asked, answered.bytes) {
+            lazy(|| asked.map_or_else(|| format!("{} (too large to be shown)", self.call.path), Asked::text));
+        let response = lazy(|| match (asked, answered.bytes) {
             (Some(asked), _) => asked.answer(answered),
             (None, Some(bytes)) => format!("size:{bytes}"),
             (None, None) => String::new(),
-        };
+        });
         tracing::warn!(
             took = %GoDuration::from(self.took),
             "expected-duration" = %GoDuration::from(self.call.slow.limits.apply),
             prefix = asked.map_or("", Asked::prefix),
-            request,
-            response,
+            %request,
+            %response,
             error = self.error,
             "apply request took too long"
         );
     }
 
-    fn tell_of_call(&self, stats: Stats, content: &str) {
+    fn tell_of_call(&self, stats: Stats, content: &impl Display) {
         tracing::warn!(
-            "start time" = self.start(),
+            "start time" = %self.start(),
             "time spent" = %GoDuration::from(self.took),
             remote = %self.call.remote,
             "response type" = self.call.path,
@@ -209,14 +210,14 @@ impl Report {
             "request size" = stats.request_bytes,
             "response count" = stats.response_count,
             "response size" = stats.response_bytes,
-            "request content" = content,
+            "request content" = %content,
             "request stats"
         );
     }
 
-    fn tell_of_any(&self, stats: Stats, content: &str) {
+    fn tell_of_any(&self, stats: Stats, content: &impl Display) {
         tracing::debug!(
-            "start time" = self.start(),
+            "start time" = %self.start(),
             "time spent" = %GoDuration::from(self.took),
             remote = %self.call.remote,
             "response type" = self.call.path,
@@ -224,12 +225,17 @@ impl Report {
             "request size" = stats.request_bytes,
             "response count" = stats.response_count,
             "response size" = stats.response_bytes,
-            "request content" = content,
+            "request content" = %content,
             "request stats"
         );
     }
 
-    fn start(&self) -> String {
-        time_text(clock::since_epoch().saturating_sub(self.call.began.elapsed()))
+    fn start(&self) -> impl Display {
+        lazy(|| time_text(clock::since_epoch().saturating_sub(self.call.began.elapsed())))
     }
+}
+
+/// A field that is formatted only if its line is written. Under overload every request is slow, and the rate limit drops nearly all lines.
+fn lazy(text: impl Fn() -> String) -> impl Display {
+    fmt::from_fn(move |out| out.write_str(&text()))
 }
