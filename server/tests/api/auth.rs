@@ -25,6 +25,7 @@ use crate::common::clients::etcdserverpb::auth_client::AuthClient;
 use crate::common::clients::etcdserverpb::kv_client::KvClient;
 use crate::common::clients::etcdserverpb::lease_client::LeaseClient;
 use crate::common::clients::etcdserverpb::maintenance_client::MaintenanceClient;
+use crate::common::clients::etcdserverpb::watch_client::WatchClient;
 use crate::common::{Connection, RawCodec, Running, served_with, settings, soon};
 
 /// The calendar of a server whose logins end, milliseconds.
@@ -591,6 +592,37 @@ fn a_backup_has_the_users() {
                 .await
                 .expect("no panic")
                 .expect("it ends well");
+        },
+    );
+}
+
+#[test]
+fn an_open_watch_outlives_its_permission_and_a_new_one_is_rejected() {
+    with_auth(
+        || 1_000_000,
+        async |running| {
+            let connection = Connection::new(running.client).await;
+            introduce(&connection).await;
+            let mut request = Request::new(tokio_stream::once(watch("own/a", "")));
+            request
+                .metadata_mut()
+                .insert("token", log_in(&connection, "reader").await.parse().expect("text"));
+            let mut responses =
+                soon(WatchClient::new(connection.clone()).watch(request)).await.expect("opened").into_inner();
+            assert!(!soon(responses.message()).await.expect("no error").expect("created").canceled);
+
+            let revoke =
+                pb::AuthUserRevokeRoleRequest { name: "reader".to_owned(), role: "reader".to_owned() };
+            for (path, message) in [
+                ("/etcdserverpb.Auth/UserRevokeRole", revoke.encode_to_vec()),
+                ("/etcdserverpb.KV/Put", put("own/a").encode_to_vec()),
+            ] {
+                call(&connection, Some(&log_in(&connection, "root").await), path, message).await.expect(path);
+            }
+            assert_eq!(soon(responses.message()).await.expect("no error").expect("an event").events.len(), 1);
+            let (token, again) = (log_in(&connection, "reader").await, watch("own/a", "").encode_to_vec());
+            let rejection = refusal(&connection, Some(&token), "/etcdserverpb.Watch/Watch", again).await;
+            assert_eq!(rejection.as_deref(), Some(DENIED));
         },
     );
 }
