@@ -27,9 +27,10 @@ use crate::types::policy::Class;
 
 /// Time for steps in one round, microseconds.
 const SLICE_US: i64 = 500;
-/// The most unused time that steps keep under pressure, microseconds.
-const CREDIT_US_MAX: i64 = 4_000;
-/// The most excess time that they make up for, microseconds.
+const LONG_READS: Terms = Terms { share_factor: Pressure::share_factor, credit_us_max: 4_000 };
+/// A watcher must outrun the writes even if it is polled only every 40 ms.
+const LIVE_WATCHES: Terms = Terms { share_factor: |_| 1.0, credit_us_max: 20_000 };
+/// The most excess time that steps make up for, microseconds.
 const DEBT_US_MAX: i64 = 4_000;
 /// Pause between rounds while the steps have used up their share.
 const REST: Duration = Duration::from_millis(1);
@@ -44,6 +45,15 @@ pub(crate) struct Lanes {
     pub(super) long_reads: Arc<Turns>,
     /// For live watchers that have fallen behind. They must outrun the writes, so they never queue behind lists.
     pub(super) live_watches: Arc<Turns>,
+}
+
+/// The treatment of a lane under pressure.
+#[derive(Clone, Copy)]
+struct Terms {
+    /// The part of their share that its steps keep.
+    share_factor: fn(&Pressure) -> f64,
+    /// The most unused time that they keep, microseconds.
+    credit_us_max: i64,
 }
 
 /// The rounds of one lane.
@@ -81,6 +91,8 @@ struct Reader {
 pub(crate) struct Turn {
     pacer: Pacer,
     started: Instant,
+    /// The least that it is charged, microseconds.
+    least_us: u64,
     /// What it was charged in advance, if it had to wait.
     prepaid_us: Option<u64>,
 }
@@ -99,8 +111,8 @@ struct Closer(Arc<Turns>);
 impl Lanes {
     /// The task that the shard must run.
     pub(crate) fn run(&self, pressure: Arc<Pressure>) -> impl Future<Output = ()> + Send + use<> {
-        let reads = self.long_reads.rounds(Arc::clone(&pressure), Pressure::share_factor);
-        let watches = self.live_watches.rounds(Arc::clone(&pressure), |_| 1.0);
+        let reads = self.long_reads.rounds(Arc::clone(&pressure), LONG_READS);
+        let watches = self.live_watches.rounds(Arc::clone(&pressure), LIVE_WATCHES);
         let probe = async move { pressure.probe().await };
         // In this set, each is polled only when it is woken itself. Any other poll would end its yield early.
         FuturesUnordered::from_iter([watches.boxed(), reads.boxed(), probe.boxed()]).collect()
@@ -112,7 +124,7 @@ impl Turns {
     fn rounds(
         self: &Arc<Self>,
         pressure: Arc<Pressure>,
-        share_factor: fn(&Pressure) -> f64,
+        terms: Terms,
     ) -> impl Future<Output = ()> + Send + use<> {
         let closer = Closer(Arc::clone(self));
         async move {
@@ -123,9 +135,10 @@ impl Turns {
                     // The runtime polls its sockets and runs all other ready tasks before this returns.
                     tokio::task::yield_now().await;
                     let previous = std::mem::replace(&mut started, Instant::now());
-                    let passed =
-                        pressure.is_high().then(|| (started - previous).mul_f64(share_factor(&pressure)));
-                    match closer.0.start_round(passed) {
+                    let passed = pressure
+                        .is_high()
+                        .then(|| (started - previous).mul_f64((terms.share_factor)(&pressure)));
+                    match closer.0.start_round(passed, terms.credit_us_max) {
                         Round::Last => break,
                         Round::Full => {}
                         Round::Skipped => tokio::time::sleep(REST).await,
@@ -141,11 +154,11 @@ impl Turns {
     }
 
     /// Grants turns for one slice, or for the steps' share of the time that has `passed` under pressure.
-    fn start_round(&self, passed: Option<Duration>) -> Round {
+    fn start_round(&self, passed: Option<Duration>, credit_us_max: i64) -> Round {
         let mut state = self.state.lock();
         state.used_us = passed.map_or(0, |passed| {
             let earned_us = (passed.as_micros() as f64 * state.share).ceil() as i64;
-            (state.used_us.min(DEBT_US_MAX) - earned_us).max(-CREDIT_US_MAX)
+            (state.used_us.min(DEBT_US_MAX) - earned_us).max(-credit_us_max)
         });
         if state.used_us >= SLICE_US {
             return Round::Skipped;
@@ -184,6 +197,11 @@ impl Pacer {
         )
     }
 
+    /// Takes a turn for a step that runs on another thread, and charges its estimated CPU time.
+    pub(crate) async fn charge(&self, cost_us: u64) {
+        self.turn().await.least_us = cost_us;
+    }
+
     /// Waits until the next step may run. Cancel safe.
     pub(crate) async fn turn(&self) -> Turn {
         let Reader { turns, stats, flow, share, estimate_us } = &*self.0;
@@ -205,15 +223,15 @@ impl Pacer {
             // An error means that the shard has ended.
             let _ = granted.await;
         }
-        Turn { pacer: self.clone(), started: Instant::now(), prepaid_us }
+        Turn { pacer: self.clone(), started: Instant::now(), least_us: STEP_US_MIN, prepaid_us }
     }
 }
 
 impl Drop for Turn {
     fn drop(&mut self) {
         let reader = &*self.pacer.0;
-        let took_us =
-            u64::from(u32::try_from(self.started.elapsed().as_micros()).unwrap_or(u32::MAX)).max(STEP_US_MIN);
+        let took_us = u64::from(u32::try_from(self.started.elapsed().as_micros()).unwrap_or(u32::MAX))
+            .max(self.least_us);
         reader.estimate_us.store(took_us, Ordering::Relaxed);
         let mut state = reader.turns.state.lock();
         state.used_us += took_us.cast_signed() - self.prepaid_us.unwrap_or(0).cast_signed();
@@ -238,7 +256,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn many_readers_get_one_slice_a_round_and_share_it_by_weight() {
         let turns = Arc::new(Turns::default());
-        tokio::spawn(turns.rounds(Arc::default(), Pressure::share_factor));
+        tokio::spawn(turns.rounds(Arc::default(), LONG_READS));
         let steps = Arc::new([AtomicU64::new(0), AtomicU64::new(0)]);
         for connection in 0..100 {
             let (class, weight) = [(Class::Lists, 4), (Class::Bulk, 1)][connection as usize % 2];
@@ -271,7 +289,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_stalled_reader_blocks_no_other_and_none_outlives_its_shard() {
         let turns = Arc::new(Turns::default());
-        let rounds = tokio::spawn(turns.rounds(Arc::default(), Pressure::share_factor));
+        let rounds = tokio::spawn(turns.rounds(Arc::default(), LONG_READS));
         let (stalled, other) = (pacer(&turns, Class::Lists, 1, 1), pacer(&turns, Class::Lists, 1, 2));
         while other.turn().now_or_never().is_some() {}
         let mut never_polled_again = Box::pin(stalled.turn());
@@ -287,13 +305,20 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
+    async fn a_step_on_another_thread_uses_up_the_slice() {
+        let pacer = pacer(&Arc::default(), Class::Lists, 1, 1);
+        pacer.charge(SLICE_US.cast_unsigned()).await;
+        assert!(pacer.turn().now_or_never().is_none());
+    }
+
+    #[tokio::test(start_paused = true)]
     async fn under_pressure_lists_get_their_share_of_an_idle_or_a_busy_shard() {
         for (is_busy, late_ms, want) in
             [(false, 0, 18..=22), (true, 25, 18..=22), (true, 50, 4..=6), (false, 9_000, 2..=3)]
         {
             let (turns, pressure) = (Arc::new(Turns::default()), Arc::new(Pressure::default()));
             let (pacer, steps) = (pacer(&turns, Class::Lists, 4, 1), Arc::new(AtomicU64::new(0)));
-            tokio::spawn(turns.rounds(Arc::clone(&pressure), Pressure::share_factor));
+            tokio::spawn(turns.rounds(Arc::clone(&pressure), LONG_READS));
             let counted = Arc::clone(&steps);
             let list = tokio::spawn(async move {
                 while counted.fetch_add(1, Ordering::Relaxed) < 20_000 {

@@ -8,6 +8,7 @@
 //!
 //! INVARIANT: a load is a task of its own, so it releases its files even if the list is never polled again.
 
+use std::pin::pin;
 use std::sync::Arc;
 
 use engine::compression::StoredValue;
@@ -16,11 +17,14 @@ use futures_util::{StreamExt as _, stream};
 use tokio::task::JoinSet;
 
 use super::cursor::Cursor;
+use crate::admission::Pacer;
 use crate::eval::{EngineView, Row, RowValue};
 use crate::types::{Error, Result};
 
 /// Reads of one load that are queued or running at once.
 const READS_MAX: usize = 4;
+/// The CPU time that a list is charged for each, microseconds: the kernel allocates, fills and copies at least 64 KiB of pages.
+const READ_COST_US: u64 = 150;
 /// Misses after which a load stops trying the page cache, and the hits that allow one more.
 const MISSES_MAX: usize = 2;
 const HITS_PER_MISS: usize = 4;
@@ -49,8 +53,8 @@ pub(super) struct Loaded {
 ///
 /// # Errors
 /// [`Error::Compacted`], [`Error::Storage`], [`Error::Stopped`].
-pub(super) async fn load(cursor: Cursor, limits: Limits) -> Result<Loaded> {
-    let mut task = JoinSet::from_iter([read(cursor, limits)]);
+pub(super) async fn load(cursor: Cursor, limits: Limits, pacer: Pacer) -> Result<Loaded> {
+    let mut task = JoinSet::from_iter([read(cursor, limits, pacer)]);
     task.join_next().await.expect("it has a task").unwrap_or(Err(Error::Stopped))
 }
 
@@ -62,7 +66,7 @@ pub(super) fn value_of(row: &Row) -> &Value {
     }
 }
 
-async fn read(cursor: Cursor, limits: Limits) -> Result<Loaded> {
+async fn read(cursor: Cursor, limits: Limits, pacer: Pacer) -> Result<Loaded> {
     let (engine, disk) = (Arc::clone(&cursor.remote.engine), cursor.remote.disk.clone());
     let pin = Arc::new(engine.pin());
     let (mut loaded, extents) = disk.run(move || plan(cursor, limits)).await?;
@@ -74,13 +78,19 @@ async fn read(cursor: Cursor, limits: Limits) -> Result<Loaded> {
             engine.read_extent(&extent)
         })
     };
-    let mut reads = stream::iter(extents).map(start).buffer_unordered(READS_MAX);
+    let paced = stream::iter(extents).then(move |extent| in_turn(pacer.clone(), extent));
+    let mut reads = pin!(paced.map(start).buffer_unordered(READS_MAX));
     while let Some(values) = reads.next().await {
         for (number, value) in values.map_err(|_| Error::Stopped)?? {
             loaded.values[number] = value;
         }
     }
     Ok(loaded)
+}
+
+async fn in_turn(pacer: Pacer, extent: Extent) -> Extent {
+    pacer.charge(READ_COST_US).await;
+    extent
 }
 
 /// Reads the index, and cached values. The values in the returned extents are left empty.

@@ -335,7 +335,8 @@ impl RangePieces {
         let _reserved = self.budget.hold(bytes);
         let keys = self.keys_needed(keys.max(bytes / LOAD_BYTES_PER_KEY));
         let limits = Limits { keys, bytes, keys_only: self.keys_only };
-        let Loaded { rows, values, cursor, bytes } = cold::load(self.cursor.clone(), limits).await?;
+        let Loaded { rows, values, cursor, bytes } =
+            cold::load(self.cursor.clone(), limits, self.pacer.clone()).await?;
         if rows.is_empty() {
             self.cursor = cursor;
         } else {

@@ -249,8 +249,10 @@ impl WatchStream {
                     if let Some(answer) = self.give(changes)? {
                         return Ok(answer);
                     }
-                    // Ending a watcher takes a pass over the queue.
-                    tokio::task::yield_now().await;
+                    if !self.previous_prefetch.is_running() {
+                        // Ending a watcher takes a pass over the queue.
+                        tokio::task::yield_now().await;
+                    }
                     continue;
                 }
                 Some(Queued::Large { watch_id, manner, range, change }) => {

@@ -21,7 +21,7 @@ const CHANGES_AHEAD: usize = 256;
 /// Disk readers that one stream uses at once.
 const READERS_MAX: usize = 4;
 /// The fewest values that are worth another reader.
-const VALUES_PER_READER_MIN: usize = 16;
+const VALUES_PER_READER_MIN: usize = 8;
 
 /// The prefetch of history.
 #[derive(Default)]
@@ -86,6 +86,10 @@ impl PreviousPrefetch {
             })
         });
         PreviousPrefetch { running: running.collect(), covered }
+    }
+
+    pub(super) fn is_running(&self) -> bool {
+        !self.running.is_empty()
     }
 
     /// Waits for the running reads. Cancel safe.

@@ -127,7 +127,7 @@ impl Storage {
         for _ in 0..DISK_READERS {
             let bell = Arc::<Bell>::default();
             let keeper = keepers::keep_disk_reads(Arc::clone(&bell), reader.clone(), Arc::clone(&self.host));
-            let ended = self.start("keelson-disk", Urgency::Usual, keeper.map(Ok))?;
+            let ended = self.start("keelson-disk", Urgency::Prompt, keeper.map(Ok))?;
             self.disk_readers.push((bell, ended));
         }
         Ok(store)
