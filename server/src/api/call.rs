@@ -185,7 +185,7 @@ impl Context {
         Endings {
             stopping: self.stopping.clone(),
             shedding: Some(self.shedding.clone()),
-            leaderless: needs_leader.then(|| self.leaderless.clone()),
+            leaderless: needs_leader.then(|| (self.leaderless.clone(), self.store.clone())),
         }
     }
 }
@@ -206,7 +206,7 @@ pub(super) struct Endings {
     /// `None` for a copy.
     shedding: Option<Flag>,
     /// `None` if the client does not mind.
-    leaderless: Option<Flag>,
+    leaderless: Option<(Flag, Store)>,
 }
 
 impl Endings {
@@ -223,11 +223,50 @@ impl Endings {
                 None => std::future::pending().await,
             }
         }
+        let leaderless = async {
+            match &mut self.leaderless {
+                Some((flag, store)) => until_leaderless(flag, || store.leader().is_some()).await,
+                None => std::future::pending().await,
+            }
+        };
         tokio::select! {
             () = self.stopping.raised() => Refusal::Stopped,
             // After this error, etcd's clients resume the stream at another member.
             () = raised(self.shedding.as_mut()) => Refusal::Stopped,
-            () = raised(self.leaderless.as_mut()) => Refusal::NoLeader,
+            () = leaderless => Refusal::NoLeader,
+        }
+    }
+}
+
+/// The flag stays raised for up to an election timeout after a leader is back. That must not end the streams that start meanwhile.
+async fn until_leaderless(flag: &mut Flag, has_leader: impl Fn() -> bool) {
+    const RECHECK: std::time::Duration = std::time::Duration::from_millis(100);
+    flag.raised().await;
+    while has_leader() {
+        // Boxed, since every stream holds this future.
+        Box::pin(tokio::time::sleep(RECHECK)).await;
+        flag.raised().await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+    use crate::util::flag::FlagPole;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_stream_that_starts_once_the_leader_is_back_stays_open() {
+        for (is_raised, has_leader, ends) in [(true, true, false), (true, false, true), (false, false, false)]
+        {
+            let pole = FlagPole::new();
+            pole.set(is_raised);
+            let mut flag = pole.flag();
+            let ended =
+                tokio::time::timeout(Duration::from_secs(1), until_leaderless(&mut flag, || has_leader))
+                    .await;
+            assert_eq!(ended.is_ok(), ends, "raised: {is_raised}, leader: {has_leader}");
         }
     }
 }
