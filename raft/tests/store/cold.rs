@@ -191,3 +191,26 @@ async fn one_prefetch_of_previous_values_serves_many_responses() {
     assert!(previous.into_iter().eq((0..KEYS).map(value)));
     assert!((1..=3).contains(&waits), "{waits} responses waited for the disk readers");
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_lagging_watcher_prefetches_across_pieces_of_history() {
+    const EVENTS: u64 = 24;
+    let cold = Cold::new(256 << 20).await;
+    for key in 0..EVENTS {
+        cold.server.put(&format!("k{key:03}"), "new").await;
+        // Fills a piece.
+        cold.server.put("other", &"x".repeat(300_000)).await;
+    }
+    let (mut stream, Range { key, range_end, .. }) = (cold.server.store.watch_stream(), all());
+    let start_revision = KEYS.cast_signed() + 2;
+    stream.create(WatchCreate { key, range_end, start_revision, prev_kv: true, ..WatchCreate::default() });
+    assert!(cold.serve(next(&mut stream)).await.0.created);
+    let (mut previous, mut waits) = (Vec::new(), 0);
+    while previous.len() < EVENTS as usize {
+        let (response, of_jobs, _) = cold.serve(next(&mut stream)).await;
+        waits += u32::from(of_jobs > 0);
+        previous.extend(response.events.iter().map(|event| event.prev_kv.expect("it existed").value));
+    }
+    assert!(previous.into_iter().eq((0..EVENTS).map(value)));
+    assert!((1..=5).contains(&waits), "{waits} responses waited for the disk readers");
+}

@@ -238,7 +238,7 @@ impl WatchStream {
                 self.progress_asked = false;
                 self.confirming = Some(self.confirmer.ask());
             }
-            self.catch_up_next = !self.catch_up_next;
+            self.catch_up_next = self.previous_prefetch.take_history_step() || !self.catch_up_next;
             if self.catch_up_next && self.may_catch_up() && self.catch_up_in_turn().await? {
                 continue;
             }

@@ -18,6 +18,8 @@ use crate::watch::sources::Sources;
 
 /// Changes from a miss on whose previous values are prefetched, and then up to the end of a revision.
 const CHANGES_AHEAD: usize = 256;
+/// Steps of history that lagging watchers take while a prefetch runs. They queue the changes for the next one.
+const HISTORY_STEPS: usize = 32;
 /// Disk readers that one stream uses at once.
 const READERS_MAX: usize = 4;
 /// The fewest values that are worth another reader.
@@ -54,6 +56,8 @@ pub(super) struct PreviousPrefetch {
     running: Vec<oneshot::Receiver<()>>,
     /// How many of the stream's next changes it covers.
     pub(super) covered: usize,
+    /// Those left of [`HISTORY_STEPS`].
+    history_steps: usize,
 }
 
 impl PreviousPrefetch {
@@ -85,11 +89,18 @@ impl PreviousPrefetch {
                 }
             })
         });
-        PreviousPrefetch { running: running.collect(), covered }
+        PreviousPrefetch { running: running.collect(), covered, history_steps: HISTORY_STEPS }
     }
 
     pub(super) fn is_running(&self) -> bool {
         !self.running.is_empty()
+    }
+
+    /// Whether a step of history comes before the wait for the running reads.
+    pub(super) fn take_history_step(&mut self) -> bool {
+        let is_due = self.is_running() && self.history_steps > 0;
+        self.history_steps -= usize::from(is_due);
+        is_due
     }
 
     /// Waits for the running reads. Cancel safe.
