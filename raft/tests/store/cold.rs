@@ -1,5 +1,6 @@
 //! Long reads that miss the page cache wait for the disk readers, take few reads, and return what warm ones do.
 
+use std::cell::Cell;
 use std::pin::pin;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -21,6 +22,8 @@ struct Cold {
     server: Server,
     disk: ColdDisk,
     reader: DiskReader,
+    /// The reader's jobs that `serve` has run.
+    jobs: Cell<u64>,
 }
 
 /// Inline, compressible or random.
@@ -50,7 +53,7 @@ impl Cold {
         tokio::time::sleep(Duration::from_secs(1)).await;
         server.upkeep.send_replace(false);
         let reader = server.store.disk_reader().expect("the first call");
-        Cold { server, disk, reader }
+        Cold { server, disk, reader, jobs: Cell::new(0) }
     }
 
     fn take_reads(&self) -> u64 {
@@ -68,6 +71,7 @@ impl Cold {
                 Some(job) = self.reader.next() => {
                     own += self.take_reads();
                     job();
+                    self.jobs.set(self.jobs.get() + 1);
                     of_jobs += self.take_reads();
                 }
             }
@@ -195,22 +199,25 @@ async fn one_prefetch_of_previous_values_serves_many_responses() {
 #[tokio::test(start_paused = true)]
 async fn a_lagging_watcher_prefetches_across_pieces_of_history() {
     const EVENTS: u64 = 24;
-    let cold = Cold::new(256 << 20).await;
-    for key in 0..EVENTS {
-        cold.server.put(&format!("k{key:03}"), "new").await;
-        // Fills a piece.
-        cold.server.put("other", &"x".repeat(300_000)).await;
+    // The history itself misses the cache too, so the replay without previous values is the baseline.
+    let mut jobs = Vec::new();
+    for prev_kv in [false, true] {
+        let cold = Cold::new(256 << 20).await;
+        for key in 0..EVENTS {
+            cold.server.put(&format!("k{key:03}"), "new").await;
+            // Fills a piece.
+            cold.server.put("other", &"x".repeat(300_000)).await;
+        }
+        let (mut stream, Range { key, range_end, .. }) = (cold.server.store.watch_stream(), all());
+        let start_revision = KEYS.cast_signed() + 2;
+        stream.create(WatchCreate { key, range_end, start_revision, prev_kv, ..WatchCreate::default() });
+        let mut previous = Vec::new();
+        while previous.len() < EVENTS as usize {
+            let (response, ..) = cold.serve(next(&mut stream)).await;
+            previous.extend(response.events.iter().map(|event| event.prev_kv.map(|pair| pair.value)));
+        }
+        assert!(previous.into_iter().eq((0..EVENTS).map(|key| prev_kv.then(|| value(key)))));
+        jobs.push(cold.jobs.get());
     }
-    let (mut stream, Range { key, range_end, .. }) = (cold.server.store.watch_stream(), all());
-    let start_revision = KEYS.cast_signed() + 2;
-    stream.create(WatchCreate { key, range_end, start_revision, prev_kv: true, ..WatchCreate::default() });
-    assert!(cold.serve(next(&mut stream)).await.0.created);
-    let (mut previous, mut waits) = (Vec::new(), 0);
-    while previous.len() < EVENTS as usize {
-        let (response, of_jobs, _) = cold.serve(next(&mut stream)).await;
-        waits += u32::from(of_jobs > 0);
-        previous.extend(response.events.iter().map(|event| event.prev_kv.expect("it existed").value));
-    }
-    assert!(previous.into_iter().eq((0..EVENTS).map(value)));
-    assert!((1..=5).contains(&waits), "{waits} responses waited for the disk readers");
+    assert!((jobs[0] + 1..=jobs[0] + EVENTS / 4).contains(&jobs[1]), "jobs without and with: {jobs:?}");
 }
