@@ -154,9 +154,20 @@ fn a_home_leader_that_is_cut_off_from_a_set_hands_over() {
 
 #[test]
 fn other_sets_leave_a_former_leader_whose_disk_is_stalled() {
-    let phase = json!({ "burst": "writes", "fault": "stalled_disk", "hits_last_set": true });
-    let coverage = availability_world_of(Plan { groups: 3, ..Plan::calm(1, 6).with_sets(2) }, 1, 2, phase);
-    assert!(coverage["timed_with_a_stalled_disk"].as_u64() > Some(200), "{coverage}");
+    // In the second world it has a commit without a revision, which it keeps reporting.
+    for (groups, sync_ms) in [(3, 2), (5, 6)] {
+        let phase = json!({ "burst": "writes", "fault": "stalled_disk", "hits_last_set": true });
+        let coverage =
+            availability_world_of(Plan { groups, ..Plan::calm(1, 6).with_sets(2) }, 1, sync_ms, phase);
+        assert!(coverage["timed_with_a_stalled_disk"].as_u64() > Some(200), "{coverage}");
+    }
+}
+
+#[test]
+fn reads_from_other_sets_do_not_wait_for_a_member_whose_disk_is_full() {
+    let phase = json!({ "burst": "writes", "fault": "full_disk" });
+    let coverage = availability_world_of(Plan { groups: 4, ..Plan::calm(1, 6).with_sets(2) }, 1, 2, phase);
+    assert!(coverage["timed_with_a_full_disk"].as_u64() > Some(200), "{coverage}");
 }
 
 #[test]

@@ -2,6 +2,7 @@
 
 use std::io;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use engine::Engine;
@@ -97,7 +98,9 @@ impl PeerService {
             }
             kinds::REPORT => {
                 let report: Report = decode_request(&request)?;
-                self.remote.set_leader(report.group, from);
+                if !self.raft.other_groups.reports.is_superseded(&report) {
+                    self.remote.set_leader(report.group, from);
+                }
                 self.raft.other_groups.report(&report);
                 Bytes::new()
             }
@@ -142,8 +145,12 @@ impl PeerService {
         })
     }
 
+    /// Whether another member of this set would apply an entry much sooner.
     fn lags(&self) -> bool {
-        self.probe.fitness.lock().lags
+        let availability = &self.probe.availability;
+        availability.participation().is_withdrawn()
+            || availability.is_left_behind.load(Ordering::Relaxed)
+            || self.probe.fitness.lock().lags
     }
 
     /// Encodes a response that `member` may use once it has applied the home log up to the index in it.

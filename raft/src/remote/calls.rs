@@ -22,6 +22,8 @@ use crate::types::{Command, Error, HOME, Response, Result, codec};
 
 /// Pause after every member of a set has failed.
 const RETRY_PAUSE: Duration = Duration::from_millis(20);
+/// Members that a command is sent to without a pause: one that knows no leader, one that names it, and the leader.
+const LEADER_ATTEMPTS: usize = 3;
 
 impl Remote {
     /// Sends a request without effects to one member of another set after the other, until one responds with `Some`. `None` means that
@@ -81,8 +83,7 @@ impl Remote {
     {
         let placement = self.applied.placement();
         let (set, request) = (placement.sets.of_group(group), codec::encode(&(group, command)));
-        // A rejection that names the leader is followed at once.
-        for _ in 0..2 {
+        for _ in 0..LEADER_ATTEMPTS {
             let known = self.leaders.lock().get(&group).copied();
             let link_to = |member| self.links.for_group(member, Lane::Requests, group);
             let (member, link) = self.choose(&placement, set, known, link_to).ok_or(Error::NoLeader)?;
@@ -100,7 +101,7 @@ impl Remote {
             match decode::<(Result<At<Response>>, u64, Option<u64>)>(response) {
                 Ok((Err(Error::NoLeader), _, leader)) => {
                     attempt.replace(leader.unwrap_or(next));
-                    if leader.is_none_or(|leader| leader == member) {
+                    if leader == Some(member) {
                         break;
                     }
                 }

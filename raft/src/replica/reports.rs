@@ -45,6 +45,11 @@ impl Reports {
         }
     }
 
+    /// Whether a later leader has reported. A former leader with a stalled disk repeats its last report for as long as the stall lasts.
+    pub(crate) fn is_superseded(&self, report: &Report) -> bool {
+        self.committed(report.group).is_some_and(|known| known.term > report.committed.term)
+    }
+
     /// This member's copy of a group's log has a committed lock.
     pub(crate) fn add_lock(&self, group: GroupId, index: u64, txn: TxnId) {
         self.groups.lock().entry(group).or_default().locks.insert((index, txn));
