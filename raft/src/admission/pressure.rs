@@ -23,7 +23,7 @@ const DELAY_MAX: Duration = Duration::from_micros(500);
 /// The lateness up to which long reads keep their whole share. Beyond it, the share falls with the square of the lateness.
 const LATENESS_TOLERATED: Duration = Duration::from_millis(25);
 /// The least part of their share that long reads keep, so that they finish.
-const SHARE_FACTOR_MIN: f64 = 0.125;
+const SHARE_FACTOR_MIN: f64 = 0.0625;
 
 /// The last signs of late work and of a busy shard. One for the whole member.
 #[derive(Default)]

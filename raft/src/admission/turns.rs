@@ -314,7 +314,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn under_pressure_lists_get_their_share_of_an_idle_or_a_busy_shard() {
         for (is_busy, late_ms, want) in
-            [(false, 0, 18..=22), (true, 25, 18..=22), (true, 50, 4..=6), (false, 9_000, 2..=3)]
+            [(false, 0, 18..=22), (true, 25, 18..=22), (true, 50, 4..=6), (false, 9_000, 1..=2)]
         {
             let (turns, pressure) = (Arc::new(Turns::default()), Arc::new(Pressure::default()));
             let (pacer, steps) = (pacer(&turns, Class::Lists, 4, 1), Arc::new(AtomicU64::new(0)));
