@@ -31,9 +31,11 @@ keys() { ctl get /load/ --prefix --count-only -w fields | awk '/"Count"/ { print
 lease=$(ctl lease grant 3600 | awk '{ print $2 }')
 
 for round in $(seq "$rounds"); do
-  # Ends with the first refusal: its status is 1 then.
-  "$BIN/keelson-load" put --endpoint "$url" --connections 8 --calls 8 --keys 50000 --seed "$round" --seconds 25 \
-    --json >"$mount.json" && { echo "round $round: the disk was not filled"; exit 1; }
+  # The load's status is 1 once a put is rejected.
+  deadline=$((SECONDS + 300))
+  while "$BIN/keelson-load" put --endpoint "$url" --connections 8 --calls 8 --keys 50000 --seed "$round" --seconds 10 --json >"$mount.json"; do
+    [ "$SECONDS" -lt "$deadline" ] || { echo "round $round: the disk was not filled"; exit 1; }
+  done
   kill -0 "$MEMBER_PID" || { echo "round $round: the server has ended"; exit 1; }
   ctl put marker "$round" >/dev/null 2>&1 && { echo "round $round: a put was taken on a full disk"; exit 1; }
   free=$(df -m --output=avail "$mount" | tail -1)
