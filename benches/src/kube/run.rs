@@ -206,6 +206,15 @@ impl Filled {
     }
 }
 
+/// Makes a linearizable read at each member. A watch at a member that is behind would receive the end of the fill as events.
+async fn wait_for_members(endpoint: &Endpoint) -> Result<(), Failure> {
+    let request = frame(&wire::RangeRequest { key: REGISTRY.into(), ..Default::default() });
+    for _ in 0..endpoint.members() {
+        Connection::open(endpoint).await?.unary(path::RANGE, request.clone()).await?;
+    }
+    Ok(())
+}
+
 fn shape(endpoint: &Endpoint, apiservers: usize) -> Shape {
     let watchers = RESOURCES * apiservers;
     Shape {
@@ -322,6 +331,7 @@ pub(crate) async fn run(options: &Options) -> Result<Report, Failure> {
 /// As [`run`].
 pub(crate) async fn run_filled(options: &Options, filled: Filled) -> Result<Report, Failure> {
     let (cluster, Filled { objects, names, contents, random, fill_nanos, .. }) = (&options.cluster, filled);
+    wait_for_members(&options.endpoint).await?;
     let mut crowd = Crowd::gather(&shape(&options.endpoint, cluster.apiservers)).await?;
     // Two calls of three are transactions.
     let connections = crowd.connections.iter().map(|connection| connection.for_method(path::TXN));

@@ -76,15 +76,18 @@ impl Figures {
         let interval = |part: &Value| {
             Some((part["end_seconds"].as_f64()?, p99_ms(part, &part["heartbeat_latency_us"])?))
         };
+        let parts = report["stretches"].as_array().filter(|parts| !parts.is_empty())?;
+        // The report's own rate also counts the wait for the last lists, during which nothing is written.
+        let rates: f64 = parts.iter().map(|part| part["writes_per_second"].as_f64()).sum::<Option<f64>>()?;
         Some(Figures {
             errors: report["errors"].as_f64()?,
-            writes_per_second: report["writes_per_second"].as_f64()?,
+            writes_per_second: rates / parts.len() as f64,
             p99_ms: p99_ms(report, &report["kinds"][HEARTBEAT]["latency_us"])?,
             restart_seconds: report["kinds"][API_SERVER_START]["latency_us"]["max"]
                 .as_f64()
                 .map(|us| us / 1e6),
             peak_bytes: report["server"]["resident_bytes_peak"].as_f64()?,
-            intervals: report["stretches"].as_array()?.iter().map(interval).collect::<Option<_>>()?,
+            intervals: parts.iter().map(interval).collect::<Option<_>>()?,
         })
     }
 
@@ -115,6 +118,9 @@ pub(crate) async fn run(options: &Options, side: Side, nodes: u32, seconds: u32)
     members.kill()?;
     remove(&options.data(side))?;
     let read = |report: Value| {
+        if report["errors"] != 0 {
+            eprintln!("  errors: {}", report["error_kinds"]);
+        }
         Figures::of(&report).ok_or_else(|| {
             Failure::Transport(format!(
                 "no heartbeat or interval was measured; errors: {}",
