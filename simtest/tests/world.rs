@@ -171,6 +171,13 @@ fn reads_from_other_sets_do_not_wait_for_a_member_whose_disk_is_full() {
 }
 
 #[test]
+fn a_member_is_replaced_although_connections_take_over_a_second() {
+    let actions = json!([[0, { "replace": { "member": 1, "as_learner": true } }]]);
+    let phase = json!({ "burst": "writes", "connect_ms": 1_300, "actions": actions });
+    assert_eq!(availability_world(3, 1, 2, phase)["member_changes_before_timing"], 1);
+}
+
+#[test]
 fn a_member_serves_after_a_transfer_to_one_that_never_starts() {
     let phase = json!({ "burst": "writes", "actions": [[0, { "add": { "is_learner": false } }]] });
     assert_eq!(availability_world(1, 1, 2, phase)["member_changes_before_timing"], 1);

@@ -914,13 +914,13 @@ async fn comes_free(members: Vec<Client>) -> Result<(), String> {
 
 /// A connection to `host`, made when it is needed and again after it broke.
 fn channel(network: &Network, host: Host) -> Channel {
-    let network = network.clone();
+    let (network, connect_timeout) = (network.clone(), network.connect_delay() + Duration::from_secs(1));
     let connector = tower::service_fn(move |_: http::Uri| {
         let network = network.clone();
         async move { network.connect(CLIENTS, host, Port::Client).await.map(TokioIo::new) }
     });
     Endpoint::from_static("http://member")
-        .connect_timeout(Duration::from_secs(1))
+        .connect_timeout(connect_timeout)
         .http2_keep_alive_interval(Duration::from_secs(10))
         .keep_alive_timeout(Duration::from_secs(5))
         .keep_alive_while_idle(true)

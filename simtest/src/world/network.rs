@@ -278,6 +278,10 @@ impl Network {
         self.0.lock().connect_delay = delay;
     }
 
+    pub(super) fn connect_delay(&self) -> Duration {
+        self.0.lock().connect_delay
+    }
+
     /// Takes connections to a port of `host` from now on.
     pub(super) fn listen(&self, host: Host, port: Port) -> Listener {
         self.0.lock().listeners.insert((host, port), Backlog::default());
@@ -289,7 +293,7 @@ impl Network {
     /// # Errors
     /// `ConnectionRefused` if nobody listens; it waits for as long as nobody answers.
     pub(super) async fn connect(&self, from: Host, to: Host, port: Port) -> io::Result<Stream> {
-        let delay = self.0.lock().connect_delay;
+        let delay = self.connect_delay();
         if !delay.is_zero() {
             tokio::time::sleep(delay).await;
         }
