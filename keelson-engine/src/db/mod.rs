@@ -404,7 +404,7 @@ impl Db {
 
     /// Returns a handle of the keyspace `name`, without reading or writing anything.
     ///
-    /// The first put into a named keyspace raises the store to format 5, which release 26ac069 and earlier ones cannot open.
+    /// The first put into a named keyspace raises the store to format 5, which releases before 0.1.1 cannot open.
     ///
     /// # Errors
     /// [`Error::Refused`] unless the name has 1 to 255 bytes.
