@@ -19,7 +19,7 @@ define_client go 'build go'
 define_client java 'build mvn'
 define_client patroni 'build python3'
 define_client python 'build python3'
-define_client rust 'build cargo'
+define_client rust 'build cargo protoc'
 
 define compat/backup "$loaded etcd" "etcd restores Keelson's snapshot, and the reverse"
 quick --keys 2000
