@@ -42,8 +42,8 @@ if [ ! -d "$copy/target" ] && [ -d "target/$PROFILE" ]; then
   cp -a "target/$PROFILE" "$copy/target/"
 fi
 packages=(-p simtest)
-# As they are built for other purposes, or else other features of theirs would be built anew.
-[ "$PROFILE" != release ] || packages=(-p server -p benches -p simtest)
+# Selects the same features as the release build of scripts/tests/run, so that its dependencies are reused.
+[ "$PROFILE" != release ] || packages=(--workspace --bin simtest)
 (cd "$copy" && cargo build --quiet --profile "$PROFILE" "${packages[@]}")
 
 # The first seed that fails from $from on in a world of so many members and groups, with what is wrong; nothing if none does.
