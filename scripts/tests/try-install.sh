@@ -9,7 +9,8 @@
 #   crates   One new crate runs the example of keelson-engine's README against the .crate file, another against the package `engine`.
 #
 # Servers run in a private network namespace, and the package goes into a throwaway overlay of this machine's root.
-# env: BINARY is used instead of `cargo install`; PEERS (default ~/.cache/keelson-peers) has bin/etcdctl; TMPDIR.
+# env: BINARY is used instead of `cargo install`, and PACKAGE instead of packaging it. OLD_PACKAGE, that of an earlier release, is
+#      installed first and then upgraded. PEERS (default ~/.cache/keelson-peers) has bin/etcdctl; TMPDIR.
 set -euo pipefail
 # shellcheck source=scripts/lib.sh
 . "$(dirname "$(realpath "$0")")/../lib.sh"
@@ -31,8 +32,8 @@ isolated() {
   local as_root=()
   [ "$(id -u)" = 0 ] || as_root=(--map-root-user)
   export -f try_binary try_package expect serve write_key read_key await etcdctl_at stop_processes
-  WORK=$WORK BINARY=$BINARY PACKAGE=${PACKAGE:-} unshare "${as_root[@]}" --mount --net --pid --fork --kill-child --mount-proc \
-    bash -euo pipefail -c "ip link set lo up; $1"
+  WORK=$WORK BINARY=${BINARY:-} PACKAGE=${PACKAGE:-} OLD_PACKAGE=${OLD_PACKAGE:-} \
+    unshare "${as_root[@]}" --mount --net --pid --fork --kill-child --mount-proc bash -euo pipefail -c "ip link set lo up; $1"
 }
 
 try_binary() {
@@ -54,10 +55,11 @@ try_package() {
   # An empty /run keeps the package's scripts away from this machine's systemd.
   mount -t tmpfs run "$root/run"
   cp "$PACKAGE" "$root/run/keelson.deb"
+  cp "${OLD_PACKAGE:-$PACKAGE}" "$root/run/first.deb"
   inside() { env -i PATH=/usr/sbin:/usr/bin:/sbin:/bin chroot "$root" "$@"; }
   unit() { sed -n "s/^$1=//p" "$root/lib/systemd/system/keelson.service"; }
 
-  inside dpkg --install /run/keelson.deb
+  inside dpkg --install /run/first.deb
   if [ -x "$root/usr/bin/systemd-analyze" ]; then
     expect "systemd-analyze verify" "$(inside systemd-analyze verify --recursive-errors=no /lib/systemd/system/keelson.service 2>&1)" ''
   else
@@ -74,8 +76,13 @@ try_package() {
   stop_processes TERM "$server"
 
   echo '# edited' >>"$root/etc/keelson/keelson.yaml"
-  inside dpkg --install /run/keelson.deb
+  # Like `apt upgrade`, these options install only a higher version.
+  inside dpkg --install ${OLD_PACKAGE:+--refuse-downgrade --skip-same-version} /run/keelson.deb
+  dpkg-deb --fsys-tarfile "$PACKAGE" | tar -xO ./usr/bin/keelson | cmp - "$root/usr/bin/keelson"
   expect "configuration after an upgrade" "$(tail -1 "$root/etc/keelson/keelson.yaml")" '# edited'
+  serve "${command[@]}"
+  read_key
+  stop_processes TERM "$server"
   inside dpkg --purge keelson
   inside dpkg --install /run/keelson.deb
   serve "${command[@]}"
@@ -107,6 +114,11 @@ if [ -n "${BINARY:-}" ]; then
   BINARY=$(realpath -m "$BINARY")
   need "BINARY must be a keelson binary" "$BINARY"
 fi
+for name in PACKAGE OLD_PACKAGE; do
+  [ -n "${!name:-}" ] || continue
+  [ "$(dpkg-deb --field "${!name}" Package)" = keelson ] || reject "$name must be a Debian package of keelson"
+  declare "$name=$(realpath "${!name}")"
+done
 WORK=$(mktemp -d -t keelson-install.XXXXXX)
 trap 'rm -rf "$WORK"' EXIT
 cd "$WORK"
@@ -114,7 +126,7 @@ export CARGO_TARGET_DIR=$WORK/target
 git clone --quiet "$ROOT" clone
 url=file://$WORK/clone
 
-if [[ -z ${BINARY:-} && " $* " =~ \ (binary|deb)\  ]]; then
+if [[ -z ${BINARY:-} && (" $* " = *" binary "* || (" $* " = *" deb "* && -z ${PACKAGE:-})) ]]; then
   step cargo install --locked --git "$url" --root "$WORK/installed" server
   BINARY=$WORK/installed/bin/keelson
   echo "installed $(($(stat -c %s "$BINARY") / 1000000)) MB"
@@ -124,7 +136,7 @@ for part; do
   case $part in
   binary) step isolated try_binary ;;
   deb)
-    PACKAGE=$(step clone/scripts/release/deb.sh "$BINARY" "$WORK")
+    [ -n "${PACKAGE:-}" ] || PACKAGE=$(step clone/scripts/release/deb.sh "$BINARY" "$WORK")
     step isolated try_package
     ;;
   crates)
