@@ -42,3 +42,15 @@ pub enum Error {
         reason: String,
     },
 }
+
+/// The message of an error, followed by those of its sources. An HTTP client's own message says only that it could not connect.
+pub fn with_sources(error: &dyn std::error::Error) -> String {
+    let mut text = error.to_string();
+    for cause in std::iter::successors(error.source(), |cause| cause.source()) {
+        let cause = cause.to_string();
+        if !text.contains(&cause) {
+            text = format!("{text}: {cause}");
+        }
+    }
+    text
+}

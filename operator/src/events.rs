@@ -11,6 +11,7 @@ use kube::Client;
 use kube::runtime::events::{Event, EventType, Recorder, Reporter};
 use tokio::time::timeout;
 
+use crate::error::with_sources;
 use crate::hands::MANAGER;
 
 /// The API server's limit.
@@ -75,7 +76,7 @@ impl Sender {
 
 async fn publish(recorder: &Recorder, event: &Event, regarding: &ObjectReference) -> Result<(), String> {
     let sent = timeout(TIMEOUT, recorder.publish(event, regarding)).await.map_err(|_| "no response")?;
-    sent.map_err(|error| error.to_string())
+    sent.map_err(|error| with_sources(&error))
 }
 
 #[cfg(test)]

@@ -15,6 +15,7 @@ use serde_json::{Value, json};
 use crate::api::{EXPIRES_AT, SINCE};
 use crate::cluster::{EXCLUDE_FROM_LOAD_BALANCERS, EXCLUDED_BY_US, Node, Notice, STALE_NOTICES};
 use crate::drain::{Action, LOCK, Lock, PodId, TAINT};
+use crate::error::with_sources;
 
 /// Who writes, in `metadata.managedFields`.
 pub const MANAGER: &str = "keelson-operator";
@@ -57,7 +58,7 @@ pub async fn carry_out(client: &Client, node: &Node, action: &Action) -> Answer 
             _ if is_denied(&status) => Answer::Denied(words(&status)),
             _ => Answer::Failed(words(&status)),
         },
-        Err(error) => Answer::Failed(error.to_string()),
+        Err(error) => Answer::Failed(with_sources(&error)),
     }
 }
 

@@ -35,4 +35,4 @@ pub mod text;
 mod version;
 mod window;
 
-pub use error::Error;
+pub use error::{Error, with_sources};

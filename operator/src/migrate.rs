@@ -4,11 +4,11 @@ use clap::error::ErrorKind;
 use jiff::Timestamp;
 use kube::api::PostParams;
 use kube::{Api, ResourceExt as _};
-use operator::Error;
 use operator::api::NodeMigration;
 use operator::hands::MANAGER;
 use operator::source::clusterman::{self, POOL};
 use operator::source::{manifests, server};
+use operator::{Error, with_sources};
 
 use crate::cli::{FromFlags, Migrate};
 use crate::{documents, say, wait_for};
@@ -54,7 +54,7 @@ async fn create(migrations: &[NodeMigration], context: Option<&str>) -> Result<(
                         .to_owned()
                 }
                 kube::Error::Api(status) => status.message,
-                error => error.to_string(),
+                error => with_sources(&error),
             },
         })?;
         say(&format!("nodemigration/{name} created\n"));

@@ -15,6 +15,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::Key;
 use super::store::{Kept, Store};
+use crate::error::with_sources;
 
 /// Objects per page. A page is in memory untrimmed, so this sets the peak: about 80 kB for each ordinary pod.
 const PAGE: u32 = 50;
@@ -61,7 +62,7 @@ pub(super) async fn follow<T: Kept>(
                     let code = status_code(&error);
                     // An expired version is routine.
                     if code != Some(410) {
-                        fail(&error.to_string());
+                        fail(&with_sources(&error));
                     }
                     backoff.wait().await;
                     // 504: the version is ahead of the server's, as after a restore from a backup.
@@ -91,7 +92,7 @@ async fn list<T: Kept>(
     let mut all = Vec::new();
     loop {
         let event = timeout(PAGE_TIMEOUT, events.next()).await.map_err(|_| "the list request timed out")?;
-        match event.ok_or("the watcher has stopped")?.map_err(|error| error.to_string())? {
+        match event.ok_or("the watcher has stopped")?.map_err(|error| with_sources(&error))? {
             Event::InitApply(object) => all.extend(T::keep(object).map_err(|odd| fail(&odd.reason))),
             Event::InitDone => return Ok(all),
             Event::Init | Event::Apply(_) | Event::Delete(_) => {}

@@ -9,6 +9,7 @@ use tokio::time::timeout;
 
 use super::{Controller, Trouble};
 use crate::api::{NodeDrain, NodeDrainStatus};
+use crate::error::with_sources;
 use crate::error_budget::Scope;
 use crate::hands::{MANAGER, is_denied};
 
@@ -29,7 +30,7 @@ impl Controller {
             Ok(Ok(answer)) => Ok(answer),
             Ok(Err(kube::Error::Api(status))) if matches!(status.code, 404 | 409) => Err(Trouble::Stale),
             Ok(Err(kube::Error::Api(status))) if is_denied(&status) => Err(Trouble::Denied(status.message)),
-            Ok(Err(error)) => Err(Trouble::Failed(error.to_string())),
+            Ok(Err(error)) => Err(Trouble::Failed(with_sources(&error))),
             Err(_) => Err(Trouble::Failed("the API server does not answer".to_owned())),
         };
         self.heard(&Scope::ApiServer, !matches!(answer, Err(Trouble::Failed(_))));

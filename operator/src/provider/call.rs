@@ -8,6 +8,7 @@ use http::request::Builder;
 use http::{Request, Response, StatusCode, Uri};
 use reqwest::{Certificate, ClientBuilder, redirect};
 
+use crate::error::with_sources;
 use crate::proxy::Proxy;
 
 /// For a whole request, with its response body.
@@ -30,13 +31,14 @@ impl Http {
         if let Some(file) = ca_file {
             let invalid = |reason: String| format!("{}: {reason}", file.display());
             let pem = std::fs::read(file).map_err(|error| invalid(error.to_string()))?;
-            let certificates = Certificate::from_pem_bundle(&pem).map_err(|error| invalid(causes(&error)))?;
+            let certificates =
+                Certificate::from_pem_bundle(&pem).map_err(|error| invalid(with_sources(&error)))?;
             if certificates.is_empty() {
                 return Err(invalid("it contains no PEM certificate".to_owned()));
             }
             builder = builder.tls_certs_only(certificates);
         }
-        builder.build().map(Self).map_err(|error| causes(&error))
+        builder.build().map(Self).map_err(|error| with_sources(&error))
     }
 
     /// Builds and sends a request.
@@ -52,7 +54,7 @@ impl Http {
     pub(super) async fn send(&self, request: Request<Bytes>) -> Result<Response<Bytes>, String> {
         // The rest of a URL may be secret.
         let host = request.uri().host().unwrap_or_default().to_owned();
-        let failed = |error: reqwest::Error| format!("{host}: {}", causes(&error.without_url()));
+        let failed = |error: reqwest::Error| format!("{host}: {}", with_sources(&error.without_url()));
         let mut response = self.0.execute(request.try_into().map_err(failed)?).await.map_err(failed)?;
         let mut body = Vec::new();
         while let Some(chunk) = response.chunk().await.map_err(failed)? {
@@ -100,18 +102,6 @@ pub(super) fn url(text: &str) -> Result<String, String> {
 pub(super) fn origin(text: &str) -> Result<String, String> {
     let url = url(text)?;
     Ok(url.split(['/', '?']).take(3).collect::<Vec<_>>().join("/"))
-}
-
-/// An error with its chain of causes.
-pub(super) fn causes(error: &dyn std::error::Error) -> String {
-    let mut text = error.to_string();
-    for cause in std::iter::successors(error.source(), |cause| cause.source()) {
-        let cause = cause.to_string();
-        if !text.contains(&cause) {
-            text = format!("{text}: {cause}");
-        }
-    }
-    text
 }
 
 /// The start of a text from another system, for an error message.

@@ -19,6 +19,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::json;
 
 use crate::api::{CauseKind, Machine, NodeDrain};
+use crate::error::with_sources;
 use crate::proxy::Proxy;
 
 pub use ec2::Ec2;
@@ -168,7 +169,7 @@ impl Providers {
                 let patch = Patch::Merge(json!({ "metadata": { "annotations": { key: value } } }));
                 let nodes = Api::<Node>::all(client.clone());
                 let patched = nodes.patch(&request.node, &PatchParams::default(), &patch).await;
-                patched.map(|_| false).map_err(|error| error.to_string())
+                patched.map(|_| false).map_err(|error| with_sources(&error))
             }
         }
     }

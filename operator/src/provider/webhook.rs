@@ -12,6 +12,7 @@ use tokio::time::timeout;
 
 use super::call::{self, Http};
 use super::{Request, hex};
+use crate::error::with_sources;
 use crate::proxy::Proxy;
 
 /// Where it is, and how it knows who asks.
@@ -86,7 +87,7 @@ impl Reached {
                     kube::Result::<_>::Ok(http::Response::from_parts(head, body.collect_bytes().await?))
                 };
                 let response = timeout(call::TIMEOUT, exchange).await.map_err(|_| "it does not answer")?;
-                response.map_err(|error| error.to_string())?
+                response.map_err(|error| with_sources(&error))?
             }
         };
         match response.status() {

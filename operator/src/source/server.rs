@@ -14,7 +14,7 @@ use serde::de::DeserializeOwned;
 
 use crate::api::{NodeDrain, NodeMigration, NodePolicy};
 use crate::cluster::{Cluster, Sums, Workload};
-use crate::error::Error;
+use crate::error::{Error, with_sources};
 use crate::proxy::{self, Proxy, process_environment};
 
 /// Objects asked for at once.
@@ -109,7 +109,7 @@ pub async fn read_around(client: &Client, name: &str) -> Result<Cluster, Error> 
 fn refused(what: String, error: &kube::Error) -> Error {
     let reason = match error {
         kube::Error::Api(status) => status.message.clone(),
-        error => error.to_string(),
+        error => with_sources(error),
     };
     Error::Server { what, reason }
 }
@@ -134,5 +134,20 @@ where
             Some(token) if !token.is_empty() => params = params.continue_token(&token),
             _ => return Ok(kept),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_failed_connection_names_its_cause() {
+        let unlistened = tokio::net::TcpSocket::new_v4().unwrap();
+        unlistened.bind(([127, 0, 0, 1], 0).into()).unwrap();
+        let url = format!("http://{}", unlistened.local_addr().unwrap());
+        let client = Client::try_from(Config::new(url.parse().unwrap())).unwrap();
+        let message = read(&client).await.map(drop).unwrap_err().to_string();
+        assert!(message.contains("Connection refused"), "{message}");
     }
 }

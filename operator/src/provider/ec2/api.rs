@@ -11,6 +11,7 @@ use serde::Deserialize;
 use serde::de::{DeserializeOwned, IgnoredAny};
 
 use super::credentials::Credentials;
+use crate::error::with_sources;
 use crate::provider::Environment;
 use crate::provider::call::{self, Http};
 
@@ -123,7 +124,7 @@ impl Api {
             failed(format!(
                 "no credentials from {}: {}",
                 self.credential_source,
-                call::quote(&call::causes(&error))
+                call::quote(&with_sources(&error))
             ))
         })?;
         let response = self.http.send(http::Request::from_parts(head, body)).await.map_err(failed)?;

@@ -20,6 +20,7 @@ use tokio::time::timeout;
 use super::call::{self, Http};
 use super::{Environment, Request};
 use crate::cluster::Node;
+use crate::error::with_sources;
 use crate::proxy::Proxy;
 use api::Api;
 
@@ -97,7 +98,7 @@ impl Reached {
         let (node, peers) = timeout(call::TIMEOUT, self.read_nodes(request))
             .await
             .map_err(|_| "reading nodes timed out")?
-            .map_err(|error| format!("cannot read nodes: {error}"))?;
+            .map_err(|error| format!("cannot read nodes: {}", with_sources(&error)))?;
         match node {
             // Nothing is left to delete by mistake.
             None if peers.is_empty() => Ok(()),

@@ -7,6 +7,7 @@ use http::StatusCode;
 use serde::Deserialize;
 use tokio::time::timeout;
 
+use crate::error::with_sources;
 use crate::provider::Environment;
 use crate::provider::call::{self, Http};
 
@@ -35,7 +36,7 @@ impl Credentials {
         match self {
             Self::KeyFile(account) => match timeout(call::TIMEOUT, account.token(&[SCOPE])).await {
                 Ok(Ok(token)) => Ok(token.as_str().to_owned()),
-                Ok(Err(error)) => Err(format!("no access token for {KEY_FILE}: {}", call::causes(&error))),
+                Ok(Err(error)) => Err(format!("no access token for {KEY_FILE}: {}", with_sources(&error))),
                 Err(_) => Err(format!("no access token for {KEY_FILE}: the request timed out")),
             },
             Self::Metadata { origin } => from_metadata(http, origin)
