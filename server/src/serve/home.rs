@@ -10,6 +10,7 @@ use http::Request;
 use hyper::body::Incoming;
 use hyper::service::service_fn;
 use tokio::signal::unix::{SignalKind, signal};
+use tokio::task::JoinSet;
 use tonic::body::Body;
 
 use super::connection::Connections;
@@ -272,7 +273,9 @@ fn answer_early(
     has_member
 }
 
-/// Starts the shards and accepts connections for them. What it gives ends once all connections have.
+/// Starts the shards and accepts connections for them. The returned future ends once they have drained.
+///
+/// Peers may connect until then. They do so on first use, so a new leader may need a connection to commit this member's last requests.
 async fn serve_all(
     member: Member,
     settings: &Settings,
@@ -304,10 +307,19 @@ async fn serve_all(
     let (for_peers, for_clients): (Vec<_>, Vec<_>) =
         listeners.into_iter().partition(|listener| listener.surface == Surface::Peer);
     // Others must reach this member before it can serve. The home shard takes their connections, and passes on those of other groups.
+    let ((late_door, late_arrivals), drained) = (shard::door(), FlagPole::new());
+    let mut peer_tasks = JoinSet::new();
+    peer_tasks.spawn(shard::serve_until(&member, late_arrivals, drained.flag()));
     for listener in for_peers {
         announce(&listener);
-        let give = giving(&doors[..1]);
-        tokio::spawn(accept(listener, give, Arc::clone(&budget), member.stopping()));
+        let usual =
+            accept(Arc::clone(&listener), giving(&doors[..1]), Arc::clone(&budget), member.stopping());
+        let late =
+            accept(listener, giving(std::slice::from_ref(&late_door)), Arc::clone(&budget), drained.flag());
+        peer_tasks.spawn(async move {
+            usual.await;
+            late.await;
+        });
     }
     member.joined().await;
     has_member.set(true);
@@ -331,6 +343,8 @@ async fn serve_all(
             let _ = ended.await;
         }
         let _ = home.await;
+        drained.set(true);
+        peer_tasks.shutdown().await;
     })
 }
 

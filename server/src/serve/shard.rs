@@ -93,6 +93,15 @@ pub(super) fn serve(
     serve_with(member.parts(), member.connections(), arrivals, member.stopping(), release_memory)
 }
 
+/// Serves what arrives until `over` is raised, even while the member stops.
+pub(super) fn serve_until(
+    member: &Member,
+    arrivals: Arrivals,
+    over: Flag,
+) -> impl Future<Output = ()> + use<> {
+    serve_with(member.parts(), member.connections(), arrivals, over, || {})
+}
+
 async fn serve_with(
     parts: Arc<Parts>,
     connections: Connections,

@@ -63,10 +63,15 @@ impl Running {
         self.0.id()
     }
 
-    /// Ends it by `signal`; panics if that does not end it well.
-    pub fn end(mut self, signal: &str) {
+    /// Sends `signal`, without waiting for its effect.
+    pub fn signal(&self, signal: &str) {
         let sent = Command::new("kill").args(["-s", signal, &self.0.id().to_string()]).status();
         assert!(sent.expect("kill runs").success());
+    }
+
+    /// Ends it by `signal`; panics if that does not end it well.
+    pub fn end(mut self, signal: &str) {
+        self.signal(signal);
         let deadline = Instant::now() + DEADLINE;
         while self.0.try_wait().expect("its state").is_none() {
             assert!(Instant::now() < deadline, "{signal} does not end it");

@@ -28,6 +28,7 @@ mod recovery;
 mod reference;
 mod releases;
 mod restore;
+mod rolling_restart;
 mod secrets;
 mod sets;
 mod shedding;

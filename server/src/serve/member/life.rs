@@ -2,7 +2,7 @@
 //!
 //! The process gives it a directory, threads and sockets (`home`); a simulation gives it a world of its own.
 //!
-//! ORDER OF THE END: no new connection; streams end; another member leads, if this one did; what is under way is answered,
+//! ORDER OF THE END: no new client connection; streams end; another member leads, if this one did; what is under way is answered,
 //! for a few seconds at most; the store ends; the log is written out; its keepers end.
 //!
 //! A member that was away for too long ends in the same order, to be started again at once: it then gets a new store from the others.
