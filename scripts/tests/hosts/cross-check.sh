@@ -16,4 +16,6 @@ shift
 libraries=$(cargo metadata --locked --format-version 1 --filter-platform "$target" |
   jq -r '.packages[] | select(any(.dependencies[]; .name == "cc" and .kind == "build")) | .links // empty')
 for library in $libraries; do options+=(--config "target.$target.$library.rustc-link-lib=[]"); done
+# psm assembles a file without declaring a native library. Its result is never linked, so tools that do nothing suffice.
+export "CC_${target//-/_}=true" "AR_${target//-/_}=true"
 cargo check --locked --target "$target" "${options[@]}" "${@/#/--package=}"
