@@ -151,7 +151,7 @@ impl DirDisk {
             Ok(name) => name.map(|name| {
                 format!(
                     "{path} is on {name}, a copy-on-write file system: if it fills up, deletes and compactions may fail too; \
-                     keep free space on it, or use ext4"
+                     keep free space on it, or use ext4 or XFS"
                 )
             }),
             Err(error) => Some(format!("cannot determine the file system of {path}: {error}")),
