@@ -353,6 +353,7 @@ impl Base {
                 other_groups: self.other_groups.clone(),
                 engine: self.engine.clone(),
                 has_rejected_entries: false.into(),
+                append_bytes: 0.into(),
                 availability: self.availability.clone(),
                 corrupt: self.corrupt.clone(),
                 lifecycle: self.lifecycle.clone(),

@@ -326,6 +326,40 @@ async fn a_needed_member_survives_a_backlog_beyond_its_reserve() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_member_survives_pipelined_appends_that_fit_only_one_at_a_time() {
+    for groups in [1, 3] {
+        let mut cluster = cluster_of(groups).await;
+        // Only the log writes, as in a small store with the default sizes.
+        cluster.options.log.segment_bytes = 8 << 20;
+        cluster.options.memtable_bytes_max = 8 << 20;
+        cluster.options.log_bytes_max_since_flush = 64 << 20;
+        for id in 1..=3 {
+            cluster.kill(id).await;
+            cluster.open(id).await;
+        }
+        let (leader, full, other) = roles(&cluster).await;
+        write(&cluster, full, 1).await;
+        disk(&mut cluster, full).set_room(0);
+        timeout(DEADLINE, cluster.store(full).until_available(false)).await.expect("it withdraws");
+        sleep(Duration::from_secs(2)).await;
+        for key in KEYS.iter().cycle().take(120) {
+            cluster.server(leader).put(key, &"v".repeat(40_000)).await;
+        }
+        cluster.kill(other).await;
+        // An append carries up to 1 MiB. After the first, several arrive during one sync.
+        cluster.server(full).sync_time.send_replace(Duration::from_millis(20));
+        disk(&mut cluster, full).set_room(2560 << 10);
+        sleep(Duration::from_secs(10)).await;
+        let failure = cluster.store(full).engine().log().poisoned();
+        assert!(failure.is_none(), "{groups} groups: {failure:?}");
+        let revision = cluster.store(leader).revision();
+        assert!(cluster.store(full).revision() < revision, "the backlog does not fit");
+        disk(&mut cluster, full).set_room(1 << 30);
+        eventually("it catches up", || cluster.store(full).revision() == revision).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_member_is_left_behind_only_while_a_majority_serves_without_it() {
     const SOON: Duration = Duration::from_secs(5);
     for (groups, is_full) in [(1, true), (1, false), (3, true), (3, false)] {

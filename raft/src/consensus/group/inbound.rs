@@ -2,7 +2,7 @@
 
 use std::io;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use bytes::Bytes;
 use engine::Engine;
@@ -23,7 +23,7 @@ use crate::local::identity::Division;
 use crate::replica::{AppliedState, Availability, CorruptFiles, Lifecycle, OtherGroups, Participation, Tail};
 use crate::types::{Error, FormatVersion};
 
-/// Entries from this size on are checked against the free space even before maintenance has found the disk full, as after a start.
+/// From this total on, appends in flight are checked against the free space even before maintenance finds the disk full, as after a start.
 const LARGE_APPEND_BYTES: u64 = 128 << 10;
 /// Room that entries leave for headers and votes, bytes.
 const SPARE_BYTES: u64 = 8 << 10;
@@ -35,6 +35,8 @@ pub(crate) struct RaftService {
     pub(crate) engine: Arc<Engine>,
     /// Whether entries were rejected for lack of space since the disk became full.
     pub(crate) has_rejected_entries: AtomicBool,
+    /// Bytes of the appends, in all groups, that were accepted and have no response yet.
+    pub(crate) append_bytes: AtomicU64,
     pub(crate) availability: Arc<Availability>,
     pub(crate) corrupt: Arc<CorruptFiles>,
     pub(crate) lifecycle: Arc<Lifecycle>,
@@ -44,6 +46,18 @@ pub(crate) struct RaftService {
     pub(crate) majority: Arc<Majority>,
     /// With several groups: the first one in which this member was found to be too far behind.
     pub(crate) lacked: Mutex<Option<GroupId>>,
+}
+
+/// Counts an append in [`RaftService::append_bytes`] until it is dropped.
+struct SpaceReservation<'a> {
+    total: &'a AtomicU64,
+    bytes: u64,
+}
+
+impl Drop for SpaceReservation<'_> {
+    fn drop(&mut self) {
+        self.total.fetch_sub(self.bytes, Ordering::Relaxed);
+    }
 }
 
 impl RaftService {
@@ -66,7 +80,8 @@ impl RaftService {
             wire::TRANSFER_LEADER if participation == Participation::Leaving => None,
             wire::APPEND => {
                 let (bytes, request) = (message.len() as u64, wire::decode_append(message)?);
-                if !request.entries.is_empty() && !self.has_room_for(bytes) {
+                let reservation = (!request.entries.is_empty()).then(|| self.reserve_space(bytes));
+                if matches!(reservation, Some(None)) {
                     return Ok(Bytes::new());
                 }
                 let result = append(&group, request).await;
@@ -86,6 +101,13 @@ impl RaftService {
             _ => return Err(io::Error::new(io::ErrorKind::InvalidData, "unknown message type")),
         };
         Ok(response.unwrap_or_default())
+    }
+
+    /// Reserves disk space for an append; `None` if there is none. Appends are pipelined, so all in flight must fit together.
+    fn reserve_space(&self, bytes: u64) -> Option<SpaceReservation<'_>> {
+        let earlier = self.append_bytes.fetch_add(bytes, Ordering::Relaxed);
+        let reservation = SpaceReservation { total: &self.append_bytes, bytes };
+        self.has_room_for(earlier + bytes).then_some(reservation)
     }
 
     /// A failed write of the log ends the member. Rejected entries are like lost ones: the leader sends them again.
