@@ -8,9 +8,9 @@ metadata:
   labels:
     app.kubernetes.io/name: keelson-operator
     app.kubernetes.io/instance: keelson-operator
-    app.kubernetes.io/version: "0.1.1"
+    app.kubernetes.io/version: "0.1.2"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: keelson-operator-0.1.1
+    helm.sh/chart: keelson-operator-0.1.2
 spec:
   maxUnavailable: 1
   selector:
@@ -28,9 +28,9 @@ metadata:
   labels:
     app.kubernetes.io/name: keelson-operator
     app.kubernetes.io/instance: keelson-operator
-    app.kubernetes.io/version: "0.1.1"
+    app.kubernetes.io/version: "0.1.2"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: keelson-operator-0.1.1
+    helm.sh/chart: keelson-operator-0.1.2
 ---
 # Source: keelson-operator/templates/config.yaml
 apiVersion: v1
@@ -41,9 +41,9 @@ metadata:
   labels:
     app.kubernetes.io/name: keelson-operator
     app.kubernetes.io/instance: keelson-operator
-    app.kubernetes.io/version: "0.1.1"
+    app.kubernetes.io/version: "0.1.2"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: keelson-operator-0.1.1
+    helm.sh/chart: keelson-operator-0.1.2
 data:
   config.yaml: |
     maxUnavailable: 10%
@@ -60,9 +60,9 @@ metadata:
   labels:
     app.kubernetes.io/name: keelson-operator
     app.kubernetes.io/instance: keelson-operator
-    app.kubernetes.io/version: "0.1.1"
+    app.kubernetes.io/version: "0.1.2"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: keelson-operator-0.1.1
+    helm.sh/chart: keelson-operator-0.1.2
 rules:
 - apiGroups: [""]
   resources: [nodes]
@@ -100,9 +100,9 @@ metadata:
   labels:
     app.kubernetes.io/name: keelson-operator
     app.kubernetes.io/instance: keelson-operator
-    app.kubernetes.io/version: "0.1.1"
+    app.kubernetes.io/version: "0.1.2"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: keelson-operator-0.1.1
+    helm.sh/chart: keelson-operator-0.1.2
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: keelson-operator}
 subjects:
 - {kind: ServiceAccount, name: keelson-operator, namespace: ops}
@@ -117,9 +117,9 @@ metadata:
   labels:
     app.kubernetes.io/name: keelson-operator
     app.kubernetes.io/instance: keelson-operator
-    app.kubernetes.io/version: "0.1.1"
+    app.kubernetes.io/version: "0.1.2"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: keelson-operator-0.1.1
+    helm.sh/chart: keelson-operator-0.1.2
 rules:
 - apiGroups: [coordination.k8s.io]
   resources: [leases]
@@ -138,9 +138,9 @@ metadata:
   labels:
     app.kubernetes.io/name: keelson-operator
     app.kubernetes.io/instance: keelson-operator
-    app.kubernetes.io/version: "0.1.1"
+    app.kubernetes.io/version: "0.1.2"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: keelson-operator-0.1.1
+    helm.sh/chart: keelson-operator-0.1.2
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: keelson-operator}
 subjects:
 - {kind: ServiceAccount, name: keelson-operator, namespace: ops}
@@ -155,9 +155,9 @@ metadata:
   labels:
     app.kubernetes.io/name: keelson-operator
     app.kubernetes.io/instance: keelson-operator
-    app.kubernetes.io/version: "0.1.1"
+    app.kubernetes.io/version: "0.1.2"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: keelson-operator-0.1.1
+    helm.sh/chart: keelson-operator-0.1.2
 spec:
   replicas: 2
   selector:
@@ -169,9 +169,9 @@ spec:
       labels:
         app.kubernetes.io/name: keelson-operator
         app.kubernetes.io/instance: keelson-operator
-        app.kubernetes.io/version: "0.1.1"
+        app.kubernetes.io/version: "0.1.2"
         app.kubernetes.io/managed-by: Helm
-        helm.sh/chart: keelson-operator-0.1.1
+        helm.sh/chart: keelson-operator-0.1.2
       annotations:
         # A change of its configuration starts it anew.
         checksum/config: 69fd63ffb3561e4f4e4b26f3ee257ecd340613120afe00396f88bda17e243366
@@ -196,7 +196,7 @@ spec:
                   app.kubernetes.io/instance: keelson-operator
       containers:
       - name: keelson-operator
-        image: "keelson-operator:0.1.1"
+        image: "keelson-operator:0.1.2"
         imagePullPolicy: IfNotPresent
         args:
         - run
