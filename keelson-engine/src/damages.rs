@@ -1,4 +1,4 @@
-//! Damage that readers run into. The reader gets its error; what is damaged is remembered here, for whoever can mend it.
+//! Corruption found by reads. The reader gets its error, and the file is recorded here for repair.
 
 use std::collections::BTreeMap;
 
@@ -12,10 +12,11 @@ use crate::error::{Error, Result};
 pub(crate) struct Damages(Mutex<BTreeMap<String, Error>>);
 
 impl Damages {
-    /// Remembers what a result says of damage, and passes it on.
+    /// Records the error of `result` if it is corruption, and returns `result`.
     pub(crate) fn noted<T>(&self, result: Result<T>) -> Result<T> {
         if let Err(error @ (Error::Corrupt { file, .. } | Error::Io { file, .. })) = &result
             && !cached::has_missed()
+            && error.is_corruption()
         {
             self.0.lock().entry(file.clone()).or_insert_with(|| error.clone());
         }

@@ -519,14 +519,22 @@ impl Engine {
         self.log.note_end()
     }
 
-    /// Does one bounded step of reading everything again, about `budget_bytes`: sealed segments and tables past
-    /// the system's cache, then the weights of all versions. For whoever keeps the pace, in no hurry; the
-    /// work of [`Engine::maintain_step`] goes on meanwhile. Damage is reported, never mended.
+    /// Does one bounded step of the scrub, about `budget_bytes`: reads sealed segments and tables past the page cache, then checks
+    /// the weights of all versions. The caller sets the pace, and [`Engine::maintain_step`] can run meanwhile. Repairs nothing.
     ///
     /// # Errors
-    /// None today that is not damage: [`Error::Refused`] for a table of another format.
+    /// [`Error::Io`] if a read failed without [corruption](Error::is_corruption): the next step continues after the unread part.
+    /// [`Error::Refused`] for a table of another format.
     pub fn scrub_step(&self, budget_bytes: u64) -> Result<ScrubStep> {
-        scrub::step(self, budget_bytes)
+        let mut step = scrub::step(self, budget_bytes)?;
+        let failure = step.damages.iter().find_map(crate::check::Damage::failed_call);
+        step.damages.retain(|damage| damage.failed_call().is_none());
+        match failure {
+            Some(error) if step.damages.is_empty() && !step.round_ended => return Err(error),
+            Some(error) => ::log::warn!("scrub failed to read a file: {error}"),
+            None => {}
+        }
+        Ok(step)
     }
 
     /// The key as of `revision`; `None` if it did not exist then. A read of one block at most for each table

@@ -85,7 +85,7 @@ impl Error {
             return Error::Full(file.to_owned());
         }
         let (mut reason, kind) = (source.to_string(), source.kind());
-        if kind != ErrorKind::Other && kind_in(&reason) != Some(kind) {
+        if kind != ErrorKind::Other && Cause::decode(&reason).map(Cause::kind) != Some(kind) {
             reason = format!("{reason} ({kind})");
         }
         Error::Io { file: file.to_owned(), reason }
@@ -104,10 +104,30 @@ impl Error {
     pub fn io_kind(&self) -> Option<ErrorKind> {
         match self {
             Error::Full(_) => Some(ErrorKind::StorageFull),
-            Error::Io { reason, .. } => Some(kind_in(reason).unwrap_or(ErrorKind::Other)),
-            Error::Refused(text) => kind_in(text).or(text.contains(IN_USE).then_some(ErrorKind::WouldBlock)),
+            Error::Io { .. } => Some(self.io_cause().map_or(ErrorKind::Other, Cause::kind)),
+            Error::Refused(text) => Cause::decode(text)
+                .map(Cause::kind)
+                .or(text.contains(IN_USE).then_some(ErrorKind::WouldBlock)),
             _ => None,
         }
+    }
+
+    /// Whether stored data is corrupt, missing or truncated, or the medium has failed (`EIO`, or a file system's own checksum).
+    ///
+    /// `false` for every other error, including a shortage of descriptors, memory or space, and a denied permission.
+    #[must_use]
+    pub fn is_corruption(&self) -> bool {
+        matches!(self, Error::Corrupt { .. }) || self.io_cause().is_some_and(Cause::is_corruption)
+    }
+
+    /// Whether a file could not be opened for lack of descriptors. Such a call has changed nothing, and can be retried.
+    pub(crate) fn is_descriptor_shortage(&self) -> bool {
+        self.io_cause().is_some_and(Cause::is_descriptor_shortage)
+    }
+
+    fn io_cause(&self) -> Option<Cause> {
+        let Error::Io { reason, .. } = self else { return None };
+        Cause::decode(reason)
     }
 
     /// An [`Error::Refused`] whose [`Error::io_kind`] is `kind`.
@@ -119,16 +139,59 @@ impl Error {
 /// Part of the message about a locked directory.
 pub(crate) const IN_USE: &str = "is in use by another process";
 
-/// The kind that ends `text`, as `(os error N)` or as its description. Released variants cannot gain a field, so their text carries it.
-fn kind_in(text: &str) -> Option<ErrorKind> {
-    let last = text.strip_suffix(')').and_then(|text| text.rsplit_once(" (")).map_or(text, |(_, last)| last);
-    let of_code = |code| std::io::Error::from_raw_os_error(code).kind();
-    if let Some(code) = last.strip_prefix("os error ") {
-        return code.parse().ok().map(of_code);
+/// The cause of an I/O error. All classification is defined on this type.
+///
+/// [`Error::Io`] is released and cannot gain a field, so [`Error::io`] ends its text with the cause, and [`Cause::decode`] restores it.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Cause {
+    /// An error number of the operating system.
+    Os(i32),
+    /// An error without a number.
+    Kind(ErrorKind),
+}
+
+impl Cause {
+    /// The cause that ends `text`, as `(os error N)` or as the description of a kind.
+    pub(crate) fn decode(text: &str) -> Option<Self> {
+        let last =
+            text.strip_suffix(')').and_then(|text| text.rsplit_once(" (")).map_or(text, |(_, last)| last);
+        if let Some(code) = last.strip_prefix("os error ") {
+            return code.parse().ok().map(Cause::Os);
+        }
+        // Kinds cannot be enumerated, but all others have an error number.
+        let without_code = [ErrorKind::UnexpectedEof, ErrorKind::InvalidData, ErrorKind::WriteZero];
+        let mut kinds = without_code.into_iter().chain((1..256).map(|code| Cause::Os(code).kind()));
+        kinds.find(|kind| kind.to_string() == last).map(Cause::Kind)
     }
-    // Kinds cannot be enumerated, but all others have an error number.
-    let without_code = [ErrorKind::UnexpectedEof, ErrorKind::InvalidData, ErrorKind::WriteZero];
-    without_code.into_iter().chain((1..256).map(of_code)).find(|kind| kind.to_string() == last)
+
+    /// Whether the process lacked descriptors, memory or permission.
+    pub(crate) fn is_process_error(self) -> bool {
+        self.is_descriptor_shortage()
+            || matches!(self.kind(), ErrorKind::OutOfMemory | ErrorKind::PermissionDenied)
+    }
+
+    fn is_descriptor_shortage(self) -> bool {
+        matches!(self, Cause::Os(libc::EMFILE | libc::ENFILE))
+    }
+
+    fn is_corruption(self) -> bool {
+        match self {
+            Cause::Os(libc::EIO | libc::EBADMSG) => true,
+            // Corrupt metadata in ext4 and XFS, a checksum in ZFS, and the block layer's medium and integrity errors.
+            #[cfg(target_os = "linux")]
+            Cause::Os(libc::EUCLEAN | libc::EBADE | libc::ENODATA | libc::EILSEQ) => true,
+            _ => {
+                matches!(self.kind(), ErrorKind::NotFound | ErrorKind::UnexpectedEof | ErrorKind::InvalidData)
+            }
+        }
+    }
+
+    fn kind(self) -> ErrorKind {
+        match self {
+            Cause::Os(code) => std::io::Error::from_raw_os_error(code).kind(),
+            Cause::Kind(kind) => kind,
+        }
+    }
 }
 
 /// Whether there is no room, on the disk or in the quota of whoever runs this.
@@ -152,6 +215,31 @@ mod tests {
         }
         assert_eq!(Error::Conflict.io_kind(), None);
         assert_eq!(Error::Refused("another format".to_owned()).io_kind(), None);
+    }
+
+    #[test]
+    fn only_lost_data_is_corruption() {
+        let os = std::io::Error::from_raw_os_error;
+        for (source, want, why) in [
+            (os(libc::EIO), true, "a bad sector"),
+            (os(libc::ENOENT), true, "a missing file"),
+            (std::io::Error::new(ErrorKind::UnexpectedEof, "short read"), true, "a truncated file"),
+            (os(libc::EMFILE), false, "descriptors of the process"),
+            (os(libc::ENFILE), false, "descriptors of the system"),
+            (os(libc::ENOMEM), false, "memory"),
+            (os(libc::ENOSPC), false, "space"),
+            (os(libc::EACCES), false, "permission"),
+            (ErrorKind::WouldBlock.into(), false, "a miss of the page cache"),
+            (std::io::Error::other("unknown"), false, "an unknown cause"),
+            (
+                std::io::Error::new(ErrorKind::TimedOut, "after (os error 5)"),
+                false,
+                "the kind overrides the text",
+            ),
+        ] {
+            assert_eq!(Error::io("a file", &source).is_corruption(), want, "{why}");
+        }
+        assert!(!Error::refused("no store", ErrorKind::NotFound).is_corruption());
     }
 
     #[test]

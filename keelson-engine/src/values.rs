@@ -53,6 +53,14 @@ pub(crate) struct Values {
 }
 
 impl Values {
+    /// Reads a value, and returns whether it is corrupt. Fails if the read fails for another reason.
+    pub(crate) fn is_corrupt(&self, value: &Value) -> Result<bool> {
+        match self.stored(value) {
+            Err(error) if error.is_corruption() => Ok(true),
+            read => read.map(|_| false),
+        }
+    }
+
     /// See [`Pin`].
     pub(crate) fn pin(&self) -> Pin {
         Pin { segments: self.log.pin(), runs: self.runs.hold(), dictionaries: self.dictionaries.hold() }

@@ -21,7 +21,7 @@ pub use files::FileVerifier;
 pub use inventory::{DictionaryContent, Inventory, RunContent, TableContent, dictionaries, inspect};
 pub use whole::{Report, check};
 
-use crate::error::Error;
+use crate::error::{Cause, Error};
 
 /// Precedes the reason of a [`Damage`] that is a failed read.
 const IO_ERROR: &str = "I/O error: ";
@@ -60,11 +60,13 @@ impl Damage {
     /// Whether the process lacked descriptors, memory or permission. Unlike a bad sector, that needs no repair of the file.
     #[must_use]
     pub fn is_process_error(&self) -> bool {
-        let codes = [libc::EMFILE, libc::ENFILE, libc::ENOMEM, libc::EACCES, libc::EPERM];
-        self.is_io_error()
-            && codes
-                .iter()
-                .any(|code| self.reason.contains(&std::io::Error::from_raw_os_error(*code).to_string()))
+        self.reason.strip_prefix(IO_ERROR).and_then(Cause::decode).is_some_and(Cause::is_process_error)
+    }
+
+    /// The I/O error behind this report, unless it [shows corruption](Error::is_corruption).
+    pub(crate) fn failed_call(&self) -> Option<Error> {
+        let reason = self.reason.strip_prefix(IO_ERROR)?.to_owned();
+        Some(Error::Io { file: self.file.clone(), reason }).filter(|error| !error.is_corruption())
     }
 }
 

@@ -111,7 +111,7 @@ impl Engine {
             seen += 1;
             if let Some(value @ Value::Pointer(pointer)) = &version.value
                 && pointer.file == file
-                && let Err(Error::Corrupt { .. } | Error::Io { .. }) = self.values.stored(value)
+                && self.values.is_corrupt(value)?
             {
                 let key = Bytes::copy_from_slice(key);
                 found.values.push(LostValue { key, revision: version.revision(), pointer: *pointer });

@@ -4,7 +4,7 @@
 //! version waits, with those that follow, until enough bytes have come together: then the values are read in the order
 //! in which they lie, written to a run in the order of their keys, and the versions point there.
 //!
-//! A value that cannot be read, or is not what its pointer says, stays where it is, and so does its file.
+//! A corrupt value stays where it is, and so does its file. Any other read error fails the merge.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -91,7 +91,7 @@ impl Mover {
     /// Moves the values that wait; gives the versions back, in the order in which they came.
     ///
     /// # Errors
-    /// [`Error::Full`] and [`Error::Io`] from writing.
+    /// [`Error::Full`] and [`Error::Io`] from writing, and read errors other than corruption.
     pub(super) fn moved(&mut self, output: &mut Output<'_>) -> Result<Vec<Keyed>> {
         let mut waiting = std::mem::take(&mut self.waiting);
         self.waiting_bytes = 0;
@@ -103,7 +103,7 @@ impl Mover {
                 _ => None,
             })
             .collect();
-        for ((at, pointer), bytes) in moving.iter().zip(self.read(&moving)) {
+        for ((at, pointer), bytes) in moving.iter().zip(self.read(&moving)?) {
             let Some(bytes) = bytes else { continue };
             let pointer = self.write(&bytes, *pointer, output)?;
             waiting[*at].2.value = Some(Value::Pointer(pointer));
@@ -113,17 +113,20 @@ impl Mover {
         Ok(waiting)
     }
 
-    /// The bytes of the values; `None` for one that cannot be had.
-    fn read(&mut self, moving: &[(usize, Pointer)]) -> Vec<Option<Bytes>> {
+    /// The bytes of the values; `None` for a corrupt one.
+    fn read(&mut self, moving: &[(usize, Pointer)]) -> Result<Vec<Option<Bytes>>> {
         let pointers: Vec<Pointer> = moving.iter().map(|(_, pointer)| *pointer).collect();
         let mut found = Vec::with_capacity(pointers.len());
         if self.values.many(&pointers, &mut found).is_ok() {
-            return found.into_iter().map(Some).collect();
+            return Ok(found.into_iter().map(Some).collect());
         }
         // One is bad: the others are read one by one.
-        let one = |pointer: &Pointer| {
-            let read = self.values.stored(&Value::Pointer(*pointer));
-            read.map_err(|error| self.moved.damaged.entry(pointer.file).or_insert(error)).ok()
+        let one = |pointer: &Pointer| match self.values.stored(&Value::Pointer(*pointer)) {
+            Err(error) if error.is_corruption() => {
+                self.moved.damaged.entry(pointer.file).or_insert(error);
+                Ok(None)
+            }
+            read => read.map(Some),
         };
         pointers.iter().map(one).collect()
     }

@@ -91,11 +91,11 @@ fn end(
     Ok(())
 }
 
-/// A table that cannot be read is left alone from now on. Other errors are for the caller, who tries again later.
+/// Excludes a corrupt input from later merges. Returns any other error, and a later step retries.
 fn give_up(maintenance: &mut Maintenance, inputs: &[Arc<Table>], error: Error) -> Result<Work> {
     let (Error::Corrupt { file, .. } | Error::Io { file, .. }) = &error else { return Err(error) };
     let table = inputs.iter().find(|table| file_name(table.record().uid) == *file);
-    let Some(table) = table else { return Err(error) };
+    let Some(table) = table.filter(|_| error.is_corruption()) else { return Err(error) };
     maintenance.damaged_tables.insert(table.record().uid);
     Ok(Work::Damaged(error))
 }

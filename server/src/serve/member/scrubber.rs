@@ -44,6 +44,10 @@ async fn round(bell: &Bell, store: &Store, every: Duration, metrics: &DiskMetric
         take_time(host).await;
         let step = match engine.scrub_step(STEP_BYTES) {
             Ok(step) => step,
+            Err(error @ engine::Error::Io { .. }) => {
+                tracing::warn!(%error, "scrub failed to read a file");
+                if bell.sleep(Duration::from_secs(1)).await { return } else { continue }
+            }
             Err(error) => {
                 tracing::error!(%error, "scrub failed");
                 return;
