@@ -375,7 +375,7 @@ impl Sequencer {
         }
     }
 
-    /// Does one bounded step of the engine's upkeep.
+    /// Does one bounded step of maintenance, and records corruption for [`Sequencer::take_troubles`].
     ///
     /// # Errors
     /// As [`Engine::maintain_step`].
@@ -385,11 +385,15 @@ impl Sequencer {
         }
         self.compact_if_due()?;
         self.change_dictionaries_if_due()?;
-        // Whoever has the turn now looks itself whether a flush is due.
+        // A thread that has the turn checks for a flush itself.
         if let Some(turn) = self.turns.take() {
             self.freeze_if_due(&turn);
         }
-        self.engine.maintain_step(budget_bytes)
+        let work = self.engine.maintain_step(budget_bytes)?;
+        if let Work::Damaged(error) = &work {
+            let _ = self.engine.noted::<()>(Err(error.clone()));
+        }
+        Ok(work)
     }
 
     /// Remembers why upkeep failed; it is tried again.

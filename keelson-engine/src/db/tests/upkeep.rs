@@ -3,6 +3,8 @@
 use super::{open, settle, small};
 use crate::db::Db;
 use crate::disk::{Disk, MemoryDisk};
+use crate::engine::Work;
+use crate::error::Error;
 use std::sync::Arc;
 
 /// Fills a store with values of `len` bytes, and deletes these of its keys, whose number is given.
@@ -102,4 +104,22 @@ fn a_start_reads_little_however_short_the_runs_were() {
         let behind = (db.revision() - flushed) * 4000;
         assert!(behind <= 256 << 10, "run {run}: {behind} bytes behind the last flush");
     }
+}
+
+#[test]
+fn a_corrupt_table_that_stops_merges_is_reported() {
+    let disk = MemoryDisk::new();
+    let db = open(&disk);
+    // Ascending keys: no commit reads an older table.
+    let mut steps = (0..2000).map(|number| {
+        db.put(format!("{number:04}"), "v").unwrap();
+        assert!(db.take_troubles().is_empty());
+        db.upkeep_step(1 << 20).unwrap()
+    });
+    assert!(steps.any(|work| matches!(work, Work::Flushed(_))));
+    let table = disk.list().unwrap().into_iter().find(|name| name.ends_with(".tab")).unwrap();
+    disk.flip_bit(&table, 100, 0);
+    assert!(steps.any(|work| matches!(work, Work::Damaged(_))));
+    let troubles = db.take_troubles();
+    assert!(matches!(&troubles[..], [Error::Corrupt { file, .. }] if *file == table), "{troubles:?}");
 }

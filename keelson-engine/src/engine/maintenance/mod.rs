@@ -15,8 +15,8 @@
 //!
 //! A disk that is full makes a step of 2 to 4 fail: its files are removed, and what was set aside for this is given up. Until
 //! there is room once more the engine says that it is short of space, wants every byte back, and keeps no files for coming
-//! segments but the next ones. A table that cannot be read is left alone from then on, and so is a file of values that
-//! cannot: the rest goes on.
+//! segments but the next ones. A corrupt table or file of values is left alone from then on, and the rest goes on. After any other
+//! error a later step retries.
 
 mod dictionaries;
 mod erase;
@@ -124,8 +124,15 @@ pub(super) fn step(engine: &Engine, budget: u64) -> Result<Work> {
             // With that given up the same step may succeed.
             if engine.log.release_reserve() { Ok(Work::More) } else { Err(Error::Full(file)) }
         }
+        // Flushes and merges also read older tables that are not their inputs.
+        Err(error) if names_live_table(engine, &error) => engine.damages.noted(Err(error)),
         done => done,
     }
+}
+
+fn names_live_table(engine: &Engine, error: &Error) -> bool {
+    let (Error::Corrupt { file, .. } | Error::Io { file, .. }) = error else { return false };
+    engine.view().tables.iter().any(|table| crate::table::writer::file_name(table.record().uid) == *file)
 }
 
 /// Notes whether there is room on the disk, before it is used up.
