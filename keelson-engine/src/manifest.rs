@@ -355,15 +355,26 @@ fn write_whole(disk: &dyn Disk, number: u64, state: &State) -> Result<(u64, Arc<
     bytes.extend_from_slice(&edit_record(1, &state.whole()));
     bytes.extend_from_slice(&seal(1));
     let file = write_new(disk, &name, &bytes)?;
-    if disk.list().map_err(|source| Error::io(CURRENT_NEW, &source))?.iter().any(|name| name == CURRENT_NEW) {
-        disk.remove(CURRENT_NEW).map_err(|source| Error::io(CURRENT_NEW, &source))?;
+    if let Err(error) = stage_current(disk, number) {
+        // Otherwise each retry would leave a manifest behind. Without a handle, the removal needs no descriptor.
+        drop(file);
+        let _ = disk.remove(&name);
+        return Err(error);
     }
-    write_new(disk, CURRENT_NEW, current_text(number).as_bytes())?;
     // The new manifest's name must be as durable as the name that leads to it.
     disk.sync_dir().map_err(|source| Error::io(&name, &source))?;
     disk.rename(CURRENT_NEW, CURRENT).map_err(|source| Error::io(CURRENT, &source))?;
     disk.sync_dir().map_err(|source| Error::io(CURRENT, &source))?;
     Ok((number, file, bytes.len() as u64))
+}
+
+/// Writes the next `CURRENT`, which names manifest `number`, under its temporary name.
+fn stage_current(disk: &dyn Disk, number: u64) -> Result<()> {
+    let failed = |source| Error::io(CURRENT_NEW, &source);
+    if disk.list().map_err(failed)?.iter().any(|name| name == CURRENT_NEW) {
+        disk.remove(CURRENT_NEW).map_err(failed)?;
+    }
+    write_new(disk, CURRENT_NEW, current_text(number).as_bytes()).map(drop)
 }
 
 /// Writes and syncs a new file; removes it again if that fails.

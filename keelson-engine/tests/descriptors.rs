@@ -5,18 +5,108 @@
 use std::io::{ErrorKind, IoSlice};
 use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
 
 use keelson_engine::disk::{DirDisk, Disk, File};
-use keelson_engine::{Db, DbOptions, check};
+use keelson_engine::{Db, DbOptions, Engine, Error, Options, Work, check};
 use rustix::process::{Resource, Rlimit, setrlimit};
 
 const LIMIT: u64 = 64;
 
 #[test]
 fn descriptors_are_bounded() {
-    setrlimit(Resource::Nofile, Rlimit { current: Some(LIMIT), maximum: Some(LIMIT) }).unwrap();
+    set_limit(LIMIT);
     handles_keep_their_files(tempfile::tempdir().unwrap().path());
     a_store_has_more_segments_than_descriptors(tempfile::tempdir().unwrap().path());
+    for threads in [false, true] {
+        the_log_outlasts_a_shortage(tempfile::tempdir().unwrap().path(), threads);
+    }
+    maintenance_outlasts_a_shortage(tempfile::tempdir().unwrap().path());
+}
+
+fn set_limit(limit: u64) {
+    setrlimit(Resource::Nofile, Rlimit { current: Some(limit), maximum: Some(LIMIT) }).unwrap();
+}
+
+/// Runs `work` while no file can be opened, after the cache has closed every descriptor that it may.
+fn during_shortage<T>(db: &Db, work: impl FnOnce() -> T) -> T {
+    set_limit(0);
+    db.directory_bytes().unwrap_err();
+    let result = work();
+    set_limit(LIMIT);
+    result
+}
+
+fn assert_intact(path: &Path) {
+    let disk = Arc::new(DirDisk::open_read_only(path).unwrap());
+    assert_eq!(check::check(&(disk as _), &mut |_| {}).unwrap().damages, []);
+}
+
+fn the_log_outlasts_a_shortage(path: &Path, threads: bool) {
+    let mut options = DbOptions { threads, ..DbOptions::default() };
+    options.engine.log.segment_bytes = 16 << 10;
+    let db = Db::open(path, options.clone()).unwrap();
+    db.put("before", "").unwrap();
+    let mut feed = db.changes_after(1).unwrap();
+    during_shortage(&db, || {
+        db.put("active", [1; 8000]).expect("the active segment stays open");
+        for key in ["queued", "rejected"] {
+            let error = db.put(key, [2; 8000]).unwrap_err();
+            assert!(matches!(error, Error::Io { .. }) && !error.is_corruption(), "{error}");
+        }
+    });
+    if threads {
+        while db.revision() < 3 {
+            feed.next_within(Duration::from_secs(30)).unwrap().expect("maintenance retries the frame");
+        }
+    }
+    drop(feed);
+    assert_eq!(db.put("after", "").unwrap(), 4);
+    db.close().unwrap();
+    assert_intact(path);
+    let db = Db::open(path, options).unwrap();
+    assert_eq!(db.keys(..).map(Result::unwrap).collect::<Vec<_>>(), ["active", "after", "before", "queued"]);
+}
+
+/// Each step of maintenance is first tried during a shortage.
+fn maintenance_outlasts_a_shortage(path: &Path) {
+    let mut options = DbOptions { threads: false, ..DbOptions::default() };
+    options.engine.log.segment_bytes = 16 << 10;
+    options.engine.log.tail_bytes = 0;
+    options.engine.memtable_bytes_max = 1 << 10;
+    options.engine.block_cache_bytes = 0;
+    let db = Db::open(path, options).unwrap();
+    // One value in ten stays live, so values move to runs.
+    for round in 0..12u8 {
+        db.put([round], [round; 1000]).unwrap();
+        for _ in 0..9 {
+            db.put("hot", [round; 1000]).unwrap();
+        }
+        db.compact(db.revision()).unwrap();
+        let is_idle = (0..1000).any(|_| {
+            let (_read, work) = during_shortage(&db, || (db.get([0]), db.upkeep_step(1 << 20)));
+            assert!(!matches!(work, Ok(Work::Damaged(_))), "{work:?}");
+            // Two steps, because the log and the tables take turns.
+            (0..2).any(|_| matches!(db.upkeep_step(1 << 20).unwrap(), Work::Idle))
+        });
+        let troubles = db.take_troubles();
+        assert!(is_idle && troubles.is_empty(), "{troubles:?}");
+    }
+    let stats = db.stats();
+    assert!(stats.merges > 0 && stats.runs > 0 && stats.sealed_segments < 5, "{stats:?}");
+    assert!((0..12).all(|key| db.get([key]).unwrap().unwrap() == [key; 1000][..]));
+    db.close().unwrap();
+    assert_intact(path);
+    the_scrub_reports_no_damage_in_a_shortage(path);
+}
+
+fn the_scrub_reports_no_damage_in_a_shortage(path: &Path) {
+    let (engine, _) = Engine::open(Arc::new(DirDisk::open(path).unwrap()), Options::default()).unwrap();
+    set_limit(0);
+    let steps: Vec<_> = (0..50).map(|_| engine.scrub_step(1 << 20)).collect();
+    set_limit(LIMIT);
+    assert!(steps.iter().any(Result::is_err));
+    assert!(steps.iter().flatten().all(|step| step.damages.is_empty()), "{steps:?}");
 }
 
 fn handles_keep_their_files(path: &Path) {

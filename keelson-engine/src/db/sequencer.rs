@@ -118,9 +118,10 @@ impl Sequencer {
     ///
     /// # Errors
     /// [`Error::Conflict`], once a new snapshot would show the conflicting commit; [`Error::TooLarge`]; [`Error::Full`] if the disk has
-    /// room only for deletions; [`Error::Corrupt`] and [`Error::Io`] from the index; the error that poisoned the log.
+    /// room only for deletions; [`Error::Corrupt`] and [`Error::Io`] from the index; the error that poisoned or stalls the log.
     pub(super) fn submit(&self, writes: &Writes, basis: Option<&Basis<'_>>) -> Result<Submitted> {
         self.check_writable()?;
+        self.retry_stalled()?;
         self.make_room(writes)?;
         if writes[NAMED].values().any(Option::is_some) {
             self.format.allow_keyspaces(&self.engine)?;
@@ -170,6 +171,11 @@ impl Sequencer {
             return Err(Error::refused(text, std::io::ErrorKind::ReadOnlyFilesystem));
         }
         Ok(())
+    }
+
+    /// Writes the commits that a shortage of descriptors has held up, if there are any.
+    fn retry_stalled(&self) -> Result<()> {
+        if self.turns.is_stalled() { self.sync().map(drop) } else { Ok(()) }
     }
 
     /// `None` if another thread has reserved one of the keys.
@@ -260,7 +266,7 @@ impl Sequencer {
     /// Waits until everything up to `ticket` is durable and can be read; writes it if nobody else does.
     ///
     /// # Errors
-    /// What poisoned the log: whether the transaction will be there when the store is opened again is then unknown.
+    /// The error that poisoned the log: the transaction may or may not survive. A shortage of descriptors: it stays queued.
     pub(super) fn settle(&self, ticket: Ticket) -> Result<()> {
         let failed = || self.engine.log().poisoned().map_or(Ok(()), Err);
         while let Some(turn) = self.turns.wait(ticket, failed)? {
@@ -345,12 +351,14 @@ impl Sequencer {
         self.order.lock().revision
     }
 
-    /// Writes and syncs one frame, and shows readers what is in it; `false` if nothing waits.
+    /// Writes and syncs one frame, and applies it to the index; `false` if nothing waits.
     ///
     /// # Errors
-    /// [`Error::Io`] and [`Error::Full`]: the log is poisoned.
+    /// [`Error::Io`] and [`Error::Full`]: the log is poisoned, or stalled for lack of descriptors.
     pub(super) fn write_frame(&self, turn: &Turn<'_>) -> Result<bool> {
-        let Some(durable) = self.engine.log().commit_step()? else { return Ok(false) };
+        let committed = self.engine.log().commit_step();
+        turn.set_stalled(committed.is_err() && self.engine.log().poisoned().is_none());
+        let Some(durable) = committed? else { return Ok(false) };
         let steps = self.order.lock().take_durable(durable);
         let (mut entries, mut compacted) = (Vec::with_capacity(steps.len()), None);
         for step in steps {
@@ -383,8 +391,12 @@ impl Sequencer {
         if self.is_read_only {
             return Ok(Work::Idle);
         }
-        self.compact_if_due()?;
-        self.change_dictionaries_if_due()?;
+        // Maintenance goes on while the log is stalled: a merge that ends frees descriptors.
+        let retried = self.retry_stalled();
+        if retried.is_ok() {
+            self.compact_if_due()?;
+            self.change_dictionaries_if_due()?;
+        }
         // A thread that has the turn checks for a flush itself.
         if let Some(turn) = self.turns.take() {
             self.freeze_if_due(&turn);
@@ -393,7 +405,7 @@ impl Sequencer {
         if let Work::Damaged(error) = &work {
             let _ = self.engine.noted::<()>(Err(error.clone()));
         }
-        Ok(work)
+        retried.map(|()| work)
     }
 
     /// Remembers why upkeep failed; it is tried again.

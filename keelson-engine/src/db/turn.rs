@@ -7,6 +7,7 @@
 //!
 //! INVARIANT Only who has the turn writes the log, and gives the index what is in it.
 
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use parking_lot::{Condvar, Mutex, MutexGuard};
@@ -21,6 +22,8 @@ pub(super) struct Turns {
     done: Condvar,
     /// The log's thread has the turn, or is to end.
     thread: Condvar,
+    /// Whether the last frame failed and can be retried. The log's thread would spin, so waiters retry, and get the error themselves.
+    is_stalled: AtomicBool,
 }
 
 #[derive(Debug, Default)]
@@ -96,6 +99,11 @@ impl Turns {
         self.state.lock().is_broken
     }
 
+    /// Whether the last frame failed and can be retried.
+    pub(super) fn is_stalled(&self) -> bool {
+        self.is_stalled.load(Ordering::Acquire)
+    }
+
     /// The log's thread is there. To be said before it starts.
     pub(super) fn begin_thread(&self) {
         self.lock().has_thread = true;
@@ -143,6 +151,11 @@ impl<'a> Turn<'a> {
         Turn { turns, was_panicking: std::thread::panicking() }
     }
 
+    /// Sets [`Turns::is_stalled`].
+    pub(super) fn set_stalled(&self, is_stalled: bool) {
+        self.turns.is_stalled.store(is_stalled, Ordering::Release);
+    }
+
     /// Tells those who wait that records up to `ticket` are done.
     pub(super) fn done(&self, ticket: Ticket) {
         self.turns.state.lock().done = ticket;
@@ -155,7 +168,7 @@ impl Drop for Turn<'_> {
         let mut state = self.turns.state.lock();
         state.is_broken |= std::thread::panicking() && !self.was_panicking;
         let is_more = state.appended > state.done;
-        if is_more && state.has_thread && !state.is_broken {
+        if is_more && state.has_thread && !state.is_broken && !self.turns.is_stalled() {
             self.turns.hand_over(&mut state);
             return;
         }

@@ -56,6 +56,8 @@ struct Slot {
     /// Whether it was used since the clock's hand last passed.
     was_used: AtomicBool,
     is_pinned: AtomicBool,
+    /// Set by [`Handle::keep_open`]. Unlike `is_pinned`, it can be cleared.
+    is_kept: AtomicBool,
     /// Writes that have returned.
     writes: AtomicU64,
     /// Those of `writes` that a successful sync covered.
@@ -103,6 +105,7 @@ impl Directory {
             descriptor: RwLock::new(Descriptor::Open(open_evicting(open)?)),
             was_used: AtomicBool::new(true),
             is_pinned: AtomicBool::new(false),
+            is_kept: AtomicBool::new(false),
             writes: AtomicU64::new(0),
             synced_writes: AtomicU64::new(0),
         });
@@ -140,6 +143,11 @@ impl Handle {
             self.slot.writes.fetch_add(1, Ordering::AcqRel);
             result
         })
+    }
+
+    /// Exempts the descriptor from eviction, or ends the exemption. A closed one is still reopened on its next use.
+    pub(super) fn keep_open(&self, is_kept: bool) {
+        self.slot.is_kept.store(is_kept, Ordering::Release);
     }
 
     pub(super) fn sync(&self) -> io::Result<()> {
@@ -199,7 +207,7 @@ impl Slot {
         let Some(mut descriptor) = self.descriptor.try_write() else { return false };
         let Descriptor::Open(file) = &*descriptor else { return false };
         let is_dirty = self.synced_writes.load(Ordering::Acquire) < self.writes.load(Ordering::Acquire);
-        if is_dirty || self.is_pinned.load(Ordering::Acquire) {
+        if is_dirty || self.is_pinned.load(Ordering::Acquire) || self.is_kept.load(Ordering::Acquire) {
             return false;
         }
         // Another process may have removed the file.
@@ -227,10 +235,15 @@ impl Cache {
     }
 }
 
-/// Makes room in the cache and calls `open`. Evicts more while the process or the system is out of descriptors.
+/// Makes room in the cache and calls `open`.
 fn open_evicting(open: impl Fn() -> io::Result<File>) -> io::Result<File> {
     let capacity = (getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX) / 4).min(CAPACITY_MAX);
     while open_count() as u64 >= capacity && evict() {}
+    retry_evicting(open)
+}
+
+/// Calls `open`. Evicts and retries while the process or the system is out of descriptors.
+pub(super) fn retry_evicting<T>(open: impl Fn() -> io::Result<T>) -> io::Result<T> {
     let is_exhausted =
         |error: &io::Error| matches!(Errno::from_io_error(error), Some(Errno::MFILE | Errno::NFILE));
     loop {

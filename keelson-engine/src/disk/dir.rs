@@ -6,7 +6,7 @@
 
 #![allow(clippy::disallowed_methods, reason = "this is the real disk")]
 
-use super::descriptors::{Directory, Handle};
+use super::descriptors::{Directory, Handle, retry_evicting};
 use super::os::{NATIVE, Os, open_at};
 use super::permissions::{self, DIRECTORY_MODE, PermissionWarning};
 use super::{Disk, File, check_name, sum_lengths};
@@ -44,7 +44,7 @@ const UNKNOWN_FREE_BYTES: u64 = 1 << 50;
 /// A directory of the operating system.
 ///
 /// The files of all `DirDisk`s in a process share a quarter of its soft limit on descriptors, and at most 4,096. Beyond that, idle files
-/// are closed and reopened on demand, except those that have unsynced writes, or were removed or renamed.
+/// are closed and reopened on demand, except the active log segment and files that have unsynced writes, or were removed or renamed.
 #[derive(Debug)]
 pub struct DirDisk {
     /// The absolute path at the time of opening.
@@ -240,7 +240,7 @@ impl Disk for DirDisk {
     }
 
     fn open_uncached(&self, name: &str) -> io::Result<Arc<dyn File>> {
-        self.os.open_uncached(&self.directory.file, checked(name)?)
+        retry_evicting(|| self.os.open_uncached(&self.directory.file, checked(name)?))
     }
 
     fn rename(&self, from: &str, to: &str) -> io::Result<()> {
@@ -256,7 +256,7 @@ impl Disk for DirDisk {
 
     fn list(&self) -> io::Result<Vec<String>> {
         let mut names = Vec::new();
-        for entry in rustix::fs::Dir::read_from(&self.directory.file)? {
+        for entry in retry_evicting(|| Ok(rustix::fs::Dir::read_from(&self.directory.file)?))? {
             let name = entry?.file_name().to_string_lossy().into_owned();
             if ![LOCK, ".", ".."].contains(&name.as_str()) {
                 names.push(name);
@@ -378,6 +378,10 @@ impl File for DirFile {
 
     fn links(&self) -> io::Result<u64> {
         Ok(self.handle.read(std::fs::File::metadata)?.nlink())
+    }
+
+    fn keep_open(&self, is_kept: bool) {
+        self.handle.keep_open(is_kept);
     }
 
     fn set_len(&self, len: u64) -> io::Result<()> {

@@ -202,6 +202,11 @@ pub trait File: Send + Sync + std::fmt::Debug + 'static {
         Ok(1)
     }
 
+    /// Hints that the file's descriptor should stay open while it is idle, or withdraws the hint.
+    fn keep_open(&self, is_kept: bool) {
+        let _ = is_kept;
+    }
+
     /// Cuts the file, or extends it with zeros; durable after [`File::sync`].
     ///
     /// # Errors

@@ -40,6 +40,8 @@ impl Log {
     /// # Errors
     /// [`Error::Io`] or [`Error::Full`] if writing or syncing failed, now or ever before: the log takes
     /// nothing more, and what was not reported durable may or may not be there when it is opened again.
+    ///
+    /// A shortage of descriptors is the exception: [`Log::poisoned`] stays `None`, the frame stays queued, and the next step retries.
     pub fn commit_step(&self) -> Result<Option<Ticket>> {
         let mut written = self.committing.lock();
         self.check_poison()?;
@@ -49,8 +51,15 @@ impl Log {
         };
         let Some(mut frame) = taken else { return Ok(None) };
         frame.seal(synced_seq);
-        let (bytes, written_to) =
-            self.write_frame(&frame, &mut written).map_err(|error| self.poison_with(error))?;
+        let (bytes, written_to) = match self.write_frame(&frame, &mut written) {
+            Ok(done) => done,
+            Err(error) if error.is_descriptor_shortage() => {
+                *written = Written::default();
+                self.state.lock().requeue_frame(frame);
+                return Err(error);
+            }
+            Err(error) => return Err(self.poison_with(error)),
+        };
         self.counters.bytes_written.fetch_add(bytes, Ordering::Relaxed);
         self.counters.frames.fetch_add(1, Ordering::Relaxed);
         let ticket = frame.ticket;
@@ -66,7 +75,13 @@ impl Log {
         let mut slices = Vec::new();
         if let Some(page) = &header {
             slices.push(IoSlice::new(page));
-            frame.segment.bind(self.file_for_segment()?);
+            // A retried frame may have its file already.
+            if frame.segment.place().is_none() {
+                self.keep_newest_open(false);
+                let place = self.file_for_segment()?;
+                place.file.keep_open(true);
+                frame.segment.bind(place);
+            }
         }
         frame.slices(&mut slices);
         let place = frame.segment.place().expect("bound with the first frame");
@@ -101,6 +116,14 @@ impl Log {
         place.file.sync().map_err(failed)?;
         self.counters.syncs.fetch_add(1, Ordering::Relaxed);
         Ok((bytes, target))
+    }
+
+    /// Sets whether the newest durable segment keeps its descriptor, so that appends to it need no free one.
+    pub(super) fn keep_newest_open(&self, is_kept: bool) {
+        let newest = self.state.lock().newest_segment().cloned();
+        if let Some(place) = newest.as_ref().and_then(|segment| segment.place()) {
+            place.file.keep_open(is_kept);
+        }
     }
 
     pub(super) fn sync_dir(&self) -> Result<()> {

@@ -73,7 +73,7 @@ impl Log {
                     None => return Ok((state.checkpoint(), Arc::clone(&state.segments))),
                 }
             };
-            preparation.finish_segment(&footer)?;
+            self.finish_segment(preparation, footer)?;
         }
     }
 }

@@ -270,7 +270,7 @@ impl Log {
     /// [`Error::Corrupt`] if durable bytes are damaged or gone; [`Error::Refused`] for a segment of another
     /// format version; [`Error::Io`] and [`Error::Full`].
     pub fn open(disk: Arc<dyn Disk>, options: LogOptions, checkpoint: Option<&LogCheckpoint>) -> Result<Log> {
-        recover::open(disk, options, checkpoint)
+        recover::open(disk, options, checkpoint).inspect(|log| log.keep_newest_open(true))
     }
 
     /// Takes records, in this order, into the frame being filled. Memory only; entries can be read at once.

@@ -104,6 +104,11 @@ impl Pool {
         }
     }
 
+    /// Queues a file for removal.
+    pub(super) fn condemn(&self, file: PoolFile) {
+        self.state.lock().condemned.push(file);
+    }
+
     /// No file waits any longer, but those that are planned.
     pub(super) fn condemn_free(&self) {
         let mut state = self.state.lock();
@@ -228,7 +233,13 @@ impl Pool {
             state.next_slot - 1
         };
         let name = file_name(slot);
-        let file = disk.create(&name).map_err(|error| Error::io(&name, &error))?;
+        let file = disk.create(&name).map_err(|error| Error::io(&name, &error)).inspect_err(|error| {
+            // Retries must not use up the slots.
+            let mut state = self.state.lock();
+            if error.is_descriptor_shortage() && state.next_slot == slot + 1 {
+                state.next_slot = slot;
+            }
+        })?;
         Ok(PoolFile { slot, name, file, len: 0, synced_len: 0, name_durable: false, is_blank: true })
     }
 }

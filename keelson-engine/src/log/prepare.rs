@@ -45,13 +45,6 @@ impl Preparation {
     pub(super) fn new(marked_seq: u64, untrimmed: VecDeque<Weak<Segment>>) -> Self {
         Preparation { marked_seq, untrimmed, ..Preparation::default() }
     }
-
-    /// Writes a footer, and queues its segment for trimming.
-    pub(super) fn finish_segment(&mut self, footer: &PendingFooter) -> Result<()> {
-        write_footer(footer)?;
-        self.untrimmed.push_back(Arc::downgrade(&footer.segment));
-        Ok(())
-    }
 }
 
 impl Log {
@@ -101,9 +94,20 @@ impl Log {
         }
         let footer = self.state.lock().take_footer();
         match footer {
-            Some(footer) => preparation.finish_segment(&footer).map(|()| true),
+            Some(footer) => self.finish_segment(preparation, footer).map(|()| true),
             None => self.trim_step(preparation, FILES_PER_STEP),
         }
+    }
+
+    /// Writes a footer, and queues its segment for trimming. Without a free descriptor, the footer stays due.
+    pub(super) fn finish_segment(&self, preparation: &mut Preparation, footer: PendingFooter) -> Result<()> {
+        let written = write_footer(&footer);
+        match &written {
+            Ok(()) => preparation.untrimmed.push_back(Arc::downgrade(&footer.segment)),
+            Err(error) if error.is_descriptor_shortage() => self.state.lock().requeue_footer(footer),
+            Err(_) => {}
+        }
+        written
     }
 
     /// Whether the next segment should start in a short file, because the last one ended nearly empty. Otherwise each checkpoint of
@@ -124,8 +128,11 @@ impl Log {
 
     fn remove_condemned(&self) -> Result<bool> {
         let Some(file) = self.take_condemned()? else { return Ok(false) };
-        self.disk.remove(&file.name).map_err(|error| Error::io(&file.name, &error))?;
-        Ok(true)
+        let removed = self.disk.remove(&file.name).map_err(|error| Error::io(&file.name, &error));
+        if removed.as_ref().is_err_and(Error::is_descriptor_shortage) {
+            self.pool.condemn(file);
+        }
+        removed.map(|()| true)
     }
 
     /// Whether files are written ahead as they should be, and all is set aside.
@@ -177,6 +184,7 @@ impl Log {
             return Ok(());
         }
         match write_mark(&segment, offset, seq) {
+            Err(error) if error.is_descriptor_shortage() => return Err(error),
             Err(error @ Error::Io { .. }) => return Err(self.poison_with(error)),
             // A full disk can do without.
             Err(_) | Ok(()) => preparation.marked_seq = seq,

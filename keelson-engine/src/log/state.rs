@@ -250,6 +250,11 @@ impl State {
         self.closed.pop_front()
     }
 
+    /// Undoes [`State::take_frame`].
+    pub(super) fn requeue_frame(&mut self, frame: Frame) {
+        self.closed.push_front(frame);
+    }
+
     /// The frame's sync returned, which covered its file up to `written_to`. What the tail no longer holds is
     /// handed out, to be freed without the lock.
     pub(super) fn committed(&mut self, frame: &Frame, written_to: u64) -> Vec<Entry> {
@@ -381,6 +386,11 @@ impl State {
     pub(super) fn take_footer(&mut self) -> Option<PendingFooter> {
         let due = self.pending_footers.front()?.segment.uid() < self.durable.uid;
         if due { self.pending_footers.pop_front() } else { None }
+    }
+
+    /// Undoes [`State::take_footer`].
+    pub(super) fn requeue_footer(&mut self, footer: PendingFooter) {
+        self.pending_footers.push_front(footer);
     }
 
     /// Where the next frame will be written if none waits now: the segment and the offset.

@@ -393,7 +393,7 @@ impl Log {
         }
         let mut facts = self.facts();
         facts.coming.push(file.known());
-        witness.write(facts, true)?;
+        witness.write(facts, true).inspect_err(|_| self.pool.put(file.clone()))?;
         self.pool.begin(&file);
         Ok(file)
     }
