@@ -73,10 +73,10 @@ impl Committer {
         Arc::new(Committer { log, waiters: Mutex::new(VecDeque::new()), wake, availability })
     }
 
-    /// Writes and syncs one frame of what was appended, and tells whoever waited. Whether there was any.
+    /// Writes and syncs one frame, and notifies its waiters. Returns whether there was one.
     ///
     /// # Errors
-    /// The log's error; the log then accepts nothing more, and the process should end.
+    /// The log's error. If [the log is poisoned](Committer::is_poisoned), the process should exit. Otherwise a later step retries.
     pub fn step(&self) -> engine::Result<bool> {
         match self.log.commit_step() {
             Ok(None) => Ok(false),
@@ -86,6 +86,7 @@ impl Committer {
                 }
                 Ok(true)
             }
+            Err(error) if !self.is_poisoned() => Err(error),
             Err(error) => {
                 for waiter in self.take(|_| true) {
                     waiter.complete(Err(io::Error::other(error.to_string())));
@@ -93,6 +94,12 @@ impl Committer {
                 Err(error)
             }
         }
+    }
+
+    /// Whether a write or sync has failed, so that the log accepts nothing more.
+    #[must_use]
+    pub fn is_poisoned(&self) -> bool {
+        self.log.poisoned().is_some()
     }
 
     /// To be called at a clean stop, when nothing waits any more: writes down how far the log reaches.

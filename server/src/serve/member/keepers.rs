@@ -23,6 +23,8 @@ const STEP_BYTES: u64 = 4 * 1024 * 1024;
 const IDLE_PAUSE: Duration = Duration::from_millis(100);
 /// Pause of upkeep when the disk is full, or fails.
 const FAILED_PAUSE: Duration = Duration::from_secs(1);
+/// Pause of the log writer when the process has no free descriptor.
+const STALLED_PAUSE: Duration = Duration::from_millis(20);
 
 /// Wakes a keeper that waits when it has nothing to do, and ends it. Ringing costs one atomic exchange unless the
 /// keeper waits.
@@ -74,7 +76,7 @@ pub(super) async fn take_time(host: &dyn Host) {
     }
 }
 
-/// Writes and syncs the log whenever `bell` rings, until it ends and nothing waits.
+/// Writes and syncs the log whenever `bell` rings, until it ends and nothing waits. Retries during a shortage of descriptors.
 ///
 /// # Errors
 /// [`ServeError::Storage`]: the log takes nothing more.
@@ -84,13 +86,25 @@ pub(super) async fn keep_log(
     metrics: Arc<DiskMetrics>,
     host: Arc<dyn Host>,
 ) -> Result<(), ServeError> {
+    let mut stalled_since = None;
     loop {
         // Looked at before the step, so that one step follows everything that came before the end.
         let ended = bell.has_ended();
         take_time(&*host).await;
         let began = clock::now();
-        metrics.set_writing(Some(began));
-        let has_written = committer.step()?;
+        metrics.set_writing(stalled_since.or(Some(began)));
+        let has_written = match committer.step() {
+            Err(error) if !ended && !committer.is_poisoned() => {
+                if stalled_since.is_none() {
+                    tracing::error!(%error, "failed to open a log file; retrying");
+                    stalled_since = Some(began);
+                }
+                tokio::time::sleep(STALLED_PAUSE).await;
+                continue;
+            }
+            step => step?,
+        };
+        stalled_since = None;
         metrics.set_writing(None);
         if has_written {
             metrics.synced(began.elapsed());
