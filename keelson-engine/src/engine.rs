@@ -28,6 +28,7 @@ mod maintenance;
 mod mend;
 mod open;
 mod readers;
+mod scavenged;
 mod scrub;
 mod survey;
 mod tombstones;
@@ -64,8 +65,9 @@ pub use maintenance::{Erasure, Holder};
 use maintenance::{ErasureProgress, Frozen, Maintenance};
 pub use mend::{LostValue, LostValues, Place};
 pub(crate) use readers::Reader;
+pub use scavenged::Scavenged;
 use scrub::Scrub;
-pub use scrub::ScrubStep;
+pub use scrub::{ReadBack, ScrubStep};
 pub use survey::{BlockId, BlockSummary, KeptVersion, MemtableCursor, Survey};
 pub(crate) use tombstones::TombstoneHold;
 
@@ -280,6 +282,12 @@ impl Engine {
     /// Those of [`Engine::open`], if that is damaged too.
     pub fn salvage(disk: &Arc<dyn Disk>, options: &Options) -> Result<Remains> {
         open::salvage(disk, options)
+    }
+
+    /// The options in effect.
+    #[must_use]
+    pub fn options(&self) -> &Options {
+        &self.options
     }
 
     /// The directory, for small files of the caller's own.
@@ -519,7 +527,7 @@ impl Engine {
         self.log.note_end()
     }
 
-    /// Does one bounded step of the scrub, about `budget_bytes`: reads sealed segments and tables past the page cache, then checks
+    /// Does one bounded step of the scrub, about `budget_bytes`: reads every file past the page cache, then checks
     /// the weights of all versions. The caller sets the pace, and [`Engine::maintain_step`] can run meanwhile. Repairs nothing.
     ///
     /// # Errors

@@ -194,6 +194,11 @@ impl Cause {
     }
 }
 
+/// As [`Error::is_corruption`], for the error of a call.
+pub(crate) fn is_corruption(source: &std::io::Error) -> bool {
+    source.raw_os_error().map_or(Cause::Kind(source.kind()), Cause::Os).is_corruption()
+}
+
 /// Whether there is no room, on the disk or in the quota of whoever runs this.
 pub(crate) fn is_full(source: &std::io::Error) -> bool {
     matches!(source.kind(), ErrorKind::StorageFull | ErrorKind::QuotaExceeded)

@@ -78,7 +78,8 @@ pub use self::{
     disk::sharing::CheckpointFile,
     engine::{
         BlockId, BlockSummary, Engine, Erasure, Extent, HeldCheckpoint, Holder, Image, KeptVersion,
-        LostValue, LostValues, MemtableCursor, Opened, Place, Remains, Saving, ScrubStep, Survey,
+        LostValue, LostValues, MemtableCursor, Opened, Place, ReadBack, Remains, Saving, Scavenged,
+        ScrubStep, Survey,
     },
     file_names::is_store_file,
     mvcc::{Digest, HistoryPages, PageStep, PastVersion},

@@ -275,6 +275,26 @@ impl Manifest {
         if self.settled { Ok(()) } else { self.replace(self.state.clone()) }
     }
 
+    /// Writes the state to a new file, and a new `CURRENT`.
+    pub(crate) fn rewrite(&mut self) -> Result<()> {
+        self.replace(self.state.clone())
+    }
+
+    /// Reads `CURRENT` and the manifest from the medium. Returns all errors.
+    pub(crate) fn verify(&self) -> Vec<Error> {
+        if !self.settled {
+            return Vec::new();
+        }
+        let current = read_all(self.disk.open_uncached(CURRENT), CURRENT).and_then(|(_, bytes)| {
+            let is_intact = bytes == current_text(self.number);
+            is_intact.then_some(()).ok_or_else(|| corrupt(CURRENT, 0, "does not name the manifest"))
+        });
+        [current, verify_file(&*self.disk, self.number, self.end)]
+            .into_iter()
+            .filter_map(Result::err)
+            .collect()
+    }
+
     /// Makes an edit durable and takes it in.
     ///
     /// # Errors
@@ -328,6 +348,34 @@ pub(crate) fn log_checkpoint_in(disk: &dyn Disk, name: &str) -> Result<Option<By
     Ok(read(name, number, &bytes)?.edits.into_iter().rev().find_map(|edit| edit.log))
 }
 
+/// The state of the newest manifest with an intact first edit, up to its first corrupt edit. `CURRENT` is ignored.
+///
+/// # Errors
+/// [`Error::Refused`] for another format; [`Error::Io`] for a failure that is no corruption.
+pub(crate) fn last_intact_state(disk: &dyn Disk, names: &[String]) -> Result<State> {
+    let mut state = State::default();
+    for (name, number) in names.iter().rev().filter_map(|name| Some((name, codec::number_of(name)?))) {
+        let content = read_file(disk, name).and_then(|(_, bytes)| match read(name, number, &bytes) {
+            Err(Error::Corrupt { offset, .. }) => {
+                read(name, number, &bytes.slice(..bytes.len().min(offset as usize)))
+            }
+            content => content,
+        });
+        if let Some(content) = crate::log::unless_corrupt(content)? {
+            content.edits.iter().for_each(|edit| state.apply(edit));
+            break;
+        }
+    }
+    Ok(state)
+}
+
+/// Checks that the medium has intact edits of manifest `number` up to `end`.
+fn verify_file(disk: &dyn Disk, number: u64, end: u64) -> Result<()> {
+    let name = file_name(number);
+    let content = read(&name, number, &read_all(disk.open_uncached(&name), &name)?.1)?;
+    if content.end == end { Ok(()) } else { Err(corrupt(&name, content.end, "the last edits are missing")) }
+}
+
 fn corrupt(file: &str, offset: u64, reason: &'static str) -> Error {
     Error::Corrupt { file: file.to_owned(), offset, reason }
 }
@@ -338,8 +386,12 @@ fn after_all(names: &[String]) -> u64 {
 }
 
 fn read_file(disk: &dyn Disk, name: &str) -> Result<(Arc<dyn File>, Bytes)> {
+    read_all(disk.open(name), name)
+}
+
+fn read_all(opened: std::io::Result<Arc<dyn File>>, name: &str) -> Result<(Arc<dyn File>, Bytes)> {
     let read = || {
-        let file = disk.open(name)?;
+        let file = opened?;
         let len = usize::try_from(file.len()?).map_err(|_| std::io::ErrorKind::FileTooLarge)?;
         let mut bytes = vec![0; len];
         file.read_at(0, &mut bytes)?;
@@ -355,7 +407,9 @@ fn write_whole(disk: &dyn Disk, number: u64, state: &State) -> Result<(u64, Arc<
     bytes.extend_from_slice(&edit_record(1, &state.whole()));
     bytes.extend_from_slice(&seal(1));
     let file = write_new(disk, &name, &bytes)?;
-    if let Err(error) = stage_current(disk, number) {
+    if let Err(error) =
+        verify_file(disk, number, bytes.len() as u64).and_then(|()| stage_current(disk, number))
+    {
         // Otherwise each retry would leave a manifest behind. Without a handle, the removal needs no descriptor.
         drop(file);
         let _ = disk.remove(&name);

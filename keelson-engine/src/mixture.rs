@@ -15,17 +15,43 @@ use crate::table::Applied;
 use crate::table::reader::Table;
 use crate::table::writer::file_name;
 
-/// Compares the files among `names` that `manifest` does not list with the log. Changes nothing. Reads the log only if there is
-/// another manifest, or a table of a later flush.
-///
-/// # Errors
-/// [`Error::Corrupt`] names a file that is ahead of the log, or corruption in the log; [`Error::Io`].
+/// How an unlisted file contradicts the store.
+#[derive(Debug)]
+pub(crate) enum Mismatch {
+    /// This file is newer than the log.
+    AheadOfLog(String),
+    /// The log no longer has the entries of an unlisted table, so the manifest has lost its end.
+    AheadOfManifest,
+}
+
+/// As [`find`], with [`Error::Corrupt`] for a mismatch.
 pub(crate) fn check(
     disk: &dyn Disk,
     names: &[String],
     manifest: &Manifest,
     checkpoint: Option<&LogCheckpoint>,
 ) -> Result<()> {
+    let (file, reason) = match find(disk, names, manifest, checkpoint)? {
+        None => return Ok(()),
+        Some(Mismatch::AheadOfLog(file)) => {
+            (file, "file is newer than the log: the directory is a mixture of old and new files")
+        }
+        Some(Mismatch::AheadOfManifest) => (manifest.name(), "file is truncated: it lacks the newest tables"),
+    };
+    Err(Error::Corrupt { file, offset: 0, reason })
+}
+
+/// Compares the files among `names` that `manifest` does not list with the log. Changes nothing. Reads the log only if there is
+/// another manifest, or a table of a later flush.
+///
+/// # Errors
+/// [`Error::Corrupt`] for corruption in the log; [`Error::Io`].
+pub(crate) fn find(
+    disk: &dyn Disk,
+    names: &[String],
+    manifest: &Manifest,
+    checkpoint: Option<&LogCheckpoint>,
+) -> Result<Option<Mismatch>> {
     let state = manifest.state();
     let (mut tables, mut manifests) = (Vec::new(), Vec::new());
     for name in names {
@@ -36,7 +62,7 @@ pub(crate) fn check(
         }
     }
     if tables.is_empty() && manifests.is_empty() {
-        return Ok(());
+        return Ok(None);
     }
     let log = LogExtent::read(disk, checkpoint)?;
     // The log need not keep what the listed tables cover.
@@ -45,9 +71,15 @@ pub(crate) fn check(
     };
     let table = tables.iter().find(|(_, applied)| applied.groups.iter().any(is_lost)).map(|it| it.0);
     let manifest = manifests.iter().find(|(_, other)| log.ends_before_checkpoint(other)).map(|it| it.0);
-    let Some(name) = table.or(manifest) else { return Ok(()) };
-    let reason = "file is newer than the log: the directory is a mixture of old and new files";
-    Err(Error::Corrupt { file: name.clone(), offset: 0, reason })
+    if let Some(name) = table.or(manifest) {
+        return Ok(Some(Mismatch::AheadOfLog(name.clone())));
+    }
+    let is_only_copy = |(group, index): (_, &u64)| {
+        let next = state.applied.groups.get(group).map_or(1, |flushed| flushed + 1);
+        next <= *index && log.lacks_entry(*group, next)
+    };
+    let is_truncated = tables.iter().any(|(_, applied)| applied.groups.iter().any(is_only_copy));
+    Ok(is_truncated.then_some(Mismatch::AheadOfManifest))
 }
 
 /// What the file covers, if it is an intact table of a flush that `state` does not know.

@@ -101,7 +101,7 @@ fn maintenance_outlasts_a_shortage(path: &Path) {
 }
 
 fn the_scrub_reports_no_damage_in_a_shortage(path: &Path) {
-    let (engine, _) = Engine::open(Arc::new(DirDisk::open(path).unwrap()), Options::default()).unwrap();
+    let engine = Engine::open(Arc::new(DirDisk::open(path).unwrap()), Options::default()).unwrap().engine;
     set_limit(0);
     let steps: Vec<_> = (0..50).map(|_| engine.scrub_step(1 << 20)).collect();
     set_limit(LIMIT);

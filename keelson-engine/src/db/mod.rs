@@ -356,7 +356,7 @@ impl Db {
     /// # Errors
     /// [`Error::Full`] if the disk is nearly full, [`Error::TooLarge`] above 1 GiB, and [`Error::Refused`] if the store is read-only.
     /// [`Error::Io`] if the disk fails. After a failure of the log, all writes fail: reopen the store to see whether it has this one.
-    /// After a shortage of descriptors, writes resume by themselves, and this one may still commit: call [`Db::sync`], then read it.
+    /// After a shortage of descriptors, writes resume by themselves, and this one may still commit, ahead of any later write.
     pub fn put(&self, key: impl AsRef<[u8]>, value: impl AsRef<[u8]>) -> Result<i64> {
         write::one(self, Scope::DEFAULT, key.as_ref(), Some(value.as_ref()))
     }

@@ -272,7 +272,7 @@ impl Commit {
     ///
     /// # Errors
     /// [`Error::Io`] or [`Error::Full`] if writing the log failed. Reopen the store to see whether it has the commit.
-    /// After a shortage of descriptors, the commit stays queued instead, and is durable once [`Db::sync`] succeeds.
+    /// After a shortage of descriptors, the commit stays queued instead, and is durable once [`Db::wait_for`] its revision succeeds.
     pub fn wait(self) -> Result<i64> {
         self.db.sequencer().settle(self.submitted.ticket)?;
         Ok(self.submitted.revision)

@@ -111,15 +111,7 @@ impl Engine {
         deleted: bool,
         limit: usize,
     ) -> Result<Vec<KeyMeta>> {
-        let Image { revision, view, .. } = image;
-        if deleted {
-            let at = self.noted(view.history(Space::Kv, range, (*revision, *revision), *revision))?;
-            let mut found: Vec<_> = at.into_iter().filter(|meta| meta.value.is_none()).collect();
-            found.sort_unstable_by(|a, b| a.key.cmp(&b.key));
-            found.truncate(limit);
-            return Ok(found);
-        }
-        self.noted(view.keys_before_transfers(range, *revision, limit))
+        self.noted(keys_in(&image.view, image.revision, range, deleted, limit))
     }
 
     /// The newest change of a user's key above the image's revision and up to `to`, which was applied before the image was taken.
@@ -142,4 +134,22 @@ impl Engine {
         Ok(self.count_in(view, Space::Kv, &all, revision)? > 0
             || !self.noted(view.keys_before_transfers(&all, revision, 1))?.is_empty())
     }
+}
+
+/// See [`Engine::keys_of`].
+pub(super) fn keys_in(
+    view: &View,
+    revision: i64,
+    range: &KeyRange,
+    deleted: bool,
+    limit: usize,
+) -> Result<Vec<KeyMeta>> {
+    if !deleted {
+        return view.keys_before_transfers(range, revision, limit);
+    }
+    let at = view.history(Space::Kv, range, (revision, revision), revision)?;
+    let mut found: Vec<_> = at.into_iter().filter(|meta| meta.value.is_none()).collect();
+    found.sort_unstable_by(|a, b| a.key.cmp(&b.key));
+    found.truncate(limit);
+    Ok(found)
 }

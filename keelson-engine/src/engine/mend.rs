@@ -7,8 +7,9 @@ use bytes::Bytes;
 
 use super::Engine;
 use crate::compression::Registry;
-use crate::error::{Error, Result};
+use crate::error::Result;
 use crate::mvcc::KeyRange;
+use crate::mvcc::view::View;
 use crate::table::Direction;
 use crate::table::versions::{MergedVersions, Versions};
 use crate::table::writer::file_name;
@@ -47,6 +48,12 @@ impl LostValue {
         self.pointer.len as usize
     }
 
+    /// The checksum of its stored bytes.
+    #[must_use]
+    pub fn crc(&self) -> u32 {
+        self.pointer.crc
+    }
+
     /// Whether nothing is lost.
     #[must_use]
     pub fn is_empty(&self) -> bool {
@@ -81,10 +88,46 @@ impl Engine {
         }
     }
 
+    /// The segment or run in the file of that name, even if the log is still written there.
+    #[must_use]
+    pub fn values_in(&self, name: &str) -> Option<FileId> {
+        match self.place_of(name) {
+            Place::Values(file) => Some(file),
+            _ => self.log.segment_in(name).map(|(uid, _)| FileId::segment(uid)),
+        }
+    }
+
+    /// Writes the manifest, `CURRENT` or `LOG-END` again from memory; does nothing for another name.
+    ///
+    /// # Errors
+    /// [`Error::Io`] and [`Error::Full`].
+    pub fn rewrite_metadata(&self, name: &str) -> Result<()> {
+        match name {
+            crate::log::LOG_END => self.log.rewrite_end(),
+            _ if name == crate::manifest::CURRENT || crate::manifest::is_file_name(name) => {
+                self.rewrite_manifest()
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Replaces the manifest by one with a single edit. No truncation can then pass for an earlier state, such as half of a bulk load.
+    ///
+    /// # Errors
+    /// [`Error::Io`] and [`Error::Full`].
+    pub fn rewrite_manifest(&self) -> Result<()> {
+        self.maintenance.lock().manifest.rewrite()
+    }
+
+    /// Lets merges read the tables again that they have excluded after a failed read.
+    pub fn retry_tables(&self) {
+        self.maintenance.lock().retry_tables();
+    }
+
     /// Reads the values in `file` of about `versions` versions, those of the keys behind `after`, and gives those that are lost.
     ///
     /// # Errors
-    /// [`Error::Corrupt`] and [`Error::Io`] from a table.
+    /// [`crate::Error::Corrupt`] and [`crate::Error::Io`] from a table.
     pub fn lost_values(&self, file: FileId, after: Option<&[u8]>, versions: usize) -> Result<LostValues> {
         let _pin = self.pin();
         let view = self.view();
@@ -125,27 +168,17 @@ impl Engine {
     /// or if compaction hides it. Unlike a get, it finds a value that was released at the same revision.
     ///
     /// # Errors
-    /// [`Error::Corrupt`] and [`Error::Io`] from a table.
+    /// [`crate::Error::Corrupt`] and [`crate::Error::Io`] from a table.
     pub fn value_at(&self, key: &[u8], at: Revision) -> Result<Option<Value>> {
         let view = self.view();
         // Taken after the view, as in a history.
-        let main = at.main.max(self.compacted());
-        let is_adopted = at.sub >= Revision::FIRST_TRANSFER_SUB;
-        let found = if is_adopted && at.main == main {
-            let found = view.find(key, main, |version| !version.is_after(main) || !version.is_tombstone());
-            self.noted(found)?.filter(|version| version.is_after(main))
-        } else {
-            // A copy of a store has what was adopted before the compaction revision at its origin.
-            let found = self.noted(view.find(key, main, |version| !version.is_after(main)))?;
-            found.filter(|version| version.modified() == at || is_adopted && version.modified() < at)
-        };
-        Ok(found.and_then(|version| version.value))
+        self.noted(value_in(&view, self.compacted(), key, at))
     }
 
     /// Writes the stored bytes of a value again where it was; `false` if `value` is not what was there. Durable on return.
     ///
     /// # Errors
-    /// [`Error::Corrupt`] if its file is gone; [`Error::Io`] and [`Error::Full`] from writing.
+    /// [`crate::Error::Corrupt`] if its file is gone; [`crate::Error::Io`] and [`crate::Error::Full`] from writing.
     pub fn mend_value(&self, lost: &LostValue, value: &[u8]) -> Result<bool> {
         let _pin = self.pin();
         let pointer = &lost.pointer;
@@ -160,4 +193,19 @@ impl Engine {
     pub fn is_mended(&self, file: FileId) {
         self.mended.lock().push(file);
     }
+}
+
+/// See [`Engine::value_at`].
+pub(super) fn value_in(view: &View, compacted: i64, key: &[u8], at: Revision) -> Result<Option<Value>> {
+    let main = at.main.max(compacted);
+    let is_adopted = at.sub >= Revision::FIRST_TRANSFER_SUB;
+    let found = if is_adopted && at.main == main {
+        let found = view.find(key, main, |version| !version.is_after(main) || !version.is_tombstone());
+        found?.filter(|version| version.is_after(main))
+    } else {
+        // A copy of a store has what was adopted before the compaction revision at its origin.
+        let found = view.find(key, main, |version| !version.is_after(main))?;
+        found.filter(|version| version.modified() == at || is_adopted && version.modified() < at)
+    };
+    Ok(found.and_then(|version| version.value))
 }

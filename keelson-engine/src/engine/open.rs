@@ -46,11 +46,7 @@ pub(super) fn open(disk: Arc<dyn Disk>, mut options: Options) -> Result<Opened> 
     for record in &state.tables {
         tables.push(Arc::new(Table::open(&*disk, *record, Arc::clone(&cache))?));
     }
-    let tables = Levels::new(tables).map_err(|table| Error::Corrupt {
-        file: file_name(table.record().uid),
-        offset: 0,
-        reason: "key range overlaps another table of its level",
-    })?;
+    let tables = Levels::new(tables).map_err(|table| overlap(&table))?;
     let pointed_to = tables.pointed_to();
     let runs = Runs::default();
     for record in &state.runs {
@@ -122,6 +118,11 @@ pub(super) fn open(disk: Arc<dyn Disk>, mut options: Options) -> Result<Opened> 
         counters: Counters::default(),
     };
     Ok(Opened { engine, state: state.state, applied: state.applied })
+}
+
+pub(super) fn overlap(table: &Table) -> Error {
+    let reason = "key range overlaps another table of its level";
+    Error::Corrupt { file: file_name(table.record().uid), offset: 0, reason }
 }
 
 fn log_checkpoint(manifest: &Manifest) -> Result<Option<LogCheckpoint>> {

@@ -1,9 +1,8 @@
-//! The scrub: reading everything that lies still, bit by bit, so that rot is found before it is needed.
+//! The scrub: reads every file that a start needs, in bounded steps, so that corruption is found while peers can still repair it.
 //!
-//! A round goes through the sealed segments, frame by frame; then runs and tables, block by block; all read past
-//! the system's cache where the disk can, as only then the medium is looked at. Last come the weights of all
-//! versions in the tables, key by key. What is written during a round is left to the next one; what goes
-//! meanwhile is passed over. Nothing is held from one step to the next but a segment's or table's file.
+//! A round reads `CURRENT`, the manifest and `LOG-END`; then the segments' durable frames; then runs and tables, block by block. It opens
+//! each file by name and bypasses the page cache, so it sees what a start would. Last it checks the weights of all versions in the tables.
+//! Files that appear during a stage are left to the next round. Only the current file is held between steps.
 //!
 //! A wrong sum makes counts wrong. From then on they are made by going through the keys.
 
@@ -14,7 +13,7 @@ use super::Engine;
 use crate::check::Damage;
 use crate::check::sums::SumsWalk;
 use crate::error::{Error, Result};
-use crate::log::verify::SealedScan;
+use crate::log::verify::LiveScan;
 use crate::run::{Run, RunRecord, RunScan};
 use crate::table::reader::{Table, new_cache};
 use crate::table::verify::Verification;
@@ -38,8 +37,8 @@ pub(super) enum Scrub {
     /// The next step begins a round.
     #[default]
     Idle,
-    /// In the sealed segments: the last one done, the one under way.
-    Segments(u32, Option<Box<SealedScan>>),
+    /// In the segments: those to be done, the one under way.
+    Segments(Vec<u32>, Option<Box<LiveScan>>),
     /// In the runs: those to be done, the one under way.
     Runs(Vec<RunRecord>, Option<RunScan>),
     /// In the tables: those to be done, the one under way.
@@ -48,43 +47,86 @@ pub(super) enum Scrub {
     Sums(Space, Vec<u8>),
 }
 
+/// One round of the scrub, independent of [`Engine::scrub_step`]: it reads a repair back.
+#[derive(Debug, Default)]
+pub struct ReadBack {
+    scrub: Scrub,
+    /// `None`: all files.
+    only: Option<String>,
+}
+
+impl ReadBack {
+    /// A round over one file. A file that the store does not need passes.
+    #[must_use]
+    pub fn of_file(name: &str) -> Self {
+        ReadBack { scrub: Scrub::Idle, only: Some(name.to_owned()) }
+    }
+
+    /// Reads about `budget_bytes`.
+    ///
+    /// # Errors
+    /// [`Error::Io`] for a failed read that shows no corruption. The round then proves nothing.
+    pub fn step(&mut self, engine: &Engine, budget_bytes: u64) -> Result<ScrubStep> {
+        let step = advance(engine, &mut self.scrub, self.only.as_deref(), budget_bytes)?;
+        step.damages.iter().find_map(Damage::failed_call).map_or(Ok(step), Err)
+    }
+}
+
 /// One step; see [`Engine::scrub_step`].
 pub(super) fn step(engine: &Engine, budget: u64) -> Result<ScrubStep> {
-    let mut scrub = engine.scrub.lock();
+    advance(engine, &mut engine.scrub.lock(), None, budget)
+}
+
+fn advance(engine: &Engine, scrub: &mut Scrub, only: Option<&str>, budget: u64) -> Result<ScrubStep> {
     let mut done = ScrubStep::default();
-    let next = match std::mem::take(&mut *scrub) {
-        Scrub::Idle => Scrub::Segments(0, None),
-        Scrub::Segments(after, scan) => segments_step(engine, after, scan, budget, &mut done),
+    *scrub = match std::mem::take(scrub) {
+        Scrub::Idle => {
+            let manifest = engine.maintenance.lock().manifest.verify();
+            done.damages.extend(manifest.into_iter().chain(engine.log.verify_end()).map(Damage::from));
+            Scrub::Segments(engine.log.durable_segments(), None)
+        }
+        Scrub::Segments(uids, scan) => segments_step(engine, uids, scan, budget, &mut done),
         Scrub::Runs(records, scan) => runs_step(engine, records, scan, budget, &mut done)?,
         Scrub::Tables(records, verification) => {
             tables_step(engine, records, verification, budget, &mut done)?
         }
         Scrub::Sums(space, key) => sums_step(engine, (space, key), budget, &mut done)?,
     };
-    done.round_ended = matches!(next, Scrub::Idle);
-    *scrub = next;
+    if let Some(name) = only {
+        done.damages.retain(|damage| damage.file == name);
+        match scrub {
+            Scrub::Segments(uids, _) => {
+                let wanted = engine.log.segment_in(name).map(|(uid, _)| uid);
+                uids.retain(|uid| Some(*uid) == wanted);
+            }
+            Scrub::Runs(records, _) => records.retain(|it| crate::run::file_name(it.uid) == name),
+            Scrub::Tables(records, _) => records.retain(|it| crate::table::writer::file_name(it.uid) == name),
+            Scrub::Idle | Scrub::Sums(..) => *scrub = Scrub::Idle,
+        }
+    }
+    done.round_ended = matches!(scrub, Scrub::Idle);
     Ok(done)
 }
 
 fn segments_step(
     engine: &Engine,
-    after: u32,
-    scan: Option<Box<SealedScan>>,
+    mut uids: Vec<u32>,
+    scan: Option<Box<LiveScan>>,
     budget: u64,
     done: &mut ScrubStep,
 ) -> Scrub {
-    let mut scan = match scan
-        .map_or_else(|| engine.log.scan_sealed(after).map(|scan| scan.map(Box::new)), |scan| Ok(Some(scan)))
-    {
-        Ok(Some(scan)) => scan,
-        Ok(None) => {
-            let records = engine.values.runs.live().iter().map(|run| run.record()).collect();
-            return Scrub::Runs(records, None);
-        }
-        Err((uid, error)) => {
-            done.damages.push(error.into());
-            return Scrub::Segments(uid, None);
-        }
+    let mut scan = match scan {
+        Some(scan) => scan,
+        None => match uids.pop().map(|uid| engine.log.scan_segment(uid)) {
+            Some(Ok(Some(scan))) => Box::new(scan),
+            Some(skipped) => {
+                done.damages.extend(skipped.err().map(Damage::from));
+                return Scrub::Segments(uids, None);
+            }
+            None => {
+                return Scrub::Runs(engine.values.runs.live().iter().map(|run| run.record()).collect(), None);
+            }
+        },
     };
     let before = scan.position();
     let mut found = Vec::new();
@@ -94,7 +136,7 @@ fn segments_step(
     });
     done.bytes = scan.position().saturating_sub(before);
     done.damages.extend(found.into_iter().map(Damage::from));
-    if ended { Scrub::Segments(scan.uid(), None) } else { Scrub::Segments(after, Some(scan)) }
+    Scrub::Segments(uids, (!ended).then_some(scan))
 }
 
 fn runs_step(

@@ -11,6 +11,7 @@
 //! INVARIANT The runs of a group ascend and do not overlap. Gaps are legal: segments in the middle may have
 //! been reclaimed, and after an installed snapshot the indexes jump.
 
+use super::positions::{GroupPosition, Positions};
 use super::{Bounds, GroupId, Kind};
 use bytes::Bytes;
 use std::collections::{BTreeMap, VecDeque};
@@ -182,6 +183,35 @@ impl Index {
         let runs = &self.groups.get(&group)?.runs;
         let run = runs.get(runs.partition_point(|run| run.last < index))?;
         (run.first <= index).then_some(run)
+    }
+
+    pub(super) fn term_at(&self, group: GroupId, index: u64) -> Option<u64> {
+        self.run(group, index).map(|run| run.term)
+    }
+
+    pub(super) fn runs(&self, group: GroupId) -> impl Iterator<Item = &Run> {
+        self.groups.get(&group).into_iter().flat_map(|group| &group.runs)
+    }
+
+    /// See [`super::Log::positions`].
+    pub(super) fn positions(&self) -> Positions {
+        let position = |(id, purged): (GroupId, (u64, u64))| {
+            let mut position = GroupPosition {
+                vote: self.vote(id).cloned(),
+                is_vote_known: true,
+                last: self.bounds(id).unwrap_or_default().last,
+                is_last_known: true,
+                terms: BTreeMap::new(),
+            };
+            let mut before = purged;
+            for run in self.runs(id) {
+                let previous = [before, purged].into_iter().find(|it| it.1 > 0 && it.1 + 1 == run.first);
+                position.note_entry((run.term, run.first), previous.map(|it| it.0));
+                before = (run.term, run.last);
+            }
+            (id, position)
+        };
+        self.purged().map(position).collect()
     }
 
     /// The runs that lie in the segment `uid`, which must be the newest with any.

@@ -1,7 +1,7 @@
-//! Damage in sealed segments: writing bytes again in their place.
+//! Rewrites corrupt bytes of durable frames in place.
 //!
-//! A body is written only if it hashes to what its record's head or its pointer says: it is then what was there, whoever brought
-//! it. Heads and frames have no such witness, and stay as they are.
+//! A body is written only if it matches the checksum in its record's head or in its pointer, so any peer may supply it. Corrupt heads and
+//! frame headers cannot be checked that way, and stay as they are.
 
 use super::format::{Decoded, FRAME_HEADER, FrameHeader, HEADER_PAGE, RECORD_HEAD, SEAL_AT, SegmentHeader};
 use super::read::Records;
@@ -24,7 +24,7 @@ impl Log {
         self.state.lock().tail.evict(0, durable, &mut dropped);
     }
 
-    /// Rebuilds a sealed segment's header from its first frame, if it is corrupt; `false` if that frame is too. Durable on return.
+    /// Rebuilds a segment's header from its first frame, if it is corrupt; `false` if that frame is too. Durable on return.
     ///
     /// # Errors
     /// [`Error::Corrupt`] if the segment is gone; [`Error::Io`] and [`Error::Full`].
@@ -43,11 +43,10 @@ impl Log {
         };
         // The rest of the page has the seal.
         let header = SegmentHeader { uid, incarnation, first_seq: frame.seq }.encode();
-        write(&segment, 0, &header[..SEAL_AT as usize]).map(|()| true)
+        self.rewrite(&segment, 0, &header[..SEAL_AT as usize]).map(|()| true)
     }
 
-    /// Writes the body of an entry in a sealed segment again; `false` if it is not the one that was there, or there is none to be
-    /// told from it. Durable on return.
+    /// Rewrites the body of a durable entry; `false` if `body` does not match its checksum, or there is no such entry. Durable on return.
     ///
     /// # Errors
     /// [`Error::Corrupt`] if the way to it is damaged too; [`Error::Io`] and [`Error::Full`].
@@ -57,9 +56,6 @@ impl Log {
             let Some(run) = state.index.run(group, index) else { return Ok(false) };
             (state.segment(run.segment, 0)?, run.point(index))
         };
-        if segment.sealed().is_none() {
-            return Ok(false);
-        }
         let mut records = Records::new(&segment, segment.durable_end(), point)?;
         let (at, head) = loop {
             let (at, head) = records.next()?;
@@ -70,24 +66,36 @@ impl Log {
         let is_it = head.index == index
             && head.body_len as usize == body.len()
             && head.body_crc == crc32fast::hash(body);
-        if is_it { write(&segment, at + RECORD_HEAD as u64, body).map(|()| true) } else { Ok(false) }
+        if is_it { self.rewrite(&segment, at + RECORD_HEAD as u64, body).map(|()| true) } else { Ok(false) }
     }
 
-    /// Writes a value in a sealed segment again; `false` if it is not what the pointer leads to. Durable on return.
+    /// Rewrites a durable value; `false` if it does not match the pointer's checksum. Durable on return.
     ///
     /// # Errors
     /// [`Error::Corrupt`] if the segment is gone; [`Error::Io`] and [`Error::Full`].
     pub(crate) fn mend_value(&self, uid: u32, pointer: &Pointer, value: &[u8]) -> Result<bool> {
         let segment: Arc<Segment> = self.state.lock().segment(uid, pointer.offset)?;
-        if segment.sealed().is_none() || !pointer.leads_to(value) {
+        if u64::from(pointer.offset) >= segment.durable_end() || !pointer.leads_to(value) {
             return Ok(false);
         }
-        write(&segment, pointer.offset.into(), value).map(|()| true)
+        self.rewrite(&segment, pointer.offset.into(), value).map(|()| true)
     }
-}
 
-fn write(segment: &Segment, offset: u64, bytes: &[u8]) -> Result<()> {
-    let (file, name) = segment.readable()?;
-    let written = file.write_at(offset, &[IoSlice::new(bytes)]).and_then(|()| file.sync());
-    written.map_err(|source| Error::io(name, &source))
+    /// Group, term and indexes of each run of live entries in a segment.
+    #[must_use]
+    pub fn entries_in(&self, uid: u32) -> Vec<(GroupId, u64, std::ops::Range<u64>)> {
+        let state = self.state.lock();
+        let groups = state.index.purged().map(|(group, _)| group).chain(state.index.ended());
+        let runs = groups.flat_map(|group| state.index.runs(group).map(move |run| (group, run)));
+        let runs = runs.filter(|(_, run)| run.segment == uid);
+        runs.map(|(group, run)| (group, run.term, run.first..run.last + 1)).collect()
+    }
+
+    fn rewrite(&self, segment: &Segment, offset: u64, bytes: &[u8]) -> Result<()> {
+        // A failed sync is reported once, so this one must not cover a frame that is being committed.
+        let _committing = self.committing.lock();
+        let (file, name) = segment.readable()?;
+        let written = file.write_at(offset, &[IoSlice::new(bytes)]).and_then(|()| file.sync());
+        written.map_err(|source| Error::io(name, &source))
+    }
 }

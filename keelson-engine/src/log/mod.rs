@@ -10,6 +10,7 @@
 //! 5. `witness`: how far the log is known to reach, told by a file of its own. `reserve`: space for a full disk. `verify`:
 //!    reading all of it. `link`: a second log with the same segments. `erase`: deleting files instead of reusing them.
 //!    `trim`: truncating segments that ended early. `shrink`: an idle log. `admission`: whether a record fits on the disk.
+//! 6. Corruption. `positions`: each group's vote and last entry. `intact`, `scavenge`: reading around it. `mend`: rewriting it.
 //!
 //! HOW A RECORD TRAVELS. [`Log::append`] lays it out at its final place, in memory; it can be read at once.
 //! [`Log::commit_step`] writes and syncs the oldest frame while the next one fills; no lock that appending or
@@ -39,14 +40,17 @@ mod footer;
 mod format;
 mod frame;
 mod index;
+mod intact;
 mod link;
 mod mend;
 mod pool;
+mod positions;
 mod prepare;
 mod read;
 mod recover;
 mod reserve;
 mod scan;
+mod scavenge;
 mod segment;
 mod shrink;
 mod state;
@@ -73,9 +77,12 @@ use std::sync::{Arc, OnceLock};
 
 pub use checkpoint::LogCheckpoint;
 pub(crate) use link::HeldSegments;
+pub use positions::{GroupPosition, Positions, TermStart};
 pub(crate) use read::Location;
 pub(crate) use recover::LogExtent;
 pub use reserve::RESERVE;
+pub use scavenge::EntryVisitor;
+pub(crate) use scavenge::{ScavengedLog, unless_corrupt};
 pub use segment::{SegmentInfo, SegmentPin};
 pub use verify::{LogContent, SegmentContent};
 pub use witness::LOG_END;

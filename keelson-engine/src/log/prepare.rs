@@ -171,6 +171,13 @@ impl Log {
             < self.options.prepare_after_bytes
     }
 
+    /// Writes a mark after the last frame, unless another frame waits.
+    pub(super) fn mark_end(&self) -> Result<()> {
+        let mut preparation = self.preparation.lock();
+        preparation.seen_seq = self.state.lock().durable.seq;
+        self.mark_if_idle(&mut preparation)
+    }
+
     fn mark_if_idle(&self, preparation: &mut Preparation) -> Result<()> {
         // A committer at work is not idle, and must not be waited for.
         let Some(_committing) = self.committing.try_lock() else { return Ok(()) };

@@ -49,6 +49,10 @@ impl Judged {
         self.found.facts.durable_seq
     }
 
+    pub(super) fn into_positions(self) -> super::Positions {
+        self.replay.finish(self.next_uid).index.positions()
+    }
+
     /// The live segments and the index of what is in them.
     pub(super) fn segments(&self) -> (&Segments, &Index) {
         (&self.replay.segments, &self.replay.state.index)
@@ -67,6 +71,11 @@ impl LogExtent {
     /// Whether the log knows the group, and its last entry is below `index`.
     pub(crate) fn ends_before_entry(&self, group: GroupId, index: u64) -> bool {
         self.0.index.bounds(group).is_some_and(|bounds| bounds.last.1 < index)
+    }
+
+    /// Whether the log knows the group, and lacks its entry `index`.
+    pub(crate) fn lacks_entry(&self, group: GroupId, index: u64) -> bool {
+        self.0.index.bounds(group).is_some() && self.0.index.run(group, index).is_none()
     }
 
     /// Whether the log lacks a frame that was durable at `checkpoint`.

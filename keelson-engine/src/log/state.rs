@@ -341,10 +341,13 @@ impl State {
         older.find(|(_, segment)| segment.sealed().is_some()).map(|(uid, _)| *uid)
     }
 
-    /// The oldest sealed and durable segment younger than `after`, and the seq of its last frame.
-    pub(super) fn sealed_after(&self, after: u32) -> Option<(Arc<Segment>, u64)> {
-        let mut younger = self.segments.range(after.saturating_add(1)..self.durable.uid.max(after + 1));
-        younger.find_map(|(_, segment)| Some((segment.clone(), segment.sealed()?.last_seq)))
+    /// A live segment, the seq of its last durable frame, and the offset up to which its file no longer changes.
+    pub(super) fn durable_part(&self, uid: u32) -> Option<(Arc<Segment>, u64, u64)> {
+        let segment = self.segments.get(&uid)?;
+        Some(match segment.sealed().filter(|_| uid < self.durable.uid) {
+            Some(sealed) => (segment.clone(), sealed.last_seq, sealed.len),
+            None => (segment.clone(), self.durable.seq, segment.durable_end()),
+        })
     }
 
     /// Takes segments out of the live ones. Hands them out, so that files go to the pool without the lock.

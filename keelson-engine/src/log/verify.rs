@@ -318,40 +318,41 @@ impl SegmentScan {
 }
 
 impl Log {
-    /// The scan of the oldest sealed segment younger than `after`, off the cache where the disk can.
+    /// The uids of the segments with a durable frame, newest first.
+    pub(crate) fn durable_segments(&self) -> Vec<u32> {
+        let state = self.state.lock();
+        state.segments.range(..=state.durable.uid).rev().map(|(uid, _)| *uid).collect()
+    }
+
+    /// Starts a scan of a segment's durable frames, past the page cache; `None` if the segment was released.
     ///
     /// # Errors
-    /// [`Error::Corrupt`] and [`Error::Io`] with the segment's uid, if its file is no segment any more.
-    pub(crate) fn scan_sealed(&self, after: u32) -> std::result::Result<Option<SealedScan>, (u32, Error)> {
-        let Some((segment, last_seq)) = self.state.lock().sealed_after(after) else { return Ok(None) };
-        let place = segment.place().expect("a sealed segment has a file").clone();
+    /// [`Error::Corrupt`] and [`Error::Io`] if its file is missing, or holds no segment.
+    pub(crate) fn scan_segment(&self, uid: u32) -> Result<Option<LiveScan>> {
+        let Some((segment, last_seq, end)) = self.state.lock().durable_part(uid) else { return Ok(None) };
+        let place = segment.place().expect("a durable segment has a file").clone();
         let opened = self.disk.open_uncached(&place.name).and_then(|file| Ok((file.len()?, file)));
-        let scan = opened.map_err(|error| Error::io(&place.name, &error)).and_then(|(len, file)| {
-            let len = segment.sealed().map_or(len, |sealed| sealed.len.min(len));
-            let found = survey::found(PoolFile { file, len, ..place })?;
-            Ok(SegmentScan::new(&found, last_seq))
-        });
-        let scan = scan.map_err(|error| (segment.uid(), error))?;
-        Ok(Some(SealedScan { scan, segment }))
+        let (len, file) = opened.map_err(|error| Error::io(&place.name, &error))?;
+        let found = survey::found(PoolFile { file, len: len.min(end), ..place })?;
+        if (found.header.uid, found.header.incarnation) != (uid, segment.incarnation()) {
+            return Err(corrupt(&found.place, 0, "file holds another segment"));
+        }
+        Ok(Some(LiveScan { scan: SegmentScan::new(&found, last_seq), _segment: segment }))
     }
 }
 
-/// The scan of a sealed segment that is in use.
+/// The scan of a segment of an open log.
 #[derive(Debug)]
-pub(crate) struct SealedScan {
+pub(crate) struct LiveScan {
     scan: SegmentScan,
-    /// Held so that its file is not used again meanwhile.
-    segment: Arc<super::segment::Segment>,
+    /// Keeps the file from reuse.
+    _segment: Arc<super::segment::Segment>,
 }
 
-impl SealedScan {
-    /// As the scan's.
+impl LiveScan {
+    /// As [`SegmentScan::step`].
     pub(crate) fn step(&mut self, budget: u64, found: &mut Vec<Error>) -> Result<bool> {
         self.scan.step(budget, found)
-    }
-
-    pub(crate) fn uid(&self) -> u32 {
-        self.segment.uid()
     }
 
     pub(crate) fn position(&self) -> u64 {

@@ -20,7 +20,7 @@
 //! | "KEOL" | format u32 | generation u64 | durable_seq u64 | uid u32 | slot u32 | len u64 | count u32 |
 //! | slot u32, 0 u32, len u64: count times | crc u32 |
 //! ```
-//! The whole record with the highest generation counts.
+//! The whole record with the highest generation counts. Between them lies the summary (`positions`).
 //!
 //! INVARIANTS
 //! * The record that was synced last is not overwritten by the next one: one of the two is always whole.
@@ -31,6 +31,7 @@ use super::Log;
 use super::commit::GROWTH;
 use super::format::FORMAT;
 use super::pool::{PoolFile, file_name};
+use super::positions::{EndSummary, SUMMARY_AT, SUMMARY_BYTES_MAX};
 use crate::disk::{Disk, File};
 use crate::error::{Error, Result};
 use bytes::{Buf, BufMut};
@@ -151,6 +152,25 @@ pub(super) struct Found {
     next: usize,
 }
 
+impl Found {
+    /// Whether the log has not been opened since it was closed with `summary`. A corrupt record may have said otherwise.
+    pub(super) fn is_closed_by(&self, summary: &EndSummary) -> bool {
+        self.facts.generation == summary.closed_in && self.has_both_records()
+    }
+
+    fn has_both_records(&self) -> bool {
+        self.kept.generation < self.facts.generation
+    }
+}
+
+/// The summary, if there is an intact one.
+pub(super) fn read_summary(disk: &dyn Disk) -> Option<EndSummary> {
+    let file = disk.open(LOG_END).ok()?;
+    let mut bytes = vec![0; SUMMARY_BYTES_MAX.min(file.len().ok()?.checked_sub(SUMMARY_AT)? as usize)];
+    file.read_at(SUMMARY_AT, &mut bytes).ok()?;
+    EndSummary::decode(&bytes)
+}
+
 /// Reads the file and changes nothing; `None` if it is not there, or holds no whole record.
 ///
 /// # Errors
@@ -160,7 +180,11 @@ pub(super) fn read(disk: &dyn Disk) -> Result<Option<Found>> {
     if !disk.list().map_err(failed)?.iter().any(|name| name == LOG_END) {
         return Ok(None);
     }
-    let file = disk.open(LOG_END).map_err(failed)?;
+    read_records(disk.open(LOG_END).map_err(failed)?)
+}
+
+fn read_records(file: Arc<dyn File>) -> Result<Option<Found>> {
+    let failed = |error| Error::io(LOG_END, &error);
     let len = file.len().map_err(failed)?;
     let mut records: [Option<Facts>; 2] = [None, None];
     for (place, record) in PLACES.into_iter().zip(&mut records) {
@@ -246,6 +270,10 @@ pub(super) struct Witness {
     next: usize,
     /// Where `written` is; `None` after a failed write or sync, when the file's content is unknown.
     written_at: Option<usize>,
+    /// The frame that the summary was last written for.
+    summary_seq: Option<u64>,
+    /// See [`Log::close`].
+    is_closed: bool,
 }
 
 impl Witness {
@@ -262,6 +290,8 @@ impl Witness {
             written: before,
             next,
             written_at: None,
+            summary_seq: None,
+            is_closed: false,
         };
         witness.write(facts, true)?;
         Ok(witness)
@@ -339,8 +369,76 @@ impl Log {
     pub fn note_end(&self) -> Result<()> {
         self.check_poison()?;
         let mut witness = self.checked_witness()?;
-        let facts = self.facts();
-        witness.write(facts, true)
+        self.write_summary(&mut witness)?;
+        witness.write(self.facts(), true)
+    }
+
+    /// As [`Log::note_end`], and records that no frame follows until the next opening. The caller commits nothing afterwards.
+    ///
+    /// # Errors
+    /// As there.
+    pub fn close(&self) -> Result<()> {
+        self.mark_end()?;
+        self.witness.lock().is_closed = true;
+        self.note_end()
+    }
+
+    /// Updates the summary, without a sync. A log without a vote has promised nothing, and gets none.
+    fn write_summary(&self, witness: &mut Witness) -> Result<()> {
+        let (seq, groups) = {
+            let state = self.state.lock();
+            if state.durable.votes.is_empty()
+                || witness.summary_seq == Some(state.durable.seq) && !witness.is_closed
+            {
+                return Ok(());
+            }
+            (state.durable.seq, state.index.positions())
+        };
+        let closed_in = if witness.is_closed { witness.written.generation + 1 } else { 0 };
+        let bytes = EndSummary { seq, closed_in, groups }.encode();
+        // Otherwise the older one stays, which is still true.
+        if bytes.len() <= SUMMARY_BYTES_MAX {
+            let written = witness.file.write_at(SUMMARY_AT, &[IoSlice::new(&bytes)]);
+            written.map_err(|error| Error::io(LOG_END, &error))?;
+        }
+        witness.summary_seq = Some(seq);
+        Ok(())
+    }
+
+    /// Reads `LOG-END` from the medium, and checks that the files which it names are there. Returns all errors.
+    pub(crate) fn verify_end(&self) -> Vec<Error> {
+        let witness = self.witness.lock();
+        if witness.written_at.is_none() {
+            return Vec::new();
+        }
+        let opened = self.disk.open_uncached(LOG_END).map_err(|error| Error::io(LOG_END, &error));
+        let mut errors = match opened.and_then(read_records) {
+            Ok(Some(found)) if found.has_both_records() => Vec::new(),
+            Ok(_) => vec![Error::Corrupt { file: LOG_END.to_owned(), offset: 0, reason: "invalid record" }],
+            Err(error) => vec![error],
+        };
+        for known in witness.written.files() {
+            let file = file_name(known.slot);
+            match self.disk.open(&file).and_then(|file| file.len()) {
+                Ok(len) if len >= known.len => {}
+                Ok(len) => errors.push(Error::Corrupt { file, offset: len, reason: "file is truncated" }),
+                Err(error) => errors.push(Error::io(&file, &error)),
+            }
+        }
+        errors
+    }
+
+    /// Writes all of `LOG-END` again, and creates it if it is missing.
+    pub(crate) fn rewrite_end(&self) -> Result<()> {
+        let mut witness = self.checked_witness()?;
+        let file = match self.disk.open(LOG_END) {
+            Err(error) if error.kind() == std::io::ErrorKind::NotFound => self.disk.create(LOG_END),
+            opened => opened,
+        };
+        (witness.file, witness.summary_seq) = (file.map_err(|error| Error::io(LOG_END, &error))?, None);
+        self.write_summary(&mut witness)?;
+        self.rewrite_records(&mut witness)?;
+        self.sync_dir()
     }
 
     /// Background: writes down how far the log is durable, without a sync unless files are named that the
@@ -353,6 +451,10 @@ impl Log {
             return Ok(());
         }
         let mut witness = self.checked_witness()?;
+        if witness.is_closed {
+            return Ok(());
+        }
+        self.write_summary(&mut witness)?;
         let ready = self.pool.ready_to_plan();
         if ready.is_empty() {
             let facts = self.facts();

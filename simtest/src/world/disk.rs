@@ -554,7 +554,7 @@ impl File for Handle {
             return self.file.read_at(offset, buf);
         }
         if self.seat.fails(|control| &mut control.fail_read_after) {
-            return Err(io::Error::other("injected failure of a read"));
+            return Err(io::Error::new(io::ErrorKind::InvalidData, "injected failure of a read"));
         }
         {
             let mut control = self.seat.control.lock();

@@ -101,6 +101,11 @@ impl Maintenance {
         }
     }
 
+    pub(super) fn retry_tables(&mut self) {
+        self.damaged_tables.clear();
+        self.contented = None;
+    }
+
     fn output<'a>(&'a mut self, engine: &'a Engine) -> Output<'a> {
         Output { disk: &*engine.disk, next_uid: &mut self.next_uid }
     }

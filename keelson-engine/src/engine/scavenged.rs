@@ -1,0 +1,154 @@
+//! The intact parts of a store that may not open: its state as of a flush, its keys and values, and its log entries. Nothing is written.
+
+use std::ops::Range;
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use crate::disk::Disk;
+use crate::encoding::envelope::HEADER_LEN;
+use crate::error::{Error, Result};
+use crate::log::{EntryVisitor, GroupId, LogCheckpoint, Positions, ScavengedLog, unless_corrupt};
+use crate::manifest::{self, Manifest, State};
+use crate::mvcc::view::View;
+use crate::mvcc::{KeyMeta, KeyRange};
+use crate::table::levels::Levels;
+use crate::table::reader::{Table, new_cache};
+use crate::types::{FileId, Pointer, Revision, Value};
+
+const CACHE_BYTES: u64 = 8 << 20;
+
+/// See the module's text.
+#[derive(Debug)]
+pub struct Scavenged {
+    disk: Arc<dyn Disk>,
+    state: State,
+    /// Of the tables that open.
+    view: View,
+    /// The error of a table that does not.
+    lost_table: Option<Error>,
+    log: ScavengedLog,
+    /// Whether an older copy has overwritten the log.
+    is_mixture: bool,
+}
+
+impl Scavenged {
+    /// Reads the manifest, as far as it is intact, and opens the files. [`Scavenged::scan_step`] reads the log.
+    ///
+    /// # Errors
+    /// [`Error::Refused`] for another format; [`Error::Io`] for a failure that is no corruption.
+    pub fn open(disk: Arc<dyn Disk>) -> Result<Scavenged> {
+        let names = disk.list().map_err(|source| Error::io("data directory", &source))?;
+        let manifest = unless_corrupt(Manifest::open(Arc::clone(&disk), &names))?.flatten();
+        let state = match &manifest {
+            Some(manifest) => manifest.state().clone(),
+            None => manifest::last_intact_state(&*disk, &names)?,
+        };
+        let (cache, mut tables, mut lost_table) = (new_cache(CACHE_BYTES), Vec::new(), None);
+        for record in &state.tables {
+            match Table::open(&*disk, *record, Arc::clone(&cache)) {
+                Ok(table) => tables.push(Arc::new(table)),
+                Err(error) if error.is_corruption() => lost_table = Some(error),
+                Err(error) => return Err(error),
+            }
+        }
+        let tables = Levels::new(tables).map_err(|table| super::open::overlap(&table))?;
+        let checkpoint = state.log.as_deref().and_then(LogCheckpoint::decode);
+        let mixed = manifest.as_ref().map(|it| crate::mixture::find(&*disk, &names, it, checkpoint.as_ref()));
+        let mixed = mixed.map(unless_corrupt).transpose()?.flatten().flatten();
+        Ok(Scavenged {
+            log: ScavengedLog::open(&*disk, checkpoint.as_ref(), manifest.is_some() && mixed.is_none())?,
+            is_mixture: matches!(mixed, Some(crate::mixture::Mismatch::AheadOfLog(_))),
+            view: View { active: Arc::default(), waiting: Vec::new(), tables },
+            disk,
+            state,
+            lost_table,
+        })
+    }
+
+    /// Reads the next segment, and passes its intact entries to `visit`. Returns `false` if none was left.
+    ///
+    /// # Errors
+    /// [`Error::Io`] for a failure that is no corruption.
+    pub fn scan_step(&mut self, visit: EntryVisitor<'_>) -> Result<bool> {
+        self.log.step(visit)
+    }
+
+    /// After the scan: the state of each group's log, and whether no other group can have had a vote or an entry.
+    #[must_use]
+    pub fn positions(&self) -> (Positions, bool) {
+        let (mut groups, is_complete) = self.log.positions();
+        for position in groups.values_mut().filter(|_| self.is_mixture) {
+            (position.is_vote_known, position.is_last_known) = (false, false);
+        }
+        (groups, is_complete && !self.is_mixture)
+    }
+
+    /// Term and indexes of each run of a group's entries that the scan has found, in order. Their bodies may be corrupt.
+    #[must_use]
+    pub fn runs(&self, group: GroupId) -> Vec<(u64, Range<u64>)> {
+        self.log.runs(group)
+    }
+
+    /// As [`crate::log::Log::intact_entries`].
+    ///
+    /// # Errors
+    /// As there.
+    pub fn entries(&self, group: GroupId, term: u64, wanted: Range<u64>) -> Result<Vec<Bytes>> {
+        self.log.entries(group, term, wanted)
+    }
+
+    /// The caller's state at the last flush that the manifest still records.
+    #[must_use]
+    pub fn state(&self) -> Option<&Bytes> {
+        self.state.state.as_ref()
+    }
+
+    /// The encoded dictionaries of that flush; `None` for a corrupt one.
+    #[must_use]
+    pub fn dictionaries(&self) -> Vec<Option<Bytes>> {
+        let pointers = self.state.dictionaries.iter().map(|record| Pointer {
+            file: FileId::run(record.run),
+            offset: HEADER_LEN as u32,
+            len: record.len,
+            crc: record.crc,
+        });
+        pointers.map(|pointer| self.stored_value(&Value::Pointer(pointer))).collect()
+    }
+
+    /// As [`super::Engine::keys_of`] with an image at `revision`.
+    ///
+    /// # Errors
+    /// [`Error::Compacted`] and [`Error::Future`] if the tables lack that revision; [`Error::Corrupt`] and [`Error::Io`].
+    pub fn keys(&self, revision: i64, range: &KeyRange, deleted: bool, limit: usize) -> Result<Vec<KeyMeta>> {
+        let (oldest, latest) = (self.state.compacted, self.state.applied.revision);
+        match &self.lost_table {
+            Some(error) => Err(error.clone()),
+            None if revision < oldest => Err(Error::Compacted { oldest }),
+            None if revision > latest => Err(Error::Future { asked: revision, latest }),
+            None => super::image::keys_in(&self.view, revision, range, deleted, limit),
+        }
+    }
+
+    /// As [`super::Engine::value_at`], from the tables that are intact.
+    #[must_use]
+    pub fn value_at(&self, key: &[u8], at: Revision) -> Option<Value> {
+        super::mend::value_in(&self.view, self.state.compacted, key, at).ok()?
+    }
+
+    /// The stored bytes of a value; `None` if they are corrupt or cannot be read.
+    #[must_use]
+    pub fn stored_value(&self, value: &Value) -> Option<Bytes> {
+        let pointer = match value {
+            Value::Inline(bytes) => return Some(bytes.clone()),
+            Value::Pointer(pointer) => pointer,
+        };
+        let file = match pointer.file.as_run() {
+            Some(uid) => self.disk.open(&crate::run::file_name(uid)).ok()?,
+            None => self.log.file_of(pointer)?,
+        };
+        let mut bytes = vec![0; pointer.len as usize];
+        file.read_at(pointer.offset.into(), &mut bytes).ok()?;
+        pointer.leads_to(&bytes).then(|| bytes.into())
+    }
+}
