@@ -56,8 +56,8 @@ pub use accounting::{Registration, Trace};
 pub use cluster::{MemberState, MemberStateError};
 pub use consensus::{Committer, LogRead, LogReads};
 pub use local::{
-    Division, Identity, MemberRules, Origin, StoreConfig, has_same_flags, is_store_file, sealed_json,
-    set_disagreement,
+    Division, Identity, MemberRules, Origin, StoreConfig, check_member_files, has_same_flags, is_store_file,
+    sealed_json, set_disagreement,
 };
 pub use read::{
     GrantedLease, HistoryRead, PastChange, Piece, RangePieces, RangeRead, RowSize, StoredRow, StoredRows,
@@ -69,8 +69,9 @@ pub use replica::DiskReader;
 pub use state::is_fork_id;
 pub use store::{Metrics, Store};
 pub use transfer::{
-    Archive, Asker, Clocks, Import, ImportTail, ImportedChange, LoggedRequest, Recovered, RevisionAt,
-    Survivors, Unstarted, format1, join, join_with_urls, partial_set, renew_damaged, unfinished,
+    Archive, Asker, Clocks, Import, ImportTail, ImportedChange, LoggedRequest, Rebuild, RebuildPort,
+    Recovered, RevisionAt, Survivors, Unstarted, cancel_rebuild, diverged_store, format1, join,
+    join_with_urls, mark_corrupt, partial_set, renew_damaged, unfinished,
 };
 pub use transport::{PeerMessages, PeerTraffic};
 pub use types::{

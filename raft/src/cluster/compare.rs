@@ -1,7 +1,7 @@
 //! Checks periodically that all members of a replica set have the same data.
 //!
 //! The leader hashes its history ([`digest`]) and has the others hash theirs, up to the same revision. A member that differs from the
-//! majority is notified, and replaces its store with a copy (see `transfer::repair`). Without a majority it is unknown which member is
+//! majority is notified, sets its store aside and rebuilds it (`transfer::install`). Without a majority it is unknown which member is
 //! right: the CORRUPT alarm then stops all writes, as in etcd.
 //!
 //! Outside the first set, the leader of the set's first group does it.
@@ -17,11 +17,11 @@ use futures_util::future::join_all;
 
 use super::router::Router;
 use crate::consensus::GroupSet;
-use crate::replica::{AppliedState, CorruptFiles, HOME_SHARD};
+use crate::replica::{AppliedState, HOME_SHARD, Lifecycle, Replacement};
 use crate::transfer::{Piece, Want, digest, fetch};
 use crate::transport::Links;
 use crate::types::request::{Alarm, AlarmKind};
-use crate::types::{Command, Counters, Result};
+use crate::types::{Command, Counters, Error, Result};
 
 /// How long a member may take for its hash.
 const TIMEOUT: Duration = Duration::from_secs(300);
@@ -35,7 +35,7 @@ pub(crate) struct Comparer {
     pub(crate) groups: Arc<GroupSet>,
     pub(crate) links: Arc<Links>,
     pub(crate) router: Arc<Router>,
-    pub(crate) corrupt: Arc<CorruptFiles>,
+    pub(crate) lifecycle: Arc<Lifecycle>,
     pub(crate) counters: Arc<Counters>,
 }
 
@@ -88,7 +88,7 @@ impl Comparer {
             tracing::error!(member = %format_args!("{id:x}"), revision, sum, right, "member hash differs from the majority");
             Counters::add(&self.counters.members_differ, 1);
             if id == me {
-                self.corrupt.add_whole_store();
+                self.lifecycle.replace_store(Error::Damaged, Replacement::hash_differs());
             } else {
                 fetch(&self.links, id, &Want::Renew, TIMEOUT).await;
             }

@@ -45,7 +45,7 @@ pub(crate) struct PeerService {
     pub(crate) probe: ReachabilityProbe,
     pub(crate) disk_guard: Arc<DiskGuard>,
     pub(crate) version: Arc<VersionRaiser>,
-    pub(crate) images: ImageSource,
+    pub(crate) images: Arc<ImageSource>,
     pub(crate) histories: HistorySessions,
     pub(crate) activity: Arc<Activity>,
     pub(crate) counters: Arc<Counters>,

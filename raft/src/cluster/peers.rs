@@ -21,7 +21,7 @@ pub(crate) struct Peers {
     memberships: Arc<Memberships>,
     versions: Arc<Versions>,
     /// The store id with which each member was first seen.
-    met: Met,
+    met: Arc<Met>,
     /// The URLs that members announced when they connected. The log may not have them yet.
     announced_urls: Mutex<BTreeMap<u64, Vec<String>>>,
 }
@@ -32,7 +32,7 @@ impl Peers {
         applied: Arc<AppliedState>,
         memberships: Arc<Memberships>,
         versions: Arc<Versions>,
-        met: Met,
+        met: Arc<Met>,
     ) -> Self {
         Peers { member, applied, memberships, versions, met, announced_urls: Mutex::default() }
     }

@@ -14,11 +14,11 @@ use engine::log::GroupId;
 
 use crate::consensus::{Group, GroupSet, lacks};
 use crate::leader::Queue;
-use crate::replica::{AppliedState, CorruptFiles, Flushes, GroupProgress, OtherGroups, Registry};
+use crate::replica::{AppliedState, Flushes, GroupProgress, Lifecycle, OtherGroups, Registry, Replacement};
 use crate::state::HomeState;
 use crate::transfer::{Piece, Want, fetch};
 use crate::transport::Links;
-use crate::types::FormatVersion;
+use crate::types::{Error, FormatVersion};
 
 /// See the module's text.
 pub(crate) struct GroupRetirer {
@@ -27,7 +27,7 @@ pub(crate) struct GroupRetirer {
     pub(crate) applied: Arc<AppliedState>,
     pub(crate) other_groups: Arc<OtherGroups>,
     pub(crate) flushes: Arc<Flushes>,
-    pub(crate) corrupt: Arc<CorruptFiles>,
+    pub(crate) lifecycle: Arc<Lifecycle>,
     pub(crate) groups: Arc<GroupSet>,
     pub(crate) queues: Arc<Registry<Queue>>,
     pub(crate) links: Arc<Links>,
@@ -60,8 +60,7 @@ impl GroupRetirer {
     async fn check_left_behind(&self, group: &Group, progress: &GroupProgress) {
         let Some(awaited) = *progress.awaited.lock() else { return };
         let id = group.id();
-        let is_missing =
-            || lacks(self.engine.log(), id, (awaited.term, awaited.index)).is_ok_and(|lacks| lacks);
+        let is_missing = || lacks(self.engine.log(), id, (awaited.term, awaited.index));
         if group.status().leader != 0 || !is_missing() {
             return;
         }
@@ -71,12 +70,16 @@ impl GroupRetirer {
             }
             let response = fetch(&self.links, peer, &Want::HasEnded(id), self.election).await;
             // The entry may have arrived, and the group been retired, since the first check.
-            if response == Some(Piece::HasEnded(true)) && is_missing() && self.corrupt.add_whole_store() {
+            if response == Some(Piece::HasEnded(true)) && is_missing() {
                 tracing::warn!(
                     group = id,
                     index = awaited.index,
                     "peers have retired a raft group whose entries this member lacks"
                 );
+                let (term, index) = (awaited.term, awaited.index);
+                return self
+                    .lifecycle
+                    .replace_store(Error::Behind { term, index }, Replacement::behind(id, (term, index)));
             }
         }
     }

@@ -114,6 +114,7 @@ impl Rounds {
         // Also if it is about to end: this member is not.
         let (term, index) = confirmed.map_err(|_| Error::NoLeader)?;
         self.applied.until_index(index).await;
-        Ok(term)
+        // The entry there has the leader's term, unless this member has diverged.
+        if self.applied.position().0 < term { Err(Error::NoLeader) } else { Ok(term) }
     }
 }

@@ -7,13 +7,16 @@
 //! Entries that are no longer in memory are read by [`LogReads`], in a thread that may wait for the disk: the home shard
 //! serves everybody while a member that was away catches up.
 //!
+//! A failed read would end raft. Once the groups have started it is retried instead, while the repair runs.
+//!
 //! INVARIANT: completions are called in the order of their tickets.
 
 use std::collections::VecDeque;
 use std::fmt::Debug;
 use std::io;
 use std::ops::{Bound, RangeBounds};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
 use bytes::Bytes;
 use engine::log::{Entry, GroupId, Kind, Log, Record, Ticket};
@@ -27,11 +30,14 @@ use tokio::time::Instant;
 use super::clock::while_saving_vote;
 use super::formats;
 use super::types::{TypeConfig, entry_of, founding, log_id, position, record_of};
-use crate::replica::{Availability, GroupProgress, OtherGroups};
-use crate::types::{Error, HOME, Result};
+use crate::replica::{Availability, GroupProgress, Lifecycle, OtherGroups};
+use crate::types::{HOME, Result};
 
 /// Bodies read from the log in one go, bytes.
 const READ_BYTES_MAX: usize = 1024 * 1024;
+
+/// Pause before a failed read of the log is retried.
+const RETRY_PAUSE: Duration = Duration::from_millis(200);
 
 /// Wakes the thread or task that calls [`Committer::step`].
 pub(crate) type Wake = Arc<dyn Fn() + Send + Sync>;
@@ -107,7 +113,7 @@ impl Committer {
     /// # Errors
     /// The log's error.
     pub fn end(&self) -> engine::Result<()> {
-        self.log.note_end()
+        self.log.close()
     }
 
     /// The outcome of the sync that makes a group's log durable up to raft index `index`; `None` if it is durable already.
@@ -178,16 +184,6 @@ impl LogRead {
     }
 }
 
-/// The record of a vote that [`engine::log::Log::vote`] gave.
-///
-/// # Errors
-/// [`Error::Storage`] if it is none.
-pub(crate) fn vote_record(group: GroupId, body: Bytes) -> Result<Record> {
-    let vote: VoteOf<TypeConfig> = formats::from_json(&body)
-        .map_err(|error| Error::Storage(format!("invalid vote in the log: {error}")))?;
-    Ok(Record { group, kind: Kind::Vote, term: vote.leader_id.term, index: 0, body })
-}
-
 /// See the module's text.
 #[derive(Clone)]
 pub(super) struct LogStore {
@@ -197,13 +193,18 @@ pub(super) struct LogStore {
     progress: Option<(Arc<GroupProgress>, Arc<OtherGroups>)>,
     committer: Arc<Committer>,
     reads: mpsc::UnboundedSender<LogRead>,
+    /// Set once the groups have started.
+    running: Arc<OnceLock<Arc<Lifecycle>>>,
 }
 
 impl LogStore {
     /// That of the home group.
     pub(super) fn new(log: Arc<Log>, committer: Arc<Committer>) -> (Self, LogReads) {
         let (reads, asked) = mpsc::unbounded_channel();
-        (LogStore { log, group: HOME, progress: None, committer, reads }, LogReads(asked))
+        (
+            LogStore { log, group: HOME, progress: None, committer, reads, running: Arc::default() },
+            LogReads(asked),
+        )
     }
 
     /// That of another group.
@@ -238,7 +239,12 @@ impl LogStore {
 
     /// For reading alone, as long as raft runs.
     pub(super) fn view(&self) -> LogView {
-        LogView { log: Arc::clone(&self.log), group: self.group, reads: self.reads.downgrade() }
+        LogView {
+            log: Arc::clone(&self.log),
+            group: self.group,
+            reads: self.reads.downgrade(),
+            running: Arc::clone(&self.running),
+        }
     }
 }
 
@@ -248,6 +254,7 @@ pub(super) struct LogView {
     log: Arc<Log>,
     group: GroupId,
     reads: mpsc::WeakUnboundedSender<LogRead>,
+    running: Arc<OnceLock<Arc<Lifecycle>>>,
 }
 
 impl LogView {
@@ -261,13 +268,42 @@ impl LogView {
         self.group
     }
 
+    /// From now until the store stops, failed reads of every group's log are retried.
+    pub(super) fn retry_reads(&self, lifecycle: Arc<Lifecycle>) {
+        self.running.get_or_init(|| lifecycle);
+    }
+
     /// The first entries with `from <= raft index < to`; none if the first is not there.
     pub(super) async fn entries(&self, from: u64, to: u64) -> io::Result<Vec<Entry>> {
+        loop {
+            if let Some(entries) = self.entries_or_pause(from, to).await? {
+                return Ok(entries);
+            }
+        }
+    }
+
+    /// One attempt of [`LogView::entries`]; `None` once it is time for the next.
+    async fn entries_or_pause(&self, from: u64, to: u64) -> io::Result<Option<Vec<Entry>>> {
+        match self.read(from, to).await? {
+            Err(error) if self.running.get().is_some_and(|lifecycle| !lifecycle.is_stopping()) => {
+                // The repair reports corruption.
+                if !error.is_corruption() {
+                    tracing::warn!(%error, "failed to read the log; retrying");
+                }
+                Box::pin(tokio::time::sleep(RETRY_PAUSE)).await;
+                Ok(None)
+            }
+            read => read.map(Some).map_err(into_io),
+        }
+    }
+
+    /// As [`LogView::entries`], without a retry. The outer error is that the store has stopped.
+    pub(super) async fn read(&self, from: u64, to: u64) -> io::Result<engine::Result<Vec<Entry>>> {
         if let Some(recent) = self.log.recent_entries(self.group, from, to, READ_BYTES_MAX) {
-            return Ok(recent);
+            return Ok(Ok(recent));
         }
         let (log, group) = (Arc::clone(&self.log), self.group);
-        self.on_read_thread(move || log.entries(group, from, to, READ_BYTES_MAX)).await?.map_err(into_io)
+        self.on_read_thread(move || log.entries(group, from, to, READ_BYTES_MAX)).await
     }
 
     pub(super) async fn on_read_thread<T: Send + 'static>(
@@ -329,7 +365,9 @@ impl RaftLogReader<TypeConfig> for LogStore {
         start: u64,
         end: u64,
     ) -> io::Result<Vec<EntryOf<TypeConfig>>> {
-        self.entries(start, end).await
+        // openraft waits for its replication tasks when leadership ends, so this must return. It retries after an empty result.
+        let stored = self.view().entries_or_pause(start.saturating_add(1), end.saturating_add(1)).await?;
+        stored.into_iter().flatten().map(entry_of).collect()
     }
 
     async fn read_vote(&mut self) -> io::Result<Option<VoteOf<TypeConfig>>> {

@@ -38,11 +38,6 @@ impl Majority {
         Majority { applied, memberships, links, known: Mutex::default(), is_polling: AtomicBool::new(false) }
     }
 
-    /// A position that a majority of this member's set has applied, as of the last poll; empty if none is known.
-    pub(crate) fn known(&self) -> Position {
-        self.known.lock().get(&self.applied.own_set()).cloned().unwrap_or_default()
-    }
-
     /// Raft index up to which a majority of each set that stores it is known to have applied a group's log. Starts a poll for the next call.
     pub(super) fn index(self: &Arc<Self>, group: GroupId) -> u64 {
         if !self.is_polling.swap(true, Ordering::SeqCst) {
@@ -56,11 +51,6 @@ impl Majority {
         let index =
             |set| known.get(set).and_then(|position| position.get(&group)).map_or(0, |(_, index)| *index);
         sets.iter().map(index).min().unwrap_or(0)
-    }
-
-    /// Requests the position of each voter of this member's set. Takes at most half an election timeout.
-    pub(super) async fn poll(&self) {
-        self.poll_set(self.applied.own_set()).await;
     }
 
     /// The sets whose majority counts for a group that this member may lead.

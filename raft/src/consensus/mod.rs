@@ -31,6 +31,7 @@ mod majority;
 mod memberships;
 mod network;
 mod notices;
+mod records;
 mod replay;
 mod response_times;
 mod reversions;
@@ -46,11 +47,11 @@ pub(crate) use group::{
     unless_deposed, with_seed,
 };
 pub(crate) use group_set::GroupSet;
-pub(crate) use log_store::vote_record;
 pub use log_store::{Committer, LogRead, LogReads};
 pub(crate) use machine::{Outputs, Publisher};
 pub(crate) use majority::Majority;
 pub(crate) use memberships::Memberships;
 pub(crate) use notices::Awaited;
+pub(crate) use records::{EntryKind, Voters, abstention, vote_record, vote_term};
 pub(crate) use startup::start_groups;
 pub(crate) use types::{StoredState, founding};

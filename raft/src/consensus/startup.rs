@@ -97,7 +97,10 @@ pub(crate) async fn start_groups(
     for group in prepared {
         others.insert(group.id, starter.start(group).await?);
     }
-    Ok(Started { home: starter.start(home).await?, others, created })
+    let view = home.store.view();
+    let home = starter.start(home).await?;
+    view.retry_reads(Arc::clone(&starter.lifecycle));
+    Ok(Started { home, others, created })
 }
 
 /// No member of a cluster with several replica sets has all keys, so none can go on alone.

@@ -16,7 +16,7 @@ use bytes::{Buf as _, BufMut as _};
 use engine::disk::{Disk, File};
 use parking_lot::Mutex;
 
-const FILE: &str = "COMMITTED";
+pub(crate) const FILE: &str = "COMMITTED";
 /// Magic and format.
 const HEAD: [u8; 8] = *b"KCMT\x01\0\0\0";
 const RECORD_BYTES: usize = 28;

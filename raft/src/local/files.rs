@@ -4,15 +4,22 @@
 //! names listed here.
 
 /// This crate's files. Each is written with the suffix `.new` first.
-const METADATA: [&str; 5] = ["COMMITTED", "IDENTITY", "JOINING", "KEPT", "PEERS"];
+const METADATA: [&str; 6] = ["COMMITTED", "IDENTITY", "JOINING", "KEPT", "PEERS", "REBUILD"];
 
 /// Ends the names of the files that the conversion of format 1 writes beside the old store.
 pub(crate) const STAGED_SUFFIX: &str = ".staged";
+/// The same for a store that is being rebuilt.
+pub(crate) const COPY_SUFFIX: &str = ".copy";
+/// The same for a store that was kept because it had diverged.
+pub(crate) const DIVERGED_SUFFIX: &str = ".diverged";
 
 /// Whether the engine or this crate may create a file with this name.
 #[must_use]
 pub fn is_store_file(name: &str) -> bool {
-    let name = name.strip_suffix(STAGED_SUFFIX).unwrap_or(name);
+    let name = [STAGED_SUFFIX, COPY_SUFFIX, DIVERGED_SUFFIX]
+        .iter()
+        .find_map(|it| name.strip_suffix(it))
+        .unwrap_or(name);
     name == "LOCK"
         || engine::is_store_file(name)
         || METADATA.contains(&name.strip_suffix(".new").unwrap_or(name))

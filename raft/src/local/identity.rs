@@ -124,7 +124,11 @@ impl Identity {
     /// # Errors
     /// [`Error::Storage`] if it cannot be read, is damaged or of an older format; [`Error::Version`] for a later one.
     pub fn load(disk: &dyn Disk) -> Result<Option<Identity>> {
-        let Some(value) = sealed_json::load::<Value>(disk, FILE)? else { return Ok(None) };
+        let Some(value) =
+            sealed_json::read_optional::<Value>(disk, FILE).map_err(sealed_json::irreplaceable)?
+        else {
+            return Ok(None);
+        };
         let format = value.get("format").and_then(Value::as_u64).unwrap_or(0);
         FormatVersion::check_readable(format, &format!("the data directory ({FILE})"))?;
         if format < FORMAT.number().into() {

@@ -16,7 +16,7 @@ use super::sealed_json;
 use crate::types::Result;
 
 /// The file that has them.
-const FILE: &str = "PEERS";
+pub(super) const FILE: &str = "PEERS";
 
 /// See the module's text.
 #[derive(Debug)]
@@ -26,13 +26,29 @@ pub(crate) struct Met {
 }
 
 impl Met {
-    /// What the disk has.
+    /// Reads the file. A corrupt one is emptied: the log has the same IDs, except those of members that have only just started.
     ///
     /// # Errors
-    /// [`crate::Error::Storage`] if the file cannot be read, or is damaged.
+    /// [`crate::Error::Storage`] if it cannot be read or written.
     pub(crate) fn load(disk: Arc<dyn Disk>) -> Result<Met> {
-        let stores = sealed_json::load(&*disk, FILE)?.unwrap_or_default();
-        Ok(Met { disk, stores: Mutex::new(stores) })
+        match sealed_json::read_optional(&*disk, FILE) {
+            Err(error) if error.is_corruption() => {
+                tracing::error!(%error, "detected data corruption; taking the peers' store IDs from the log");
+                let met = Met { disk, stores: Mutex::default() };
+                met.rewrite().map(|()| met)
+            }
+            read => Ok(Met { disk, stores: Mutex::new(read?.unwrap_or_default()) }),
+        }
+    }
+
+    /// The store of each member that was met.
+    pub(crate) fn all(&self) -> BTreeMap<u64, u64> {
+        self.stores.lock().clone()
+    }
+
+    /// Writes the file again from memory.
+    pub(super) fn rewrite(&self) -> Result<()> {
+        sealed_json::store(&*self.disk, FILE, &*self.stores.lock())
     }
 
     /// The store that a member was first met with, if it was met.

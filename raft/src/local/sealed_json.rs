@@ -3,8 +3,9 @@
 //! LAYOUT: one line of JSON, then one line with the CRC-32 of the first, as 8 hexadecimal digits.
 
 use std::io::{self, IoSlice};
+use std::sync::Arc;
 
-use engine::disk::Disk;
+use engine::disk::{Disk, File};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -23,14 +24,43 @@ pub fn load<T: DeserializeOwned>(disk: &dyn Disk, name: &str) -> Result<Option<T
     if !names.iter().any(|found| found == name) {
         return Ok(None);
     }
-    let read = || -> io::Result<Vec<u8>> {
-        let file = disk.open(name)?;
-        let mut bytes = vec![0; usize::try_from(file.len()?.min(BYTES_MAX)).expect("at most 64 MiB")];
-        file.read_at(0, &mut bytes)?;
-        Ok(bytes)
-    };
-    let bytes = read().map_err(|error| failed(error.to_string()))?;
+    let bytes = disk.open(name).and_then(read_bytes).map_err(|error| failed(error.to_string()))?;
     decode(&bytes).map(Some).map_err(failed)
+}
+
+/// Reads the file `name`, with an error that tells corruption from a failed call.
+pub(crate) fn read<T: DeserializeOwned>(opened: io::Result<Arc<dyn File>>, name: &str) -> engine::Result<T> {
+    let bytes = opened.and_then(read_bytes).map_err(|error| engine::Error::io(name, &error))?;
+    let line = checked(&bytes).map_err(|reason| engine::Error::Corrupt {
+        file: name.to_owned(),
+        offset: 0,
+        reason,
+    })?;
+    serde_json::from_str(line).map_err(|error| engine::Error::Refused(format!("{name}: {error}")))
+}
+
+/// As [`read`]; `None` if there is no such file.
+pub(crate) fn read_optional<T: DeserializeOwned>(disk: &dyn Disk, name: &str) -> engine::Result<Option<T>> {
+    match disk.open(name) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        opened => read(opened, name).map(Some),
+    }
+}
+
+/// The error for a file that no peer can supply.
+pub(crate) fn irreplaceable(error: engine::Error) -> Error {
+    if !error.is_corruption() {
+        return error.into();
+    }
+    Error::Storage(format!(
+        "{error}; replace the member (remove it, add it again, and start it on an empty directory), or without a quorum recover its \
+         data with `keelson salvage`"
+    ))
+}
+
+fn read_bytes(file: Arc<dyn File>) -> io::Result<Vec<u8>> {
+    let mut bytes = vec![0; usize::try_from(file.len()?.min(BYTES_MAX)).expect("at most 64 MiB")];
+    file.read_at(0, &mut bytes).map(|()| bytes)
 }
 
 /// Reads the bytes of such a file.
@@ -57,7 +87,7 @@ pub fn store(disk: &dyn Disk, name: &str, value: &impl Serialize) -> Result<()> 
 }
 
 /// As [`store`], with the disk's error.
-pub(super) fn write(disk: &dyn Disk, name: &str, value: &impl Serialize) -> io::Result<()> {
+pub(crate) fn write(disk: &dyn Disk, name: &str, value: &impl Serialize) -> io::Result<()> {
     let new = format!("{name}.new");
     if disk.list()?.contains(&new) {
         disk.remove(&new)?;

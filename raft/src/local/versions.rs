@@ -91,6 +91,13 @@ impl Versions {
         Ok(())
     }
 
+    /// Stores `identity` again, with the directory's mark.
+    pub(super) fn rewrite(&self, disk: &dyn Disk, mut identity: Identity) -> Result<()> {
+        let _marking = self.marking.lock();
+        identity.require_format(*self.marked.lock());
+        identity.store(disk)
+    }
+
     /// Takes over the cluster version of an applied state. The directory is marked already, unless it is new or an old copy.
     ///
     /// # Errors

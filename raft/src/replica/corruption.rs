@@ -1,41 +1,83 @@
-//! The files in which corruption was found and that are not repaired yet.
+//! The files in which corruption was found and that are not repaired yet, and the reasons to replace a whole store.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 
+use engine::check::Damage;
+use engine::log::GroupId;
 use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;
 
-/// Stands for all files.
-pub(crate) const WHOLE_STORE: &str = "the whole store";
+use super::groups::Position;
+
+/// Why a store must be rebuilt.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub(crate) struct Replacement {
+    /// For messages.
+    pub(crate) reason: String,
+    /// Up to where the new image must have applied the logs.
+    pub(crate) floor: Position,
+    /// Whether the store has applied something that its peers have not. Its files are then kept.
+    pub(crate) has_diverged: bool,
+    /// Whether the member has copied the image while it ran.
+    pub(crate) has_image: bool,
+}
+
+impl Replacement {
+    pub(crate) fn corrupt(reason: &impl ToString) -> Self {
+        Replacement { reason: reason.to_string(), ..Replacement::default() }
+    }
+
+    /// No leader can send the committed entry `id` of `group`.
+    pub(crate) fn behind(group: GroupId, id: (u64, u64)) -> Self {
+        let reason = format!("peers have purged entry {} of group {group}, which this member needs", id.1);
+        Replacement { reason, floor: [(group, id)].into(), ..Replacement::default() }
+    }
+
+    /// The log of a later leader of `group` lacks the entry `applied`.
+    pub(crate) fn contradicted(group: GroupId, applied: (u64, u64)) -> Self {
+        let reason = format!(
+            "the leader of group {group} lacks entry {} of term {}, which this member has applied; the cluster may have lost acknowledged writes",
+            applied.1, applied.0
+        );
+        Replacement {
+            reason,
+            floor: [(group, (applied.0 + 1, 0))].into(),
+            has_diverged: true,
+            has_image: false,
+        }
+    }
+
+    pub(crate) fn hash_differs() -> Self {
+        Replacement { has_diverged: true, ..Replacement::corrupt(&"local data differs from the majority") }
+    }
+}
 
 /// See the module's text.
 #[derive(Debug, Default)]
 pub(crate) struct CorruptFiles {
-    files: Mutex<BTreeSet<String>>,
+    /// The first report of each file.
+    files: Mutex<BTreeMap<String, Damage>>,
     added: Notify,
 }
 
 impl CorruptFiles {
-    /// Returns whether the file is new in the set.
-    pub(crate) fn add(&self, file: &str) -> bool {
-        let is_new = self.files.lock().insert(file.to_owned());
-        if is_new {
+    /// Adds and logs a file, unless it is known.
+    pub(crate) fn report(&self, damage: &Damage) {
+        self.files.lock().entry(damage.file.clone()).or_insert_with(|| {
+            let found = if damage.is_io_error() { "unreadable data" } else { "data corruption" };
+            tracing::error!(%damage, "detected {found}");
             self.added.notify_one();
-        }
-        is_new
-    }
-
-    /// Records that this member has diverged from the others, or cannot catch up. Returns whether that is new.
-    pub(crate) fn add_whole_store(&self) -> bool {
-        self.add(WHOLE_STORE)
+            damage.clone()
+        });
     }
 
     pub(crate) fn remove(&self, file: &str) {
         self.files.lock().remove(file);
     }
 
-    pub(crate) fn list(&self) -> Vec<String> {
-        self.files.lock().iter().cloned().collect()
+    pub(crate) fn list(&self) -> Vec<Damage> {
+        self.files.lock().values().cloned().collect()
     }
 
     pub(crate) fn is_empty(&self) -> bool {

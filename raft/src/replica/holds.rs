@@ -17,7 +17,11 @@ const HOLD: Duration = Duration::from_secs(10);
 
 /// What is kept for members that get a store.
 #[derive(Debug, Default)]
-pub(crate) struct Holds(Mutex<BTreeMap<u64, Held>>);
+pub(crate) struct Holds {
+    held: Mutex<BTreeMap<u64, Held>>,
+    /// The member that may discard its store, and since when.
+    consent: Mutex<Option<(u64, Instant)>>,
+}
 
 /// What is kept for one.
 #[derive(Debug)]
@@ -37,9 +41,15 @@ impl Held {
 }
 
 impl Holds {
+    /// Keeps the logs after `behind`. A member that needs nothing of the home log also returns its consent.
     pub(crate) fn hold(&self, member: u64, behind: Indexes) {
+        if behind.get(&crate::types::HOME) == Some(&u64::MAX) {
+            self.consent.lock().take_if(|(holder, _)| *holder == member);
+            self.held.lock().remove(&member);
+            return;
+        }
         let mut held = Held::new(behind);
-        let mut holds = self.0.lock();
+        let mut holds = self.held.lock();
         let image = holds.remove(&member).and_then(|before| before.image);
         // One that is to reach elsewhere copies from another member by now.
         held.image = image.filter(|(ends, _)| held.behind.is_empty() || *ends == held.behind);
@@ -48,18 +58,18 @@ impl Holds {
 
     /// Keeps what a member begins to copy, which reaches up to `ends`.
     pub(crate) fn show(&self, member: u64, ends: Indexes, image: Image) {
-        let mut holds = self.0.lock();
+        let mut holds = self.held.lock();
         let held = holds.entry(member).or_insert_with(|| Held::new(Indexes::new()));
         held.image = Some((ends, Arc::new(image)));
     }
 
     pub(crate) fn image(&self, member: u64) -> Option<Arc<Image>> {
-        self.0.lock().get(&member)?.image.as_ref().map(|(_, image)| Arc::clone(image))
+        self.held.lock().get(&member)?.image.as_ref().map(|(_, image)| Arc::clone(image))
     }
 
     /// Lets go of what is kept for members that are silent, and of all that they copy if the disk `is_short` of space.
     pub(crate) fn let_go(&self, is_short: bool) {
-        let mut holds = self.0.lock();
+        let mut holds = self.held.lock();
         holds.retain(|_, held| held.at.elapsed() < HOLD);
         for (member, held) in holds.iter_mut().filter(|_| is_short) {
             if held.image.take().is_some() {
@@ -69,25 +79,21 @@ impl Holds {
         }
     }
 
-    /// Lets a member, and nobody else, give its store up; `false` if another one is about to get one.
-    pub(crate) fn take(&self, member: u64) -> bool {
-        let mut holds = self.0.lock();
-        holds.retain(|_, held| held.at.elapsed() < HOLD);
-        let is_free = holds.keys().all(|holder| *holder == member);
+    /// Lets `member` discard its store; `false` if another member was just allowed to, or still copies its new one.
+    pub(crate) fn consent_to(&self, member: u64) -> bool {
+        let mut consent = self.consent.lock();
+        let copies = |holder| self.held.lock().get(&holder).is_some_and(|held| held.at.elapsed() < HOLD);
+        let is_free =
+            consent.is_none_or(|(holder, at)| holder == member || at.elapsed() >= HOLD && !copies(holder));
         if is_free {
-            holds.insert(member, Held::new(Indexes::new()));
+            *consent = Some((member, Instant::now()));
         }
         is_free
     }
 
-    /// The member goes on with the store that it has.
-    pub(crate) fn release(&self, member: u64) {
-        self.0.lock().remove(&member);
-    }
-
     /// Raft index up to which nobody needs a group's log who gets a store now.
     pub(crate) fn floor(&self, group: GroupId) -> u64 {
-        let mut holds = self.0.lock();
+        let mut holds = self.held.lock();
         holds.retain(|_, held| held.at.elapsed() < HOLD);
         holds.values().map(|held| held.behind.get(&group).copied().unwrap_or(0)).min().unwrap_or(u64::MAX)
     }

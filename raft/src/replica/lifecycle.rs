@@ -1,9 +1,11 @@
 //! Whether the store is stopping, and whether it has failed.
 
+use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use tokio::sync::{Notify, watch};
 
+use super::corruption::Replacement;
 use crate::types::Error;
 
 /// See the module's text.
@@ -13,6 +15,7 @@ pub(crate) struct Lifecycle {
     is_stopping: AtomicBool,
     stopped: Notify,
     failure: watch::Sender<Option<Error>>,
+    replacement: OnceLock<Replacement>,
 }
 
 impl Lifecycle {
@@ -49,6 +52,24 @@ impl Lifecycle {
             failure.get_or_insert(reason);
             is_first
         });
+    }
+
+    /// Fails the store with `error`, so that it is rebuilt. The first reason is kept.
+    pub(crate) fn replace_store(&self, error: Error, replacement: Replacement) {
+        self.replacement.get_or_init(|| {
+            if replacement.has_diverged {
+                tracing::error!(
+                    reason = replacement.reason,
+                    "member has diverged from its cluster, and stops serving"
+                );
+            }
+            replacement
+        });
+        self.fail(error);
+    }
+
+    pub(crate) fn replacement(&self) -> Option<&Replacement> {
+        self.replacement.get()
     }
 
     pub(crate) fn failure(&self) -> Option<Error> {

@@ -51,7 +51,7 @@ mod usage;
 pub(crate) use applied::{AppliedState, StateWriter};
 pub(crate) use availability::{Availability, Participation};
 pub(crate) use compression::ValueCompression;
-pub(crate) use corruption::{CorruptFiles, WHOLE_STORE};
+pub(crate) use corruption::{CorruptFiles, Replacement};
 pub use disk_reads::DiskReader;
 pub(crate) use disk_reads::DiskReads;
 pub(crate) use event_holders::EventHolders;

@@ -31,7 +31,7 @@ impl Store {
     pub fn maintain_step(&self, budget_bytes: u64) -> engine::Result<Work> {
         let Parts { engine, flushes, .. } = &*self.parts;
         for damage in engine.take_damages() {
-            self.heal(&damage.into());
+            self.parts.corrupt.report(&damage.into());
         }
         self.save_commit_position();
         self.parts.compression.train();
@@ -51,7 +51,7 @@ impl Store {
                 }
             }
             Work::Idle => flushes.idle_steps.send_modify(|steps| *steps += 1),
-            Work::Damaged(error) => self.heal(&error.clone().into()),
+            Work::Damaged(error) => self.parts.corrupt.report(&error.clone().into()),
             Work::More => {}
         }
         Ok(work)
@@ -73,9 +73,14 @@ impl Store {
     pub fn heal(&self, damage: &Damage) {
         if damage.is_process_error() {
             tracing::warn!(%damage, "failed to read a file; check the process's limits and permissions");
-        } else if self.parts.corrupt.add(&damage.file) {
-            let found = if damage.is_io_error() { "unreadable data" } else { "data corruption" };
-            tracing::error!(%damage, "detected {found}");
+        } else {
+            self.parts.corrupt.report(damage);
         }
+    }
+
+    /// The scrub of the files that a start needs beside the engine's. Returns their corruption, for [`Store::heal`].
+    #[must_use]
+    pub fn scrub_member_files(&self) -> Vec<Damage> {
+        self.parts.files.verify().into_iter().filter(engine::Error::is_corruption).map(Damage::from).collect()
     }
 }

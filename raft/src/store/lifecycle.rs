@@ -6,7 +6,8 @@ use std::time::Duration;
 use engine::disk::Disk;
 
 use super::{Parts, Store};
-use crate::transfer::{give_up, give_up_keeping, renew};
+use crate::replica::Replacement;
+use crate::transfer::give_up;
 use crate::types::{Command, Connection, Error, Result};
 
 /// Pause before a member retries publishing itself, or checks again whether it votes.
@@ -44,9 +45,20 @@ impl Store {
         }
     }
 
-    /// Waits until this member can no longer serve, which may be never, and returns the reason. The process should then exit.
+    /// Waits until this member can no longer serve, which may be never, and returns the reason. See [`Store::give_up`]; after any other
+    /// reason the process should exit.
     pub async fn failed(&self) -> Error {
-        self.parts.lifecycle.until_failed().await
+        let Parts { lifecycle, engine, corrupt, .. } = &*self.parts;
+        let reason = lifecycle.until_failed().await;
+        if !matches!(reason, Error::Storage(_)) || engine.log().poisoned().is_some() {
+            return reason;
+        }
+        // A task may have failed because it could not wait for a repair.
+        engine.take_damages().into_iter().for_each(|damage| corrupt.report(&damage.into()));
+        if !corrupt.is_empty() {
+            lifecycle.replace_store(Error::Damaged, Replacement::corrupt(&reason));
+        }
+        lifecycle.replacement().map_or(reason, |_| Error::Damaged)
     }
 
     /// Stops the store's tasks, and syncs the commit position. No request succeeds afterwards.
@@ -73,18 +85,9 @@ impl Store {
     /// # Errors
     /// [`Error::Storage`].
     pub fn give_up(&self, disk: &dyn Disk) -> Result<()> {
-        let (log, members) = (self.parts.engine.log(), self.members());
-        let raft = &self.parts.peer_service.raft;
-        let lacked = *raft.lacked.lock();
-        match (self.parts.lifecycle.failure(), lacked) {
-            (Some(Error::Behind { term, index }), None) => give_up(disk, log, (term, index), members),
-            (Some(Error::Behind { term, index }), Some(group)) => {
-                let (applied, majority) = (raft.applied.position_in_all_groups(), raft.majority.known());
-                give_up_keeping(disk, log, (group, (term, index)), (&applied, &majority), members)
-            }
-            (Some(Error::Damaged), _) => renew(disk, log, members),
-            _ => Ok(()),
-        }
+        let Parts { engine, applied, lifecycle, peer_service, .. } = &*self.parts;
+        let Some(replacement) = lifecycle.replacement().cloned() else { return Ok(()) };
+        give_up(disk, engine, applied.own_set(), peer_service.images.members(), replacement)
     }
 
     /// Publishes this member, unless the cluster knows it, and waits until it takes part.

@@ -70,8 +70,7 @@ impl Store {
     pub async fn flush_for_backup(&self) -> Result<bool> {
         let reclaimer = self.reclaimer();
         let is_confirmed = self.before_copy().await?;
-        // Only a segment that has ended can be repaired.
-        if is_confirmed && (reclaimer.is_segment_worth_ending() || !self.parts.corrupt.is_empty()) {
+        if is_confirmed && reclaimer.is_segment_worth_ending() {
             reclaimer.flush().await?;
         } else if is_confirmed {
             // It changes nothing, but logs the leader's time. Unlike a mark, it adds no point to the history's index.

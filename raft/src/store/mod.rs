@@ -94,6 +94,7 @@ struct Parts {
     flushes: Arc<Flushes>,
     holds: Arc<Holds>,
     corrupt: Arc<CorruptFiles>,
+    files: Arc<crate::local::MemberFiles>,
     counters: Arc<Counters>,
     usage: Arc<Usage>,
     compression: Arc<crate::replica::ValueCompression>,

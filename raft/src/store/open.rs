@@ -21,7 +21,7 @@ use crate::consensus::{
     RaftService, Starter, StoredState, start_groups, with_seed,
 };
 use crate::leader::{Inbox, Queue, ReachabilityProbe};
-use crate::local::{CommitFile, Met, StoreConfig, Versions};
+use crate::local::{CommitFile, MemberFiles, Met, StoreConfig, Versions};
 use crate::read::{Histories, HistorySessions, SpaceReader};
 use crate::remote::Remote;
 use crate::replica::{
@@ -30,11 +30,11 @@ use crate::replica::{
     ValueCompression,
 };
 use crate::state::HomeState;
-use crate::transfer::ImageSource;
+use crate::transfer::{ImageSource, mark_corrupt};
 use crate::transport::{Links, Relays};
 use crate::types::auth::Caller;
 use crate::types::policy::{Client, Method};
-use crate::types::{Counters, HOME, Result, Spawner, Spawners};
+use crate::types::{Counters, Error, HOME, Result, Spawner, Spawners};
 use crate::watch::{SourceState, Sources};
 
 impl Store {
@@ -47,6 +47,7 @@ impl Store {
     ///
     /// # Errors
     /// [`crate::Error::Storage`] if the stored state or the log cannot be used; [`crate::Error::Version`] if their format version is too high.
+    /// [`crate::Error::Damaged`] if the log is corrupt: the directory is then [`crate::unfinished`].
     pub async fn open(
         opened: Opened,
         config: StoreConfig,
@@ -71,7 +72,7 @@ impl Store {
         let (base, state) = Base::restore(opened, config, spawners)?;
         let (starter, outputs) = base.raft_inputs(state);
         let starting = start_groups(starter, outputs, base.commit_file.position(), wake, keep);
-        let started = with_seed(base.config.seed, starting).await?;
+        let started = with_seed(base.config.seed, starting).await.map_err(|error| base.start_error(error))?;
         let groups = Arc::new(GroupSet { home: Arc::new(started.home), others: Registry::default() });
 
         let (home_queue, home_inbox) = Inbox::channel();
@@ -122,6 +123,8 @@ struct Base {
     availability: Arc<Availability>,
     holds: Arc<Holds>,
     corrupt: Arc<CorruptFiles>,
+    met: Arc<Met>,
+    files: Arc<MemberFiles>,
     shards: Arc<Shards>,
     proposals: Arc<Proposals>,
     peers: Arc<Peers>,
@@ -149,7 +152,9 @@ impl Base {
         let (config, engine) = (Arc::new(config), Arc::new(opened.engine));
         let versions = Arc::new(Versions::open(&**engine.disk(), config.dialer.build())?);
         stored.home.own_set = config.identity.stored_set(&**engine.disk())?;
-        let met = Met::load(Arc::clone(engine.disk()))?;
+        let met = Arc::new(Met::load(Arc::clone(engine.disk()))?);
+        let files =
+            MemberFiles::open(engine.disk().clone(), config.identity.clone(), versions.clone(), met.clone())?;
         let commit_file = CommitFile::open(Arc::clone(engine.disk()));
         restore_revisions(&engine, &stored.home);
         end_retired_groups(&engine, &stored.home);
@@ -173,7 +178,7 @@ impl Base {
             applied.clone(),
             memberships.clone(),
             versions.clone(),
-            met,
+            met.clone(),
         ));
         let links = Arc::new(peers.links(&config, lifecycle.clone(), spawners.clone()));
         let base = Base {
@@ -185,6 +190,8 @@ impl Base {
             availability: Arc::default(),
             holds: Arc::default(),
             corrupt: Arc::default(),
+            met,
+            files: Arc::new(files),
             shards: Arc::default(),
             awaited: Arc::default(),
             relays: Arc::default(),
@@ -205,6 +212,14 @@ impl Base {
             commit_file,
         };
         Ok((base, state))
+    }
+
+    /// Marks the store to be rebuilt if its start has failed on corruption. A forced cluster has no peers for that.
+    fn start_error(&self, error: Error) -> Error {
+        match self.engine.take_damages().first().filter(|_| !self.config.forces_new_cluster) {
+            Some(damage) => mark_corrupt(&**self.engine.disk(), damage).err().unwrap_or(Error::Damaged),
+            None => error,
+        }
     }
 
     fn raft_inputs(&self, state: StateWriter) -> (Starter, Outputs) {
@@ -304,6 +319,7 @@ impl Base {
             flushes: self.flushes,
             holds: self.holds,
             corrupt: self.corrupt,
+            files: self.files,
             counters: self.counters,
             usage: self.usage,
             compression: self.compression,
@@ -355,7 +371,6 @@ impl Base {
                 has_rejected_entries: false.into(),
                 append_bytes: 0.into(),
                 availability: self.availability.clone(),
-                corrupt: self.corrupt.clone(),
                 lifecycle: self.lifecycle.clone(),
                 applied: self.applied.clone(),
                 majority: Arc::new(Majority::new(
@@ -363,7 +378,6 @@ impl Base {
                     self.memberships.clone(),
                     self.links.clone(),
                 )),
-                lacked: Mutex::default(),
             },
             router: paths.router.clone(),
             ranges: self.range_manager(paths),
@@ -376,14 +390,18 @@ impl Base {
             ),
             disk_guard: self.disk_guard(paths),
             version: self.version_raiser(paths),
-            images: ImageSource {
+            images: Arc::new(ImageSource {
+                store_id: self.config.identity.store_id,
                 engine: self.engine.clone(),
                 applied: self.applied.clone(),
                 memberships: self.memberships.clone(),
                 groups: paths.groups.clone(),
                 holds: self.holds.clone(),
                 corrupt: self.corrupt.clone(),
-            },
+                lifecycle: self.lifecycle.clone(),
+                met: self.met.clone(),
+                verifying: Default::default(),
+            }),
             histories: HistorySessions::new(paths.remote.clone(), new_pacer.clone()),
             space: SpaceReader::new(paths.remote.clone(), new_pacer),
             counters: self.counters.clone(),

@@ -85,7 +85,7 @@ impl Evaluators {
             applied: parts.applied.clone(),
             other_groups: parts.other_groups.clone(),
             flushes: parts.flushes.clone(),
-            corrupt: parts.corrupt.clone(),
+            lifecycle: parts.lifecycle.clone(),
             groups: parts.groups.clone(),
             queues: self.group_queues.clone(),
             links: parts.links.clone(),
@@ -152,13 +152,9 @@ pub(super) fn start_cluster_tasks(parts: &Parts) {
     spawn_until_stopped(parts, async move { dictionaries.run().await });
 
     let repairer = Repairer {
-        engine: parts.engine.clone(),
-        applied: parts.applied.clone(),
-        groups: parts.groups.clone(),
+        own: parts.peer_service.images.clone(),
+        files: parts.files.clone(),
         links: parts.links.clone(),
-        corrupt: parts.corrupt.clone(),
-        holds: parts.holds.clone(),
-        lifecycle: parts.lifecycle.clone(),
         counters: parts.counters.clone(),
     };
     spawn_until_stopped(parts, async move { repairer.run().await });
@@ -169,7 +165,7 @@ pub(super) fn start_cluster_tasks(parts: &Parts) {
         groups: parts.groups.clone(),
         links: parts.links.clone(),
         router: parts.router.clone(),
-        corrupt: parts.corrupt.clone(),
+        lifecycle: parts.lifecycle.clone(),
         counters: parts.counters.clone(),
     };
     spawn_until_stopped(parts, async move { comparer.run().await });

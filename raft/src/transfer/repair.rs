@@ -1,297 +1,229 @@
-//! Repairs corruption on this member's disk from other members of its replica set, which have the same data, though in other files.
+//! Repairs the corrupt files of a running member: in place if it can, and otherwise by starting a rebuild (`install`).
 //!
-//! IN PLACE. Log entries are requested by their index, values by key and revision. The engine accepts only bytes that match its own
-//! checksums, so any member may provide them. A dictionary is rewritten from memory.
+//! Log entries are requested by term and index, values by key and revision. The engine accepts only bytes that match its own checksums,
+//! so any member may supply them. Metadata is rewritten from memory.
 //!
-//! A NEW STORE. A corrupt table, or a corrupt header of a log record, has no such checksum to check against: the member discards its store and
-//! installs a copy, like one that was down for too long (see `install`). That needs the consent of every other member: each has all that
-//! this one has, knows of no corruption of its own, and lets no other member do the same meanwhile. So a majority always has intact
-//! stores, and the discarded store is never the last copy.
-//!
-//! Data that no member has is left as it is: reads of it fail.
+//! INVARIANT: a file counts as repaired only once all of it has been read back. Data that no member has stays as it is, and reads of it fail.
 
-use std::ops::RangeInclusive;
+use std::ops::{Range, RangeInclusive};
 use std::sync::Arc;
 use std::time::Duration;
 
 use engine::check::Damage;
-use engine::log::{GroupId, SegmentInfo};
-use engine::{Engine, LostValue, LostValues, Place};
+use engine::log::GroupId;
+use engine::{FileId, LostValue, LostValues, Place, ReadBack};
 
-use super::install::{Piece, Want, all_agree, fetch, reach_of};
-use crate::consensus::GroupSet;
-use crate::replica::{AppliedState, CorruptFiles, Holds, Lifecycle, WHOLE_STORE};
+use super::install::{ImageSource, Local, Sources, missing_value, prepare};
+use crate::local::MemberFiles;
+use crate::replica::Replacement;
 use crate::transport::Links;
 use crate::types::{Counters, Error, Result};
 
 /// Pauses between two attempts at a repair.
-const PAUSES: RangeInclusive<Duration> = Duration::from_secs(1)..=Duration::from_secs(600);
-/// How long another member may take to respond.
-const TIMEOUT: Duration = Duration::from_secs(5);
-/// Entries read at once in search of corruption.
-const ENTRIES: RangeInclusive<u64> = 1..=1024;
-/// Versions looked at before other tasks have their turn.
+const PAUSES: RangeInclusive<Duration> = Duration::from_millis(500)..=Duration::from_secs(8);
+/// Versions that one step looks at.
 const STEP_VERSIONS: usize = 256;
-/// Bytes of values that are asked for together; one at least.
+/// Bytes of values that are requested together; one at least.
 const BYTES_MAX: usize = 1024 * 1024;
-
-/// The result of an attempt to repair a file.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Repaired {
-    /// It is intact, or not needed any more.
-    Intact,
-    /// It holds a dictionary, which maintenance writes again.
-    FromMemory,
-    /// Something is missing that may be had later.
-    NotYet,
-    /// It cannot be written again in place.
-    Never,
-}
+/// Interval at which maintenance is checked for a rewritten dictionary.
+const POLL: Duration = Duration::from_millis(100);
 
 /// See the module's text.
 pub(crate) struct Repairer {
-    pub(crate) engine: Arc<Engine>,
-    pub(crate) applied: Arc<AppliedState>,
-    pub(crate) groups: Arc<GroupSet>,
+    pub(crate) own: Arc<ImageSource>,
+    pub(crate) files: Arc<MemberFiles>,
     pub(crate) links: Arc<Links>,
-    pub(crate) corrupt: Arc<CorruptFiles>,
-    pub(crate) holds: Arc<Holds>,
-    pub(crate) lifecycle: Arc<Lifecycle>,
     pub(crate) counters: Arc<Counters>,
 }
 
 impl Repairer {
-    /// Repairs corrupt files as they are reported, until the store must be replaced.
+    /// Repairs corrupt files as they are reported, until the store must stop to be replaced.
     pub(crate) async fn run(&self) {
-        let corrupt = &self.corrupt;
-        let mut pause = *PAUSES.start();
+        let (corrupt, mut pause) = (&self.own.corrupt, *PAUSES.start());
         loop {
-            let files = corrupt.list();
-            if files.is_empty() {
+            if corrupt.is_empty() {
+                self.links.close_transfers();
                 corrupt.until_added().await;
                 pause = *PAUSES.start();
                 continue;
             }
-            for file in files {
-                match self.repair_file(&file).await {
-                    Ok(Repaired::Intact) => {
-                        corrupt.remove(&file);
-                        tracing::info!(file, "repaired corrupt data from a peer");
+            let members = self.own.members().into_iter().map(|member| member.id);
+            let peers: Vec<u64> = members.filter(|id| *id != self.links.us.member_id).collect();
+            let sources = Sources::survey(&self.links, Local::Running(&self.own), &peers).await;
+            let mut remaining = None;
+            for damage in corrupt.list() {
+                match self.repair_file(&sources, &damage).await {
+                    Ok(true) => corrupt.remove(&damage.file),
+                    Ok(false) => remaining = Some(damage),
+                    Err(error) => {
+                        tracing::warn!(file = damage.file, %error, "failed to repair corrupt data; retrying")
                     }
-                    Ok(Repaired::FromMemory) => {
-                        corrupt.remove(&file);
-                        tracing::info!(file, "rewriting a corrupt dictionary from memory");
+                }
+            }
+            if let Some(damage) = remaining {
+                match prepare(&self.own, &self.files.identity(), &sources).await {
+                    Ok(has_image) => {
+                        let replacement = Replacement { has_image, ..Replacement::corrupt(&damage) };
+                        return self.own.lifecycle.replace_store(Error::Damaged, replacement);
                     }
-                    Ok(Repaired::Never) if self.renew().await => return,
-                    Ok(_) => {}
-                    Err(error) => tracing::warn!(file, %error, "failed to repair corrupt data; retrying"),
+                    Err(reason) => {
+                        tracing::error!(%damage, %reason, "cannot repair corrupt data yet; reads of it fail")
+                    }
                 }
             }
             if !corrupt.is_empty() {
-                let _ = tokio::time::timeout(pause, corrupt.until_added()).await;
+                let _ = tokio::time::timeout(pause + sources.cost(), corrupt.until_added()).await;
                 pause = (pause * 2).min(*PAUSES.end());
             }
         }
     }
 
-    async fn repair_file(&self, name: &str) -> Result<Repaired> {
-        let engine = &self.engine;
-        if engine.rewrite_dictionary_in(name) {
-            return Ok(Repaired::FromMemory);
+    /// Repairs a file in place. Returns whether it is intact now, or no longer needed.
+    async fn repair_file(&self, sources: &Sources<'_>, damage: &Damage) -> Result<bool> {
+        let (engine, io, file) = (&self.own.engine, self.own.io(), &damage.file[..]);
+        let (files, name) = (Arc::clone(&self.files), file.to_owned());
+        if io.run(move || files.rewrite(&name)).await?? {
+            tracing::info!(file, "repaired corrupt data");
+            return Ok(true);
         }
-        let is_gone = name.ends_with(".run") && engine.place_of(name) == Place::Nowhere;
-        if self.others().is_empty() && !is_gone {
-            return Ok(Repaired::NotYet);
+        // The index may contradict itself, or name a missing file, although every checksum matches.
+        if !damage.is_io_error() && (engine.place_of(file) == Place::Table || !engine::is_store_file(file)) {
+            return Ok(false);
         }
-        if name == WHOLE_STORE {
-            return Ok(Repaired::Never);
+        if io.read_back(engine, ReadBack::of_file(file)).await?.is_none() {
+            tracing::info!(file, "file is intact, or no longer in use");
+        } else {
+            match self.rewrite(sources, file).await? {
+                Err(error) if !error.is_corruption() => return Err(error.into()),
+                // The read-back decides.
+                Ok(()) | Err(_) => {}
+            }
+            if io.read_back(engine, ReadBack::of_file(file)).await?.is_some() {
+                return Ok(false);
+            }
+            tracing::info!(file, "repaired corrupt data");
         }
-        let file = match engine.place_of(name) {
-            Place::Nowhere => return Ok(Repaired::Intact),
-            // The log is still written there; it can be repaired once that has ended.
-            Place::Filling => return Ok(Repaired::NotYet),
-            Place::Table => return Ok(Repaired::Never),
-            Place::Values(file) => file,
+        engine.values_in(file).inspect(|file| engine.is_mended(*file));
+        self.on_disk(|engine| engine.retry_tables()).await.map(|()| true)
+    }
+
+    /// Rewrites the corrupt parts of a file that it can get. The outer error is that the store has stopped.
+    async fn rewrite(&self, sources: &Sources<'_>, name: &str) -> Result<engine::Result<()>> {
+        let (engine, [dictionary, metadata]) = (&self.own.engine, [name, name].map(str::to_owned));
+        if self.on_disk(move |engine| engine.rewrite_dictionary_in(&dictionary)).await? {
+            let replaced = async {
+                while engine.place_of(name) != Place::Nowhere {
+                    tokio::time::sleep(POLL).await;
+                }
+            };
+            let _ = tokio::time::timeout(*PAUSES.end(), replaced).await;
+            return Ok(Ok(()));
+        }
+        let Some(file) = engine.values_in(name) else {
+            return self.on_disk(move |engine| engine.rewrite_metadata(&metadata)).await;
         };
-        let segment =
-            file.as_segment().and_then(|uid| engine.log().sealed().into_iter().find(|it| it.uid == uid));
-        let mut repaired = Repaired::Intact;
-        if let Some(segment) = segment {
-            // Reads never look at the header, but the next start does. An unreadable one is as bad as a corrupt one.
-            match engine.log().repair_header(segment.uid) {
-                Ok(true) => {}
-                Err(error)
-                    if !matches!(error, engine::Error::Io { .. })
-                        || Damage::from(error.clone()).is_process_error() =>
-                {
-                    return Err(error.into());
-                }
-                _ => return Ok(Repaired::Never),
+        if let Some(uid) = file.as_segment() {
+            let floors = self.own.applied.history_floors();
+            for (group, term, indexes) in engine.log().entries_in(uid) {
+                self.rewrite_entries(
+                    sources,
+                    (group, term),
+                    indexes,
+                    floors.get(&group).copied().unwrap_or(0),
+                )
+                .await?;
             }
-            // Its intact copy in memory would hide the corruption.
-            engine.log().evict_tail();
-            repaired = self.repair_entries(&segment).await?;
-        }
-        let mut after = None;
-        while repaired == Repaired::Intact {
-            let LostValues { values, next } = engine.lost_values(file, after.as_deref(), STEP_VERSIONS)?;
-            let mut rest = &values[..];
-            while !rest.is_empty() {
-                let mut bytes = 0;
-                let together = rest.iter().take_while(|value| {
-                    bytes += value.len();
-                    bytes <= BYTES_MAX
-                });
-                let (some, others) = rest.split_at(together.count().max(1));
-                if !self.repair_values(some).await? {
-                    repaired = Repaired::NotYet;
-                }
-                rest = others;
+            // Reads never look at the header, but the next start does.
+            if let Err(error) = self.on_disk(move |engine| engine.log().repair_header(uid)).await? {
+                return Ok(Err(error));
             }
-            after = next;
-            if after.is_none() {
-                break;
-            }
-            tokio::task::yield_now().await;
         }
-        if repaired == Repaired::Intact {
-            engine.is_mended(file);
-        }
-        Ok(repaired)
+        self.rewrite_values(sources, file).await
     }
 
-    /// Repairs the entries of a segment that this member may still need.
-    async fn repair_entries(&self, segment: &SegmentInfo) -> Result<Repaired> {
-        let floors = self.applied.history_floors();
-        for (group, first, last) in &segment.groups {
-            let first = (*first).max(floors.get(group).copied().unwrap_or(1));
-            match self.repair_entries_of(*group, first, *last).await? {
-                Repaired::Intact => {}
-                repaired => return Ok(repaired),
+    /// Rewrites the corrupt bodies in a run of entries, up to the first corrupt header. Peers may have purged those below `floor`.
+    async fn rewrite_entries(
+        &self,
+        sources: &Sources<'_>,
+        (group, term): (GroupId, u64),
+        mut indexes: Range<u64>,
+        floor: u64,
+    ) -> Result<()> {
+        while !indexes.is_empty() {
+            let (wanted, index) = (indexes.clone(), indexes.start);
+            let intact =
+                self.on_disk(move |engine| engine.log().stored_entries(group, term, wanted)).await??;
+            indexes.start += intact.len().max(1) as u64;
+            if !intact.is_empty() {
+                continue;
             }
-        }
-        Ok(Repaired::Intact)
-    }
-
-    /// Repairs those of a group, from `next` up to `last`.
-    async fn repair_entries_of(&self, id: GroupId, mut next: u64, last: u64) -> Result<Repaired> {
-        // Of a group that has ended, only what the history refers to is needed, and other members may have no more.
-        let last = self.applied.end_of(id).map_or(last, |end| end.min(last));
-        let mut width = *ENTRIES.start();
-        while next <= last {
-            let read = self.groups.home.entries_of(id, next, (next + width).min(last + 1)).await;
-            match read {
-                // It has gone meanwhile.
-                Ok(entries) if entries.is_empty() => break,
-                Ok(entries) => {
-                    next += entries.len() as u64;
-                    width = (width * 2).min(*ENTRIES.end());
-                }
-                Err(_) if width > 1 => width /= 2,
-                Err(_) => match self.repair_entry(id, next).await? {
-                    Repaired::Intact => {}
-                    repaired => return Ok(repaired),
-                },
-            }
-        }
-        Ok(Repaired::Intact)
-    }
-
-    async fn repair_entry(&self, group: GroupId, index: u64) -> Result<Repaired> {
-        let log = self.engine.log();
-        // Every set has the home log, and a peer that joined later lacks its start.
-        let mut sources = self.others();
-        let foreign = |member: &u64| !sources.contains(member) && *member != self.groups.home.member();
-        sources.extend(self.applied.replicas_of(group).into_iter().filter(foreign).collect::<Vec<_>>());
-        for other in sources {
-            let want = Want::Entries { group, from: index, to: index + 1 };
-            let Some(Piece::Entries(entries)) = fetch(&self.links, other, &want, TIMEOUT).await else {
+            let Ok(mut found) = sources.entries(group, term, index..index + 1).await else {
+                indexes.start = indexes.start.max(floor);
                 continue;
             };
-            let Some((_, body)) = entries.first() else { continue };
-            match log.mend_entry(group, index, body) {
-                Ok(true) => {
-                    Counters::add(&self.counters.mended, 1);
-                    return Ok(Repaired::Intact);
-                }
-                Ok(false) => {}
-                // The header that leads to it is corrupt.
-                Err(engine::Error::Corrupt { .. }) => return Ok(Repaired::Never),
+            let (_, body) = found.swap_remove(0);
+            match self.on_disk(move |engine| engine.log().mend_entry(group, index, &body)).await? {
+                Ok(is_written) => Counters::add(&self.counters.mended, is_written.into()),
+                Err(error) if error.is_corruption() => break,
                 Err(error) => return Err(error.into()),
             }
         }
-        Ok(Repaired::NotYet)
+        Ok(())
     }
 
-    /// Whether all of these are intact now, or not needed.
-    async fn repair_values(&self, lost: &[LostValue]) -> Result<bool> {
-        let engine = &self.engine;
-        let mut missing = lost.to_vec();
-        for other in self.others() {
-            if missing.is_empty() {
-                break;
-            }
-            let wanted =
-                missing.iter().map(|value| (value.key.clone(), (value.revision.main, value.revision.sub)));
-            let Some(Piece::Values(found)) =
-                fetch(&self.links, other, &Want::Values(wanted.collect()), TIMEOUT).await
-            else {
-                continue;
+    async fn rewrite_values(&self, sources: &Sources<'_>, file: FileId) -> Result<engine::Result<()>> {
+        let (mut after, mut missing) = (None::<bytes::Bytes>, Vec::new());
+        loop {
+            let lost =
+                self.on_disk(move |engine| engine.lost_values(file, after.as_deref(), STEP_VERSIONS)).await?;
+            let LostValues { mut values, next } = match lost {
+                Ok(lost) => lost,
+                Err(error) => return Ok(Err(error)),
             };
-            let mut found = found.into_iter();
-            let mut still = Vec::new();
-            for value in missing {
-                match found.next().flatten() {
-                    Some(bytes) if engine.mend_value(&value, &bytes)? => {
-                        Counters::add(&self.counters.mended, 1);
+            while !values.is_empty() {
+                let mut bytes = 0;
+                let fits = |value: &&LostValue| {
+                    bytes += value.len();
+                    bytes <= BYTES_MAX
+                };
+                let count = values.iter().take_while(fits).count().max(1);
+                let some: Vec<_> = values.drain(..count).collect();
+                let wanted = some
+                    .iter()
+                    .map(|it| (it.key.clone(), (it.revision.main, it.revision.sub), it.crc()))
+                    .collect();
+                for (value, found) in some.into_iter().zip(sources.values(wanted).await) {
+                    let Some(bytes) = found else {
+                        missing.push(value);
+                        continue;
+                    };
+                    match self.on_disk(move |engine| engine.mend_value(&value, &bytes)).await? {
+                        Ok(is_written) => Counters::add(&self.counters.mended, is_written.into()),
+                        Err(error) => return Ok(Err(error)),
                     }
-                    _ => still.push(value),
                 }
             }
-            missing = still;
-        }
-        // What compaction has hidden goes by itself.
-        let compacted = engine.compacted();
-        for value in missing {
-            let revision = value.revision.main.max(compacted);
-            if revision > engine.revision() {
-                // It has only just started, and has not yet applied again what its tables have.
-                return Ok(false);
-            }
-            if engine.value_at(&value.key, value.revision)?.is_some() {
-                return Ok(false);
+            after = next;
+            if after.is_none() {
+                return self.on_disk(move |engine| report_missing(engine, missing)).await.map(Ok);
             }
         }
-        Ok(true)
     }
 
-    fn others(&self) -> Vec<u64> {
-        if self.applied.is_divided() {
-            return self.applied.set_peers();
-        }
-        let members = self.applied.members().into_iter().map(|member| member.id);
-        members.filter(|id| *id != self.groups.home.member()).collect()
+    async fn on_disk<T: Send + 'static>(
+        &self,
+        work: impl FnOnce(&engine::Engine) -> T + Send + Sync + 'static,
+    ) -> Result<T> {
+        let engine = Arc::clone(&self.own.engine);
+        self.own.io().run(move || work(&engine)).await
     }
+}
 
-    /// Gives this member's store up for a new one, if all others agree; see the module's text.
-    async fn renew(&self) -> bool {
-        let others = self.others();
-        // A majority must be left.
-        if others.len() < 2 {
-            return false;
-        }
-        // Meanwhile this member denies its consent to others.
-        let me = self.groups.home.member();
-        if !self.holds.take(me) {
-            return false;
-        }
-        let reach = reach_of(self.engine.log());
-        let is_agreed = all_agree(&self.links, &others, &reach).await;
-        if is_agreed {
-            self.lifecycle.fail(Error::Damaged);
-        } else {
-            self.holds.release(me);
-        }
-        is_agreed
+/// Names the first value that clients can still request, and that no member has supplied.
+fn report_missing(engine: &engine::Engine, mut missing: Vec<LostValue>) {
+    missing.retain(|value| !matches!(engine.value_at(&value.key, value.revision), Ok(None)));
+    if let Some(first) = missing.first() {
+        let reason = missing_value(&first.key, first.revision.main);
+        tracing::error!(%reason, values = missing.len(), "values are corrupt; if all members are up, overwrite or delete their keys, and compact");
     }
 }

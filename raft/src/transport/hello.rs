@@ -27,7 +27,7 @@ use serde::{Deserialize, Serialize};
 use super::traffic::Traffic;
 use crate::local::identity::has_same_flags;
 use crate::local::{Announcement, Versions, set_disagreement};
-use crate::types::HOME;
+use crate::types::{HOME, TRANSFERS};
 
 /// Begins every hello.
 const MAGIC: u32 = 0x4b50_4545;
@@ -129,6 +129,9 @@ pub(super) struct Hello {
 /// What the other side says to that: its store, or why it refuses.
 type Welcome = Result<u64, Refused>;
 
+/// The member that has dialled, or why it is rejected; and the response to its hello.
+pub(super) type Verdict = (Result<u64, Refused>, Vec<u8>);
+
 impl Hello {
     pub(super) fn new(us: &Us, to: u64) -> Hello {
         let Us { cluster_id, member_id, store_id, .. } = *us;
@@ -166,9 +169,20 @@ impl Us {
         if group == HOME { hello } else { postcard::to_extend(&group, hello).expect("plain data") }
     }
 
-    /// Judges a hello: who is there, and what to answer.
-    pub(super) fn judge(&self, bytes: &[u8]) -> (Result<u64, Refused>, Vec<u8>) {
-        let judged = self.admit(bytes);
+    /// Checks a hello.
+    pub(super) fn judge(&self, bytes: &[u8]) -> Verdict {
+        self.verdict(self.admit(bytes))
+    }
+
+    /// The same on a member that rebuilds its store. It rejects raft's connections, so that peers count it as down.
+    pub(super) fn judge_transfer(&self, bytes: &[u8]) -> Verdict {
+        self.verdict(self.admit(bytes).and_then(|from| match group_of(bytes) {
+            TRANSFERS => Ok(from),
+            _ => Err(Refused::For("the member is rebuilding its store".to_owned())),
+        }))
+    }
+
+    fn verdict(&self, judged: Result<u64, Refused>) -> Verdict {
         let welcome: Welcome = match &judged {
             Ok(_) => Ok(self.store_id),
             Err(Refused::Version(reason)) => Err(Refused::For(reason.clone())),

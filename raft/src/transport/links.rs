@@ -12,7 +12,7 @@ use tokio::time::Instant;
 use super::Lane;
 use super::hello::Us;
 use super::link::{Keeper, Link};
-use crate::types::{Dialer, HOME, Spawners};
+use crate::types::{Dialer, HOME, Spawners, TRANSFERS};
 
 /// See the module's text. Their connections end with it, and with the links taken from it.
 pub(crate) struct Links {
@@ -44,6 +44,16 @@ impl Links {
         self.among(&mut self.made.lock(), member, lane, group)
     }
 
+    /// The link for parts of stores. It is the only one that a member accepts while it rebuilds its own.
+    pub(crate) fn for_transfer(&self, member: u64) -> Link {
+        self.for_group(member, Lane::Data, TRANSFERS)
+    }
+
+    /// Closes those links once they are dropped.
+    pub(crate) fn close_transfers(&self) {
+        self.close_group(TRANSFERS);
+    }
+
     fn among(&self, made: &mut Made, member: u64, lane: Lane, group: GroupId) -> Link {
         if let Some(link) = made.get(&(member, lane, group)) {
             return link.clone();
@@ -53,7 +63,7 @@ impl Links {
             to: member,
             lane,
             group,
-            control: (lane != Lane::Control)
+            control: (lane != Lane::Control && group != TRANSFERS)
                 .then(|| self.among(made, member, Lane::Control, HOME).connected()),
             dialer: self.dialer.clone(),
             urls: Arc::clone(&self.urls),

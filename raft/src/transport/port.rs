@@ -13,7 +13,7 @@ use tokio::sync::mpsc;
 use tokio::time::MissedTickBehavior;
 
 use super::frame::{Frame, Incoming, ONE_WAY, Outgoing, invalid};
-use super::hello::{Refused, Us, group_of};
+use super::hello::{Refused, Us, Verdict, group_of};
 use super::link::write;
 use crate::types::Connection;
 
@@ -43,12 +43,32 @@ pub(crate) struct Admitted {
 /// # Errors
 /// Why it is rejected, or has ended.
 pub(crate) async fn admit(
-    mut connection: Box<dyn Connection>,
+    connection: Box<dyn Connection>,
     us: &Us,
     silence: Duration,
 ) -> io::Result<Admitted> {
+    admit_by(connection, |hello| us.judge(hello), silence).await
+}
+
+/// As [`admit`], on a member that rebuilds its store.
+///
+/// # Errors
+/// As there.
+pub(crate) async fn admit_transfer(
+    connection: Box<dyn Connection>,
+    us: &Us,
+    silence: Duration,
+) -> io::Result<Admitted> {
+    admit_by(connection, |hello| us.judge_transfer(hello), silence).await
+}
+
+async fn admit_by(
+    mut connection: Box<dyn Connection>,
+    judge: impl FnOnce(&[u8]) -> Verdict,
+    silence: Duration,
+) -> io::Result<Admitted> {
     let (from, group) =
-        tokio::time::timeout(CONNECT_TIMEOUT + silence, greet(&mut connection, us, silence)).await??;
+        tokio::time::timeout(CONNECT_TIMEOUT + silence, greet(&mut connection, judge, silence)).await??;
     Ok(Admitted { connection, from, group })
 }
 
@@ -145,7 +165,7 @@ type Made = (u64, u8, Vec<Bytes>);
 /// Exchanges hellos; gives the member at the other end, and the group that it names.
 async fn greet(
     connection: &mut Box<dyn Connection>,
-    us: &Us,
+    judge: impl FnOnce(&[u8]) -> Verdict,
     silence: Duration,
 ) -> io::Result<(u64, GroupId)> {
     let mut incoming = Incoming::of_stranger(&mut *connection);
@@ -155,7 +175,7 @@ async fn greet(
     if !incoming.is_drained() {
         return Err(invalid("peer sent data before the handshake completed"));
     }
-    let (judged, welcome) = us.judge(&body);
+    let (judged, welcome) = judge(&body);
     let mut outgoing = Outgoing::default();
     outgoing.push(0, HELLO, &[welcome.into()]);
     write(connection, &mut outgoing).await?;

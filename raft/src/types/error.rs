@@ -185,8 +185,7 @@ pub enum Error {
         index: u64,
     },
 
-    /// What this member has is damaged, and the others agree that it gets a new store: it ends, and gets that when it is opened
-    /// again.
+    /// This member's store is corrupt or has diverged. The member stops, and rebuilds the store at its next start.
     #[error("member's data is corrupt")]
     Damaged,
 

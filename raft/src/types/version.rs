@@ -32,10 +32,12 @@ impl FormatVersion {
     pub const V3: FormatVersion = FormatVersion(3);
     /// Adds peer messages for the limits of replica sets, and encrypted and offline backups.
     pub const V4: FormatVersion = FormatVersion(4);
+    /// Adds the peer messages by which a store is rebuilt from several members. Version 5 changes only embedded stores.
+    pub const V6: FormatVersion = FormatVersion(6);
     /// The lowest version that this binary can run a cluster at.
     pub const OLDEST: FormatVersion = FormatVersion::V2;
     /// The highest.
-    pub const NEWEST: FormatVersion = FormatVersion::V4;
+    pub const NEWEST: FormatVersion = FormatVersion::V6;
 
     /// The version with this number, if this binary supports it.
     #[must_use]

@@ -40,6 +40,7 @@ pub(super) fn run(directory: &Path, json: bool) -> engine::Result<(String, bool)
             })
         }
     }
+    report.damages.extend(raft::check_member_files(&*disk).into_iter().map(Damage::from));
     let whole = report.damages.is_empty();
     Ok((
         if json { as_json(&report, set) } else { super::inspect::set_line(set) + &for_people(&report) },

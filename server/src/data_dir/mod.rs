@@ -25,6 +25,8 @@ const LOCK: &str = "LOCK";
 const UNFINISHED: &str = "UNFINISHED";
 /// Marks a store that is being copied from a peer.
 pub(crate) const JOINING: &str = "JOINING";
+/// Marks a store that is replaced once the new one is complete.
+pub(crate) const REBUILD: &str = "REBUILD";
 /// The snapshot of the source during a migration.
 pub(crate) const MIGRATING: &str = "MIGRATING";
 /// A compressed snapshot is unpacked into this file, whose name is removed at once.
@@ -44,7 +46,13 @@ const LEFTOVERS: [&str; 6] = [LOCK, "CURRENT.new", "IDENTITY.new", JOINING, "MAN
 pub(crate) fn other_copies(data_dir: &Path) -> Vec<&'static str> {
     let has_backup = data_dir.join(CHECKPOINT).exists();
     let has_etcd = data_dir.ends_with(IMPORTED_STORE) && data_dir.with_file_name("member").exists();
+    let mut names =
+        std::fs::read_dir(data_dir).into_iter().flatten().flatten().map(|entry| entry.file_name());
+    let has_diverged = names
+        .any(|name| name.to_str().is_some_and(|it| it.ends_with(".diverged") && raft::is_store_file(it)));
     let reasons = [
+        has_diverged
+            .then_some("the files of a diverged store are still in the data directory; delete `*.diverged`"),
         has_backup.then_some("a running backup uses their files; wait for its end"),
         has_etcd.then_some("etcd's files are still in the data directory; delete its subdirectory `member`"),
     ];

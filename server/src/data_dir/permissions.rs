@@ -3,12 +3,13 @@
 use engine::disk::{DirDisk, PermissionWarning};
 
 /// What a member keeps in its data directory besides the engine's files. Small files are replaced through `NAME.new`.
-const MEMBER_FILES: [&str; 11] = [
+const MEMBER_FILES: [&str; 12] = [
     "IDENTITY",
     "PEERS",
     "COMMITTED",
     "JOINING",
     "KEPT",
+    super::REBUILD,
     "UNFINISHED",
     "MIGRATING",
     super::UNPACKING,

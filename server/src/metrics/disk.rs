@@ -20,6 +20,7 @@ pub struct DiskMetrics {
     pub damages: IntCounter,
     /// As last measured.
     pub(crate) directory_bytes: IntGauge,
+    pub(crate) diverged_bytes: IntGauge,
     /// When the log's step under way began.
     writing_since: Mutex<Option<Instant>>,
 }
@@ -45,10 +46,15 @@ impl DiskMetrics {
                 "keelson_data_directory_bytes",
                 "Size of all files in the data directory in bytes, with reserved space, spare segments and retained log. Measured every 2 s.",
             ),
+            diverged_bytes: gauge(
+                "keelson_diverged_bytes",
+                "Size in bytes of the files that this member kept when it diverged from its cluster. They may hold acknowledged writes that the cluster has lost.",
+            ),
             writing_since: Mutex::default(),
         };
         register(registry, &metrics.damages);
         register(registry, &metrics.directory_bytes);
+        register(registry, &metrics.diverged_bytes);
         register(registry, &metrics.wal_fsync);
         register(registry, &metrics.backend_commit);
         metrics

@@ -20,7 +20,7 @@ use hyper::body::Incoming;
 use hyper::client::conn::http1;
 use hyper_util::rt::TokioIo;
 use raft::request::Member;
-use raft::{Connection, Dialer, Origin, Store, has_same_flags, set_disagreement};
+use raft::{Connection, Dialer, Origin, has_same_flags, set_disagreement};
 use serde::Deserialize;
 use tokio::net::UnixStream;
 use tokio::time::Instant;
@@ -188,7 +188,10 @@ where
 }
 
 /// Answers a request at [`PATH`], and serves the stream that follows. To be called on the home shard.
-pub(crate) fn upgrade(request: &mut Request<Incoming>, store: Store) -> Response<Body> {
+pub(crate) fn upgrade<F: Future<Output = ()> + Send>(
+    request: &mut Request<Incoming>,
+    serve: impl FnOnce(TokioIo<hyper::upgrade::Upgraded>, Box<dyn FnOnce() + Send>) -> F + Send + 'static,
+) -> Response<Body> {
     let mut answer = Response::new(Body::empty());
     if request.headers().get(header::UPGRADE) != Some(&PROTOCOL) || request.version() != Version::HTTP_11 {
         *answer.status_mut() = StatusCode::UPGRADE_REQUIRED;
@@ -200,7 +203,7 @@ pub(crate) fn upgrade(request: &mut Request<Incoming>, store: Store) -> Response
     let upgraded = hyper::upgrade::on(request);
     tokio::spawn(async move {
         match upgraded.await {
-            Ok(connection) => store.serve_peer_with(TokioIo::new(connection), admitted).await,
+            Ok(connection) => serve(TokioIo::new(connection), Box::new(admitted)).await,
             Err(error) => tracing::debug!(%error, "peer disconnected before the handshake"),
         }
     });

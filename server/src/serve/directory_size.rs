@@ -4,19 +4,25 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use engine::disk::Disk;
-use prometheus::IntGauge;
+
+use crate::metrics::disk::DiskMetrics;
 
 const INTERVAL: Duration = Duration::from_secs(2);
 
-/// Updates `gauge` until the runtime ends. After an error it keeps its last value.
+/// Updates the gauges until the runtime ends. After an error they keep their last values.
 #[expect(clippy::disallowed_methods, reason = "a thread of the real process; no simulation runs this")]
-pub(super) async fn keep_measuring(disk: Arc<dyn Disk>, gauge: IntGauge) {
+pub(super) async fn keep_measuring(disk: Arc<dyn Disk>, metrics: Arc<DiskMetrics>) {
     let mut was_failing = false;
     loop {
         let disk = Arc::clone(&disk);
-        let Ok(measured) = tokio::task::spawn_blocking(move || disk.used_bytes()).await else { return };
+        let measure =
+            move || std::io::Result::Ok((disk.used_bytes()?, raft::diverged_store(&disk).used_bytes()?));
+        let Ok(measured) = tokio::task::spawn_blocking(measure).await else { return };
         match &measured {
-            Ok(bytes) => gauge.set(bytes.cast_signed()),
+            Ok((all, diverged)) => {
+                metrics.directory_bytes.set(all.cast_signed());
+                metrics.diverged_bytes.set(diverged.cast_signed());
+            }
             Err(error) if !was_failing => tracing::warn!(%error, "failed to measure the data directory"),
             Err(_) => {}
         }

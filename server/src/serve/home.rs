@@ -44,6 +44,7 @@ const THREADS_WAIT: Duration = Duration::from_secs(30);
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
 /// All listeners, and the budget that their connections share.
+#[derive(Clone)]
 struct Listeners {
     bound: Vec<Arc<Listener>>,
     budget: Arc<Budget>,
@@ -171,10 +172,17 @@ async fn serve(
         host: Arc::new(host),
         stop: stop.flag(),
     };
-    life::live(start, |mut member| {
+    let for_repair = listeners.clone();
+    let accept = |port: member::open::RepairPort| {
+        let listeners = for_repair;
+        answer_early(&listeners, &[Surface::Peer], &settings.listen, move |request| {
+            port.respond(request).map(axum::body::Body::new)
+        })
+    };
+    life::live_with_repair(start, accept, |mut member| {
         tokio::spawn(super::directory_size::keep_measuring(
             Arc::clone(&disk),
-            member.metrics.disk.directory_bytes.clone(),
+            Arc::clone(&member.metrics.disk),
         ));
         member.request_memory = super::startup::memory::request_budget();
         let routes = switch::router(member.store(), &*disk);
@@ -223,7 +231,7 @@ async fn decide_start(
 ) -> Result<(), ServeError> {
     let has_data = raft::Identity::load(disk.as_ref())?.is_some();
     if !has_data {
-        member::check_empty(settings, disk)?;
+        member::open::check_empty(settings, disk)?;
     }
     let tls = settings.listen.peer_tls.clone();
     let Some(candidate) = Candidate::new(auto_join, tls, has_data, clock::seed()).map(Arc::new) else {
@@ -249,7 +257,7 @@ fn answer_early(
     listeners: &Listeners,
     surfaces: &[Surface],
     listen: &ListenSettings,
-    respond: impl Fn(&Request<Incoming>) -> axum::response::Response + Clone + Send + Sync + 'static,
+    respond: impl Fn(&mut Request<Incoming>) -> axum::response::Response + Clone + Send + Sync + 'static,
 ) -> FlagPole {
     let has_member = FlagPole::new();
     for listener in listeners.bound.iter().filter(|listener| surfaces.contains(&listener.surface)) {
@@ -257,8 +265,9 @@ fn answer_early(
         let respond = respond.clone();
         let serve = move |Arrival { socket, remote, security, .. }| {
             let respond = respond.clone();
-            let answer =
-                move |request: Request<Incoming>| unread::respond(respond(&request).map(Body::new), request);
+            let answer = move |mut request: Request<Incoming>| {
+                unread::respond(respond(&mut request).map(Body::new), request)
+            };
             let connection = connections.clone().serve(
                 socket,
                 security,

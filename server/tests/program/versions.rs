@@ -45,9 +45,9 @@ async fn the_version_is_held_then_raised_and_shown_everywhere() {
         running.end("TERM");
     }
     for (flag, want) in [
-        ("3", "(IDENTITY) has format version 4, above --max-cluster-version=3"),
-        ("1", "--max-cluster-version must be 0, or from 2 to 4"),
-        ("5", "--max-cluster-version must be 0, or from 2 to 4"),
+        ("3", "(IDENTITY) has format version 6, above --max-cluster-version=3"),
+        ("1", "--max-cluster-version must be 0, or from 2 to 6"),
+        ("7", "--max-cluster-version must be 0, or from 2 to 6"),
     ] {
         let output = keelson(&args).args(["--max-cluster-version", flag]).output().expect("it runs");
         let said = String::from_utf8_lossy(&output.stderr);

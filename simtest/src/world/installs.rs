@@ -13,7 +13,8 @@ use serde_json::Value;
 
 use super::coverage::Coverage;
 
-/// Marks a store that is being replaced.
+/// Mark a store that is being replaced.
+const REBUILD: &str = "REBUILD";
 const JOINING: &str = "JOINING";
 
 /// The store that a member has given up.
@@ -22,15 +23,17 @@ pub(super) struct OldStore(Log);
 impl OldStore {
     /// The store on `disk`, if it is marked to be replaced and its log can be read.
     pub(super) fn read(disk: &dyn Disk, options: &Options, coverage: &mut Coverage) -> Option<OldStore> {
-        let plan = read_file(disk, JOINING)?;
+        let plan = read_file(disk, REBUILD)?;
         let plan: Value = serde_json::from_slice(plan.split(|byte| *byte == b'\n').next()?).ok()?;
-        coverage.count_if("absent_members_installed", plan.get("kept").is_some());
-        open_copy(disk, options).map(|store| OldStore(store.log))
+        let log = open_copy(disk, options)?.log;
+        let is_behind = plan["replacement"]["floor"].as_object().is_some_and(|floor| !floor.is_empty());
+        coverage.count_if("absent_members_installed", is_behind && log.groups().len() > 1);
+        Some(OldStore(log))
     }
 
     /// Whether the new store on `disk` is complete.
     pub(super) fn is_replaced(disk: &dyn Disk) -> bool {
-        disk.open(JOINING).is_err()
+        disk.open(REBUILD).is_err() && disk.open(JOINING).is_err()
     }
 
     /// Compares it with the new store on `disk`, which no peer has written to yet.

@@ -1,6 +1,6 @@
 //! The simulated member: the shipped engine, store and services, on the world's disk and network.
 //!
-//! Its life is the shipped one too ([`live`]). Where the process has threads here are tasks, which wait as long as the
+//! Its life is the shipped one too ([`live_with_repair`]). Where the process has threads here are tasks, which wait as long as the
 //! disk takes before each step, and connections come from the world's network, those of other members too.
 
 use std::io;
@@ -13,8 +13,8 @@ use parking_lot::Mutex;
 use raft::{Connection, Dialer, Store};
 use server::flag::{Flag, FlagPole};
 use server::serve::{
-    End, Host as Hardware, Keeper, Member, Port as Served, ServeError, Settings, Start as Life, Urgency,
-    dialer_over, live,
+    End, Host as Hardware, Keeper, Member, Port as Served, RepairPort, ServeError, Settings, Start as Life,
+    Urgency, dialer_over, live_with_repair,
 };
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -153,7 +153,12 @@ pub(super) async fn run(start: Start) {
     let policy_dice = || sets_range_policy.then(|| Dice::new(seed).apart(2));
     let tasks = Tasks { wire: Arc::clone(&wire), dice: Mutex::new(Dice::new(seed).apart(1)) };
     let life = Life { settings: &settings, disk, seed, host: Arc::new(tasks), stop: wire.stop.flag() };
-    let ended = live(life, |member| {
+    let accept = |port| {
+        let mut accepting = JoinSet::new();
+        accepting.spawn(accept_during_rebuild(network.listen(host, Port::Peer), port));
+        accepting
+    };
+    let ended = live_with_repair(life, accept, |member| {
         if let Some(layout) = layout {
             *wire.reports_groups.lock() = true;
             tokio::spawn(layout.run(member.store().clone(), member.stopping()));
@@ -244,6 +249,13 @@ async fn accept(listener: Listener, port: Served, mut stop: Flag) {
     drop(listener);
     // Those that do not end in time are cut.
     let _ = tokio::time::timeout(DRAIN, async { while connections.join_next().await.is_some() {} }).await;
+}
+
+/// Serves peers until its task is aborted.
+async fn accept_during_rebuild(listener: Listener, port: RepairPort) {
+    loop {
+        tokio::spawn(port.clone().serve(listener.accept().await));
+    }
 }
 
 /// The peer URL of a host.

@@ -10,18 +10,18 @@ use engine::log::{GroupId, Log};
 use openraft::async_runtime::WatchReceiver as _;
 use openraft::raft::{AppendEntriesRequest, StreamAppendError, StreamAppendResult};
 use openraft::type_config::alias::{LogIdOf, VoteOf};
-use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::Group;
 use crate::consensus::group_set::GroupSet;
 use crate::consensus::majority::Majority;
 use crate::consensus::notices::Awaited;
+use crate::consensus::records::vote_term;
 use crate::consensus::types::{TypeConfig, position};
 use crate::consensus::wire;
 use crate::local::identity::Division;
-use crate::replica::{AppliedState, Availability, CorruptFiles, Lifecycle, OtherGroups, Participation, Tail};
-use crate::types::{Error, FormatVersion};
+use crate::replica::{AppliedState, Availability, Lifecycle, OtherGroups, Participation, Replacement, Tail};
+use crate::types::{Error, FormatVersion, HOME};
 
 /// From this total on, appends in flight are checked against the free space even before maintenance finds the disk full, as after a start.
 const LARGE_APPEND_BYTES: u64 = 128 << 10;
@@ -38,14 +38,11 @@ pub(crate) struct RaftService {
     /// Bytes of the appends, in all groups, that were accepted and have no response yet.
     pub(crate) append_bytes: AtomicU64,
     pub(crate) availability: Arc<Availability>,
-    pub(crate) corrupt: Arc<CorruptFiles>,
     pub(crate) lifecycle: Arc<Lifecycle>,
     pub(crate) applied: Arc<AppliedState>,
     pub(crate) awaited: Arc<Awaited>,
     pub(crate) tail: Arc<Tail>,
     pub(crate) majority: Arc<Majority>,
-    /// With several groups: the first one in which this member was found to be too far behind.
-    pub(crate) lacked: Mutex<Option<GroupId>>,
 }
 
 /// Counts an append in [`RaftService::append_bytes`] until it is dropped.
@@ -80,6 +77,10 @@ impl RaftService {
             wire::TRANSFER_LEADER if participation == Participation::Leaving => None,
             wire::APPEND => {
                 let (bytes, request) = (message.len() as u64, wire::decode_append(message)?);
+                let ids = request.prev_log_id.iter().chain(request.entries.iter().map(|entry| &entry.log_id));
+                if self.has_diverged(id, Some(request.vote.leader_id.term), ids.map(position)) {
+                    return Ok(Bytes::new());
+                }
                 let reservation = (!request.entries.is_empty()).then(|| self.reserve_space(bytes));
                 if matches!(reservation, Some(None)) {
                     return Ok(Bytes::new());
@@ -140,47 +141,54 @@ impl RaftService {
         group: &Group,
         purged: Option<LogIdOf<TypeConfig>>,
     ) -> Option<VoteOf<TypeConfig>> {
-        if let Some((term, index)) = purged.map(|id| position(&id)) {
-            match lacks(self.engine.log(), group.id(), (term, index)) {
-                Ok(false) => {}
-                Ok(true) if self.other_groups.is_empty() && !self.applied.is_divided() => {
-                    self.lifecycle.fail(Error::Behind { term, index });
-                    return None;
-                }
-                Ok(true)
-                    if self.applied.cluster_version() >= FormatVersion::V3 || self.applied.is_divided() =>
-                {
-                    self.fail_behind(group.id(), (term, index));
-                    return None;
-                }
-                // Below that version nothing is purged that a member lacks (see `retention`), unless it installed its store from one
-                // that lagged. It may hold entries of other groups that few members have, so the others must agree first.
-                Ok(true) => {
-                    if self.corrupt.add_whole_store() {
-                        tracing::warn!(term, index, "peers have purged log entries that this member needs");
-                    }
-                    return None;
-                }
-                // The leader retries.
-                Err(_) => return None,
+        if let Some((term, index)) = purged.map(|id| position(&id))
+            && lacks(self.engine.log(), group.id(), (term, index))
+        {
+            if !self.has_diverged(group.id(), None, [(term, index)].into_iter()) {
+                self.lifecycle.replace_store(
+                    Error::Behind { term, index },
+                    Replacement::behind(group.id(), (term, index)),
+                );
             }
+            return None;
         }
         Some(group.server.borrow_watched().vote)
     }
 
-    /// Ends a store with several groups. It first learns how far a majority has applied them: only later entries need to be saved.
-    fn fail_behind(&self, group: GroupId, (term, index): (u64, u64)) {
-        let mut lacked = self.lacked.lock();
-        if lacked.is_some() {
-            return;
+    /// Stops the member if one of the entries `ids` contradicts its applied log. They are committed, or from the leader of `term`.
+    fn has_diverged(
+        &self,
+        group: GroupId,
+        term: Option<u64>,
+        mut ids: impl Iterator<Item = (u64, u64)>,
+    ) -> bool {
+        let applied = if group == HOME {
+            self.applied.position()
+        } else {
+            let Some(progress) = self.other_groups.progress.get(group) else { return false };
+            let (numbered, committed) = (progress.numbered.borrow().0, *progress.committed.borrow());
+            (numbered.term, numbered.index).max((committed.term, committed.index))
+        };
+        let log = self.engine.log();
+        if !ids.any(|id| contradicts(id, applied, || log.term_at(group, id.1))) {
+            return false;
         }
-        *lacked = Some(group);
-        tracing::warn!(group, term, index, "peers have purged log entries that this member needs");
-        let (majority, lifecycle) = (Arc::clone(&self.majority), Arc::clone(&self.lifecycle));
-        tokio::spawn(async move {
-            majority.poll().await;
-            lifecycle.fail(Error::Behind { term, index });
-        });
+        // Raft rejects a deposed leader.
+        let current_term = log.vote(group).and_then(|vote| vote_term(&vote)).unwrap_or(0).max(applied.0);
+        let is_current = term.is_none_or(|term| term >= current_term);
+        if is_current {
+            self.lifecycle.replace_store(Error::Damaged, Replacement::contradicted(group, applied));
+        }
+        is_current
+    }
+}
+
+/// Whether no log can have both the entry `id` and the entry `applied`. `own_term` gives this member's term at the index of `id`.
+fn contradicts(id: (u64, u64), applied: (u64, u64), own_term: impl FnOnce() -> Option<u64>) -> bool {
+    match id.0.cmp(&applied.0) {
+        std::cmp::Ordering::Equal => false,
+        std::cmp::Ordering::Greater => id.1 <= applied.1,
+        std::cmp::Ordering::Less => id.1 >= applied.1 || own_term().is_some_and(|term| term != id.0),
     }
 }
 
@@ -205,17 +213,9 @@ async fn append(
     Some(response)
 }
 
-/// Whether the log of a group has neither the committed entry at `(term, index)` nor, since it was let go of, anything that follows
-/// it. Reads the disk for an entry that is not recent.
-///
-/// # Errors
-/// The log's.
-pub(crate) fn lacks(log: &Log, group: GroupId, (term, index): (u64, u64)) -> engine::Result<bool> {
-    if log.bounds(group).is_some_and(|bounds| index <= bounds.purged.1) {
-        return Ok(false);
-    }
-    let found = log.entries(group, index, index + 1, 1)?;
-    Ok(found.first().is_none_or(|entry| entry.term != term))
+/// Whether a group's log neither has nor has purged the committed entry at `(term, index)`.
+pub(crate) fn lacks(log: &Log, group: GroupId, (term, index): (u64, u64)) -> bool {
+    log.bounds(group).is_none_or(|bounds| index > bounds.purged.1) && log.term_at(group, index) != Some(term)
 }
 
 #[cfg(test)]
@@ -225,13 +225,27 @@ mod tests {
     use engine::{Engine, Options};
 
     use super::*;
-    use crate::types::HOME;
+
+    #[test]
+    fn an_entry_contradicts_the_applied_log_only_on_another_branch() {
+        for (id, own_term, want, why) in [
+            ((3, 12), None, false, "the same leader"),
+            ((4, 11), None, false, "a later leader continues the log"),
+            ((4, 10), Some(3), true, "it replaces the applied entry"),
+            ((2, 11), None, true, "an older term follows it"),
+            ((2, 5), Some(2), false, "a common entry"),
+            ((2, 5), Some(1), true, "an earlier fork"),
+            ((2, 5), None, false, "a purged entry"),
+        ] {
+            assert_eq!(contradicts(id, (3, 10), || own_term), want, "{why}");
+        }
+    }
 
     #[test]
     fn who_lacks_a_committed_entry_is_told_from_who_has_it() {
         let engine = Engine::open(Arc::new(MemoryDisk::new()), Options::default()).expect("opens").engine;
         let log = engine.log();
-        assert!(lacks(log, HOME, (1, 1)).expect("read"), "nothing is there");
+        assert!(lacks(log, HOME, (1, 1)), "nothing is there");
         let entry =
             |(term, index)| Record { group: HOME, kind: Kind::Entry, term, index, body: Bytes::new() };
         log.append([(1, 1), (1, 2), (1, 3), (2, 4), (2, 5)].map(entry)).expect("appended");
@@ -244,7 +258,7 @@ mod tests {
             ((3, 5), true, "another was committed in its place"),
             ((2, 6), true, "not there yet"),
         ] {
-            assert_eq!(lacks(log, HOME, place).expect("read"), want, "{place:?}: {why}");
+            assert_eq!(lacks(log, HOME, place), want, "{place:?}: {why}");
         }
     }
 }

@@ -7,6 +7,7 @@ use openraft::error::{ClientWriteError, RaftError};
 use openraft::{EmptyNode, EntryPayload, Membership, Precondition};
 
 use super::Group;
+use crate::consensus::records::Voters;
 use crate::consensus::types::{StoredMembership, position};
 use crate::types::{Error, Result};
 
@@ -53,6 +54,12 @@ impl Group {
     /// The newest membership in the log.
     pub(crate) fn configuration(&self) -> Configuration {
         Configuration::of(&self.server.borrow_watched().membership_config)
+    }
+
+    /// The newest voters in the log, and the newest that are known to be committed.
+    pub(crate) fn voters(&self) -> (Voters, Voters) {
+        let server = self.server.borrow_watched();
+        (Voters::of(&server.membership_config), Voters::of(&server.committed_membership_config))
     }
 
     /// The newest membership in the log, if it is committed.

@@ -98,7 +98,7 @@ impl Group {
     /// [`Error::Storage`].
     pub(crate) async fn entries_of(&self, group: GroupId, from: u64, to: u64) -> Result<Vec<(u64, Bytes)>> {
         let read =
-            self.log.of(group).entries(from, to).await.map_err(|error| Error::Storage(error.to_string()))?;
+            self.log.of(group).read(from, to).await.map_err(|error| Error::Storage(error.to_string()))??;
         Ok(read.into_iter().map(|entry| (entry.term, entry.body)).collect())
     }
 

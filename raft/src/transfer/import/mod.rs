@@ -228,6 +228,7 @@ impl Import {
         }
         self.end_compression();
         self.flush()?;
+        self.engine.rewrite_manifest()?;
         self.engine.log().note_end()?;
         // Leases, users and roles are there.
         self.checksum.update(&self.stored.encode());
@@ -245,6 +246,7 @@ impl Import {
             self.batch.note(&note.encode());
         }
         self.settle()?;
+        self.engine.rewrite_manifest()?;
         self.engine.log().note_end()?;
         self.identity.store(&*self.disk)
     }

@@ -1,113 +1,142 @@
-//! One attempt to copy a peer's image.
+//! Copies an image into the new store. Its BASE is the member that supplies the state; any member may supply the rest.
 
-use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use bytes::Bytes;
+use engine::Options;
 use engine::disk::Disk;
-use engine::{Engine, Options};
-use parking_lot::Mutex;
 
-use super::plan::{Plan, add_urls, has_reached};
+use super::io::Io;
+use super::plan::{Reach, has_reached};
 use super::replay::Replay;
+use super::sources::Sources;
 use super::target::Target;
-use super::{Piece, Want, ends};
+use super::{Attempt, Failure, Piece, Want, ends, malformed};
 use crate::consensus::StoredState;
-use crate::local::Versions;
 use crate::local::identity::Identity;
 use crate::replica::Indexes;
-use crate::state::HomeState;
-use crate::transport::{Link, kinds};
-use crate::types::request::Member;
+use crate::types::Error;
 use crate::types::sets::FIRST_SET;
-use crate::types::{Error, Result, codec};
 
-/// Why an attempt came to nothing.
-pub(super) enum Failure {
-    /// Another one may succeed.
-    There(Error),
-    /// This member cannot go on.
-    Here(Error),
-    /// Others are in the cluster than was known here, or at other URLs: these.
-    Members(Vec<Member>),
-    /// The source is in another replica set, as are all of these.
-    OtherSet(Vec<u64>),
-    /// The entries that were saved from the old store are lost, for this reason.
-    Kept(&'static str),
-}
-
-impl From<engine::Error> for Failure {
-    fn from(error: engine::Error) -> Self {
-        Failure::Here(error.into())
-    }
-}
-
-/// A member that has what is wanted.
-pub(super) struct Source {
+/// A state that an image is built for.
+pub(super) struct Base {
     pub(super) member: u64,
-    pub(super) link: Link,
+    pub(super) stored: StoredState,
+    dictionaries: Vec<Bytes>,
+    /// Whether this member's set has no group, and so no keys.
+    is_state_alone: bool,
 }
 
-impl Source {
-    pub(super) async fn ask(&self, want: Want) -> std::result::Result<Piece, Failure> {
-        let answer = self.link.call(kinds::IMAGE, vec![codec::encode(&want)]).await;
-        let answer = answer.map_err(|_| Failure::There(Error::NoLeader))?;
-        let answer: Option<Result<Piece>> = codec::decode(&answer);
-        answer.unwrap_or(Err(Error::NoLeader)).map_err(Failure::There)
+/// The states that the sources offer, best first.
+pub(super) struct Bases<'a> {
+    sources: &'a Sources<'a>,
+    identity: &'a Identity,
+    /// Members that were asked, or that a state has shown to be in another set.
+    skipped: BTreeSet<u64>,
+}
+
+impl<'a> Bases<'a> {
+    pub(super) fn new(sources: &'a Sources<'a>, identity: &'a Identity) -> Self {
+        let stateless = sources.inventories.iter().filter(|(_, it)| it.applied.is_none());
+        Bases { sources, identity, skipped: stateless.map(|(member, _)| *member).collect() }
+    }
+
+    /// Requests the next state; `None` after the last.
+    pub(super) async fn next(&mut self) -> Option<Attempt<Base>> {
+        let member = *self.sources.members.iter().find(|member| self.skipped.insert(**member))?;
+        // First, so that the logs go on from that state.
+        self.sources.hold(&Indexes::new()).await;
+        let (state, dictionaries) = match self.sources.ask(member, Want::State).await {
+            Ok(Piece::State(state)) => (state, Vec::new()),
+            Ok(Piece::StateWithDictionaries(state, dictionaries)) => (state, dictionaries),
+            Ok(_) => return Some(Err(malformed("response has no state"))),
+            Err(error) => return Some(Err(Failure::There(error))),
+        };
+        Some(StoredState::open(Some(&state)).map_err(Failure::There).map(|mut stored| {
+            let set = stored.home.sets.of_member(self.identity.origin.member_id);
+            stored.home.own_set = set;
+            let is_state_alone = set != FIRST_SET && !stored.home.sets_with_groups().contains(&set);
+            if is_state_alone {
+                stored.home.start_empty();
+                stored.others.clear();
+            }
+            Base { member, stored, dictionaries, is_state_alone }
+        }))
+    }
+
+    /// Checks that `base` has this member's keys, and has applied the logs up to `floor`.
+    pub(super) fn check(&mut self, base: &Base, floor: &Reach) -> Attempt<()> {
+        let (home, origin) = (&base.stored.home, &self.identity.origin);
+        // The log is kept for a member from its addition on.
+        let founds_one_set = origin.founds && self.identity.replication_factor().is_none();
+        let knows_us = founds_one_set || home.members.contains_key(&origin.member_id);
+        if !knows_us || !has_reached(home, floor) {
+            return Err(Failure::There(Error::NoLeader));
+        }
+        let is_foreign = |member: &u64| home.sets.of_member(*member) != home.own_set;
+        if !base.is_state_alone && is_foreign(&base.member) {
+            self.skipped.extend(home.members.keys().copied().filter(is_foreign));
+            return Err(Failure::There(Error::NoLeader));
+        }
+        Ok(())
     }
 }
 
-/// What contradicts itself.
-pub(super) fn malformed(reason: &str) -> Failure {
-    Failure::There(Error::Malformed(reason.to_owned()))
-}
+impl Base {
+    /// Builds and flushes the image, beside the store in `disk`.
+    pub(super) async fn copy(
+        self,
+        sources: &Sources<'_>,
+        disk: &Arc<dyn Disk>,
+        options: &Options,
+        io: Io,
+    ) -> Attempt<()> {
+        let home = &self.stored.home;
+        let copying = async {
+            let mut target = Target::create(disk, options, io, home.compacted.max(0)).await?;
+            target.add_dictionaries(&self.dictionaries)?;
+            if home.compacted > 0 {
+                match sources.inventories.get(&self.member) {
+                    _ if self.is_state_alone => {}
+                    Some(_) => self.copy_rows(sources, &mut target).await?,
+                    None => self.copy_keys(sources, &mut target).await?,
+                }
+                target.end_keys().await?;
+            }
+            if let Some(first) = home.history.front() {
+                Replay::new((sources, self.member), &mut target, &first.point, home).run().await?;
+            }
+            target.finish(&self.stored).await
+        };
+        sources.holding(&ends(home), copying).await
+    }
 
-/// Makes the store; gives its revision. Where the logs will end is told by `reaches` as soon as that is known.
-pub(super) async fn copy(
-    source: &Source,
-    disk: Arc<dyn Disk>,
-    options: Options,
-    (identity, plan, versions): (&Identity, &Plan, &Versions),
-    reaches: &Mutex<Indexes>,
-) -> std::result::Result<i64, Failure> {
-    let (state, dictionaries) = match source.ask(Want::State).await? {
-        Piece::State(state) => (state, Vec::new()),
-        Piece::StateWithDictionaries(state, dictionaries) => (state, dictionaries),
-        _ => return Err(malformed("response has no state")),
-    };
-    let mut stored = StoredState::open(Some(&state)).map_err(Failure::There)?;
-    let set = stored.home.sets.of_member(identity.origin.member_id);
-    stored.home.own_set = set;
-    let is_state_alone = set != FIRST_SET && !stored.home.sets_with_groups().contains(&set);
-    if is_state_alone {
-        stored.home.start_empty();
-        stored.others.clear();
+    async fn copy_rows(&self, sources: &Sources<'_>, target: &mut Target) -> Attempt<()> {
+        let home = &self.stored.home;
+        let others =
+            sources.inventories.iter().filter(|(id, it)| **id != self.member && it.set == home.own_set);
+        let holders: Vec<u64> = std::iter::once(self.member).chain(others.map(|(id, _)| *id)).collect();
+        let mut after = None;
+        loop {
+            let page = sources.rows(&holders, home.compacted, after).await?;
+            after = page.rows.last().map(|last| last.row.key.clone());
+            for row in page.rows {
+                target.add(row.row, row.compression).await?;
+            }
+            if page.is_last || after.is_none() {
+                return Ok(());
+            }
+        }
     }
-    let home = &stored.home;
-    if let Some(members) = newer_members(plan, home) {
-        return Err(Failure::Members(members));
-    }
-    // The log is kept for a member from when it was added on.
-    let founds_one_set = identity.origin.founds && identity.replication_factor().is_none();
-    let knows_us = founds_one_set || home.members.contains_key(&identity.origin.member_id);
-    if !knows_us || !plan.accepts(home) {
-        // It is behind too.
-        return Err(Failure::There(Error::NoLeader));
-    }
-    let is_foreign = |member: &u64| home.sets.of_member(*member) != set;
-    if !is_state_alone && is_foreign(&source.member) {
-        return Err(Failure::OtherSet(home.members.keys().copied().filter(is_foreign).collect()));
-    }
-    versions.advance(&*disk, identity, home.cluster_version).map_err(Failure::Here)?;
-    identity.record_set(&*disk, set).map_err(Failure::Here)?;
-    *reaches.lock() = ends(home);
-    let compacted = home.compacted.max(0);
-    let mut target = Target::new(Engine::open(disk, options)?.engine, compacted);
-    target.add_dictionaries(&dictionaries)?;
-    if compacted > 0 {
-        for deleted in [false, true].into_iter().filter(|_| !is_state_alone) {
+
+    /// The same from a base below format version 6, which must have every key intact.
+    async fn copy_keys(&self, sources: &Sources<'_>, target: &mut Target) -> Attempt<()> {
+        for deleted in [false, true] {
             let mut after = None;
             loop {
-                let rows = match source.ask(Want::Keys { revision: compacted, after, deleted }).await? {
+                let want = Want::Keys { revision: self.stored.home.compacted, after, deleted };
+                let rows = match sources.ask(self.member, want).await.map_err(Failure::There)? {
                     Piece::Keys(rows) => rows.into_iter().map(|row| (row, None)).collect(),
                     Piece::CompressedKeys(rows) => rows,
                     _ => return Err(malformed("response has no keys")),
@@ -119,25 +148,6 @@ pub(super) async fn copy(
                 }
             }
         }
-        target.end_keys().await?;
+        Ok(())
     }
-    if let Some(first) = home.history.front() {
-        Replay::new(source, &mut target, &first.point, home).run().await?;
-    }
-    let kept = plan.kept.as_ref().filter(|_| !has_reached(home, &plan.reach));
-    target.finish(&stored, &plan.votes, kept).await?;
-    Ok(home.revision)
-}
-
-/// The members that are known now, if the plan lacks one, or a URL of one. The source may be behind, so only removed
-/// members are dropped.
-fn newer_members(plan: &Plan, home: &HomeState) -> Option<Vec<Member>> {
-    let mut members: BTreeMap<u64, Member> =
-        plan.members.iter().map(|member| (member.id, member.clone())).collect();
-    let known = members.clone();
-    for (id, member) in &home.members {
-        add_urls(members.entry(*id).or_insert_with(|| member.clone()), &member.peer_urls);
-    }
-    members.retain(|id, _| !home.removed.contains_key(id));
-    (members != known).then(|| members.into_values().collect())
 }

@@ -1,33 +1,40 @@
-//! How a member gets what the others have: one that joins, or that was away for longer than the log is kept for it.
+//! Rebuilds the store of a member that joins, needs purged entries, is corrupt, or has diverged. docs/internals/repair.md has the protocol.
 //!
-//! THE IMAGE of a member at a moment p, the raft index up to which it has applied the log:
+//! The IMAGE of a member that has applied the log up to raft index p is:
 //! * the keys as of the compaction revision, with those that were deleted right at it;
-//! * the log from where the history begins up to p, entry for entry, and what cuts in it name of other groups' logs;
+//! * the log from the start of the watch history up to p, and the entries of other groups that its cuts name;
 //! * the home state at p, and the compression dictionaries. Values stay compressed.
 //!
-//! The member puts that together ([`join`]) before its store opens. From p on it is a follower like others. Its history goes as
-//! far back as everybody's, so a watch may resume there.
+//! Only members of the same replica set have it. While a set has no group, its image is the state alone, which any member has.
+//! A source keeps its image readable across compactions, until the copy ends, pauses for some seconds, or the disk is short of space.
 //!
-//! So that the log goes on from p, it tells the others what they must keep for it ([`Want::Hold`]), until it is a follower.
+//! READING ORDER
+//! 1. `inventory`, `promises`: what members report, and what the new store owes them.
+//! 2. `rows`, `source`, `old_store`: the supplying side, running or not. `sources`, `peers`: the requesting side.
+//! 3. `plan`, `files`, `kept`, `io`: the data directory.
+//! 4. `target`, `replay`, `copy`: the image. `tail`: the entries after it, and the votes. `consent`: without room for two stores.
+//! 5. `background`, `rebuild`: the steps before and after raft stops. `join`: the entry points.
 //!
-//! A member that was away is told by the leader that what it lacks is gone. Its store ends then, is marked as unfinished (`plan`)
-//! and installed again like that of a new member, so the disk never holds two stores. With several groups it
-//! carries over the entries that the image may lack (`kept`).
-//!
-//! REPLICA SETS. The state tells a member its set, and only members of that set have its image. While the set has no group, its image is the
-//! state alone, and any member has that.
-//!
-//! It asks piece by piece (`source`), and each piece says by itself which it is. The other side keeps what it shows readable, however often
-//! the cluster compacts meanwhile: until the newcomer is done, or silent for some seconds, or the disk is short of space. If a compaction then
-//! takes away what is still to come, or the other side restarts or is gone, the newcomer begins anew.
+//! INVARIANT: the old store is removed only after the new one has been read back, or with the `consent` of a majority.
 
+mod background;
 mod consent;
 mod copy;
+mod files;
+mod inventory;
+mod io;
 mod join;
 mod kept;
+mod old_store;
+mod peers;
 mod plan;
+mod promises;
+mod rebuild;
 mod replay;
+mod rows;
 mod source;
+mod sources;
+mod tail;
 mod target;
 
 use std::time::Duration;
@@ -39,14 +46,80 @@ use serde::{Deserialize, Serialize};
 use crate::replica::Indexes;
 use crate::state::HomeState;
 use crate::transport::{Lane, Links, kinds};
-use crate::types::{HOME, Result, codec};
+use crate::types::{Error, HOME, Result, codec};
+use inventory::Inventory;
 use plan::Reach;
 
-pub(crate) use consent::all_agree;
-pub use consent::renew_damaged;
-pub use join::{join, join_with_urls, unfinished};
-pub(crate) use plan::{give_up, give_up_keeping, reach_of, renew};
+pub(super) use background::prepare;
+pub use files::diverged_store;
+pub(crate) use join::give_up;
+pub use join::{cancel_rebuild, join, join_with_urls, mark_corrupt, renew_damaged, unfinished};
+pub use peers::RebuildPort;
+pub use rebuild::Rebuild;
 pub(crate) use source::ImageSource;
+pub(super) use sources::{Local, Sources, missing_value};
+
+/// Why an attempt to build a store has failed.
+#[derive(Debug)]
+pub(super) enum Failure {
+    /// The error of one source.
+    There(Error),
+    /// An error of this member.
+    Here(Error),
+    /// No source has this part intact.
+    Missing(String),
+    /// What this member has promised cannot be bounded, for this reason.
+    Uncertain(String),
+    /// There are further members or URLs to survey.
+    NewPeers,
+}
+
+pub(super) type Attempt<T> = std::result::Result<T, Failure>;
+
+impl Failure {
+    /// The failure to report if no other state succeeds either; an error if none can.
+    fn or_next(self, next: Failure) -> Attempt<Failure> {
+        match (self, next) {
+            (_, next @ (Failure::Here(_) | Failure::Uncertain(_) | Failure::NewPeers)) => Err(next),
+            (Failure::There(Error::NoLeader), next) | (Failure::There(_), next @ Failure::Missing(_)) => {
+                Ok(next)
+            }
+            (first, _) => Ok(first),
+        }
+    }
+}
+
+impl From<engine::Error> for Failure {
+    /// For an error of the new store.
+    fn from(error: engine::Error) -> Self {
+        if error.is_corruption() {
+            Failure::Missing(format!("the new store is corrupt too: {error}"))
+        } else {
+            Failure::Here(error.into())
+        }
+    }
+}
+
+impl std::fmt::Display for Failure {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str(match self {
+            Failure::There(Error::NoLeader) => "no responding member has a recent enough state",
+            Failure::There(Error::Compacted) => "snapshot is no longer available on the peer",
+            Failure::Here(Error::NoSpace) => "not enough disk space to install a snapshot",
+            Failure::There(error) | Failure::Here(error) => return error.fmt(f),
+            Failure::Missing(reason) | Failure::Uncertain(reason) => reason,
+            Failure::NewPeers => "the members have changed",
+        })
+    }
+}
+
+fn malformed(reason: &str) -> Failure {
+    Failure::There(Error::Malformed(reason.to_owned()))
+}
+
+fn failed(error: std::io::Error) -> Error {
+    engine::Error::io("data directory", &error).into()
+}
 
 /// Up to where a state has applied each group's log. Of another set's log its member needs nothing.
 fn ends(home: &HomeState) -> Indexes {
@@ -55,7 +128,7 @@ fn ends(home: &HomeState) -> Indexes {
     std::iter::once((HOME, home.index)).chain(others).collect()
 }
 
-/// What a newcomer asks for.
+/// A request for a part of a store.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Want {
     /// The state, as it is now.
@@ -76,9 +149,15 @@ pub(crate) enum Want {
     Renewal { reach: Reach },
     /// Whether this group is retired or dropped. Since format version 3.
     HasEnded(GroupId),
+    /// The member's [`Inventory`]. This and the following are only for peers that know format version 6.
+    Inventory,
+    /// As [`Want::Keys`], but live and deleted keys together, and as far as they are intact.
+    Rows { revision: i64, after: Option<Bytes> },
+    /// As [`Want::Entries`], but only entries of `term`, and as far as they are intact.
+    EntriesOfTerm { group: GroupId, term: u64, from: u64, to: u64 },
 }
 
-/// What it is given.
+/// The response to a [`Want`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Piece {
     /// A stored state.
@@ -100,6 +179,53 @@ pub(crate) enum Piece {
     /// In the place of [`Piece::Keys`], if a value is compressed: each row with its original length and its dictionary then. Since format
     /// version 3.
     CompressedKeys(Vec<(Row, Option<(u32, u32)>)>),
+    /// See [`Want::Inventory`].
+    Inventory(Box<Inventory>),
+    /// See [`Want::Rows`].
+    Rows(Rows),
+}
+
+impl Piece {
+    fn state(state: Bytes, dictionaries: Vec<Bytes>) -> Piece {
+        if dictionaries.is_empty() {
+            Piece::State(state)
+        } else {
+            Piece::StateWithDictionaries(state, dictionaries)
+        }
+    }
+
+    fn entries(term: u64, bodies: Vec<Bytes>) -> Result<Piece> {
+        let entries: Vec<_> = bodies.into_iter().map(|body| (term, body)).collect();
+        if entries.is_empty() { Err(Error::Compacted) } else { Ok(Piece::Entries(entries)) }
+    }
+
+    /// The response to [`Want::Keys`].
+    fn keys(rows: Vec<StoredRow>) -> Result<Piece> {
+        if rows.iter().any(|it| it.corrupt_crc.is_some()) {
+            Err(Error::Storage("a value cannot be read".to_owned()))
+        } else if rows.iter().any(|it| it.compression.is_some()) {
+            Ok(Piece::CompressedKeys(rows.into_iter().map(|it| (it.row, it.compression)).collect()))
+        } else {
+            Ok(Piece::Keys(rows.into_iter().map(|it| it.row).collect()))
+        }
+    }
+}
+
+/// A page of keys, in order.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Rows {
+    rows: Vec<StoredRow>,
+    is_last: bool,
+}
+
+/// A [`Row`], and how its value is stored.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+struct StoredRow {
+    row: Row,
+    /// The original length and the dictionary.
+    compression: Option<(u32, u32)>,
+    /// The checksum of a value that the source could not read.
+    corrupt_crc: Option<u32>,
 }
 
 /// A key as it was at the compaction revision.

@@ -1,30 +1,32 @@
-//! What a member that gets a new store must keep to: the file `JOINING`.
+//! The two files that make a start rebuild the store, both `sealed_json`.
 //!
-//! While the file is there, the store is unfinished, and each start begins it anew. One that has never had a store has promised
-//! nothing. One that was too far behind has voted, and has acknowledged entries: so its new store begins with its newest votes,
-//! and reaches at least as far as the entry that it lacked. Everything that it may have acknowledged behind that entry was
-//! written in its place and is void, or else it would have the entry.
+//! | `REBUILD` | `JOINING` | the files without a suffix are |
+//! | --- | --- | --- |
+//! | yes | no | the old store, unchanged. It has the member's votes |
+//! | any | without `swap` | discarded, or none. `JOINING` has the votes, and the reach of the old logs |
+//! | yes | with `swap` | the rest of the old store. The new one is verified |
+//! | no | with `swap` | a part of the new store |
 //!
-//! With several groups it may be ahead in the other groups, so it saves their last entries for the new store (`kept`). Without those, as
-//! after corruption, the image must reach as far as the old store did, in every group.
+//! Releases below format 6 ignore `REBUILD`, `floor` and `swap`. They start on the old store, or copy another one with the same promises.
 
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use engine::disk::Disk;
-use engine::log::{GroupId, Log};
+use engine::log::{GroupId, Log, RESERVE};
 use serde::{Deserialize, Serialize};
 
+use super::failed;
 use super::kept::Kept;
-use crate::consensus::lacks;
+use crate::local::identity::Identity;
 use crate::local::sealed_json;
-use crate::replica::Position;
+use crate::replica::Replacement;
 use crate::state::HomeState;
 use crate::types::request::Member;
-use crate::types::{HOME, Result};
+use crate::types::{Error, HOME, Result};
 
-/// The file that has it.
-pub(super) const FILE: &str = "JOINING";
+pub(super) const JOINING: &str = "JOINING";
+pub(super) const REBUILD: &str = "REBUILD";
 
 /// Term and raft index of an entry of each group, up to which a store reaches.
 pub(crate) type Reach = BTreeMap<GroupId, (u64, u64)>;
@@ -45,91 +47,82 @@ pub(super) fn has_reached(state: &HomeState, reach: &Reach) -> bool {
     reach.iter().all(|(group, to)| state.has_ended(*group) || place(group) >= *to)
 }
 
-/// See the module's text.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+/// The content of `REBUILD`.
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) struct Mark {
+    /// The members of the cluster, as last known.
+    pub(super) members: Vec<Member>,
+    pub(super) replacement: Replacement,
+}
+
+impl Mark {
+    /// A corrupt file still marks the store. Its reason is found again if it still holds.
+    pub(super) fn load(disk: &dyn Disk) -> Result<Option<Mark>> {
+        match sealed_json::read_optional(disk, REBUILD) {
+            Err(error) if error.is_corruption() => {
+                Ok(Some(Mark { members: Vec::new(), replacement: Replacement::corrupt(&error) }))
+            }
+            read => Ok(read?),
+        }
+    }
+
+    pub(super) fn store(&self, disk: &dyn Disk) -> Result<()> {
+        let write = || sealed_json::write(disk, REBUILD, self).map_err(failed);
+        match write() {
+            Err(Error::NoSpace) if disk.open(RESERVE).and_then(|file| file.set_len(0)).is_ok() => write(),
+            written => written,
+        }
+    }
+}
+
+/// What a swap does with the old store.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) enum Swap {
+    RemoveOld,
+    KeepOld,
+}
+
+/// The content of `JOINING`.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub(super) struct Plan {
     /// The members of the cluster, as last known.
     pub(super) members: Vec<Member>,
     /// The newest vote in each group, as it stood in the log.
     pub(super) votes: BTreeMap<GroupId, Bytes>,
-    /// Up to where the image must reach at least, unless `kept` makes up for the rest.
+    /// Up to where the new logs must reach.
     pub(super) reach: Reach,
-    /// The entries that were saved from the old store.
+    /// The entries that an earlier release saved from the old store.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) kept: Option<Kept>,
+    /// See [`Replacement::floor`].
+    #[serde(default, skip_serializing_if = "Reach::is_empty")]
+    pub(super) floor: Reach,
+    /// Set once the new store is verified.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) swap: Option<Swap>,
 }
 
 impl Plan {
-    /// Whether the image at `state` is recent enough.
-    pub(super) fn accepts(&self, state: &HomeState) -> bool {
-        match &self.kept {
-            Some(kept) => (state.term, state.index) >= kept.reach,
-            None => has_reached(state, &self.reach),
-        }
+    /// Marks an empty directory as that of a new member, and then stores its identity.
+    pub(super) fn begin(disk: &dyn Disk, identity: &Identity) -> Result<Plan> {
+        let plan = Plan { members: identity.origin.members.clone(), ..Plan::default() };
+        plan.store(disk)?;
+        identity.store(disk).map(|()| plan)
     }
 
     pub(super) fn load(disk: &dyn Disk) -> Result<Option<Plan>> {
-        sealed_json::load(disk, FILE)
+        sealed_json::read_optional(disk, JOINING).map_err(sealed_json::irreplaceable)
     }
 
-    /// What a member must keep to that has this log: its votes, and all entries that it may have acknowledged.
+    /// The promises of a member that has this log.
     pub(super) fn keeping_to(log: &Log, members: Vec<Member>) -> Plan {
         let votes = log.groups().into_iter().filter_map(|group| Some((group, log.vote(group)?)));
-        Plan { members, votes: votes.collect(), reach: reach_of(log), kept: None }
+        Plan { members, votes: votes.collect(), reach: reach_of(log), ..Plan::default() }
     }
 
     pub(super) fn store(&self, disk: &dyn Disk) -> Result<()> {
-        sealed_json::store(disk, FILE, self)
+        sealed_json::write(disk, JOINING, self).map_err(failed)
     }
-}
-
-/// Gives a member of a plan further peer URLs, ahead of its own. None is dropped: their source may be the outdated one.
-pub(super) fn add_urls(member: &mut Member, urls: &[String]) {
-    let new = urls.iter().filter(|url| !member.peer_urls.contains(url));
-    member.peer_urls = new.chain(&member.peer_urls).cloned().collect();
-}
-
-/// Marks the store in `disk`, whose raft has ended, as one to be made anew, if it still lacks the committed entry at `place`. There is one group
-/// alone: everything else that the store has in it is void.
-///
-/// # Errors
-/// [`crate::Error::Storage`].
-pub(crate) fn give_up(disk: &dyn Disk, log: &Log, place: (u64, u64), members: Vec<Member>) -> Result<()> {
-    if !lacks(log, HOME, place)? {
-        return Ok(());
-    }
-    Plan { reach: [(HOME, place)].into(), ..Plan::keeping_to(log, members) }.store(disk)
-}
-
-/// The same with several groups, if the store still lacks the entry at `place` of `group`. First saves the entries that follow what this
-/// member and a `majority` have applied.
-///
-/// # Errors
-/// [`crate::Error::Storage`]; the store is then unchanged.
-pub(crate) fn give_up_keeping(
-    disk: &dyn Disk,
-    log: &Log,
-    (group, place): (GroupId, (u64, u64)),
-    (applied, majority): (&Position, &Position),
-    members: Vec<Member>,
-) -> Result<()> {
-    if !lacks(log, group, place)? {
-        return Ok(());
-    }
-    let mut kept = Kept::save(disk, log, applied, majority)?;
-    if group == HOME {
-        // A peer that is below the log floor too would only hand on its lack.
-        kept.reach = kept.reach.max(place);
-    }
-    Plan { kept: Some(kept), ..Plan::keeping_to(log, members) }.store(disk)
-}
-
-/// Marks a store, whose raft has ended, as one to be made anew because of its damage, to which the others have agreed.
-///
-/// # Errors
-/// [`crate::Error::Storage`].
-pub(crate) fn renew(disk: &dyn Disk, log: &Log, members: Vec<Member>) -> Result<()> {
-    Plan::keeping_to(log, members).store(disk)
 }
 
 #[cfg(test)]
@@ -163,7 +156,7 @@ mod tests {
             members: vec![Member::default()],
             votes: [(HOME, Bytes::from_static(b"v"))].into(),
             reach: [(HOME, (2, 7)), (1, (1, 3))].into(),
-            kept: None,
+            ..Plan::default()
         };
         plan.store(&disk).expect("stored");
         assert_eq!(Plan::load(&disk), Ok(Some(plan)));

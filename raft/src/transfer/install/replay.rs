@@ -9,10 +9,11 @@ use std::collections::{BTreeMap, VecDeque};
 use engine::batch::KIND_BATCH;
 use engine::log::{Entry, GroupId};
 
-use super::copy::{Failure, Source, malformed};
+use super::inventory::EntryId;
+use super::sources::Sources;
 use super::target::Target;
-use super::{Piece, Want};
-use crate::state::{Effects, HistoryPoint, HomeState, Numbering};
+use super::{Failure, malformed};
+use crate::state::{Effects, HistoryPoint, HomeState, Numbering, Place};
 use crate::transfer::loader::body_at;
 use crate::types::HOME;
 
@@ -20,7 +21,9 @@ type Result<T> = std::result::Result<T, Failure>;
 
 /// See the module's text.
 pub(super) struct Replay<'a> {
-    source: &'a Source,
+    sources: &'a Sources<'a>,
+    /// The member that has supplied `home`.
+    base: u64,
     target: &'a mut Target,
     /// Where it ends.
     home: &'a HomeState,
@@ -32,18 +35,28 @@ pub(super) struct Replay<'a> {
 impl<'a> Replay<'a> {
     /// Begins at `start`, and is to lead to `home`.
     pub(super) fn new(
-        source: &'a Source,
+        (sources, base): (&'a Sources<'a>, u64),
         target: &'a mut Target,
         start: &HistoryPoint,
         home: &'a HomeState,
     ) -> Self {
-        Replay { source, target, home, state: HomeState::at(start).leading_to(home), ahead: BTreeMap::new() }
+        Replay {
+            sources,
+            base,
+            target,
+            home,
+            state: HomeState::at(start).leading_to(home),
+            ahead: BTreeMap::new(),
+        }
     }
 
     /// Gives the target all that happened.
     pub(super) async fn run(mut self) -> Result<()> {
         while self.state.index < self.home.index {
-            for entry in self.fetch(HOME, self.state.index + 1, self.home.index).await? {
+            for entry in self
+                .fetch((HOME, (self.home.term, self.home.index)), self.state.index + 1, self.home.index)
+                .await?
+            {
                 self.apply(entry).await?;
             }
         }
@@ -54,13 +67,10 @@ impl<'a> Replay<'a> {
         }
     }
 
-    /// The next entries of a group's log from `from` up to `to` at most, as they lie here now.
-    async fn fetch(&mut self, group: GroupId, from: u64, to: u64) -> Result<Vec<Entry>> {
-        let want = Want::Entries { group, from, to: to + 1 };
-        let Piece::Entries(entries) = self.source.ask(want).await? else {
-            return Err(malformed("response has no log entries"));
-        };
-        self.target.continue_log(group, from, entries)
+    /// Copies the next entries from `from` up to `to` at most, of the log of `group` that has `last`. Returns them as they lie here.
+    async fn fetch(&mut self, (group, last): (GroupId, EntryId), from: u64, to: u64) -> Result<Vec<Entry>> {
+        let entries = self.sources.applied_entries(self.base, (group, last), from..to + 1).await?;
+        self.target.continue_log(group, from, entries).await
     }
 
     async fn apply(&mut self, entry: Entry) -> Result<()> {
@@ -88,7 +98,7 @@ impl<'a> Replay<'a> {
             }
             let mut place = cut.from;
             while place.index < cut.to.index {
-                let entry = self.next(cut.group, place.index + 1).await?;
+                let entry = self.next(cut.group, place.index + 1, cut.to).await?;
                 let wrong =
                     |error| malformed(&format!("entry {} of group {}: {error}", entry.index, cut.group));
                 let batch = place.pass((entry.term, entry.index), &entry.body).map_err(wrong)?;
@@ -105,8 +115,8 @@ impl<'a> Replay<'a> {
         Ok(())
     }
 
-    /// The entry of another group at `index`; they are asked for in order.
-    async fn next(&mut self, group: GroupId, index: u64) -> Result<Entry> {
+    /// The entry of another group at `index`, within a cut that ends at `cut_end`. Entries are requested in order.
+    async fn next(&mut self, group: GroupId, index: u64, cut_end: Place) -> Result<Entry> {
         if let Some(entry) = self.ahead.get_mut(&group).and_then(VecDeque::pop_front) {
             return Ok(entry);
         }
@@ -114,7 +124,8 @@ impl<'a> Replay<'a> {
         if end < index {
             return Err(malformed("cut references entries beyond the end of its group's log"));
         }
-        let mut fetched = VecDeque::from(self.fetch(group, index, end).await?);
+        let last = self.home.groups.get(&group).map_or(cut_end, |state| state.numbered);
+        let mut fetched = VecDeque::from(self.fetch((group, (last.term, last.index)), index, end).await?);
         let next = fetched.pop_front().ok_or_else(|| malformed("response has no log entries"))?;
         self.ahead.insert(group, fetched);
         Ok(next)

@@ -1,101 +1,162 @@
-//! The side that has: pieces of its image, read as they are asked for.
+//! A running member as a source: it reads each part of its image as it is requested.
 //!
-//! With the state it begins to keep what the rest is read from. Should that be lost, by a restart, the rest is read from what there is, which
-//! is the same until the next compaction.
+//! A request for the state pins the image. If a restart loses that pin, the rest is read from the current store, which is the same until the
+//! next compaction.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
-use engine::{Direction, Engine, Image, KeyMeta, KeyRange, Revision, Value};
+use engine::{Engine, Image, ReadBack, Revision};
 
-use super::plan::has_reached;
-use super::{Piece, Row, Want, ends};
+use super::inventory::{GroupInventory, Inventory};
+use super::io::Io;
+use super::plan::{Reach, has_reached};
+use super::{Piece, Want, ends, rows};
 use crate::consensus::{GroupSet, Memberships, StoredState};
-use crate::replica::{AppliedState, CorruptFiles, Holds};
+use crate::local::Met;
+use crate::replica::{AppliedState, CorruptFiles, Holds, Lifecycle, Replacement};
 use crate::state::HomeState;
 use crate::transfer::digest::digest;
+use crate::types::request::Member;
 use crate::types::{Error, Result};
 
-/// Keys of a piece.
-const KEYS_MAX: usize = 4096;
-/// Bytes of values after which a piece of keys ends.
-const BYTES_MAX: usize = 1024 * 1024;
-/// Values read before other tasks have their turn.
-const STEP_VALUES: usize = 64;
+/// How long a request waits for the state machine, which may itself wait for a repair.
+const APPLY_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Serves the requests of members that install or repair their store.
+/// Serves the requests of members that rebuild or repair their store.
 pub(crate) struct ImageSource {
+    pub(crate) store_id: u64,
     pub(crate) engine: Arc<Engine>,
     pub(crate) applied: Arc<AppliedState>,
     pub(crate) memberships: Arc<Memberships>,
     pub(crate) groups: Arc<GroupSet>,
     pub(crate) holds: Arc<Holds>,
     pub(crate) corrupt: Arc<CorruptFiles>,
+    pub(crate) lifecycle: Arc<Lifecycle>,
+    pub(crate) met: Arc<Met>,
+    /// Locked during the scrub for a consent.
+    pub(crate) verifying: tokio::sync::Mutex<()>,
 }
 
 impl ImageSource {
-    /// Gives a member the piece that it wants. Reads the disk for values.
+    /// Responds to a request of `member`. Reads the disk for values.
     ///
     /// # Errors
-    /// [`Error::Compacted`] if it is no longer there: the image has to be begun anew. [`Error::NoLeader`] if there is none right
-    /// now. [`Error::Storage`].
+    /// [`Error::Compacted`] if the image is gone, and [`Error::NoLeader`] if there is none right now. [`Error::Storage`].
     pub(crate) async fn give(&self, member: u64, want: Want) -> Result<Piece> {
+        let engine = &self.engine;
+        let value = |value: &_| engine.stored_value(value).ok();
         match want {
+            Want::Inventory => Ok(Piece::Inventory(Box::new(self.inventory()))),
             Want::State => {
                 let (state, image) = self.state().await?;
-                let dictionaries: Vec<Bytes> =
-                    image.dictionaries().iter().map(|one| one.encoded().clone()).collect();
+                let dictionaries = image.dictionaries().iter().map(|one| one.encoded().clone()).collect();
                 self.holds.show(member, ends(&state.home), image);
-                let state = self.groups.home.encode(state).await?;
-                Ok(if dictionaries.is_empty() {
-                    Piece::State(state)
-                } else {
-                    Piece::StateWithDictionaries(state, dictionaries)
-                })
+                Ok(Piece::state(self.groups.home.encode(state).await?, dictionaries))
+            }
+            Want::Rows { revision, after } => {
+                let image = self.image(member, revision)?;
+                let keys = |range: &_, deleted, limit| engine.keys_of(&image, range, deleted, limit);
+                Ok(Piece::Rows(rows::page(after, keys, value).await?))
             }
             Want::Keys { revision, after, deleted } => {
-                let mut range = KeyRange::all();
-                if let Some(after) = after {
-                    range = range.after(&after, Direction::Forward);
-                }
-                let image = self.holds.image(member).filter(|image| image.revision() == revision);
-                let image =
-                    image.or_else(|| self.engine.image().map(Arc::new)).ok_or(Error::FutureRevision)?;
-                match image.revision() {
-                    now if now > revision => Err(Error::Compacted),
-                    now if now < revision => Err(Error::FutureRevision),
-                    _ => keys(&self.engine, &image, &range, deleted).await,
-                }
+                let (image, range) = (self.image(member, revision)?, rows::range_after(after.as_ref()));
+                let keys = engine.keys_of(&image, &range, deleted, rows::KEYS_MAX)?;
+                Piece::keys(rows::with_values(keys, value).await)
             }
             Want::Entries { group, from, to } => {
                 let entries = self.groups.home.entries_of(group, from, to).await?;
                 if entries.is_empty() { Err(Error::Compacted) } else { Ok(Piece::Entries(entries)) }
             }
+            Want::EntriesOfTerm { group, term, from, to } => {
+                let log = Arc::clone(engine.log());
+                Piece::entries(term, self.io().run(move || log.intact_entries(group, term, from..to)).await??)
+            }
             Want::Hold { behind } => {
                 self.holds.hold(member, behind);
                 Ok(Piece::Held)
             }
-            Want::Values(wanted) => values(&self.engine, &wanted).await.map(Piece::Values),
+            Want::Values(wanted) => Ok(Piece::Values(self.values(&wanted).await)),
             Want::Digest { revision, compacted } => {
-                digest(&self.engine, revision, compacted).await.map(Piece::Digest)
+                digest(engine, revision, compacted).await.map(Piece::Digest)
             }
             Want::HasEnded(group) => Ok(Piece::HasEnded(self.applied.end_of(group).is_some())),
             Want::Renew => {
-                tracing::error!("local data differs from the majority");
-                self.corrupt.add_whole_store();
+                self.lifecycle.replace_store(Error::Damaged, Replacement::hash_differs());
                 Ok(Piece::Held)
             }
-            Want::Renewal { reach } => {
-                let has_all = self.corrupt.is_empty() && has_reached(&self.state().await?.0.home, &reach);
-                if has_all && self.holds.take(member) { Ok(Piece::Held) } else { Err(Error::Unhealthy) }
-            }
+            Want::Renewal { reach } => self.consent(member, &reach).await.map(|()| Piece::Held),
         }
+    }
+
+    pub(in crate::transfer) fn io(&self) -> Io {
+        Io::ReadThread(Arc::clone(&self.groups.home))
+    }
+
+    /// The members of the cluster, with those that are removed and still in raft.
+    pub(crate) fn members(&self) -> Vec<Member> {
+        let in_raft = self.memberships.home().members();
+        let leaving = self.applied.removed_members().into_iter().filter(|(id, _)| in_raft.contains(id));
+        let leaving = leaving.map(|(id, peer_urls)| Member { id, peer_urls, ..Member::default() });
+        self.applied.members().into_iter().chain(leaving).collect()
+    }
+
+    fn inventory(&self) -> Inventory {
+        let group = |(id, position)| {
+            let (voters, committed_voters) =
+                self.groups.get(id).map(|group| group.voters()).unwrap_or_default();
+            let found = GroupInventory::of(&position);
+            (id, GroupInventory { running_last: found.last, voters, committed_voters, ..found })
+        };
+        let members = self.members();
+        let store = |id| Some((id, self.applied.store_of(id).or_else(|| self.met.known(id))?));
+        let removed = self.applied.removed_members().into_keys();
+        Inventory {
+            store_id: self.store_id,
+            set: self.applied.own_set(),
+            is_running: true,
+            has_store: true,
+            applied: Some(self.applied.position()),
+            departed: removed.filter(|id| members.iter().all(|member| member.id != *id)).collect(),
+            stores: members.iter().filter_map(|member| store(member.id)).collect(),
+            members,
+            groups: self.engine.log().positions().into_iter().map(group).collect(),
+            has_all_groups: true,
+        }
+    }
+
+    /// Lets `member`, and no other, discard its store, once this one has applied `reach` and has then passed a scrub.
+    async fn consent(&self, member: u64, reach: &Reach) -> Result<()> {
+        let _verifying = self.verifying.try_lock().map_err(|_| Error::Unhealthy)?;
+        let applying = async {
+            loop {
+                let index = self.applied.index();
+                if self.applied.read_consistent(|home| has_reached(home, reach)).await == Ok(true) {
+                    return;
+                }
+                self.applied.until_index(index + 1).await;
+            }
+        };
+        tokio::time::timeout(APPLY_TIMEOUT, applying).await.map_err(|_| Error::Unhealthy)?;
+        if self.corrupt.is_empty()
+            && let Some(damage) = self.io().read_back(&self.engine, ReadBack::default()).await?
+        {
+            self.corrupt.report(&damage);
+            return Err(Error::Unhealthy);
+        }
+        let is_intact = self.corrupt.is_empty() && self.lifecycle.failure().is_none();
+        if is_intact && self.holds.consent_to(member) { Ok(()) } else { Err(Error::Unhealthy) }
     }
 
     /// The state, and the image of the index that belongs to it.
     async fn state(&self) -> Result<(StoredState, Image)> {
+        if self.lifecycle.replacement().is_some_and(|it| it.has_diverged) {
+            return Err(Error::NoLeader);
+        }
         let read = |home: &HomeState| (self.memberships.stored_with(home.clone()), self.engine.image());
-        let (state, image) = self.applied.read_consistent(read).await?;
+        let read = tokio::time::timeout(APPLY_TIMEOUT, self.applied.read_consistent(read)).await;
+        let (state, image) = read.map_err(|_| Error::NoLeader)??;
         // A member whose state is behind its tables has no image yet.
         // If it is only behind their compaction revision, its history may need dictionaries that are dropped.
         let home = &state.home;
@@ -103,50 +164,30 @@ impl ImageSource {
             image.filter(|image| home.dictionaries.highest == 0 || image.revision() <= home.compacted.max(0));
         Ok((state, image.ok_or(Error::NoLeader)?))
     }
-}
 
-/// The stored bytes of values by key and revision, as far as they are there.
-async fn values(engine: &Engine, wanted: &[(Bytes, (i64, u32))]) -> Result<Vec<Option<Bytes>>> {
-    let _pin = engine.pin();
-    let mut values = Vec::with_capacity(wanted.len());
-    for (at, (key, (main, sub))) in wanted.iter().enumerate() {
-        let revision = (*main).max(engine.compacted());
-        if revision > engine.revision() {
-            return Err(Error::FutureRevision);
-        }
-        let found = engine.value_at(key, Revision { main: *main, sub: *sub })?;
-        // One that is damaged here too may be whole elsewhere.
-        values.push(found.and_then(|value| engine.stored_value(&value).ok()));
-        if at % STEP_VALUES == STEP_VALUES - 1 {
-            tokio::task::yield_now().await;
+    /// The image at the compaction revision `revision`.
+    fn image(&self, member: u64, revision: i64) -> Result<Arc<Image>> {
+        let image = self.holds.image(member).filter(|image| image.revision() == revision);
+        let image = image.or_else(|| self.engine.image().map(Arc::new)).ok_or(Error::FutureRevision)?;
+        match image.revision() {
+            now if now > revision => Err(Error::Compacted),
+            now if now < revision => Err(Error::FutureRevision),
+            _ => Ok(image),
         }
     }
-    Ok(values)
-}
 
-/// The first keys of a range, with their values.
-async fn keys(engine: &Engine, image: &Image, range: &KeyRange, deleted: bool) -> Result<Piece> {
-    let found = engine.keys_of(image, range, deleted, KEYS_MAX)?;
-    let (mut rows, mut bytes) = (Vec::with_capacity(found.len()), 0);
-    for KeyMeta { key, modified, create, version, lease, value } in found {
-        let compression =
-            value.as_ref().and_then(Value::compression).map(|it| (it.original_len(), it.dictionary()));
-        let value = value.map(|value| engine.stored_value(&value)).transpose()?;
-        bytes += key.len() + value.as_ref().map_or(0, bytes::Bytes::len);
-        rows.push((
-            Row { key, revision: (modified.main, modified.sub), create, version, lease, value },
-            compression,
-        ));
-        if bytes >= BYTES_MAX {
-            break;
+    /// The stored bytes of values by key and revision, as far as they are there and intact.
+    async fn values(&self, wanted: &[(Bytes, (i64, u32))]) -> Vec<Option<Bytes>> {
+        let (engine, mut values) = (&self.engine, Vec::with_capacity(wanted.len()));
+        let _pin = engine.pin();
+        for (key, (main, sub)) in wanted {
+            let is_applied = (*main).max(engine.compacted()) <= engine.revision();
+            let found = is_applied.then(|| engine.value_at(key, Revision { main: *main, sub: *sub }).ok()?);
+            values.push(found.flatten().and_then(|value| engine.stored_value(&value).ok()));
+            if values.len().is_multiple_of(rows::STEP_VALUES) {
+                tokio::task::yield_now().await;
+            }
         }
-        if rows.len().is_multiple_of(STEP_VALUES) {
-            tokio::task::yield_now().await;
-        }
+        values
     }
-    Ok(if rows.iter().any(|(_, compression)| compression.is_some()) {
-        Piece::CompressedKeys(rows)
-    } else {
-        Piece::Keys(rows.into_iter().map(|(row, _)| row).collect())
-    })
 }

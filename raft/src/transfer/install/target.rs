@@ -1,28 +1,40 @@
-//! The store that a member builds from a peer's image: keys first, then the log, then the state.
+//! Writes an image into the new store: keys first, then the log, then the state.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use engine::compression::{Compression, Dictionary};
+use engine::disk::Disk;
 use engine::log::{Entry, GroupId, Kind, Record};
-use engine::{Applied, Engine, Revision, Space, Write};
+use engine::{Applied, Engine, Options, Revision, Space, Work, Write};
 
-use super::Row;
-use super::copy::{Failure, malformed};
-use super::kept::Kept;
+use super::io::{Io, STEP_BYTES};
 use super::plan::Reach;
-use crate::consensus::{StoredState, vote_record};
+use super::{Failure, Row, files, malformed};
+use crate::consensus::StoredState;
+use crate::local::COPY_SUFFIX;
 use crate::replica::{Indexes, position_of};
 use crate::state::{Effects, attachment};
-use crate::transfer::loader::{Loader, append_entries, append_records, apply_effects, body_at, flush_steps};
+use crate::transfer::loader::{Loader, append_entries, append_records, apply_effects, body_at};
 use crate::types::HOME;
 
 type Result<T> = std::result::Result<T, Failure>;
 
+/// The options of a new store beside an old one: it reserves no space, and caches little.
+pub(super) fn options_beside(options: &Options) -> Options {
+    let mut options = options.clone();
+    (options.log.reserve_bytes, options.log.prepare_after_bytes) = (0, u64::MAX);
+    // Its segments must not be taken for the old store's.
+    options.log.seed = !options.log.seed;
+    options.log.tail_bytes = options.log.tail_bytes.min(STEP_BYTES);
+    options.block_cache_bytes = options.block_cache_bytes.min(STEP_BYTES);
+    options
+}
+
 /// See the module's text.
 pub(super) struct Target {
-    engine: Engine,
+    engine: Arc<Engine>,
+    io: Io,
     /// The compaction revision, 0 if there was none.
     compacted: i64,
     loader: Loader,
@@ -33,8 +45,21 @@ pub(super) struct Target {
 }
 
 impl Target {
-    pub(super) fn new(engine: Engine, compacted: i64) -> Self {
-        Target { engine, compacted, loader: Loader::default(), value_entries: 0, first: Reach::new() }
+    /// Starts an empty new store in `disk`, in place of an earlier attempt's.
+    pub(super) async fn create(
+        disk: &Arc<dyn Disk>,
+        options: &Options,
+        io: Io,
+        compacted: i64,
+    ) -> Result<Self> {
+        let (disk, options) = (Arc::clone(disk), options.clone());
+        let open = move || {
+            files::remove_store(&*disk, COPY_SUFFIX)
+                .map_err(|error| engine::Error::io("data directory", &error))?;
+            Engine::open(files::new_store(&disk), options)
+        };
+        let engine = Arc::new(io.run(open).await.map_err(Failure::Here)??.engine);
+        Ok(Target { engine, io, compacted, loader: Loader::default(), value_entries: 0, first: Reach::new() })
     }
 
     /// Adds the encoded dictionaries of the image, before any key.
@@ -75,13 +100,13 @@ impl Target {
         if self.value_entries > 0 {
             let truncate =
                 Record { group: HOME, kind: Kind::Truncate, term: 0, index: 1, body: Bytes::new() };
-            append_records(self.engine.log(), [truncate])?;
+            self.on_disk(|engine| append_records(engine.log(), [truncate])).await?;
         }
         Ok(())
     }
 
     /// Appends the next entries of a group's log, which starts with the first that is given. Returns them with their positions.
-    pub(super) fn continue_log(
+    pub(super) async fn continue_log(
         &mut self,
         group: GroupId,
         index: u64,
@@ -89,7 +114,7 @@ impl Target {
     ) -> Result<Vec<Entry>> {
         let Some((term, _)) = entries.first() else { return Err(malformed("response has no log entries")) };
         self.first.entry(group).or_insert((*term, index));
-        Ok(append_entries(self.engine.log(), group, index, entries)?)
+        self.on_disk(move |engine| append_entries(engine.log(), group, index, entries)).await
     }
 
     /// Applies the effects of an entry; `revision` is the one after it. Changes up to the compaction revision are in the index already.
@@ -98,13 +123,8 @@ impl Target {
         self.flush_if_due().await
     }
 
-    /// Makes it the store of a member that has applied the logs up to `stored`, has cast these votes, and has `kept` entries after them.
-    pub(super) async fn finish(
-        self,
-        stored: &StoredState,
-        votes: &BTreeMap<GroupId, Bytes>,
-        kept: Option<&Kept>,
-    ) -> Result<()> {
+    /// Makes it the store of a member that has applied the logs up to `stored`.
+    pub(super) async fn finish(self, stored: &StoredState) -> Result<()> {
         let (home, log) = (&stored.home, self.engine.log());
         let image = position_of(home);
         for (&group, &last) in &image {
@@ -117,29 +137,28 @@ impl Target {
         for (group, floor) in home.history_floors() {
             self.engine.set_history_floor(group, floor);
         }
-        for (group, vote) in votes {
-            append_records(log, [vote_record(*group, vote.clone()).map_err(Failure::Here)?])?;
-        }
-        if let Some(kept) = kept {
-            let entries = kept.restore(&**self.engine.disk(), log, &image, |group| home.has_ended(group))?;
-            tracing::info!(entries, "kept the log entries that follow the snapshot");
-        }
         self.engine.apply(&[], home.revision);
         home.dictionaries
             .current_in(&self.engine)
             .map_err(|_| malformed("a current dictionary is missing"))?;
         home.dictionaries.retire_in(&self.engine);
         self.flush(image.iter().map(|(group, last)| (*group, last.1)).collect(), stored.encode()).await?;
-        Ok(log.note_end()?)
+        self.on_disk(|engine| engine.rewrite_manifest().and_then(|()| engine.log().note_end())).await
     }
 
     async fn write_keys(&mut self) -> Result<()> {
-        let writes = self.loader.take(|values| {
-            self.value_entries += 1;
-            append_entries(self.engine.log(), HOME, self.value_entries, vec![(1, values)])
-                .map(|written| body_at(&written[0]))
-        })?;
-        self.engine.apply(&writes, self.compacted);
+        let (mut loader, mut index, compacted) =
+            (std::mem::take(&mut self.loader), self.value_entries, self.compacted);
+        let write = move |engine: &Engine| {
+            let writes = loader.take(|values| {
+                index += 1;
+                append_entries(engine.log(), HOME, index, vec![(1, values)])
+                    .map(|written| body_at(&written[0]))
+            })?;
+            engine.apply(&writes, compacted);
+            Ok(index)
+        };
+        self.value_entries = self.on_disk(write).await?;
         self.flush_if_due().await
     }
 
@@ -149,11 +168,22 @@ impl Target {
     }
 
     async fn flush(&self, groups: Indexes, state: Bytes) -> Result<()> {
-        for step in flush_steps(&self.engine, Applied { revision: self.engine.revision(), groups }, state) {
-            step?;
-            // The peers must be reminded meanwhile to keep their logs.
-            tokio::task::yield_now().await;
+        let applied = Applied { revision: self.engine.revision(), groups };
+        assert!(self.engine.freeze(applied, state), "the last flush has ended, and no part is staged");
+        loop {
+            match self.on_disk(|engine| engine.maintain_step(STEP_BYTES)).await? {
+                Work::Idle => return Ok(()),
+                Work::Damaged(error) => return Err(error.into()),
+                Work::More | Work::Flushed(_) => {}
+            }
         }
-        Ok(())
+    }
+
+    async fn on_disk<T: Send + 'static>(
+        &self,
+        step: impl FnOnce(&Engine) -> engine::Result<T> + Send + Sync + 'static,
+    ) -> Result<T> {
+        let engine = Arc::clone(&self.engine);
+        Ok(self.io.run(move || step(&engine)).await.map_err(Failure::Here)??)
     }
 }

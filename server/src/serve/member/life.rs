@@ -5,14 +5,14 @@
 //! ORDER OF THE END: no new client connection; streams end; another member leads, if this one did; what is under way is answered,
 //! for a few seconds at most; the store ends; the log is written out; its keepers end.
 //!
-//! A member that was away for too long ends in the same order, to be started again at once: it then gets a new store from the others.
-//! Whoever runs it lets nothing of the old life go on.
+//! A member whose store must be rebuilt ends in the same order. Its owner drops all its tasks, and starts it again at once.
 
 use std::sync::Arc;
 
 use engine::disk::Disk;
 
 use super::Member;
+use super::open::{RepairPort, open_engine};
 use super::storage::{Host, Storage, Urgency};
 use crate::api::checkpoints::Checkpoints;
 use crate::api::{Readers, Workers};
@@ -47,7 +47,7 @@ impl std::fmt::Debug for Start<'_> {
 pub enum End {
     /// It was asked to, or has left the cluster.
     Over,
-    /// It is too far behind the others, or what it has is damaged: it is to be started again, and then gets a copy of what they have.
+    /// Its store is outdated, corrupt or diverged. It is to be started again, and then rebuilds the store.
     Behind,
 }
 
@@ -67,20 +67,46 @@ where
     Serving: Future<Output = Result<Served, ServeError>>,
     Served: Future<Output = ()>,
 {
+    live_with_repair(start, drop, serve).await
+}
+
+/// As [`live`], but the member supplies its intact data to peers while it rebuilds its store, so that several can repair each other.
+///
+/// `accept` is called only then. It starts accepting peer connections, until its result is dropped.
+///
+/// # Errors
+/// As [`live`].
+pub async fn live_with_repair<Guard, Serving, Served>(
+    start: Start<'_>,
+    accept: impl FnOnce(RepairPort) -> Guard,
+    serve: impl FnOnce(Member) -> Serving,
+) -> Result<End, ServeError>
+where
+    Serving: Future<Output = Result<Served, ServeError>>,
+    Served: Future<Output = ()>,
+{
     let Start { settings, disk, seed, host, stop: mut asked_to_stop } = start;
     let metrics = Metrics::with(settings.observation.metrics);
     let mut storage = Storage::new(Arc::clone(&host));
+    let opening = async {
+        let engine = open_engine(settings, &disk, seed, accept).await?;
+        storage.open(settings, engine, seed, &metrics).await
+    };
     let opened = tokio::select! {
         biased;
         () = asked_to_stop.raised() => None,
-        opened = storage.open(settings, Arc::clone(&disk), seed, &metrics) => Some(opened),
+        opened = opening => Some(opened),
     };
     let store = match opened {
         Some(Ok(store)) => store,
         Some(Err(error)) => {
             // Its own end may be for the same reason, or none.
             let _ = storage.end().await;
-            return Err(error);
+            return if matches!(error, ServeError::Store(raft::Error::Damaged)) {
+                Ok(End::Behind)
+            } else {
+                Err(error)
+            };
         }
         None => return storage.end().await.map(|()| End::Over),
     };
@@ -135,7 +161,7 @@ where
         Ok(End::Behind) => {
             if let Err(error) = store.give_up(&*disk) {
                 // It opens as it is, and is told the same again.
-                tracing::warn!(%error, "failed to discard the local store before installing a snapshot");
+                tracing::warn!(%error, "failed to mark the store to be rebuilt");
             }
             Ok(End::Behind)
         }
@@ -154,7 +180,7 @@ fn end_for(reason: raft::Error) -> Result<End, ServeError> {
             return Ok(End::Behind);
         }
         raft::Error::Damaged => {
-            tracing::warn!("corruption cannot be repaired in place; installing a snapshot from a peer");
+            tracing::warn!("the store cannot be repaired in place; restarting to rebuild it");
             return Ok(End::Behind);
         }
         raft::Error::Removed => {}

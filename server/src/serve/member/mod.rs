@@ -3,7 +3,7 @@
 //! The process puts it on a directory, threads and sockets (`home`), a simulation on a world of its own.
 //!
 //! READING ORDER
-//! 1. This file: opens the store and builds its services.
+//! 1. `open`: opens the store, or rebuilds it first. This file: builds its services.
 //! 2. `compactor`: auto-compaction; `leader`: tracks whether the cluster has a leader.
 //! 3. `keepers`: write the log and maintain the tables; `scrubber`: verifies stored data; `storage`: starts and stops them on a host;
 //!    `threads`: the host of a real process.
@@ -13,6 +13,7 @@ mod compactor;
 mod keepers;
 mod leader;
 pub(super) mod life;
+pub(super) mod open;
 mod scrubber;
 pub(super) mod storage;
 pub(super) mod threads;
@@ -20,12 +21,9 @@ pub(super) mod threads;
 use std::sync::Arc;
 use std::time::Duration;
 
-use engine::disk::Disk;
-use engine::{Engine, Opened, Options};
+use raft::Store;
 use raft::auth::Caller;
 use raft::policy::Client;
-use raft::request::Member as MemberFacts;
-use raft::{Budget, Committer, Identity, LogReads, Spawner, Store, StoreConfig};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tonic::codec::CompressionEncoding;
 use tonic_health::ServingStatus;
@@ -36,11 +34,9 @@ use super::connection::Connections;
 use super::request::clients::Clients;
 use super::request::front::{Front, Parts, Surface};
 use super::request::slow::{Remote, Slow};
-use super::startup::{first_start, sets};
 use crate::api::checkpoints::Checkpoints;
 use crate::api::{AskedHashes, Context, Limits, Readers, Services, Workers};
 use crate::auth::{Logins, Passwords};
-use crate::errors::ServeError;
 use crate::http::status::StatusPage;
 use crate::http::{self, Access, Pages, View};
 use crate::logging::traces::Traces;
@@ -53,164 +49,6 @@ use crate::util::flag::{Flag, FlagPole};
 
 /// How long a member waits for a quorum before it serves.
 const JOINING_MAX: Duration = Duration::from_secs(5);
-
-/// The file that a store with data has.
-const MANIFEST_POINTER: &str = "CURRENT";
-/// The file that a member has which was started before.
-const IDENTITY: &str = "IDENTITY";
-
-/// Opens engine and store of the member in `disk`, or makes a new one, in the runtime of the calling task, which
-/// becomes the home shard. What is drawn by chance comes from `seed`, which must differ from one opening to the next.
-/// `spawners`, `wake` and `keep` are those of [`Store::open_with_spawners`].
-///
-/// # Errors
-/// [`ServeError::Config`] if identity and data do not belong together, [`ServeError::Open`] and
-/// [`ServeError::Store`].
-pub(super) async fn open_store(
-    settings: &Settings,
-    disk: Arc<dyn Disk>,
-    seed: u64,
-    spawners: Vec<Spawner>,
-    wake: Arc<dyn Fn() + Send + Sync>,
-    keep: impl FnOnce(Arc<Committer>, LogReads),
-) -> Result<Store, ServeError> {
-    let mut options = settings.engine.clone();
-    options.log.seed = seed;
-    let (mut opened, known, is_newcomer) = open_engine(settings, &disk, &options, seed).await?;
-    let mut has_installed = is_newcomer;
-    if let (Err(reason), Some(identity)) = (&opened, &known) {
-        let dialer = settings.dialer.clone();
-        if raft::renew_damaged(&disk, &options, identity, dialer, settings.election_ms, reason).await? {
-            opened = open_engine(settings, &disk, &options, seed).await?.0;
-            has_installed = true;
-        }
-    }
-    let opened = opened.map_err(ServeError::Open)?;
-    // Who has only just come has nobody to forget: as etcd, it takes no notice.
-    let forces_new_cluster = settings.force_new_cluster && !is_newcomer && known.is_some();
-    let (opened, identity) = match known {
-        Some(identity) if is_newcomer => (opened, identity),
-        Some(identity) => first_start::check(settings, &options, opened, identity)?,
-        None => new_identity(settings, disk.as_ref(), &opened, seed).map(|identity| (opened, identity))?,
-    };
-    sets::check_founded(settings, &identity)?;
-    let config = StoreConfig {
-        member: MemberFacts {
-            id: identity.origin.member_id,
-            name: settings.name.clone(),
-            peer_urls: settings.peer_urls.clone(),
-            client_urls: settings.client_urls.clone(),
-            is_learner: false,
-        },
-        identity,
-        dialer: settings.dialer.clone(),
-        member_rules: settings.member_rules,
-        forces_new_cluster,
-        heartbeat_ms: settings.heartbeat_ms,
-        election_ms: settings.election_ms,
-        max_txn_ops: settings.max_txn_ops,
-        max_request_bytes: settings.max_request_bytes,
-        part_keys: settings.part_keys,
-        quota_bytes: settings.quota_bytes,
-        kept_log_bytes: settings.kept_log_bytes,
-        compare_ms: settings.compare_ms,
-        clears_alarms: settings.clears_alarms,
-        progress_interval_ms: settings.progress_interval_ms,
-        wall_clock: settings.wall_clock,
-        answers: Budget::new(settings.answer_bytes),
-        seed,
-    };
-    let store = Store::open_with_spawners(opened, config, spawners, wake, keep).await?;
-    if has_installed {
-        store.record_snapshot_install();
-    }
-    Ok(store)
-}
-
-/// Opens the engine, once a member that is to get what the others have has got it. Gives who the member is, if it was started before,
-/// and whether it has only just got its data.
-async fn open_engine(
-    settings: &Settings,
-    disk: &Arc<dyn Disk>,
-    options: &Options,
-    seed: u64,
-) -> Result<(engine::Result<Opened>, Option<Identity>, bool), ServeError> {
-    let newcomer = newcomer(settings, disk, seed)?;
-    if let Some(identity) = &newcomer {
-        let (disk, dialer) = (Arc::clone(disk), settings.dialer.clone());
-        let listed = settings.bootstrap.as_ref().map_or(&[][..], |origin| &origin.members);
-        raft::join_with_urls(disk, options.clone(), identity, dialer, settings.election_ms, listed).await?;
-    }
-    let known = known_identity(disk.as_ref())?;
-    Ok((Engine::open(Arc::clone(disk), options.clone()), known, newcomer.is_some()))
-}
-
-/// Who this member is, if it does not have yet what the others have: it joins them, or was too far behind.
-fn newcomer(
-    settings: &Settings,
-    disk: &Arc<dyn Disk>,
-    store_id: u64,
-) -> Result<Option<Identity>, ServeError> {
-    if let Some(identity) = raft::unfinished(disk.as_ref())? {
-        return Ok(Some(identity));
-    }
-    let names = disk.list().map_err(|error| ServeError::Open(engine::Error::io("data directory", &error)))?;
-    let is_used = names.iter().any(|name| name == IDENTITY);
-    let joins = settings.bootstrap.as_ref().is_ok_and(|origin| !origin.founds);
-    if !joins || is_used {
-        return Ok(None);
-    }
-    check_empty(settings, disk)?;
-    let origin = settings.bootstrap.clone().map_err(ServeError::Config)?;
-    Ok(Some(Identity::new(origin, store_id)))
-}
-
-/// Rejects a directory without an identity unless it has no data either. An interrupted first start may have left an empty engine.
-pub(super) fn check_empty(settings: &Settings, disk: &Arc<dyn Disk>) -> Result<(), ServeError> {
-    let names = disk.list().map_err(|error| ServeError::Open(engine::Error::io("data directory", &error)))?;
-    if !names.iter().any(|name| name == MANIFEST_POINTER) {
-        return Ok(());
-    }
-    check_unused(&Engine::open(Arc::clone(disk), settings.engine.clone()).map_err(ServeError::Open)?)
-}
-
-fn check_unused(opened: &Opened) -> Result<(), ServeError> {
-    if opened.state.is_some() || opened.engine.log().bounds(0).is_some() {
-        return Err(ServeError::Config(
-            "the data directory has data but no IDENTITY, which identifies the member; restore that file"
-                .to_owned(),
-        ));
-    }
-    Ok(())
-}
-
-/// Who this member is, if it was started before.
-fn known_identity(disk: &dyn Disk) -> Result<Option<Identity>, ServeError> {
-    let identity = Identity::load(disk)?;
-    let names = disk.list().map_err(|error| ServeError::Open(engine::Error::io("data directory", &error)))?;
-    if identity.is_some() && !names.iter().any(|name| name == MANIFEST_POINTER) {
-        // It may have voted and acknowledged what is gone: under its id it would break promises.
-        return Err(ServeError::Config(format!(
-            "the data directory identifies a member (IDENTITY) but its data is missing (no \
-             {MANIFEST_POINTER}); restore the directory, or start a new member on an empty one"
-        )));
-    }
-    Ok(identity)
-}
-
-/// Who a new member becomes, stored before it says a word.
-fn new_identity(
-    settings: &Settings,
-    disk: &dyn Disk,
-    opened: &Opened,
-    store_id: u64,
-) -> Result<Identity, ServeError> {
-    check_unused(opened)?;
-    let origin = settings.bootstrap.clone().map_err(ServeError::Config)?;
-    let identity = settings.new_identity(origin, store_id)?;
-    identity.store(disk)?;
-    Ok(identity)
-}
 
 /// What every shard makes its services from.
 #[derive(Clone)]

@@ -42,7 +42,7 @@ async fn round(bell: &Bell, store: &Store, every: Duration, metrics: &DiskMetric
     let (mut bytes, mut damages) = (0, 0);
     loop {
         take_time(host).await;
-        let step = match engine.scrub_step(STEP_BYTES) {
+        let mut step = match engine.scrub_step(STEP_BYTES) {
             Ok(step) => step,
             Err(error @ engine::Error::Io { .. }) => {
                 tracing::warn!(%error, "scrub failed to read a file");
@@ -54,13 +54,14 @@ async fn round(bell: &Bell, store: &Store, every: Duration, metrics: &DiskMetric
             }
         };
         bytes += step.bytes;
+        if step.round_ended {
+            step.damages.extend(store.scrub_member_files());
+        }
         for damage in &step.damages {
-            if !damage.is_process_error() {
-                damages += 1;
-                metrics.damages.inc();
-                let found = if damage.is_io_error() { "unreadable data" } else { "data corruption" };
-                tracing::error!(%damage, "scrub detected {found}");
-            }
+            damages += 1;
+            metrics.damages.inc();
+            let found = if damage.is_io_error() { "unreadable data" } else { "data corruption" };
+            tracing::error!(%damage, "scrub detected {found}");
             store.heal(damage);
         }
         if step.round_ended {

@@ -7,12 +7,12 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use engine::disk::Disk;
 use futures_util::FutureExt as _;
 use raft::{Committer, LogReads, Spawner, Store};
 use tokio::sync::oneshot;
 
 use super::keepers::{self, Bell};
+use super::open::{OpenEngine, open_store};
 use super::scrubber;
 use crate::errors::ServeError;
 use crate::metrics::Metrics;
@@ -86,25 +86,23 @@ impl Storage {
         }
     }
 
-    /// Opens engine and store, and starts what keeps them going. What is drawn by chance comes from `seed`, which must
-    /// differ from one opening to the next.
+    /// Opens the store, and starts its keepers. `seed` must differ from one opening to the next.
     ///
     /// # Errors
-    /// As [`super::open_store`], and [`ServeError::Thread`]. [`Storage::end`] is due then too.
+    /// As [`open_store`], and [`ServeError::Thread`]. [`Storage::end`] is due then too.
     pub(super) async fn open(
         &mut self,
         settings: &Settings,
-        disk: Arc<dyn Disk>,
+        engine: OpenEngine,
         seed: u64,
         metrics: &Arc<Metrics>,
     ) -> Result<Store, ServeError> {
         let bell = Arc::clone(&self.log_bell);
         let wake = Arc::new(move || bell.ring());
         let mut started = Ok(());
-        let store =
-            super::open_store(settings, disk, seed, self.host.spawners(), wake, |committer, reads| {
-                started = self.keep_log(committer, reads, metrics);
-            });
+        let store = open_store(settings, engine, seed, self.host.spawners(), wake, |committer, reads| {
+            started = self.keep_log(committer, reads, metrics);
+        });
         let store = store.await;
         started?;
         let store = store?;

@@ -321,7 +321,10 @@ impl Front {
 
     fn page(&self, mut request: Request<Incoming>) -> Answering {
         if self.surface == Surface::Peer && request.uri().path() == peers::PATH {
-            let answer = peers::upgrade(&mut request, self.parts.store.clone());
+            let store = self.parts.store.clone();
+            let answer = peers::upgrade(&mut request, |connection, admitted| async move {
+                store.serve_peer_with(connection, admitted).await
+            });
             return Answering::new(Box::pin(unread::respond(answer, request)), None);
         }
         if let Some(session) = &self.session {

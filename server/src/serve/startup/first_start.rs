@@ -20,7 +20,7 @@ use raft::{Identity, Origin, Unstarted};
 
 use super::sets;
 use crate::config::Config;
-use crate::data_dir::{ETCD_SOURCE, JOINING};
+use crate::data_dir::{ETCD_SOURCE, JOINING, REBUILD};
 use crate::errors::ServeError;
 use crate::settings::Settings;
 
@@ -46,8 +46,8 @@ pub(crate) fn describe(config: &Config, settings: &mut Settings) {
     let disk = DirDisk::open_unlocked(&settings.data_dir).ok();
     if let Some(identity) = disk.and_then(|disk| Identity::load(&disk).ok().flatten()) {
         // An import in place has compared the flags already. A member that copies a store needs their peer URLs.
-        let is_checked =
-            settings.data_dir.join(ETCD_SOURCE).exists() && !settings.data_dir.join(JOINING).exists();
+        let is_checked = settings.data_dir.join(ETCD_SOURCE).exists()
+            && ![JOINING, REBUILD].iter().any(|name| settings.data_dir.join(name).exists());
         settings.bootstrap = if is_checked {
             Ok(identity.origin)
         } else {

@@ -1,0 +1,84 @@
+//! Votes and entries of a log that no raft instance has open.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::Bytes;
+use engine::batch::KIND_BATCH;
+use engine::log::{GroupId, Kind, Record};
+use openraft::EntryPayload;
+use openraft::type_config::alias::VoteOf;
+use serde::{Deserialize, Serialize};
+
+use super::formats;
+use super::types::{StoredMembership, StoredState, TypeConfig, payload_of, position};
+use crate::types::{Error, HOME, Result};
+
+/// A group's voters. A newer configuration is greater.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Default, Serialize, Deserialize)]
+pub(crate) struct Voters {
+    /// Term and raft index of its entry.
+    pub(crate) at: (u64, u64),
+    /// A decision needs a majority of each. There are two during a change.
+    pub(crate) configs: Vec<BTreeSet<u64>>,
+}
+
+impl Voters {
+    pub(super) fn of(stored: &StoredMembership) -> Voters {
+        let at = stored.log_id().as_ref().map_or((0, 0), position);
+        Voters { at, configs: stored.membership().get_joint_config().clone() }
+    }
+}
+
+impl StoredState {
+    /// The voters of each group, as applied.
+    pub(crate) fn voters(&self) -> BTreeMap<GroupId, Voters> {
+        self.others.iter().chain([(&HOME, &self.membership)]).map(|(id, it)| (*id, Voters::of(it))).collect()
+    }
+}
+
+/// What an entry is.
+pub(crate) enum EntryKind {
+    Blank,
+    Membership(Voters),
+    Batch,
+}
+
+impl EntryKind {
+    /// `None` if `body` is no raft entry: a bulk load stores plain values as entries of term 1.
+    pub(crate) fn of(at: (u64, u64), body: &[u8]) -> Option<EntryKind> {
+        if body.first() == Some(&KIND_BATCH) {
+            return (at.0 != 1 || is_batch(body)).then_some(EntryKind::Batch);
+        }
+        match payload_of(Bytes::copy_from_slice(body), None, at.1).ok()? {
+            EntryPayload::Membership(it) => {
+                Some(EntryKind::Membership(Voters { at, configs: it.get_joint_config().clone() }))
+            }
+            _ => (body.len() == 1).then_some(EntryKind::Blank),
+        }
+    }
+}
+
+fn is_batch(body: &[u8]) -> bool {
+    let Ok(mut batch) = engine::batch::Decoder::new(Bytes::copy_from_slice(body)) else { return false };
+    let mut ops = Vec::new();
+    std::iter::from_fn(|| batch.next_stored(&mut ops).transpose()).all(|item| item.is_ok())
+}
+
+/// The term of a vote that [`engine::log::Log::vote`] gave.
+pub(crate) fn vote_term(body: &[u8]) -> Option<u64> {
+    formats::from_json::<VoteOf<TypeConfig>>(body).ok().map(|vote| vote.leader_id.term)
+}
+
+/// A vote for no member: it rejects every candidate of `term`, and follows that term's leader.
+pub(crate) fn abstention(term: u64) -> Bytes {
+    formats::to_json(&VoteOf::<TypeConfig>::new(term, 0)).into()
+}
+
+/// The record of such a vote.
+///
+/// # Errors
+/// [`Error::Storage`] if it is none.
+pub(crate) fn vote_record(group: GroupId, body: Bytes) -> Result<Record> {
+    let term = vote_term(&body).ok_or_else(|| Error::Storage("invalid vote in the log".to_owned()))?;
+    Ok(Record { group, kind: Kind::Vote, term, index: 0, body })
+}

@@ -1,0 +1,125 @@
+//! The stores in one data directory: the current one, the new one, and one that has diverged. They differ in the ends of their file names.
+
+use std::io;
+use std::sync::Arc;
+
+use engine::disk::{Disk, File};
+use engine::log::RESERVE;
+
+use super::plan::{JOINING, REBUILD, Swap};
+use crate::local::{COMMIT_FILE, COPY_SUFFIX, DIVERGED_SUFFIX};
+
+/// The engine's files of a directory that end with `suffix`, under their names without it.
+#[derive(Debug)]
+struct Suffixed {
+    disk: Arc<dyn Disk>,
+    suffix: &'static str,
+}
+
+/// The directory of the new store.
+pub(super) fn new_store(disk: &Arc<dyn Disk>) -> Arc<dyn Disk> {
+    Arc::new(Suffixed { disk: Arc::clone(disk), suffix: COPY_SUFFIX })
+}
+
+/// The files that the member in `disk` kept when it last diverged, under their original names. It is empty if there are none.
+#[must_use]
+pub fn diverged_store(disk: &Arc<dyn Disk>) -> Arc<dyn Disk> {
+    Arc::new(Suffixed { disk: Arc::clone(disk), suffix: DIVERGED_SUFFIX })
+}
+
+pub(super) fn exists(disk: &dyn Disk, name: &str) -> io::Result<bool> {
+    Ok(disk.list()?.iter().any(|found| found == name))
+}
+
+/// Durably removes a file, if it exists.
+pub(super) fn remove(disk: &dyn Disk, name: &str) -> io::Result<()> {
+    if exists(disk, name)? { disk.remove(name).and_then(|()| disk.sync_dir()) } else { Ok(()) }
+}
+
+/// Durably removes the store whose files end with `suffix`.
+pub(super) fn remove_store(disk: &dyn Disk, suffix: &str) -> io::Result<()> {
+    let names = names(disk, suffix)?;
+    names.iter().try_for_each(|name| disk.remove(&format!("{name}{suffix}")))?;
+    if names.is_empty() { Ok(()) } else { disk.sync_dir() }
+}
+
+/// Replaces the old store by the new one. `JOINING` records the swap, so it can be repeated after a crash at any point.
+pub(super) fn swap(disk: &dyn Disk, swap: Swap) -> io::Result<()> {
+    // The last process may have ended before its last step was durable.
+    disk.sync_dir()?;
+    // While this file exists, files without a suffix are the old store's.
+    if exists(disk, REBUILD)? {
+        match swap {
+            Swap::RemoveOld => remove_store(disk, "")?,
+            Swap::KeepOld => remove(disk, RESERVE).and_then(|()| rename_store(disk, "", DIVERGED_SUFFIX))?,
+        }
+        remove(disk, REBUILD)?;
+    }
+    rename_store(disk, COPY_SUFFIX, "")?;
+    remove(disk, JOINING)
+}
+
+fn rename_store(disk: &dyn Disk, from: &str, to: &str) -> io::Result<()> {
+    names(disk, from)?
+        .iter()
+        .try_for_each(|name| disk.rename(&format!("{name}{from}"), &format!("{name}{to}")))?;
+    disk.sync_dir()
+}
+
+/// The names of a store's files, without `suffix`.
+fn names(disk: &dyn Disk, suffix: &str) -> io::Result<Vec<String>> {
+    let all = disk.list()?;
+    let names = all.iter().filter_map(|name| name.strip_suffix(suffix));
+    let mut names: Vec<_> =
+        names.filter(|it| engine::is_store_file(it) || *it == COMMIT_FILE).map(str::to_owned).collect();
+    names.sort();
+    Ok(names)
+}
+
+impl Suffixed {
+    fn name(&self, name: &str) -> String {
+        format!("{name}{}", self.suffix)
+    }
+}
+
+impl Disk for Suffixed {
+    fn create(&self, name: &str) -> io::Result<Arc<dyn File>> {
+        self.disk.create(&self.name(name))
+    }
+
+    fn open(&self, name: &str) -> io::Result<Arc<dyn File>> {
+        self.disk.open(&self.name(name))
+    }
+
+    fn open_uncached(&self, name: &str) -> io::Result<Arc<dyn File>> {
+        self.disk.open_uncached(&self.name(name))
+    }
+
+    fn rename(&self, from: &str, to: &str) -> io::Result<()> {
+        self.disk.rename(&self.name(from), &self.name(to))
+    }
+
+    fn remove(&self, name: &str) -> io::Result<()> {
+        self.disk.remove(&self.name(name))
+    }
+
+    fn list(&self) -> io::Result<Vec<String>> {
+        names(&*self.disk, self.suffix)
+    }
+
+    fn sync_dir(&self) -> io::Result<()> {
+        self.disk.sync_dir()
+    }
+
+    fn is_read_only(&self) -> bool {
+        self.disk.is_read_only()
+    }
+
+    fn free_bytes(&self) -> io::Result<u64> {
+        self.disk.free_bytes()
+    }
+
+    fn total_bytes(&self) -> io::Result<u64> {
+        self.disk.total_bytes()
+    }
+}

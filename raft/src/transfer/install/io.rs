@@ -1,0 +1,59 @@
+//! Where a rebuild waits for the disk.
+
+use std::sync::Arc;
+
+use engine::check::Damage;
+use engine::{Engine, ReadBack};
+
+use crate::consensus::Group;
+use crate::types::Result;
+
+/// Bytes that one step reads or writes.
+pub(super) const STEP_BYTES: u64 = 4 << 20;
+
+/// See the module's text.
+#[derive(Clone)]
+pub(in crate::transfer) enum Io {
+    /// On the calling thread, which serves no client.
+    Inline,
+    /// On the thread for log reads of a running member.
+    ReadThread(Arc<Group>),
+}
+
+impl Io {
+    /// Runs one bounded step, and lets other tasks run.
+    ///
+    /// # Errors
+    /// [`crate::Error::Storage`] if the member has stopped.
+    pub(in crate::transfer) async fn run<T: Send + 'static>(
+        &self,
+        step: impl FnOnce() -> T + Send + Sync + 'static,
+    ) -> Result<T> {
+        match self {
+            Io::ReadThread(home) => home.run_blocking(step).await,
+            Io::Inline => {
+                tokio::task::yield_now().await;
+                Ok(step())
+            }
+        }
+    }
+
+    /// Runs `round` up to the first corruption, and returns that.
+    ///
+    /// # Errors
+    /// [`crate::Error::Storage`] for a failed read that shows no corruption.
+    pub(in crate::transfer) async fn read_back(
+        &self,
+        engine: &Arc<Engine>,
+        round: ReadBack,
+    ) -> Result<Option<Damage>> {
+        let round = Arc::new(parking_lot::Mutex::new(round));
+        loop {
+            let (engine, round) = (Arc::clone(engine), Arc::clone(&round));
+            let step = self.run(move || round.lock().step(&engine, STEP_BYTES)).await??;
+            if step.round_ended || !step.damages.is_empty() {
+                return Ok(step.damages.into_iter().next());
+            }
+        }
+    }
+}

@@ -1,0 +1,163 @@
+//! A member whose raft does not run, as a source: the intact parts of the store that it replaces, and its promises.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use bytes::Bytes;
+use engine::batch::{Decoder, Item};
+use engine::disk::Disk;
+use engine::log::GroupId;
+use engine::{Revision, Scavenged};
+
+use super::inventory::{GroupInventory, Inventory};
+use super::plan::Plan;
+use super::{Piece, Want, rows};
+use crate::consensus::{EntryKind, StoredState, Voters, vote_term};
+use crate::local::Met;
+use crate::local::identity::Identity;
+use crate::state::{HomeState, Note};
+use crate::types::request::Member;
+use crate::types::{Error, HOME, Result};
+
+/// See the module's text.
+pub(in crate::transfer) struct OldStore {
+    /// `None` for a new member, and after a discard.
+    files: Option<Scavenged>,
+    has_diverged: bool,
+    pub(super) inventory: Inventory,
+    /// The last vote that was found in each group.
+    pub(super) votes: BTreeMap<GroupId, Bytes>,
+    /// Groups that its flushed state has retired.
+    pub(super) ended: BTreeSet<GroupId>,
+}
+
+impl OldStore {
+    /// A member without a store.
+    pub(super) fn none(identity: &Identity, plan: &Plan) -> OldStore {
+        let group = |id: &GroupId| {
+            let last = plan.reach.get(id).copied().unwrap_or_default();
+            let term = plan.votes.get(id).and_then(|vote| vote_term(vote)).unwrap_or(0).max(last.0);
+            (
+                *id,
+                GroupInventory { term, last, is_vote_known: true, is_last_known: true, ..Default::default() },
+            )
+        };
+        let inventory = Inventory {
+            store_id: identity.store_id,
+            set: identity.set(),
+            groups: plan.reach.keys().chain(plan.votes.keys()).map(group).collect(),
+            has_all_groups: true,
+            ..Inventory::default()
+        };
+        OldStore {
+            files: None,
+            has_diverged: false,
+            inventory,
+            votes: plan.votes.clone(),
+            ended: BTreeSet::new(),
+        }
+    }
+
+    /// Reads the whole log of the store in `disk`. A store that `has_diverged` supplies only log entries.
+    pub(super) async fn read(
+        disk: &Arc<dyn Disk>,
+        identity: &Identity,
+        has_diverged: bool,
+    ) -> Result<OldStore> {
+        let mut files = Scavenged::open(Arc::clone(disk))?;
+        // The flushes of an unfinished bulk load have no state.
+        let stored =
+            StoredState::open(files.state().map(|state| &state[..]).filter(|state| !state.is_empty()))?;
+        let (mut voters, mut home) = (stored.voters(), stored.home);
+        let mut visit = |group, id: (u64, u64), body: &[u8]| {
+            match EntryKind::of(id, body) {
+                None => return false,
+                Some(EntryKind::Membership(found)) => {
+                    let newest: &mut Voters = voters.entry(group).or_default();
+                    *newest = found.max(std::mem::take(newest));
+                }
+                Some(EntryKind::Batch) if group == HOME && id.1 > home.index => note_members(&mut home, body),
+                Some(EntryKind::Batch | EntryKind::Blank) => {}
+            }
+            true
+        };
+        while files.scan_step(&mut visit)? {
+            tokio::task::yield_now().await;
+        }
+        let (positions, has_all_groups) = files.positions();
+        let is_voter = |id| voters.values().flat_map(|it| &it.configs).any(|config| config.contains(id));
+        let (leaving, departed): (Vec<_>, Vec<_>) = home.removed.iter().partition(|(id, _)| is_voter(*id));
+        let leaving = leaving.into_iter().map(|(id, urls)| Member {
+            id: *id,
+            peer_urls: urls.clone(),
+            ..Member::default()
+        });
+        let group = |(id, position)| {
+            let voters = voters.get(id).cloned().unwrap_or_default();
+            (*id, GroupInventory { voters, ..GroupInventory::of(position) })
+        };
+        let inventory = Inventory {
+            store_id: identity.store_id,
+            set: identity.set(),
+            is_running: false,
+            has_store: true,
+            applied: (home.index > 0 && !has_diverged).then_some((home.term, home.index)),
+            members: home.members.values().cloned().chain(leaving).collect(),
+            departed: departed.into_iter().map(|(id, _)| *id).collect(),
+            stores: Met::load(Arc::clone(disk))?.all().into_iter().chain(home.member_stores()).collect(),
+            groups: positions.iter().map(group).collect(),
+            has_all_groups,
+        };
+        let ended = positions.keys().copied().filter(|group| home.has_ended(*group)).collect();
+        let votes = positions.into_iter().filter_map(|(group, it)| Some((group, it.vote?))).collect();
+        Ok(OldStore { files: Some(files), has_diverged, inventory, votes, ended })
+    }
+
+    /// Responds to a request.
+    ///
+    /// # Errors
+    /// [`Error::NoLeader`] if only a running member can; [`Error::Storage`].
+    pub(super) async fn give(&self, want: Want) -> Result<Piece> {
+        match (want, &self.files) {
+            (Want::Inventory, _) => Ok(Piece::Inventory(Box::new(self.inventory.clone()))),
+            (Want::EntriesOfTerm { group, term, from, to }, Some(files)) => {
+                Piece::entries(term, files.entries(group, term, from..to)?)
+            }
+            _ if self.has_diverged => Err(Error::NoLeader),
+            (Want::State, Some(files)) if self.inventory.applied.is_some() => {
+                let parts = files.state().cloned().zip(files.dictionaries().into_iter().collect());
+                let (state, dictionaries) =
+                    parts.ok_or_else(|| Error::Storage("a dictionary is corrupt".into()))?;
+                Ok(Piece::state(state, dictionaries))
+            }
+            (Want::Rows { revision, after }, Some(files)) => {
+                let keys = |range: &_, deleted, limit| files.keys(revision, range, deleted, limit);
+                Ok(Piece::Rows(rows::page(after, keys, |value| files.stored_value(value)).await?))
+            }
+            (Want::Values(wanted), Some(files)) => {
+                let value = |(key, (main, sub)): (Bytes, _)| {
+                    files.stored_value(&files.value_at(&key, Revision { main, sub })?)
+                };
+                Ok(Piece::Values(wanted.into_iter().map(value).collect()))
+            }
+            _ => Err(Error::NoLeader),
+        }
+    }
+}
+
+/// Applies a batch's changes of members, committed or not: they only say which peers to survey.
+fn note_members(home: &mut HomeState, body: &[u8]) {
+    let Ok(mut batch) = Decoder::new(Bytes::copy_from_slice(body)) else { return };
+    let mut ops = Vec::new();
+    while let Ok(Some(item)) = batch.next_stored(&mut ops) {
+        let Item::Note(bytes) = item else { continue };
+        match Note::decode(&bytes) {
+            Ok(Note::MemberUpdate(member)) => _ = home.members.insert(member.id, member),
+            Ok(Note::MemberRemove { member }) => {
+                let urls = home.members.remove(&member).map(|it| it.peer_urls);
+                home.removed.insert(member, urls.unwrap_or_default());
+            }
+            _ => {}
+        }
+    }
+}

@@ -1,0 +1,139 @@
+//! The connections of a member that rebuilds its store: where its peers are, and the port on which it supplies them.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use parking_lot::Mutex;
+use tokio::runtime::Handle;
+
+use super::old_store::OldStore;
+use crate::local::Versions;
+use crate::local::identity::Identity;
+use crate::replica::Lifecycle;
+use crate::transport::{Known, Links, Us, admit_transfer, kinds};
+use crate::types::request::Member;
+use crate::types::{Connection, Dialer, Error, Spawners, codec};
+
+/// The members of the cluster, as far as this one has heard of them.
+#[derive(Debug, Default)]
+pub(super) struct Directory {
+    members: BTreeMap<u64, Member>,
+    departed: BTreeSet<u64>,
+}
+
+impl Directory {
+    /// Adds members and URLs, and drops only departed members: the source may be outdated. Returns whether anything was added.
+    pub(super) fn learn(
+        &mut self,
+        members: impl IntoIterator<Item = Member>,
+        departed: impl IntoIterator<Item = u64>,
+    ) -> bool {
+        self.departed.extend(departed);
+        self.members.retain(|id, _| !self.departed.contains(id));
+        let mut is_new = false;
+        for member in members.into_iter().filter(|member| !self.departed.contains(&member.id)) {
+            let known = self
+                .members
+                .entry(member.id)
+                .or_insert_with(|| Member { peer_urls: Vec::new(), ..member.clone() });
+            let new: Vec<_> =
+                member.peer_urls.into_iter().filter(|url| !known.peer_urls.contains(url)).collect();
+            is_new |= !new.is_empty();
+            known.peer_urls.splice(..0, new);
+        }
+        is_new
+    }
+
+    pub(super) fn members(&self) -> Vec<Member> {
+        self.members.values().cloned().collect()
+    }
+
+    /// A member's URLs. Each call starts with another, since an outdated one may lead to a different member by now.
+    fn urls(&mut self, id: u64) -> Vec<String> {
+        let Some(member) = self.members.get_mut(&id) else { return Vec::new() };
+        let urls = member.peer_urls.clone();
+        member.peer_urls.rotate_left(urls.len().min(1));
+        urls
+    }
+}
+
+/// Serves the peers of a member that rebuilds its store. To raft that member is down. Cheap to clone.
+#[derive(Clone)]
+pub struct RebuildPort {
+    pub(super) links: Arc<Links>,
+    pub(super) directory: Arc<Mutex<Directory>>,
+    pub(super) old: Arc<Mutex<Arc<OldStore>>>,
+    /// Stops with the rebuild; fails if a peer shuts this member out.
+    pub(super) lifecycle: Arc<Lifecycle>,
+}
+
+impl std::fmt::Debug for RebuildPort {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("RebuildPort").finish_non_exhaustive()
+    }
+}
+
+impl RebuildPort {
+    pub(super) fn new(
+        identity: &Identity,
+        (directory, old): (Directory, OldStore),
+        (dialer, versions): (Dialer, Versions),
+        election_ms: u64,
+    ) -> RebuildPort {
+        let (directory, lifecycle) = (Arc::new(Mutex::new(directory)), Arc::<Lifecycle>::default());
+        let [ours, announced, theirs] = std::array::from_fn(|_| Arc::clone(&directory));
+        let (member_id, ending) = (identity.origin.member_id, Arc::clone(&lifecycle));
+        let us = Us {
+            cluster_id: identity.origin.cluster_id,
+            member_id,
+            store_id: identity.store_id,
+            traffic: Arc::default(),
+            versions: Arc::new(versions),
+            // The survey compares store IDs.
+            known: Arc::new(|_, store| Known::Member(store)),
+            met: Arc::new(|_| None),
+            urls: Arc::new(move || ours.lock().urls(member_id)),
+            reached_at: Arc::new(move |id, peer_urls| {
+                announced.lock().learn([Member { id, peer_urls, ..Member::default() }], []);
+            }),
+            // It has only just got its ID, or has kept its store's.
+            shut_out: Arc::new(move |_| ending.fail(Error::Removed)),
+        };
+        let links = Links {
+            us,
+            dialer,
+            urls: Arc::new(move |id| theirs.lock().urls(id)),
+            silence: Duration::from_millis(election_ms),
+            seed: identity.store_id,
+            runtime: Handle::current(),
+            spawners: Spawners::default(),
+            made: Mutex::default(),
+        };
+        RebuildPort { links: Arc::new(links), directory, old: Arc::new(Mutex::new(Arc::new(old))), lifecycle }
+    }
+
+    /// As [`crate::Store::serve_peer_with`], until the rebuild ends.
+    pub async fn serve_peer(&self, connection: impl Connection, admitted: impl FnOnce()) {
+        let (us, silence) = (&self.links.us, self.links.silence);
+        let respond = async |_, kind, request: Bytes| {
+            let Some(want) = codec::decode(&request).filter(|_| kind == kinds::IMAGE) else {
+                return Vec::new();
+            };
+            vec![codec::encode(&self.old().give(want).await)]
+        };
+        let serving = async {
+            let connection = admit_transfer(Box::new(connection), us, silence).await?;
+            admitted();
+            connection.serve(us, silence, respond, |_| std::future::pending()).await
+        };
+        if let Some(Err(error)) = self.lifecycle.run(serving).await {
+            tracing::debug!(%error, "peer connection closed");
+        }
+    }
+
+    pub(super) fn old(&self) -> Arc<OldStore> {
+        Arc::clone(&self.old.lock())
+    }
+}

@@ -1,0 +1,364 @@
+//! A member whose raft does not run builds its new store, and swaps it in. It retries for as long as peers may help.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use engine::Options;
+use engine::disk::Disk;
+use engine::log::RESERVE;
+use tokio::time::Instant;
+
+use super::consent::may_discard;
+use super::copy::{Base, Bases};
+use super::io::Io;
+use super::old_store::OldStore;
+use super::peers::{Directory, RebuildPort};
+use super::plan::{Mark, Plan, REBUILD, Reach, Swap};
+use super::promises::Promises;
+use super::sources::{Local, Sources};
+use super::tail::{NewStore, groups_of, vote_of};
+use super::{Attempt, Failure, ends, failed, files, kept, target};
+use crate::local::identity::Identity;
+use crate::local::{COPY_SUFFIX, DIVERGED_SUFFIX, Versions};
+use crate::replica::Replacement;
+use crate::types::request::Member;
+use crate::types::{Dialer, Error, HOME, Result};
+
+/// Pause between attempts.
+const PAUSE: Duration = Duration::from_millis(100);
+/// The same if an attempt has built a part of a store.
+const PAUSE_WITHOUT_DATA: Duration = Duration::from_millis(500);
+/// The same if it has filled the disk.
+const PAUSE_WITHOUT_SPACE: Duration = Duration::from_secs(5);
+/// How often an unchanged reason to wait is logged.
+const LOG_INTERVAL: Duration = Duration::from_secs(30);
+/// The way out if no member has the data.
+const REMEDY: &str = "restore a backup, or recover the rest with `keelson salvage`";
+
+/// What the directory has beside the new store.
+enum Stage {
+    /// The old store.
+    Beside(Replacement),
+    /// Only this member's promises.
+    Empty(Plan),
+}
+
+/// See the module's text.
+pub struct Rebuild {
+    disk: Arc<dyn Disk>,
+    options: Options,
+    identity: Identity,
+    port: RebuildPort,
+    stage: Stage,
+    /// Whether the new store has a complete image.
+    has_image: bool,
+}
+
+impl std::fmt::Debug for Rebuild {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Rebuild").finish_non_exhaustive()
+    }
+}
+
+impl Drop for Rebuild {
+    fn drop(&mut self) {
+        // Its inventory is outdated once raft runs, and open files keep their space.
+        self.port.lifecycle.stop();
+        self.port.links.close();
+        self.forget_old_store(&Plan::default());
+    }
+}
+
+impl Rebuild {
+    /// Reads the old store's log, if there is one. `disk` is empty, or [`crate::unfinished`]. Peers are also dialled at the URLs that `listed`
+    /// has under their ID or name, since they may have moved.
+    ///
+    /// # Errors
+    /// [`Error::Storage`]; [`Error::Version`] if the directory's format version is too high.
+    pub async fn open(
+        disk: Arc<dyn Disk>,
+        options: Options,
+        identity: &Identity,
+        dialer: Dialer,
+        election_ms: u64,
+        listed: &[Member],
+    ) -> Result<Rebuild> {
+        let versions = Versions::open(&*disk, dialer.build())?;
+        let identity = Identity::load(&*disk)?.unwrap_or_else(|| identity.clone());
+        let mut directory = Directory::default();
+        let (stage, old) = match (Plan::load(&*disk)?, Mark::load(&*disk)?) {
+            (None, Some(Mark { members, replacement })) => {
+                let old = OldStore::read(&disk, &identity, replacement.has_diverged).await?;
+                let known = &old.inventory;
+                let met = known.stores.keys().map(|id| Member { id: *id, ..Member::default() });
+                let all =
+                    identity.origin.members.iter().chain(&known.members).cloned().chain(members).chain(met);
+                directory.learn(all, known.departed.iter().copied());
+                (Stage::Beside(replacement), old)
+            }
+            (plan, _) => {
+                let plan = plan.map_or_else(|| Plan::begin(&*disk, &identity), Ok)?;
+                directory.learn(plan.members.clone(), []);
+                let old = OldStore::none(&identity, &plan);
+                (Stage::Empty(plan), old)
+            }
+        };
+        for peer in directory.members().into_iter().filter(|peer| peer.id != identity.origin.member_id) {
+            let by_name = listed.iter().find(|listed| listed.name == peer.name);
+            let listed = listed.iter().find(|listed| listed.id == peer.id).or(by_name);
+            directory.learn(listed.map(|listed| Member { peer_urls: listed.peer_urls.clone(), ..peer }), []);
+        }
+        let port = RebuildPort::new(&identity, (directory, old), (dialer, versions), election_ms);
+        let has_image = matches!(&stage, Stage::Beside(replacement) if replacement.has_image);
+        Ok(Rebuild { disk, options, identity, port, stage, has_image })
+    }
+
+    /// Serves peers, which may need this member's intact data for their own repair.
+    #[must_use]
+    pub fn port(&self) -> RebuildPort {
+        self.port.clone()
+    }
+
+    /// Returns once the directory has a verified new store. Waits for peers, and for space.
+    ///
+    /// # Errors
+    /// [`Error::Removed`]; [`Error::Version`] if this member does not allow the cluster version; [`Error::Storage`] from the disk, or if a
+    /// single member has lost data.
+    pub async fn run(mut self) -> Result<()> {
+        let (links, me) = (Arc::clone(&self.port.links), self.identity.origin.member_id);
+        let mut logged: Option<(String, Instant)> = None;
+        loop {
+            if let Stage::Empty(plan) = &self.stage {
+                if let Some(swap) = plan.swap {
+                    files::swap(&*self.disk, swap).map_err(failed)?;
+                    return files::remove(&*self.disk, kept::FILE).map_err(failed);
+                }
+                files::remove_store(&*self.disk, "")
+                    .and_then(|()| files::remove(&*self.disk, REBUILD))
+                    .map_err(failed)?;
+            }
+            let members = self.port.directory.lock().members();
+            let peers: Vec<u64> = members.iter().map(|member| member.id).filter(|id| *id != me).collect();
+            let old = self.port.old();
+            let sources = Sources::survey(&links, Local::Stopped(&old), &peers).await;
+            let Err(failure) = self.attempt(&sources, &old).await else { continue };
+            if matches!(failure, Failure::Here(Error::NoSpace)) && self.make_room(&sources, &old).await? {
+                continue;
+            }
+            let outdated = peers.iter().find_map(|peer| links.us.versions.outdated(me, *peer));
+            let pause = match (&failure, self.port.lifecycle.failure().or(outdated.map(Error::Version))) {
+                (_, Some(error)) => return Err(error),
+                (Failure::NewPeers, _) => continue,
+                _ if peers.is_empty() => return Err(self.cancel(&failure)),
+                // Members that both lack room must not keep splitting the consents.
+                (Failure::Here(Error::NoSpace), _) => PAUSE_WITHOUT_SPACE + Duration::from_millis(me % 1000),
+                (Failure::Here(error), _) => return Err(error.clone()),
+                (Failure::Missing(_), _) => PAUSE_WITHOUT_DATA + sources.cost(),
+                (Failure::There(_) | Failure::Uncertain(_), _) => PAUSE,
+            };
+            let reason = failure.to_string();
+            if logged.as_ref().is_none_or(|(last, at)| *last != reason || at.elapsed() >= LOG_INTERVAL) {
+                match failure {
+                    Failure::Missing(_) | Failure::Uncertain(_) => {
+                        tracing::error!(
+                            reason,
+                            "cannot rebuild the store yet; if all members are up, {REMEDY}"
+                        );
+                    }
+                    _ => tracing::warn!(reason, "failed to install a snapshot; retrying"),
+                }
+                logged = Some((reason, Instant::now()));
+            }
+            sources.release().await;
+            tokio::time::sleep(pause).await;
+        }
+    }
+
+    /// Tries the image that is there, then each member's state, and last a replay of the whole log.
+    async fn attempt(&mut self, sources: &Sources<'_>, old: &OldStore) -> Attempt<()> {
+        let all = || sources.inventories.values();
+        self.learn(
+            all().flat_map(|it| it.members.clone()).collect(),
+            all().flat_map(|it| it.departed.clone()).collect(),
+        )?;
+        let promises = Promises { me: sources.me(), group: HOME, inventories: &sources.inventories };
+        promises.ends().map_err(Failure::Uncertain)?;
+        let mut failure = Failure::There(Error::NoLeader);
+        if self.has_image {
+            let Err(next) = self.finish(sources, old).await else { return Ok(()) };
+            failure = failure.or_next(next)?;
+        }
+        let identity = self.identity.clone();
+        let mut bases = Bases::new(sources, &identity);
+        while let Some(base) = bases.next().await {
+            let built = async {
+                let base = base?;
+                // Peers of earlier releases have no inventory to learn this from.
+                self.learn(base.stored.home.members.values().cloned().collect(), Vec::new())?;
+                bases.check(&base, &self.floor())?;
+                self.copy(base, sources).await?;
+                self.finish(sources, old).await
+            };
+            let Err(next) = built.await else { return Ok(()) };
+            failure = failure.or_next(next)?;
+        }
+        if identity.origin.founds
+            && matches!(&self.stage, Stage::Beside(it) if it.floor.is_empty() && !it.has_diverged)
+        {
+            self.remove_image().map_err(Failure::Here)?;
+            let Err(next) = self.finish(sources, old).await else { return Ok(()) };
+            failure = failure.or_next(next)?;
+        }
+        self.remove_image().map_err(Failure::Here)?;
+        Err(failure)
+    }
+
+    async fn copy(&mut self, base: Base, sources: &Sources<'_>) -> Attempt<()> {
+        let (home, disk) = (&base.stored.home, &*self.disk);
+        self.port
+            .links
+            .us
+            .versions
+            .advance(disk, &self.identity, home.cluster_version)
+            .map_err(Failure::Here)?;
+        self.identity.record_set(disk, home.own_set).map_err(Failure::Here)?;
+        self.remove_image().map_err(Failure::Here)?;
+        base.copy(sources, &self.disk, &self.options(), Io::Inline).await?;
+        self.has_image = true;
+        Ok(())
+    }
+
+    /// Completes and verifies the new store, and commits to the swap.
+    async fn finish(&mut self, sources: &Sources<'_>, old: &OldStore) -> Attempt<()> {
+        let set = self.identity.stored_set(&*self.disk).map_err(Failure::Here)?;
+        let new = NewStore::open(&self.disk, &self.options(), set)?;
+        if self.has_image && new.home.index == 0 {
+            return Err(Failure::There(Error::NoLeader));
+        }
+        if let Stage::Empty(Plan { kept: Some(kept), .. }) = &self.stage
+            && let Err(failure) = new.append_kept(&*self.disk, kept)
+        {
+            tracing::error!(file = kept::FILE, %failure, "failed to read the saved log entries; fetching them from peers");
+        }
+        sources.holding(&ends(&new.home), new.complete(sources, old)).await?;
+        let keeps_old = matches!(&self.stage, Stage::Beside(replacement) if replacement.has_diverged);
+        if keeps_old {
+            files::remove_store(&*self.disk, DIVERGED_SUFFIX)
+                .map_err(|error| Failure::Here(failed(error)))?;
+            tracing::warn!(
+                "keeping the diverged store in the files *{DIVERGED_SUFFIX}; `keelson salvage --diverged` reads them"
+            );
+        }
+        let swap = Some(if keeps_old { Swap::KeepOld } else { Swap::RemoveOld });
+        let plan = Plan { swap, ..Plan::keeping_to(new.engine.log(), self.port.directory.lock().members()) };
+        self.commit(plan).map_err(Failure::Here)?;
+        tracing::info!(revision = new.home.revision, "snapshot installed");
+        Ok(())
+    }
+
+    /// Frees the space of the failed attempt. Returns whether there is more room than that attempt had.
+    async fn make_room(&mut self, sources: &Sources<'_>, old: &OldStore) -> Result<bool> {
+        self.remove_image()?;
+        if files::exists(&*self.disk, RESERVE).map_err(failed)? {
+            return files::remove(&*self.disk, RESERVE).map(|()| true).map_err(failed);
+        }
+        // No peer has what a diverged store has acknowledged.
+        if !matches!(&self.stage, Stage::Beside(replacement) if !replacement.has_diverged) {
+            return Ok(false);
+        }
+        let mut plan =
+            Plan { members: self.port.directory.lock().members(), floor: self.floor(), ..Plan::default() };
+        for &group in groups_of(sources, old).difference(&old.ended) {
+            let promises = Promises { me: sources.me(), group, inventories: &sources.inventories };
+            let (Ok(ends), Ok(vote)) = (promises.ends(), vote_of(&promises, old)) else { return Ok(false) };
+            plan.reach.insert(group, ends[0]);
+            plan.votes.extend(vote.map(|vote| (group, vote)));
+        }
+        if !may_discard(sources, &plan.reach).await {
+            return Ok(false);
+        }
+        tracing::warn!(
+            "no room for a second store; discarding this one, since a majority has verified its data"
+        );
+        match self.commit(plan) {
+            Err(Error::NoSpace) => Ok(false),
+            committed => committed.map(|()| true),
+        }
+    }
+
+    /// From here on, `plan` stands for the old store.
+    fn commit(&mut self, plan: Plan) -> Result<()> {
+        plan.store(&*self.disk)?;
+        self.forget_old_store(&plan);
+        self.stage = Stage::Empty(plan);
+        Ok(())
+    }
+
+    fn forget_old_store(&self, plan: &Plan) {
+        *self.port.old.lock() = Arc::new(OldStore::none(&self.identity, plan));
+    }
+
+    /// Removes the new store. A start must not take the next, unfinished one for complete.
+    fn remove_image(&mut self) -> Result<()> {
+        self.has_image = false;
+        files::remove_store(&*self.disk, COPY_SUFFIX).map_err(failed)?;
+        if let Stage::Beside(replacement) = &mut self.stage
+            && std::mem::take(&mut replacement.has_image)
+        {
+            self.save()?;
+        }
+        Ok(())
+    }
+
+    /// Adds to the known members. Any of them may lead, and must be asked to keep the log.
+    fn learn(&mut self, members: Vec<Member>, departed: Vec<u64>) -> Attempt<()> {
+        if !self.port.directory.lock().learn(members, departed) {
+            return Ok(());
+        }
+        if let Err(error) = self.save() {
+            // The next start would hear of them again.
+            tracing::warn!(%error, "failed to persist cluster membership");
+        }
+        Err(Failure::NewPeers)
+    }
+
+    fn save(&self) -> Result<()> {
+        let members = self.port.directory.lock().members();
+        match &self.stage {
+            Stage::Beside(replacement) => {
+                Mark { members, replacement: replacement.clone() }.store(&*self.disk)
+            }
+            Stage::Empty(plan) => Plan { members, ..plan.clone() }.store(&*self.disk),
+        }
+    }
+
+    /// Leaves a single member's directory as it was, and returns the error to exit with.
+    fn cancel(&self, failure: &Failure) -> Error {
+        let Stage::Beside(Replacement { reason, .. }) = &self.stage else {
+            return Error::Storage(failure.to_string());
+        };
+        if let Err(error) =
+            files::remove(&*self.disk, REBUILD).and_then(|()| files::remove_store(&*self.disk, COPY_SUFFIX))
+        {
+            tracing::warn!(%error, "failed to remove the files of a rebuild");
+        }
+        Error::Storage(format!("{reason}; this member has no peer to repair it from ({failure}): {REMEDY}"))
+    }
+
+    /// Up to where an image must have applied the logs.
+    fn floor(&self) -> Reach {
+        match &self.stage {
+            Stage::Beside(replacement) => replacement.floor.clone(),
+            Stage::Empty(Plan { kept: Some(kept), .. }) => [(HOME, kept.reach)].into(),
+            Stage::Empty(plan) => plan.floor.clone(),
+        }
+    }
+
+    fn options(&self) -> Options {
+        if matches!(self.stage, Stage::Beside(_)) {
+            target::options_beside(&self.options)
+        } else {
+            self.options.clone()
+        }
+    }
+}

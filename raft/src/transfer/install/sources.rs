@@ -1,0 +1,267 @@
+//! The members that a rebuild or a repair reads from, this one included. Each part comes from the first that has it intact.
+
+use std::collections::BTreeSet;
+use std::ops::Range;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use bytes::Bytes;
+use engine::log::GroupId;
+use futures_util::future::join_all;
+
+use super::inventory::{EntryId, Inventories, Inventory, terms_before};
+use super::old_store::OldStore;
+use super::source::ImageSource;
+use super::{Attempt, Failure, Piece, Rows, StoredRow, Want, malformed};
+use crate::replica::Indexes;
+use crate::transport::{Links, kinds};
+use crate::types::{Error, FormatVersion, HOME, Result, codec};
+
+/// How often peers are reminded to keep their logs. They do so for several times as long.
+const HOLD_INTERVAL: Duration = Duration::from_secs(2);
+/// Time for a response that needs no disk.
+const SURVEY_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// This member as a source.
+#[derive(Clone, Copy)]
+pub(in crate::transfer) enum Local<'a> {
+    Running(&'a ImageSource),
+    Stopped(&'a OldStore),
+}
+
+/// See the module's text.
+pub(in crate::transfer) struct Sources<'a> {
+    links: &'a Links,
+    local: Local<'a>,
+    /// Peers below format version 6 report none. They are running if they respond.
+    pub(super) inventories: Inventories,
+    /// The members that have responded, best first.
+    pub(super) members: Vec<u64>,
+    /// Bytes of values and entries that were fetched.
+    fetched_bytes: AtomicU64,
+}
+
+impl<'a> Sources<'a> {
+    /// Requests the inventories of `peers`, twice: an entry may be committed between two responses of one round.
+    pub(in crate::transfer) async fn survey(
+        links: &'a Links,
+        local: Local<'a>,
+        peers: &[u64],
+    ) -> Sources<'a> {
+        let mut sources = Sources {
+            links,
+            local,
+            inventories: Inventories::new(),
+            members: peers.to_vec(),
+            fetched_bytes: 0.into(),
+        };
+        let me = sources.me();
+        sources.members.push(me);
+        for _ in 0..2 {
+            let asked = |member: &u64| tokio::time::timeout(SURVEY_TIMEOUT, sources.inventory_of(*member));
+            let responses = join_all(sources.members.iter().map(asked)).await;
+            let earlier = std::mem::take(&mut sources.inventories);
+            for (member, response) in std::mem::take(&mut sources.members).into_iter().zip(responses) {
+                let Ok(Some(inventory)) = response else { continue };
+                sources.members.push(member);
+                let Some(mut inventory) = inventory else { continue };
+                earlier.get(&member).inspect(|earlier| inventory.add_earlier(earlier));
+                sources.inventories.insert(member, inventory);
+            }
+        }
+        // A member that has lost its directory would deny what it has acknowledged.
+        let all = &sources.inventories;
+        let is_wiped = |id, it: &Inventory| {
+            all.values().any(|by| by.stores.get(id).is_some_and(|known| *known != it.store_id))
+        };
+        let is_departed = |id| all.values().any(|by| by.departed.contains(id));
+        let strangers: BTreeSet<u64> = all
+            .iter()
+            .filter(|(id, it)| **id != me && (is_wiped(*id, it) || is_departed(*id)))
+            .map(|it| *it.0)
+            .collect();
+        sources.members.retain(|member| !strangers.contains(member));
+        sources.inventories.retain(|member, _| !strangers.contains(member));
+        let set = sources.inventories[&me].set;
+        sources.members.sort_by_key(|member| {
+            let rank = |it: &Inventory| (it.set == set, it.is_running && *member != me, it.applied);
+            std::cmp::Reverse(sources.inventories.get(member).map_or((true, true, None), rank))
+        });
+        sources
+    }
+
+    pub(super) fn me(&self) -> u64 {
+        self.links.us.member_id
+    }
+
+    /// How long to pause after a failed attempt, so that repeated attempts move 4 MiB a second at most.
+    pub(in crate::transfer) fn cost(&self) -> Duration {
+        Duration::from_millis((self.fetched_bytes.load(Ordering::Relaxed) >> 12).min(600_000))
+    }
+
+    pub(super) async fn ask(&self, member: u64, want: Want) -> Result<Piece> {
+        match self.local {
+            Local::Running(source) if member == self.me() => source.give(member, want).await,
+            Local::Stopped(store) if member == self.me() => store.give(want).await,
+            _ => {
+                let response =
+                    self.links.for_transfer(member).call(kinds::IMAGE, vec![codec::encode(&want)]).await;
+                response.ok().and_then(|bytes| codec::decode(&bytes)).unwrap_or(Err(Error::NoLeader))
+            }
+        }
+    }
+
+    /// Has all members keep the logs after these indexes; all of them, if none is named.
+    pub(super) async fn hold(&self, behind: &Indexes) {
+        let asked =
+            self.members.iter().map(|member| self.ask(*member, Want::Hold { behind: behind.clone() }));
+        // A member that does not respond in time may be down, and then purges nothing.
+        let _ = tokio::time::timeout(HOLD_INTERVAL, join_all(asked)).await;
+    }
+
+    /// Repeats [`Sources::hold`] during `work`.
+    pub(super) async fn holding<T>(&self, behind: &Indexes, work: impl Future<Output = T>) -> T {
+        let remind = async {
+            loop {
+                tokio::time::sleep(HOLD_INTERVAL).await;
+                self.hold(behind).await;
+            }
+        };
+        tokio::select! {
+            biased;
+            output = work => output,
+            never = remind => never,
+        }
+    }
+
+    /// Ends the holds and consents. Otherwise peers would keep their logs for as long as attempts fail.
+    pub(super) async fn release(&self) {
+        let groups = self.inventories.values().flat_map(|it| it.groups.keys().copied());
+        self.hold(&groups.chain([HOME]).map(|group| (group, u64::MAX)).collect()).await;
+    }
+
+    /// The bodies of the first entries of `wanted`, which all have `term`; at least one.
+    pub(in crate::transfer) async fn entries(
+        &self,
+        group: GroupId,
+        term: u64,
+        wanted: Range<u64>,
+    ) -> Attempt<Vec<(u64, Bytes)>> {
+        let (from, to) = (wanted.start, wanted.end);
+        for member in &self.members {
+            let want = if self.inventories.contains_key(member) {
+                Want::EntriesOfTerm { group, term, from, to }
+            } else {
+                Want::Entries { group, from, to }
+            };
+            let Ok(Piece::Entries(entries)) = self.ask(*member, want).await else { continue };
+            let entries: Vec<_> = entries.into_iter().take_while(|entry| entry.0 == term).collect();
+            if !entries.is_empty() {
+                return Ok(self.counted(entries));
+            }
+        }
+        Err(missing_entry(group, from))
+    }
+
+    /// The first entries of `wanted`, which `base` has applied. `last` is an applied entry that is not before the first.
+    pub(super) async fn applied_entries(
+        &self,
+        base: u64,
+        (group, last): (GroupId, EntryId),
+        wanted: Range<u64>,
+    ) -> Attempt<Vec<(u64, Bytes)>> {
+        let (from, to) = (wanted.start, wanted.end);
+        if let Ok(Piece::Entries(entries)) = self.ask(base, Want::Entries { group, from, to }).await {
+            return Ok(self.counted(entries));
+        }
+        match terms_before(&self.inventories, group, last).find(|(_, indexes)| indexes.contains(&from)) {
+            Some((term, indexes)) => self.entries(group, term, from..indexes.end.min(to)).await,
+            None => Err(missing_entry(group, from)),
+        }
+    }
+
+    /// The next keys as of the compaction revision `revision`, with all their values, from the first of `holders` that can read them.
+    pub(super) async fn rows(&self, holders: &[u64], revision: i64, after: Option<Bytes>) -> Attempt<Rows> {
+        let mut first_error = None;
+        for member in holders {
+            match self.ask(*member, Want::Rows { revision, after: after.clone() }).await {
+                Ok(Piece::Rows(mut rows)) => return self.complete(&mut rows.rows).await.map(|()| rows),
+                Ok(_) => return Err(malformed("response has no keys")),
+                Err(error) => _ = first_error.get_or_insert(error),
+            }
+        }
+        Err(match first_error {
+            Some(Error::Storage(_)) | None => Failure::Missing(format!(
+                "no responding member has an intact index of the keys after {:?} at revision {revision}",
+                String::from_utf8_lossy(&after.unwrap_or_default())
+            )),
+            Some(error) => Failure::There(error),
+        })
+    }
+
+    /// The stored bytes of values, each named by key, revision and checksum; `None` for one that no member has intact.
+    pub(in crate::transfer) async fn values(
+        &self,
+        wanted: Vec<(Bytes, (i64, u32), u32)>,
+    ) -> Vec<Option<Bytes>> {
+        let mut values = vec![None; wanted.len()];
+        for member in &self.members {
+            let missing: Vec<usize> = (0..values.len()).filter(|at| values[*at].is_none()).collect();
+            if missing.is_empty() {
+                break;
+            }
+            let want =
+                Want::Values(missing.iter().map(|at| (wanted[*at].0.clone(), wanted[*at].1)).collect());
+            let Ok(Piece::Values(found)) = self.ask(*member, want).await else { continue };
+            for (at, found) in missing.into_iter().zip(found) {
+                values[at] = found.filter(|bytes| crc32fast::hash(bytes) == wanted[at].2);
+            }
+        }
+        values
+    }
+
+    /// Fetches the values that the source of `rows` could not read.
+    async fn complete(&self, rows: &mut [StoredRow]) -> Attempt<()> {
+        let bytes = rows.iter().map(|it| it.row.value.as_ref().map_or(0, Bytes::len) as u64).sum();
+        self.fetched_bytes.fetch_add(bytes, Ordering::Relaxed);
+        let wanted =
+            rows.iter().filter_map(|it| Some((it.row.key.clone(), it.row.revision, it.corrupt_crc?)));
+        let found = self.values(wanted.collect()).await;
+        for (StoredRow { row, .. }, value) in rows.iter_mut().filter(|it| it.corrupt_crc.is_some()).zip(found)
+        {
+            row.value = Some(value.ok_or_else(|| missing_value(&row.key, row.revision.0))?);
+        }
+        Ok(())
+    }
+
+    /// `None` without a response; `Some(None)` from an earlier release.
+    async fn inventory_of(&self, member: u64) -> Option<Option<Inventory>> {
+        if member != self.me() {
+            // Every release responds to this, and the handshake has shown its version by then.
+            self.links.for_transfer(member).call(kinds::REACH, Vec::new()).await.ok()?;
+            if !self.links.us.versions.peer_knows(member, FormatVersion::V6) {
+                return Some(None);
+            }
+        }
+        match self.ask(member, Want::Inventory).await {
+            Ok(Piece::Inventory(inventory)) => Some(Some(*inventory)),
+            _ => None,
+        }
+    }
+
+    fn counted(&self, entries: Vec<(u64, Bytes)>) -> Vec<(u64, Bytes)> {
+        self.fetched_bytes.fetch_add(entries.iter().map(|it| it.1.len() as u64).sum(), Ordering::Relaxed);
+        entries
+    }
+}
+
+pub(super) fn missing_entry(group: GroupId, index: u64) -> Failure {
+    Failure::Missing(format!("no responding member has an intact copy of entry {index} of group {group}"))
+}
+
+pub(in crate::transfer) fn missing_value(key: &[u8], revision: i64) -> Failure {
+    let key = String::from_utf8_lossy(key);
+    Failure::Missing(format!(
+        "no responding member has an intact value of key {key:?} at revision {revision}"
+    ))
+}

@@ -1,0 +1,244 @@
+//! Opens a member's store. One that is new, outdated or corrupt is rebuilt first, and the member serves only its peers meanwhile.
+
+use std::sync::Arc;
+
+use engine::disk::Disk;
+use engine::{Engine, Opened, Options};
+use http::{Request, Response};
+use hyper::body::Incoming;
+use hyper::service::service_fn;
+use raft::request::Member as MemberFacts;
+use raft::{Budget, Committer, Identity, LogReads, Rebuild, Spawner, Store, StoreConfig};
+use tokio::io::{AsyncRead, AsyncWrite};
+use tonic::body::Body;
+
+use crate::errors::ServeError;
+use crate::peers;
+use crate::runtime::executor::Executor;
+use crate::serve::connection::Connections;
+use crate::serve::request::unread;
+use crate::serve::startup::{first_start, sets};
+use crate::settings::Settings;
+use crate::util::flag::{Flag, FlagPole};
+
+/// The file that a store with data has.
+const MANIFEST_POINTER: &str = "CURRENT";
+/// The file that a member has which was started before.
+const IDENTITY: &str = "IDENTITY";
+
+/// Serves the peer connections of a member that rebuilds its store, until that has ended. Cheap to clone.
+#[derive(Clone)]
+pub struct RepairPort {
+    port: raft::RebuildPort,
+    connections: Connections,
+    ended: Flag,
+}
+
+impl std::fmt::Debug for RepairPort {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("RepairPort").finish_non_exhaustive()
+    }
+}
+
+impl RepairPort {
+    /// Serves one connection.
+    pub async fn serve<S: AsyncRead + AsyncWrite + Unpin + Send + 'static>(self, stream: S) {
+        let (connections, ended) = (self.connections.clone(), self.ended.clone());
+        let respond = move |mut request| unread::respond(self.respond(&mut request), request);
+        connections.serve_stream(stream, service_fn(respond), ended).await;
+    }
+
+    pub(in crate::serve) fn respond(&self, request: &mut Request<Incoming>) -> Response<Body> {
+        if request.uri().path() != peers::PATH {
+            return crate::http::without_store(request.uri().path()).map(Body::new);
+        }
+        let port = self.port.clone();
+        peers::upgrade(
+            request,
+            |connection, admitted| async move { port.serve_peer(connection, admitted).await },
+        )
+    }
+}
+
+/// A member's open engine.
+pub(super) struct OpenEngine {
+    opened: Opened,
+    /// `None` at the first start of a founder.
+    known: Option<Identity>,
+    /// Whether the member had no store before this start.
+    is_newcomer: bool,
+    is_rebuilt: bool,
+}
+
+/// Opens the engine in `disk`, or creates one. During a rebuild, the guard that `accept` returns keeps accepting peers. `seed` must
+/// differ from one start to the next.
+///
+/// # Errors
+/// [`ServeError::Config`] if identity and data do not belong together; [`ServeError::Open`] and [`ServeError::Store`].
+pub(super) async fn open_engine<G>(
+    settings: &Settings,
+    disk: &Arc<dyn Disk>,
+    seed: u64,
+    accept: impl FnOnce(RepairPort) -> G,
+) -> Result<OpenEngine, ServeError> {
+    let options = engine_options(settings, seed);
+    if settings.force_new_cluster {
+        raft::cancel_rebuild(&**disk)?;
+    }
+    let identity = match to_rebuild(settings, disk, seed)? {
+        Some(identity) => identity,
+        None => {
+            let known = Identity::load(&**disk)?;
+            // A member that has lost all data may have voted, and must not start empty.
+            let opened = if known.is_some() && !has_file(&**disk, MANIFEST_POINTER)? {
+                Err(engine::Error::Corrupt {
+                    file: MANIFEST_POINTER.to_owned(),
+                    offset: 0,
+                    reason: "file is missing",
+                })
+            } else {
+                Engine::open(Arc::clone(disk), options.clone())
+            };
+            match (opened, known) {
+                (Ok(opened), known) => {
+                    return Ok(OpenEngine { opened, known, is_newcomer: false, is_rebuilt: false });
+                }
+                (Err(error), _) if settings.force_new_cluster && error.is_corruption() => {
+                    let text =
+                        format!("{error}; force the new cluster on another member, or use `keelson salvage`");
+                    return Err(raft::Error::Storage(text).into());
+                }
+                (Err(error), Some(identity)) if raft::mark_corrupt(&**disk, &error)? => identity,
+                (Err(error), _) => return Err(ServeError::Open(error)),
+            }
+        }
+    };
+    let is_newcomer = !has_file(&**disk, crate::data_dir::REBUILD)? || settings.force_new_cluster;
+    let listed = settings.bootstrap.as_ref().map_or(&[][..], |origin| &origin.members);
+    let (dialer, election_ms) = (settings.dialer.clone(), settings.election_ms);
+    let rebuild =
+        Rebuild::open(Arc::clone(disk), options.clone(), &identity, dialer, election_ms, listed).await?;
+    let (ended, connections) = (FlagPole::new(), Connections::new(&settings.listen, Executor::default()));
+    let _accepting = accept(RepairPort { port: rebuild.port(), connections, ended: ended.flag() });
+    rebuild.run().await?;
+    let opened = Engine::open(Arc::clone(disk), options).map_err(ServeError::Open)?;
+    Ok(OpenEngine { opened, known: Identity::load(&**disk)?, is_newcomer, is_rebuilt: true })
+}
+
+/// Opens the store in the runtime of the calling task, which becomes the home shard. `spawners`, `wake` and `keep` are those of
+/// [`Store::open_with_spawners`].
+///
+/// # Errors
+/// As [`open_engine`].
+pub(super) async fn open_store(
+    settings: &Settings,
+    OpenEngine { opened, known, is_newcomer, is_rebuilt }: OpenEngine,
+    seed: u64,
+    spawners: Vec<Spawner>,
+    wake: Arc<dyn Fn() + Send + Sync>,
+    keep: impl FnOnce(Arc<Committer>, LogReads),
+) -> Result<Store, ServeError> {
+    let (options, disk) = (engine_options(settings, seed), Arc::clone(opened.engine.disk()));
+    // As in etcd, a new member ignores the flag.
+    let forces_new_cluster = settings.force_new_cluster && !is_newcomer && known.is_some();
+    let (opened, identity) = match known {
+        Some(identity) if is_newcomer => (opened, identity),
+        Some(identity) => first_start::check(settings, &options, opened, identity)?,
+        None => new_identity(settings, disk.as_ref(), &opened, seed).map(|identity| (opened, identity))?,
+    };
+    sets::check_founded(settings, &identity)?;
+    let config = StoreConfig {
+        member: MemberFacts {
+            id: identity.origin.member_id,
+            name: settings.name.clone(),
+            peer_urls: settings.peer_urls.clone(),
+            client_urls: settings.client_urls.clone(),
+            is_learner: false,
+        },
+        identity,
+        dialer: settings.dialer.clone(),
+        member_rules: settings.member_rules,
+        forces_new_cluster,
+        heartbeat_ms: settings.heartbeat_ms,
+        election_ms: settings.election_ms,
+        max_txn_ops: settings.max_txn_ops,
+        max_request_bytes: settings.max_request_bytes,
+        part_keys: settings.part_keys,
+        quota_bytes: settings.quota_bytes,
+        kept_log_bytes: settings.kept_log_bytes,
+        compare_ms: settings.compare_ms,
+        clears_alarms: settings.clears_alarms,
+        progress_interval_ms: settings.progress_interval_ms,
+        wall_clock: settings.wall_clock,
+        answers: Budget::new(settings.answer_bytes),
+        seed,
+    };
+    let store = Store::open_with_spawners(opened, config, spawners, wake, keep).await?;
+    if is_rebuilt {
+        store.record_snapshot_install();
+    }
+    Ok(store)
+}
+
+fn engine_options(settings: &Settings, seed: u64) -> Options {
+    let mut options = settings.engine.clone();
+    options.log.seed = seed;
+    options
+}
+
+fn has_file(disk: &dyn Disk, name: &str) -> Result<bool, ServeError> {
+    let names = disk.list().map_err(|error| ServeError::Open(engine::Error::io("data directory", &error)))?;
+    Ok(names.iter().any(|found| found == name))
+}
+
+/// This member's identity, if it joins a cluster or its store is marked to be rebuilt.
+fn to_rebuild(
+    settings: &Settings,
+    disk: &Arc<dyn Disk>,
+    store_id: u64,
+) -> Result<Option<Identity>, ServeError> {
+    if let Some(identity) = raft::unfinished(disk.as_ref())? {
+        return Ok(Some(identity));
+    }
+    let is_used = has_file(&**disk, IDENTITY)?;
+    let joins = settings.bootstrap.as_ref().is_ok_and(|origin| !origin.founds);
+    if !joins || is_used {
+        return Ok(None);
+    }
+    check_empty(settings, disk)?;
+    let origin = settings.bootstrap.clone().map_err(ServeError::Config)?;
+    Ok(Some(Identity::new(origin, store_id)))
+}
+
+/// Rejects a directory without an identity unless it has no data either. An interrupted first start may have left an empty engine.
+pub(in crate::serve) fn check_empty(settings: &Settings, disk: &Arc<dyn Disk>) -> Result<(), ServeError> {
+    if !has_file(&**disk, MANIFEST_POINTER)? {
+        return Ok(());
+    }
+    check_unused(&Engine::open(Arc::clone(disk), settings.engine.clone()).map_err(ServeError::Open)?)
+}
+
+fn check_unused(opened: &Opened) -> Result<(), ServeError> {
+    if opened.state.is_some() || opened.engine.log().bounds(0).is_some() {
+        return Err(ServeError::Config(
+            "the data directory has data but no IDENTITY, which identifies the member; restore that file, replace the member \
+             (remove it, add it again, and start it on an empty directory), or without a quorum recover its data with `keelson salvage`"
+                .to_owned(),
+        ));
+    }
+    Ok(())
+}
+
+/// Stores a founder's identity, before it sends any message.
+fn new_identity(
+    settings: &Settings,
+    disk: &dyn Disk,
+    opened: &Opened,
+    store_id: u64,
+) -> Result<Identity, ServeError> {
+    check_unused(opened)?;
+    let origin = settings.bootstrap.clone().map_err(ServeError::Config)?;
+    let identity = settings.new_identity(origin, store_id)?;
+    identity.store(disk)?;
+    Ok(identity)
+}
