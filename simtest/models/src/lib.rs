@@ -15,6 +15,7 @@
 //! [`sets`] is a model of replica sets, on top of these rules. Six separate models are exhaustive: `founding`, of `--auto-join`;
 //! `switch`, of choosing the etcd log that `--import-etcd-data` imports; `placement`, of leaders in a partial partition;
 //! `versions`, of raising the cluster version; `dictionaries`, of retiring a compression dictionary; and `read_index`, of linearizable reads.
+//! `repair`, of rebuilding a corrupt store, is seeded.
 
 mod across;
 mod checker;
@@ -37,6 +38,8 @@ mod probe;
 mod raft;
 #[cfg(test)]
 mod read_index;
+#[cfg(test)]
+mod repair;
 mod request;
 mod retention;
 mod retire;

@@ -1,0 +1,110 @@
+//! The invariants. Those of elections and commits fail as soon as a majority could break them, whether or not it goes on to do so.
+
+use std::collections::BTreeSet;
+
+use super::world::{EntryId, Member, Term, Vote, World, last};
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Violation {
+    /// A term has, or can get, a second leader.
+    TwoLeaders,
+    /// Two entries have the same term and index.
+    EntryIdReused,
+    /// A committed entry binds no majority, so a leader without it can be elected.
+    CommitLost,
+    LastCopyDeleted,
+    TwoDiscards,
+    /// A member runs with an applied entry that its log contradicts.
+    ServesDiverged,
+}
+
+/// The facts of a history, which no member reads.
+#[derive(Debug, Default)]
+pub(super) struct Checker {
+    /// The leader of each term of which some member knows an entry. A term that has left no trace may be used again.
+    pub(super) leaders: Vec<(Term, usize)>,
+    /// The log up to each entry that a leader has committed in its own term.
+    pub(super) commits: Vec<Vec<Term>>,
+    /// Entries that were taken for torn writes. Their loss is the stated exception.
+    pub(super) torn: Vec<EntryId>,
+    /// Members with the consent of a peer that became corrupt after its scrub. No rule can prevent that.
+    pub(super) outdated_consents: BTreeSet<usize>,
+    /// The causes of the completed rebuilds.
+    pub(super) rebuilds: BTreeSet<&'static str>,
+}
+
+impl World {
+    pub(super) fn check(&mut self) -> Result<(), Violation> {
+        let members = &self.members;
+        self.checker
+            .leaders
+            .retain(|(term, _)| members.iter().any(|member| member.known_log().contains(term)));
+        let count = |holds: &dyn Fn(&Member) -> bool| members.iter().filter(|member| holds(member)).count();
+        for &(term, leader) in &self.checker.leaders {
+            let is_bound = |member: &Member| {
+                member.term > term
+                    || member.term == term && [Vote::For(leader), Vote::ForNoMember].contains(&member.vote)
+            };
+            require(self.is_majority(count(&is_bound)), Violation::TwoLeaders)?;
+        }
+        for commit in self.checker.commits.iter().filter(|commit| !self.is_torn(commit)) {
+            require(
+                self.is_majority(count(&|member| member.log.starts_with(commit))),
+                Violation::CommitLost,
+            )?;
+        }
+        require(count(&|member| member.has_discarded) <= 1, Violation::TwoDiscards)?;
+        require(count(&|member| !member.log.starts_with(&member.state)) == 0, Violation::ServesDiverged)
+    }
+
+    pub(super) fn check_proposal(&self, leader: usize) -> Result<(), Violation> {
+        let (term, index) = last(&self.members[leader].log);
+        let holders = self.members.iter().filter(|member| member.known_log().get(index - 1) == Some(&term));
+        require(holders.count() == 1, Violation::EntryIdReused)
+    }
+
+    /// Some member must still supply each committed entry that the deleted store `old` did. A torn one counts after a divergence.
+    pub(super) fn check_deletion(&self, old: &Member) -> Result<(), Violation> {
+        let is_protected =
+            |commit: &&Vec<Term>| old.log.starts_with(commit) && (old.has_diverged || !self.is_torn(commit));
+        let commits = self.checker.commits.iter().filter(is_protected);
+        let mut entries = commits.flat_map(|commit| (1..=commit.len()).map(|index| &commit[..index]));
+        let is_kept =
+            |entry| !old.supplies(entry) || self.members.iter().any(|member| member.supplies(entry));
+        require(entries.all(is_kept), Violation::LastCopyDeleted)
+    }
+
+    pub(super) fn note_election(&mut self, n: usize) -> Result<(), Violation> {
+        let term = self.members[n].term;
+        require(self.checker.leaders.iter().all(|leader| leader.0 != term), Violation::TwoLeaders)?;
+        self.checker.leaders.push((term, n));
+        Ok(())
+    }
+
+    pub(super) fn note_corruption(&mut self, peer: usize) {
+        let relying = (0..self.members.len()).filter(|n| self.members[*n].consents.contains(&peer));
+        self.checker.outdated_consents.extend(relying);
+    }
+
+    pub(super) fn note_rebuild(&mut self, n: usize, old: &Member) {
+        self.checker.outdated_consents.remove(&n);
+        let causes = [
+            ("corruption", !old.corrupt.is_empty()),
+            ("discard", old.has_discarded),
+            ("divergence", old.has_diverged),
+            ("unknown reach", old.gap_after.is_some()),
+            ("unknown vote", old.has_forgotten_vote),
+        ];
+        self.checker
+            .rebuilds
+            .extend(causes.into_iter().filter_map(|(cause, applies)| applies.then_some(cause)));
+    }
+
+    fn is_torn(&self, commit: &[Term]) -> bool {
+        self.checker.torn.contains(&last(commit))
+    }
+}
+
+fn require(holds: bool, violation: Violation) -> Result<(), Violation> {
+    if holds { Ok(()) } else { Err(violation) }
+}
