@@ -4,7 +4,7 @@ use std::ffi::OsString;
 use std::path::PathBuf;
 
 use clap::error::ErrorKind;
-use clap::{CommandFactory as _, Parser as _};
+use clap::{Arg, ArgAction, CommandFactory as _, FromArgMatches as _};
 
 use crate::workload::{Profile, REQUEST_BYTES_MAX};
 
@@ -25,6 +25,13 @@ impl Arguments {
     pub fn from_command_line(
         words: impl IntoIterator<Item = impl Into<OsString>>,
     ) -> Result<Self, clap::Error> {
+        Self::parse_with(Self::command(), words).map(|(arguments, _)| arguments)
+    }
+
+    fn parse_with(
+        command: clap::Command,
+        words: impl IntoIterator<Item = impl Into<OsString>>,
+    ) -> Result<(Self, clap::ArgMatches), clap::Error> {
         let mut words: Vec<OsString> = words.into_iter().map(Into::into).collect();
         let starts_with =
             |word: &OsString, start: &str| word.as_encoded_bytes().starts_with(start.as_bytes());
@@ -36,7 +43,8 @@ impl Arguments {
             }
             words.insert(1, "endpoint".into());
         }
-        let arguments = Self::try_parse_from(words)?;
+        let matches = command.try_get_matches_from(words)?;
+        let arguments = Self::from_arg_matches(&matches)?;
         match arguments.command {
             Command::Run(RunArguments { members, sets, .. })
             | Command::Seeds(SeedsArguments { members, sets, .. })
@@ -46,8 +54,52 @@ impl Arguments {
                     "each replica set has three members: use --members 6 --sets 2, or --members 9 --sets 3";
                 Err(Self::command().error(ErrorKind::ArgumentConflict, reason))
             }
-            _ => Ok(arguments),
+            _ => Ok((arguments, matches)),
         }
+    }
+}
+
+/// [`Arguments`], and the flags for which its exhaustive types have no field.
+#[derive(Debug, Clone)]
+#[non_exhaustive]
+pub struct Invocation {
+    /// The command and its other flags.
+    pub arguments: Arguments,
+    /// `--repair` of `run` and `seeds`.
+    pub repair: bool,
+}
+
+impl Invocation {
+    /// Parses a command line like [`Arguments::from_command_line`].
+    ///
+    /// # Errors
+    /// The same.
+    pub fn from_command_line(
+        words: impl IntoIterator<Item = impl Into<OsString>>,
+    ) -> Result<Self, clap::Error> {
+        let flag = Arg::new("repair")
+            .long("repair")
+            .action(ArgAction::SetTrue)
+            .conflicts_with_all(["noisy", "compression"])
+            .help("Corrupt files for good and check their repair, instead of the usual clients and faults");
+        let command = Arguments::command().mut_subcommands(|command| match command.get_name() {
+            "run" => command.arg(flag.clone().conflicts_with("calm")),
+            "seeds" => command.arg(flag.clone()),
+            _ => command,
+        });
+        let (arguments, matches) = Arguments::parse_with(command, words)?;
+        let (Command::Run(RunArguments { members, .. }) | Command::Seeds(SeedsArguments { members, .. })) =
+            arguments.command
+        else {
+            return Ok(Invocation { arguments, repair: false });
+        };
+        let repair = matches.subcommand().is_some_and(|(_, flags)| flags.get_flag("repair"));
+        if repair && members < 3 {
+            return Err(
+                Arguments::command().error(ErrorKind::ArgumentConflict, "--repair needs --members 3 or more")
+            );
+        }
+        Ok(Invocation { arguments, repair })
     }
 }
 
@@ -195,6 +247,8 @@ fn seeds(text: &str) -> Result<std::ops::Range<u64>, String> {
 
 #[cfg(test)]
 mod tests {
+    use clap::Parser as _;
+
     use super::*;
 
     #[test]
@@ -230,6 +284,23 @@ mod tests {
             "simtest run --seed 7 --endpoint http://a:1",
         ] {
             assert!(parse(line).is_err(), "{line}");
+        }
+    }
+
+    #[test]
+    fn repair_needs_a_plain_cluster() {
+        for (line, want) in [
+            ("simtest run --seed 1 --members 3 --repair", Some(true)),
+            ("simtest seeds 1..2 --members 3", Some(false)),
+            ("simtest replay plan", Some(false)),
+            ("simtest seeds 1..2 --repair", None),
+            ("simtest seeds 1..2 --members 3 --repair --compression", None),
+        ] {
+            assert_eq!(
+                Invocation::from_command_line(line.split(' ')).ok().map(|it| it.repair),
+                want,
+                "{line}"
+            );
         }
     }
 

@@ -8,14 +8,15 @@ mod simulate;
 
 use std::process::ExitCode;
 
-use simtest::cli::{Arguments, Command};
+use simtest::cli::{Command, Invocation};
 
 fn main() -> ExitCode {
-    let arguments = Arguments::from_command_line(std::env::args_os()).unwrap_or_else(|error| error.exit());
+    let Invocation { arguments, repair, .. } =
+        Invocation::from_command_line(std::env::args_os()).unwrap_or_else(|error| error.exit());
     match arguments.command {
-        Command::Run(arguments) => simulate::run(&arguments),
+        Command::Run(arguments) => simulate::run(&arguments, repair),
         Command::Replay(arguments) => simulate::replay(&arguments),
-        Command::Seeds(arguments) => seeds::run(&arguments),
+        Command::Seeds(arguments) => seeds::run(&arguments, repair),
         Command::Shrink(arguments) => shrink::run(&arguments),
         Command::Endpoint(arguments) => simtest::endpoint::run(&arguments),
     }

@@ -31,7 +31,7 @@ struct Summary {
 
 /// Runs a world for each seed and prints a summary as JSON. Fails with 1 if one failed or too little happened, and with 2
 /// if they could not be run.
-pub(crate) fn run(arguments: &SeedsArguments) -> ExitCode {
+pub(crate) fn run(arguments: &SeedsArguments, repair: bool) -> ExitCode {
     let jobs = arguments.jobs.unwrap_or_else(|| std::thread::available_parallelism().map_or(1, usize::from));
     let next = AtomicU64::new(arguments.seeds.start);
     let (members, groups) = (arguments.members.to_string(), arguments.groups.to_string());
@@ -52,6 +52,7 @@ pub(crate) fn run(arguments: &SeedsArguments) -> ExitCode {
                     let sets = arguments.sets.to_string();
                     words.extend(arguments.noisy.then_some("--noisy"));
                     words.extend(arguments.compression.then_some("--compression"));
+                    words.extend(repair.then_some("--repair"));
                     if arguments.sets > 1 {
                         words.extend(["--sets", &sets]);
                     }
@@ -69,6 +70,24 @@ pub(crate) fn run(arguments: &SeedsArguments) -> ExitCode {
             }
         }
     });
+    if repair {
+        summary.below_floor = summary.coverage.below_repair_floor(summary.seeds);
+    } else {
+        check_floors(&mut summary, arguments);
+    }
+    match serde_json::to_string_pretty(&summary) {
+        Ok(text) => println!("{text}"),
+        Err(error) => return refuse(&format!("the summary can't be written: {error}")),
+    }
+    if summary.failed.is_empty() && summary.below_floor.is_empty() {
+        ExitCode::SUCCESS
+    } else {
+        ExitCode::from(1)
+    }
+}
+
+/// Notes the events that were too rare, and the checkers that checked nothing.
+fn check_floors(summary: &mut Summary, arguments: &SeedsArguments) {
     summary.below_floor = if arguments.noisy {
         summary.coverage.below_noisy_floor(summary.seeds)
     } else if arguments.sets > 1 {
@@ -100,15 +119,6 @@ pub(crate) fn run(arguments: &SeedsArguments) -> ExitCode {
         .filter(is_judged)
         .filter(|which| !summary.judged.contains_key(**which));
     summary.below_floor.extend(idle.map(|guarantee| format!("nothing was judged by {guarantee}")));
-    match serde_json::to_string_pretty(&summary) {
-        Ok(text) => println!("{text}"),
-        Err(error) => return refuse(&format!("the summary can't be written: {error}")),
-    }
-    if summary.failed.is_empty() && summary.below_floor.is_empty() {
-        ExitCode::SUCCESS
-    } else {
-        ExitCode::from(1)
-    }
 }
 
 impl Summary {

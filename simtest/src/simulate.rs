@@ -17,12 +17,16 @@ const CPU_SECONDS_MAX: u64 = 600;
 
 /// Runs the world of a seed and prints its report as JSON. Fails with 1 if something did not hold and with 2 if it could
 /// not be run.
-pub(crate) fn run(arguments: &RunArguments) -> ExitCode {
+pub(crate) fn run(arguments: &RunArguments, repair: bool) -> ExitCode {
     let draw = if arguments.calm { Plan::calm } else { Plan::new };
     let plan =
         draw(arguments.seed, arguments.members).with_groups(arguments.groups).with_sets(arguments.sets);
     let plan = if arguments.noisy { plan.with_noise() } else { plan };
-    let plan = Scenario::new(Plan { compresses: arguments.compression, ..plan });
+    let plan = if repair {
+        Scenario::of_repair(&plan)
+    } else {
+        Scenario::new(Plan { compresses: arguments.compression, ..plan })
+    };
     if let Some(path) = &arguments.plan
         && let Err(error) = store(&plan, path)
     {

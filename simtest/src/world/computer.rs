@@ -43,6 +43,8 @@ pub(super) struct Computer {
     rots: Vec<Rot>,
     /// Whether its disk has lost what it said that it had synced.
     forgot: bool,
+    /// Whether its `IDENTITY` may be corrupt, which excuses an exit that names that file.
+    has_corrupt_identity: bool,
     /// Why its last process ended by itself, if one did.
     refusal: Option<String>,
     /// Whether its member is to leave the cluster: it ends then by itself, for good.
@@ -92,6 +94,7 @@ impl Computer {
             disk_times,
             rots: Vec::new(),
             forgot: false,
+            has_corrupt_identity: false,
             refusal: None,
             leaves: false,
             is_copying: false,
@@ -169,7 +172,7 @@ impl Computer {
                 coverage.count("stops");
                 self.leave(now_ms + down_ms);
             }
-            (Err(error), _) if excused => {
+            (Err(error), _) if excused || self.is_about_identity(&error.to_string()) => {
                 self.note_refusal(&error.to_string(), coverage);
                 self.leave(now_ms + RESTART_MS);
             }
@@ -265,6 +268,25 @@ impl Computer {
         reset(&mut self.settings);
         (self.noise, self.sets_range_policy, self.resets_policies) = (None, false, true);
         self.start_ms = Some(now_ms);
+    }
+
+    /// Ends the downtime of a member that is off.
+    pub(super) fn start_at(&mut self, start_ms: u64) {
+        assert!(self.is_off(), "member {} is running", self.host - 1);
+        self.start_ms = Some(start_ms);
+    }
+
+    pub(super) fn set_corrupt_identity(&mut self, is_corrupt: bool) {
+        (self.has_corrupt_identity, self.refusal) = (is_corrupt, None);
+    }
+
+    /// Whether a process has exited because of its corrupt `IDENTITY`.
+    pub(super) fn has_rejected_identity(&self) -> bool {
+        self.refusal().is_some_and(|reason| self.is_about_identity(reason))
+    }
+
+    fn is_about_identity(&self, reason: &str) -> bool {
+        self.has_corrupt_identity && reason.contains("IDENTITY")
     }
 
     /// Whether its process has come to accept clients.

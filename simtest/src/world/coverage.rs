@@ -135,6 +135,33 @@ const LASTING_FAULT_FLOORS: [(&str, u64); 9] = [
     ("timed_watches_resumed", 400),
 ];
 
+/// The same of repair worlds, of any shape.
+const REPAIR_FLOORS: [(&str, u64); 23] = [
+    ("rounds_files", 800),
+    ("rounds_scattered", 150),
+    ("rounds_last_copy", 150),
+    ("rounds_divergence", 150),
+    ("rounds_no_room", 50),
+    ("rounds_identity", 50),
+    ("rounds_destroyed", 50),
+    ("corrupt_value", 1_000),
+    ("corrupt_newest_segment", 200),
+    ("corrupt_other_segment", 200),
+    ("corrupt_log_end", 100),
+    ("corrupt_run", 100),
+    ("corrupt_table", 300),
+    ("corrupt_manifest", 100),
+    ("corrupt_current", 50),
+    ("corrupt_committed", 30),
+    ("corrupt_peers", 30),
+    ("rebuilds_checked", 500),
+    ("crashes_aimed_at_copy", 200),
+    ("crashes_aimed_at_mark", 200),
+    ("ends_in_recovery", 100),
+    ("replacements_in_a_repair", 200),
+    ("repair_reads_checked", 50_000),
+];
+
 /// Fewer seeds than these say nothing about floors.
 const SEEDS_MIN: u64 = 100;
 
@@ -164,6 +191,12 @@ impl Coverage {
     #[must_use]
     pub fn below_set_floor(&self, seeds: u64) -> Vec<String> {
         self.below(seeds, FLOORS.iter().chain(&SET_FLOORS))
+    }
+
+    /// The same for repair worlds.
+    #[must_use]
+    pub fn below_repair_floor(&self, seeds: u64) -> Vec<String> {
+        self.below(seeds, REPAIR_FLOORS.iter())
     }
 
     /// What else happened too rarely in worlds with compression.

@@ -6,7 +6,7 @@
 //!    `member`, and the `computer` that it runs on. 4. [`run`]: the loop that moves them all; `remains`: what is left by a
 //!    disk that lied; `installs`: what a new store must keep; `repairable`: where lasting rot is aimed.
 //!    `trace`: what is written down of it; `coverage`: what happened. `noise`: overload. `sets`: several replica sets.
-//!    `availability`: the last phase, in which requests are timed.
+//!    `availability`: the last phase, in which requests are timed. `repair`: worlds with lasting corruption.
 //!
 //! INVARIANTS
 //! * Nothing of a run depends on anything but its [`Scenario`]: in a program that answers the system's clocks and random
@@ -32,6 +32,7 @@ pub mod plan;
 mod process;
 mod range_policy;
 mod remains;
+mod repair;
 mod repairable;
 mod sets;
 pub mod system;
@@ -153,10 +154,21 @@ pub fn run(plan: &Plan, trace: &Trace) -> Report {
     run_phases(plan, None, trace)
 }
 
-/// The same with the availability phase, if `scenario` has one and all was well until then.
+/// The same with the availability phase, if `scenario` has one and all was well until then. A repair world runs its rounds instead.
 #[must_use]
 pub fn run_scenario(scenario: &Scenario, trace: &Trace) -> Report {
-    run_phases(&scenario.plan, scenario.availability.as_ref(), trace)
+    match &scenario.repair {
+        Some(rounds) => run_repair(&scenario.plan, rounds, trace),
+        None => run_phases(&scenario.plan, scenario.availability.as_ref(), trace),
+    }
+}
+
+fn run_repair(plan: &Plan, rounds: &[repair::Round], trace: &Trace) -> Report {
+    system::begin(plan.seed);
+    panics::watch();
+    let mut world = World::new(plan, trace.clone());
+    let failure = world.check_repair(plan, rounds).err();
+    report(plan, world, Vec::new(), panicked().or(failure))
 }
 
 fn run_phases(plan: &Plan, availability: Option<&Phase>, trace: &Trace) -> Report {
@@ -167,7 +179,6 @@ fn run_phases(plan: &Plan, availability: Option<&Phase>, trace: &Trace) -> Repor
         Ok((history, remains)) => (history, remains, None),
         Err(failure) => (History::default(), None, Some(failure)),
     };
-    let panicked = || panics::first().map(|panic| format!("something panicked: {panic}"));
     failure = panicked().or(failure);
     let options = checkers::Options {
         faults_end: Duration::from_millis(plan.calm_ms.max(world.replaced_ms)),
@@ -211,21 +222,30 @@ fn run_phases(plan: &Plan, availability: Option<&Phase>, trace: &Trace) -> Repor
         }
         failure = panicked().or(failure);
     }
-    let (digest, lines) = trace.digest();
-    let is_good = violations.is_empty() && failure.is_none();
     let mut tally = Tally::default();
     tally.add(&history);
+    Report { tally, judged, ..report(plan, world, violations, failure) }
+}
+
+fn panicked() -> Option<String> {
+    panics::first().map(|panic| format!("something panicked: {panic}"))
+}
+
+/// The report of a world that has ended, without the counts of its history.
+fn report(plan: &Plan, world: World, violations: Vec<Violation>, failure: Option<String>) -> Report {
+    let (digest, lines) = world.trace.digest();
+    let is_good = violations.is_empty() && failure.is_none();
     Report {
         seed: plan.seed,
         digest: format!("{digest:016x}"),
         lines,
         simulated_ms: system::now_ms(),
-        tally,
+        tally: Tally::default(),
         coverage: world.coverage,
-        judged,
+        judged: Judged::new(),
         violations,
         failure,
-        events: if is_good { Vec::new() } else { trace.recent() },
+        events: if is_good { Vec::new() } else { world.trace.recent() },
     }
 }
 

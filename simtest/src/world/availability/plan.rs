@@ -5,6 +5,7 @@ use serde::{Deserialize, Serialize};
 use super::topology::Topology;
 use crate::world::dice::Dice;
 use crate::world::plan::Times;
+use crate::world::repair::{Round, check_rounds};
 use crate::world::sets::SET_SIZE;
 use crate::world::{Delays, Plan};
 
@@ -18,18 +19,24 @@ pub struct Scenario {
     pub plan: Plan,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(in crate::world) availability: Option<Phase>,
+    /// The rounds of a repair world, which replace the plan's clients.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(in crate::world) repair: Option<Vec<Round>>,
 }
 
 impl Scenario {
     /// `plan` with the phase that its seed draws. There is none after a disk has ignored syncs.
     #[must_use]
     pub fn new(plan: Plan) -> Scenario {
-        Scenario { availability: allows_phase(&plan).then(|| Phase::new(&plan)), plan }
+        Scenario { availability: allows_phase(&plan).then(|| Phase::new(&plan)), repair: None, plan }
     }
 
     /// # Errors
-    /// Why the phase cannot follow the plan.
+    /// Why the phase or the repair rounds cannot follow the plan.
     pub fn check(&self) -> Result<(), String> {
+        if let Some(rounds) = &self.repair {
+            return check_rounds(self, rounds);
+        }
         let Some(phase) = &self.availability else { return Ok(()) };
         let problem = if !allows_phase(&self.plan) {
             "it does not combine with `lies_from_ms`"

@@ -1,0 +1,89 @@
+//! Checks a rebuilt store against the votes and entries that its member had before the corruption.
+//!
+//! `installs` reads the old store when it is marked, which is too late for a corrupt one.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use engine::log::GroupId;
+use engine::{Engine, Options};
+use serde_json::Value;
+
+use super::files;
+use crate::world::computer::Computer;
+use crate::world::coverage::Coverage;
+
+pub(super) struct Promises {
+    options: Options,
+    /// The least that each member must keep.
+    floors: BTreeMap<usize, BTreeMap<GroupId, Promise>>,
+    /// The members whose stores are marked to be replaced.
+    marked: BTreeSet<usize>,
+}
+
+#[derive(Debug, Clone, Copy, Default)]
+struct Promise {
+    term: u64,
+    /// The term and index of the last entry.
+    reach: (u64, u64),
+}
+
+impl Promises {
+    pub(super) fn new(options: Options) -> Promises {
+        Promises { options, floors: BTreeMap::new(), marked: BTreeSet::new() }
+    }
+
+    /// Reads the intact stores of one replica set. Entries beyond the reach of its majority may be dropped.
+    pub(super) fn record(&mut self, set: &[Computer]) -> Result<(), String> {
+        let stores = set.iter().map(|member| self.read(member)).collect::<Result<Vec<_>, _>>()?;
+        for (member, mut floors) in set.iter().zip(stores.clone()) {
+            for (group, floor) in &mut floors {
+                let mut reaches =
+                    Vec::from_iter(stores.iter().map(|store| store.get(group).map(|it| it.reach)));
+                reaches.sort_unstable();
+                floor.reach = floor.reach.min(reaches[(set.len() - 1) / 2].unwrap_or_default());
+            }
+            self.floors.insert(member.host - 1, floors);
+        }
+        Ok(())
+    }
+
+    /// A member that is replaced by a new one has nothing to keep.
+    pub(super) fn release(&mut self, member: usize) {
+        self.floors.remove(&member);
+    }
+
+    /// Call it at every tick, so that it sees a new store before a leader has written to it.
+    pub(super) fn check(&mut self, members: &[Computer], coverage: &mut Coverage) -> Result<(), String> {
+        for (at, floors) in &self.floors {
+            if files::is_marked(&*members[*at].disk.contents()) {
+                self.marked.insert(*at);
+            } else if self.marked.remove(at) {
+                coverage.count("rebuilds_checked");
+                let store = self.read(&members[*at])?;
+                for (group, old) in floors {
+                    let new = store.get(group).copied().unwrap_or_default();
+                    if new.term < old.term || new.reach < old.reach {
+                        return Err(format!(
+                            "a rebuild took member {at} in group {group} from {old:?} to {new:?}"
+                        ));
+                    }
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn read(&self, member: &Computer) -> Result<BTreeMap<GroupId, Promise>, String> {
+        let store = Engine::salvage(&files::snapshot(&*member.disk.contents()), &self.options);
+        let log = store
+            .map_err(|error| format!("the log of member {} does not open: {error}", member.host - 1))?
+            .log;
+        let promise = |group| {
+            let vote =
+                log.vote(group).map(|vote| serde_json::from_slice::<Value>(&vote).expect("a vote is JSON"));
+            let term = vote.map_or(0, |vote| vote["leader_id"]["term"].as_u64().expect("a vote has a term"));
+            (group, Promise { term, reach: log.bounds(group).unwrap_or_default().last })
+        };
+        Ok(log.groups().into_iter().map(promise).collect())
+    }
+}
