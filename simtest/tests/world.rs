@@ -6,7 +6,7 @@ use std::process::Command;
 use serde_json::{Value, json};
 use simtest::checkers::{GUARANTEES, OF_AVAILABILITY, OF_ONE_MEMBER, Options};
 use simtest::world::plan::{Fault, MoveRole, Outage, Timed};
-use simtest::world::{Coverage, Plan};
+use simtest::world::{Coverage, Plan, Scenario};
 
 /// What the program prints.
 fn simtest(arguments: &[&str]) -> Value {
@@ -273,6 +273,44 @@ fn lasting_rot_is_repaired_from_a_peer() {
     plan.sizes.segment_bytes = 64 << 10;
     let report = replay(&plan);
     assert!(report["coverage"]["rot_healed"].as_u64() > Some(0), "{report}");
+}
+
+/// Runs a repair world of three members with one round. Returns its coverage.
+fn repair_world(round: Value) -> Value {
+    let mut scenario = json!(Scenario::of_repair(&Plan::calm(1, 3)));
+    scenario["repair"] = json!([round]);
+    replay(&scenario)["coverage"].clone()
+}
+
+#[test]
+fn a_rebuild_keeps_the_last_copy_of_a_value_through_a_power_cut() {
+    let coverage = repair_world(json!({
+        "shape": "last_copy",
+        "victims": [
+            { "member": 0, "outage": "stop", "files": [["table", "deleted"]] },
+            { "member": 1, "values": [0] },
+            { "member": 2, "values": [0] },
+        ],
+        "crashes": [{ "member": 0, "trigger": "copy", "after": 10, "loses_power": true, "down_ms": 100 }],
+    }));
+    for what in ["corrupt_value", "power_cuts", "rebuilds_checked"] {
+        assert!(coverage[what].as_u64() > Some(0), "no {what}: {coverage}");
+    }
+}
+
+#[test]
+fn a_member_sets_aside_an_applied_entry_that_the_majority_has_lost() {
+    let coverage =
+        repair_world(json!({ "shape": "divergence", "victims": [{ "member": 0 }, { "member": 1 }] }));
+    assert!(coverage["installs"].as_u64() > Some(0), "{coverage}");
+}
+
+#[test]
+fn members_repair_drawn_corruption() {
+    let summary = simtest(&["seeds", "7..8", "--members", "3", "--repair"]);
+    for what in ["rounds_files", "rounds_scattered", "rounds_no_room", "rebuilds_checked"] {
+        assert!(summary["coverage"][what].as_u64() > Some(0), "no {what}: {summary}");
+    }
 }
 
 #[test]

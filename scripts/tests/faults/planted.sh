@@ -6,7 +6,7 @@
 #
 # Seeds are tried from --from on (default: the time in seconds, so they are not those that the code was mended by) until
 # one fails, in worlds of one member and one raft group unless the patch says `members: N` and `groups: N` or `sets: N`, and
-# without a noisy client unless it says `noisy: yes`; likewise `compression: yes`. Prints that seed and what was wrong, and fails if a bug was not caught, or if a world
+# without a noisy client unless it says `noisy: yes`; likewise `compression: yes` and `repair: yes`. Prints that seed and what was wrong, and fails if a bug was not caught, or if a world
 # fails without one. The copy and what is built of it stay under target/planted. env: PROFILE (sim, which keeps assertions; release takes what is built).
 set -euo pipefail
 # shellcheck source=scripts/lib.sh
@@ -47,20 +47,21 @@ packages=(-p simtest)
 (cd "$copy" && cargo build --quiet --profile "$PROFILE" "${packages[@]}")
 
 # The first seed that fails from $from on in a world of so many members and groups, with what is wrong; nothing if none does.
-failing() { # SEEDS MEMBERS GROUPS NOISY SETS COMPRESSION
+failing() { # SEEDS MEMBERS GROUPS NOISY SETS COMPRESSION REPAIR
   local summary shape=(--members "$2" --groups "$3")
   [ "$4" != yes ] || shape+=(--noisy)
   [ "$5" = 1 ] || shape+=(--sets "$5")
   [ "$6" != yes ] || shape+=(--compression)
+  [ "$7" != yes ] || shape+=(--repair)
   summary=$("$copy/target/$PROFILE/simtest" seeds "$from..$((from + $1))" "${shape[@]}" --jobs "$jobs" --until-failure 2>/dev/null) || true
   sed -n '/"failed": {$/,/}/s/^ *"\([0-9]*\)": "\(.*\)".*/\1 \2/p' <<<"$summary" | head -1
 }
 
-for world in "1 1 no 1 no" "3 1 no 1 no" "3 3 no 1 no" "1 1 yes 1 no" "6 1 no 2 no" "3 1 no 1 yes"; do
-  read -r members groups noisy sets compression <<<"$world"
-  found=$(failing 5 "$members" "$groups" "$noisy" "$sets" "$compression")
+for world in "1 1 no 1 no" "3 1 no 1 no" "3 3 no 1 no" "1 1 yes 1 no" "6 1 no 2 no" "3 1 no 1 yes" "3 1 no 1 no yes"; do
+  read -r members groups noisy sets compression repair <<<"$world"
+  found=$(failing 5 "$members" "$groups" "$noisy" "$sets" "$compression" "${repair:=no}")
   if [ -n "$found" ]; then
-    echo "without a bug, with members: $members, groups: $groups, noisy: $noisy, sets: $sets, compression: $compression: seed $found" >&2
+    echo "without a bug, with members: $members, groups: $groups, noisy: $noisy, sets: $sets, compression: $compression, repair: $repair: seed $found" >&2
     exit 1
   fi
 done
@@ -69,9 +70,9 @@ for name in "$@"; do
   # A patch that needs a cluster says of how many.
   members=$(sed -n 's/^members: //p' "$patches/$name.patch") groups=$(sed -n 's/^groups: //p' "$patches/$name.patch")
   noisy=$(sed -n 's/^noisy: //p' "$patches/$name.patch") sets=$(sed -n 's/^sets: //p' "$patches/$name.patch")
-  compression=$(sed -n 's/^compression: //p' "$patches/$name.patch")
+  compression=$(sed -n 's/^compression: //p' "$patches/$name.patch") repair=$(sed -n 's/^repair: //p' "$patches/$name.patch")
   [ -z "$sets" ] || members=$((3 * sets))
-  found=$(PLANTED=$name failing "$most" "${members:-1}" "${groups:-1}" "${noisy:-no}" "${sets:-1}" "${compression:-no}")
+  found=$(PLANTED=$name failing "$most" "${members:-1}" "${groups:-1}" "${noisy:-no}" "${sets:-1}" "${compression:-no}" "${repair:-no}")
   if [ -n "$found" ]; then
     printf '%-22s seed %s\n' "$name" "${found:0:160}"
   else
