@@ -136,7 +136,7 @@ const LASTING_FAULT_FLOORS: [(&str, u64); 9] = [
 ];
 
 /// The same of repair worlds, of any shape.
-const REPAIR_FLOORS: [(&str, u64); 23] = [
+const REPAIR_FLOORS: [(&str, u64); 24] = [
     ("rounds_files", 800),
     ("rounds_scattered", 150),
     ("rounds_last_copy", 150),
@@ -154,6 +154,7 @@ const REPAIR_FLOORS: [(&str, u64); 23] = [
     ("corrupt_current", 50),
     ("corrupt_committed", 30),
     ("corrupt_peers", 30),
+    ("stores_discarded", 10),
     ("rebuilds_checked", 500),
     ("crashes_aimed_at_copy", 200),
     ("crashes_aimed_at_mark", 200),

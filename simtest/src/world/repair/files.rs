@@ -29,6 +29,11 @@ pub(super) fn is_marked(disk: &dyn Disk) -> bool {
     disk.open("REBUILD").is_ok() || disk.open("JOINING").is_ok()
 }
 
+/// Whether there is neither an old store nor a new one.
+pub(super) fn is_discarded(disk: &dyn Disk) -> bool {
+    ["REBUILD", "CURRENT", "CURRENT.copy"].iter().all(|name| disk.open(name).is_err())
+}
+
 /// Whether a new store is being built.
 pub(super) fn is_copying(disk: &dyn Disk) -> bool {
     is_marked(disk) || names(disk).iter().any(|name| name.ends_with(".copy"))

@@ -2,7 +2,7 @@
 //!
 //! `installs` reads the old store when it is marked, which is too late for a corrupt one.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use engine::log::GroupId;
 use engine::{Engine, Options};
@@ -16,8 +16,8 @@ pub(super) struct Promises {
     options: Options,
     /// The least that each member must keep.
     floors: BTreeMap<usize, BTreeMap<GroupId, Promise>>,
-    /// The members whose stores are marked to be replaced.
-    marked: BTreeSet<usize>,
+    /// The members whose stores are marked to be replaced, and whether each has discarded its store.
+    marked: BTreeMap<usize, bool>,
 }
 
 #[derive(Debug, Clone, Copy, Default)]
@@ -29,7 +29,7 @@ struct Promise {
 
 impl Promises {
     pub(super) fn new(options: Options) -> Promises {
-        Promises { options, floors: BTreeMap::new(), marked: BTreeSet::new() }
+        Promises { options, floors: BTreeMap::new(), marked: BTreeMap::new() }
     }
 
     /// Reads the intact stores of one replica set. Entries beyond the reach of its majority may be dropped.
@@ -50,14 +50,17 @@ impl Promises {
     /// A member that is replaced by a new one has nothing to keep.
     pub(super) fn release(&mut self, member: usize) {
         self.floors.remove(&member);
+        self.marked.remove(&member);
     }
 
     /// Call it at every tick, so that it sees a new store before a leader has written to it.
     pub(super) fn check(&mut self, members: &[Computer], coverage: &mut Coverage) -> Result<(), String> {
         for (at, floors) in &self.floors {
-            if files::is_marked(&*members[*at].disk.contents()) {
-                self.marked.insert(*at);
-            } else if self.marked.remove(at) {
+            let disk = members[*at].disk.contents();
+            if files::is_marked(&*disk) {
+                *self.marked.entry(*at).or_default() |= files::is_discarded(&*disk);
+            } else if let Some(has_discarded) = self.marked.remove(at) {
+                coverage.count_if("stores_discarded", has_discarded);
                 coverage.count("rebuilds_checked");
                 let store = self.read(&members[*at])?;
                 for (group, old) in floors {
