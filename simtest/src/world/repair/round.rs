@@ -133,6 +133,9 @@ impl Driver<'_> {
             self.corrupt_files(victim);
             let member = &mut self.world.members[victim.member];
             if round.shape == Shape::NoRoom {
+                // A world's reserve could hold a whole store. It may be absent already.
+                let _ = member.disk.contents().remove(engine::log::RESERVE);
+                files::write_back(&*member.disk.contents());
                 member.disk.set_room(Some(ROOM_BYTES));
             }
             if victim.outage.is_some() {
