@@ -255,7 +255,7 @@ spec:
         helm.sh/chart: keelson-operator-0.1.2
       annotations:
         # A change of its configuration starts it anew.
-        checksum/config: fd62e759e385816f81e5c4d7ddf1092efd1b1ec84a42059486fb40fc31e2ca5b
+        checksum/config: 4a90183089e96a2859eef1c4961f29e8504a662e79e898d19faad197e019016f
         example.com/team: platform
     spec:
       serviceAccountName: keelson-operator

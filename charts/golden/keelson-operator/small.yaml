@@ -174,7 +174,7 @@ spec:
         helm.sh/chart: keelson-operator-0.1.2
       annotations:
         # A change of its configuration starts it anew.
-        checksum/config: 69fd63ffb3561e4f4e4b26f3ee257ecd340613120afe00396f88bda17e243366
+        checksum/config: 6627dc480f78630a0bf0726675588252078b05a04c4c877077d9f27a3f06dbb7
     spec:
       serviceAccountName: keelson-operator
       securityContext:
