@@ -86,6 +86,9 @@ pub(crate) struct HomeState {
     pub(crate) removed: BTreeMap<u64, Vec<String>>,
     /// The store of each member that has told it, by the member's id. A member with another one lost its data. Also see `forks`.
     pub(crate) stores: BTreeMap<u64, u64>,
+    /// Whether the cluster began with a restore or an import. Only backups read it: releases up to 5bcff03 drop it, so members may differ.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub(crate) imported: bool,
     /// Every voter has the log up to this raft index, durably: nobody will ask for it.
     pub(crate) log_floor: u64,
     /// The format version in use.
@@ -152,6 +155,7 @@ impl Default for HomeState {
             members: BTreeMap::new(),
             removed: BTreeMap::new(),
             stores: BTreeMap::new(),
+            imported: false,
             log_floor: 0,
             cluster_version: FormatVersion::default(),
             policy: None,

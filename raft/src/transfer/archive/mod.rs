@@ -145,6 +145,12 @@ impl Archive {
         self.stored.home.member_stores()
     }
 
+    /// Whether the cluster began with a restore or an import. Releases up to 5bcff03 neither record nor keep that.
+    #[must_use]
+    pub fn was_imported(&self) -> bool {
+        self.stored.home.imported
+    }
+
     /// Each `--force-new-cluster` since the cluster was founded or restored: a random ID, and the last revision that is certainly that of
     /// the history before. Releases up to 26ac069 record none.
     #[must_use]

@@ -227,11 +227,12 @@ impl Import {
             self.end_batch()?;
         }
         self.end_compression();
+        // Leases, users and roles are there. The mark is left out, so that earlier releases derive the same cluster ID.
+        self.checksum.update(&self.stored.encode());
+        self.stored.home.imported = true;
         self.flush()?;
         self.engine.rewrite_manifest()?;
         self.engine.log().note_end()?;
-        // Leases, users and roles are there.
-        self.checksum.update(&self.stored.encode());
         self.identity.origin.begins_with(self.checksum.clone().finalize());
         self.identity.store(&*self.disk)?;
         Ok(self.stored.home.revision)

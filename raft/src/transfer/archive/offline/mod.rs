@@ -45,6 +45,8 @@ pub struct Recovered {
     pub wall_time_ms: u64,
     /// As [`Archive::stores`].
     pub stores: BTreeMap<u64, u64>,
+    /// As [`Archive::was_imported`].
+    pub was_imported: bool,
     /// As [`Archive::forks`].
     pub forks: BTreeMap<u64, i64>,
     /// For each set, the revision up to which its survivor has every write; `None` without a survivor.
@@ -199,6 +201,7 @@ impl Survivors {
             highest: end.revision,
             wall_time_ms: end.wall_time_ms,
             stores: end.member_stores(),
+            was_imported: end.imported,
             forks: end.forks(),
             sets,
             unapplied: self
