@@ -4,7 +4,7 @@
 //! `scripts/upgrade/api.py` generates the included files. Their functions are private and unused, so no code is generated for them.
 //!
 //! `file_format` checks the file format pages of the manual against what a release wrote, and `charts` the values of the Helm
-//! charts. [`surface`] serves the tests of the crates that have a binary.
+//! charts. `embedded` opens a store of the released library. [`surface`] serves the tests of the crates that have a binary.
 
 #![allow(
     unused,
@@ -39,12 +39,21 @@ mod release_26ac069 {
     include!("../releases/26ac069/api.rs");
 }
 
+#[cfg(test)]
+mod release_5bcff03 {
+    include!("../releases/5bcff03/api.rs");
+}
+
 #[warn(unused, clippy::all)]
 pub mod surface;
 
 #[cfg(test)]
 #[warn(unused, clippy::all)]
 mod charts;
+
+#[cfg(test)]
+#[warn(unused, clippy::all)]
+mod embedded;
 
 #[cfg(test)]
 #[warn(unused, clippy::all)]

@@ -232,6 +232,9 @@ class Api:
                 given = (self.render(module, it, this, opaque) for it in node.named_children[-1].named_children)
                 arguments = dict(zip(names, given, strict=True))
                 return re.sub(r"\w+", lambda name: arguments.get(name[0], name[0]), self.render(module, field(node, "type")))
+            if item in self.items and item not in self.public:
+                # Users can name it only through an alias.
+                return "_"
         if is_length or node.type in ("type_identifier", "scoped_type_identifier") and not is_binding:
             if text(node) == "Self":
                 return this or "Self"

@@ -1,0 +1,28 @@
+//! A store of the released library, in format 5, opens with all its history and takes more commits.
+
+#![allow(clippy::disallowed_methods, reason = "reads files of the repository for tests")]
+
+mod fixture;
+
+use std::process::Command;
+
+use engine::{Db, DbOptions};
+
+use crate::surface::release_file;
+
+#[test]
+fn a_store_with_keyspaces_opens_and_continues() {
+    let (dir, archive) = (tempfile::tempdir().unwrap(), release_file("5bcff03", "embedded.tar.gz"));
+    assert!(Command::new("tar").arg("-xzf").arg(archive).current_dir(&dir).status().unwrap().success());
+    let open = || Db::open(dir.path().join("store"), DbOptions::default()).unwrap();
+    let (db, recorded) = (open(), std::fs::read_to_string(dir.path().join("record.txt")).unwrap());
+    assert_eq!(db.keyspace_names().unwrap(), ["user", "users"]);
+    assert_eq!(fixture::record(&db).unwrap(), recorded);
+
+    let current = fixture::create(&dir.path().join("current")).unwrap();
+    for db in [&db, &current] {
+        fixture::change(db, "later").unwrap();
+    }
+    db.close().unwrap();
+    assert_eq!(fixture::record(&open()).unwrap(), fixture::record(&current).unwrap());
+}

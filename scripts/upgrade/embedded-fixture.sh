@@ -1,0 +1,27 @@
+#!/usr/bin/env bash
+# Writes compat/releases/COMMIT/embedded.tar.gz: a store that the release's library wrote and did not close, and what it read from it.
+#
+#   scripts/upgrade/embedded-fixture.sh COMMIT
+#
+# Builds that library from git.
+set -euo pipefail
+# shellcheck source=scripts/lib.sh
+. "$(dirname "$0")/../lib.sh"
+[[ $# = 1 && -d $ROOT/compat/releases/$1 ]] || usage
+WORK=$(mktemp -d)
+trap 'rm -rf "$WORK"' EXIT
+git -C "$ROOT" archive "$1" | tar -x -C "$WORK"
+cd "$WORK"
+mkdir -p engine/examples/fixture
+cp "$ROOT/compat/src/embedded/fixture.rs" engine/examples/fixture/
+cat >engine/examples/fixture/main.rs <<'RUST'
+//! Exits without closing the store.
+mod fixture;
+fn main() -> engine::Result<()> {
+    let db = fixture::create("store".as_ref())?;
+    print!("{}", fixture::record(&db)?);
+    std::process::exit(0)
+}
+RUST
+cargo run --quiet --locked --target-dir target -p engine --example fixture >record.txt
+tar --owner=0 --group=0 --numeric-owner -czf "$ROOT/compat/releases/$1/embedded.tar.gz" record.txt store
