@@ -2,6 +2,7 @@
 
 use std::ffi::OsString;
 use std::fmt::Write as _;
+use std::num::NonZeroUsize;
 use std::path::{Path, PathBuf};
 
 use clap::Parser;
@@ -46,6 +47,9 @@ struct Flags {
     /// Keep only the N backups with the newest data, and this one
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
     keep: Option<u32>,
+    /// Back up a cluster that has started empty since the earlier backups, and let it displace them. Pass it once, never in a periodic job
+    #[arg(long, conflicts_with_all = ["list", "check"])]
+    accept_fresh_start: bool,
     /// Encrypt to this age public key (age1...); repeatable
     #[arg(long, value_name = "KEY", conflicts_with_all = ["list", "check"])]
     recipient: Vec<String>,
@@ -86,6 +90,9 @@ pub(super) fn run(words: &[OsString]) -> Result<String, Failure> {
     flags.identity.reject("is for --check; to encrypt, pass --recipient or --recipients-file")?;
     let mut how = SaveOptions::default();
     (how.rate, how.is_clean) = (flags.rate, flags.clean);
+    how.accepts_fresh_start = flags.accept_fresh_start;
+    // The disk may be full.
+    how.thin_to = flags.keep.and_then(|keep| NonZeroUsize::new(keep as usize));
     if !flags.recipient.is_empty() || !flags.recipients_file.is_empty() {
         how.recipients = Some(Recipients::load(&flags.recipient, &flags.recipients_file).map_err(failed)?);
     }
@@ -93,19 +100,14 @@ pub(super) fn run(words: &[OsString]) -> Result<String, Failure> {
         return save_offline(&flags, &how);
     }
     let mut catalogue = Catalogue::open(&flags.to).map_err(failed)?;
-    // Before --keep removes anything.
     catalogue.check_kind(how.recipients.is_some()).map_err(failed)?;
     warn(&catalogue);
     let mut progress = Progress::new();
     let mut told = |at: backup::Progress| progress.tell("copying", at.copied, Unit::Bytes(at.new));
-    let mut gone = 0;
+    let before = catalogue.backups().len();
     let saved = super::block_on(async {
         let mut options = flags.store.store();
         let mut client = Client::connect(&options).await?;
-        if let Some(keep) = flags.keep {
-            // Before, too: the disk may be full.
-            gone = catalogue.thin(keep as usize).map_err(failed)?;
-        }
         let saved = loop {
             match backup::save_cluster_with(&client, &options, &mut catalogue, &how, &mut told).await {
                 // A member may lag or have corrupt data, and another not.
@@ -146,6 +148,11 @@ pub(super) fn run(words: &[OsString]) -> Result<String, Failure> {
             "keelson: warning: a member had no quorum, so the backup may lack writes that other members acknowledged"
         );
     }
+    if flags.accept_fresh_start && !backup.is_fresh_start() {
+        eprintln!(
+            "keelson: warning: --accept-fresh-start was not needed; remove it, or a cluster that loses its data will displace these backups"
+        );
+    }
     warn_if_stale(&catalogue);
     let histories: Vec<_> =
         catalogue.standings().iter().filter(|(_, it)| !it.is_stale).map(|(_, it)| it.history).collect();
@@ -159,7 +166,8 @@ pub(super) fn run(words: &[OsString]) -> Result<String, Failure> {
     }
     let mut text = format!("{}, {} copied\n", line(&backup), bytes(copied_bytes));
     if let Some(keep) = flags.keep {
-        gone += catalogue.prune(keep as usize).map_err(failed)?;
+        catalogue.prune(keep as usize).map_err(failed)?;
+        let gone = before + 1 - catalogue.backups().len();
         let _ = writeln!(text, "old backups removed: {gone}");
     }
     Ok(text)
@@ -269,10 +277,14 @@ pub(super) fn check_all(
 }
 
 fn list(catalogue: &Catalogue) -> String {
-    let lines = catalogue.standings().into_iter().map(|(backup, standing)| {
+    let fresh_start = catalogue.backups().iter().rposition(Backup::is_fresh_start).unwrap_or(0);
+    let lines = catalogue.standings().into_iter().enumerate().map(|(at, (backup, standing))| {
         let stale = if standing.is_stale { ", stale" } else { "" };
-        let abandoned =
-            if standing.is_abandoned { ", predates a restore or a forced new cluster" } else { "" };
+        let abandoned = match standing.is_abandoned {
+            true if at < fresh_start => ", predates a fresh start",
+            true => ", predates a restore or a forced new cluster",
+            false => "",
+        };
         format!("{}{stale}{abandoned}\n", line(backup))
     });
     lines.collect()

@@ -114,6 +114,12 @@ fn open(flags: &Flags) -> Result<Catalogue, Failure> {
             newest.time()
         );
     }
+    if let Some(displaced) = catalogue.displaced().filter(|_| flags.at.is_none()) {
+        eprintln!(
+            "keelson: warning: the newest backup is of a cluster that started empty; for the data before that, restore with --at {}",
+            displaced.restore_point(displaced.revision)
+        );
+    }
     Ok(match flags.at.and_then(|moment| moment.backup_ms) {
         Some(made_ms) => catalogue.with_backup(made_ms),
         None => catalogue,

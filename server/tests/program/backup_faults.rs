@@ -136,6 +136,63 @@ async fn older_data_replaces_newer_only_in_a_forced_cluster() {
 }
 
 #[tokio::test]
+async fn an_emptied_or_foreign_cluster_displaces_no_backup() {
+    const EMPTIED: &str = "does not continue the data";
+    let (place, client_port, peer_port) = (Place::new(), port(), port());
+    std::fs::create_dir(place.path("tmp")).unwrap();
+    let address = SocketAddr::from(([127, 0, 0, 1], client_port));
+    let start_empty = |flags: &[&str]| {
+        _ = std::fs::remove_dir_all(place.path("data"));
+        Running::ready(keelson(&member(&place.path("."), client_port, peer_port)).args(flags)).0
+    };
+    let kinds = [("plain", "", ""), ("enc", "--recipients-file a.pub", "--identity a")];
+    let backup = |flags: &str, want: Result<&str, &str>| {
+        for (to, public, _) in kinds {
+            let before = want.is_err().then(|| place.files(to));
+            expect(place.run(&format!("backup --endpoints {address} --to {to} {public} {flags}")), want);
+            assert!(before.is_none_or(|before| before == place.files(to)), "{flags} has changed {to}");
+        }
+    };
+    let restores = |revision: i64| {
+        for (to, _, private) in kinds {
+            let restore = format!("restore --from {to} {private} --data-dir {to}{revision}");
+            expect(place.run(&restore), Ok(&format!("up to revision {revision} ")));
+        }
+    };
+    let original = start_empty(&[]);
+    for _ in 0..2 {
+        put(&connect(address).await, "k", "real".into()).await;
+        backup("", Ok("copied"));
+    }
+    drop(original);
+
+    let foreign = start_empty(&["--initial-cluster-token=other"]);
+    for flags in ["--keep 1", "--keep 1 --accept-fresh-start"] {
+        backup(flags, Err("the location holds backups of cluster"));
+    }
+    drop(foreign);
+
+    let emptied = start_empty(&[]);
+    backup("--keep 2", Err(EMPTIED));
+    for _ in 0..3 {
+        put(&connect(address).await, "k", "overtakes".into()).await;
+    }
+    for flags in ["", "--keep 1", "--clean"] {
+        backup(flags, Err(EMPTIED));
+    }
+    emptied.end("TERM");
+    backup("--from-data-dir data", Err(EMPTIED));
+    restores(3);
+
+    let _fresh = start_empty(&[]);
+    backup("--accept-fresh-start", Ok("copied"));
+    expect(place.run("backup --to plain --list"), Ok("predates a fresh start"));
+    restores(1);
+    backup("--keep 1", Ok("removed: 3"));
+    backup("--accept-fresh-start", Ok("was not needed"));
+}
+
+#[tokio::test]
 async fn the_printed_restore_point_gives_other_members_the_same_cluster() {
     let place = Place::new();
     let (_member, address) = start(&place, &[]);

@@ -146,6 +146,10 @@ async fn two_sets_are_backed_up_as_one_and_restored() {
     );
     expect(keelson(&format!("check {root}/imported/m3")), Ok(" 2 keys"));
 
+    let emptied = Six { dir: &dir.path().join("emptied"), ports }.start();
+    expect(keelson(&backup), Err("does not continue the data"));
+    drop(emptied);
+
     let restored = Six { dir: &dir.path().join("restored"), ports };
     for n in ORDER {
         expect(

@@ -144,6 +144,13 @@ fn backups_go_to_s3_and_come_back() {
             Ok("up to revision 6"),
         );
     });
+    objects.lock().retain(|name, _| !name.contains("LOCK"));
+    served(async |emptied| {
+        let before = named("main/");
+        let backup = format!("backup --to s3://bucket/main --keep 1 --endpoints {}", emptied.client);
+        expect(keelson(&backup), Err("does not continue the data"));
+        assert_eq!(named("main/"), before);
+    });
     let data = dir.path().join("new/data").display().to_string();
     expect(
         keelson(&format!("restore --from s3://bucket/main --at 3 --data-dir {data}")),

@@ -5,6 +5,7 @@
 //!
 //! INVARIANT: a `.backup` is written last and removed first. So whatever was interrupted, each one that is there is whole.
 
+mod continuity;
 mod encrypted;
 mod histories;
 mod read;

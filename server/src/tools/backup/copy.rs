@@ -55,7 +55,7 @@ impl Copier<'_> {
         let copied_bytes = self.transfer(wanted).await?;
         let Verified { archive, clocks, tainted } =
             self.catalogue.checkpoints(self.backup, |_| true)?.verify(&unverified)?;
-        self.backup.describe(&archive, clocks);
+        self.admit(&archive, clocks)?;
         self.backup.verified =
             self.backup.files.iter().all(|file| is_own(&file.stored) || !tainted.contains_key(&file.name));
         warn_tainted(&tainted);
@@ -75,7 +75,7 @@ impl Copier<'_> {
             // So that the member finds the corruption too, and repairs it.
             self.verify_on_members(&listed).await?;
         }
-        opened.map(|opened| self.backup.describe(&opened.archive, opened.clocks))?;
+        opened.map(|opened| self.admit(&opened.archive, opened.clocks))??;
         let mut wanted =
             share_encrypted(listed, &mut self.sources, self.backup, self.catalogue, recipients).await?;
         let unverified = self.verify_on_members(&wanted).await?;
@@ -93,10 +93,16 @@ impl Copier<'_> {
         self.check_current()?;
         let unverified = self.verify_on_members(&listed).await?;
         let staged = self.stage().await?;
-        close(self.sources).await;
+        close(std::mem::take(&mut self.sources)).await;
         let Verified { archive, clocks, .. } = remote::blocking(move || staged.verify(&unverified)).await?;
-        self.backup.describe(&archive, clocks);
+        self.admit(&archive, clocks)?;
         Ok(clean::write(archive, self.backup, self.catalogue, self.how, self.told).await?)
+    }
+
+    /// Records what the checkpoints contain, and checks that the location may take it.
+    fn admit(&mut self, archive: &raft::Archive, clocks: raft::Clocks) -> Result<()> {
+        self.backup.describe(archive, clocks);
+        self.catalogue.admit(self.backup, self.how.accepts_fresh_start)
     }
 
     /// A directory without `CURRENT` could open as a new store.

@@ -1,7 +1,7 @@
 //! Each file of an encrypted backup is one age file. It is encrypted on its way to the destination, and decrypted in memory as it is read.
 //!
 //! INVARIANT: no checksum of plaintext is stored in clear, since it would confirm a guess. A table's content name has one, and so has the ID
-//! of a restored cluster: see [`content_id`] and [`conceal`].
+//! of a restored cluster: see [`content_id`] and [`Backup::concealed`](super::Backup::concealed).
 
 use std::io::{self, BufReader, BufWriter, IoSlice, Read, Seek, SeekFrom, Write as _};
 use std::sync::Arc;
@@ -10,11 +10,10 @@ use age::DecryptError;
 use age::stream::{StreamReader, StreamWriter};
 use engine::disk::File;
 use parking_lot::Mutex;
-use ring::digest::{SHA256, digest};
 
 use super::Result;
 use super::catalogue::{Catalogue, Part};
-use super::entry::{Backup, Stored};
+use super::entry::{Stored, hash};
 use super::keys::{Identities, Recipients};
 use super::storage::{Decrypt, corrupt};
 
@@ -31,18 +30,6 @@ impl Catalogue {
 pub(super) fn content_id(recipients: &Recipients, store: u64, content: &str, bytes: u64) -> String {
     let keys: Vec<&str> = recipients.keys.keys().map(String::as_str).collect();
     format!("{:032x}", hash(&format!("{store} {content} {bytes} {}", keys.join(" "))))
-}
-
-/// Reduces the IDs in an entry to what comparing backups needs.
-pub(super) fn conceal(backup: &mut Backup) {
-    backup.cluster_id &= u64::MAX << 32;
-    for store in backup.stores.values_mut() {
-        *store = (hash(&store.to_string()) >> 96) as u64;
-    }
-}
-
-fn hash(text: &str) -> u128 {
-    u128::from_be_bytes(*digest(&SHA256, text.as_bytes()).as_ref().first_chunk().expect("32 bytes"))
 }
 
 /// A file on its way to the destination.

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use jiff::Timestamp;
 use raft::sets::{FIRST_SET, SetId};
+use ring::digest::{SHA256, digest};
 use serde::{Deserialize, Serialize};
 
 use super::names::{self, AGE, ENCRYPTED, ENDING, Listed, TIME};
@@ -50,6 +51,12 @@ pub struct Backup {
     /// See [`raft::Archive::forks`].
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(super) forks: BTreeMap<u64, i64>,
+    /// See [`raft::Archive::was_imported`].
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) imported: bool,
+    /// Whether it was added only because the operator accepted a fresh start.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) fresh_start: bool,
     /// Whether a quorum confirmed that it has every write from before `made_ms`; `None` if a member did not say.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) confirmed: Option<bool>,
@@ -141,6 +148,12 @@ impl Backup {
         self.verified || self.clean
     }
 
+    /// Whether it needed [`SaveOptions::accepts_fresh_start`](super::SaveOptions::accepts_fresh_start).
+    #[must_use]
+    pub fn is_fresh_start(&self) -> bool {
+        self.fresh_start
+    }
+
     /// The value of `--at` that restores `revision` from this backup.
     #[must_use]
     pub fn restore_point(&self, revision: i64) -> String {
@@ -160,6 +173,23 @@ impl Backup {
         (self.forks, self.clocks) = (archive.forks(), Some(clocks));
         (self.revision, self.oldest) = (archive.revision(), archive.oldest());
         (self.changed_ms, self.stores) = (archive.wall_time_ms(), archive.stores());
+        self.imported = archive.was_imported();
+    }
+
+    /// Reduces the IDs of an encrypted backup to what comparing backups needs.
+    pub(super) fn concealed(mut self) -> Backup {
+        if self.is_encrypted() {
+            self.cluster_id &= u64::MAX << 32;
+            for store in self.stores.values_mut() {
+                *store = (hash(&store.to_string()) >> 96) as u64;
+            }
+        }
+        self
+    }
+
+    /// Whether some member has the same store in both.
+    pub(super) fn has_store_of(&self, other: &Backup) -> bool {
+        self.stores.iter().any(|(member, store)| other.stores.get(member) == Some(store))
     }
 
     /// Validates its format, and the files that it lists.
@@ -227,6 +257,11 @@ impl Backup {
     }
 }
 
+/// The first half of a SHA-256.
+pub(super) fn hash(text: &str) -> u128 {
+    u128::from_be_bytes(*digest(&SHA256, text.as_bytes()).as_ref().first_chunk().expect("32 bytes"))
+}
+
 /// Converts milliseconds since 1970.
 pub(super) fn timestamp(time_ms: u64) -> Timestamp {
     i64::try_from(time_ms).ok().and_then(|ms| Timestamp::from_millisecond(ms).ok()).unwrap_or_default()
@@ -249,6 +284,8 @@ pub(super) fn empty(number: u64, made_ms: u64, cluster_id: u64) -> Backup {
         oldest: 0,
         stores: BTreeMap::new(),
         forks: BTreeMap::new(),
+        imported: false,
+        fresh_start: false,
         confirmed: None,
         clocks: None,
         verified: false,

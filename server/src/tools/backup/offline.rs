@@ -9,7 +9,6 @@ use engine::disk::{DirDisk, Disk, ShadowDisk};
 use raft::{Recovered, Survivors};
 
 use super::catalogue::Catalogue;
-use super::encryption::conceal;
 use super::entry::{Backup, OfflineMode};
 use super::meter::Progress;
 use super::save::next_backup;
@@ -68,10 +67,10 @@ impl DataDirs {
         let (copied_bytes, recovered) = clean::write_with(fill, &mut backup, catalogue, how, told).await?;
         (backup.oldest, backup.revision) = (recovered.oldest, recovered.revision);
         (backup.changed_ms, backup.stores) = (recovered.wall_time_ms, recovered.stores.clone());
-        backup.forks = recovered.forks.clone();
-        if encrypts {
-            conceal(&mut backup);
-        }
+        (backup.forks, backup.imported) = (recovered.forks.clone(), recovered.was_imported);
+        // If its files cannot be removed now, the next backup does that.
+        catalogue.admit(&mut backup, how.accepts_fresh_start).inspect_err(|_| _ = catalogue.tidy())?;
+        let backup = backup.concealed();
         catalogue.add(backup.clone())?;
         Ok((Saved { backup, copied_bytes }, recovered))
     }

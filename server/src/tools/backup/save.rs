@@ -1,5 +1,7 @@
 //! Takes one more backup: opens a checkpoint of each replica set at once, has `copy` store and verify them, and adds the entry.
 
+use std::collections::BTreeSet;
+use std::num::NonZeroUsize;
 use std::time::Duration;
 
 use futures_util::future::try_join_all;
@@ -9,13 +11,12 @@ use tonic::Code;
 use super::catalogue::Catalogue;
 use super::checkpoints::Unusable;
 use super::copy::{Copier, CopyError};
-use super::encryption::conceal;
 use super::entry::{Backup, empty};
 use super::keys::Recipients;
 use super::meter::Progress;
-use super::sharing::with_stored_names;
+use super::sharing::{Lists, with_stored_names};
 use super::source::{Source, unusable};
-use super::{BackupError, Result, sets};
+use super::{BackupError, Result, remote, sets};
 use crate::client::{Client, ClientError, ClientOptions};
 use crate::util::clock;
 
@@ -34,6 +35,11 @@ pub struct SaveOptions {
     pub recipients: Option<Recipients>,
     /// Leaves out all remains of compacted data. Such a backup is staged in `TMPDIR`, shares no file, and has no times of changes.
     pub is_clean: bool,
+    /// Adds the backup even if its cluster neither continues the location's data nor began with a restore or an import.
+    pub accepts_fresh_start: bool,
+    /// Makes room before the copy: [thins](Catalogue::thin) the location to this many backups, if the running cluster is known by then
+    /// to belong there. They stay deleted if the copy fails.
+    pub thin_to: Option<NonZeroUsize>,
     /// Replaces this host's clock: milliseconds since 1970.
     pub wall_clock: Option<fn() -> u64>,
 }
@@ -151,7 +157,7 @@ async fn store(
     let listed: Vec<_> =
         sources.iter().map(|source| with_stored_names(source, &backup)).collect::<Result<_>>()?;
     let mut backup = backup.with_format(sets, encrypts);
-    catalogue.tidy()?;
+    prepare(&mut sources, &listed, &mut backup, catalogue, how).await?;
     let confirmations = try_join_all(sources.iter_mut().map(Source::is_confirmed)).await?;
     backup.confirmed = if confirmations.contains(&Some(false)) {
         Some(false)
@@ -165,12 +171,38 @@ async fn store(
         Err(CopyError::Checkpoints(error)) => return Err(unusable(error)),
         Err(CopyError::Backup(error)) => return Err(error),
     };
-    if encrypts {
-        conceal(&mut backup);
-    }
+    let backup = backup.concealed();
     catalogue.add(backup.clone())?;
     catalogue.finish_sharing()?;
     Ok(Ok(Saved { backup, copied_bytes }))
+}
+
+/// Makes room in the location. The copy checks that the backup belongs there, but too late for deleting others, and for a plain backup
+/// only after the transfer. So before a deletion or a full plain copy, this checks the metadata on the members.
+async fn prepare(
+    sources: &mut [Source],
+    listed: &Lists,
+    backup: &mut Backup,
+    catalogue: &mut Catalogue,
+    how: &SaveOptions,
+) -> Result<()> {
+    let keep = how.thin_to.map(NonZeroUsize::get).filter(|keep| *keep < catalogue.backups().len());
+    let is_full_plain_copy = !backup.is_encrypted() && !backup.clean && {
+        let copies = catalogue.copies();
+        !copies.is_empty() && !listed.iter().flatten().any(|file| copies.contains_key(&*file.stored))
+    };
+    // The copy reports checkpoints that do not open.
+    if (keep.is_some() || is_full_plain_copy || catalogue.displaced().is_some())
+        && sources.iter().all(|source| source.serves_ranges)
+        && let Ok(opened) = remote::verify(sources, BTreeSet::new(), None).await?
+    {
+        backup.describe(&opened.archive, opened.clocks);
+        catalogue.admit(backup, how.accepts_fresh_start)?;
+        if let Some(keep) = keep {
+            catalogue.thin(keep)?;
+        }
+    }
+    catalogue.tidy()
 }
 
 /// The next backup of `catalogue`, still without files. Fails if the location is for another cluster or kind.

@@ -1,7 +1,7 @@
 //! Orders a location's backups by their data, from the entries alone.
 //!
-//! A HISTORY is one sequence of revisions. A restore and `--force-new-cluster` each start a new one. A backup is STALE if an earlier one
-//! has newer data: later changes of the same history, or a history that has replaced its own.
+//! A HISTORY is one sequence of revisions. A restore, a fresh start and `--force-new-cluster` each start a new one. A backup is STALE if an
+//! earlier one has newer data: later changes of the same history, or a history that has replaced its own.
 //!
 //! INVARIANT: the first backup is not stale, and the last one that is not has the newest data.
 
@@ -15,7 +15,7 @@ use super::Catalogue;
 pub struct Standing {
     /// Equal for backups of the same history.
     pub history: usize,
-    /// Whether a restore or a forced new cluster has replaced its history.
+    /// Whether a restore, a fresh start or a forced new cluster has replaced its history.
     pub is_abandoned: bool,
     /// Whether an earlier backup has newer data.
     pub is_stale: bool,
@@ -106,10 +106,8 @@ impl Backup {
     /// Whether no restore lies between the two. Two restores of one moment have the same cluster ID, and an encrypted backup records
     /// only half of it. But a cluster remembers the stores of all its members, and a restored one has none of them.
     fn is_of_cluster(&self, other: &Backup) -> bool {
-        let has_common_store =
-            self.stores.iter().any(|(member, store)| other.stores.get(member) == Some(store));
-        self.cluster_id == other.cluster_id
-            && (has_common_store || self.stores.is_empty() || other.stores.is_empty())
+        let is_unknown = !self.fresh_start && (self.stores.is_empty() || other.stores.is_empty());
+        self.cluster_id == other.cluster_id && (self.has_store_of(other) || is_unknown)
     }
 
     /// Whether it is of the same history as the earlier backup `tip`.
