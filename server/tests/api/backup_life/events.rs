@@ -1,5 +1,6 @@
 //! The events of a life. Each begins and ends with all members serving.
 
+use std::num::NonZeroUsize;
 use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::Ordering;
@@ -23,7 +24,7 @@ impl Life {
     pub(super) async fn next_event(&mut self) {
         let (n, count) = (self.any_member(), self.random.usize(1..6));
         let has_peers = self.cluster.all().len() > 1;
-        match self.random.u32(..100) {
+        match self.random.u32(..108) {
             0..22 => self.write(count).await,
             22..44 => self.backup_any().await,
             44..52 => {
@@ -60,7 +61,9 @@ impl Life {
                 self.check_location();
                 self.prune(count);
             }
-            _ => self.restore_cluster().await,
+            95..100 => self.restore_cluster().await,
+            100..105 => self.start_other_cluster(n, false).await,
+            _ => self.start_other_cluster(n, true).await,
         }
     }
 
@@ -315,6 +318,53 @@ impl Life {
         for other in self.cluster.all().into_iter().filter(|other| *other != n) {
             self.cluster.replace(other).await;
         }
+    }
+
+    /// An empty cluster takes the members' addresses, and the periodic job reaches its member `n`. It has their flags, unless it is
+    /// foreign. Then the old directories return, or the operator restores the cluster or accepts the fresh start.
+    async fn start_other_cluster(&mut self, n: usize, is_foreign: bool) {
+        println!("start an empty cluster, foreign: {is_foreign}");
+        self.cluster.stop_all().await;
+        let (flags, reason) = if is_foreign {
+            ("--initial-cluster-token=other", "holds backups of cluster")
+        } else {
+            ("", "does not continue the data")
+        };
+        for n in self.cluster.all() {
+            let aside = self.cluster.dir(n).with_extension("old");
+            _ = std::fs::remove_dir_all(&aside);
+            std::fs::rename(self.cluster.dir(n), aside).unwrap();
+            self.cluster.begin(n, &self.cluster.all(), flags);
+        }
+        self.cluster.until_ready().await;
+        let accepts = !is_foreign && self.random.u32(..3) == 0;
+        if !accepts && self.random.bool() {
+            // It overtakes the backups, unless their revision was bumped.
+            let put = pb::PutRequest { key: "other".into(), ..Default::default() };
+            for _ in 0..self.model.newest().1.min(100) {
+                self.cluster.call(n, async |client| client.kv().put(put.clone()).await).await;
+            }
+        }
+        let mut how = self.options();
+        how.thin_to = NonZeroUsize::new(self.random.usize(..3));
+        let error = self.try_backup(n, &how).await.unwrap_err();
+        assert!(error.to_string().contains(reason), "{error}");
+        self.check_location();
+        if accepts {
+            println!("accept the fresh start");
+            self.model.branch(0, 1, 0);
+            (how.accepts_fresh_start, how.thin_to) = (true, None);
+            return self.try_backup(n, &how).await.unwrap();
+        }
+        if self.random.bool() {
+            return self.restore_cluster().await;
+        }
+        self.cluster.stop_all().await;
+        for dir in self.cluster.all().into_iter().map(|n| self.cluster.dir(n)) {
+            std::fs::remove_dir_all(&dir).unwrap();
+            std::fs::rename(dir.with_extension("old"), dir).unwrap();
+        }
+        self.cluster.start_all().await;
     }
 
     /// Restores the first member to any point, and the others to the point that it reports.
