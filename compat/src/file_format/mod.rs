@@ -26,8 +26,18 @@ const TEXT: &str = concat!(
 );
 
 /// Structures that occur in no fixture; only their offsets are checked.
-const NOT_IN_FIXTURES: [&str; 7] =
-    ["Checkpoint truncation", "COMMITTED", "KEPT", "Added run", "Run header", "Run footer", "Run block"];
+const NOT_IN_FIXTURES: [&str; 10] = [
+    "Log end summary",
+    "Summary group",
+    "Summary term",
+    "Checkpoint truncation",
+    "COMMITTED",
+    "KEPT",
+    "Added run",
+    "Run header",
+    "Run footer",
+    "Run block",
+];
 
 #[test]
 fn the_pages_decode_a_single_member() {

@@ -48,10 +48,10 @@ impl LostValue {
         self.pointer.len as usize
     }
 
-    /// The checksum of its stored bytes.
+    /// Where it is stored.
     #[must_use]
-    pub fn crc(&self) -> u32 {
-        self.pointer.crc
+    pub fn pointer(&self) -> &Pointer {
+        &self.pointer
     }
 
     /// Whether nothing is lost.
@@ -117,6 +117,16 @@ impl Engine {
     /// [`Error::Io`] and [`Error::Full`].
     pub fn rewrite_manifest(&self) -> Result<()> {
         self.maintenance.lock().manifest.rewrite()
+    }
+
+    /// The bytes at a pointer, without a check of their checksum; `None` if they cannot be read.
+    #[must_use]
+    pub fn unverified_bytes(&self, pointer: &Pointer) -> Option<Bytes> {
+        let _pin = self.pin();
+        match self.values.locate(pointer)? {
+            crate::log::Location::Memory(bytes) => Some(bytes),
+            crate::log::Location::File { file, .. } => read_unverified(&*file, pointer),
+        }
     }
 
     /// Lets merges read the tables again that they have excluded after a failed read.
@@ -208,4 +218,9 @@ pub(super) fn value_in(view: &View, compacted: i64, key: &[u8], at: Revision) ->
         found.filter(|version| version.modified() == at || is_adopted && version.modified() < at)
     };
     Ok(found.and_then(|version| version.value))
+}
+
+pub(super) fn read_unverified(file: &dyn crate::disk::File, pointer: &Pointer) -> Option<Bytes> {
+    let mut bytes = vec![0; pointer.len as usize];
+    file.read_at(pointer.offset.into(), &mut bytes).ok().map(|()| bytes.into())
 }

@@ -139,16 +139,25 @@ impl Scavenged {
     /// The stored bytes of a value; `None` if they are corrupt or cannot be read.
     #[must_use]
     pub fn stored_value(&self, value: &Value) -> Option<Bytes> {
-        let pointer = match value {
-            Value::Inline(bytes) => return Some(bytes.clone()),
-            Value::Pointer(pointer) => pointer,
-        };
+        match value {
+            Value::Inline(bytes) => Some(bytes.clone()),
+            Value::Pointer(pointer) => self.unverified_bytes(pointer).filter(|bytes| pointer.leads_to(bytes)),
+        }
+    }
+
+    /// As [`super::Engine::unverified_bytes`].
+    #[must_use]
+    pub fn unverified_bytes(&self, pointer: &Pointer) -> Option<Bytes> {
         let file = match pointer.file.as_run() {
             Some(uid) => self.disk.open(&crate::run::file_name(uid)).ok()?,
             None => self.log.file_of(pointer)?,
         };
-        let mut bytes = vec![0; pointer.len as usize];
-        file.read_at(pointer.offset.into(), &mut bytes).ok()?;
-        pointer.leads_to(&bytes).then(|| bytes.into())
+        super::mend::read_unverified(&*file, pointer)
+    }
+
+    /// The directory.
+    #[must_use]
+    pub fn disk(&self) -> &Arc<dyn Disk> {
+        &self.disk
     }
 }

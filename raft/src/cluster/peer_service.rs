@@ -108,11 +108,13 @@ impl PeerService {
                 let (group, command) = decode_request(&request)?;
                 codec::encode(&router.serve_other_set(group, command, shard).await)
             }
-            kinds::QUERY => codec::encode(&self.remote.serve(decode_request(&request)?, self.lags()).await),
+            kinds::QUERY => {
+                self.for_other_set(&request, |query| self.remote.serve(query, self.lags())).await?
+            }
             kinds::QUOTA_SHARES => codec::encode(&self.remote.serve_shares(decode_request(&request)?).await),
             kinds::SET_SUMMARY => codec::encode(&self.ranges.serve_summary(decode_request(&request)?).await),
             kinds::WATCH => {
-                codec::encode(&self.watch_sources.serve(from, decode_request(&request)?, self.lags()).await)
+                self.for_other_set(&request, |poll| self.watch_sources.serve(from, poll, self.lags())).await?
             }
             kinds::TIME_TO_LIVE => {
                 let (id, with_keys) = decode_request(&request)?;
@@ -135,7 +137,9 @@ impl PeerService {
             kinds::MEMBER_STATE => codec::encode(&MemberState::local(&self.engine, self.quota_bytes)),
             kinds::DISK => codec::encode(&self.disk_guard.report_to_peer()),
             kinds::PREPARE_VERSION => codec::encode(&self.version.prepare(decode_request(&request)?).await),
-            kinds::OPEN_HISTORY => codec::encode(&self.histories.open(from, decode_request(&request)?).await),
+            kinds::OPEN_HISTORY => {
+                self.for_other_set(&request, |span| self.histories.open(from, span)).await?
+            }
             kinds::READ_HISTORY => codec::encode(&self.histories.step(from, decode_request(&request)?).await),
             kinds::USAGE => codec::encode(&self.space.serve_usage(decode_request(&request)?).await),
             kinds::KEY_HISTORY => codec::encode(&self.space.serve_history(decode_request(&request)?).await),
@@ -143,6 +147,25 @@ impl PeerService {
             kinds::IMAGE => codec::encode(&self.images.give(from, decode_request(&request)?).await),
             _ => return Err(io::Error::new(io::ErrorKind::InvalidData, "unknown request type")),
         })
+    }
+
+    /// Serves a read at a revision, once this member has applied an entry of the sender's term. Before that it may have diverged, and have
+    /// other data at that revision.
+    async fn for_other_set<R: DeserializeOwned, T: Serialize, F: Future<Output = Option<T>>>(
+        &self,
+        request: &[u8],
+        serve: impl FnOnce(R) -> F,
+    ) -> io::Result<Bytes> {
+        let (request, term) = postcard::take_from_bytes(request).map_err(|_| malformed())?;
+        let (term, applied) = (codec::decode(term).unwrap_or(0), &self.raft.applied);
+        let catching_up = async {
+            while let Some((_, index)) = Some(applied.position()).filter(|at| at.0 < term) {
+                applied.until_index(index + 1).await;
+            }
+        };
+        let patience = if self.lags() { std::time::Duration::ZERO } else { self.links.silence / 2 };
+        let is_current = tokio::time::timeout(patience, catching_up).await.is_ok();
+        Ok(codec::encode(&if is_current { serve(request).await } else { None }))
     }
 
     /// Whether another member of this set would apply an entry much sooner.

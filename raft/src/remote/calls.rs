@@ -18,7 +18,7 @@ use crate::state::Placement;
 use crate::transport::{CallError, Lane, Link, kinds};
 use crate::types::request::At;
 use crate::types::sets::SetId;
-use crate::types::{Command, Error, HOME, Response, Result, codec};
+use crate::types::{Command, Error, FormatVersion, HOME, Response, Result, codec};
 
 /// Pause after every member of a set has failed.
 const RETRY_PAUSE: Duration = Duration::from_millis(20);
@@ -27,7 +27,7 @@ const LEADER_ATTEMPTS: usize = 3;
 
 impl Remote {
     /// Sends a request without effects to one member of another set after the other, until one responds with `Some`. `None` means that
-    /// the member cannot serve it now.
+    /// the member cannot serve it now. From cluster version 6, the term of this member's state follows the request.
     ///
     /// # Errors
     /// [`Error::SetUnavailable`].
@@ -39,6 +39,8 @@ impl Remote {
     ) -> Result<(u64, T)> {
         let deadline = Instant::now() + self.patience;
         let mut attempts = 0;
+        let term = self.links.us.versions.allows(FormatVersion::V6).then(|| self.applied.position().0);
+        let request: Vec<Bytes> = std::iter::once(request).chain(term.as_ref().map(codec::encode)).collect();
         while Instant::now() < deadline {
             let placement = self.applied.placement();
             let known = self.holders.lock().get(&set).copied();
@@ -46,7 +48,7 @@ impl Remote {
             let Some((member, link)) = self.choose(&placement, set, known, link_to) else { break };
             // A member that is only busy gets more time in the next round.
             let until = deadline.min(Instant::now() + self.election * (1 + attempts / 3));
-            let response = tokio::time::timeout_at(until, link.call(kind, vec![request.clone()])).await;
+            let response = tokio::time::timeout_at(until, link.call(kind, request.clone())).await;
             if let Ok(Ok(response)) = response
                 && let Some(Some(response)) = codec::decode(&response)
             {

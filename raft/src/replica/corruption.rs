@@ -48,6 +48,13 @@ impl Replacement {
         }
     }
 
+    /// Logs the reason, if it is a divergence.
+    pub(crate) fn log_divergence(&self) {
+        if self.has_diverged {
+            tracing::error!(reason = self.reason, "member has diverged from its cluster, and stops serving");
+        }
+    }
+
     pub(crate) fn hash_differs() -> Self {
         Replacement { has_diverged: true, ..Replacement::corrupt(&"local data differs from the majority") }
     }

@@ -57,12 +57,7 @@ impl Lifecycle {
     /// Fails the store with `error`, so that it is rebuilt. The first reason is kept.
     pub(crate) fn replace_store(&self, error: Error, replacement: Replacement) {
         self.replacement.get_or_init(|| {
-            if replacement.has_diverged {
-                tracing::error!(
-                    reason = replacement.reason,
-                    "member has diverged from its cluster, and stops serving"
-                );
-            }
+            replacement.log_divergence();
             replacement
         });
         self.fail(error);

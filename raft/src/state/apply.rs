@@ -34,8 +34,7 @@ impl HomeState {
     ) -> Result<Option<Header>, Malformed> {
         assert!(index > self.index, "entry {index} applied after {}", self.index);
         assert!(effects.parts.is_none() && effects.numbering.is_none(), "an effect was left behind");
-        self.index = index;
-        self.term = term;
+        self.advance_to((term, index));
         let bytes = body.len() as u64;
         let mut decoder = Decoder::new(body)?;
         let header = decoder.header();
@@ -142,8 +141,7 @@ impl HomeState {
     /// The entry at `index` is raft's own and changes nothing here.
     pub(crate) fn skip(&mut self, (term, index): (u64, u64)) {
         assert!(index > self.index, "entry {index} applied after {}", self.index);
-        self.index = index;
-        self.term = term;
+        self.advance_to((term, index));
     }
 
     /// The point before the entry at `index`, which is the next one.

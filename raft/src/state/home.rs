@@ -25,6 +25,9 @@ use crate::types::request::{Alarm, Member};
 use crate::types::sets::{FIRST_SET, SetId};
 use crate::types::{FormatVersion, HOME};
 
+/// Length of [`HomeState::term_ends`].
+const TERM_ENDS_MAX: usize = 256;
+
 /// Another group, as the order of revisions sees it.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub(crate) struct GroupState {
@@ -59,6 +62,9 @@ pub(crate) struct HomeState {
     pub(crate) index: u64,
     /// Its term.
     pub(crate) term: u64,
+    /// The last entries of the newest earlier terms, oldest first and without a gap. Since format version 6.
+    #[serde(default, skip_serializing_if = "VecDeque::is_empty")]
+    pub(crate) term_ends: VecDeque<(u64, u64)>,
     /// Revision after it; 1 on an empty store, as in etcd.
     pub(crate) revision: i64,
     /// Newest compaction revision, −1 if there was none, as in etcd.
@@ -143,6 +149,7 @@ impl Default for HomeState {
         HomeState {
             index: 0,
             term: 0,
+            term_ends: VecDeque::new(),
             revision: 1,
             compacted: -1,
             order: Order::default(),
@@ -187,6 +194,23 @@ impl HomeState {
     /// Lets a state from [`HomeState::at`] index the keys that `end`, the state that it leads to, says its set held.
     pub(crate) fn leading_to(self, end: &HomeState) -> HomeState {
         HomeState { sets: end.sets.clone(), ranges: end.ranges.clone(), own_set: end.own_set, ..self }
+    }
+
+    /// Makes the entry `(term, index)` the last applied one.
+    pub(super) fn advance_to(&mut self, (term, index): (u64, u64)) {
+        if term != self.term && self.cluster_version >= FormatVersion::V6 {
+            if self.term_ends.len() == TERM_ENDS_MAX {
+                self.term_ends.pop_front();
+            }
+            self.term_ends.push_back((self.term, self.index));
+        }
+        (self.term, self.index) = (term, index);
+    }
+
+    /// Whether the log that led to this state is known to lack an entry of an earlier term, even if that part is purged.
+    pub(crate) fn has_dropped(&self, (term, index): (u64, u64)) -> bool {
+        let end = self.term_ends.iter().rfind(|end| end.0 <= term);
+        term < self.term && end.is_some_and(|end| *end < (term, index))
     }
 
     /// The sets that have a group other than home.

@@ -13,7 +13,7 @@ use engine::check::Damage;
 use engine::log::GroupId;
 use engine::{FileId, LostValue, LostValues, Place, ReadBack};
 
-use super::install::{ImageSource, Local, Sources, missing_value, prepare};
+use super::install::{Clue, ImageSource, Local, Sources, missing_value, prepare};
 use crate::local::MemberFiles;
 use crate::replica::Replacement;
 use crate::transport::Links;
@@ -188,10 +188,9 @@ impl Repairer {
                 };
                 let count = values.iter().take_while(fits).count().max(1);
                 let some: Vec<_> = values.drain(..count).collect();
-                let wanted = some
-                    .iter()
-                    .map(|it| (it.key.clone(), (it.revision.main, it.revision.sub), it.crc()))
-                    .collect();
+                let lost = some.clone();
+                let wanted =
+                    self.on_disk(move |engine| lost.iter().map(|it| describe(engine, it)).collect()).await?;
                 for (value, found) in some.into_iter().zip(sources.values(wanted).await) {
                     let Some(bytes) = found else {
                         missing.push(value);
@@ -217,6 +216,11 @@ impl Repairer {
         let engine = Arc::clone(&self.own.engine);
         self.own.io().run(move || work(&engine)).await
     }
+}
+
+fn describe(engine: &engine::Engine, lost: &LostValue) -> (bytes::Bytes, (i64, u32), Clue) {
+    let clue = Clue::new(lost.pointer(), engine.unverified_bytes(lost.pointer()));
+    (lost.key.clone(), (lost.revision.main, lost.revision.sub), clue)
 }
 
 /// Names the first value that clients can still request, and that no member has supplied.

@@ -94,7 +94,7 @@ async fn comes_back(cluster: &mut Cluster) {
     let all = || Range { key: bytes("a"), range_end: bytes("z"), ..Range::default() };
     let found = cluster.store(3).range(all()).await.expect("read");
     assert_eq!(found, cluster.store(1).range(all()).await.expect("read"));
-    assert_eq!(cluster.disks[2].file_bytes("KEPT"), None);
+    assert_eq!(cluster.disks[2].file_bytes("REBUILD"), None);
 }
 
 #[tokio::test(start_paused = true)]
@@ -183,7 +183,7 @@ async fn behind_at_home_and_ahead_in_group_1() -> Cluster {
 #[tokio::test(start_paused = true)]
 async fn a_committed_entry_survives_a_new_store_and_the_loss_of_its_other_copy() {
     let mut cluster = behind_at_home_and_ahead_in_group_1().await;
-    // An attempt without any peer removes the old store, and ends in a power cut.
+    // An attempt without any peer ends in a power cut.
     assert!(timeout(Duration::from_secs(5), cluster.copy_to(3)).await.is_err());
     cluster.disks[2] = cluster.disks[2].crash(1);
     cluster.open(1).await;
@@ -195,9 +195,9 @@ async fn a_committed_entry_survives_a_new_store_and_the_loss_of_its_other_copy()
 }
 
 #[tokio::test(start_paused = true)]
-async fn without_its_saved_entries_a_member_waits_for_a_snapshot_that_has_them() {
+async fn a_member_waits_for_a_corrupt_entry_that_it_has_acknowledged() {
     let mut cluster = behind_at_home_and_ahead_in_group_1().await;
-    cluster.disks[2].flip_bit("KEPT", 20, 0);
+    assert_eq!(crate::repair::rot(&cluster, 3, b"b-last", ".seg").len(), 1);
     cluster.open(1).await;
     assert!(timeout(Duration::from_secs(5), cluster.copy_to(3)).await.is_err(), "member 1 lacks an entry");
     cluster.open(2).await;

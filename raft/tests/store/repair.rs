@@ -79,7 +79,7 @@ async fn get_what_they_have(division: &Division) {
 }
 
 /// Flips a bit of `pattern` in every file of a member that has it; gives their names.
-fn rot(cluster: &Cluster, id: u64, pattern: &[u8], ends: &str) -> Vec<String> {
+pub(crate) fn rot(cluster: &Cluster, id: u64, pattern: &[u8], ends: &str) -> Vec<String> {
     let disk = &cluster.disks[usize::try_from(id - 1).expect("small")];
     let mut hit = Vec::new();
     for name in engine::disk::Disk::list(disk).expect("names") {
@@ -154,7 +154,7 @@ async fn a_value_in_a_run_is_brought_back_too() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_damaged_table_costs_the_store_once_the_others_agree() {
+async fn a_corrupt_table_is_rebuilt_while_another_member_is_down() {
     let mut cluster = Cluster::start(3).await;
     write(&cluster).await;
     let id = cluster.leader().await % 3 + 1;
@@ -167,13 +167,8 @@ async fn a_damaged_table_costs_the_store_once_the_others_agree() {
     let name = table(&cluster);
     assert_eq!(cluster.store(id).engine().place_of(&name), Place::Table);
     let damage = |reason: &str| Damage { file: name.clone(), offset: 100, reason: reason.to_owned() };
-    // Two members alone would have nothing left if one of them went too.
     cluster.kill(other).await;
     cluster.store(id).heal(&damage("first"));
-    let ends = tokio::time::timeout(Duration::from_secs(20), cluster.store(id).failed()).await;
-    assert!(ends.is_err(), "one of the others is not there to agree: {ends:?}");
-    cluster.open(other).await;
-    cluster.joined(other).await;
     let vote = cluster.store(id).engine().log().vote(0);
     cluster.give_up(id).await;
     cluster.join(id).await;
@@ -185,7 +180,7 @@ async fn a_damaged_table_costs_the_store_once_the_others_agree() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_store_that_cannot_be_opened_is_made_anew_once_the_others_agree() {
+async fn a_store_that_cannot_be_opened_is_rebuilt_without_a_leader() {
     let mut cluster = Cluster::start(3).await;
     write(&cluster).await;
     let id = cluster.leader().await;
@@ -196,13 +191,8 @@ async fn a_store_that_cannot_be_opened_is_made_anew_once_the_others_agree() {
     let end = disk.file_bytes(&table).expect("there").len() as u64;
     disk.flip_bit(&table, end - 5, 1);
     let reason = engine::Engine::open(std::sync::Arc::new(disk), small()).expect_err("it is damaged");
-    // As long as one of the others is away, nothing is given up.
     let other = id % 3 + 1;
     cluster.kill(other).await;
-    let early = tokio::time::timeout(Duration::from_secs(10), cluster.renew(id, &reason)).await;
-    assert!(early.is_err(), "nobody agreed: {early:?}");
-    cluster.open(other).await;
-    cluster.joined(other).await;
     assert_eq!(cluster.renew(id, &reason).await, Ok(true));
     cluster.join(id).await;
     cluster.joined(id).await;

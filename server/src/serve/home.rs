@@ -132,7 +132,7 @@ async fn serve(
         let mut stopped = stop.flag();
         let agreed = tokio::select! {
             biased;
-            agreed = peers::agree(origin, settings.listen.peer_tls.as_ref()) => agreed.map_err(ServeError::Config)?,
+            agreed = peers::agree(origin, settings.listen.peer_tls.as_ref()) => agreed.map_err(|reason| not_new(&settings, reason))?,
             () = stopped.raised() => return Ok(End::Over),
         };
         if !agreed.founds {
@@ -391,9 +391,15 @@ fn stop_on_signals(stop: FlagPole) -> Result<(), ServeError> {
 fn look(settings: &Settings) -> Result<(), ServeError> {
     data_dir::look(&settings.data_dir)?;
     match &settings.bootstrap {
-        Err(reason) if !data_dir::has_member(&settings.data_dir) => Err(ServeError::Config(reason.clone())),
+        Err(reason) if !data_dir::has_member(&settings.data_dir) => Err(not_new(settings, reason.clone())),
         _ => Ok(()),
     }
+}
+
+/// The error if a directory without an identity cannot start a new member. It may have lost that file.
+fn not_new(settings: &Settings, reason: String) -> ServeError {
+    let has_store = data_dir::has_store(&settings.data_dir);
+    ServeError::Config(if has_store { format!("{reason}; {}", member::open::NO_IDENTITY) } else { reason })
 }
 
 fn bind(listen: &ListenSettings, status: &[ListenUrl]) -> Result<Vec<Arc<Listener>>, ServeError> {

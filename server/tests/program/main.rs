@@ -12,6 +12,7 @@ mod backups;
 mod bank;
 mod commands;
 mod connections;
+mod corruption;
 mod discovery;
 mod encrypted_backups;
 mod files;

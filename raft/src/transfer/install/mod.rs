@@ -10,7 +10,7 @@
 //!
 //! READING ORDER
 //! 1. `inventory`, `promises`: what members report, and what the new store owes them.
-//! 2. `rows`, `source`, `old_store`: the supplying side, running or not. `sources`, `peers`: the requesting side.
+//! 2. `rows`, `search`, `source`, `old_store`: the supplying side, running or not. `sources`, `peers`: the requesting side.
 //! 3. `plan`, `files`, `kept`, `io`: the data directory.
 //! 4. `target`, `replay`, `copy`: the image. `tail`: the entries after it, and the votes. `consent`: without room for two stores.
 //! 5. `background`, `rebuild`: the steps before and after raft stops. `join`: the entry points.
@@ -32,6 +32,7 @@ mod promises;
 mod rebuild;
 mod replay;
 mod rows;
+mod search;
 mod source;
 mod sources;
 mod tail;
@@ -56,6 +57,7 @@ pub(crate) use join::give_up;
 pub use join::{cancel_rebuild, join, join_with_urls, mark_corrupt, renew_damaged, unfinished};
 pub use peers::RebuildPort;
 pub use rebuild::Rebuild;
+pub(super) use search::Clue;
 pub(crate) use source::ImageSource;
 pub(super) use sources::{Local, Sources, missing_value};
 
@@ -155,6 +157,8 @@ pub(crate) enum Want {
     Rows { revision: i64, after: Option<Bytes> },
     /// As [`Want::Entries`], but only entries of `term`, and as far as they are intact.
     EntriesOfTerm { group: GroupId, term: u64, from: u64, to: u64 },
+    /// As [`Want::Values`], from a member whose index may be corrupt.
+    Search(Vec<Clue>),
 }
 
 /// The response to a [`Want`].
@@ -201,7 +205,7 @@ impl Piece {
 
     /// The response to [`Want::Keys`].
     fn keys(rows: Vec<StoredRow>) -> Result<Piece> {
-        if rows.iter().any(|it| it.corrupt_crc.is_some()) {
+        if rows.iter().any(|it| it.corrupt.is_some()) {
             Err(Error::Storage("a value cannot be read".to_owned()))
         } else if rows.iter().any(|it| it.compression.is_some()) {
             Ok(Piece::CompressedKeys(rows.into_iter().map(|it| (it.row, it.compression)).collect()))
@@ -224,8 +228,8 @@ struct StoredRow {
     row: Row,
     /// The original length and the dictionary.
     compression: Option<(u32, u32)>,
-    /// The checksum of a value that the source could not read.
-    corrupt_crc: Option<u32>,
+    /// Set if the source could not read the value.
+    corrupt: Option<Clue>,
 }
 
 /// A key as it was at the compaction revision.

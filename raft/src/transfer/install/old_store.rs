@@ -2,19 +2,22 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
 use engine::batch::{Decoder, Item};
 use engine::disk::Disk;
 use engine::log::GroupId;
-use engine::{Revision, Scavenged};
+use engine::{Pointer, Revision, Scavenged, Value};
 
-use super::inventory::{GroupInventory, Inventory};
+use super::inventory::{EntryId, GroupInventory, Inventory};
+use super::io::Io;
 use super::plan::Plan;
+use super::search::{Clue, search};
 use super::{Piece, Want, rows};
 use crate::consensus::{EntryKind, StoredState, Voters, vote_term};
-use crate::local::Met;
 use crate::local::identity::Identity;
+use crate::local::{CommitFile, Met};
 use crate::state::{HomeState, Note};
 use crate::types::request::Member;
 use crate::types::{Error, HOME, Result};
@@ -23,7 +26,9 @@ use crate::types::{Error, HOME, Result};
 pub(in crate::transfer) struct OldStore {
     /// `None` for a new member, and after a discard.
     files: Option<Scavenged>,
-    has_diverged: bool,
+    pub(super) has_diverged: AtomicBool,
+    /// The last home entry that it is known to have applied.
+    pub(super) applied: EntryId,
     pub(super) inventory: Inventory,
     /// The last vote that was found in each group.
     pub(super) votes: BTreeMap<GroupId, Bytes>,
@@ -51,14 +56,15 @@ impl OldStore {
         };
         OldStore {
             files: None,
-            has_diverged: false,
+            has_diverged: false.into(),
+            applied: (0, 0),
             inventory,
             votes: plan.votes.clone(),
             ended: BTreeSet::new(),
         }
     }
 
-    /// Reads the whole log of the store in `disk`. A store that `has_diverged` supplies only log entries.
+    /// Reads the whole log of the store in `disk`. A store that `has_diverged` supplies no state and no keys.
     pub(super) async fn read(
         disk: &Arc<dyn Disk>,
         identity: &Identity,
@@ -110,7 +116,15 @@ impl OldStore {
         };
         let ended = positions.keys().copied().filter(|group| home.has_ended(*group)).collect();
         let votes = positions.into_iter().filter_map(|(group, it)| Some((group, it.vote?))).collect();
-        Ok(OldStore { files: Some(files), has_diverged, inventory, votes, ended })
+        let applied = CommitFile::open(Arc::clone(disk)).position().max((home.term, home.index));
+        Ok(OldStore {
+            files: Some(files),
+            has_diverged: has_diverged.into(),
+            applied,
+            inventory,
+            votes,
+            ended,
+        })
     }
 
     /// Responds to a request.
@@ -123,7 +137,10 @@ impl OldStore {
             (Want::EntriesOfTerm { group, term, from, to }, Some(files)) => {
                 Piece::entries(term, files.entries(group, term, from..to)?)
             }
-            _ if self.has_diverged => Err(Error::NoLeader),
+            (Want::Search(clues), Some(files)) => {
+                search(files.disk(), &Io::Inline, clues).await.map(Piece::Values)
+            }
+            _ if self.has_diverged.load(Ordering::Relaxed) => Err(Error::NoLeader),
             (Want::State, Some(files)) if self.inventory.applied.is_some() => {
                 let parts = files.state().cloned().zip(files.dictionaries().into_iter().collect());
                 let (state, dictionaries) =
@@ -132,7 +149,12 @@ impl OldStore {
             }
             (Want::Rows { revision, after }, Some(files)) => {
                 let keys = |range: &_, deleted, limit| files.keys(revision, range, deleted, limit);
-                Ok(Piece::Rows(rows::page(after, keys, |value| files.stored_value(value)).await?))
+                let value = |at: &Pointer| {
+                    files
+                        .stored_value(&Value::Pointer(*at))
+                        .ok_or_else(|| Clue::new(at, files.unverified_bytes(at)))
+                };
+                Ok(Piece::Rows(rows::page(after, keys, value).await?))
             }
             (Want::Values(wanted), Some(files)) => {
                 let value = |(key, (main, sub)): (Bytes, _)| {

@@ -21,6 +21,7 @@ use super::{Attempt, Failure, ends, failed, files, kept, target};
 use crate::local::identity::Identity;
 use crate::local::{COPY_SUFFIX, DIVERGED_SUFFIX, Versions};
 use crate::replica::Replacement;
+use crate::state::HomeState;
 use crate::types::request::Member;
 use crate::types::{Dialer, Error, HOME, Result};
 
@@ -195,6 +196,7 @@ impl Rebuild {
                 let base = base?;
                 // Peers of earlier releases have no inventory to learn this from.
                 self.learn(base.stored.home.members.values().cloned().collect(), Vec::new())?;
+                self.check_divergence(&base.stored.home, old).map_err(Failure::Here)?;
                 bases.check(&base, &self.floor())?;
                 self.copy(base, sources).await?;
                 self.finish(sources, old).await
@@ -211,6 +213,19 @@ impl Rebuild {
         }
         self.remove_image().map_err(Failure::Here)?;
         Err(failure)
+    }
+
+    /// Notices a divergence that no append has shown, because the leader had purged its place or the store did not open.
+    fn check_divergence(&mut self, image: &HomeState, old: &OldStore) -> Result<()> {
+        match &mut self.stage {
+            Stage::Beside(replacement) if !replacement.has_diverged && image.has_dropped(old.applied) => {
+                *replacement = Replacement::contradicted(HOME, old.applied);
+                replacement.log_divergence();
+                old.has_diverged.store(true, std::sync::atomic::Ordering::Relaxed);
+                self.save()
+            }
+            _ => Ok(()),
+        }
     }
 
     async fn copy(&mut self, base: Base, sources: &Sources<'_>) -> Attempt<()> {
@@ -235,6 +250,7 @@ impl Rebuild {
         if self.has_image && new.home.index == 0 {
             return Err(Failure::There(Error::NoLeader));
         }
+        self.check_divergence(&new.home, old).map_err(Failure::Here)?;
         if let Stage::Empty(Plan { kept: Some(kept), .. }) = &self.stage
             && let Err(failure) = new.append_kept(&*self.disk, kept)
         {

@@ -1,9 +1,9 @@
 //! One page of an image's keys, read from an index and from values that may be corrupt.
 
 use bytes::Bytes;
-use engine::{Direction, KeyMeta, KeyRange, Value};
+use engine::{Direction, KeyMeta, KeyRange, Pointer, Value};
 
-use super::{Row, Rows, StoredRow};
+use super::{Clue, Row, Rows, StoredRow};
 
 /// Keys of a page.
 pub(super) const KEYS_MAX: usize = 4096;
@@ -20,7 +20,7 @@ pub(super) fn range_after(after: Option<&Bytes>) -> KeyRange {
 pub(super) async fn page(
     after: Option<Bytes>,
     keys: impl Fn(&KeyRange, bool, usize) -> engine::Result<Vec<KeyMeta>>,
-    value: impl Fn(&Value) -> Option<Bytes>,
+    value: impl Fn(&Pointer) -> Result<Bytes, Clue>,
 ) -> engine::Result<Rows> {
     let read = |limit: usize| {
         let mut range = range_after(after.as_ref());
@@ -46,20 +46,23 @@ pub(super) async fn page(
 /// The first of `keys` with their stored values.
 pub(super) async fn with_values(
     keys: Vec<KeyMeta>,
-    read: impl Fn(&Value) -> Option<Bytes>,
+    read: impl Fn(&Pointer) -> Result<Bytes, Clue>,
 ) -> Vec<StoredRow> {
     let (mut rows, mut bytes) = (Vec::with_capacity(keys.len()), 0);
     for KeyMeta { key, modified, create, version, lease, value } in keys {
         let compression =
             value.as_ref().and_then(Value::compression).map(|it| (it.original_len(), it.dictionary()));
-        let stored = value.as_ref().and_then(&read);
-        let corrupt = match value {
-            Some(Value::Pointer(pointer)) if stored.is_none() => Some(pointer),
-            _ => None,
-        };
-        bytes += key.len() + stored.as_ref().map_or(0, Bytes::len) + corrupt.map_or(0, |it| it.len as usize);
+        let read = value.map(|value| match value {
+            Value::Inline(bytes) => Ok(bytes),
+            Value::Pointer(pointer) => read(&pointer),
+        });
+        let (stored, corrupt) =
+            read.transpose().map_or_else(|clue| (None, Some(clue)), |stored| (stored, None));
+        bytes += key.len()
+            + stored.as_ref().map_or(0, Bytes::len)
+            + corrupt.as_ref().map_or(0, |it| it.len as usize);
         let row = Row { key, revision: (modified.main, modified.sub), create, version, lease, value: stored };
-        rows.push(StoredRow { row, compression, corrupt_crc: corrupt.map(|pointer| pointer.crc) });
+        rows.push(StoredRow { row, compression, corrupt });
         if bytes >= BYTES_MAX {
             break;
         }

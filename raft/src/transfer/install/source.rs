@@ -7,11 +7,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use engine::{Engine, Image, ReadBack, Revision};
+use engine::{Engine, Image, Place, Pointer, ReadBack, Revision, Value};
 
 use super::inventory::{GroupInventory, Inventory};
 use super::io::Io;
 use super::plan::{Reach, has_reached};
+use super::search::{Clue, search};
 use super::{Piece, Want, ends, rows};
 use crate::consensus::{GroupSet, Memberships, StoredState};
 use crate::local::Met;
@@ -46,7 +47,9 @@ impl ImageSource {
     /// [`Error::Compacted`] if the image is gone, and [`Error::NoLeader`] if there is none right now. [`Error::Storage`].
     pub(crate) async fn give(&self, member: u64, want: Want) -> Result<Piece> {
         let engine = &self.engine;
-        let value = |value: &_| engine.stored_value(value).ok();
+        let value = |at: &Pointer| {
+            engine.stored_value(&Value::Pointer(*at)).map_err(|_| Clue::new(at, engine.unverified_bytes(at)))
+        };
         match want {
             Want::Inventory => Ok(Piece::Inventory(Box::new(self.inventory()))),
             Want::State => {
@@ -78,6 +81,12 @@ impl ImageSource {
                 Ok(Piece::Held)
             }
             Want::Values(wanted) => Ok(Piece::Values(self.values(&wanted).await)),
+            Want::Search(clues)
+                if self.corrupt.list().iter().any(|it| engine.place_of(&it.file) == Place::Table) =>
+            {
+                search(engine.disk(), &self.io(), clues).await.map(Piece::Values)
+            }
+            Want::Search(_) => Ok(Piece::Values(Vec::new())),
             Want::Digest { revision, compacted } => {
                 digest(engine, revision, compacted).await.map(Piece::Digest)
             }

@@ -2,15 +2,17 @@
 
 use std::collections::BTreeSet;
 use std::ops::Range;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
 use engine::log::GroupId;
 use futures_util::future::join_all;
+use parking_lot::Mutex;
+use tokio::time::Instant;
 
 use super::inventory::{EntryId, Inventories, Inventory, terms_before};
 use super::old_store::OldStore;
+use super::search::{CLUES_MAX, Clue};
 use super::source::ImageSource;
 use super::{Attempt, Failure, Piece, Rows, StoredRow, Want, malformed};
 use crate::replica::Indexes;
@@ -37,8 +39,8 @@ pub(in crate::transfer) struct Sources<'a> {
     pub(super) inventories: Inventories,
     /// The members that have responded, best first.
     pub(super) members: Vec<u64>,
-    /// Bytes of values and entries that were fetched.
-    fetched_bytes: AtomicU64,
+    /// See [`Sources::cost`].
+    cost: Mutex<Duration>,
 }
 
 impl<'a> Sources<'a> {
@@ -53,7 +55,7 @@ impl<'a> Sources<'a> {
             local,
             inventories: Inventories::new(),
             members: peers.to_vec(),
-            fetched_bytes: 0.into(),
+            cost: Mutex::default(),
         };
         let me = sources.me();
         sources.members.push(me);
@@ -96,7 +98,7 @@ impl<'a> Sources<'a> {
 
     /// How long to pause after a failed attempt, so that repeated attempts move 4 MiB a second at most.
     pub(in crate::transfer) fn cost(&self) -> Duration {
-        Duration::from_millis((self.fetched_bytes.load(Ordering::Relaxed) >> 12).min(600_000))
+        Duration::from_secs(600).min(*self.cost.lock())
     }
 
     pub(super) async fn ask(&self, member: u64, want: Want) -> Result<Piece> {
@@ -199,22 +201,28 @@ impl<'a> Sources<'a> {
         })
     }
 
-    /// The stored bytes of values, each named by key, revision and checksum; `None` for one that no member has intact.
+    /// The stored bytes of corrupt values, by key and revision; `None` for one that no member has intact.
     pub(in crate::transfer) async fn values(
         &self,
-        wanted: Vec<(Bytes, (i64, u32), u32)>,
+        wanted: Vec<(Bytes, (i64, u32), Clue)>,
     ) -> Vec<Option<Bytes>> {
         let mut values = vec![None; wanted.len()];
-        for member in &self.members {
+        let lookups = self.members.iter().map(|member| (member, false));
+        for (member, is_search) in lookups.chain(self.inventories.keys().map(|member| (member, true))) {
             let missing: Vec<usize> = (0..values.len()).filter(|at| values[*at].is_none()).collect();
-            if missing.is_empty() {
-                break;
-            }
-            let want =
-                Want::Values(missing.iter().map(|at| (wanted[*at].0.clone(), wanted[*at].1)).collect());
-            let Ok(Piece::Values(found)) = self.ask(*member, want).await else { continue };
-            for (at, found) in missing.into_iter().zip(found) {
-                values[at] = found.filter(|bytes| crc32fast::hash(bytes) == wanted[at].2);
+            for some in missing.chunks(if is_search { CLUES_MAX } else { usize::MAX }) {
+                let (named, began) = (some.iter().map(|at| wanted[*at].clone()), Instant::now());
+                let want = if is_search {
+                    Want::Search(named.map(|(.., clue)| clue).collect())
+                } else {
+                    Want::Values(named.map(|(key, revision, _)| (key, revision)).collect())
+                };
+                let Ok(Piece::Values(found)) = self.ask(*member, want).await else { break };
+                // A search reads a whole store.
+                *self.cost.lock() += 4 * began.elapsed();
+                for (at, found) in some.iter().zip(found) {
+                    values[*at] = found.filter(|bytes| wanted[*at].2.matches(bytes));
+                }
             }
         }
         values
@@ -223,12 +231,11 @@ impl<'a> Sources<'a> {
     /// Fetches the values that the source of `rows` could not read.
     async fn complete(&self, rows: &mut [StoredRow]) -> Attempt<()> {
         let bytes = rows.iter().map(|it| it.row.value.as_ref().map_or(0, Bytes::len) as u64).sum();
-        self.fetched_bytes.fetch_add(bytes, Ordering::Relaxed);
+        self.charge(bytes);
         let wanted =
-            rows.iter().filter_map(|it| Some((it.row.key.clone(), it.row.revision, it.corrupt_crc?)));
+            rows.iter().filter_map(|it| Some((it.row.key.clone(), it.row.revision, it.corrupt.clone()?)));
         let found = self.values(wanted.collect()).await;
-        for (StoredRow { row, .. }, value) in rows.iter_mut().filter(|it| it.corrupt_crc.is_some()).zip(found)
-        {
+        for (StoredRow { row, .. }, value) in rows.iter_mut().filter(|it| it.corrupt.is_some()).zip(found) {
             row.value = Some(value.ok_or_else(|| missing_value(&row.key, row.revision.0))?);
         }
         Ok(())
@@ -249,8 +256,12 @@ impl<'a> Sources<'a> {
         }
     }
 
+    fn charge(&self, bytes: u64) {
+        *self.cost.lock() += Duration::from_micros(bytes / 4);
+    }
+
     fn counted(&self, entries: Vec<(u64, Bytes)>) -> Vec<(u64, Bytes)> {
-        self.fetched_bytes.fetch_add(entries.iter().map(|it| it.1.len() as u64).sum(), Ordering::Relaxed);
+        self.charge(entries.iter().map(|it| it.1.len() as u64).sum());
         entries
     }
 }

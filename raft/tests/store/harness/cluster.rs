@@ -200,7 +200,7 @@ impl Cluster {
         store.give_up(&self.disks[at]).expect("marked");
     }
 
-    /// Has a member that cannot be opened, for this reason, ask the others whether it may get a new store.
+    /// Marks the store of a member that cannot be opened, for this reason, to be rebuilt.
     pub(crate) async fn renew(&self, id: u64, reason: &engine::Error) -> raft::Result<bool> {
         let at = usize::try_from(id - 1).expect("small");
         let identity = self.identity(id);

@@ -25,6 +25,9 @@ use crate::util::flag::{Flag, FlagPole};
 const MANIFEST_POINTER: &str = "CURRENT";
 /// The file that a member has which was started before.
 const IDENTITY: &str = "IDENTITY";
+pub(in crate::serve) const NO_IDENTITY: &str = "the data directory has data but no IDENTITY, which identifies the member; restore that \
+     file, replace the member (remove it, add it again, and start it on an empty directory), or without a quorum recover its data with \
+     `keelson salvage`";
 
 /// Serves the peer connections of a member that rebuilds its store, until that has ended. Cheap to clone.
 #[derive(Clone)]
@@ -220,11 +223,7 @@ pub(in crate::serve) fn check_empty(settings: &Settings, disk: &Arc<dyn Disk>) -
 
 fn check_unused(opened: &Opened) -> Result<(), ServeError> {
     if opened.state.is_some() || opened.engine.log().bounds(0).is_some() {
-        return Err(ServeError::Config(
-            "the data directory has data but no IDENTITY, which identifies the member; restore that file, replace the member \
-             (remove it, add it again, and start it on an empty directory), or without a quorum recover its data with `keelson salvage`"
-                .to_owned(),
-        ));
+        return Err(ServeError::Config(NO_IDENTITY.to_owned()));
     }
     Ok(())
 }

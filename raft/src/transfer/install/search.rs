@@ -1,0 +1,108 @@
+//! Finds values in a store whose index is corrupt, by scanning its segments and runs.
+//!
+//! A checksum of 32 bits would match somewhere by chance. So a candidate must also follow that checksum, as a value does in a log entry, or
+//! share its first or its second half with the corrupt copy.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use engine::Pointer;
+use engine::disk::{Disk, File};
+use memchr::memmem;
+use serde::{Deserialize, Serialize};
+
+use super::io::{Io, STEP_BYTES};
+use crate::types::Result;
+
+/// Values that one scan looks for.
+pub(super) const CLUES_MAX: usize = 64;
+
+/// What is known of a corrupt value.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Clue {
+    pub(super) len: u32,
+    crc: u32,
+    /// The corrupt copy; empty if it cannot be read.
+    remains: Bytes,
+}
+
+impl Clue {
+    pub(in crate::transfer) fn new(pointer: &Pointer, remains: Option<Bytes>) -> Clue {
+        Clue { len: pointer.len, crc: pointer.crc, remains: remains.unwrap_or_default() }
+    }
+
+    pub(super) fn matches(&self, value: &[u8]) -> bool {
+        value.len() == self.len as usize && crc32fast::hash(value) == self.crc
+    }
+
+    fn find_in(&self, bytes: &[u8]) -> Option<Bytes> {
+        let (crc, (first, second)) = (self.crc.to_le_bytes(), self.remains.split_at(self.remains.len() / 2));
+        // Zeros would match all unused space.
+        let has_data = |half: &&[u8]| half.iter().any(|byte| *byte != 0);
+        let by_first =
+            Some(first).into_iter().filter(has_data).flat_map(|half| memmem::find_iter(bytes, half));
+        let by_second =
+            Some(second).into_iter().filter(has_data).flat_map(|half| memmem::rfind_iter(bytes, half));
+        let starts = memmem::find_iter(bytes, &crc).map(|at| at + crc.len());
+        let starts = starts.chain(by_first).chain(by_second.filter_map(|at| at.checked_sub(first.len())));
+        let mut candidates = starts.filter_map(|at| bytes.get(at..at + self.len as usize));
+        candidates.find(|value| self.matches(value)).map(Bytes::copy_from_slice)
+    }
+}
+
+/// The value for each clue, if a readable part of `disk` has it.
+pub(super) async fn search(
+    disk: &Arc<dyn Disk>,
+    io: &Io,
+    mut clues: Vec<Clue>,
+) -> Result<Vec<Option<Bytes>>> {
+    clues.truncate(CLUES_MAX);
+    let (mut found, clues) = (vec![None; clues.len()], Arc::new(clues));
+    let listed = Arc::clone(disk);
+    let names = io.run(move || listed.list()).await?.map_err(super::failed)?;
+    for name in names.into_iter().filter(|name| name.ends_with(".seg") || name.ends_with(".run")) {
+        let disk = Arc::clone(disk);
+        let open = move || disk.open(&name).and_then(|file| Ok((file.len()?, file)));
+        let Ok((len, file)) = io.run(open).await? else { continue };
+        for offset in (0..len).step_by(STEP_BYTES as usize) {
+            let (file, clues) = (Arc::clone(&file), Arc::clone(&clues));
+            found = io.run(move || search_part(&*file, offset..len, &clues, found)).await?;
+            if found.iter().all(Option::is_some) {
+                return Ok(found);
+            }
+        }
+    }
+    Ok(found)
+}
+
+/// Adds the values that start in the first [`STEP_BYTES`] of `part`.
+fn search_part(
+    file: &dyn File,
+    part: std::ops::Range<u64>,
+    clues: &[Clue],
+    mut found: Vec<Option<Bytes>>,
+) -> Vec<Option<Bytes>> {
+    let overlap = clues.iter().map(|clue| u64::from(clue.len) + 4).max().unwrap_or(0);
+    let mut bytes = vec![0; (part.end - part.start).min(STEP_BYTES + overlap) as usize];
+    if file.read_at(part.start, &mut bytes).is_ok() {
+        for (clue, value) in clues.iter().zip(&mut found).filter(|(_, value)| value.is_none()) {
+            *value = clue.find_in(&bytes);
+        }
+    }
+    found
+}
+
+#[test]
+fn a_value_needs_more_evidence_than_its_checksum() {
+    let crc = crc32fast::hash(b"abcdefgh");
+    let (run, entry) = (b"abcd....abcdefgh..efgh".to_vec(), [&crc.to_le_bytes()[..], b"abcdefgh"].concat());
+    for (file, remains, want, why) in [
+        (&run, "abcdeXgh", true, "the first half"),
+        (&run, "aXcdefgh", true, "the second half"),
+        (&run, "aXcdeXgh", false, "neither"),
+        (&entry, "", true, "the checksum precedes it"),
+    ] {
+        let found = Clue { len: 8, crc, remains: remains.into() }.find_in(file);
+        assert_eq!(found, want.then(|| "abcdefgh".into()), "{why}");
+    }
+}

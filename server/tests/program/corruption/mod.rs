@@ -1,0 +1,108 @@
+//! Corrupt files under real processes: on one member (`matrix`), and on several at once.
+
+#![allow(clippy::disallowed_methods, clippy::unwrap_used, reason = "tests of the real program and its files")]
+
+mod cluster;
+mod matrix;
+
+use std::os::unix::fs::FileExt as _;
+
+use crate::common::page;
+use cluster::{Cluster, Fault, eventually};
+
+async fn all_are_repaired(cluster: &Cluster) {
+    for n in 0..3 {
+        cluster.serves_all(n).await;
+        eventually("the repair", async || cluster.is_intact(n).then_some(())).await;
+    }
+}
+
+#[tokio::test]
+async fn members_that_all_fail_to_open_repair_each_other() {
+    let mut cluster = Cluster::found();
+    cluster.scrub_interval = "200ms";
+    for (fault, first) in [(Fault::FlippedBit, 0), (Fault::ZeroedPage, 10)] {
+        cluster.put_secrets(first..first + 10).await;
+        all_are_repaired(&cluster).await;
+        for n in 0..3 {
+            cluster.stop(n);
+            fault.inject(&cluster.place(n, ".seg", first + 1 + 3 * n));
+        }
+        cluster.start(&[0, 1, 2]);
+        all_are_repaired(&cluster).await;
+    }
+}
+
+#[tokio::test]
+async fn the_last_copy_of_a_value_survives_a_corrupt_index_on_its_member() {
+    let mut cluster = Cluster::found();
+    cluster.put_secrets(0..30).await;
+    cluster.defragment().await;
+    for n in [1, 2] {
+        Fault::FlippedBit.inject(&cluster.place(n, ".run", 5));
+    }
+    cluster.files(0, ".tab").into_iter().for_each(|table| Fault::FlippedBit.inject(&(table, 40)));
+    all_are_repaired(&cluster).await;
+}
+
+#[tokio::test]
+async fn a_leader_repairs_the_entry_that_a_follower_needs() {
+    let mut cluster = Cluster::found();
+    cluster.stop(2);
+    cluster.put_secrets(0..100).await;
+    // Either may lead.
+    for n in [0, 1] {
+        Fault::FlippedBit.inject(&cluster.place(n, ".seg", 10 + n));
+    }
+    cluster.start(&[2]);
+    all_are_repaired(&cluster).await;
+}
+
+#[tokio::test]
+async fn a_majority_that_has_lost_the_end_of_its_log_in_a_crash_does_not_vote() {
+    let mut cluster = Cluster::found();
+    cluster.stop(2);
+    cluster.put_secrets(0..3).await;
+    for n in [0, 1] {
+        cluster.kill(n);
+        Fault::Deleted.inject(&cluster.place(n, ".seg", 2));
+    }
+    (0..3).for_each(|n| cluster.spawn(n));
+    for n in [0, 1] {
+        assert!(cluster.logs(n, "which may have committed more").contains("keelson salvage"));
+    }
+}
+
+#[tokio::test]
+async fn a_member_that_has_applied_a_lost_entry_keeps_its_files_and_rejoins() {
+    let mut cluster = Cluster::found();
+    cluster.stop(2);
+    cluster.put_secrets(0..1).await;
+    eventually("a saved position", async || cluster.files(1, "COMMITTED").pop()).await;
+    let unsynced = ["LOG-END", "COMMITTED"].map(|name| cluster.dir(1).join(name));
+    let unsynced = unsynced.map(|path| (std::fs::read(&path).unwrap(), path));
+    cluster.put_secrets(1..2).await;
+    // A power loss undoes the updates of those files, and corrupts the last frame.
+    cluster.kill(1);
+    cluster.stop(0);
+    unsynced.iter().try_for_each(|(bytes, path)| std::fs::write(path, bytes)).unwrap();
+    let (path, offset) = cluster.place(1, ".seg", 1);
+    std::fs::File::options().write(true).open(path).unwrap().write_all_at(&[0; 16384], offset).unwrap();
+    cluster.written.remove(&b"/secrets/1"[..]);
+
+    cluster.start(&[1, 2]);
+    cluster.put(1, "/later".to_owned(), "1".to_owned()).await;
+    cluster.spawn(0);
+    cluster.logs(0, "member has diverged");
+    cluster.logs(0, "snapshot installed");
+    all_are_repaired(&cluster).await;
+    cluster.place(0, ".seg.diverged", 1);
+    let reported = async || {
+        let metrics = page(cluster.address(0), "GET", "/metrics").await.text;
+        metrics
+            .lines()
+            .any(|line| line.strip_prefix("keelson_diverged_bytes ").is_some_and(|it| it != "0"))
+            .then_some(())
+    };
+    eventually("the metric", reported).await;
+}
