@@ -29,6 +29,7 @@ mod mend;
 mod open;
 mod readers;
 mod scavenged;
+mod scavenged_index;
 mod scrub;
 mod survey;
 mod tombstones;
@@ -66,6 +67,8 @@ use maintenance::{ErasureProgress, Frozen, Maintenance};
 pub use mend::{LostValue, LostValues, Place};
 pub(crate) use readers::Reader;
 pub use scavenged::Scavenged;
+#[doc(hidden)]
+pub use scavenged_index::{IndexHole, ScavengedIndex};
 use scrub::Scrub;
 pub use scrub::{ReadBack, ScrubStep};
 pub use survey::{BlockId, BlockSummary, KeptVersion, MemtableCursor, Survey};

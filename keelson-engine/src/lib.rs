@@ -77,9 +77,9 @@ pub use self::{
     cached::cached_only,
     disk::sharing::CheckpointFile,
     engine::{
-        BlockId, BlockSummary, Engine, Erasure, Extent, HeldCheckpoint, Holder, Image, KeptVersion,
-        LostValue, LostValues, MemtableCursor, Opened, Place, ReadBack, Remains, Saving, Scavenged,
-        ScrubStep, Survey,
+        BlockId, BlockSummary, Engine, Erasure, Extent, HeldCheckpoint, Holder, Image, IndexHole,
+        KeptVersion, LostValue, LostValues, MemtableCursor, Opened, Place, ReadBack, Remains, Saving,
+        Scavenged, ScavengedIndex, ScrubStep, Survey,
     },
     file_names::is_store_file,
     mvcc::{Digest, HistoryPages, PageStep, PastVersion},

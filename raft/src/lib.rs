@@ -70,8 +70,8 @@ pub use state::is_fork_id;
 pub use store::{Metrics, Store};
 pub use transfer::{
     Archive, Asker, Clocks, Import, ImportTail, ImportedChange, LoggedRequest, Rebuild, RebuildPort,
-    Recovered, RevisionAt, Survivors, Unstarted, cancel_rebuild, diverged_store, format1, join,
-    join_with_urls, mark_corrupt, partial_set, renew_damaged, unfinished,
+    Recovered, RevisionAt, Salvage, Salvaged, Survivors, Unstarted, cancel_rebuild, diverged_store, format1,
+    join, join_with_urls, mark_corrupt, partial_set, renew_damaged, unfinished,
 };
 pub use transport::{PeerMessages, PeerTraffic};
 pub use types::{

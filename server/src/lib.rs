@@ -9,7 +9,7 @@
 //! 6. [`config`]: flags, environment and file; `peers`: connections to other members.
 //! 7. `metrics`; [`api`]: the gRPC services; `gateway`: the same as JSON; [`http`]: health, version and the status page.
 //! 8. `settings`: what a member is started with.
-//! 9. `tools`: the offline tools [`backup`], [`import`], [`migrate`], [`mirror`], [`diff`], and [`follow`] under them.
+//! 9. `tools`: the offline tools [`backup`], [`import`], [`migrate`], [`mirror`], [`salvage`], [`diff`], and [`follow`] under them.
 //! 10. [`serve`]: start-up, requests, connections, the member and its background work.
 //!
 //! A request goes: socket → `serve::connection` → `serve::request` → `api` → [`raft::Store`], and back. Every rule of etcd about keys,
@@ -42,7 +42,7 @@ mod util;
 mod values;
 
 pub use protocol::{error, pb, space};
-pub use tools::{backup, diff, follow, import, migrate, mirror};
+pub use tools::{backup, diff, follow, import, migrate, mirror, salvage};
 pub use util::{flag, redact};
 
 /// Traces of requests, sent to an OpenTelemetry collector.

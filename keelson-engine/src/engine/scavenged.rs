@@ -21,8 +21,8 @@ const CACHE_BYTES: u64 = 8 << 20;
 /// See the module's text.
 #[derive(Debug)]
 pub struct Scavenged {
-    disk: Arc<dyn Disk>,
-    state: State,
+    pub(super) disk: Arc<dyn Disk>,
+    pub(super) state: State,
     /// Of the tables that open.
     view: View,
     /// The error of a table that does not.

@@ -12,9 +12,11 @@
 mod format;
 mod reader;
 mod runs;
+mod unlisted;
 mod writer;
 
 pub(crate) use format::{RunRecord, file_name};
 pub(crate) use reader::{Run, RunScan};
 pub(crate) use runs::{RunHold, Runs};
+pub(crate) use unlisted::only_block;
 pub(crate) use writer::RunWriter;

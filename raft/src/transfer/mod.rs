@@ -5,6 +5,7 @@
 //!   first release's data directories.
 //! * `install`: a member's store, rebuilt from its peers. `repair`: corrupt files, rewritten in place. `digest`: the hash by
 //!   which members are compared.
+//! * `salvage`: a new store from the intact parts of a corrupt one.
 
 mod archive;
 mod digest;
@@ -13,6 +14,7 @@ mod import;
 mod install;
 mod loader;
 mod repair;
+mod salvage;
 
 pub use archive::{Archive, Clocks, Recovered, RevisionAt, Survivors, partial_set};
 pub(crate) use digest::digest;
@@ -23,3 +25,4 @@ pub use install::{
     unfinished,
 };
 pub(crate) use repair::Repairer;
+pub use salvage::{Salvage, Salvaged};

@@ -31,6 +31,7 @@ mod policy;
 mod progress;
 mod ranges;
 mod restore;
+mod salvage;
 mod sets;
 mod space;
 mod table;
@@ -82,6 +83,7 @@ pub(crate) fn run(args: &[OsString]) -> Option<ExitCode> {
         "mirror" => return Some(end(mirror::run(&args[1..]))),
         "backup" => return Some(end(backup::run(&args[1..]))),
         "restore" => return Some(end(restore::run(&args[1..]))),
+        "salvage" => return Some(salvage::run(&args[1..]).unwrap_or_else(|failure| end(Err(failure)))),
         "diff" => return Some(end(diff::run(&args[1..]))),
         "du" => return Some(end(du::run(&args[1..]))),
         "history" => return Some(end(history::run(&args[1..]))),

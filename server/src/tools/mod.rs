@@ -7,6 +7,7 @@
 //! 3. [`follow`]: a watch of all changes of another store.
 //! 4. [`migrate`]: copy a running etcd into a new data directory; [`mirror`]: replicate the changes back.
 //! 5. [`diff`]: what changed between two revisions.
+//! 6. [`salvage`]: create a data directory from the intact parts of a corrupt one.
 //!
 //! The crate root re-exports the public modules: users write `server::backup`.
 
@@ -16,4 +17,5 @@ pub mod follow;
 pub mod import;
 pub mod migrate;
 pub mod mirror;
+pub mod salvage;
 pub(crate) mod wal;

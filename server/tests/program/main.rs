@@ -30,6 +30,7 @@ mod reference;
 mod releases;
 mod restore;
 mod rolling_restart;
+mod salvage;
 mod secrets;
 mod sets;
 mod shedding;

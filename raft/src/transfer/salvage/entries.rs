@@ -1,0 +1,84 @@
+//! The intact log entries of a store, by group and raft index. One chunk of each group is cached.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+
+use bytes::Bytes;
+use engine::Scavenged;
+use engine::batch::Decoder;
+use engine::log::GroupId;
+
+use crate::consensus::EntryKind;
+use crate::types::Result;
+
+pub(super) struct Entry {
+    pub(super) term: u64,
+    pub(super) index: u64,
+    pub(super) body: Bytes,
+}
+
+#[derive(Default)]
+pub(super) struct GroupLog {
+    /// The highest raft index that is known to have existed.
+    pub(super) last: u64,
+    /// The highest index of the home log that its batches have seen.
+    pub(super) home_seen: u64,
+    runs: Vec<(u64, Range<u64>)>,
+    /// The bodies of consecutive entries from `chunk_start` on.
+    chunk: Vec<Bytes>,
+    chunk_start: u64,
+}
+
+pub(super) struct Entries {
+    pub(super) files: Scavenged,
+    pub(super) groups: BTreeMap<GroupId, GroupLog>,
+    pub(super) is_end_known: bool,
+}
+
+impl Entries {
+    /// Reads the whole log.
+    pub(super) fn scan(mut files: Scavenged) -> Result<Entries> {
+        let mut groups = BTreeMap::<GroupId, GroupLog>::new();
+        let mut visit = |group, id, body: &[u8]| {
+            let kind = EntryKind::of(id, body);
+            if let (Some(EntryKind::Batch), Ok(batch)) = (&kind, Decoder::new(Bytes::copy_from_slice(body))) {
+                let log = groups.entry(group).or_default();
+                log.home_seen = log.home_seen.max(batch.header().s0_seen);
+            }
+            kind.is_some()
+        };
+        while files.scan_step(&mut visit)? {}
+        let (positions, has_all_groups) = files.positions();
+        for (group, position) in &positions {
+            let log = groups.entry(*group).or_default();
+            log.runs = files.runs(*group);
+            let found = log.runs.last().filter(|_| !position.is_last_known).map_or(0, |(_, run)| run.end - 1);
+            log.last = position.last.1.max(found);
+        }
+        let is_end_known = has_all_groups && positions.values().all(|it| it.is_last_known);
+        Ok(Entries { files, groups, is_end_known })
+    }
+
+    pub(super) fn last(&self, group: GroupId) -> u64 {
+        self.groups.get(&group).map_or(0, |log| log.last)
+    }
+
+    /// The first intact entry at or after `index`.
+    pub(super) fn seek(&mut self, group: GroupId, mut index: u64) -> Result<Option<Entry>> {
+        let Some(log) = self.groups.get_mut(&group) else { return Ok(None) };
+        while let Some((term, run)) = log.runs.get(log.runs.partition_point(|(_, run)| run.end <= index)) {
+            index = index.max(run.start);
+            if index > log.last {
+                break;
+            }
+            if !(log.chunk_start..log.chunk_start + log.chunk.len() as u64).contains(&index) {
+                (log.chunk_start, log.chunk) = (index, self.files.entries(group, *term, index..run.end)?);
+            }
+            if let Some(body) = log.chunk.get((index - log.chunk_start) as usize) {
+                return Ok(Some(Entry { term: *term, index, body: body.clone() }));
+            }
+            index += 1;
+        }
+        Ok(None)
+    }
+}

@@ -1,0 +1,158 @@
+//! A new store from the intact parts of one stopped member's store, without a peer. The old store is only read.
+//!
+//! * `entries`: the intact log entries. `rows`: the newest version of each key.
+//! * `replay`, `groups`: apply the log to the rows of the tables, across gaps. `report`: the losses.
+//!
+//! INVARIANTS
+//! * Every value that is written has passed its checksum. A key whose newest value is lost is left out, and reported.
+//! * A key is reported as possibly stale if a lost entry or a lost part of the index may have changed it later.
+//! * The result depends only on the old files, so members that salvage copies of them form a cluster.
+
+mod entries;
+mod groups;
+mod replay;
+mod report;
+mod rows;
+
+use std::sync::Arc;
+
+use engine::disk::Disk;
+use engine::{CompressionOptions, Options, Revision, Scavenged};
+
+use super::import::{Import, ImportedChange};
+use crate::consensus::StoredState;
+use crate::local::CommitFile;
+use crate::local::identity::Identity;
+use crate::read::GrantedLease;
+use crate::types::request::KeyValue;
+use crate::types::sets::SetId;
+use crate::types::{Error, HOME, Result};
+use entries::Entries;
+use replay::Replay;
+pub use report::Salvaged;
+use rows::{Row, Rows};
+
+/// The recoverable content of a store. It keeps all keys in memory, but not their values.
+pub struct Salvage(Replay);
+
+impl std::fmt::Debug for Salvage {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Salvage").field("revision", &self.0.revision).finish_non_exhaustive()
+    }
+}
+
+impl Salvage {
+    /// Reads the tables and the log of `store`, which is `directory` or its diverged store.
+    ///
+    /// # Errors
+    /// [`Error::Version`] for a later format; [`Error::Storage`] if nothing is intact, or for a failure that is no corruption.
+    pub fn read(directory: &dyn Disk, store: &Arc<dyn Disk>) -> Result<Salvage> {
+        let set = match Identity::load(directory) {
+            Err(Error::Storage(_)) => None,
+            loaded => loaded?.map(|identity| identity.set()),
+        };
+        let mut replay = replay_as(store, set.unwrap_or_default())?;
+        // Without an identity, the groups in the log show the member's set.
+        let found = replay.entries.groups.keys().map(|group| replay.home.sets.of_group(*group)).max();
+        if let Some(found) = found.filter(|found| set.is_none() && *found != replay.home.own_set) {
+            drop(replay);
+            replay = replay_as(store, found)?;
+        }
+        if replay.home.sets.is_divided() || replay.home.own_set != SetId::default() {
+            replay.report.set = Some(replay.home.own_set);
+            let others: Vec<_> =
+                replay.home.ranges.all().filter(|(_, group)| !replay.is_own(*group)).collect();
+            for (keys, _) in others {
+                replay.report.other_sets.push(keys.clone());
+                replay.lose_changes(keys);
+            }
+        }
+        Ok(Salvage(replay))
+    }
+
+    /// Writes a new store without history into an empty directory. `bump` is as in [`Import::finish_bumped`], and `set_quota_bytes` as
+    /// in [`Import::with_set_quota`]. `progress` receives the number of keys written.
+    ///
+    /// # Errors
+    /// Those of [`Import`].
+    pub fn write(
+        self,
+        (disk, options, identity): (Arc<dyn Disk>, Options, Identity),
+        compression: CompressionOptions,
+        set_quota_bytes: i64,
+        bump: u64,
+        progress: &mut dyn FnMut(u64),
+    ) -> Result<Salvaged> {
+        let Replay { mut entries, index, mut home, rows, holes, mut report, mut revision, .. } = self.0;
+        let mut live: Vec<_> = rows.iter().filter(|(_, row)| row.value.is_some()).collect();
+        live.sort_by_key(|(_, row)| row.modified());
+        for (_, row) in &live {
+            revision = revision.max(row.modified().main);
+            if row.lease != 0 && home.leases.get(row.lease).is_none() {
+                home.leases.start(row.lease, Salvaged::LOST_LEASE_SECONDS, 0);
+                report.lost_leases.push(row.lease);
+            }
+        }
+        let leases = home.leases.iter().map(|(id, lease)| GrantedLease {
+            id,
+            ttl_seconds: lease.ttl_seconds,
+            left_seconds: lease.ttl_seconds,
+        });
+        let (leases, accounts) = (leases.collect::<Vec<_>>(), home.auth.accounts());
+        (report.leases, report.users, report.roles) =
+            (leases.len(), accounts.users.len(), accounts.roles.len());
+        report.is_auth_enabled = accounts.enabled;
+        let import = Import::begin(disk, options, identity, revision, &leases, accounts)?;
+        let mut import = import.compressing(compression).with_set_quota(set_quota_bytes);
+        let mut last = Revision::default();
+        for (key, row) in live {
+            let Some(value) = row.read(&mut entries, &index)? else {
+                report.lost_values.push(key.clone());
+                continue;
+            };
+            if holes.iter().any(|hole| hole.may_supersede(key, row)) {
+                report.possibly_stale.push(key.clone());
+            }
+            last = row.modified().max(Revision { sub: last.sub + 1, ..last });
+            let pair = KeyValue {
+                key: key.clone(),
+                value,
+                create_revision: row.create.unwrap_or(last.main),
+                mod_revision: last.main,
+                version: row.version,
+                lease: row.lease,
+            };
+            import.add(ImportedChange { revision: last, pair, deleted: false })?;
+            report.keys += 1;
+            progress(report.keys);
+        }
+        report.revision = import.finish_bumped(bump)?;
+        report.lost_values.sort();
+        report.possibly_stale.sort();
+        Ok(report)
+    }
+}
+
+/// Reads the store as that of a member of `set`.
+fn replay_as(store: &Arc<dyn Disk>, set: SetId) -> Result<Replay> {
+    let files = Scavenged::open(Arc::clone(store))?;
+    // The flushes of an unfinished bulk load have no state.
+    let mut home = StoredState::open(files.state().map(|it| &it[..]).filter(|it| !it.is_empty()))?.home;
+    home.own_set = set;
+    let mut rows = Rows::new();
+    let index = files.scan_index(&mut |meta, position, depth| {
+        if rows.get(&meta.key).is_none_or(|row| row.position <= position) {
+            rows.insert(meta.key.clone(), Row::indexed(meta, position, depth));
+        }
+    })?;
+    let mut entries = Entries::scan(files)?;
+    if rows.is_empty()
+        && home.index == 0
+        && entries.groups.keys().all(|it| entries.files.runs(*it).is_empty())
+    {
+        return Err(Error::Storage("no table and no log entry is intact; restore a backup".to_owned()));
+    }
+    let log = entries.groups.entry(HOME).or_default();
+    log.last = log.last.max(CommitFile::open(Arc::clone(store)).position().1);
+    Replay::run(entries, index, home, rows)
+}

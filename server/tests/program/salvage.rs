@@ -1,0 +1,295 @@
+//! `keelson salvage` after each kind of loss. Every result is started, and compared with the writes and with the report.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::net::SocketAddr;
+use std::path::Path;
+
+use serde_json::{Value, json};
+use server::pb::etcdserverpb::{
+    AuthEnableRequest, AuthRoleAddRequest, AuthUserAddRequest, AuthUserGrantRoleRequest, CompactionRequest,
+    DefragmentRequest, DeleteRangeRequest, LeaseGrantRequest, PutRequest, RangeRequest,
+};
+
+use crate::common::clients::etcdserverpb::auth_client::AuthClient;
+use crate::common::clients::etcdserverpb::kv_client::KvClient;
+use crate::common::clients::etcdserverpb::lease_client::LeaseClient;
+use crate::common::clients::etcdserverpb::maintenance_client::MaintenanceClient;
+use crate::common::program::{Running, keelson, member, port};
+use crate::common::{Connection, soon};
+
+/// Values under `plain` can be found in the files.
+const FLAGS: [&str; 4] = [
+    "--log-segment-bytes=1048576",
+    "--memtable-bytes=65536",
+    "--value-compression-exclude=plain",
+    "--bcrypt-cost=4",
+];
+const GROUPS: [&str; 2] = ["--raft-groups=3", "--raft-boundaries=b,p"];
+
+type Files = BTreeMap<String, Vec<u8>>;
+/// Value, lease and modification revision by escaped key.
+type Keys = BTreeMap<String, (Vec<u8>, i64, i64)>;
+
+/// A stopped member.
+#[derive(Clone)]
+struct Store {
+    files: Files,
+    keys: Keys,
+}
+
+fn address(port: u16) -> SocketAddr {
+    ([127, 0, 0, 1], port).into()
+}
+
+fn files(directory: &Path) -> Files {
+    let paths = fs::read_dir(directory).expect("listed").map(|entry| entry.expect("an entry").path());
+    let name = |path: &Path| path.file_name().expect("a name").to_string_lossy().into_owned();
+    paths.filter(|path| path.is_file()).map(|path| (name(&path), fs::read(path).expect("read"))).collect()
+}
+
+async fn keys(client: u16) -> Result<Keys, tonic::Status> {
+    let all = RangeRequest { key: "\0".into(), range_end: "\0".into(), ..RangeRequest::default() };
+    let pairs =
+        soon(KvClient::new(Connection::new(address(client)).await).range(all)).await?.into_inner().kvs;
+    Ok(pairs
+        .iter()
+        .map(|it| (it.key.escape_ascii().to_string(), (it.value.to_vec(), it.lease, it.mod_revision)))
+        .collect())
+}
+
+async fn put(kv: &mut KvClient<Connection>, key: &str, value: &str, lease: i64) -> i64 {
+    let put = PutRequest {
+        key: key.to_owned().into(),
+        value: value.repeat(20).into(),
+        lease,
+        ..PutRequest::default()
+    };
+    soon(kv.put(put)).await.expect("written").into_inner().header.expect("a header").revision
+}
+
+/// The exit code, and stdout or else stderr.
+fn salvage(from: &Path, target: &[String], flags: &[&str]) -> (Option<i32>, String) {
+    let output =
+        keelson(&[]).args(["salvage", "--from"]).arg(from).args(target).args(FLAGS).args(flags).output();
+    let output = output.expect("it runs");
+    let text = if output.stdout.is_empty() { output.stderr } else { output.stdout };
+    (output.status.code(), String::from_utf8(text).expect("UTF-8"))
+}
+
+impl Store {
+    /// A killed member with writes before and after a flush. If it `compacts`, the log of the former is gone.
+    async fn new(flags: &[&str], compacts: bool) -> Store {
+        let (dir, client) = (tempfile::tempdir().expect("a directory"), port());
+        let running = Running::ready(keelson(&member(dir.path(), client, port())).args(FLAGS).args(flags));
+        let connect = || Connection::new(address(client));
+        let mut kv = KvClient::new(connect().await);
+        soon(LeaseClient::new(connect().await).lease_grant(LeaseGrantRequest { id: 7, ttl: 600 }))
+            .await
+            .expect("granted");
+        let role = AuthRoleAddRequest { name: "reader".into() };
+        soon(AuthClient::new(connect().await).role_add(role)).await.expect("added");
+        put(&mut kv, "leased", "v", 7).await;
+        put(&mut kv, "plain\n", "superseded", 0).await;
+        put(&mut kv, "plain\n", "flushed-value", 0).await;
+        // Enough for a flush and a dictionary.
+        let shared = String::from_iter((0..40u64).map(|n| (n * n * 7919 % 100_003).to_string()));
+        for n in 0..600 {
+            put(&mut kv, &format!("/bulk/a/{n:0100}"), &format!("{shared}{n}"), 0).await;
+        }
+        let revision = put(&mut kv, "deleted", "v", 0).await;
+        if compacts {
+            soon(kv.compact(CompactionRequest { revision, physical: true })).await.expect("compacted");
+            soon(MaintenanceClient::new(connect().await).defragment(DefragmentRequest {}))
+                .await
+                .expect("done");
+        }
+        put(&mut kv, "plain-tail", "superseded", 0).await;
+        put(&mut kv, "plain-tail", "logged-value", 0).await;
+        let delete = DeleteRangeRequest { key: "deleted".into(), ..DeleteRangeRequest::default() };
+        soon(kv.delete_range(delete)).await.expect("deleted");
+        put(&mut kv, "z", "after the gap", 0).await;
+        let keys = keys(client).await.expect("read");
+        drop(running);
+        Store { files: files(&dir.path().join("data")), keys }
+    }
+
+    /// Without the files that have `part` in their name.
+    fn without(&self, part: &str) -> Store {
+        let mut store = self.clone();
+        store.files.retain(|name, _| !name.contains(part));
+        assert!(store.files.len() < self.files.len(), "no {part} in {:?}", self.files.keys());
+        store
+    }
+
+    /// With a flipped bit at the first `text` in each of those files.
+    fn flipped(&self, part: &str, text: &str) -> Store {
+        let mut store = self.clone();
+        for (_, bytes) in store.files.iter_mut().filter(|(name, _)| name.contains(part)) {
+            if let Some(at) = bytes.windows(text.len()).position(|it| it == text.as_bytes()) {
+                bytes[at] ^= 1;
+            }
+        }
+        assert!(store.files != self.files, "no {text} in {part}");
+        store
+    }
+
+    /// Returns the report and the served keys, after checking that the report admits every difference.
+    async fn salvage(&self, flags: &[&str]) -> (Value, Keys) {
+        let [old, new] = [(); 2].map(|()| tempfile::tempdir().expect("a directory"));
+        self.files.iter().for_each(|(name, bytes)| fs::write(old.path().join(name), bytes).expect("written"));
+        let client = port();
+        let target = member(new.path(), client, port());
+        let (code, text) = salvage(old.path(), &target, &[flags, &["--json"]].concat());
+        let report: Value = serde_json::from_str(&text).expect(&text);
+        assert_eq!(code, Some(if report["complete"] == true { 0 } else { 3 }));
+        assert!(files(old.path()) == self.files, "the source has changed");
+        let _running = Running::ready(keelson(&target).args(FLAGS));
+        let served = keys(client).await.expect("read");
+        assert!(report["complete"] == false || served == self.keys, "{report}");
+        for (key, (value, ..)) in &served {
+            let is_newest = self.keys.get(key).is_some_and(|newest| newest.0 == *value);
+            assert!(is_newest || is_stale(&report, key), "{key} is stale, but not reported");
+        }
+        let mut kv = KvClient::new(Connection::new(address(client)).await);
+        assert!(put(&mut kv, "new", "v", 0).await > 1_000_000_000);
+        (report, served)
+    }
+}
+
+fn is_stale(report: &Value, key: &str) -> bool {
+    report["possibly_stale"].as_array().expect("a list").contains(&json!(key))
+}
+
+#[tokio::test]
+async fn a_complete_log_replaces_every_other_file() {
+    for flags in [&[][..], &GROUPS] {
+        let store = Store::new(flags, false).await;
+        for (damaged, why) in [
+            (store.flipped("IDENTITY", "format").flipped("CURRENT", "keelson"), "small files"),
+            (store.without("IDENTITY").flipped("MANIFEST", "EDIT"), "the manifest"),
+            (store.without(".tab"), "tables"),
+            (store.without(".tab").without("MANIFEST").without("CURRENT"), "all but the log"),
+        ] {
+            let (report, _) = damaged.salvage(&[]).await;
+            assert_eq!(report["complete"], true, "{flags:?}, {why}: {report}");
+            assert_eq!([&report["leases"], &report["auth"]["roles"]], [1, 1], "{why}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn entries_after_a_gap_are_recovered() {
+    for flags in [&[][..], &GROUPS] {
+        let store = Store::new(flags, true).await;
+        let (report, served) = store.flipped(".seg", "logged-value").salvage(&[]).await;
+        let lost = &report["lost_entries"][0];
+        assert!(lost["first"].is_u64() && lost["first"] == lost["last"], "{lost}");
+        assert!(served.keys().eq(store.keys.keys()));
+        assert!(is_stale(&report, "plain-tail") && !is_stale(&report, "z"));
+        assert_eq!(is_stale(&report, "leased"), flags.is_empty(), "another group owns it");
+
+        let (report, served) = store.without(".seg").salvage(&[]).await;
+        assert_eq!(report["log_end_unknown"], true);
+        assert!(served.contains_key("leased") && served.keys().all(|key| is_stale(&report, key)));
+    }
+}
+
+#[tokio::test]
+async fn losses_of_flushed_data_are_listed() {
+    let store = Store::new(&[], true).await;
+    let (report, served) = store.flipped(".run", "flushed-value").salvage(&[]).await;
+    assert_eq!([&report["lost_values"], &report["possibly_stale"]], [&json!(["plain\\n"]), &json!([])]);
+    assert_eq!(served.len(), store.keys.len() - 1);
+
+    let (report, served) = store.without(".run").salvage(&[]).await;
+    assert_eq!(
+        report["lost_values"],
+        json!(Vec::from_iter(store.keys.keys().filter(|it| !served.contains_key(*it))))
+    );
+
+    let (report, served) = store.flipped(".tab", "leased").salvage(&[]).await;
+    let start = report["lost_index"][0]["keys"]["start"].as_str().expect("a range");
+    assert!(store.keys.keys().all(|key| served.contains_key(key) || key.as_str() >= start));
+
+    let (report, served) = store.without(".tab").salvage(&[]).await;
+    assert_eq!(report["lost_index"][0]["keys"], json!({"start": "", "end": null}));
+    assert!(served.keys().eq(["plain-tail", "z"]));
+
+    let (report, served) = store.without("MANIFEST").salvage(&[]).await;
+    // A flush without keys leaves no table, so its entries count as lost, and later keys are renumbered.
+    assert!(served.iter().map(|(key, it)| (key, &it.0)).eq(store.keys.iter().map(|(key, it)| (key, &it.0))));
+    assert!(served == store.keys || report["lost_entries"] != json!([]));
+    assert_eq!([&report["auth"]["state"], &report["lost_leases"][0]], ["lost", "0000000000000007"]);
+
+    let files = store.files.into_iter().map(|(name, bytes)| (format!("{name}.diverged"), bytes)).collect();
+    assert_eq!(Store { files, ..store }.salvage(&["--diverged"]).await.0["complete"], true);
+}
+
+#[tokio::test]
+async fn authentication_is_kept_or_its_loss_is_reported() {
+    let (dir, client, peer) = (tempfile::tempdir().expect("a directory"), port(), port());
+    let target = |name: &str| member(&dir.path().join(name), client, peer);
+    let [old, new] = ["old/data", "new/data"].map(|name| dir.path().join(name));
+    let (running, _) = Running::ready(keelson(&target("old")).args(FLAGS));
+    let (mut auth, root) = (AuthClient::new(Connection::new(address(client)).await), || "root".to_owned());
+    let user = AuthUserAddRequest { name: root(), password: root(), ..AuthUserAddRequest::default() };
+    soon(auth.user_add(user)).await.expect("added");
+    soon(auth.role_add(AuthRoleAddRequest { name: root() })).await.expect("added");
+    soon(auth.user_grant_role(AuthUserGrantRoleRequest { user: root(), role: root() }))
+        .await
+        .expect("granted");
+    soon(auth.auth_enable(AuthEnableRequest {})).await.expect("enabled");
+    assert_eq!(salvage(&old, &target("new"), &[]).0, Some(1), "the source is in use");
+    drop(running);
+    for (name, flags, code, want) in [
+        ("old", &[][..], 1, "choose a directory outside"),
+        ("new", &["--diverged"], 1, "omit --diverged"),
+        ("new", &[], 0, "1 users and 1 roles"),
+        ("new", &[], 1, "new/data"),
+    ] {
+        let ended = salvage(&old, &target(name), flags);
+        assert!(ended.0 == Some(code) && ended.1.contains(want), "{want}: {ended:?}");
+    }
+    let running = Running::ready(keelson(&target("new")).args(FLAGS));
+    assert_eq!(keys(client).await.expect_err("anonymous").message(), "etcdserver: user name is empty");
+    drop(running);
+
+    // An imported store has its accounts in the manifest only, although its log has no gap.
+    for name in files(&new).keys().filter(|name| name.starts_with("MANIFEST")) {
+        fs::remove_file(new.join(name)).expect("removed");
+    }
+    let (code, text) = salvage(&new, &target("third"), &[]);
+    assert!(code == Some(3) && text.contains("Authentication is DISABLED"), "{text}");
+}
+
+#[tokio::test]
+async fn a_member_of_one_replica_set_yields_the_keys_of_that_set() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let ports = [(); 6].map(|()| [port(), port()]);
+    let peers = Vec::from_iter((0..6).map(|n| format!("{n}=http://127.0.0.1:{}", ports[n][1])));
+    let cluster = format!("--initial-cluster={}", peers.join(","));
+    let members: [_; 6] = std::array::from_fn(|n| {
+        let mut flags = member(&dir.path().join(n.to_string()), ports[n][0], ports[n][1]);
+        flags.retain(|flag| !flag.starts_with("--initial-cluster"));
+        flags.extend([cluster.clone(), format!("--name={n}")]);
+        Running::begin(keelson(&flags).args(FLAGS).args(["--replication-factor=3", "--raft-boundaries=m"]))
+    });
+    members.iter().for_each(|(_, lines)| drop(lines.find("ready to serve client requests")));
+    let mut kv = KvClient::new(Connection::new(address(ports[0][0])).await);
+    put(&mut kv, "a", "v", 0).await;
+    put(&mut kv, "z", "v", 0).await;
+    // A linearizable read brings a member up to date.
+    keys(ports[0][0]).await.expect("read");
+    let (keys, mut all) = (keys(ports[5][0]).await.expect("read"), Keys::new());
+    drop(members);
+    for name in ["0/data", "5/data"] {
+        let store = Store { files: files(&dir.path().join(name)), keys: keys.clone() };
+        let (report, served) = store.salvage(&[]).await;
+        assert!(report["replica_set"].is_u64() && report["other_sets"] != json!([]), "{report}");
+        assert_eq!((served.len(), &report["possibly_stale"]), (1, &json!([])), "{report}");
+        assert_eq!(store.without("IDENTITY").salvage(&[]).await.0, report);
+        all.extend(served);
+    }
+    assert_eq!(all, keys);
+}
