@@ -52,6 +52,10 @@ impl Scavenged {
                 Err(error) => return Err(error),
             }
         }
+        // A missing permission must not pass for lost values.
+        for name in names.iter().filter(|name| crate::file_names::number_of(name, ".run").is_some()) {
+            unless_corrupt(disk.open(name).map_err(|source| Error::io(name, &source)))?;
+        }
         let tables = Levels::new(tables).map_err(|table| super::open::overlap(&table))?;
         let checkpoint = state.log.as_deref().and_then(LogCheckpoint::decode);
         let mixed = manifest.as_ref().map(|it| crate::mixture::find(&*disk, &names, it, checkpoint.as_ref()));

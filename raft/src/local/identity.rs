@@ -220,6 +220,9 @@ mod tests {
         assert_eq!(Identity::load(&disk), Ok(Some(identity)));
         disk.flip_bit(FILE, 14, 0);
         let error = Identity::load(&disk).unwrap_err();
-        assert!(error.to_string().contains("IDENTITY: checksum mismatch"), "{error}");
+        assert!(
+            error.to_string().contains("IDENTITY at offset 0: checksum mismatch; replace the member"),
+            "{error}"
+        );
     }
 }

@@ -50,16 +50,22 @@ impl Repairer {
             let members = self.own.members().into_iter().map(|member| member.id);
             let peers: Vec<u64> = members.filter(|id| *id != self.links.us.member_id).collect();
             let sources = Sources::survey(&self.links, Local::Running(&self.own), &peers).await;
-            let mut remaining = None;
+            let (mut remaining, began) = (None, tokio::time::Instant::now());
             for damage in corrupt.list() {
                 match self.repair_file(&sources, &damage).await {
                     Ok(true) => corrupt.remove(&damage.file),
+                    // Alone, a rebuild would stop the only member, and make no further value readable.
+                    Ok(false)
+                        if peers.is_empty()
+                            && !damage.is_io_error()
+                            && self.own.engine.values_in(&damage.file).is_some() => {}
                     Ok(false) => remaining = Some(damage),
                     Err(error) => {
                         tracing::warn!(file = damage.file, %error, "failed to repair corrupt data; retrying")
                     }
                 }
             }
+            let spent = began.elapsed();
             if let Some(damage) = remaining {
                 match prepare(&self.own, &self.files.identity(), &sources).await {
                     Ok(has_image) => {
@@ -72,7 +78,8 @@ impl Repairer {
                 }
             }
             if !corrupt.is_empty() {
-                let _ = tokio::time::timeout(pause + sources.cost(), corrupt.until_added()).await;
+                let _ =
+                    tokio::time::timeout(pause.max(4 * spent) + sources.cost(), corrupt.until_added()).await;
                 pause = (pause * 2).min(*PAUSES.end());
             }
         }

@@ -122,7 +122,7 @@ async fn eventually<T>(mut check: impl AsyncFnMut() -> Option<T>) -> T {
 
 #[tokio::test]
 async fn a_quota_is_previewed_set_enforced_and_survives_a_restart() {
-    let member = Member::start(&[], 4);
+    let member = Member::start(&[], raft::FormatVersion::NEWEST.number());
     for key in ["/a/1", "/a/2", "/a/3"] {
         member.put(key, 96).await.expect("no quota yet");
     }
@@ -173,7 +173,7 @@ async fn a_quota_is_previewed_set_enforced_and_survives_a_restart() {
 
 #[tokio::test]
 async fn a_rate_limit_rejects_requests_without_effect() {
-    let member = Member::start(&[], 4);
+    let member = Member::start(&[], raft::FormatVersion::NEWEST.number());
     member.ok("set -", "rate_limits: [{prefix: /a/, requests_per_second: 1}]\nquotas: [{prefix: /a/}]");
     let mut written = 0;
     let rejected = eventually(async || {
@@ -233,7 +233,7 @@ async fn bad_input_is_rejected_with_its_cause() {
 
 #[tokio::test]
 async fn only_root_may_use_it_and_no_policy_locks_root_out() {
-    let member = Member::start(&["--bcrypt-cost=4"], 4);
+    let member = Member::start(&["--bcrypt-cost=4"], raft::FormatVersion::NEWEST.number());
     let mut auth = AuthClient::new(Connection::new(member.address).await);
     for name in ["root", "alice"] {
         let user = pb::AuthUserAddRequest { name: name.into(), password: "pw".into(), ..Default::default() };

@@ -15,9 +15,12 @@ async fn the_version_is_held_then_raised_and_shown_everywhere() {
         let output = keelson(&["versions".to_owned(), format!("--endpoints={address}")]).args(more).output();
         String::from_utf8(output.expect("it runs").stdout).expect("text")
     };
-    for (flag, version, column) in
-        [("2", 2, "2 (held; supports 4)"), ("3", 3, "3 (held; supports 4)"), ("0", 4, "4")]
-    {
+    for (flag, version, column) in [
+        ("2", 2, "2 (held; supports 6)"),
+        ("3", 3, "3 (held; supports 6)"),
+        ("4", 4, "4 (held; supports 6)"),
+        ("0", 6, "6"),
+    ] {
         let (running, lines) = Running::ready(keelson(&args).env("KEELSON_MAX_CLUSTER_VERSION", flag));
         let first: Value = serde_json::from_str(&lines.find("")).expect("JSON");
         assert_eq!(

@@ -184,9 +184,9 @@ fn the_switch_resumes_from_any_of_its_steps() {
 fn no_old_file_is_removed_if_a_staged_one_is_missing() {
     let mut files = unpack(LARGE);
     let disk = committed(&files);
-    disk.remove("MANIFEST-00000001.staged").unwrap();
+    disk.remove("MANIFEST-00000002.staged").unwrap();
     let error = run(&disk).unwrap_err().to_string();
-    assert!(error.contains("MANIFEST-00000001.staged of the converted store is missing"), "{error}");
+    assert!(error.contains("MANIFEST-00000002.staged of the converted store is missing"), "{error}");
     files.remove("IDENTITY");
     assert!(has(&disk, &files));
 }

@@ -150,10 +150,11 @@ impl Rebuild {
             let pause = match (&failure, self.port.lifecycle.failure().or(outdated.map(Error::Version))) {
                 (_, Some(error)) => return Err(error),
                 (Failure::NewPeers, _) => continue,
+                // The image may have the last copy of a deleted file, so it stays for the next start.
+                (Failure::Here(error), _) if *error != Error::NoSpace => return Err(error.clone()),
                 _ if peers.is_empty() => return Err(self.cancel(&failure)),
                 // Members that both lack room must not keep splitting the consents.
-                (Failure::Here(Error::NoSpace), _) => PAUSE_WITHOUT_SPACE + Duration::from_millis(me % 1000),
-                (Failure::Here(error), _) => return Err(error.clone()),
+                (Failure::Here(_), _) => PAUSE_WITHOUT_SPACE + Duration::from_millis(me % 1000),
                 (Failure::Missing(_), _) => PAUSE_WITHOUT_DATA + sources.cost(),
                 (Failure::There(_) | Failure::Uncertain(_), _) => PAUSE,
             };
@@ -335,6 +336,8 @@ impl Rebuild {
             // The next start would hear of them again.
             tracing::warn!(%error, "failed to persist cluster membership");
         }
+        // A link that pauses after a failure would not dial the new URL in time for the next survey.
+        self.port.links.close();
         Err(Failure::NewPeers)
     }
 

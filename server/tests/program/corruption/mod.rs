@@ -105,4 +105,6 @@ async fn a_member_that_has_applied_a_lost_entry_keeps_its_files_and_rejoins() {
             .then_some(())
     };
     eventually("the metric", reported).await;
+    cluster.defragment().await;
+    cluster.logs(0, "delete `*.diverged`");
 }
