@@ -57,9 +57,9 @@ failing() { # SEEDS MEMBERS GROUPS NOISY SETS COMPRESSION REPAIR
   sed -n '/"failed": {$/,/}/s/^ *"\([0-9]*\)": "\(.*\)".*/\1 \2/p' <<<"$summary" | head -1
 }
 
-for world in "1 1 no 1 no" "3 1 no 1 no" "3 3 no 1 no" "1 1 yes 1 no" "6 1 no 2 no" "3 1 no 1 yes" "3 1 no 1 no yes"; do
+for world in "1 1 no 1 no no" "3 1 no 1 no no" "3 3 no 1 no no" "1 1 yes 1 no no" "6 1 no 2 no no" "3 1 no 1 yes no" "3 1 no 1 no yes"; do
   read -r members groups noisy sets compression repair <<<"$world"
-  found=$(failing 5 "$members" "$groups" "$noisy" "$sets" "$compression" "${repair:=no}")
+  found=$(failing 5 "$members" "$groups" "$noisy" "$sets" "$compression" "$repair")
   if [ -n "$found" ]; then
     echo "without a bug, with members: $members, groups: $groups, noisy: $noisy, sets: $sets, compression: $compression, repair: $repair: seed $found" >&2
     exit 1

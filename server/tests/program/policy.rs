@@ -265,7 +265,7 @@ async fn a_full_store_accepts_heartbeats_unless_the_alarm_is_etcds() {
         let flag = format!("--nospace-alarm-stays={stays}");
         let member = Member::start(
             &["--quota-backend-bytes=4MiB", "--log-segment-bytes=1MiB", "--value-compression=false", &flag],
-            4,
+            raft::FormatVersion::NEWEST.number(),
         );
         let mut keys = 0..;
         let fill = async || member.put(&format!("/fill/{}", keys.next()?), 256 * 1024).await.err();
