@@ -464,7 +464,17 @@ impl Engine {
     /// begins a new segment, and [`Engine::wants_flush`] is true.
     pub fn end_early(&self) {
         self.log.end_segment();
+        self.request_flush();
+    }
+
+    /// Makes [`Engine::wants_flush`] true.
+    pub(crate) fn request_flush(&self) {
         self.flush_asked.store(true, Ordering::Release);
+    }
+
+    /// Whether a flush is due or in progress.
+    pub(crate) fn is_flush_pending(&self) -> bool {
+        self.wants_flush() || self.frozen.lock().is_some()
     }
 
     /// See [`Saving`].

@@ -69,6 +69,9 @@ pub enum Error {
     /// The directory cannot be opened, or the call is not allowed, such as a write to a read-only store. The text gives the cause.
     #[error("{0}")]
     Refused(String),
+    /// The feed was ended by [`FeedCanceller::cancel`](crate::db::FeedCanceller::cancel).
+    #[error("the feed was cancelled")]
+    Cancelled,
 }
 
 impl Error {

@@ -18,6 +18,8 @@ fn descriptors_are_bounded() {
     set_limit(LIMIT);
     handles_keep_their_files(tempfile::tempdir().unwrap().path());
     a_store_has_more_segments_than_descriptors(tempfile::tempdir().unwrap().path());
+    #[cfg(target_os = "linux")]
+    std::thread::scope(|scope| _ = scope.spawn(a_write_protected_file_is_reopened_for_reading));
     for threads in [false, true] {
         the_log_outlasts_a_shortage(tempfile::tempdir().unwrap().path(), threads);
     }
@@ -158,4 +160,22 @@ fn a_store_has_more_segments_than_descriptors(path: &Path) {
         let db = Db::open(path.join(name), options.clone()).unwrap();
         assert!((0..200u8).all(|number| db.get([number]).unwrap().unwrap() == [number; 3000][..]));
     }
+}
+
+#[cfg(target_os = "linux")]
+fn a_write_protected_file_is_reopened_for_reading() {
+    use std::os::unix::fs::PermissionsExt;
+    // SAFETY: the call takes no pointer. Under root, it makes permissions apply to this thread.
+    unsafe { libc::setfsuid(65534) };
+    let directory = tempfile::tempdir().unwrap();
+    let disk = DirDisk::open(directory.path()).unwrap();
+    let file = disk.create("sealed").unwrap();
+    file.set_len(1).and_then(|()| file.sync()).unwrap();
+    std::fs::set_permissions(directory.path().join("sealed"), PermissionsExt::from_mode(0o400)).unwrap();
+    // A shortage closes its descriptor.
+    set_limit(0);
+    disk.list().unwrap_err();
+    set_limit(LIMIT);
+    file.read_at(0, &mut [0]).unwrap();
+    assert_eq!(file.set_len(0).unwrap_err().kind(), ErrorKind::PermissionDenied);
 }

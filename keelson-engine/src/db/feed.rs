@@ -1,6 +1,8 @@
 //! The change feed: a cursor in the log. An idle feed costs nothing and keeps no history.
 
 use std::collections::VecDeque;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -9,6 +11,7 @@ use super::Db;
 use super::effects::{self, GROUP};
 use super::scope::{Scope, prefix_len};
 use super::threads::now;
+use super::turn::Turns;
 use crate::batch::{self, StoredOp};
 use crate::error::{Error, Result};
 use crate::log::Entry;
@@ -44,6 +47,34 @@ pub struct Feed {
     revision: i64,
     /// The next entries of the log.
     ahead: VecDeque<Entry>,
+    is_cancelled: Arc<AtomicBool>,
+}
+
+/// Ends a [`Feed`] from another thread. It does not keep the store open.
+///
+/// ```
+/// # use keelson_engine::{Db, DbOptions, Error, disk::MemoryDisk};
+/// # let db = Db::open_on(std::sync::Arc::new(MemoryDisk::new()), DbOptions::default())?;
+/// let mut feed = db.changes_after(db.revision())?;
+/// let canceller = feed.canceller();
+/// let consumer = std::thread::spawn(move || feed.next_within(std::time::Duration::MAX));
+/// canceller.cancel();
+/// assert!(matches!(consumer.join().unwrap(), Err(Error::Cancelled)));
+/// db.close()?;
+/// # Ok::<_, Error>(())
+/// ```
+#[derive(Debug, Clone)]
+pub struct FeedCanceller {
+    is_cancelled: Arc<AtomicBool>,
+    turns: Arc<Turns>,
+}
+
+impl FeedCanceller {
+    /// Makes a waiting [`Feed::next_within`] and all later calls return [`Error::Cancelled`]. A new feed can resume after [`Feed::revision`].
+    pub fn cancel(&self) {
+        self.is_cancelled.store(true, Ordering::Release);
+        self.turns.wake_waiters();
+    }
 }
 
 impl std::fmt::Debug for Feed {
@@ -90,6 +121,7 @@ impl Feed {
             range: scope.range(range),
             revision,
             ahead: VecDeque::new(),
+            is_cancelled: Arc::default(),
         })
     }
 
@@ -99,20 +131,30 @@ impl Feed {
         self.revision
     }
 
+    /// Returns a handle that ends this feed, even while it waits.
+    #[must_use]
+    pub fn canceller(&self) -> FeedCanceller {
+        FeedCanceller {
+            is_cancelled: Arc::clone(&self.is_cancelled),
+            turns: Arc::clone(&self.db.sequencer().turns),
+        }
+    }
+
     /// Returns the next revision that changed one of the feed's keys. Waits for up to `most`, and returns `None` if there is none by then.
     /// Revisions that were committed before the call are searched even if that takes longer.
     ///
     /// # Errors
     /// [`Error::Compacted`] if compaction has overtaken the feed: take a snapshot, and start a new feed after its revision.
-    /// [`Error::Corrupt`] and [`Error::Io`] from the log.
+    /// [`Error::Corrupt`] and [`Error::Io`] from the log. [`Error::Cancelled`] after [`FeedCanceller::cancel`].
     pub fn next_within(&mut self, most: Duration) -> Result<Option<Changes>> {
         let (began, committed) = (now(), self.db.revision());
         let mut left = most;
         loop {
+            self.check_cancelled()?;
             let next = self.revision + 1;
             if self.ahead.is_empty() {
-                if !self.db.wait_for(next, left)? {
-                    return Ok(None);
+                if !self.db.wait_unless(next, left, || self.check_cancelled().is_err())? {
+                    return self.check_cancelled().map(|()| None);
                 }
                 self.read_ahead()?;
             }
@@ -131,6 +173,11 @@ impl Feed {
         }
     }
 
+    fn check_cancelled(&self) -> Result<()> {
+        if self.is_cancelled.load(Ordering::Acquire) { Err(Error::Cancelled) } else { Ok(()) }
+    }
+
+    /// Keys and values are copied, because a slice would keep the whole commit in memory.
     fn changes_in(&self, entry: &Entry) -> Result<Vec<Change>> {
         let (engine, mut changes) = (&self.db.sequencer().engine, Vec::new());
         for stored in effects::ops(entry)? {
@@ -138,13 +185,16 @@ impl Feed {
             if space != self.space || !self.range.contains(&op.key) {
                 continue;
             }
-            let key = op.key.slice(prefix_len(space, &op.key)..);
+            let key = Bytes::copy_from_slice(&op.key[prefix_len(space, &op.key)..]);
             changes.push(match op.change {
                 batch::Change::Delete => Change { key, value: None, version: 0 },
-                batch::Change::Put { mut value, version, .. } => {
-                    if let Some(compression) = compression {
-                        value = engine.decompress(effects::revision(entry), &value, compression)?;
-                    }
+                batch::Change::Put { value, version, .. } => {
+                    let value = match compression {
+                        Some(compression) => {
+                            engine.decompress(effects::revision(entry), &value, compression)?
+                        }
+                        None => Bytes::copy_from_slice(&value),
+                    };
                     Change { key, value: Some(value), version }
                 }
             });

@@ -5,11 +5,12 @@
 
 use std::cmp::Ordering;
 use std::collections::{VecDeque, btree_map};
+use std::iter::FusedIterator;
 
 use bytes::{Buf, Bytes};
 use parking_lot::Mutex;
 
-use super::effects::{SpaceWrites, Writes};
+use super::buffer::{WriteBuffer, unchunked};
 use super::key_set::KeySet;
 use super::scope::Scope;
 use super::snapshot::Snapshot;
@@ -26,8 +27,13 @@ const UNBATCHED_KEYS: usize = 16;
 const BATCH_KEYS_MAX: usize = 1024;
 /// A batch ends once its keys and values have this many bytes.
 const BATCH_BYTES: usize = 1 << 20;
+/// A transaction's deletions in a row that are recorded as a gap. Passing them costs about as much as a seek.
+const GAP_DELETIONS_MIN: usize = 8;
 
 /// An iterator over the keys and values of a range, in key order, at one revision. It is double-ended, and ends after an error.
+///
+/// `last` seeks to the end. `nth`, `skip` and `count` do not read the values that they pass. `count` cannot return an error, and counts it as
+/// the last item: prefer [`Snapshot::count`].
 ///
 /// ```
 /// # use keelson_engine::{Db, DbOptions, Error, KeyRange, disk::MemoryDisk};
@@ -50,7 +56,7 @@ pub struct Iter<'t> {
     /// Bytes to strip from each returned key.
     prefix_len: usize,
     /// The transaction's own changes.
-    writes: Option<&'t SpaceWrites>,
+    buffer: Option<&'t WriteBuffer>,
     /// Where a serializable transaction records what it has read.
     reads: Option<&'t Mutex<KeySet>>,
     front: Option<Box<End<'t>>>,
@@ -83,15 +89,16 @@ pub struct Keys<'t>(Iter<'t>);
 struct End<'t> {
     direction: Direction,
     stored: LiveKeys,
+    buffer: Option<&'t WriteBuffer>,
     /// Taken from `stored`, and waiting behind one of the transaction's own changes.
     deferred: Option<(Bytes, Option<Value>)>,
     own: btree_map::Range<'t, Bytes, Option<Bytes>>,
     /// Taken from `own`; `None` after the last.
     next_own: Option<(&'t Bytes, &'t Option<Bytes>)>,
     batch: VecDeque<(Bytes, Bytes)>,
-    /// How many keys it has returned.
+    /// How many keys it has returned since it last skipped a value.
     count: usize,
-    /// The last of them: the other end stops here.
+    /// The last key that it has passed: the other end stops here.
     last_key: Vec<u8>,
 }
 
@@ -100,7 +107,7 @@ impl<'t> Iter<'t> {
         snapshot: Snapshot,
         scope: Scope<'_>,
         range: KeyRange,
-        writes: Option<&'t Writes>,
+        buffer: Option<&'t WriteBuffer>,
         reads: Option<&'t Mutex<KeySet>>,
     ) -> Self {
         let is_finished = range.is_empty();
@@ -110,7 +117,7 @@ impl<'t> Iter<'t> {
             space,
             range: scope.range(range),
             prefix_len: scope.prefix.len(),
-            writes: writes.map(|writes| &writes[space]),
+            buffer,
             reads,
             front: None,
             back: None,
@@ -128,11 +135,48 @@ impl<'t> Iter<'t> {
         Iter { prefix_len: 0, ..self }.keys()
     }
 
-    fn step(&mut self, direction: Direction) -> Option<Result<(Bytes, Bytes)>> {
+    /// Skips `skipped` keys at one end, and returns the next item. An error is never skipped.
+    #[inline]
+    pub(super) fn nth_from(
+        &mut self,
+        direction: Direction,
+        skipped: usize,
+    ) -> Option<Result<(Bytes, Bytes)>> {
+        for _ in 0..skipped {
+            if let Err(error) = self.step(direction, true)? {
+                return Some(Err(error));
+            }
+        }
+        self.step(direction, self.is_keys_only)
+    }
+
+    /// The number of remaining keys, from the index's sums. `None` if the transaction has changed any, or the sums cannot be read.
+    fn indexed_count(&self) -> Option<usize> {
+        if self.is_finished {
+            return Some(0);
+        }
+        let ends = self.front.iter().chain(&self.back);
+        let rest = ends.fold(self.range.clone(), |rest, end| rest.after(&end.last_key, end.direction));
+        if own_writes(self.buffer, self.space, &rest).next().is_some() {
+            return None;
+        }
+        if let Some(reads) = self.reads {
+            reads.lock()[self.space].add(rest.clone());
+        }
+        let Snapshot { db, revision, .. } = &self.snapshot;
+        db.sequencer()
+            .engine
+            .count_in(self.snapshot.view(), self.space, &rest, *revision)
+            .ok()?
+            .try_into()
+            .ok()
+    }
+
+    fn step(&mut self, direction: Direction, skips_value: bool) -> Option<Result<(Bytes, Bytes)>> {
         if self.is_finished {
             return None;
         }
-        let mut next = self.advance(direction).transpose();
+        let mut next = self.advance(direction, skips_value).transpose();
         self.is_finished = !matches!(next, Some(Ok(_)));
         if let Some(reads) = self.reads {
             reads.lock()[self.space].add(match &next {
@@ -148,7 +192,7 @@ impl<'t> Iter<'t> {
         next
     }
 
-    fn advance(&mut self, direction: Direction) -> Result<Option<(Bytes, Bytes)>> {
+    fn advance(&mut self, direction: Direction, skips_value: bool) -> Result<Option<(Bytes, Bytes)>> {
         let (engine, view) = (&self.snapshot.db.sequencer().engine, self.snapshot.view());
         let (near, far) = match direction {
             Direction::Forward => (&mut self.front, &self.back),
@@ -156,10 +200,10 @@ impl<'t> Iter<'t> {
         };
         let near = match near {
             Some(near) => near,
-            None => near.insert(End::seek(&self.snapshot, self.space, &self.range, self.writes, direction)?),
+            None => near.insert(End::seek(&self.snapshot, self.space, &self.range, self.buffer, direction)?),
         };
-        let next = if self.is_keys_only {
-            near.next_entry(engine, view)?.map(|(key, _)| (key, Bytes::new()))
+        let next = if skips_value {
+            near.next_key(engine, view)?.map(|key| (key, Bytes::new()))
         } else {
             near.next_pair(engine, view)?
         };
@@ -178,7 +222,7 @@ impl<'t> End<'t> {
         snapshot: &Snapshot,
         space: Space,
         range: &KeyRange,
-        writes: Option<&'t SpaceWrites>,
+        buffer: Option<&'t WriteBuffer>,
         direction: Direction,
     ) -> Result<Box<Self>> {
         let question = Question { space, range: range.clone(), main: snapshot.revision, direction };
@@ -186,7 +230,8 @@ impl<'t> End<'t> {
             direction,
             stored: snapshot.db.sequencer().engine.live_keys(snapshot.view(), question)?,
             deferred: None,
-            own: writes.map(|writes| range.within(writes)).unwrap_or_default(),
+            buffer,
+            own: own_writes(buffer, space, range),
             next_own: None,
             batch: VecDeque::new(),
             count: 0,
@@ -194,6 +239,14 @@ impl<'t> End<'t> {
         });
         end.advance_own();
         Ok(end)
+    }
+
+    fn next_key(&mut self, engine: &Engine, view: &View) -> Result<Option<Bytes>> {
+        if let Some((key, _)) = self.batch.pop_front() {
+            return Ok(Some(key));
+        }
+        self.count = 0;
+        Ok(self.next_entry(engine, view)?.map(|(key, _)| key))
     }
 
     fn next_pair(&mut self, engine: &Engine, view: &View) -> Result<Option<(Bytes, Bytes)>> {
@@ -223,7 +276,9 @@ impl<'t> End<'t> {
             };
             self.batch.push_back((key, value));
         }
-        for ((at, _), value) in uncached.iter().zip(engine.values(uncached.iter().map(|(_, value)| value))?) {
+        for ((at, _), value) in
+            uncached.iter().zip(engine.unshared_values(uncached.iter().map(|(_, value)| value))?)
+        {
             self.batch[*at].1 = value;
         }
         Ok(())
@@ -231,27 +286,72 @@ impl<'t> End<'t> {
 
     /// The next key that exists. The transaction's own values come as inline ones.
     fn next_entry(&mut self, engine: &Engine, view: &View) -> Result<Option<(Bytes, Value)>> {
-        loop {
-            let mut next = match self.deferred.take() {
-                None => match self.stored.next(view) {
-                    Ok(found) => found.map(|found| (found.key, found.version.value)),
-                    Err(error) => return engine.noted(Err(error)),
-                },
-                deferred => deferred,
-            };
-            if let Some((key, value)) = self.next_own
-                && next.as_ref().is_none_or(|(stored, _)| self.order(key, stored).is_le())
-            {
-                let own = (key.clone(), value.clone().map(Value::Inline));
-                self.deferred = next.replace(own).filter(|(stored, _)| stored != key);
-                self.advance_own();
-            }
-            match next {
-                Some((key, Some(value))) => return Ok(Some((key, value))),
-                Some((_, None)) => {}
-                None => return Ok(None),
-            }
+        match self.next_merged(engine, view)? {
+            Some((key, Some(value))) => Ok(Some((key, value))),
+            Some((key, None)) => self.pass_deletions(engine, view, &key),
+            None => Ok(None),
         }
+    }
+
+    /// As [`End::next_entry`], after the transaction's own deletion of `first`.
+    fn pass_deletions(
+        &mut self,
+        engine: &Engine,
+        view: &View,
+        first: &Bytes,
+    ) -> Result<Option<(Bytes, Value)>> {
+        let buffer = self.buffer.expect("only a transaction has deletions");
+        let (space, mut last, mut passed) = (self.stored.question().space, first.clone(), 1);
+        let next = loop {
+            if let Some(gap) = buffer.gap_around(space, &last) {
+                self.seek_past(engine, view, gap)?;
+            }
+            match self.next_merged(engine, view)? {
+                Some((key, Some(value))) => break Some((key, value)),
+                Some((key, None)) => (last, passed) = (key, passed + 1),
+                None => break None,
+            }
+        };
+        if passed >= GAP_DELETIONS_MIN {
+            buffer.add_gap(space, (first.min(&last)..=first.max(&last)).into());
+        }
+        Ok(next)
+    }
+
+    /// Continues after `gap`, which contains the current position.
+    fn seek_past(&mut self, engine: &Engine, view: &View, gap: KeyRange) -> Result<()> {
+        let mut question = self.stored.question().clone();
+        let rest = &mut question.range;
+        match self.direction {
+            Direction::Forward => {
+                rest.start = gap.end.into_iter().chain(rest.end.clone()).min().expect("a gap has an end")
+            }
+            Direction::Backward => rest.end = Some(gap.start.max(rest.start.clone())),
+        }
+        self.own = own_writes(self.buffer, question.space, rest);
+        self.advance_own();
+        (self.stored, self.deferred) = (engine.live_keys(view, question)?, None);
+        Ok(())
+    }
+
+    /// The next key that is stored or that the transaction has written; without a value if the transaction has deleted it.
+    #[inline(always)] // Spares a scan one copy of each entry.
+    fn next_merged(&mut self, engine: &Engine, view: &View) -> Result<Option<(Bytes, Option<Value>)>> {
+        let mut next = match self.deferred.take() {
+            None => match self.stored.next(view) {
+                Ok(found) => found.map(|found| (found.key, found.version.value)),
+                Err(error) => return engine.noted(Err(error)),
+            },
+            deferred => deferred,
+        };
+        if let Some((key, value)) = self.next_own
+            && next.as_ref().is_none_or(|(stored, _)| self.order(key, stored).is_le())
+        {
+            let own = (unchunked(key), value.as_ref().map(unchunked).map(Value::Inline));
+            self.deferred = next.replace(own).filter(|(stored, _)| stored != key);
+            self.advance_own();
+        }
+        Ok(next)
     }
 
     fn advance_own(&mut self) {
@@ -274,26 +374,71 @@ impl Iterator for Iter<'_> {
     type Item = Result<(Bytes, Bytes)>;
 
     fn next(&mut self) -> Option<Self::Item> {
-        self.step(Direction::Forward)
+        self.nth_from(Direction::Forward, 0)
+    }
+
+    fn nth(&mut self, n: usize) -> Option<Self::Item> {
+        self.nth_from(Direction::Forward, n)
+    }
+
+    fn last(mut self) -> Option<Self::Item> {
+        self.next_back()
+    }
+
+    fn count(mut self) -> usize {
+        self.indexed_count()
+            .unwrap_or_else(|| std::iter::from_fn(|| self.step(Direction::Forward, true)).count())
     }
 }
 
 impl DoubleEndedIterator for Iter<'_> {
     fn next_back(&mut self) -> Option<Self::Item> {
-        self.step(Direction::Backward)
+        self.nth_from(Direction::Backward, 0)
+    }
+
+    fn nth_back(&mut self, n: usize) -> Option<Self::Item> {
+        self.nth_from(Direction::Backward, n)
     }
 }
+
+impl FusedIterator for Iter<'_> {}
 
 impl Iterator for Keys<'_> {
     type Item = Result<Bytes>;
 
     fn next(&mut self) -> Option<Self::Item> {
-        Some(self.0.next()?.map(|(key, _)| key))
+        Some(self.0.nth_from(Direction::Forward, 0)?.map(|(key, _)| key))
+    }
+
+    fn nth(&mut self, n: usize) -> Option<Self::Item> {
+        Some(self.0.nth_from(Direction::Forward, n)?.map(|(key, _)| key))
+    }
+
+    fn last(mut self) -> Option<Self::Item> {
+        self.next_back()
+    }
+
+    fn count(self) -> usize {
+        self.0.count()
     }
 }
 
 impl DoubleEndedIterator for Keys<'_> {
     fn next_back(&mut self) -> Option<Self::Item> {
-        Some(self.0.next_back()?.map(|(key, _)| key))
+        Some(self.0.nth_from(Direction::Backward, 0)?.map(|(key, _)| key))
     }
+
+    fn nth_back(&mut self, n: usize) -> Option<Self::Item> {
+        Some(self.0.nth_from(Direction::Backward, n)?.map(|(key, _)| key))
+    }
+}
+
+impl FusedIterator for Keys<'_> {}
+
+fn own_writes<'t>(
+    buffer: Option<&'t WriteBuffer>,
+    space: Space,
+    range: &KeyRange,
+) -> btree_map::Range<'t, Bytes, Option<Bytes>> {
+    buffer.map(|buffer| range.within(&buffer.writes()[space])).unwrap_or_default()
 }

@@ -9,7 +9,7 @@ use bytes::Bytes;
 
 use super::effects::Writes;
 use super::scope::{PerSpace, SPACES};
-use crate::table::KeyRange;
+use crate::table::{Direction, KeyRange};
 
 /// More ranges than this are replaced by one that spans them all.
 const RANGES_MAX: usize = 1 << 16;
@@ -42,11 +42,36 @@ pub(super) struct Ranges {
 
 impl Ranges {
     pub(super) fn contains(&self, key: &[u8]) -> bool {
-        let before = self.ranges.range::<[u8], _>((Bound::Unbounded, Bound::Included(key))).next_back();
-        before.is_some_and(|(_, end)| end.as_ref().is_none_or(|end| key < end))
+        self.find(key).is_some()
     }
 
+    fn find(&self, key: &[u8]) -> Option<(&Bytes, &Option<Bytes>)> {
+        let before = self.ranges.range::<[u8], _>((Bound::Unbounded, Bound::Included(key))).next_back();
+        before.filter(|(_, end)| end.as_ref().is_none_or(|end| key < end))
+    }
+
+    /// The range that contains `key`.
+    pub(super) fn around(&self, key: &[u8]) -> Option<KeyRange> {
+        self.find(key).map(|(start, end)| KeyRange { start: start.clone(), end: end.clone() })
+    }
+
+    pub(super) fn remove(&mut self, key: &[u8]) {
+        if let Some(range) = self.around(key) {
+            self.ranges.remove(&range.start);
+            self.add_exactly(range.after(key, Direction::Backward));
+            self.add_exactly(range.after(key, Direction::Forward));
+        }
+    }
+
+    /// Adds `range`, and beyond [`RANGES_MAX`] ranges also the keys between them.
     pub(super) fn add(&mut self, range: KeyRange) {
+        self.add_exactly(range);
+        if self.ranges.len() > RANGES_MAX {
+            self.join();
+        }
+    }
+
+    pub(super) fn add_exactly(&mut self, range: KeyRange) {
         if range.is_empty() {
             return;
         }
@@ -64,9 +89,6 @@ impl Ranges {
             self.ranges.remove(&from);
         }
         self.ranges.insert(start, end);
-        if self.ranges.len() > RANGES_MAX {
-            self.join();
-        }
     }
 
     pub(super) fn ranges(&self) -> impl Iterator<Item = KeyRange> {

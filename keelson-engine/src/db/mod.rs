@@ -57,7 +57,7 @@
 //! # History and compaction
 //!
 //! Every revision stays readable, and every old value takes disk space, until it is compacted. Call [`Db::compact`], or set
-//! [`DbOptions::keep_revisions`]. The space is then reclaimed in the background.
+//! [`DbOptions::keep_revisions`]. The space is then reclaimed in the background, or at once by [`Db::reclaim_space`].
 //!
 //! ```
 //! # use keelson_engine::{Db, DbOptions, Error, disk::MemoryDisk};
@@ -155,11 +155,12 @@
 // 1. `scope`, `effects`, `format`: keys and transactions in the log and in the index.
 // 2. `recent`, `key_set`, `reservations`, `order`, `turn`, `sequencer`: how commits are checked, ordered, synced and applied.
 //    `compression`: when dictionaries change.
-// 3. `snapshot`, `iter`, `feed`: reads. `transaction`, `retry`, `write`: writes. `keyspace`: both, by name.
+// 3. `snapshot`, `iter`, `feed`: reads. `buffer`, `transaction`, `retry`, `write`: writes. `keyspace`: both, by name.
 // 4. `threads`, `open`: background threads, and opening a store. `space`: automatic compaction, and shrinking when idle.
 //
 // WHAT IT DOES NOT KNOW: raft, whose store has groups and leases that this one does not; neither opens the other's.
 
+mod buffer;
 mod compression;
 mod effects;
 mod feed;
@@ -197,7 +198,7 @@ use crate::disk::Disk;
 use crate::engine::{Options, Stats, Work};
 use crate::error::{Error, Result};
 use crate::table::KeyRange;
-pub use feed::{Change, Changes, Feed};
+pub use feed::{Change, Changes, Feed, FeedCanceller};
 pub use iter::{Iter, Keys};
 pub use keyspace::Keyspace;
 pub use open::OpenOptions;
@@ -432,6 +433,11 @@ impl Db {
     /// # Errors
     /// [`Error::Io`] or [`Error::Full`] if writing the log failed.
     pub fn wait_for(&self, revision: i64, most: Duration) -> Result<bool> {
+        self.wait_unless(revision, most, || false)
+    }
+
+    /// As [`Db::wait_for`], but ends early if `is_cancelled` when it is woken.
+    fn wait_unless(&self, revision: i64, most: Duration, is_cancelled: impl Fn() -> bool) -> Result<bool> {
         let sequencer = self.sequencer();
         if sequencer.submitted() >= revision {
             sequencer.sync()?;
@@ -439,7 +445,7 @@ impl Db {
         }
         let poisoned = || sequencer.engine.log().poisoned();
         let is_there = || sequencer.engine.revision() >= revision;
-        sequencer.turns.wait_until(most, || is_there() || poisoned().is_some());
+        sequencer.turns.wait_until(most, || is_there() || is_cancelled() || poisoned().is_some());
         if is_there() { Ok(true) } else { poisoned().map_or(Ok(false), Err) }
     }
 
@@ -502,6 +508,18 @@ impl Db {
     /// [`Error::Future`] if `revision` does not exist yet. Otherwise as [`Db::delete`].
     pub fn compact(&self, revision: i64) -> Result<()> {
         self.sequencer().compact(revision)
+    }
+
+    /// Frees the disk space of compacted revisions and preallocated files now, and returns when that is done. It first applies
+    /// [`DbOptions::keep_revisions`].
+    ///
+    /// This can rewrite the whole index and move live values. Reads and writes go on meanwhile; under heavy writes, some work may be left to
+    /// background maintenance. Open snapshots and transactions keep their files.
+    ///
+    /// # Errors
+    /// As [`Db::upkeep_step`]; [`Error::Corrupt`] if a table cannot be merged, and [`Error::Refused`] if the store is read-only.
+    pub fn reclaim_space(&self) -> Result<()> {
+        self.sequencer().reclaim_space()
     }
 
     /// Returns the oldest readable revision.
@@ -569,8 +587,11 @@ impl Db {
     /// Syncs all submitted commits, stops the background threads and unlocks the directory. Dropping the last handle does the same, but
     /// can only log an error.
     ///
+    /// It also does maintenance that is due, so that short runs reclaim space too. It starts no further merge once it has written 32 MiB.
+    ///
     /// # Errors
-    /// [`Error::Io`] or [`Error::Full`] if writing the log failed, now or earlier. Acknowledged commits are safe regardless.
+    /// [`Error::Io`] or [`Error::Full`] if writing the log failed, now or earlier. Acknowledged commits are safe regardless, unless the
+    /// error reports that the store's files were deleted.
     ///
     /// [`Error::Refused`] if other handles exist: clones, keyspaces, snapshots, iterators, transactions, commits or feeds. Submitted commits
     /// are synced, and the store stays open until the last handle is closed or dropped.

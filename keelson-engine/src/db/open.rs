@@ -130,8 +130,9 @@ fn check_exists(disk: &dyn Disk, directory: &str) -> Result<()> {
 }
 
 fn shadow(disk: &dyn Disk) -> Result<Arc<dyn Disk>> {
-    let open =
-        |name: String| disk.open(&name).map_err(|error| Error::io(&name, &error)).map(|file| (name, file));
+    let open = |name: String| {
+        disk.open_sealed(&name).map_err(|error| Error::io(&name, &error)).map(|file| (name, file))
+    };
     let files = store_files(disk)?.map(open).collect::<Result<Vec<_>>>()?;
     Ok(Arc::new(ShadowDisk::new(files).map_err(|error| Error::io(DIRECTORY, &error))?))
 }

@@ -10,7 +10,7 @@
 //! * Readers see only what is durable.
 //! * The compaction revision, like all the rest, is what the log says: a restart finds it again.
 //!
-//! LOCKS, in the order in which they nest: the turn, `order`, the reservations' or the log's.
+//! LOCKS, in the order in which they nest: `reclaiming`, the turn, `order`, the reservations' or the log's.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -48,7 +48,7 @@ pub(super) const STEP_BYTES: u64 = 4 << 20;
 #[derive(Debug)]
 pub(super) struct Sequencer {
     pub(super) engine: Engine,
-    pub(super) turns: Turns,
+    pub(super) turns: Arc<Turns>,
     pub(super) reservations: Reservations,
     pub(super) is_read_only: bool,
     format: Format,
@@ -57,6 +57,8 @@ pub(super) struct Sequencer {
     memtable_bytes_max: u64,
     /// See [`DbOptions::keep_revisions`].
     pub(super) keep_revisions: Option<u64>,
+    /// Held while space is reclaimed on request, so that no tick interrupts that.
+    pub(super) reclaiming: Mutex<()>,
     /// Why upkeep failed last, until somebody asks.
     trouble: Mutex<Option<Error>>,
 }
@@ -98,18 +100,23 @@ impl Sequencer {
         let flushed = applied.groups.get(&GROUP).copied().unwrap_or(0);
         replay(&engine, flushed)?;
         compact(&engine, effects::compacted(engine.log())?);
+        if engine.compacted() > applied.revision {
+            // The last run ended before the flush that its compaction needs.
+            engine.request_flush();
+        }
         engine.pause_preallocation();
         let order = Order::new(engine.revision(), engine.compacted(), options.recent_changes_max);
         Ok(Sequencer {
             dictionaries: Dictionaries::open(&engine, compression),
             engine,
-            turns: Turns::default(),
+            turns: Arc::default(),
             reservations: Reservations::default(),
             is_read_only,
             format,
             order: Mutex::new(order),
             memtable_bytes_max,
             keep_revisions: options.keep_revisions,
+            reclaiming: Mutex::default(),
             trouble: Mutex::default(),
         })
     }
@@ -171,6 +178,11 @@ impl Sequencer {
             return Err(Error::refused(text, std::io::ErrorKind::ReadOnlyFilesystem));
         }
         Ok(())
+    }
+
+    /// Fails all later writes and all waiting feeds if the store's files were deleted.
+    fn check_not_deleted(&self) -> Result<()> {
+        self.engine.log().check_not_deleted().inspect_err(|_| self.turns.wake_waiters())
     }
 
     /// Writes the commits that a shortage of descriptors has held up, if there are any.
@@ -299,6 +311,7 @@ impl Sequencer {
     /// As [`Engine::checkpoint`].
     pub(super) fn checkpoint(&self, path: &Path) -> Result<()> {
         self.check_writable()?;
+        self.check_not_deleted()?;
         // Sealing only avoids a copy of the newest segment, which is not worth the reserve that deletes need.
         if self.engine.log().has_room_for_segment()? {
             self.end_segment()?;
@@ -391,6 +404,7 @@ impl Sequencer {
         if self.is_read_only {
             return Ok(Work::Idle);
         }
+        self.check_not_deleted()?;
         // Maintenance goes on while the log is stalled: a merge that ends frees descriptors.
         let retried = self.retry_stalled();
         if retried.is_ok() {
@@ -420,13 +434,15 @@ impl Sequencer {
         troubles
     }
 
-    /// Writes the pending commits, releases preallocated space, and records the end of the log.
+    /// Writes the pending commits, reclaims space, and records the end of the log.
     ///
     /// # Errors
     /// [`Error::Io`], and the error that poisoned the log.
     pub(super) fn end(&self) -> Result<()> {
         self.sync()?;
-        let released = if self.is_read_only { Ok(()) } else { self.release_preallocated() };
+        self.reclaim_before_close();
+        self.check_not_deleted()?;
+        let released = self.release_preallocated();
         self.engine.note_end()?;
         self.engine.log().poisoned().map_or(released, Err)
     }

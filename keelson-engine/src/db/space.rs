@@ -1,10 +1,14 @@
 //! When the library compacts by itself and gives disk space back.
+//!
+//! Space is reclaimed when the store is idle, when it is closed, and on request. An interrupted merge starts over, so closing completes
+//! at least one that is due. Otherwise a program that only runs briefly would never free anything.
 
 use super::effects::GROUP;
-use super::sequencer::Sequencer;
-use crate::engine::Options;
+use super::sequencer::{STEP_BYTES, Sequencer};
+use crate::engine::{Options, Work};
 use crate::error::{Error, Result};
 use crate::log::LogOptions;
+use crate::table::levels::LEVELS;
 
 /// Revisions that are worth an automatic compaction, which costs a flush.
 const COMPACT_REVISIONS: i64 = 1000;
@@ -12,6 +16,8 @@ const COMPACT_REVISIONS: i64 = 1000;
 const COMPACT_SEGMENTS: u64 = 4;
 /// The same in bytes, if segments are very small.
 const COMPACT_BYTES_MIN: u64 = 4 << 20;
+/// Closing starts no further flush or merge once it has written this many bytes.
+const CLOSE_BYTES: u64 = 32 << 20;
 
 /// The engine's defaults, with smaller segments: one retained revision keeps its whole segment.
 pub(super) fn default_options() -> Options {
@@ -33,14 +39,79 @@ impl Sequencer {
 
     /// Called once a second. If the store is idle, starts to give back all space that its data does not need.
     pub(super) fn tick(&self) -> Result<()> {
-        if !self.engine.tick() {
-            return Ok(());
+        let Some(_reclaiming) = self.reclaiming.try_lock() else { return Ok(()) };
+        if self.engine.tick() {
+            self.compact_and_shrink()?;
+            self.merge_dead_versions()?;
         }
+        Ok(())
+    }
+
+    /// See [`super::Db::reclaim_space`].
+    pub(super) fn reclaim_space(&self) -> Result<()> {
+        self.check_writable()?;
+        let (_reclaiming, _saving) = (self.reclaiming.lock(), self.engine.save_space());
+        self.compact(self.oldest_wanted())?;
+        self.shrink()?;
+        self.engine.merge_compacted();
+        // Enough to rewrite everything at each level. Concurrent writers could otherwise keep this busy for ever.
+        let mut budget_bytes = CLOSE_BYTES + (LEVELS as u64 + 1) * self.engine.db_size_bytes();
+        self.maintain(&mut budget_bytes)?;
+        self.release_preallocated()
+    }
+
+    /// Does a bounded part of an idle store's maintenance, unless the store fits into a segment. A failure loses no data, and is logged.
+    pub(super) fn reclaim_before_close(&self) {
+        let reclaim = || {
+            let mut budget_bytes = CLOSE_BYTES;
+            self.compact_and_shrink()?;
+            // First, because only flushed versions are sampled.
+            self.maintain(&mut budget_bytes)?;
+            self.merge_dead_versions()?;
+            self.maintain(&mut budget_bytes)
+        };
+        if self.engine.db_size_bytes() > self.engine.log().segment_bytes()
+            && let Err(error) = reclaim()
+        {
+            ::log::warn!("failed to reclaim space before closing the store: {error}");
+        }
+    }
+
+    /// Runs maintenance until it is idle, or completed flushes and merges have used the budget up.
+    fn maintain(&self, budget_bytes: &mut u64) -> Result<()> {
+        let spent_bytes = || {
+            let stats = self.engine.stats();
+            // Empty flushes count too: with a memtable size of 0, one is always due.
+            stats.flushes * STEP_BYTES + stats.flushed_bytes + stats.merged_bytes + stats.moved_bytes
+        };
+        let (limit, mut result) = (spent_bytes() + *budget_bytes, Ok(()));
+        while *budget_bytes > 0 {
+            self.engine.log().poisoned().map_or(Ok(()), Err)?;
+            let was_flush_pending = self.engine.is_flush_pending();
+            match self.upkeep_step(STEP_BYTES)? {
+                Work::Idle if !was_flush_pending => break,
+                // The flush waits for a commit.
+                Work::Idle => self.sync().map(|_| std::thread::yield_now())?,
+                // The other tables are still merged.
+                Work::Damaged(error) => result = Err(error),
+                Work::More | Work::Flushed(_) => {}
+            }
+            *budget_bytes = limit.saturating_sub(spent_bytes());
+        }
+        result
+    }
+
+    fn compact_and_shrink(&self) -> Result<()> {
         let oldest = self.oldest_wanted();
         if self.has_excess_log(oldest, self.engine.idle_slack_bytes()) {
             self.compact(oldest)?;
         }
-        self.shrink()?;
+        self.shrink()
+    }
+
+    /// Has maintenance rewrite the index, if that frees enough.
+    fn merge_dead_versions(&self) -> Result<()> {
+        let oldest = self.oldest_wanted();
         if self.engine.has_dead_versions(oldest)? {
             self.compact(oldest)?;
             self.engine.merge_compacted();
@@ -48,7 +119,7 @@ impl Sequencer {
         Ok(())
     }
 
-    /// Gives back preallocated space at once, before the store is closed.
+    /// Gives back preallocated space at once.
     pub(super) fn release_preallocated(&self) -> Result<()> {
         self.shrink()?;
         match self.engine.log().clean_up() {

@@ -1,9 +1,10 @@
 //! Optimistic transactions: each reads a snapshot, buffers its writes, and is checked for conflicts when it commits.
 
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use parking_lot::Mutex;
 
-use super::effects::{Writes, deletions};
+use super::buffer::{WriteBuffer, unchunked};
+use super::effects::deletions;
 use super::iter::{Iter, Keys};
 use super::key_set::KeySet;
 use super::scope::{SPACES, Scope};
@@ -15,13 +16,7 @@ use crate::engine::TombstoneHold;
 use crate::error::Error;
 use crate::error::Result;
 use crate::log::Ticket;
-use crate::table::KeyRange;
-
-/// From this many writes on, a transaction's short keys and values share allocations.
-const CHUNKED_WRITES_MIN: usize = 256;
-/// Small, because a key among the recent changes keeps its chunk after the commit.
-const KEY_CHUNK_BYTES: usize = 1 << 10;
-const VALUE_CHUNK_BYTES: usize = 8 << 10;
+use crate::table::{Direction, KeyRange};
 
 /// Reads and writes that commit atomically, in any number of keyspaces.
 ///
@@ -42,10 +37,7 @@ const VALUE_CHUNK_BYTES: usize = 8 << 10;
 #[must_use = "nothing happens before the commit"]
 pub struct Transaction {
     snapshot: Snapshot,
-    writes: Writes,
-    /// The unused rest of the current chunks.
-    key_chunk: BytesMut,
-    value_chunk: BytesMut,
+    buffer: WriteBuffer,
     /// What it has read, if it is serializable.
     reads: Option<Mutex<KeySet>>,
     _tombstones: TombstoneHold,
@@ -56,7 +48,7 @@ impl std::fmt::Debug for Transaction {
         f.debug_struct("Transaction")
             .field("revision", &self.revision())
             .field("serializable", &self.reads.is_some())
-            .field("writes", &self.writes.len())
+            .field("writes", &self.buffer.writes().len())
             .finish_non_exhaustive()
     }
 }
@@ -91,9 +83,7 @@ impl Transaction {
             // Before the snapshot, so that it covers every later change.
             _tombstones: db.sequencer().engine.hold_tombstones(),
             snapshot: db.snapshot(),
-            writes: Writes::default(),
-            key_chunk: BytesMut::new(),
-            value_chunk: BytesMut::new(),
+            buffer: WriteBuffer::default(),
             reads,
         }
     }
@@ -144,6 +134,44 @@ impl Transaction {
         self.scoped_delete_range(Scope::DEFAULT, range.into())
     }
 
+    /// Calls `keep` with each key and value of `range` in order, and removes the keys for which it returns `false`. Returns their number.
+    ///
+    /// # Errors
+    /// As [`Transaction::delete_range`].
+    pub fn retain(
+        &mut self,
+        range: impl Into<KeyRange>,
+        keep: impl FnMut(&[u8], &[u8]) -> bool,
+    ) -> Result<u64> {
+        self.scoped_retain(Scope::DEFAULT, range.into(), keep)
+    }
+
+    /// Removes the first key of `range`, and returns it with its value. Of two transactions that take the same key, only one commits.
+    ///
+    /// ```
+    /// # use keelson_engine::{Db, DbOptions, Error, KeyRange, disk::MemoryDisk};
+    /// # let db = Db::open_on(std::sync::Arc::new(MemoryDisk::new()), DbOptions::default())?;
+    /// db.put("jobs/1", "build")?;
+    /// let job = db.transact(|transaction| transaction.pop_first(KeyRange::prefix("jobs/")))?;
+    /// assert_eq!(job, Some(("jobs/1".into(), "build".into())));
+    /// assert_eq!(db.transact(|transaction| transaction.pop_first(..))?, None);
+    /// # Ok::<_, Error>(())
+    /// ```
+    ///
+    /// # Errors
+    /// As [`Transaction::get`].
+    pub fn pop_first(&mut self, range: impl Into<KeyRange>) -> Result<Option<(Bytes, Bytes)>> {
+        self.pop(Scope::DEFAULT, range.into(), Direction::Forward)
+    }
+
+    /// As [`Transaction::pop_first`], for the last key.
+    ///
+    /// # Errors
+    /// As [`Transaction::get`].
+    pub fn pop_last(&mut self, range: impl Into<KeyRange>) -> Result<Option<(Bytes, Bytes)>> {
+        self.pop(Scope::DEFAULT, range.into(), Direction::Backward)
+    }
+
     /// As [`Transaction::get`], in a named keyspace.
     ///
     /// # Errors
@@ -182,6 +210,43 @@ impl Transaction {
         self.scoped_delete_range(keyspace.scope(), range.into())
     }
 
+    /// As [`Transaction::retain`], in a named keyspace.
+    ///
+    /// # Errors
+    /// As [`Transaction::delete_range`].
+    pub fn retain_in(
+        &mut self,
+        keyspace: &Keyspace,
+        range: impl Into<KeyRange>,
+        keep: impl FnMut(&[u8], &[u8]) -> bool,
+    ) -> Result<u64> {
+        self.scoped_retain(keyspace.scope(), range.into(), keep)
+    }
+
+    /// As [`Transaction::pop_first`], in a named keyspace.
+    ///
+    /// # Errors
+    /// As [`Transaction::get`].
+    pub fn pop_first_in(
+        &mut self,
+        keyspace: &Keyspace,
+        range: impl Into<KeyRange>,
+    ) -> Result<Option<(Bytes, Bytes)>> {
+        self.pop(keyspace.scope(), range.into(), Direction::Forward)
+    }
+
+    /// As [`Transaction::pop_last`], in a named keyspace.
+    ///
+    /// # Errors
+    /// As [`Transaction::get`].
+    pub fn pop_last_in(
+        &mut self,
+        keyspace: &Keyspace,
+        range: impl Into<KeyRange>,
+    ) -> Result<Option<(Bytes, Bytes)>> {
+        self.pop(keyspace.scope(), range.into(), Direction::Backward)
+    }
+
     /// Applies all writes in one revision, and returns it once it is durable. Without writes, it returns the snapshot's revision.
     ///
     /// # Errors
@@ -206,9 +271,9 @@ impl Transaction {
     pub(super) fn place(&mut self) -> Result<Commit> {
         let (db, revision) = (self.snapshot.db.clone(), self.revision());
         let reads = self.reads.as_mut().map(|reads| &*reads.get_mut());
-        let submitted = match self.writes.len() {
+        let submitted = match self.buffer.writes().len() {
             0 => Submitted { revision, ticket: Ticket::default() },
-            _ => db.sequencer().submit(&self.writes, Some(&Basis { revision, reads }))?,
+            _ => db.sequencer().submit(self.buffer.writes(), Some(&Basis { revision, reads }))?,
         };
         Ok(Commit { db, submitted })
     }
@@ -224,13 +289,13 @@ impl Transaction {
         for space in SPACES {
             reads[space].ranges().for_each(|range| keys[space].add(range));
         }
-        keys.add_writes(&self.writes);
+        keys.add_writes(self.buffer.writes());
     }
 
     pub(super) fn scoped_get(&self, scope: Scope<'_>, key: &[u8]) -> Result<Option<Bytes>> {
         let index_key = scope.key(key);
-        if let Some(value) = self.writes[scope.space()].get(&*index_key) {
-            return Ok(value.clone());
+        if let Some(value) = self.buffer.writes()[scope.space()].get(&*index_key) {
+            return Ok(value.as_ref().map(unchunked));
         }
         if let Some(reads) = &self.reads {
             reads.lock()[scope.space()].add(KeyRange::single(&index_key));
@@ -239,25 +304,40 @@ impl Transaction {
     }
 
     fn scoped_range(&self, scope: Scope<'_>, range: KeyRange) -> Iter<'_> {
-        Iter::new(self.snapshot.clone(), scope, range, Some(&self.writes), self.reads.as_ref())
+        Iter::new(self.snapshot.clone(), scope, range, Some(&self.buffer), self.reads.as_ref())
     }
 
     /// Buffers a put, or with `None` a deletion.
     pub(super) fn write(&mut self, scope: Scope<'_>, key: &[u8], value: Option<&[u8]>) {
-        let (writes, key) = (&mut self.writes[scope.space()], scope.key(key));
-        if writes.len() < CHUNKED_WRITES_MIN {
-            writes.insert(key.into_owned().into(), value.map(Bytes::copy_from_slice));
-        } else {
-            let value = value.map(|value| copy_to_chunk(&mut self.value_chunk, VALUE_CHUNK_BYTES, value));
-            writes.insert(copy_to_chunk(&mut self.key_chunk, KEY_CHUNK_BYTES, &key), value);
-        }
+        self.buffer.write(scope, key, value);
     }
 
     fn scoped_delete_range(&mut self, scope: Scope<'_>, range: KeyRange) -> Result<u64> {
         let deletions = deletions(self.scoped_range(scope, range).index_keys())?;
-        let count = deletions.len() as u64;
-        self.writes[scope.space()].extend(deletions);
-        Ok(count)
+        Ok(self.buffer.delete_all(scope.space(), deletions))
+    }
+
+    fn scoped_retain(
+        &mut self,
+        scope: Scope<'_>,
+        range: KeyRange,
+        mut keep: impl FnMut(&[u8], &[u8]) -> bool,
+    ) -> Result<u64> {
+        let rejected = self
+            .scoped_range(scope, range)
+            .filter(|pair| !pair.as_ref().is_ok_and(|(key, value)| keep(key, value)));
+        let deletions = deletions(rejected.map(|pair| Ok(scope.key(&pair?.0).into_owned().into())))?;
+        Ok(self.buffer.delete_all(scope.space(), deletions))
+    }
+
+    fn pop(
+        &mut self,
+        scope: Scope<'_>,
+        range: KeyRange,
+        direction: Direction,
+    ) -> Result<Option<(Bytes, Bytes)>> {
+        let pair = self.scoped_range(scope, range).nth_from(direction, 0).transpose()?;
+        Ok(pair.inspect(|(key, _)| self.write(scope, key, None)))
     }
 }
 
@@ -277,16 +357,4 @@ impl Commit {
         self.db.sequencer().settle(self.submitted.ticket)?;
         Ok(self.submitted.revision)
     }
-}
-
-/// Copies `bytes` into `chunk`, which is replaced when it is full. Long ones get an allocation of their own.
-fn copy_to_chunk(chunk: &mut BytesMut, chunk_bytes: usize, bytes: &[u8]) -> Bytes {
-    if bytes.len() > chunk_bytes / 8 {
-        return Bytes::copy_from_slice(bytes);
-    }
-    if chunk.capacity() < bytes.len() {
-        *chunk = BytesMut::with_capacity(chunk_bytes);
-    }
-    chunk.extend_from_slice(bytes);
-    chunk.split().freeze()
 }

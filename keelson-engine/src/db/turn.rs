@@ -84,6 +84,12 @@ impl Turns {
         is_met()
     }
 
+    /// Makes all waiting threads check their conditions again.
+    pub(super) fn wake_waiters(&self) {
+        let _state = self.state.lock();
+        self.done.notify_all();
+    }
+
     /// Has the log's thread, if there is one, write the records up to `ticket`, if nobody does.
     pub(super) fn ring(&self, ticket: Ticket) {
         let mut state = self.lock();

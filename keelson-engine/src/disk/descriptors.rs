@@ -19,9 +19,11 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::SystemTime;
 
 use parking_lot::{Mutex, RwLock, RwLockWriteGuard};
-use rustix::fs::{Mode, OFlags};
-use rustix::io::{Errno, retry_on_intr};
+use rustix::fs::OFlags;
+use rustix::io::Errno;
 use rustix::process::{Resource, getrlimit};
+
+use super::os::open_at;
 
 /// The cache takes a quarter of the soft limit on open files, up to this many.
 const CAPACITY_MAX: u64 = 4096;
@@ -51,6 +53,8 @@ struct Slot {
     id: u64,
     name: String,
     access: OFlags,
+    /// Whether the descriptor lacks write access, which a file can lose while it is closed.
+    is_read_only: AtomicBool,
     /// Read-locked during I/O.
     descriptor: RwLock<Descriptor>,
     /// Whether it was used since the clock's hand last passed.
@@ -102,6 +106,7 @@ impl Directory {
             id: NEXT_ID.fetch_add(1, Ordering::Relaxed),
             name: name.to_owned(),
             access: if is_read_only { OFlags::RDONLY } else { OFlags::RDWR },
+            is_read_only: AtomicBool::new(is_read_only),
             descriptor: RwLock::new(Descriptor::Open(open_evicting(open)?)),
             was_used: AtomicBool::new(true),
             is_pinned: AtomicBool::new(false),
@@ -139,10 +144,17 @@ impl Handle {
     /// Runs an operation that changes the file, which then stays open until it is synced.
     pub(super) fn write(&self, operation: impl FnOnce(&File) -> io::Result<()>) -> io::Result<()> {
         self.slot.with(&self.directory, |file| {
+            if self.is_read_only() {
+                return Err(Errno::ACCESS.into());
+            }
             let result = operation(file);
             self.slot.writes.fetch_add(1, Ordering::AcqRel);
             result
         })
+    }
+
+    pub(super) fn is_read_only(&self) -> bool {
+        self.slot.is_read_only.load(Ordering::Acquire)
     }
 
     /// Exempts the descriptor from eviction, or ends the exemption. A closed one is still reopened on its next use.
@@ -192,13 +204,18 @@ impl Slot {
     }
 
     fn reopen(&self, directory: &Directory, identity: &Identity) -> io::Result<File> {
-        let flags = self.access | OFlags::CLOEXEC;
-        let open = || rustix::fs::openat(&directory.file, &self.name, flags, Mode::empty());
-        let file = open_evicting(|| Ok(retry_on_intr(open)?.into()))?;
+        let open = |access| open_evicting(|| open_at(&directory.file, &self.name, access));
+        let (file, access) = match open(self.access) {
+            Err(error) if error.kind() == io::ErrorKind::PermissionDenied => {
+                (open(OFlags::RDONLY)?, OFlags::RDONLY)
+            }
+            opened => (opened?, self.access),
+        };
         let found = Identity::of(&file.metadata()?);
         if found.inode != identity.inode && found.content != identity.content {
             return Err(io::Error::new(io::ErrorKind::NotFound, "file was replaced while it was in use"));
         }
+        self.is_read_only.store(access == OFlags::RDONLY, Ordering::Release);
         Ok(file)
     }
 

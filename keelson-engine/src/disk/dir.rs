@@ -174,7 +174,7 @@ impl DirDisk {
 
     fn open_file(&self, name: &str, flags: OFlags) -> io::Result<Arc<dyn File>> {
         let open = || open_at(&self.directory.file, name, flags);
-        let handle = self.directory.handle(checked(name)?, self.read_only, open)?;
+        let handle = self.directory.handle(checked(name)?, !flags.contains(OFlags::RDWR), open)?;
         Ok(Arc::new(DirFile { handle, os: self.os, has_cached_reads: AtomicBool::new(true) }))
     }
 }
@@ -239,6 +239,15 @@ impl Disk for DirDisk {
         self.open_file(name, if self.read_only { OFlags::RDONLY } else { OFlags::RDWR })
     }
 
+    fn open_sealed(&self, name: &str) -> io::Result<Arc<dyn File>> {
+        match self.open(name) {
+            Err(error) if error.kind() == io::ErrorKind::PermissionDenied => {
+                self.open_file(name, OFlags::RDONLY)
+            }
+            opened => opened,
+        }
+    }
+
     fn open_uncached(&self, name: &str) -> io::Result<Arc<dyn File>> {
         retry_evicting(|| self.os.open_uncached(&self.directory.file, checked(name)?))
     }
@@ -294,10 +303,17 @@ impl Disk for DirDisk {
     }
 
     fn make_directory(&self, path: &Path) -> io::Result<Arc<dyn Disk>> {
-        let directory = DirDisk::open_or_create(path).map_err(io::Error::other)?;
-        if !directory.list()?.is_empty() {
-            return Err(io::ErrorKind::AlreadyExists.into());
+        let failed = |error: Error| io::Error::new(error.io_kind().unwrap_or(io::ErrorKind::Other), error);
+        let check_empty = |directory: &DirDisk| {
+            let occupied = || io::Error::new(io::ErrorKind::AlreadyExists, "the directory is not empty");
+            directory.list()?.is_empty().then_some(()).ok_or_else(occupied)
+        };
+        if path.is_dir() {
+            // Also before locking, which creates a file.
+            check_empty(&DirDisk::open_unlocked(path).map_err(failed)?)?;
         }
+        let directory = DirDisk::open_or_create(path).map_err(failed)?;
+        check_empty(&directory)?;
         for warning in directory.restrict_permissions(&|_| false) {
             ::log::warn!("{warning}");
         }
@@ -378,6 +394,10 @@ impl File for DirFile {
 
     fn links(&self) -> io::Result<u64> {
         Ok(self.handle.read(std::fs::File::metadata)?.nlink())
+    }
+
+    fn is_write_protected(&self) -> io::Result<bool> {
+        Ok(self.handle.read(std::fs::File::metadata)?.permissions().readonly() || self.handle.is_read_only())
     }
 
     fn keep_open(&self, is_kept: bool) {

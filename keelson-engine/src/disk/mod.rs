@@ -52,6 +52,15 @@ pub trait Disk: Send + Sync + std::fmt::Debug + 'static {
     /// `NotFound` if there is none of that name; whatever the system reports.
     fn open(&self, name: &str) -> io::Result<Arc<dyn File>>;
 
+    /// As [`Disk::open`], for a file that a checkpoint may share, along with its permissions. If write access is denied, the file is opened
+    /// for reading, and writes to it fail.
+    ///
+    /// # Errors
+    /// As [`Disk::open`].
+    fn open_sealed(&self, name: &str) -> io::Result<Arc<dyn File>> {
+        self.open(name)
+    }
+
     /// Opens an existing file for reading past the system's cache, as far as the system can: what is read
     /// comes from the medium, and what others read stays cached. Read by few, in large parts.
     ///
@@ -200,6 +209,14 @@ pub trait File: Send + Sync + std::fmt::Debug + 'static {
     /// Whatever the system reports.
     fn links(&self) -> io::Result<u64> {
         Ok(1)
+    }
+
+    /// Whether the file's permissions forbid writing, or did when it was opened.
+    ///
+    /// # Errors
+    /// Whatever the system reports.
+    fn is_write_protected(&self) -> io::Result<bool> {
+        Ok(false)
     }
 
     /// Hints that the file's descriptor should stay open while it is idle, or withdraws the hint.

@@ -46,7 +46,7 @@ impl HeldCheckpoint {
     pub fn open(&self, name: &str) -> Result<Arc<dyn File>> {
         match self.unlinked.get(name) {
             Some(file) => Ok(Arc::clone(file)),
-            None => self.directory.open(name).map_err(|error| Error::io(name, &error)),
+            None => self.directory.open_sealed(name).map_err(|error| Error::io(name, &error)),
         }
     }
 
@@ -128,7 +128,7 @@ impl Engine {
         for (name, bytes, crc) in tables.chain(runs) {
             let failed = |error| Error::io(&name, &error);
             if !try_link(&*self.disk, &name, path).map_err(failed)? {
-                unlinked.insert(name.clone(), self.disk.open(&name).map_err(failed)?);
+                unlinked.insert(name.clone(), self.disk.open_sealed(&name).map_err(failed)?);
             }
             // A store that was made anew counts from 1 again.
             let content = Some(format!("{crc:08x}-{name}"));

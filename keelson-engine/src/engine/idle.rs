@@ -25,8 +25,9 @@ pub(super) struct Idle {
     appended_bytes: u64,
     quiet_ticks: u64,
     pub(super) shrinking: Option<Shrinking>,
-    /// The revision and the number of flushes at the last estimate of dead versions since the engine was busy.
-    estimated_at: Option<(i64, u64)>,
+    /// The inputs of the last estimate of dead versions since the engine was busy: its revision, the revision above which tombstones
+    /// were held, and the number of flushes.
+    estimated_at: Option<(i64, i64, u64)>,
 }
 
 /// What maintenance does in addition until the engine is busy again.
@@ -86,13 +87,14 @@ impl Engine {
 
     /// Whether a compaction at `revision` hides enough for [`Engine::merge_compacted`], and that is not running. Samples the index.
     pub(crate) fn has_dead_versions(&self, revision: i64) -> Result<bool> {
-        let now = Some((revision, self.counters.flushes.load(Ordering::Relaxed)));
+        let held_above = self.tombstones_held_above().min(revision);
+        let now = Some((revision, held_above, self.counters.flushes.load(Ordering::Relaxed)));
         let is_merging = self.shrinking().is_some_and(|it| it.merge_upto.is_some());
         if revision <= 0 || is_merging || self.idle.lock().estimated_at == now {
             return Ok(false);
         }
         let view = self.view();
-        let percent = self.noted(dead_percent(&view, revision))?;
+        let percent = self.noted(dead_percent(&view, revision, held_above))?;
         let bytes = (view.table_bytes() + view.tables.pointed_to()) / 100 * percent;
         self.idle.lock().estimated_at = now;
         Ok(percent >= DEAD_PERCENT_MAX && bytes > self.idle_slack_bytes())

@@ -4,6 +4,7 @@
 //! soon, and uniform reads of a large store neither pay for pages nor evict the index.
 //!
 //! INVARIANTS
+//! * A returned value has its own allocation. A slice would keep a whole commit, page or read in memory for as long as the caller likes.
 //! * A page is keyed by [`FileId`](crate::types::FileId), which a reused segment file does not keep, and holds only synced bytes.
 //! * A page has no checksum. Each value is verified whenever it is copied out; on a mismatch the page is evicted, and the uncached read
 //!   reports the corruption or finds it repaired.
@@ -31,8 +32,19 @@ impl Engine {
     pub(crate) fn cached_value(&self, value: Value) -> Result<Bytes> {
         match value {
             Value::Inline(bytes) => Ok(bytes),
-            Value::Pointer(pointer) => self.value_if_cached(&pointer)?.map_or_else(|| self.value(&value), Ok),
+            Value::Pointer(pointer) => self
+                .value_if_cached(&pointer)?
+                .map_or_else(|| self.value(&value).map(|bytes| unshared(&bytes)), Ok),
         }
+    }
+
+    /// As [`Engine::values`], each in its own allocation.
+    pub(crate) fn unshared_values<'v>(
+        &self,
+        values: impl Iterator<Item = &'v Value> + Clone,
+    ) -> Result<Vec<Bytes>> {
+        // All slices of a read live to the end, so that the last one does not look unique.
+        Ok(self.values(values)?.iter().map(unshared).collect())
     }
 
     /// A value from the log's tail or from a page, which this may load. `None` if the caller must read it from its file.
@@ -59,7 +71,9 @@ impl Engine {
             page
         } else {
             let (file, synced_len) = match self.values.locate(pointer)? {
-                Location::Memory(bytes) => return pointer.leads_to(&bytes).then_some(bytes),
+                Location::Memory(bytes) => {
+                    return pointer.leads_to(&bytes).then(|| Bytes::copy_from_slice(&bytes));
+                }
                 Location::File { file, synced_len } => (file, synced_len),
             };
             if start + PAGE_BYTES > synced_len || !self.admits_page() {
@@ -72,7 +86,6 @@ impl Engine {
             self.cache.insert(key, Cached::Page(page.clone()));
             page
         };
-        // A copy, so that a caller who keeps the value does not keep the page.
         let stored = Bytes::copy_from_slice(&page[from as usize..to as usize]);
         if !pointer.leads_to(&stored) {
             self.cache.remove(&key);
@@ -87,4 +100,9 @@ impl Engine {
         misses.is_multiple_of(MISSES_PER_LOAD)
             || misses < self.options.block_cache_bytes / PAGE_BYTES && misses < spare_bytes() / PAGE_BYTES
     }
+}
+
+/// Copies a value, unless it was read or decompressed alone.
+fn unshared(value: &Bytes) -> Bytes {
+    if value.is_unique() { value.clone() } else { Bytes::copy_from_slice(value) }
 }

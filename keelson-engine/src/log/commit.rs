@@ -126,6 +126,23 @@ impl Log {
         }
     }
 
+    /// Poisons the log if `LOG-END` or the newest segment was deleted. Writes to a deleted file succeed, and are lost when it is closed.
+    pub(crate) fn check_not_deleted(&self) -> Result<()> {
+        let newest = self.state.lock().newest_segment().cloned();
+        let newest = newest.as_ref().and_then(|segment| segment.place());
+        for name in std::iter::once(super::LOG_END).chain(newest.map(|place| place.name.as_str())) {
+            // Other errors, such as a shortage of descriptors, do not show whether the file exists.
+            if self.disk.open(name).is_err_and(|error| error.kind() == io::ErrorKind::NotFound) {
+                let reason =
+                    "the file or its directory was deleted while the store was open; restore a backup";
+                return Err(
+                    self.poison_with(Error::io(name, &io::Error::new(io::ErrorKind::NotFound, reason)))
+                );
+            }
+        }
+        Ok(())
+    }
+
     pub(super) fn sync_dir(&self) -> Result<()> {
         self.disk.sync_dir().map_err(|error| Error::io("data directory", &error))
     }

@@ -88,18 +88,18 @@ impl Pool {
     /// Takes a file that no segment uses any more.
     pub(super) fn put(&self, mut place: PoolFile) {
         let len = place.file.len();
-        let is_shared = !matches!(place.file.links(), Ok(1));
+        let is_reusable = matches!((place.file.links(), place.file.is_write_protected()), (Ok(1), Ok(false)));
         let mut state = self.state.lock();
         let room = self.files_min.max(state.live_segments / 10);
         match len {
             _ if state.is_erasing && !place.is_blank => state.condemned.push(place),
-            Ok(len) if len <= self.segment_bytes && state.free.len() < room && !is_shared => {
+            Ok(len) if len <= self.segment_bytes && state.free.len() < room && is_reusable => {
                 place.len = len;
                 // It may have been trimmed.
                 place.synced_len = place.synced_len.min(len);
                 state.free.push(place);
             }
-            // Too long, one too many, not ours alone, or not even its length can be read.
+            // Too long, one too many, shared, write-protected, or not even its length can be read.
             Ok(_) | Err(_) => state.condemned.push(place),
         }
     }

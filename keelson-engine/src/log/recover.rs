@@ -111,6 +111,11 @@ pub(super) fn open(
     let judged = judge(disk.as_ref(), &options, checkpoint)?;
     let Judged { found, torn, free, next_uid, pool, mut replay } = judged;
     if let Some(end) = &replay.end {
+        let (file, name) = end.segment.readable()?;
+        if file.is_write_protected().map_err(|error| Error::io(name, &error))? {
+            // Only this segment needs write access. Without it, fail now instead of at the first commit.
+            disk.open(name).map_err(|error| Error::io(name, &error))?;
+        }
         end.make_durable(replay.known_durable.max(found.facts.durable_seq))?;
     }
     for place in &torn {

@@ -150,7 +150,7 @@ fn candidates(disk: &dyn Disk) -> Result<Vec<Candidate>> {
     for name in names {
         let Some(slot) = slot_of(&name) else { continue };
         let failed = |error| Error::io(&name, &error);
-        let file = disk.open(&name).map_err(failed)?;
+        let file = disk.open_sealed(&name).map_err(failed)?;
         let len = file.len().map_err(failed)?;
         let mut page = vec![0; len.min(HEADER_PAGE + FRAME_HEADER as u64) as usize];
         file.read_at(0, &mut page).map_err(failed)?;

@@ -32,7 +32,9 @@ impl Log {
                 continue;
             };
             let failed = |error| Error::io(&place.name, &error);
-            if !is_oversized(place.file.len().map_err(failed)?, sealed.len) {
+            if !is_oversized(place.file.len().map_err(failed)?, sealed.len)
+                || place.file.is_write_protected().map_err(failed)?
+            {
                 waiting.pop_back();
             } else if place.file.links().map_err(failed)? == 1 && self.forget_file(place.slot)? {
                 place.file.set_len(sealed.len).and_then(|()| place.file.sync()).map_err(failed)?;

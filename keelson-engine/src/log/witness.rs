@@ -419,7 +419,7 @@ impl Log {
         };
         for known in witness.written.files() {
             let file = file_name(known.slot);
-            match self.disk.open(&file).and_then(|file| file.len()) {
+            match self.disk.open_sealed(&file).and_then(|file| file.len()) {
                 Ok(len) if len >= known.len => {}
                 Ok(len) => errors.push(Error::Corrupt { file, offset: len, reason: "file is truncated" }),
                 Err(error) => errors.push(Error::io(&file, &error)),

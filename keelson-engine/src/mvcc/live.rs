@@ -40,6 +40,11 @@ impl LiveKeys {
         })
     }
 
+    /// The scan's parameters. The near end of the range may have moved past tombstones.
+    pub(crate) fn question(&self) -> &Question {
+        &self.question
+    }
+
     /// The next key. `view` is the one that the scan started in.
     #[inline(always)] // Spares a scan one copy of each version.
     pub(crate) fn next(&mut self, view: &View) -> Result<Option<Found>> {

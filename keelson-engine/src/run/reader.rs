@@ -30,7 +30,7 @@ impl Run {
     /// another format, [`Error::Io`] if it cannot be read.
     pub(crate) fn open(disk: &dyn Disk, record: RunRecord) -> Result<Self> {
         let name = file_name(record.uid);
-        let file = match disk.open(&name) {
+        let file = match disk.open_sealed(&name) {
             Err(source) if source.kind() == std::io::ErrorKind::NotFound => {
                 let reason = "file is referenced by the manifest but missing";
                 return Err(Error::Corrupt { file: name, offset: 0, reason });

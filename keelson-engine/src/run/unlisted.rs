@@ -11,7 +11,7 @@ use crate::error::{Error, Result};
 pub(crate) fn only_block(disk: &dyn Disk, uid: u32) -> Result<Option<Bytes>> {
     let name = file_name(uid);
     let failed = |source| Error::io(&name, &source);
-    let file = disk.open(&name).map_err(failed)?;
+    let file = disk.open_sealed(&name).map_err(failed)?;
     let footer_len = encode_footer(&[Block { len: 0, crc: 0 }]).len();
     let len = file.len().map_err(failed)?.checked_sub((HEADER_LEN + footer_len + TRAILER_LEN) as u64);
     let Some(len) = len.filter(|len| *len <= BLOCK_BYTES) else { return Ok(None) };

@@ -10,8 +10,9 @@ use crate::types::Value;
 /// Blocks that an estimate reads at most.
 const SAMPLES: u64 = 64;
 
-/// The percentage of the tables' bytes, with their values, that a compaction at `revision` hides.
-pub(crate) fn dead_percent(view: &View, revision: i64) -> Result<u64> {
+/// The percentage of the tables' bytes, with their values, that a compaction at `revision` hides. Tombstones after `held_above`
+/// cannot be dropped yet, and count as live.
+pub(crate) fn dead_percent(view: &View, revision: i64, held_above: i64) -> Result<u64> {
     let blocks = view.tables.iter().flat_map(|table| {
         let index = table.index();
         (0..index.blocks.len())
@@ -23,13 +24,40 @@ pub(crate) fn dead_percent(view: &View, revision: i64) -> Result<u64> {
         let samples = (position + bytes) / stride - position / stride;
         position += bytes;
         if samples > 0 {
-            sum += samples * dead_percent_of_block(view, table, at, revision)?;
+            sum += samples * dead_percent_of_block(view, table, at, revision, held_above)?;
         }
     }
     Ok(sum / SAMPLES)
 }
 
-fn dead_percent_of_block(view: &View, table: &Table, number: usize, revision: i64) -> Result<u64> {
+/// Whether a sample of `table` has a tombstone up to `revision` that hides nothing. Merges leave those for open transactions.
+pub(crate) fn has_leftover_tombstones(table: &Table, revision: i64) -> Result<bool> {
+    let (index, mut interval) = (table.index(), Interval::default());
+    let may_have = |at: &usize| {
+        let sums = index.own(*at);
+        index.blocks[*at].revisions.min <= revision && sums.versions.cast_signed() > sums.weight
+    };
+    let blocks: Vec<usize> = (0..index.blocks.len()).filter(may_have).collect();
+    for &number in blocks.iter().step_by(blocks.len().div_ceil(SAMPLES as usize).max(1)) {
+        let block = table.read_block(number)?;
+        for at in 0..block.n_intervals() {
+            block.interval(at, &mut interval).map_err(|reason| table.corrupt(number, reason))?;
+            let mut versions = (0..interval.len()).map(|at| interval.entry(at).1);
+            if versions.any(|it| it.is_tombstone() && it.weight == 0 && it.main <= revision) {
+                return Ok(true);
+            }
+        }
+    }
+    Ok(false)
+}
+
+fn dead_percent_of_block(
+    view: &View,
+    table: &Table,
+    number: usize,
+    revision: i64,
+    held_above: i64,
+) -> Result<u64> {
     let (block, space) = (table.read_block(number)?, table.index().blocks[number].space);
     let (mut interval, mut total, mut dead) = (Interval::default(), 0, 0);
     for at in 0..block.n_intervals() {
@@ -38,9 +66,9 @@ fn dead_percent_of_block(view: &View, table: &Table, number: usize, revision: i6
             let bytes = (key.len() + version.value.as_ref().map_or(0, Value::len)) as u64;
             total += bytes;
             if version.main <= revision
-                && view
-                    .newest_version(space, key, revision)?
-                    .is_some_and(|newest| newest.main > version.main || newest.is_tombstone())
+                && view.newest_version(space, key, revision)?.is_some_and(|newest| {
+                    newest.main > version.main || newest.is_tombstone() && newest.main <= held_above
+                })
             {
                 dead += bytes;
             }

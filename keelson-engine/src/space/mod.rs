@@ -12,7 +12,7 @@ mod tables;
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::types::FileId;
-pub(crate) use estimate::dead_percent;
+pub(crate) use estimate::{dead_percent, has_leftover_tombstones};
 pub(crate) use tables::small_tables;
 
 /// Space that may be taken, for each byte of live values, before files are emptied: five quarters.

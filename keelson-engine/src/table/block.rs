@@ -331,6 +331,16 @@ impl Cursor {
         Ok(())
     }
 
+    /// After [`Cursor::next`]: skips the intervals that have only versions of the current key above `revision`.
+    #[cold]
+    pub(crate) fn skip_versions(&mut self, revision: Revision) -> Result<(), Reason> {
+        let (target, next) = ((&self.key[..], revision), self.interval + 1);
+        if next < self.block.n_intervals && order(self.block.first(next)?, target).is_le() {
+            self.enter(self.block.seek(target)?.max(next));
+        }
+        Ok(())
+    }
+
     /// The next entry's version, which does not hold the block's memory; `None` after the last.
     #[inline(always)] // Spares a scan one copy of each version.
     pub(crate) fn next(&mut self) -> Result<Option<Version>, Reason> {

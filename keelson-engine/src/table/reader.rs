@@ -82,7 +82,7 @@ impl Table {
     pub(crate) fn open(disk: &dyn Disk, record: TableRecord, cache: Arc<BlockCache>) -> Result<Self> {
         let name = file_name(record.uid);
         let corrupt = |offset, reason| Error::Corrupt { file: name.clone(), offset, reason };
-        let file = match disk.open(&name) {
+        let file = match disk.open_sealed(&name) {
             Err(source) if source.kind() == std::io::ErrorKind::NotFound => {
                 return Err(corrupt(0, "file is referenced by the manifest but missing"));
             }
@@ -97,7 +97,7 @@ impl Table {
     /// As [`Table::open`].
     pub(crate) fn open_unlisted(disk: &dyn Disk, uid: u64) -> Result<Self> {
         let name = file_name(uid);
-        let file = disk.open(&name).map_err(|source| Error::io(&name, &source))?;
+        let file = disk.open_sealed(&name).map_err(|source| Error::io(&name, &source))?;
         let len = file.len().map_err(|source| Error::io(&name, &source))?;
         let Some(trailer_at) = len.checked_sub(TRAILER_LEN as u64) else {
             return Err(Error::Corrupt { file: name, offset: len, reason: "file is truncated" });

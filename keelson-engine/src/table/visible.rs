@@ -31,6 +31,8 @@ const BOTTOM: Revision = Revision { main: i64::MIN, sub: 0 };
 const COPIED: usize = 32;
 /// Keys of the first chunk at least. Chunks double up to [`COPIED`].
 const COPIED_MIN: usize = 6;
+/// Hidden versions in a row after which a scan seeks within its block. Decoding them costs about as much as the seek.
+const HIDDEN_WALKED: usize = 8;
 
 /// What is asked of each source.
 #[derive(Debug, Clone)]
@@ -220,6 +222,7 @@ impl MemoryVisible {
 
 impl ForwardVisible {
     fn next(&mut self) -> Result<Option<Found>> {
+        let mut hidden = 0usize;
         while let Some(cursor) = &mut self.cursor {
             let Some(version) = cursor.next().map_err(|reason| self.table.corrupt(self.block_at, reason))?
             else {
@@ -234,6 +237,14 @@ impl ForwardVisible {
                 given.clear();
                 given.extend_from_slice(key);
                 return Ok(Some(Found { key: Bytes::copy_from_slice(key), version }));
+            } else {
+                hidden += 1;
+                if hidden.is_multiple_of(HIDDEN_WALKED) {
+                    let wanted = wanted_revision(key, self.given.as_deref(), self.question.main);
+                    cursor
+                        .skip_versions(wanted)
+                        .map_err(|reason| self.table.corrupt(self.block_at, reason))?;
+                }
             }
         }
         Ok(None)
@@ -245,8 +256,7 @@ impl ForwardVisible {
         let index = self.table.index();
         let key = self.cursor.as_ref().expect("a block has ended").key();
         // A key with many versions: those before the wanted one, or after it, may fill blocks.
-        let wanted =
-            if self.given.as_deref() == Some(key) { BOTTOM } else { Revision { main, sub: u32::MAX } };
+        let wanted = wanted_revision(key, self.given.as_deref(), main);
         let from = index.seek(space, key, wanted).max(self.block_at + 1);
         match (from..index.of(space).end).find(|at| index.blocks[*at].revisions.min <= main) {
             Some(at) => (self.block_at, self.cursor) = (at, Some(Cursor::new(self.table.block(at)?))),
@@ -254,6 +264,11 @@ impl ForwardVisible {
         }
         Ok(())
     }
+}
+
+/// Where a forward scan at `main` continues among the versions of `key`, if it returned the key `given` last.
+fn wanted_revision(key: &[u8], given: Option<&[u8]>, main: i64) -> Revision {
+    if given == Some(key) { BOTTOM } else { Revision { main, sub: u32::MAX } }
 }
 
 impl BackwardVisible {

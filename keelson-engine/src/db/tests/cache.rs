@@ -48,5 +48,10 @@ fn scans_and_range_deletions_do_not_read_values_that_they_do_not_return() {
     assert_eq!(db.snapshot().keys(..).map(Result::unwrap).filter(|key| key.len() == 1).count(), 60);
     let intact: Vec<bool> = db.snapshot().range(..).map(|pair| pair.is_ok()).collect();
     assert_eq!(intact, [true, true, true, true, false], "a scan ends at its error");
+    assert_eq!(db.range(..).nth(5).unwrap().unwrap().1, [6; 500][..]);
+    assert_eq!(db.range(..).nth_back(56).unwrap().unwrap().1, [4; 500][..]);
+    let mut transaction = db.begin();
+    assert!(matches!(transaction.retain(.., |_, _| false), Err(Error::Corrupt { .. })));
+    assert_eq!(transaction.range(..).count(), 60, "a failed call removes nothing");
     assert_eq!(db.delete_range(..).unwrap(), 61);
 }

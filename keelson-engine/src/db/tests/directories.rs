@@ -1,7 +1,9 @@
 //! Stores in real directories.
 
+use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::Duration;
 
 use crate::db::{Db, DbOptions};
 use crate::disk::DirDisk;
@@ -74,4 +76,94 @@ fn a_store_written_with_native_or_portable_calls_opens_with_the_other() {
             assert!(db.get(format!("key{n}")).unwrap().unwrap() == value(n), "{writer:?}: key{n}");
         }
     }
+}
+
+/// Runs `test` on a thread that file permissions apply to, even under root.
+#[cfg(target_os = "linux")]
+fn unprivileged(test: fn()) {
+    std::thread::scope(|scope| {
+        scope.spawn(|| {
+            // SAFETY: the call takes no pointer. It affects only this thread, and only under root.
+            unsafe { libc::setfsuid(65534) };
+            test();
+        });
+    });
+}
+
+#[cfg(target_os = "linux")]
+#[test]
+fn a_write_protected_checkpoint_does_not_affect_its_store() {
+    unprivileged(|| {
+        for reopens in [true, false] {
+            let root = tempfile::tempdir().unwrap();
+            let [store, first, second] = ["store", "first", "second"].map(|name| root.path().join(name));
+            let open = || Db::open(&store, super::small()).unwrap();
+            let churn = |db: &Db| {
+                for number in 0..60u8 {
+                    db.put([if number % 8 == 0 { number } else { 0 }], [number; 4000]).unwrap();
+                }
+                db.compact(db.revision() - 20).unwrap();
+                super::settle(db);
+            };
+            let mut db = open();
+            churn(&db);
+            assert!(db.stats().runs > 0 && db.stats().sealed_segments > 0);
+            db.checkpoint(&first).unwrap();
+            files(&first).for_each(|file| chmod(&file, 0o400));
+            assert_eq!(
+                Db::open(&first, super::small()).unwrap_err().io_kind(),
+                Some(ErrorKind::PermissionDenied)
+            );
+            assert_eq!(crate::db::OpenOptions::new().read_only(true).open(&first).unwrap().revision(), 60);
+            if reopens {
+                db.close().unwrap();
+                db = open();
+            }
+            db.checkpoint(&second).unwrap();
+            Db::open(&second, super::small()).unwrap().put("key", "").unwrap();
+            // The files stay write-protected without their other names, and must not be reused.
+            [first, second].iter().for_each(|path| std::fs::remove_dir_all(path).unwrap());
+            (0..2).for_each(|_| churn(&db));
+            let segments = || files(&store).filter(|file| file.extension().is_some_and(|it| it == "seg"));
+            assert!(segments().all(|file| mode(&file) == 0o600));
+            db.close().unwrap();
+            assert_eq!(open().get([8]).unwrap().unwrap(), [8; 4000][..]);
+
+            segments().for_each(|file| chmod(&file, 0o400));
+            let error = Db::open(&store, super::small()).expect_err("the newest segment needs write access");
+            assert_eq!(error.io_kind(), Some(ErrorKind::PermissionDenied));
+        }
+    });
+}
+
+#[test]
+fn a_deleted_directory_fails_feeds_writes_and_close() {
+    for threads in [true, false] {
+        let root = tempfile::tempdir().unwrap();
+        let db = Db::open(&root, DbOptions { threads, ..DbOptions::default() }).unwrap();
+        db.put("key", "value").unwrap();
+        super::settle(&db);
+        std::fs::remove_dir_all(&root).unwrap();
+        let _successor = Db::open(&root, super::small()).unwrap();
+        let mut errors = Vec::new();
+        if threads {
+            errors.push(db.changes_after(1).unwrap().next_within(Duration::from_secs(60)).unwrap_err());
+            errors.push(db.put("key", "lost").unwrap_err());
+            errors.push(db.checkpoint(tempfile::tempdir().unwrap()).unwrap_err());
+        }
+        errors.push(db.close().unwrap_err());
+        for error in errors {
+            assert!(error.to_string().contains("was deleted while the store was open"), "{error}");
+            assert_eq!(error.io_kind(), Some(ErrorKind::NotFound));
+        }
+    }
+}
+
+#[test]
+fn a_rejected_checkpoint_leaves_its_target_unchanged() {
+    let (store, target) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    std::fs::write(target.path().join("notes"), "").unwrap();
+    let error = Db::open(&store, super::small()).unwrap().checkpoint(&target).unwrap_err();
+    assert_eq!(error.io_kind(), Some(ErrorKind::AlreadyExists));
+    assert_eq!(files(target.path()).count(), 1);
 }

@@ -27,7 +27,7 @@ fn what_is_compacted_cannot_be_read_and_gives_its_space_back_after_a_restart_too
     db.compact(10).unwrap();
     assert_eq!(db.compacted(), 990, "it never goes back");
     settle(&db);
-    assert_eq!(old.range(..).count(), 20, "a snapshot that is there goes on");
+    assert_eq!(old.range(..).flatten().count(), 20, "a snapshot that is there goes on");
     assert_eq!(old.get("0").unwrap().unwrap(), value(500));
     assert!(matches!(db.snapshot_at(989), Err(Error::Compacted { oldest: 990 })));
     assert_eq!(under_way.commit().unwrap(), 1001, "and so does a transaction");

@@ -317,3 +317,88 @@ fn a_tick_alone_keeps_the_reserve_and_the_next_segments() {
     assert_eq!(segments(&disk).len(), 3);
     assert_eq!(disk.open("RESERVE").unwrap().len().unwrap(), 128 * MIB as u64);
 }
+
+/// Loads rows whose keys alone exceed the slack of an idle store.
+fn load_rows(db: &Db) {
+    for batch in 0..20u32 {
+        let mut transaction = db.begin();
+        for row in batch * 500..(batch + 1) * 500 {
+            transaction.put(row.to_be_bytes().repeat(125), [1; 200]);
+        }
+        transaction.commit().unwrap();
+        settle(db);
+    }
+}
+
+#[test]
+fn short_runs_reclaim_space() {
+    for (keep_revisions, crashes) in [(None, false), (None, true), (Some(0), false)] {
+        let mut disk = MemoryDisk::new();
+        load_rows(&open_scaled(&disk, None));
+        let db = open_scaled(&disk, keep_revisions);
+        db.sequencer().engine.request_flush();
+        db.put("last", "").unwrap();
+        let revision = db.delete_range(..).unwrap();
+        if keep_revisions.is_none() {
+            db.compact(revision).unwrap();
+        }
+        if crashes {
+            // The manifest then has the compaction, and the tables lack the deletions.
+            while !matches!(db.upkeep_step(1 << 20).unwrap(), crate::engine::Work::Flushed(_)) {}
+            disk = disk.crash(1);
+        }
+        db.close().unwrap();
+        open_scaled(&disk, keep_revisions).close().unwrap();
+        let bytes = disk.used_bytes().unwrap();
+        assert!(bytes < 3 << 20, "{keep_revisions:?}, {crashes}: {bytes}");
+    }
+}
+
+#[test]
+fn one_call_reclaims_space() {
+    let db = open_scaled(&MemoryDisk::new(), None);
+    load_rows(&db);
+    db.reclaim_space().unwrap();
+    assert_eq!(db.compacted(), 0);
+    db.transact(|transaction| transaction.retain(.., |key, _| key[3] == 0)).unwrap();
+    db.compact(db.revision()).unwrap();
+    db.reclaim_space().unwrap();
+    assert!(db.directory_bytes().unwrap() < 3 << 20, "{:?}", db.stats());
+    assert_eq!(db.stats().table_versions, 40);
+    assert!(db.range(..).map(|pair| pair.unwrap().1).eq([&[1; 200][..]; 40]));
+}
+
+#[test]
+fn reclaiming_ends_beside_a_writer() {
+    let options = DbOptions { threads: true, keep_revisions: Some(0), ..small() };
+    let db = Db::open_on(Arc::new(MemoryDisk::new()), options).unwrap();
+    let put = || db.put([db.revision() as u8], [1; 500]).unwrap();
+    (0..500).for_each(|_| _ = put());
+    std::thread::scope(|scope| {
+        let reclaiming = scope.spawn(|| (0..10).for_each(|_| db.reclaim_space().unwrap()));
+        while !reclaiming.is_finished() {
+            put();
+        }
+    });
+    assert!(db.range(..).map(|pair| pair.unwrap().1).eq([&[1; 500][..]; 256]));
+    db.close().unwrap();
+}
+
+#[test]
+fn tombstones_that_a_transaction_held_go_without_another_write() {
+    for crashes in [false, true] {
+        let disk = MemoryDisk::new();
+        let db = open_scaled(&disk, None);
+        load_rows(&db);
+        let mut transaction = db.begin();
+        transaction.put([0; 500], "");
+        db.compact(db.delete_range(..).unwrap()).unwrap();
+        assert_shrinks_to(&db, 300);
+        db.reclaim_space().unwrap();
+        assert_eq!(db.stats().table_versions, 10_000);
+        assert!(matches!(transaction.commit(), Err(Error::Conflict)));
+        let db = if crashes { open_scaled(&disk.crash(1), None) } else { db };
+        assert_shrinks_to(&db, 0);
+        assert_eq!(db.stats().table_versions, 0);
+    }
+}

@@ -12,9 +12,9 @@ use crate::error::{Error, Result};
 use crate::manifest::Edit;
 use crate::merge::moving::Mover;
 use crate::merge::{Input, Merge, MergePlan, Merged};
-use crate::space::{Bounds, small_tables, victims};
+use crate::space::{Bounds, has_leftover_tombstones, small_tables, victims};
 use crate::table::choice::{Job, choose, exhaustive};
-use crate::table::levels::Levels;
+use crate::table::levels::{BOTTOM, Levels};
 use crate::table::reader::Table;
 use crate::table::writer::{TableRecord, file_name};
 
@@ -171,7 +171,12 @@ fn idle_job(
     let mut idle = engine.idle.lock();
     let upto = &mut idle.shrinking.as_mut()?.merge_upto;
     let revision = upto.filter(|upto| *upto <= maintenance.manifest.state().applied.revision)?;
-    let job = exhaustive(levels, revision, engine.options.table_bytes, is_usable);
+    let job = exhaustive(levels, revision, engine.options.table_bytes, is_usable).or_else(|| {
+        let released = engine.tombstones_held_above().min(revision);
+        // If the table cannot be read, its merge reports that and excludes it.
+        let is_due = |job: &Job| has_leftover_tombstones(&job.rows[0][0], released).unwrap_or(true);
+        levels.level(BOTTOM).iter().map(Job::anew).filter(is_usable).find(is_due)
+    });
     if job.is_none() {
         *upto = None;
     }

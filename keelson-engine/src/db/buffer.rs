@@ -1,0 +1,82 @@
+//! The uncommitted writes of a transaction.
+//!
+//! A scan must pass the transaction's own deletions. It records a long run of them as a *gap*, and later scans seek past that. Without
+//! gaps, taking the first key again and again would be quadratic.
+
+use bytes::{Bytes, BytesMut};
+use parking_lot::Mutex;
+
+use super::effects::{SpaceWrites, Writes};
+use super::key_set::KeySet;
+use super::scope::Scope;
+use crate::table::KeyRange;
+use crate::types::Space;
+
+/// From this many writes on, a transaction's short keys and values share allocations.
+const CHUNKED_WRITES_MIN: usize = 256;
+/// Small, because a key among the recent changes keeps its chunk after the commit.
+const KEY_CHUNK_BYTES: usize = 1 << 10;
+const VALUE_CHUNK_BYTES: usize = 8 << 10;
+
+#[derive(Debug, Default)]
+pub(super) struct WriteBuffer {
+    writes: Writes,
+    /// Invariant: the transaction sees no key in them. There are at most as many as writes.
+    gaps: Mutex<KeySet>,
+    /// The unused rest of the current chunks.
+    key_chunk: BytesMut,
+    value_chunk: BytesMut,
+}
+
+impl WriteBuffer {
+    pub(super) fn writes(&self) -> &Writes {
+        &self.writes
+    }
+
+    /// Buffers a put, or with `None` a deletion.
+    pub(super) fn write(&mut self, scope: Scope<'_>, key: &[u8], value: Option<&[u8]>) {
+        let (writes, key) = (&mut self.writes[scope.space()], scope.key(key));
+        if value.is_some() {
+            self.gaps.get_mut()[scope.space()].remove(&key);
+        }
+        if writes.len() < CHUNKED_WRITES_MIN {
+            writes.insert(key.into_owned().into(), value.map(Bytes::copy_from_slice));
+        } else {
+            let value = value.map(|value| copy_to_chunk(&mut self.value_chunk, VALUE_CHUNK_BYTES, value));
+            writes.insert(copy_to_chunk(&mut self.key_chunk, KEY_CHUNK_BYTES, &key), value);
+        }
+    }
+
+    /// Buffers deletions, and returns their number.
+    pub(super) fn delete_all(&mut self, space: Space, deletions: SpaceWrites) -> u64 {
+        let count = deletions.len() as u64;
+        self.writes[space].extend(deletions);
+        count
+    }
+
+    pub(super) fn gap_around(&self, space: Space, key: &[u8]) -> Option<KeyRange> {
+        self.gaps.lock()[space].around(key)
+    }
+
+    /// Records that the transaction sees no key in `range`.
+    pub(super) fn add_gap(&self, space: Space, range: KeyRange) {
+        self.gaps.lock()[space].add_exactly(range);
+    }
+}
+
+/// A buffered key or value that does not keep its chunk in memory.
+pub(super) fn unchunked(bytes: &Bytes) -> Bytes {
+    if bytes.len() > VALUE_CHUNK_BYTES / 8 { bytes.clone() } else { Bytes::copy_from_slice(bytes) }
+}
+
+/// Copies `bytes` into `chunk`, which is replaced when it is full. Long ones get an allocation of their own.
+fn copy_to_chunk(chunk: &mut BytesMut, chunk_bytes: usize, bytes: &[u8]) -> Bytes {
+    if bytes.len() > chunk_bytes / 8 {
+        return Bytes::copy_from_slice(bytes);
+    }
+    if chunk.capacity() < bytes.len() {
+        *chunk = BytesMut::with_capacity(chunk_bytes);
+    }
+    chunk.extend_from_slice(bytes);
+    chunk.split().freeze()
+}

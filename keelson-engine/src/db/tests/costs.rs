@@ -1,0 +1,143 @@
+//! The memory that results hold and the work that reads do, counted by the allocator. Each short value that a scan decodes, and each
+//! buffered key that it passes, is one allocation.
+
+use std::alloc::{GlobalAlloc, Layout, System};
+use std::cell::Cell;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+
+use super::settle;
+use crate::db::{Db, DbOptions};
+use crate::disk::MemoryDisk;
+
+thread_local! {
+    static ALLOCATIONS: Cell<usize> = const { Cell::new(0) };
+    static FREED_BYTES: Cell<usize> = const { Cell::new(0) };
+}
+
+struct Counting;
+
+#[global_allocator]
+static ALLOCATOR: Counting = Counting;
+
+// SAFETY: every call goes to the system's allocator unchanged, and the counters do not allocate.
+unsafe impl GlobalAlloc for Counting {
+    unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
+        ALLOCATIONS.set(ALLOCATIONS.get() + 1);
+        // SAFETY: the caller's contract is the same.
+        unsafe { System.alloc(layout) }
+    }
+
+    unsafe fn dealloc(&self, pointer: *mut u8, layout: Layout) {
+        FREED_BYTES.set(FREED_BYTES.get() + layout.size());
+        // SAFETY: the caller's contract is the same.
+        unsafe { System.dealloc(pointer, layout) }
+    }
+
+    unsafe fn realloc(&self, pointer: *mut u8, layout: Layout, size: usize) -> *mut u8 {
+        // SAFETY: the caller's contract is the same.
+        unsafe { System.realloc(pointer, layout, size) }
+    }
+}
+
+fn allocations(work: impl FnOnce()) -> usize {
+    let before = ALLOCATIONS.get();
+    work();
+    ALLOCATIONS.get() - before
+}
+
+fn open(tail_bytes: usize) -> Db {
+    let mut options = DbOptions { threads: false, ..DbOptions::default() };
+    options.engine.log.tail_bytes = tail_bytes as _;
+    Db::open_on(Arc::new(MemoryDisk::new()), options).unwrap()
+}
+
+fn fill(db: &Db, keys: u32, value: &[u8]) {
+    let mut transaction = db.begin();
+    (0..keys).for_each(|key| transaction.put(key.to_be_bytes(), value));
+    transaction.commit().unwrap();
+}
+
+fn flush(db: &Db) {
+    db.sequencer().engine.request_flush();
+    settle(db);
+    assert_eq!(db.stats().memtable_bytes, 0);
+}
+
+#[test]
+fn a_kept_key_or_value_holds_only_its_own_memory() {
+    for (tail_bytes, len) in [0, 8 << 20].into_iter().flat_map(|tail| [20, 1000, 5000].map(|len| (tail, len)))
+    {
+        let (db, value, key) = (open(tail_bytes), vec![1; len], 299u32.to_be_bytes());
+        fill(&db, 300, &value);
+        let mut transaction = db.begin();
+        (0..300u32).for_each(|key| transaction.put(key.to_be_bytes(), &value));
+        let mut kept: Vec<(&str, Bytes)> =
+            vec![("get", db.get(key).unwrap().unwrap()), ("own get", transaction.get(key).unwrap().unwrap())];
+        for (source, scan) in [("scan", db.range(..)), ("own scan", transaction.range(..))] {
+            kept.extend(scan.map(Result::unwrap).flat_map(|(key, value)| [(source, key), (source, value)]));
+        }
+        for change in db.changes_after(0).unwrap().next_within(Duration::ZERO).unwrap().unwrap().keys {
+            kept.extend([("feed", change.key), ("feed", change.value.unwrap())]);
+        }
+        drop((transaction, db));
+        for (source, bytes) in kept {
+            let (before, len) = (FREED_BYTES.get(), bytes.len());
+            drop(bytes);
+            let held = FREED_BYTES.get() - before;
+            assert!(held <= len + 64, "{source}, tail of {tail_bytes}: {len} bytes held {held}");
+        }
+    }
+}
+
+#[test]
+fn a_scan_does_not_walk_hidden_versions() {
+    let db = open(0);
+    (1..=3000i64).for_each(|revision| fill(&db, 20, &revision.to_be_bytes()));
+    flush(&db);
+    for revision in (1..=3000i64).rev().step_by(37).chain([1]) {
+        let snapshot = db.snapshot_at(revision).unwrap();
+        let work = allocations(|| {
+            let values = snapshot.range(..).map(|pair| pair.unwrap().1);
+            assert!(values.eq([&revision.to_be_bytes()[..]; 20]), "at {revision}");
+        });
+        assert!(work < 20 * 120, "{work} allocations at {revision}");
+    }
+}
+
+#[test]
+fn draining_a_queue_in_one_transaction_is_linear() {
+    let db = open(0);
+    fill(&db, 4000, b"job");
+    flush(&db);
+    for (is_forward, kept) in [(true, 0), (false, 0), (true, 1), (false, 1)] {
+        let mut transaction = db.begin_serializable();
+        let quarters = [(); 4].map(|()| {
+            allocations(|| {
+                for _ in 0..999 {
+                    let mut keys = transaction.keys(..);
+                    let key = if is_forward { keys.nth(kept) } else { keys.nth_back(kept) };
+                    drop(keys);
+                    transaction.delete(key.unwrap().unwrap());
+                }
+            })
+        });
+        assert!(quarters[3] < 2 * quarters[0], "{quarters:?}");
+        assert_eq!(transaction.keys(..).count(), 4);
+    }
+}
+
+#[test]
+fn last_and_count_do_not_walk_the_range() {
+    let db = open(0);
+    fill(&db, 4000, b"job");
+    flush(&db);
+    let work = allocations(|| {
+        assert_eq!(Iterator::last(db.range(..)).unwrap().unwrap().0, 3999u32.to_be_bytes()[..]);
+        assert_eq!(Iterator::last(db.keys(..)).unwrap().unwrap(), 3999u32.to_be_bytes()[..]);
+        assert_eq!((db.range(..).count(), db.keys(..).count()), (4000, 4000));
+    });
+    assert!(work < 400, "{work}");
+}
