@@ -3,6 +3,7 @@
 use std::fs::File;
 use std::path::Path;
 
+use fjall::Readable as _;
 use redb::{ReadableDatabase, ReadableTable};
 use serde::{Deserialize, Serialize};
 
@@ -18,7 +19,8 @@ pub(crate) enum Engine {
 
 pub(crate) enum Store {
     Keelson(engine::Db),
-    Fjall(fjall::Keyspace, fjall::Database),
+    /// Only `pop_all` uses a transaction; the other rows use the plain handles within these.
+    Fjall(fjall::SingleWriterTxKeyspace, fjall::SingleWriterTxDatabase),
     Redb(redb::Database),
     /// With its file: sled's flush calls `sync_file_range`, which leaves the data in the disk's cache.
     Sled(sled::Db, File),
@@ -58,7 +60,7 @@ impl Engine {
                 Store::Keelson(engine::Db::open(directory, options)?)
             }
             Engine::Fjall => {
-                let mut builder = fjall::Database::builder(directory);
+                let mut builder = fjall::SingleWriterTxDatabase::builder(directory);
                 if let Some(bytes) = cache_bytes {
                     builder = builder.cache_size(bytes);
                 }
@@ -92,8 +94,8 @@ impl Store {
                 transaction.commit()?;
             }
             Store::Fjall(keyspace, db) => {
-                let mut batch = db.batch().durability(Some(fjall::PersistMode::SyncData));
-                pairs.for_each(|(key, value)| batch.insert(keyspace, key, value));
+                let mut batch = db.inner().batch().durability(Some(fjall::PersistMode::SyncData));
+                pairs.for_each(|(key, value)| batch.insert(keyspace.inner(), key, value));
                 batch.commit()?;
             }
             Store::Redb(db) => {
@@ -122,10 +124,50 @@ impl Store {
         Ok(())
     }
 
+    /// Takes and deletes the first key until none is left, in one commit. Returns the number of keys.
+    pub(crate) fn pop_all(&self) -> Result<u64> {
+        let mut count = 0;
+        match self {
+            Store::Keelson(db) => {
+                let mut transaction = db.begin();
+                while transaction.pop_first(..)?.is_some() {
+                    count += 1;
+                }
+                transaction.commit()?;
+            }
+            Store::Fjall(keyspace, db) => {
+                let mut transaction = db.write_tx().durability(Some(fjall::PersistMode::SyncData));
+                while let Some(pair) = transaction.first_key_value(keyspace) {
+                    transaction.remove(keyspace, pair.into_inner()?.0);
+                    count += 1;
+                }
+                transaction.commit()?;
+            }
+            Store::Redb(db) => {
+                let transaction = db.begin_write()?;
+                let mut table = transaction.open_table(TABLE)?;
+                while table.pop_first()?.is_some() {
+                    count += 1;
+                }
+                drop(table);
+                transaction.commit()?;
+            }
+            Store::Sled(db, file) => {
+                // sled's transactions cannot scan, so this is not atomic.
+                while db.pop_min()?.is_some() {
+                    count += 1;
+                }
+                db.flush()?;
+                file.sync_data()?;
+            }
+        }
+        Ok(count)
+    }
+
     pub(crate) fn reader(&self) -> Result<Reader<'_>> {
         Ok(match self {
             Store::Keelson(db) => Reader::Keelson(db.snapshot()),
-            Store::Fjall(keyspace, _) => Reader::Fjall(keyspace),
+            Store::Fjall(keyspace, _) => Reader::Fjall(keyspace.inner()),
             Store::Redb(db) => Reader::Redb(Box::new(db.begin_read()?.open_table(TABLE)?)),
             Store::Sled(db, _) => Reader::Sled(db),
         })

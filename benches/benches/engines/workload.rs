@@ -17,16 +17,21 @@ const THREADS: u64 = 16;
 const COMMITS_PER_THREAD: u64 = 100;
 const GETS: u64 = 200_000;
 const SCANS: u64 = 20_000;
+const VERSIONED_KEYS: u64 = 200;
+const VERSIONS: u64 = 5000;
+const POPS: u64 = 4000;
 const MIB: f64 = (1 << 20) as f64;
 
 /// What a run measures, in the order of [`Outcome::Figures`].
-pub(crate) const FIGURES: [&str; 9] = [
+pub(crate) const FIGURES: [&str; 11] = [
     "load, ms",
     "400 single commits, ms",
     "1,600 commits by 16 threads, ms",
     "200,000 gets, ms",
     "20,000 scans of 10 keys, ms",
     "one scan of everything, ms",
+    "200 keys, 5,000 versions: scan, µs",
+    "4,000 pops in a transaction, ms",
     "reopen and get, ms",
     "peak memory, MiB",
     "disk, MiB",
@@ -93,7 +98,36 @@ impl Workload {
         let reopen = time_ms(|| {
             reopened.insert(engine.open(directory, self.cache_bytes)?).reader()?.get(&any_key(), check)
         })?;
-        Ok(Outcome::Figures([load, single, concurrent, gets, scans, scan, reopen, memory, disk]))
+        drop(reopened);
+
+        let versions = 1000.0 * self.scan_versions_ms(engine, tempfile::tempdir_in(directory)?.path())?;
+        let pops = self.pops_ms(engine, tempfile::tempdir_in(directory)?.path())?;
+        Ok(Outcome::Figures([
+            load, single, concurrent, gets, scans, scan, versions, pops, reopen, memory, disk,
+        ]))
+    }
+
+    fn scan_versions_ms(&self, engine: Engine, directory: &Path) -> Result<f64> {
+        let store = engine.open(directory, self.cache_bytes)?;
+        let keys: Vec<_> = (0..VERSIONED_KEYS).map(key).collect();
+        for value in (1..=VERSIONS).map(u64::to_be_bytes) {
+            store.commit(keys.iter().map(|key| (&key[..], &value[..])))?;
+        }
+        let reader = store.reader()?;
+        let check = |_: &[u8], value: &[u8]| assert_eq!(value, VERSIONS.to_be_bytes());
+        time_ms(|| {
+            assert_eq!(reader.scan(&[0], usize::MAX, check)?, VERSIONED_KEYS, "keys of the scan");
+            Ok(())
+        })
+    }
+
+    fn pops_ms(&self, engine: Engine, directory: &Path) -> Result<f64> {
+        let store = engine.open(directory, self.cache_bytes)?;
+        self.commit(&store, &self.values(0..POPS))?;
+        time_ms(|| {
+            assert_eq!(store.pop_all()?, POPS, "keys taken");
+            Ok(())
+        })
     }
 
     /// The values of these keys, concatenated. They do not compress.
