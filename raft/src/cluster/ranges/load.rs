@@ -56,12 +56,23 @@ impl LoadWindow {
 
     pub(super) fn of(&self, keys: &KeyRange) -> Load {
         let (mut writes, mut bytes, mut points) = (0, 0, Vec::new());
-        for (_, samples) in &self.periods {
-            let first = samples.partition_point(|sample| sample.key < keys.start);
-            for sample in samples[first..].iter().take_while(|sample| keys.contains(&sample.key)) {
+        let within = self.periods.iter().map(|(_, samples)| {
+            let from = &samples[samples.partition_point(|sample| sample.key < keys.start)..];
+            &from[..from.partition_point(|sample| keys.contains(&sample.key))]
+        });
+        let periods = Vec::from_iter(within.filter(|samples| !samples.is_empty()));
+        for (at, samples) in periods.iter().enumerate() {
+            for sample in *samples {
                 writes += sample.writes;
                 bytes += sample.bytes;
-                points.push(Point { key: sample.key.clone(), weight: sample.writes });
+                // One period does not show whether the writes stay where they are.
+                if periods.len() > 1 {
+                    points.push(Point {
+                        key: sample.key.clone(),
+                        weight: sample.writes,
+                        is_recent: at >= periods.len() / 2,
+                    });
+                }
             }
         }
         points.sort_by(|a, b| a.key.cmp(&b.key));
@@ -77,5 +88,26 @@ impl LoadWindow {
 
     fn per_second(&self, amount: u64) -> u64 {
         u64::try_from(u128::from(amount) * 1000 / self.length.as_millis().max(1)).unwrap_or(u64::MAX)
+    }
+}
+
+#[test]
+fn only_a_boundary_that_keeps_dividing_the_writes_is_chosen() {
+    type Keys = fn(u32) -> String;
+    let cases: [(Keys, _, _); 4] = [
+        (|n| format!("{:03}", n * 37 % 100), Some("05"), "scattered keys"),
+        (|n| format!("{n:03}"), None, "ascending keys"),
+        (|n| format!("{:03}", 999 - n), None, "descending keys"),
+        (|n| format!("{}/{n:03}", n % 2), Some("1"), "between two queues"),
+    ];
+    for (key, want, why) in cases {
+        let (mut window, start, second) = (LoadWindow::default(), Instant::now(), Duration::from_secs(1));
+        for period in 0..PERIODS {
+            let samples = (0..100).map(|n| Sample { key: key(100 * period + n).into(), writes: 1, bytes: 1 });
+            window.add_period(samples.collect(), start + second * period, second * PERIODS);
+        }
+        let all = KeyRange::all();
+        let chosen = super::plan::split_key(&Default::default(), &all, &window.of(&all).points, 10);
+        assert_eq!(chosen, want.map(Into::into), "{why}");
     }
 }

@@ -101,8 +101,12 @@ impl IndexReader<'_> {
             let right = self.cell(&KeyRange { start: middle, end }).await?;
             cells.splice(at..=at, left.into_iter().chain(right));
         }
-        let last = cells.last().map(|cell| Point { key: cell.last.clone(), weight: 0 });
-        Ok(cells.into_iter().map(|cell| Point { key: cell.first, weight: cell.bytes }).chain(last).collect())
+        let last = cells.last().map(|cell| Point { key: cell.last.clone(), weight: 0, is_recent: false });
+        Ok(cells
+            .into_iter()
+            .map(|cell| Point { key: cell.first, weight: cell.bytes, is_recent: false })
+            .chain(last)
+            .collect())
     }
 
     /// `None` if there is no key.
@@ -132,7 +136,7 @@ impl IndexReader<'_> {
                 Value::Pointer(pointer) => pointer.len as usize,
             };
             let bytes = meta.key.len() + meta.value.as_ref().map_or(0, stored_len);
-            Point { key: meta.key, weight: bytes as u64 }
+            Point { key: meta.key, weight: bytes as u64, is_recent: false }
         });
         Ok(points.collect())
     }

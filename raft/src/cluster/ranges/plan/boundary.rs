@@ -12,25 +12,27 @@ use crate::types::ranges::RangePolicy;
 /// Gives a key above the first and not above the second, if its rule has one.
 type Between<'a> = &'a dyn Fn(&[u8], &[u8]) -> Option<Bytes>;
 
-/// A key within `keys` that leaves points on both sides, and at least `percent_min` of the weight on each. It is at the fewest path
-/// segments that have one, or else anywhere if the policy allows that.
+/// A key within `keys` that leaves points on both sides, and on each at least `percent_min` of both the earlier and the recent weight: the
+/// writes of a queue only pass by a key. It is at the fewest path segments that have one, or else anywhere if the policy allows that.
 pub(in crate::cluster::ranges) fn split_key(
     policy: &RangePolicy,
     keys: &KeyRange,
     points: &[Point],
     percent_min: u64,
 ) -> Option<Bytes> {
-    let total: u64 = points.iter().map(|point| point.weight).sum();
+    let mut total = [0; 2];
+    points.iter().for_each(|point| total[usize::from(point.is_recent)] += point.weight);
     let best = |boundary: Between<'_>| {
-        let mut below = 0;
+        let mut below = [0; 2];
         let candidates = points.windows(2).filter_map(|pair| {
-            below += pair[0].weight;
-            let (low, high, lighter) = (&pair[0].key, &pair[1].key, below.min(total - below));
-            if low == high || lighter * 100 < total * percent_min {
+            below[usize::from(pair[0].is_recent)] += pair[0].weight;
+            let lighter = [0, 1].map(|age| u64::min(below[age], total[age] - below[age]));
+            let (low, high) = (&pair[0].key, &pair[1].key);
+            if low == high || (0..2).any(|age| lighter[age] * 100 < total[age] * percent_min) {
                 return None;
             }
             let key = outside_undivided(policy, boundary(low, high)?, low, high)?;
-            (key > keys.start && keys.contains(&key)).then_some((lighter, key))
+            (key > keys.start && keys.contains(&key)).then_some((lighter[0] + lighter[1], key))
         });
         candidates.max_by_key(|(lighter, _)| *lighter).map(|(_, key)| key)
     };

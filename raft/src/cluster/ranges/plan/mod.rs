@@ -90,6 +90,8 @@ pub(super) struct GroupView {
 pub(super) struct Point {
     pub(super) key: Bytes,
     pub(super) weight: u64,
+    /// Whether it is in the later half of the periods in which the range was written. Never for bytes.
+    pub(super) is_recent: bool,
 }
 
 /// What must hold for a while before it is acted on.

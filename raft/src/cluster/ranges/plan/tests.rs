@@ -59,7 +59,9 @@ impl Model {
             let keys = KeyRange { start: start.clone(), end };
             let points = |weight: fn(&(u64, u64)) -> u64| -> Vec<Point> {
                 let inside = self.keys.iter().filter(|(key, of)| keys.contains(key) && weight(of) > 0);
-                inside.map(|(key, of)| Point { key: key.clone(), weight: weight(of) }).collect()
+                inside
+                    .map(|(key, of)| Point { key: key.clone(), weight: weight(of), is_recent: false })
+                    .collect()
             };
             let (size_points, load_points) = (points(|of| of.0), points(|of| of.1));
             RangeView {

@@ -1,0 +1,71 @@
+//! Each set's share of the live bytes or of the writes.
+//!
+//! Shares are equal, except that none fills its set beyond the FILL: half of its capacity, or the part of all capacity that is in use if
+//! that is more. The larger sets take the rest.
+
+use std::collections::BTreeMap;
+
+use super::{Measure, SetView};
+use crate::types::ranges::RangePolicy;
+use crate::types::sets::SetId;
+
+/// The least fill, as a part of the capacity.
+const FILL_MIN: f64 = 0.5;
+/// A set's limit is at most this part of its capacity above the fill.
+const FILL_MARGIN: f64 = 0.1;
+
+/// The thresholds of one set in one measure. Invariant: even <= aim <= limit.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Share {
+    pub(super) even: u64,
+    /// Ranges leave until the set is down to this, and arrive only up to it.
+    pub(super) aim: u64,
+    /// Ranges begin to leave above this.
+    pub(super) limit: u64,
+    /// Up to here the set is left alone, however uneven the sets are.
+    pub(super) floor: u64,
+    /// Above this, its moves do not wait.
+    pub(super) urgent: u64,
+}
+
+/// The shares of the sets that may receive ranges.
+pub(super) fn shares(
+    policy: &RangePolicy,
+    sets: &BTreeMap<SetId, SetView<'_>>,
+    measure: Measure,
+) -> BTreeMap<SetId, Share> {
+    let active = || sets.iter().filter(|(_, view)| !view.is_draining && !view.groups.is_empty());
+    let mut capacities =
+        Vec::from_iter(active().map(|(set, view)| match (measure, view.summary.quota_bytes) {
+            (Measure::Bytes, bytes @ 1..) => (*set, bytes as f64),
+            _ => (*set, f64::INFINITY),
+        }));
+    capacities.sort_by(|a, b| b.1.total_cmp(&a.1));
+    let mut left =
+        active().flat_map(|(_, view)| &view.summary.ranges).map(|range| measure.of(range)).sum::<u64>()
+            as f64;
+    let fill = FILL_MIN.max(left / capacities.iter().map(|(_, capacity)| capacity).sum::<f64>());
+    let floor = if measure == Measure::Bytes { policy.split_bytes } else { policy.move_writes_per_second };
+    let mut shares = BTreeMap::new();
+    while let Some((set, capacity)) = capacities.pop() {
+        let even = (left / (capacities.len() + 1) as f64).min(capacity * fill);
+        left -= even;
+        let ceiling = |margins: f64| (capacity * (fill + FILL_MARGIN * margins)) as u64;
+        let above = |margins: f64| {
+            ceiling(margins)
+                .min((even * (1.0 + f64::from(policy.move_above_mean_percent) / 100.0 * margins)) as u64)
+        };
+        let urgent = (capacity * (FILL_MIN + FILL_MARGIN)) as u64;
+        shares.insert(
+            set,
+            Share {
+                even: even as u64,
+                aim: above(0.5),
+                limit: above(1.0),
+                floor: floor.min(ceiling(0.5)),
+                urgent,
+            },
+        );
+    }
+    shares
+}
