@@ -42,6 +42,8 @@ pub(super) struct Told {
     pub(super) leads_a_group: bool,
     /// The term in which it leads, if it does.
     pub(super) leads_in: Option<u64>,
+    /// Changes whenever the term of one of its groups does.
+    pub(super) terms: u64,
     /// How often it gave up entries for others in their place.
     pub(super) cuts: u64,
     /// Damaged values and entries that it has healed.
@@ -222,6 +224,7 @@ async fn tell(store: Store, wire: Arc<Wire>) {
                     .groups()
                     .is_ok_and(|groups| groups.iter().any(|group| group.leader == store.member_id())),
             leads_in,
+            terms: store.groups().iter().flatten().map(|group| group.term).sum(),
             cuts,
             mended,
             differ,

@@ -6,6 +6,7 @@
 use super::ledger::{PREFIXES, key};
 use super::plan::Round;
 use super::{Driver, copies, files};
+use crate::world::member::TELL_MS;
 use crate::world::plan::Outage;
 
 /// Time for the holder to record that the put is committed, and for the remaining members' leaders to settle.
@@ -22,12 +23,21 @@ impl Driver<'_> {
         let neighbour = self.dice.pick(&values);
         self.take_down(&absent, Outage::Stop)?;
         self.put_beside(neighbour, holder, false)?;
-        self.sleep(SETTLE_MS)?;
 
-        let snapshots = Vec::from_iter(
-            losers.iter().map(|at| files::snapshot(&*self.world.members[*at].disk.contents())),
-        );
-        let lost = self.put_beside(neighbour, holder, true)?;
+        // A rollback across an election would lose votes too, which the frames after them reveal in a real log.
+        let terms = |it: &Self| Vec::from_iter(losers.iter().map(|at| it.world.members[*at].told().terms));
+        let (snapshots, lost) = loop {
+            let before = terms(self);
+            self.sleep(SETTLE_MS)?;
+            let snapshots = Vec::from_iter(
+                losers.iter().map(|at| files::snapshot(&*self.world.members[*at].disk.contents())),
+            );
+            let lost = self.put_beside(neighbour, holder, true)?;
+            self.sleep(2 * TELL_MS)?;
+            if terms(self) == before {
+                break (snapshots, lost);
+            }
+        };
         self.take_down(losers, Outage::Power)?;
         for (at, snapshot) in losers.iter().zip(snapshots) {
             files::roll_back(&*self.world.members[*at].disk.contents(), &*snapshot);
@@ -37,7 +47,9 @@ impl Driver<'_> {
             .trace
             .event("fault", format_args!("only member {holder} has {}; it leads in {leader:?}", key(lost)));
         self.sleep(SETTLE_MS)?;
-        self.take_down(&[holder], Outage::Kill)?;
+        // Only a stop syncs `COMMITTED`. Without it, the put would be an unconfirmed tail after a power cut, and be dropped like any other.
+        let loses_power = round.crashes.iter().any(|crash| crash.member == holder && crash.loses_power);
+        self.take_down(&[holder], if loses_power { Outage::Stop } else { Outage::Kill })?;
 
         self.start(&[losers, &absent].concat());
         self.wait(|it| {
