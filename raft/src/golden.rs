@@ -13,8 +13,8 @@ use engine::log::GroupId;
 use serde_json::Value;
 
 use crate::cluster::DiskReport;
+use crate::cluster::Reachability;
 use crate::consensus::StoredState;
-use crate::leader::Reachability;
 use crate::local::Announcement;
 use crate::local::identity::Identity;
 use crate::read::history_protocol::{Opening, Span, Step, Stepped};

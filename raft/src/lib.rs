@@ -53,6 +53,7 @@ mod types;
 mod watch;
 
 pub use accounting::{Registration, Trace};
+pub use admission::MemoryCharge;
 pub use cluster::{MemberState, MemberStateError};
 pub use consensus::{Committer, LogRead, LogReads};
 pub use local::{

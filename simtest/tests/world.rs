@@ -74,14 +74,8 @@ fn short_noisy_world(members: usize, groups: u32, quota_bytes: Option<u64>) -> V
     report["coverage"].clone()
 }
 
-/// Runs a world that has next to nothing but its availability phase, with a fixed one-way delay and disk step. Returns its coverage.
-fn availability_world(members: usize, delay_ms: u64, sync_ms: u64, phase: Value) -> Value {
-    availability_world_of(Plan::calm(1, members), delay_ms, sync_ms, phase)
-}
-
-/// The same with the members, groups and sets of `shape`.
-fn availability_world_of(shape: Plan, delay_ms: u64, sync_ms: u64, mut phase: Value) -> Value {
-    let plan = Plan {
+fn without_clients(shape: Plan) -> Plan {
+    Plan {
         joiners: 0,
         grows_at_ms: None,
         shrinks_at_ms: None,
@@ -91,7 +85,17 @@ fn availability_world_of(shape: Plan, delay_ms: u64, sync_ms: u64, mut phase: Va
         duration_ms: 0,
         quota_bytes: None,
         ..shape
-    };
+    }
+}
+
+/// Runs a world that has next to nothing but its availability phase, with a fixed one-way delay and disk step. Returns its coverage.
+fn availability_world(members: usize, delay_ms: u64, sync_ms: u64, phase: Value) -> Value {
+    availability_world_of(Plan::calm(1, members), delay_ms, sync_ms, phase)
+}
+
+/// The same with the members, groups and sets of `shape`.
+fn availability_world_of(shape: Plan, delay_ms: u64, sync_ms: u64, mut phase: Value) -> Value {
+    let plan = without_clients(shape);
     phase["network"] = json!({ "min_ms": delay_ms, "max_ms": delay_ms, "lost_one_in": 0 });
     phase["disk"] = json!({ "min_ms": sync_ms, "max_ms": sync_ms });
     let mut scenario = json!(plan);
@@ -101,6 +105,19 @@ fn availability_world_of(shape: Plan, delay_ms: u64, sync_ms: u64, mut phase: Va
         assert!(report["judged"][guarantee].as_u64() > Some(0), "{guarantee} checked nothing: {report}");
     }
     report["coverage"].clone()
+}
+
+#[test]
+fn leases_keep_both_bounds_on_slow_disks_and_through_a_pause() {
+    let slow = json!({ "min_ms": 1_000, "max_ms": 1_000 });
+    let pause = json!({ "pauses": true, "at_ms": 500, "ms": 14_000 });
+    for (members, phase) in
+        [(3, json!({ "disks": [slow, slow, slow] })), (1, json!({ "disks": [], "interruption": pause }))]
+    {
+        let mut scenario = json!(without_clients(Plan::calm(1, members)));
+        scenario["lease_time"] = phase;
+        assert_eq!(replay(&scenario)["coverage"]["leases_timed"], 1);
+    }
 }
 
 #[test]

@@ -33,7 +33,8 @@ const FILL_BYTES: usize = 512 << 10;
 const FIRST_BYTES: usize = 512 << 10;
 /// Filling transactions in flight.
 const FILL_CALLS: usize = 8;
-/// No more than this at once: a server that does not keep up gets errors counted, not memory filled.
+/// No more than this at once: a server that does not keep up gets errors counted, not memory filled. Heartbeats have as many again,
+/// so that a backlog of other requests drops none.
 const IN_FLIGHT_MAX: u64 = 20_000;
 /// Events and answers still missing after this time without any are lost.
 const LOST_AFTER: Duration = Duration::from_secs(60);
@@ -291,8 +292,12 @@ async fn arrive(
         }
         callers.tally.late.borrow_mut().saturating_record(clock::nanos_between(begun + due, clock::now()));
         let in_flight = &callers.tally.in_flight;
-        if in_flight.get() >= IN_FLIGHT_MAX {
-            callers.tally.error("not sent", &Failure::Transport("too many calls in flight".to_owned()));
+        let (kind, limit) = match action {
+            Action::Renew(_) | Action::Master(_) => ("heartbeat not sent", 2 * IN_FLIGHT_MAX),
+            _ => ("not sent", IN_FLIGHT_MAX),
+        };
+        if in_flight.get() >= limit {
+            callers.tally.error(kind, &Failure::Transport("too many calls in flight".to_owned()));
             continue;
         }
         in_flight.set(in_flight.get() + 1);

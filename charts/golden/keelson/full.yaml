@@ -537,7 +537,7 @@ spec:
       labels: {severity: warning}
       annotations: {summary: "System requests wait in their queue. Check the disk, and which clients the rules put in class system."}
     - alert: KeelsonRequestsShed
-      expr: rate(keelson_admission_shed_total{class!="system",reason="queue"}[5m]) > 0
+      expr: rate(keelson_admission_shed_total{class!="system",reason!="rate_limit"}[5m]) > 0
       for: 10m
       labels: {severity: warning}
       annotations: {summary: "The member is overloaded and rejects requests of class {{ $labels.class }}."}

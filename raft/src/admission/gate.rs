@@ -1,9 +1,11 @@
-//! The entrance of a member: gives each request its class, and applies the rate limits and the queue for its kind.
+//! The entrance of a member: gives each request its class, and applies the memory budget, the rate limits and the queue for its
+//! kind. It counts every rejection.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use super::fair_queue::Flow;
+use super::memory::{Memory, MemoryCharge};
 use super::pressure::Pressure;
 use super::profile::{Profile, user_of};
 use super::rate::Buckets;
@@ -18,6 +20,9 @@ use crate::types::{Command, Counters, Error, Result};
 /// Marks the sources that are users, so that none is taken for a host.
 const USER_SOURCE: u64 = 1 << 63;
 
+/// The part of a busy shard's time that lagging watchers get. Reading a change costs less than writing it, so this outruns the writes.
+const WATCH_SHARE: f64 = 0.5;
+
 /// The sender of a request.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Sender<'a> {
@@ -31,6 +36,7 @@ pub(crate) struct Gate {
     /// How long a write may wait while no other succeeds.
     timeout: Duration,
     buckets: Buckets,
+    memory: OnceLock<Arc<Memory>>,
     window: Window,
     stats: Arc<Stats>,
 }
@@ -41,6 +47,7 @@ impl Gate {
             applied,
             timeout,
             buckets: Buckets::default(),
+            memory: OnceLock::new(),
             window: Window::default(),
             stats: Arc::default(),
         }
@@ -54,15 +61,20 @@ impl Gate {
         &self,
         command: &Command,
         sender: Sender<'_>,
+        lanes: &Lanes,
     ) -> Result<Option<Permit<'_>>> {
         let Some(profile) = Profile::of_command(command) else { return Ok(None) };
         let (flow, sizes) = {
             let policy = self.applied.policy();
+            let memory = self.memory.get().map_or(u64::MAX, |memory| memory.bytes_max as u64);
             (
                 self.flow(&policy, &profile, sender)?,
-                Sizes { window: policy.write_window_bytes, queue: policy.queue_bytes },
+                Sizes { window: policy.write_window_bytes, queue: policy.queue_bytes.min(memory) },
             )
         };
+        if flow.class == Class::System {
+            lanes.note_urgent();
+        }
         let counters = self.stats.of(flow.class);
         // Renewals are polled by their response stream, so a client that stops reading would never return their permits.
         let mut permit = (!matches!(command, Command::LeaseRenew(_)))
@@ -103,12 +115,29 @@ impl Gate {
         self.pacer_in(&lanes.long_reads, flow)
     }
 
-    /// The pacer for live watchers that have fallen behind. No rule applies to a live watch, so its class is the default one.
-    pub(crate) fn live_pacer(&self, sender: Sender<'_>, lanes: &Lanes) -> Pacer {
-        let flow = flow_of(&self.applied.policy(), &Profile::without_keys(Method::Watch), sender);
-        let weight = self.applied.policy().weights.of(Class::Default);
-        Counters::add(&self.stats.of(Class::Default).served, 1);
-        self.pacer_in(&lanes.live_watches, Flow { class: Class::Default, weight, ..flow })
+    /// The pacer for the lagging watchers of a stream. No rule applies to a live watch, so unless it `is_replay` its class is the default one.
+    pub(crate) fn watch_pacer(&self, is_replay: bool, sender: Sender<'_>, lanes: &Lanes) -> Pacer {
+        let policy = self.applied.policy();
+        let mut flow = flow_of(&policy, &Profile::without_keys(Method::Watch), sender);
+        if !is_replay {
+            (flow.class, flow.weight) = (Class::Default, policy.weights.of(Class::Default));
+        }
+        Counters::add(&self.stats.of(flow.class).served, 1);
+        Pacer::new(Arc::clone(&lanes.watches), Arc::clone(&self.stats), flow, WATCH_SHARE)
+    }
+
+    /// Sets the memory budget, unless there is one.
+    pub(crate) fn limit_memory(&self, bytes: usize) {
+        self.memory.get_or_init(|| Memory::new(bytes, Arc::clone(&self.stats)));
+    }
+
+    pub(crate) fn charge(&self, client: Client) -> Option<MemoryCharge> {
+        Some(self.memory.get()?.charge(client.connection))
+    }
+
+    /// Counts a request that a full queue behind the gate has rejected.
+    pub(crate) fn note_shed(&self, profile: Option<Profile<'_>>, caller: &Caller) {
+        self.shed(profile.map_or(Class::Default, |profile| profile.class(&self.applied.policy(), caller)));
     }
 
     pub(crate) fn pressure(&self) -> &Arc<Pressure> {
@@ -125,9 +154,12 @@ impl Gate {
         Pacer::new(Arc::clone(turns), Arc::clone(&self.stats), flow, share)
     }
 
-    /// Classifies a request, and applies the rate limits.
+    /// Classifies a request, and applies the memory budget and the rate limits.
     fn flow(&self, policy: &Policy, profile: &Profile<'_>, sender: Sender<'_>) -> Result<Flow> {
         let flow = flow_of(policy, profile, sender);
+        if let Some(memory) = self.memory.get() {
+            memory.take(flow.class, flow.connection, 0)?;
+        }
         let is_limited = !policy.rate_limits.is_empty()
             && matches!(profile.method, Method::Get | Method::List | Method::Write)
             && self.spends_tokens(sender.caller);

@@ -6,6 +6,7 @@
 //! * `profile`: the method, keys and cost of a request. `gate`: classifies it, and applies the following.
 //! * `fair_queue`: weighted fairness among classes, sources and connections.
 //! * `window`: bytes of writes in flight; `window_size`: how many. `turns`: a shard's time for long reads. `rate`: token buckets.
+//! * `memory`: the requests' part of the memory limit.
 //! * `pressure`: whether writes and live watches are late for lack of CPU, which the window and the turns react to.
 //! * `stats`: counters by class. `count`: counts the keys under a quota, which the evaluators enforce.
 //!
@@ -14,6 +15,7 @@
 mod count;
 mod fair_queue;
 mod gate;
+mod memory;
 mod pressure;
 mod profile;
 mod rate;
@@ -24,6 +26,7 @@ mod window_size;
 
 pub(crate) use count::{keep_counted, measure};
 pub(crate) use gate::{Gate, Sender};
+pub use memory::MemoryCharge;
 pub(crate) use pressure::Pressure;
 pub(crate) use profile::{Profile, is_first_class};
 pub(crate) use turns::{Lanes, Pacer};

@@ -8,10 +8,13 @@
 //! of the time that passes, by their class's weight against that of writes: they leave the rest, also to other threads, and still finish.
 //! The share of long reads shrinks further as the writes get later.
 //!
+//! WATCHES must outrun the writes, so they have a lane of their own, which always gets its share. Split evenly among many streams, that would
+//! let none of them gain. So half of it goes to the FAVORITE: the waiting stream that has the least left to read.
+//!
 //! A turn is never handed back, so a reader that is not polled (its client has stopped reading) blocks no other.
 
-use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use futures_util::stream::FuturesUnordered;
@@ -27,9 +30,10 @@ use crate::types::policy::Class;
 
 /// Time for steps in one round, microseconds.
 const SLICE_US: i64 = 500;
-const LONG_READS: Terms = Terms { share_factor: Pressure::share_factor, credit_us_max: 4_000 };
+const LONG_READS: Terms =
+    Terms { share_factor: Pressure::share_factor, credit_us_max: 4_000, is_always_shared: false };
 /// A watcher must outrun the writes even if it is polled only every 40 ms.
-const LIVE_WATCHES: Terms = Terms { share_factor: |_| 1.0, credit_us_max: 20_000 };
+const WATCHES: Terms = Terms { share_factor: |_| 1.0, credit_us_max: 20_000, is_always_shared: true };
 /// The most excess time that steps make up for, microseconds.
 const DEBT_US_MAX: i64 = 4_000;
 /// Pause between rounds while the steps have used up their share.
@@ -43,8 +47,9 @@ const WAITING_MAX: usize = 16_384;
 #[derive(Default)]
 pub(crate) struct Lanes {
     pub(super) long_reads: Arc<Turns>,
-    /// For live watchers that have fallen behind. They must outrun the writes, so they never queue behind lists.
-    pub(super) live_watches: Arc<Turns>,
+    pub(super) watches: Arc<Turns>,
+    /// See [`crate::Store::take_urgency`].
+    is_urgent: AtomicBool,
 }
 
 /// The treatment of a lane under pressure.
@@ -54,6 +59,8 @@ struct Terms {
     share_factor: fn(&Pressure) -> f64,
     /// The most unused time that they keep, microseconds.
     credit_us_max: i64,
+    /// Whether they get their share of a long round without pressure too.
+    is_always_shared: bool,
 }
 
 /// The rounds of one lane.
@@ -70,6 +77,10 @@ struct State {
     /// The largest share of the steps since the queue was empty.
     share: f64,
     queue: FairQueue<oneshot::Sender<()>>,
+    /// The step that makes its reader the next favorite, with the revisions that it has left. It waits outside the queue.
+    nearest: Option<(i64, Weak<Reader>, oneshot::Sender<()>)>,
+    /// The reader that need not queue in this round.
+    favorite: Weak<Reader>,
     /// The shard has ended; readers on other threads go on unpaced.
     is_closed: bool,
 }
@@ -109,10 +120,18 @@ enum Round {
 struct Closer(Arc<Turns>);
 
 impl Lanes {
+    pub(crate) fn note_urgent(&self) {
+        self.is_urgent.store(true, Ordering::Relaxed);
+    }
+
+    pub(crate) fn take_urgency(&self) -> bool {
+        self.is_urgent.load(Ordering::Relaxed) && self.is_urgent.swap(false, Ordering::Relaxed)
+    }
+
     /// The task that the shard must run.
     pub(crate) fn run(&self, pressure: Arc<Pressure>) -> impl Future<Output = ()> + Send + use<> {
         let reads = self.long_reads.rounds(Arc::clone(&pressure), LONG_READS);
-        let watches = self.live_watches.rounds(Arc::clone(&pressure), LIVE_WATCHES);
+        let watches = self.watches.rounds(Arc::clone(&pressure), WATCHES);
         let probe = async move { pressure.probe().await };
         // In this set, each is polled only when it is woken itself. Any other poll would end its yield early.
         FuturesUnordered::from_iter([watches.boxed(), reads.boxed(), probe.boxed()]).collect()
@@ -133,11 +152,15 @@ impl Turns {
                 closer.0.queued.notified().await;
                 loop {
                     // The runtime polls its sockets and runs all other ready tasks before this returns.
+                    let yielded = Instant::now();
                     tokio::task::yield_now().await;
                     let previous = std::mem::replace(&mut started, Instant::now());
-                    let passed = pressure
-                        .is_high()
-                        .then(|| (started - previous).mul_f64((terms.share_factor)(&pressure)));
+                    let passed = if pressure.is_high() {
+                        (started - previous).mul_f64((terms.share_factor)(&pressure))
+                    } else {
+                        closer.0.state.lock().used_us = 0;
+                        if terms.is_always_shared { started - yielded } else { Duration::ZERO }
+                    };
                     match closer.0.start_round(passed, terms.credit_us_max) {
                         Round::Last => break,
                         Round::Full => {}
@@ -153,17 +176,24 @@ impl Turns {
         self.state.lock().queue.load(class).0 >= WAITING_MAX
     }
 
-    /// Grants turns for one slice, or for the steps' share of the time that has `passed` under pressure.
-    fn start_round(&self, passed: Option<Duration>, credit_us_max: i64) -> Round {
+    /// Grants turns for the rest of the slice, and for the steps' share of the time that has `passed`.
+    fn start_round(&self, passed: Duration, credit_us_max: i64) -> Round {
         let mut state = self.state.lock();
-        state.used_us = passed.map_or(0, |passed| {
-            let earned_us = (passed.as_micros() as f64 * state.share).ceil() as i64;
-            (state.used_us.min(DEBT_US_MAX) - earned_us).max(-credit_us_max)
-        });
+        let earned_us = (passed.as_micros() as f64 * state.share).ceil() as i64;
+        state.used_us = (state.used_us.min(DEBT_US_MAX) - earned_us).max(-credit_us_max);
         if state.used_us >= SLICE_US {
             return Round::Skipped;
         }
-        while state.used_us < SLICE_US
+        let mut queue_until_us = SLICE_US;
+        if let Some((_, reader, grant)) = state.nearest.take()
+            && let Some(waiting) = reader.upgrade()
+            && grant.send(()).is_ok()
+        {
+            state.used_us += waiting.estimate_us.load(Ordering::Relaxed).cast_signed();
+            queue_until_us = state.used_us + ((SLICE_US - state.used_us) / 2).max(1);
+            state.favorite = reader;
+        }
+        while state.used_us < queue_until_us
             && let Some((estimate_us, grant)) = state.queue.pop()
         {
             if grant.send(()).is_ok() {
@@ -171,6 +201,21 @@ impl Turns {
             }
         }
         if state.queue.is_empty() { Round::Last } else { Round::Full }
+    }
+}
+
+impl State {
+    fn push(&mut self, reader: &Arc<Reader>, left: Option<i64>, grant: oneshot::Sender<()>) {
+        let queued = match left.filter(|left| self.nearest.as_ref().is_none_or(|(least, ..)| left < least)) {
+            Some(left) => {
+                let displaced = self.nearest.replace((left, Arc::downgrade(reader), grant));
+                displaced.and_then(|(_, reader, grant)| Some((reader.upgrade()?, grant)))
+            }
+            None => Some((Arc::clone(reader), grant)),
+        };
+        if let Some((reader, grant)) = queued {
+            self.queue.push(&reader.flow, reader.estimate_us.load(Ordering::Relaxed), grant);
+        }
     }
 }
 
@@ -202,17 +247,28 @@ impl Pacer {
         self.turn().await.least_us = cost_us;
     }
 
+    /// Charges work that follows from an earlier step, and does not wait.
+    pub(crate) fn follow_up(&self) -> Turn {
+        Turn { pacer: self.clone(), started: Instant::now(), least_us: 0, prepaid_us: None }
+    }
+
     /// Waits until the next step may run. Cancel safe.
     pub(crate) async fn turn(&self) -> Turn {
+        self.turn_with(None).await
+    }
+
+    /// The same for a reader that knows how many revisions it has `left`, and can become the favorite.
+    pub(crate) async fn turn_with(&self, left: Option<i64>) -> Turn {
         let Reader { turns, stats, flow, share, estimate_us } = &*self.0;
         let estimate_us = estimate_us.load(Ordering::Relaxed);
         let granted = {
             let mut state = turns.state.lock();
-            let must_wait = !state.is_closed && (state.used_us >= SLICE_US || !state.queue.is_empty());
+            let is_first = state.queue.is_empty() || state.favorite.as_ptr() == Arc::as_ptr(&self.0);
+            let must_wait = !state.is_closed && (state.used_us >= SLICE_US || !is_first);
             must_wait.then(|| {
                 let (grant, granted) = oneshot::channel();
                 state.share = if state.queue.is_empty() { *share } else { share.max(state.share) };
-                state.queue.push(flow, estimate_us, grant);
+                state.push(&self.0, left, grant);
                 granted
             })
         };
@@ -232,7 +288,7 @@ impl Drop for Turn {
         let reader = &*self.pacer.0;
         let took_us = u64::from(u32::try_from(self.started.elapsed().as_micros()).unwrap_or(u32::MAX))
             .max(self.least_us);
-        reader.estimate_us.store(took_us, Ordering::Relaxed);
+        reader.estimate_us.store(took_us.max(STEP_US_MIN), Ordering::Relaxed);
         let mut state = reader.turns.state.lock();
         state.used_us += took_us.cast_signed() - self.prepaid_us.unwrap_or(0).cast_signed();
         if let Some(prepaid_us) =
@@ -302,6 +358,32 @@ mod tests {
             other.turn().await;
         }
         assert!(turns.state.lock().is_closed);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn under_any_pressure_the_nearest_of_a_thousand_watchers_gains_and_writes_keep_half() {
+        let (turns, pressure) = (Arc::new(Turns::default()), Arc::new(Pressure::default()));
+        tokio::spawn(turns.rounds(Arc::clone(&pressure), WATCHES));
+        let steps = Arc::new([const { AtomicU64::new(0) }; 1000]);
+        for connection in 0..1000 {
+            let flow = Flow { class: Class::Lists, weight: 4, source: 0, connection };
+            let (pacer, steps) =
+                (Pacer::new(Arc::clone(&turns), Arc::default(), flow, 0.5), Arc::clone(&steps));
+            tokio::spawn(async move {
+                loop {
+                    let _turn = pacer.turn_with(Some(connection.cast_signed())).await;
+                    steps[connection as usize].fetch_add(1, Ordering::Relaxed);
+                }
+            });
+        }
+        for _ in 0..200 {
+            pressure.note_late(Duration::MAX);
+            pressure.note_delayed();
+            tokio::time::advance(Duration::from_millis(5)).await;
+        }
+        let steps = steps.each_ref().map(|steps| steps.load(Ordering::Relaxed));
+        let [nearest, all] = [steps[0], steps.iter().sum()].map(|steps| steps * STEP_US_MIN / 10_000);
+        assert!(nearest >= 20 && all <= 52 && !steps.contains(&0), "{nearest} % and {all} % of a second");
     }
 
     #[tokio::test(start_paused = true)]

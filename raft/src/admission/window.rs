@@ -1,7 +1,7 @@
 //! Bounds the bytes of writes that a member has in flight. Further writes wait in the fair queue, which is bounded too.
 //!
 //! A write is admitted while the window is not full, whatever its own size: so the window is exceeded by one write at most, and a large
-//! write does not starve. The first class also has a small window of its own, so that a heartbeat need not wait for a commit of others.
+//! write does not starve. The first class also has a window of its own, so that a heartbeat need not wait for a commit of others.
 //!
 //! A queued write waits for as long as the member commits others: its client's deadline ends the wait, by dropping the permit.
 //!
@@ -23,7 +23,7 @@ use crate::types::policy::Class;
 /// Writes that may wait in one class, however small they are.
 const WAITING_MAX: usize = 32_768;
 /// The first class's own window is this fraction of the common one.
-const FIRST_CLASS_DIVISOR: u64 = 8;
+const FIRST_CLASS_DIVISOR: u64 = 2;
 /// Writes below this cost take less CPU time each in larger batches. Larger ones gain nothing, and only delay heartbeats.
 const SMALL_WRITE_BYTES: u64 = 32 << 10;
 
@@ -211,7 +211,7 @@ mod tests {
         let window = Window::default();
         let large = enter(&window, Class::Default, 1, 5000);
         assert!(!large.is_queued(), "any write fits into an empty window");
-        let heartbeat = enter(&window, Class::System, 2, 100);
+        let heartbeat = enter(&window, Class::System, 2, 400);
         assert!(!heartbeat.is_queued());
         assert!(enter(&window, Class::System, 2, 1).is_queued(), "the first class's own window is bounded");
         let [mut old, mut new] = [500, 500].map(|cost| enter(&window, Class::Default, 1, cost));

@@ -13,9 +13,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use futures_util::future::join_all;
 use tokio::time::Instant;
 
+use super::leaders::ReachabilityProbe;
 use super::router::Router;
 use crate::consensus::GroupSet;
-use crate::leader::ReachabilityProbe;
 use crate::replica::{AppliedState, Availability};
 use crate::transport::{Lane, Links};
 use crate::types::{Error, Result};

@@ -15,12 +15,13 @@ use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
+use super::leaders::Leaders;
 use super::router::Router;
 use super::space::SpaceMonitor;
 use crate::consensus::GroupSet;
 use crate::replica::{AppliedState, Availability, Participation};
 use crate::transport::{Lane, Links, kinds};
-use crate::types::{FormatVersion, HOME, codec};
+use crate::types::{FormatVersion, codec};
 
 /// Entries that a suspended member may lack and still be expected to fit into its reserve.
 const LAG_ENTRIES_MAX: u64 = 1000;
@@ -81,6 +82,7 @@ pub(crate) struct DiskGuard {
     pub(crate) availability: Arc<Availability>,
     pub(crate) groups: Arc<GroupSet>,
     pub(crate) links: Arc<Links>,
+    pub(crate) leaders: Arc<Leaders>,
     pub(crate) router: Arc<Router>,
     pub(crate) space: Arc<SpaceMonitor>,
 }
@@ -146,10 +148,7 @@ impl DiskGuard {
         let unknown_since = (need == Need::Unknown).then(|| full.unknown_since.unwrap_or_else(Instant::now));
         full.unknown_since = unknown_since;
         match need {
-            Need::No => {
-                let with_space = reports.iter().filter(|(_, report)| report.has_space);
-                self.withdraw(&with_space.map(|(member, _)| *member).collect()).await;
-            }
+            Need::No => self.withdraw().await,
             // An election is no reason for an alarm.
             Need::Unknown if unknown_since.is_some_and(|since| since.elapsed() < 2 * self.election) => {}
             Need::Unknown | Need::Yes => {
@@ -187,8 +186,8 @@ impl DiskGuard {
         availability.set_participation(participation);
     }
 
-    /// Hands leadership to `successors`, and suspends replication once this member leads no group. The next round retries.
-    async fn withdraw(&self, successors: &BTreeSet<u64>) {
+    /// Hands over leadership, and suspends replication once this member leads no group. The next round retries.
+    async fn withdraw(&self) {
         if !self.availability.participation().is_withdrawn() {
             tracing::error!(
                 "disk is full; suspending replication on this member until space is freed; the others continue"
@@ -196,19 +195,11 @@ impl DiskGuard {
             self.availability.set_participation(Participation::Leaving);
         }
         let groups = self.groups.all();
-        for group in &groups {
-            group.allow_campaigns(false);
-            let successor = group.leads_in().and_then(|_| group.successor(|to| successors.contains(&to)));
-            match successor {
-                // The evaluator finishes what is in flight. If it is gone, so is this leader.
-                Some(to) if group.id() == HOME => drop(self.router.transfer_leader(to)),
-                Some(to) => group.transfer_leader(to).await,
-                None => {}
-            }
-        }
+        groups.iter().for_each(|group| group.allow_campaigns(false));
         if self.availability.participation() == Participation::Suspended {
             return;
         }
+        self.leaders.hand_over().await;
         let leads = || groups.iter().any(|group| group.leads_in().is_some());
         let finished = async {
             self.space.withdraw_alarm().await;

@@ -15,8 +15,8 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use tokio::time::{sleep, timeout};
 
+use super::leaders::ReachabilityProbe;
 use crate::consensus::GroupSet;
-use crate::leader::ReachabilityProbe;
 use crate::types::HOME;
 use crate::types::sets::FIRST_SET;
 

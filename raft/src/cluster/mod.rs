@@ -6,7 +6,7 @@
 //!   `peer_service`: serves the connections of other members.
 //! * `members`: keeps raft's membership in step with the members. `version`: raises the cluster version.
 //! * `space`: the NOSPACE alarm. `reclaim`: flushing and freeing space on request. `disk_guard`: full disks.
-//! * `fitness`: moves leadership away from slow or stalled disks and missing links.
+//! * `leaders`: places the leaders of all groups.
 //! * `compare`: checks that all members have the same data. `ranges`: splits, merges and moves ranges by the range policy.
 //! * `retirement`: stops a retired group.
 //! * `catch_up`: brings this member up to date before a snapshot or a backup. `lag`: detects that the cluster goes on without it.
@@ -20,8 +20,8 @@ mod compare;
 mod dictionaries;
 mod disk_guard;
 mod events;
-mod fitness;
 mod lag;
+mod leaders;
 mod members;
 mod outages;
 mod peer_service;
@@ -43,8 +43,10 @@ pub(crate) use disk_guard::DiskGuard;
 #[cfg(test)]
 pub(crate) use disk_guard::DiskReport;
 pub(crate) use events::EventLog;
-pub(crate) use fitness::FitnessMonitor;
 pub(crate) use lag::LagMonitor;
+#[cfg(test)]
+pub(crate) use leaders::Reachability;
+pub(crate) use leaders::{Leaders, ReachabilityProbe};
 pub(crate) use members::{Reconciler, until_left, until_voting};
 pub(crate) use outages::OutageMonitor;
 pub(crate) use peer_service::PeerService;

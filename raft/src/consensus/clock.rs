@@ -11,7 +11,7 @@
 //! therefore stops its clock for a round.
 //!
 //! INVARIANT: the clock never goes back, and never runs faster than real time. Only liveness depends on it: reads are confirmed by a
-//! quorum, and lease time follows [`RaftInstant::real`].
+//! quorum, and lease time follows real time.
 
 use std::cmp::Ordering;
 use std::ops::{Add, AddAssign, Sub, SubAssign};

@@ -1,17 +1,21 @@
 //! The queue of an evaluator.
 //!
 //! While its batches cannot commit, an evaluator takes no requests, and clients that time out leave theirs behind, values included. Those
-//! are dropped periodically, so the queue is bounded by the clients that still wait.
+//! are dropped periodically, so the queue is bounded by the clients that still wait. Renewals stay, up to a limit: they count from their
+//! arrival.
 
 use std::collections::VecDeque;
 use std::time::Duration;
 
 use tokio::sync::mpsc;
 
-use crate::types::{Reply, Request};
+use crate::types::{Command, Internal, Reply, Request};
 
 /// Requests taken in one turn at most.
 pub(super) const TURN_REQUESTS_MAX: usize = 1024;
+
+/// Renewals that stay queued after their clients have given up.
+const ABANDONED_RENEWALS_MAX: usize = 65_536;
 
 /// A request, with its reply if a response is expected.
 pub(crate) type Queued = (Request, Option<Reply>);
@@ -56,12 +60,21 @@ impl Inbox {
         requests.extend(std::iter::from_fn(next).take(room));
     }
 
+    /// Queues a request of the evaluator itself, behind all that have arrived.
+    pub(super) fn push(&mut self, request: Internal) {
+        self.drop_abandoned();
+        self.kept.push_back((request.into(), None));
+    }
+
     /// Drops the requests whose clients no longer wait.
     pub(super) fn drop_abandoned(&mut self) {
         while let Ok(queued) = self.incoming.try_recv() {
             self.kept.push_back(queued);
         }
-        self.kept.retain(|queued| !is_abandoned(queued));
+        let mut room = 0..ABANDONED_RENEWALS_MAX;
+        self.kept.retain(|(request, reply)| {
+            !reply.as_ref().is_some_and(Reply::is_abandoned) || is_renewal(request) && room.next().is_some()
+        });
     }
 
     /// Calls [`Inbox::drop_abandoned`] periodically, for ever. Cancel safe.
@@ -74,6 +87,10 @@ impl Inbox {
 }
 
 /// Whether the client no longer waits, so that the request need not run.
-pub(super) fn is_abandoned((_, reply): &Queued) -> bool {
-    reply.as_ref().is_some_and(Reply::is_abandoned)
+pub(super) fn is_abandoned((request, reply): &Queued) -> bool {
+    reply.as_ref().is_some_and(Reply::is_abandoned) && !is_renewal(request)
+}
+
+fn is_renewal(request: &Request) -> bool {
+    matches!(request, Request::Command(command) if matches!(command.without_caller(), Command::LeaseRenew(_)))
 }

@@ -3,7 +3,7 @@
 //! * `inbox`: an evaluator's queue. `terms`: the loop over the terms in which this member leads. `admission`: alarms, quota and
 //!   back-pressure. `quotas`: hard limits by prefix. `pipeline`: how many batches are in flight. Both evaluators use these five.
 //! * `home`: the home group's evaluator. `member_rules`: which changes of members it rejects.
-//! * `group`: the evaluator of any other group. `reachability`: how well a member could lead one.
+//! * `group`: the evaluator of any other group.
 //! * `messages`: one-way commands between the two kinds of evaluator.
 //!
 //! It does not know how a client's request found its way here.
@@ -16,7 +16,6 @@ mod member_rules;
 mod messages;
 mod pipeline;
 mod quotas;
-mod reachability;
 mod terms;
 
 pub(crate) use admission::Admission;
@@ -25,6 +24,3 @@ pub(crate) use home::{HomeInputs, run_home_evaluator};
 pub(crate) use inbox::{Inbox, Queue, Queued};
 pub(crate) use member_rules::set_without_quorum;
 pub(crate) use messages::{ToGroups, ToHome};
-#[cfg(test)]
-pub(crate) use reachability::Reachability;
-pub(crate) use reachability::{Details, Fitness, Handicap, Probed, ReachabilityProbe};

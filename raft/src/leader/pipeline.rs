@@ -69,10 +69,11 @@ impl Pipeline {
         }
     }
 
-    /// The oldest batch has been applied.
-    pub(super) fn applied(&mut self, now: Instant) {
-        let proposed_at = self.proposals.pop_front().expect("it was proposed");
-        self.latency = (self.latency * 3 + (now - proposed_at)) / 4;
+    /// The oldest batch has been applied. Returns its latency.
+    pub(super) fn applied(&mut self, now: Instant) -> Duration {
+        let latency = now - self.proposals.pop_front().expect("it was proposed");
+        self.latency = (self.latency * 3 + latency) / 4;
+        latency
     }
 
     /// Leadership or a proposal is lost.

@@ -38,11 +38,9 @@ impl Leadership {
         *self.lease_clock.lock() = clock;
     }
 
-    /// Adjusts the lease clock, if it runs.
-    pub(crate) fn update_lease_clock(&self, update: impl FnOnce(&mut LeaseClock)) {
-        if let Some(clock) = &mut *self.lease_clock.lock() {
-            update(clock);
-        }
+    /// See [`LeaseClock::note_applied`]. `None` if the clock does not run.
+    pub(crate) fn note_applied(&self, commit: std::time::Duration, now: Instant) -> Option<bool> {
+        Some(self.lease_clock.lock().as_mut()?.note_applied(commit, now))
     }
 }
 

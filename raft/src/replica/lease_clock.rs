@@ -1,36 +1,38 @@
-//! The leader's clock for lease time. It runs only while leases can be renewed:
+//! The leader's clock for lease time. It runs while the leader applies batches, and stops during an OUTAGE: when the next one is overdue.
 //!
-//! * for one election timeout after the last message that a quorum has acknowledged, since no other member can lead before;
-//! * while batches are in flight, for one election timeout without any being applied. Renewals queue behind them, in bounded buffers and
-//!   then in the clients' sockets.
+//! While leases exist, the leader proposes a batch at least every [`LEASE_TIME_EVERY`]. So this one rule covers a lost quorum, a stalled
+//! disk and a paused process. Slow commits are expected to recur, and stop the clock only the first time.
 //!
-//! INVARIANT: lease time never goes back, and never runs faster than the clock.
+//! INVARIANT: lease time never goes back, and never runs faster than real time.
 
 use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// See the module's text.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+/// While there are leases, lease time is recorded at least this often: a crash loses at most so much of it.
+pub(crate) const LEASE_TIME_EVERY: Duration = Duration::from_secs(1);
+/// The longest commit that is expected to recur, in election timeouts.
+const COMMIT_ELECTIONS_MAX: u32 = 3;
+/// How long a slow commit is remembered.
+const MEMORY: Duration = Duration::from_secs(60);
+
+/// Maps real time to lease time during one term.
+#[derive(Debug, Clone, Copy)]
 pub(crate) struct LeaseClock {
-    /// Lease time at `since`.
+    election: Duration,
+    /// Lease time at `applied_at`.
     base: Duration,
-    since: Instant,
-    /// Time counts up to here; `None`: this member is a quorum by itself.
-    until: Option<Instant>,
-    /// Nor does it count beyond this; `None`: no batch is in flight.
-    stalls_at: Option<Instant>,
+    /// When the last batch was applied.
+    applied_at: Instant,
+    /// The longest recent commit, and when it ended.
+    slowest: (Duration, Instant),
 }
 
 impl LeaseClock {
-    /// A clock that shows `base_ms` at `now`, and runs up to `until`; `None`: for ever.
-    pub(crate) fn new(base_ms: u64, now: Instant, until: Option<Instant>) -> Self {
-        LeaseClock { base: Duration::from_millis(base_ms), since: now, until, stalls_at: None }
-    }
-
-    fn time(&self, now: Instant) -> Duration {
-        let counted = [self.until, self.stalls_at].into_iter().flatten().fold(now, Instant::min);
-        self.base + counted.saturating_duration_since(self.since)
+    /// A clock that shows `base_ms` at `now`.
+    pub(crate) fn new(base_ms: u64, election: Duration, now: Instant) -> Self {
+        let base = Duration::from_millis(base_ms);
+        LeaseClock { election, base, applied_at: now, slowest: (Duration::ZERO, now) }
     }
 
     /// Lease time at `now`, milliseconds.
@@ -38,61 +40,41 @@ impl LeaseClock {
         u64::try_from(self.time(now).as_millis()).unwrap_or(u64::MAX)
     }
 
-    /// From `now` on time counts up to `until`; `None`: for ever.
-    pub(crate) fn bound(&mut self, now: Instant, until: Option<Instant>) {
-        self.advance(now);
-        self.until = until;
+    /// Records that a batch was applied, `commit` after its proposal. Returns whether that ends an outage.
+    pub(crate) fn note_applied(&mut self, commit: Duration, now: Instant) -> bool {
+        let ends_outage = now > self.stops_at();
+        (self.base, self.applied_at) = (self.time(now), now);
+        let commit = commit.min(self.election * COMMIT_ELECTIONS_MAX);
+        if commit >= self.slowest.0 || now - self.slowest.1 > MEMORY {
+            self.slowest = (commit, now);
+        }
+        ends_outage
     }
 
-    /// A quorum follows until `until`, as is known at `now`. What lay between the last such time and `now` does
-    /// not count.
-    pub(crate) fn extend(&mut self, now: Instant, until: Instant) {
-        let later = self.until.map_or(until, |known| known.max(until));
-        self.bound(now, Some(later));
+    fn stops_at(&self) -> Instant {
+        self.applied_at + LEASE_TIME_EVERY + self.slowest.0 + self.election
     }
 
-    /// From `now` on, time stops at `stalls_at` at the latest. Time that it has stood still does not count.
-    pub(crate) fn set_stall_deadline(&mut self, now: Instant, stalls_at: Option<Instant>) {
-        self.advance(now);
-        self.stalls_at = stalls_at;
-    }
-
-    /// `now` is before `since` if it comes from a timer that was polled late.
-    fn advance(&mut self, now: Instant) {
-        (self.base, self.since) = (self.time(now), self.since.max(now));
+    fn time(&self, now: Instant) -> Duration {
+        self.base + now.min(self.stops_at()).saturating_duration_since(self.applied_at)
     }
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn time_counts_only_while_a_quorum_follows() {
+#[test]
+fn only_outages_stop_lease_time() {
+    for (commits_ms, lost_ms, why) in [
+        (&[5, 1_000, 5][..], 0, "commits within an election timeout"),
+        (&[3_000, 5, 3_000, 4_000], 2_000, "slow commits count once"),
+        (&[60_000], 59_000, "an outage"),
+        (&[60_000, 60_000], 59_000 + 56_000, "outages are not expected to recur"),
+        (&[&[3_000][..], &[0; 61], &[3_000]].concat(), 4_000, "a slow commit is forgotten"),
+    ] {
         let start = Instant::now();
-        let at = |ms| start + Duration::from_millis(ms);
-        let mut clock = LeaseClock::new(5_000, start, Some(at(1_000)));
-        // When a quorum is known to follow, and until when; then the lease time wanted at some moment.
-        for (extended, (moment, want), why) in [
-            (None, (400, 5_400), "it follows"),
-            (Some((500, 1_500)), (1_400, 6_400), "it goes on following"),
-            (Some((1_400, 1_500)), (60_000, 6_500), "cut off: it stands still"),
-            (Some((60_000, 1_500)), (60_000, 6_500), "nothing new was heard"),
-            (Some((60_100, 61_050)), (60_100, 6_500), "heard again: the time between does not count"),
-            (Some((60_200, 61_100)), (60_300, 6_700), "and on it goes"),
-            (Some((60_400, 60_500)), (61_000, 7_400), "an older answer takes nothing back"),
-        ] {
-            if let Some((now, until)) = extended {
-                clock.extend(at(now), at(until));
-            }
-            assert_eq!(clock.time_ms(at(moment)), want, "{why}");
+        let (mut clock, mut now) = (LeaseClock::new(0, Duration::from_secs(1), start), start);
+        for commit in commits_ms.iter().copied().map(Duration::from_millis) {
+            now += LEASE_TIME_EVERY + commit;
+            clock.note_applied(commit, now);
         }
-    }
-
-    #[test]
-    fn a_member_alone_needs_nobody() {
-        let start = Instant::now();
-        let clock = LeaseClock::new(0, start, None);
-        assert_eq!(clock.time_ms(start + Duration::from_secs(3600)), 3_600_000);
+        assert_eq!((now - start).as_millis(), u128::from(clock.time_ms(now) + lost_ms), "{why}");
     }
 }

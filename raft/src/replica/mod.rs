@@ -59,7 +59,7 @@ pub(crate) use flushes::Flushes;
 pub(crate) use groups::{GroupProgress, OtherGroups, Position, Unnumbered, position_of, unless_retired};
 pub(crate) use holds::{Holds, Indexes};
 pub(crate) use leadership::Leadership;
-pub(crate) use lease_clock::LeaseClock;
+pub(crate) use lease_clock::{LEASE_TIME_EVERY, LeaseClock};
 pub(crate) use lifecycle::Lifecycle;
 pub(crate) use load::{LoadSampler, Sample};
 pub(crate) use placement::LeaseView;

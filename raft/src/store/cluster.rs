@@ -5,14 +5,12 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use engine::KeyRange;
-use futures_util::future;
 
 use super::Store;
 use crate::cluster::{until_left, until_voting};
-use crate::transport::Lane;
 use crate::types::request::{Member, MemberChange};
 use crate::types::sets::{FIRST_SET, SetId};
-use crate::types::{Command, Error, Response, Result};
+use crate::types::{Command, Error, HOME, Response, Result};
 
 /// Interval of the checks whether leadership has moved, beside those at each change.
 const LEADER_CHECK_EVERY: Duration = Duration::from_millis(100);
@@ -142,11 +140,11 @@ impl Store {
             // openraft's target gives up if it lacks entries for a quarter of an election timeout.
             let last = home.progress(to).map_or(0, |progress| progress.last);
             let is_ready =
-                |voter| voter == to && home.progress(to).is_some_and(|progress| progress.has >= last);
-            while home.leads_in().is_some() && home.successor(is_ready).is_none() {
+                || home.successors().contains(&to) && home.progress(to).is_some_and(|at| at.has >= last);
+            while home.leads_in().is_some() && !is_ready() {
                 home.leader_changed_within(TARGET_CHECK_EVERY).await;
             }
-            self.parts.router.transfer_leader(to)?;
+            self.parts.router.transfer_leader(HOME, to)?;
             while home.leader() != Some(to) {
                 home.leader_changed_within(LEADER_CHECK_EVERY).await;
             }
@@ -155,45 +153,10 @@ impl Store {
         tokio::time::timeout(self.election_timeout(), moved).await.unwrap_or(Err(Error::Timeout))
     }
 
-    /// To be called before a clean stop: transfers leadership if this member leads and another one can, which spares clients an election.
-    /// Takes an election timeout at most, and no time if no other member is up.
+    /// To be called before a clean stop: transfers each group that this member leads and another one can, which spares clients an
+    /// election. Takes an election timeout at most, and no time if no other member is up.
     pub async fn hand_over(&self) {
-        future::join(self.hand_over_home(), self.hand_over_set()).await;
-    }
-
-    /// With several replica sets, all keys are in the groups other than home.
-    async fn hand_over_set(&self) {
-        let (groups, peers) = (self.parts.groups.others.all(), self.parts.applied.set_peers());
-        let led =
-            groups.iter().filter(|(_, group)| self.parts.applied.is_divided() && group.leads_in().is_some());
-        let is_up = |member| peers.contains(&member) && self.parts.links.connected_since(member).is_some();
-        let transfers = led.map(|(_, group)| async move {
-            let Some(successor) = group.successor(is_up) else { return };
-            group.transfer_leader(successor).await;
-            if group.leads_in().is_some() {
-                group.leader_changed_within(self.election_timeout()).await;
-            }
-        });
-        future::join_all(transfers).await;
-    }
-
-    async fn hand_over_home(&self) {
-        if self.home().leads_in().is_none() {
-            return;
-        }
-        let members: Vec<u64> = self.members().iter().map(|member| member.id).collect();
-        let Some(successor) = self.home().successor(|member| members.contains(&member)) else { return };
-        let mut link = self.parts.links.to(successor, Lane::Control);
-        let moved = tokio::select! {
-            biased;
-            // It responded recently, but is down now.
-            () = link.until_lost() => Err(Error::NoLeader),
-            moved = self.move_leader(successor) => moved,
-        };
-        match moved {
-            Ok(()) => tracing::info!(to = %format_args!("{successor:x}"), "transferred leadership"),
-            Err(error) => tracing::warn!(%error, "failed to transfer leadership"),
-        }
+        self.parts.leaders.stop().await;
     }
 
     fn election_timeout(&self) -> Duration {

@@ -46,7 +46,7 @@ use futures_util::future;
 
 use crate::accounting::{Dice, Phase, Recorder, Trace};
 use crate::admission::{Gate, Lanes, Pacer, Profile, Sender};
-use crate::cluster::{PeerService, RangeManager, Router, VersionRaiser};
+use crate::cluster::{Leaders, PeerService, RangeManager, Router, VersionRaiser};
 use crate::consensus::{Confirmer, Group, GroupSet, Memberships};
 use crate::local::{CommitFile, StoreConfig, Versions};
 use crate::read::Histories;
@@ -112,6 +112,7 @@ struct Parts {
     confirmer: Confirmer,
     links: Arc<Links>,
     router: Arc<Router>,
+    leaders: Arc<Leaders>,
     histories: Arc<Histories>,
     version_raiser: Arc<VersionRaiser>,
     range_manager: Arc<RangeManager>,
@@ -150,16 +151,15 @@ impl Store {
         let (gate, lanes) = (Arc::clone(&self.parts.gate), Arc::clone(&self.shard.lanes));
         let (caller, client) = (self.caller.clone(), self.client);
         let owner = Owner { connection: client.connection, caller: caller.clone() };
-        let new_pacer = move |is_replay| {
-            let sender = Sender { caller: &caller, client };
-            if is_replay {
-                gate.pacer(Method::Watch, sender, &lanes)
-            } else {
-                gate.live_pacer(sender, &lanes)
-            }
-        };
-        WatchStream::new(Arc::clone(&self.shard.hub), self.parts.confirmer.clone(), Box::new(new_pacer))
-            .with_owner(owner)
+        let new_pacer =
+            move |is_replay| gate.watch_pacer(is_replay, Sender { caller: &caller, client }, &lanes);
+        WatchStream::new(
+            Arc::clone(&self.shard.hub),
+            self.parts.confirmer.clone(),
+            Arc::clone(&self.shard.lanes),
+            Box::new(new_pacer),
+        )
+        .with_owner(owner)
     }
 
     fn sender(&self) -> Sender<'_> {
@@ -210,11 +210,15 @@ impl Store {
         if self.caller == Caller::Impostor {
             return Err(Error::InvalidToken);
         }
-        let permit = parts.gate.admit_command(&command, self.sender()).await?;
-        let _slot = parts.router.reserve()?;
+        let permit = parts.gate.admit_command(&command, self.sender(), &self.shard.lanes).await?;
+        let note_shed = |command: &Command| parts.gate.note_shed(Profile::of_command(command), &self.caller);
+        let _slot = parts.router.reserve().inspect_err(|_| note_shed(&command))?;
         self.enter(Phase::Raft);
         let (command, mut permit) = (command.by(self.caller.clone()), permit);
         let result = parts.router.submit_admitted(&command, self.shard.number, &mut permit).await;
+        if matches!(result, Err(Error::TooManyRequests)) {
+            note_shed(command.without_caller());
+        }
         if let (Some(mut permit), Ok(response)) = (permit, &result) {
             permit
                 .charge(Profile::cost_of_response(&response.answer), Profile::is_committed(&response.answer));

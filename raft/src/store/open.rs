@@ -13,14 +13,14 @@ use super::{GroupShards, Parts, Shard, Store, add_shard};
 use crate::accounting::Recorder;
 use crate::admission::{Gate, Sender, keep_counted};
 use crate::cluster::{
-    Activity, DiskGuard, EventLog, PeerService, Peers, RangeInputs, RangeManager, Router, RouterInputs,
-    SpaceMonitor, VersionRaiser, end_retired_groups,
+    Activity, DiskGuard, EventLog, Leaders, PeerService, Peers, RangeInputs, RangeManager, ReachabilityProbe,
+    Router, RouterInputs, SpaceMonitor, VersionRaiser, end_retired_groups,
 };
 use crate::consensus::{
     Awaited, Committer, Confirmer, GroupSet, LogReads, Majority, Memberships, Outputs, Publisher,
     RaftService, Starter, StoredState, start_groups, with_seed,
 };
-use crate::leader::{Inbox, Queue, ReachabilityProbe};
+use crate::leader::{Inbox, Queue};
 use crate::local::{CommitFile, MemberFiles, Met, StoreConfig, Versions};
 use crate::read::{Histories, HistorySessions, SpaceReader};
 use crate::remote::Remote;
@@ -143,6 +143,7 @@ struct Paths {
     shard: Arc<Shard>,
     confirmer: Confirmer,
     router: Arc<Router>,
+    leaders: Arc<Leaders>,
 }
 
 impl Base {
@@ -303,7 +304,10 @@ impl Base {
             group_queues,
             timeout: Duration::from_millis(self.config.request_ms()),
         }));
-        Paths { groups, remote, watch_sources, shard, confirmer, router }
+        let probe =
+            ReachabilityProbe::new(self.applied.clone(), self.availability.clone(), self.links.clone());
+        let leaders = Arc::new(Leaders::new(remote.election, groups.clone(), probe, router.clone()));
+        Paths { groups, remote, watch_sources, shard, confirmer, router, leaders }
     }
 
     fn into_parts(self, paths: Paths) -> Parts {
@@ -338,6 +342,7 @@ impl Base {
             confirmer: paths.confirmer,
             links: self.links,
             router: paths.router,
+            leaders: paths.leaders,
             version_raiser: peer_service.version.clone(),
             range_manager: peer_service.ranges.clone(),
             list_turn: Arc::default(),
@@ -383,11 +388,7 @@ impl Base {
             ranges: self.range_manager(paths),
             remote: paths.remote.clone(),
             watch_sources: paths.watch_sources.clone(),
-            probe: ReachabilityProbe::new(
-                self.applied.clone(),
-                self.availability.clone(),
-                self.links.clone(),
-            ),
+            probe: paths.leaders.probe.clone(),
             disk_guard: self.disk_guard(paths),
             version: self.version_raiser(paths),
             images: Arc::new(ImageSource {
@@ -453,6 +454,7 @@ impl Base {
             groups: paths.groups.clone(),
             links: self.links.clone(),
             router: paths.router.clone(),
+            leaders: paths.leaders.clone(),
             space,
         })
     }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use super::Store;
-use crate::admission::measure;
+use crate::admission::{MemoryCharge, Profile, measure};
 use crate::types::policy::{ClassStats, Client, Method, Policy, Quota, QuotaUsage};
 use crate::types::request::At;
 use crate::types::{Command, Error, FormatVersion, Result};
@@ -70,6 +70,30 @@ impl Store {
         let mut usage = measure(&self.parts.engine, quota, &self.pacer(Method::List)).await?;
         self.parts.remote.count_other_sets(&mut usage).await;
         Ok(usage)
+    }
+
+    /// Limits the memory of the requests that this member is receiving or executing. Only the first call has an effect.
+    pub fn limit_request_memory(&self, bytes: usize) {
+        self.parts.gate.limit_memory(bytes);
+    }
+
+    /// An empty charge for a request that `client` has begun to send; `None` without a limit.
+    #[must_use]
+    pub fn charge_request(&self, client: Client) -> Option<MemoryCharge> {
+        self.parts.gate.charge(client)
+    }
+
+    /// Whether this shard has admitted a write or renewal of class `system`, or a step of a lagging watcher, since the last call. A server that
+    /// divides the shard's time among connections should give more of it to the connection that it has just run.
+    #[must_use]
+    pub fn take_urgency(&self) -> bool {
+        self.shard.lanes.take_urgency()
+    }
+
+    /// A function that counts a request of `method` as shed, for a queue outside the store. Without a method, its class is the default one.
+    pub fn shed_counter(&self, method: Option<Method>) -> impl Fn() + Send + Sync + use<> {
+        let (gate, caller) = (Arc::clone(&self.parts.gate), self.caller.clone());
+        move || gate.note_shed(method.map(Profile::without_keys), &caller)
     }
 
     /// What this member has admitted, delayed and shed, for each class.

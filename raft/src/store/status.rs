@@ -147,6 +147,18 @@ impl Store {
         }
     }
 
+    /// The events that are queued for this member's watchers. A lagging watcher has few: the rest stay in the log.
+    #[must_use]
+    pub fn pending_events(&self) -> u64 {
+        self.parts.watch_sources.hubs.queued_events()
+    }
+
+    /// The versions of keys that were superseded since this member started, and that compactions have passed.
+    #[must_use]
+    pub fn compacted_versions(&self) -> u64 {
+        self.parts.counters.superseded.lock().compacted
+    }
+
     /// Corrupt values and entries that were repaired from other members; and how often members were found to differ, by this
     /// one as leader.
     #[must_use]

@@ -8,7 +8,7 @@ use futures_util::future;
 use tokio::sync::mpsc;
 
 use super::Parts;
-use crate::cluster::{Comparer, DictionaryKeeper, FitnessMonitor, GroupRetirer, OutageMonitor, Reconciler};
+use crate::cluster::{Comparer, DictionaryKeeper, GroupRetirer, OutageMonitor, Reconciler};
 use crate::consensus::{Group, Retention};
 use crate::leader::{
     Admission, GroupInputs, HomeInputs, Inbox, Queue, Queued, ToHome, run_group_evaluator, run_home_evaluator,
@@ -65,7 +65,6 @@ impl Evaluators {
             usage: parts.usage.clone(),
             compression: parts.compression.clone(),
             retention: retention(parts),
-            probe: parts.peer_service.probe.clone(),
             to_home: ToHome {
                 group: parts.groups.home.clone(),
                 queue: self.home_queue.clone(),
@@ -114,12 +113,8 @@ pub(super) fn start_cluster_tasks(parts: &Parts) {
     let space = disk.space.clone();
     spawn_until_stopped(parts, async move { space.run().await });
     spawn_until_stopped(parts, async move { disk.run().await });
-    let (election, probe) =
-        (Duration::from_millis(parts.config.election_ms), parts.peer_service.probe.clone());
-    spawn_until_stopped(
-        parts,
-        FitnessMonitor::new(election, parts.groups.clone(), probe, parts.router.clone()).run(),
-    );
+    let leaders = parts.leaders.clone();
+    spawn_until_stopped(parts, async move { leaders.run().await });
     let reconciler = reconciler(parts);
     spawn_until_stopped(parts, async move {
         future::join3(
@@ -198,6 +193,7 @@ fn reconciler(parts: &Parts) -> Reconciler {
     Reconciler {
         config: parts.config.clone(),
         applied: parts.applied.clone(),
+        leaders: parts.leaders.clone(),
         memberships: parts.memberships.clone(),
         groups: parts.groups.clone(),
         links: parts.links.clone(),

@@ -196,6 +196,7 @@ impl Link {
     }
 
     /// Waits until there is no connection.
+    #[cfg(test)]
     pub(crate) async fn until_lost(&mut self) {
         // Its keeper ends with the connection too.
         let _ = self.connected.wait_for(Option::is_none).await;

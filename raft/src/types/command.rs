@@ -92,7 +92,7 @@ pub(crate) enum Command {
     Dictionary(DictionaryChange),
 }
 
-/// A request that a member makes of its own home evaluator. It has no encoding, so no peer can send one.
+/// A request that a member makes of one of its own evaluators. It has no encoding, so no peer can send one.
 #[derive(Debug, Clone)]
 pub(crate) enum Internal {
     /// Creates the replica sets that the cluster is founded with.
@@ -107,6 +107,8 @@ pub(crate) enum Internal {
     CreateInitialGroups,
     /// Finishes the batches in flight, then transfers leadership to this member. It gets no response.
     TransferLeader(u64),
+    /// The barrier behind the renewals that arrived before this lease time. It gets no response.
+    Expire { upto_ms: u64 },
     /// Raises the cluster version; the `prepared` members have marked their directories.
     RaiseVersion { version: FormatVersion, prepared: BTreeSet<u64> },
 }

@@ -26,6 +26,7 @@ pub(crate) struct Counters {
     pub(crate) members_differ: AtomicU64,
     pub(crate) across_decided: AtomicU64,
     pub(crate) across_lost: AtomicU64,
+    pub(crate) superseded: parking_lot::Mutex<super::superseded::Superseded>,
 }
 
 impl Counters {

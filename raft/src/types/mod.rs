@@ -33,6 +33,7 @@ pub mod request;
 pub mod sets;
 pub mod space;
 mod spawner;
+mod superseded;
 mod version;
 
 pub use budget::{Budget, Held};

@@ -174,6 +174,8 @@ pub struct ClassStats {
     pub shed: u64,
     /// Requests that were rejected by a rate limit.
     pub rate_limited: u64,
+    /// Requests that did not fit into the memory budget. One that was too large to be received counts as [`Class::Default`].
+    pub memory_limited: u64,
     /// Writes, and steps of long reads, that wait now.
     pub waiting: u64,
     /// Those that had to wait, by the first of [`WAIT_BUCKETS_US`] that their wait did not exceed.

@@ -85,7 +85,7 @@ impl Piece {
         let mut seen = next - 1;
         for batch in self.batches.iter().filter(|batch| batch.last >= next) {
             if let Some(change) = batch.large.as_ref().filter(|change| change.revision >= next) {
-                told.extend(Told::copies_of(&picked));
+                told.extend(Told::copies_of(&picked, change.revision - 1));
                 picked.clear();
                 told.push(Told::Large(change.clone()));
             }
@@ -93,7 +93,7 @@ impl Piece {
             for change in batch.changes[first..].iter().filter(|change| wants(change)) {
                 let is_next = picked.last().is_none_or(|last| last.revision < change.revision);
                 if is_next && size > 0 && size + change.size() > bytes {
-                    told.extend(Told::copies_of(&picked));
+                    told.extend(Told::copies_of(&picked, change.revision - 1));
                     return Part { told, next: change.revision };
                 }
                 size += change.size();
@@ -101,14 +101,15 @@ impl Piece {
             }
             seen = batch.last;
         }
-        told.extend(Told::copies_of(&picked));
+        told.extend(Told::copies_of(&picked, seen));
         Part { told, next: seen + 1 }
     }
 }
 
 impl Told {
-    fn copies_of(picked: &[&KeyChange]) -> Option<Told> {
-        (!picked.is_empty()).then(|| Told::Changes(Batch::of_copies(picked)))
+    /// `picked` are all that the watcher wants up to revision `last`.
+    fn copies_of(picked: &[&KeyChange], last: i64) -> Option<Told> {
+        (!picked.is_empty()).then(|| Told::Changes(Batch { last, ..Batch::of_copies(picked) }))
     }
 }
 

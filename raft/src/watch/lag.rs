@@ -50,6 +50,21 @@ impl Hubs {
         self.0.lock().push(Arc::downgrade(hub));
     }
 
+    /// The events that are queued for all streams.
+    pub(crate) fn queued_events(&self) -> u64 {
+        let hubs: Vec<Arc<Hub>> = self.0.lock().iter().filter_map(Weak::upgrade).collect();
+        let of_hub = |hub: &Arc<Hub>| -> usize {
+            let inner = hub.lock();
+            inner
+                .streams
+                .values()
+                .flat_map(StreamState::changes)
+                .map(|queued| queued.picks.len() - queued.told)
+                .sum()
+        };
+        hubs.iter().map(of_hub).sum::<usize>() as u64
+    }
+
     /// Counts the watchers of any key with `prefix`, and returns up to `limit` of them.
     pub(crate) async fn survey(&self, prefix: &[u8], limit: usize) -> Survey {
         let hubs: Vec<Arc<Hub>> = self.0.lock().iter().filter_map(Weak::upgrade).collect();

@@ -6,7 +6,7 @@
 //! INVARIANTS
 //! * What is queued for a watcher, and what the log has from its cursor on, is all that it is still to be told, without a
 //!   gap and without anything twice.
-//! * A progress answer stands behind everything that it promises.
+//! * The header of a progress notification or of a complete event response never passes an event that the watcher has yet to receive.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -80,12 +80,11 @@ impl Queued {
 pub(super) struct Changes {
     pub(super) watch_id: i64,
     pub(super) manner: Manner,
+    /// Its last revision is the header of the last response.
     pub(super) batch: Arc<Batch>,
     /// Places in the batch; the first of them were told.
     pub(super) picks: Vec<u32>,
     pub(super) told: usize,
-    /// Told with the last answer.
-    pub(super) revision: i64,
     /// Bytes of those still to be told; counted if the batch is a copy for this stream alone.
     pub(super) bytes: usize,
     held: Option<Held>,
@@ -116,13 +115,13 @@ impl Changes {
             size += change.size();
             begun.push(change);
         }
+        let last = later.map_or(self.batch.last, |later| later - 1);
         let copy = (!begun.is_empty()).then(|| Changes {
             watch_id: self.watch_id,
             manner: self.manner,
             picks: (0..begun.len() as u32).collect(),
-            batch: Arc::new(Batch::of_copies(&begun)),
+            batch: Arc::new(Batch { last, ..Batch::of_copies(&begun) }),
             told: 0,
-            revision: self.revision,
             bytes: size,
             held: Some(budget.hold(size)),
         });
@@ -194,31 +193,19 @@ impl StreamState {
 
     /// Queues changes for a live watcher; `false` if there is no room.
     pub(super) fn queue(&mut self, watch_id: i64, batch: &Arc<Batch>, picks: Vec<u32>) -> bool {
-        self.queue_at(watch_id, batch, picks, batch.last)
-    }
-
-    /// The same, with the revision for the header of their last response.
-    pub(super) fn queue_at(
-        &mut self,
-        watch_id: i64,
-        batch: &Arc<Batch>,
-        picks: Vec<u32>,
-        revision: i64,
-    ) -> bool {
         let bytes: usize = picks.iter().map(|pick| batch.changes[*pick as usize].size()).sum();
         if self.queued_bytes > 0 && self.queued_bytes + bytes > QUEUE_BYTES_MAX {
             return false;
         }
-        self.push_changes(watch_id, Arc::clone(batch), picks, bytes, revision, None);
+        self.push_changes(watch_id, Arc::clone(batch), picks, bytes, None);
         true
     }
 
     /// Queues copies of changes for a watcher that reads the log.
-    pub(super) fn queue_copies(&mut self, watch_id: i64, batch: Batch, position: i64, budget: &Arc<Budget>) {
+    pub(super) fn queue_copies(&mut self, watch_id: i64, batch: Batch, budget: &Arc<Budget>) {
         let bytes = batch.changes.iter().map(KeyChange::size).sum();
         let picks = (0..batch.changes.len() as u32).collect();
-        let revision = position.max(batch.last);
-        self.push_changes(watch_id, Arc::new(batch), picks, bytes, revision, Some(budget.hold(bytes)));
+        self.push_changes(watch_id, Arc::new(batch), picks, bytes, Some(budget.hold(bytes)));
     }
 
     /// Queues a large change for a watcher that may want it, whatever else is queued: it takes no memory.
@@ -254,7 +241,6 @@ impl StreamState {
         batch: Arc<Batch>,
         picks: Vec<u32>,
         bytes: usize,
-        revision: i64,
         held: Option<Held>,
     ) {
         let watcher = self.watchers.get_mut(&watch_id).expect("it wants these changes");
@@ -262,8 +248,8 @@ impl StreamState {
             *told = true;
         }
         let manner = watcher.manner;
-        self.highest = self.highest.max(revision);
-        let changes = Changes { watch_id, manner, batch, picks, told: 0, revision, bytes, held };
+        self.highest = self.highest.max(batch.last);
+        let changes = Changes { watch_id, manner, batch, picks, told: 0, bytes, held };
         self.queued_bytes += bytes;
         self.queue.push_back(Queued::Changes(changes));
         self.changed.notify_one();

@@ -182,3 +182,20 @@ async fn a_lease_expires_while_a_write_is_always_waiting() {
     };
     assert_eq!(tokio::join!(join_all((0..300).map(write)), count).1, 0);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_renewal_counts_from_its_arrival_even_if_its_client_gives_up() {
+    let server = Server::open(&MemoryDisk::new()).await;
+    let (renewed, _orphan) = (server.grant(1, 30).await, server.grant(2, 30).await);
+    tokio::time::sleep(Duration::from_millis(29_500)).await;
+    server.syncs.send_replace(false);
+    let patience = Duration::from_millis(50);
+    for _ in 0..3 {
+        tokio::time::timeout(patience, server.put("fills the pipeline", "")).await.unwrap_err();
+    }
+    tokio::time::timeout(patience, server.store.lease_keep_alive(renewed)).await.unwrap_err();
+    tokio::time::sleep(Duration::from_secs(10)).await;
+    server.syncs.send_replace(true);
+    tokio::time::sleep(Duration::from_secs(2)).await;
+    assert_eq!(server.store.leases().await.unwrap().answer, [renewed]);
+}

@@ -179,3 +179,19 @@ async fn a_burst_of_large_writes_waits_for_a_slow_disk() {
         assert!(syncs.contains(&taken), "{why}: {taken} syncs");
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_connection_that_fills_the_memory_budget_keeps_its_heartbeats() {
+    let server = Server::open(&MemoryDisk::new()).await;
+    let client = raft::policy::Client { host: 1, connection: 1 };
+    let store = server.store.clone().for_client(client);
+    store.limit_request_memory(8 << 20);
+    let [burst, small] = [(); 2].map(|()| store.charge_request(client).unwrap());
+    burst.add(7 << 20).unwrap();
+    small.add(9_000).unwrap();
+    assert_eq!(store.put(put("/registry/events/e", "")).await.unwrap_err(), raft::Error::TooManyRequests);
+    assert!(!store.take_urgency());
+    store.put(put("/registry/leases/kube-node-lease/n", "")).await.unwrap();
+    assert!(store.take_urgency());
+    assert_eq!(Vec::from_iter(store.class_stats().iter().map(|stats| stats.memory_limited)), [0, 0, 1, 0, 0]);
+}

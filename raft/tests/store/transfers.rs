@@ -128,3 +128,20 @@ async fn a_leader_that_stepped_down_returns_without_an_election() {
     assert_serves(&cluster, &[old, near], 3).await;
     assert_eq!(cluster.store(old).raft_term(), term);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_clean_stop_hands_over_every_group_and_fails_no_write() {
+    for (stopped, rest) in [(1, [2, 3]), (2, [1, 3])] {
+        let mut cluster = division::settled().await;
+        cluster.network.delay(stopped, ELECTION / 100);
+        let write = async |number: u32| {
+            sleep(ELECTION / 200 * number).await;
+            cluster.server(3).put(["a", "b", "c"][number as usize % 3], "v").await
+        };
+        tokio::join!(futures_util::future::join_all((0..60).map(write)), cluster.store(stopped).hand_over());
+        // No group returns while the member drains its connections.
+        sleep(ELECTION).await;
+        cluster.kill(stopped).await;
+        assert_serves(&cluster, &rest, 0).await;
+    }
+}

@@ -414,3 +414,36 @@ async fn a_reader_that_stands_still_for_long_loses_nothing() {
         assert_eq!(events(&next(&mut stream).await), ["put b=live@602"]);
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_client_that_resumes_after_each_header_misses_nothing() {
+    let server = Server::open(&MemoryDisk::new()).await;
+    for _ in 0..40 {
+        server.put("a", &"v".repeat(4000)).await;
+    }
+    let (mut from, mut revisions) = (2, Vec::new());
+    while from <= 41 {
+        let mut stream = server.store.watch_stream();
+        stream.create(watch("a", "", from));
+        next(&mut stream).await;
+        let response = next(&mut stream).await;
+        revisions.extend(response.events.iter().map(|event| event.kv.mod_revision));
+        from = response.revision + 1;
+    }
+    assert_eq!(revisions, Vec::from_iter(2..=41));
+}
+
+#[tokio::test(start_paused = true)]
+async fn pending_events_and_compacted_versions_are_counted() {
+    let server = Server::open(&MemoryDisk::new()).await;
+    let mut stream = server.store.watch_stream();
+    stream.create(watch("a", "", 0));
+    let revisions = [server.put("a", "1").await, server.put("a", "2").await, server.delete("a").await];
+    for (revision, want) in revisions.into_iter().zip([0, 1, 3]) {
+        server.store.compact(revision).await.unwrap();
+        assert_eq!(server.store.compacted_versions(), want);
+    }
+    assert_eq!(server.store.pending_events(), 3);
+    drop(stream);
+    assert_eq!(server.store.pending_events(), 0);
+}

@@ -20,6 +20,8 @@ type Reading = Pin<Box<dyn Future<Output = ()> + Send>>;
 pub(crate) struct Readers {
     jobs: mpsc::UnboundedSender<Reading>,
     slots: Arc<Semaphore>,
+    /// Counts a rejected job.
+    note_shed: Arc<dyn Fn() + Send + Sync>,
 }
 
 /// One of the [`JOBS_MAX`] places; released when dropped.
@@ -33,7 +35,9 @@ impl std::fmt::Debug for Readers {
 
 impl Readers {
     /// The handle, and what does the work until all handles are gone.
-    pub(crate) fn new() -> (Readers, impl Future<Output = ()> + Send + 'static) {
+    pub(crate) fn new(
+        note_shed: impl Fn() + Send + Sync + 'static,
+    ) -> (Readers, impl Future<Output = ()> + Send + 'static) {
         let (begun, mut waiting) = mpsc::unbounded_channel::<Reading>();
         let keeper = async move {
             let mut under_way = FuturesUnordered::new();
@@ -47,7 +51,14 @@ impl Readers {
                 }
             }
         };
-        (Readers { jobs: begun, slots: Arc::new(Semaphore::new(JOBS_MAX)) }, keeper)
+        (
+            Readers {
+                jobs: begun,
+                slots: Arc::new(Semaphore::new(JOBS_MAX)),
+                note_shed: Arc::new(note_shed),
+            },
+            keeper,
+        )
     }
 
     /// Reserves a slot for a job.
@@ -55,7 +66,10 @@ impl Readers {
     /// # Errors
     /// [`raft::Error::TooManyRequests`].
     pub(super) fn reserve(&self) -> raft::Result<Slot> {
-        Arc::clone(&self.slots).try_acquire_owned().map_err(|_| raft::Error::TooManyRequests)
+        Arc::clone(&self.slots)
+            .try_acquire_owned()
+            .inspect_err(|_| (self.note_shed)())
+            .map_err(|_| raft::Error::TooManyRequests)
     }
 
     /// Begins to read, and holds `slot` meanwhile. It ends early if the keeper does.
@@ -112,7 +126,7 @@ mod tests {
 
     #[tokio::test]
     async fn what_was_given_up_is_not_begun() {
-        let (readers, keeper) = Readers::new();
+        let (readers, keeper) = Readers::new(|| {});
         let begun = Arc::new(AtomicUsize::new(0));
         for _ in 0..50 {
             let begun = Arc::clone(&begun);
@@ -131,7 +145,7 @@ mod tests {
 
     #[tokio::test]
     async fn jobs_beyond_the_limit_are_rejected_until_others_end() {
-        let (readers, keeper) = Readers::new();
+        let (readers, keeper) = Readers::new(|| {});
         tokio::spawn(keeper);
         let job = || Box::pin(readers.read(std::future::pending::<raft::Result<()>>()));
         let mut jobs: Vec<_> = std::iter::repeat_with(job).take(JOBS_MAX).collect();

@@ -28,6 +28,8 @@ enum Job {
 pub(crate) struct Passwords {
     jobs: mpsc::UnboundedSender<(Job, OwnedSemaphorePermit)>,
     slots: Arc<Semaphore>,
+    /// Counts a rejected job.
+    note_shed: Arc<dyn Fn() + Send + Sync>,
 }
 
 impl std::fmt::Debug for Passwords {
@@ -38,7 +40,10 @@ impl std::fmt::Debug for Passwords {
 
 impl Passwords {
     /// The handle, and what does the work until all handles are gone. Each more of `cost` takes twice as long.
-    pub(crate) fn new(cost: u32) -> (Passwords, impl Future<Output = ()> + Send + 'static) {
+    pub(crate) fn new(
+        cost: u32,
+        note_shed: impl Fn() + Send + Sync + 'static,
+    ) -> (Passwords, impl Future<Output = ()> + Send + 'static) {
         let (jobs, mut waiting) = mpsc::unbounded_channel();
         let keeper = async move {
             while let Some((job, _slots)) = waiting.recv().await {
@@ -55,7 +60,10 @@ impl Passwords {
                 }
             }
         };
-        (Passwords { jobs, slots: Arc::new(Semaphore::new(WAITING_MAX)) }, keeper)
+        (
+            Passwords { jobs, slots: Arc::new(Semaphore::new(WAITING_MAX)), note_shed: Arc::new(note_shed) },
+            keeper,
+        )
     }
 
     /// The hash of a password.
@@ -81,8 +89,10 @@ impl Passwords {
     fn ask(&self, job: Job) -> Result<(), Error> {
         let (Job::Hash { password, .. } | Job::Verify { password, .. }) = &job;
         let count = u32::try_from(1 + password.len() / SLOT_BYTES).unwrap_or(u32::MAX);
-        let slots =
-            Arc::clone(&self.slots).try_acquire_many_owned(count).map_err(|_| Error::TooManyRequests)?;
+        let slots = Arc::clone(&self.slots)
+            .try_acquire_many_owned(count)
+            .inspect_err(|_| (self.note_shed)())
+            .map_err(|_| Error::TooManyRequests)?;
         self.jobs.send((job, slots)).map_err(|_| Error::Stopped)
     }
 }
@@ -125,7 +135,7 @@ mod tests {
     #[tokio::test]
     async fn a_burst_waits_within_a_bound_on_count_and_bytes() {
         for (len, fit) in [(1, 4096), (1 << 20, 63)] {
-            let (passwords, keeper) = Passwords::new(4);
+            let (passwords, keeper) = Passwords::new(4, || {});
             let verify = || Box::pin(passwords.verify("a".repeat(len), Bytes::new()));
             let mut waiting: Vec<_> = std::iter::repeat_with(verify).take(fit).collect();
             for one in &mut waiting {

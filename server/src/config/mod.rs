@@ -30,6 +30,7 @@ mod guards;
 mod help;
 mod host;
 pub mod ids;
+pub(crate) mod memory;
 mod notice;
 mod resolver;
 mod sets;
@@ -89,7 +90,7 @@ pub fn load(
     args: impl Iterator<Item = OsString>,
     env: impl Iterator<Item = (OsString, OsString)>,
 ) -> Result<Invocation, ConfigError> {
-    load_on(args, env, Purpose::Serve, host::default_host)
+    load_on(args, env, Purpose::Serve, platform::memory_limit_bytes(), host::default_host)
 }
 
 /// Like [`load`], for a command that only writes a member's data directory: `https` URLs need no certificates, as with `etcdutl`.
@@ -100,14 +101,15 @@ pub fn load_offline(
     args: impl Iterator<Item = OsString>,
     env: impl Iterator<Item = (OsString, OsString)>,
 ) -> Result<Invocation, ConfigError> {
-    load_on(args, env, Purpose::Offline, host::default_host)
+    load_on(args, env, Purpose::Offline, None, host::default_host)
 }
 
-/// `load`, on a machine whose address is what `default_host` finds.
+/// `load`, on a machine with this memory limit and the address that `default_host` finds.
 fn load_on(
     args: impl Iterator<Item = OsString>,
     env: impl Iterator<Item = (OsString, OsString)>,
     purpose: Purpose,
+    memory_limit_bytes: Option<u64>,
     default_host: impl FnOnce() -> Option<IpAddr>,
 ) -> Result<Invocation, ConfigError> {
     let args: Vec<OsString> = args.collect();
@@ -151,8 +153,11 @@ fn load_on(
     };
     let flags = given::parse(&given)?;
     let source = if file.is_some() { Source::File } else { Source::Words };
-    validate::validate(flags, &given, source, purpose, default_host, notices)
-        .map(|config| Invocation::Serve(Box::new(config)))
+    let mut config = validate::validate(flags, &given, source, purpose, default_host, notices)?;
+    if let Some(limit_bytes) = memory_limit_bytes {
+        memory::fit_caches(&mut config, &given, limit_bytes);
+    }
+    Ok(Invocation::Serve(Box::new(config)))
 }
 
 /// The configuration file that the flag, or else the variable, names.

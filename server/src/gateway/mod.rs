@@ -34,7 +34,6 @@ use routes::Route;
 
 use crate::api::Readers;
 use crate::api::deadline::duration as timeout_of_header;
-use crate::protocol::memory::Account;
 use crate::runtime::executor::Executor;
 
 /// What the metadata of a call is called in the headers of a request.
@@ -54,8 +53,8 @@ const PREFIX_BYTES: usize = 5;
 pub(crate) struct Calls {
     /// Bytes that a message may have.
     pub(crate) message_bytes_max: usize,
-    /// The connection's use of the memory budget, if there is one.
-    pub(crate) memory: Option<Arc<Account>>,
+    /// Starts a charge to the memory budget, if there is one.
+    pub(crate) charge: Arc<dyn Fn() -> Option<raft::MemoryCharge> + Send + Sync>,
     /// Who makes JSON of long messages.
     pub(crate) readers: Readers,
     /// The client's certificate has a name, on which users depend, and which calls made here do not say.
@@ -112,7 +111,7 @@ async fn call(
 ) -> Result<Messages, Status> {
     let body = if route.method.has_one_request() {
         // No value is an empty message.
-        let charge = calls.memory.as_ref().map(Account::charge);
+        let charge = (calls.charge)().map(|charge| move |bytes| charge.add(bytes));
         let message = values.into_first(charge).await.transpose()?.unwrap_or_else(|| requests::framed(&[]));
         Body::new(http_body_util::Full::new(message))
     } else {

@@ -10,7 +10,7 @@ use tonic::Status;
 use tonic::body::Body;
 
 use super::{PREFIX_BYTES, Piece, json};
-use crate::protocol::memory::Charge;
+use crate::protocol::error::status;
 
 /// See the module's text.
 pub(super) struct Values {
@@ -38,11 +38,16 @@ impl Values {
     }
 
     /// The first message. Its text counts towards `charge` until it is converted.
-    pub(super) async fn into_first(mut self, charge: Option<Charge>) -> Option<Result<Bytes, Status>> {
-        if let Some(charge) = charge {
+    pub(super) async fn into_first(
+        mut self,
+        charge: Option<impl FnMut(usize) -> raft::Result<()> + Send + 'static>,
+    ) -> Option<Result<Bytes, Status>> {
+        if let Some(mut charge) = charge {
             // The buffer grows by doubling.
-            let charged =
-                move |piece: Piece| piece.and_then(|piece| charge.add(2 * piece.len()).map(|()| piece));
+            let charged = move |piece: Piece| {
+                piece
+                    .and_then(|piece| charge(2 * piece.len()).map(|()| piece).map_err(|error| status(&error)))
+            };
             self.pieces = self.pieces.map(charged).boxed();
         }
         self.next().await
@@ -120,11 +125,13 @@ mod tests {
 
     #[tokio::test]
     async fn text_is_charged_to_the_memory_budget() {
-        let account = crate::protocol::memory::RequestMemory::new(100).account();
-        for (spaces, fits) in [(48, true), (49, false), (48, true)] {
+        let mut left = 100_usize;
+        let charge =
+            move |bytes| left.checked_sub(bytes).map(|rest| left = rest).ok_or(raft::Error::TooManyRequests);
+        for (spaces, fits) in [(48, true), (49, false)] {
             let pieces = stream::iter([Ok(" ".repeat(spaces).into()), Ok("{}".into())]).boxed();
             let values = Values::new(pieces, json::method(Method::KvPut).input(), 1000);
-            assert_eq!(values.into_first(Some(account.charge())).await.unwrap().is_ok(), fits, "{spaces}");
+            assert_eq!(values.into_first(Some(charge)).await.unwrap().is_ok(), fits, "{spaces}");
         }
     }
 

@@ -14,10 +14,14 @@ const BY_CLASS: [Family<ClassStats>; 4] = [
     (
         "keelson_admission_shed_total",
         MetricType::COUNTER,
-        "Requests that were rejected: by a rate limit (rate_limit), or because their queue was full or too slow (queue).",
+        "Requests that were rejected: by a rate limit (rate_limit), by the memory limit (memory), or because their queue was full or too slow (queue).",
         |stats| {
             let shed = |reason: &str, count| counter([class(stats), ("reason", reason.to_owned())], count);
-            vec![shed("queue", stats.shed), shed("rate_limit", stats.rate_limited)]
+            vec![
+                shed("queue", stats.shed),
+                shed("rate_limit", stats.rate_limited),
+                shed("memory", stats.memory_limited),
+            ]
         },
     ),
     (

@@ -11,6 +11,15 @@ use crate::config::FeatureGates;
 const G: MetricType = MetricType::GAUGE;
 const C: MetricType = MetricType::COUNTER;
 
+/// The families that have no field in [`Metrics`].
+const COMPACTED_KEYS: &Table = &[(
+    "etcd_debugging_mvcc_db_compaction_keys_total",
+    C,
+    "Total number of db keys compacted, of those superseded since this member started.",
+)];
+const PENDING_EVENTS: &Table =
+    &[("etcd_debugging_mvcc_pending_events_total", G, "Total number of pending events to be sent.")];
+
 /// etcd's types: what it counts up in a gauge is a gauge here.
 const TABLE: &Table = &[
     ("etcd_server_has_leader", G, "Whether or not a leader exists. 1 is existence, 0 is not."),
@@ -109,7 +118,7 @@ impl Clone for StoreCollector {
 impl StoreCollector {
     pub(super) fn new(store: Store, facts: Facts) -> Self {
         let mut described = descriptions(TABLE);
-        described.extend(descriptions(&[PEERS]));
+        described.extend([&[PEERS], COMPACTED_KEYS, PENDING_EVENTS].into_iter().flat_map(descriptions));
         StoreCollector { store, facts, descriptions: described }
     }
 }
@@ -124,6 +133,8 @@ impl Collector for StoreCollector {
         let metrics = self.store.metrics();
         let member = self.store.member_id();
         let mut all = families(TABLE, |name| value(name, &status, &metrics, member, self.facts));
+        all.extend(families(COMPACTED_KEYS, |_| Some(self.store.compacted_versions() as f64)));
+        all.extend(families(PENDING_EVENTS, |_| Some(self.store.pending_events() as f64)));
         // As in etcd, a member knows itself.
         let known = self.store.members().into_iter();
         let known = known.map(|remote| [format!("{member:x}"), format!("{:x}", remote.id)]);

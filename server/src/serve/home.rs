@@ -184,7 +184,9 @@ async fn serve(
             Arc::clone(&disk),
             Arc::clone(&member.metrics.disk),
         ));
-        member.request_memory = super::startup::memory::request_budget();
+        if let Some(bytes) = crate::config::memory::request_budget() {
+            member.store().limit_request_memory(bytes);
+        }
         let routes = switch::router(member.store(), &*disk);
         member = member.with_peer_routes(routes);
         if let Some(auto_join) = auto_join {

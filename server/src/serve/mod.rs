@@ -42,7 +42,7 @@ use crate::tools::import::in_place;
 use crate::util::flag::FlagPole;
 use startup::auto_join::AutoJoin;
 use startup::switch::Switch;
-use startup::{first_start, memory, mlock, notify};
+use startup::{first_start, mlock, notify};
 
 pub use crate::errors::ServeError;
 pub use crate::peers::dialer_over;
@@ -137,11 +137,8 @@ pub fn run(config: &Config, release_memory: fn()) -> Result<(), ServeError> {
         let auto_join = AutoJoin::from_config(config)?;
         let data_dir = &config.data_dir;
         let store = in_place::locate(data_dir, config.import_etcd_data)?;
-        let mut config = Config { data_dir: store.path, ..config.clone() };
-        if let Some(limit_bytes) = platform::memory_limit_bytes() {
-            memory::fit_caches(&mut config, limit_bytes);
-        }
-        let config = &config;
+        let config = &Config { data_dir: store.path, ..config.clone() };
+        crate::config::memory::log_limit(config);
         let found = if store.needs_import { None } else { discover(config)? };
         let mut settings = Settings::from_config(found.as_ref().unwrap_or(config))?;
         let switch = if store.needs_import { Switch::begin(data_dir, config, &settings)? } else { None };

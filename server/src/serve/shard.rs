@@ -124,8 +124,7 @@ async fn serve_with(
                 let front = move |session| {
                     let in_use = Some(Arc::new(in_use));
                     let (watches, registration) = (watch_quota(), Arc::default());
-                    let memory = parts.memory.as_ref().map(|budget| budget.account());
-                    Front { parts, surface, remote, client, session, registration, watches, memory, in_use }
+                    Front { parts, surface, remote, client, session, registration, watches, in_use }
                 };
                 let connection = connections.serve(socket, security, remote, front, stopping.clone());
                 let open = Arc::clone(&arrivals.open);

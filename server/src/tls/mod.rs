@@ -206,8 +206,9 @@ impl Tls {
         };
         let names = presented.names.as_deref();
         let audience = self.settings.audience;
-        // Whoever looks whether the port is open says nothing and goes.
-        if error.kind() == io::ErrorKind::UnexpectedEof {
+        // Probes of load balancers connect, and then close or reset.
+        use io::ErrorKind::{BrokenPipe, ConnectionAborted, ConnectionReset, UnexpectedEof};
+        if matches!(error.kind(), UnexpectedEof | ConnectionReset | ConnectionAborted | BrokenPipe) {
             tracing::debug!("remote-addr" = %remote, "server-name" = told.server_name, error = reason, "{}", audience.rejected());
             return;
         }

@@ -79,6 +79,10 @@ fn only_those_with_a_good_certificate_are_let_in() {
         params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
     });
     run(async {
+        // A probe that resets its connection logs nothing, or the first rejection below would find its line.
+        let probe = TcpStream::connect(("127.0.0.1", client)).await.expect("it listens");
+        socket2::SockRef::from(&probe).set_linger(Some(std::time::Duration::ZERO)).expect("set");
+        drop(probe);
         assert_eq!(health(&ours.client(Some(&good)), client).await.expect("let in"), "HTTP/1.1 200 OK");
         for (who, want, why) in [
             (ours.client(None), "client didn't provide a certificate", "none"),

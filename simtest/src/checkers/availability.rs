@@ -15,6 +15,9 @@ const WINDOW_BYTES_MIN: u64 = 256 << 10;
 /// Leases that expire in one batch.
 const EXPIRIES_PER_BATCH: u64 = 1_000;
 
+/// The pause in a round of expiry, in which renewals reach the evaluator.
+const GRACE_MS: u64 = 100;
+
 /// Requests that take the same steps.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Kind {
@@ -47,9 +50,20 @@ impl Bounds {
         self.connect_ms + 3 * self.round_trip_ms
     }
 
-    /// From the last deadline of so many leases until all are gone: the leader confirms itself for each batch.
+    /// From the last deadline of so many leases until all are gone: an entry with that lease time, the grace under way and their own, and
+    /// their batches.
     pub(crate) fn expiry_ms(self, leases: u64) -> u64 {
-        (1 + leases.div_ceil(EXPIRIES_PER_BATCH)) * (self.peer_trip_ms() + self.entry_ms())
+        2 * GRACE_MS + (1 + leases.div_ceil(EXPIRIES_PER_BATCH)) * (self.peer_trip_ms() + self.entry_ms())
+    }
+
+    /// How long a lease with one key may outlast its TTL, beside the length of the `outages`. Each election is one.
+    pub(crate) fn lease_delay_ms(self, election_ms: u64, outages: u64) -> u64 {
+        // The first slow commit; room and a commit for the lease time, and for the revocation; two barriers; the reader applies.
+        // Each phase of locks takes room and a commit for the lock, and for its cut.
+        let commits = 8 + 4 * (u64::from(self.has_groups) + u64::from(self.has_sets));
+        // The failure is detected, unrecorded lease time is lost, and expiries are held. Two votes and a fence are synced.
+        let outage_ms = 3 * election_ms + 3 * self.commit_ms();
+        commits * self.commit_ms() + election_ms + 2 * GRACE_MS + outages * outage_ms
     }
 
     fn peer_trip_ms(self) -> u64 {

@@ -111,7 +111,8 @@ const COMPRESSION_FLOORS: [(&str, u64); 4] = [
 ];
 
 /// The same of requests that the availability checker has timed. A hundred seeds need one of the rare bursts, and a few of the others.
-const AVAILABILITY_FLOORS: [(&str, u64); 8] = [
+const AVAILABILITY_FLOORS: [(&str, u64); 9] = [
+    ("leases_timed_on_slow_disks", 50),
     ("timed_with_slow_connects", 20_000),
     ("timed_with_long_round_trips", 10_000),
     ("timed_with_slow_disks", 10_000),

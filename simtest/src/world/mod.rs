@@ -59,8 +59,8 @@ use crate::settings;
 use crate::tally::Tally;
 use crate::workload::noise::{Setup, Stage};
 use crate::workload::{self, Operations, REQUEST_BYTES_MAX, Session, recovery};
-use availability::Phase;
 pub use availability::Scenario;
+use availability::{LeasePhase, Phase};
 use computer::Computer;
 pub use coverage::Coverage;
 use dice::Dice;
@@ -151,7 +151,7 @@ impl Report {
 /// Runs `plan`. The calling thread must be new, and the process must have run no other world.
 #[must_use]
 pub fn run(plan: &Plan, trace: &Trace) -> Report {
-    run_phases(plan, None, trace)
+    run_phases(plan, None, None, trace)
 }
 
 /// The same with the availability phase, if `scenario` has one and all was well until then. A repair world runs its rounds instead.
@@ -159,7 +159,9 @@ pub fn run(plan: &Plan, trace: &Trace) -> Report {
 pub fn run_scenario(scenario: &Scenario, trace: &Trace) -> Report {
     match &scenario.repair {
         Some(rounds) => run_repair(&scenario.plan, rounds, trace),
-        None => run_phases(&scenario.plan, scenario.availability.as_ref(), trace),
+        None => {
+            run_phases(&scenario.plan, scenario.lease_time.as_ref(), scenario.availability.as_ref(), trace)
+        }
     }
 }
 
@@ -171,7 +173,12 @@ fn run_repair(plan: &Plan, rounds: &[repair::Round], trace: &Trace) -> Report {
     report(plan, world, Vec::new(), panicked().or(failure))
 }
 
-fn run_phases(plan: &Plan, availability: Option<&Phase>, trace: &Trace) -> Report {
+fn run_phases(
+    plan: &Plan,
+    lease_time: Option<&LeasePhase>,
+    availability: Option<&Phase>,
+    trace: &Trace,
+) -> Report {
     system::begin(plan.seed);
     panics::watch();
     let mut world = World::new(plan, trace.clone());
@@ -189,7 +196,9 @@ fn run_phases(plan: &Plan, availability: Option<&Phase>, trace: &Trace) -> Repor
         request_bytes_max: Some(plan.request_bytes_max.unwrap_or(REQUEST_BYTES_MAX)),
         ..checkers::Options::default()
     };
-    let mut judge = Judge::new(options).with_noise(world.noise.as_ref().map(|noise| noise.facts(plan)));
+    let mut judge = Judge::new(options)
+        .with_watch_headers()
+        .with_noise(world.noise.as_ref().map(|noise| noise.facts(plan)));
     let mut violations =
         if failure.is_none() && !plan.recovers { judge.window(&history) } else { Vec::new() };
     let mut judged = judge.judged().clone();
@@ -214,6 +223,10 @@ fn run_phases(plan: &Plan, availability: Option<&Phase>, trace: &Trace) -> Repor
     }
     for operation in &history.operations {
         trace.line("client", format_args!("{operation:?}"));
+    }
+    if let Some(phase) = lease_time.filter(|_| violations.is_empty() && failure.is_none()) {
+        failure = world.check_lease_time(plan, phase).err();
+        failure = panicked().or(failure);
     }
     if let Some(phase) = availability.filter(|_| violations.is_empty() && failure.is_none()) {
         match world.check_availability(plan, phase, &mut judged) {

@@ -30,6 +30,7 @@ use std::time::Duration;
 
 use engine::log::GroupId;
 
+use super::leaders::Leaders;
 use super::router::Router;
 use crate::consensus::{Group, GroupSet, Memberships};
 use crate::local::StoreConfig;
@@ -50,6 +51,7 @@ pub(crate) struct Reconciler {
     pub(crate) memberships: Arc<Memberships>,
     pub(crate) groups: Arc<GroupSet>,
     pub(crate) links: Arc<Links>,
+    pub(crate) leaders: Arc<Leaders>,
     pub(crate) router: Arc<Router>,
 }
 
@@ -118,7 +120,7 @@ impl Reconciler {
                 }
             }
             Next::Wait => tokio::time::sleep(PAUSE).await,
-            // Its evaluator lets another member lead by itself.
+            // `leaders` hands it over by itself.
             Next::HandOver if id != HOME => tokio::time::sleep(PAUSE).await,
             Next::Reconfigure(_) if id != HOME && !self.are_members(id, &wanted).await => {
                 tokio::time::sleep(PAUSE).await;
@@ -145,13 +147,8 @@ impl Reconciler {
                 }
             }
             Next::HandOver => {
-                if let Some(successor) = group.successor(|member| wanted.contains_key(&member)) {
-                    // If the evaluator is gone, so is this leader.
-                    let _ = self.router.transfer_leader(successor);
-                    group.leader_changed_within(Duration::from_millis(self.config.election_ms)).await;
-                } else {
-                    tokio::time::sleep(PAUSE).await;
-                }
+                self.leaders.leave_home().await;
+                tokio::time::sleep(PAUSE).await;
             }
         }
     }

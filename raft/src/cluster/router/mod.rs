@@ -22,6 +22,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use engine::Engine;
+use engine::log::GroupId;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::time::Instant;
@@ -32,7 +33,7 @@ use crate::remote::{Remote, forwarded_result};
 use crate::replica::{AppliedState, HOME_SHARD, Leadership, Lifecycle, Registry};
 use crate::transport::{Lane, Links, Relays, kinds};
 use crate::types::request::At;
-use crate::types::{Command, Error, Internal, Reply, Request, Response, Result, codec};
+use crate::types::{Command, Error, HOME, Internal, Reply, Request, Response, Result, codec};
 
 /// Pause before a rejected request is retried, unless the leader changes first.
 const RETRY_PAUSE: Duration = Duration::from_millis(20);
@@ -170,12 +171,15 @@ impl Router {
         self.with_timeout(self.evaluate_here(&self.io.home_queue, request.into(), HOME_SHARD)).await
     }
 
-    /// Has this member, if it leads the home group, finish its batches in flight and then transfer leadership to `to`.
+    /// Has this member, if it leads `group`, finish its batches in flight and then transfer leadership to `to`.
     ///
     /// # Errors
     /// [`Error::Stopped`].
-    pub(crate) fn transfer_leader(&self, to: u64) -> Result<()> {
-        self.io.home_queue.send((Internal::TransferLeader(to).into(), None)).map_err(|_| Error::Stopped)
+    pub(crate) fn transfer_leader(&self, group: GroupId, to: u64) -> Result<()> {
+        let other = self.io.group_queues.get(group);
+        let queue =
+            if group == HOME { &self.io.home_queue } else { other.as_deref().ok_or(Error::Stopped)? };
+        queue.send((Internal::TransferLeader(to).into(), None)).map_err(|_| Error::Stopped)
     }
 
     /// Waits until this member's applied state is confirmed to be the newest.

@@ -118,17 +118,15 @@ impl Group {
         })
     }
 
-    /// The best voter to take over from this leader, among those that are active and `eligible`: one that is not slow, and of those the one
-    /// with the longest log. `None` if this member does not lead.
-    pub(crate) fn successor(&self, eligible: impl Fn(u64) -> bool) -> Option<u64> {
-        let ranked =
-            self.configuration().voters.into_iter().filter(|voter| *voter != self.member).filter_map(
-                |voter| {
-                    let progress =
-                        self.progress(voter).filter(|progress| progress.is_active && eligible(voter))?;
-                    Some((!self.clock.peers.lock().appends_slowly(voter), progress.has, voter))
-                },
-            );
-        ranked.max().map(|(.., voter)| voter)
+    /// The active voters that could take over from this leader, the best first: those that are not slow, by the length of their log.
+    /// Empty if this member does not lead.
+    pub(crate) fn successors(&self) -> Vec<u64> {
+        let rank = |voter| {
+            let progress =
+                self.progress(voter).filter(|progress| progress.is_active && voter != self.member)?;
+            Some((!self.clock.peers.lock().appends_slowly(voter), progress.has, voter))
+        };
+        let ranked: BTreeSet<_> = self.configuration().voters.into_iter().filter_map(rank).collect();
+        ranked.into_iter().rev().map(|(.., voter)| voter).collect()
     }
 }

@@ -113,12 +113,11 @@ impl Publisher {
     /// Brings the engine to `revision`. If a large deletion ends there, returns it with the revision before; else `revision` alone.
     fn write_to_engine(&self, effects: &mut Effects, revision: i64) -> (i64, Option<LargeChange>) {
         let (engine, counters) = (&self.engine, &self.counters);
-        let count = |is_put: bool| {
-            let keys = effects.writes.iter().filter(|write| write.space == Space::Kv);
-            keys.filter(|write| write.value.is_some() == is_put).count() as u64
-        };
-        Counters::add(&counters.puts, count(true));
-        Counters::add(&counters.deletes, count(false));
+        let (mut puts, mut updates, mut deletes) = (0, 0, 0);
+        for write in effects.writes.iter().filter(|write| write.space == Space::Kv) {
+            *if write.value.is_some() { &mut puts } else { &mut deletes } += 1;
+            updates += u64::from(write.value.is_some() && write.version > 1);
+        }
         let parts = effects.parts.take();
         let before_large = revision - i64::from(matches!(parts, Some(PartsEffect::End { .. })));
         self.usage.add_writes(engine, &effects.writes, before_large);
@@ -130,7 +129,7 @@ impl Publisher {
             Some(PartsEffect::End { ops, change }) => {
                 engine.join(revision);
                 self.usage.recount(&change.keys.0, &change.keys.1);
-                Counters::add(&counters.deletes, u64::from(ops));
+                deletes += u64::from(ops);
                 large = Some(change);
             }
             Some(PartsEffect::Void) => engine.unstage(),
@@ -139,7 +138,14 @@ impl Publisher {
             self.usage.add_writes(engine, &transfer.writes, revision);
             transfer.apply(engine);
         }
+        Counters::add(&counters.puts, puts);
+        Counters::add(&counters.deletes, deletes);
+        if updates + deletes > 0 {
+            // A deletion supersedes a version, and its own tombstone.
+            counters.superseded.lock().add(revision, updates + 2 * deletes);
+        }
         if let Some(compacted) = effects.compacted {
+            counters.superseded.lock().compact(compacted);
             engine.compact(compacted);
         }
         (before_large, large)

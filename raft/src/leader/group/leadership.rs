@@ -3,18 +3,16 @@
 use std::pin::pin;
 use std::time::Duration;
 
-use futures_util::future::OptionFuture;
 use tokio::time::Instant;
 
 use super::GroupEvaluator;
-use super::placement::until_outdone;
 use crate::consensus::Group;
 use crate::leader::inbox::{Inbox, Queued, TURN_REQUESTS_MAX};
 use crate::leader::pipeline::DEPTH_MIN;
 use crate::leader::quotas::QuotaGuard;
 use crate::leader::terms::{Evaluator, check_interval, fence_batch, oldest_applied, until};
 use crate::state::Order;
-use crate::types::{Command, Error, Result, Settled};
+use crate::types::{Command, Error, Internal, Request, Result, Settled};
 
 /// The fewest requests that are worth a batch while the last one is not cut yet. Fewer wait: each batch costs every member a sync, and would
 /// mostly end up in the same cut as the next. An early batch (see `pipeline`) may have any size.
@@ -42,10 +40,6 @@ impl Evaluator for GroupEvaluator {
             biased;
             is_numbered = is_numbered => is_numbered?,
             lost = self.group.until_not_leader(term) => return Err(lost),
-            successor = until_outdone(&group, &self.io.probe, election) => {
-                group.transfer_leader(successor).await;
-                return Err(Error::LeaderChanged);
-            }
             () = self.inbox.keep_dropping_abandoned(election) => {}
         }
         // The state may advance between these reads, so their order matters: see `visible`.
@@ -70,7 +64,6 @@ impl Evaluator for GroupEvaluator {
         let mut timer = pin!(tokio::time::sleep_until(check_at));
         // Both stay due until there is room. Neither starves requests: maintenance is periodic, and a retry takes them along.
         let (mut is_maintenance_due, mut is_retry_due) = (false, false);
-        let mut search = None;
         loop {
             let now = Instant::now();
             if check_at <= now {
@@ -85,14 +78,7 @@ impl Evaluator for GroupEvaluator {
             let step = tokio::select! {
                 biased;
                 lost = group.until_not_leader(term) => return lost,
-                applied = oldest_applied(self.in_flight.front_mut()) => {
-                    if applied == Err(Error::NoLeader) {
-                        // Raft rejects proposals while a quorum is late. The batches behind a rejected one are void too.
-                        self.fail_newest(self.in_flight.len(), &Error::NoLeader);
-                    }
-                    self.in_flight.pop_front();
-                    applied
-                }
+                applied = oldest_applied(self.in_flight.front_mut()) => self.note_committed(applied),
                 changed = numbered.changed() => {
                     if changed.is_err() {
                         return Error::Stopped;
@@ -108,16 +94,7 @@ impl Evaluator for GroupEvaluator {
                 }
                 () = std::future::ready(()), if has_room && is_maintenance_due => {
                     is_maintenance_due = false;
-                    search.get_or_insert_with(|| self.find_successors());
                     self.maintain().await
-                }
-                Some(successors) = OptionFuture::from(search.as_mut()) => {
-                    search = None;
-                    let began = Instant::now();
-                    let kept = self.yield_leadership_if_due(successors).await;
-                    // A handover that times out takes a whole interval, which must not count as the requests' time.
-                    check_at += began.elapsed();
-                    kept
                 }
                 () = std::future::ready(()), if has_room && is_retry_due => {
                     is_retry_due = false;
@@ -151,16 +128,51 @@ impl Evaluator for GroupEvaluator {
         self.backlog_bytes = 0;
         self.pending.clear();
         self.blocked.clear();
-        self.outdone_checks = 0;
     }
 }
 
 impl GroupEvaluator {
     async fn measured_turn(&mut self, requests: &mut Vec<Queued>) -> Result<()> {
         let began = Instant::now();
+        let successor = requests.iter().find_map(|(request, _)| match request {
+            Request::Internal(Internal::TransferLeader(to)) => Some(*to),
+            _ => None,
+        });
         self.turn(requests).await?;
         self.pipeline.end_turn(began).await;
-        Ok(())
+        match successor {
+            Some(to) => self.hand_over(to).await,
+            None => Ok(()),
+        }
+    }
+
+    /// Waits until all batches have revisions, and transfers leadership unless the successor has failed meanwhile.
+    async fn hand_over(&mut self, to: u64) -> Result<()> {
+        let (order, mut numbered) = (self.order, self.io.progress.numbered.subscribe());
+        loop {
+            tokio::select! {
+                biased;
+                lost = self.group.until_not_leader(order.term) => return Err(lost),
+                applied = oldest_applied(self.in_flight.front_mut()) => self.note_committed(applied)?,
+                () = async { _ = numbered.wait_for(|(place, _)| place.order >= order).await } => break,
+                () = self.inbox.keep_dropping_abandoned(check_interval(&self.io.config)) => {}
+            }
+        }
+        if !self.group.successors().contains(&to) {
+            return Ok(());
+        }
+        self.group.transfer_leader(to).await;
+        Err(Error::LeaderChanged)
+    }
+
+    /// Takes the outcome of the oldest proposal.
+    fn note_committed(&mut self, outcome: Result<()>) -> Result<()> {
+        if outcome == Err(Error::NoLeader) {
+            // Raft rejects proposals while a quorum is late. The batches behind a rejected one are void too.
+            self.fail_newest(self.in_flight.len(), &Error::NoLeader);
+        }
+        self.in_flight.pop_front();
+        outcome
     }
 
     async fn maintain(&mut self) -> Result<()> {

@@ -7,14 +7,13 @@
 //! * `turn`: orders requests, and builds batches. `writes`: evaluates one write. `drain`: its part in a retirement.
 //! * `pending`: the rows without revisions. `receive`: the rows of a slice from another replica set.
 //! * `visible`: what it may conclude from the applied state, which changes on another thread.
-//! * `placement`: which member should lead the group. `reports`: tells the home leader what is committed.
+//! * `reports`: tells the home leader what is committed.
 //!
 //! INVARIANT: when a leader starts evaluating, all entries before its fence have revisions and are applied on this member.
 
 mod drain;
 mod leadership;
 mod pending;
-mod placement;
 mod receive;
 mod reports;
 mod turn;
@@ -32,7 +31,6 @@ use super::inbox::{Inbox, Queued};
 use super::messages::ToHome;
 use super::pipeline::Pipeline;
 use super::quotas::QuotaGuard;
-use super::reachability::ReachabilityProbe;
 use super::terms::run_terms;
 use crate::consensus::{Group, Proposed, Retention};
 use crate::local::StoreConfig;
@@ -55,7 +53,6 @@ pub(crate) struct GroupInputs {
     pub(crate) usage: Arc<Usage>,
     pub(crate) compression: Arc<ValueCompression>,
     pub(crate) retention: Retention,
-    pub(crate) probe: ReachabilityProbe,
     pub(crate) to_home: ToHome,
 }
 
@@ -82,8 +79,6 @@ struct GroupEvaluator {
     responses: Vec<(Reply, Settled)>,
     /// Requests that wait for keys, in order.
     blocked: Vec<Queued>,
-    /// Consecutive checks that found a better connected member.
-    outdone_checks: u32,
     /// When this member last reported that it is out of space.
     reported_shortage: Option<Instant>,
     /// The home group's log floor, and the index up to which this log had revisions when that was first seen.
@@ -126,7 +121,6 @@ pub(crate) async fn run_group_evaluator(
         visible: Visible::default(),
         responses: Vec::new(),
         blocked: Vec::new(),
-        outdone_checks: 0,
         reported_shortage: None,
         floor_wanted: (0, 0),
     };

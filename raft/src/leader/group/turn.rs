@@ -48,7 +48,7 @@ impl GroupEvaluator {
         let mut all = std::mem::take(&mut self.blocked);
         all.append(requests);
         for (request, reply) in all.into_iter().filter(|queued| !is_abandoned(queued)) {
-            // No member sends other requests here. Their replies are dropped.
+            // A transfer follows the turn, and no other internal request comes here.
             let Request::Command(command) = request else { continue };
             let (caller, write) = match command.split_caller() {
                 (caller, Command::Write(write)) => (caller, write),

@@ -105,12 +105,10 @@ impl HomeEvaluator {
             originals: batch.originals,
         });
         let proposed = self.group.propose(order.term, body).await?;
-        let (is_cut, attaches) = (batch.cut.is_some(), batch.attaches);
-        let now = Instant::now();
-        self.batcher.proposed(InFlight { proposed, is_cut, requests, revision, attaches }, now);
-        if self.batcher.in_flight() == 1 {
-            self.reset_stall_deadline(now);
-        }
+        let (is_cut, attaches, lease_time_ms) = (batch.cut.is_some(), batch.attaches, batch.lease_time_ms);
+        self.lessor.note_proposed(lease_time_ms);
+        let in_flight = InFlight { proposed, is_cut, requests, revision, lease_time_ms, attaches };
+        self.batcher.proposed(in_flight, Instant::now());
         Ok(())
     }
 
@@ -143,9 +141,11 @@ impl HomeEvaluator {
     /// The oldest batch in flight has been applied.
     pub(super) fn settle_oldest(&mut self) {
         let now = Instant::now();
-        let (revision, may_pause) = self.batcher.applied(now);
-        self.overlay.settle(revision);
-        self.reset_stall_deadline(now);
+        let (applied, commit) = self.batcher.applied(now);
+        self.overlay.settle(applied.revision);
+        self.lessor.note_applied(applied.lease_time_ms);
+        self.note_commit(commit, now);
+        let may_pause = applied.is_busy() && self.batcher.in_flight() == 0;
         if may_pause && !self.layout.groups.is_empty() && !self.has_all_commits() {
             self.batcher.start_pause(self.io.applied.member_count(), self.layout.sets.is_divided(), now);
         }

@@ -62,9 +62,6 @@ impl HomeEvaluator {
                 Some(arrival) = self.fetches.running.join_next(), if !self.fetches.running.is_empty() => {
                     joined(arrival).map(|arrival| self.take_arrival(arrival))
                 }
-                Some(confirmed) = self.expiry.round.join_next(), if !self.expiry.round.is_empty() => {
-                    joined(confirmed).flatten().map(|at_ms| self.expiry.confirmed_ms = Some(at_ms))
-                }
                 taken = self.inbox.take(&mut waiting.requests), if awaits_requests => {
                     if taken == 0 { Err(Error::Stopped) } else { Ok(()) }
                 }
@@ -105,8 +102,7 @@ impl HomeEvaluator {
         agenda.add_if(Work::Part, self.is_part_due());
         agenda.add_at(Work::Leases, leases.batch_at, now);
         agenda.add_if(Work::Maintenance, waiting.is_maintenance_due);
-        agenda.are_leases_urgent = leases.is_urgent;
-        agenda.change_at(leases.scan_at);
+        agenda.change_at(leases.wake_at);
         agenda.change_at(self.batcher.paused_until());
         if !has_room || !waiting.requests.is_empty() || self.batcher.is_cut_wanted() {
             agenda.change_at(self.batcher.pipeline.early_at(now).filter(|at| *at > now));
@@ -138,18 +134,13 @@ impl HomeEvaluator {
         Ok(())
     }
 
-    /// Drops abandoned requests, extends the lease clock, and looks for stalled transactions.
+    /// Drops abandoned requests and looks for stalled transactions.
     fn check(&mut self, waiting: &mut Waiting) {
         let now = Instant::now();
-        // Often enough that lease time never stands still while a quorum follows.
         waiting.check_at = now + check_interval(&self.io.config);
         waiting.is_maintenance_due = !self.standing.is_alone;
         waiting.requests.retain(|queued| !is_abandoned(queued));
         self.inbox.drop_abandoned();
-        if !self.standing.decides_alone {
-            let until = self.followed_until(now);
-            self.io.leadership.update_lease_clock(|clock| clock.extend(now, until));
-        }
         if self.layout.sets.is_divided() {
             self.suspect_slow_groups(now);
             self.across.tick();

@@ -6,7 +6,6 @@ use tokio::time::Instant;
 
 use super::HomeEvaluator;
 use super::fetches::Fetches;
-use super::leases::Expiry;
 use super::machines::{Coordinator, Layout, Mover, Retirements};
 use crate::consensus::Group;
 use crate::leader::inbox::Inbox;
@@ -22,6 +21,11 @@ impl Evaluator for HomeEvaluator {
     }
 
     async fn begin(&mut self, term: u64) -> Result<()> {
+        let (election, began) = (Duration::from_millis(self.io.config.election_ms), Instant::now());
+        // The lease clock outlasts a rejected proposal, which slow disks can cause again and again.
+        if self.lease_clock_term != term {
+            self.io.leadership.set_lease_clock(None);
+        }
         self.batcher.fence(term, self.io.applied.order());
         let header = self.header(0, self.lease_time_ms());
         let mut fence = self.group.propose(term, fence_batch(&header)).await?;
@@ -29,7 +33,7 @@ impl Evaluator for HomeEvaluator {
             biased;
             applied = fence.applied() => applied?,
             lost = self.group.until_not_leader(term) => return Err(lost),
-            () = self.inbox.keep_dropping_abandoned(Duration::from_millis(self.io.config.election_ms)) => {}
+            () = self.inbox.keep_dropping_abandoned(election) => {}
         }
         let state = self.io.applied.snapshot();
         if state.order != self.batcher.order() {
@@ -48,9 +52,13 @@ impl Evaluator for HomeEvaluator {
         self.fetches = Fetches::default();
         self.across.fence(state.order);
         self.mover.fence();
-        // Only now: entries that were committed before the fence carry lease time too.
         let now = Instant::now();
-        self.io.leadership.set_lease_clock(Some(LeaseClock::new(state.lease_time_ms, now, Some(now))));
+        if std::mem::replace(&mut self.lease_clock_term, term) != term {
+            // Only now: entries that were committed before the fence carry lease time too.
+            self.io.leadership.set_lease_clock(Some(LeaseClock::new(state.lease_time_ms, election, now)));
+        }
+        self.lessor.note_applied(state.lease_time_ms);
+        self.note_commit(now - began, now);
         self.update_standing();
         // Other groups may have committed entries meanwhile.
         self.batcher.set_cut_wanted(!self.layout.groups.is_empty());
@@ -70,7 +78,9 @@ impl Evaluator for HomeEvaluator {
 
     fn reset(&mut self, reason: &Error) {
         self.io.leadership.set_leads_alone(false);
-        self.io.leadership.set_lease_clock(None);
+        if self.group.leads_in() != Some(self.lease_clock_term) {
+            self.io.leadership.set_lease_clock(None);
+        }
         self.io.shards.respond(self.io.proposals.fail_all(reason));
         self.batcher.reset();
         self.quotas = QuotaGuard::default();
@@ -80,7 +90,6 @@ impl Evaluator for HomeEvaluator {
         Counters::add(&self.io.counters.across_lost, self.across.running());
         self.across = Coordinator::default();
         self.lessor.reset();
-        self.expiry = Expiry::default();
         self.fetches = Fetches::default();
         self.mover = Mover::new(self.io.remote.election);
         self.blocked.clear();
@@ -103,18 +112,9 @@ impl HomeEvaluator {
         requests
     }
 
-    /// Publishes whether this leader is a quorum by itself. Reads and lease time then depend on no other member.
+    /// Publishes whether this leader is a quorum by itself. Reads then depend on no other member.
     pub(super) fn update_standing(&mut self) {
         self.standing = self.group.standing();
-        let (alone, now) = (self.standing.decides_alone, Instant::now());
-        let until = (!alone).then(|| self.followed_until(now));
-        self.io.leadership.update_lease_clock(|clock| clock.bound(now, until));
-        self.io.leadership.set_leads_alone(alone);
-    }
-
-    /// Until when a quorum is known, at `now`, to follow this leader. No other member is elected before.
-    pub(super) fn followed_until(&self, now: Instant) -> Instant {
-        let election = Duration::from_millis(self.io.config.election_ms);
-        self.group.quorum_age().map_or(now, |age| now + election.saturating_sub(age))
+        self.io.leadership.set_leads_alone(self.standing.decides_alone);
     }
 }

@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use engine::batch::{Change, Op};
-use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 use super::HomeEvaluator;
@@ -13,31 +12,22 @@ use crate::leader::terms::BATCH_BYTES;
 use crate::state::Note;
 use crate::types::auth::Caller;
 use crate::types::request::LeaseGrant;
-use crate::types::{Command, Counters, Error, Response, Result};
+use crate::types::{Command, Counters, Error, Internal, Response, Result};
 
 /// Leases that expire in one batch at most.
 const EXPIRED_MAX: usize = 1000;
-
-/// The confirmation of leadership before a batch of expiries: a leader that was cut off or paused must not revoke a lease that its
-/// successor keeps alive. Requests do not wait for that round trip.
-#[derive(Default)]
-pub(super) struct Expiry {
-    /// At most one. It returns the lease time at its start.
-    pub(super) round: JoinSet<Result<u64>>,
-    /// The next batch of expiries may revoke the leases that had expired at this lease time.
-    pub(super) confirmed_ms: Option<u64>,
-}
 
 impl HomeEvaluator {
     pub(super) fn lease_time_ms(&self) -> u64 {
         self.io.leadership.lease_time_ms(&self.io.applied)
     }
 
-    /// Stops lease time unless the oldest batch in flight, if any, is applied within an election timeout from `now`.
-    pub(super) fn reset_stall_deadline(&self, now: Instant) {
-        let stalls_at =
-            (self.batcher.in_flight() > 0).then(|| now + Duration::from_millis(self.io.config.election_ms));
-        self.io.leadership.update_lease_clock(|clock| clock.set_stall_deadline(now, stalls_at));
+    /// Keeps lease time running after a batch that took `commit`.
+    pub(super) fn note_commit(&mut self, commit: Duration, now: Instant) {
+        if self.io.leadership.note_applied(commit, now) == Some(true) {
+            // Clients and followers reconnect and retry meanwhile.
+            self.lessor.hold_expiries(now + Duration::from_millis(self.io.config.election_ms));
+        }
     }
 
     pub(super) fn grant_lease(
@@ -98,34 +88,21 @@ impl HomeEvaluator {
     pub(super) fn next_lease_work(&mut self) -> LeaseWork {
         let (io, is_paused) = (&self.io, self.is_expiry_paused());
         let now = || (io.leadership.lease_time_ms(&io.applied), Instant::now());
-        let past = self.batcher.last_proposal();
-        let work = self.lessor.next_work(past, is_paused, now);
-        match self.expiry.confirmed_ms {
-            Some(_) => LeaseWork { batch_at: Some(past), is_urgent: true, ..work },
-            None if self.expiry.round.is_empty() => work,
-            None => LeaseWork { batch_at: None, ..work },
+        let work = self.lessor.next_work(self.batcher.last_proposal(), is_paused, now);
+        if let Some(upto_ms) = work.barrier_ms {
+            self.inbox.push(Internal::Expire { upto_ms });
         }
+        work
     }
 
-    /// Revokes the leases that have expired, or first starts to confirm leadership; if there are none, records lease time.
+    /// Revokes the leases that have expired; if there are none, records lease time.
     pub(super) async fn lease_work(&mut self) -> Result<()> {
-        let confirmed_ms = self.expiry.confirmed_ms.take();
-        let now = confirmed_ms.unwrap_or_else(|| self.lease_time_ms());
-        if self.is_expiry_paused() || self.lessor.expired(now).is_none() {
+        if self.is_expiry_paused() || self.lessor.expired().is_none() {
             return self.propose_even_if_empty(self.new_batch(0)).await;
         }
-        if confirmed_ms.is_none() && !self.io.leadership.leads_alone() {
-            let group = self.group.clone();
-            // After a failure, batches in flight may still commit.
-            self.expiry
-                .round
-                .spawn(async move { group.confirm().await.map(|_| now).map_err(|_| Error::LeaderChanged) });
-            return Ok(());
-        }
-        self.lessor.begin_expiries();
         let mut batch = self.new_batch(0);
         for _ in 0..EXPIRED_MAX {
-            let Some(id) = self.lessor.expired(now) else { break };
+            let Some(id) = self.lessor.expired() else { break };
             self.settle_attachments(id, &mut batch).await?;
             if self.expire_across(id)? {
                 continue;

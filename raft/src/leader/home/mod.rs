@@ -65,7 +65,6 @@ use crate::state::Auth;
 use crate::types::Counters;
 use crate::types::request::Alarm;
 use fetches::Fetches;
-use leases::Expiry;
 use machines::{Batcher, Coordinator, LargeDeletion, Layout, Lessor, Mover};
 
 /// What the home evaluator reads and writes.
@@ -103,7 +102,8 @@ struct HomeEvaluator {
     layout: Layout,
     batcher: Batcher<Proposed>,
     lessor: Lessor,
-    expiry: Expiry,
+    /// The term in which the lease clock was last started.
+    lease_clock_term: u64,
     across: Coordinator,
     fetches: Fetches,
     mover: Mover,
@@ -137,7 +137,7 @@ pub(crate) async fn run_home_evaluator(
         layout: Layout::default(),
         batcher: Batcher::new(Instant::now()),
         lessor: Lessor::new(io.config.min_lease_ttl_seconds(), io.config.seed),
-        expiry: Expiry::default(),
+        lease_clock_term: 0,
         across: Coordinator::default(),
         fetches: Fetches::default(),
         mover: Mover::new(io.remote.election),

@@ -182,6 +182,10 @@ impl HomeEvaluator {
                 self.group.transfer_leader(to).await;
                 return Err(Error::NoLeader);
             }
+            Internal::Expire { upto_ms } => {
+                self.lessor.pass_barrier(upto_ms);
+                return Ok(());
+            }
             Internal::CreateInitialSets => Ok(self.create_initial_sets(&mut notes)),
             Internal::AddFounder(member) => Ok(only_note(Note::MemberUpdate(member), &mut notes)),
             Internal::Fork(revision) => Ok(only_note(Note::fork(self.io.config.seed, revision), &mut notes)),

@@ -264,13 +264,8 @@ impl Inner {
                 continue;
             }
             let (state, count) = (self.streams.get_mut(&watcher.0).expect("an open stream"), picks.len());
-            // A response from the history has the store's revision in its header.
-            let revision = match id.stream {
-                None => batch.last,
-                Some(_) => state.barrier().unwrap_or_else(|| sources.engine.revision()),
-            };
             if state.barrier().is_none_or(|barrier| batch.last <= barrier)
-                && state.queue_at(watcher.1, batch, picks, revision)
+                && state.queue(watcher.1, batch, picks)
             {
                 events += count;
             } else {

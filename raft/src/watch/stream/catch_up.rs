@@ -49,7 +49,10 @@ impl WatchStream {
         if !self.is_replay {
             self.hub.sources.pressure.note_late_watcher();
         }
-        let turn = self.pacer.get_or_insert_with(|| (self.new_pacer)(self.is_replay)).turn().await;
+        let cursor = self.hub.lock().streams[&self.id].lagging.first();
+        let left = cursor.map(|(next, _)| self.hub.sources.engine.revision() - next);
+        let turn = self.pacer.get_or_insert_with(|| (self.new_pacer)(self.is_replay)).turn_with(left).await;
+        self.lanes.note_urgent();
         let are_many = self.hub.lock().streams[&self.id].lagging.len() > STEP_SCANS;
         let has_stepped = self.catch_up()?;
         drop(turn);
@@ -138,7 +141,7 @@ impl WatchStream {
                 match told {
                     history::Told::Changes(batch) => {
                         Counters::add(&self.hub.sources.counters.events, batch.changes.len() as u64);
-                        state.queue_copies(watch_id, batch, position, budget);
+                        state.queue_copies(watch_id, batch, budget);
                     }
                     history::Told::Large(change) => state.queue_large(watch_id, &change),
                 }

@@ -25,7 +25,7 @@ use super::large::EventPieces;
 use super::messages::{WatchAnswer, WatchCreate};
 use super::queue::{Manner, Queued, Watcher};
 use super::quota::WatchQuota;
-use crate::admission::Pacer;
+use crate::admission::{Lanes, Pacer};
 use crate::consensus::{Confirmation, Confirmer};
 use crate::eval::key_range;
 use crate::state::HistoryPoint;
@@ -38,6 +38,7 @@ const LATE_BYTES: usize = 1 << 20;
 pub struct WatchStream {
     hub: Arc<Hub>,
     confirmer: Confirmer,
+    lanes: Arc<Lanes>,
     /// Classifies a catch-up by `is_replay` and the policy of the moment.
     new_pacer: Box<dyn Fn(bool) -> Pacer + Send + Sync>,
     /// While watchers lag.
@@ -76,6 +77,7 @@ impl WatchStream {
     pub(crate) fn new(
         hub: Arc<Hub>,
         confirmer: Confirmer,
+        lanes: Arc<Lanes>,
         new_pacer: Box<dyn Fn(bool) -> Pacer + Send + Sync>,
     ) -> Self {
         let changed = Arc::new(Notify::new());
@@ -85,6 +87,7 @@ impl WatchStream {
         WatchStream {
             hub,
             confirmer,
+            lanes,
             new_pacer,
             pacer: None,
             is_replay: false,

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use super::WatchStream;
 use super::prefetch::PreviousPrefetch;
+use crate::admission::Pacer;
 use crate::state::KeyChange;
 use crate::types::request::KeyValue;
 use crate::types::{Counters, Error, Result};
@@ -106,6 +107,7 @@ impl WatchStream {
     /// A pair as it was before the compaction that there was when the watch began is left out, as in etcd. If a later
     /// compaction was quicker than the watcher, it ends: clients take a change without that pair for a new key.
     pub(super) fn give(&mut self, mut changes: Changes) -> Result<Option<WatchAnswer>> {
+        let _turn = self.pacer.as_ref().map(Pacer::follow_up);
         let (watch_id, manner, first) = (changes.watch_id, changes.manner, changes.told);
         let is_shared = !manner.prev_kv && changes.batch.encodings.are_wanted();
         let wants_all = changes.picks.len() == changes.batch.changes.len();
@@ -153,7 +155,8 @@ impl WatchStream {
         changes.told += filling.count;
         self.previous_prefetch.covered = self.previous_prefetch.covered.saturating_sub(filling.count);
         changes.bytes -= bytes;
-        let (revision, fragment) = end.map_or((changes.revision, false), |end| (end.revision, end.fragment));
+        let (revision, fragment) =
+            end.map_or((changes.batch.last, false), |end| (end.revision, end.fragment));
         let events = if is_shared {
             let places = if first == 0 && end.is_none() {
                 std::mem::take(&mut changes.picks)

@@ -21,7 +21,7 @@ fn words(text: &str) -> Vec<OsString> {
 fn load_with(args: &[OsString], env: &[(&str, &str)]) -> Result<Invocation, ConfigError> {
     let env: Vec<(OsString, OsString)> =
         env.iter().map(|(name, value)| (OsString::from(name), OsString::from(value))).collect();
-    load_on(args.iter().cloned(), env.into_iter(), super::Purpose::Serve, || {
+    load_on(args.iter().cloned(), env.into_iter(), super::Purpose::Serve, None, || {
         Some("10.0.0.7".parse().expect("an address"))
     })
 }

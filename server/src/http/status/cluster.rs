@@ -35,7 +35,7 @@ pub(super) async fn members_and_admission(State(Context { store, .. }): State<Co
             "name": stats.class.name(),
             "served": stats.served,
             "waiting": stats.waiting,
-            "shed": stats.shed,
+            "shed": stats.shed + stats.memory_limited,
             "rate_limited": stats.rate_limited,
         })
     });

@@ -18,7 +18,7 @@ use std::task::{Context, Poll, Wake, Waker};
 use parking_lot::Mutex;
 use tokio::task::yield_now;
 
-/// Frames after which a turn reads no more.
+/// Frames after which a turn reads no more, for each time slice that the connection gets.
 const TURN_FRAMES_MAX: usize = 256;
 /// Bytes after which a turn reads no more.
 const TURN_BYTES_MAX: usize = 256 * 1024;
@@ -33,6 +33,8 @@ pub(super) struct Intake(Arc<Mutex<State>>);
 struct State {
     /// An HTTP/2 frame or a request has arrived.
     has_greeted: bool,
+    /// Time slices in a round, beyond the first.
+    extra_slices: usize,
     /// Frames read in this turn.
     frames: usize,
     /// Bytes read in this turn.
@@ -56,13 +58,18 @@ impl Intake {
         }
     }
 
+    pub(super) fn set_slices(&self, slices: usize) {
+        self.0.lock().extra_slices = slices - 1;
+    }
+
     /// Ready if the connection may read now.
     pub(super) fn poll_ready(&self, context: &mut Context<'_>) -> Poll<()> {
         let mut state = self.0.lock();
         if state.queued >= QUEUED_MAX {
             state.reader = Some(context.waker().clone());
             Poll::Pending
-        } else if state.frames >= TURN_FRAMES_MAX || state.bytes >= TURN_BYTES_MAX {
+        } else if state.frames >= TURN_FRAMES_MAX * (1 + state.extra_slices) || state.bytes >= TURN_BYTES_MAX
+        {
             // Schedules the next turn after the runtime has polled the other sockets.
             state.is_yielding = true;
             drop(state);

@@ -27,6 +27,7 @@ mod streams;
 use std::convert::Infallible;
 use std::future::poll_fn;
 use std::pin::pin;
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::FutureExt as _;
@@ -51,7 +52,7 @@ use gather::{Gathered, Spare};
 use intake::Intake;
 use listener::Security;
 use pings::Guarded;
-use streams::Streams;
+use streams::{Streams, Urgency};
 
 /// Bytes that a client may send on one stream before it is told that they were read.
 const STREAM_WINDOW_BYTES: u32 = 1024 * 1024;
@@ -80,6 +81,7 @@ pub(super) struct Connections {
     keepalive_timeout: Duration,
     ping_min_time: Duration,
     spare: Spare,
+    urgency: Urgency,
     /// Raised while the connections are shed; see [`shed`].
     shedding: Option<Flag>,
 }
@@ -93,8 +95,14 @@ impl Connections {
             keepalive_timeout: listen.keepalive_timeout.unwrap_or(FOR_EVER),
             ping_min_time: listen.keepalive_min_time,
             spare: Spare::default(),
+            urgency: Arc::new(|| false),
             shedding: None,
         }
+    }
+
+    /// The same, for connections whose requests go to `store`.
+    pub(super) fn of_store(self, store: raft::Store) -> Self {
+        Connections { urgency: Arc::new(move || store.take_urgency()), ..self }
     }
 
     /// The same, for connections that are shed while `shedding` is raised.
@@ -103,8 +111,9 @@ impl Connections {
     }
 
     /// hyper's settings for one connection, with a new task for its streams.
-    fn builder(&self) -> auto::Builder<Streams> {
-        let mut builder = auto::Builder::new(Streams::spawn(&self.executor));
+    fn builder(&self, intake: &Intake) -> auto::Builder<Streams> {
+        let mut builder =
+            auto::Builder::new(Streams::spawn(&self.executor, self.urgency.clone(), intake.clone()));
         builder.http1().timer(TokioTimer::new()).header_read_timeout(HEADER_TIMEOUT);
         builder
             .http2()
@@ -196,7 +205,7 @@ impl Connections {
         F::Future: Send + 'static,
     {
         let Some((stream, shed)) = shed::Shed::admit(stream, self.shedding.clone()).await else { return };
-        let builder = self.builder();
+        let builder = self.builder(intake);
         let written = Gathered::new(stream, self.spare);
         let guarded = Guarded::new(written.clone(), self.ping_min_time, intake.clone());
         let exchange = half_close::Exchange::default();
@@ -236,13 +245,12 @@ impl Connections {
 
 #[cfg(test)]
 mod tests {
-    use std::sync::Arc;
     use std::sync::atomic::{AtomicUsize, Ordering};
 
     use tokio::io::AsyncWriteExt as _;
     use tokio::time::{Instant, timeout};
 
-    use super::streams::SLICE;
+    use super::streams::{SLICE, URGENT_SLICES};
     use super::*;
     use crate::descriptors::{Budget, Class};
     use crate::runtime::stream::Stream;
@@ -264,12 +272,13 @@ mod tests {
             keepalive_timeout: FOR_EVER,
             ping_min_time: Duration::ZERO,
             spare: Spare::default(),
+            urgency: Arc::new(|| false),
             shedding: None,
         }
     }
 
     /// Sends 50,000 requests at once, each of which keeps the thread for `work`, and observes until `count` have started.
-    async fn flood(work: Duration, count: usize) -> Peaks {
+    async fn flood(work: Duration, count: usize, is_urgent: bool) -> Peaks {
         let (mut client, server) = tokio::io::duplex(16 << 20);
         let mut sent = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0".to_vec();
         for n in 0..50_000u32 {
@@ -290,7 +299,11 @@ mod tests {
             }
         });
         let stopping = FlagPole::default();
-        tokio::spawn(connections().serve_stream(server, front, stopping.flag()));
+        tokio::spawn(Connections { urgency: Arc::new(move || is_urgent), ..connections() }.serve_stream(
+            server,
+            front,
+            stopping.flag(),
+        ));
         let observer = tokio::spawn(async move {
             let (mut peaks, mut before) = (Peaks::default(), [0, 0]);
             while before[1] < count {
@@ -308,15 +321,21 @@ mod tests {
 
     #[tokio::test]
     async fn a_flood_of_requests_is_read_no_faster_than_it_is_served() {
-        let peaks = flood(Duration::ZERO, 50_000).await;
+        let peaks = flood(Duration::ZERO, 50_000, false).await;
         // One read may have more than a thousand of these requests.
         assert!(peaks.accepted < 5000 && peaks.queued < 5000, "{peaks:?}");
     }
 
     #[tokio::test]
     async fn busy_streams_of_a_connection_share_one_time_slice() {
-        let peaks = flood(SLICE, 100).await;
+        let peaks = flood(SLICE, 100, false).await;
         assert!(peaks.started <= 2, "{peaks:?}");
+    }
+
+    #[tokio::test]
+    async fn a_connection_with_urgent_work_gets_several_slices() {
+        let peaks = flood(SLICE, 100, true).await;
+        assert!((URGENT_SLICES..=2 * URGENT_SLICES).contains(&peaks.started), "{peaks:?}");
     }
 
     #[tokio::test(start_paused = true)]

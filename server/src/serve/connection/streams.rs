@@ -3,6 +3,9 @@
 //! The runtime is fair to tasks. With a task for each stream, a connection with 10,000 busy streams would get 10,000 times the share of
 //! any other, and of raft. Here it gets one slice, and then every other task and socket has its turn.
 //!
+//! Equal slices would act before the classes of requests do: all heartbeats of a kube-apiserver share one connection. So a connection with
+//! [urgent work](raft::Store::take_urgency) gets several slices in a round.
+//!
 //! Does not know: how many streams are accepted, which is in `intake`.
 //!
 //! INVARIANTS
@@ -12,6 +15,7 @@
 use std::future::poll_fn;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::pin::Pin;
+use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
@@ -22,10 +26,17 @@ use tokio::sync::mpsc;
 use tokio::task::{coop, yield_now};
 use tokio::time::Instant;
 
+use super::intake::Intake;
 use crate::runtime::executor::Executor;
 
 /// Time after which a connection's task polls no further stream before it yields.
 pub(super) const SLICE: Duration = Duration::from_millis(1);
+
+/// Slices in a round, from urgent work until the end of the next round.
+pub(super) const URGENT_SLICES: usize = 8;
+
+/// Returns whether the shard has done urgent work since the last call.
+pub(super) type Urgency = Arc<dyn Fn() -> bool + Send + Sync>;
 
 type Stream = BoxFuture<'static, ()>;
 
@@ -35,9 +46,9 @@ pub(super) struct Streams(mpsc::UnboundedSender<Stream>);
 
 impl Streams {
     /// Starts the task. It ends once all clones of the result are dropped and all streams have ended.
-    pub(super) fn spawn(executor: &Executor) -> Streams {
+    pub(super) fn spawn(executor: &Executor, urgency: Urgency, intake: Intake) -> Streams {
         let (sender, accepted) = mpsc::unbounded_channel();
-        executor.spawn(Box::pin(run(accepted)));
+        executor.spawn(Box::pin(run(accepted, urgency, intake)));
         Streams(sender)
     }
 }
@@ -49,12 +60,14 @@ impl<F: Future<Output = ()> + Send + 'static> hyper::rt::Executor<F> for Streams
     }
 }
 
-async fn run(mut accepted: mpsc::UnboundedReceiver<Stream>) {
+async fn run(mut accepted: mpsc::UnboundedReceiver<Stream>, urgency: Urgency, intake: Intake) {
     let slice = Slice(Mutex::new(Instant::now()));
     let mut running = FuturesUnordered::new();
     let mut batch = Vec::new();
+    // Whether this round and the last one had urgent work, and the slices that this one has used up.
+    let (mut is_urgent, mut was_urgent, mut slices) = (false, false, 0);
     loop {
-        let is_done = poll_fn(|context| {
+        let mut run_slice = |context: &mut Context<'_>| {
             slice.begin();
             let is_closed = loop {
                 match accepted.poll_recv_many(context, &mut batch, usize::MAX) {
@@ -70,10 +83,30 @@ async fn run(mut accepted: mpsc::UnboundedReceiver<Stream>) {
                 }
             }
             if is_closed { Poll::Ready(true) } else { Poll::Pending }
+        };
+        let is_done = poll_fn(|context| {
+            // Work from before this poll was another task's.
+            urgency();
+            let polled = run_slice(context);
+            if urgency() && !std::mem::replace(&mut is_urgent, true) {
+                intake.set_slices(URGENT_SLICES);
+            }
+            let is_done = ready!(polled);
+            slices += 1;
+            if !is_done && (is_urgent || was_urgent) && slices < URGENT_SLICES {
+                // The tasks that are ready run in between, but not those that have used up their slices.
+                context.waker().wake_by_ref();
+                return Poll::Pending;
+            }
+            Poll::Ready(is_done)
         });
         if is_done.await {
             return;
         }
+        if was_urgent && !is_urgent {
+            intake.set_slices(1);
+        }
+        (is_urgent, was_urgent, slices) = (false, is_urgent, 0);
         // In a set of its own it is polled only when the runtime wakes it: a stream that becomes ready must not end the pause.
         FuturesUnordered::from_iter([yield_now()]).next().await;
     }
@@ -127,7 +160,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_stream_outlives_its_connection_and_the_panic_of_another() {
-        let streams = Streams::spawn(&Executor::default());
+        let streams = Streams::spawn(&Executor::default(), Arc::new(|| false), Intake::default());
         let ((resume, resumed), (finish, finished)) = (oneshot::channel(), oneshot::channel());
         streams.execute(async { finish.send(resumed.await).expect("the test waits") });
         streams.execute(async { panic!("intended") });

@@ -110,9 +110,9 @@ where
         }
         None => return storage.end().await.map(|()| End::Over),
     };
-    let (passwords, hashing) = Passwords::new(settings.auth.bcrypt_cost);
+    let (passwords, hashing) = Passwords::new(settings.auth.bcrypt_cost, store.shed_counter(None));
     let (checkpoints, copying) = Checkpoints::new(settings.data_dir.clone());
-    let (readers, reading) = Readers::new();
+    let (readers, reading) = Readers::new(store.shed_counter(Some(raft::policy::Method::Snapshot)));
     let (workers, decompressing) = Workers::new(host.spawners().len());
     let run_worker = |worker| host.run("keelson-unpack", Urgency::Behind, Box::pin(worker));
     // They end with the member, and only the host may wait for them.

@@ -42,7 +42,6 @@ use crate::http::{self, Access, Pages, View};
 use crate::logging::traces::Traces;
 use crate::metrics::Metrics;
 use crate::metrics::store::Facts;
-use crate::protocol::memory::RequestMemory;
 use crate::runtime::executor::Executor;
 use crate::settings::{ListenSettings, Settings};
 use crate::util::flag::{Flag, FlagPole};
@@ -61,8 +60,6 @@ pub struct Member {
     hashes: Arc<AskedHashes>,
     clients: Arc<Clients>,
     limits: Limits,
-    /// Set by the process if it has a memory limit.
-    pub(super) request_memory: Option<Arc<RequestMemory>>,
     request_timeout: Duration,
     pub(super) metrics: Arc<Metrics>,
     slow: Arc<Slow>,
@@ -115,7 +112,6 @@ impl Member {
                 max_request_bytes: settings.max_request_bytes,
                 quota_bytes: settings.quota_bytes,
             },
-            request_memory: None,
             request_timeout: settings.request_timeout(),
             slow: Arc::new(Slow {
                 limits: settings.observation.slow,
@@ -129,7 +125,7 @@ impl Member {
             shedding: shedding.flag(),
             health: HealthReporter::new(),
             executor: Executor::default(),
-            connections: Connections::new(&settings.listen, Executor::default()),
+            connections: Connections::new(&settings.listen, Executor::default()).of_store(store.clone()),
             access: Arc::new(settings.listen.access.clone()),
             pages: Pages {
                 has_gateway: settings.listen.has_gateway,
@@ -200,7 +196,8 @@ impl Member {
     pub(super) fn new_shard(&self, listen: &ListenSettings, executor: Executor) -> Member {
         let (store, task) = self.store.new_shard();
         executor.spawn(Box::pin(task));
-        Member { store, connections: Connections::new(listen, executor.clone()), executor, ..self.clone() }
+        let connections = Connections::new(listen, executor.clone()).of_store(store.clone());
+        Member { store, connections, executor, ..self.clone() }
     }
 
     /// What serves clients' connections in this runtime.
@@ -216,7 +213,6 @@ impl Member {
                 session: None,
                 registration: Arc::default(),
                 watches: crate::protocol::limits::watch_quota(),
-                memory: None,
                 in_use: None,
             },
             stopping: self.stopping.clone(),
@@ -263,7 +259,6 @@ impl Member {
             metrics_of_calls: Arc::clone(&self.metrics),
             slow: Arc::clone(&self.slow),
             traces: self.traces.clone(),
-            memory: self.request_memory.clone(),
             services: Services::new(context),
             health: HealthServer::new(HealthService::from_health_reporter(self.health.clone()))
                 .accept_compressed(CompressionEncoding::Gzip)

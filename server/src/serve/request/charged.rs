@@ -1,4 +1,4 @@
-//! Charges a gRPC request to the memory budget as soon as its length is known, before it is buffered.
+//! Charges a gRPC request to the memory budget as soon as its length is known, before it is buffered or decompressed.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -6,47 +6,66 @@ use std::task::{Context, Poll, ready};
 
 use bytes::Bytes;
 use http_body::{Body, Frame};
+use raft::MemoryCharge;
 use smallvec::SmallVec;
 use tower::BoxError;
 
 use super::tap::Source;
-use crate::protocol::memory::Charge;
+use crate::protocol::error::status;
 
 /// Precedes a message: whether it is compressed, and its length.
 const PREFIX_BYTES: usize = 5;
 /// An estimate for a request's stream, headers and futures.
 const OVERHEAD_BYTES: usize = 8 * 1024;
-/// The highest compression ratio of gzip.
-const GZIP_RATIO_MAX: usize = 1032;
 
 /// The body of a call with one request. It fails if that does not fit the budget.
 pub(super) struct Charged {
     body: Source,
     /// Shared with the response's future, since the message outlives the body.
-    charge: Arc<Charge>,
-    message_bytes_max: usize,
+    charge: Arc<MemoryCharge>,
+    meter: Meter,
+}
+
+/// Finds a message's lengths in its frames.
+#[derive(Default)]
+struct Meter {
+    /// The decoder rejects a longer message, with an error that tells the client not to retry.
+    bytes_max: usize,
     prefix: SmallVec<[u8; PREFIX_BYTES]>,
+    /// Bytes of a compressed message that are still to come.
+    compressed_left: usize,
+    /// Its last four bytes so far. gzip ends with the original length, which the decoder verifies.
+    trailer: u32,
 }
 
 impl Charged {
-    pub(super) fn wrap(body: Source, charge: Arc<Charge>, message_bytes_max: usize) -> Source {
-        Source::Boxed(tonic::body::Body::new(Charged {
-            body,
-            charge,
-            message_bytes_max,
-            prefix: SmallVec::new(),
-        }))
+    pub(super) fn wrap(body: Source, charge: Arc<MemoryCharge>, bytes_max: usize) -> Source {
+        let meter = Meter { bytes_max, ..Meter::default() };
+        Source::Boxed(tonic::body::Body::new(Charged { body, charge, meter }))
     }
+}
 
-    /// The memory that the message needs, if `data` completes its prefix.
-    fn announced_bytes(&mut self, data: &[u8]) -> Option<usize> {
-        let missing = PREFIX_BYTES - self.prefix.len();
-        self.prefix.extend_from_slice(&data[..missing.min(data.len())]);
-        let [compressed, len @ ..] = *self.prefix.first_chunk::<PREFIX_BYTES>().filter(|_| missing > 0)?;
-        // The decoder rejects a longer one, with an error that tells the client not to retry.
-        let len = Some(u32::from_be_bytes(len) as usize).filter(|len| *len <= self.message_bytes_max)?;
-        let ratio = if compressed == 0 { 1 } else { GZIP_RATIO_MAX };
-        Some(len.saturating_mul(ratio).min(self.message_bytes_max))
+impl Meter {
+    /// The further memory that the message needs, by its next `data`.
+    fn measure(&mut self, data: &[u8]) -> usize {
+        let (head, rest) = data.split_at((PREFIX_BYTES - self.prefix.len()).min(data.len()));
+        self.prefix.extend_from_slice(head);
+        let mut bytes = 0;
+        if let Some(&[compressed, a, b, c, d]) = self.prefix.first_chunk().filter(|_| !head.is_empty())
+            && let len = u32::from_be_bytes([a, b, c, d]) as usize
+            && len <= self.bytes_max
+        {
+            (bytes, self.compressed_left) = (OVERHEAD_BYTES + len, if compressed == 0 { 0 } else { len });
+        }
+        let compressed = &rest[..rest.len().min(self.compressed_left)];
+        for byte in &compressed[compressed.len().saturating_sub(4)..] {
+            self.trailer = self.trailer >> 8 | u32::from(*byte) << 24;
+        }
+        self.compressed_left -= compressed.len();
+        if self.compressed_left == 0 && !compressed.is_empty() {
+            bytes += (self.trailer as usize).min(self.bytes_max);
+        }
+        bytes
     }
 }
 
@@ -59,8 +78,10 @@ impl Body for Charged {
         context: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, BoxError>>> {
         let frame = ready!(self.body.poll_frame(context)?);
-        if let Some(bytes) = frame.as_ref().and_then(|frame| self.announced_bytes(frame.data_ref()?)) {
-            self.charge.add(OVERHEAD_BYTES + bytes)?;
+        if let Some(bytes @ 1..) =
+            frame.as_ref().and_then(Frame::data_ref).map(|data| self.meter.measure(data))
+        {
+            self.charge.add(bytes).map_err(|error| status(&error))?;
         }
         Poll::Ready(frame.map(Ok))
     }
@@ -70,31 +91,21 @@ impl Body for Charged {
     }
 }
 
-#[cfg(test)]
-mod tests {
-    use http_body_util::{BodyExt as _, StreamBody};
-
-    use super::super::tap::Noted;
-    use super::*;
-    use crate::protocol::memory::RequestMemory;
-
-    #[tokio::test]
-    async fn the_announced_length_is_charged_once_however_it_is_framed() {
-        for (compressed, len, passes, why) in [
-            (0, 2000u32, true, "it just fits"),
-            (0, 2001, false, "it does not"),
-            (1, 2, false, "it may expand"),
-            (0, 5001, true, "left to the decoder"),
-        ] {
-            let sent = [&[compressed][..], &len.to_be_bytes(), b"message"].concat();
-            for size in [1, 3, 100] {
-                let frame = |data| Ok::<_, BoxError>(Frame::data(Bytes::copy_from_slice(data)));
-                let frames: Vec<_> = sent.chunks(size).map(frame).collect();
-                let body = tonic::body::Body::new(StreamBody::new(futures_util::stream::iter(frames)));
-                let charge = RequestMemory::new(OVERHEAD_BYTES + 2000).account().charge();
-                let body = Noted::new(Charged::wrap(Source::Boxed(body), Arc::new(charge), 5000), None, None);
-                assert_eq!(body.collect().await.is_ok(), passes, "{why}, in frames of {size}");
-            }
+#[test]
+fn a_message_is_charged_its_real_size_however_it_is_framed() {
+    use std::io::Read as _;
+    let mut gzip = Vec::new();
+    flate2::read::GzEncoder::new(&[7; 4000][..], flate2::Compression::fast()).read_to_end(&mut gzip).unwrap();
+    for (compressed, message, want, why) in [
+        (0, vec![7; 2000], OVERHEAD_BYTES + 2000, "plain"),
+        (1, gzip.clone(), OVERHEAD_BYTES + gzip.len() + 4000, "in both forms"),
+        (0, vec![7; 5001], 0, "left to the decoder"),
+    ] {
+        let sent = [&[compressed][..], &(message.len() as u32).to_be_bytes(), &message, b"more"].concat();
+        for size in [1, 3, 10_000] {
+            let mut meter = Meter { bytes_max: 5000, ..Meter::default() };
+            let bytes: usize = sent.chunks(size).map(|data| meter.measure(data)).sum();
+            assert_eq!(bytes, want, "{why}, in frames of {size}");
         }
     }
 }

@@ -17,7 +17,7 @@ use hyper::body::Incoming;
 use parking_lot::Mutex;
 use raft::auth::Caller;
 use raft::policy::Client;
-use raft::{Registration, Store, WatchQuota};
+use raft::{MemoryCharge, Registration, Store, WatchQuota};
 use tokio::sync::oneshot;
 use tonic::Status;
 use tonic::body::Body;
@@ -45,7 +45,6 @@ use crate::metrics::Metrics;
 use crate::metrics::grpc::Method;
 use crate::peers;
 use crate::protocol::error::{Refusal, left_behind, status, worded_by_tonic};
-use crate::protocol::memory::{Account, Charge, RequestMemory};
 use crate::runtime::executor::Executor;
 use crate::tls::Session;
 use crate::util::flag::Flag;
@@ -100,8 +99,6 @@ pub(crate) struct Parts {
     pub(crate) store: Store,
     pub(crate) logins: Arc<Logins>,
     pub(crate) clients: Arc<Clients>,
-    /// `None` without a memory limit.
-    pub(crate) memory: Option<Arc<RequestMemory>>,
     /// Raised while the member sheds its clients.
     pub(crate) shedding: Flag,
 }
@@ -135,8 +132,6 @@ pub(crate) struct Front {
     pub(crate) registration: Arc<OnceLock<Registration>>,
     /// Shared by all watch streams of the connection.
     pub(crate) watches: WatchQuota,
-    /// The connection's use of [`Parts::memory`].
-    pub(crate) memory: Option<Arc<Account>>,
     /// Dropped with the last clone: the connection is then no longer in use, nor a WebSocket that it became.
     #[expect(dead_code, reason = "only its end is of interest")]
     pub(crate) in_use: Option<Arc<oneshot::Sender<Infallible>>>,
@@ -223,8 +218,8 @@ impl Front {
             traced.asks(kept.as_ref());
         }
         let audit = method.and_then(|method| Audit::begin(method, self.remote, kept.as_ref()));
-        let account = self.memory.as_ref().filter(|_| method.is_none_or(|method| method.has_one_request()));
-        let charge = account.map(|account| Arc::new(account.charge()));
+        let charge = self.parts.store.charge_request(self.client);
+        let charge = charge.filter(|_| method.is_none_or(|method| method.has_one_request())).map(Arc::new);
         if let Some(charge) = &charge {
             let bytes_max = self.parts.services.message_bytes_max();
             request = request.map(|body| Charged::wrap(body, Arc::clone(charge), bytes_max));
@@ -371,7 +366,10 @@ impl Front {
         let certified = Credentials::of(&HeaderMap::new(), self.session.as_ref());
         gateway::Calls {
             message_bytes_max: self.parts.services.message_bytes_max(),
-            memory: self.memory.clone(),
+            charge: {
+                let (store, client) = (self.parts.store.clone(), self.client);
+                Arc::new(move || store.charge_request(client))
+            },
             readers: self.parts.services.readers(),
             loses_name: certified.certified().is_some() && self.parts.store.has_auth(),
             executor: self.parts.executor.clone(),
@@ -398,7 +396,7 @@ pub(crate) struct Answering {
     traced: Option<Traced>,
     deadline: Option<Deadline>,
     /// The request's memory, held until the response begins.
-    charge: Option<Arc<Charge>>,
+    charge: Option<Arc<MemoryCharge>>,
 }
 
 impl Answering {

@@ -1,7 +1,6 @@
 //! What happens to the process and the data directory before the store opens. It knows no client connections.
 //!
 //! * `mlock`: keeps memory out of swap; `notify`: reports progress and readiness to the service manager.
-//! * `memory`: divides the cgroup's memory limit.
 //! * `conversion`: converts a data directory of format 1.
 //! * `first_start`: which cluster restored or imported data starts as.
 //! * `sets`: the replica sets of a new cluster.
@@ -12,7 +11,6 @@
 pub(super) mod auto_join;
 pub(super) mod conversion;
 pub(super) mod first_start;
-pub(super) mod memory;
 pub(super) mod mlock;
 pub(super) mod notify;
 mod polling;

@@ -234,6 +234,7 @@ impl Case<'_> {
 pub struct Judge {
     options: Options,
     noise: Option<Noise>,
+    checks_headers: bool,
     /// What carries over from the last window; `None` before the first.
     carried: Option<Carried>,
     judged: Judged,
@@ -254,12 +255,18 @@ impl Judge {
     /// Before the first window.
     #[must_use]
     pub fn new(options: Options) -> Judge {
-        Judge { options, noise: None, carried: None, judged: Judged::new() }
+        Judge { options, noise: None, checks_headers: false, carried: None, judged: Judged::new() }
     }
 
     /// The same for a noisy world, which has one window.
     pub fn with_noise(self, noise: Option<Noise>) -> Judge {
         Judge { noise, ..self }
+    }
+
+    /// The same, also checking that a watch can resume after the header of any complete event response.
+    #[must_use]
+    pub fn with_watch_headers(self) -> Judge {
+        Judge { checks_headers: true, ..self }
     }
 
     /// Every guarantee that the next window violates.
@@ -295,7 +302,7 @@ impl Judge {
         violations.extend(answers::answers(&case, &model, &replayed));
         violations.extend(counts::counts(&case));
         violations.extend(compaction::requests(&case));
-        violations.extend(watch::check(&case, &model));
+        violations.extend(watch::check(&case, &model, self.checks_headers));
         violations.extend(leases::early::early(&case, &replayed, &sightings));
         violations.extend(leases::kept::kept(&case, &replayed, &sightings));
         violations.extend(leases::forever::forever(&case, &sightings));

@@ -3,12 +3,13 @@
 //! The members restart on what the faults have left, with default limits and policies: the tiny ones of the plan reject and serialize
 //! requests on purpose. Once all serve, the `faults` begin, and an `administrator` may act. The `topology` says which members must still
 //! serve. When all that has settled, the `clients` are timed.
-//! With replica sets, the `layout` decides which set has which of their keys.
+//! With replica sets, the `layout` decides which set has which of their keys. `lease_time` is a phase of its own, before this one.
 
 mod administrator;
 mod clients;
 mod faults;
 mod layout;
+mod lease_time;
 mod plan;
 mod topology;
 
@@ -32,6 +33,7 @@ use crate::settings;
 use clients::{Clients, Stage};
 use faults::Faults;
 pub(super) use layout::Layout;
+pub(super) use lease_time::LeasePhase;
 pub(super) use plan::Phase;
 pub use plan::Scenario;
 use plan::{Burst, LastingFault};

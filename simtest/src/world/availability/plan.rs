@@ -2,6 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
+use super::lease_time::LeasePhase;
 use super::topology::Topology;
 use crate::world::dice::Dice;
 use crate::world::plan::Times;
@@ -18,6 +19,8 @@ pub struct Scenario {
     #[serde(flatten)]
     pub plan: Plan,
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(in crate::world) lease_time: Option<LeasePhase>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(in crate::world) availability: Option<Phase>,
     /// The rounds of a repair world, which replace the plan's clients.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -28,7 +31,13 @@ impl Scenario {
     /// `plan` with the phase that its seed draws. There is none after a disk has ignored syncs.
     #[must_use]
     pub fn new(plan: Plan) -> Scenario {
-        Scenario { availability: allows_phase(&plan).then(|| Phase::new(&plan)), repair: None, plan }
+        let lease_time = LeasePhase::draw(&plan).filter(|_| allows_phase(&plan));
+        Scenario {
+            lease_time,
+            availability: allows_phase(&plan).then(|| Phase::new(&plan)),
+            repair: None,
+            plan,
+        }
     }
 
     /// # Errors
@@ -36,6 +45,11 @@ impl Scenario {
     pub fn check(&self) -> Result<(), String> {
         if let Some(rounds) = &self.repair {
             return check_rounds(self, rounds);
+        }
+        if self.lease_time.as_ref().is_some_and(|phase| !phase.is_valid() || !allows_phase(&self.plan)) {
+            return Err(format!(
+                "invalid `lease_time`: it needs `min_ms` <= `max_ms` <= {DELAY_MS_MAX}, and no `lies_from_ms`"
+            ));
         }
         let Some(phase) = &self.availability else { return Ok(()) };
         let problem = if !allows_phase(&self.plan) {
@@ -62,7 +76,7 @@ impl Scenario {
     }
 }
 
-const DELAY_MS_MAX: u64 = 10_000;
+pub(super) const DELAY_MS_MAX: u64 = 10_000;
 /// When the fault and the cuts begin, in the time of the actions.
 pub(super) const FAULT_AT_MS: u64 = 300;
 

@@ -68,12 +68,13 @@ pub(crate) struct InFlight<P> {
     /// Including those in its cut.
     pub(crate) requests: usize,
     pub(crate) revision: i64,
+    pub(crate) lease_time_ms: u64,
     /// The leases that it attaches keys to, or detaches keys from.
     pub(crate) attaches: BTreeSet<i64>,
 }
 
 impl<P> InFlight<P> {
-    fn is_busy(&self) -> bool {
+    pub(crate) fn is_busy(&self) -> bool {
         self.requests >= BUSY_REQUESTS
     }
 }
@@ -119,11 +120,9 @@ impl<P> Batcher<P> {
         self.in_flight.front_mut().map(|batch| &mut batch.proposed)
     }
 
-    /// The oldest batch has been applied. Returns its revision, and whether a pause may follow.
-    pub(crate) fn applied(&mut self, now: Instant) -> (i64, bool) {
-        let applied = self.in_flight.pop_front().expect("it was awaited");
-        self.pipeline.applied(now);
-        (applied.revision, applied.is_busy() && self.in_flight.is_empty())
+    /// The oldest batch has been applied. Returns it, with the time since its proposal.
+    pub(crate) fn applied(&mut self, now: Instant) -> (InFlight<P>, Duration) {
+        (self.in_flight.pop_front().expect("it was awaited"), self.pipeline.applied(now))
     }
 
     /// Leadership or a proposal is lost.
@@ -275,7 +274,7 @@ mod tests {
     fn a_pause_is_bounded_and_holds_the_cut_until_all_groups_have_committed() {
         let start = Instant::now();
         let (mut batcher, now) = (behind(8, start), start + Duration::from_secs(1));
-        assert_eq!(batcher.applied(now), (7, true));
+        assert!(batcher.applied(now).0.is_busy());
         batcher.start_pause(3, true, now);
         assert_eq!(batcher.paused_until(), Some(now + LOADED_PAUSE_MAX));
         for has_all in [false, true] {

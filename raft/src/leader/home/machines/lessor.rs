@@ -4,7 +4,11 @@
 //! Leases that need the same groups share a queue. Of each queue [`RUNNING_MAX`] are revoked at a time, and none while one of its
 //! groups is silent.
 //!
-//! Requests come before expiries. Under steady load a request is always waiting, so expiries get one batch after [`EXPIRY_DELAY_MAX`].
+//! A lease expires only after the renewals that reached the leader before its deadline. So expiry takes a ROUND:
+//!
+//! 1. A batch commits a lease time at or past the deadline, which shows that renewals can commit.
+//! 2. [`GRACE`] passes, or more after an outage, in which renewals get from the sockets to the evaluator's queue.
+//! 3. A barrier passes through that queue. The leases that are still due at that lease time are revoked.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
@@ -14,14 +18,13 @@ use rand::rngs::SmallRng;
 use rand::{Rng as _, SeedableRng as _};
 use tokio::time::Instant;
 
+use crate::replica::LEASE_TIME_EVERY;
 use crate::state::{ExpiringLeases, Leases, TTL_SECONDS_MAX};
 use crate::types::request::LeaseGrant;
 use crate::types::{Error, Result};
 
-/// While there are leases, lease time is recorded at least this often: a crash loses at most so much of it.
-const LEASE_TIME_EVERY: Duration = Duration::from_secs(1);
-/// How long requests may take every batch while a lease has expired.
-const EXPIRY_DELAY_MAX: Duration = Duration::from_millis(100);
+/// The time for a renewal to get from a socket to the evaluator's queue.
+const GRACE: Duration = Duration::from_millis(100);
 /// Each running revocation repeats its lock requests until it times out.
 const RUNNING_MAX: usize = 64;
 
@@ -32,8 +35,7 @@ pub(super) type Needed = BTreeSet<GroupId>;
 pub(crate) struct Lessor {
     /// An expired lease is suspended here while its revocation waits.
     leases: ExpiringLeases,
-    /// Since when an expired lease has waited for a batch.
-    due_since: Option<Instant>,
+    expiry: Expiry,
     ttl_seconds_min: i64,
     random: SmallRng,
     queues: BTreeMap<Needed, Queue>,
@@ -46,10 +48,23 @@ pub(crate) struct Lessor {
 pub(crate) struct LeaseWork {
     /// When the first lease expires, or lease time must be recorded.
     pub(crate) batch_at: Option<Instant>,
-    /// Whether that batch comes before waiting requests.
-    pub(crate) is_urgent: bool,
-    /// When [`Lessor::next_work`] must be called again, if that is within [`LEASE_TIME_EVERY`].
-    pub(crate) scan_at: Option<Instant>,
+    /// The lease time of a barrier that must be queued now, for [`Lessor::pass_barrier`].
+    pub(crate) barrier_ms: Option<u64>,
+    /// When [`Lessor::next_work`] must be called again, if that is within [`LEASE_TIME_EVERY`] or a round waits for it.
+    pub(crate) wake_at: Option<Instant>,
+}
+
+/// The lease times that have reached each step of a round, in descending order.
+#[derive(Default)]
+struct Expiry {
+    proposed_ms: u64,
+    applied_ms: u64,
+    /// With the end of its grace.
+    waiting: Option<(u64, Instant)>,
+    queued_ms: u64,
+    expired_ms: u64,
+    /// No grace ends before this.
+    held_until: Option<Instant>,
 }
 
 #[derive(Default)]
@@ -61,10 +76,10 @@ struct Queue {
 
 impl Lessor {
     pub(crate) fn new(ttl_seconds_min: i64, seed: u64) -> Lessor {
-        let (due_since, queues, running, silent) = Default::default();
+        let (expiry, queues, running, silent) = Default::default();
         let leases = ExpiringLeases::new(Leases::default());
         let random = SmallRng::seed_from_u64(seed ^ 0x6c65_6173_6573);
-        Lessor { leases, due_since, ttl_seconds_min, random, queues, running, silent }
+        Lessor { leases, expiry, ttl_seconds_min, random, queues, running, silent }
     }
 
     /// Takes over the applied leases. Revocations go on after a fence within a term.
@@ -74,7 +89,7 @@ impl Lessor {
 
     /// Leadership or a proposal is lost.
     pub(crate) fn reset(&mut self) {
-        (self.due_since, self.queues, self.running, self.silent) = Default::default();
+        (self.expiry, self.queues, self.running, self.silent) = Default::default();
     }
 
     pub(crate) fn exists(&self, id: i64) -> bool {
@@ -107,7 +122,7 @@ impl Lessor {
         self.leases.end(id);
     }
 
-    /// Takes a step of the scan for expiring leases, if one is due. `now` is called only if there are leases.
+    /// Advances the round, and the scan for expiring leases. `now` is called only if there are leases.
     pub(crate) fn next_work(
         &mut self,
         last_proposal: Instant,
@@ -121,24 +136,50 @@ impl Lessor {
         self.leases.scan_step(now_ms);
         let left = |until_ms: u64| Duration::from_millis(until_ms.saturating_sub(now_ms));
         let deadline = self.leases.next_deadline().filter(|_| !is_expiry_paused);
-        let expires = deadline.map(|(deadline_ms, _)| now + left(deadline_ms));
-        self.due_since = (expires == Some(now)).then(|| self.due_since.unwrap_or(now));
-        let (record, scan) = (last_proposal + LEASE_TIME_EVERY, left(self.leases.next_scan_ms()));
+        let (mut batch_at, scan) = (last_proposal + LEASE_TIME_EVERY, left(self.leases.next_scan_ms()));
+        let expiry = &mut self.expiry;
+        match deadline.map(|(deadline_ms, _)| deadline_ms) {
+            Some(ms) if ms <= expiry.expired_ms => batch_at = now,
+            Some(ms) if ms <= expiry.queued_ms => {}
+            Some(ms) if ms <= expiry.applied_ms => {
+                _ = expiry.waiting.get_or_insert((expiry.applied_ms, now + GRACE))
+            }
+            Some(ms) if ms > expiry.proposed_ms => batch_at = batch_at.min(now + left(ms)),
+            _ => {}
+        }
+        let grace_end = expiry.waiting.and_then(|(_, end)| expiry.held_until.max(Some(end)));
+        let barrier_ms = expiry.waiting.take_if(|_| grace_end <= Some(now)).map(|(ms, _)| ms);
+        expiry.queued_ms = barrier_ms.unwrap_or(expiry.queued_ms);
+        let scan_at = (scan <= LEASE_TIME_EVERY).then(|| now + scan);
         LeaseWork {
-            batch_at: Some(self.due_since.or(expires).map_or(record, |expires| record.min(expires))),
-            is_urgent: self.due_since.is_some_and(|since| last_proposal >= since + EXPIRY_DELAY_MAX),
-            scan_at: (scan <= LEASE_TIME_EVERY).then(|| now + scan),
+            batch_at: Some(batch_at),
+            barrier_ms,
+            wake_at: scan_at.into_iter().chain(grace_end).min(),
         }
     }
 
-    /// Expiries get a batch now.
-    pub(crate) fn begin_expiries(&mut self) {
-        self.due_since = None;
+    pub(crate) fn note_proposed(&mut self, lease_time_ms: u64) {
+        self.expiry.proposed_ms = lease_time_ms;
+    }
+
+    pub(crate) fn note_applied(&mut self, lease_time_ms: u64) {
+        self.expiry.applied_ms = lease_time_ms;
+    }
+
+    /// Extends the grace after an outage.
+    pub(crate) fn hold_expiries(&mut self, until: Instant) {
+        self.expiry.held_until = Some(until);
+    }
+
+    /// All renewals that arrived before lease time `upto_ms` have been evaluated. A barrier from before a reset does not count.
+    pub(crate) fn pass_barrier(&mut self, upto_ms: u64) {
+        self.expiry.expired_ms = upto_ms.min(self.expiry.queued_ms);
     }
 
     /// The next lease to revoke or suspend.
-    pub(crate) fn expired(&self, now_ms: u64) -> Option<i64> {
-        self.leases.next_deadline().filter(|(deadline_ms, _)| *deadline_ms <= now_ms).map(|(_, id)| id)
+    pub(crate) fn expired(&self) -> Option<i64> {
+        let (deadline_ms, id) = self.leases.next_deadline()?;
+        (deadline_ms <= self.expiry.expired_ms).then_some(id)
     }
 
     /// The revocation of an expired lease runs or is queued.
@@ -201,7 +242,16 @@ mod tests {
             let next = lessor.next_work(now, is_paused, || (now_ms, now));
             assert_eq!(next.batch_at, Some(now + Duration::from_millis(wait_ms)));
         }
-        assert_eq!((lessor.expired(2499), lessor.expired(2500)), (None, Some(granted.id)));
+        let barrier = |lessor: &mut Lessor, graces| {
+            lessor.next_work(now, false, || (9000, now + GRACE * graces)).barrier_ms
+        };
+        lessor.note_applied(2499);
+        assert_eq!([0, 1].map(|graces| barrier(&mut lessor, graces)), [None; 2], "no commit has passed it");
+        lessor.note_applied(2500);
+        assert_eq!([2, 3, 4].map(|graces| barrier(&mut lessor, graces)), [None, Some(2500), None]);
+        assert_eq!(lessor.expired(), None, "a renewal may be queued");
+        lessor.pass_barrier(2500);
+        assert_eq!(lessor.expired(), Some(granted.id));
     }
 
     #[test]
@@ -214,12 +264,15 @@ mod tests {
         }
         assert!(lessor.admit(-1, [1].into()), "group 2 may be the unavailable one");
         lessor.resume();
-        assert_eq!(lessor.expired(5_000), None, "no room");
+        lessor.expiry.expired_ms = 5_999;
+        assert_eq!(lessor.expired(), None, "no room");
         lessor.renew(first_queued, 5_000);
         lessor.finish(1);
         lessor.end(1);
-        assert_eq!(lessor.expired(5_000), Some(first_queued + 1), "one that was not renewed is due");
+        assert_eq!(lessor.expired(), Some(first_queued + 1), "one that was not renewed is due");
         lessor.end(first_queued + 1);
-        assert_eq!((lessor.expired(5_999), lessor.expired(6_000)), (None, Some(first_queued)));
+        assert_eq!(lessor.expired(), None);
+        lessor.expiry.expired_ms = 6_000;
+        assert_eq!(lessor.expired(), Some(first_queued));
     }
 }

@@ -1,14 +1,13 @@
 //! Which work the home evaluator does next: of the kinds that can run, the one that ran longest ago.
 //!
-//! INVARIANT: while a kind can run, no other kind is chosen over it twice. The one exception is lease work, which lets requests go first
-//! until the lessor makes it urgent: they may be renewals.
+//! INVARIANT: while a kind can run, no other kind is chosen over it twice.
 
 use tokio::time::Instant;
 
 /// A kind of work.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Work {
-    /// The periodic check of the quorum and the inbox.
+    /// The periodic check of the inbox and of stalled transactions.
     Check,
     /// Sending the lock requests of transactions over several groups.
     Locks,
@@ -51,7 +50,6 @@ impl Work {
 pub(crate) struct Agenda {
     /// Whether a batch may be proposed.
     pub(crate) has_room: bool,
-    pub(crate) are_leases_urgent: bool,
     /// When the agenda changes without an event.
     pub(crate) changes_at: Option<Instant>,
     due: [bool; Work::ALL.len()],
@@ -82,9 +80,7 @@ impl Agenda {
     }
 
     fn can_run(&self, work: Work) -> bool {
-        self.due[work as usize]
-            && (self.has_room || !work.proposes())
-            && (work != Work::Leases || self.are_leases_urgent || !self.due[Work::Requests as usize])
+        self.due[work as usize] && (self.has_room || !work.proposes())
     }
 }
 
@@ -122,7 +118,7 @@ mod tests {
             let due = Vec::from_iter(Work::ALL.into_iter().filter(|work| set >> *work as usize & 1 == 1));
             let mut passed_over = [0; Work::ALL.len()];
             for step in 0..60 {
-                let mut agenda = Agenda { are_leases_urgent: true, ..Agenda::new(step % room_every == 0) };
+                let mut agenda = Agenda::new(step % room_every == 0);
                 due.iter().for_each(|work| agenda.add_if(*work, true));
                 if let Some(work) = scheduler.choose(&agenda) {
                     assert!(
@@ -137,22 +133,6 @@ mod tests {
                     assert!(passed_over[*work as usize] <= due.len(), "{work:?} starves among {due:?}");
                 }
             }
-        }
-    }
-
-    #[test]
-    fn leases_wait_only_for_requests_and_only_until_they_are_urgent() {
-        for (rival, are_leases_urgent, want) in [
-            (Work::Requests, false, Work::Requests),
-            (Work::Requests, true, Work::Leases),
-            (Work::Decisions, false, Work::Leases),
-        ] {
-            let (mut scheduler, mut agenda) =
-                (Scheduler::new(), Agenda { are_leases_urgent, ..Agenda::new(true) });
-            scheduler.note_run(rival);
-            agenda.add_if(rival, true);
-            agenda.add_if(Work::Leases, true);
-            assert_eq!(scheduler.choose(&agenda), Some(want), "{agenda:?}");
         }
     }
 

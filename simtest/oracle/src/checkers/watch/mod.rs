@@ -7,6 +7,7 @@ pub(crate) mod atomic;
 pub(crate) mod bookmarkable;
 pub(crate) mod complete;
 pub(crate) mod created;
+pub(crate) mod headers;
 pub(crate) mod ordered;
 pub(crate) mod prev_kv;
 pub(crate) mod progress;
@@ -209,7 +210,7 @@ impl<'a> Watch<'a> {
 }
 
 /// Every guarantee of a watch.
-pub(crate) fn check(case: &Case<'_>, model: &Model) -> Vec<Violation> {
+pub(crate) fn check(case: &Case<'_>, model: &Model, checks_headers: bool) -> Vec<Violation> {
     let (watches, strays) = take_apart(case.history);
     let mut violations = created::strays(case, &strays);
     for watch in &watches {
@@ -222,6 +223,7 @@ pub(crate) fn check(case: &Case<'_>, model: &Model) -> Vec<Violation> {
         violations.extend(complete::complete(case, model, watch));
         violations.extend(prev_kv::prev_kv(case, model, watch));
         violations.extend(progress::progress(case, watch));
+        violations.extend(checks_headers.then(|| headers::headers(case, model, watch)).flatten());
     }
     violations.extend(resumable::resumable(case, model, &watches));
     violations.extend(bookmarkable::bookmarkable(case, model, &watches));

@@ -1,10 +1,11 @@
-//! How well a member could lead, as it reports to its peers. `cluster::fitness` assesses that.
+//! How well a member could lead, as it reports to its peers. `fitness` assesses that.
 //!
 //! A response is a [`Reachability`] followed by [`Details`]. Earlier releases send and read only the former. Every [`Handicap`] is therefore
 //! part of its one penalty: all members rank candidates alike, and never pass a group back and forth.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -42,7 +43,7 @@ pub(crate) struct Details {
 /// The reasons against a member as a leader, the gravest first.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct Handicap {
-    /// Its disk is stalled, or it reaches no majority of its set.
+    /// It is stopping, its disk is stalled, or it reaches no majority of its set.
     pub(crate) cannot_lead: bool,
     /// It does not hear the home leader, so its group's writes would get no revisions.
     pub(crate) lacks_home: bool,
@@ -62,6 +63,10 @@ pub(crate) struct Fitness {
     pub(crate) lost_sets: usize,
     /// Whether its disk or a missing link makes it apply entries later than its peers.
     pub(crate) lags: bool,
+    /// Its disk is much slower than those of a majority now.
+    pub(crate) is_slow: bool,
+    /// Its sync is stalled, and that of another voter is not.
+    pub(crate) is_stalled: bool,
 }
 
 /// A peer's response.
@@ -81,6 +86,7 @@ pub(crate) struct ReachabilityProbe {
     pub(crate) availability: Arc<Availability>,
     pub(crate) links: Arc<Links>,
     pub(crate) fitness: Arc<Mutex<Fitness>>,
+    pub(super) is_stopping: Arc<AtomicBool>,
     polls: Arc<Mutex<BTreeMap<u64, Poll>>>,
 }
 
@@ -101,6 +107,10 @@ impl Handicap {
 }
 
 impl Reachability {
+    pub(super) fn new(handicap: Handicap, missed: usize, applied: u64) -> Self {
+        Reachability { penalty: handicap.penalty(missed), applied }
+    }
+
     pub(crate) fn is_withdrawn(&self) -> bool {
         self.penalty == u64::MAX
     }
@@ -130,7 +140,8 @@ impl ReachabilityProbe {
         availability: Arc<Availability>,
         links: Arc<Links>,
     ) -> Self {
-        ReachabilityProbe { applied, availability, links, fitness: Arc::default(), polls: Arc::default() }
+        let (fitness, is_stopping, polls) = Default::default();
+        ReachabilityProbe { applied, availability, links, fitness, is_stopping, polls }
     }
 
     pub(crate) fn local(&self) -> Reachability {
@@ -138,9 +149,12 @@ impl ReachabilityProbe {
         let sets = [FIRST_SET, placement.own_set].map(|set| placement.members(set));
         let missed = self.unreached(sets.into_iter().flatten().copied().collect()).len();
         // A member that is about to stop replicating is the worst choice.
-        let is_withdrawn = self.availability.participation().is_withdrawn();
-        let penalty = if is_withdrawn { u64::MAX } else { self.fitness.lock().handicap.penalty(missed) };
-        Reachability { penalty, applied: self.applied.index() }
+        if self.availability.participation().is_withdrawn() {
+            return Reachability { penalty: u64::MAX, applied: self.applied.index() };
+        }
+        let mut handicap = self.fitness.lock().handicap;
+        handicap.cannot_lead |= self.is_stopping.load(Ordering::Relaxed);
+        Reachability::new(handicap, missed, self.applied.index())
     }
 
     pub(crate) fn local_details(&self) -> Details {
@@ -164,7 +178,7 @@ impl ReachabilityProbe {
         let (mut polls, election) = (self.polls.lock(), self.links.silence);
         let poll = polls.entry(member).or_default();
         let within = |age| poll.last.as_ref().filter(|(at, _)| at.elapsed() <= age);
-        // The checks of all groups share one request.
+        // The checks of one assessment share one request.
         if !poll.is_running && within(election / 8).is_none() {
             poll.is_running = true;
             let probe = self.clone();
@@ -176,7 +190,7 @@ impl ReachabilityProbe {
         within(election).map(|(_, probed)| probed.clone())
     }
 
-    async fn request(&self, member: u64, timeout: Duration) -> Option<Probed> {
+    pub(super) async fn request(&self, member: u64, timeout: Duration) -> Option<Probed> {
         let link = self.links.to(member, Lane::Control);
         let response = tokio::time::timeout(timeout, link.call(kinds::REACH, Vec::new())).await;
         let (theirs, details) = decode(&response.ok()?.ok()?)?;

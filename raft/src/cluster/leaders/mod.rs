@@ -1,0 +1,234 @@
+//! Places the leaders of all raft groups. Every transfer that no operator has requested starts here.
+//!
+//! `fitness` assesses this member, `probe` exchanges that assessment with peers, and `place` decides. This file builds the view for it, and
+//! starts the transfers. A healthy member that leads only the groups that it should sends no requests.
+//!
+//! INVARIANT: every action is a leadership transfer, so no decision here can affect safety.
+
+mod fitness;
+mod place;
+mod probe;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use engine::log::GroupId;
+use futures_util::future::join_all;
+use parking_lot::Mutex;
+use tokio::time::{Instant, sleep, timeout};
+
+use super::router::Router;
+use crate::consensus::{Group, GroupSet};
+use crate::types::{FormatVersion, HOME};
+use place::{LedGroup, Reason, View, place};
+#[cfg(test)]
+pub(crate) use probe::Reachability;
+pub(crate) use probe::ReachabilityProbe;
+
+/// Entries that the preferred leader may lag by when it takes over.
+const LAG_ENTRIES_MAX: u64 = 64;
+/// Pause between two checks of a handover that is awaited.
+const HANDOVER_PAUSE: Duration = Duration::from_millis(5);
+
+/// Hands over the groups that another member should lead.
+pub(crate) struct Leaders {
+    election: Duration,
+    groups: Arc<GroupSet>,
+    pub(crate) probe: ReachabilityProbe,
+    router: Arc<Router>,
+    /// This member was removed, and votes in no other group than home any more.
+    leaves_home: AtomicBool,
+    planned: Mutex<BTreeMap<GroupId, Planned>>,
+}
+
+/// A transfer that every check has chosen since some time.
+struct Planned {
+    reason: Reason,
+    /// When it is started, or started again.
+    due_at: Instant,
+    is_started: bool,
+}
+
+impl Leaders {
+    pub(crate) fn new(
+        election: Duration,
+        groups: Arc<GroupSet>,
+        probe: ReachabilityProbe,
+        router: Arc<Router>,
+    ) -> Self {
+        Leaders { election, groups, probe, router, leaves_home: false.into(), planned: Mutex::default() }
+    }
+
+    /// Assesses this member and checks its groups, four times per election timeout, for ever.
+    pub(crate) async fn run(&self) {
+        let mut monitor =
+            fitness::FitnessMonitor::new(self.election, self.groups.clone(), self.probe.clone());
+        loop {
+            monitor.assess();
+            tokio::join!(biased; sleep(self.election / 4), self.check());
+        }
+    }
+
+    /// Hands over all groups before a clean stop, and takes none back.
+    pub(crate) async fn stop(&self) {
+        self.probe.is_stopping.store(true, Ordering::Relaxed);
+        self.hand_over().await;
+    }
+
+    /// Hands over the home group of a removed member.
+    pub(crate) async fn leave_home(&self) {
+        self.leaves_home.store(true, Ordering::Relaxed);
+        self.hand_over().await;
+    }
+
+    /// Starts the transfers that are due, and waits for the new leaders, for an election timeout at most.
+    pub(crate) async fn hand_over(&self) {
+        let mut led = self.groups.all();
+        led.retain(|group| group.leads_in().is_some());
+        let handed_over = async {
+            while self.check().await || led.iter().any(|group| group.leader().is_none()) {
+                sleep(HANDOVER_PAUSE).await;
+            }
+        };
+        if timeout(self.election, handed_over).await.is_err() {
+            tracing::warn!("failed to transfer leadership within the election timeout");
+        }
+        for group in led {
+            if let Some(to) = group.leader().filter(|to| *to != group.member()) {
+                tracing::info!(group = group.id(), to = %format_args!("{to:x}"), "transferred leadership");
+            }
+        }
+    }
+
+    /// Starts the transfers that are due. Returns whether any group should have another leader.
+    async fn check(&self) -> bool {
+        let view = self.view().await;
+        let placed = place(&view);
+        self.planned
+            .lock()
+            .retain(|id, plan| placed.get(id).is_some_and(|(_, reason)| *reason == plan.reason));
+        for led in &view.groups {
+            let Some((&(to, reason), group)) = placed.get(&led.id).zip(self.groups.get(led.id)) else {
+                continue;
+            };
+            let Some(is_retry) = self.take_due(led.id, reason).filter(|_| !group.is_handing_over()) else {
+                continue;
+            };
+            log_transfer(&view, led.id, to, reason);
+            // Batches in flight finish first, so that no outcome is unknown, unless this member may never learn of them.
+            let lacks_cuts =
+                led.id != HOME && (is_retry || led.is_starting || view.fitness.handicap.lacks_home);
+            if reason == Reason::Stalled || lacks_cuts && reason != Reason::Preferred {
+                group.transfer_leader(to).await;
+            } else {
+                // If the evaluator is gone, so is this leader.
+                let _ = self.router.transfer_leader(led.id, to);
+            }
+        }
+        !placed.is_empty()
+    }
+
+    /// If a transfer is to be started now, whether it was started before.
+    fn take_due(&self, group: GroupId, reason: Reason) -> Option<bool> {
+        // A peer that has just returned is connected again within two election timeouts.
+        let patience = match (reason, group) {
+            (Reason::Fitter, HOME) => 2 * self.election,
+            (Reason::Fitter, _) => self.election,
+            _ => Duration::ZERO,
+        };
+        let (mut planned, now) = (self.planned.lock(), Instant::now());
+        let plan =
+            planned.entry(group).or_insert(Planned { reason, due_at: now + patience, is_started: false });
+        (plan.due_at <= now).then(|| {
+            plan.due_at = now + self.election;
+            std::mem::replace(&mut plan.is_started, true)
+        })
+    }
+
+    /// Requests the candidates' health, unless no rule could move a group.
+    async fn view(&self) -> View {
+        let (probe, fitness) = (&self.probe, *self.probe.fitness.lock());
+        let mut groups = Vec::from_iter(self.groups.all().iter().filter_map(|group| self.led(group)));
+        let own = probe.local();
+        groups.retain(|group| {
+            let may_be_outdone = match group.id {
+                HOME => fitness.is_slow || fitness.lost_sets > 0 || !own.can_lead(),
+                _ => own.penalty() > 0 || group.is_starting,
+            };
+            may_be_outdone || group.is_removed || group.preferred.is_some()
+        });
+        let candidates: BTreeSet<u64> = groups.iter().flat_map(|group| &group.candidates).copied().collect();
+        let request = |id| async move { (id, probe.request(id, self.election / 4).await) };
+        let mut peers = BTreeMap::new();
+        for (id, response) in join_all(candidates.into_iter().map(request)).await {
+            if response.is_none() {
+                // A preference is not worth the risk that the member has just failed.
+                groups.iter_mut().for_each(|group| _ = group.preferred.take_if(|preferred| *preferred == id));
+            }
+            peers.extend(response.or_else(|| probe.recent(id)).map(|probed| (id, probed)));
+        }
+        View {
+            member: self.groups.home.member(),
+            election: self.election,
+            fitness,
+            syncs: probe.availability.syncs.lock().times(Instant::now()),
+            is_leaving: own.is_withdrawn() || probe.is_stopping.load(Ordering::Relaxed),
+            groups,
+            peers,
+        }
+    }
+
+    fn led(&self, group: &Group) -> Option<LedGroup> {
+        let (id, term, applied) = (group.id(), group.leads_in()?, &self.probe.applied);
+        let voters = group.configuration().voters;
+        let staying = &voters & &applied.member_ids();
+        let mut candidates = group.successors();
+        candidates
+            .retain(|voter| staying.contains(voter) && self.probe.links.connected_since(*voter).is_some());
+        let mut led = LedGroup { id, voters, candidates, ..LedGroup::default() };
+        if id == HOME {
+            led.is_removed = self.leaves_home.load(Ordering::Relaxed);
+        } else {
+            let has_log =
+                |voter: &u64| group.progress(*voter).is_some_and(|at| at.is_within(LAG_ENTRIES_MAX));
+            led.preferred =
+                self.preferred(id, &staying).filter(|voter| led.candidates.contains(voter) && has_log(voter));
+            led.is_removed = applied.is_removed(group.member());
+            led.is_starting = applied.group(id).is_none_or(|state| state.numbered.order.term < term);
+        }
+        Some(led)
+    }
+
+    /// The leader that an operator or the reconciler has chosen, or else the one that the group's ID selects, which spreads the groups over
+    /// the voters. With several sets the home leader is the busiest member, and is left out.
+    fn preferred(&self, id: GroupId, voters: &BTreeSet<u64>) -> Option<u64> {
+        let (applied, home_leader) = (&self.probe.applied, self.groups.home.leader()?);
+        let chosen = applied.group(id).map_or(0, |group| group.leader);
+        // The IDs of one set's groups may all leave the same remainder.
+        let rank = || self.groups.others.all().iter().filter(|(other, _)| *other <= id).count();
+        let number = if applied.is_divided() { rank() } else { id as usize };
+        let is_apart = applied.is_divided() && applied.cluster_version() >= FormatVersion::V4;
+        let by_id = || voters.iter().filter(|voter| !is_apart || **voter != home_leader).cycle().nth(number);
+        voters.get(&chosen).or_else(by_id).copied()
+    }
+}
+
+fn log_transfer(view: &View, group: GroupId, to: u64, reason: Reason) {
+    let to = format_args!("{to:x}");
+    match (reason, group) {
+        (Reason::Stalled, _) => {
+            tracing::warn!(group, %to, "log sync is slower than the election timeout; transferring leadership");
+        }
+        (Reason::Fitter, HOME) if view.fitness.is_slow => tracing::warn!(
+            %to,
+            sync_ms = view.syncs.typical.as_millis(),
+            "log syncs are much slower than on a majority of the members; transferring leadership"
+        ),
+        (Reason::Fitter, HOME) => {
+            tracing::warn!(%to, "another member reaches more replica sets; transferring leadership");
+        }
+        _ => tracing::info!(group, %to, ?reason, "transferring leadership"),
+    }
+}

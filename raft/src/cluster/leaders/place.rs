@@ -1,0 +1,117 @@
+//! Decides which groups this member hands over, and to which voters. A pure function of one [`View`].
+//!
+//! Members of different releases must agree on [`Reason::Fitter`] and [`Reason::Preferred`], or they would pass a group back and forth.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use engine::log::GroupId;
+
+use super::fitness::{is_majority, is_stall};
+use super::probe::{Fitness, Probed};
+use crate::replica::{SyncTimes, is_much_slower};
+use crate::types::HOME;
+
+/// This member, the groups that it leads, and its peers' health.
+#[derive(Default)]
+pub(super) struct View {
+    pub(super) member: u64,
+    pub(super) election: Duration,
+    pub(super) fitness: Fitness,
+    pub(super) syncs: SyncTimes,
+    /// The member is stopping, or has withdrawn with a full disk.
+    pub(super) is_leaving: bool,
+    pub(super) groups: Vec<LedGroup>,
+    pub(super) peers: BTreeMap<u64, Probed>,
+}
+
+/// A group that this member leads.
+#[derive(Default)]
+pub(super) struct LedGroup {
+    pub(super) id: GroupId,
+    pub(super) voters: BTreeSet<u64>,
+    /// The voters that could take over, the one that replicates best first.
+    pub(super) candidates: Vec<u64>,
+    /// The preferred leader, if that is another member and has the log.
+    pub(super) preferred: Option<u64>,
+    /// This member was removed, and its turn to leave this group has come.
+    pub(super) is_removed: bool,
+    /// No cut has passed this leader's fence yet.
+    pub(super) is_starting: bool,
+}
+
+/// Why a group is handed over, in the order of precedence.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Reason {
+    Stalled,
+    Leaving,
+    /// For the home group: another voter reaches more replica sets, or has a much faster disk. For others: it has a lower penalty.
+    Fitter,
+    Preferred,
+}
+
+/// The successor of each group that should get one.
+pub(super) fn place(view: &View) -> BTreeMap<GroupId, (u64, Reason)> {
+    view.groups.iter().filter_map(|group| Some((group.id, successor(view, group)?))).collect()
+}
+
+fn successor(view: &View, group: &LedGroup) -> Option<(u64, Reason)> {
+    let best = |reason, qualifies: &dyn Fn(&Probed) -> bool| {
+        let peers = group.candidates.iter().filter_map(|id| Some((*id, view.peers.get(id)?)));
+        let able = peers.filter(|(_, peer)| peer.theirs.can_lead() && qualifies(peer));
+        able.min_by_key(|(_, peer)| peer.theirs.penalty()).map(|(id, _)| (id, reason))
+    };
+    if view.fitness.is_stalled {
+        // This member cannot record its vote, so the successor needs a majority without it.
+        return best(Reason::Stalled, &|peer| {
+            let mut quorum = &group.voters - &peer.details.clone().unwrap_or_default().unreached;
+            quorum.remove(&view.member);
+            is_stall(view.syncs.pending, view.election, peer) && is_majority(&quorum, &group.voters)
+        });
+    }
+    if view.is_leaving || group.is_removed {
+        let unknown = || group.candidates.iter().find(|id| !view.peers.contains_key(id));
+        return best(Reason::Leaving, &|_| true).or_else(|| Some((*unknown()?, Reason::Leaving)));
+    }
+    if group.id == HOME {
+        return best(Reason::Fitter, &|peer| is_better_home(view, peer));
+    }
+    let is_fitter = |peer: &Probed| {
+        (peer.ours.penalty() > 0 || group.is_starting) && peer.theirs.is_better_than(&peer.ours)
+    };
+    let is_as_fit = |id: &u64| view.peers.get(id).is_some_and(|peer| !peer.ours.is_better_than(&peer.theirs));
+    let preferred = group.preferred.filter(|id| !group.is_starting && is_as_fit(id));
+    best(Reason::Fitter, &is_fitter).or(preferred.map(|id| (id, Reason::Preferred)))
+}
+
+fn is_better_home(View { fitness, syncs, .. }: &View, peer: &Probed) -> bool {
+    let Some(theirs) = &peer.details else { return false };
+    let is_faster = fitness.is_slow && is_much_slower(syncs.sustained, theirs.syncs.typical);
+    theirs.lost_sets < fitness.lost_sets
+        || theirs.lost_sets == fitness.lost_sets && is_faster && !peer.theirs.has_handicap()
+}
+
+#[test]
+fn a_group_goes_to_the_fittest_voter_that_stays() {
+    use super::probe::{Handicap, Reachability};
+    use Reason::{Fitter, Leaving, Preferred};
+    let fit = Handicap::default();
+    let (slow, stopping) = (Handicap { is_slow: true, ..fit }, Handicap { cannot_lead: true, ..fit });
+    for ([own, second, third], want, why) in [
+        ([fit, fit, fit], [None, Some((3, Preferred))], "all are healthy"),
+        ([fit, fit, stopping], [None, None], "no group returns to a member that stops"),
+        ([stopping, fit, fit], [Some((2, Leaving)); 2], "a stop hands over every group"),
+        ([stopping, slow, fit], [Some((3, Leaving)); 2], "to the fittest"),
+        ([stopping; 3], [None, None], "the whole cluster stops"),
+        ([slow, fit, slow], [None, Some((2, Fitter))], "fitness comes before preference"),
+    ] {
+        let [ours, second, third] = [own, second, third].map(|handicap| Reachability::new(handicap, 0, 0));
+        let peers =
+            [(2, second), (3, third)].map(|(id, theirs)| (id, Probed { theirs, ours, details: None }));
+        let group = |id| LedGroup { id, candidates: vec![2, 3], preferred: Some(3), ..LedGroup::default() };
+        let groups = vec![group(HOME), group(1)];
+        let placed =
+            place(&View { is_leaving: own == stopping, groups, peers: peers.into(), ..View::default() });
+        assert_eq!([HOME, 1].map(|id| placed.get(&id).copied()), want, "{why}");
+    }
+}

@@ -1,0 +1,49 @@
+//! Counts the versions that compactions make unreadable, without reading the index: merges remove them much later.
+
+use std::collections::VecDeque;
+
+/// Beyond this many marks, every second one is dropped. A compaction between two marks leaves the rest of its count to the next one.
+const MARKS_MAX: usize = 4096;
+
+/// The versions that were overwritten or deleted since the member started.
+#[derive(Debug, Default)]
+pub(crate) struct Superseded {
+    /// A revision, and the count up to it.
+    marks: VecDeque<(i64, u64)>,
+    /// The least distance between two marks but the last, in revisions.
+    spacing: i64,
+    /// The count up to the compaction revision.
+    pub(crate) compacted: u64,
+}
+
+impl Superseded {
+    pub(crate) fn add(&mut self, revision: i64, versions: u64) {
+        let count = self.marks.back().map_or(self.compacted, |(_, count)| *count) + versions;
+        let len = self.marks.len();
+        if len >= 2 && self.marks[len - 1].0 - self.marks[len - 2].0 < self.spacing {
+            self.marks.pop_back();
+        } else if len >= MARKS_MAX {
+            self.marks = self.marks.iter().copied().step_by(2).collect();
+            self.spacing = (revision - self.marks[0].0) / self.marks.len() as i64;
+        }
+        self.marks.push_back((revision, count));
+    }
+
+    pub(crate) fn compact(&mut self, revision: i64) {
+        while let Some((_, count)) = self.marks.pop_front_if(|(at, _)| *at <= revision) {
+            self.compacted = count;
+        }
+        self.spacing /= 2;
+    }
+}
+
+#[test]
+fn a_long_history_is_counted_in_bounded_memory() {
+    let mut superseded = Superseded::default();
+    (1..=100_000).for_each(|revision| superseded.add(revision, 1));
+    assert!(superseded.marks.len() <= MARKS_MAX);
+    for (revision, least) in [(50_000, 49_900), (100_000, 100_000)] {
+        superseded.compact(revision);
+        assert!((least..=revision.cast_unsigned()).contains(&superseded.compacted), "{revision}");
+    }
+}
