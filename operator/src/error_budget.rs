@@ -1,7 +1,9 @@
-//! How many errors somebody may make before he is left alone for a while: the API server, or a provider.
+//! Circuit breakers for the API server and for each provider.
 //!
-//! An error costs one, an answer and a quiet minute give one back. Who has none left is asked by one caller at a time, after ten
-//! seconds, then after twice as long each time. An answer lets all ask again.
+//! An error costs one unit of the budget; a success or a quiet minute returns one. With none left, requests pause, and one probe
+//! is sent after each pause. Any success ends the pause. Work with a deadline does not consult the budget.
+//!
+//! INVARIANT: only a probe extends a pause, so its length depends on the duration of an outage and not on the number of errors.
 //!
 //! Nodes and pools have budgets of their own, in what the API server stores: an undone drain pauses, and too many failed ones
 //! stop their pool.
@@ -15,8 +17,8 @@ use tokio::time::Instant;
 /// Gives one back.
 const QUIET: Duration = Duration::from_secs(60);
 
-/// Pauses before the first and before the last question to somebody who fails.
-const PAUSE: Duration = Duration::from_secs(10);
+/// The pause between probes. A provider's doubles up to the maximum, since clouds meter requests for the whole account.
+pub(crate) const PAUSE: Duration = Duration::from_secs(10);
 const PAUSE_MAX: Duration = Duration::from_secs(600);
 
 /// Who may fail.
@@ -42,8 +44,7 @@ struct Budget {
     left: u32,
     /// The last error, or when a quiet minute was counted last.
     counted_at: Instant,
-    /// From when `left` was 0 until there is an answer, or until nobody has wanted one for long: when one may ask, and the pause
-    /// after that.
+    /// The end and the length of the current pause. Set when `left` reaches 0; cleared by a success, or if no probe follows.
     closed: Option<(Instant, Duration)>,
 }
 
@@ -78,14 +79,22 @@ impl ErrorBudgets {
         budget
     }
 
-    /// How long to wait before asking; `None` is now. Whoever gets that must ask, and tell what came of it.
+    /// The time until the next request may be sent; `None` is now.
     pub(crate) fn pause(&mut self, scope: &Scope, now: Instant) -> Option<Duration> {
-        let (next, pause) = self.budget(scope, now).closed.as_mut()?;
-        if now < *next {
-            return Some(*next - now);
+        let (next, _) = self.budget(scope, now).closed?;
+        (now < next).then(|| next - now)
+    }
+
+    /// Records that a request starts. The first one after a pause is the probe, and starts the next pause.
+    pub(crate) fn start_request(&mut self, scope: &Scope, now: Instant) {
+        if let Some((next, pause)) = &mut self.budget(scope, now).closed
+            && *next <= now
+        {
+            if matches!(scope, Scope::Provider(_)) {
+                *pause = (*pause * 2).min(PAUSE_MAX);
+            }
+            *next = now + *pause;
         }
-        *next = now + *pause;
-        None
     }
 
     /// Notes an answer or an error. `true` if the scope is now left alone, or is not any more.
@@ -98,11 +107,11 @@ impl ErrorBudgets {
         }
         budget.left = budget.left.saturating_sub(1);
         budget.counted_at = now;
-        if budget.left > 0 {
+        if budget.left > 0 || budget.closed.is_some() {
             return false;
         }
-        let pause = budget.closed.map_or(PAUSE, |(_, pause)| (pause * 2).min(PAUSE_MAX));
-        budget.closed.replace((now + pause, pause)).is_none()
+        budget.closed = Some((now + PAUSE, PAUSE));
+        true
     }
 
     /// What each has left, and whether it is left alone.
@@ -139,6 +148,7 @@ mod tests {
             assert_eq!(errors.pause(&cloud, now), Some(seconds(pause)));
             now += seconds(pause);
             assert_eq!(errors.pause(&cloud, now), None, "after {pause} s one may ask");
+            errors.start_request(&cloud, now);
             assert!(errors.pause(&cloud, now).is_some(), "and no other one");
             assert!(!errors.note(&cloud, false, now));
         }

@@ -2,12 +2,14 @@
 
 use std::collections::BTreeSet;
 
+use jiff::Timestamp;
 use kube::api::ObjectMeta;
 use kube::{Api, ResourceExt as _};
 use serde_json::json;
 use tokio::time::Instant;
 
 use super::attempts::Attempts;
+use super::hold::is_urgent;
 use super::write::post;
 use super::{Controller, Trouble, Work, pause};
 use crate::api::{NodeDrain, NodeDrainSpec, NodeMigration, NodePolicy};
@@ -15,10 +17,16 @@ use crate::drain::Action;
 use crate::error_budget::Scope;
 use crate::hands::{Answer, carry_out, patch_node};
 use crate::plan::{Plan, Turn};
-use crate::steer::{Admission, Change, steer_with};
+use crate::steer::{Admission, Change, Steering, steer_with};
 
 impl Controller {
     pub(super) async fn all(&self) -> Work {
+        if let Some(hold) = self.hold() {
+            let Steering { plan, changes, look_again } = self.steer(self.now());
+            if !changes.iter().any(|change| is_urgent(change, &plan)) {
+                return Ok(Some(hold.min(pause(look_again, plan.at))));
+            }
+        }
         self.make_certain().await?;
         let now = self.now();
         let failing = self.errors.borrow_mut().all(Instant::now()).into_iter().filter_map(|it| match it {
@@ -28,11 +36,20 @@ impl Controller {
         // One machine that cannot be terminated says little about its provider.
         let failing = failing.filter(|provider| self.drains_failing_at(provider) > 1).collect();
         self.store.mark(|cluster| cluster.failing_providers = failing);
-        let steering = steer_with(&self.store.look(), self.limits, &self.unconfigured(), now);
+        let steering = self.steer(now);
         self.metrics.planned(&steering.plan, now);
         self.tell_blocked(&steering.plan);
         let mut trouble = None;
-        for change in steering.changes {
+        let mut changes: Vec<_> = steering
+            .changes
+            .into_iter()
+            .map(|change| (!is_urgent(&change, &steering.plan), change))
+            .collect();
+        changes.sort_by_key(|(can_wait, _)| *can_wait);
+        for (can_wait, change) in changes {
+            if let Some(hold) = self.hold().filter(|_| can_wait) {
+                return Ok(Some(hold.min(pause(steering.look_again, now))));
+            }
             match self.write(change).await {
                 Ok(()) => {}
                 Err(Trouble::Failed(reason)) => return Err(Trouble::Failed(reason)),
@@ -46,8 +63,12 @@ impl Controller {
         Ok(Some(pause(steering.look_again, now)))
     }
 
+    pub(super) fn steer(&self, now: Timestamp) -> Steering {
+        steer_with(&self.store.look(), self.limits, &self.unconfigured(), now)
+    }
+
     /// Providers that policies name and the configuration lacks.
-    pub(super) fn unconfigured(&self) -> BTreeSet<String> {
+    fn unconfigured(&self) -> BTreeSet<String> {
         let cluster = self.store.look();
         let named = cluster.policies.iter().filter_map(|policy| policy.spec.provider.clone());
         named.filter(|provider| self.lacks_provider(provider)).collect()

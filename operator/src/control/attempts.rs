@@ -3,15 +3,17 @@
 //! Kept in memory only: a new leader learns the same from its first attempt.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
-use jiff::{SignedDuration, Timestamp};
+use jiff::Timestamp;
 
-use crate::api::Phase;
+use super::hold::{is_involuntary, retry_max};
+use crate::api::{NodeDrain, Phase};
 use crate::drain::Refusals;
 use crate::steer::Wait;
 
-/// The delay before a retry starts at one second and doubles up to this.
-const BACKOFF_MAX: SignedDuration = SignedDuration::from_secs(60);
+/// The delay before a provider is called again starts at one second and doubles up to this.
+const BACKOFF_MAX: Duration = Duration::from_secs(60);
 
 /// Characters that are kept of an error.
 const MESSAGE_MAX: usize = 1024;
@@ -35,13 +37,19 @@ pub(super) struct Failure {
     pub(super) phase: Phase,
     pub(super) wait: Wait,
     pub(super) retry_at: Timestamp,
-    backoff: SignedDuration,
+    backoff: Duration,
 }
 
 impl Attempts {
-    pub(super) fn fail(&mut self, phase: Phase, reason: &'static str, message: &str, now: Timestamp) {
+    pub(super) fn fail(&mut self, drain: &NodeDrain, reason: &'static str, message: &str, now: Timestamp) {
+        let phase = drain.status.as_ref().map(|status| status.progress.phase).unwrap_or_default();
+        let max = if reason == PROVIDER_ERROR {
+            BACKOFF_MAX
+        } else {
+            retry_max(is_involuntary(&drain.spec.causes))
+        };
         let last = self.failure.take().filter(|last| last.phase == phase);
-        let backoff = last.map_or(SignedDuration::from_secs(1), |last| (last.backoff * 2).min(BACKOFF_MAX));
+        let backoff = last.map_or(Duration::from_secs(1), |last| (last.backoff * 2).min(max));
         let wait = Wait::new(reason, message.chars().take(MESSAGE_MAX).collect::<String>());
         self.failure = Some(Failure { phase, wait, retry_at: now + backoff, backoff });
     }

@@ -13,9 +13,11 @@
 //! INVARIANTS
 //! * Turns are given by one worker, one after the other, and each is known here before the next is given.
 //! * After a write whose answer was lost, that object is read before turns are given again.
+//! * Work for a machine with a deadline is never on hold (`hold`).
 
 mod all;
 mod attempts;
+mod hold;
 mod one;
 mod store;
 mod watch;
@@ -38,7 +40,7 @@ use crate::error_budget::{ErrorBudgets, Scope};
 use crate::metrics::Metrics;
 use crate::provider::Providers;
 use crate::report::Report;
-use crate::steer::{Limits, steer_with};
+use crate::steer::Limits;
 use store::Store;
 
 /// Drains that are seen to at the same time. A slow webhook or provider occupies one worker for each drain that it affects.
@@ -190,6 +192,10 @@ impl Controller {
         self.queue.metrics().longest_running_processor.min(self.worked_at.get().elapsed())
     }
 
+    fn start_request(&self, scope: &Scope) {
+        self.errors.borrow_mut().start_request(scope, Instant::now());
+    }
+
     /// Notes whether somebody who was asked has answered.
     fn heard(&self, scope: &Scope, has_answered: bool) {
         self.worked_at.set(Instant::now());
@@ -205,6 +211,9 @@ impl Controller {
                     .warn(&format!("provider {name} fails"), "its pools begin nothing new until it answers");
             }
             (_, true) => self.report.info(&format!("{scope} answers again")),
+        }
+        if has_answered {
+            self.wake(self.store.keys());
         }
         self.queue.add(Key::All);
     }
@@ -233,7 +242,7 @@ impl Controller {
         self.queue.add(Key::All);
         while let Some(key) = self.queue.get().await {
             if key == Key::All {
-                let steering = steer_with(&self.store.look(), self.limits, &self.unconfigured(), self.now());
+                let steering = self.steer(self.now());
                 let now: BTreeSet<String> = steering.changes.iter().map(ToString::to_string).collect();
                 for change in now.difference(&known) {
                     self.report.info(&format!("would write: {change}"));
@@ -264,7 +273,7 @@ impl Controller {
     async fn work(&self) {
         while let Some(key) = self.queue.get().await {
             let _done = Done { queue: &self.queue, key: &key };
-            if let Some(pause) = self.errors.borrow_mut().pause(&Scope::ApiServer, Instant::now()) {
+            if let Some(pause) = self.hold().filter(|_| !self.has_deadline(&key)) {
                 self.queue.add_after(key.clone(), pause);
                 continue;
             }
@@ -281,9 +290,13 @@ impl Controller {
                     }
                 }
                 Err(Trouble::Stale) => self.queue.add_after(key.clone(), GATHER),
-                Err(Trouble::Denied(reason) | Trouble::Failed(reason)) => {
-                    self.report.warn("will be tried again", &reason);
+                Err(ref trouble @ (Trouble::Denied(ref reason) | Trouble::Failed(ref reason))) => {
+                    self.report.warn("will be tried again", reason);
                     self.queue.add_rate_limited(key.clone());
+                    if matches!(trouble, Trouble::Failed(_)) {
+                        // The queue keeps the earlier of the two times.
+                        self.queue.add_after(key.clone(), hold::retry_max(self.has_deadline(&key)));
+                    }
                 }
             }
             self.worked_at.set(Instant::now());

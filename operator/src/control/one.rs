@@ -10,6 +10,7 @@ use kube::{Api, ResourceExt as _};
 use tokio::time::{Instant, timeout};
 
 use super::attempts::{Attempts, PROVIDER_ERROR};
+use super::hold::is_involuntary;
 use super::write::{ANSWERS, FINALIZER};
 use super::{Controller, Trouble, Work, until};
 use crate::api::{NodeDrain, NodeDrainStatus, Phase};
@@ -226,6 +227,7 @@ impl Controller {
             }
             return Ok(());
         };
+        self.start_request(&Scope::ApiServer);
         let answer = self.request(drain, node, action).await;
         self.heard(&Scope::ApiServer, !matches!(answer, Answer::Failed(_)));
         match answer {
@@ -252,8 +254,7 @@ impl Controller {
     /// Records a failure, and has the drain looked at again at once so that its status shows it.
     fn fail(&self, drain: &NodeDrain, reason: &'static str, message: &str) -> Option<Duration> {
         self.report.warn("will be tried again", message);
-        let phase = drain.status.as_ref().map(|status| status.progress.phase).unwrap_or_default();
-        self.remember(drain, |attempts| attempts.fail(phase, reason, message, self.now()));
+        self.remember(drain, |attempts| attempts.fail(drain, reason, message, self.now()));
         Some(Duration::ZERO)
     }
 
@@ -263,6 +264,7 @@ impl Controller {
         let scope = Scope::Provider(provider.to_owned());
         // Errors about other machines do not delay this one.
         if self.remember(drain, |attempts| attempts.has_provider_error())
+            && !is_involuntary(&drain.spec.causes)
             && let Some(pause) = self.errors.borrow_mut().pause(&scope, Instant::now())
         {
             return Ok(Some(pause));
@@ -270,6 +272,7 @@ impl Controller {
         let status = drain.status.clone().unwrap_or_default();
         let machine = status.machine.clone().unwrap_or_default();
         let request = Request { replace: order.is_replaced, ..Request::terminate(drain, &machine, is_there) };
+        self.start_request(&scope);
         let answer = self.providers.ask(provider, &request, self.now()).await;
         self.heard(&scope, answer.is_ok());
         let is_gone = match answer {

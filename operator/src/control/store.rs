@@ -267,6 +267,13 @@ impl Store {
         let mut cluster = self.cluster.borrow_mut();
         *T::all(&mut cluster) = new;
         self.read.borrow_mut().insert(T::Object::plural(&()).into_owned(), true);
+        drop(cluster);
+        self.keys()
+    }
+
+    /// The keys of all work.
+    pub(super) fn keys(&self) -> Vec<Key> {
+        let cluster = self.look();
         let drains = cluster.drains.iter().map(|drain| Key::Drain(drain.name_any()));
         drains.chain([Key::All]).collect()
     }

@@ -26,6 +26,7 @@ pub(super) fn post() -> PostParams {
 impl Controller {
     /// Waits for an answer, but not for ever.
     pub(super) async fn answer<T>(&self, call: impl Future<Output = kube::Result<T>>) -> Result<T, Trouble> {
+        self.start_request(&Scope::ApiServer);
         let answer = match timeout(ANSWERS, call).await {
             Ok(Ok(answer)) => Ok(answer),
             Ok(Err(kube::Error::Api(status))) if matches!(status.code, 404 | 409) => Err(Trouble::Stale),

@@ -1,6 +1,7 @@
 //! Drains among what real clusters contain: webhooks, stubborn PDBs, pods that return or never terminate, and failing providers.
 
 mod other_tools;
+mod outages;
 mod replacements;
 
 use operator::run::Settings;
@@ -10,6 +11,33 @@ use super::*;
 /// Runs an operator until `is_over`, which must happen within `seconds`.
 async fn expect(cluster: &Cluster, may_force: bool, seconds: u64, is_over: impl Fn(&Cluster) -> bool) {
     assert!(operate(cluster, may_force, seconds, is_over).await, "{}", summary(cluster));
+}
+
+/// Runs `script` while one replica operates on the cluster.
+async fn while_running(cluster: &Cluster, replica: &Replica, script: impl Future<Output = ()>) {
+    tokio::select! {
+        biased;
+        () = cluster.live() => unreachable!("it never ends"),
+        () = replica.run() => unreachable!("it never ends"),
+        () = script => {}
+    }
+}
+
+async fn pass(seconds: u64) {
+    tokio::time::sleep(Duration::from_secs(seconds)).await;
+}
+
+/// Waits until `holds`, which must happen within `seconds`.
+async fn within(cluster: &Cluster, seconds: u64, what: &str, holds: impl Fn(&Cluster) -> bool) {
+    let start = tokio::time::Instant::now();
+    while !holds(cluster) {
+        assert!(start.elapsed().as_secs() < seconds, "not within {seconds} s: {what}\n{}", summary(cluster));
+        tokio::time::sleep(Duration::from_millis(200)).await;
+    }
+}
+
+fn has_logged(cluster: &Cluster, text: &str) -> bool {
+    cluster.with(|world| world.told.iter().any(|line| line.contains(text)))
 }
 
 async fn run_for(cluster: &Cluster, seconds: u64) {

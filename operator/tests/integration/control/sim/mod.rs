@@ -39,6 +39,8 @@ pub(crate) struct World {
     pub(crate) chance: fastrand::Rng,
     /// Of a hundred calls, so many fail, and so many again succeed without an answer.
     pub(crate) faults: u32,
+    /// The API server responds with 429 to the requests that this selects.
+    pub(crate) throttles: fn(&Method, &Id) -> bool,
     pub(crate) replicas: BTreeMap<String, usize>,
     /// Machines that end, by their names at the provider, with the time.
     ends: BTreeMap<String, Timestamp>,
@@ -87,6 +89,7 @@ impl Cluster {
             start: Instant::now(),
             chance: fastrand::Rng::with_seed(seed),
             faults: 0,
+            throttles: |_, _| false,
             replicas: BTreeMap::new(),
             ends: BTreeMap::new(),
             terminated: BTreeMap::new(),
@@ -165,6 +168,9 @@ impl Cluster {
         if self.with(|world| world.chance.u32(0..100) < world.faults) {
             let code = self.with(|world| [429, 500, 503][world.chance.usize(0..3)]);
             return answer(code, &failure(code, "Trouble", "the server is in trouble"));
+        }
+        if self.with_silently(|world| (world.throttles)(&parts.method, &id)) {
+            return answer(429, &failure(429, "TooManyRequests", "too many requests"));
         }
         let field =
             |name: &str| query.split('&').find_map(|field| field.strip_prefix(name)).map(str::to_owned);

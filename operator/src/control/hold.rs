@@ -1,0 +1,51 @@
+//! When voluntary work is on hold, and which work is exempt because a machine ends whether or not it is drained.
+
+use std::time::Duration;
+
+use kube::ResourceExt as _;
+use tokio::time::Instant;
+
+use super::{Controller, Key};
+use crate::api::{Cause, CauseKind};
+use crate::error_budget::{PAUSE, Scope};
+use crate::plan::Plan;
+use crate::steer::Change;
+
+impl Controller {
+    /// If voluntary work is on hold, the time until it is to check again.
+    pub(super) fn hold(&self) -> Option<Duration> {
+        self.errors.borrow_mut().pause(&Scope::ApiServer, Instant::now())
+    }
+
+    /// Whether the key is processed during a hold. Planning is, since it finds the notices; it holds its other changes itself.
+    pub(super) fn has_deadline(&self, key: &Key) -> bool {
+        let Key::Drain(name) = key else { return true };
+        self.store
+            .look()
+            .drains
+            .iter()
+            .any(|drain| drain.name_any() == *name && is_involuntary(&drain.spec.causes))
+    }
+}
+
+/// Whether the machine ends even without the drain.
+pub(super) fn is_involuntary(causes: &[Cause]) -> bool {
+    causes.iter().any(|cause| cause.kind == CauseKind::Interruption || cause.gone_at.is_some())
+}
+
+/// Whether the change starts a drain that cannot start later, or gives a drain its deadline.
+pub(super) fn is_urgent(change: &Change, plan: &Plan) -> bool {
+    match change {
+        Change::Admit(admission) => plan
+            .nodes
+            .iter()
+            .any(|node| node.node == admission.node && node.at_latest.is_some_and(|at| at <= plan.at)),
+        Change::AddCauses { causes, .. } => is_involuntary(causes),
+        _ => false,
+    }
+}
+
+/// The longest backoff after a failed request to the API server. The shortest notice is 30 s.
+pub(super) fn retry_max(has_deadline: bool) -> Duration {
+    if has_deadline { Duration::from_secs(2) } else { PAUSE }
+}
