@@ -40,6 +40,8 @@ impl Controller {
         self.metrics.planned(&steering.plan, now);
         self.tell_blocked(&steering.plan);
         let mut trouble = None;
+        let mut unconfirmed =
+            Some((self.store.look().policies.clone(), self.store.look().migrations.clone()));
         let mut changes: Vec<_> = steering
             .changes
             .into_iter()
@@ -49,6 +51,13 @@ impl Controller {
         for (can_wait, change) in changes {
             if let Some(hold) = self.hold().filter(|_| can_wait) {
                 return Ok(Some(hold.min(pause(steering.look_again, now))));
+            }
+            if can_wait
+                && matches!(change, Change::Admit(_))
+                && let Some((policies, migrations)) = unconfirmed.take()
+            {
+                self.confirm(&policies).await?;
+                self.confirm(&migrations).await?;
             }
             match self.write(change).await {
                 Ok(()) => {}

@@ -1,11 +1,14 @@
 //! When voluntary work is on hold, and which work is exempt because a machine ends whether or not it is drained.
+//!
+//! A hold lasts while a watched kind is stale, or while the error budget of the API server is spent.
 
 use std::time::Duration;
 
 use kube::ResourceExt as _;
 use tokio::time::Instant;
 
-use super::{Controller, Key};
+use super::kinds::Kept;
+use super::{Controller, Key, Trouble, watch};
 use crate::api::{Cause, CauseKind};
 use crate::error_budget::{PAUSE, Scope};
 use crate::plan::Plan;
@@ -14,7 +17,25 @@ use crate::steer::Change;
 impl Controller {
     /// If voluntary work is on hold, the time until it is to check again.
     pub(super) fn hold(&self) -> Option<Duration> {
-        self.errors.borrow_mut().pause(&Scope::ApiServer, Instant::now())
+        let pause = self.errors.borrow_mut().pause(&Scope::ApiServer, Instant::now());
+        pause.or(self.store.stale().map(|_| PAUSE))
+    }
+
+    /// Checks that the server still has exactly the objects that a plan was based on. A silent watch is not detected at once,
+    /// and a user who pauses a policy expects no further drain.
+    pub(super) async fn confirm<T: Kept>(&self, planned: &[T]) -> Result<(), Trouble> {
+        self.start_request(&Scope::ApiServer);
+        // The watch reports unreadable objects.
+        let listed = watch::list::<T>(&self.client, &|_| {}).await;
+        self.heard(&Scope::ApiServer, listed.is_ok());
+        let current = listed.map_err(Trouble::Failed)?.objects;
+        let is_planned =
+            |new: &T| planned.iter().any(|old| (old.id(), old.version()) == (new.id(), new.version()));
+        if current.len() == planned.len() && current.iter().all(is_planned) {
+            Ok(())
+        } else {
+            Err(Trouble::Stale)
+        }
     }
 
     /// Whether the key is processed during a hold. Planning is, since it finds the notices; it holds its other changes itself.

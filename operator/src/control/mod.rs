@@ -13,11 +13,13 @@
 //! INVARIANTS
 //! * Turns are given by one worker, one after the other, and each is known here before the next is given.
 //! * After a write whose answer was lost, that object is read before turns are given again.
+//! * No voluntary drain starts or advances while a watched kind is stale.
 //! * Work for a machine with a deadline is never on hold (`hold`).
 
 mod all;
 mod attempts;
 mod hold;
+mod kinds;
 mod one;
 mod store;
 mod watch;
@@ -51,6 +53,9 @@ const GATHER: Duration = Duration::from_secs(1);
 
 /// Everything is looked at so often at least.
 const RESYNC: Duration = Duration::from_secs(300);
+
+/// A replica is unready once a kind has been stale this long. One failed watch recovers sooner.
+const STALE_MAX: Duration = Duration::from_secs(10);
 
 /// What a worker sees to.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord)]
@@ -167,7 +172,7 @@ impl Controller {
         );
     }
 
-    async fn follow<T: store::Kept>(&self) {
+    async fn follow<T: kinds::Kept>(&self) {
         let kind = <T::Object as kube::Resource>::plural(&()).into_owned();
         let fail = |reason: &str| self.report.warn(&format!("cannot follow {kind}"), reason);
         watch::follow::<T>(&self.client, &self.store, |keys| self.wake(keys), fail).await;
@@ -182,9 +187,12 @@ impl Controller {
         }
     }
 
-    /// What keeps it from working: a kind that it has not read yet, or a worker that hangs.
+    /// Why the replica is not ready: a kind has not been listed yet, or is stale.
     pub fn trouble(&self) -> Option<String> {
-        self.store.unread().map(|kind| format!("{kind} have not been read yet"))
+        self.store.unread().map(|kind| format!("{kind} have not been read yet")).or_else(|| {
+            let (since, kind) = self.store.stale().filter(|(since, _)| since.elapsed() >= STALE_MAX)?;
+            Some(format!("cannot list or watch {kind} for {} s; see the log", since.elapsed().as_secs()))
+        })
     }
 
     /// How long no worker has got an answer, though one has begun something. Every call has its time, so it is never long.
@@ -263,10 +271,9 @@ impl Controller {
 
     async fn read_again(&self) -> Result<(), String> {
         // A watch has told of those that cannot be read.
-        let nodes = watch::read::<Node>(&self.client, &|_| {}).await?;
-        let drains = watch::read::<NodeDrain>(&self.client, &|_| {}).await?;
-        self.wake(self.store.replace(nodes));
-        self.wake(self.store.replace(drains));
+        let wake = |keys| self.wake(keys);
+        watch::refresh::<Node>(&self.client, &self.store, &wake, &|_| {}).await?;
+        watch::refresh::<NodeDrain>(&self.client, &self.store, &wake, &|_| {}).await?;
         Ok(())
     }
 

@@ -11,6 +11,7 @@ use tokio::time::{Instant, timeout};
 
 use super::attempts::{Attempts, PROVIDER_ERROR};
 use super::hold::is_involuntary;
+use super::kinds::number;
 use super::write::{ANSWERS, FINALIZER};
 use super::{Controller, Trouble, Work, until};
 use crate::api::{NodeDrain, NodeDrainStatus, Phase};
@@ -167,8 +168,10 @@ impl Controller {
     async fn read_pods(&self, node: &str) -> Result<(), Trouble> {
         let on_node = ListParams::default().fields(&format!("spec.nodeName={node}"));
         let api = Api::<core::Pod>::all(self.client.clone());
-        for pod in self.answer(api.list(&on_node)).await?.items {
-            self.store.put(Pod::from(pod));
+        let pods = self.answer(api.list(&on_node)).await?;
+        let version = number(&pods.metadata.resource_version.unwrap_or_default());
+        for pod in pods.items {
+            self.store.put_at(version, Pod::from(pod));
         }
         Ok(())
     }

@@ -1,245 +1,43 @@
 //! What is known of the cluster now: a copy that watches keep up to date, trimmed to what decides anything.
 //!
-//! Objects lie in the order of their names, so that one is found without an index. An object that the operator has written
-//! itself is put here at once; an older state of it that a watch brings later is passed over.
+//! Objects lie in the order of their names, so that one is found without an index.
+//!
+//! Lists, watch events and the responses to the operator's own requests arrive in any order, and are ordered by resource version.
+//!
+//! INVARIANT: a kind contains every change up to its `version`, and possibly some newer objects. Anything older is ignored, so it
+//! neither overwrites an object nor restores a deleted one. Only a list from a server whose versions went back resets that.
 
-use std::borrow::Cow;
 use std::cell::{Ref, RefCell};
 use std::collections::BTreeMap;
-use std::fmt::Debug;
 
-use k8s_openapi::api::core::v1 as core;
-use k8s_openapi::api::policy::v1::PodDisruptionBudget;
-use k8s_openapi::api::storage::v1::VolumeAttachment;
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
-use kube::{Resource, ResourceExt as _};
-use serde::de::DeserializeOwned;
-use serde::{Deserialize, Deserializer};
-use serde_json::Value;
+use kube::api::ObjectMeta;
+use kube::{Resource as _, ResourceExt as _};
+use tokio::time::Instant;
 
 use super::Key;
-use crate::api::{NodeDrain, NodeMigration, NodePolicy};
-use crate::cluster::{Attachment, Cluster, Node, Pdb, Pod};
+use super::kinds::{Kept, number};
+use crate::cluster::Cluster;
 
-/// What is kept of objects of one kind.
-pub(super) trait Kept: Clone + PartialEq + 'static {
-    type Object: Resource<DynamicType = ()> + Clone + Debug + DeserializeOwned + Send + 'static;
-
-    fn keep(object: Self::Object) -> Result<Self, Box<Odd>>;
-    /// Namespace and name.
-    fn id(&self) -> (&str, &str);
-    /// Grows with each change. 0 for kinds that the operator does not write.
-    fn version(&self) -> u64 {
-        0
-    }
-    fn all(cluster: &mut Cluster) -> &mut Vec<Self>;
-    /// Whose state depends on it.
-    fn wakes(&self, cluster: &Cluster) -> Vec<Key>;
-    /// Whether it is the same for all that anybody decides.
-    fn is_like(&self, other: &Self) -> bool {
-        self == other
-    }
-}
-
-/// An object that cannot be read, as if it were not there.
-#[derive(Debug, Clone)]
-pub(super) struct Odd {
-    pub(super) metadata: ObjectMeta,
-    pub(super) reason: String,
-}
-
-/// An object of our own kinds as the API server gives it. The definition of another version may have admitted what this one does not know,
-/// and that must not hide all others of its kind.
-#[derive(Debug, Clone)]
-pub(super) struct Given<K>(Result<K, Box<Odd>>);
-
-impl<'de, K: DeserializeOwned> Deserialize<'de> for Given<K> {
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        let value = Value::deserialize(deserializer)?;
-        Ok(Self(K::deserialize(&value).map_err(|error| {
-            let metadata = ObjectMeta::deserialize(&value["metadata"]).unwrap_or_default();
-            let reason = format!("{} cannot be read: {error}", metadata.name.as_deref().unwrap_or_default());
-            Box::new(Odd { metadata, reason })
-        })))
-    }
-}
-
-impl<K: Resource<DynamicType = ()>> Resource for Given<K> {
-    type DynamicType = ();
-    type Scope = K::Scope;
-
-    fn kind((): &()) -> Cow<'_, str> {
-        K::kind(&())
-    }
-    fn group((): &()) -> Cow<'_, str> {
-        K::group(&())
-    }
-    fn version((): &()) -> Cow<'_, str> {
-        K::version(&())
-    }
-    fn plural((): &()) -> Cow<'_, str> {
-        K::plural(&())
-    }
-    fn meta(&self) -> &ObjectMeta {
-        match &self.0 {
-            Ok(object) => object.meta(),
-            Err(odd) => &odd.metadata,
-        }
-    }
-    fn meta_mut(&mut self) -> &mut ObjectMeta {
-        match &mut self.0 {
-            Ok(object) => object.meta_mut(),
-            Err(odd) => &mut odd.metadata,
-        }
-    }
-}
-
-/// Not comparable versions, which only a strange API server gives, count as new.
-fn number(version: &str) -> u64 {
-    version.parse().unwrap_or(u64::MAX)
-}
-
-fn drains_on(cluster: &Cluster, node: &str) -> Vec<Key> {
-    let drains = cluster.drains.iter().filter(|drain| drain.spec.node == node);
-    drains.map(|drain| Key::Drain(drain.name_any())).collect()
-}
-
-impl Kept for Node {
-    type Object = core::Node;
-
-    fn keep(object: core::Node) -> Result<Self, Box<Odd>> {
-        Ok(object.into())
-    }
-    fn id(&self) -> (&str, &str) {
-        ("", &self.name)
-    }
-    fn version(&self) -> u64 {
-        number(&self.resource_version)
-    }
-    fn all(cluster: &mut Cluster) -> &mut Vec<Self> {
-        &mut cluster.nodes
-    }
-    fn wakes(&self, cluster: &Cluster) -> Vec<Key> {
-        let mut keys = drains_on(cluster, &self.name);
-        keys.push(Key::All);
-        keys
-    }
-    fn is_like(&self, other: &Self) -> bool {
-        // A kubelet writes its node all the time.
-        Self { resource_version: other.resource_version.clone(), ..self.clone() } == *other
-    }
-}
-
-impl Kept for Pod {
-    type Object = core::Pod;
-
-    fn keep(object: core::Pod) -> Result<Self, Box<Odd>> {
-        Ok(object.into())
-    }
-    fn id(&self) -> (&str, &str) {
-        (&self.namespace, &self.name)
-    }
-    fn all(cluster: &mut Cluster) -> &mut Vec<Self> {
-        &mut cluster.pods
-    }
-    fn wakes(&self, cluster: &Cluster) -> Vec<Key> {
-        let mut keys = self.node.as_ref().map(|node| drains_on(cluster, node)).unwrap_or_default();
-        keys.push(Key::All);
-        keys
-    }
-}
-
-impl Kept for Pdb {
-    type Object = PodDisruptionBudget;
-
-    fn keep(object: PodDisruptionBudget) -> Result<Self, Box<Odd>> {
-        Ok(object.into())
-    }
-    fn id(&self) -> (&str, &str) {
-        (&self.namespace, &self.name)
-    }
-    fn all(cluster: &mut Cluster) -> &mut Vec<Self> {
-        &mut cluster.pdbs
-    }
-    /// Pods that it held may go now.
-    fn wakes(&self, cluster: &Cluster) -> Vec<Key> {
-        let held = cluster.drains.iter().filter(|drain| {
-            drain
-                .status
-                .as_ref()
-                .is_some_and(|status| !status.held.is_empty() || status.progress.pods_left > 0)
-        });
-        held.map(|drain| Key::Drain(drain.name_any())).chain([Key::All]).collect()
-    }
-}
-
-impl Kept for Attachment {
-    type Object = VolumeAttachment;
-
-    fn keep(object: VolumeAttachment) -> Result<Self, Box<Odd>> {
-        Ok(object.into())
-    }
-    fn id(&self) -> (&str, &str) {
-        ("", &self.name)
-    }
-    fn all(cluster: &mut Cluster) -> &mut Vec<Self> {
-        &mut cluster.attachments
-    }
-    fn wakes(&self, cluster: &Cluster) -> Vec<Key> {
-        drains_on(cluster, &self.node)
-    }
-}
-
-macro_rules! kept_whole {
-    ($kind:ty, $field:ident, $wakes:expr) => {
-        impl Kept for $kind {
-            type Object = Given<Self>;
-
-            fn keep(object: Given<Self>) -> Result<Self, Box<Odd>> {
-                let mut object = object.0?;
-                object.metadata.managed_fields = None;
-                Ok(object)
-            }
-            fn id(&self) -> (&str, &str) {
-                ("", self.metadata.name.as_deref().unwrap_or_default())
-            }
-            fn version(&self) -> u64 {
-                number(self.metadata.resource_version.as_deref().unwrap_or_default())
-            }
-            fn all(cluster: &mut Cluster) -> &mut Vec<Self> {
-                &mut cluster.$field
-            }
-            fn wakes(&self, cluster: &Cluster) -> Vec<Key> {
-                let wakes: fn(&Self, &Cluster) -> Vec<Key> = $wakes;
-                wakes(self, cluster)
-            }
-        }
-    };
-}
-
-kept_whole!(NodePolicy, policies, |policy, cluster| {
-    on_edit(&policy.metadata, policy.status.as_ref().map(|status| status.observed_generation), cluster)
-});
-kept_whole!(NodeMigration, migrations, |migration, cluster| {
-    on_edit(&migration.metadata, migration.status.as_ref().map(|status| status.observed_generation), cluster)
-});
-kept_whole!(NodeDrain, drains, |drain, _| vec![Key::Drain(drain.name_any()), Key::All]);
-
-/// Running drains read the specs of policies and migrations, so an edit wakes them. A status update does not.
-fn on_edit(metadata: &ObjectMeta, observed_generation: Option<i64>, cluster: &Cluster) -> Vec<Key> {
-    let is_edited = metadata.generation != observed_generation;
-    let running = cluster.drains.iter().filter(|drain| {
-        is_edited && drain.status.as_ref().is_some_and(|status| status.progress.phase.is_running())
-    });
-    running.map(|drain| Key::Drain(drain.name_any())).chain([Key::All]).collect()
-}
-
-/// The copy.
+/// The local copy of the cluster.
 #[derive(Debug, Default)]
 pub(super) struct Store {
     cluster: RefCell<Cluster>,
-    /// Kinds by their plural names, and whether they have been read whole.
-    read: RefCell<BTreeMap<String, bool>>,
+    /// By plural name.
+    kinds: RefCell<BTreeMap<String, Kind>>,
+}
+
+#[derive(Debug, Default)]
+struct Kind {
+    /// Of the latest list or watch event; `None` before the first list.
+    version: Option<u64>,
+    /// Since when changes may be missing, because lists or watches fail.
+    stale_since: Option<Instant>,
+}
+
+/// All objects of a kind at one resource version.
+pub(super) struct Listed<T> {
+    pub(super) objects: Vec<T>,
+    pub(super) version: String,
 }
 
 impl Store {
@@ -253,21 +51,51 @@ impl Store {
     }
 
     pub(super) fn expect<T: Kept>(&self) {
-        self.read.borrow_mut().insert(T::Object::plural(&()).into_owned(), false);
+        self.kind::<T, _>(|_| ());
     }
 
-    /// Whether all kinds have been read; else the first that has not.
+    /// The first kind that has never been listed.
     pub(super) fn unread(&self) -> Option<String> {
-        self.read.borrow().iter().find(|(_, read)| !**read).map(|(kind, _)| kind.clone())
+        self.kinds.borrow().iter().find(|(_, kind)| kind.version.is_none()).map(|(name, _)| name.clone())
     }
 
-    /// Takes the place of everything of its kind. Returns who is to look at what has changed.
-    pub(super) fn replace<T: Kept>(&self, mut new: Vec<T>) -> Vec<Key> {
-        new.sort_by(|one, other| one.id().cmp(&other.id()));
-        let mut cluster = self.cluster.borrow_mut();
-        *T::all(&mut cluster) = new;
-        self.read.borrow_mut().insert(T::Object::plural(&()).into_owned(), true);
-        drop(cluster);
+    /// The kind that has been stale the longest, and since when.
+    pub(super) fn stale(&self) -> Option<(Instant, String)> {
+        self.kinds.borrow().iter().filter_map(|(name, kind)| Some((kind.stale_since?, name.clone()))).min()
+    }
+
+    pub(super) fn set_stale<T: Kept>(&self) {
+        self.kind::<T, _>(|kind| kind.stale_since = kind.stale_since.or(Some(Instant::now())));
+    }
+
+    /// Returns the work that may have waited for it.
+    pub(super) fn set_current<T: Kept>(&self) -> Vec<Key> {
+        self.kind::<T, _>(|kind| kind.stale_since.take()).map(|_| self.keys()).unwrap_or_default()
+    }
+
+    /// Whether all changes up to `version` are here already.
+    fn covers<T: Kept>(&self, version: u64) -> bool {
+        version != u64::MAX && Some(version) <= self.kind::<T, _>(|kind| kind.version)
+    }
+
+    /// The highest version seen of a kind.
+    pub(super) fn newest<T: Kept>(&self) -> u64 {
+        let of_objects = T::all(&mut self.cluster.borrow_mut()).iter().map(T::version).max();
+        of_objects.max(self.kind::<T, _>(|kind| kind.version)).unwrap_or(0)
+    }
+
+    /// Applies a list. `known` is [`Self::newest`] from before the request: a list is older than that only after a restore.
+    pub(super) fn replace<T: Kept>(&self, list: Listed<T>, known: u64) -> Vec<Key> {
+        let (mut objects, version) = (list.objects, number(&list.version));
+        let is_restored = version < known;
+        if is_restored || !self.covers::<T>(version) {
+            objects.sort_by(|one, other| one.id().cmp(&other.id()));
+            let old = std::mem::replace(T::all(&mut self.cluster.borrow_mut()), objects);
+            self.kind::<T, _>(|kind| kind.version = Some(version));
+            for newer in old.into_iter().filter(|old| !is_restored && old.version() > version) {
+                self.insert(newer);
+            }
+        }
         self.keys()
     }
 
@@ -278,8 +106,33 @@ impl Store {
         drains.chain([Key::All]).collect()
     }
 
-    /// Notes the state of one object, unless a newer one is known.
+    /// Applies a watch event: the object's new state, or the metadata of one that is gone.
+    pub(super) fn apply<T: Kept>(&self, version: u64, event: Result<T, &ObjectMeta>) -> Vec<Key> {
+        if self.covers::<T>(version) {
+            return Vec::new();
+        }
+        self.kind::<T, _>(|kind| kind.version = Some(version));
+        match event {
+            Ok(object) => self.insert(object),
+            Err(gone) => self.remove::<T>(gone, version),
+        }
+    }
+
+    /// Applies the response to a request for one object.
     pub(super) fn put<T: Kept>(&self, new: T) -> Vec<Key> {
+        self.put_at(new.version(), new)
+    }
+
+    /// Applies an object as it was at `version`.
+    pub(super) fn put_at<T: Kept>(&self, version: u64, new: T) -> Vec<Key> {
+        if self.covers::<T>(version) { Vec::new() } else { self.insert(new) }
+    }
+
+    fn kind<T: Kept, R>(&self, access: impl FnOnce(&mut Kind) -> R) -> R {
+        access(self.kinds.borrow_mut().entry(T::Object::plural(&()).into_owned()).or_default())
+    }
+
+    fn insert<T: Kept>(&self, new: T) -> Vec<Key> {
         let mut cluster = self.cluster.borrow_mut();
         let all = T::all(&mut cluster);
         match all.binary_search_by(|old| old.id().cmp(&new.id())) {
@@ -294,14 +147,47 @@ impl Store {
         new.wakes(&cluster)
     }
 
-    /// Forgets the object that is, or was, named like that.
-    pub(super) fn remove<T: Kept>(&self, gone: &ObjectMeta) -> Vec<Key> {
+    /// Keeps a newer object of the same name.
+    fn remove<T: Kept>(&self, gone: &ObjectMeta, version: u64) -> Vec<Key> {
         let mut cluster = self.cluster.borrow_mut();
         let all = T::all(&mut cluster);
         let id = [&gone.namespace, &gone.name].map(|part| part.as_deref().unwrap_or_default());
         match all.binary_search_by(|old| old.id().cmp(&id.into())) {
-            Ok(place) => all.remove(place).wakes(&cluster),
-            Err(_) => Vec::new(),
+            Ok(place) if all[place].version() <= version => all.remove(place).wakes(&cluster),
+            _ => Vec::new(),
         }
+    }
+}
+
+#[test]
+fn updates_are_ordered_by_version() {
+    use crate::cluster::Node;
+
+    for (updates, want, why) in [
+        ("event 7, list 6", Some(7), "an older list"),
+        ("put 7, list 6", Some(7), "a list that is older than our write"),
+        ("put 7, empty 6", Some(7), "a list from before the creation"),
+        ("delete 7, list 6", None, "a list from before the deletion"),
+        ("delete 7, put 6", None, "a late response"),
+        ("empty 7, event 6", None, "a late event"),
+        ("put 7, delete 6", Some(7), "the deletion of an earlier object"),
+        ("put 7, empty 8", None, "a newer list"),
+        ("put 7, list 2, event 3", Some(3), "a restored server"),
+    ] {
+        let store = Store::default();
+        let gone = ObjectMeta { name: Some("a".to_owned()), ..ObjectMeta::default() };
+        for update in std::iter::once("list 5").chain(updates.split(", ")) {
+            let (what, version) = update.split_once(' ').expect("two words");
+            let node = Node { name: "a".to_owned(), resource_version: version.to_owned(), ..Node::default() };
+            let list = |objects: Vec<Node>| store.replace(Listed { objects, version: version.to_owned() }, 5);
+            match what {
+                "list" => list(vec![node]),
+                "empty" => list(Vec::new()),
+                "event" => store.apply(number(version), Ok(node)),
+                "delete" => store.apply::<Node>(number(version), Err(&gone)),
+                _ => store.put(node),
+            };
+        }
+        assert_eq!(store.look().nodes.first().map(Kept::version), want, "{why}");
     }
 }

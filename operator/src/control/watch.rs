@@ -1,33 +1,38 @@
-//! Keeps one kind of objects up to date in the store, from kube's watcher.
+//! Lists and watches one kind into the store, and records whether that copy is stale.
 //!
-//! The store takes the place of kube's reflector, which would keep whole objects and cannot take the operator's own writes.
+//! kube's watcher is not used: it reports neither the version of a list, nor a silent connection, nor a recovery.
 //!
-//! The watcher resumes after errors by itself. Added here: backoff, a timeout for lists, and a new list whenever the API server
-//! rejects the resource version; the watcher does that only for a 410 inside the stream.
+//! A quiet watch looks like a dead connection, so watches are short, and the server's ending one is the sign of life. A kind is
+//! stale from any failure until a list succeeds or a watch runs to its end.
 
 use std::pin::pin;
 use std::time::Duration;
 
-use futures_util::{Stream, StreamExt as _};
-use kube::runtime::watcher::{self, Event, watcher};
-use kube::{Api, Client, Resource as _};
-use tokio::time::{Instant, sleep, timeout};
+use futures_util::TryStreamExt as _;
+use kube::api::{ListParams, WatchEvent, WatchParams};
+use kube::{Api, Client, Resource as _, ResourceExt as _};
+use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use super::Key;
-use super::store::{Kept, Store};
+use super::kinds::{Kept, number};
+use super::store::{Listed, Store};
 use crate::error::with_sources;
 
 /// Objects per page. A page is in memory untrimmed, so this sets the peak: about 80 kB for each ordinary pod.
 const PAGE: u32 = 50;
 
-/// The API server ends a watch after this many seconds; the watcher drops a connection that is silent for slightly longer.
-const WATCH_SECONDS: u32 = 145;
+const PAGE_TIMEOUT: Duration = Duration::from_secs(20);
 
-const PAGE_TIMEOUT: Duration = Duration::from_secs(60);
+/// The length of a watch, and of the first one after a failure, which only catches up.
+const WATCH_SECONDS: u32 = 20;
+const CATCH_UP_SECONDS: u32 = 2;
+
+/// A watch that has not ended this long after its time is silent.
+const WATCH_MARGIN: Duration = Duration::from_secs(8);
 
 /// Pauses after the first failure and after many.
 const PAUSE: Duration = Duration::from_secs(1);
-const PAUSE_MAX: Duration = Duration::from_secs(30);
+const PAUSE_MAX: Duration = Duration::from_secs(8);
 
 /// Never ends. `wake` gets the keys of what depends on a change, `fail` what went wrong.
 pub(super) async fn follow<T: Kept>(
@@ -36,93 +41,134 @@ pub(super) async fn follow<T: Kept>(
     wake: impl Fn(Vec<Key>),
     fail: impl Fn(&str),
 ) {
-    let mut backoff = Backoff { pause: PAUSE, resumed_at: Instant::now() };
+    let mut pause = PAUSE;
+    let (mut resume_from, mut seconds) = (None, WATCH_SECONDS);
     loop {
-        let mut events = pin!(events::<T>(client));
-        match list::<T>(&mut events, &fail).await {
-            Ok(all) => wake(store.replace(all)),
-            Err(reason) => {
-                fail(&reason);
-                backoff.wait().await;
+        let result = match &mut resume_from {
+            Some(version) => {
+                watch::<T>(client, store, version, seconds, &wake, &fail).await.map(|()| pause = PAUSE)
+            }
+            None => {
+                let listed = refresh::<T>(client, store, &wake, &fail).await;
+                listed.map(|version| resume_from = Some(version)).map_err(Failure::Transient)
+            }
+        };
+        let Err(failure) = result else {
+            wake(store.set_current::<T>());
+            seconds = WATCH_SECONDS;
+            continue;
+        };
+        store.set_stale::<T>();
+        if let Failure::Transient(reason) | Failure::Invalid(reason) = &failure {
+            fail(reason);
+        }
+        if !matches!(failure, Failure::Transient(_)) {
+            resume_from = None;
+        }
+        // No jitter, so that a simulation repeats from its seed.
+        sleep(pause).await;
+        (pause, seconds) = ((pause * 2).min(PAUSE_MAX), CATCH_UP_SECONDS);
+    }
+}
+
+/// Lists a kind into the store. Returns the list's version.
+pub(super) async fn refresh<T: Kept>(
+    client: &Client,
+    store: &Store,
+    wake: &impl Fn(Vec<Key>),
+    fail: &impl Fn(&str),
+) -> Result<String, String> {
+    let known = store.newest::<T>();
+    let listed = list::<T>(client, fail).await?;
+    let version = listed.version.clone();
+    wake(store.replace(listed, known));
+    Ok(version)
+}
+
+/// All objects that can be read, trimmed page by page.
+pub(super) async fn list<T: Kept>(client: &Client, fail: &impl Fn(&str)) -> Result<Listed<T>, String> {
+    let api = Api::<T::Object>::all(client.clone());
+    let (mut objects, mut params) = (Vec::new(), ListParams::default().limit(PAGE));
+    loop {
+        let page =
+            timeout(PAGE_TIMEOUT, api.list(&params)).await.map_err(|_| "the list request timed out")?;
+        let page = page.map_err(|error| with_sources(&error))?;
+        objects.extend(
+            page.items.into_iter().flat_map(|object| T::keep(object).map_err(|odd| fail(&odd.reason))),
+        );
+        params.continue_token = page.metadata.continue_.filter(|token| !token.is_empty());
+        if params.continue_token.is_none() {
+            let version = page.metadata.resource_version.ok_or("the list has no resource version")?;
+            return Ok(Listed { objects, version });
+        }
+    }
+}
+
+/// Runs one watch to its end, and advances `version` with its events.
+async fn watch<T: Kept>(
+    client: &Client,
+    store: &Store,
+    version: &mut String,
+    seconds: u32,
+    wake: &impl Fn(Vec<Key>),
+    fail: &impl Fn(&str),
+) -> Result<(), Failure> {
+    let (api, params) = (Api::<T::Object>::all(client.clone()), WatchParams::default().timeout(seconds));
+    let (start, from) = (Instant::now(), version.clone());
+    let end = start + Duration::from_secs(seconds.into()) + WATCH_MARGIN;
+    let silent = |_| Failure::Transient("the watch connection is silent".to_owned());
+    let mut events = pin!(timeout_at(end, api.watch(&params, &from)).await.map_err(silent)??);
+    while let Some(event) = timeout_at(end, events.try_next()).await.map_err(silent)?? {
+        let (object, exists) = match event {
+            WatchEvent::Added(object) | WatchEvent::Modified(object) => (object, true),
+            WatchEvent::Deleted(object) => (object, false),
+            WatchEvent::Bookmark(bookmark) => {
+                *version = bookmark.metadata.resource_version;
                 continue;
             }
+            WatchEvent::Error(status) if status.code == 410 => return Err(Failure::Expired),
+            WatchEvent::Error(status) => return Err(Failure::Invalid(status.message)),
+        };
+        *version = object
+            .resource_version()
+            .ok_or_else(|| Failure::Invalid("an event has no resource version".to_owned()))?;
+        let at = number(version);
+        if !exists {
+            wake(store.apply::<T>(at, Err(object.meta())));
+            continue;
         }
-        while let Some(event) = events.next().await {
-            match event {
-                Ok(Event::Apply(object)) => wake(match T::keep(object) {
-                    Ok(object) => store.put(object),
-                    Err(odd) => {
-                        fail(&odd.reason);
-                        store.remove::<T>(&odd.metadata)
-                    }
-                }),
-                Ok(Event::Delete(object)) => wake(store.remove::<T>(object.meta())),
-                Ok(Event::Init | Event::InitApply(_) | Event::InitDone) => break,
-                Err(error) => {
-                    let code = status_code(&error);
-                    // An expired version is routine.
-                    if code != Some(410) {
-                        fail(&with_sources(&error));
-                    }
-                    backoff.wait().await;
-                    // 504: the version is ahead of the server's, as after a restore from a backup.
-                    if matches!(code, Some(410 | 504)) || matches!(error, watcher::Error::WatchError(_)) {
-                        break;
-                    }
-                }
+        wake(match T::keep(object) {
+            Ok(object) => store.apply(at, Ok(object)),
+            Err(odd) => {
+                fail(&odd.reason);
+                store.apply::<T>(at, Err(&odd.metadata))
             }
-        }
+        });
     }
-}
-
-/// All objects that can be read.
-pub(super) async fn read<T: Kept>(client: &Client, fail: &impl Fn(&str)) -> Result<Vec<T>, String> {
-    list(&mut pin!(events::<T>(client)), fail).await
-}
-
-fn events<T: Kept>(client: &Client) -> impl Stream<Item = watcher::Result<Event<T::Object>>> {
-    watcher(Api::all(client.clone()), watcher::Config::default().page_size(PAGE).timeout(WATCH_SECONDS))
-}
-
-/// Takes the initial list from a new watcher, and trims each object as it arrives.
-async fn list<T: Kept>(
-    events: &mut (impl Stream<Item = watcher::Result<Event<T::Object>>> + Unpin),
-    fail: &impl Fn(&str),
-) -> Result<Vec<T>, String> {
-    let mut all = Vec::new();
-    loop {
-        let event = timeout(PAGE_TIMEOUT, events.next()).await.map_err(|_| "the list request timed out")?;
-        match event.ok_or("the watcher has stopped")?.map_err(|error| with_sources(&error))? {
-            Event::InitApply(object) => all.extend(T::keep(object).map_err(|odd| fail(&odd.reason))),
-            Event::InitDone => return Ok(all),
-            Event::Init | Event::Apply(_) | Event::Delete(_) => {}
-        }
+    if *version == from && start.elapsed() < PAUSE {
+        return Err(Failure::Transient("the watch was closed immediately".to_owned()));
     }
+    Ok(())
 }
 
-fn status_code(error: &watcher::Error) -> Option<u16> {
-    use watcher::Error::{WatchError, WatchFailed, WatchStartFailed};
-    match error {
-        WatchError(status)
-        | WatchFailed(kube::Error::Api(status))
-        | WatchStartFailed(kube::Error::Api(status)) => Some(status.code),
-        _ => None,
-    }
+enum Failure {
+    /// Retry the request.
+    Transient(String),
+    /// The version is too old, which is routine. List again.
+    Expired,
+    /// The watch cannot continue from its version. List again.
+    Invalid(String),
 }
 
-/// Doubles the pause while failures follow each other. Unlike kube's it has no jitter, so a simulation repeats from its seed.
-struct Backoff {
-    pause: Duration,
-    resumed_at: Instant,
-}
-
-impl Backoff {
-    async fn wait(&mut self) {
-        if self.resumed_at.elapsed() > PAUSE_MAX {
-            self.pause = PAUSE;
+impl From<kube::Error> for Failure {
+    fn from(error: kube::Error) -> Self {
+        match &error {
+            kube::Error::Api(status) if status.code == 410 => Self::Expired,
+            // The version is ahead of the server's, as after a restore from a backup.
+            kube::Error::Api(status) if status.code == 504 => Self::Invalid(with_sources(&error)),
+            kube::Error::SerdeError(_) => Self::Invalid(with_sources(&error)),
+            _ => Self::Transient(with_sources(&error)),
         }
-        sleep(self.pause).await;
-        *self = Self { pause: (self.pause * 2).min(PAUSE_MAX), resumed_at: Instant::now() };
     }
 }
 
@@ -138,14 +184,14 @@ mod tests {
     use super::*;
     use crate::cluster::Node;
 
-    fn node(name: &str) -> Value {
-        json!({ "metadata": { "name": name, "resourceVersion": "9" } })
+    fn node(name: &str, version: &str) -> Value {
+        json!({ "metadata": { "name": name, "resourceVersion": version } })
     }
 
-    fn page(name: &str, next: &str) -> Option<(u16, Value)> {
+    fn page(name: &str, version: &str, next: &str) -> Option<(u16, Value)> {
         Some((
             200,
-            json!({ "metadata": { "resourceVersion": "7", "continue": next }, "items": [node(name)] }),
+            json!({ "metadata": { "resourceVersion": version, "continue": next }, "items": [node(name, version)] }),
         ))
     }
 
@@ -170,7 +216,8 @@ mod tests {
         });
         let (client, store) = (Client::new(service, "default"), Store::default());
         let follow = follow::<Node>(&client, &store, drop, |_| {});
-        timeout(Duration::from_secs(100), follow).await.expect_err("it never ends");
+        // Longer than a list may hang, and shorter than a watch may.
+        timeout(Duration::from_secs(25), follow).await.expect_err("it never ends");
         let names: Vec<String> = store.look().nodes.iter().map(|node| node.name.clone()).collect();
         (script.lock().expect("no panic").1.join(" "), names.join(" "))
     }
@@ -178,12 +225,12 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn lists_again_only_when_it_cannot_resume() {
         let event = |kind: &str, object: Value| Some((200, json!({ "type": kind, "object": object })));
-        let (a, b) = (page("a", ""), page("b", ""));
+        let (a, b) = (page("a", "6", ""), page("b", "7", ""));
         for (responses, requests, nodes, why) in [
-            (vec![page("a", "more"), b.clone()], "list list watch", "a b", "two pages"),
+            (vec![page("a", "7", "more"), b.clone()], "list list watch", "a b", "two pages"),
             (vec![None, a.clone()], "list list watch", "a", "a list that hangs"),
             (
-                vec![page("a", "more"), Some((410, status(410))), b.clone()],
+                vec![page("a", "7", "more"), Some((410, status(410))), b.clone()],
                 "list list list watch",
                 "b",
                 "half a list",
@@ -192,8 +239,8 @@ mod tests {
                 vec![
                     a.clone(),
                     Some((500, status(500))),
-                    event("ADDED", node("b")),
-                    event("DELETED", node("a")),
+                    event("ADDED", node("b", "8")),
+                    event("DELETED", node("a", "9")),
                 ],
                 "list watch watch watch watch",
                 "b",

@@ -41,6 +41,10 @@ pub(crate) struct World {
     pub(crate) faults: u32,
     /// The API server responds with 429 to the requests that this selects.
     pub(crate) throttles: fn(&Method, &Id) -> bool,
+    /// Watches that were opened before this neither deliver events nor end.
+    pub(crate) silent_before: Option<Instant>,
+    /// How long the response to a list of nodes is in transit.
+    pub(crate) node_list_delay: Duration,
     pub(crate) replicas: BTreeMap<String, usize>,
     /// Machines that end, by their names at the provider, with the time.
     ends: BTreeMap<String, Timestamp>,
@@ -89,6 +93,8 @@ impl Cluster {
             start: Instant::now(),
             chance: fastrand::Rng::with_seed(seed),
             faults: 0,
+            silent_before: None,
+            node_list_delay: Duration::ZERO,
             throttles: |_, _| false,
             replicas: BTreeMap::new(),
             ends: BTreeMap::new(),
@@ -176,7 +182,8 @@ impl Cluster {
             |name: &str| query.split('&').find_map(|field| field.strip_prefix(name)).map(str::to_owned);
         if parts.method == Method::GET && field("watch=").is_some() {
             let from = field("resourceVersion=").and_then(|from| from.parse().ok()).unwrap_or(0);
-            return Ok(self.stream(id.kind, from));
+            let seconds = field("timeoutSeconds=").and_then(|it| it.parse().ok()).expect("a timeout");
+            return Ok(self.stream(id.kind, from, seconds));
         }
         let body = body.collect_bytes().await.expect("it is in memory");
         let body = serde_json::from_slice(&body).unwrap_or(Value::Null);
@@ -189,15 +196,23 @@ impl Cluster {
         {
             items.retain(|pod| pod["spec"]["nodeName"] == node.as_str());
         }
+        let delay = self.with_silently(|world| world.node_list_delay);
+        if id == Id::new("nodes", "", "") && !delay.is_zero() {
+            tokio::time::sleep(delay).await;
+        }
         self.lose(parts.method != Method::GET)?;
         answer(code, &value)
     }
 
-    fn stream(&self, kind: String, from: u64) -> Answer {
+    fn stream(&self, kind: String, from: u64, seconds: u64) -> Answer {
         let lasts = self.with(|world| world.chance.u64(10..240));
-        let end = Instant::now() + Duration::from_secs(lasts);
+        let opened = Instant::now();
+        let end = opened + Duration::from_secs(lasts.min(seconds));
         let events = stream::unfold((self.clone(), from, kind), move |(cluster, from, kind)| async move {
             loop {
+                if cluster.with_silently(|world| world.silent_before > Some(opened)) {
+                    std::future::pending::<()>().await;
+                }
                 let changed = cluster.changed.clone();
                 let changed = changed.notified();
                 let (news, now_at) = cluster.with_silently(|world| world.since(&kind, from));

@@ -1,0 +1,230 @@
+//! The watched kinds: what the store keeps of an object, and which work a change wakes.
+
+use std::borrow::Cow;
+use std::fmt::Debug;
+
+use k8s_openapi::api::core::v1 as core;
+use k8s_openapi::api::policy::v1::PodDisruptionBudget;
+use k8s_openapi::api::storage::v1::VolumeAttachment;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+use kube::{Resource, ResourceExt as _};
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Deserializer};
+use serde_json::Value;
+
+use super::Key;
+use crate::api::{NodeDrain, NodeMigration, NodePolicy};
+use crate::cluster::{Attachment, Cluster, Node, Pdb, Pod};
+
+/// What is kept of objects of one kind.
+pub(super) trait Kept: Clone + PartialEq + 'static {
+    type Object: Resource<DynamicType = ()> + Clone + Debug + DeserializeOwned + Send + 'static;
+
+    fn keep(object: Self::Object) -> Result<Self, Box<Odd>>;
+    /// Namespace and name.
+    fn id(&self) -> (&str, &str);
+    /// Grows with each change. 0 for kinds that the operator does not write.
+    fn version(&self) -> u64 {
+        0
+    }
+    fn all(cluster: &mut Cluster) -> &mut Vec<Self>;
+    /// Whose state depends on it.
+    fn wakes(&self, cluster: &Cluster) -> Vec<Key>;
+    /// Whether it is the same for all that anybody decides.
+    fn is_like(&self, other: &Self) -> bool {
+        self == other
+    }
+}
+
+/// An object that cannot be read, as if it were not there.
+#[derive(Debug, Clone)]
+pub(super) struct Odd {
+    pub(super) metadata: ObjectMeta,
+    pub(super) reason: String,
+}
+
+/// An object of our own kinds as the API server gives it. The definition of another version may have admitted what this one does not know,
+/// and that must not hide all others of its kind.
+#[derive(Debug, Clone)]
+pub(super) struct Given<K>(Result<K, Box<Odd>>);
+
+impl<'de, K: DeserializeOwned> Deserialize<'de> for Given<K> {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        let value = Value::deserialize(deserializer)?;
+        Ok(Self(K::deserialize(&value).map_err(|error| {
+            let metadata = ObjectMeta::deserialize(&value["metadata"]).unwrap_or_default();
+            let reason = format!("{} cannot be read: {error}", metadata.name.as_deref().unwrap_or_default());
+            Box::new(Odd { metadata, reason })
+        })))
+    }
+}
+
+impl<K: Resource<DynamicType = ()>> Resource for Given<K> {
+    type DynamicType = ();
+    type Scope = K::Scope;
+
+    fn kind((): &()) -> Cow<'_, str> {
+        K::kind(&())
+    }
+    fn group((): &()) -> Cow<'_, str> {
+        K::group(&())
+    }
+    fn version((): &()) -> Cow<'_, str> {
+        K::version(&())
+    }
+    fn plural((): &()) -> Cow<'_, str> {
+        K::plural(&())
+    }
+    fn meta(&self) -> &ObjectMeta {
+        match &self.0 {
+            Ok(object) => object.meta(),
+            Err(odd) => &odd.metadata,
+        }
+    }
+    fn meta_mut(&mut self) -> &mut ObjectMeta {
+        match &mut self.0 {
+            Ok(object) => object.meta_mut(),
+            Err(odd) => &mut odd.metadata,
+        }
+    }
+}
+
+/// Not comparable versions, which only a strange API server gives, count as new.
+pub(super) fn number(version: &str) -> u64 {
+    version.parse().unwrap_or(u64::MAX)
+}
+
+fn drains_on(cluster: &Cluster, node: &str) -> Vec<Key> {
+    let drains = cluster.drains.iter().filter(|drain| drain.spec.node == node);
+    drains.map(|drain| Key::Drain(drain.name_any())).collect()
+}
+
+impl Kept for Node {
+    type Object = core::Node;
+
+    fn keep(object: core::Node) -> Result<Self, Box<Odd>> {
+        Ok(object.into())
+    }
+    fn id(&self) -> (&str, &str) {
+        ("", &self.name)
+    }
+    fn version(&self) -> u64 {
+        number(&self.resource_version)
+    }
+    fn all(cluster: &mut Cluster) -> &mut Vec<Self> {
+        &mut cluster.nodes
+    }
+    fn wakes(&self, cluster: &Cluster) -> Vec<Key> {
+        let mut keys = drains_on(cluster, &self.name);
+        keys.push(Key::All);
+        keys
+    }
+    fn is_like(&self, other: &Self) -> bool {
+        // A kubelet writes its node all the time.
+        Self { resource_version: other.resource_version.clone(), ..self.clone() } == *other
+    }
+}
+
+impl Kept for Pod {
+    type Object = core::Pod;
+
+    fn keep(object: core::Pod) -> Result<Self, Box<Odd>> {
+        Ok(object.into())
+    }
+    fn id(&self) -> (&str, &str) {
+        (&self.namespace, &self.name)
+    }
+    fn all(cluster: &mut Cluster) -> &mut Vec<Self> {
+        &mut cluster.pods
+    }
+    fn wakes(&self, cluster: &Cluster) -> Vec<Key> {
+        let mut keys = self.node.as_ref().map(|node| drains_on(cluster, node)).unwrap_or_default();
+        keys.push(Key::All);
+        keys
+    }
+}
+
+impl Kept for Pdb {
+    type Object = PodDisruptionBudget;
+
+    fn keep(object: PodDisruptionBudget) -> Result<Self, Box<Odd>> {
+        Ok(object.into())
+    }
+    fn id(&self) -> (&str, &str) {
+        (&self.namespace, &self.name)
+    }
+    fn all(cluster: &mut Cluster) -> &mut Vec<Self> {
+        &mut cluster.pdbs
+    }
+    /// Pods that it held may go now.
+    fn wakes(&self, cluster: &Cluster) -> Vec<Key> {
+        let held = cluster.drains.iter().filter(|drain| {
+            drain
+                .status
+                .as_ref()
+                .is_some_and(|status| !status.held.is_empty() || status.progress.pods_left > 0)
+        });
+        held.map(|drain| Key::Drain(drain.name_any())).chain([Key::All]).collect()
+    }
+}
+
+impl Kept for Attachment {
+    type Object = VolumeAttachment;
+
+    fn keep(object: VolumeAttachment) -> Result<Self, Box<Odd>> {
+        Ok(object.into())
+    }
+    fn id(&self) -> (&str, &str) {
+        ("", &self.name)
+    }
+    fn all(cluster: &mut Cluster) -> &mut Vec<Self> {
+        &mut cluster.attachments
+    }
+    fn wakes(&self, cluster: &Cluster) -> Vec<Key> {
+        drains_on(cluster, &self.node)
+    }
+}
+
+macro_rules! kept_whole {
+    ($kind:ty, $field:ident, $wakes:expr) => {
+        impl Kept for $kind {
+            type Object = Given<Self>;
+
+            fn keep(object: Given<Self>) -> Result<Self, Box<Odd>> {
+                let mut object = object.0?;
+                object.metadata.managed_fields = None;
+                Ok(object)
+            }
+            fn id(&self) -> (&str, &str) {
+                ("", self.metadata.name.as_deref().unwrap_or_default())
+            }
+            fn version(&self) -> u64 {
+                number(self.metadata.resource_version.as_deref().unwrap_or_default())
+            }
+            fn all(cluster: &mut Cluster) -> &mut Vec<Self> {
+                &mut cluster.$field
+            }
+            fn wakes(&self, cluster: &Cluster) -> Vec<Key> {
+                let wakes: fn(&Self, &Cluster) -> Vec<Key> = $wakes;
+                wakes(self, cluster)
+            }
+        }
+    };
+}
+
+kept_whole!(NodePolicy, policies, |policy, cluster| {
+    on_edit(&policy.metadata, policy.status.as_ref().map(|status| status.observed_generation), cluster)
+});
+kept_whole!(NodeMigration, migrations, |migration, cluster| {
+    on_edit(&migration.metadata, migration.status.as_ref().map(|status| status.observed_generation), cluster)
+});
+kept_whole!(NodeDrain, drains, |drain, _| vec![Key::Drain(drain.name_any()), Key::All]);
+
+/// Running drains read the specs of policies and migrations, so an edit wakes them. A status update does not.
+fn on_edit(metadata: &ObjectMeta, observed_generation: Option<i64>, cluster: &Cluster) -> Vec<Key> {
+    let is_edited = metadata.generation != observed_generation;
+    let running = cluster.drains.iter().filter(|drain| {
+        is_edited && drain.status.as_ref().is_some_and(|status| status.progress.phase.is_running())
+    });
+    running.map(|drain| Key::Drain(drain.name_any())).chain([Key::All]).collect()
+}
