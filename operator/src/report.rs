@@ -68,6 +68,12 @@ impl Report {
         self.say("warn", message, &json!({ "reason": reason }));
     }
 
+    /// A provider terminates the machine, but not in the preferred way.
+    pub(crate) fn provider_warning(&self, drain: &NodeDrain, warning: &str) {
+        self.say("warn", "provider warning", &json!({ "node": drain.spec.node, "reason": warning }));
+        self.event(drain, true, "ProviderWarning", warning);
+    }
+
     /// A drain is to get another status.
     pub(crate) fn moved(&self, drain: &NodeDrain, new: &NodeDrainStatus) {
         let old = drain.status.clone().unwrap_or_default();

@@ -12,6 +12,9 @@ use serde_json::{Value, json};
 
 use super::Deadline;
 
+/// The condition of a drain whose last attempt was undone because its provider rejected the termination.
+pub(crate) const TERMINATION_REJECTED: &str = "TerminationRejected";
+
 /// The condition whose reason and message say what a drain or a pool waits for.
 pub(crate) const WAITING: &str = "Waiting";
 
@@ -162,6 +165,7 @@ impl NodeDrainStatus {
         Condition::set(all, "Drained", is_empty, &word, None, now);
         Condition::set(all, "Blocked", blocked_by.is_some(), &word, blocked_by.as_deref(), now);
         Condition::set(all, "Complete", phase == Phase::Done, &word, None, now);
+        all.retain(|condition| phase != Phase::Admitted || condition.kind != TERMINATION_REJECTED);
         if phase.is_final() || matches!(phase, Phase::Admitted) {
             Condition::set(all, WAITING, false, "None", None, now);
         }

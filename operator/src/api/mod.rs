@@ -14,10 +14,10 @@ use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::{
 use kube::CustomResourceExt as _;
 
 pub use amount::{Share, Span};
-pub(crate) use drain::WAITING;
 pub use drain::{
     Cause, CauseKind, Condition, Held, Machine, NodeDrain, NodeDrainSpec, NodeDrainStatus, Phase, Progress,
 };
+pub(crate) use drain::{TERMINATION_REJECTED, WAITING};
 pub use migration::{
     Comparison, Desired, Match, MigrationPhase, NodeMigration, NodeMigrationSpec, NodeMigrationStatus, Trait,
 };

@@ -73,7 +73,7 @@ impl Controller {
     }
 
     pub(super) fn steer(&self, now: Timestamp) -> Steering {
-        steer_with(&self.store.look(), self.limits, &self.unconfigured(), now)
+        steer_with(&self.store.look(), self.limits, &self.unconfigured(), &self.unsupported_nodes(), now)
     }
 
     /// Providers that policies name and the configuration lacks.

@@ -29,6 +29,8 @@ pub(super) struct Attempts {
     pub(super) refusals: Refusals,
     /// The last request to the provider or for the node, if it failed.
     pub(super) failure: Option<Failure>,
+    /// A provider's warning has been reported.
+    pub(super) has_warned: bool,
 }
 
 #[derive(Debug, Clone)]

@@ -22,6 +22,8 @@ mod hold;
 mod kinds;
 mod one;
 mod store;
+mod target;
+mod terminate;
 mod watch;
 mod write;
 

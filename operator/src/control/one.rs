@@ -9,17 +9,15 @@ use kube::api::ListParams;
 use kube::{Api, ResourceExt as _};
 use tokio::time::{Instant, timeout};
 
-use super::attempts::{Attempts, PROVIDER_ERROR};
-use super::hold::is_involuntary;
+use super::attempts::Attempts;
 use super::kinds::number;
 use super::write::{ANSWERS, FINALIZER};
 use super::{Controller, Trouble, Work, until};
 use crate::api::{NodeDrain, NodeDrainStatus, Phase};
 use crate::cluster::{EXCLUDE_FROM_LOAD_BALANCERS, Node, Pod};
-use crate::drain::{Action, MachineEnds, Order, Refusals, Step, after_termination, step_after};
+use crate::drain::{Action, MachineEnds, Order, Refusals, Step, step_after};
 use crate::error_budget::Scope;
 use crate::hands::{Answer, carry_out, exclude_from_load_balancers};
-use crate::provider::Request;
 use crate::steer::{Stepped, Wait, order};
 
 /// Evictions and deletions of one drain that are in flight at once.
@@ -103,7 +101,7 @@ impl Controller {
         if let MachineEnds::ByProvider(provider) = &order.machine_ends
             && step.turn_off
             && node.as_ref().is_none_or(|node| deregistered_at(node, &order).is_some())
-            && let Some(pause) = self.turn_off(&drain, &order, provider, node.is_some()).await?
+            && let Some(pause) = self.turn_off(&drain, &order, provider, node.as_ref()).await?
         {
             return Ok(Some(pause));
         }
@@ -250,48 +248,15 @@ impl Controller {
         answer
     }
 
-    fn remember<T>(&self, drain: &NodeDrain, change: impl FnOnce(&mut Attempts) -> T) -> T {
+    pub(super) fn remember<T>(&self, drain: &NodeDrain, change: impl FnOnce(&mut Attempts) -> T) -> T {
         change(self.attempts.borrow_mut().entry(drain.name_any()).or_default())
     }
 
     /// Records a failure, and has the drain looked at again at once so that its status shows it.
-    fn fail(&self, drain: &NodeDrain, reason: &'static str, message: &str) -> Option<Duration> {
+    pub(super) fn fail(&self, drain: &NodeDrain, reason: &'static str, message: &str) -> Option<Duration> {
         self.report.warn("will be tried again", message);
         self.remember(drain, |attempts| attempts.fail(drain, reason, message, self.now()));
         Some(Duration::ZERO)
-    }
-
-    /// Asks the provider, with the same key each time, so that it does once what is asked often. Returns when to look again if
-    /// it fails.
-    async fn turn_off(&self, drain: &NodeDrain, order: &Order, provider: &str, is_there: bool) -> Work {
-        let scope = Scope::Provider(provider.to_owned());
-        // Errors about other machines do not delay this one.
-        if self.remember(drain, |attempts| attempts.has_provider_error())
-            && !is_involuntary(&drain.spec.causes)
-            && let Some(pause) = self.errors.borrow_mut().pause(&scope, Instant::now())
-        {
-            return Ok(Some(pause));
-        }
-        let status = drain.status.clone().unwrap_or_default();
-        let machine = status.machine.clone().unwrap_or_default();
-        let request = Request { replace: order.is_replaced, ..Request::terminate(drain, &machine, is_there) };
-        self.start_request(&scope);
-        let answer = self.providers.ask(provider, &request, self.now()).await;
-        self.heard(&scope, answer.is_ok());
-        let is_gone = match answer {
-            Ok(is_gone) => is_gone,
-            Err(reason) => {
-                let message =
-                    format!("provider {provider} failed to terminate {}: {reason}", drain.spec.node);
-                return Ok(self.fail(drain, PROVIDER_ERROR, &message));
-            }
-        };
-        self.remember(drain, |attempts| attempts.failure = None);
-        if is_gone {
-            let progress = after_termination(status.progress, self.now());
-            self.note(drain, NodeDrainStatus { progress, message: None, ..status }).await?;
-        }
-        Ok(None)
     }
 }
 

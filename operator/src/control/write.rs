@@ -90,7 +90,7 @@ impl Controller {
         Ok(noted)
     }
 
-    async fn patch(&self, drain: &NodeDrain, mut patch: Value) -> Result<NodeDrain, Trouble> {
+    pub(super) async fn patch(&self, drain: &NodeDrain, mut patch: Value) -> Result<NodeDrain, Trouble> {
         let name = drain.name_any();
         patch["metadata"]["resourceVersion"] = drain.resource_version().unwrap_or_default().into();
         let params = PatchParams { field_manager: Some(MANAGER.to_owned()), ..PatchParams::default() };

@@ -11,6 +11,8 @@
 //!    └─after a pause─ Undone ◀──unlock───── Undoing ──too often──▶ Failed
 //! ```
 //!
+//! The controller also moves a drain from `Terminating` to `Undoing` if its provider rejects the termination.
+//!
 //! Whose turn it is, and whether another node has taken the place of one that is gone, is seen only by who sees all drains:
 //! that is [`steer`](crate::steer)'s to say.
 //!

@@ -146,7 +146,13 @@ impl<'a> Candidate<'a> {
         if let Some(again) = self.pauses_until().filter(|again| *again > now)
             && latest.is_none_or(|latest| again < latest)
         {
-            reasons.push("was not empty in time, and is tried again later".to_owned());
+            let mut conditions = self.drain.iter().flat_map(|it| &it.status).flat_map(|it| &it.conditions);
+            let rejected = conditions.find(|condition| condition.kind == api::TERMINATION_REJECTED);
+            reasons.push(
+                rejected
+                    .map_or("was not empty in time, and is tried again later", |it| &it.message)
+                    .to_owned(),
+            );
             return (Turn::Later { at: again }, reasons);
         }
         let windows = self.policy.map_or(&[][..], |policy| &policy.spec.windows);

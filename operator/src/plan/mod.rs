@@ -98,14 +98,16 @@ pub enum Turn {
 /// Answers the question. Nodes that are asked for and not there are left out.
 #[must_use]
 pub fn plan(cluster: &Cluster, question: &Question) -> Plan {
-    plan_with(cluster, question, &BTreeSet::new()).0
+    plan_with(cluster, question, &BTreeSet::new(), &BTreeMap::new()).0
 }
 
 /// [`plan`] for an operator that lacks the `unconfigured` providers. Also returns when a backoff ends or a node becomes urgent next.
+/// `unsupported` has the nodes that their provider cannot terminate, with the reason.
 pub(crate) fn plan_with(
     cluster: &Cluster,
     question: &Question,
     unconfigured: &BTreeSet<String>,
+    unsupported: &BTreeMap<String, String>,
 ) -> (Plan, Option<Timestamp>) {
     let now = question.at;
     let stalled: BTreeMap<&str, String> = cluster
@@ -179,6 +181,12 @@ pub(crate) fn plan_with(
         let is_forced = candidate.is_forced(now, question.may_force);
         let drain = candidate.drain();
         let turn = if !is_forced && pods.iter().any(|pod| pod.fate.prevents(&drain)) {
+            Turn::Blocked
+        } else if let Some(reason) = unsupported.get(&candidate.node.name)
+            && !candidate.must_go(now)
+            && !candidate.drain.is_some_and(|drain| drain.spec.keep_machine)
+        {
+            reasons.push(reason.clone());
             Turn::Blocked
         } else {
             if candidate.needs_trial && !is_forced {

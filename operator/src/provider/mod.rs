@@ -1,7 +1,7 @@
-//! Who turns machines off: whatever the configuration names.
+//! Providers, which terminate machines.
 //!
-//! All of them are asked again and again, with the same key, until they say that the machine is gone. So an answer may be
-//! lost, and the operator may die, and still each machine is turned off once.
+//! A request is repeated with the same key until the provider reports that the machine is gone. So a response may be lost, or
+//! the operator may restart, and each machine is still terminated once.
 
 mod call;
 mod ec2;
@@ -17,8 +17,9 @@ use kube::api::{Patch, PatchParams};
 use kube::{Api, Client, ResourceExt as _};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
+use xxhash_rust::xxh3::xxh3_64;
 
-use crate::api::{CauseKind, Machine, NodeDrain};
+use crate::api::{CauseKind, NodeDrain};
 use crate::error::with_sources;
 use crate::proxy::Proxy;
 
@@ -48,7 +49,7 @@ pub struct Request {
     /// Its zone, if the node tells it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub zone: Option<String>,
-    /// When the drain began. A machine that was made later has only the name of the one that is meant.
+    /// When the node was cordoned for this machine. A machine that was created later only has the same name.
     pub since: String,
     /// Another machine is to take its place. If not, its group is to get smaller.
     pub replace: bool,
@@ -58,20 +59,35 @@ pub struct Request {
 }
 
 impl Request {
-    pub(crate) fn terminate(drain: &NodeDrain, machine: &Machine, has_node: bool) -> Self {
-        let begun_at = drain.status.as_ref().and_then(|status| status.progress.begun_at);
+    pub(crate) fn terminate(drain: &NodeDrain, key: &str, since: Timestamp, has_node: bool) -> Self {
+        let machine = drain.status.as_ref().and_then(|status| status.machine.clone()).unwrap_or_default();
         Self {
             action: "terminate".to_owned(),
-            idempotency_key: drain.uid().unwrap_or_default(),
+            idempotency_key: key.to_owned(),
             drain: drain.name_any(),
             node: drain.spec.node.clone(),
-            provider_id: machine.provider_id.clone().unwrap_or_default(),
-            zone: machine.zone.clone(),
+            provider_id: machine.provider_id.unwrap_or_default(),
+            zone: machine.zone,
             replace: !drain.spec.causes.iter().any(|cause| cause.kind == CauseKind::ScaleDown),
-            since: begun_at.map(|at| at.to_string()).unwrap_or_default(),
+            since: since.to_string(),
             has_node,
         }
     }
+}
+
+/// The response to an accepted request.
+pub(crate) struct Outcome {
+    pub(crate) is_gone: bool,
+    /// Set if the provider had to terminate the machine in a worse way.
+    pub(crate) warning: Option<String>,
+}
+
+/// Why a request failed.
+pub(crate) enum Failure {
+    /// It may have taken effect. Retry.
+    Transient(String),
+    /// The machine keeps running, and a retry cannot succeed until a user changes something.
+    Rejected(String),
 }
 
 /// One provider, as the configuration describes it.
@@ -158,11 +174,34 @@ impl Providers {
     /// # Errors
     /// Its words, or why it cannot be asked. It may have been done all the same.
     pub async fn ask(&self, name: &str, request: &Request, now: Timestamp) -> Result<bool, String> {
+        match self.terminate(name, request, now).await {
+            Ok(outcome) => Ok(outcome.is_gone),
+            Err(Failure::Transient(reason) | Failure::Rejected(reason)) => Err(reason),
+        }
+    }
+
+    /// Fails if the ID alone shows that the provider cannot terminate the machine. Sends no request.
+    pub(crate) fn check(&self, name: &str, provider_id: &str) -> Result<(), String> {
         match self.by_name.get(name) {
+            Some(Way::Gce(_)) => gce::Place::parse(provider_id).map(drop),
+            Some(Way::Ec2(ec2)) => ec2.instance_id(provider_id).map(drop),
+            _ => Ok(()),
+        }
+    }
+
+    /// [`Self::ask`], with warnings and the kind of failure.
+    pub(crate) async fn terminate(
+        &self,
+        name: &str,
+        request: &Request,
+        now: Timestamp,
+    ) -> Result<Outcome, Failure> {
+        self.check(name, &request.provider_id).map_err(Failure::Rejected)?;
+        let result = match self.by_name.get(name) {
             None => Err("the operator's configuration does not name it".to_owned()),
             Some(Way::Webhook(webhook)) => webhook.ask(request).await,
             Some(Way::Gce(gce)) => gce.ask(request, now).await,
-            Some(Way::Ec2(ec2)) => ec2.ask(request).await,
+            Some(Way::Ec2(ec2)) => return ec2.ask(request).await,
             Some(Way::Exec(exec)) => exec.ask(request).await,
             Some(Way::Annotate { .. }) if !request.has_node => Ok(true),
             Some(Way::Annotate { client, key, value }) => {
@@ -171,8 +210,15 @@ impl Providers {
                 let patched = nodes.patch(&request.node, &PatchParams::default(), &patch).await;
                 patched.map(|_| false).map_err(|error| with_sources(&error))
             }
-        }
+        };
+        result.map(|is_gone| Outcome { is_gone, warning: None }).map_err(Failure::Transient)
     }
+}
+
+/// The UUID `key` with other digits in its last group, determined by `salt`.
+pub(crate) fn derived_key(key: &str, salt: &str) -> String {
+    let prefix = key.rsplit_once('-').map_or(key, |(prefix, _)| prefix);
+    format!("{prefix}-{:012x}", xxh3_64(format!("{key}/{salt}").as_bytes()) >> 16)
 }
 
 fn hex(bytes: &[u8]) -> String {

@@ -131,14 +131,15 @@ pub struct Steering {
 /// Looks at all drains.
 #[must_use]
 pub fn steer(cluster: &Cluster, limits: Limits, now: Timestamp) -> Steering {
-    steer_with(cluster, limits, &BTreeSet::new(), now)
+    steer_with(cluster, limits, &BTreeSet::new(), &BTreeMap::new(), now)
 }
 
-/// [`steer`] for an operator that lacks the `unconfigured` providers.
+/// [`steer`] for an operator that lacks the `unconfigured` providers, and cannot terminate the `unsupported` nodes.
 pub(crate) fn steer_with(
     cluster: &Cluster,
     limits: Limits,
     unconfigured: &BTreeSet<String>,
+    unsupported: &BTreeMap<String, String>,
     now: Timestamp,
 ) -> Steering {
     let question = Question {
@@ -147,7 +148,7 @@ pub(crate) fn steer_with(
         max_unavailable: limits.max_unavailable,
         may_force: limits.may_force,
     };
-    let (plan, mut look_again) = plan_with(cluster, &question, unconfigured);
+    let (plan, mut look_again) = plan_with(cluster, &question, unconfigured, unsupported);
     let mut changes = Vec::new();
     let mut at = |time: Timestamp| look_again = Some(look_again.map_or(time, |sooner| sooner.min(time)));
 

@@ -12,8 +12,8 @@ use serde::de::{DeserializeOwned, IgnoredAny};
 
 use super::credentials::Credentials;
 use crate::error::with_sources;
-use crate::provider::Environment;
 use crate::provider::call::{self, Http};
+use crate::provider::{self, Environment};
 
 /// The services of one region.
 pub(super) struct Api {
@@ -39,6 +39,29 @@ pub(super) struct Failure {
 impl fmt::Display for Failure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.message)
+    }
+}
+
+impl Failure {
+    /// Whether the role lacks the permission for an action of Auto Scaling.
+    pub(super) fn is_access_denied(&self) -> bool {
+        matches!(self.code.as_str(), "AccessDenied" | "AccessDeniedException")
+    }
+
+    /// Whether the group is at its minimum size. AWS has no specific code for that.
+    pub(super) fn is_at_minimum(&self) -> bool {
+        self.code == "ValidationError" && self.message.contains("min size")
+    }
+}
+
+impl From<Failure> for provider::Failure {
+    fn from(failure: Failure) -> Self {
+        // OperationNotPermitted: the instance has termination protection.
+        if failure.is_at_minimum() || failure.code == "OperationNotPermitted" {
+            Self::Rejected(failure.message)
+        } else {
+            Self::Transient(failure.message)
+        }
     }
 }
 
@@ -95,9 +118,10 @@ impl Api {
         Ok(members.into_iter().next().map(|member| member.lifecycle_state))
     }
 
-    /// Terminates an instance and lowers the desired capacity of its group.
-    pub(super) async fn shrink_group(&self, id: &str) -> Result<(), Failure> {
-        let parameters = [("InstanceId", id), ("ShouldDecrementDesiredCapacity", "true")];
+    /// Terminates an instance through its group, which runs its lifecycle hooks, and either replaces it or shrinks.
+    pub(super) async fn terminate_in_group(&self, id: &str, replace: bool) -> Result<(), Failure> {
+        let parameters =
+            [("InstanceId", id), ("ShouldDecrementDesiredCapacity", if replace { "false" } else { "true" })];
         self.call::<IgnoredAny>(&self.groups, "TerminateInstanceInAutoScalingGroup", &parameters)
             .await
             .map(drop)

@@ -1,8 +1,8 @@
 //! Amazon EC2: terminates the instance of a node.
 //!
-//! An instance keeps its ID for ever, and to terminate one again does no harm, so the same call also tells how far that is. An
-//! Auto Scaling group replaces what is gone. A machine that is not to be replaced is terminated through its group, which then
-//! gets smaller: once, since the group says whether that is under way.
+//! An instance of an Auto Scaling group is terminated through the group, so that its lifecycle hooks run; the lifecycle state
+//! shows whether that has been requested. Any other instance gets `TerminateInstances`, which is idempotent and returns its state.
+//! So does an instance that is to be replaced if the role may not use Auto Scaling, with a warning.
 //!
 //! About an hour after its termination an instance disappears from the API. It then looks like one in another account or
 //! region: not found, or, under a policy that is scoped by tags, not authorized. So an invisible instance counts as gone only if
@@ -18,7 +18,7 @@ use serde::Deserialize;
 use tokio::time::timeout;
 
 use super::call::{self, Http};
-use super::{Environment, Request};
+use super::{Environment, Failure, Outcome, Request};
 use crate::cluster::Node;
 use crate::error::with_sources;
 use crate::proxy::Proxy;
@@ -62,17 +62,40 @@ impl Ec2 {
 }
 
 impl Reached {
-    /// `true` once the machine is gone.
-    pub(super) async fn ask(&self, request: &Request) -> Result<bool, String> {
-        let id = self.instance_id(&request.provider_id)?;
-        if !request.replace {
-            match self.api.lifecycle_state(id).await? {
-                Some(state) if state.starts_with("Terminat") => return Ok(false),
-                Some(_) => return Ok(self.api.shrink_group(id).await.map(|()| false)?),
-                // Of no group, or not any more.
-                None => {}
-            }
+    pub(super) async fn ask(&self, request: &Request) -> Result<Outcome, Failure> {
+        let id = self.instance_id(&request.provider_id).map_err(Failure::Rejected)?;
+        let warning = match self.terminate_in_group(id, request.replace).await {
+            Ok(true) => return Ok(Outcome { is_gone: false, warning: None }),
+            Ok(false) => None,
+            Err(failure) if request.replace && failure.is_access_denied() => Some(format!(
+                "{id} is terminated directly, which bypasses any lifecycle hooks; grant autoscaling:DescribeAutoScalingInstances \
+                 and autoscaling:TerminateInstanceInAutoScalingGroup ({failure})"
+            )),
+            Err(failure) => return Err(failure.into()),
+        };
+        Ok(Outcome { is_gone: self.terminate_directly(id, request).await?, warning })
+    }
+
+    /// `true` if a group is terminating the instance; `false` if it is in no group, or has left it.
+    async fn terminate_in_group(&self, id: &str, replace: bool) -> Result<bool, api::Failure> {
+        let is_terminating = |state: &str| state.starts_with("Terminat");
+        match self.api.lifecycle_state(id).await?.as_deref() {
+            None | Some("Detached" | "Terminated") => return Ok(false),
+            Some(state) if is_terminating(state) => return Ok(true),
+            Some(_) => {}
         }
+        let Err(failure) = self.api.terminate_in_group(id, replace).await else { return Ok(true) };
+        // The state may have lagged behind an earlier request, which itself brought the group to its minimum.
+        if failure.is_at_minimum()
+            && self.api.lifecycle_state(id).await?.as_deref().is_none_or(is_terminating)
+        {
+            return Ok(true);
+        }
+        Err(failure)
+    }
+
+    /// `true` once the machine is gone.
+    async fn terminate_directly(&self, id: &str, request: &Request) -> Result<bool, Failure> {
         let failure = match self.api.terminate(id).await {
             Ok(state) => return Ok(state.as_deref() == Some("terminated")),
             Err(failure) => failure,
@@ -80,13 +103,20 @@ impl Reached {
         if !matches!(failure.code.as_str(), "InvalidInstanceID.NotFound" | "UnauthorizedOperation") {
             return Err(failure.into());
         }
-        let states = self.api.states(&[id]).await.map_err(|other| format!("{other}; after {failure}"))?;
+        let states = self
+            .api
+            .states(&[id])
+            .await
+            .map_err(|other| Failure::Transient(format!("{other}; after {failure}")))?;
         match states.first().map(String::as_str) {
             Some("terminated") => Ok(true),
             Some("shutting-down") => Ok(false),
             Some(_) => Err(failure.into()),
             None => self.confirm_gone(request).await.map(|()| true).map_err(|reason| {
-                format!("{id} is not visible in {}, but may still be running: {reason}", self.region)
+                Failure::Transient(format!(
+                    "{id} is not visible in {}, but may still be running: {reason}",
+                    self.region
+                ))
             }),
         }
     }
@@ -133,7 +163,7 @@ impl Reached {
     }
 
     /// The ID in `aws:///ZONE/ID`, if that zone is in the region. The zone may be missing.
-    fn instance_id<'a>(&self, provider_id: &'a str) -> Result<&'a str, String> {
+    pub(super) fn instance_id<'a>(&self, provider_id: &'a str) -> Result<&'a str, String> {
         let mut parts = provider_id.strip_prefix("aws://").unwrap_or_default().rsplit('/');
         let (id, zone) = (parts.next().unwrap_or_default(), parts.next().unwrap_or_default());
         // Filters take `*` and `?` as wildcards.

@@ -22,10 +22,9 @@ use http::Method;
 use jiff::{SignedDuration, Timestamp};
 use serde::Deserialize;
 use serde_json::json;
-use xxhash_rust::xxh3::xxh3_64;
 
 use super::call::{self, Http};
-use super::{Environment, Request};
+use super::{Environment, Request, derived_key};
 use crate::proxy::Proxy;
 use api::{Api, Group, Instance, Operation, is_segment};
 use credentials::Credentials;
@@ -164,22 +163,18 @@ impl Reached {
 
 /// The key, which is a UUID; after failures, with other digits in its last group.
 fn request_id(key: &str, failures: u32) -> String {
-    if failures == 0 {
-        return key.to_owned();
-    }
-    let prefix = key.rsplit_once('-').map_or(key, |(prefix, _)| prefix);
-    format!("{prefix}-{:012x}", xxh3_64(format!("{key}/{failures}").as_bytes()) >> 16)
+    if failures == 0 { key.to_owned() } else { derived_key(key, &failures.to_string()) }
 }
 
 /// An instance, as in `gce://project/zone/name`.
-struct Place<'a> {
+pub(super) struct Place<'a> {
     project: &'a str,
     zone: &'a str,
     name: &'a str,
 }
 
 impl<'a> Place<'a> {
-    fn parse(provider_id: &'a str) -> Result<Self, String> {
+    pub(super) fn parse(provider_id: &'a str) -> Result<Self, String> {
         let parts: Vec<&str> = provider_id.strip_prefix("gce://").unwrap_or_default().split('/').collect();
         match parts[..] {
             [project, zone, name] if parts.iter().all(|part| is_segment(part)) => {

@@ -375,12 +375,15 @@ async fn a_machine_that_is_taken_away_is_emptied_in_time() {
 }
 
 fn replica(cluster: &Cluster, name: &str) -> Replica {
+    replica_with(cluster, name, Providers::default().and_webhook("cloud", cluster.provider()))
+}
+
+fn replica_with(cluster: &Cluster, name: &str, providers: Providers) -> Replica {
     let world = cluster.clone();
     let clock: Clock = Rc::new(move || world.with(|world| world.now()));
     let told = cluster.clone();
     let lines = Rc::new(move |line: &Value| told.with(|world| world.told.push(line.to_string())));
     let limits = Limits { max_unavailable: "50%".parse().expect("a share"), may_force: true, errors: 10 };
-    let providers = Providers::default().and_webhook("cloud", cluster.provider());
     let report = Report::new(Rc::clone(&clock), lines, name);
     Replica::with(cluster.client(), limits, providers, name, "ops", clock, report)
 }

@@ -5,9 +5,11 @@ use operator::provider::Providers;
 use reqsign::hash::{hex_hmac_sha256, hex_sha256, hmac_sha256};
 use serde_json::{Value, json};
 
-use super::{ask, check, providers_with_nodes, request, stub, texts};
+use super::{Asked, ask, check, providers_with_nodes, request, stub, texts};
 
 const ID: &str = "aws:///eu-west-1a/i-7";
+const DESCRIBE: &str = "Action=DescribeAutoScalingInstances";
+pub(crate) const TERMINATE_IN_GROUP: &str = "Action=TerminateInstanceInAutoScalingGroup";
 const KEYS: [(&str, &str); 2] = [("AWS_ACCESS_KEY_ID", "AKID"), ("AWS_SECRET_ACCESS_KEY", "secret")];
 
 /// A provider for which all services and the instance metadata service are the stub at `url`.
@@ -36,6 +38,37 @@ fn described(state: Option<&str>) -> (u16, String) {
         )
     });
     (200, format!("<DescribeInstancesResponse><requestId>r</requestId>{set}</DescribeInstancesResponse>"))
+}
+
+/// The instance's state in its group; empty if it is in none.
+fn in_group(state: &str) -> (u16, String) {
+    let member =
+        format!("<member><InstanceId>i-7</InstanceId><LifecycleState>{state}</LifecycleState></member>");
+    let members = if state.is_empty() { "" } else { &member };
+    let text = format!(
+        "<DescribeAutoScalingInstancesResponse><DescribeAutoScalingInstancesResult><AutoScalingInstances>{members}\
+         </AutoScalingInstances></DescribeAutoScalingInstancesResult></DescribeAutoScalingInstancesResponse>"
+    );
+    (200, text)
+}
+
+/// A stub for an instance that is in no group.
+async fn ungrouped(respond: impl Fn(&str) -> (u16, String) + Send + Sync + 'static) -> (String, Asked) {
+    stub(move |text| if text.contains(DESCRIBE) { in_group("") } else { respond(text) }).await
+}
+
+/// The provider `cloud`, for instances in a group that responds to `action` with this error.
+pub(crate) async fn failing_group(action: &'static str, code: &str, message: &str) -> Providers {
+    let error = format!(
+        "<ErrorResponse><Error><Code>{code}</Code><Message>{message}</Message></Error></ErrorResponse>"
+    );
+    let (url, _) = stub(move |text| match text {
+        _ if text.contains(action) => (400, error.clone()),
+        _ if text.contains(DESCRIBE) => in_group("InService"),
+        _ => terminating("terminated"),
+    })
+    .await;
+    ec2(&url, &KEYS, vec![]).expect("complete")
 }
 
 fn error(status: u16, code: &str) -> (u16, String) {
@@ -72,11 +105,14 @@ async fn an_instance_is_terminated_with_a_signed_request() {
         ((502, "InvalidInstanceID.NotFound".to_owned()), Err("502 Bad Gateway")),
         ((200, "<html/>".to_owned()), Err("unexpected response")),
     ] {
-        let (url, asked) = stub(move |_| response.clone()).await;
+        let (url, asked) = ungrouped(move |_| response.clone()).await;
         check(ask(&ec2(&url, &KEYS, vec![]).expect("complete"), &request(ID, true)).await, want, "terminate");
-        let (text, headers) = asked.lock().expect("no panic")[0].clone();
+        let (text, headers) = asked.lock().expect("no panic")[1].clone();
         assert_eq!(verify(&text, &headers), "AKID ec2");
-        assert_eq!(texts(&asked), ["POST / Action=TerminateInstances&Version=2016-11-15&InstanceId.1=i-7"]);
+        assert_eq!(
+            texts(&asked)[1..],
+            ["POST / Action=TerminateInstances&Version=2016-11-15&InstanceId.1=i-7"]
+        );
     }
 }
 
@@ -103,25 +139,26 @@ async fn an_invisible_instance_is_gone_only_in_the_right_account() {
             (Some("running"), vec![&dead, &peer], true, Err("TerminateInstances: "), "really not allowed"),
         ] {
             let failure = failure.clone();
-            let (url, _) =
-                stub(move |text| match text.split_once("&Filter.1.Name=instance-id&Filter.1.Value.1=") {
+            let (url, _) = ungrouped(move |text| {
+                match text.split_once("&Filter.1.Name=instance-id&Filter.1.Value.1=") {
                     Some((_, "i-7")) => described(state),
                     Some((_, "i-8")) => described(sees_peer.then_some("running")),
                     _ => failure.clone(),
-                })
-                .await;
+                }
+            })
+            .await;
             let providers = ec2(&url, &KEYS, nodes.into_iter().cloned().collect()).expect("complete");
             check(ask(&providers, &request(ID, true)).await, want, why);
         }
     }
-    let (url, _) = stub(|_| error(403, "UnauthorizedOperation")).await;
+    let (url, _) = ungrouped(|_| error(403, "UnauthorizedOperation")).await;
     let result = ask(&ec2(&url, &KEYS, vec![]).expect("complete"), &request(ID, true)).await;
     check(result, Err("DescribeInstances: UnauthorizedOperation"), "no permission at all");
 }
 
 #[tokio::test]
 async fn an_instance_of_another_region_is_rejected_without_a_request() {
-    let (url, asked) = stub(|_| terminating("terminated")).await;
+    let (url, asked) = ungrouped(|_| terminating("terminated")).await;
     let providers = ec2(&url, &KEYS, vec![]).expect("complete");
     for (id, want) in [
         ("aws:///us-east-1a/i-7", Err("the provider's region is eu-west-1")),
@@ -132,26 +169,38 @@ async fn an_instance_of_another_region_is_rejected_without_a_request() {
         ("aws:////i-7", Ok(true)),
     ] {
         check(ask(&providers, &request(id, true)).await, want, id);
-        assert_eq!(texts(&asked).len(), usize::from(want.is_ok()), "{id}");
+        assert_eq!(texts(&asked).len(), 2 * usize::from(want.is_ok()), "{id}");
     }
 }
 
 #[tokio::test]
-async fn a_group_is_made_smaller_once() {
+async fn only_a_missing_permission_bypasses_the_group() {
+    for action in [DESCRIBE, TERMINATE_IN_GROUP] {
+        for (code, replace, want, why) in [
+            ("AccessDenied", true, Ok(true), "a role without Auto Scaling"),
+            ("AccessDenied", false, Err("AccessDenied"), "the group would not shrink"),
+            ("Throttling", true, Err("Throttling"), "a retry may succeed"),
+        ] {
+            check(ask(&failing_group(action, code, "no").await, &request(ID, replace)).await, want, why);
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_group_replaces_or_removes_its_instance_once() {
+    terminate_through_group(true).await;
+    terminate_through_group(false).await;
+}
+
+async fn terminate_through_group(replace: bool) {
     let state = Arc::new(Mutex::new("InService"));
     let group = Arc::clone(&state);
     let (url, asked) = stub(move |text| {
         let mut state = group.lock().expect("no panic");
-        if text.contains("Action=DescribeAutoScalingInstances") {
-            let member = format!("<member><InstanceId>i-7</InstanceId><LifecycleState>{state}</LifecycleState></member>");
-            let members = if state.is_empty() { "" } else { &member };
-            let text = format!(
-                "<DescribeAutoScalingInstancesResponse><DescribeAutoScalingInstancesResult><AutoScalingInstances>{members}\
-                 </AutoScalingInstances></DescribeAutoScalingInstancesResult></DescribeAutoScalingInstancesResponse>"
-            );
-            return (200, text);
+        if text.contains(DESCRIBE) {
+            return in_group(&state);
         }
-        if !text.contains("Action=TerminateInstanceInAutoScalingGroup") {
+        if !text.contains(TERMINATE_IN_GROUP) {
             return terminating("terminated");
         }
         if *state == "Pending" {
@@ -162,7 +211,7 @@ async fn a_group_is_made_smaller_once() {
         (200, "<Response><Result><Activity><Progress>0</Progress></Activity></Result></Response>".to_owned())
     })
     .await;
-    let (providers, request) = (ec2(&url, &KEYS, vec![]).expect("complete"), request(ID, false));
+    let (providers, request) = (ec2(&url, &KEYS, vec![]).expect("complete"), request(ID, replace));
     for _ in 0..3 {
         check(ask(&providers, &request).await, Ok(false), "terminating");
     }
@@ -170,9 +219,11 @@ async fn a_group_is_made_smaller_once() {
     check(ask(&providers, &request).await, Ok(true), "it has left the group");
     let (text, headers) = asked.lock().expect("no panic")[1].clone();
     assert_eq!(verify(&text, &headers), "AKID autoscaling");
-    let smaller = "POST / Action=TerminateInstanceInAutoScalingGroup&Version=2011-01-01&InstanceId=i-7\
-                   &ShouldDecrementDesiredCapacity=true";
-    assert_eq!(texts(&asked).iter().filter(|text| *text == smaller).count(), 1);
+    let once = format!(
+        "POST / {TERMINATE_IN_GROUP}&Version=2011-01-01&InstanceId=i-7&ShouldDecrementDesiredCapacity={}",
+        !replace
+    );
+    assert_eq!(texts(&asked).iter().filter(|text| **text == once).count(), 1);
     *state.lock().expect("no panic") = "Pending";
     check(ask(&providers, &request).await, Err("ValidationError: at min size"), "rejected");
 }
@@ -208,7 +259,7 @@ fn credential_sources(text: &str) -> (u16, String) {
 
 #[tokio::test]
 async fn credentials_come_from_the_configured_source_only_and_are_cached() {
-    let (url, asked) = stub(credential_sources).await;
+    let (url, asked) = ungrouped(credential_sources).await;
     let file = tempfile::NamedTempFile::new().expect("a file");
     std::fs::write(&file, "pod+token\n").expect("written");
     let file = file.path().to_str().expect("UTF-8");
@@ -219,15 +270,16 @@ async fn credentials_come_from_the_configured_source_only_and_are_cached() {
     ];
     let role = |name| [("AWS_ROLE_ARN", name), ("AWS_WEB_IDENTITY_TOKEN_FILE", file)];
     for (environment, loads, signer) in
-        [(&agent[..], 1, "AGENT ec2"), (&role("drain"), 1, "ROLE ec2"), (&[], 3, "PROFILE ec2")]
+        [(&agent[..], 2, "AGENT ec2"), (&role("drain"), 2, "ROLE ec2"), (&[], 5, "PROFILE ec2")]
     {
         let providers = ec2(&url, environment, vec![]).expect("complete");
         for _ in 0..2 {
             check(ask(&providers, &request(ID, true)).await, Ok(true), signer);
         }
         let asked = std::mem::take(&mut *asked.lock().expect("no panic"));
-        assert_eq!(asked.len(), loads + 2, "{asked:?}");
-        let (text, headers) = &asked[loads];
+        // Auto Scaling and EC2 each load them once, and share the session token of the metadata service.
+        assert_eq!(asked.len(), loads + 4, "{asked:?}");
+        let (text, headers) = &asked[loads + 1];
         assert_eq!(verify(text, headers), signer);
         assert_eq!(headers["x-amz-security-token"], "t");
     }

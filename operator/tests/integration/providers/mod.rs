@@ -2,7 +2,7 @@
 //!
 //! Providers see only the environment that a test passes, and every endpoint and metadata address is a stub on loopback.
 
-mod ec2;
+pub(crate) mod ec2;
 mod exec;
 mod gce;
 mod webhook;

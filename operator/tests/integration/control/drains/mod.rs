@@ -3,6 +3,7 @@
 mod other_tools;
 mod outages;
 mod replacements;
+mod terminations;
 
 use operator::run::Settings;
 

@@ -165,6 +165,7 @@ impl World {
     /// The provider is told to turn a machine off.
     pub(super) fn terminate(&mut self, asked: &Value) -> u16 {
         self.provider_asked += 1;
+        self.provider_request = asked.clone();
         if self.provider_fails
             || asked["providerID"] == self.undeletable
             || self.chance.u32(0..100) < self.faults

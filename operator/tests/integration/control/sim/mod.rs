@@ -55,6 +55,8 @@ pub(crate) struct World {
     pub(crate) provider_fails: bool,
     /// How often it was asked.
     pub(crate) provider_asked: u32,
+    /// Its latest request.
+    pub(crate) provider_request: Value,
     /// The app whose pods an admission webhook lets nobody evict.
     pub(crate) denied: &'static str,
     /// The webhook's status code, and how long it takes to respond.
@@ -102,6 +104,7 @@ impl Cluster {
             reuses_names: false,
             provider_fails: false,
             provider_asked: 0,
+            provider_request: Value::Null,
             denied: "",
             denied_with: (400, Duration::ZERO),
             templates: BTreeMap::new(),
