@@ -79,6 +79,7 @@ define kube/rounds "$kube kwok go" 'Kubernetes on three members whose leader is 
 define kube/sets "$kube" 'A cluster grows to two replica sets, loses its leader in a move, and shrinks back'
 
 define operator/e2e "$kube keelson-operator kwok go helm python3" 'The node operator on a real control plane'
+define operator/ec2 "$member openssl kubernetes keelson-operator moto root ip" "The node operator's EC2 provider against moto, without a network"
 define sets/endpoint "$member simtest" 'The checked workload on nine members in three replica sets, while ranges move'
 quick --operations 2000
 define sets/recordings 'build cargo' 'All recordings of keys, leases and watches on two replica sets, while ranges move' \

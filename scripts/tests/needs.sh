@@ -3,6 +3,7 @@
 
 # Whether the binaries in BIN are to be used as they are. Otherwise cargo updates them once.
 BUILT=$PREBUILT$NO_BUILD
+export MOTO=${MOTO:-$PEERS/moto}
 PLAYWRIGHT=$PEERS/playwright
 if [ -x "$PLAYWRIGHT/bin/playwright" ]; then export PYTHON=${PYTHON:-$PLAYWRIGHT/bin/python}; fi
 
@@ -23,6 +24,7 @@ has() {
   aarch64-*) [ -d "$(rustc --print target-libdir --target "$1")" ] ;;
   nightly) rustup toolchain list | grep ^nightly ;;
   playwright) "${PYTHON:-python3}" -c 'import playwright' ;;
+  moto) [ -x "$MOTO/bin/moto_server" ] ;;
   pyyaml) python3 -c 'import yaml' ;;
   chromium) type -P "${CHROMIUM:-chromium}" ;;
   prometheus) type -P "${PROMETHEUS:-prometheus}" ;;
@@ -36,7 +38,7 @@ can_get() {
   case $1 in
   keelson* | simtest) [ -z "$PREBUILT" ] && has cargo ;;
   etcd | etcd-suite | kubernetes | kubeadm | kwok | helm) has go ;;
-  playwright) has python3 ;;
+  playwright | moto) has python3 ;;
   promtool) has apt-get ;;
   *) false ;;
   esac
@@ -52,6 +54,7 @@ get() {
   kwok) { [ -n "$(compgen -G "$PEERS/kube/mod-*")" ] || get kubernetes; } && step scripts/peers/kwok.sh ;;
   helm) step scripts/peers/helm.sh ;;
   playwright) python3 -m venv "$PLAYWRIGHT" && step "$PLAYWRIGHT/bin/pip" install --quiet playwright && export PYTHON=$PLAYWRIGHT/bin/python ;;
+  moto) python3 -m venv "$MOTO" && step "$MOTO/bin/pip" install --quiet 'moto[ec2,autoscaling]==5.2.7' flask flask-cors ;;
   promtool) step scripts/checks/tools.sh promtool ;;
   esac >&2 && has "$1"
 }

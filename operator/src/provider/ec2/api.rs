@@ -187,7 +187,10 @@ struct Instances {
 
 impl Instances {
     fn states(self) -> impl Iterator<Item = String> {
-        self.instances_set.item.into_iter().map(|instance| instance.state.name)
+        self.instances_set.item.into_iter().map(|instance| {
+            // `terminated` is final, even if the response to a repeated termination says `shutting-down`, as moto's does.
+            instance.previous.filter(|previous| previous.name == "terminated").unwrap_or(instance.state).name
+        })
     }
 }
 
@@ -195,6 +198,8 @@ impl Instances {
 struct Instance {
     #[serde(rename = "instanceState", alias = "currentState")]
     state: State,
+    #[serde(rename = "previousState")]
+    previous: Option<State>,
 }
 
 #[derive(Deserialize)]

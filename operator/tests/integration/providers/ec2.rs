@@ -101,6 +101,7 @@ async fn an_instance_is_terminated_with_a_signed_request() {
     for (response, want) in [
         (terminating("shutting-down"), Ok(false)),
         (terminating("terminated"), Ok(true)),
+        ((200, terminating("shutting-down").1.replace("running", "terminated")), Ok(true)),
         (error(400, "OperationNotPermitted"), Err("TerminateInstances: OperationNotPermitted: no")),
         ((502, "InvalidInstanceID.NotFound".to_owned()), Err("502 Bad Gateway")),
         ((200, "<html/>".to_owned()), Err("unexpected response")),
