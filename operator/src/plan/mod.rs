@@ -196,7 +196,7 @@ pub(crate) fn plan_with(
             let halted = candidate.policy_name().and_then(|name| halted.get(name));
             let may_begin = match halted.filter(|_| !must_go && !candidate.is_asked_for(now)) {
                 Some(reason) => Err(reason.clone()),
-                None => migration_has_room(cluster, candidate, &migrating, now),
+                None => migration_has_room(cluster, &candidates, candidate, &migrating, now),
             };
             let taken = if candidate.is_urgent(now) {
                 room.take_anyway(candidate.node, candidate.policy_name());
@@ -228,9 +228,10 @@ pub(crate) fn plan_with(
     (Plan { at: now, nodes }, times.flatten().filter(|at| *at > now).min())
 }
 
-/// Whether a migration that wants the node gone may drain one more. A node that others want gone too does not ask.
+/// Checks the `maxUnavailable` of the node's migrations, unless it has another cause. A percentage is of the nodes that a migration selects.
 fn migration_has_room(
     cluster: &Cluster,
+    all: &[Candidate<'_>],
     candidate: &Candidate<'_>,
     migrating: &BTreeMap<String, u32>,
     now: Timestamp,
@@ -245,7 +246,7 @@ fn migration_has_room(
             continue;
         };
         let max = migration.spec.max_unavailable.map(|max| {
-            let nodes = cluster.nodes.iter().filter(|node| migration.spec.nodes.matches(&node.labels));
+            let nodes = all.iter().filter(|other| due::concerns(migration, other.node, other.policy));
             max.at_least_one(u32::try_from(nodes.count()).unwrap_or(u32::MAX))
         });
         let running = migrating.get(name).copied().unwrap_or(0);
