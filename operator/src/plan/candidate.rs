@@ -300,15 +300,20 @@ impl<'a> Candidate<'a> {
         own.or(self.policy.map(|policy| policy.spec.deadline)).unwrap_or_default()
     }
 
-    /// The budget that holds now: an open window may bring its own number.
-    pub(super) fn budget(&self, now: Timestamp) -> Budget {
+    /// The current budget of its pool of `pool_size` nodes. Of several open windows the strictest applies.
+    pub(super) fn budget(&self, pool_size: u32, now: Timestamp) -> Budget {
         let Some(policy) = self.policy else {
             return Budget::default();
         };
-        match window::at(&policy.spec.windows, now) {
-            Ok(Opening::Open(Some(max_unavailable))) => Budget { max_unavailable, ..policy.spec.budget },
-            _ => policy.spec.budget,
-        }
+        let budget = policy.spec.budget;
+        let Ok(Opening::Open(limits)) = window::at(&policy.spec.windows, now) else {
+            return budget;
+        };
+        limits
+            .into_iter()
+            .map(|limit| limit.unwrap_or(budget.max_unavailable))
+            .min_by_key(|limit| limit.at_least_one(pool_size))
+            .map_or(budget, |max_unavailable| Budget { max_unavailable, ..budget })
     }
 
     pub(super) fn at_latest(&self) -> Option<Timestamp> {

@@ -192,7 +192,8 @@ pub(crate) fn plan_with(
             if candidate.needs_trial && !is_forced {
                 reasons.push(format!("is tried for {}", drain.try_blocked));
             }
-            let (budget, must_go) = (candidate.budget(now), candidate.must_go(now));
+            let budget = candidate.budget(room.pool_size(candidate.policy_name()), now);
+            let must_go = candidate.must_go(now);
             let halted = candidate.policy_name().and_then(|name| halted.get(name));
             let may_begin = match halted.filter(|_| !must_go && !candidate.is_asked_for(now)) {
                 Some(reason) => Err(reason.clone()),

@@ -52,6 +52,11 @@ impl<'a> Room<'a> {
         }
     }
 
+    /// The number of nodes that a pool's percentages refer to.
+    pub(crate) fn pool_size(&self, policy: Option<&'a str>) -> u32 {
+        self.pools.get(&policy).map_or(0, |pool| pool.nodes)
+    }
+
     /// Lets a node go, if the budgets have room for it.
     ///
     /// `must_go` if its machine is taken away otherwise: then the budgets may be exceeded by `overBudget`.
