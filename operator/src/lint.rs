@@ -1,12 +1,15 @@
-//! Disruption budgets that will make a drain hang one day, and workloads that a drain may take down whole: said before it
-//! happens, also of manifests that no cluster has seen yet.
+//! Finds disruption budgets that will block drains, workloads that a drain may take down, and invalid policies, in a cluster or in
+//! manifests.
 
 use jiff::Timestamp;
 use serde::Serialize;
 
+use crate::api::NodePolicy;
 use crate::cluster::{Cluster, Needs, Pdb, Workload};
 use crate::eviction::Evictions;
 use crate::pdb::{Judged, Standing};
+use crate::plan::lifetime;
+use crate::window;
 
 /// Something that should be changed.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize)]
@@ -41,7 +44,29 @@ pub fn lint(cluster: &Cluster, now: Timestamp) -> Vec<Finding> {
         evictions.all().filter(|judged| judged.selects_any || knows_pods).filter_map(pdb).collect();
     findings.extend(doubly_guarded(cluster, &evictions));
     findings.extend(cluster.workloads.iter().filter_map(|workload| unguarded(workload, cluster)));
+    findings.extend(cluster.policies.iter().flat_map(|it| policy(it, now)).map(|(_, finding)| finding));
     findings.sort();
+    findings
+}
+
+/// Mistakes in a policy that its schema cannot reject, the worst first, each with the reason for the `Valid` condition.
+pub(crate) fn policy(policy: &NodePolicy, now: Timestamp) -> Vec<(&'static str, Finding)> {
+    let finding = |severity, problem: String, remedy: &str| Finding {
+        severity,
+        object: format!("NodePolicy {}", policy.metadata.name.as_deref().unwrap_or_default()),
+        problem,
+        remedy: remedy.to_owned(),
+    };
+    let mut findings = Vec::new();
+    if let Err(error) = window::at(&policy.spec.windows, now) {
+        let problem = format!("has an invalid window: {error}");
+        findings.push(("InvalidWindow", finding(Severity::Blocks, problem, "correct or remove the window")));
+    }
+    if let Some(conflict) = lifetime::conflict(&policy.spec) {
+        let problem = format!("has conflicting settings: {conflict}");
+        let remedy = "lower deadline.after or lifetime.startAfter";
+        findings.push(("LifetimeConflict", finding(Severity::Risks, problem, remedy)));
+    }
     findings
 }
 

@@ -117,6 +117,7 @@ impl Report {
         let is_obstacle = |condition: &&Condition| match condition.kind.as_str() {
             // These alternate with every pod, and held pods have events of their own.
             _ if matches!(condition.reason.as_str(), "PodsTerminating" | "PodsHeld") => false,
+            "Valid" => condition.status == "False",
             kind => [api::WAITING, "Degraded", "Stalled"].contains(&kind) && condition.status == "True",
         };
         for condition in new.iter().filter(is_obstacle) {

@@ -5,7 +5,7 @@
 use jiff::Timestamp;
 
 use super::Node;
-use crate::api::{Cause, CauseKind, DO_NOT_DISRUPT, SINCE};
+use crate::api::{Cause, CauseKind, DO_NOT_DISRUPT};
 
 /// Label that takes a node out of external load balancers, whatever its value.
 pub(crate) const EXCLUDE_FROM_LOAD_BALANCERS: &str =
@@ -135,12 +135,6 @@ impl Node {
     /// The annotation by which the node opts out of voluntary drains.
     pub(crate) fn opt_out(&self) -> Option<&'static str> {
         OPT_OUTS.into_iter().find(|key| self.annotations.get(*key).is_some_and(|value| value == "true"))
-    }
-
-    /// What the machine's age counts from: the last restart that the operator recorded, or else the node's creation.
-    pub(crate) fn started(&self) -> Option<Timestamp> {
-        let recorded = self.annotations.get(SINCE).and_then(|since| since.split('/').next()?.parse().ok());
-        recorded.max(self.created)
     }
 
     /// An annotation value that ties a time to the current boot.

@@ -6,6 +6,7 @@
 //! A time that an object does not tell is `None`, and never makes anything due.
 
 mod hints;
+mod machine;
 mod marks;
 mod objects;
 
@@ -16,6 +17,7 @@ use k8s_openapi::api::core::v1::Taint;
 
 use crate::api::{Labels, NodeDrain, NodeMigration, NodePolicy, Selector, Share};
 
+pub(crate) use machine::MACHINE;
 pub(crate) use marks::{EXCLUDE_FROM_LOAD_BALANCERS, EXCLUDED_BY_US, Notice, STALE_NOTICES};
 
 /// Everything that a plan depends on, apart from the time.
@@ -47,6 +49,7 @@ pub struct Node {
     pub resource_version: String,
     pub created: Option<Timestamp>,
     pub labels: Labels,
+    /// Its annotations, and the operator's own notes under keys that begin with `hint:`.
     pub annotations: Labels,
     /// Takes new pods: nobody has cordoned it.
     pub schedulable: bool,

@@ -8,7 +8,7 @@ use k8s_openapi::api::storage::v1::VolumeAttachment;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, Time};
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 
-use super::{Attachment, Controller, Needs, Node, Pdb, Phase, Pod, Sums, Workload, hints};
+use super::{Attachment, Controller, Needs, Node, Pdb, Phase, Pod, Sums, Workload, hints, machine};
 use crate::api::Share;
 
 /// Annotation of pods that a kubelet runs from a file.
@@ -34,6 +34,10 @@ impl From<core::Node> for Node {
         let status = node.status.unwrap_or_default();
         let info = status.node_info.unwrap_or_default();
         let spec = node.spec.unwrap_or_default();
+        let mut annotations = node.metadata.annotations.unwrap_or_default();
+        if !info.system_uuid.is_empty() {
+            annotations.insert(machine::SYSTEM_UUID.to_owned(), info.system_uuid);
+        }
         Self {
             name: node.metadata.name.unwrap_or_default(),
             uid: node.metadata.uid.unwrap_or_default(),
@@ -41,7 +45,7 @@ impl From<core::Node> for Node {
             resource_version: node.metadata.resource_version.unwrap_or_default(),
             created,
             labels: node.metadata.labels.unwrap_or_default(),
-            annotations: node.metadata.annotations.unwrap_or_default(),
+            annotations,
             schedulable: !spec.unschedulable.unwrap_or(false),
             taints: spec.taints.unwrap_or_default(),
             provider_id: spec.provider_id,

@@ -228,7 +228,9 @@ impl<'a> Candidate<'a> {
     pub(super) fn urgent_at(&self) -> Option<Timestamp> {
         let after = self.deadline().after.duration();
         let times = self.causes.iter().filter_map(|cause| match (cause.kind, cause.gone_at) {
-            (CauseKind::Deadline, Some(gone_at)) => Some(gone_at - (after / 4).min(LAST_CALL)),
+            (CauseKind::Deadline, Some(gone_at)) => {
+                Some(gone_at - (after / 4).min(LAST_CALL)).max(cause.at_latest)
+            }
             (_, Some(gone_at)) => Some(gone_at.checked_sub(after.max(IMMINENT)).unwrap_or(cause.at)),
             (CauseKind::Interruption, None) => Some(cause.at),
             (_, None) => None,

@@ -6,10 +6,9 @@
 use jiff::{SignedDuration, Timestamp};
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::api::{
-    CauseKind, Deadline, EXPIRES_AT, Lifetime, MigrationPhase, NodeMigration, NodePolicy, SINCE, Span,
-};
-use crate::cluster::Node;
+use super::lifetime::drain_ages;
+use crate::api::{CauseKind, EXPIRES_AT, MigrationPhase, NodeMigration, NodePolicy, SINCE, Span};
+use crate::cluster::{MACHINE, Node};
 use crate::desired::{self, Opinion};
 
 /// One reason for a node to go.
@@ -36,7 +35,7 @@ pub(crate) fn causes(
 ) -> (Vec<Cause>, Vec<String>) {
     let mut causes = Vec::new();
     let mut notes = Vec::new();
-    if let Some(policy) = policy {
+    if let Some(policy) = policy.filter(|_| !node.has_new_machine()) {
         causes.extend(by_age(node, policy, now));
         causes.extend(by_lifetime(node, policy, now));
     }
@@ -122,12 +121,12 @@ fn by_age(node: &Node, policy: &NodePolicy, now: Timestamp) -> Option<Cause> {
 fn by_lifetime(node: &Node, policy: &NodePolicy, now: Timestamp) -> Option<Cause> {
     let gone_at =
         policy.spec.lifetime.zip(node.started()).map(|(lifetime, since)| since + lifetime.max.duration());
-    let at_latest = gone_at.map(|gone_at| gone_at - policy.spec.deadline.after.duration());
+    let at_latest = drain_ages(&policy.spec).zip(node.started()).map(|(ages, since)| since + ages.latest);
     let (at, reason) = match for_this_boot(node, EXPIRES_AT) {
         Some(at) => (at, format!("is annotated with {EXPIRES_AT}")),
         None => {
             let lifetime = policy.spec.lifetime?;
-            let at = draw(node, &lifetime, &policy.spec.deadline, now)?;
+            let at = draw(node, policy, now)?;
             (at, format!("is {} old, and its machine is taken away at {}", age(node, now)?, lifetime.max))
         }
     };
@@ -141,15 +140,9 @@ fn by_lifetime(node: &Node, policy: &NodePolicy, now: Timestamp) -> Option<Cause
 ///
 /// One that is past its moment when it is first seen gets another in the time that is left: so when policies come to a
 /// cluster that has run for long, its nodes don't go all at once.
-pub(crate) fn draw(
-    node: &Node,
-    lifetime: &Lifetime,
-    deadline: &Deadline,
-    now: Timestamp,
-) -> Option<Timestamp> {
-    let since = node.started()?;
-    let latest = since + lifetime.max.duration() - deadline.after.duration();
-    let first = (since + lifetime.start_after.duration()).min(latest);
+fn draw(node: &Node, policy: &NodePolicy, now: Timestamp) -> Option<Timestamp> {
+    let (since, ages) = (node.started()?, drain_ages(&policy.spec)?);
+    let (first, latest) = (since + ages.earliest, since + ages.latest);
     let drawn = first + part(latest.duration_since(first), node);
     if drawn >= now || now >= latest {
         return Some(drawn);
@@ -164,23 +157,30 @@ fn for_this_boot(node: &Node, annotation: &str) -> Option<Timestamp> {
     node.boot_id.starts_with(boot).then(|| time.parse().ok())?
 }
 
-/// What to write on a node whose machine is taken away at a certain age: its moment, and since when it runs if it has the
-/// node of an older one.
-pub(crate) fn annotations(node: &Node, policy: &NodePolicy, now: Timestamp) -> Vec<(&'static str, String)> {
-    let Some(lifetime) = policy.spec.lifetime else {
-        return Vec::new();
-    };
-    if node.boot_id.is_empty() || for_this_boot(node, EXPIRES_AT).is_some() {
+/// The annotations to update on a preemptible node: its machine's IDs, its drain time, and the start of a new machine. An empty value
+/// removes the annotation. Recorded IDs are kept current even after the node has left its policy.
+pub(crate) fn annotations(
+    node: &Node,
+    policy: Option<&NodePolicy>,
+    now: Timestamp,
+) -> Vec<(&'static str, String)> {
+    let policy = policy.filter(|policy| policy.spec.lifetime.is_some());
+    let recorded = node.annotations.get(MACHINE);
+    if node.boot_id.is_empty() || policy.is_none() && recorded.is_none() {
         return Vec::new();
     }
-    let mut node = node.clone();
+    let ids = node.machine_ids();
+    if node.has_new_machine() {
+        // The next pass draws a drain time from the new start.
+        return vec![(MACHINE, ids), (SINCE, node.stamp(now)), (EXPIRES_AT, String::new())];
+    }
     let mut written = Vec::new();
-    if node.annotations.contains_key(EXPIRES_AT) {
-        let since = node.stamp(now);
-        node.annotations.insert(SINCE.to_owned(), since.clone());
-        written.push((SINCE, since));
+    if recorded != Some(&ids) {
+        written.push((MACHINE, ids));
     }
-    if let Some(at) = draw(&node, &lifetime, &policy.spec.deadline, now) {
+    if for_this_boot(node, EXPIRES_AT).is_none()
+        && let Some(at) = policy.and_then(|policy| draw(node, policy, now))
+    {
         written.push((EXPIRES_AT, node.stamp(at)));
     }
     written
@@ -281,19 +281,30 @@ mod tests {
     }
 
     #[test]
-    fn a_new_machine_under_an_old_name_gets_its_own_moment() {
+    fn a_new_machine_restarts_the_lifetime_and_a_reboot_does_not() {
         let policy = policy("{lifetime: {max: 24h, startAfter: 12h}, deadline: {after: 2h}}");
         let mut node = node(7);
         let write = |node: &mut Node, now| {
-            let written = annotations(node, &policy, now);
+            let written = annotations(node, Some(&policy), now);
             node.annotations.extend(written.iter().map(|(key, value)| ((*key).to_owned(), value.clone())));
             written.len()
         };
-        assert_eq!(write(&mut node, NOW), 1);
+        assert_eq!(write(&mut node, NOW), 2);
         assert_eq!(write(&mut node, NOW), 0, "it is written once");
+
+        let instance = "container.googleapis.com/instance_id";
+        let now = Timestamp::UNIX_EPOCH + SignedDuration::from_hours(10);
+        node.boot_id = "beef0000-1111".to_owned();
+        node.annotations.insert(instance.to_owned(), "1".to_owned());
+        write(&mut node, now);
+        let cause = by_lifetime(&node, &policy, now).expect("it has a lifetime");
+        assert_eq!(cause.gone_at.map(hours), Some(24), "after a reboot, and an ID that is reported late");
+
         let now = Timestamp::UNIX_EPOCH + SignedDuration::from_hours(100);
         node.boot_id = "decaf000-1111".to_owned();
-        assert_eq!(write(&mut node, now), 2);
+        node.annotations.insert(instance.to_owned(), "2".to_owned());
+        assert_eq!(causes(&node, Some(&policy), &[], now).0, [], "the old machine's age is no cause");
+        assert_eq!([(); 3].map(|()| write(&mut node, now)), [3, 1, 0]);
         let cause = by_lifetime(&node, &policy, now).expect("it has a lifetime");
         assert_eq!(cause.gone_at.map(hours), Some(124));
         assert!((112..122).contains(&hours(cause.at)), "{cause:?}");

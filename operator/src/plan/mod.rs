@@ -7,6 +7,7 @@
 mod candidate;
 pub(crate) mod due;
 pub(crate) mod halt;
+pub(crate) mod lifetime;
 mod room;
 pub(crate) mod stall;
 

@@ -199,11 +199,13 @@ pub(crate) fn steer_with(
         {
             changes.push(Change::Unlock { node: node.name.clone(), lock: Lock { since: now, ..lock } });
         }
-        if let [policy] = crate::api::NodePolicy::selecting(&cluster.policies, &node.labels).as_slice() {
-            let annotations = due::annotations(node, policy, now);
-            if !annotations.is_empty() {
-                changes.push(Change::Annotate { node: node.name.clone(), annotations });
-            }
+        let policy = match crate::api::NodePolicy::selecting(&cluster.policies, &node.labels)[..] {
+            [policy] => Some(policy),
+            _ => None,
+        };
+        let annotations = due::annotations(node, policy, now);
+        if !annotations.is_empty() {
+            changes.push(Change::Annotate { node: node.name.clone(), annotations });
         }
     }
     changes.extend(explain::pending(cluster, &plan, now));

@@ -11,6 +11,7 @@ use crate::api::{
 };
 use crate::cluster::Cluster;
 use crate::desired::Opinion;
+use crate::lint;
 use crate::plan::{NodePlan, Plan, Turn, due, halt, stall};
 
 /// The reason in the conditions of a stalled migration.
@@ -47,6 +48,10 @@ pub(super) fn policies(
             contested.map(|node| format!("another policy selects {node} too, so neither holds for it"));
         let (holds, reason) = if contested.is_none() { (true, "Alone") } else { (false, "Conflict") };
         Condition::set(&mut conditions, "Clear", holds, reason, message.as_deref(), now);
+        let mistake = lint::policy(policy, now).into_iter().next();
+        let reason = mistake.as_ref().map_or("Valid", |(reason, _)| *reason);
+        let message = mistake.map(|(_, finding)| format!("{}; {}", finding.problem, finding.remedy));
+        Condition::set(&mut conditions, "Valid", message.is_none(), reason, message.as_deref(), now);
         let late = late(cluster, policy, nodes(), now);
         let (holds, reason) = if late.is_none() { (true, "Enough") } else { (false, "LifetimeAtRisk") };
         Condition::set(&mut conditions, "OnTime", holds, reason, late.as_deref(), now);
