@@ -7,6 +7,7 @@ use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::{Toleration, Volume};
 
 use super::Pod;
+use super::placement::tolerates;
 use crate::api::{DO_NOT_DISRUPT, Labels};
 use crate::drain::TAINT;
 
@@ -52,7 +53,7 @@ impl Pod {
         if is(SAFE_TO_EVICT, "true") {
             self.labels.insert(IS_SAFE_TO_EVICT.to_owned(), String::new());
         }
-        if CORDON.iter().all(|key| tolerations.iter().any(|toleration| tolerates(toleration, key))) {
+        if CORDON.iter().all(|key| tolerations.iter().any(|it| tolerates(it, key, "", "NoSchedule"))) {
             self.labels.insert(TOLERATES_CORDON.to_owned(), String::new());
         }
         self
@@ -80,11 +81,4 @@ pub(super) fn has_empty_dir(volumes: &[Volume], annotations: &Labels) -> bool {
     volumes
         .iter()
         .any(|volume| volume.empty_dir.is_some() && expendable.split(',').all(|name| name != volume.name))
-}
-
-/// For a `NoSchedule` taint without a value. An empty key or effect matches all.
-fn tolerates(toleration: &Toleration, key: &str) -> bool {
-    let [given, effect, value] = [&toleration.key, &toleration.effect, &toleration.value]
-        .map(|text| text.as_deref().unwrap_or_default());
-    (given.is_empty() || given == key) && (effect.is_empty() || effect == "NoSchedule") && value.is_empty()
 }

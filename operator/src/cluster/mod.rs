@@ -1,7 +1,7 @@
 //! What the operator knows of a cluster: of each object the few fields that decide anything.
 //!
 //! So a store of 20,000 pods stays small, and what decides can be read and tested without the hundred optional fields of
-//! Kubernetes' types. Only `objects` and `hints` know those.
+//! Kubernetes' types. Only `objects`, `hints` and `placement` know those.
 //!
 //! A time that an object does not tell is `None`, and never makes anything due.
 
@@ -9,6 +9,7 @@ mod hints;
 mod machine;
 mod marks;
 mod objects;
+mod placement;
 
 use std::collections::BTreeSet;
 

@@ -8,7 +8,9 @@ use k8s_openapi::api::storage::v1::VolumeAttachment;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, Time};
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 
-use super::{Attachment, Controller, Needs, Node, Pdb, Phase, Pod, Sums, Workload, hints, machine};
+use super::{
+    Attachment, Controller, Needs, Node, Pdb, Phase, Pod, Sums, Workload, hints, machine, placement,
+};
 use crate::api::Share;
 
 /// Annotation of pods that a kubelet runs from a file.
@@ -89,7 +91,7 @@ impl From<core::Pod> for Pod {
             name: meta.name.unwrap_or_default(),
             uid: meta.uid.unwrap_or_default(),
             created,
-            labels: meta.labels.unwrap_or_default(),
+            labels: placement::with_hint(meta.labels.unwrap_or_default(), &spec),
             node: spec.node_name,
             phase: match status.phase.as_deref() {
                 Some("Succeeded" | "Failed") => Phase::Finished,

@@ -7,6 +7,7 @@
 mod candidate;
 pub(crate) mod due;
 pub(crate) mod halt;
+pub(crate) mod hosts;
 pub(crate) mod lifetime;
 mod room;
 pub(crate) mod stall;
@@ -20,6 +21,7 @@ use crate::api::{Cause, Phase, Share};
 use crate::cluster::{Cluster, Pod};
 use crate::eviction::{Evictions, Left, PodPlan};
 use candidate::Candidate;
+use hosts::Hosts;
 use room::Room;
 
 /// What is asked, apart from what the cluster's own policies say.
@@ -134,11 +136,16 @@ pub(crate) fn plan_with(
             candidate
         })
         .collect();
+    // `keelson-operator drain` runs outside the cluster, and needs no node.
+    let mut hosts = if question.by_hand.is_empty() { Hosts::new(cluster) } else { Hosts::default() };
     let mut room = Room::new(question.max_unavailable);
     for candidate in &candidates {
         let is_running = matches!(candidate.turn(now).0, Turn::Running { .. });
         let node = candidate.node;
         room.count(node.zone(), candidate.policy_name(), node.is_available(), is_running);
+        if is_running {
+            hosts.remove(&node.name);
+        }
     }
     for status in cluster.drains.iter().filter_map(|drain| drain.status.as_ref()) {
         if status.progress.phase == Phase::Settling {
@@ -189,6 +196,9 @@ pub(crate) fn plan_with(
         {
             reasons.push(reason.clone());
             Turn::Blocked
+        } else if hosts.is_only(&candidate.node.name) && !candidate.is_urgent(now) {
+            reasons.push(hosts::ONLY_HOST.to_owned());
+            Turn::Blocked
         } else {
             if candidate.needs_trial && !is_forced {
                 reasons.push(format!("is tried for {}", drain.try_blocked));
@@ -204,11 +214,14 @@ pub(crate) fn plan_with(
                 room.take_anyway(candidate.node, candidate.policy_name());
                 Ok(())
             } else {
-                may_begin.and_then(|()| room.take(candidate.node, candidate.policy_name(), &budget, must_go))
+                may_begin
+                    .and_then(|()| hosts.can_spare(&candidate.node.name))
+                    .and_then(|()| room.take(candidate.node, candidate.policy_name(), &budget, must_go))
             };
             match taken {
                 Ok(()) => {
                     left = left_after;
+                    hosts.remove(&candidate.node.name);
                     for cause in candidate.migrations(now) {
                         *migrating.entry(cause.to_owned()).or_default() += 1;
                     }

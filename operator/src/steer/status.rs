@@ -12,7 +12,7 @@ use crate::api::{
 use crate::cluster::Cluster;
 use crate::desired::Opinion;
 use crate::lint;
-use crate::plan::{NodePlan, Plan, Turn, due, halt, stall};
+use crate::plan::{NodePlan, Plan, Turn, due, halt, hosts, stall};
 
 /// The reason in the conditions of a stalled migration.
 const INEFFECTIVE: &str = "ReplacementsIneffective";
@@ -251,6 +251,9 @@ fn blocked_by(plan: &Plan, migration: &str) -> Option<(&'static str, String)> {
         0 => String::new(),
         more => format!(", and so with {more} more"),
     };
+    if let Some(reason) = node.reasons.last().filter(|reason| *reason == hosts::ONLY_HOST) {
+        return Some(("OperatorNode", format!("{} stays: {reason}", node.node)));
+    }
     let Some(pod) = node.pods.iter().find(|pod| pod.fate.bars_node()) else {
         return Some(("NodeOptsOut", format!("{} stays: {}{more}", node.node, node.reasons.last()?)));
     };
