@@ -51,15 +51,16 @@ fn holds(desired: &Desired, made: Option<Timestamp>, node: &Node) -> Result<Opti
         [value] => Ok(value.as_str()),
         _ => Err(format!("{subject} {operator:?} takes one value, and was given {}", values.len())),
     };
+    let is_among = |told: &str| values.iter().any(|value| equals(subject, told, value));
     let holds = match (operator, &told) {
         (Comparison::Exists, told) => told.is_some(),
         (Comparison::DoesNotExist, told) => told.is_none(),
         (Comparison::Ne | Comparison::NotIn, None) => true,
         (_, None) => false,
-        (Comparison::In, Some(told)) => values.contains(told),
-        (Comparison::NotIn, Some(told)) => !values.contains(told),
-        (Comparison::Eq, Some(told)) => told == one()?,
-        (Comparison::Ne, Some(told)) => told != one()?,
+        (Comparison::In, Some(told)) => is_among(told),
+        (Comparison::NotIn, Some(told)) => !is_among(told),
+        (Comparison::Eq, Some(told)) => equals(subject, told, one()?),
+        (Comparison::Ne, Some(told)) => !equals(subject, told, one()?),
         (order, Some(told)) => {
             let ordering = compare(subject, told, one()?)?;
             match order {
@@ -122,6 +123,16 @@ fn read(subject: &Trait, made: Option<Timestamp>, node: &Node) -> Result<Option<
         Trait::Label(key) => Ok(node.labels.get(key).cloned()),
         Trait::Annotation(key) => Ok(node.annotations.get(key).cloned()),
         Trait::Condition(kind) => Ok(node.conditions.get(kind).cloned()),
+    }
+}
+
+/// Versions are equal if both `Ge` and `Le` hold. Other traits compare exactly.
+fn equals(subject: &Trait, actual: &str, value: &str) -> bool {
+    match subject {
+        Trait::Kernel | Trait::OsRelease | Trait::KubeletVersion | Trait::RuntimeVersion => {
+            version::compare(actual, value).is_eq()
+        }
+        _ => actual == value,
     }
 }
 
