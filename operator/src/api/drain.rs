@@ -297,7 +297,10 @@ pub struct Condition {
 impl Condition {
     /// Whether it is a `Waiting` condition that reports an error, not ordinary progress.
     pub(crate) fn is_failure(&self) -> bool {
-        matches!(self.reason.as_str(), "ProviderError" | "ProviderNotConfigured" | "RequestFailed")
+        matches!(
+            self.reason.as_str(),
+            "ProviderError" | "ProviderNotConfigured" | "RequestFailed" | "ReplacementMissing"
+        )
     }
 
     /// Notes how something stands. `now` counts only if that is new.

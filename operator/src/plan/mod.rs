@@ -9,6 +9,7 @@ pub(crate) mod due;
 pub(crate) mod halt;
 pub(crate) mod hosts;
 pub(crate) mod lifetime;
+pub(crate) mod replacement;
 mod room;
 pub(crate) mod stall;
 
@@ -183,6 +184,7 @@ pub(crate) fn plan_with(
     due.sort_by_cached_key(|(candidate, _)| candidate.place(pods.of(candidate).len(), now));
     let mut left = untouched;
     let mut waiting = 0;
+    let mut missing = BTreeMap::new();
     for (candidate, mut reasons) in due {
         let mut left_after = left.clone();
         let pods = pods.plan(candidate, &mut left_after);
@@ -228,6 +230,13 @@ pub(crate) fn plan_with(
                     Turn::Now
                 }
                 Err(limit) => {
+                    let pool = candidate.policy_name();
+                    reasons.extend(
+                        missing
+                            .entry(pool)
+                            .or_insert_with(|| replacement::missing_in(cluster, pool, now))
+                            .clone(),
+                    );
                     waiting += 1;
                     Turn::Next { after: waiting - 1, limit }
                 }

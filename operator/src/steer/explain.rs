@@ -8,7 +8,7 @@ use crate::api::{Condition, Held, Late, NodeDrain, NodeDrainStatus, Phase, WAITI
 use crate::cluster::Cluster;
 use crate::drain::{MachineEnds, Order, Overdue, REFUSED, Step};
 use crate::eviction::{Fate, PodPlan};
-use crate::plan::{NodePlan, Plan, Turn, halt};
+use crate::plan::{NodePlan, Plan, Turn, halt, replacement};
 use crate::text::word;
 
 /// Pods that a status names at most.
@@ -110,7 +110,7 @@ impl Stepped<'_> {
         ) || was == Phase::Undoing && phase != Phase::Done;
         let is_recounted = matches!(phase, Phase::Draining | Phase::Detaching) || !self.step.held.is_empty();
         let held = if keeps_held && !is_recounted { old.held.clone() } else { held(self.step.held.iter()) };
-        let wait = self.obstacle.clone().or_else(|| self.wait(&held));
+        let wait = self.obstacle.clone().or_else(|| self.wait(&held, now));
         let message = wait.as_ref().map(|wait| wait.message.clone()).or_else(|| self.step.reason.clone());
         let message = message.or_else(|| match phase {
             Phase::Undoing | Phase::Undone | Phase::Failed if was == Phase::Undoing => old.message.clone(),
@@ -128,7 +128,7 @@ impl Stepped<'_> {
         status.with_conditions(now)
     }
 
-    fn wait(&self, held: &[Held]) -> Option<Wait> {
+    fn wait(&self, held: &[Held], now: Timestamp) -> Option<Wait> {
         let step = self.step;
         let remaining =
             held.first().map(|pod| format!("; left on the node: {}", sentence(pod))).unwrap_or_default();
@@ -165,7 +165,10 @@ impl Stepped<'_> {
             (Phase::Removing, ..) => {
                 ("NodeDeleting", "the machine is gone; waits for the Node to be deleted".to_owned())
             }
-            (Phase::Settling, ..) => ("Replacement", "waits for a replacement node".to_owned()),
+            (Phase::Settling, ..) => match replacement::missing(self.cluster, self.drain, now) {
+                Some(message) => (replacement::MISSING, message),
+                None => ("Replacement", "waits for a replacement node".to_owned()),
+            },
             _ => return None,
         };
         Some(Wait::new(reason, message))

@@ -187,8 +187,8 @@ pub(crate) fn steer_with(
     }
     changes.extend(notices::changes(cluster, now));
     let settled = settle::settled(cluster, now);
-    if let Some(next) = settle::next(cluster) {
-        at(next.max(now));
+    if let Some(next) = settle::next(cluster, now) {
+        at(next);
     }
     changes.extend(settled);
     changes.extend(give_way(cluster, now));
@@ -339,6 +339,7 @@ fn forget(cluster: &Cluster, now: Timestamp) -> Vec<Change> {
             .iter()
             .enumerate()
             .filter(|(place, (since, _))| *place >= HISTORY || now.duration_since(*since) > HISTORY_LASTS);
+        let old = old.filter(|(_, (_, drain))| !settle::is_needed(cluster, drain));
         changes.extend(old.filter_map(|(_, (_, drain))| delete(drain)));
     }
     changes

@@ -1,14 +1,14 @@
-//! Which node has taken the place of one that is gone.
+//! Matches new nodes to removed ones, one to one, and ends their drains.
 //!
-//! A new node of the pool stands for one old node, so that after ten drains ten must come. Until then each that is gone counts
-//! as away, and budgets have no room for the next. Where nothing comes and no pod lacks room, it was not needed. Whoever deletes the drain
-//! meanwhile waits for nothing.
+//! A removed node counts as unavailable while its drain is `Settling`. Without a replacement the drain ends when it is deleted, or
+//! after the policy's `settle` period unless [`replacement`] requires one.
 
 use jiff::Timestamp;
 
-use super::{Change, name_of, phase};
-use crate::api::{NodeDrain, NodeDrainStatus, NodePolicy, Phase, Span};
+use super::{Change, Wait, name_of, phase};
+use crate::api::{NodeDrain, NodeDrainStatus, NodePolicy, Phase};
 use crate::cluster::{Cluster, Node};
+use crate::plan::replacement;
 
 fn settling(cluster: &Cluster) -> Vec<(&NodeDrain, &NodeDrainStatus)> {
     let mut settling: Vec<_> = cluster
@@ -21,24 +21,34 @@ fn settling(cluster: &Cluster) -> Vec<(&NodeDrain, &NodeDrainStatus)> {
     settling
 }
 
-/// When the first of them has waited long enough.
-pub(super) fn next(cluster: &Cluster) -> Option<Timestamp> {
-    settling(cluster).into_iter().filter_map(|(_, status)| ends(cluster, status)).min()
+/// When the next `settle` period ends.
+pub(super) fn next(cluster: &Cluster, now: Timestamp) -> Option<Timestamp> {
+    let ends =
+        settling(cluster).into_iter().filter_map(|(_, status)| replacement::expected_by(cluster, status));
+    ends.filter(|ends| *ends > now).min()
 }
 
-fn ends(cluster: &Cluster, status: &NodeDrainStatus) -> Option<Timestamp> {
-    let policy = cluster.policies.iter().find(|policy| policy.metadata.name == status.policy);
-    let settle = policy.map_or(Span::from_seconds(600), |policy| policy.spec.settle);
-    Some(status.progress.since? + settle.duration())
+/// Whether a finished drain must be kept, because a waiting drain would otherwise count its replacement a second time.
+pub(super) fn is_needed(cluster: &Cluster, finished: &NodeDrain) -> bool {
+    let Some(status) = &finished.status else { return false };
+    let node = cluster.nodes.iter().find(|node| is_replaced_by(finished, node));
+    node.is_some_and(|node| {
+        settling(cluster).iter().any(|(_, waiting)| {
+            waiting.policy == status.policy && node.created > joined_after(cluster, waiting)
+        })
+    })
 }
 
-/// Drains that end now.
+/// Status updates for drains that end now, or whose replacement is overdue.
 pub(super) fn settled(cluster: &Cluster, now: Timestamp) -> Vec<Change> {
     let mut taken: Vec<&str> = Vec::new();
     let mut changes = Vec::new();
     for (drain, status) in settling(cluster) {
+        let after = joined_after(cluster, status);
         let new = cluster.nodes.iter().find(|node| {
             !taken.contains(&node.name.as_str())
+                && after.is_some()
+                && node.created > after
                 && takes_place(cluster, node, status)
                 && is_free(cluster, node)
         });
@@ -47,7 +57,14 @@ pub(super) fn settled(cluster: &Cluster, now: Timestamp) -> Vec<Change> {
             (Phase::Done, format!("{} has taken its place", node.name))
         } else if drain.metadata.deletion_timestamp.is_some() {
             (Phase::Done, "it was deleted before anything had taken its place".to_owned())
-        } else if ends(cluster, status).is_some_and(|ends| ends > now) {
+        } else if replacement::expected_by(cluster, status).is_some_and(|ends| ends > now) {
+            continue;
+        } else if let Some(message) = replacement::missing(cluster, drain, now) {
+            let mut overdue = NodeDrainStatus { message: Some(message.clone()), ..status.clone() };
+            Wait::set(Some(&Wait::new(replacement::MISSING, message)), &mut overdue.conditions, now);
+            if overdue != *status {
+                changes.push(Change::Note { drain: name_of(drain), status: Box::new(overdue) });
+            }
             continue;
         } else {
             let since = status.progress.begun_at.unwrap_or(now);
@@ -70,19 +87,57 @@ pub(super) fn settled(cluster: &Cluster, now: Timestamp) -> Vec<Change> {
     changes
 }
 
-/// A node of the same pool that came after the drain had begun, and that works.
+/// The time after which a drain's replacement must have been created: the start of the drain, or of an earlier one that was matched
+/// to a node that this one could have had. Replacements become ready in any order.
+fn joined_after(cluster: &Cluster, waiting: &NodeDrainStatus) -> Option<Timestamp> {
+    let mut matched: Vec<(Timestamp, Timestamp)> = cluster
+        .drains
+        .iter()
+        .filter_map(|drain| {
+            let status = drain.status.as_ref().filter(|status| status.policy == waiting.policy)?;
+            let node = cluster.nodes.iter().find(|node| is_replaced_by(drain, node))?;
+            node.created.zip(status.progress.begun_at)
+        })
+        .collect();
+    matched.sort_unstable();
+    let mut after = waiting.progress.begun_at?;
+    for (created, begun_at) in matched.into_iter().rev() {
+        if created > after {
+            after = after.min(begun_at);
+        }
+    }
+    Some(after)
+}
+
+/// Whether the node is in the drain's pool, and either available or already accounted for by a drain of its own.
 fn takes_place(cluster: &Cluster, node: &Node, status: &NodeDrainStatus) -> bool {
     let policy = match NodePolicy::selecting(&cluster.policies, &node.labels).as_slice() {
         [policy] => policy.metadata.name.clone(),
         _ => None,
     };
-    let begun_at = status.progress.begun_at;
-    policy == status.policy && node.is_available() && node.created > begun_at && begun_at.is_some()
+    let is_own = |other: &NodeDrainStatus| {
+        other.progress.phase.is_running()
+            && other.machine.as_ref().is_some_and(|machine| machine.uid == node.uid)
+    };
+    policy == status.policy
+        && (node.is_available()
+            || cluster.drains.iter().filter_map(|drain| drain.status.as_ref()).any(is_own))
 }
 
-/// It stands for no other one yet. A name may have been that of an older node.
+/// Whether the node replaces no other yet.
 fn is_free(cluster: &Cluster, node: &Node) -> bool {
-    !cluster.drains.iter().filter_map(|drain| drain.status.as_ref()).any(|status| {
-        status.replaced_by.as_ref() == Some(&node.name) && status.progress.since >= node.created
+    !cluster.drains.iter().any(|drain| is_replaced_by(drain, node))
+}
+
+/// A node that returns under the drained node's name can end the drain without `replacedBy`. The times rule out reused names.
+fn is_replaced_by(drain: &NodeDrain, node: &Node) -> bool {
+    drain.status.as_ref().is_some_and(|NodeDrainStatus { progress, replaced_by, .. }| {
+        let is_named = match replaced_by {
+            Some(name) => *name == node.name,
+            None => {
+                drain.spec.node == node.name && progress.begun_at.is_some_and(|at| node.created > Some(at))
+            }
+        };
+        is_named && progress.phase.is_final() && progress.since >= node.created
     })
 }

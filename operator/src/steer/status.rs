@@ -12,7 +12,7 @@ use crate::api::{
 use crate::cluster::Cluster;
 use crate::desired::Opinion;
 use crate::lint;
-use crate::plan::{NodePlan, Plan, Turn, due, halt, hosts, stall};
+use crate::plan::{NodePlan, Plan, Turn, due, halt, hosts, replacement, stall};
 
 /// The reason in the conditions of a stalled migration.
 const INEFFECTIVE: &str = "ReplacementsIneffective";
@@ -56,8 +56,12 @@ pub(super) fn policies(
         let (holds, reason) = if late.is_none() { (true, "Enough") } else { (false, "LifetimeAtRisk") };
         Condition::set(&mut conditions, "OnTime", holds, reason, late.as_deref(), now);
         let halted = halt::halted(cluster, policy, unconfigured, now).filter(|_| !policy.spec.pause);
-        let (holds, reason) = if halted.is_none() { (false, "Working") } else { (true, "Halted") };
-        Condition::set(&mut conditions, "Degraded", holds, reason, halted.as_deref(), now);
+        let (reason, message) = match (halted, replacement::missing_in(cluster, Some(&name), now)) {
+            (_, Some(missing)) => (replacement::MISSING, Some(missing)),
+            (Some(halted), None) => ("Halted", Some(halted)),
+            (None, None) => ("Working", None),
+        };
+        Condition::set(&mut conditions, "Degraded", message.is_some(), reason, message.as_deref(), now);
         match held_by_machine(cluster, &name) {
             Some((node, wait)) => {
                 let message = format!("{node}: {}", wait.message);
@@ -165,9 +169,15 @@ pub(super) fn migrations(cluster: &Cluster, plan: &Plan, now: Timestamp) -> Vec<
             if stalled.is_some() {
                 status.phase = MigrationPhase::Paused;
             }
-            let waits = stalled.clone().or_else(|| waits_for(plan, &name));
+            let missing: Vec<String> = drains_of(cluster, migration)
+                .filter_map(|drain| replacement::missing(cluster, drain, now))
+                .collect();
+            let waits = stalled.as_ref().or(missing.first()).cloned().or_else(|| waits_for(plan, &name));
             let (holds, reason) = match status.phase {
                 _ if stalled.is_some() => (false, INEFFECTIVE),
+                MigrationPhase::Running if !missing.is_empty() => {
+                    (status.draining > number(missing.len()), replacement::MISSING)
+                }
                 MigrationPhase::Running => (true, "Running"),
                 MigrationPhase::Completed => (false, "Completed"),
                 MigrationPhase::Paused => (false, "Paused"),
@@ -215,11 +225,7 @@ fn count(cluster: &Cluster, plan: &Plan, migration: &NodeMigration, now: Timesta
         };
         *place += 1;
     }
-    let is_ours = |drain: &&NodeDrain| {
-        let mut causes = drain.spec.causes.iter();
-        causes.any(|cause| cause.kind == CauseKind::Migration && cause.by == migration.metadata.name)
-    };
-    let settling = cluster.drains.iter().filter(is_ours).filter(|drain| phase(drain) == Phase::Settling);
+    let settling = drains_of(cluster, migration).filter(|drain| phase(drain) == Phase::Settling);
     status.draining += number(settling.count());
     let open = status.due + status.draining + status.blocked + status.unknown;
     status.phase = match (status.nodes, open) {
@@ -229,6 +235,13 @@ fn count(cluster: &Cluster, plan: &Plan, migration: &NodeMigration, now: Timesta
         _ => MigrationPhase::Running,
     };
     status
+}
+
+fn drains_of<'a>(cluster: &'a Cluster, migration: &NodeMigration) -> impl Iterator<Item = &'a NodeDrain> {
+    cluster.drains.iter().filter(|drain| {
+        let mut causes = drain.spec.causes.iter();
+        causes.any(|cause| cause.kind == CauseKind::Migration && cause.by == migration.metadata.name)
+    })
 }
 
 /// What keeps the next node of a migration.
