@@ -29,29 +29,29 @@ spec:
     name: v1alpha1
     schema:
       openAPIV3Schema:
-        description: Empties one node.
+        description: NodeDrain is a request to cordon one node and evict its pods.
         properties:
           spec:
-            description: One machine, emptied within the budgets of its policy.
+            description: Specifies the drain of one node, within the budgets of its policy.
             properties:
               causes:
-                description: Why. More may be added while it runs.
+                description: Reasons for the drain. Causes can be added but not removed.
                 items:
-                  description: One reason for a drain.
+                  description: A reason for a drain.
                   properties:
                     by:
-                      description: "Who asks: the policy, the migration, a person, a program."
+                      description: Name of the policy, migration, taint, user or controller that requested the drain.
                       maxLength: 253
                       nullable: true
                       type: string
                     goneAt:
                       description: |-
-                        The machine is taken away then, empty or not. Evictions are paced to end before that; pods that cannot be evicted are
-                        deleted only if the chart's `force.enabled` is set.
+                        Time at which the machine terminates, drained or not. Evictions are paced to finish before it. Pods that cannot be
+                        evicted are deleted only if the chart's `force.enabled` is set.
                       format: date-time
                       type: string
                     kind:
-                      description: What kind of reason. It decides what may wait for what.
+                      description: Type of the cause, which determines whether windows and budgets apply.
                       enum:
                       - Manual
                       - Migration
@@ -61,7 +61,7 @@ spec:
                       - ScaleDown
                       type: string
                     reason:
-                      description: For people.
+                      description: Human-readable description of the cause.
                       maxLength: 1024
                       nullable: true
                       type: string
@@ -72,42 +72,48 @@ spec:
                 minItems: 1
                 type: array
               deadline:
-                description: How long it may take, in place of what the policy says.
+                description: Overrides the policy's `deadline`.
                 nullable: true
                 properties:
                   after:
                     default: 2h
-                    description: From its begin. A machine that its provider takes away is drained so much earlier.
+                    description: |-
+                      Maximum duration of a drain attempt. The drain of a preemptible machine starts at least this long before `lifetime.max`,
+                      if `lifetime.startAfter` allows.
                     pattern: ^([0-9]+[dhms])+$
                     type: string
                   late:
                     default: Undo
-                    description: What becomes of a node that is not empty then.
+                    description: |-
+                      Action if pods remain at the deadline. `Undo` uncordons the node. `Force` deletes the pods, bypassing
+                      PodDisruptionBudgets, and requires the chart's `force.enabled`.
                     enum:
                     - Undo
                     - Force
                     type: string
                   maxUndos:
                     default: 3
-                    description: Times that it is undone before it has failed.
+                    description: Number of rollbacks after which the drain is marked as failed.
                     minimum: 1.0
                     type: integer
                   undoBackoff:
                     default: 1h
-                    description: Pause before an undone drain begins again.
+                    description: Time to wait before retrying a drain that was rolled back.
                     pattern: ^([0-9]+[dhms])+$
                     type: string
                 type: object
               keepMachine:
                 default: false
-                description: "The empty machine is not turned off, whatever provider its policy names: it waits for hands."
+                description: If true, the provider does not terminate the machine. The node stays cordoned until its machine is restarted or removed.
                 type: boolean
               node:
-                description: The node's name.
+                description: Name of the node to drain. Immutable.
                 maxLength: 253
                 type: string
               uid:
-                description: "Its UID, so that no other machine is meant that gets the name later. Without it: the one that is there."
+                description: |-
+                  UID of the node, so that a later node with the same name is not drained. Defaults to the node that has the name when the
+                  drain starts.
                 maxLength: 128
                 nullable: true
                 type: string
@@ -119,34 +125,36 @@ spec:
             - message: a drain keeps its node and its causes; more causes may be added
               rule: self.node == oldSelf.node && oldSelf.causes.all(old, self.causes.exists(new, new.kind == old.kind))
           status:
-            description: What is known of a drain that the cluster does not show.
+            description: Most recently observed status of the drain.
             nullable: true
             properties:
               begunAt:
-                description: When its turn came for the first time.
+                description: Time at which the drain was first admitted.
                 format: date-time
                 type: string
               conditions:
-                description: "`Drained` once its pods are gone, `Blocked` while pods hold it, `Waiting` with what it waits for, `Complete` at the end."
+                description: |-
+                  Current conditions. `Drained`: no pods remain to be evicted. `Blocked`: a pod cannot be evicted. `Waiting`: the drain is
+                  delayed for the given reason. `Complete`: the phase is Done.
                 items:
-                  description: A condition, as everywhere in Kubernetes.
+                  description: One aspect of a resource's current state.
                   properties:
                     lastTransitionTime:
-                      description: When `status` changed last.
+                      description: Last time the status changed.
                       format: date-time
                       type: string
                     message:
                       default: ""
-                      description: In a sentence.
+                      description: Human-readable details.
                       type: string
                     reason:
-                      description: In one word.
+                      description: Machine-readable reason for the status, in CamelCase.
                       type: string
                     status:
-                      description: "`True` or `False`."
+                      description: "Status of the condition: `True` or `False`."
                       type: string
                     type:
-                      description: Which.
+                      description: Type of the condition.
                       type: string
                   required:
                   - lastTransitionTime
@@ -156,18 +164,18 @@ spec:
                   type: object
                 type: array
               held:
-                description: "Pods that do not go now, or that were left on the node, and why: the first few."
+                description: Up to ten pods that cannot be evicted now or were left on the node.
                 items:
-                  description: A pod that does not go now.
+                  description: A pod that cannot be evicted now.
                   properties:
                     pod:
-                      description: As `namespace/name`.
+                      description: The pod, as `namespace/name`.
                       type: string
                     reason:
-                      description: In a sentence.
+                      description: Human-readable explanation.
                       type: string
                     why:
-                      description: "In a word: `waiting`, `stuck`, `never`, `misconfigured`, `opt-out`, `unmanaged`, `emptyDir`, `stays`."
+                      description: One of `waiting`, `stuck`, `never`, `misconfigured`, `opt-out`, `unmanaged`, `emptyDir` and `stays`.
                       type: string
                   required:
                   - pod
@@ -176,21 +184,21 @@ spec:
                   type: object
                 type: array
               machine:
-                description: The machine that was found.
+                description: Identity of the machine when the drain was admitted.
                 nullable: true
                 properties:
                   boot:
-                    description: Its boot ID.
+                    description: Boot ID reported by the node.
                     type: string
                   providerId:
-                    description: Its name at the provider.
+                    description: The Node's `spec.providerID`.
                     nullable: true
                     type: string
                   uid:
-                    description: The UID of its node.
+                    description: UID of the Node.
                     type: string
                   zone:
-                    description: Its zone.
+                    description: Value of the node's `topology.kubernetes.io/zone` label.
                     nullable: true
                     type: string
                 required:
@@ -198,16 +206,16 @@ spec:
                 - uid
                 type: object
               message:
-                description: What it waits for, or what became of it.
+                description: Human-readable details of the current phase.
                 nullable: true
                 type: string
               movedAt:
-                description: When their number changed last.
+                description: Last time `podsLeft` changed.
                 format: date-time
                 type: string
               phase:
                 default: Pending
-                description: How far it is.
+                description: Current phase of the drain.
                 enum:
                 - Pending
                 - Admitted
@@ -225,28 +233,28 @@ spec:
                 type: string
               podsLeft:
                 default: 0
-                description: Pods that are still to go.
+                description: Number of pods that have yet to leave the node.
                 minimum: 0.0
                 type: integer
               policy:
-                description: The policy whose budget it uses.
+                description: Name of the NodePolicy whose budget the drain counts against.
                 nullable: true
                 type: string
               provider:
-                description: "Who turns the machine off, once that has begun: it is finished even if the policy is gone."
+                description: Name of the provider that terminates the machine. Recorded so that termination completes even if the policy is deleted.
                 nullable: true
                 type: string
               replacedBy:
-                description: The node that took its place.
+                description: Name of the replacement node.
                 nullable: true
                 type: string
               since:
-                description: Since when.
+                description: Time at which the drain entered the current phase.
                 format: date-time
                 type: string
               undone:
                 default: 0
-                description: How often it was undone.
+                description: Number of times the drain was rolled back.
                 minimum: 0.0
                 type: integer
             type: object

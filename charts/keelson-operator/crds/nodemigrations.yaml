@@ -32,18 +32,18 @@ spec:
     name: v1alpha1
     schema:
       openAPIV3Schema:
-        description: Replaces the nodes that are not as desired.
+        description: NodeMigration is a one-time replacement of the nodes that do not meet its requirements.
         properties:
           spec:
-            description: Nodes that are not as desired are replaced, within the budgets of their policies.
+            description: Specifies the desired state of nodes. Nodes that do not match are replaced, within the budgets of their policies.
             properties:
               desired:
-                description: What a node shall be like.
+                description: Requirements that a node must meet to be kept.
                 items:
-                  description: One thing that a node shall be.
+                  description: "A requirement on a node: a trait, an operator and values."
                   properties:
                     operator:
-                      description: How it shall relate to `values`.
+                      description: Relationship of the trait to `values`.
                       enum:
                       - Eq
                       - Ne
@@ -58,13 +58,15 @@ spec:
                       type: string
                     trait:
                       description: |-
-                        What is looked at: `kernel`, `osImage`, `osRelease` (the version in osImage), `kubeletVersion`, `runtimeVersion`,
-                        `arch`, `instanceType`, `zone`, `age` (when the migration was made), `label:KEY`, `annotation:KEY`, `condition:TYPE`.
+                        Node property to compare: `kernel`, `osImage`, `osRelease` (the version in osImage), `kubeletVersion`, `runtimeVersion`,
+                        `arch`, `instanceType`, `zone`, `age` (at the migration's creation), `label:KEY`, `annotation:KEY` or `condition:TYPE`.
                       maxLength: 320
                       pattern: ^(kernel|osImage|osRelease|kubeletVersion|runtimeVersion|arch|instanceType|zone|age|(label|annotation|condition):.+)$
                       type: string
                     values:
-                      description: "Versions compare number by number: `6.8.0-48` is below `6.8.0-101`."
+                      description: |-
+                        Values to compare with: one or more for In and NotIn, none for Exists and DoesNotExist, otherwise one. Versions are
+                        compared by component, ignoring a leading `v`: `6.8.0-48` is less than `6.8.0-101`. Equality of other traits is exact.
                       items:
                         maxLength: 253
                         type: string
@@ -88,31 +90,35 @@ spec:
                 type: array
               match:
                 default: All
-                description: Whether a node must be all of it or any of it.
+                description: Whether a node must meet all requirements or at least one.
                 enum:
                 - All
                 - Any
                 type: string
               maxUnavailable:
-                description: How many nodes it may drain at once, where that is less than the budgets allow.
+                description: |-
+                  Maximum number of concurrent drains: an absolute number, or a percentage of the nodes that `policy` and `nodes` select.
+                  A nonzero percentage is rounded down, to a minimum of 1. The policies' budgets also apply.
                 minimum: 0.0
                 nullable: false
                 pattern: ^[0-9]+%$
                 x-kubernetes-int-or-string: true
               nodes:
                 default: {}
-                description: Only these nodes. Those of the control plane are meant if this or their policy asks for their label.
+                description: |-
+                  Label selector for the nodes to migrate. Control plane nodes match only if this selector or their policy's names the
+                  label `node-role.kubernetes.io/control-plane`.
                 properties:
                   matchExpressions:
-                    description: Further conditions.
+                    description: Label selector requirements, all of which must be met.
                     items:
-                      description: What one label must be like.
+                      description: A label selector requirement.
                       properties:
                         key:
-                          description: The label.
+                          description: Label key to match.
                           type: string
                         operator:
-                          description: How it relates to `values`.
+                          description: Relationship of the label to `values`.
                           enum:
                           - In
                           - NotIn
@@ -120,7 +126,7 @@ spec:
                           - DoesNotExist
                           type: string
                         values:
-                          description: For In and NotIn.
+                          description: Label values for the operators In and NotIn.
                           items:
                             type: string
                           type: array
@@ -132,61 +138,61 @@ spec:
                   matchLabels:
                     additionalProperties:
                       type: string
-                    description: These labels with these values.
+                    description: Labels that must be present with exactly these values.
                     type: object
                 type: object
               pause:
                 default: false
-                description: Begins nothing new.
+                description: If true, no new drains start. Running drains continue.
                 type: boolean
               policy:
-                description: Only nodes of this policy.
+                description: Name of a NodePolicy. If set, only nodes of its pool are selected.
                 nullable: true
                 type: string
               undo:
                 default: false
-                description: Also undoes what runs, as long as the machine has not been turned off.
+                description: If true, no new drains start, and running drains are rolled back unless their machines are already terminating.
                 type: boolean
             required:
             - desired
             type: object
           status:
-            description: How far a migration is.
+            description: Most recently observed status of the migration.
             nullable: true
             properties:
               asDesired:
                 default: 0
-                description: Those that are as they shall be.
+                description: Number of nodes that meet the requirements.
                 minimum: 0.0
                 type: integer
               blocked:
                 default: 0
-                description: Those whose pods never would.
+                description: Number of nodes that cannot be drained without intervention.
                 minimum: 0.0
                 type: integer
               conditions:
                 description: |-
-                  `Progressing`, with what it waits for; `Blocked`, with a pod that never goes; `Stalled` once three replacement nodes in a row
-                  were not as desired either.
+                  Current conditions. `Progressing`: the migration is running; the message names any delay. `Blocked`: a node cannot be
+                  drained. `Stalled`: three consecutive replacement nodes did not meet the requirements.
                 items:
-                  description: A condition, as everywhere in Kubernetes.
+                  description: One aspect of a resource's current state.
                   properties:
                     lastTransitionTime:
-                      description: When `status` changed last.
+                      description: Last time the status changed.
                       format: date-time
                       type: string
                     message:
                       default: ""
-                      description: In a sentence.
+                      description: Human-readable details.
                       type: string
                     reason:
-                      description: In one word.
+                      description: Machine-readable reason for the status, in CamelCase.
                       type: string
                     status:
-                      description: "`True` or `False`."
+                      description: "Status of the condition: `True` or `False`."
                       type: string
                     type:
-                      description: Which.
+                      description: Type of the condition.
                       type: string
                   required:
                   - lastTransitionTime
@@ -197,31 +203,31 @@ spec:
                 type: array
               draining:
                 default: 0
-                description: Those that go.
+                description: Number of drains in progress, including those that wait for a replacement node.
                 minimum: 0.0
                 type: integer
               due:
                 default: 0
-                description: Those that are not, and wait for their turn.
+                description: Number of nodes that do not meet the requirements and wait for a drain.
                 minimum: 0.0
                 type: integer
               eta:
-                description: When it is over, if nodes go on taking as long as those before.
+                description: Estimated completion time, based on the median duration of earlier drains.
                 format: date-time
                 type: string
               nodes:
                 default: 0
-                description: Nodes that it looks at.
+                description: Number of selected nodes.
                 minimum: 0.0
                 type: integer
               observedGeneration:
                 default: 0
-                description: The `metadata.generation` that this is about.
+                description: The `metadata.generation` most recently observed by the operator.
                 format: int64
                 type: integer
               phase:
                 default: Pending
-                description: How far it is.
+                description: Current phase of the migration.
                 enum:
                 - Pending
                 - Running
@@ -230,7 +236,7 @@ spec:
                 type: string
               unknown:
                 default: 0
-                description: Those that do not tell what is asked.
+                description: Number of nodes for which a requirement cannot be evaluated.
                 minimum: 0.0
                 type: integer
             type: object

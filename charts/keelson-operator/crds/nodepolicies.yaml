@@ -32,13 +32,12 @@ spec:
     name: v1alpha1
     schema:
       openAPIV3Schema:
-        description: How the nodes of a pool are renewed.
+        description: NodePolicy defines when and how the nodes of a pool are drained and replaced.
         properties:
           spec:
             description: |-
-              How the nodes of a pool are renewed: how old they may get, how many may be away at once, and when.
-
-              A node that two policies select is drained by neither.
+              Specifies when the nodes of a pool are replaced, and how many may be unavailable. A node that matches more than one
+              policy is drained by none of them.
             properties:
               budget:
                 default:
@@ -47,33 +46,37 @@ spec:
                   maxUnavailable: 1
                   minReady: 0
                   overBudget: 1
-                description: How many nodes may be away at once.
+                description: Limits on the number of unavailable nodes in the pool.
                 properties:
                   allowedFailedDrains:
                     default: 3
-                    description: Failed drains at which nothing new begins. Delete them to go on.
+                    description: Maximum number of failed NodeDrains. Above it, no drains start for age or migrations until the failed ones are deleted.
                     minimum: 0.0
                     type: integer
                   maxPerZone:
                     default: 1
-                    description: In each zone.
+                    description: Maximum number of the pool's nodes that can be unavailable in one zone.
                     minimum: 0.0
                     type: integer
                   maxUnavailable:
                     default: 1
-                    description: "In the pool: a number, or a share of it like `10%`, which is rounded down but at least 1."
+                    description: |-
+                      Maximum number of unavailable nodes in the pool: an absolute number or a percentage. A nonzero percentage is rounded
+                      down, to a minimum of 1.
                     minimum: 0.0
                     nullable: false
                     pattern: ^[0-9]+%$
                     x-kubernetes-int-or-string: true
                   minReady:
                     default: 0
-                    description: Nodes of the pool that stay ready.
+                    description: Minimum number of nodes in the pool that must remain available.
                     minimum: 0.0
                     type: integer
                   overBudget:
                     default: 1
-                    description: Nodes beyond these numbers and the cluster's limit that may go when `lifetime` is running out. An imminent interruption ignores all budgets.
+                    description: |-
+                      Number of nodes by which these limits and the cluster's may be exceeded when `lifetime` is about to expire. An imminent
+                      interruption ignores all budgets.
                     minimum: 0.0
                     type: integer
                 type: object
@@ -83,28 +86,32 @@ spec:
                   late: Undo
                   maxUndos: 3
                   undoBackoff: 1h
-                description: How long a drain may take.
+                description: Timeout of a drain, and the action to take when it expires.
                 properties:
                   after:
                     default: 2h
-                    description: From its begin. A machine that its provider takes away is drained so much earlier.
+                    description: |-
+                      Maximum duration of a drain attempt. The drain of a preemptible machine starts at least this long before `lifetime.max`,
+                      if `lifetime.startAfter` allows.
                     pattern: ^([0-9]+[dhms])+$
                     type: string
                   late:
                     default: Undo
-                    description: What becomes of a node that is not empty then.
+                    description: |-
+                      Action if pods remain at the deadline. `Undo` uncordons the node. `Force` deletes the pods, bypassing
+                      PodDisruptionBudgets, and requires the chart's `force.enabled`.
                     enum:
                     - Undo
                     - Force
                     type: string
                   maxUndos:
                     default: 3
-                    description: Times that it is undone before it has failed.
+                    description: Number of rollbacks after which the drain is marked as failed.
                     minimum: 1.0
                     type: integer
                   undoBackoff:
                     default: 1h
-                    description: Pause before an undone drain begins again.
+                    description: Time to wait before retrying a drain that was rolled back.
                     pattern: ^([0-9]+[dhms])+$
                     type: string
                 type: object
@@ -118,16 +125,16 @@ spec:
                   optOut: Respect
                   tryBlocked: 10m
                   unmanaged: Block
-                description: What becomes of pods that an eviction would harm.
+                description: Options for evicting pods.
                 properties:
                   detach:
                     default: 5m
-                    description: How long to wait until the volumes of an empty node are detached.
+                    description: Maximum time to wait for volumes to detach from a drained node.
                     pattern: ^([0-9]+[dhms])+$
                     type: string
                   emptyDir:
                     default: Evict
-                    description: Pods with an emptyDir, whose content is lost.
+                    description: Whether pods with emptyDir volumes are evicted, which deletes their local data, or block the drain.
                     enum:
                     - Evict
                     - Block
@@ -135,7 +142,7 @@ spec:
                   lastNamespaces:
                     default:
                     - kube-system
-                    description: "Their pods go once all others are gone: the cluster's own services, which others need to end well."
+                    description: Namespaces whose pods are evicted after all other pods have terminated.
                     items:
                       type: string
                     type: array
@@ -147,7 +154,7 @@ spec:
                   optOut:
                     default: Respect
                     description: |-
-                      Pods and nodes whose annotations ask not to be disrupted: `ops.keelson.dev/do-not-disrupt`, `karpenter.sh/do-not-disrupt`,
+                      Whether to respect these annotations on pods and nodes: `ops.keelson.dev/do-not-disrupt`, `karpenter.sh/do-not-disrupt`,
                       and the cluster autoscaler's `safe-to-evict: "false"` and `scale-down-disabled`.
                     enum:
                     - Respect
@@ -156,42 +163,46 @@ spec:
                   tryBlocked:
                     default: 10m
                     description: |-
-                      How long to keep trying, after the last pod left, when a PodDisruptionBudget allows no eviction at all. Some operators
-                      relax theirs once the node is cordoned or an eviction is requested. Then the drain is undone. `0s` never starts such a drain.
+                      Time to retry evictions, since a pod last left the node, when a PodDisruptionBudget allows no disruptions at all. Some
+                      operators relax theirs once the node is cordoned. After this time the drain is rolled back. With `0s` such a drain does
+                      not start.
                     pattern: ^([0-9]+[dhms])+$
                     type: string
                   unmanaged:
                     default: Block
-                    description: Pods that nobody makes again, since no controller owns them.
+                    description: Whether pods that are not managed by a controller are evicted or block the drain. Such pods are not recreated.
                     enum:
                     - Evict
                     - Block
                     type: string
                 type: object
               expireAfter:
-                description: Age at which a node is due. Without it nodes grow as old as they like.
+                description: Maximum age of a node before it is due for replacement. If unset, nodes do not expire.
                 nullable: true
                 pattern: ^([0-9]+[dhms])+$
                 type: string
               jitterPercent:
                 default: 20
                 description: |-
-                  By how many of a hundred a node may be due earlier than `expireAfter`, so that those born together don't go together.
-                  Each node has its own share, and keeps it.
+                  Maximum percentage of `expireAfter` by which a node expires early, so that nodes created together do not expire
+                  together. Each node's offset is derived from its UID.
                 maximum: 100.0
                 minimum: 0.0
                 type: integer
               lifetime:
-                description: "For machines that their provider takes away at a certain age: preemptible ones."
+                description: Lifetime of preemptible machines, which the cloud provider terminates at a fixed age.
                 nullable: true
                 properties:
                   max:
-                    description: Age at which the provider takes it.
+                    description: Age at which the cloud provider terminates the machine.
                     pattern: ^([0-9]+[dhms])+$
                     type: string
                   startAfter:
                     default: 0s
-                    description: "Age from which on it may be drained: its time is drawn between this and the last moment."
+                    description: |-
+                      Minimum age at which a node is drained for its lifetime. Drains are spread between this age and `max` minus
+                      `deadline.after`, or halfway to `max` if the deadline does not fit. A value equal to `max` means as late as the deadline
+                      allows.
                     pattern: ^([0-9]+[dhms])+$
                     type: string
                 required:
@@ -200,19 +211,19 @@ spec:
               nodes:
                 default: {}
                 description: |-
-                  Its pool, by the labels of nodes. Without it: all nodes but those of the control plane, which are in no pool that does not ask
-                  for `node-role.kubernetes.io/control-plane`.
+                  Label selector for the nodes of the pool. An empty selector matches all nodes. Control plane nodes match only if the
+                  selector names the label `node-role.kubernetes.io/control-plane`.
                 properties:
                   matchExpressions:
-                    description: Further conditions.
+                    description: Label selector requirements, all of which must be met.
                     items:
-                      description: What one label must be like.
+                      description: A label selector requirement.
                       properties:
                         key:
-                          description: The label.
+                          description: Label key to match.
                           type: string
                         operator:
-                          description: How it relates to `values`.
+                          description: Relationship of the label to `values`.
                           enum:
                           - In
                           - NotIn
@@ -220,7 +231,7 @@ spec:
                           - DoesNotExist
                           type: string
                         values:
-                          description: For In and NotIn.
+                          description: Label values for the operators In and NotIn.
                           items:
                             type: string
                           type: array
@@ -232,20 +243,22 @@ spec:
                   matchLabels:
                     additionalProperties:
                       type: string
-                    description: These labels with these values.
+                    description: Labels that must be present with exactly these values.
                     type: object
                 type: object
               pause:
                 default: false
-                description: Begins nothing new, except where a machine is taken away anyway.
+                description: |-
+                  If true, no drains start for age or migrations. Running drains, requested drains, interruptions and expiring lifetimes
+                  are not affected.
                 type: boolean
               precedence:
                 default:
                 - Deadline
                 - Age
-                description: Who goes first of those that are due; what comes first in the list decides first.
+                description: Sort keys for the order in which due nodes are drained, the most significant first.
                 items:
-                  description: What decides who goes first.
+                  description: Sort key for due nodes.
                   enum:
                   - Deadline
                   - Age
@@ -254,35 +267,42 @@ spec:
                   type: string
                 type: array
               provider:
-                description: Who turns empty machines off, as the operator's configuration names it. Without it they wait for hands.
+                description: |-
+                  Name of the provider, in the operator's configuration, that terminates drained machines. If unset, a drained node stays
+                  cordoned until its machine is restarted or removed.
                 nullable: true
                 type: string
               settle:
                 default: 10m
-                description: How long another node may take to come up in place of one that is gone. Longer is a failure if pods find no room.
+                description: |-
+                  Time to wait for a replacement node to become ready before it is reported as missing. A node removed for its age or by a
+                  migration counts as unavailable until it is replaced, or only for this long if the policy has the annotation
+                  `ops.keelson.dev/autoscaled: "true"`.
                 pattern: ^([0-9]+[dhms])+$
                 type: string
               windows:
-                description: "When drains may begin. Without any: always."
+                description: Maintenance windows in which drains may start. If empty, drains may start at any time.
                 items:
-                  description: A time that comes again and again, in which drains may begin.
+                  description: A recurring maintenance window.
                   properties:
                     duration:
-                      description: How long it stays open.
+                      description: Length of the window, in elapsed time.
                       pattern: ^([0-9]+[dhms])+$
                       type: string
                     maxUnavailable:
-                      description: Holds in place of the budget's while this window is open.
+                      description: |-
+                        Overrides `budget.maxUnavailable` while the window is open; 0 freezes the pool. If several windows are open, the lowest
+                        limit applies.
                       minimum: 0.0
                       nullable: false
                       pattern: ^[0-9]+%$
                       x-kubernetes-int-or-string: true
                     schedule:
-                      description: "When it opens, as five fields of cron: `0 22 * * 1-5` is ten in the evening on weekdays."
+                      description: Start of the window in five-field cron format, such as `0 22 * * MON-FRI`.
                       type: string
                     timeZone:
                       default: UTC
-                      description: Whose clock is meant, like `Europe/Berlin`.
+                      description: IANA time zone name for the schedule, such as `Europe/Berlin`.
                       type: string
                   required:
                   - duration
@@ -291,37 +311,38 @@ spec:
                 type: array
             type: object
           status:
-            description: How a pool stands.
+            description: Most recently observed status of the pool.
             nullable: true
             properties:
               blocked:
                 default: 0
-                description: Those that are to go, and whose pods never would.
+                description: Number of nodes that are due but cannot be drained without intervention.
                 minimum: 0.0
                 type: integer
               conditions:
                 description: |-
-                  `Clear` unless another policy selects nodes of it, `OnTime` unless machines are taken away before their turn comes,
-                  `Degraded` while nothing new begins because something fails, `Waiting` with what holds up its nodes.
+                  Current conditions. `Valid`: the windows and the lifetime are usable as specified. `Clear`: no other policy selects the
+                  pool's nodes. `OnTime`: all nodes can be drained within their lifetime. `Degraded`: a failure halts the pool, or a
+                  replacement node is missing. `Waiting`: a drain is delayed.
                 items:
-                  description: A condition, as everywhere in Kubernetes.
+                  description: One aspect of a resource's current state.
                   properties:
                     lastTransitionTime:
-                      description: When `status` changed last.
+                      description: Last time the status changed.
                       format: date-time
                       type: string
                     message:
                       default: ""
-                      description: In a sentence.
+                      description: Human-readable details.
                       type: string
                     reason:
-                      description: In one word.
+                      description: Machine-readable reason for the status, in CamelCase.
                       type: string
                     status:
-                      description: "`True` or `False`."
+                      description: "Status of the condition: `True` or `False`."
                       type: string
                     type:
-                      description: Which.
+                      description: Type of the condition.
                       type: string
                   required:
                   - lastTransitionTime
@@ -332,32 +353,32 @@ spec:
                 type: array
               draining:
                 default: 0
-                description: Those that go.
+                description: Number of drains in progress, including those that wait for a replacement node.
                 minimum: 0.0
                 type: integer
               due:
                 default: 0
-                description: Those that are to go, and wait for their turn.
+                description: Number of nodes that are queued for a drain.
                 minimum: 0.0
                 type: integer
               failed:
                 default: 0
-                description: Drains that failed. More than `allowedFailedDrains` stop the pool until they are deleted.
+                description: Number of failed NodeDrains. See `spec.budget.allowedFailedDrains`.
                 minimum: 0.0
                 type: integer
               nodes:
                 default: 0
-                description: Nodes of the pool.
+                description: Number of nodes in the pool.
                 minimum: 0.0
                 type: integer
               observedGeneration:
                 default: 0
-                description: The `metadata.generation` that this is about.
+                description: The `metadata.generation` most recently observed by the operator.
                 format: int64
                 type: integer
               unavailable:
                 default: 0
-                description: Those that cannot take pods.
+                description: Number of nodes that are not ready, cordoned, or tainted for removal.
                 minimum: 0.0
                 type: integer
             type: object

@@ -18,7 +18,7 @@ pub(crate) const TERMINATION_REJECTED: &str = "TerminationRejected";
 /// The condition whose reason and message say what a drain or a pool waits for.
 pub(crate) const WAITING: &str = "Waiting";
 
-/// One machine, emptied within the budgets of its policy.
+/// Specifies the drain of one node, within the budgets of its policy.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, CustomResource, JsonSchema)]
 #[kube(
     group = "ops.keelson.dev",
@@ -26,7 +26,7 @@ pub(crate) const WAITING: &str = "Waiting";
     kind = "NodeDrain",
     status = "NodeDrainStatus",
     derive = "PartialEq",
-    doc = "Empties one node.",
+    doc = "NodeDrain is a request to cordon one node and evict its pods.",
     printcolumn(name = "Node", type_ = "string", json_path = ".spec.node"),
     printcolumn(name = "Cause", type_ = "string", json_path = ".spec.causes[*].kind"),
     printcolumn(name = "Phase", type_ = "string", json_path = ".status.phase"),
@@ -37,20 +37,21 @@ pub(crate) const WAITING: &str = "Waiting";
 #[schemars(extend("x-kubernetes-validations" = rules()))]
 #[allow(clippy::duplicated_attributes, reason = "columns have the same attributes")]
 pub struct NodeDrainSpec {
-    /// The node's name.
+    /// Name of the node to drain. Immutable.
     #[schemars(length(max = 253))]
     pub node: String,
-    /// Its UID, so that no other machine is meant that gets the name later. Without it: the one that is there.
+    /// UID of the node, so that a later node with the same name is not drained. Defaults to the node that has the name when the
+    /// drain starts.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 128))]
     pub uid: Option<String>,
-    /// Why. More may be added while it runs.
+    /// Reasons for the drain. Causes can be added but not removed.
     #[schemars(length(min = 1, max = Cause::MAX))]
     pub causes: Vec<Cause>,
-    /// How long it may take, in place of what the policy says.
+    /// Overrides the policy's `deadline`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub deadline: Option<Deadline>,
-    /// The empty machine is not turned off, whatever provider its policy names: it waits for hands.
+    /// If true, the provider does not terminate the machine. The node stays cordoned until its machine is restarted or removed.
     #[serde(default)]
     pub keep_machine: bool,
 }
@@ -63,22 +64,22 @@ fn rules() -> Value {
     }])
 }
 
-/// One reason for a drain.
+/// A reason for a drain.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Cause {
-    /// What kind of reason. It decides what may wait for what.
+    /// Type of the cause, which determines whether windows and budgets apply.
     pub kind: CauseKind,
-    /// Who asks: the policy, the migration, a person, a program.
+    /// Name of the policy, migration, taint, user or controller that requested the drain.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 253))]
     pub by: Option<String>,
-    /// For people.
+    /// Human-readable description of the cause.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = Cause::REASON_MAX))]
     pub reason: Option<String>,
-    /// The machine is taken away then, empty or not. Evictions are paced to end before that; pods that cannot be evicted are
-    /// deleted only if the chart's `force.enabled` is set.
+    /// Time at which the machine terminates, drained or not. Evictions are paced to finish before it. Pods that cannot be
+    /// evicted are deleted only if the chart's `force.enabled` is set.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(schema_with = "time")]
     pub gone_at: Option<Timestamp>,
@@ -91,23 +92,23 @@ impl Cause {
     pub(crate) const REASON_MAX: usize = 1024;
 }
 
-/// Kinds of reasons.
+/// Type of a cause.
 #[derive(
     Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, JsonSchema,
 )]
 pub enum CauseKind {
-    /// Somebody asks for it: no window is awaited.
+    /// A user requested the drain. Windows need not be open.
     #[default]
     Manual,
-    /// It is not what a migration wants.
+    /// The node does not meet a migration's requirements.
     Migration,
-    /// It is too old for its policy.
+    /// The node has reached its policy's `expireAfter`.
     Age,
-    /// Its machine is taken away at a known age.
+    /// The node has reached the drain time of its `lifetime` or its annotation.
     Deadline,
-    /// Its machine is taken away soon: it waits for no window, and once that is imminent for no budget.
+    /// The machine is about to terminate. Windows do not apply, nor do budgets once termination is imminent.
     Interruption,
-    /// There are too many nodes: nothing takes its place.
+    /// The node is removed without a replacement.
     ScaleDown,
 }
 
@@ -119,32 +120,33 @@ impl CauseKind {
     }
 }
 
-/// What is known of a drain that the cluster does not show.
+/// Most recently observed status of the drain.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct NodeDrainStatus {
-    /// How far it is.
+    /// Progress of the drain.
     #[serde(flatten)]
     pub progress: Progress,
-    /// The policy whose budget it uses.
+    /// Name of the NodePolicy whose budget the drain counts against.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub policy: Option<String>,
-    /// The machine that was found.
+    /// Identity of the machine when the drain was admitted.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub machine: Option<Machine>,
-    /// Who turns the machine off, once that has begun: it is finished even if the policy is gone.
+    /// Name of the provider that terminates the machine. Recorded so that termination completes even if the policy is deleted.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub provider: Option<String>,
-    /// Pods that do not go now, or that were left on the node, and why: the first few.
+    /// Up to ten pods that cannot be evicted now or were left on the node.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub held: Vec<Held>,
-    /// What it waits for, or what became of it.
+    /// Human-readable details of the current phase.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub message: Option<String>,
-    /// The node that took its place.
+    /// Name of the replacement node.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub replaced_by: Option<String>,
-    /// `Drained` once its pods are gone, `Blocked` while pods hold it, `Waiting` with what it waits for, `Complete` at the end.
+    /// Current conditions. `Drained`: no pods remain to be evicted. `Blocked`: a pod cannot be evicted. `Waiting`: the drain is
+    /// delayed for the given reason. `Complete`: the phase is Done.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub conditions: Vec<Condition>,
 }
@@ -173,64 +175,64 @@ impl NodeDrainStatus {
     }
 }
 
-/// What is noted about a drain. It is stored before the actions of its step are carried out.
+/// Progress of a drain. It is stored before the actions of a step are performed.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Progress {
-    /// How far it is.
+    /// Current phase of the drain.
     #[serde(default)]
     pub phase: Phase,
-    /// Since when.
+    /// Time at which the drain entered the current phase.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(schema_with = "time")]
     pub since: Option<Timestamp>,
-    /// When its turn came for the first time.
+    /// Time at which the drain was first admitted.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(schema_with = "time")]
     pub begun_at: Option<Timestamp>,
-    /// How often it was undone.
+    /// Number of times the drain was rolled back.
     #[serde(default)]
     pub undone: u32,
-    /// Pods that are still to go.
+    /// Number of pods that have yet to leave the node.
     #[serde(default)]
     pub pods_left: u32,
-    /// When their number changed last.
+    /// Last time `podsLeft` changed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(schema_with = "time")]
     pub moved_at: Option<Timestamp>,
 }
 
-/// How far a drain is.
+/// Phase of a drain.
 #[derive(
     Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, JsonSchema,
 )]
 pub enum Phase {
-    /// The node is as it was, and waits for its turn.
+    /// The drain is queued, and the node is unchanged.
     #[default]
     Pending,
-    /// Its turn has come, and the budgets count it as away.
+    /// The drain may start, and counts against the budgets.
     Admitted,
-    /// The node is locked, and its pods go.
+    /// The node is cordoned, and its pods are being evicted.
     Draining,
-    /// They are gone, and their volumes are to follow.
+    /// The node's volumes are being detached.
     Detaching,
-    /// It is empty. The machine may be turned off, or started anew.
+    /// The machine can be terminated or restarted.
     Drained,
-    /// The provider turns the machine off.
+    /// The provider is terminating the machine.
     Terminating,
-    /// The machine is gone, and the node is to follow.
+    /// The machine has terminated, and the Node is being deleted.
     Removing,
-    /// Both are gone, and another node is to take their place.
+    /// The drain waits for a replacement node.
     Settling,
-    /// The machine has started anew, and is to be unlocked.
+    /// The machine has restarted, and the node is being uncordoned.
     Renewed,
-    /// The node is to be unlocked, since the deadline has passed or nobody wants the drain any more.
+    /// The drain timed out or was canceled, and the node is being uncordoned.
     Undoing,
-    /// It was unlocked, and waits for its turn again.
+    /// The drain was rolled back, and waits for a retry.
     Undone,
-    /// The machine is a new one, or gone.
+    /// The drain has finished.
     Done,
-    /// It was undone too often, or nothing took the node's place.
+    /// The drain was rolled back too often, or ended without a replacement while pods were unschedulable.
     Failed,
 }
 
@@ -248,48 +250,48 @@ impl Phase {
     }
 }
 
-/// One start of one machine.
+/// Identity of one boot of a machine.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Machine {
-    /// The UID of its node.
+    /// UID of the Node.
     pub uid: String,
-    /// Its boot ID.
+    /// Boot ID reported by the node.
     pub boot: String,
-    /// Its name at the provider.
+    /// The Node's `spec.providerID`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub provider_id: Option<String>,
-    /// Its zone.
+    /// Value of the node's `topology.kubernetes.io/zone` label.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub zone: Option<String>,
 }
 
-/// A pod that does not go now.
+/// A pod that cannot be evicted now.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Held {
-    /// As `namespace/name`.
+    /// The pod, as `namespace/name`.
     pub pod: String,
-    /// In a word: `waiting`, `stuck`, `never`, `misconfigured`, `opt-out`, `unmanaged`, `emptyDir`, `stays`.
+    /// One of `waiting`, `stuck`, `never`, `misconfigured`, `opt-out`, `unmanaged`, `emptyDir` and `stays`.
     pub why: String,
-    /// In a sentence.
+    /// Human-readable explanation.
     pub reason: String,
 }
 
-/// A condition, as everywhere in Kubernetes.
+/// One aspect of a resource's current state.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Condition {
-    /// Which.
+    /// Type of the condition.
     #[serde(rename = "type")]
     pub kind: String,
-    /// `True` or `False`.
+    /// Status of the condition: `True` or `False`.
     pub status: String,
-    /// In one word.
+    /// Machine-readable reason for the status, in CamelCase.
     pub reason: String,
-    /// In a sentence.
+    /// Human-readable details.
     #[serde(default)]
     pub message: String,
-    /// When `status` changed last.
+    /// Last time the status changed.
     #[schemars(schema_with = "time")]
     pub last_transition_time: Timestamp,
 }

@@ -1,4 +1,4 @@
-//! NodeMigration: what nodes shall be, once.
+//! NodeMigration: a one-time replacement of nodes.
 
 use std::borrow::Cow;
 use std::fmt;
@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 use super::drain::time;
 use super::{Condition, Selector, Share};
 
-/// Nodes that are not as desired are replaced, within the budgets of their policies.
+/// Specifies the desired state of nodes. Nodes that do not match are replaced, within the budgets of their policies.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, CustomResource, JsonSchema)]
 #[kube(
     group = "ops.keelson.dev",
@@ -21,7 +21,7 @@ use super::{Condition, Selector, Share};
     kind = "NodeMigration",
     status = "NodeMigrationStatus",
     derive = "PartialEq",
-    doc = "Replaces the nodes that are not as desired.",
+    doc = "NodeMigration is a one-time replacement of the nodes that do not meet its requirements.",
     printcolumn(name = "Policy", type_ = "string", json_path = ".spec.policy"),
     printcolumn(name = "Phase", type_ = "string", json_path = ".status.phase"),
     printcolumn(name = "Nodes", type_ = "integer", json_path = ".status.nodes"),
@@ -32,103 +32,106 @@ use super::{Condition, Selector, Share};
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 #[allow(clippy::duplicated_attributes, reason = "columns have the same attributes")]
 pub struct NodeMigrationSpec {
-    /// Only nodes of this policy.
+    /// Name of a NodePolicy. If set, only nodes of its pool are selected.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub policy: Option<String>,
-    /// Only these nodes. Those of the control plane are meant if this or their policy asks for their label.
+    /// Label selector for the nodes to migrate. Control plane nodes match only if this selector or their policy's names the
+    /// label `node-role.kubernetes.io/control-plane`.
     #[serde(default)]
     pub nodes: Selector,
-    /// What a node shall be like.
+    /// Requirements that a node must meet to be kept.
     #[schemars(length(min = 1, max = 50))]
     pub desired: Vec<Desired>,
-    /// Whether a node must be all of it or any of it.
+    /// Whether a node must meet all requirements or at least one.
     #[serde(default, rename = "match")]
     pub matching: Match,
-    /// How many nodes it may drain at once, where that is less than the budgets allow.
+    /// Maximum number of concurrent drains: an absolute number, or a percentage of the nodes that `policy` and `nodes` select.
+    /// A nonzero percentage is rounded down, to a minimum of 1. The policies' budgets also apply.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub max_unavailable: Option<Share>,
-    /// Begins nothing new.
+    /// If true, no new drains start. Running drains continue.
     #[serde(default)]
     pub pause: bool,
-    /// Also undoes what runs, as long as the machine has not been turned off.
+    /// If true, no new drains start, and running drains are rolled back unless their machines are already terminating.
     #[serde(default)]
     pub undo: bool,
 }
 
-/// How far a migration is.
+/// Most recently observed status of the migration.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct NodeMigrationStatus {
-    /// The `metadata.generation` that this is about.
+    /// The `metadata.generation` most recently observed by the operator.
     #[serde(default)]
     pub observed_generation: i64,
-    /// How far it is.
+    /// Current phase of the migration.
     #[serde(default)]
     pub phase: MigrationPhase,
-    /// Nodes that it looks at.
+    /// Number of selected nodes.
     #[serde(default)]
     pub nodes: u32,
-    /// Those that are as they shall be.
+    /// Number of nodes that meet the requirements.
     #[serde(default)]
     pub as_desired: u32,
-    /// Those that are not, and wait for their turn.
+    /// Number of nodes that do not meet the requirements and wait for a drain.
     #[serde(default)]
     pub due: u32,
-    /// Those that go.
+    /// Number of drains in progress, including those that wait for a replacement node.
     #[serde(default)]
     pub draining: u32,
-    /// Those whose pods never would.
+    /// Number of nodes that cannot be drained without intervention.
     #[serde(default)]
     pub blocked: u32,
-    /// Those that do not tell what is asked.
+    /// Number of nodes for which a requirement cannot be evaluated.
     #[serde(default)]
     pub unknown: u32,
-    /// When it is over, if nodes go on taking as long as those before.
+    /// Estimated completion time, based on the median duration of earlier drains.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(schema_with = "time")]
     pub eta: Option<Timestamp>,
-    /// `Progressing`, with what it waits for; `Blocked`, with a pod that never goes; `Stalled` once three replacement nodes in a row
-    /// were not as desired either.
+    /// Current conditions. `Progressing`: the migration is running; the message names any delay. `Blocked`: a node cannot be
+    /// drained. `Stalled`: three consecutive replacement nodes did not meet the requirements.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub conditions: Vec<Condition>,
 }
 
-/// How far a migration is.
+/// Phase of a migration.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub enum MigrationPhase {
-    /// Nobody has looked at it.
+    /// The migration has not been processed, or selects no nodes.
     #[default]
     Pending,
-    /// Nodes are to go.
+    /// Nodes remain to be replaced.
     Running,
-    /// Nothing new begins.
+    /// No new drains start.
     Paused,
-    /// All nodes are as they shall be. What comes later is not looked at.
+    /// All nodes met the requirements. Nodes that join later are ignored.
     Completed,
 }
 
-/// How many of the desired things a node must have.
+/// How requirements are combined.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub enum Match {
-    /// It must be all.
+    /// A node must meet all requirements.
     #[default]
     All,
-    /// One is enough.
+    /// A node must meet at least one requirement.
     Any,
 }
 
-/// One thing that a node shall be.
+/// A requirement on a node: a trait, an operator and values.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 #[schemars(extend("x-kubernetes-validations" = rules()))]
 pub struct Desired {
-    /// What is looked at: `kernel`, `osImage`, `osRelease` (the version in osImage), `kubeletVersion`, `runtimeVersion`,
-    /// `arch`, `instanceType`, `zone`, `age` (when the migration was made), `label:KEY`, `annotation:KEY`, `condition:TYPE`.
+    /// Node property to compare: `kernel`, `osImage`, `osRelease` (the version in osImage), `kubeletVersion`, `runtimeVersion`,
+    /// `arch`, `instanceType`, `zone`, `age` (at the migration's creation), `label:KEY`, `annotation:KEY` or `condition:TYPE`.
     #[serde(rename = "trait")]
     pub subject: Trait,
-    /// How it shall relate to `values`.
+    /// Relationship of the trait to `values`.
     pub operator: Comparison,
-    /// Versions compare number by number: `6.8.0-48` is below `6.8.0-101`.
+    /// Values to compare with: one or more for In and NotIn, none for Exists and DoesNotExist, otherwise one. Versions are
+    /// compared by component, ignoring a leading `v`: `6.8.0-48` is less than `6.8.0-101`. Equality of other traits is exact.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 100), inner(length(max = 253)))]
     pub values: Vec<String>,
@@ -160,32 +163,32 @@ fn rules() -> Value {
     ])
 }
 
-/// How a trait relates to values.
+/// Relationship of a trait to values.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub enum Comparison {
-    /// The same.
+    /// Equal to the value.
     Eq,
-    /// Another.
+    /// Not equal to the value.
     Ne,
-    /// Below.
+    /// Less than the value.
     Lt,
-    /// Below, or the same.
+    /// Less than or equal to the value.
     Le,
-    /// Above.
+    /// Greater than the value.
     Gt,
-    /// Above, or the same.
+    /// Greater than or equal to the value.
     Ge,
-    /// One of several.
+    /// Equal to one of the values.
     In,
-    /// None of several.
+    /// Equal to none of the values.
     NotIn,
-    /// There at all.
+    /// The label or annotation is present.
     Exists,
-    /// Not there.
+    /// The label or annotation is absent.
     DoesNotExist,
 }
 
-/// Something that can be read off a node.
+/// A property of a node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[allow(missing_docs)]
 pub enum Trait {

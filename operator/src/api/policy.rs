@@ -1,4 +1,4 @@
-//! NodePolicy: what holds for the nodes of a pool, always.
+//! NodePolicy: the standing rules for a pool of nodes.
 
 use kube::CustomResource;
 use schemars::JsonSchema;
@@ -6,9 +6,8 @@ use serde::{Deserialize, Serialize};
 
 use super::{Condition, Labels, Selector, Share, Span};
 
-/// How the nodes of a pool are renewed: how old they may get, how many may be away at once, and when.
-///
-/// A node that two policies select is drained by neither.
+/// Specifies when the nodes of a pool are replaced, and how many may be unavailable. A node that matches more than one
+/// policy is drained by none of them.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, CustomResource, JsonSchema)]
 #[kube(
     group = "ops.keelson.dev",
@@ -16,7 +15,7 @@ use super::{Condition, Labels, Selector, Share, Span};
     kind = "NodePolicy",
     status = "NodePolicyStatus",
     derive = "PartialEq",
-    doc = "How the nodes of a pool are renewed.",
+    doc = "NodePolicy defines when and how the nodes of a pool are drained and replaced.",
     printcolumn(name = "Expire-After", type_ = "string", json_path = ".spec.expireAfter"),
     printcolumn(name = "Max-Unavailable", type_ = "string", json_path = ".spec.budget.maxUnavailable"),
     printcolumn(name = "Nodes", type_ = "integer", json_path = ".status.nodes"),
@@ -27,74 +26,79 @@ use super::{Condition, Labels, Selector, Share, Span};
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 #[allow(clippy::duplicated_attributes, reason = "columns have the same attributes")]
 pub struct NodePolicySpec {
-    /// Its pool, by the labels of nodes. Without it: all nodes but those of the control plane, which are in no pool that does not ask
-    /// for `node-role.kubernetes.io/control-plane`.
+    /// Label selector for the nodes of the pool. An empty selector matches all nodes. Control plane nodes match only if the
+    /// selector names the label `node-role.kubernetes.io/control-plane`.
     #[serde(default)]
     pub nodes: Selector,
-    /// Age at which a node is due. Without it nodes grow as old as they like.
+    /// Maximum age of a node before it is due for replacement. If unset, nodes do not expire.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub expire_after: Option<Span>,
-    /// By how many of a hundred a node may be due earlier than `expireAfter`, so that those born together don't go together.
-    /// Each node has its own share, and keeps it.
+    /// Maximum percentage of `expireAfter` by which a node expires early, so that nodes created together do not expire
+    /// together. Each node's offset is derived from its UID.
     #[serde(default = "default_jitter")]
     #[schemars(range(max = 100))]
     pub jitter_percent: u8,
-    /// For machines that their provider takes away at a certain age: preemptible ones.
+    /// Lifetime of preemptible machines, which the cloud provider terminates at a fixed age.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub lifetime: Option<Lifetime>,
-    /// Who goes first of those that are due; what comes first in the list decides first.
+    /// Sort keys for the order in which due nodes are drained, the most significant first.
     #[serde(default = "default_precedence")]
     pub precedence: Vec<Precedence>,
-    /// How many nodes may be away at once.
+    /// Limits on the number of unavailable nodes in the pool.
     #[serde(default)]
     pub budget: Budget,
-    /// When drains may begin. Without any: always.
+    /// Maintenance windows in which drains may start. If empty, drains may start at any time.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub windows: Vec<Window>,
-    /// What becomes of pods that an eviction would harm.
+    /// Options for evicting pods.
     #[serde(default)]
     pub drain: Drain,
-    /// How long a drain may take.
+    /// Timeout of a drain, and the action to take when it expires.
     #[serde(default)]
     pub deadline: Deadline,
-    /// How long another node may take to come up in place of one that is gone. Longer is a failure if pods find no room.
+    /// Time to wait for a replacement node to become ready before it is reported as missing. A node removed for its age or by a
+    /// migration counts as unavailable until it is replaced, or only for this long if the policy has the annotation
+    /// `ops.keelson.dev/autoscaled: "true"`.
     #[serde(default = "default_settle")]
     pub settle: Span,
-    /// Who turns empty machines off, as the operator's configuration names it. Without it they wait for hands.
+    /// Name of the provider, in the operator's configuration, that terminates drained machines. If unset, a drained node stays
+    /// cordoned until its machine is restarted or removed.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub provider: Option<String>,
-    /// Begins nothing new, except where a machine is taken away anyway.
+    /// If true, no drains start for age or migrations. Running drains, requested drains, interruptions and expiring lifetimes
+    /// are not affected.
     #[serde(default)]
     pub pause: bool,
 }
 
-/// How a pool stands.
+/// Most recently observed status of the pool.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct NodePolicyStatus {
-    /// The `metadata.generation` that this is about.
+    /// The `metadata.generation` most recently observed by the operator.
     #[serde(default)]
     pub observed_generation: i64,
-    /// Nodes of the pool.
+    /// Number of nodes in the pool.
     #[serde(default)]
     pub nodes: u32,
-    /// Those that cannot take pods.
+    /// Number of nodes that are not ready, cordoned, or tainted for removal.
     #[serde(default)]
     pub unavailable: u32,
-    /// Those that are to go, and wait for their turn.
+    /// Number of nodes that are queued for a drain.
     #[serde(default)]
     pub due: u32,
-    /// Those that go.
+    /// Number of drains in progress, including those that wait for a replacement node.
     #[serde(default)]
     pub draining: u32,
-    /// Those that are to go, and whose pods never would.
+    /// Number of nodes that are due but cannot be drained without intervention.
     #[serde(default)]
     pub blocked: u32,
-    /// Drains that failed. More than `allowedFailedDrains` stop the pool until they are deleted.
+    /// Number of failed NodeDrains. See `spec.budget.allowedFailedDrains`.
     #[serde(default)]
     pub failed: u32,
-    /// `Clear` unless another policy selects nodes of it, `OnTime` unless machines are taken away before their turn comes,
-    /// `Degraded` while nothing new begins because something fails, `Waiting` with what holds up its nodes.
+    /// Current conditions. `Valid`: the windows and the lifetime are usable as specified. `Clear`: no other policy selects the
+    /// pool's nodes. `OnTime`: all nodes can be drained within their lifetime. `Degraded`: a failure halts the pool, or a
+    /// replacement node is missing. `Waiting`: a drain is delayed.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub conditions: Vec<Condition>,
 }
@@ -119,43 +123,48 @@ fn default_precedence() -> Vec<Precedence> {
     vec![Precedence::Deadline, Precedence::Age]
 }
 
-/// The life of a machine that is taken away at a certain age.
+/// Lifetime of a preemptible machine.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Lifetime {
-    /// Age at which the provider takes it.
+    /// Age at which the cloud provider terminates the machine.
     pub max: Span,
-    /// Age from which on it may be drained: its time is drawn between this and the last moment.
+    /// Minimum age at which a node is drained for its lifetime. Drains are spread between this age and `max` minus
+    /// `deadline.after`, or halfway to `max` if the deadline does not fit. A value equal to `max` means as late as the deadline
+    /// allows.
     #[serde(default)]
     pub start_after: Span,
 }
 
-/// What decides who goes first.
+/// Sort key for due nodes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub enum Precedence {
-    /// Who must be gone soonest.
+    /// Earliest end of lifetime first.
     Deadline,
-    /// The oldest.
+    /// Oldest node first.
     Age,
-    /// Who has the fewest pods.
+    /// Node with the fewest pods first.
     FewestPods,
-    /// One zone after the other.
+    /// By zone name.
     Zone,
 }
 
-/// How many nodes of a pool may be away at once. Away is who is not ready, or cordoned by anybody.
+/// Limits on unavailable nodes. A node is unavailable if it is not ready, cordoned, or tainted for removal, regardless of
+/// the cause.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields, default)]
 pub struct Budget {
-    /// In the pool: a number, or a share of it like `10%`, which is rounded down but at least 1.
+    /// Maximum number of unavailable nodes in the pool: an absolute number or a percentage. A nonzero percentage is rounded
+    /// down, to a minimum of 1.
     pub max_unavailable: Share,
-    /// In each zone.
+    /// Maximum number of the pool's nodes that can be unavailable in one zone.
     pub max_per_zone: u32,
-    /// Nodes of the pool that stay ready.
+    /// Minimum number of nodes in the pool that must remain available.
     pub min_ready: u32,
-    /// Nodes beyond these numbers and the cluster's limit that may go when `lifetime` is running out. An imminent interruption ignores all budgets.
+    /// Number of nodes by which these limits and the cluster's may be exceeded when `lifetime` is about to expire. An imminent
+    /// interruption ignores all budgets.
     pub over_budget: u32,
-    /// Failed drains at which nothing new begins. Delete them to go on.
+    /// Maximum number of failed NodeDrains. Above it, no drains start for age or migrations until the failed ones are deleted.
     pub allowed_failed_drains: u32,
 }
 
@@ -171,18 +180,19 @@ impl Default for Budget {
     }
 }
 
-/// A time that comes again and again, in which drains may begin.
+/// A recurring maintenance window.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Window {
-    /// When it opens, as five fields of cron: `0 22 * * 1-5` is ten in the evening on weekdays.
+    /// Start of the window in five-field cron format, such as `0 22 * * MON-FRI`.
     pub schedule: String,
-    /// How long it stays open.
+    /// Length of the window, in elapsed time.
     pub duration: Span,
-    /// Whose clock is meant, like `Europe/Berlin`.
+    /// IANA time zone name for the schedule, such as `Europe/Berlin`.
     #[serde(default = "default_time_zone")]
     pub time_zone: String,
-    /// Holds in place of the budget's while this window is open.
+    /// Overrides `budget.maxUnavailable` while the window is open; 0 freezes the pool. If several windows are open, the lowest
+    /// limit applies.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub max_unavailable: Option<Share>,
 }
@@ -191,23 +201,24 @@ fn default_time_zone() -> String {
     "UTC".to_owned()
 }
 
-/// What becomes of pods that an eviction would harm, apart from what disruption budgets say.
+/// Options for evicting pods. PodDisruptionBudgets apply in addition.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields, default)]
 pub struct Drain {
-    /// Pods with an emptyDir, whose content is lost.
+    /// Whether pods with emptyDir volumes are evicted, which deletes their local data, or block the drain.
     pub empty_dir: Verdict,
-    /// Pods that nobody makes again, since no controller owns them.
+    /// Whether pods that are not managed by a controller are evicted or block the drain. Such pods are not recreated.
     pub unmanaged: Verdict,
-    /// Pods and nodes whose annotations ask not to be disrupted: `ops.keelson.dev/do-not-disrupt`, `karpenter.sh/do-not-disrupt`,
+    /// Whether to respect these annotations on pods and nodes: `ops.keelson.dev/do-not-disrupt`, `karpenter.sh/do-not-disrupt`,
     /// and the cluster autoscaler's `safe-to-evict: "false"` and `scale-down-disabled`.
     pub opt_out: OptOut,
-    /// Their pods go once all others are gone: the cluster's own services, which others need to end well.
+    /// Namespaces whose pods are evicted after all other pods have terminated.
     pub last_namespaces: Vec<String>,
-    /// How long to wait until the volumes of an empty node are detached.
+    /// Maximum time to wait for volumes to detach from a drained node.
     pub detach: Span,
-    /// How long to keep trying, after the last pod left, when a PodDisruptionBudget allows no eviction at all. Some operators
-    /// relax theirs once the node is cordoned or an eviction is requested. Then the drain is undone. `0s` never starts such a drain.
+    /// Time to retry evictions, since a pod last left the node, when a PodDisruptionBudget allows no disruptions at all. Some
+    /// operators relax theirs once the node is cordoned. After this time the drain is rolled back. With `0s` such a drain does
+    /// not start.
     pub try_blocked: Span,
     /// Time between excluding an empty node from external load balancers and terminating its machine.
     pub load_balancer_delay: Span,
@@ -227,35 +238,37 @@ impl Default for Drain {
     }
 }
 
-/// Whether such pods are evicted.
+/// How a class of pods is handled in a drain.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub enum Verdict {
-    /// They go like others.
+    /// The pods are evicted.
     Evict,
-    /// Their node stays.
+    /// The node is not drained.
     Block,
 }
 
-/// Whether pods may ask to be left alone.
+/// How opt-out annotations are handled.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub enum OptOut {
-    /// Their node stays.
+    /// The node is not drained.
     Respect,
-    /// They go like others.
+    /// The annotations have no effect.
     Ignore,
 }
 
-/// How long a drain may take, and what happens then.
+/// Timeout of a drain, and the action to take when it expires.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields, default)]
 pub struct Deadline {
-    /// From its begin. A machine that its provider takes away is drained so much earlier.
+    /// Maximum duration of a drain attempt. The drain of a preemptible machine starts at least this long before `lifetime.max`,
+    /// if `lifetime.startAfter` allows.
     pub after: Span,
-    /// What becomes of a node that is not empty then.
+    /// Action if pods remain at the deadline. `Undo` uncordons the node. `Force` deletes the pods, bypassing
+    /// PodDisruptionBudgets, and requires the chart's `force.enabled`.
     pub late: Late,
-    /// Pause before an undone drain begins again.
+    /// Time to wait before retrying a drain that was rolled back.
     pub undo_backoff: Span,
-    /// Times that it is undone before it has failed.
+    /// Number of rollbacks after which the drain is marked as failed.
     #[schemars(range(min = 1))]
     pub max_undos: u32,
 }
@@ -267,12 +280,12 @@ impl Default for Deadline {
     }
 }
 
-/// What becomes of a node that is not empty in time.
+/// Action if pods remain at the deadline.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub enum Late {
-    /// It takes pods again.
+    /// The node is uncordoned.
     Undo,
-    /// What is left is deleted, whatever disruption budgets say. The operator must be allowed to.
+    /// The pods are deleted, bypassing PodDisruptionBudgets, if the operator has that permission.
     Force,
 }
 

@@ -12,41 +12,41 @@ pub type Labels = BTreeMap<String, String>;
 /// Label of nodes that run the cluster itself, often with the only copy of its store.
 const CONTROL_PLANE: &str = "node-role.kubernetes.io/control-plane";
 
-/// Which things are meant, by their labels. All that is given must hold; nothing given selects everything.
+/// A label selector. All requirements must be met; an empty selector matches all objects.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Selector {
-    /// These labels with these values.
+    /// Labels that must be present with exactly these values.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub match_labels: Labels,
-    /// Further conditions.
+    /// Label selector requirements, all of which must be met.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub match_expressions: Vec<Expression>,
 }
 
-/// What one label must be like.
+/// A label selector requirement.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Expression {
-    /// The label.
+    /// Label key to match.
     pub key: String,
-    /// How it relates to `values`.
+    /// Relationship of the label to `values`.
     pub operator: Relation,
-    /// For In and NotIn.
+    /// Label values for the operators In and NotIn.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub values: Vec<String>,
 }
 
-/// How a label relates to values.
+/// Relationship of a label to values.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub enum Relation {
-    /// It has one of the values.
+    /// The label has one of the values.
     In,
-    /// It has none of them, or is not there.
+    /// The label is absent or has none of the values.
     NotIn,
-    /// It is there.
+    /// The label is present.
     Exists,
-    /// It is not there.
+    /// The label is absent.
     DoesNotExist,
 }
 

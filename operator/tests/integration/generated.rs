@@ -146,7 +146,7 @@ fn rows(table: &mut String, place: &str, schema: &Value) {
 #[test]
 fn docs_list_all_fields() {
     let mut text = "# Fields of keelson-operator's kinds\n\n\
-                    Made of the types. `kubectl explain nodepolicy.spec.budget` says the same. For what they are about, see\n\
+                    Generated from the CRDs, which `kubectl explain nodepolicy.spec.budget` also shows. For concepts and examples, see\n\
                     [guide.md](guide.md).\n"
         .to_owned();
     for definition in definitions() {
@@ -154,8 +154,11 @@ fn docs_list_all_fields() {
         let schema = &definition["spec"]["versions"][0]["schema"]["openAPIV3Schema"];
         let (kind, about) = (&definition["spec"]["names"]["kind"], &schema["description"]);
         let [kind, about] = [kind, about].map(|text| text.as_str().expect("a text"));
-        write!(text, "\n## {kind}\n\n{about}\n\n| `spec` | takes | default | |\n| --- | --- | --- | --- |\n")
-            .expect("a string takes it");
+        write!(
+            text,
+            "\n## {kind}\n\n{about}\n\n| `spec` | type | default | description |\n| --- | --- | --- | --- |\n"
+        )
+        .expect("a string takes it");
         rows(&mut text, "", &schema["properties"]["spec"]);
     }
     compare("docs/node-operator/fields.md", &text);
