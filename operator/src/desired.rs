@@ -201,6 +201,45 @@ mod tests {
     }
 
     #[test]
+    fn equality_agrees_with_order_on_versions_only() {
+        for (subject, actual, value, is_equal) in [
+            ("kubeletVersion", "v1.31.5-gke.1023000", "1.31.5-gke.1023000", true),
+            ("kubeletVersion", "v1.31.5-gke.1023000", "1.31.5", false),
+            ("kubeletVersion", "v1.30.11-eks-473151a", "1.30.11-eks-473151a", true),
+            ("kubeletVersion", "v1.30.11-eks-473151a", "1.30.11-eks-473151b", false),
+            ("kubeletVersion", "v1.31.4+k3s1", "1.31.4+k3s1", true),
+            ("kubeletVersion", "v1.31.4+k3s1", "1.31.4+k3s2", false),
+            ("kernel", "6.1.100+", "6.1.100", true),
+            ("osRelease", "Talos (v1.8.2)", "1.8.2", true),
+            ("runtimeVersion", "containerd://1.7.23-k3s2", "v1.7.23-k3s2", true),
+            ("label:v", "v1.2", "1.2", false),
+            ("annotation:v", "1.02", "1.2", false),
+        ] {
+            let text = || actual.to_owned();
+            let node = Node {
+                kernel: text(),
+                os_image: text(),
+                kubelet: text(),
+                runtime: text(),
+                labels: [("v".to_owned(), text())].into(),
+                annotations: [("v".to_owned(), text())].into(),
+                ..node()
+            };
+            let is_met = |operator: &str| {
+                let desired = format!("{{trait: '{subject}', operator: {operator}, values: ['{value}']}}");
+                holds(&serde_saphyr::from_str(&desired).expect("valid"), None, &node)
+                    .expect("known")
+                    .is_none()
+            };
+            let want = [is_equal, is_equal, !is_equal, !is_equal];
+            assert_eq!(["Eq", "In", "Ne", "NotIn"].map(is_met), want, "{subject}: {actual}, {value}");
+            if !subject.contains(':') {
+                assert_eq!(is_met("Ge") && is_met("Le"), is_equal, "{subject}: {actual}, {value}");
+            }
+        }
+    }
+
+    #[test]
     fn what_cannot_be_read_makes_no_node_due() {
         for desired in [
             "{trait: zone, operator: Eq, values: [a]}",

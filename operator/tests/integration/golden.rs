@@ -68,6 +68,9 @@ struct Pods {
     overdue: Option<Span>,
     finalizers: Vec<String>,
     empty_dir: bool,
+    node_selector: Value,
+    affinity: Value,
+    tolerations: Value,
 }
 
 impl Default for Pods {
@@ -83,6 +86,9 @@ impl Default for Pods {
             overdue: None,
             finalizers: Vec::new(),
             empty_dir: false,
+            node_selector: Value::Null,
+            affinity: Value::Null,
+            tolerations: Value::Null,
         }
     }
 }
@@ -140,12 +146,15 @@ fn pods(name: &str, pods: Pods) -> Vec<Value> {
                 "creationTimestamp": ago(pods.age),
                 "deletionTimestamp": pods.overdue.map(ago),
                 "finalizers": pods.finalizers,
-                "labels": { "app": name },
+                "labels": { "app": name, "app.kubernetes.io/name": name },
                 "annotations": pods.annotations,
                 "ownerReferences": if pods.of.is_empty() { json!([]) } else { owner },
             },
             "spec": {
                 "nodeName": node,
+                "nodeSelector": pods.node_selector,
+                "affinity": pods.affinity,
+                "tolerations": pods.tolerations,
                 "containers": [],
                 "volumes": if pods.empty_dir { json!([{ "name": "v", "emptyDir": {} }]) } else { json!([]) },
             },
@@ -181,11 +190,11 @@ fn other(kind: &str, name: &str, mut spec: Value) -> Value {
         unknown => panic!("unknown command {unknown}"),
     };
     let mut apart = |field| spec.as_object_mut().and_then(|spec| spec.remove(field));
-    let (status, deleted) = (apart("status"), apart("deleted"));
+    let (status, deleted, annotations) = (apart("status"), apart("deleted"), apart("annotations"));
     json!({
         "apiVersion": version,
         "kind": kind,
-        "metadata": { "namespace": namespace, "name": name, "deletionTimestamp": deleted },
+        "metadata": { "namespace": namespace, "name": name, "deletionTimestamp": deleted, "annotations": annotations },
         "spec": spec,
         "status": status,
     })

@@ -43,3 +43,46 @@ async fn a_restart_resets_the_age_of_a_drained_node() {
     assert!(!operate(&cluster, false, 580, |cluster| is_cordoned(cluster, "node-0")).await);
     expect(&cluster, false, 40, |cluster| is_cordoned(cluster, "node-0")).await;
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_migration_whose_replacements_never_join_stops_at_its_budget() {
+    let cluster = Cluster::new(7);
+    nodes(&cluster, 3);
+    cluster.with(|world| world.replacements_join = false);
+    policy(&cluster, json!({ "provider": "cloud", "settle": "1m" }));
+    migration(&cluster);
+    run_for(&cluster, 1_000).await;
+    assert_eq!(terminated(&cluster), 1, "{}", summary(&cluster));
+    for (status, kind, holds) in [
+        (&status(&cluster, "node-0"), "Waiting", "True"),
+        (&get(&cluster, "nodepolicies", "web")["status"], "Degraded", "True"),
+        (&get(&cluster, "nodemigrations", "kernel")["status"], "Progressing", "False"),
+    ] {
+        let condition = condition(status, kind);
+        assert_eq!([&condition["status"], &condition["reason"]], [holds, "ReplacementMissing"], "{kind}");
+        assert_says(&condition, "no replacement for node node-0");
+    }
+    let drains = all(&cluster, "nodedrains");
+    run_for(&cluster, 300).await;
+    assert_eq!(all(&cluster, "nodedrains"), drains, "a new leader keeps waiting, without writes");
+
+    cluster.with(|world| world.add_node("late", &json!({}), "6.8.0-101", "late"));
+    run_for(&cluster, 1_000).await;
+    assert_eq!(terminated(&cluster), 2, "one replacement allows one more drain");
+
+    let autoscaled = json!({ "ops.keelson.dev/autoscaled": "true" });
+    patch(&cluster, "nodepolicies", "web", json!({ "metadata": { "annotations": autoscaled } }));
+    expect(&cluster, false, 1_000, is_completed).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_deadline_that_exceeds_the_lifetime_is_reported_and_drains_no_new_node() {
+    let cluster = Cluster::new(7);
+    nodes(&cluster, 3);
+    policy(&cluster, json!({ "provider": "cloud", "lifetime": { "max": "2h", "startAfter": "1h" } }));
+    run_for(&cluster, 3_590).await;
+    assert!(all(&cluster, "nodedrains").is_empty(), "{}", summary(&cluster));
+    let valid = condition(&get(&cluster, "nodepolicies", "web")["status"], "Valid");
+    assert_eq!([&valid["status"], &valid["reason"]], ["False", "LifetimeConflict"]);
+    expect(&cluster, false, 2_400, |cluster| terminated(cluster) == 3).await;
+}

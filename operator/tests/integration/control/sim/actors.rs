@@ -225,7 +225,9 @@ impl World {
                     self.put(&id, node.clone());
                 }
                 let (labels, kernel) = (node["metadata"]["labels"].clone(), self.kernel);
-                self.add_node(&format!("new-{}", self.created), &labels, kernel, &new);
+                if self.replacements_join {
+                    self.add_node(&format!("new-{}", self.created), &labels, kernel, &new);
+                }
             }
         }
     }

@@ -51,6 +51,8 @@ pub(crate) struct World {
     pub(crate) terminated: BTreeMap<String, String>,
     /// New machines get the names of old ones.
     pub(crate) reuses_names: bool,
+    /// Replacements with new names register as nodes.
+    pub(crate) replacements_join: bool,
     /// The provider answers nothing but errors.
     pub(crate) provider_fails: bool,
     /// How often it was asked.
@@ -102,6 +104,7 @@ impl Cluster {
             ends: BTreeMap::new(),
             terminated: BTreeMap::new(),
             reuses_names: false,
+            replacements_join: true,
             provider_fails: false,
             provider_asked: 0,
             provider_request: Value::Null,
