@@ -33,6 +33,17 @@ tests:
       exp_annotations: {summary: "Nodes of policy a cannot be drained, since their pods would never go.",
         description: "`keelson-operator plan` names the pods and their disruption budgets."}}]}
 
+- name: one replacement is late, and one never joins
+  interval: 1m
+  input_series:
+  - {series: 'keelson_operator_replacements_missing{policy="a"}', values: 1x20}
+  - {series: 'keelson_operator_replacements_missing{policy="b"}', values: 1x10 stale}
+  alert_rule_test:
+  - {alertname: KeelsonReplacementMissing, eval_time: 10m, exp_alerts: []}
+  - {alertname: KeelsonReplacementMissing, eval_time: 17m, exp_alerts: [{exp_labels: {severity: warning, policy: a},
+      exp_annotations: {summary: "Removed nodes of policy a have not been replaced.",
+        description: "They count against the budgets of the pool and the cluster. Fix the node group, or delete their NodeDrains."}}]}
+
 - name: one drain fails, and later two are undone
   interval: 1m
   input_series:

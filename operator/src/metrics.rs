@@ -7,9 +7,10 @@ use prometheus::core::Collector;
 use prometheus::{IntCounterVec, IntGauge, IntGaugeVec, Opts, Registry, TextEncoder};
 
 use crate::api::{NodeDrain, NodeDrainStatus, Phase};
+use crate::cluster::Cluster;
 use crate::drain::Action;
 use crate::hands::Answer;
-use crate::plan::{Plan, Turn};
+use crate::plan::{Plan, Turn, replacement};
 
 const HOUR: SignedDuration = SignedDuration::from_hours(1);
 
@@ -40,15 +41,27 @@ struct PlanGauges {
     draining: IntGaugeVec,
     expiring: IntGaugeVec,
     recycled: IntGaugeVec,
+    missing: IntGaugeVec,
     next_deadline: IntGaugeVec,
     planned_at: IntGaugeVec,
 }
 
 impl PlanGauges {
     fn reset(&self) {
-        let Self { pods_blocked, due, blocked, draining, expiring, recycled, next_deadline, planned_at } =
-            self;
-        for gauge in [pods_blocked, due, blocked, draining, expiring, recycled, next_deadline, planned_at] {
+        let Self {
+            pods_blocked,
+            due,
+            blocked,
+            draining,
+            expiring,
+            recycled,
+            missing,
+            next_deadline,
+            planned_at,
+        } = self;
+        for gauge in
+            [pods_blocked, due, blocked, draining, expiring, recycled, missing, next_deadline, planned_at]
+        {
             gauge.reset();
         }
     }
@@ -83,6 +96,10 @@ impl Default for Metrics {
                 draining: pool("nodes_draining", "Nodes that are being drained."),
                 expiring: pool("nodes_expiring", "Nodes that are due within an hour."),
                 recycled: pool("nodes_recycled", "Nodes that were replaced within the last hour."),
+                missing: pool(
+                    "replacements_missing",
+                    "Removed nodes whose replacements are overdue and hold the budget.",
+                ),
                 next_deadline: gauge(
                     "next_deadline_seconds",
                     &[],
@@ -168,12 +185,17 @@ impl Metrics {
     }
 
     /// Notes how all nodes stand.
-    pub(crate) fn planned(&self, plan: &Plan, now: Timestamp) {
+    pub(crate) fn planned(&self, cluster: &Cluster, plan: &Plan, now: Timestamp) {
         let gauges = &self.plan;
         gauges.reset();
         self.recycled.borrow_mut().retain(|(at, _)| now.duration_since(*at) < HOUR);
         for (_, policy) in self.recycled.borrow().iter() {
             gauges.recycled.with_label_values(&[policy]).inc();
+        }
+        for drain in cluster.drains.iter().filter(|drain| replacement::missing(cluster, drain, now).is_some())
+        {
+            let policy = drain.status.as_ref().and_then(|status| status.policy.as_deref());
+            gauges.missing.with_label_values(&[policy.unwrap_or_default()]).inc();
         }
         for node in &plan.nodes {
             let policy = [node.policy.as_deref().unwrap_or_default()];
@@ -216,9 +238,15 @@ mod tests {
             counter.with_label_values(&["accepted"]).inc();
         }
         let plan = &metrics.plan;
-        for gauge in
-            [&plan.pods_blocked, &plan.due, &plan.blocked, &plan.draining, &plan.expiring, &plan.recycled]
-        {
+        for gauge in [
+            &plan.pods_blocked,
+            &plan.due,
+            &plan.blocked,
+            &plan.draining,
+            &plan.expiring,
+            &plan.recycled,
+            &plan.missing,
+        ] {
             gauge.with_label_values(&["a"]).inc();
         }
         for gauge in [&plan.next_deadline, &plan.planned_at] {
@@ -253,6 +281,7 @@ mod tests {
             r#"nodes_expiring{policy="a"} 1"#,
             r#"nodes_recycled{policy="a"} 1"#,
             r#"pods_blocked{class="a"} 1"#,
+            r#"replacements_missing{policy="a"} 1"#,
             r#"error_budget{scope="provider \"a\"\n"} 3"#,
         ];
         assert_eq!(series, want);

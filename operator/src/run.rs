@@ -141,8 +141,10 @@ impl Replica {
             self.report.info("this replica works now");
             self.metrics.lead(true);
             tokio::select! {
-                () = self.controller.lead() => {}
+                // A lost lease ends the work before its next step, and a simulation repeats from its seed.
+                biased;
                 () = self.elector.keep() => {}
+                () = self.controller.lead() => {}
             }
             self.metrics.lead(false);
             self.report.warn("this replica does not work any more", "its lease is over");

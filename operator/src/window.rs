@@ -40,6 +40,16 @@ pub(crate) fn at(windows: &[Window], now: Timestamp) -> Result<Opening, String> 
     Ok(next.filter(|_| open.is_empty()).map_or(Opening::Open(open), Opening::From))
 }
 
+/// The next time at which a valid window opens or may close, and so may change the budget.
+pub(crate) fn next_change(windows: &[Window], now: Timestamp) -> Option<Timestamp> {
+    let changes = windows.iter().filter_map(|window| {
+        let duration = window.duration.duration();
+        let opens = Schedule::parse(&window.schedule, &window.time_zone).ok()?.after(now - duration)?;
+        Some(if opens <= now { opens + duration } else { opens })
+    });
+    changes.min()
+}
+
 enum Schedule {
     /// The minute or hour starts with `*`, so it matches whatever the clock shows.
     Wildcard(Crontab),

@@ -22,6 +22,13 @@ groups:
     annotations:
       summary: Nodes of policy {{ $labels.policy }} cannot be drained, since their pods would never go.
       description: "`keelson-operator plan` names the pods and their disruption budgets."
+  - alert: KeelsonReplacementMissing
+    expr: max by (policy) (keelson_operator_replacements_missing) > 0
+    for: 15m
+    labels: {severity: warning}
+    annotations:
+      summary: Removed nodes of policy {{ $labels.policy }} have not been replaced.
+      description: They count against the budgets of the pool and the cluster. Fix the node group, or delete their NodeDrains.
   - alert: KeelsonDrainsFail
     expr: sum by (cause) (increase(keelson_operator_drains_total{result=~"failed|undone"}[1h])) > 2
     labels: {severity: warning}

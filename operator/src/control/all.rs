@@ -37,7 +37,7 @@ impl Controller {
         let failing = failing.filter(|provider| self.drains_failing_at(provider) > 1).collect();
         self.store.mark(|cluster| cluster.failing_providers = failing);
         let steering = self.steer(now);
-        self.metrics.planned(&steering.plan, now);
+        self.metrics.planned(&self.store.look(), &steering.plan, now);
         self.tell_blocked(&steering.plan);
         let mut trouble = None;
         let mut unconfirmed =

@@ -21,6 +21,7 @@ use serde::Serialize;
 use crate::api::{Cause, Phase, Share};
 use crate::cluster::{Cluster, Pod};
 use crate::eviction::{Evictions, Left, PodPlan};
+use crate::window;
 use candidate::Candidate;
 use hosts::Hosts;
 use room::Room;
@@ -105,7 +106,8 @@ pub fn plan(cluster: &Cluster, question: &Question) -> Plan {
     plan_with(cluster, question, &BTreeSet::new(), &BTreeMap::new()).0
 }
 
-/// [`plan`] for an operator that lacks the `unconfigured` providers. Also returns when a backoff ends or a node becomes urgent next.
+/// [`plan`] for an operator that lacks the `unconfigured` providers. Also returns the next time at which a backoff ends,
+/// a node becomes urgent, or a window changes the budget of a queued node.
 /// `unsupported` has the nodes that their provider cannot terminate, with the reason.
 pub(crate) fn plan_with(
     cluster: &Cluster,
@@ -249,7 +251,14 @@ pub(crate) fn plan_with(
     let times = candidates
         .iter()
         .flat_map(|candidate| [candidate.pauses_until(), candidate.urgent_at(), candidate.at_latest()]);
-    (Plan { at: now, nodes }, times.flatten().filter(|at| *at > now).min())
+    let is_queued = |node: &&NodePlan| matches!(node.turn, Turn::Next { .. });
+    let windows = cluster
+        .policies
+        .iter()
+        .filter(|policy| nodes.iter().filter(is_queued).any(|node| node.policy == policy.metadata.name))
+        .map(|policy| window::next_change(&policy.spec.windows, now));
+    let look_again = times.chain(windows).flatten().filter(|at| *at > now).min();
+    (Plan { at: now, nodes }, look_again)
 }
 
 /// Checks the `maxUnavailable` of the node's migrations, unless it has another cause. A percentage is of the nodes that a migration selects.

@@ -6,6 +6,7 @@
 //!
 //! Whoever carries the changes out must do so one after the other, before it asks again: budgets are kept by that.
 
+mod arrivals;
 mod explain;
 mod name;
 mod notices;
@@ -237,7 +238,8 @@ fn admit(
     policy: Option<String>,
     now: Timestamp,
 ) -> Admission {
-    let old = drain.and_then(|drain| drain.status.clone()).unwrap_or_default();
+    let mut old = drain.and_then(|drain| drain.status.clone()).unwrap_or_default();
+    arrivals::record(node, &mut old.conditions);
     let machine = Machine {
         uid: node.uid.clone(),
         boot: node.boot_id.clone(),
@@ -333,13 +335,14 @@ fn forget(cluster: &Cluster, now: Timestamp) -> Vec<Change> {
         }
     }
     let mut changes = Vec::new();
+    let needed = std::cell::LazyCell::new(|| settle::needed(cluster));
     for drains in over.values_mut() {
         drains.sort_by_key(|(since, _)| std::cmp::Reverse(*since));
         let old = drains
             .iter()
             .enumerate()
             .filter(|(place, (since, _))| *place >= HISTORY || now.duration_since(*since) > HISTORY_LASTS);
-        let old = old.filter(|(_, (_, drain))| !settle::is_needed(cluster, drain));
+        let old = old.filter(|(_, (_, drain))| !needed.contains(&name_of(drain)));
         changes.extend(old.filter_map(|(_, (_, drain))| delete(drain)));
     }
     changes

@@ -418,3 +418,15 @@ async fn whatever_waits_says_why_in_its_status_and_an_event() {
     policy(&cluster, json!({ "provider": "cloud" }));
     expect(&cluster, false, 200, is_in("node-0", "Done")).await;
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_drain_starts_when_a_freeze_ends() {
+    let cluster = Cluster::new(7);
+    nodes(&cluster, 2);
+    // The simulation starts at 08:00.
+    let freeze = json!({ "schedule": "0 8 * * *", "duration": "1m", "maxUnavailable": 0 });
+    policy(&cluster, json!({ "windows": [{ "schedule": "0 0 * * *", "duration": "1d" }, freeze] }));
+    migration(&cluster);
+    assert!(!operate(&cluster, false, 55, |cluster| is_cordoned(cluster, "node-0")).await);
+    expect(&cluster, false, 8, |cluster| is_cordoned(cluster, "node-0")).await;
+}

@@ -86,3 +86,44 @@ async fn a_deadline_that_exceeds_the_lifetime_is_reported_and_drains_no_new_node
     assert_eq!([&valid["status"], &valid["reason"]], ["False", "LifetimeConflict"]);
     expect(&cluster, false, 2_400, |cluster| terminated(cluster) == 3).await;
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_replacement_counts_even_if_it_is_removed_first() {
+    let cluster = Cluster::new(7);
+    nodes(&cluster, 1);
+    let join = |name: &str, kernel| cluster.with(|world| world.add_node(name, &json!({}), kernel, name));
+    for name in ["a", "b", "c"] {
+        join(name, "6.8.0-101");
+    }
+    cluster.with(|world| (world.replacements_join, world.undeletable) = (false, "old-0"));
+    policy(&cluster, json!({ "provider": "cloud", "budget": { "maxUnavailable": 2 } }));
+    migration(&cluster);
+    run_for(&cluster, 10).await;
+    join("wrong", "6.8.0-48");
+    expect(&cluster, false, 200, is_in("wrong", "Settling")).await;
+    join("right", "6.8.0-101");
+    expect(&cluster, false, 10, is_in("wrong", "Done")).await;
+    cluster.with(|world| world.undeletable = "");
+    expect(&cluster, false, 200, is_in("node-0", "Done")).await;
+    assert_eq!(status(&cluster, "node-0")["replacedBy"], "wrong");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_missing_replacement_has_a_metric_until_it_joins() {
+    let cluster = Cluster::new(7);
+    nodes(&cluster, 1);
+    cluster.with(|world| world.replacements_join = false);
+    policy(&cluster, json!({ "provider": "cloud", "settle": "1m" }));
+    migration(&cluster);
+    let replica = replica(&cluster, "one");
+    let is_reported = || replica.answer("/metrics").1.contains(r#"replacements_missing{policy="web"} 1"#);
+    while_running(&cluster, &replica, async {
+        pass(60).await;
+        assert!(!is_reported());
+        pass(100).await;
+        assert!(is_reported());
+        cluster.with(|world| world.add_node("late", &json!({}), "6.8.0-101", "late"));
+        within(&cluster, 5, "the series ends", |_| !is_reported()).await;
+    })
+    .await;
+}

@@ -1,0 +1,79 @@
+//! The nodes that have joined a pool, and the drains that have counted them as replacements.
+//!
+//! A node that a drain has removed still counts, since that drain waits for a replacement in turn. The Node object is gone by then,
+//! so each drain records its node's creation time in the condition `NodeRegistered`.
+
+use jiff::Timestamp;
+
+use super::phase;
+use crate::api::{Condition, NodeDrain, NodeDrainStatus, NodePolicy, Phase};
+use crate::cluster::{Cluster, Node};
+
+const REGISTERED: &str = "NodeRegistered";
+
+/// A present or removed node.
+pub(super) struct Arrival<'a> {
+    pub(super) name: &'a str,
+    pub(super) created: Timestamp,
+    pub(super) policy: Option<&'a str>,
+    /// The node is available, or accounted for by a drain of its own.
+    pub(super) counts: bool,
+    /// The finished drain whose node it has replaced.
+    pub(super) replaces: Option<&'a NodeDrain>,
+}
+
+/// Records the node's creation time in the conditions of its drain.
+pub(super) fn record(node: &Node, conditions: &mut Vec<Condition>) {
+    if let Some(created) = node.created {
+        Condition::set(conditions, REGISTERED, true, "Registered", None, created);
+    }
+}
+
+/// All arrivals, oldest first.
+pub(super) fn all<'a>(cluster: &'a Cluster) -> Vec<Arrival<'a>> {
+    let arrival = |name: &'a str, created, policy, counts| {
+        let replaces = cluster.drains.iter().find(|drain| is_replaced_by(drain, name, created));
+        Arrival { name, created, policy, counts, replaces }
+    };
+    let is_of = |drain: &NodeDrain, node: &Node| {
+        drain
+            .status
+            .as_ref()
+            .and_then(|status| status.machine.as_ref())
+            .is_some_and(|machine| machine.uid == node.uid)
+    };
+    let present = cluster.nodes.iter().filter_map(|node| {
+        let policy = match NodePolicy::selecting(&cluster.policies, &node.labels)[..] {
+            [policy] => policy.metadata.name.as_deref(),
+            _ => None,
+        };
+        let counts = node.is_available()
+            || cluster.drains.iter().any(|drain| phase(drain).is_running() && is_of(drain, node));
+        Some(arrival(&node.name, node.created?, policy, counts))
+    });
+    let removed = cluster.drains.iter().filter_map(|drain| {
+        let status = drain
+            .status
+            .as_ref()
+            .filter(|status| matches!(status.progress.phase, Phase::Settling | Phase::Done))?;
+        let created =
+            status.conditions.iter().find(|condition| condition.kind == REGISTERED)?.last_transition_time;
+        Some(arrival(&drain.spec.node, created, status.policy.as_deref(), true))
+    });
+    let mut all: Vec<_> = present.chain(removed).collect();
+    // The sort is stable, so a node that still exists takes precedence over the records of its drains.
+    all.sort_by_key(|node| (node.created, node.name));
+    all.dedup_by_key(|node| (node.created, node.name));
+    all
+}
+
+/// A node that returns under the drained node's name can end the drain without `replacedBy`. The times rule out reused names.
+fn is_replaced_by(drain: &NodeDrain, name: &str, created: Timestamp) -> bool {
+    drain.status.as_ref().is_some_and(|NodeDrainStatus { progress, replaced_by, .. }| {
+        let is_named = match replaced_by {
+            Some(replacement) => replacement == name,
+            None => drain.spec.node == name && progress.begun_at.is_some_and(|at| created > at),
+        };
+        is_named && progress.phase.is_final() && progress.since >= Some(created)
+    })
+}
