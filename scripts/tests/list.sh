@@ -80,6 +80,7 @@ define kube/sets "$kube" 'A cluster grows to two replica sets, loses its leader 
 
 define operator/e2e "$kube keelson-operator kwok go helm python3" 'The node operator on a real control plane'
 define operator/ec2 "$member openssl kubernetes keelson-operator moto root ip" "The node operator's EC2 provider against moto, without a network"
+define operator/fleets 'build cargo' 'The node operator in 200 seeded fleets, for two simulated weeks each'
 define sets/endpoint "$member simtest" 'The checked workload on nine members in three replica sets, while ranges move'
 quick --operations 2000
 define sets/recordings 'build cargo' 'All recordings of keys, leases and watches on two replica sets, while ranges move' \

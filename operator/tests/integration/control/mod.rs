@@ -2,6 +2,7 @@
 //! the operator dies.
 
 mod drains;
+mod fleet;
 mod sim;
 
 use std::rc::Rc;
@@ -379,11 +380,15 @@ fn replica(cluster: &Cluster, name: &str) -> Replica {
 }
 
 fn replica_with(cluster: &Cluster, name: &str, providers: Providers) -> Replica {
+    let limits = Limits { max_unavailable: "50%".parse().expect("a share"), may_force: true, errors: 10 };
+    replica_within(cluster, name, providers, limits)
+}
+
+fn replica_within(cluster: &Cluster, name: &str, providers: Providers, limits: Limits) -> Replica {
     let world = cluster.clone();
     let clock: Clock = Rc::new(move || world.with(|world| world.now()));
     let told = cluster.clone();
     let lines = Rc::new(move |line: &Value| told.with(|world| world.told.push(line.to_string())));
-    let limits = Limits { max_unavailable: "50%".parse().expect("a share"), may_force: true, errors: 10 };
     let report = Report::new(Rc::clone(&clock), lines, name);
     Replica::with(cluster.client(), limits, providers, name, "ops", clock, report)
 }

@@ -10,12 +10,12 @@ fn time(value: &Value) -> Option<Timestamp> {
     value.as_str()?.parse().ok()
 }
 
-fn is_ready(object: &Value) -> bool {
+pub(crate) fn is_ready(object: &Value) -> bool {
     let mut conditions = object["status"]["conditions"].as_array().into_iter().flatten();
     conditions.any(|condition| condition["type"] == "Ready" && condition["status"] == "True")
 }
 
-fn ready(is: bool) -> Value {
+pub(crate) fn ready(is: bool) -> Value {
     json!([{ "type": "Ready", "status": if is { "True" } else { "False" } }])
 }
 
@@ -72,15 +72,25 @@ impl World {
 
     pub(crate) fn tick(&mut self) {
         self.end_machines();
-        self.end_pods();
-        self.detach_volumes();
-        self.make_pods();
-        self.count_budgets();
+        self.tick_pods();
         let away = self
             .all("nodes")
             .into_iter()
             .filter(|(_, node)| node["spec"]["unschedulable"] == true || !is_ready(node));
         self.away_most = self.away_most.max(away.count());
+    }
+
+    /// Whether no pod is starting or terminating.
+    pub(crate) fn pods_are_steady(&self) -> bool {
+        let mut pods = self.objects.iter().filter(|(id, _)| id.kind == "pods");
+        pods.all(|(_, pod)| is_ready(pod) && pod["metadata"]["deletionTimestamp"].is_null())
+    }
+
+    pub(crate) fn tick_pods(&mut self) {
+        self.end_pods();
+        self.detach_volumes();
+        self.make_pods();
+        self.count_budgets();
     }
 
     fn end_pods(&mut self) {
@@ -200,7 +210,7 @@ impl World {
     }
 
     /// A group of machines replaces each that is gone.
-    fn end_machines(&mut self) {
+    pub(crate) fn end_machines(&mut self) {
         let now = self.now();
         let over: Vec<String> =
             self.ends.iter().filter(|(_, at)| **at <= now).map(|(machine, _)| machine.clone()).collect();

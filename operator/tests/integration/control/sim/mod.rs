@@ -24,6 +24,7 @@ use tokio::time::Instant;
 type Bytes = <Body as http_body::Body>::Data;
 type Answer = Response<UnsyncBoxBody<Bytes, Infallible>>;
 
+pub(crate) use actors::{is_ready, ready};
 pub(crate) use api::{Id, failure, merge};
 
 /// What it was like at the begin of all.
@@ -32,10 +33,16 @@ pub(crate) const BEGIN: Timestamp = Timestamp::constant(1_800_000_000, 0);
 /// All that there is.
 pub(crate) struct World {
     pub(crate) objects: BTreeMap<Id, Value>,
-    version: u64,
+    pub(crate) version: u64,
     /// Changes by version, with the kind and what happened.
-    history: Vec<(u64, &'static str, Id, Value)>,
+    pub(crate) history: Vec<(u64, &'static str, Id, Value)>,
     start: Instant,
+    /// How far the wall clock has been set ahead of tokio's.
+    pub(crate) skipped: SignedDuration,
+    /// Watches from an earlier version get 410.
+    pub(crate) compacted: u64,
+    /// How long watch events are in transit.
+    pub(crate) watch_delay: Duration,
     pub(crate) chance: fastrand::Rng,
     /// Of a hundred calls, so many fail, and so many again succeed without an answer.
     pub(crate) faults: u32,
@@ -96,6 +103,9 @@ impl Cluster {
             history: Vec::new(),
             start: Instant::now(),
             chance: fastrand::Rng::with_seed(seed),
+            skipped: SignedDuration::ZERO,
+            compacted: 0,
+            watch_delay: Duration::ZERO,
             faults: 0,
             silent_before: None,
             node_list_delay: Duration::ZERO,
@@ -125,8 +135,12 @@ impl Cluster {
     }
 
     pub(crate) fn with<T>(&self, change: impl FnOnce(&mut World) -> T) -> T {
-        let result = change(&mut self.world.lock().expect("no test panics inside"));
-        self.changed.notify_waiters();
+        let mut world = self.world.lock().expect("no test panics inside");
+        let before = (world.version, world.silent_before);
+        let result = change(&mut world);
+        if before != (world.version, world.silent_before) {
+            self.changed.notify_waiters();
+        }
         result
     }
 
@@ -189,6 +203,9 @@ impl Cluster {
         if parts.method == Method::GET && field("watch=").is_some() {
             let from = field("resourceVersion=").and_then(|from| from.parse().ok()).unwrap_or(0);
             let seconds = field("timeoutSeconds=").and_then(|it| it.parse().ok()).expect("a timeout");
+            if from < self.with_silently(|world| world.compacted) {
+                return answer(410, &failure(410, "Expired", "too old resource version"));
+            }
             return Ok(self.stream(id.kind, from, seconds));
         }
         let body = body.collect_bytes().await.expect("it is in memory");
@@ -214,21 +231,27 @@ impl Cluster {
         let lasts = self.with(|world| world.chance.u64(10..240));
         let opened = Instant::now();
         let end = opened + Duration::from_secs(lasts.min(seconds));
-        let events = stream::unfold((self.clone(), from, kind), move |(cluster, from, kind)| async move {
-            loop {
-                if cluster.with_silently(|world| world.silent_before > Some(opened)) {
-                    std::future::pending::<()>().await;
+        let events =
+            stream::unfold((self.clone(), from, kind), move |(cluster, mut from, kind)| async move {
+                loop {
+                    if cluster.with_silently(|world| world.silent_before > Some(opened)) {
+                        std::future::pending::<()>().await;
+                    }
+                    let changed = cluster.changed.clone();
+                    let changed = changed.notified();
+                    let (news, now_at) = cluster.with_silently(|world| world.since(&kind, from));
+                    from = now_at;
+                    if !news.is_empty() {
+                        let delay = cluster.with_silently(|world| world.watch_delay);
+                        if !delay.is_zero() {
+                            tokio::time::sleep_until(end.min(Instant::now() + delay)).await;
+                        }
+                        let frame = http_body::Frame::data(Bytes::from(news));
+                        return Some((Ok::<_, Infallible>(frame), (cluster, now_at, kind)));
+                    }
+                    tokio::time::timeout_at(end, changed).await.ok()?;
                 }
-                let changed = cluster.changed.clone();
-                let changed = changed.notified();
-                let (news, now_at) = cluster.with_silently(|world| world.since(&kind, from));
-                if !news.is_empty() {
-                    let frame = http_body::Frame::data(Bytes::from(news));
-                    return Some((Ok::<_, Infallible>(frame), (cluster, now_at, kind)));
-                }
-                tokio::time::timeout_at(end, changed).await.ok()?;
-            }
-        });
+            });
         Response::new(StreamBody::new(events).boxed_unsync())
     }
 
@@ -246,7 +269,7 @@ fn answer(code: u16, value: &Value) -> Result<Answer, tower::BoxError> {
 impl World {
     pub(crate) fn now(&self) -> Timestamp {
         let passed = SignedDuration::try_from(self.start.elapsed()).expect("not that long");
-        let now = BEGIN + passed;
+        let now = BEGIN + passed + self.skipped;
         Timestamp::from_second(now.as_second()).expect("a time")
     }
 }
