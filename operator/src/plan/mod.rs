@@ -150,8 +150,11 @@ pub(crate) fn plan_with(
             hosts.remove(&node.name);
         }
     }
-    for status in cluster.drains.iter().filter_map(|drain| drain.status.as_ref()) {
-        if status.progress.phase == Phase::Settling {
+    for drain in &cluster.drains {
+        let Some(status) = &drain.status else { continue };
+        // A cloud controller may delete the Node before the drain has seen its machine end.
+        let is_gone = || cluster.nodes.iter().all(|node| node.name != drain.spec.node);
+        if status.progress.phase == Phase::Settling || status.progress.phase.is_running() && is_gone() {
             let zone = status.machine.as_ref().and_then(|machine| machine.zone.as_deref());
             room.count(zone, status.policy.as_deref(), false, true);
         }

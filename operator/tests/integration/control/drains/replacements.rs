@@ -127,3 +127,16 @@ async fn a_missing_replacement_has_a_metric_until_it_joins() {
     })
     .await;
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_node_that_is_deleted_during_its_termination_holds_the_budget() {
+    let cluster = Cluster::new(7);
+    nodes(&cluster, 3);
+    cluster.with(|world| world.undeletable = "old-0");
+    policy(&cluster, json!({ "provider": "cloud" }));
+    migration(&cluster);
+    expect(&cluster, false, 30, waits_for("node-0", "ProviderError")).await;
+    cluster.with(|world| world.take(&Id::new("nodes", "", "node-0")));
+    run_for(&cluster, 30).await;
+    assert_eq!(all(&cluster, "nodedrains").len(), 1, "{}", summary(&cluster));
+}
