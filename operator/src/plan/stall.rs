@@ -15,16 +15,22 @@ pub(crate) const STALLED: &str = "Stalled";
 /// Consecutive ineffective replacements that stop a migration.
 const INEFFECTIVE_MAX: usize = 3;
 
+/// Whether the spec has changed since the status was written. Counting then restarts: earlier replacements were for another spec.
+pub(crate) fn is_edited(migration: &NodeMigration) -> bool {
+    let generation = migration.metadata.generation.unwrap_or_default();
+    migration.status.as_ref().is_some_and(|status| status.observed_generation != generation)
+}
+
 /// Why the migration starts no more drains, if it has stalled.
 pub(crate) fn stalled(cluster: &Cluster, migration: &NodeMigration, now: Timestamp) -> Option<String> {
+    if is_edited(migration) {
+        return None;
+    }
     let status = migration.status.as_ref();
     let condition =
         status.and_then(|status| status.conditions.iter().find(|condition| condition.kind == STALLED));
     if let Some(condition) = condition.filter(|condition| condition.status == "True") {
-        let generation = migration.metadata.generation.unwrap_or_default();
-        return status
-            .filter(|status| status.observed_generation == generation)
-            .map(|_| condition.message.clone());
+        return Some(condition.message.clone());
     }
     let created = migration.metadata.creation_timestamp.as_ref().map(|created| created.0);
     let from = condition.map(|condition| condition.last_transition_time).or(created);

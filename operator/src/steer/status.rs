@@ -155,6 +155,9 @@ pub(super) fn migrations(cluster: &Cluster, plan: &Plan, now: Timestamp) -> Vec<
             let old = migration.status.clone().unwrap_or_default();
             let mut status = count(cluster, plan, migration, now);
             status.conditions.clone_from(&old.conditions);
+            if stall::is_edited(migration) {
+                status.conditions.retain(|condition| condition.kind != stall::STALLED);
+            }
             let stalled =
                 stall::stalled(cluster, migration, now).filter(|_| status.phase != MigrationPhase::Completed);
             let reason = if stalled.is_some() { INEFFECTIVE } else { "None" };

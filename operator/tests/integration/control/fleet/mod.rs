@@ -161,7 +161,9 @@ fn seeded_fleets_keep_the_rules() {
         ));
         return;
     }
-    let coverage = check(&[1, 2, 3, 4]);
+    // 2: equal versions. 3: a missing replacement. 18: a notice while the error budget is spent.
+    // 47: a Node that is deleted during its termination. 1018: a migration whose desired version is raised.
+    let coverage = check(&[1, 2, 3, 4, 18, 47, 1018]);
     for (prefix, kinds) in [("drain:", 5), ("replacement:", 4), ("fault:", 8)] {
         assert_eq!(
             coverage.keys().filter(|what| what.starts_with(prefix)).count(),
