@@ -34,6 +34,8 @@ pub(super) trait Kept: Clone + PartialEq + 'static {
     fn is_like(&self, other: &Self) -> bool {
         self == other
     }
+    /// Takes over from the stored object what a late event must not revert.
+    fn inherit(&mut self, _stored: &Self) {}
 }
 
 /// An object that cannot be read, as if it were not there.
@@ -136,6 +138,12 @@ impl Kept for Pod {
     }
     fn all(cluster: &mut Cluster) -> &mut Vec<Self> {
         &mut cluster.pods
+    }
+    /// A deletion is final. An eviction sets a condition before it deletes the pod, and that event can arrive after its response.
+    fn inherit(&mut self, stored: &Self) {
+        if self.uid == stored.uid {
+            self.gone_by = self.gone_by.or(stored.gone_by);
+        }
     }
     fn wakes(&self, cluster: &Cluster) -> Vec<Key> {
         let mut keys = self.node.as_ref().map(|node| drains_on(cluster, node)).unwrap_or_default();

@@ -132,10 +132,14 @@ impl Store {
         access(self.kinds.borrow_mut().entry(T::Object::plural(&()).into_owned()).or_default())
     }
 
-    fn insert<T: Kept>(&self, new: T) -> Vec<Key> {
+    fn insert<T: Kept>(&self, mut new: T) -> Vec<Key> {
         let mut cluster = self.cluster.borrow_mut();
         let all = T::all(&mut cluster);
-        match all.binary_search_by(|old| old.id().cmp(&new.id())) {
+        let found = all.binary_search_by(|old| old.id().cmp(&new.id()));
+        if let Ok(place) = found {
+            new.inherit(&all[place]);
+        }
+        match found {
             Ok(place) if all[place].version() > new.version() => return Vec::new(),
             Ok(place) if all[place].is_like(&new) => {
                 all[place] = new;
@@ -189,5 +193,21 @@ fn updates_are_ordered_by_version() {
             };
         }
         assert_eq!(store.look().nodes.first().map(Kept::version), want, "{why}");
+    }
+}
+
+#[test]
+fn a_late_event_does_not_revert_an_eviction() {
+    use k8s_openapi::api::core::v1 as core;
+
+    use crate::cluster::Pod;
+
+    for (uid, is_terminating) in [("evicted", true), ("successor", false)] {
+        let pod = |uid: &str| Pod { uid: uid.to_owned(), ..core::Pod::default().into() };
+        let store = Store::default();
+        store.apply(1, Ok(pod("evicted")));
+        store.mark(|cluster| cluster.pods[0].gone_by = Some(jiff::Timestamp::UNIX_EPOCH));
+        store.apply(2, Ok(pod(uid)));
+        assert_eq!(store.look().pods[0].gone_by.is_some(), is_terminating, "{uid}");
     }
 }
