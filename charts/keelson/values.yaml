@@ -51,8 +51,9 @@ service:
 # A CronJob that runs `keelson backup`.
 backup:
   enabled: false
-  schedule: "*/15 * * * *"
-  # Older backups are removed. This is a week.
+  # In cron's format. Without it: every four minutes, which leaves no gaps under kube-apiserver's compaction.
+  schedule: ""
+  # Retention: without a schedule, in quarters of an hour, so this is a week; with one, the number of backups.
   keep: 672
   # A run that takes longer is stopped; the next one reuses what it copied.
   activeDeadlineSeconds: 3600

@@ -218,7 +218,7 @@ metadata:
     helm.sh/chart: keelson-0.1.2
     team: storage
 spec:
-  schedule: "*/15 * * * *"
+  schedule: "*/4 * * * *"
   concurrencyPolicy: Forbid
   jobTemplate:
     spec:
@@ -255,7 +255,7 @@ spec:
             # In a fixed order, not through the Service: backups of the same member share their files.
             - --endpoints=https://keelson-0.keelson-peers.ops.svc:2379,https://keelson-1.keelson-peers.ops.svc:2379,https://keelson-2.keelson-peers.ops.svc:2379,https://keelson-3.keelson-peers.ops.svc:2379,https://keelson-4.keelson-peers.ops.svc:2379
             - "--to=s3://backups/keelson/main"
-            - --keep=1000000
+            - --keep=3750000
             - "--recipient=age1n3pjyrhkx3u5urykwc8s49vz5ajfutfmm4ft2jyw4uqjlf547d9s5f9mjc"
             - --cacert=/etc/keelson/client/ca.crt
             - --cert=/etc/keelson/client/tls.crt

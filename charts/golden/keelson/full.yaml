@@ -359,7 +359,7 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     helm.sh/chart: keelson-0.1.2
 spec:
-  schedule: "*/15 * * * *"
+  schedule: "*/4 * * * *"
   concurrencyPolicy: Forbid
   jobTemplate:
     spec:
@@ -406,7 +406,7 @@ spec:
             # In a fixed order, not through the Service: backups of the same member share their files.
             - --endpoints=https://keelson-0.keelson-peers.ops.svc:2379,https://keelson-1.keelson-peers.ops.svc:2379,https://keelson-2.keelson-peers.ops.svc:2379
             - "--to=/backups/main"
-            - --keep=672
+            - --keep=2520
             - --cacert=/etc/keelson/client/ca.crt
             - --cert=/etc/keelson/client/tls.crt
             - --key=/etc/keelson/client/tls.key

@@ -355,7 +355,7 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     helm.sh/chart: keelson-0.1.2
 spec:
-  schedule: "*/15 * * * *"
+  schedule: "*/4 * * * *"
   concurrencyPolicy: Forbid
   jobTemplate:
     spec:
@@ -394,7 +394,7 @@ spec:
             # In a fixed order, not through the Service: backups of the same member share their files.
             - --endpoints=http://keelson-0.keelson-peers.ops.svc:2379,http://keelson-1.keelson-peers.ops.svc:2379,http://keelson-2.keelson-peers.ops.svc:2379,http://keelson-set1-0.keelson-peers.ops.svc:2379,http://keelson-set1-1.keelson-peers.ops.svc:2379,http://keelson-set1-2.keelson-peers.ops.svc:2379
             - "--to=/backups/main"
-            - --keep=672
+            - --keep=2520
             resources:
               requests:
                 cpu: 50m

@@ -5,6 +5,11 @@
 {{- end }}
 {{- /* The name of a CronJob has at most 52 characters. */}}
 {{- $name := printf "%s-backup" (include "name" . | trunc 45 | trimSuffix "-") }}
+{{- /* Values written for the former default of 15 minutes must retain backups for as long. */}}
+{{- $keep := int $backup.keep }}
+{{- if not $backup.schedule }}
+{{- $keep = div (mul $keep 15 | add 3) 4 | min 4294967295 }}
+{{- end }}
 {{- $endpoints := list }}
 {{- range include "pods" . | splitList " " }}
 {{- $endpoints = append $endpoints (printf "%s://%s.%s:2379" (include "client-scheme" $) . (include "domain" $)) }}
@@ -16,7 +21,7 @@ metadata:
   namespace: {{ .Release.Namespace }}
   labels: {{- include "backup-labels" . | nindent 4 }}
 spec:
-  schedule: {{ $backup.schedule | quote }}
+  schedule: {{ $backup.schedule | default "*/4 * * * *" | quote }}
   concurrencyPolicy: Forbid
   jobTemplate:
     spec:
@@ -42,7 +47,7 @@ spec:
             # In a fixed order, not through the Service: backups of the same member share their files.
             - --endpoints={{ join "," $endpoints }}
             - {{ printf "--to=%s" ($backup.s3.url | default (printf "/backups/%s" $backup.volume.directory)) | quote }}
-            - --keep={{ int $backup.keep }}
+            - --keep={{ $keep }}
             {{- range ($backup.encryption).recipients }}
             - {{ printf "--recipient=%s" . | quote }}
             {{- end }}

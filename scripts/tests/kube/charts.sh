@@ -39,6 +39,13 @@ for values in charts/golden/*/*.values.yaml; do
   # Versions of helm differ in blank lines.
   diff -uB "$golden" "$made" || fail "$golden is something else: see --update"
 done
+# keeps VALUE COUNT: the number of backups that the job keeps.
+keeps() {
+  "$HELM" template x charts/keelson --set "allowInsecure=true,backup.enabled=true,$1" | grep -- "--keep=$2\$" >/dev/null ||
+    fail "$1 does not keep $2 backups"
+}
+keeps backup.keep=96 360
+keeps backup.schedule=@hourly 672
 # What must be refused, and by which words.
 refuse() { # WORDS CHART FLAG...
   local words=$1 chart=$2 said
