@@ -2,13 +2,15 @@
 //!
 //! `options`: where that store is and who asks; `endpoint`: one address of it; `connection`: HTTP/2 to there;
 //! `diagnosis`: why that failed; [`rpc`]: the generated gRPC clients.
-//! A client has one connection, and does not mend it: who wants to go on after an error connects again.
+//! A client has one connection, and does not reconnect; `retrying` wraps it in one that does.
 
 mod connection;
 mod diagnosis;
 mod endpoint;
 mod options;
+mod retrying;
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -18,6 +20,7 @@ use crate::protocol::pb::etcdserverpb as pb;
 pub use connection::Connection;
 pub use keelson_proto::rpc;
 pub use options::{ClientOptions, PemPaths};
+pub(crate) use retrying::Retrying;
 use rpc::etcdserverpb::auth_client::AuthClient;
 use rpc::etcdserverpb::cluster_client::ClusterClient;
 use rpc::etcdserverpb::kv_client::KvClient;
@@ -52,6 +55,11 @@ pub enum ClientError {
 }
 
 impl ClientError {
+    /// Whether the server's message contains `text`. etcd's API identifies errors by their messages.
+    pub(crate) fn has_message(&self, text: &str) -> bool {
+        matches!(self, ClientError::Refused(status) if status.message().contains(text))
+    }
+
     /// Whether the same may succeed over a new connection.
     #[must_use]
     pub fn is_transient(&self) -> bool {
@@ -92,6 +100,7 @@ type Result<T> = std::result::Result<T, ClientError>;
 pub struct Client {
     endpoint: String,
     connection: Connection,
+    options: Arc<ClientOptions>,
 }
 
 impl Client {
@@ -116,7 +125,8 @@ impl Client {
         for endpoint in &options.endpoints {
             match Connection::open_checked(endpoint, options.has_tls(), tls.as_ref(), dial_timeout).await {
                 Ok(connection) => {
-                    let client = Client { endpoint: endpoint.clone(), connection };
+                    let client =
+                        Client { endpoint: endpoint.clone(), connection, options: Arc::new(options.clone()) };
                     if options.endpoints.len() == 1 || client.knows_leader().await {
                         found = Some(client);
                         break;

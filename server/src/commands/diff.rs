@@ -1,4 +1,4 @@
-//! `keelson diff --rev A..B`: what changed in a store that serves, or in its backups.
+//! `keelson diff`: what changed between two points of a running cluster, or of its backups.
 
 use std::ffi::OsString;
 use std::fmt::Write as _;
@@ -7,27 +7,33 @@ use std::path::PathBuf;
 
 use clap::Parser;
 use serde_json::json;
+use server::backup::At;
+use server::backup::undo::{Point, Selection, Source};
 use server::client::Client;
-use server::diff::{Change, Counts, diff};
+use server::diff::{Change, Counts};
 use server::pb::mvccpb::KeyValue;
 
 use super::Failure;
 use super::flags::{StoreFlags, parse};
 use super::identity::IdentityFlags;
+use super::moment::Moment;
+use super::selection::SelectionFlags;
 
-/// List the keys that differ between two revisions of a running cluster or its backups: + created, ~ changed, - deleted
+/// List the keys that differ between two points of a running cluster or its backups: + created, ~ changed, - deleted
 #[derive(Debug, Parser)]
 #[command(name = "keelson diff", bin_name = "keelson diff")]
 struct Flags {
     /// Revisions to compare; B defaults to the current revision
-    #[arg(long, value_name = "A..B", value_parser = revisions)]
-    rev: (i64, i64),
+    #[arg(long, value_name = "A..B", value_parser = revisions, conflicts_with_all = ["at", "before_delete"])]
+    rev: Option<(i64, i64)>,
+    /// Compare this revision or time, as `keelson restore` takes it, with the newest data
+    #[arg(long, value_name = "REVISION|TIME", value_parser = super::moment::parse)]
+    at: Option<Moment>,
     /// Read the backups in this directory or s3://BUCKET/PREFIX instead of a cluster; B defaults to the newest backup
     #[arg(long, value_name = "DIR")]
     from: Option<PathBuf>,
-    /// Compare only keys with this prefix
-    #[arg(long, default_value = "")]
-    prefix: String,
+    #[command(flatten)]
+    keys: SelectionFlags,
     /// Print one JSON object per line
     #[arg(long)]
     json: bool,
@@ -59,7 +65,13 @@ pub(super) fn run(words: &[OsString]) -> Result<String, Failure> {
 
 /// Prints each change as it comes.
 async fn compare(flags: &Flags) -> Result<Counts, Failure> {
-    let ((from, to), prefix) = (flags.rev, flags.prefix.as_bytes());
+    let selection = flags.keys.selection()?.unwrap_or_else(|| Selection::default().prefix(b""));
+    let from = match flags.rev {
+        Some((from, _)) => Some(Point::At(At::Revision(from))),
+        None => flags.keys.point(flags.at, flags.from.is_some())?,
+    };
+    let from = from.ok_or_else(|| Failure::usage("choose a point with --rev, --at or --before-delete"))?;
+    let to = Point::At(flags.rev.filter(|(_, to)| *to > 0).map_or(At::Newest, |(_, to)| At::Revision(to)));
     let mut out = BufWriter::new(std::io::stdout().lock());
     let mut written = Ok(());
     let mut each = |change: &Change| {
@@ -68,16 +80,19 @@ async fn compare(flags: &Flags) -> Result<Counts, Failure> {
             written = writeln!(out, "{line}");
         }
     };
-    let counts = if let Some(location) = &flags.from {
-        let (catalogue, failed) = (flags.identity.open(location)?, |error| Failure::failed(&error));
-        let to = if to == 0 { catalogue.newest().map_err(failed)?.revision } else { to };
-        catalogue.diff(prefix, (from, to), &mut each).map_err(failed)?
+    let mut backups = flags.from.as_ref().map(|location| flags.identity.open(location)).transpose()?;
+    if let Some(made_ms) = flags.at.and_then(|moment| moment.backup_ms) {
+        backups = backups.map(|backups| backups.with_backup(made_ms));
+    }
+    let source = if let Some(backups) = &backups {
+        Source::backups(backups)
     } else {
         flags.identity.reject("needs --from")?;
-        let client = Client::connect(&flags.store.store()).await?;
-        let to = if to == 0 { client.revision().await? } else { to };
-        diff(&client, prefix, (from, to), &mut each).await?
+        Source::cluster(&Client::connect(&flags.store.store()).await?)
     };
+    let compared = source.diff(&selection, (&from, &to), &mut each).await;
+    let (counts, warnings) = compared.map_err(|error| Failure::failed(&error))?;
+    warnings.iter().for_each(|warning| super::output::warn(warning));
     written.and_then(|()| out.flush()).map_err(|error| Failure::failed(&error))?;
     Ok(counts)
 }

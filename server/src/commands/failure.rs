@@ -13,6 +13,11 @@ pub(super) struct Failure {
 }
 
 impl Failure {
+    /// The flags are invalid.
+    pub(super) fn usage(reason: &str) -> Failure {
+        Failure { code: 2, ..Failure::failed(&reason) }
+    }
+
     /// It did not work.
     pub(super) fn failed(reason: &dyn std::fmt::Display) -> Failure {
         let reason = reason.to_string();

@@ -169,7 +169,7 @@ pub(super) fn parse_own<T: clap::Parser>(words: &[OsString]) -> clap::error::Res
     let (mut own, mut others) = (Vec::new(), Vec::new());
     let mut words = words.iter();
     while let Some(word) = words.next() {
-        let text = word.to_str().unwrap_or_default();
+        let text = word.to_string_lossy();
         // Go's flags have one dash or two.
         let body = text.strip_prefix("--").or_else(|| text.strip_prefix('-')).unwrap_or_default();
         let name = body.split('=').next().unwrap_or_default();
@@ -179,7 +179,10 @@ pub(super) fn parse_own<T: clap::Parser>(words: &[OsString]) -> clap::error::Res
             others.push(word.clone());
             continue;
         }
-        own.push(format!("--{}", if is_help { "help" } else { body }).into());
+        // The value after `=` may be any bytes.
+        let mut flag = OsString::from(if text.starts_with("--") { "" } else { "-" });
+        flag.push(word);
+        own.push(if is_help { "--help".into() } else { flag });
         let takes_value = argument.is_some_and(|argument| {
             argument.get_action().takes_values() && !argument.is_require_equals_set()
         });

@@ -23,6 +23,11 @@ pub(super) fn print(text: &str) -> io::Result<()> {
     }
 }
 
+/// Writes a warning to stderr.
+pub(super) fn warn(warning: &str) {
+    report(&format!("keelson: warning: {warning}"));
+}
+
 /// Writes a line to stderr, without credentials.
 pub(crate) fn report(line: &str) {
     // There is nowhere left to report a failure.

@@ -1,25 +1,27 @@
-//! `keelson restore --from DIR FLAGS`: a data directory as the store was at some moment.
+//! `keelson restore`: its flags, and the restore of a data directory. `restore_keys` restores into a running cluster.
 
 use std::ffi::OsString;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use clap::Parser;
-use server::backup::{self, Back, Catalogue, ExpiredKeys, PutBack, Restored};
+use server::backup::undo::{Point, Selection};
+use server::backup::{self, At, Catalogue, Restored};
 use server::client::Client;
 use server::config::{self, Invocation};
-use server::diff::{Change, Counts};
 use server::serve::Settings;
 
+use super::Failure;
 use super::bump::BumpFlags;
 use super::flags::{StoreFlags, parse_own};
 use super::identity::IdentityFlags;
 use super::moment::Moment;
 use super::progress::{Progress, Unit};
-use super::{Failure, diff};
+use super::restore_keys::{self, WriteFlags};
+use super::selection::SelectionFlags;
 
 /// What the flags of the command do not say.
 const HOW: &str = "\
-Without --prefix, all other flags are server flags; start the member with the same ones afterwards.
+Without a selection, all other flags are server flags; start the member with the same ones afterwards.
 
   keelson backup --to /backups/main --list
   keelson restore --from /backups/main --at 2026-12-20T09:30:00Z --data-dir /var/lib/keelson
@@ -32,42 +34,37 @@ With --replication-factor, each member gets only the keys of its replica set, an
 
 A backup made with --from-data-dir implies --bump-revision 1000000000 --mark-compacted; --bump-revision 0 turns that off.
 
-With --prefix, keys are restored into the running cluster at --endpoints.
+With a selection (--namespace, --prefix, --exact-key), keys are restored into the running cluster at --endpoints, from its own
+history or --from backups. Keys that are modified concurrently are skipped.
 
+  keelson restore --namespace shop
+  keelson restore --exact-key /app/colour --before-delete
   keelson restore --from /backups/main --at 2026-12-20T09:30:00Z --prefix /registry/secrets/shop/ --dry-run";
 
-/// Restore a data directory, or a key prefix in a running cluster, from a backup at any revision or time that it covers
+/// Restore a data directory from a backup, or a namespace or keys in a running cluster from its history or a backup
 #[derive(Debug, Parser)]
 #[command(
     name = "keelson restore",
     bin_name = "keelson restore",
     override_usage = "keelson restore --from DIR [--at REVISION|TIME] --data-dir NEW_DIR [server flags]\n       \
-                      keelson restore --from DIR [--at REVISION|TIME] --prefix KEY [--dry-run] [--delete-new] --endpoints URLS",
+                      keelson restore [--from DIR] [--at REVISION|TIME | --before-delete] --namespace NAME|--prefix KEY|--exact-key KEY --endpoints URLS",
+    mut_group("selection", |group| group.conflicts_with("BumpFlags")),
     after_help = HOW
 )]
 struct Flags {
-    /// Directory or s3://BUCKET/PREFIX written by `keelson backup`
+    /// Directory or s3://BUCKET/PREFIX written by `keelson backup`. Without it, a selection comes from the cluster's history
     #[arg(long, value_name = "DIR")]
-    from: PathBuf,
+    from: Option<PathBuf>,
     /// Revision or time to restore, such as 2026-12-20T09:30:00Z, "2026-12-20 09:30:00 UTC" or "5m ago"; or REVISION@BACKUP,
-    /// with a time from `keelson backup --list`. Defaults to the newest data
+    /// with a time from `keelson backup --list`. Defaults to the newest data in the backups
     #[arg(long, value_name = "REVISION|TIME", value_parser = super::moment::parse)]
     at: Option<Moment>,
     #[command(flatten)]
     bump: BumpFlags,
-    /// Restore the keys with this prefix into a running cluster instead of creating a data directory. Keys that are modified
-    /// concurrently are skipped
-    #[arg(long, value_name = "KEY", conflicts_with = "BumpFlags")]
-    prefix: Option<String>,
-    /// Print the changes without applying them: + recreated, ~ reverted, - deleted
-    #[arg(long, requires = "prefix")]
-    dry_run: bool,
-    /// Also delete keys that were created after the restore point
-    #[arg(long, requires = "prefix")]
-    delete_new: bool,
-    /// Also restore keys whose lease has expired or been revoked, without that lease. By default they are skipped and listed
-    #[arg(long, requires = "prefix")]
-    include_expired: bool,
+    #[command(flatten)]
+    keys: SelectionFlags,
+    #[command(flatten)]
+    write: WriteFlags,
     #[command(flatten)]
     identity: IdentityFlags,
     #[command(flatten)]
@@ -77,12 +74,18 @@ struct Flags {
 /// Runs the command with the words after it.
 pub(super) fn run(words: &[OsString]) -> Result<String, Failure> {
     let (flags, others) = parse_own::<Flags>(words)?;
-    if let Some(prefix) = &flags.prefix {
+    if let Some(selection) = flags.keys.selection()? {
         return match others.first() {
-            Some(word) => Err(Failure::failed(&format!("{} cannot be used with --prefix", word.display()))),
-            None => put_back(&flags, prefix),
+            Some(word) => Err(Failure::failed(&format!(
+                "{} cannot be used with --prefix, --exact-key or --namespace",
+                word.display()
+            ))),
+            None => restore_selection(&flags, &selection),
         };
     }
+    let from = flags.from.as_ref().ok_or_else(|| {
+        Failure::usage("--from DIR is required, unless --namespace, --prefix or --exact-key selects keys of a running cluster")
+    })?;
     let bump = flags.bump.given()?;
     let config = match config::load_offline(others.into_iter(), std::env::vars_os())? {
         Invocation::Serve(config) => config,
@@ -91,8 +94,13 @@ pub(super) fn run(words: &[OsString]) -> Result<String, Failure> {
     let settings = Settings::from_config(&config).map_err(|error| Failure::failed(&error))?;
     let mut progress = Progress::new();
     let mut told = |changes: u64| progress.tell("writing changes", changes, Unit::Count(0));
-    let restored =
-        backup::restore_member(&open(&flags)?, flags.at.unwrap_or_default().at, bump, &settings, &mut told);
+    let restored = backup::restore_member(
+        &open(&flags, from)?,
+        flags.at.unwrap_or_default().at,
+        bump,
+        &settings,
+        &mut told,
+    );
     drop(progress);
     let (Restored { revision, changes, from }, point) = restored.map_err(|error| Failure::failed(&error))?;
     let directory = settings.data_dir.display();
@@ -103,8 +111,8 @@ pub(super) fn run(words: &[OsString]) -> Result<String, Failure> {
 }
 
 /// Opens the backups, and warns of those that the choice of a restore point passes over.
-fn open(flags: &Flags) -> Result<Catalogue, Failure> {
-    let catalogue = flags.identity.open(&flags.from)?;
+fn open(flags: &Flags, from: &Path) -> Result<Catalogue, Failure> {
+    let catalogue = flags.identity.open(from)?;
     if flags.at.is_some() {
         catalogue.unreadable().for_each(|error| eprintln!("keelson: warning: {error}; skipping that backup"));
     } else if let Some((last, newest)) = catalogue.stale_last() {
@@ -126,39 +134,19 @@ fn open(flags: &Flags) -> Result<Catalogue, Failure> {
     })
 }
 
-/// Puts keys back into a store that serves.
-fn put_back(flags: &Flags, prefix: &str) -> Result<String, Failure> {
-    let how = PutBack {
-        at: flags.at.unwrap_or_default().at,
-        deletes: flags.delete_new,
-        is_rehearsal: flags.dry_run,
-    };
-    let mut each = |change: &Change| {
-        // The restore must not stop halfway. If stdout stays unwritable, printing the summary fails the command.
-        let _ = super::output::print(&format!("{}\n", diff::for_people(change)));
-    };
-    let (expired_keys, action) = if flags.include_expired {
-        (ExpiredKeys::Restore, "without its lease, which no longer exists")
-    } else {
-        (ExpiredKeys::Skip, "skipped, its lease no longer exists (see --include-expired)")
-    };
-    let (back, expired) = super::block_on(async {
+fn restore_selection(flags: &Flags, selection: &Selection) -> Result<String, Failure> {
+    let has_backups = flags.from.is_some();
+    if !has_backups {
+        flags.identity.reject("needs --from")?;
+    }
+    let point = flags.keys.point(flags.at, has_backups)?.or(has_backups.then_some(Point::At(At::Newest)));
+    let point = point.ok_or_else(|| {
+        Failure::usage("choose a point with --at or --before-delete, or backups with --from")
+    })?;
+    super::block_on(async {
         let client = Client::connect(&flags.store.store()).await?;
-        let catalogue = open(flags)?;
-        let back =
-            backup::put_back_from(&client, &catalogue, prefix.as_bytes(), how, expired_keys, &mut each).await;
-        back.map_err(|error| Failure::failed(&error))
-    })??;
-    let Back { revision, counts: Counts { created, changed, deleted }, left } = back;
-    let would = if flags.dry_run { "would be " } else { "" };
-    let mut text = format!(
-        "as of revision {revision}: {created} {would}recreated, {changed} {would}reverted, {deleted} {would}deleted\n"
-    );
-    for key in expired {
-        text += &format!("{action}: {}\n", key.escape_ascii());
-    }
-    for key in left {
-        text += &format!("skipped, modified during the restore: {}\n", key.escape_ascii());
-    }
-    Ok(text)
+        let backups = flags.from.as_ref().map(|from| open(flags, from)).transpose()?;
+        let has_namespace = !flags.keys.namespace.is_empty();
+        restore_keys::run(&flags.write, &client, backups.as_ref(), (selection, &point), has_namespace).await
+    })?
 }

@@ -10,7 +10,8 @@
 //! * `sharing`: the files that need no copy; `copy`: the others; `checkpoints`: opening and verifying them.
 //! * `keys`, `encryption`: age; `remote`: validation on the member; `clean`: only retained data; `staging`, `spool`: temporary files.
 //! * `offline`: a backup from data directories.
-//! * `restore`: a data directory from one; `times`: the revision of a time; `put_back`: some keys of a store that serves; `compare`: two revisions.
+//! * `restore`: a data directory from one; `times`: the revision of a time.
+//! * [`undo`]: selected keys of a running cluster; `put_back`, `compare`: its short forms for one prefix.
 
 mod catalogue;
 mod checkpoints;
@@ -38,6 +39,7 @@ mod spool;
 mod staging;
 mod storage;
 mod times;
+pub mod undo;
 
 use crate::client::ClientError;
 use crate::errors::ServeError;
@@ -47,9 +49,10 @@ pub use keys::{Identities, Recipients};
 pub use location::holds_backups;
 pub use meter::Progress;
 pub use offline::DataDirs;
-pub use put_back::{Back, ExpiredKeys, PutBack, put_back, put_back_from, put_back_with};
+pub use put_back::{Back, PutBack, put_back, put_back_from, put_back_with};
 pub use restore::{At, OFFLINE_BUMP, Restored, restore, restore_bumped, restore_from, restore_member};
 pub use save::{SaveOptions, Saved, save, save_cluster, save_cluster_with};
+pub use undo::ExpiredKeys;
 
 /// Why there is no backup, or nothing is made from one.
 #[derive(Debug, thiserror::Error)]

@@ -9,13 +9,17 @@
 //! 5. [`diff`]: what changed between two revisions.
 //! 6. [`salvage`]: create a data directory from the intact parts of a corrupt one.
 //!
+//! `scan` reads key ranges, and `kube` reads Kubernetes objects, for `diff` and `backup`.
+//!
 //! The crate root re-exports the public modules: users write `server::backup`.
 
 pub mod backup;
 pub mod diff;
 pub mod follow;
 pub mod import;
+mod kube;
 pub mod migrate;
 pub mod mirror;
 pub mod salvage;
+mod scan;
 pub(crate) mod wal;

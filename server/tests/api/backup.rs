@@ -6,6 +6,7 @@ use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use server::backup::undo::{Plan, Point, Selection, Source};
 use server::backup::{
     At, BackupError, Catalogue, ExpiredKeys, PutBack, Saved, put_back, put_back_with, restore, save,
 };
@@ -320,6 +321,13 @@ async fn put(address: std::net::SocketAddr, key: &str, value: &str, lease: i64) 
     KvClient::new(Connection::new(address).await).put(request).await.expect("put");
 }
 
+/// Reads the restore of `own/` from the newest backup.
+async fn plan(client: &Client, folder: &Path) -> Plan {
+    let (backups, own) =
+        (Catalogue::open_read_only(folder).expect("opened"), Selection::default().prefix(b"own/"));
+    Plan::read(client, &Source::backups(&backups), &own, &Point::At(At::Newest), false).await.expect("read")
+}
+
 #[test]
 fn keys_go_back_into_a_store_that_serves_but_not_over_somebody_elses_change() {
     let folder = tempfile::tempdir().expect("a directory");
@@ -343,20 +351,11 @@ fn keys_go_back_into_a_store_that_serves_but_not_over_somebody_elses_change() {
         assert_eq!(back.counts, Counts { created: 1, changed: 2, deleted: 1 });
         assert_eq!(own(running).await, before, "nothing was done");
 
-        let mut each = |change: &Change| {
-            if matches!(change, Change::Changed(there, _) if there.key == "own/contested") {
-                // Somebody else is faster.
-                let other = std::thread::spawn(move || {
-                    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-                    runtime.expect("a runtime").block_on(put(address, "own/contested", "theirs", 0));
-                });
-                other.join().expect("put");
-            }
-        };
-        let how = PutBack::default();
-        let back = soon(put_back(&client, folder.path(), b"own/", how, &mut each)).await.expect("put back");
-        assert_eq!((back.counts.created, back.counts.changed, back.counts.deleted), (1, 2, 0));
-        assert_eq!(back.left, ["own/contested"]);
+        let plan = plan(&client, folder.path()).await;
+        put(address, "own/contested", "theirs", 0).await;
+        let outcome = soon(plan.apply(ExpiredKeys::Skip, &mut |_| ())).await.expect("put back");
+        assert_eq!(outcome.counts, Counts { created: 1, changed: 1, deleted: 0 });
+        assert_eq!(outcome.conflicts, ["own/contested"]);
         let want = [
             ("own/changed", "old", 7),
             ("own/contested", "theirs", 0),
@@ -384,8 +383,8 @@ async fn revoke(address: std::net::SocketAddr, id: i64) {
 #[test]
 fn keys_whose_lease_is_gone_are_skipped_and_listed() {
     for (expired_keys, created, want) in [
-        (ExpiredKeys::Skip, 2, "alive=old@7 plain=old@0 taken=new@7"),
-        (ExpiredKeys::Restore, 4, "alive=old@7 expired=old@0 late=old@0 plain=old@0 taken=old@7"),
+        (ExpiredKeys::Skip, 3, "alive=old@7 plain=old@0 taken=new@7"),
+        (ExpiredKeys::Restore, 5, "alive=old@7 expired=old@0 late=old@0 plain=old@0 taken=old@7"),
     ] {
         let folder = tempfile::tempdir().expect("a directory");
         served(async |running| {
@@ -396,6 +395,8 @@ fn keys_whose_lease_is_gone_are_skipped_and_listed() {
             for (key, lease) in [("alive", 7), ("expired", 8), ("late", 9), ("plain", 0), ("taken", 8)] {
                 put(address, &format!("own/{key}"), "old", lease).await;
             }
+            // So large that it has a transaction of its own.
+            put(address, "own/early", &"x".repeat(1 << 20), 9).await;
             backup(running, folder.path()).await;
             let all =
                 pb::DeleteRangeRequest { key: "own/".into(), range_end: "own0".into(), ..Default::default() };
@@ -407,9 +408,9 @@ fn keys_whose_lease_is_gone_are_skipped_and_listed() {
             let back = put_back(&client, folder.path(), b"own/", dry_run, &mut |_| ()).await.expect("listed");
             assert_eq!(back.left, ["own/expired", "own/taken"]);
 
-            // Lease 9 ends after it was looked up, before the write.
+            // Lease 9 ends after it was looked up, between the writes of its two keys.
             let mut each = |change: &Change| {
-                if matches!(change, Change::Created(was) if was.key == "own/late") {
+                if change.key() == "own/early" {
                     let other = std::thread::spawn(move || {
                         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
                         runtime.expect("a runtime").block_on(revoke(address, 9));

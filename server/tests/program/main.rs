@@ -41,4 +41,5 @@ mod surroundings;
 mod switch;
 mod tls;
 mod top;
+mod undo;
 mod versions;

@@ -1,9 +1,11 @@
 //! What changed between two revisions in backups: `keelson diff --from`.
 
+use futures_util::FutureExt as _;
+
 use super::catalogue::Catalogue;
-use super::put_back::Then;
+use super::undo::{Point, Selection, Source};
 use super::{At, Result};
-use crate::tools::diff::{Change, Counts, compare_next};
+use crate::tools::diff::{Change, Counts};
 
 impl Catalogue {
     /// As [`crate::diff::diff`], but the changes have values. The revisions may be in different backups.
@@ -16,23 +18,9 @@ impl Catalogue {
         (from, to): (i64, i64),
         each: &mut dyn FnMut(&Change),
     ) -> Result<Counts> {
-        let open = |revision| {
-            self.find_moment(At::Revision(revision), &std::env::temp_dir()).map(|(_, archive, _)| archive)
-        };
-        let newer = open(to)?;
-        let older = if (newer.oldest()..=newer.revision()).contains(&from) { &newer } else { &open(from)? };
-        let (mut before, mut after) = (Then::new(older, prefix, from), Then::new(&newer, prefix, to));
-        let mut counts = Counts::default();
-        loop {
-            before.fill()?;
-            after.fill()?;
-            if before.page.is_empty() && after.page.is_empty() {
-                return Ok(counts);
-            }
-            if let Some(change) = compare_next(&mut before.page, &mut after.page) {
-                counts.add(&change);
-                each(&change);
-            }
-        }
+        let (source, selection) = (Source::backups(self), Selection::default().prefix(prefix));
+        let [from, to] = [from, to].map(|revision| Point::At(At::Revision(revision)));
+        let compared = source.diff(&selection, (&from, &to), each).now_or_never();
+        Ok(compared.expect("backups are read synchronously")?.0)
     }
 }

@@ -1,0 +1,48 @@
+//! A client that outlasts the loss of a member: after a transient error it reconnects, to any endpoint, and repeats the request.
+
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tokio::time::Instant;
+use tonic::Status;
+
+use super::{Client, ClientError, Result};
+
+/// How long a request is retried after its first failure, and the time between attempts.
+const RETRY_FOR: Duration = Duration::from_secs(60);
+const RETRY_EVERY: Duration = Duration::from_millis(250);
+
+#[derive(Debug)]
+pub(crate) struct Retrying(Mutex<Client>);
+
+impl Retrying {
+    pub(crate) fn new(client: &Client) -> Retrying {
+        Retrying(Mutex::new(client.clone()))
+    }
+
+    /// Runs `request`, which must be safe to repeat: a failed attempt may have taken effect.
+    pub(crate) async fn call<T>(
+        &self,
+        mut request: impl AsyncFnMut(Client) -> std::result::Result<T, Status>,
+    ) -> Result<T> {
+        let client = self.0.lock().clone();
+        let options = client.options.clone();
+        let mut result = request(client).await.map_err(ClientError::from);
+        let deadline = Instant::now() + RETRY_FOR;
+        while result.as_ref().is_err_and(is_retried) && Instant::now() < deadline {
+            tokio::time::sleep(RETRY_EVERY).await;
+            result = match Client::connect(&options).await {
+                Ok(client) => {
+                    *self.0.lock() = client.clone();
+                    request(client).await.map_err(ClientError::from)
+                }
+                Err(error) => Err(error),
+            };
+        }
+        result
+    }
+}
+
+fn is_retried(error: &ClientError) -> bool {
+    error.is_transient() || error.has_message("too many requests")
+}

@@ -1,0 +1,82 @@
+//! Holds the changes of a restore between its two phases: keys and owners in memory, values in a buffer that spills to disk.
+
+use std::io::{self, Read as _, Seek as _, SeekFrom, Write as _};
+
+use bytes::Bytes;
+use tempfile::SpooledTempFile;
+
+use crate::protocol::pb::mvccpb::KeyValue;
+use crate::tools::backup::{BackupError, Result};
+use crate::tools::diff::Change;
+use crate::tools::kube::{Object, is_opaque};
+
+/// Beyond this, the values move to an unnamed temporary file.
+const MEMORY_BYTES: usize = 64 << 20;
+
+/// One write.
+#[derive(Debug)]
+pub(super) struct Step {
+    /// From the cluster's state to the restored one, without values.
+    pub(super) change: Change,
+    /// The metadata of the restored value, if that is a readable Kubernetes object.
+    pub(super) object: Option<Object>,
+    pub(super) is_opaque: bool,
+    /// Whether controllers must see the earlier writes before this one.
+    pub(super) waits: bool,
+    offset: u64,
+    value_bytes: [usize; 2],
+}
+
+impl Step {
+    pub(super) fn recreates(&self) -> bool {
+        matches!(self.change, Change::Created(_))
+    }
+}
+
+#[derive(Debug)]
+pub(super) struct Values(SpooledTempFile);
+
+impl Values {
+    pub(super) fn new() -> Values {
+        Values(SpooledTempFile::new(MEMORY_BYTES))
+    }
+
+    pub(super) fn store(&mut self, mut change: Change) -> Result<Step> {
+        let restored = change.after().map(|pair| &pair.value);
+        let (object, is_opaque) =
+            (restored.and_then(Object::parse), restored.is_some_and(|it| is_opaque(it)));
+        let (offset, mut value_bytes) = (self.0.seek(SeekFrom::End(0)).map_err(failed)?, [0; 2]);
+        for (pair, length) in pairs(&mut change).into_iter().zip(&mut value_bytes) {
+            *length = pair.value.len();
+            self.0.write_all(&std::mem::take(&mut pair.value)).map_err(failed)?;
+            // The key shares its allocation with the whole page.
+            pair.key = Bytes::copy_from_slice(&pair.key);
+        }
+        Ok(Step { change, object, is_opaque, waits: false, offset, value_bytes })
+    }
+
+    pub(super) fn load(&mut self, step: &Step) -> Result<Change> {
+        let mut change = step.change.clone();
+        self.0.seek(SeekFrom::Start(step.offset)).map_err(failed)?;
+        for (pair, length) in pairs(&mut change).into_iter().zip(step.value_bytes) {
+            let mut value = vec![0; length];
+            self.0.read_exact(&mut value).map_err(failed)?;
+            pair.value = value.into();
+        }
+        Ok(change)
+    }
+}
+
+fn pairs(change: &mut Change) -> Vec<&mut KeyValue> {
+    match change {
+        Change::Created(pair) | Change::Deleted(pair) => vec![pair],
+        Change::Changed(before, after) => vec![before, after],
+    }
+}
+
+fn failed(error: io::Error) -> BackupError {
+    BackupError::Folder(format!(
+        "cannot buffer the selected values in {}: {error}; set TMPDIR to a directory with room for them",
+        std::env::temp_dir().display()
+    ))
+}

@@ -1,0 +1,118 @@
+//! Searches the uncompacted history of a running cluster.
+//!
+//! Deletions come from a watch, which needs only read permission for the keys and works on etcd too. Times come from Keelson's `KeyHistory`.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use engine::KeyRange;
+use futures_util::{StreamExt as _, stream};
+use tonic::Status;
+
+use super::view::USE_BACKUPS;
+use crate::client::{Client, Retrying};
+use crate::protocol::pb::etcdserverpb as pb;
+use crate::protocol::pb::etcdserverpb::watch_request::RequestUnion;
+use crate::protocol::pb::keelsonpb::{KeyHistoryRequest, KeyHistoryResponse};
+use crate::tools::backup::{BackupError, Result};
+use crate::tools::scan::{on_wire, prefix_range};
+
+/// etcd ignores a progress request while a watch catches up, so it is repeated.
+const PROGRESS_EVERY: Duration = Duration::from_millis(100);
+
+/// The newest revision. Needs no permission outside `range`.
+pub(super) async fn newest(cluster: &Retrying, range: &KeyRange) -> Result<i64> {
+    let request = pb::RangeRequest { key: range.start.clone(), count_only: true, ..Default::default() };
+    let response = cluster.call(async |client| client.kv().range(request.clone()).await).await?;
+    Ok(response.into_inner().header.map_or(0, |header| header.revision))
+}
+
+/// The revision of the last deletion in `range`, and a key that it deleted.
+pub(super) async fn last_deletion(cluster: &Retrying, range: &KeyRange) -> Result<Option<(i64, Bytes)>> {
+    let revisions = (1, newest(cluster, range).await?);
+    let filter = pb::watch_create_request::FilterType::Noput;
+    Ok(cluster.call(async |client| last_event(&client, range, revisions, Some(filter)).await).await?)
+}
+
+/// The revision that was the newest at a time. Bisects, and so assumes that the leader's clock was not set back.
+pub(super) async fn revision_at(cluster: &Retrying, time_ms: u64) -> Result<i64> {
+    let bounds = key_history(cluster, "\0".into(), 0).await?;
+    let (mut low, mut high) = (bounds.compact_revision.max(1), bounds.header.map_or(0, |it| it.revision));
+    while low < high {
+        let middle = high - (high - low) / 2;
+        // Only the oldest revisions lack a time: imported and compacted ones.
+        if time_of(cluster, middle).await?.is_none_or(|written_ms| written_ms <= time_ms) {
+            low = middle;
+        } else {
+            high = middle - 1;
+        }
+    }
+    if low == 1 || time_of(cluster, low).await?.is_some_and(|written_ms| written_ms <= time_ms) {
+        return Ok(low);
+    }
+    Err(BackupError::NotThere(format!(
+        "that time has been compacted in the cluster, which has times only after revision {low}; {USE_BACKUPS}"
+    )))
+}
+
+async fn time_of(cluster: &Retrying, revision: i64) -> Result<Option<u64>> {
+    let all = prefix_range(b"");
+    let event =
+        cluster.call(async |client| last_event(&client, &all, (revision, revision), None).await).await?;
+    let Some((_, key)) = event else { return Ok(None) };
+    let versions = key_history(cluster, key, revision).await?.versions;
+    Ok(versions.first().map(|version| version.time_ms).filter(|time_ms| *time_ms > 0))
+}
+
+async fn key_history(cluster: &Retrying, key: Bytes, revision: i64) -> Result<KeyHistoryResponse> {
+    let request = KeyHistoryRequest { key, limit: 1, revision };
+    let response = cluster.call(async |client| client.space().key_history(request.clone()).await).await;
+    response.map(tonic::Response::into_inner).map_err(|error| {
+        BackupError::NotThere(format!(
+            "cannot look up a time in the cluster ({error}); specify a revision instead"
+        ))
+    })
+}
+
+/// The revision and key of the last event among the uncompacted revisions `from..=to`.
+async fn last_event(
+    client: &Client,
+    range: &KeyRange,
+    (mut from, to): (i64, i64),
+    filter: Option<pb::watch_create_request::FilterType>,
+) -> std::result::Result<Option<(i64, Bytes)>, Status> {
+    let mut last = None;
+    while from <= to {
+        let ((key, range_end), filters) = (on_wire(range), filter.into_iter().map(i32::from).collect());
+        let create =
+            pb::WatchCreateRequest { key, range_end, start_revision: from, filters, ..Default::default() };
+        let progress = stream::repeat(()).then(|()| async {
+            tokio::time::sleep(PROGRESS_EVERY).await;
+            RequestUnion::ProgressRequest(pb::WatchProgressRequest {})
+        });
+        let requests = stream::iter([RequestUnion::CreateRequest(create)]).chain(progress);
+        let requests = requests.map(|request| pb::WatchRequest { request_union: Some(request) });
+        let mut responses = client.watch().watch(requests).await?.into_inner();
+        while from <= to {
+            let response =
+                responses.message().await?.ok_or_else(|| Status::unavailable("the watch was closed"))?;
+            if response.compact_revision > 0 {
+                from = response.compact_revision.max(from + 1);
+                break;
+            }
+            if response.canceled {
+                return Err(Status::failed_precondition(response.cancel_reason));
+            }
+            if response.events.is_empty() && !response.created {
+                from = from.max(response.header.map_or(0, |header| header.revision + 1));
+            }
+            for pair in response.events.into_iter().filter_map(|event| event.kv) {
+                from = pair.mod_revision + 1;
+                if pair.mod_revision <= to {
+                    last = Some((pair.mod_revision, pair.key));
+                }
+            }
+        }
+    }
+    Ok(last)
+}

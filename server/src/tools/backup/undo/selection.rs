@@ -1,0 +1,93 @@
+//! The keys that a restore or a diff covers.
+
+use bytes::Bytes;
+use engine::KeyRange;
+
+use super::view::View;
+use crate::tools::backup::Result;
+use crate::tools::kube::Layout;
+use crate::tools::scan::{Snapshot as _, key_range, prefix_range, successor};
+
+/// A union of prefixes, exact keys and Kubernetes namespaces, which may overlap. The default is empty.
+#[derive(Debug, Clone, Default)]
+pub struct Selection {
+    /// Prefixes and exact keys.
+    pub(super) explicit: Vec<KeyRange>,
+    /// How errors name each of them.
+    pub(super) labels: Vec<String>,
+    pub(super) namespaces: Vec<String>,
+    pub(super) layout: Layout,
+}
+
+impl Selection {
+    /// Adds the keys that begin with `prefix`.
+    #[must_use]
+    pub fn prefix(mut self, prefix: &[u8]) -> Selection {
+        self.explicit.push(prefix_range(prefix));
+        self.labels.push(format!("key with the prefix \"{}\"", prefix.escape_ascii()));
+        self
+    }
+
+    /// Adds one key.
+    #[must_use]
+    pub fn key(mut self, key: &[u8]) -> Selection {
+        self.explicit.push(key_range(key));
+        self.labels.push(format!("key \"{}\"", key.escape_ascii()));
+        self
+    }
+
+    /// Adds a Namespace and all objects in it, including custom resources.
+    #[must_use]
+    pub fn namespace(mut self, name: &str) -> Selection {
+        self.namespaces.push(name.to_owned());
+        self
+    }
+
+    /// Sets kube-apiserver's `--etcd-prefix`, by default `/registry`.
+    #[must_use]
+    pub fn etcd_prefix(self, prefix: &str) -> Selection {
+        Selection { layout: Layout::new(prefix), ..self }
+    }
+
+    /// The Kubernetes resource of a key, such as `widgets.example.com`.
+    #[must_use]
+    pub fn resource(&self, key: &[u8]) -> Option<String> {
+        self.layout.resource_name(key)
+    }
+
+    pub(super) fn namespace_key(&self, name: &str) -> Bytes {
+        self.layout.key("namespaces", name)
+    }
+
+    /// The prefixes, the exact keys, and the keys of the Namespace objects.
+    pub(super) fn subjects(&self) -> Vec<KeyRange> {
+        let namespaces = self.namespaces.iter().map(|name| key_range(&self.namespace_key(name)));
+        namespaces.chain(self.explicit.iter().cloned()).collect()
+    }
+
+    /// Sorted, disjoint ranges with the selected keys of both views. Namespaces take one read for each resource.
+    pub(super) async fn ranges(&self, views: [&View<'_>; 2]) -> Result<Vec<KeyRange>> {
+        let mut ranges = self.subjects();
+        for view in views.into_iter().filter(|_| !self.namespaces.is_empty()) {
+            let mut rest = prefix_range(self.layout.root.as_bytes());
+            while let Some(pair) = view.first(&rest).await? {
+                let Some(resource) = self.layout.resource(&pair.key) else {
+                    rest.start = successor(&pair.key);
+                    continue;
+                };
+                let below = |path: &str| prefix_range(&self.layout.key(resource, path));
+                ranges.extend(self.namespaces.iter().map(|name| below(&format!("{name}/"))));
+                rest.start = below("").end.expect("the prefix ends with a slash");
+            }
+        }
+        ranges.sort_by(|a, b| a.start.cmp(&b.start));
+        ranges.dedup_by(|next, kept| {
+            let overlaps = kept.contains(&next.start);
+            if overlaps {
+                kept.end = kept.end.take().zip(next.end.take()).map(|(a, b)| a.max(b));
+            }
+            overlaps
+        });
+        Ok(ranges)
+    }
+}

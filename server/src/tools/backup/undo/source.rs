@@ -1,0 +1,227 @@
+//! Where the past is read from, and which revision a point is.
+
+use std::rc::Rc;
+
+use bytes::Bytes;
+use engine::KeyRange;
+
+use super::history;
+use super::selection::Selection;
+use super::view::{USE_BACKUPS, View};
+use crate::client::{Client, Retrying};
+use crate::protocol::pb::mvccpb::KeyValue;
+use crate::tools::backup::{At, BackupError, Catalogue, Result};
+use crate::tools::diff::{Change, Counts, compare};
+use crate::tools::kube::{Layout, Object, is_opaque};
+use crate::tools::scan::{Snapshot as _, is_one_key, key_range};
+
+/// A point in the past.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Point {
+    /// A revision, a time, or the newest data.
+    At(At),
+    /// Just before the last deletion of this key, or else of each part of the selection, whichever came first. For a Kubernetes object,
+    /// that is before it began to terminate.
+    BeforeDelete(Option<Bytes>),
+}
+
+/// The history of a running cluster, or backups.
+#[derive(Debug)]
+pub struct Source<'a>(Kind<'a>);
+
+#[derive(Debug)]
+enum Kind<'a> {
+    Cluster(Retrying),
+    Backups(&'a Catalogue),
+}
+
+impl<'a> Source<'a> {
+    /// The revisions that the cluster has not compacted.
+    #[must_use]
+    pub fn cluster(client: &Client) -> Source<'a> {
+        Source(Kind::Cluster(Retrying::new(client)))
+    }
+
+    /// The revisions in any of these backups.
+    #[must_use]
+    pub fn backups(catalogue: &'a Catalogue) -> Source<'a> {
+        Source(Kind::Backups(catalogue))
+    }
+
+    /// Reports the selected keys that differ between two points, in key order. Also returns warnings about the points.
+    ///
+    /// # Errors
+    /// [`BackupError::NotThere`] if the source lacks a point; others if it cannot be read.
+    pub async fn diff(
+        &self,
+        selection: &Selection,
+        (from, to): (&Point, &Point),
+        each: &mut dyn FnMut(&Change),
+    ) -> Result<(Counts, Vec<String>)> {
+        let mut warnings = Vec::new();
+        let after = self.open(selection, to, None, &mut warnings).await?.keys_only();
+        let before = if let Point::At(At::Revision(revision)) = from
+            && matches!(self.0, Kind::Backups(backups) if backups.chosen_ms.is_none())
+            && let Some(view) = after.rewound(*revision)
+        {
+            view
+        } else {
+            self.open(selection, from, None, &mut warnings).await?.keys_only()
+        };
+        let ranges = selection.ranges([&before, &after]).await?;
+        Ok((compare(&before, &after, &ranges, each).await?, warnings))
+    }
+
+    /// The keys at a point. `now` is the cluster that they will be restored into.
+    pub(super) async fn open(
+        &self,
+        selection: &Selection,
+        point: &Point,
+        now: Option<&View<'_>>,
+        warnings: &mut Vec<String>,
+    ) -> Result<View<'_>> {
+        let subjects = match point {
+            Point::BeforeDelete(Some(key)) => vec![key_range(key)],
+            _ => selection.subjects(),
+        };
+        let first =
+            subjects.first().ok_or_else(|| BackupError::NotThere("no keys are selected".to_owned()))?;
+        if let Point::At(at) = point {
+            return self.open_at(*at, first).await;
+        }
+        let mut earliest: Option<View<'_>> = None;
+        for subject in &subjects {
+            let search = Search { subject, layout: &selection.layout };
+            let view = match &self.0 {
+                Kind::Cluster(cluster) => search.in_cluster(cluster).await?,
+                Kind::Backups(catalogue) => search.in_backups(catalogue, now, warnings).await?,
+            };
+            if !is_one_key(subject) {
+                warnings.push(format!(
+                    "using the last deletion under \"{}\"; if keys were deleted one by one, name the first with --before-delete=KEY",
+                    subject.start.escape_ascii()
+                ));
+            }
+            earliest = earliest.into_iter().chain([view]).min_by_key(View::revision);
+        }
+        Ok(earliest.expect("there is a subject"))
+    }
+
+    async fn open_at(&self, at: At, readable: &KeyRange) -> Result<View<'_>> {
+        let cluster = match &self.0 {
+            Kind::Cluster(cluster) => cluster,
+            Kind::Backups(catalogue) => {
+                let (_, archive, revision) = catalogue.find_moment(at, &std::env::temp_dir())?;
+                return Ok(View::Backup(Rc::new(archive), revision));
+            }
+        };
+        let revision = match at {
+            At::Newest => history::newest(cluster, readable).await?,
+            At::Time(time_ms) => history::revision_at(cluster, time_ms).await?,
+            At::Revision(revision @ 1..) => revision,
+            At::Revision(_) => {
+                return Err(BackupError::NotThere("a revision must be greater than 0".to_owned()));
+            }
+        };
+        Ok(View::live(cluster, revision))
+    }
+}
+
+/// The search for the last revision before a key or a prefix was deleted.
+struct Search<'a> {
+    subject: &'a KeyRange,
+    layout: &'a Layout,
+}
+
+impl Search<'_> {
+    async fn in_cluster<'a>(&self, cluster: &'a Retrying) -> Result<View<'a>> {
+        let current = View::live(cluster, 0).first(self.subject).await?;
+        let terminating = current.filter(|pair| is_one_key(self.subject) && is_terminating(pair));
+        let deletion = match terminating {
+            Some(pair) => Some((pair.mod_revision, pair.key)),
+            None => history::last_deletion(cluster, self.subject).await?,
+        };
+        let (mut revision, key) = deletion.ok_or_else(|| {
+            self.not_found(&format!("the cluster's history. If it has been compacted, {USE_BACKUPS}"))
+        })?;
+        loop {
+            // Revision 1 is the empty store, so this is never 0.
+            let view = View::live(cluster, revision - 1);
+            match view.first(&key_range(&key)).await? {
+                Some(pair) if !self.is_intact(&pair)? => revision = pair.mod_revision,
+                _ => return Ok(view),
+            }
+        }
+    }
+
+    /// Goes back from the newest backup, with one lookup for each revision since the deletion.
+    async fn in_backups(
+        &self,
+        catalogue: &Catalogue,
+        now: Option<&View<'_>>,
+        warnings: &mut Vec<String>,
+    ) -> Result<View<'static>> {
+        catalogue.newest()?;
+        let name = self.subject.start.escape_ascii();
+        let current = if let Some(now) = now { now.first(self.subject).await? } else { None };
+        let mut revision = match current {
+            Some(_) if !is_one_key(self.subject) => {
+                return Err(BackupError::NotThere(format!(
+                    "\"{name}\" still has keys; to search backups, name a deleted one with --before-delete=KEY"
+                )));
+            }
+            Some(pair) if !is_terminating(&pair) => pair.create_revision - 1,
+            _ => i64::MAX,
+        };
+        for (backup, standing) in catalogue.standings().into_iter().rev() {
+            if standing.is_abandoned || standing.is_stale || backup.oldest > revision {
+                continue;
+            }
+            let archive = Rc::new(catalogue.fetch_archive(backup, &std::env::temp_dir())?);
+            let precedes_gap = backup.revision < revision;
+            revision = revision.min(backup.revision);
+            while revision >= archive.oldest() {
+                let view = View::Backup(Rc::clone(&archive), revision);
+                match view.first(self.subject).await? {
+                    None => revision -= 1,
+                    Some(pair) if !self.is_intact(&pair)? => revision = pair.mod_revision - 1,
+                    Some(_) => {
+                        if precedes_gap && revision == backup.revision {
+                            warnings.push(format!(
+                                "using the backup of {}, the last that has \"{name}\"; changes between it and the deletion are missing",
+                                backup.time()
+                            ));
+                        }
+                        return Ok(view);
+                    }
+                }
+            }
+        }
+        Err(self.not_found("the backups. See `keelson backup --list`"))
+    }
+
+    /// Whether the deletion had not begun at this version.
+    fn is_intact(&self, pair: &KeyValue) -> Result<bool> {
+        if is_opaque(&pair.value) && self.layout.is_namespace(&pair.key) {
+            return Err(BackupError::NotThere(format!(
+                "{} is encrypted at rest, so the start of its termination is unknown; choose a point with --at (`keelson history` lists \
+                 its changes), and stop kube-controller-manager before a restore",
+                pair.key.escape_ascii()
+            )));
+        }
+        Ok(!is_terminating(pair))
+    }
+
+    fn not_found(&self, place: &str) -> BackupError {
+        let flag = if self.layout.is_namespace(&self.subject.start) { " and --etcd-prefix" } else { "" };
+        BackupError::NotThere(format!(
+            "found no deletion of \"{}\" in {place}. Otherwise check the name{flag}, or choose a point with --at",
+            self.subject.start.escape_ascii()
+        ))
+    }
+}
+
+pub(super) fn is_terminating(pair: &KeyValue) -> bool {
+    Object::parse(&pair.value).is_some_and(|object| object.is_terminating())
+}

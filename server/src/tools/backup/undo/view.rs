@@ -1,0 +1,73 @@
+//! The keys at one revision of a running cluster or of a backup.
+
+use std::rc::Rc;
+
+use engine::KeyRange;
+use raft::Archive;
+
+use crate::client::{ClientError, Retrying};
+use crate::protocol::pb::mvccpb::KeyValue;
+use crate::tools::backup::{BackupError, Result};
+use crate::tools::scan::{Live, Snapshot};
+
+pub(super) const USE_BACKUPS: &str = "use a backup, with --from DIR";
+
+#[derive(Debug)]
+pub(super) enum View<'a> {
+    Live(Live<'a>),
+    Backup(Rc<Archive>, i64),
+}
+
+impl<'a> View<'a> {
+    /// Revision 0 is the newest at each read.
+    pub(super) fn live(cluster: &'a Retrying, revision: i64) -> View<'a> {
+        View::Live(Live { cluster, revision, keys_only: false })
+    }
+
+    pub(super) fn revision(&self) -> i64 {
+        let (View::Live(Live { revision, .. }) | View::Backup(_, revision)) = self;
+        *revision
+    }
+
+    /// Another revision of the same backup, if it has that.
+    pub(super) fn rewound(&self, revision: i64) -> Option<View<'a>> {
+        let View::Backup(archive, _) = self else { return None };
+        (archive.oldest()..=archive.revision())
+            .contains(&revision)
+            .then(|| View::Backup(Rc::clone(archive), revision))
+    }
+
+    /// Leaves out values where they would cross the network.
+    pub(super) fn keys_only(self) -> View<'a> {
+        match self {
+            View::Live(live) => View::Live(Live { keys_only: true, ..live }),
+            backup => backup,
+        }
+    }
+}
+
+impl Snapshot for View<'_> {
+    type Error = BackupError;
+
+    async fn page(&self, range: &KeyRange, limit: usize) -> Result<Vec<KeyValue>> {
+        match self {
+            View::Live(live) => live.page(range, limit).await.map_err(|error| explain(error, live.revision)),
+            View::Backup(archive, revision) => match archive.keys(range, *revision, limit) {
+                Ok(found) => Ok(found.into_iter().map(crate::api::pair).collect()),
+                Err(error) => Err(BackupError::NotThere(error.to_string())),
+            },
+        }
+    }
+
+    fn has_values(&self) -> bool {
+        !matches!(self, View::Live(live) if live.keys_only)
+    }
+}
+
+fn explain(error: ClientError, revision: i64) -> BackupError {
+    if error.has_message("revision has been compacted") {
+        BackupError::NotThere(format!("revision {revision} has been compacted in the cluster; {USE_BACKUPS}"))
+    } else {
+        error.into()
+    }
+}

@@ -1,0 +1,56 @@
+//! The keys of Kubernetes objects: `PREFIX/RESOURCE/[NAMESPACE/]NAME`.
+//!
+//! `RESOURCE` is one segment, except for `services/specs`, `services/endpoints` and the `GROUP/PLURAL` of custom resources. A group always
+//! has a dot, and a built-in resource never does. Names have no slash, so `RESOURCE/NAMESPACE/` matches no cluster-scoped object.
+
+use bytes::Bytes;
+
+#[derive(Debug, Clone)]
+pub(crate) struct Layout {
+    /// Begins and ends with a slash.
+    pub(crate) root: String,
+}
+
+impl Default for Layout {
+    fn default() -> Layout {
+        Layout::new("/registry")
+    }
+}
+
+impl Layout {
+    /// Normalizes the slashes of `--etcd-prefix`, as kube-apiserver does.
+    pub(crate) fn new(etcd_prefix: &str) -> Layout {
+        let segments = etcd_prefix.split('/').filter(|segment| !segment.is_empty());
+        Layout { root: segments.fold("/".to_owned(), |root, segment| root + segment + "/") }
+    }
+
+    pub(crate) fn key(&self, resource: &str, rest: &str) -> Bytes {
+        format!("{}{resource}/{rest}", self.root).into()
+    }
+
+    /// `None` for a key that is no object's.
+    pub(crate) fn resource<'a>(&self, key: &'a [u8]) -> Option<&'a str> {
+        let path = std::str::from_utf8(key).ok()?.strip_prefix(&self.root)?;
+        let (first, rest) = path.split_once('/')?;
+        if first != "services" && !first.contains('.') {
+            return Some(first);
+        }
+        Some(&path[..first.len() + 1 + rest.find('/')?])
+    }
+
+    pub(crate) fn is_namespace(&self, key: &[u8]) -> bool {
+        self.resource(key) == Some("namespaces")
+    }
+
+    /// The resource as kubectl names it.
+    pub(crate) fn resource_name(&self, key: &[u8]) -> Option<String> {
+        Some(match self.resource(key)? {
+            "services/specs" => "services".to_owned(),
+            "services/endpoints" => "endpoints".to_owned(),
+            "controllers" => "replicationcontrollers".to_owned(),
+            "ingress" => "ingresses".to_owned(),
+            "minions" => "nodes".to_owned(),
+            other => other.rsplit('/').collect::<Vec<_>>().join("."),
+        })
+    }
+}
