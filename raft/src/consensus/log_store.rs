@@ -15,6 +15,7 @@ use std::collections::VecDeque;
 use std::fmt::Debug;
 use std::io;
 use std::ops::{Bound, RangeBounds};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -195,21 +196,26 @@ pub(super) struct LogStore {
     reads: mpsc::UnboundedSender<LogRead>,
     /// Set once the groups have started.
     running: Arc<OnceLock<Arc<Lifecycle>>>,
+    /// Raft index of the last entry that is queued for applying.
+    committed: Arc<AtomicU64>,
+    /// Consecutive entries that follow this reader's last result. All are committed, so none can be replaced.
+    ahead: VecDeque<Entry>,
 }
 
 impl LogStore {
     /// That of the home group.
     pub(super) fn new(log: Arc<Log>, committer: Arc<Committer>) -> (Self, LogReads) {
         let (reads, asked) = mpsc::unbounded_channel();
-        (
-            LogStore { log, group: HOME, progress: None, committer, reads, running: Arc::default() },
-            LogReads(asked),
-        )
+        let (running, committed, ahead) = Default::default();
+        let store =
+            LogStore { log, group: HOME, progress: None, committer, reads, running, committed, ahead };
+        (store, LogReads(asked))
     }
 
     /// That of another group.
     pub(super) fn of(&self, group: GroupId, progress: Arc<GroupProgress>, all: Arc<OtherGroups>) -> Self {
-        LogStore { group, progress: Some((progress, all)), ..self.clone() }
+        let (committed, ahead) = Default::default();
+        LogStore { group, progress: Some((progress, all)), committed, ahead, ..self.clone() }
     }
 
     fn note_change(&self) {
@@ -235,6 +241,18 @@ impl LogStore {
         let (from, to) = (from.saturating_add(1), to.saturating_add(1));
         let stored = self.view().entries(from, to).await?;
         stored.into_iter().map(entry_of).collect()
+    }
+
+    /// As [`LogStore::entries`], but reads ahead. openraft queues one apply per advance of the commit index, and each would cost a
+    /// lagging member a disk read.
+    async fn next_entries(&mut self, from: u64, to: u64) -> io::Result<Vec<EntryOf<TypeConfig>>> {
+        let (from, to) = (from.saturating_add(1), to.saturating_add(1));
+        if self.ahead.front().is_none_or(|entry| entry.index != from) {
+            let end = to.max(self.committed.load(Ordering::Acquire) + 1);
+            self.ahead = self.view().entries(from, end).await?.into();
+        }
+        let count = self.ahead.partition_point(|entry| entry.index < to);
+        self.ahead.drain(..count).map(entry_of).collect()
     }
 
     /// For reading alone, as long as raft runs.
@@ -347,15 +365,11 @@ impl RaftLogReader<TypeConfig> for LogStore {
         range: R,
     ) -> impl Stream<Item = io::Result<EntryOf<TypeConfig>>> + Send {
         let (from, to) = bounds(&range);
-        let store = self.clone();
-        let pieces = stream::try_unfold(from, move |from| {
-            let store = store.clone();
-            async move {
-                let piece = if from < to { store.entries(from, to).await? } else { Vec::new() };
-                let next = from + piece.len() as u64;
-                let piece = stream::iter(piece.into_iter().map(io::Result::Ok));
-                io::Result::Ok((next > from).then_some((piece, next)))
-            }
+        let pieces = stream::try_unfold((self, from), move |(store, from)| async move {
+            let piece = if from < to { store.next_entries(from, to).await? } else { Vec::new() };
+            let next = from + piece.len() as u64;
+            let piece = stream::iter(piece.into_iter().map(io::Result::Ok));
+            io::Result::Ok((next > from).then_some((piece, (store, next))))
         });
         pieces.try_flatten()
     }
@@ -419,6 +433,12 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         let record = Record { group: self.group, kind: Kind::Truncate, term: 0, index, body };
         self.log.append([record]).map_err(into_io)?;
         self.note_change();
+        Ok(())
+    }
+
+    /// Not persisted: it only bounds the read-ahead.
+    async fn save_committed(&mut self, committed: Option<LogIdOf<TypeConfig>>) -> io::Result<()> {
+        self.committed.store(committed.map_or(0, |last| position(&last).1), Ordering::Release);
         Ok(())
     }
 
