@@ -80,7 +80,8 @@ async fn a_leader_that_is_no_longer_alone_asks_the_others() {
     assert_eq!(read().await, Err(Error::Timeout), "somebody else could lead");
     tokio::time::sleep(Duration::from_secs(60)).await;
     let left = time_left(&store, lease);
-    assert!((8_000..=10_000).contains(&left), "lease time stands still without a quorum: {left} ms are left");
+    // The outage starts one second, the slowest commit and an election timeout after the last batch.
+    assert!((7_990..=8_000).contains(&left), "lease time stands still without a quorum: {left} ms are left");
 }
 
 #[tokio::test(start_paused = true)]

@@ -40,7 +40,8 @@ fn now() -> String {
 async fn corruption_fails_a_backup_exactly_if_a_restore_needs_the_data() {
     let place = Place::new();
     std::fs::create_dir(place.path("tmp")).unwrap();
-    let (_member, address) = start(&place, &[]);
+    // The member would repair entries that are still in its memory.
+    let (_member, address) = start(&place, &["--log-tail-bytes=1024"]);
     let client = connect(address).await;
     for marker in ["COMPACTED", "RETAINED"] {
         put(&client, "/secrets/k", marker.to_owned() + &"v".repeat(marker.len() * 20)).await;

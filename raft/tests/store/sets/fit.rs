@@ -53,6 +53,9 @@ async fn no_move_starts_that_would_overfill_one_member() {
 async fn a_move_that_no_longer_fits_is_cancelled_with_a_reason() {
     let mut cluster = with_small_member().await;
     let store = cluster.store(1);
+    // The planner would move the keys back off the full set.
+    let manual = serde_json::from_str(r#"{"paused": true}"#).expect("a policy");
+    store.set_range_policy(&manual).await.expect("it is valid");
     store.pace_moves(Some(true), None).await.expect("paused");
     store.range_change(to("z", 1)).await.expect("the range is empty");
     fill(&cluster).await;
