@@ -7,6 +7,11 @@ mod body;
 #[macro_use]
 mod target;
 
+#[path = "../../server/src/config"]
+mod config {
+    pub mod ids;
+}
+
 mod tools {
     pub(crate) use crate::backup;
 }
