@@ -8,7 +8,7 @@ use engine::log::GroupId;
 
 use crate::types::sets::SetId;
 
-/// See the module's text.
+/// The data that a salvage recovered, and its losses.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 #[non_exhaustive]
 pub struct Salvaged {
