@@ -15,6 +15,7 @@ use crate::disk::{Disk, File};
 use crate::error::{Error, Result};
 use parking_lot::Mutex;
 use std::collections::VecDeque;
+use std::io;
 use std::sync::Arc;
 
 /// Files that are kept written ahead, and named for the next segments.
@@ -40,6 +41,19 @@ impl PoolFile {
     /// What a power cut leaves of it at least.
     pub(super) fn known(&self) -> KnownFile {
         KnownFile { slot: self.slot, len: self.synced_len }
+    }
+
+    /// Whether another process has deleted, replaced or truncated it. Writes to it would succeed, but a start would not find them.
+    fn is_lost(&self, disk: &dyn Disk) -> bool {
+        // Other errors, such as a shortage of descriptors, show nothing about the file.
+        let is_missing = |error: io::Error| error.kind() == io::ErrorKind::NotFound;
+        let is_lost = disk.open(&self.name).is_err_and(is_missing)
+            || self.file.links().map_or_else(is_missing, |links| links == 0)
+            || self.file.len().is_ok_and(|len| len < self.synced_len);
+        if is_lost {
+            ::log::warn!("spare log file {} was deleted, replaced or truncated; using another", self.name);
+        }
+        is_lost
     }
 }
 
@@ -141,12 +155,32 @@ impl Pool {
         self.state.lock().live_segments = (bytes / self.segment_bytes.max(1)) as usize;
     }
 
+    /// Returns the file, or condemns it if it is lost.
+    pub(super) fn unless_lost(&self, disk: &dyn Disk, file: PoolFile) -> Option<PoolFile> {
+        if file.is_lost(disk) {
+            self.condemn(file);
+            return None;
+        }
+        Some(file)
+    }
+
+    /// Condemns all planned files if one of them is lost, so that the next segment needs a new record, which does not name that one.
+    pub(super) fn check_planned(&self, disk: &dyn Disk) {
+        let planned = self.state.lock().planned.clone();
+        if planned.iter().any(|file| file.is_lost(disk)) {
+            self.condemn_planned();
+        }
+    }
+
     /// The longest free file of at most `len_max` bytes.
-    pub(super) fn take_longest(&self, len_max: u64) -> Option<PoolFile> {
-        let mut state = self.state.lock();
-        let fitting = state.free.iter().enumerate().filter(|(_, file)| file.len <= len_max);
-        let (at, _) = fitting.max_by_key(|(_, file)| file.len)?;
-        Some(state.free.swap_remove(at))
+    pub(super) fn take_longest(&self, disk: &dyn Disk, len_max: u64) -> Option<PoolFile> {
+        let longest = || {
+            let mut state = self.state.lock();
+            let fitting = state.free.iter().enumerate().filter(|(_, file)| file.len <= len_max);
+            let (at, _) = fitting.max_by_key(|(_, file)| file.len)?;
+            Some(state.free.swap_remove(at))
+        };
+        std::iter::from_fn(longest).find_map(|file| self.unless_lost(disk, file))
     }
 
     /// A free file of which some was never written, if fewer than [`READY`] files are ready.
@@ -168,7 +202,7 @@ impl Pool {
     }
 
     /// Takes out files, written in full, that are to be named for the next segments.
-    pub(super) fn ready_to_plan(&self) -> Vec<PoolFile> {
+    pub(super) fn ready_to_plan(&self, disk: &dyn Disk) -> Vec<PoolFile> {
         let mut state = self.state.lock();
         let missing = READY.saturating_sub(state.planned.len());
         let mut files = Vec::new();
@@ -178,7 +212,8 @@ impl Pool {
         {
             files.push(state.free.swap_remove(at));
         }
-        files
+        drop(state);
+        files.into_iter().filter_map(|file| self.unless_lost(disk, file)).collect()
     }
 
     /// A durable record names the file: it may become a segment.

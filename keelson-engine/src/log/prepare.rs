@@ -12,7 +12,7 @@ use super::state::PendingFooter;
 use super::trim::FILES_PER_STEP;
 use crate::error::{Error, Result};
 use std::collections::VecDeque;
-use std::io::IoSlice;
+use std::io::{ErrorKind, IoSlice};
 use std::sync::{Arc, Weak};
 
 /// Zeros written at once, bytes.
@@ -128,7 +128,10 @@ impl Log {
 
     fn remove_condemned(&self) -> Result<bool> {
         let Some(file) = self.take_condemned()? else { return Ok(false) };
-        let removed = self.disk.remove(&file.name).map_err(|error| Error::io(&file.name, &error));
+        let removed = match self.disk.remove(&file.name) {
+            Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
+            removed => removed.map_err(|error| Error::io(&file.name, &error)),
+        };
         if removed.as_ref().is_err_and(Error::is_descriptor_shortage) {
             self.pool.condemn(file);
         }
@@ -209,15 +212,18 @@ impl Log {
     }
 
     fn write_ahead(&self, preparation: &mut Preparation, budget: u64) -> Result<bool> {
+        preparation.filling =
+            preparation.filling.take().and_then(|file| self.pool.unless_lost(&*self.disk, file));
         if preparation.filling.is_none() {
             if self.is_small() || !self.has_room_ahead(self.free_bytes()?) {
                 return Ok(false);
             }
-            preparation.filling = match self.pool.take_unready() {
-                Some(file) => Some(file),
-                None if self.pool.ready() < READY => Some(self.pool.create(self.disk.as_ref())?),
-                None => return Ok(false),
-            };
+            preparation.filling =
+                match self.pool.take_unready().and_then(|file| self.pool.unless_lost(&*self.disk, file)) {
+                    Some(file) => Some(file),
+                    None if self.pool.ready() < READY => Some(self.pool.create(self.disk.as_ref())?),
+                    None => return Ok(false),
+                };
         }
         let Some(file) = &mut preparation.filling else { return Ok(false) };
         let name = file.name.clone();

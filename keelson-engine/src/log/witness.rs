@@ -455,7 +455,7 @@ impl Log {
             return Ok(());
         }
         self.write_summary(&mut witness)?;
-        let ready = self.pool.ready_to_plan();
+        let ready = self.pool.ready_to_plan(&*self.disk);
         if ready.is_empty() {
             let facts = self.facts();
             let known = &witness.written;
@@ -476,6 +476,7 @@ impl Log {
 
     /// A file for a segment that is to be begun, named in a durable record.
     pub(super) fn file_for_segment(&self) -> Result<PoolFile> {
+        self.pool.check_planned(&*self.disk);
         let is_short = self.prefers_short_file();
         if !is_short && let Some(file) = self.pool.take_planned() {
             return Ok(file);
@@ -485,7 +486,7 @@ impl Log {
         if !is_short && let Some(file) = self.pool.take_planned() {
             return Ok(file);
         }
-        let mut file = match self.pool.take_longest(if is_short { GROWTH } else { u64::MAX }) {
+        let mut file = match self.pool.take_longest(&*self.disk, if is_short { GROWTH } else { u64::MAX }) {
             Some(file) => file,
             None => self.pool.create(self.disk.as_ref())?,
         };

@@ -49,6 +49,55 @@ fn files_of_released_segments_are_used_again_once_no_pin_holds_them() {
 }
 
 #[test]
+fn a_spare_file_that_was_deleted_replaced_or_truncated_never_becomes_a_segment() {
+    let prepare = |log: &Log| while log.prepare_step(4 << 10).unwrap() {};
+    for spare in ["free", "planned", "being filled"] {
+        for (fault, prepares) in
+            ["deleted", "replaced", "truncated"].into_iter().flat_map(|it| [(it, false), (it, true)])
+        {
+            let why = format!("{spare}, {fault}, with background work: {prepares}");
+            let directory = tempfile::tempdir().unwrap();
+            let disk = Arc::new(DirDisk::open(directory.path()).unwrap());
+            Log::create(&*disk).unwrap();
+            let log = Log::open(disk.clone(), options(1), None).unwrap();
+            append_and_commit(&log, 1, 15, 1000);
+            let path = directory.path().join(if spare == "free" { "00000001.seg" } else { "00000003.seg" });
+            match spare {
+                "free" => assert_eq!(release_all(&log), [1]),
+                "planned" => prepare(&log),
+                _ => {
+                    while !path.exists() {
+                        assert!(log.prepare_step(4 << 10).unwrap());
+                    }
+                }
+            }
+            let (checkpoint, bytes) = (log.checkpoint(), std::fs::read(&path).unwrap());
+            match fault {
+                "deleted" => std::fs::remove_file(&path),
+                "replaced" => std::fs::remove_file(&path).and_then(|()| std::fs::write(&path, bytes)),
+                _ => std::fs::write(&path, b""),
+            }
+            .unwrap();
+            for index in 16..46 {
+                if prepares {
+                    prepare(&log);
+                }
+                append_and_commit(&log, index, 1, 1000);
+            }
+            drop(log);
+            let log = Log::open(disk, options(2), Some(&checkpoint)).expect(&why);
+            for index in 16..46 {
+                assert_eq!(
+                    log.entries(0, index, index + 1, 0).expect(&why)[0].body,
+                    vec![index as u8; 1000],
+                    "{why}"
+                );
+            }
+        }
+    }
+}
+
+#[test]
 fn a_nearly_full_disk_is_not_filled_with_zeros() {
     let disk = MemoryDisk::new();
     let log = open(&disk, 1, None).unwrap();
