@@ -28,7 +28,7 @@ use super::history::{Piece, PieceCache};
 use super::interest::Interest;
 use super::merged::Cohorts;
 use super::messages::WatchAnswer;
-use super::queue::StreamState;
+use super::queue::{Stamp, StreamState};
 use super::sources::Sources;
 use crate::replica::{Batch, HubPort, Recent};
 use crate::state::HistoryPoint;
@@ -198,7 +198,7 @@ impl Hub {
         let gone = self.sources.tail.after();
         let mut inner = self.lock();
         if gone >= inner.look_after {
-            inner.let_go(&self.sources, gone);
+            inner.let_go(&self.sources, Stamp::at(gone));
         }
         inner.check_moves(&self.sources);
         inner.give_progress(&self.sources);
@@ -351,7 +351,7 @@ impl Inner {
             *deliveries += 1;
             let state = self.streams.get_mut(&stream).expect("a live watcher has a stream");
             Counters::add(&sources.counters.events, picks.len() as u64);
-            if !state.queue(id, batch, picks) {
+            if !state.queue(id, batch, picks, Stamp::at(batch.last)) {
                 // Its reader is slow: from here on it keeps a cursor only.
                 let watcher = state.watchers.get_mut(&id).expect("a live watcher");
                 watcher.next = watcher.next.max(batch.after.max(self.position) + 1);
@@ -365,11 +365,14 @@ impl Inner {
         events
     }
 
-    /// Lets streams that nobody reads give back what the tail has let go of.
-    pub(super) fn let_go(&mut self, sources: &Sources, gone: i64) {
+    /// Has the streams of slow clients release their shared batches, if one has waited since `gone`.
+    pub(super) fn let_go(&mut self, sources: &Sources, gone: Stamp) {
         let (budget, mut merged) = (&sources.config.answers, Vec::new());
-        for (stream, state) in &mut self.streams {
-            for watch_id in state.let_go(gone, budget.piece_bytes(), budget) {
+        for (stream, state) in self.streams.iter_mut().filter(|(_, state)| state.has_old(gone)) {
+            if let Some(stream) = &mut state.merged {
+                self.cohorts.reset_window(stream);
+            }
+            for watch_id in state.let_go(budget.piece_bytes(), budget) {
                 if state.merged.is_some() {
                     merged.push((*stream, watch_id));
                 } else {

@@ -27,6 +27,33 @@ use crate::types::{Budget, Held};
 /// Changes queued for a stream at most, bytes; a watcher that would exceed it lags instead.
 const QUEUE_BYTES_MAX: usize = 4 * 1024 * 1024;
 
+/// The same for a merged stream, which gets its changes a round at a time.
+pub(super) const MERGED_QUEUE_BYTES_MAX: usize = 16 * 1024 * 1024;
+
+/// When a shared batch was queued, by the two measures that bound shared memory.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Stamp {
+    pub(super) revision: i64,
+    /// Of all rounds of the shard's cohorts.
+    pub(super) offered_bytes: u64,
+}
+
+impl Stamp {
+    /// For the tail, whose batches age by revision alone.
+    pub(super) fn at(revision: i64) -> Stamp {
+        Stamp { revision, offered_bytes: 0 }
+    }
+}
+
+/// The owner of a queued batch.
+enum Memory {
+    Shared(Stamp),
+    /// It is a copy for this stream alone.
+    Own {
+        _held: Held,
+    },
+}
+
 /// How a watcher wants to be told of changes.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Manner {
@@ -87,7 +114,7 @@ pub(super) struct Changes {
     pub(super) told: usize,
     /// Bytes of those still to be told; counted if the batch is a copy for this stream alone.
     pub(super) bytes: usize,
-    held: Option<Held>,
+    memory: Memory,
 }
 
 impl Changes {
@@ -123,7 +150,7 @@ impl Changes {
             batch: Arc::new(Batch { last, ..Batch::of_copies(&begun) }),
             told: 0,
             bytes: size,
-            held: Some(budget.hold(size)),
+            memory: Memory::Own { _held: budget.hold(size) },
         });
         (copy, later)
     }
@@ -180,7 +207,7 @@ impl StreamState {
 
     /// Whether `bytes` more of the history may be queued: not while about as much waits already.
     pub(super) fn has_room(&self, bytes: usize) -> bool {
-        self.queued_bytes < bytes / 2
+        self.queued_bytes < bytes.max(self.merged.as_ref().map_or(0, |merged| merged.window_bytes)) / 2
     }
 
     pub(super) fn answer(&mut self, answer: WatchAnswer) {
@@ -192,12 +219,13 @@ impl StreamState {
     }
 
     /// Queues changes for a live watcher; `false` if there is no room.
-    pub(super) fn queue(&mut self, watch_id: i64, batch: &Arc<Batch>, picks: Vec<u32>) -> bool {
+    pub(super) fn queue(&mut self, watch_id: i64, batch: &Arc<Batch>, picks: Vec<u32>, now: Stamp) -> bool {
         let bytes: usize = picks.iter().map(|pick| batch.changes[*pick as usize].size()).sum();
-        if self.queued_bytes > 0 && self.queued_bytes + bytes > QUEUE_BYTES_MAX {
+        let bytes_max = if self.merged.is_some() { MERGED_QUEUE_BYTES_MAX } else { QUEUE_BYTES_MAX };
+        if self.queued_bytes > 0 && self.queued_bytes + bytes > bytes_max {
             return false;
         }
-        self.push_changes(watch_id, Arc::clone(batch), picks, bytes, None);
+        self.push_changes(watch_id, Arc::clone(batch), picks, bytes, Memory::Shared(now));
         true
     }
 
@@ -205,7 +233,7 @@ impl StreamState {
     pub(super) fn queue_copies(&mut self, watch_id: i64, batch: Batch, budget: &Arc<Budget>) {
         let bytes = batch.changes.iter().map(KeyChange::size).sum();
         let picks = (0..batch.changes.len() as u32).collect();
-        self.push_changes(watch_id, Arc::new(batch), picks, bytes, Some(budget.hold(bytes)));
+        self.push_changes(watch_id, Arc::new(batch), picks, bytes, Memory::Own { _held: budget.hold(bytes) });
     }
 
     /// Queues a large change for a watcher that may want it, whatever else is queued: it takes no memory.
@@ -241,7 +269,7 @@ impl StreamState {
         batch: Arc<Batch>,
         picks: Vec<u32>,
         bytes: usize,
-        held: Option<Held>,
+        memory: Memory,
     ) {
         let watcher = self.watchers.get_mut(&watch_id).expect("it wants these changes");
         if let Some(told) = &mut watcher.told {
@@ -249,20 +277,22 @@ impl StreamState {
         }
         let manner = watcher.manner;
         self.highest = self.highest.max(batch.last);
-        let changes = Changes { watch_id, manner, batch, picks, told: 0, bytes, held };
+        let changes = Changes { watch_id, manner, batch, picks, told: 0, bytes, memory };
         self.queued_bytes += bytes;
         self.queue.push_back(Queued::Changes(changes));
         self.changed.notify_one();
     }
 
-    /// Lets go of what the tail no longer has either: nobody else needs that memory, and this reader is slow. The next
-    /// `bytes` or so stay, as copies; the rest is read from the log when its turn comes. Gives the watchers that lag from
-    /// now on.
-    pub(super) fn let_go(&mut self, gone: i64, bytes: usize, budget: &Arc<Budget>) -> Vec<i64> {
-        let is_old = |changes: &Changes| changes.held.is_none() && changes.batch.last <= gone;
-        if !self.queue.iter().any(|queued| matches!(queued, Queued::Changes(changes) if is_old(changes))) {
-            return Vec::new();
-        }
+    /// Whether it shares a batch that has waited since `gone`, by either measure. Its client is then slow.
+    pub(super) fn has_old(&self, gone: Stamp) -> bool {
+        self.changes().any(|changes| {
+            matches!(changes.memory, Memory::Shared(at) if at.revision <= gone.revision || at.offered_bytes < gone.offered_bytes)
+        })
+    }
+
+    /// Releases all shared batches. The next `bytes` or so stay, as copies; the rest is read again in its turn. Returns the watchers
+    /// that lag from now on.
+    pub(super) fn let_go(&mut self, bytes: usize, budget: &Arc<Budget>) -> Vec<i64> {
         // Watchers that have ended are told all that came before.
         let ended: BTreeSet<i64> = self.queue.iter().filter_map(Queued::end).collect();
         // The first revision that a watcher is not told from the queue.
@@ -285,7 +315,7 @@ impl StreamState {
                 {
                     continue;
                 }
-                Queued::Changes(changes) if changes.held.is_none() => {
+                Queued::Changes(changes) if matches!(changes.memory, Memory::Shared(_)) => {
                     let has_ended = ended.contains(&changes.watch_id);
                     let room = if has_ended { usize::MAX } else { bytes.saturating_sub(self.queued_bytes) };
                     let (begun, later) = changes.begin(room, budget);
@@ -442,17 +472,18 @@ mod tests {
         let progress = |watch_id, revision| WatchAnswer { watch_id, revision, ..WatchAnswer::default() };
         let old = [batch(2), batch(4)];
         for batch in &old {
-            assert!(state.queue(1, batch, vec![0, 1]));
-            assert!(state.queue(2, batch, vec![0]));
-            assert!(state.queue(3, batch, vec![1]));
+            assert!(state.queue(1, batch, vec![0, 1], Stamp::at(batch.last)));
+            assert!(state.queue(2, batch, vec![0], Stamp::at(batch.last)));
+            assert!(state.queue(3, batch, vec![1], Stamp::at(batch.last)));
         }
         state.answer(progress(-1, 5));
         state.answer(progress(2, 5));
         state.watchers.remove(&3);
         state.answer(WatchAnswer { watch_id: 3, canceled: true, ..WatchAnswer::default() });
-        assert!(state.let_go(2, 2500, &budget).is_empty(), "the tail still has all of it");
+        assert!(!state.has_old(Stamp::at(2)), "the tail still has all of it");
         assert_eq!(queued(&state).len(), 9);
-        assert_eq!(state.let_go(4, 2500, &budget), [1, 2], "these read the log from now on");
+        assert!(state.has_old(Stamp::at(4)));
+        assert_eq!(state.let_go(2500, &budget), [1, 2], "these read the log from now on");
         assert_eq!(queued(&state), ["1: [2, 3]", "3: [3]", "3: [5]", "3 ends"]);
         assert_eq!([1, 2].map(|id| state.watchers[&id].next), [4, 2]);
         assert!(state.wants_progress(), "it is told later");

@@ -10,25 +10,28 @@ use futures_util::stream::FuturesUnordered;
 use tokio::time::Instant;
 
 use super::cohorts::{Cohort, CohortId, Running, sources_of};
-use super::round::{Merged, Round};
+use super::feeds::Feeds;
+use super::round::Round;
 use super::wants::Wants;
 use crate::replica::{Batch, EventHolders};
 use crate::state::KeyChange;
 use crate::types::{Counters, Error, Result};
 use crate::watch::hub::{Hub, Inner, WatcherId, picks, rest_after};
+use crate::watch::queue::{MERGED_QUEUE_BYTES_MAX, Stamp};
 use crate::watch::sources::Sources;
 
-/// Bytes of changes that a live cohort requests from each source in one round.
-const LIVE_BYTES: usize = 1024 * 1024;
-/// Streams that nobody reads give back their share of a round after so many bytes of later ones, or up to twice as many.
-const SHARED_BYTES: usize = 8 * 1024 * 1024;
+/// Bytes of changes in one round of a live cohort, and of all lagging cohorts of a shard together. A round takes a round trip between busy
+/// members, and must carry more than all sets write meanwhile. A stream sends one round while it waits for the next.
+const ROUND_BYTES_MAX: usize = MERGED_QUEUE_BYTES_MAX / 2;
+/// A stream gives back its share of a round after so many bytes of later ones, or up to twice as many.
+const SHARED_BYTES: usize = MERGED_QUEUE_BYTES_MAX;
 /// Pause after a round has failed for want of a source.
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
 
 impl Hub {
     /// Runs the rounds of this shard's cohorts for ever.
     pub(in crate::watch) async fn run_cohorts(&self) {
-        let (sources, changed) = (&*self.sources, Arc::clone(&self.lock().cohorts.changed));
+        let (sources, changed) = (&self.sources, Arc::clone(&self.lock().cohorts.changed));
         let (mut rounds, mut rested) = (FuturesUnordered::new(), Instant::now());
         loop {
             let barrier = {
@@ -39,11 +42,12 @@ impl Hub {
                         if rested > Instant::now() {
                             tokio::time::sleep_until(rested).await;
                         }
-                        let merged = round.run(sources).await;
-                        if let Err(Error::SetUnavailable(_) | Error::Stopped) = merged {
+                        let began = Instant::now();
+                        let feeds = round.run(sources).await;
+                        if let Err(Error::SetUnavailable(_) | Error::Stopped) = feeds {
                             tokio::time::sleep(RETRY_PAUSE).await;
                         }
-                        (id, merged)
+                        (id, feeds, began.elapsed())
                     });
                 }
                 inner.give_progress(sources);
@@ -51,9 +55,10 @@ impl Hub {
             };
             tokio::select! {
                 biased;
-                Some((id, merged)) = rounds.next() => {
-                    if let Some(rest) = rest_after(self.end_round(&id, merged)) {
-                        rested = Instant::now() + rest;
+                Some((id, feeds, waited)) = rounds.next() => {
+                    if let Some(rest) = rest_after(self.end_round(&id, feeds)) {
+                        // The wait for the sources is a rest too.
+                        rested = Instant::now() + rest.saturating_sub(waited);
                     }
                     // A round of this member's own set need not wait for anything.
                     tokio::task::coop::consume_budget().await;
@@ -65,12 +70,12 @@ impl Hub {
     }
 
     /// Returns how many events watchers were given.
-    fn end_round(&self, id: &CohortId, merged: Result<Merged>) -> usize {
+    fn end_round(&self, id: &CohortId, feeds: Result<Feeds>) -> usize {
         let (sources, mut inner) = (&*self.sources, self.lock());
         let (mut events, mut compacted) = (0, Vec::new());
         let Cohort { position, watchers, .. } = &inner.cohorts.all[id];
-        match (merged, id.stream, *position) {
-            (Ok(merged), ..) => events = inner.advance(sources, id, merged),
+        match (feeds, id.stream, *position) {
+            (Ok(feeds), ..) => events = inner.advance(sources, id, feeds),
             (Err(Error::SetUnavailable(_) | Error::Stopped), ..) => {}
             // Each finds out for itself, and tells its client.
             (Err(_), None, position) => {
@@ -146,6 +151,11 @@ impl Inner {
         let holders = sources.applied.event_holders();
         self.regroup(sources, id, &holders);
         self.cohorts.due.remove(id);
+        self.cohorts.all.get(id)?;
+        let bytes_max = match id.stream {
+            None => ROUND_BYTES_MAX / id.sets.len(),
+            Some(stream) => self.grow_window(sources, stream, id.sets.len()),
+        };
         let cohort = self.cohorts.all.get_mut(id)?;
         let watchers = cohort.watchers.iter().map(|id| &self.streams[&id.0].watchers[&id.1]);
         if id.stream.is_some() {
@@ -158,7 +168,11 @@ impl Inner {
             watchers.for_each(|watcher| wants.add(watcher));
             (cohort.wants, cohort.departed) = (Arc::new(wants), 0);
         }
+        let feeds = (cohort.feeds.take().map(|(feeds, _)| feeds))
+            .filter(|feeds| feeds.after == cohort.position && Arc::ptr_eq(&feeds.wants, &cohort.wants))
+            .unwrap_or_else(|| Feeds::new(&id.sets, Arc::clone(&cohort.wants), cohort.position));
         let waits = id.stream.is_none()
+            && feeds.is_empty()
             && cohort.target <= cohort.position
             && cohort.next_move(id, &holders).is_none();
         let running = cohort.running.insert(Running {
@@ -169,13 +183,21 @@ impl Inner {
             hurry: Arc::default(),
         });
         Some(Round {
-            sets: Arc::clone(&id.sets),
-            wants: Arc::clone(&running.wants),
+            feeds,
             cohort: cohort.number,
-            after: cohort.position,
-            bytes_max: id.stream.map_or(LIVE_BYTES, |_| sources.config.answers.list_piece_bytes()),
+            bytes_max,
             hurry: waits.then(|| Arc::clone(&running.hurry)),
         })
+    }
+
+    /// Doubles a stream's [window](super::MergedStream::window_bytes) for a round of its lagging watchers. Returns the bytes for each of `sets` sources.
+    fn grow_window(&mut self, sources: &Sources, stream: u64, sets: usize) -> usize {
+        let lagging =
+            self.cohorts.all.len() - self.cohorts.all.keys().take_while(|id| id.stream.is_none()).count();
+        let least = sources.config.answers.list_piece_bytes();
+        let window = &mut self.merged_mut(stream).window_bytes;
+        *window = (*window * 2).max(least).min(ROUND_BYTES_MAX / lagging);
+        least.max(*window / sets)
     }
 
     /// Moves the watchers whose sources have changed to other cohorts.
@@ -196,8 +218,8 @@ impl Inner {
     }
 
     /// Queues what a round has read. Returns how many events that is.
-    fn advance(&mut self, sources: &Sources, id: &CohortId, mut merged: Merged) -> usize {
-        // This member has applied `merged.last`, so these are all moves below it.
+    fn advance(&mut self, sources: &Sources, id: &CohortId, mut feeds: Feeds) -> usize {
+        // This member has applied the feeds' position, so these are all moves below it.
         let holders = sources.applied.event_holders();
         let cohort = self.cohorts.all.get_mut(id).expect("a cohort stays while its round runs");
         let running = cohort.running.as_ref().expect("it has a round");
@@ -205,10 +227,14 @@ impl Inner {
         let barrier = id.stream.and_then(|stream| self.streams.get(&stream)?.barrier());
         let limit = cohort.next_move(id, &holders).into_iter().chain(barrier).fold(running.limit, i64::min);
         // Several sources respond sooner if none of them waits, and more changes are likely.
-        if limit < merged.last || id.sets.len() > 1 && !merged.changes.is_empty() {
+        if limit < feeds.position() || id.sets.len() > 1 && !feeds.is_empty() {
             cohort.target = sources.engine.revision();
         }
-        merged.truncate(limit);
+        let (merged, budget) = (feeds.merge(limit), &sources.config.answers);
+        if id.stream.is_none() || budget.allows_read_ahead() {
+            let held = id.stream.map(|_| budget.hold(feeds.bytes()));
+            cohort.feeds = Some((feeds, held));
+        }
         if merged.last <= after && id.stream.is_none() {
             return 0;
         }
@@ -226,6 +252,7 @@ impl Inner {
 
         let (last, whole) = (merged.last, merged.last_whole());
         let batch = Arc::new(Batch { after, last: whole, changes: merged.changes, ..Batch::default() });
+        self.cohorts.offered_bytes += batch.changes.iter().map(KeyChange::size).sum::<usize>() as u64;
         let events = self.offer_round(sources, id, &batch, &mut behind);
         if let Some(keys) = merged.large {
             self.offer_large(id, last, &keys, &mut behind);
@@ -241,10 +268,11 @@ impl Inner {
                 self.place(sources, watcher, last >= target);
             }
         }
-        self.cohorts.offered_bytes += batch.changes.iter().map(KeyChange::size).sum::<usize>();
-        if self.cohorts.offered_bytes >= SHARED_BYTES {
-            let gone = std::mem::replace(&mut self.cohorts.marked, sources.engine.revision());
-            self.cohorts.offered_bytes = 0;
+        let offered_bytes = self.cohorts.offered_bytes;
+        if offered_bytes >= self.cohorts.checked_bytes + SHARED_BYTES as u64 {
+            self.cohorts.checked_bytes = offered_bytes;
+            let gone =
+                Stamp { revision: sources.tail.after(), offered_bytes: offered_bytes - SHARED_BYTES as u64 };
             self.let_go(sources, gone);
         }
         events
@@ -259,13 +287,14 @@ impl Inner {
         behind: &mut BTreeSet<WatcherId>,
     ) -> usize {
         let mut events = 0;
+        let now = Stamp { revision: sources.engine.revision(), offered_bytes: self.cohorts.offered_bytes };
         for (watcher, picks) in picks(&self.cohorts.all[id].interest, &self.streams, batch, batch.after) {
             if behind.contains(&watcher) {
                 continue;
             }
             let (state, count) = (self.streams.get_mut(&watcher.0).expect("an open stream"), picks.len());
             if state.barrier().is_none_or(|barrier| batch.last <= barrier)
-                && state.queue(watcher.1, batch, picks)
+                && state.queue(watcher.1, batch, picks, now)
             {
                 events += count;
             } else {

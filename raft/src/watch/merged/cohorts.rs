@@ -12,10 +12,11 @@ use engine::KeyRange;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
+use super::feeds::Feeds;
 use super::wants::Wants;
 use crate::replica::EventHolders;
 use crate::types::sets::SetId;
-use crate::types::{Counters, Error};
+use crate::types::{Counters, Error, Held};
 use crate::watch::hub::{Inner, WatcherId};
 use crate::watch::interest::Interest;
 use crate::watch::queue::Watcher;
@@ -29,9 +30,9 @@ pub(in crate::watch) struct Cohorts {
     pub(super) due: BTreeSet<CohortId>,
     /// Wakes the task that runs the rounds.
     pub(super) changed: Arc<Notify>,
-    /// Bytes of changes that were offered since revision `marked`.
-    pub(super) offered_bytes: usize,
-    pub(super) marked: i64,
+    /// Bytes of changes in all rounds so far, and when the streams were last checked for old ones.
+    pub(super) offered_bytes: u64,
+    pub(super) checked_bytes: u64,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -59,6 +60,8 @@ pub(super) struct Cohort {
     pub(super) target: i64,
     /// Watchers that are due a periodic progress notification, each once `position` has reached a revision.
     pub(super) idle: BTreeMap<WatcherId, i64>,
+    /// As the last round left them. A lagging cohort's wait for its client, so they count as response memory.
+    pub(super) feeds: Option<(Feeds, Option<Held>)>,
     pub(super) running: Option<Running>,
 }
 
@@ -84,8 +87,21 @@ pub(in crate::watch) struct MergedStream {
     pub(super) next_progress_at: Option<i64>,
     /// No event above this revision is queued until the pending progress notification is, or until this time.
     pub(super) barrier: Option<(i64, Instant)>,
+    /// Bytes that a round of its lagging watchers reads. It doubles with each round, and starts again if the client does not read a round
+    /// in time. So a fast client outruns the writes, and a slow one wastes little.
+    pub(in crate::watch) window_bytes: usize,
     /// Why this member cannot read the history of a lagging watcher. It ends the stream.
     pub(in crate::watch) failure: Option<Error>,
+}
+
+impl Cohorts {
+    /// Drops the read-ahead of a stream whose client is slow.
+    pub(in crate::watch) fn reset_window(&mut self, stream: &mut MergedStream) {
+        stream.window_bytes = 0;
+        for id in stream.cohorts.keys().filter(|id| id.stream.is_some()) {
+            self.all.get_mut(id).expect("a cohort with a watcher").feeds = None;
+        }
+    }
 }
 
 impl Cohort {

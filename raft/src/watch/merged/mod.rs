@@ -9,7 +9,8 @@
 //!
 //! * `wants`: the keys of a request. `wire`: requests and responses.
 //! * `source`: serves them from the tail or the log. `parked`: the long polls that wait there.
-//! * `round`: one round. `cohorts`: which watcher is in which cohort. `advance`: starts rounds, and queues their events.
+//! * `round`: one round. `feeds`: the changes from each source, and their merge.
+//! * `cohorts`: which watcher is in which cohort. `advance`: starts rounds, and queues their events.
 //! * `progress`: progress notifications. `pages`: a revision that is too large for a round.
 //!
 //! INVARIANTS
@@ -19,6 +20,7 @@
 
 mod advance;
 mod cohorts;
+mod feeds;
 mod pages;
 mod parked;
 mod progress;

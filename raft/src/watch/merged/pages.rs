@@ -1,6 +1,7 @@
 //! One revision that is too large for a round, for one watcher: read from its sources page by page, and merged by sub revision.
 
 use std::collections::VecDeque;
+use std::sync::Arc;
 
 use engine::KeyRange;
 
@@ -57,7 +58,7 @@ impl Pages {
     ///
     /// # Errors
     /// As [`Sources::ask`].
-    pub(in crate::watch) async fn next(&mut self, sources: &Sources) -> Result<Option<Vec<KeyChange>>> {
+    pub(in crate::watch) async fn next(&mut self, sources: &Arc<Sources>) -> Result<Option<Vec<KeyChange>>> {
         for share in self.shares.iter_mut().filter(|share| share.read.is_empty()) {
             let Some(start) = share.next else { continue };
             let (revision, wants, subject) = (self.revision, self.wants.clone(), Subject::Page(start));

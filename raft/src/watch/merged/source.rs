@@ -2,6 +2,7 @@
 //!
 //! The tail is served even below the compaction revision: a watcher that keeps up is not cancelled by a compaction between two rounds.
 
+use std::ops::ControlFlow;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -62,7 +63,12 @@ impl Sources {
 
     /// For a peer. `None` if another member is to be asked: this one is behind, or cannot read its log. A member that `lags` does
     /// not wait to catch up.
-    pub(crate) async fn serve(&self, from: u64, request: WatchRequest, lags: bool) -> Option<WatchResponse> {
+    pub(crate) async fn serve(
+        self: &Arc<Self>,
+        from: u64,
+        request: WatchRequest,
+        lags: bool,
+    ) -> Option<WatchResponse> {
         if request.revision < 1 || !request.wants.keys.is_valid() || !request.wants.previous.is_valid() {
             tracing::warn!(member = format_args!("{from:x}"), "rejected malformed watch request");
             return None;
@@ -70,7 +76,7 @@ impl Sources {
         let deadline = Instant::now() + self.poll_time();
         let patience = if lags { Duration::ZERO } else { self.poll_time() };
         tokio::time::timeout(patience, self.tail.until(request.revision)).await.ok()?;
-        let response = self.respond(from, &request, deadline).await;
+        let response = self.respond(from, request, deadline).await;
         response.inspect_err(|error| tracing::warn!(%error, "failed to read events for a peer")).ok()
     }
 
@@ -83,10 +89,10 @@ impl Sources {
     ///
     /// # Errors
     /// [`Error::Compacted`], [`Error::SetUnavailable`], [`Error::Stopped`]; [`Error::Storage`] from this member's own log.
-    pub(super) async fn ask(&self, set: SetId, request: WatchRequest) -> Result<WatchResponse> {
+    pub(super) async fn ask(self: &Arc<Self>, set: SetId, request: WatchRequest) -> Result<WatchResponse> {
         let response = if set == self.applied.own_set() {
             self.tail.until(request.revision).await;
-            self.respond(self.config.member.id, &request, Instant::now() + self.poll_time()).await?
+            self.respond(self.config.member.id, request, Instant::now() + self.poll_time()).await?
         } else if self.applied.placement().sets.ids().any(|known| known == set) {
             let remote = self.merged.remote.upgrade().ok_or(Error::Stopped)?;
             remote.call(set, kinds::WATCH, codec::encode(&request)).await?.1
@@ -103,14 +109,14 @@ impl Sources {
         Duration::from_millis(self.config.election_ms) / 2
     }
 
-    async fn respond(&self, from: u64, request: &WatchRequest, deadline: Instant) -> Result<WatchResponse> {
-        let mut found = Found {
-            sources: self,
-            wants: &request.wants,
-            bytes_max: request.bytes_max.clamp(1, REVISION_BYTES_MAX),
-            changes: Vec::new(),
-            bytes: 0,
-        };
+    async fn respond(
+        self: &Arc<Self>,
+        from: u64,
+        request: WatchRequest,
+        deadline: Instant,
+    ) -> Result<WatchResponse> {
+        let wants = Arc::new(request.wants);
+        let mut found = Found::new(self, &wants, request.bytes_max.clamp(1, REVISION_BYTES_MAX));
         let end = match request.subject {
             Subject::Changes { after, cohort, waits } => {
                 let (id, parked) = ((from, cohort.cast_signed()), &self.merged.parked);
@@ -118,12 +124,14 @@ impl Sources {
                 match found.read(after).await {
                     Ok(End::At(at)) if waits && found.changes.is_empty() && at >= request.revision => {
                         let timeout = tokio::time::sleep_until(deadline);
-                        found.read(parked.wait(&self.tail, id, &request.wants.keys, at, timeout).await).await
+                        found.read(parked.wait(&self.tail, id, &wants.keys, at, timeout).await).await
                     }
                     end => end,
                 }
             }
-            Subject::Page(start) => found.read_page(request.revision, start).map(End::Page),
+            Subject::Page(start) => {
+                found.step(move |found| found.read_page(request.revision, start)).await.map(End::Page)
+            }
         };
         let (changes, end) = match end {
             Err(Error::Compacted) => (Vec::new(), End::Compacted),
@@ -150,24 +158,43 @@ impl Sources {
 
 /// The changes of a response so far.
 struct Found<'a> {
-    sources: &'a Sources,
-    wants: &'a Wants,
+    sources: &'a Arc<Sources>,
+    wants: &'a Arc<Wants>,
     bytes_max: usize,
     changes: Vec<KeyChange>,
     bytes: usize,
 }
 
-impl Found<'_> {
+impl<'a> Found<'a> {
+    fn new(sources: &'a Arc<Sources>, wants: &'a Arc<Wants>, bytes_max: usize) -> Self {
+        Found { sources, wants, bytes_max, changes: Vec::new(), bytes: 0 }
+    }
+
+    /// Adds the changes that `read` finds. If it misses the page cache, a disk reader repeats it.
+    async fn step<T: Send + 'static>(
+        &mut self,
+        read: impl Fn(&mut Found<'_>) -> Result<T> + Send + 'static,
+    ) -> Result<T> {
+        let (sources, wants, bytes_max) =
+            (Arc::clone(self.sources), Arc::clone(self.wants), self.bytes_max.saturating_sub(self.bytes));
+        let step = move || {
+            let mut found = Found::new(&sources, &wants, bytes_max);
+            Ok((read(&mut found)?, found.changes, found.bytes))
+        };
+        let (end, changes, bytes) = self.sources.disk.step((), step).await?;
+        self.changes.extend(changes);
+        self.bytes += bytes;
+        Ok(end)
+    }
+
     /// Adds whole revisions above `after`.
     async fn read(&mut self, after: i64) -> Result<End> {
         // Revision 1 is the empty store.
         let mut at = after.max(1);
         for _ in 0..STEPS_MAX {
-            for batch in self.sources.batches_after(at)? {
-                if let Some(end) = self.add_batch(&batch, at)? {
-                    return Ok(end);
-                }
-                at = batch.last;
+            match self.step(move |found| found.add_batches(at)).await? {
+                ControlFlow::Break(end) => return Ok(end),
+                ControlFlow::Continue(last) => at = last,
             }
             if at >= self.sources.tail.last() {
                 break;
@@ -175,6 +202,17 @@ impl Found<'_> {
             tokio::task::yield_now().await;
         }
         Ok(End::At(at))
+    }
+
+    /// Adds the next batches above `at`. Returns the end of the response, or else their last revision.
+    fn add_batches(&mut self, mut at: i64) -> Result<ControlFlow<End, i64>> {
+        for batch in self.sources.batches_after(at)? {
+            if let Some(end) = self.add_batch(&batch, at)? {
+                return Ok(ControlFlow::Break(end));
+            }
+            at = batch.last;
+        }
+        Ok(ControlFlow::Continue(at))
     }
 
     /// Returns the end of the response, if that is within the batch.
