@@ -138,7 +138,7 @@ async fn connect(url: &str, tls: Option<&Arc<Tls>>) -> io::Result<Box<dyn Connec
     };
     match tls {
         _ if !url.scheme().is_secure() => Ok(stream),
-        Some(tls) => Ok(Box::new(tls.connect(stream, host).await?)),
+        Some(tls) => Ok(Box::new(tls.connect(tls.buffered(stream), host).await?)),
         None => Err(io::Error::other(
             "its URL needs TLS; start this member with --peer-cert-file, --peer-key-file and --peer-trusted-ca-file",
         )),

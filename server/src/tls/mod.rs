@@ -38,7 +38,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
-use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::io::{AsyncRead, AsyncWrite, BufReader};
 use tokio_rustls::rustls::pki_types::ServerName;
 use tokio_rustls::rustls::server::Acceptor;
 use tokio_rustls::server::TlsStream;
@@ -58,6 +58,8 @@ use crate::util::clock;
 
 /// How long a handshake may take, as in etcd.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
+/// Bytes that are read from a peer's socket at once.
+const PEER_BUFFER_BYTES: usize = 64 * 1024;
 /// Time between two looks at the files; each look is at a handshake.
 const LOOK_PAUSE: Duration = Duration::from_secs(1);
 
@@ -131,6 +133,13 @@ impl Tls {
     /// For each file of certificates in use (`serving`, `dialing`, `ca`), when the first in it expires, in seconds since 1970.
     pub(crate) fn expiries(&self) -> Vec<(&'static str, i64)> {
         self.material().expiries.clone()
+    }
+
+    /// Wraps a socket before the handshake. rustls reads 4 KiB at a time, and tokio allows a task 128 reads in a round, so without a buffer
+    /// a busy member could not receive the events of other sets as fast as they arise. Clients are too many to get one each.
+    pub(crate) fn buffered<S: AsyncRead>(&self, socket: S) -> BufReader<S> {
+        let is_peer = matches!(self.settings.audience, Audience::Peers);
+        BufReader::with_capacity(if is_peer { PEER_BUFFER_BYTES } else { 0 }, socket)
     }
 
     /// Shakes hands with a client that comes from `address`, if it has one. `None` if that fails, which is logged with

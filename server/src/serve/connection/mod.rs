@@ -170,7 +170,7 @@ impl Connections {
                 None => self.serve_http(stream, front(None), &intake, stopping).await,
                 Some(tls) => {
                     let accepted = tokio::select! {
-                        accepted = tls.accept(stream, remote, remote.ip()) => accepted,
+                        accepted = tls.accept(tls.buffered(stream), remote, remote.ip()) => accepted,
                         () = stopping.raised() => return,
                     };
                     if let Some((stream, session)) = accepted {
