@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use tokio::sync::mpsc;
 
+use super::admission::Demand;
 use crate::types::{Command, Internal, Reply, Request};
 
 /// Requests taken in one turn at most.
@@ -93,4 +94,13 @@ pub(super) fn is_abandoned((request, reply): &Queued) -> bool {
 
 fn is_renewal(request: &Request) -> bool {
     matches!(request, Request::Command(command) if matches!(command.without_caller(), Command::LeaseRenew(_)))
+}
+
+/// Bytes that `requests` are expected to add to the log.
+pub(super) fn expected_bytes(requests: &[Queued]) -> usize {
+    let bytes = |(request, _): &Queued| match request {
+        Request::Command(command) => Demand::of(command).bytes,
+        Request::Internal(_) => 0,
+    };
+    requests.iter().map(bytes).sum()
 }

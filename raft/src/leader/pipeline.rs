@@ -17,6 +17,8 @@ use tokio::time::Instant;
 
 /// Batches that may always be in flight: one that is being synced, and one behind it.
 pub(super) const DEPTH_MIN: usize = 2;
+/// A batch with this many requests suggests that more are about to arrive.
+pub(super) const BUSY_REQUESTS: usize = 8;
 /// No batch is early behind this many.
 const DEPTH_MAX: usize = 64;
 /// Half of [`DEPTH_MAX`], since latencies vary.
@@ -27,6 +29,8 @@ const LATENCY_MIN: Duration = Duration::from_millis(2);
 const TURNS_PER_TOKEN: u32 = 8;
 /// The same after an urgent batch.
 const URGENT_TURNS_PER_TOKEN: u32 = 2;
+/// The same after a busy batch, if there are several groups. Each member pays for the entries of all of them, and for their cuts.
+const SHARED_TURNS_PER_TOKEN: u32 = 32;
 /// Longer turns count as this. A hundred entries a second are cheap even for a busy leader.
 const TURN_MAX: Duration = Duration::from_micros(1250);
 /// Tokens that the bucket holds.
@@ -58,6 +62,11 @@ impl Pipeline {
     /// As [`Pipeline::proposed`], but the next batch may follow sooner, since the writes of other groups will wait for it.
     pub(super) fn proposed_urgent(&mut self, now: Instant) {
         self.take_token(now, URGENT_TURNS_PER_TOKEN);
+    }
+
+    /// As [`Pipeline::proposed`], for a busy batch in one of several groups.
+    pub(super) fn proposed_shared(&mut self, now: Instant) {
+        self.take_token(now, SHARED_TURNS_PER_TOKEN);
     }
 
     fn take_token(&mut self, now: Instant, turns: u32) {
@@ -146,13 +155,14 @@ mod tests {
     }
 
     #[test]
-    fn an_urgent_batch_is_followed_sooner() {
-        let [usual, urgent] = [Pipeline::proposed, Pipeline::proposed_urgent].map(|propose| {
-            let (mut pipeline, now) = loaded(5_000, 1_000);
-            propose(&mut pipeline, now);
-            (pipeline.early_at(now).unwrap() - now).as_micros().div_ceil(1_000)
-        });
-        assert_eq!((usual, urgent), (8, 2));
+    fn an_urgent_batch_is_followed_sooner_and_a_shared_one_later() {
+        let waits =
+            [Pipeline::proposed, Pipeline::proposed_urgent, Pipeline::proposed_shared].map(|propose| {
+                let (mut pipeline, now) = loaded(5_000, 1_000);
+                propose(&mut pipeline, now);
+                (pipeline.early_at(now).unwrap() - now).as_micros().div_ceil(1_000)
+            });
+        assert_eq!(waits, [8, 2, 32]);
     }
 
     #[test]

@@ -63,6 +63,8 @@ pub(crate) struct Unnumbered {
     pub(crate) order: Order,
     /// Each with its response as evaluated, and the number of its transaction within the batch.
     pub(crate) replies: Vec<(Reply, Response, u32)>,
+    /// Its values before compression. The number of the transaction stands in for the revision.
+    pub(crate) originals: Vec<(engine::Revision, bytes::Bytes)>,
 }
 
 impl OtherGroups {

@@ -39,7 +39,7 @@ pub(crate) use hello::{Known, Refused, Us};
 pub(crate) use link::{Answer, CallError, Link};
 pub(crate) use links::Links;
 pub(crate) use port::{Admitted, admit, admit_transfer};
-pub(crate) use relay::Relays;
+pub(crate) use relay::{Relay, Relays};
 pub use traffic::{PeerMessages, PeerTraffic};
 
 #[cfg(test)]

@@ -22,9 +22,9 @@ use super::link::{Call, CallError, Link};
 #[derive(Default)]
 pub(crate) struct Relays(RwLock<BTreeMap<usize, Relay>>);
 
-/// See the module's text. Cheap to clone.
+/// The queue of a shard's relay. `None` for a member's only shard, which runs the links itself.
 #[derive(Clone)]
-pub(crate) struct Relay(mpsc::UnboundedSender<Job>);
+pub(crate) struct Relay(Option<mpsc::UnboundedSender<Job>>);
 
 enum Job {
     Send(Link, Call),
@@ -33,7 +33,7 @@ enum Job {
 
 /// Wakes a task by way of a relay.
 struct Relayed {
-    relay: Relay,
+    jobs: mpsc::UnboundedSender<Job>,
     task: Waker,
 }
 
@@ -47,7 +47,8 @@ impl Relays {
 
     /// The relay of a shard that was added.
     pub(crate) fn of(&self, shard: usize) -> Relay {
-        self.0.read()[&shard].clone()
+        let relays = self.0.read();
+        if relays.len() > 1 { relays[&shard].clone() } else { Relay(None) }
     }
 }
 
@@ -65,13 +66,16 @@ impl Relay {
                 }
             }
         };
-        (Relay(jobs), run)
+        (Relay(Some(jobs)), run)
     }
 
     /// As [`Link::call`].
     pub(crate) async fn call(&self, link: Link, kind: u8, body: Vec<Bytes>) -> Result<Bytes, CallError> {
         let (call, answer) = Call::new(kind, body);
-        self.0.send(Job::Send(link, call)).map_err(|_| CallError::Unsent)?;
+        match &self.0 {
+            Some(jobs) => jobs.send(Job::Send(link, call)).map_err(|_| CallError::Unsent)?,
+            None => link.enqueue(call),
+        }
         self.wait(answer).await.unwrap_or(Err(CallError::Unanswered))
     }
 
@@ -79,7 +83,8 @@ impl Relay {
     pub(crate) async fn wait<T>(&self, event: impl Future<Output = T>) -> T {
         let mut event = pin!(event);
         poll_fn(|context| {
-            let waker = Waker::from(Arc::new(Relayed { relay: self.clone(), task: context.waker().clone() }));
+            let Some(jobs) = &self.0 else { return event.as_mut().poll(context) };
+            let waker = Waker::from(Arc::new(Relayed { jobs: jobs.clone(), task: context.waker().clone() }));
             event.as_mut().poll(&mut Context::from_waker(&waker))
         })
         .await
@@ -92,7 +97,7 @@ impl Wake for Relayed {
     }
 
     fn wake_by_ref(self: &Arc<Self>) {
-        if self.relay.0.send(Job::Wake(self.task.clone())).is_err() {
+        if self.jobs.send(Job::Wake(self.task.clone())).is_err() {
             // The shard has ended.
             self.task.wake_by_ref();
         }

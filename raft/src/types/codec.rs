@@ -7,7 +7,10 @@ use serde::{Deserialize, Deserializer, Serialize};
 const DEPTH_MAX: u32 = 200;
 
 pub(crate) fn encode(message: &impl Serialize) -> bytes::Bytes {
-    postcard::to_allocvec(message).expect("plain data").into()
+    // Sized first: a buffer that grows copies every value again.
+    let bytes =
+        postcard::serialize_with_flavor(message, postcard::ser_flavors::Size::default()).expect("plain data");
+    postcard::to_extend(message, Vec::with_capacity(bytes)).expect("plain data").into()
 }
 
 /// What [`encode`] wrote; `None` for anything else.

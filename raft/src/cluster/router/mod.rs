@@ -134,7 +134,8 @@ impl Router {
     /// Takes a command to its evaluator, through changes of leader.
     async fn route(&self, command: &Command, shard: usize) -> Result<At<Response>> {
         let is_divided = self.io.applied.is_divided();
-        if is_divided {
+        // Without authentication a write needs no check.
+        if is_divided && (command.as_write().is_none() || self.io.applied.auth().is_enabled()) {
             self.with_timeout(Box::pin(self.check_across_sets(command))).await?;
         }
         if (is_divided || !self.io.group_queues.is_empty())

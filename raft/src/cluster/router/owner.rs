@@ -8,9 +8,9 @@ use engine::log::GroupId;
 use super::{RETRY_PAUSE, Router};
 use crate::eval::{Context, EngineView, Permit, Touched, View, evaluate};
 use crate::remote::forwarded_result;
-use crate::transport::{Lane, kinds};
+use crate::transport::{Lane, Relay, kinds};
 use crate::types::auth::Caller;
-use crate::types::request::At;
+use crate::types::request::{At, Put};
 use crate::types::{Command, Error, HOME, Response, Result, Write, codec};
 use tokio::time::Instant;
 
@@ -22,25 +22,19 @@ impl Router {
         write: &Write,
         shard: usize,
     ) -> Result<At<Response>> {
-        let touched = Touched::by(write);
         let (mut is_across, started) = (false, Instant::now());
         loop {
-            let owner = self.owner_of(&touched);
+            let (owner, is_decidable) = self.owner_of(write);
+            // The rare paths are boxed, so that the future of an ordinary write stays small.
             let result = match owner {
                 Some(HOME) => self.try_home(command, shard).await,
-                Some(group)
-                    if !is_across
-                        && !touched.needs_home
-                        && self.io.applied.are_open(&touched.leases, group) =>
-                {
-                    self.try_group(group, command, shard).await
-                }
-                _ => self.try_home(&command.clone().across(), shard).await,
+                Some(group) if is_decidable && !is_across => self.try_group(group, command, shard).await,
+                _ => Box::pin(async { self.try_home(&command.clone().across(), shard).await }).await,
             };
             match result {
                 Ok(At { answer: Response::Home, .. }) => is_across = true,
                 Ok(At { answer: Response::Nothing, .. }) => {
-                    if let Some(response) = self.serve_as_read(command.caller(), write).await? {
+                    if let Some(response) = Box::pin(self.serve_as_read(command.caller(), write)).await? {
                         return Ok(response);
                     }
                 }
@@ -60,12 +54,22 @@ impl Router {
         }
     }
 
-    /// `None` if several groups own the keys.
-    fn owner_of(&self, touched: &Touched) -> Option<GroupId> {
-        let ranges = self.io.applied.ranges();
-        let mut owners = touched.keys.iter().map(|keys| ranges.owner_of(keys));
-        let first = owners.next().unwrap_or(Some(HOME));
-        if owners.all(|owner| owner == first) { first } else { None }
+    /// The group that owns all keys of a write, if one does, and whether it can decide the write without the home leader.
+    fn owner_of(&self, write: &Write) -> (Option<GroupId>, bool) {
+        let applied = &self.io.applied;
+        if let Write::Put(Put { key, lease: 0, .. }) = write {
+            return (Some(applied.ranges().owner(key)), true);
+        }
+        let touched = Touched::by(write);
+        let owner = {
+            let ranges = applied.ranges();
+            let mut owners = touched.keys.iter().map(|keys| ranges.owner_of(keys));
+            let first = owners.next().unwrap_or(Some(HOME));
+            first.filter(|_| owners.all(|owner| owner == first))
+        };
+        let can_decide =
+            |group| group == HOME || !touched.needs_home && applied.are_open(&touched.leases, group);
+        (owner, owner.is_some_and(can_decide))
     }
 
     /// One attempt at the leader of a group other than home.
@@ -77,12 +81,11 @@ impl Router {
     ) -> Result<At<Response>> {
         if self.io.applied.is_divided() && !self.io.applied.placement().is_own(id) {
             let relay = &self.io.relays.of(shard);
-            let (result, index) = self
-                .io
-                .remote
-                .ask_group(id, command, |link, kind, body| relay.call(link, kind, body))
-                .await?;
-            relay.wait(self.io.applied.until_index(index)).await;
+            let (result, index) = Box::pin(
+                self.io.remote.ask_group(id, command, |link, kind, body| relay.call(link, kind, body)),
+            )
+            .await?;
+            self.until_index(relay, index).await;
             return result;
         }
         let (group, queue) =
@@ -100,10 +103,16 @@ impl Router {
                     (self.io.links.for_group(leader, Lane::Requests, id), self.io.relays.of(shard));
                 let response = relay.call(link, kinds::ASK_GROUP, vec![codec::encode(&(id, command))]);
                 let (result, index) = forwarded_result(group.unless_deposed(leader, response).await?)?;
-                relay.wait(self.io.applied.until_index(index)).await;
+                self.until_index(&relay, index).await;
                 result
             }
             None => Err(Error::NoLeader),
+        }
+    }
+
+    async fn until_index(&self, relay: &Relay, index: u64) {
+        if self.io.applied.index() < index {
+            relay.wait(self.io.applied.until_index(index)).await;
         }
     }
 

@@ -89,8 +89,10 @@ impl Home {
                     revision = numbered.map_err(malformed)?;
                     let proposed =
                         log.progress.pending.lock().pop_front_if(|oldest| oldest.order == place.order);
-                    let replies = proposed.into_iter().flat_map(|batch| batch.replies);
-                    gathered.replies.extend(replies.map(|(reply, response, txn)| {
+                    let Some(mut proposed) = proposed else { continue };
+                    proposed.originals.iter_mut().for_each(|(revision, _)| revision.main += first);
+                    gathered.effects.use_originals(&proposed.originals);
+                    gathered.replies.extend(proposed.replies.into_iter().map(|(reply, response, txn)| {
                         (reply, at_revision(response, first + i64::from(txn)))
                     }));
                 }

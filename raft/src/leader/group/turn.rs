@@ -4,14 +4,17 @@
 //! own revision is open in its response. Keys that are locked for a transaction of the home group wait for its end, and so do puts with a
 //! locked lease.
 
-use engine::batch::{Encoder, Header};
+use bytes::Bytes;
+use engine::Revision;
+use engine::batch::{Change, Encoder, Header};
 use tokio::time::Instant;
 
 use super::pending::Dependence;
 use super::writes::Verdict;
 use super::{Backlogged, GroupEvaluator};
 use crate::eval::{Outcome, Touched};
-use crate::leader::inbox::{Queued, is_abandoned};
+use crate::leader::inbox::{Queued, expected_bytes, is_abandoned};
+use crate::leader::pipeline::BUSY_REQUESTS;
 use crate::leader::terms::BATCH_BYTES;
 use crate::replica::Unnumbered;
 use crate::state::{Latches, Note, Order};
@@ -25,11 +28,12 @@ struct GroupBatch {
     encoder: Encoder,
     /// One for each transaction, in order.
     replies: Vec<(Reply, Response, u32)>,
+    originals: Vec<(Revision, Bytes)>,
 }
 
 impl Default for GroupBatch {
     fn default() -> Self {
-        GroupBatch { encoder: Encoder::new(0), replies: Vec::new() }
+        GroupBatch { encoder: Encoder::new(0), replies: Vec::new(), originals: Vec::new() }
     }
 }
 
@@ -41,7 +45,10 @@ impl GroupEvaluator {
         // Keys that are locked, or that an earlier request waits for.
         let mut held = Latches::default();
         self.locks.values().flat_map(|lock| &lock.keys).for_each(|keys| held.take(keys));
-        let (fill, mut batch) = (self.io.admission.fill(), GroupBatch::default());
+        let encoder = Encoder::new(expected_bytes(requests).min(BATCH_BYTES));
+        let replies = Vec::with_capacity(requests.len());
+        let (fill, mut batch) =
+            (self.io.admission.fill(), GroupBatch { encoder, replies, originals: Vec::new() });
         // A batch has transactions or notes, so the locks of this turn follow its writes.
         let mut new_locks = GroupBatch::default();
         let mut slices = Vec::new();
@@ -139,6 +146,11 @@ impl GroupEvaluator {
             self.pending.put(self.order.seq + 1, &op.key, row);
         }
         let txn = u32::try_from(batch.replies.len()).expect("a batch has about a MiB");
+        for (sub, op) in (0..).zip(ops) {
+            if let Change::Put { value, .. } = op.change {
+                batch.originals.push((Revision { main: txn.into(), sub }, value));
+            }
+        }
         batch.replies.push((reply, Response::Op(answer), txn));
     }
 
@@ -165,10 +177,19 @@ impl GroupEvaluator {
         self.order.seq += 1;
         let bytes = batch.encoder.original_len();
         let body = batch.encoder.finish(&self.header(self.order.seq));
-        self.io.progress.pending.lock().push_back(Unnumbered { order: self.order, replies: batch.replies });
+        let requests = batch.replies.len();
+        self.io.progress.pending.lock().push_back(Unnumbered {
+            order: self.order,
+            replies: batch.replies,
+            originals: batch.originals,
+        });
         self.backlog_bytes += bytes;
         self.backlog.push_back(Backlogged { seq: self.order.seq, bytes });
-        self.pipeline.proposed(Instant::now());
+        if requests >= BUSY_REQUESTS {
+            self.pipeline.proposed_shared(Instant::now());
+        } else {
+            self.pipeline.proposed(Instant::now());
+        }
         self.in_flight.push_back(self.group.propose(self.order.term, body).await?);
         Ok(())
     }

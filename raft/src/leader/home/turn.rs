@@ -2,9 +2,9 @@
 
 use super::HomeEvaluator;
 use super::batch::{Building, Evaluated};
-use super::machines::{LargeDeletion, expected_bytes};
+use super::machines::LargeDeletion;
 use crate::leader::admission::Fill;
-use crate::leader::inbox::{Queued, is_abandoned};
+use crate::leader::inbox::{Queued, expected_bytes, is_abandoned};
 use crate::leader::terms::BATCH_BYTES;
 use crate::state::Note;
 use crate::types::auth::Caller;

@@ -19,14 +19,10 @@ use std::time::Duration;
 use engine::log::GroupId;
 use tokio::time::Instant;
 
-use crate::leader::admission::Demand;
-use crate::leader::inbox::Queued;
-use crate::leader::pipeline::{DEPTH_MIN, Pipeline};
+use crate::leader::inbox::{Queued, TURN_REQUESTS_MAX, expected_bytes};
+use crate::leader::pipeline::{BUSY_REQUESTS, DEPTH_MIN, Pipeline};
 use crate::state::{Cut, Order};
-use crate::types::Request;
 
-/// A batch with this many requests suggests that more are about to arrive.
-const BUSY_REQUESTS: usize = 8;
 /// This many requests, or bytes of them, are worth a batch behind a busy one: evaluating them takes about as long as a fast sync.
 const WORTH_A_BATCH: (usize, usize) = (32, 64 * 1024);
 /// The longest pause, for each member, since each pays for an entry. A group needs about one sync and one round trip.
@@ -107,8 +103,10 @@ impl<P> Batcher<P> {
     pub(crate) fn proposed(&mut self, batch: InFlight<P>, now: Instant) {
         self.last_proposal = now;
         self.paused_until = None;
-        if batch.is_busy() || self.active.is_empty() {
+        if self.active.is_empty() {
             self.pipeline.proposed(now);
+        } else if batch.is_busy() {
+            self.pipeline.proposed_shared(now);
         } else {
             // The groups have paced their own batches, and their writes should not wait a second time.
             self.pipeline.proposed_urgent(now);
@@ -166,7 +164,13 @@ impl<P> Batcher<P> {
     pub(crate) fn is_batch_due(&self, requests: &[Queued], gathering: Gathering, now: Instant) -> bool {
         let is_busy =
             self.in_flight.front().is_some_and(|batch| batch.is_busy()) || self.paused_until.is_some();
-        let is_worth_it = || requests.len() >= WORTH_A_BATCH.0 || expected_bytes(requests) >= WORTH_A_BATCH.1;
+        let ahead =
+            || self.in_flight.iter().map(|batch| batch.requests).sum::<usize>().min(TURN_REQUESTS_MAX);
+        let is_worth_it = || {
+            (requests.len() >= WORTH_A_BATCH.0 || expected_bytes(requests) >= WORTH_A_BATCH.1)
+                // Beside other groups, batches grow with the load, as theirs do.
+                && (self.active.is_empty() || requests.len() >= ahead())
+        };
         let may_be_early = gathering == Gathering::ForCut || self.in_flight.len() >= DEPTH_MIN;
         let is_early = || may_be_early && self.pipeline.allows_early(now);
         !requests.is_empty() && (gathering == Gathering::Never || !is_busy || is_early() || is_worth_it())
@@ -212,15 +216,6 @@ impl<P> Batcher<P> {
     pub(crate) fn active(&self) -> &BTreeSet<GroupId> {
         &self.active
     }
-}
-
-/// Bytes that `requests` are expected to add to the log.
-pub(crate) fn expected_bytes(requests: &[Queued]) -> usize {
-    let bytes = |(request, _): &Queued| match request {
-        Request::Command(command) => Demand::of(command).bytes,
-        Request::Internal(_) => 0,
-    };
-    requests.iter().map(bytes).sum()
 }
 
 #[cfg(test)]

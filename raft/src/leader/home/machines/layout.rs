@@ -10,7 +10,7 @@ use crate::eval::Touched;
 use crate::local::identity::Division;
 use crate::state::{HomeState, Note, OpenLeases, Place, Placed, Ranges, Sets, assign};
 use crate::types::sets::{FIRST_SET, SetId};
-use crate::types::{Command, Error, HOME, Result};
+use crate::types::{Command, Error, HOME, Result, Write};
 
 /// A copy of replicated state: each change needs its note in the log.
 #[derive(Default)]
@@ -41,9 +41,14 @@ impl Retirements {
 impl Layout {
     /// Whether the home group owns all keys of a command.
     pub(crate) fn owns(&self, command: &Command) -> bool {
-        let Command::Write(write) = command else { return true };
-        self.groups.is_empty()
-            || Touched::by(write).keys.iter().all(|keys| self.ranges.owner_of(keys) == Some(HOME))
+        match command {
+            _ if self.groups.is_empty() => true,
+            Command::Write(Write::Put(put)) => self.ranges.owner(&put.key) == HOME,
+            Command::Write(write) => {
+                Touched::by(write).keys.iter().all(|keys| self.ranges.owner_of(keys) == Some(HOME))
+            }
+            _ => true,
+        }
     }
 
     /// Whether a range may be moved to a group.

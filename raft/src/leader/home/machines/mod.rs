@@ -18,7 +18,7 @@ mod mover;
 mod scheduler;
 mod transaction;
 
-pub(super) use batcher::{Batcher, Gathering, InFlight, expected_bytes};
+pub(super) use batcher::{Batcher, Gathering, InFlight};
 pub(super) use coordinator::{Coordinator, Ended, Release};
 pub(super) use deletion::{DeletionStep, Keys, LargeDeletion, counted_deletion};
 pub(super) use layout::{Layout, Retirements};
