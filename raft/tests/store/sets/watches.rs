@@ -332,6 +332,24 @@ async fn a_slow_client_lags_and_misses_nothing() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_catch_up_takes_few_round_trips_and_fetches_each_change_once() {
+    let cluster = six().await;
+    let (server, value) = (cluster.server(1), "v".repeat(50_000));
+    let start_revision = server.put("b", "").await + 1;
+    // The other set has an eighth of the changes, so its responses reach further than this one's.
+    for number in 0..128 {
+        server.put(if number % 8 == 0 { "z" } else { "a" }, &value).await;
+    }
+    (4..=6).for_each(|member| cluster.network.delay(member, Duration::from_millis(20)));
+    let received = || server.store.peer_traffic().iter().map(|peer| peer.received_bytes).sum::<u64>();
+    let (before, began) = (received(), Instant::now());
+    let mut stream = watch(server, WatchCreate { start_revision, ..keys("a", "") }).await;
+    assert_eq!(receive(&mut stream, 128).await.len(), 128);
+    assert!(received() - before < 16 * 110_000, "{} bytes", received() - before);
+    assert!(began.elapsed() < 12 * Duration::from_millis(40), "{:?}", began.elapsed());
+}
+
+#[tokio::test(start_paused = true)]
 async fn thousands_of_watchers_on_one_stream_share_their_requests() {
     let cluster = six().await;
     let (server, key) = (cluster.server(1), |number: i64| format!("x{:04}", number * 7 % 3000));
